@@ -81,6 +81,7 @@ impl Machine for Coordinator {
                 | Fact::RootsChanged { .. }
                 | Fact::HintsChanged { .. }
                 | Fact::TombstoneGcBlocked(_)
+                | Fact::BacklogArriving(_)
                 | Fact::LossAccepted(_)
                 | Fact::DiskSpaceChanged(_)
                 | Fact::LogGrown { .. }

@@ -79,6 +79,9 @@ pub enum Fact {
     },
     /// Tombstone GC is waiting for these members.
     TombstoneGcBlocked(Arc<BTreeSet<NodeId>>),
+    /// Whether replicated writes from another data centre reach this node late, so that more are probably in
+    /// transit.
+    BacklogArriving(bool),
     /// The node's free disk space changed.
     DiskSpaceChanged(DiskSpace),
     /// The number of records that a shard has durably logged since its data directory was created. Changes

@@ -32,6 +32,7 @@ enum Topic {
     Hints(u32),
     Log(u32),
     TombstoneGc,
+    Backlog,
     /// Follows `Replicas`, because it applies to the replicas that are lost by then.
     AcceptedLoss,
     Address(SocketAddr),
@@ -54,6 +55,7 @@ impl Topic {
             Fact::HintsChanged { shard, .. } => Topic::Hints(shard),
             Fact::LogGrown { shard, .. } => Topic::Log(shard),
             Fact::TombstoneGcBlocked(_) => Topic::TombstoneGc,
+            Fact::BacklogArriving(_) => Topic::Backlog,
             Fact::LossAccepted(_) => Topic::AcceptedLoss,
             Fact::PeerSeen { address, .. } => Topic::Address(address),
         }

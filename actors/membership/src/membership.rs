@@ -179,6 +179,7 @@ impl Components {
             | Fact::ShardChanged { .. }
             | Fact::RootsChanged { .. }
             | Fact::TombstoneGcBlocked(_)
+            | Fact::BacklogArriving(_)
             | Fact::LossAccepted(_)
             | Fact::DiskSpaceChanged(_) => {}
         }

@@ -1,6 +1,7 @@
 //! The identity and resource limits of a shard.
 
 use anser_model::{InstanceId, Member, PartitionId};
+use core::num::NonZeroU64;
 
 /// The configuration of a [`crate::Replica`].
 #[derive(Clone, Debug)]
@@ -41,6 +42,8 @@ pub struct Limits {
     pub retry_window_ms: u64,
     /// The size at which a page of a transfer ends.
     pub page_bytes: usize,
+    /// Maximum rate at which transfers read pages from other data centres. `None` for no limit.
+    pub wan_bytes_per_second: Option<NonZeroU64>,
     /// Limits of the memtables and the block cache.
     pub engine: anser_storage::Limits,
 }
@@ -53,6 +56,7 @@ impl Default for Limits {
             max_drift_ms: 1000,
             retry_window_ms: 5 * 60_000,
             page_bytes: 128 << 10,
+            wan_bytes_per_second: None,
             engine: anser_storage::Limits::default(),
         }
     }

@@ -13,7 +13,7 @@ use anser_machine::{Event, Fact, Feedback, Lsn, Machine, Now, Outbox, SlotName, 
 use anser_model::merkle::{Tree, TreeId};
 use anser_model::{InstanceId, KeyspaceId, PartitionId};
 use anser_proto::sync::{SyncReply, SyncRequest};
-use anser_proto::{Body, Envelope, Refusal, Tick};
+use anser_proto::{Body, Envelope, Refusal, Role, Tick};
 use anser_storage::StoreKey;
 use bytes::Bytes;
 
@@ -31,10 +31,10 @@ impl Replica {
     /// Creates the machine. Its first timeout starts recovery from disk.
     pub fn new(config: ReplicaConfig) -> Replica {
         Replica {
+            transfers: Transfers::new(&config.limits),
             shard: Shard::new(config),
             requests: Requests::default(),
             recovery: Recovery::default(),
-            transfers: Transfers::default(),
             roots: RootsReport::default(),
             gc: TombstoneGc::default(),
         }
@@ -77,6 +77,9 @@ impl Replica {
         let Replica { shard, requests, transfers, gc, .. } = self;
         match body {
             Body::Replicate(request) => {
+                if from.role == Role::Coordinator {
+                    transfers.on_foreground_request(now);
+                }
                 requests.on_request(shard, now, requester(request.partition()), request, out);
             }
             Body::Sync(SyncRequest::RepairTree { tree, with }) => {
@@ -189,7 +192,8 @@ impl Replica {
             | Fact::TablesChanged { .. }
             | Fact::RootsChanged { .. }
             | Fact::HintsChanged { .. }
-            | Fact::TombstoneGcBlocked(_) => {}
+            | Fact::TombstoneGcBlocked(_)
+            | Fact::BacklogArriving(_) => {}
         }
     }
 

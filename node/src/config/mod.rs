@@ -26,6 +26,8 @@ use std::time::Duration;
 
 /// The minimum of `[limits] memory`.
 pub const MEMORY_BYTES_MIN: u64 = 128 << 20;
+/// The minimum of `[limits] wan_bandwidth`. Below it, the pause after one page could outlast a transfer.
+const WAN_BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 const SEEDS_MAX: usize = 64;
 /// The default of `[limits] max_inflight`.
 const INFLIGHT_DEFAULT: usize = 8192;
@@ -76,6 +78,8 @@ pub struct Config {
     pub disk_reserve_bytes: u64,
     /// The period within which every SSTable is verified and rewritten. `None` disables scrubbing.
     pub scrub_within: Option<Duration>,
+    /// The maximum rate at which background transfers read from other data centres. `None` for no limit.
+    pub wan_bytes_per_second: Option<u64>,
     /// Where the commit log is written.
     pub commit_log: CommitLog,
     /// A log level, or a filter such as `info,anser_quic=debug`.
@@ -204,12 +208,20 @@ impl Config {
             max_inflight: raw.limits.max_inflight.map_or(INFLIGHT_DEFAULT, |count| count.get()),
             disk_reserve_bytes: raw.limits.disk_reserve.map_or(256 << 20, |size| size.0),
             scrub_within: raw.limits.scrub.map_or(Some(SCRUB_WITHIN_DEFAULT), |scrub| scrub.0),
+            wan_bytes_per_second: raw.limits.wan_bandwidth.map(check_wan_bandwidth).transpose()?,
             commit_log: raw.storage.commit_log.unwrap_or_default(),
             log_level: raw.log.level.unwrap_or_else(|| "info".to_owned()),
             log_format: raw.log.format.unwrap_or(LogFormat::Text),
             warnings: Vec::new(),
         })
     }
+}
+
+fn check_wan_bandwidth(size: ByteSize) -> Result<u64, String> {
+    (size.0 >= WAN_BYTES_PER_SECOND_MIN).then_some(size.0).ok_or_else(|| {
+        let min = ByteSize(WAN_BYTES_PER_SECOND_MIN);
+        format!("[limits] wan_bandwidth: {size} per second is too low; set at least {min}, or remove it for no limit")
+    })
 }
 
 /// A quarter of the available memory or of the disk space, whichever is less. The memtables must fit on the

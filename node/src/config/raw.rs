@@ -38,7 +38,8 @@ section!(Limits {
     max_value: ByteSize,
     max_inflight: NonZeroUsize,
     disk_reserve: ByteSize,
-    scrub: OrOff
+    scrub: OrOff,
+    wan_bandwidth: ByteSize
 });
 section!(Storage { commit_log: CommitLog });
 section!(Log { level: String, format: LogFormat });

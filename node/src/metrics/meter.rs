@@ -250,6 +250,7 @@ impl Meter {
             | Fact::RootsChanged { .. }
             | Fact::HintsChanged { .. }
             | Fact::TombstoneGcBlocked(_)
+            | Fact::BacklogArriving(_)
             | Fact::LossAccepted(_)
             | Fact::ReplicasChanged { .. }
             | Fact::DiskSpaceChanged(_)

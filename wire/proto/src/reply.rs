@@ -29,7 +29,13 @@ impl Body {
         match self {
             // A mint gets two replies: `Minted`, then `Durable` or `InMemory`.
             Body::Replicated(ReplicaReply::Minted { .. }) | Body::Gossip(_) => false,
-            Body::Synced(SyncReply::PageInTransit | SyncReply::PageCancelled) => false,
+            Body::Synced(
+                SyncReply::PageInTransit
+                | SyncReply::PageCancelled
+                | SyncReply::FetchingTree { .. }
+                | SyncReply::TreeFetched { .. }
+                | SyncReply::BacklogArriving,
+            ) => false,
             Body::Replicated(
                 ReplicaReply::Durable
                 | ReplicaReply::DurableAll { .. }

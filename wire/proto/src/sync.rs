@@ -79,7 +79,7 @@ pub enum SyncRequest {
     },
 }
 
-/// The reply to a [`SyncRequest`], or a progress notice for a page.
+/// The reply to a [`SyncRequest`], or a notice, which has no reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SyncReply {
     /// The result of a comparison of roots.
@@ -126,6 +126,22 @@ pub enum SyncReply {
     /// Answers `PageInTransit` if the requester has abandoned the page. The source's network stops sending
     /// it.
     PageCancelled,
+    /// The sender's replica is fetching a tree from another data centre, so the receiver's need not. Repeated
+    /// while that lasts. This and the next two go to syncers, with [`crate::Capability::WanTransfers`].
+    FetchingTree {
+        /// The tree.
+        tree: TreeName,
+    },
+    /// A replica in the receiver's data centre has fetched missing keys from another one. Sent by its syncer,
+    /// or by the hint store that it read from.
+    TreeFetched {
+        /// The tree to repair.
+        tree: TreeName,
+        /// The node to repair it from.
+        by: NodeId,
+    },
+    /// Replicated writes from another data centre reach the sender late. Repeated while that lasts.
+    BacklogArriving,
 }
 
 /// A range of one keyspace's keys in a partition, by key position.

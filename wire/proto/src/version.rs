@@ -43,6 +43,8 @@ pub enum Capability {
     /// Frames up to [`crate::frame::MERGED_FRAME_BYTES_MAX`], for key states that merges have grown past the
     /// write limit.
     LargeStates,
+    /// The notices with which the replicas of a data centre share repairs over the WAN.
+    WanTransfers,
     /// The quorum scan.
     Scan,
     /// Replication lag and WAN traffic per data centre, for `cluster status`.
@@ -58,7 +60,8 @@ impl Capability {
             | Capability::WanStatus
             | Capability::TransferProgress
             | Capability::Scan
-            | Capability::LargeStates => Version::THREE,
+            | Capability::LargeStates
+            | Capability::WanTransfers => Version::THREE,
         }
     }
 }

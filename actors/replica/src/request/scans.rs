@@ -2,7 +2,7 @@
 //!
 //! A scan stays open between pages and reads ahead, so consecutive pages read no block twice.
 //!
-//! Invariant: only an intact replica returns pages, and a page is sent only once all of it is durable. The
+//! Invariant: only an intact replica returns pages to others, and a page is sent only once all of it is durable. The
 //! numbers of active and idle scans are bounded.
 
 use super::admission::{admit_listing, admit_transfer, check_intact};
@@ -242,7 +242,10 @@ impl PageRequest {
                 return admit_listing(shard, &self.requester, request.keys.keyspace, self.gc_generation);
             }
         };
-        check_intact(shard, &self.requester, keyspace)?;
+        // A rebuild lists the keys that it already has, to ask a remote source only for the rest.
+        if keyspace.is_none() || self.requester.from != self.requester.to {
+            check_intact(shard, &self.requester, keyspace)?;
+        }
         admit_transfer(shard, &self.requester, keyspace, self.gc_generation)
     }
 

@@ -247,6 +247,26 @@ impl Assignment {
         nodes
     }
 
+    /// The current replicas of a tree. Empty for an unknown keyspace.
+    pub fn current_replicas(&self, tree: TreeId) -> impl Iterator<Item = NodeId> + '_ {
+        let entry = self.keyspaces.get(&tree.keyspace).into_iter();
+        let members =
+            entry.flat_map(move |entry| self.record.placement.replicas(&entry.replicas, tree.partition));
+        members.map(|member| member.node)
+    }
+
+    /// The trees of a partition for which this shard accepts writes.
+    pub fn trees_of(&self, partition: PartitionId) -> impl Iterator<Item = TreeId> + '_ {
+        let held = self.keyspaces.iter().filter(move |(_, entry)| entry.writable.contains(partition));
+        held.map(move |(&keyspace, _)| TreeId { partition, keyspace })
+    }
+
+    /// Whether a node is a member in another data centre.
+    pub fn is_remote(&self, node: &NodeId) -> bool {
+        let entries = self.record.entry(node).zip(self.record.entry(&self.me));
+        entries.is_some_and(|(other, me)| other.dc != me.dc)
+    }
+
     pub fn has_keyspace(&self, keyspace: KeyspaceId) -> bool {
         self.keyspaces.contains_key(&keyspace)
     }

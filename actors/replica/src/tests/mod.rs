@@ -18,6 +18,7 @@ mod sole_replicas;
 mod stopping;
 mod suspects;
 mod tombstone_gc;
+mod wan;
 
 use crate::shard::fence::Fence;
 use crate::{Limits, Replica, ReplicaConfig};
@@ -63,10 +64,15 @@ pub fn ring() -> Record {
 
 /// A ring of `nodes` nodes with 8 partitions and 3 replicas.
 pub fn ring_of(nodes: u8) -> Record {
-    let entry = |node: u8| RosterEntry {
+    ring_in(&vec!["dc1"; nodes.into()])
+}
+
+/// A ring whose nodes are in these data centres.
+pub fn ring_in(dcs: &[&str]) -> Record {
+    let entry = |(node, dc): (u8, &&str)| RosterEntry {
         member: member(node),
         name: NodeName::new(format!("n{node}")).unwrap(),
-        dc: DcName::new("dc1").unwrap(),
+        dc: DcName::new(*dc).unwrap(),
         zone: ZoneName::new("z1").unwrap(),
         weight: Weight::default(),
         state: MemberState::Serving,
@@ -74,7 +80,7 @@ pub fn ring_of(nodes: u8) -> Record {
     Record::genesis(ClusterSpec {
         cluster: ClusterId([9; 16]),
         cluster_name: "test".into(),
-        roster: (1..=nodes).map(entry).collect(),
+        roster: (1..).zip(dcs).map(entry).collect(),
         partitions: 8,
         seed: 7,
         mac_key: [1; 32],
@@ -254,7 +260,9 @@ impl Bench {
                 Effect::Disk(request) => self.disk.ask(request),
                 Effect::Publish(Fact::ShardChanged { shard: 0, serving }) => self.facts.push(serving),
                 Effect::Publish(
-                    Fact::TablesChanged { shard: 0, .. } | Fact::RootsChanged { shard: 0, .. },
+                    Fact::TablesChanged { shard: 0, .. }
+                    | Fact::RootsChanged { shard: 0, .. }
+                    | Fact::HintsChanged { shard: 0, .. },
                 ) => {}
                 Effect::Publish(Fact::ReplicasChanged { shard: 0, copies }) => self.summary = copies,
                 Effect::Publish(Fact::LogGrown { shard: 0, records }) => {

@@ -62,15 +62,13 @@ fn data_read_in_another_epoch_does_not_count() {
 }
 
 #[test]
-fn moves_keep_to_their_share_and_pause_in_proportion_to_their_duration() {
-    let mut bench = joining(3);
+fn moves_keep_to_their_share_and_do_not_pause_for_the_time_they_waited() {
+    let mut bench = joining(5);
     let requests = bench.asked();
-    assert_eq!((progress(&bench).len(), requests.len()), (3, 2));
-    bench.pass_ms(10);
+    assert_eq!((progress(&bench).len(), requests.len()), (5, 4));
+    bench.pass_ms(500);
     bench.answer(&requests[0], range(vec![], None));
-    bench.pass_ms(29);
-    assert_eq!(bench.asked(), []);
-    bench.pass_ms(1);
+    bench.run_until_idle();
     assert_eq!(bench.asked().len(), 1);
 }
 
@@ -83,7 +81,7 @@ fn repairs_over_their_share_are_refused() {
 
 #[test]
 fn moves_with_silent_sources_yield_their_slots() {
-    let mut bench = joining(3);
+    let mut bench = joining(5);
     // Without a leaving replica a move has several sources, so that one of them is always out of backoff.
     Arc::make_mut(&mut bench.ring).moves.iter_mut().for_each(|incoming| incoming.leaves = None);
     advance_ring(&mut bench, true);
@@ -92,7 +90,7 @@ fn moves_with_silent_sources_yield_their_slots() {
         partitions.extend(bench.asked().iter().map(|request| request.to.slot));
         bench.pass_ms(1_000);
     }
-    assert_eq!(partitions.len(), 3);
+    assert_eq!(partitions.len(), 5);
 }
 
 #[test]

@@ -5,6 +5,10 @@ use anser_proto::sync::{SyncReply, SyncRequest, TreeName};
 
 /// As the syncer of node `from`, requests a repair of a key's tree from node 2.
 pub fn request_repair(bench: &mut Bench, name: &str, from: u8) -> Vec<Answer> {
+    request_repair_from(bench, name, from, 2)
+}
+
+pub fn request_repair_from(bench: &mut Bench, name: &str, from: u8, source: u8) -> Vec<Answer> {
     let partition = bench.place(&key(name)).partition;
     let tree = TreeName { partition, keyspace: KEYSPACE };
     bench.step(Event::Message(Envelope {
@@ -13,7 +17,7 @@ pub fn request_repair(bench: &mut Bench, name: &str, from: u8) -> Vec<Answer> {
         op: OpId { generation: 4, seq: 99 },
         step: RingVersion(1),
         deadline: FAR_DEADLINE,
-        body: Body::Sync(SyncRequest::RepairTree { tree, with: member(2).node }),
+        body: Body::Sync(SyncRequest::RepairTree { tree, with: member(source).node }),
     }))
 }
 

@@ -1,18 +1,29 @@
-//! The transfer budget of a shard: how many sessions may run, and how long they pause.
+//! The transfer budget of a shard: how many sessions may run, and when each may ask its source.
 //!
 //! All throttling of transfers is decided here. A free slot goes to the highest priority that has work and is
 //! within its share. Running sessions are never preempted.
+//!
+//! Pauses follow from the bytes and keys that sessions have read. Not from the time that they took, since on
+//! a long link most of that is waiting, which costs nothing.
 
 use anser_proto::Tick;
+use core::num::NonZeroU64;
 
-/// Maximum number of concurrent sessions of all priorities.
-const SESSIONS_MAX: usize = 12;
-/// Pause between two pages of a rebuild.
-const REBUILD_PAUSE_MS: u64 = 4;
-/// After each page and each tree, rebalancing pauses for this multiple of the time taken.
-const REBALANCE_PAUSE_FACTOR: u64 = 3;
-/// Maximum rebalancing pause: a slow step may have spent its time waiting, not working.
-const REBALANCE_PAUSE_US_MAX: u64 = 5_000_000;
+/// Maximum number of concurrent sessions within the data centre, of all priorities.
+const LOCAL_SESSIONS_MAX: usize = 12;
+/// The range of concurrent sessions of one priority with other data centres.
+const WAN_SESSIONS_MIN: usize = 2;
+const WAN_SESSIONS_MAX: usize = 16;
+/// Within that range, jobs keep about this much in flight. Large values need few sessions to fill a link.
+const WAN_WINDOW_BYTES: usize = 4 << 20;
+/// The assumed size of a page until some have arrived.
+const FIRST_PAGE_BYTES: usize = 1 << 20;
+/// Unused WAN bandwidth can be made up for this long.
+const WAN_BURST_US: u64 = 1_000_000;
+/// The shard counts as busy for this long after a coordinator's request.
+const BUSY_MS: u64 = 1_000;
+/// Handling a key is about as much work as copying this many bytes.
+const KEY_WORK_BYTES: usize = 256;
 
 /// The classes of transfers, most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,44 +40,120 @@ impl Priority {
     /// The priorities whose work queues in the shard, in scheduling order.
     pub const OF_JOBS: [Priority; 2] = [Priority::Rebuild, Priority::Rebalance];
 
-    /// The maximum number of concurrent sessions of this priority.
+    /// The maximum number of concurrent sessions of this priority within the data centre.
     fn share(self) -> usize {
         match self {
-            Priority::Rebuild => 4,
-            Priority::Rebalance => 2,
+            Priority::Rebuild | Priority::Rebalance => 4,
             Priority::Repair => 8,
         }
     }
-
-    /// The end of the pause after a step of work that ran from `started` until `now`.
-    pub fn pause_until(self, now: Tick, started: Tick) -> Tick {
-        match self {
-            Priority::Rebuild => now.plus_ms(REBUILD_PAUSE_MS),
-            Priority::Rebalance => now.plus_us(
-                now.since_us(started).saturating_mul(REBALANCE_PAUSE_FACTOR).min(REBALANCE_PAUSE_US_MAX),
-            ),
-            Priority::Repair => now,
-        }
-    }
 }
 
-/// Decides when a new session may start.
-#[derive(Debug, Default)]
+/// Where a session's source is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Link {
+    Local,
+    Wan,
+}
+
+/// Decides when a session may start, and when it may send its next request.
+#[derive(Debug)]
 pub(super) struct Budget {
+    busy_until: Tick,
+    rebuild_paused_until: Tick,
     rebalance_paused_until: Tick,
+    /// The size of the largest recent reply from another data centre.
+    wan_page_bytes: usize,
+    wan_cap: Option<WanCap>,
+}
+
+/// A token bucket for the replies from other data centres.
+#[derive(Debug)]
+struct WanCap {
+    bytes_per_second: NonZeroU64,
+    /// When the replies so far are paid for.
+    paid_at: Tick,
+    /// Requests are spaced by the cost of the last reply, or all waiting sessions would send theirs together.
+    last_cost_us: u64,
+    last_request_at: Tick,
 }
 
 impl Budget {
-    /// The earliest start of a session, given the number `running` at its priority and the `total`. `None`
-    /// if another session must end first.
-    pub fn opens_at(&self, priority: Priority, running: usize, total: usize) -> Option<Tick> {
-        let opens_at = if priority == Priority::Rebalance { self.rebalance_paused_until } else { Tick(0) };
-        (running < priority.share() && total < SESSIONS_MAX).then_some(opens_at)
+    pub fn new(wan_bytes_per_second: Option<NonZeroU64>) -> Budget {
+        let never = Tick(0);
+        let cap = |bytes_per_second| WanCap {
+            bytes_per_second,
+            paid_at: never,
+            last_cost_us: 0,
+            last_request_at: never,
+        };
+        Budget {
+            busy_until: never,
+            rebuild_paused_until: never,
+            rebalance_paused_until: never,
+            wan_page_bytes: FIRST_PAGE_BYTES,
+            wan_cap: wan_bytes_per_second.map(cap),
+        }
     }
 
-    pub fn on_session_complete(&mut self, priority: Priority, now: Tick, started: Tick) {
-        if priority == Priority::Rebalance {
-            self.rebalance_paused_until = priority.pause_until(now, started);
+    /// Whether a session may start while `total` run over its link, `running` of them at its priority.
+    pub fn has_slot(&self, priority: Priority, link: Link, running: usize, total: usize) -> bool {
+        match (link, priority) {
+            (Link::Local, _) => running < priority.share() && total < LOCAL_SESSIONS_MAX,
+            // The syncer and the hints actor keep their own windows.
+            (Link::Wan, Priority::Repair) => running < WAN_SESSIONS_MAX,
+            (Link::Wan, Priority::Rebuild | Priority::Rebalance) => {
+                let window = WAN_WINDOW_BYTES / self.wan_page_bytes.max(1);
+                running < window.clamp(WAN_SESSIONS_MIN, WAN_SESSIONS_MAX)
+            }
+        }
+    }
+
+    /// The shard serves a coordinator, so jobs must leave it capacity.
+    pub fn on_foreground_request(&mut self, now: Tick) {
+        self.busy_until = now.plus_ms(BUSY_MS);
+    }
+
+    /// Permits a request to a source, or returns when to try again.
+    pub fn admit(&mut self, now: Tick, priority: Priority, link: Link) -> Result<(), Tick> {
+        let paused_until = self.throttle(priority).map_or(now, |(paused_until, _)| *paused_until);
+        let cap = self.wan_cap.as_mut().filter(|_| link == Link::Wan);
+        let capped_until =
+            cap.as_ref().map_or(now, |cap| cap.paid_at.max(cap.last_request_at.plus_us(cap.last_cost_us)));
+        let opens_at = paused_until.max(capped_until);
+        if now < opens_at {
+            return Err(opens_at);
+        }
+        if let Some(cap) = cap {
+            cap.last_request_at = now;
+        }
+        Ok(())
+    }
+
+    /// Accounts for a reply with `keys` keys in `bytes` bytes, from a source or from the local replica.
+    pub fn charge(&mut self, now: Tick, priority: Priority, link: Link, keys: usize, bytes: usize) {
+        if now < self.busy_until
+            && let Some((paused_until, bytes_per_us)) = self.throttle(priority)
+        {
+            let work = (bytes + keys * KEY_WORK_BYTES) as u64;
+            *paused_until = now.max(*paused_until).plus_us(work / bytes_per_us);
+        }
+        if link == Link::Wan {
+            self.wan_page_bytes = bytes.max(self.wan_page_bytes - self.wan_page_bytes / 8);
+            if let Some(cap) = &mut self.wan_cap {
+                cap.last_cost_us = bytes as u64 * 1_000_000 / cap.bytes_per_second;
+                let earliest = Tick(now.0.saturating_sub(WAN_BURST_US));
+                cap.paid_at = cap.paid_at.max(earliest).plus_us(cap.last_cost_us);
+            }
+        }
+    }
+
+    /// The pause of a priority, and its rate of work on a busy shard in bytes per microsecond.
+    fn throttle(&mut self, priority: Priority) -> Option<(&mut Tick, u64)> {
+        match priority {
+            Priority::Rebuild => Some((&mut self.rebuild_paused_until, 64)),
+            Priority::Rebalance => Some((&mut self.rebalance_paused_until, 16)),
+            Priority::Repair => None,
         }
     }
 }
@@ -75,25 +162,63 @@ impl Budget {
 mod tests {
     use super::*;
 
+    const ALL: [Priority; 3] = [Priority::Rebuild, Priority::Rebalance, Priority::Repair];
+
     #[test]
-    fn a_session_needs_a_slot_in_its_share_and_in_the_total() {
-        let budget = Budget::default();
-        for priority in [Priority::Rebuild, Priority::Rebalance, Priority::Repair] {
+    fn a_local_session_needs_a_slot_in_its_share_and_in_the_total() {
+        let budget = Budget::new(None);
+        for priority in ALL {
             let share = priority.share();
-            assert_eq!(budget.opens_at(priority, share - 1, SESSIONS_MAX - 1), Some(Tick(0)));
-            assert_eq!(budget.opens_at(priority, share, share), None);
-            assert_eq!(budget.opens_at(priority, 0, SESSIONS_MAX), None);
+            assert!(budget.has_slot(priority, Link::Local, share - 1, LOCAL_SESSIONS_MAX - 1));
+            assert!(!budget.has_slot(priority, Link::Local, share, share));
+            assert!(!budget.has_slot(priority, Link::Local, 0, LOCAL_SESSIONS_MAX));
         }
     }
 
     #[test]
-    fn only_rebalancing_pauses_between_sessions() {
-        let mut budget = Budget::default();
-        for (took_us, pause_us) in [(100, 300), (60_000_000, REBALANCE_PAUSE_US_MAX)] {
-            budget.on_session_complete(Priority::Rebalance, Tick(took_us), Tick(0));
-            budget.on_session_complete(Priority::Rebuild, Tick(took_us), Tick(0));
-            assert_eq!(budget.opens_at(Priority::Rebalance, 0, 0), Some(Tick(took_us + pause_us)));
-            assert_eq!(budget.opens_at(Priority::Rebuild, 0, 0), Some(Tick(0)));
+    fn jobs_run_fewer_wan_sessions_while_pages_are_large() {
+        let mut budget = Budget::new(None);
+        for (page_bytes, sessions) in [(128 << 10, 16), (1 << 20, 4), (16 << 20, 2), (0, 16)] {
+            (0..50).for_each(|_| budget.charge(Tick(0), Priority::Rebalance, Link::Wan, 1, page_bytes));
+            let slots = (0..).take_while(|n| budget.has_slot(Priority::Rebalance, Link::Wan, *n, *n));
+            assert_eq!(slots.count(), sessions, "{page_bytes}");
         }
+    }
+
+    #[test]
+    fn only_jobs_on_a_busy_shard_pause_and_in_proportion_to_their_work() {
+        for (priority, pause_us) in ALL.into_iter().zip([1_400, 5_600, 0]) {
+            let (mut budget, now) = (Budget::new(None), Tick(5_000_000));
+            budget.on_foreground_request(now);
+            budget.charge(now, priority, Link::Local, 100, 64_000);
+            let opens_at = budget.admit(now, priority, Link::Local).err().unwrap_or(now);
+            assert_eq!(opens_at, now.plus_us(pause_us));
+            let idle = now.plus_ms(BUSY_MS);
+            budget.charge(idle, priority, Link::Local, 100, 64_000);
+            assert_eq!(budget.admit(idle, priority, Link::Local), Ok(()));
+        }
+    }
+
+    #[test]
+    fn the_wan_cap_limits_concurrent_sessions_together_and_spares_local_ones() {
+        const PAGE_BYTES: usize = 100_000;
+        const ROUND_TRIP_MS: u64 = 200;
+        let mut budget = Budget::new(NonZeroU64::new(1_000_000));
+        // When the page of each session arrives, if it has requested one.
+        let (mut sessions, mut bytes) = ([None; 8], 0);
+        for ms in 1_000..101_000 {
+            let now = Tick(ms * 1000);
+            for (session, priority) in sessions.iter_mut().zip(ALL.into_iter().cycle()) {
+                if session.take_if(|arrives_at| *arrives_at == ms).is_some() {
+                    budget.charge(now, priority, Link::Wan, 1, PAGE_BYTES);
+                    bytes += PAGE_BYTES;
+                }
+                if session.is_none() && budget.admit(now, priority, Link::Wan).is_ok() {
+                    *session = Some(ms + ROUND_TRIP_MS);
+                }
+            }
+            assert_eq!(budget.admit(now, Priority::Repair, Link::Local), Ok(()));
+        }
+        assert!((98_000_000..=102_000_000).contains(&bytes), "{bytes}");
     }
 }

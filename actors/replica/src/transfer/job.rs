@@ -3,7 +3,6 @@
 //! Invariant: progress counts only within one epoch. It is not persisted: after a restart the job starts
 //! over, although the merged data stays.
 
-use super::budget::Priority;
 use super::session::{Failure, Outcome, Scope, Session};
 use super::sources::{GRACE_MS, Sources};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -18,8 +17,11 @@ const RETRY_MS_MAX: u64 = 2_000;
 /// longer.
 const PAGE_TIMEOUT_MS: u64 = 3_000;
 const PAGE_TIMEOUT_MS_MAX: u64 = 48_000;
-/// Maximum duration of a session of a move.
-const MOVE_SESSION_MS: u64 = 60_000;
+/// Maximum duration of a Merkle diff. The next one skips what it has merged.
+const DIFF_SESSION_MS: u64 = 60_000;
+/// How long a local source may refuse before remote ones are tried. It often refuses briefly, because it
+/// adopts a new ring version later than this node.
+const LOCAL_PATIENCE_MS: u64 = 3_000;
 /// A source is reported once it has failed for this long, which is longer than a restart takes.
 const STALLED_MS: u64 = 10_000;
 
@@ -54,6 +56,7 @@ pub(super) struct Job {
     /// When the job can next start a session. `None` for a completed move.
     pub ready_at: Option<Tick>,
     pub is_running: bool,
+    has_had_turn: bool,
     /// Fallback nodes that may store hints for a lost replica and have not been read. They are read first.
     /// `None` until a rebuild starts.
     pub fallbacks: Option<BTreeSet<NodeId>>,
@@ -64,43 +67,71 @@ pub(super) struct Job {
 impl Job {
     pub fn new(epoch: RingVersion, created_at: Tick, ready_at: Tick) -> Job {
         let (read, history) = Default::default();
-        Job { epoch, created_at, ready_at: Some(ready_at), is_running: false, fallbacks: None, read, history }
+        let (ready_at, is_running, has_had_turn) = (Some(ready_at), false, false);
+        Job { epoch, created_at, ready_at, is_running, has_had_turn, fallbacks: None, read, history }
+    }
+
+    /// Restarts the grace period when the job first gets a slot. Time in the queue says nothing about its
+    /// preferred source.
+    pub fn on_turn(&mut self, now: Tick) {
+        if !core::mem::replace(&mut self.has_had_turn, true) {
+            self.created_at = now;
+        }
     }
 
     fn unread_scope(&self, sources: &Sources, node: NodeId) -> Option<Scope> {
-        sources.scopes.iter().copied().find(|scope| !self.read.contains(&(node, *scope)))
+        sources.scopes_of(&node).iter().copied().find(|scope| !self.read.contains(&(node, *scope)))
     }
 
     pub fn has_read_enough(&self, sources: &Sources, is_grace_over: bool) -> bool {
         sources.are_covered(|node| self.unread_scope(sources, *node).is_none(), is_grace_over)
     }
 
-    /// Chooses the candidate with the fewest failures that is not in backoff.
+    /// Chooses the candidate with the fewest failures that is not in backoff. Remote candidates wait for
+    /// local ones, after which they have few keys left to send.
     pub fn choose(&self, now: Tick, sources: &Sources, dead: &BTreeSet<NodeId>) -> Choice {
         let is_grace_over = now.since_us(self.created_at) >= GRACE_MS * 1000;
-        let candidates = match self.fallbacks.iter().flatten().next() {
+        let fallback = self.fallbacks.iter().flatten().next();
+        let mut candidates = match fallback {
             Some(fallback) => [*fallback].into(),
             None if self.has_read_enough(sources, is_grace_over) => return Choice::Complete,
             None => {
                 sources.candidates(|node| self.unread_scope(sources, *node).is_none(), dead, is_grace_over)
             }
         };
+        if candidates
+            .iter()
+            .any(|node| sources.is_local(node) && !dead.contains(node) && self.may_recover(now, node))
+        {
+            candidates.retain(|node| sources.is_local(node));
+        }
+        // A fallback is read in full even if it is also a remote replica of some keyspace.
+        let scope =
+            |node| fallback.map_or_else(|| self.unread_scope(sources, node), |_| Some(sources.whole()));
         let rank = |node: &NodeId| {
             self.history.get(node).map_or((now, 0), |past| (past.retry_at.max(now), past.failures))
         };
         let best = candidates.into_iter().min_by_key(rank);
-        match best.and_then(|node| Some((node, self.unread_scope(sources, node)?, rank(&node).0))) {
+        match best.and_then(|node| Some((node, scope(node)?, rank(&node).0))) {
             Some((_, _, retry_at)) if retry_at > now => Choice::Wait(retry_at),
             Some((node, scope, _)) => Choice::Read(node, scope),
             None => Choice::Wait(now.plus_ms(RETRY_MS_MAX)),
         }
     }
 
-    pub fn start_session(&mut self, now: Tick, source: NodeId, scope: Scope) -> Session {
+    /// Whether a source has at most refused briefly.
+    fn may_recover(&self, now: Tick, source: &NodeId) -> bool {
+        let is_recent = |since| now.since_us(since) < LOCAL_PATIENCE_MS * 1000;
+        self.history
+            .get(source)
+            .is_none_or(|past| past.timeouts == 0 && past.failing_since.is_none_or(is_recent))
+    }
+
+    pub fn start_session(&mut self, now: Tick, source: NodeId, scope: Scope, is_rebuild: bool) -> Session {
         self.is_running = true;
         match scope {
             Scope::Tree(tree) => {
-                Session::merkle_diff(source, tree, Priority::Rebalance, now, now.plus_ms(MOVE_SESSION_MS))
+                Session::merkle_diff(source, tree, is_rebuild, now, now.plus_ms(DIFF_SESSION_MS))
             }
             Scope::Partition(partition) => {
                 let cursor = self.history.entry(source).or_default().cursor.clone();
@@ -234,6 +265,38 @@ mod tests {
     fn silent_sources_do_not_starve_the_others() {
         let five = incoming(&[1, 2, 3, 4, 5].map(|n| (n, "a")), None);
         assert_eq!(run(&five, 9, &[1, 2], Tick(0)), (vec![1, 2, 3, 4, 5], true));
+    }
+
+    #[test]
+    fn a_local_source_that_refuses_briefly_is_read_before_any_remote_one() {
+        let incoming = incoming(&[(1, "a"), (2, "b"), (3, "b"), (4, "b")], None);
+        let (mut job, sources) =
+            (Job::new(incoming.epoch, Tick(0), Tick(0)), Sources::of_move(&incoming, node(9)));
+        let (mut now, dead) = (Tick(0), BTreeSet::new());
+        let first_remote_read_at = loop {
+            match job.choose(now, &sources, &dead) {
+                Choice::Read(source, _) if source != node(1) => break now,
+                Choice::Read(source, scope) => {
+                    job.on_session_end(now, source, scope, Err(Failure::Source(anser_proto::Refusal::Busy)));
+                }
+                Choice::Wait(until) => now = until,
+                Choice::Complete => panic!("nothing was read"),
+            }
+            assert!(now < Tick(0).plus_ms(LOCAL_PATIENCE_MS + RETRY_MS_MAX), "remote sources wait for ever");
+        };
+        assert!(first_remote_read_at >= Tick(0).plus_ms(LOCAL_PATIENCE_MS));
+    }
+
+    #[test]
+    fn time_in_the_queue_does_not_use_up_the_grace_period_of_a_move() {
+        let incoming = incoming(&THREE, Some(3));
+        let (mut job, sources) =
+            (Job::new(incoming.epoch, Tick(0), Tick(0)), Sources::of_move(&incoming, node(9)));
+        for (ms, expected) in [(GRACE_MS, 3), (2 * GRACE_MS, 1)] {
+            job.on_turn(Tick(0).plus_ms(ms));
+            let choice = job.choose(Tick(0).plus_ms(ms), &sources, &BTreeSet::new());
+            assert!(matches!(choice, Choice::Read(source, _) if source == node(expected)), "{choice:?}");
+        }
     }
 
     #[test]

@@ -139,9 +139,13 @@ impl Jobs {
             Some(partition) => {
                 let fallbacks = job.fallbacks.get_or_insert_with(|| ring.fallbacks(partition));
                 fallbacks.retain(|node| !self.unavailable_fallbacks.contains(node));
-                Some(Sources::of_rebuild(ring, shard.node(), partition, self.intact.get(&partition)))
+                let sources = Sources::of_rebuild(ring, shard.node(), partition, self.intact.get(&partition));
+                // A verification must prove that the sources can read all their data.
+                let may_diff = matches!(id, JobId::Rebuild(_)) && shard.cluster_supports_sync();
+                Some(if may_diff { sources.with_remote_diffs(ring) } else { sources })
             }
             None => {
+                job.on_turn(now);
                 let incoming = ring.incoming().iter().find(|incoming| JobId::of_move(incoming) == *id);
                 incoming.map(|incoming| Sources::of_move(incoming, shard.node()))
             }
@@ -154,7 +158,9 @@ impl Jobs {
         let choice = self.choose(shard, now, id)?;
         let job = self.jobs.get_mut(id)?;
         match (choice, id) {
-            (Choice::Read(source, scope), _) => return Some(job.start_session(now, source, scope)),
+            (Choice::Read(source, scope), _) => {
+                return Some(job.start_session(now, source, scope, id.priority() == Priority::Rebuild));
+            }
             (Choice::Wait(until), _) => job.ready_at = Some(until),
             (Choice::Complete, JobId::Move(..)) => job.ready_at = None,
             (Choice::Complete, JobId::Rebuild(partition) | JobId::Verify(partition)) => {

@@ -6,7 +6,7 @@
 //!
 //! | purpose | started by | reads | priority |
 //! |---|---|---|---|
-//! | rebuild a lost replica | a job | the whole partition | `Rebuild` |
+//! | rebuild a lost replica | a job | the whole partition; from other data centres, differences | `Rebuild` |
 //! | verify the peers of suspect SSTables | a job | the whole partition, without merging | `Rebuild` |
 //! | rebalancing, bootstrap | a job | Merkle tree differences | `Rebalance` |
 //! | anti-entropy, hinted handoff | a `RepairTree` request | Merkle tree differences | `Repair` |
@@ -21,6 +21,7 @@ mod roots;
 mod session;
 mod sources;
 
+use crate::config::Limits;
 use crate::request::Requests;
 use crate::requester::Requester;
 use crate::shard::{Notice, Shard};
@@ -28,9 +29,10 @@ use alloc::vec::Vec;
 use anser_machine::{AcceptedLoss, Group, Now, Outbox, Peers, ReplicaSummary};
 use anser_model::merkle::TreeId;
 use anser_model::{NodeId, PartitionId};
+use anser_proto::replicate::ReplicaReply;
 use anser_proto::sync::SyncReply;
 use anser_proto::{Body, OpId, Refusal, Role, Tick};
-use budget::{Budget, Priority};
+use budget::{Budget, Link, Priority};
 use jobs::{JobId, Jobs};
 pub(crate) use roots::RootsReport;
 use session::{Failure, Outcome, Scope, Session};
@@ -56,7 +58,7 @@ impl Owner {
 }
 
 /// The transfer scheduler of a shard.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Transfers {
     sessions: Vec<(Owner, Session)>,
     jobs: Jobs,
@@ -70,7 +72,21 @@ fn may_run_jobs(shard: &Shard) -> bool {
     shard.serving().is_ok() && shard.status.fence().is_some()
 }
 
+fn link_to(shard: &Shard, node: &NodeId) -> Link {
+    if shard.assignment.as_ref().is_some_and(|ring| ring.is_remote(node)) { Link::Wan } else { Link::Local }
+}
+
 impl Transfers {
+    pub fn new(limits: &Limits) -> Transfers {
+        let budget = Budget::new(limits.wan_bytes_per_second);
+        Transfers { sessions: Vec::new(), jobs: Jobs::default(), budget, gc_delayed_until: Tick(0) }
+    }
+
+    /// A coordinator has sent a request. Jobs are throttled only while that happens.
+    pub fn on_foreground_request(&mut self, now: Now) {
+        self.budget.on_foreground_request(now.tick);
+    }
+
     /// Starts a repair of `tree` from `source`, for the node's syncer or for the source's hints actor.
     pub fn on_repair_request(
         &mut self,
@@ -87,13 +103,16 @@ impl Transfers {
         if !(is_from(Role::Syncer, shard.node()) || (is_from(Role::Hints, source) && is_peer)) {
             return shard.refuse(&requester, Refusal::NotAllowed, out);
         }
-        // A second session would fetch the keys of a slow page again.
-        let is_duplicate =
-            self.sessions.iter().any(|(_, session)| session.awaits_slow_page(Scope::Tree(tree)));
-        if is_duplicate || self.opens_at(Priority::Repair).is_none_or(|at| at > now.tick) {
+        // A second session would fetch the same keys again. That matters over the WAN, and for a slow page.
+        let link = link_to(shard, &source);
+        let is_duplicate = |(_, session): &(Owner, Session)| {
+            session.scope == Scope::Tree(tree)
+                && (session.awaits_slow_page() || (link, session.link) == (Link::Wan, Link::Wan))
+        };
+        if self.sessions.iter().any(is_duplicate) || !self.has_slot(Priority::Repair, link) {
             return shard.refuse(&requester, Refusal::Busy, out);
         }
-        let session = Session::merkle_diff(source, tree, Priority::Repair, now.tick, requester.deadline);
+        let session = Session::merkle_diff(source, tree, false, now.tick, requester.deadline);
         self.start(shard, now, Owner::Requester(requester), session, out);
     }
 
@@ -123,23 +142,26 @@ impl Transfers {
         shard.status.save_if_due(out);
     }
 
-    /// The next job of a priority, and when both the job and the budget are ready.
+    /// The next job of a priority and when it is ready, if there is a slot for any source that it may choose.
     fn next_job(&self, priority: Priority) -> Option<(Tick, &JobId)> {
-        let opens_at = self.opens_at(priority)?;
-        self.jobs.first_ready(priority).map(|(ready_at, id)| (ready_at.max(opens_at), id))
+        let has_slots = self.has_slot(priority, Link::Local) && self.has_slot(priority, Link::Wan);
+        has_slots.then(|| self.jobs.first_ready(priority))?
     }
 
-    fn opens_at(&self, priority: Priority) -> Option<Tick> {
-        let running = self.sessions.iter().filter(|(owner, _)| owner.priority() == priority).count();
-        self.budget.opens_at(priority, running, self.sessions.len())
+    fn has_slot(&self, priority: Priority, link: Link) -> bool {
+        let on_link = || self.sessions.iter().filter(|(_, session)| session.link == link);
+        let running = on_link().filter(|(owner, _)| owner.priority() == priority).count();
+        self.budget.has_slot(priority, link, running, on_link().count())
     }
 
     fn start(&mut self, shard: &mut Shard, now: Now, owner: Owner, mut session: Session, out: &mut Outbox) {
+        session.link = link_to(shard, &session.source);
         let outcome = session.advance(shard, now, out);
         self.keep_or_finish(shard, now, (owner, session), outcome, out);
     }
 
-    /// Keeps a session that is still running, or reports its outcome to its owner.
+    /// Keeps a session that is still running, and resumes it if the budget allows. Otherwise reports its
+    /// outcome to its owner.
     fn keep_or_finish(
         &mut self,
         shard: &mut Shard,
@@ -153,10 +175,13 @@ impl Transfers {
         {
             outcome.get_or_insert(Err(Failure::ABORTED));
         }
-        let Some(outcome) = outcome else { return self.sessions.push((owner, session)) };
-        if outcome.is_ok() {
-            self.budget.on_session_complete(owner.priority(), now.tick, session.started_at);
+        if outcome.is_none() && session.is_paused() {
+            match self.budget.admit(now.tick, owner.priority(), session.link) {
+                Ok(()) => outcome = session.resume(shard, now, out),
+                Err(opens_at) => session.due_at = opens_at,
+            }
         }
+        let Some(outcome) = outcome else { return self.sessions.push((owner, session)) };
         match (owner, outcome) {
             (Owner::Job(id), outcome) => self.jobs.on_session_end(shard, now.tick, &id, &session, outcome),
             (Owner::Requester(requester), Ok(())) => {
@@ -180,6 +205,12 @@ impl Transfers {
     ) {
         let Some(index) = self.sessions.iter().position(|(_, session)| session.awaits(op)) else { return };
         let (owner, mut session) = self.sessions.remove(index);
+        if let Body::Replicated(ReplicaReply::Page { entries, .. } | ReplicaReply::Range { entries, .. }) =
+            &reply
+        {
+            let link = if from == session.source { session.link } else { Link::Local };
+            self.budget.charge(now.tick, owner.priority(), link, entries.len(), reply.payload_bytes());
+        }
         let outcome = session.on_reply(shard, requests, now, from, reply, out);
         self.keep_or_finish(shard, now, (owner, session), outcome, out);
         if outcome.is_some() {
@@ -259,8 +290,8 @@ impl Transfers {
 
     pub fn on_timeout(&mut self, shard: &mut Shard, now: Now, out: &mut Outbox) {
         let due: Vec<_> = self.sessions.extract_if(.., |(_, session)| session.due_at <= now.tick).collect();
-        for (owner, mut session) in due {
-            let outcome = session.on_timeout(shard, now, out);
+        for (owner, session) in due {
+            let outcome = session.on_timeout();
             self.keep_or_finish(shard, now, (owner, session), outcome, out);
         }
         self.schedule(shard, now, out);

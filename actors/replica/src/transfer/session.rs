@@ -8,7 +8,7 @@
 //! which they were requested. A page is durable before the next is requested. Merged pages stay, however the
 //! session ends.
 
-use super::budget::Priority;
+use super::budget::Link;
 use super::merkle_diff::{MerkleDiff, Side};
 use crate::ids::OpTag;
 use crate::request::{Action, Operation, Requests};
@@ -94,7 +94,7 @@ enum Reader {
 
 #[derive(Debug)]
 enum State {
-    /// Throttled, or not started yet.
+    /// The next request goes to the source, once the budget allows it.
     Paused,
     /// Awaits the reply to a request that was sent in `gc_generation`.
     Reading { op: OpId, side: Side, gc_generation: GcGeneration, is_slow: bool },
@@ -107,7 +107,7 @@ enum State {
 pub(super) struct Session {
     pub source: NodeId,
     pub scope: Scope,
-    pub started_at: Tick,
+    pub link: Link,
     /// When the current pause or wait ends.
     pub due_at: Tick,
     /// The number of keys that were missing or stale locally.
@@ -116,29 +116,22 @@ pub(super) struct Session {
     pub fetched_bytes: u64,
     reader: Reader,
     state: State,
-    priority: Priority,
+    /// Whether the local replica is being rebuilt.
+    is_rebuild: bool,
     timeout_ms: u64,
     /// No request is sent after this time. A page that arrives later is still merged, so that every attempt
     /// makes progress.
     deadline: Tick,
-    /// When the source was last asked, unless the pause after that request has begun.
-    last_request_at: Option<Tick>,
     /// The end of the last durable page of a full read, until the owner takes it.
     checkpoint: Option<PageKey>,
 }
 
 impl Session {
     /// A session that fetches the keys of `tree` that are missing or stale locally.
-    pub fn merkle_diff(
-        source: NodeId,
-        tree: TreeId,
-        priority: Priority,
-        now: Tick,
-        deadline: Tick,
-    ) -> Session {
+    pub fn merkle_diff(source: NodeId, tree: TreeId, is_rebuild: bool, now: Tick, deadline: Tick) -> Session {
         let reader = Reader::Diff(MerkleDiff::new(tree));
         let base = Session::full_read(source, tree.partition, None, DIFF_TIMEOUT_MS, now);
-        Session { scope: Scope::Tree(tree), reader, priority, deadline, ..base }
+        Session { scope: Scope::Tree(tree), reader, is_rebuild, deadline, ..base }
     }
 
     /// A session that reads all keys of `partition` after `cursor`.
@@ -152,16 +145,15 @@ impl Session {
         Session {
             source,
             scope: Scope::Partition(partition),
-            started_at: now,
+            link: Link::Local,
             due_at: now,
             repaired_keys: 0,
             fetched_bytes: 0,
             reader: Reader::Full { cursor, is_done: false },
             state: State::Paused,
-            priority: Priority::Rebuild,
+            is_rebuild: true,
             timeout_ms,
             deadline: Tick(u64::MAX),
-            last_request_at: None,
             checkpoint: None,
         }
     }
@@ -170,9 +162,13 @@ impl Session {
         matches!(self.state, State::Reading { op, .. } | State::Merging { op, .. } if op == id)
     }
 
-    /// Whether the source has reported a page of `scope` as in transit.
-    pub fn awaits_slow_page(&self, scope: Scope) -> bool {
-        self.scope == scope && matches!(self.state, State::Reading { is_slow: true, .. })
+    /// Whether the source has reported a page as in transit.
+    pub fn awaits_slow_page(&self) -> bool {
+        matches!(self.state, State::Reading { is_slow: true, .. })
+    }
+
+    pub fn is_paused(&self) -> bool {
+        matches!(self.state, State::Paused)
     }
 
     /// Waits for a page in transit `until` a later time. Returns `false`, and times out immediately, if the
@@ -189,8 +185,17 @@ impl Session {
         self.checkpoint.take()
     }
 
-    /// Sends the next request, pauses, or ends the session.
+    /// Sends the next request to the local replica, pauses before one to the source, or ends the session.
     pub fn advance(&mut self, shard: &mut Shard, now: Now, out: &mut Outbox) -> Option<Outcome> {
+        self.step(shard, now, false, out)
+    }
+
+    /// Continues a paused session.
+    pub fn resume(&mut self, shard: &mut Shard, now: Now, out: &mut Outbox) -> Option<Outcome> {
+        self.step(shard, now, true, out)
+    }
+
+    fn step(&mut self, shard: &mut Shard, now: Now, is_admitted: bool, out: &mut Outbox) -> Option<Outcome> {
         if !self.has_target(shard) {
             return Some(Err(Failure::ABORTED));
         }
@@ -207,13 +212,9 @@ impl Session {
         if self.deadline < now.tick {
             return Some(Err(Failure::ABORTED));
         }
-        if side == Side::Source {
-            let resumes_at = self.last_request_at.take().map(|at| self.priority.pause_until(now.tick, at));
-            if let Some(resumes_at) = resumes_at.filter(|at| *at > now.tick) {
-                (self.state, self.due_at) = (State::Paused, resumes_at);
-                return None;
-            }
-            self.last_request_at = Some(now.tick);
+        if side == Side::Source && !is_admitted {
+            self.state = State::Paused;
+            return None;
         }
         let op = shard.ids.op(OpTag::Transfer);
         self.state = State::Reading { op, side, gc_generation, is_slow: false };
@@ -223,11 +224,11 @@ impl Session {
         None
     }
 
-    /// Whether the local replica can still receive the data. A diff needs an intact one to compare with.
+    /// Whether the local replica can still receive the data. Only a rebuild may fill a lost one.
     fn has_target(&self, shard: &Shard) -> bool {
         let Scope::Tree(tree) = self.scope else { return true };
         shard.serving().is_ok_and(|ring| ring.accepts_writes(tree.keyspace, tree.partition))
-            && shard.status.serves_tree(tree)
+            && (self.is_rebuild || shard.status.serves_tree(tree))
     }
 
     fn node(&self, shard: &Shard, side: Side) -> NodeId {
@@ -325,9 +326,9 @@ impl Session {
     }
 
     /// Handles the timeout at [`Session::due_at`].
-    pub fn on_timeout(&mut self, shard: &mut Shard, now: Now, out: &mut Outbox) -> Option<Outcome> {
+    pub fn on_timeout(&self) -> Option<Outcome> {
         match self.state {
-            State::Paused => self.advance(shard, now, out),
+            State::Paused => None,
             State::Reading { side: Side::Source, .. } => Some(Err(Failure::SourceTimeout)),
             State::Reading { side: Side::Local, .. } | State::Merging { .. } => Some(Err(Failure::ABORTED)),
         }

@@ -14,7 +14,7 @@
 
 use super::session::Scope;
 use crate::shard::assignment::{Assignment, IncomingMove};
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_model::level::ReplicaSite;
 use anser_model::ring::{DcName, intersects_majorities};
@@ -37,7 +37,9 @@ pub(super) struct Sources {
     /// Replicas that are no longer members. No majority waits for them.
     removed: Vec<NodeId>,
     /// The sessions that make up a complete read of one source.
-    pub scopes: Vec<Scope>,
+    scopes: Vec<Scope>,
+    /// Replaces `scopes` for the remote sources of a rebuild.
+    remote_scopes: BTreeMap<NodeId, Vec<Scope>>,
 }
 
 impl Sources {
@@ -55,14 +57,42 @@ impl Sources {
             (set.len() > 1).then_some((set, dc))
         });
         let (sets, scopes) = (sets.collect(), [Scope::Partition(partition)].into());
-        Sources { me, partition, sets, is_lost: true, leaving: None, removed: Vec::new(), scopes }
+        let (removed, remote_scopes) = Default::default();
+        Sources { me, partition, sets, is_lost: true, leaving: None, removed, scopes, remote_scopes }
+    }
+
+    /// Reads the sources in other data centres by Merkle diff, so that no key crosses the WAN twice, or at
+    /// all if a local source had it.
+    pub fn with_remote_diffs(mut self, ring: &Assignment) -> Sources {
+        for tree in ring.trees_of(self.partition) {
+            let replicas = ring.current_replicas(tree);
+            for node in replicas.filter(|node| ring.is_remote(node)) {
+                self.remote_scopes.entry(node).or_default().push(Scope::Tree(tree));
+            }
+        }
+        self
     }
 
     /// The sources of a replica that joins a replica set, or stays while another leaves.
     pub fn of_move(incoming: &IncomingMove, me: NodeId) -> Sources {
         let IncomingMove { partition, replicas, dc, leaving, removed, trees, .. } = incoming.clone();
         let scopes = trees.into_iter().map(Scope::Tree).collect();
-        Sources { me, partition, sets: [(replicas, dc)].into(), is_lost: false, leaving, removed, scopes }
+        let (sets, remote_scopes) = ([(replicas, dc)].into(), BTreeMap::new());
+        Sources { me, partition, sets, is_lost: false, leaving, removed, scopes, remote_scopes }
+    }
+
+    /// The sessions that make up a complete read of `source`.
+    pub fn scopes_of(&self, source: &NodeId) -> &[Scope] {
+        self.remote_scopes.get(source).unwrap_or(&self.scopes)
+    }
+
+    pub fn whole(&self) -> Scope {
+        Scope::Partition(self.partition)
+    }
+
+    /// Whether a source is in the data centre of the rebuild or move.
+    pub fn is_local(&self, source: &NodeId) -> bool {
+        self.sets.iter().any(|(set, dc)| set.iter().any(|site| site.node == *source && site.dc == *dc))
     }
 
     /// Whether the sources for which `is_read` holds are enough.
@@ -130,6 +160,7 @@ mod tests {
             leaving: None,
             removed: vec![],
             scopes: vec![],
+            remote_scopes: BTreeMap::new(),
         }
     }
 

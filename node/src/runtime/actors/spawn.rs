@@ -16,6 +16,7 @@ use anser_model::{InstanceId, Member};
 use anser_proto::{Role, Version};
 use anser_replica::{EngineLimits, Limits, Replica, ReplicaConfig};
 use anser_syncer::{GcSchedule, Syncer, SyncerConfig};
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -60,7 +61,13 @@ pub(crate) fn start(
     // Every operation of the local and remote coordinators may queue at a replica.
     let replica_requests_max = config.max_inflight.saturating_mul(4);
     let replicas = arbiters.shards().zip(0..).map(|(arbiter, shard)| {
-        host(arbiter, Role::Replica, shard, replica_requests_max, replica(member, shard, shards, budget))
+        host(
+            arbiter,
+            Role::Replica,
+            shard,
+            replica_requests_max,
+            replica(config, member, shard, shards, budget),
+        )
     });
     ActorRegistry {
         membership: host(control, Role::Membership, 0, 1024, membership),
@@ -110,13 +117,20 @@ fn coordinator(config: &Config, member: Member) -> Factory {
     })
 }
 
-fn replica(member: Member, shard: u32, shards: u32, budget: Budget) -> Factory {
+fn replica(config: &Config, member: Member, shard: u32, shards: u32, budget: Budget) -> Factory {
     let engine = EngineLimits {
         memtable_bytes: budget.memtable,
         cache_bytes: budget.cache,
         ..EngineLimits::default()
     };
-    let limits = Limits { pending_bytes_max: budget.shard_requests, engine, ..Limits::default() };
+    let wan_bytes_per_second =
+        config.wan_bytes_per_second.and_then(|rate| NonZeroU64::new(rate / u64::from(shards)));
+    let limits = Limits {
+        pending_bytes_max: budget.shard_requests,
+        wan_bytes_per_second,
+        engine,
+        ..Limits::default()
+    };
     Arc::new(move |generation| {
         // A new instance ID for every start and restart ensures that no dot is minted twice.
         let instance_id = InstanceId(random_u64());

@@ -98,6 +98,7 @@ impl PeerTracker {
                 tracing::info!(%version, "all members support this protocol version; older releases can no longer open the data directory");
             }
             Fact::TablesChanged { .. }
+            | Fact::BacklogArriving(_)
             | Fact::RootsChanged { .. }
             | Fact::HintsChanged { .. }
             | Fact::LossAccepted(_)

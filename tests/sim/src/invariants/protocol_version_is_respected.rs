@@ -10,7 +10,13 @@ use anser_proto::{Body, Version};
 /// The protocol version that introduced a message.
 fn since(body: &Body) -> Version {
     match body {
-        Body::Synced(SyncReply::PageInTransit | SyncReply::PageCancelled) => Version::THREE,
+        Body::Synced(
+            SyncReply::PageInTransit
+            | SyncReply::PageCancelled
+            | SyncReply::FetchingTree { .. }
+            | SyncReply::TreeFetched { .. }
+            | SyncReply::BacklogArriving,
+        ) => Version::THREE,
         Body::Gossip(Gossip::QueryClock | Gossip::QueryClockReply { .. })
         | Body::Replicated(
             ReplicaReply::DurableAll { .. } | ReplicaReply::Nodes { .. } | ReplicaReply::Range { .. },

@@ -6,6 +6,8 @@ use anser_proto::{Body, Envelope};
 /// Checks a message from a rebuilding replica.
 pub(crate) fn check(sent: &Envelope) -> Result<(), String> {
     match &sent.body {
+        // The rebuild compares the replica's own keys with those of a remote source.
+        Body::Replicated(ReplicaReply::Range { .. }) if sent.to == sent.from => Ok(()),
         Body::Replicated(
             ReplicaReply::Minted { .. }
             | ReplicaReply::State { .. }

@@ -72,6 +72,9 @@ pub(super) fn kind(body: &Body) -> &'static str {
         Body::Synced(SyncReply::Dropped) => "Dropped",
         Body::Synced(SyncReply::PageInTransit) => "PageInTransit",
         Body::Synced(SyncReply::PageCancelled) => "PageCancelled",
+        Body::Synced(SyncReply::FetchingTree { .. }) => "FetchingTree",
+        Body::Synced(SyncReply::TreeFetched { .. }) => "TreeFetched",
+        Body::Synced(SyncReply::BacklogArriving) => "BacklogArriving",
         Body::Synced(SyncReply::Fenced { .. }) => "Fenced",
         Body::Synced(SyncReply::TombstonesReplicated { .. }) => "TombstonesReplicated",
         Body::Synced(SyncReply::TombstonesPurged { .. }) => "TombstonesPurged",
@@ -156,6 +159,9 @@ impl Names {
                 ReplicaReply::Minted { .. } | ReplicaReply::Durable | ReplicaReply::InMemory,
             )
             | Body::Synced(SyncReply::Dropped | SyncReply::PageInTransit | SyncReply::PageCancelled)
+            | Body::Synced(
+                SyncReply::FetchingTree { .. } | SyncReply::TreeFetched { .. } | SyncReply::BacklogArriving,
+            )
             | Body::Client(
                 ClientRequest::DescribeRing
                 | ClientRequest::DescribeCluster
@@ -392,6 +398,7 @@ pub(super) fn fact(fact: &Fact) -> Option<String> {
         | Fact::RootsChanged { .. }
         | Fact::HintsChanged { .. }
         | Fact::TombstoneGcBlocked(_)
+        | Fact::BacklogArriving(_)
         | Fact::LossAccepted(_)
         | Fact::LogGrown { .. }
         | Fact::PeerSeen { .. } => None,

@@ -314,6 +314,7 @@ impl World {
             | Fact::RootsChanged { .. }
             | Fact::HintsChanged { .. }
             | Fact::TombstoneGcBlocked(_)
+            | Fact::BacklogArriving(_)
             | Fact::LossAccepted(_)
             | Fact::DiskSpaceChanged(_)
             | Fact::LogGrown { .. }

@@ -64,6 +64,9 @@ pub(super) fn name(body: &Body) -> String {
         Body::Synced(SyncReply::Dropped) => "synced dropped".into(),
         Body::Synced(SyncReply::PageInTransit) => "synced page in transit".into(),
         Body::Synced(SyncReply::PageCancelled) => "synced page cancelled".into(),
+        Body::Synced(SyncReply::FetchingTree { .. }) => "synced fetching tree".into(),
+        Body::Synced(SyncReply::TreeFetched { .. }) => "synced tree fetched".into(),
+        Body::Synced(SyncReply::BacklogArriving) => "synced backlog arriving".into(),
     }
 }
 

@@ -177,6 +177,9 @@ fn sync() -> Vec<Body> {
         Body::Synced(SyncReply::Dropped),
         Body::Synced(SyncReply::PageInTransit),
         Body::Synced(SyncReply::PageCancelled),
+        Body::Synced(SyncReply::FetchingTree { tree }),
+        Body::Synced(SyncReply::TreeFetched { tree, by: NodeId([7; 16]) }),
+        Body::Synced(SyncReply::BacklogArriving),
     ]
 }
 

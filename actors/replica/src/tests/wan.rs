@@ -1,0 +1,86 @@
+//! Transfers between two data centres: nodes 1 to 3, which include this one, and nodes 4 to 6.
+
+use super::rebuild::{page, replacement_config};
+use super::repair::{range, request_repair_from};
+use super::*;
+use core::num::NonZeroU64;
+
+fn in_two_dcs(config: ReplicaConfig, version: Version) -> Bench {
+    let mut bench = Bench::cold(config, FakeDisk::default());
+    bench.ring = Arc::new(ring_in(&["dc1", "dc1", "dc1", "dc2", "dc2", "dc2"]));
+    bench.step(Event::Fact(Fact::ClusterProtocol(version)));
+    bench.adopt_ring();
+    bench.timeout();
+    bench.recover();
+    bench
+}
+
+/// Rebuilds the shard from peers that all hold key "k". Returns the nodes that sent it, in order.
+fn senders_of_a_rebuilt_key(version: Version) -> Vec<u8> {
+    let mut bench = in_two_dcs(replacement_config(1), version);
+    let (slot, entry) = (u32::from(bench.place(&key("k")).partition.0), bench.entry("k", &foreign(1, "v")));
+    let (mut senders, mut sources) = (Vec::new(), Vec::new());
+    for _ in 0..100 {
+        bench.pass_ms(1);
+        bench.run_until_idle();
+        for request in bench.asked() {
+            let entries = Vec::from_iter((request.to.slot == slot).then(|| entry.clone()));
+            sources.extend(entries.iter().map(|_| request.to.node));
+            let reply = match &request.body {
+                Body::Replicate(ReplicaRequest::ReadPage { .. }) => page(entries, false),
+                Body::Replicate(ReplicaRequest::ReadRange { except, .. }) if except.is_empty() => {
+                    range(entries, None)
+                }
+                Body::Replicate(ReplicaRequest::ReadRange { .. }) => range(Vec::new(), None),
+                other => panic!("{other:?}"),
+            };
+            senders.extend((reply.payload_bytes() > 0).then_some(request.to.node.0[0]));
+            bench.answer(&request, reply);
+        }
+    }
+    assert_eq!((sources.len(), bench.summary.joining.len()), (5, 0), "every replica is read");
+    senders
+}
+
+#[test]
+fn a_rebuild_reads_remote_replicas_without_fetching_keys_that_local_ones_had() {
+    assert!(matches!(senders_of_a_rebuilt_key(Version::TWO)[..], [2, 3] | [3, 2]));
+    assert_eq!(senders_of_a_rebuilt_key(Version::ONE).len(), 5, "protocol 1 has only full reads");
+}
+
+#[test]
+fn a_lost_replica_lists_its_keys_only_to_itself() {
+    let mut bench = in_two_dcs(replacement_config(1), Version::TWO);
+    let range =
+        anser_proto::sync::KeyRange { keyspace: KEYSPACE, from: 0, to: u32::MAX, after: None, until: None };
+    let KeyLocation { partition, gc_generation, .. } = bench.place(&key("k"));
+    let request = ReplicaRequest::ReadRange { partition, gc_generation, range, except: Vec::new() };
+    let (seq, answers) = bench.ask(Header { from: 4, role: Role::Replica, ..Header::default() }, request);
+    assert_eq!(answers, [(seq, refused(Refusal::NotServing))]);
+}
+
+#[test]
+fn a_tree_is_fetched_from_one_remote_source_at_a_time() {
+    let mut bench = in_two_dcs(config(1), Version::TWO);
+    assert_eq!(request_repair_from(&mut bench, "k", 1, 4), []);
+    assert_eq!(request_repair_from(&mut bench, "k", 1, 5), [(99, refused(Refusal::Busy))]);
+    assert_eq!(request_repair_from(&mut bench, "k", 1, 2), []);
+}
+
+#[test]
+fn the_wan_cap_delays_the_next_page_from_a_remote_source_only() {
+    for (source, is_delayed) in [(4, true), (2, false)] {
+        let limits = Limits { wan_bytes_per_second: NonZeroU64::new(100_000), ..Limits::default() };
+        let mut bench = in_two_dcs(ReplicaConfig { limits, ..config(1) }, Version::TWO);
+        request_repair_from(&mut bench, "k", 1, source);
+        bench.run_until_idle();
+        let request = bench.asked().remove(0);
+        let entry = bench.entry("k", &foreign(1, &"v".repeat(50_000)));
+        bench.answer(&request, range(vec![entry], Some(key("k"))));
+        bench.run_until_idle();
+        bench.pass_ms(490);
+        assert_eq!(bench.asked().is_empty(), is_delayed);
+        bench.pass_ms(20);
+        assert_eq!(bench.asked().len(), usize::from(is_delayed));
+    }
+}
