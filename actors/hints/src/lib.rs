@@ -22,11 +22,11 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{Count, Event, Fact, HintedTrees, Machine, Now, Outbox, Peers};
 use anser_model::merkle::TreeId;
-use anser_model::ring::Record;
+use anser_model::ring::{DcName, Record};
 use anser_model::{NodeId, RingVersion, backoff};
 use anser_proto::gossip::PeerState;
 use anser_proto::sync::{DROPS_MAX, SyncReply, SyncRequest, TreeName};
-use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
+use anser_proto::{Address, Body, Capability, Envelope, OpId, Refusal, Role, Tick, Version};
 use handoff::Handoff;
 
 /// Most concurrent handoffs, so that they do not crowd out client requests.
@@ -135,11 +135,18 @@ impl HintStore {
         match pending {
             Pending::CatchUp { tree, replica, mark } if replica == from.node => {
                 self.pending.remove(&op.seq);
-                if let Body::Synced(SyncReply::TreeRepaired { keys, .. }) = body {
+                if let Body::Synced(SyncReply::TreeRepaired { keys, bytes }) = body {
                     if let Some(handoff) = self.handoffs.get_mut(&tree) {
                         handoff.read_by(replica, mark);
+                        if handoff.end_turn(now.tick, replica, keys, bytes) {
+                            self.announce_fetch(now, tree, replica, out);
+                        }
                     }
                     out.count(Count::HintsDelivered { keys });
+                } else if body != Body::Refused(Refusal::Busy)
+                    && let Some(handoff) = self.handoffs.get_mut(&tree)
+                {
+                    handoff.end_turn(now.tick, replica, 0, 0);
                 }
             }
             Pending::Drop if from.node == self.me => {
@@ -148,6 +155,31 @@ impl HintStore {
             Pending::CatchUp { .. } | Pending::Drop => {}
         }
         self.advance(now, out);
+    }
+
+    /// Has the other replicas in the data centre of `by` repair a tree from it.
+    fn announce_fetch(&self, now: Now, tree: TreeId, by: NodeId, out: &mut Outbox) {
+        if !self.protocol.supports(Capability::WanTransfers) {
+            return;
+        }
+        let is_neighbour = |node: &NodeId| *node != by && self.remote_dc(node) == self.remote_dc(&by);
+        for node in self.replicas(tree).into_iter().filter(is_neighbour) {
+            out.send(Envelope {
+                from: Address { node: self.me, role: Role::Hints, slot: 0 },
+                to: Address { node, role: Role::Syncer, slot: 0 },
+                op: OpId { generation: self.generation, seq: 0 },
+                step: self.step(),
+                deadline: now.tick.plus_ms(HANDOFF_MS),
+                body: Body::Synced(SyncReply::TreeFetched { tree: name_of(tree), by }),
+            });
+        }
+    }
+
+    /// The data centre of a member, unless it is this node's.
+    fn remote_dc(&self, node: &NodeId) -> Option<&DcName> {
+        let record = self.record.as_ref()?;
+        let dc = &record.entry(node)?.dc;
+        (*dc != record.entry(&self.me)?.dc).then_some(dc)
     }
 
     fn step(&self) -> RingVersion {
@@ -166,7 +198,7 @@ impl HintStore {
         if self.queue.is_empty() && self.next_pass <= now.tick {
             self.next_pass = now.tick.plus_ms(PASS_INTERVAL_MS);
             self.drop_delivered(now, out);
-            self.queue = self.undelivered();
+            self.queue = self.undelivered(now);
             self.report_pending(out);
         }
         while self.pending.len() < ACTIVE_MAX
@@ -176,20 +208,32 @@ impl HintStore {
         }
     }
 
-    /// The handoffs to live replicas that are needed and not in flight.
-    fn undelivered(&self) -> Vec<(TreeId, NodeId)> {
+    /// The handoffs to live replicas that are needed and not in flight; at most one per hint and remote
+    /// data centre.
+    fn undelivered(&mut self, now: Now) -> Vec<(TreeId, NodeId)> {
         let reads = |(pending, _): &(Pending, Tick)| match pending {
             Pending::CatchUp { tree, replica, .. } => Some((*tree, *replica)),
             Pending::Drop => None,
         };
         let reading: BTreeSet<(TreeId, NodeId)> = self.pending.values().filter_map(reads).collect();
-        let lacks = |(tree, handoff): (&TreeId, &Handoff)| {
+        let mut needed = Vec::new();
+        let mut remote: BTreeMap<(TreeId, DcName), Vec<NodeId>> = BTreeMap::new();
+        for (tree, handoff) in &self.handoffs {
             let replicas = self.replicas(*tree).into_iter();
-            let lacking = replicas.filter(|node| self.alive.contains(node) && !handoff.is_read_by(node));
-            let lacking = lacking.map(|node| (*tree, node)).filter(|pair| !reading.contains(pair));
-            lacking.collect::<Vec<_>>()
-        };
-        self.handoffs.iter().flat_map(lacks).collect()
+            for node in replicas.filter(|node| self.alive.contains(node) && !handoff.is_read_by(node)) {
+                match self.remote_dc(&node) {
+                    Some(dc) => remote.entry((*tree, dc.clone())).or_default().push(node),
+                    None => needed.push((*tree, node)),
+                }
+            }
+        }
+        for ((tree, dc), lacking) in remote {
+            let handoff = self.handoffs.get_mut(&tree);
+            let turn = handoff.and_then(|handoff| handoff.take_turn(now.tick, tree.partition, &dc, &lacking));
+            needed.extend(turn.map(|node| (tree, node)));
+        }
+        needed.retain(|pair| !reading.contains(pair));
+        needed
     }
 
     fn hand_off(&mut self, now: Now, tree: TreeId, replica: NodeId, out: &mut Outbox) {

@@ -1,4 +1,4 @@
-//! Single-step tests of hinted handoff, on a ring of four members with three replicas.
+//! Single-step tests of hinted handoff, on a ring with four members and three replicas in this data centre.
 
 use super::*;
 use anser_machine::{Effect, Lsn, PeerView};
@@ -13,11 +13,12 @@ fn at(ms: u64) -> Now {
     Now { tick: Tick(1 + ms * 1000), wall_ms: ms }
 }
 
-fn ring() -> Arc<Record> {
+/// Nodes 1 to 4, and any further ones in a second data centre.
+fn ring(nodes: u8) -> Arc<Record> {
     let entry = |n: u8| RosterEntry {
         member: Member { node: node(n), folder: DirectoryId([n; 16]) },
         name: NodeName::new(format!("n{n}")).unwrap(),
-        dc: DcName::new("dc1").unwrap(),
+        dc: DcName::new(if n <= 4 { "dc1" } else { "dc2" }).unwrap(),
         zone: ZoneName::new("z").unwrap(),
         weight: Weight::default(),
         state: MemberState::Serving,
@@ -25,7 +26,7 @@ fn ring() -> Arc<Record> {
     let founding = ClusterSpec {
         cluster: ClusterId([7; 16]),
         cluster_name: "test".into(),
-        roster: (1..=4).map(entry).collect(),
+        roster: (1..=nodes).map(entry).collect(),
         partitions: 8,
         seed: 1,
         mac_key: [0; 32],
@@ -43,7 +44,10 @@ struct Rig {
 impl Rig {
     /// Node 1 holds a hint for the other three, last changed at log position 5. All of them are down.
     fn new() -> Rig {
-        let ring = ring();
+        Rig::with(ring(4), Version::TWO)
+    }
+
+    fn with(ring: Arc<Record>, version: Version) -> Rig {
         let held = |partition: &u16| {
             let mut replicas = ring.placement.replicas(&ring.keyspaces[0].replicas, PartitionId(*partition));
             replicas.all(|member| member.node != node(1))
@@ -51,7 +55,7 @@ impl Rig {
         let partition = PartitionId((0..8).find(held).unwrap());
         let tree = TreeId { partition, keyspace: KeyspaceId(1) };
         let mut rig = Rig { store: HintStore::new(node(1), 3), ms: 0, tree, counts: Vec::new() };
-        assert_eq!(rig.step(Some(Event::Fact(Fact::ClusterProtocol(Version::TWO)))), []);
+        assert_eq!(rig.step(Some(Event::Fact(Fact::ClusterProtocol(version)))), []);
         assert_eq!(rig.step(Some(Event::Fact(Fact::RingAdopted(ring.clone())))), []);
         assert_eq!(rig.holds(Some(5)), []);
         rig
@@ -97,7 +101,7 @@ impl Rig {
             let state = if alive.contains(&n) { PeerState::Alive } else { PeerState::Dead };
             (node(n), PeerView { address: "127.0.0.1:1".parse().unwrap(), state, incarnation: 1 })
         };
-        self.step(Some(Event::Fact(Fact::PeersChanged(Arc::new((2..=4).map(view).collect())))))
+        self.step(Some(Event::Fact(Fact::PeersChanged(Arc::new((2..=7).map(view).collect())))))
     }
 
     fn answer(&mut self, asked: &Envelope, body: Body) -> Vec<Envelope> {
@@ -164,4 +168,36 @@ fn dead_or_silent_replica_does_not_block_other_handoffs() {
     assert_eq!(rig.alive(&[2, 3]), []);
     assert_eq!(rig.pass(600), [], "the handoffs have not timed out yet");
     assert_eq!(recipients(&rig.pass(HANDOFF_MS)), [2, 3]);
+}
+
+#[test]
+fn hint_crosses_the_wan_to_one_replica_before_the_others_confirm_it() {
+    for (version, notices) in [(Version::THREE, 2), (Version::TWO, 0)] {
+        let mut rig = Rig::with(ring(7), version);
+        let [first] = <[Envelope; 1]>::try_from(rig.alive(&[5, 6, 7])).unwrap();
+        let fetched = Body::Synced(SyncReply::TreeFetched { tree: name_of(rig.tree), by: first.to.node });
+        let sent = rig.all_read(std::slice::from_ref(&first));
+        assert_eq!(sent.iter().map(|sent| &sent.body).collect::<Vec<_>>(), vec![&fetched; notices]);
+        assert_eq!(rig.pass(1_900), [], "the keys spread within the data centre");
+        let mut asked = vec![first];
+        for _ in 0..2 {
+            let [next] = <[Envelope; 1]>::try_from(rig.pass(600)).unwrap();
+            assert_eq!(rig.answer(&next, Body::Synced(SyncReply::TreeRepaired { keys: 0, bytes: 0 })), []);
+            asked.push(next);
+        }
+        assert_eq!(recipients(&asked), [5, 6, 7]);
+    }
+}
+
+#[test]
+fn remote_replica_keeps_its_turn_while_it_is_slow_but_not_for_ever() {
+    let mut rig = Rig::with(ring(7), Version::THREE);
+    let first = rig.alive(&[5, 6, 7]);
+    let again = rig.pass(HANDOFF_MS);
+    assert_eq!(rig.answer(&again[0], Body::Refused(Refusal::Busy)), []);
+    assert_eq!([recipients(&again), recipients(&rig.pass(600))], [recipients(&first), recipients(&first)]);
+    let second = rig.pass(120_000);
+    assert_eq!(rig.answer(&second[0], Body::Refused(Refusal::NotServing)), []);
+    let third = rig.pass(600);
+    assert_eq!(recipients(&[first, second, third].concat()), [5, 6, 7]);
 }

@@ -4,6 +4,9 @@
 //! Repair is pull-based, so two replicas converge once each has repaired from the other. A tree is repaired
 //! only after it has differed in two comparisons, because writes in flight cause transient differences.
 //!
+//! Repairs from another data centre come second to local ones, are paced by a [`window`], and are shared
+//! among the local replicas by [`wan`].
+//!
 //! Invariant (I-20): once faults stop, the roots of all replicas become equal in bounded time.
 //! Deliberately absent: key states, and the levels of a tree below its root. The replica actors handle both.
 //!
@@ -11,6 +14,8 @@
 
 mod lag;
 mod peer;
+mod wan;
+mod window;
 
 use crate::context::{Context, Sender, syncer_of};
 use alloc::collections::BTreeMap;
@@ -19,28 +24,36 @@ use alloc::vec::Vec;
 use anser_machine::{Count, Outbox, Peers, TreeRoots};
 use anser_model::merkle::TreeId;
 use anser_model::ring::Record;
-use anser_model::{KeyspaceId, KeyspaceName, NodeId};
+use anser_model::{KeyspaceId, KeyspaceName, NodeId, PartitionId};
 use anser_proto::client::{Failure, Outcome, RepairReply};
 use anser_proto::gossip::PeerState;
 use anser_proto::sync::{SyncReply, SyncRequest, TreeName};
-use anser_proto::{Body, Refusal, Tick};
+use anser_proto::{Body, Capability, Refusal, Tick, Version};
 use peer::Peer;
+use wan::Wan;
 
 /// Interval between reports of the replication lag.
 const LAG_REPORT_MS: u64 = 2_000;
 /// The timeout of one repair. The keys that it has merged by then are kept.
 const REPAIR_TIMEOUT_MS: u64 = 60_000;
-/// The most concurrent repairs. The limit leaves capacity for client requests.
+/// The same across data centres. One page may take minutes, and is claimed only while its repair runs.
+const WAN_REPAIR_TIMEOUT_MS: u64 = 600_000;
+/// The most concurrent repairs within the data centre. The limit leaves capacity for client requests.
 const REPAIRS_MAX: usize = 4;
-/// The pause after a repair that fetched nothing. Under heavy writes, trees differ constantly, and few of the
+/// The most concurrent repairs from other data centres. They mostly wait for the link.
+const WAN_REPAIRS_MAX: usize = 16;
+/// The pause after a local repair that fetched nothing. Under heavy writes, trees differ constantly, and few of the
 /// differences need repair.
 const FRUITLESS_PAUSE_MS: u64 = 50;
+/// The multiplier of Fibonacci hashing for 16 bits.
+const GOLDEN_RATIO: u16 = 40_503;
 
 /// A repair in progress.
 #[derive(Clone, Copy, Debug)]
 struct Repair {
     tree: TreeId,
     source: NodeId,
+    is_remote: bool,
     deadline: Tick,
 }
 
@@ -60,6 +73,7 @@ pub(crate) struct AntiEntropy {
     /// Keyed by the sequence number of the request.
     repairs: BTreeMap<u64, Repair>,
     repair_not_before: Tick,
+    wan: Wan,
     next_lag_report: Tick,
     totals: BTreeMap<KeyspaceId, Totals>,
 }
@@ -76,9 +90,66 @@ impl AntiEntropy {
             peer.set_alive(now, view.state == PeerState::Alive);
         }
         self.peers.retain(|node, _| peers.contains_key(node));
-        // Frees the slots of repairs whose source is down.
-        let is_down = |node| peers.get(&node).is_none_or(|view| view.state != PeerState::Alive);
-        self.abort_repairs(now, |repair| is_down(repair.source));
+        // Frees the slots of repairs whose source is down. A saturated link can make a remote source suspect
+        // while its page is still in transit.
+        let is_down = |repair: &Repair| match peers.get(&repair.source).map(|view| view.state) {
+            Some(PeerState::Alive) => false,
+            Some(PeerState::Suspect) => !repair.is_remote,
+            Some(PeerState::Dead) | None => true,
+        };
+        self.abort_repairs(now, is_down);
+    }
+
+    /// Determines which peers are in other data centres. Called when the peers or the ring change.
+    pub fn locate_peers(&mut self, cx: &Context) {
+        let Some(record) = &cx.local.record else { return };
+        let Some(me) = record.entry(&cx.local.id) else { return };
+        for (node, peer) in &mut self.peers {
+            if record.entry(node).is_some_and(|entry| entry.dc != me.dc) {
+                // Each pair of nodes samples the trees from another start, so that together they cover all
+                // of them sooner.
+                let ([own, ..], [_, other, ..]) = (cx.local.id.0, node.0);
+                let mixed = u32::from(u16::from_be_bytes([own, other]).wrapping_mul(GOLDEN_RATIO));
+                let start = u16::try_from((mixed * u32::from(record.partitions)) >> u16::BITS).unwrap_or(0);
+                peer.set_remote(TreeId { partition: PartitionId(start), keyspace: KeyspaceId(0) });
+            }
+        }
+    }
+
+    pub fn on_cluster_protocol(&mut self, version: Version) {
+        self.wan.sends_notices = version.supports(Capability::WanTransfers);
+    }
+
+    /// Replicated writes from another data centre started or stopped to arrive late at this node.
+    pub fn on_backlog_arriving(&mut self, now: Tick, is_arriving: bool) {
+        self.wan.set_receiving_backlog(now, is_arriving);
+    }
+
+    /// Handles a notice from another node. Ignores those about trees that this node does not serve.
+    pub fn on_notice(&mut self, cx: &Context, from: NodeId, notice: &SyncReply) {
+        let is_shared = |tree: TreeId, neighbour: &NodeId| {
+            self.roots.values().any(|roots| roots.contains_key(&tree))
+                && wan::local_replicas(cx, tree).contains(neighbour)
+        };
+        if let SyncReply::FetchingTree { tree } = notice
+            && is_shared(id_of(*tree), &from)
+        {
+            self.wan.on_claim(cx.now, id_of(*tree));
+        } else if let SyncReply::TreeFetched { tree, by } = notice
+            && is_shared(id_of(*tree), by)
+            && let Some(peer) = self.peers.get_mut(by)
+        {
+            peer.queue_fetched(cx.now, id_of(*tree));
+            self.dismiss_remote_differences(id_of(*tree));
+        } else if *notice == SyncReply::BacklogArriving
+            && self.peers.get(&from).is_some_and(|peer| !peer.is_remote())
+        {
+            self.wan.on_backlog(cx.now);
+        }
+    }
+
+    fn dismiss_remote_differences(&mut self, tree: TreeId) {
+        self.peers.values_mut().filter(|peer| peer.is_remote()).for_each(|peer| peer.dismiss(tree));
     }
 
     pub fn on_roots(&mut self, now: Tick, shard: u32, roots: Arc<TreeRoots>) {
@@ -106,23 +177,50 @@ impl AntiEntropy {
             for tree in peer.batch() {
                 self.totals.entry(tree.keyspace).or_default().trees_compared += 1;
             }
-            if peer.on_compared(cx.now, trees.into_iter().map(id_of).collect()) {
+            let (is_remote, has_differences) = (peer.is_remote(), !trees.is_empty());
+            let compared = peer.on_compared(cx.now, trees.into_iter().map(id_of).collect());
+            if compared.is_round_complete {
                 cx.out.count(Count::ReplicasCompared { with: node });
+            }
+            if is_remote && has_differences {
+                self.prefer_local_sources(cx, &compared.queued);
             }
         } else if let SyncReply::TreeRepaired { keys, bytes } = reply
             && node == cx.local.id
-            && let Some(Repair { tree, source, .. }) = self.repairs.remove(&seq)
+            && let Some(repair) = self.repairs.remove(&seq)
         {
-            if let Some(peer) = self.peers.get_mut(&source) {
-                peer.on_repaired(cx.now, tree, keys > 0);
+            self.on_repaired(cx, repair, keys, bytes);
+        }
+    }
+
+    /// Trees differ from a remote peer's, and those `queued` have done so twice. A local peer may have the
+    /// missing keys, or be about to fetch them.
+    fn prefer_local_sources(&mut self, cx: &Context, queued: &[TreeId]) {
+        for peer in self.peers.values_mut().filter(|peer| !peer.is_remote()) {
+            peer.compare_if_idle(cx.now);
+            queued.iter().for_each(|tree| peer.queue_if_differing(*tree));
+        }
+        for tree in queued {
+            self.wan.await_turn(cx, *tree, |node| self.peers.get(node).is_some_and(Peer::is_alive));
+        }
+    }
+
+    fn on_repaired(&mut self, cx: &mut Context, repair: Repair, keys: u64, bytes: u64) {
+        let Repair { tree, source, is_remote, .. } = repair;
+        if let Some(peer) = self.peers.get_mut(&source) {
+            peer.on_repaired(cx.now, tree, keys, bytes);
+        }
+        let totals = self.totals.entry(tree.keyspace).or_default();
+        totals.keys += keys;
+        totals.bytes += bytes;
+        if keys > 0 {
+            cx.out.count(Count::ReplicaRepaired { keys, bytes });
+            self.dismiss_remote_differences(tree);
+            if is_remote {
+                self.wan.announce(cx, tree, &SyncReply::TreeFetched { tree: name_of(tree), by: cx.local.id });
             }
-            let totals = self.totals.entry(tree.keyspace).or_default();
-            totals.keys += keys;
-            totals.bytes += bytes;
-            match keys {
-                0 => self.repair_not_before = cx.now.plus_ms(FRUITLESS_PAUSE_MS),
-                _ => cx.out.count(Count::ReplicaRepaired { keys, bytes }),
-            }
+        } else if !is_remote {
+            self.repair_not_before = cx.now.plus_ms(FRUITLESS_PAUSE_MS);
         }
     }
 
@@ -136,7 +234,7 @@ impl AntiEntropy {
             if let Some(peer) = self.peers.get_mut(&source) {
                 // A busy replica will soon have capacity. Any other refusal is likely to recur.
                 if refusal != Refusal::Busy {
-                    peer.back_off(tree);
+                    peer.on_repair_refused(cx.now, tree);
                 }
                 peer.on_repair_failed(cx.now, tree);
             }
@@ -165,10 +263,9 @@ impl AntiEntropy {
             if begin {
                 peer.start_manual_repair(cx.now);
             }
-            let is_running = |repair: &Repair| repair.source == *node && is_selected(repair.tree.keyspace);
             if !peer.is_alive() {
                 reply.away.push(*node);
-            } else if !peer.is_repaired(is_selected) || self.repairs.values().any(is_running) {
+            } else if !peer.is_repaired(is_selected) {
                 reply.left.push(*node);
             }
         }
@@ -197,22 +294,36 @@ impl AntiEntropy {
     }
 
     pub fn start_repairs(&mut self, cx: &mut Context) {
-        while let Some((_, source, tree)) = self.next_repair().filter(|(at, ..)| *at <= cx.now) {
-            if let Some(peer) = self.peers.get_mut(&source) {
-                peer.on_repair_started(cx.now, tree);
-            }
-            let to = cx.local_replica(tree.partition.0.into());
-            let deadline = cx.now.plus_ms(REPAIR_TIMEOUT_MS);
-            let seq = cx.request(to, deadline, SyncRequest::RepairTree { tree: name_of(tree), with: source });
-            self.repairs.insert(seq, Repair { tree, source, deadline });
+        while let Some((_, source, tree)) = self.next_local_repair().filter(|(at, ..)| *at <= cx.now) {
+            self.start_repair(cx, source, tree);
         }
+        let in_flight = self.repairs.values().filter(|repair| repair.is_remote).map(|repair| repair.tree);
+        let neighbours = self.peers.iter().filter(|(_, peer)| peer.is_alive() && !peer.is_remote());
+        self.wan.poll(cx, in_flight, neighbours.map(|(node, _)| *node));
+        while let Some((source, tree)) = self.next_wan_repair(cx.now) {
+            self.wan.claim(cx, tree);
+            self.start_repair(cx, source, tree);
+        }
+    }
+
+    fn start_repair(&mut self, cx: &mut Context, source: NodeId, tree: TreeId) {
+        let Some(peer) = self.peers.get_mut(&source) else { return };
+        peer.on_repair_started(cx.now, tree);
+        let is_remote = peer.is_remote();
+        let to = cx.local_replica(tree.partition.0.into());
+        let deadline = cx.now.plus_ms(if is_remote { WAN_REPAIR_TIMEOUT_MS } else { REPAIR_TIMEOUT_MS });
+        let seq = cx.request(to, deadline, SyncRequest::RepairTree { tree: name_of(tree), with: source });
+        self.repairs.insert(seq, Repair { tree, source, is_remote, deadline });
     }
 
     pub fn next_deadline(&self) -> Tick {
         let comparisons = self.peers.values().filter_map(Peer::next_deadline);
         let repairs = self.repairs.values().map(|repair| repair.deadline);
-        let next_start = self.next_repair().map(|(at, ..)| at);
-        comparisons.chain(repairs).chain(next_start).fold(self.next_lag_report, Tick::min)
+        let next_start = self.next_local_repair().map(|(at, ..)| at);
+        let has_wan_repairs = self.repairs.values().any(|repair| repair.is_remote)
+            || self.peers.values().any(|peer| peer.is_remote() && peer.has_any_queued());
+        let timers = comparisons.chain(repairs).chain(next_start).chain(self.wan.next_poll(has_wan_repairs));
+        timers.fold(self.next_lag_report, Tick::min)
     }
 
     pub fn expire_requests(&mut self, now: Tick) {
@@ -230,17 +341,44 @@ impl AntiEntropy {
         }
     }
 
-    /// The start time, source and tree of the next repair, if a slot is free.
-    fn next_repair(&self) -> Option<(Tick, NodeId, TreeId)> {
-        if self.repairs.len() >= REPAIRS_MAX {
+    fn count_repairs(&self, select: impl Fn(&Repair) -> bool) -> usize {
+        self.repairs.values().filter(|repair| select(repair)).count()
+    }
+
+    fn is_being_repaired(&self, tree: &TreeId) -> bool {
+        self.repairs.values().any(|repair| repair.tree == *tree)
+    }
+
+    /// The start time, source and tree of the next repair within the data centre, if a slot is free.
+    fn next_local_repair(&self) -> Option<(Tick, NodeId, TreeId)> {
+        if self.count_repairs(|repair| !repair.is_remote) >= REPAIRS_MAX {
             return None;
         }
-        let busy: Vec<TreeId> = self.repairs.values().map(|repair| repair.tree).collect();
-        let next =
-            |(node, peer): (&NodeId, &Peer)| peer.next_repair(&busy).map(|(at, tree)| (at, *node, tree));
+        let next = |(node, peer): (&NodeId, &Peer)| {
+            peer.next_repair(|tree| !self.is_being_repaired(tree)).map(|(at, tree)| (at, *node, tree))
+        };
         // The peer that has waited longest goes first.
-        let (at, node, tree) = self.peers.iter().filter_map(next).min()?;
+        let (at, node, tree) =
+            self.peers.iter().filter(|(_, peer)| !peer.is_remote()).filter_map(next).min()?;
         Some((at.max(self.repair_not_before), node, tree))
+    }
+
+    /// The source and tree of a repair from another data centre that may start now.
+    fn next_wan_repair(&self, now: Tick) -> Option<(NodeId, TreeId)> {
+        if self.count_repairs(|repair| repair.is_remote) >= WAN_REPAIRS_MAX {
+            return None;
+        }
+        let is_free = |tree: &TreeId| {
+            !self.wan.is_held(now, tree)
+                && !self.is_being_repaired(tree)
+                && !self.peers.values().any(|peer| !peer.is_remote() && peer.has_queued(tree))
+        };
+        let next = |(node, peer): (&NodeId, &Peer)| {
+            let may_start = peer.has_open_window(now, self.count_repairs(|repair| repair.source == *node))
+                && (peer.is_urgent() || !self.wan.awaits_backlog(now));
+            may_start.then(|| peer.next_repair(is_free))?.map(|(at, tree)| (at, *node, tree))
+        };
+        self.peers.iter().filter_map(next).min().map(|(_, node, tree)| (node, tree))
     }
 
     fn abort_repairs(&mut self, now: Tick, select: impl Fn(&Repair) -> bool) {

@@ -4,8 +4,11 @@ use alloc::sync::Arc;
 use anser_machine::{Now, Outbox};
 use anser_model::NodeId;
 use anser_model::ring::Record;
-use anser_proto::sync::SyncRequest;
+use anser_proto::sync::{SyncReply, SyncRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
+
+/// How long a notice may be queued. It would be outdated afterwards.
+const NOTICE_TIMEOUT_MS: u64 = 2_000;
 
 /// The origin of a request, and the address for its reply.
 #[derive(Clone, Copy, Debug)]
@@ -52,6 +55,12 @@ impl<'a> Context<'a> {
         self.local.last_op.seq += 1;
         self.post(to, self.local.last_op, deadline, Body::Sync(request));
         self.local.last_op.seq
+    }
+
+    /// Sends a message that has no reply to another node's syncer.
+    pub fn notify(&mut self, node: NodeId, notice: SyncReply) {
+        let op = OpId { seq: 0, ..self.local.last_op };
+        self.post(syncer_of(node), op, self.now.plus_ms(NOTICE_TIMEOUT_MS), Body::Synced(notice));
     }
 
     pub fn respond(&mut self, to: Sender, body: Body) {

@@ -6,7 +6,7 @@ use crate::tombstone_gc::{GcSchedule, TombstoneGc};
 use anser_machine::{Event, Fact, Machine, Now, Outbox, SpaceLevel};
 use anser_model::{Hlc, NodeId};
 use anser_proto::client::{ClientReply, ClientRequest, Failure, Outcome};
-use anser_proto::sync::SyncRequest;
+use anser_proto::sync::{SyncReply, SyncRequest};
 use anser_proto::{Body, Envelope, OpId, Tick, Version};
 
 /// The settings of a [`Syncer`].
@@ -54,6 +54,11 @@ impl Syncer {
         let is_current = op.generation == self.local.last_op.generation;
         let cx = &mut Context::new(now, &mut self.local, out);
         match body {
+            Body::Synced(
+                notice @ (SyncReply::FetchingTree { .. }
+                | SyncReply::TreeFetched { .. }
+                | SyncReply::BacklogArriving),
+            ) => self.anti_entropy.on_notice(cx, address.node, &notice),
             Body::Synced(reply) if is_current && self.gc.awaits(from) => {
                 self.gc.on_reply(cx, from, Some(&reply));
             }
@@ -104,9 +109,13 @@ impl Machine for Syncer {
         let cx = &mut Context::new(now, &mut self.local, out);
         match event {
             Event::Message(envelope) => self.on_message(now, envelope, out),
-            Event::Fact(Fact::RingAdopted(record)) => self.local.record = Some(record),
+            Event::Fact(Fact::RingAdopted(record)) => {
+                cx.local.record = Some(record);
+                self.anti_entropy.locate_peers(cx);
+            }
             Event::Fact(Fact::PeersChanged(peers)) => {
                 self.anti_entropy.on_peers(now.tick, &peers);
+                self.anti_entropy.locate_peers(cx);
                 self.gc.on_peers(peers);
             }
             Event::Fact(Fact::RootsChanged { shard, roots, tombstones }) => {
@@ -117,7 +126,13 @@ impl Machine for Syncer {
                 self.gc.on_shard(cx, shard, copies.is_unfenced);
             }
             Event::Fact(Fact::PeerProtocol { node, version }) => self.gc.on_handshake(cx, node, version),
-            Event::Fact(Fact::ClusterProtocol(version)) => self.is_supported = version >= Version::TWO,
+            Event::Fact(Fact::ClusterProtocol(version)) => {
+                self.is_supported = version >= Version::TWO;
+                self.anti_entropy.on_cluster_protocol(version);
+            }
+            Event::Fact(Fact::BacklogArriving(is_arriving)) => {
+                self.anti_entropy.on_backlog_arriving(now.tick, is_arriving);
+            }
             Event::Fact(Fact::DiskSpaceChanged(space)) => {
                 self.is_disk_full = space.level != SpaceLevel::Enough
             }

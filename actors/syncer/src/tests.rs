@@ -2,6 +2,7 @@
 
 mod slow_links;
 mod tombstone_gc;
+mod wan;
 
 use crate::anti_entropy::inspect::COMPARE_INTERVAL_MS;
 use crate::anti_entropy::name_of;
@@ -33,10 +34,15 @@ fn ring() -> Arc<Record> {
 }
 
 fn ring_of(partitions: u16) -> Arc<Record> {
-    let entry = |node: NodeId| RosterEntry {
+    ring_with(vec![(ME, "dc1"), (OTHER, "dc1")], partitions)
+}
+
+/// A ring of these nodes, each with its data centre.
+fn ring_with(members: Vec<(NodeId, &str)>, partitions: u16) -> Arc<Record> {
+    let entry = |(node, dc): (NodeId, &str)| RosterEntry {
         member: Member { node, folder: DirectoryId(node.0) },
         name: NodeName::new(format!("n{}", node.0[0])).unwrap(),
-        dc: DcName::new("dc1").unwrap(),
+        dc: DcName::new(dc).unwrap(),
         zone: ZoneName::new("z").unwrap(),
         weight: Weight::default(),
         state: MemberState::Serving,
@@ -44,7 +50,7 @@ fn ring_of(partitions: u16) -> Arc<Record> {
     let founding = ClusterSpec {
         cluster: ClusterId([7; 16]),
         cluster_name: "test".into(),
-        roster: vec![entry(ME), entry(OTHER)],
+        roster: members.into_iter().map(entry).collect(),
         partitions,
         seed: 1,
         mac_key: [0; 32],

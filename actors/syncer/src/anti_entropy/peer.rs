@@ -1,9 +1,12 @@
 //! The anti-entropy state for one peer: the schedule of comparisons, and the trees that differ.
 //!
-//! A *round* compares all trees that both nodes hold, in batches of at most [`ROOTS_MAX`] roots.
+//! A *round* compares all trees that both nodes hold, in batches of at most [`ROOTS_MAX`] roots. While trees
+//! differ, rounds with a local peer follow each other closely. A remote peer gets only one extra round per
+//! interval, which confirms new differences: under writes, the roots alone would load the WAN.
 
 use super::lag::Lag;
 use super::name_of;
+use super::window::Window;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_model::merkle::TreeId;
@@ -24,12 +27,16 @@ const RETURN_THROTTLE_MS: u64 = 30_000;
 const THROTTLED_GAP_MS: u64 = 1_000;
 /// The most rounds that a tree skips after fruitless repairs.
 const SKIPPED_ROUNDS_MAX: u64 = 32;
+/// The same for a remote peer, whose rounds are further apart.
+const REMOTE_SKIPPED_ROUNDS_MAX: u64 = 3;
 /// Timeout of a comparison. It doubles after each miss: the roots of many trees take seconds on a slow link.
 const REPLY_TIMEOUT_MS: u64 = 2_000;
 const REPLY_TIMEOUT_MS_MAX: u64 = 32_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Peer {
+    /// `None` for a peer in this data centre.
+    window: Option<Window>,
     is_alive: bool,
     was_ever_alive: bool,
     throttled_until: Tick,
@@ -50,6 +57,12 @@ pub(super) struct Peer {
     queued: BTreeSet<TreeId>,
     /// Trees whose repair has failed, and has not started again.
     failed: BTreeSet<TreeId>,
+    /// Trees that must be repaired or equal before a manual repair is complete.
+    owed: BTreeSet<TreeId>,
+    is_manual: bool,
+    /// Whether this round has found a new difference, and whether it is the extra round of a remote peer.
+    has_new_differences: bool,
+    is_confirming: bool,
     backoffs: BTreeMap<TreeId, Backoff>,
     /// The tree whose repair began last. Trees take turns, or on a saturated link the first few would starve
     /// the rest.
@@ -69,9 +82,27 @@ struct Backoff {
     rounds_to_skip: u64,
 }
 
+/// The result of one comparison.
+#[derive(Debug)]
+pub(super) struct Compared {
+    pub is_round_complete: bool,
+    /// The trees that have joined the queue.
+    pub queued: Vec<TreeId>,
+}
+
 impl Peer {
     pub fn new(now: Tick) -> Peer {
         Peer { compare_at: now, repair_not_before: now, timeout_ms: REPLY_TIMEOUT_MS, ..Peer::default() }
+    }
+
+    /// Marks the peer as being in another data centre. Its repairs begin after the tree `start`.
+    pub fn set_remote(&mut self, start: TreeId) {
+        self.window.get_or_insert_default();
+        self.last_started.get_or_insert(start);
+    }
+
+    pub fn is_remote(&self) -> bool {
+        self.window.is_some()
     }
 
     /// Updates the peer's liveness. A peer that returns is compared immediately.
@@ -81,7 +112,7 @@ impl Peer {
             self.timeout_ms = REPLY_TIMEOUT_MS;
         } else if !self.is_alive {
             self.compare_now(now);
-            if self.was_ever_alive {
+            if self.was_ever_alive && !self.is_remote() {
                 self.throttled_until = now.plus_ms(RETURN_THROTTLE_MS);
             }
         }
@@ -90,8 +121,15 @@ impl Peer {
     }
 
     pub fn compare_now(&mut self, now: Tick) {
-        self.compare_at = now;
+        (self.compare_at, self.is_confirming) = (now, false);
         self.backoffs.clear();
+    }
+
+    /// Starts a round now, unless rounds already follow each other closely.
+    pub fn compare_if_idle(&mut self, now: Tick) {
+        if self.differing.is_empty() {
+            self.compare_at = self.compare_at.min(now);
+        }
     }
 
     /// Schedules a round for when both sides have published their current roots. Never postpones a round that
@@ -101,15 +139,20 @@ impl Peer {
         (self.throttled_until, self.repair_not_before) = (now, now);
         self.rounds_from = now.plus_ms(RECHECK_MS);
         self.compare_at = self.compare_at.min(self.rounds_from);
-        (self.rounds, self.is_round_counted) = (0, false);
+        (self.rounds, self.is_round_counted, self.is_manual) = (0, false, true);
     }
 
-    /// Whether all differences that the selected keyspaces had at the start of a manual repair are repaired,
-    /// or being repaired. Later differences come from writes in flight.
+    /// Whether all differences that the selected keyspaces had at the start of a manual repair are repaired.
+    /// Later differences come from writes in flight.
     pub fn is_repaired(&self, is_selected: impl Fn(KeyspaceId) -> bool) -> bool {
         let has_none = |trees: &BTreeSet<TreeId>| !trees.iter().any(|tree| is_selected(tree.keyspace));
         let is_compared = self.rounds > 1 || self.rounds == 1 && has_none(&self.differing);
-        is_compared && has_none(&self.queued) && has_none(&self.failed)
+        is_compared && has_none(&self.owed)
+    }
+
+    /// Whether an operator waits for repairs from this peer.
+    pub fn is_urgent(&self) -> bool {
+        self.is_manual && !self.owed.is_empty()
     }
 
     pub fn is_alive(&self) -> bool {
@@ -146,6 +189,7 @@ impl Peer {
             let trees: BTreeSet<TreeId> = shared.iter().map(|(tree, _)| *tree).collect();
             self.differing.retain(|tree| trees.contains(tree));
             self.failed.retain(|tree| trees.contains(tree));
+            self.owed.retain(|tree| trees.contains(tree));
             self.lag.retain(|tree| trees.contains(tree));
         }
         shared.retain(|(tree, _)| Some(*tree) > self.cursor);
@@ -169,26 +213,34 @@ impl Peer {
         self.in_flight.is_some_and(|(sent, _)| sent == seq)
     }
 
-    /// Records which trees of the batch differ. Returns true if the round is complete.
-    pub fn on_compared(&mut self, now: Tick, differing: BTreeSet<TreeId>) -> bool {
+    /// Records which trees of the batch differ.
+    pub fn on_compared(&mut self, now: Tick, differing: BTreeSet<TreeId>) -> Compared {
         if let Some((_, deadline)) = self.in_flight.take() {
             let took_ms = self.timeout_ms.saturating_sub(deadline.since_us(now) / 1000);
             self.timeout_ms = (2 * took_ms).clamp(REPLY_TIMEOUT_MS, REPLY_TIMEOUT_MS_MAX);
         }
+        let mut queued = Vec::new();
         for tree in &self.batch {
             if !differing.contains(tree) {
                 self.differing.remove(tree);
                 self.queued.remove(tree);
                 self.failed.remove(tree);
+                self.owed.remove(tree);
                 self.backoffs.remove(tree);
                 self.lag.repair_done(*tree);
-            } else if !self.differing.insert(*tree) {
+            } else if self.differing.insert(*tree) {
+                self.has_new_differences = true;
+            } else {
                 match self.backoffs.get_mut(tree) {
                     Some(backoff) if backoff.rounds_to_skip > 0 => backoff.rounds_to_skip -= 1,
                     Some(_) | None => {
-                        self.queued.insert(*tree);
+                        queued.extend(self.queued.insert(*tree).then_some(*tree));
                         self.lag.repair_pending(now, *tree);
                     }
+                }
+                let is_unrepaired = self.queued.contains(tree) || self.failed.contains(tree);
+                if is_unrepaired && self.is_round_counted && self.rounds < 2 {
+                    self.owed.insert(*tree);
                 }
             }
         }
@@ -197,7 +249,7 @@ impl Peer {
         } else {
             self.finish_round(now);
         }
-        !self.has_more_batches
+        Compared { is_round_complete: !self.has_more_batches, queued }
     }
 
     /// Schedules the same batch again.
@@ -215,11 +267,48 @@ impl Peer {
         }
     }
 
-    /// The next tree to repair, and its earliest start. Skips the `busy` trees, which are being repaired
-    /// already.
-    pub fn next_repair(&self, busy: &[TreeId]) -> Option<(Tick, TreeId)> {
+    /// Queues a tree that the peer has just fetched from another data centre.
+    pub fn queue_fetched(&mut self, now: Tick, tree: TreeId) {
+        self.queued.insert(tree);
+        self.backoffs.remove(&tree);
+        self.lag.repair_pending(now, tree);
+        self.compare_at = self.compare_at.min(now.plus_ms(RECHECK_MS));
+    }
+
+    /// Queues a tree that has differed only once, because a remote peer has confirmed that it differs.
+    pub fn queue_if_differing(&mut self, tree: TreeId) {
+        if self.differing.contains(&tree) && !self.backoffs.contains_key(&tree) {
+            self.queued.insert(tree);
+        }
+    }
+
+    /// Forgets that a tree differs, because its missing keys came from elsewhere. The next rounds check that.
+    pub fn dismiss(&mut self, tree: TreeId) {
+        // A manual repair verifies every tree against every peer.
+        if !(self.is_manual && (self.rounds < 2 || self.owed.contains(&tree))) {
+            self.differing.remove(&tree);
+            self.queued.remove(&tree);
+            self.lag.repair_done(tree);
+        }
+    }
+
+    pub fn has_queued(&self, tree: &TreeId) -> bool {
+        self.is_alive && self.queued.contains(tree)
+    }
+
+    pub fn has_any_queued(&self) -> bool {
+        self.is_alive && !self.queued.is_empty()
+    }
+
+    /// Whether the peer is remote, and may be the source of another repair while `running` are in flight.
+    pub fn has_open_window(&self, now: Tick, running: usize) -> bool {
+        self.window.as_ref().is_some_and(|window| window.is_open(now, running, self.is_urgent()))
+    }
+
+    /// The next tree to repair among those that are free, and its earliest start.
+    pub fn next_repair(&self, is_free: impl Fn(&TreeId) -> bool) -> Option<(Tick, TreeId)> {
         let later = self.queued.range((self.last_started.map_or(Unbounded, Excluded), Unbounded));
-        let next = later.chain(&self.queued).find(|tree| self.is_alive && !busy.contains(tree));
+        let next = later.chain(&self.queued).find(|tree| self.is_alive && is_free(tree));
         next.map(|tree| (self.repair_not_before, *tree))
     }
 
@@ -236,21 +325,39 @@ impl Peer {
         self.compare_at = self.compare_at.min(now.plus_ms(RECHECK_MS));
     }
 
-    pub fn on_repaired(&mut self, now: Tick, tree: TreeId, fetched_keys: bool) {
+    /// Handles a failure that is likely to recur.
+    pub fn on_repair_refused(&mut self, now: Tick, tree: TreeId) {
+        self.back_off(tree, SKIPPED_ROUNDS_MAX);
+        if let Some(window) = &mut self.window {
+            window.narrow(now, 0);
+        }
+    }
+
+    /// Handles a repair that has read `bytes`, and found `keys` missing.
+    pub fn on_repaired(&mut self, now: Tick, tree: TreeId, keys: u64, bytes: u64) {
         self.lag.repair_done(tree);
-        if fetched_keys {
+        self.owed.remove(&tree);
+        if keys > 0 {
             (self.throttled_until, self.repair_not_before) = (now, now);
             self.backoffs.remove(&tree);
-            self.compare_at = self.compare_at.min(now.plus_ms(RECHECK_MS));
-        } else {
-            self.back_off(tree);
+        }
+        match &mut self.window {
+            None if keys > 0 => self.compare_at = self.compare_at.min(now.plus_ms(RECHECK_MS)),
+            None => self.back_off(tree, SKIPPED_ROUNDS_MAX),
+            Some(window) if keys > 0 => window.widen(),
+            Some(window) => {
+                window.narrow(now, bytes);
+                // The sample stands for the queued trees, which would otherwise count as lag until their turn.
+                self.lag.retain(|tree| !self.queued.contains(tree) || self.failed.contains(tree));
+                self.back_off(tree, REMOTE_SKIPPED_ROUNDS_MAX);
+            }
         }
     }
 
     /// Skips the tree's repair for a number of rounds that doubles each time.
-    pub fn back_off(&mut self, tree: TreeId) {
+    fn back_off(&mut self, tree: TreeId, rounds_max: u64) {
         let state = self.backoffs.entry(tree).or_default();
-        state.rounds_to_skip = backoff(1, SKIPPED_ROUNDS_MAX, state.retries);
+        state.rounds_to_skip = backoff(1, rounds_max, state.retries);
         state.retries = state.retries.saturating_add(1);
     }
 
@@ -258,7 +365,13 @@ impl Peer {
         self.cursor = None;
         self.lag.comparison_done();
         self.rounds = self.rounds.saturating_add(u32::from(self.is_round_counted));
-        let is_equal = self.differing.is_empty() && self.rounds > 0;
-        self.compare_at = now.plus_ms(if is_equal { COMPARE_INTERVAL_MS } else { RECHECK_MS });
+        self.is_confirming = core::mem::take(&mut self.has_new_differences) && !self.is_confirming;
+        let is_pressing = !self.is_remote()
+            || self.is_confirming
+            || self.rounds < 2
+            || self.is_urgent()
+            || !self.failed.is_empty();
+        let is_recheck = self.rounds == 0 || (is_pressing && !self.differing.is_empty());
+        self.compare_at = now.plus_ms(if is_recheck { RECHECK_MS } else { COMPARE_INTERVAL_MS });
     }
 }

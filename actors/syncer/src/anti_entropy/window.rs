@@ -1,0 +1,49 @@
+//! The pace of repairs from one peer in another data centre.
+//!
+//! Under writes, most trees differ at any moment although nothing is missing, and repairing them all would
+//! cost more than replicating the writes. So repairs only sample the differing trees until one finds missing
+//! keys, and then run concurrently for as long as enough of them do.
+
+use anser_proto::Tick;
+
+/// The most concurrent repairs from one peer. Each has one page in flight.
+const REPAIRS_MAX: u8 = 4;
+/// Each repair that fetches keys pays for this many that do not.
+const CREDIT_PER_FETCH: u8 = 8;
+const CREDIT_MAX: u8 = 32;
+/// The shortest and the longest pause between two samples.
+const PAUSE_MS: u64 = 1_500;
+const PAUSE_MS_MAX: u64 = 10_000;
+/// A peer that is behind returns outdated states. Pauses limit those to this rate.
+const WASTED_BYTES_PER_MS: u64 = 32;
+
+#[derive(Debug, Default)]
+pub(super) struct Window {
+    credit: u8,
+    paused_until: Tick,
+}
+
+impl Window {
+    /// Whether another repair may start while `running` are in flight. An `urgent` one is not paced.
+    pub fn is_open(&self, now: Tick, running: usize, is_urgent: bool) -> bool {
+        match is_urgent {
+            true => running < usize::from(REPAIRS_MAX),
+            false => self.paused_until <= now && running < usize::from(self.credit.clamp(1, REPAIRS_MAX)),
+        }
+    }
+
+    /// A repair fetched missing keys.
+    pub fn widen(&mut self) {
+        self.credit = (self.credit + CREDIT_PER_FETCH).min(CREDIT_MAX);
+        self.paused_until = Tick(0);
+    }
+
+    /// A repair failed, or read `wasted_bytes` without finding a missing key.
+    pub fn narrow(&mut self, now: Tick, wasted_bytes: u64) {
+        self.credit = self.credit.saturating_sub(1);
+        if self.credit == 0 {
+            self.paused_until =
+                now.plus_ms((wasted_bytes / WASTED_BYTES_PER_MS).clamp(PAUSE_MS, PAUSE_MS_MAX));
+        }
+    }
+}
