@@ -1,7 +1,7 @@
 //! The state machine of one page of a quorum scan.
 //!
-//! It asks the replicas that a get would ask: one for states, the others for fingerprints. It then fetches the
-//! states that differ, and merges them ([`states`]). A replica that refuses or is late is replaced.
+//! It asks the replicas that a get would ask: one for states, the others for fingerprints. It then fetches
+//! the states that differ, and merges them ([`states`]). A replica that refuses or is late is replaced.
 //!
 //! Invariant: a page is merged from intact replicas that meet the consistency level, all read in one epoch
 //! and one GC generation. Otherwise it fails, so a scan never has a gap.

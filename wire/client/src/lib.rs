@@ -90,6 +90,7 @@ pub mod request;
 mod retry;
 pub mod ring;
 mod routing;
+pub mod scan;
 mod shared;
 mod trace;
 

@@ -151,7 +151,7 @@ impl Shared {
         let started = Instant::now();
         let latency = measure.zip(order.first()).map(|(kind, peer)| peer.latency(kind)).unwrap_or_default();
         let first = body(false);
-        let mut policy = RetryPolicy::new(order.len(), first.payload_bytes()).with_latency(latency);
+        let mut policy = RetryPolicy::new(order.len(), attempt::expected_bytes(&first)).with_latency(latency);
         let mut first = Some(first);
         let mut random = self.random();
         loop {

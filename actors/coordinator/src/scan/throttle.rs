@@ -34,7 +34,8 @@ impl ScanThrottle {
         self.pages.retain(is_in_flight);
     }
 
-    /// The start time of page `op`; `None` if too many pages are in flight, or it would lose half of its time.
+    /// The start time of page `op`; `None` if too many pages are in flight, or it would lose half of its
+    /// time.
     pub fn admit(&mut self, op: OpNumber, is_first: bool, now: Tick, answer_by: Tick) -> Option<Tick> {
         if op != core::mem::replace(&mut self.last, op) + 1 {
             self.yields_until = now.plus_us(YIELD_US);

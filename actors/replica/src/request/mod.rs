@@ -2,8 +2,8 @@
 //!
 //! A request for a key passes [`admission`], has its key looked up (waiting in [`fetches`] if a block must be
 //! read), and is executed by [`operation`]. Other replicas also read pages of keys ([`scans`]) and Merkle
-//! tree nodes ([`merkle_nodes`]), and quorum scans list keys ([`listing`]). Writes accepted as a fallback node
-//! are tracked in [`hints`].
+//! tree nodes ([`merkle_nodes`]), and quorum scans list keys ([`listing`]). Writes accepted as a fallback
+//! node are tracked in [`hints`].
 
 mod admission;
 mod fetches;

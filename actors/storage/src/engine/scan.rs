@@ -99,8 +99,8 @@ impl Scan {
         Scan { from, to, entries_max: entries_max.max(1), bytes_max, ..Scan::default() }
     }
 
-    /// Keeps keys with the same hash position on one page, even beyond the page's limits. Each page then starts
-    /// at the position after the previous one. The scan's range must lie within one keyspace.
+    /// Keeps keys with the same hash position on one page, even beyond the page's limits. Each page then
+    /// starts at the position after the previous one. The scan's range must lie within one keyspace.
     #[must_use]
     pub fn with_whole_positions(self) -> Scan {
         Scan { has_whole_positions: true, ..self }

@@ -110,7 +110,7 @@ pub(crate) async fn commit(shared: &Shared, change: Change) -> Result<RingVersio
 }
 
 /// The reachable members that run a protocol version before `required`.
-async fn older_than(shared: &Shared, required: Version) -> Vec<NodeId> {
+pub(crate) async fn older_than(shared: &Shared, required: Version) -> Vec<NodeId> {
     let mut old = Vec::new();
     for peer in &shared.view().peers {
         if peer.version(&shared.endpoint).await.is_some_and(|version| version < required) {

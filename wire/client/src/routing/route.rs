@@ -11,7 +11,7 @@
 use crate::peer::{OpKind, Peer};
 use crate::routing::rotation::Run;
 use crate::routing::view::View;
-use anser_model::{Key, KeyspaceName, NodeId, RequestId, minter_rank};
+use anser_model::{Key, KeyspaceName, NodeId, PartitionId, RequestId, minter_rank};
 use fastrand::Rng;
 use std::sync::Arc;
 
@@ -64,6 +64,22 @@ pub(crate) fn get_order(
     order_gets(&mut candidates, run);
     let is_trial = random.u32(..TRIAL_ONE_IN) == 0 && promote_slow_candidate(&mut candidates, random);
     (if is_trial { OpKind::Trial } else { OpKind::Read }, peers(view, &candidates))
+}
+
+/// A scan page's candidates, best first. Pages with the same `turn` start at the same replica.
+pub(crate) fn scan_order(
+    view: &View,
+    keyspace: &KeyspaceName,
+    partition: PartitionId,
+    turn: usize,
+) -> Vec<Arc<Peer>> {
+    let record = &view.record;
+    let replica_set =
+        record.keyspace(keyspace).map(|keyspace| record.placement.replicas(&keyspace.replicas, partition));
+    let mut candidates =
+        candidates(view, replica_set.into_iter().flatten().map(|member| member.node), Run(turn));
+    order_gets(&mut candidates, Run(turn));
+    peers(view, &candidates)
 }
 
 /// The candidates for a request that any node can answer.

@@ -1,0 +1,170 @@
+//! A started scan: runs the fetches that its [`Window`] asks for, and returns the keys in order.
+
+use super::UnreadReplica;
+use super::cursor::{Cursor, PARTITION_WIDTH};
+use super::source::Source;
+use super::window::{Fetch, Window};
+use crate::error::{Error, ErrorKind, Result};
+use anser_model::NodeId;
+use anser_proto::scan::{ScanReply, ScannedKey};
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use tokio::task::JoinSet;
+
+/// The memory of a page or key, beyond its payload.
+const OVERHEAD_BYTES: usize = 128;
+
+#[derive(Default)]
+struct Page {
+    /// The offset of the page's partition.
+    base: u64,
+    entries: VecDeque<ScannedKey>,
+    /// The offset at which the next page starts.
+    next: u64,
+    unread: Vec<NodeId>,
+}
+
+/// The state of a started scan. Dropping it cancels its fetches.
+pub(super) struct Reader {
+    source: Arc<Source>,
+    /// The offsets of the scanned part, including those before the initial cursor.
+    part: Range<u64>,
+    window: Window<Page>,
+    fetches: JoinSet<(Fetch, Result<ScanReply>)>,
+    /// The page being returned.
+    page: Page,
+    /// The offset of the last key returned.
+    last: Option<u64>,
+    /// For each unread replica, the number of its partitions, and the last of them.
+    unread: BTreeMap<NodeId, (u32, Option<u64>)>,
+}
+
+impl Reader {
+    /// Starts at `after`, in one of several equal parts of the hash space.
+    pub fn new(source: Source, (index, count): (u32, u32), after: Cursor) -> Result<Reader> {
+        let invalid = |message: String| Error::new(ErrorKind::InvalidInput, message);
+        let part = source.space.part(index, count).ok_or_else(|| {
+            invalid(format!("there is no part {index} of {count}; the index must be below the count"))
+        })?;
+        let start = if after == Cursor::START { Some(part.start) } else { source.space.offset(after) };
+        let start = start.filter(|start| (part.start..=part.end).contains(start)).ok_or_else(|| {
+            invalid(format!(
+                "the cursor {after} is damaged, or belongs to another keyspace, cluster or part; copy it again, or \
+                 scan without a cursor"
+            ))
+        })?;
+        Ok(Reader {
+            source: Arc::new(source),
+            window: Window::new(start..part.end),
+            part,
+            fetches: JoinSet::new(),
+            page: Page { next: start, ..Page::default() },
+            last: None,
+            unread: BTreeMap::new(),
+        })
+    }
+
+    /// The offset before which every key has been returned.
+    fn offset(&self) -> u64 {
+        self.page.entries.front().map_or(self.page.next, |entry| self.page.base + u64::from(entry.position))
+    }
+
+    pub fn cursor(&self) -> Cursor {
+        self.source.space.cursor(self.offset())
+    }
+
+    pub fn is_complete(&self) -> bool {
+        self.offset() == self.part.end
+    }
+
+    /// Whether the next key has the same hash as the last one, so that no cursor can separate them.
+    pub fn is_within_hash(&self) -> bool {
+        self.last == Some(self.offset())
+    }
+
+    pub fn progress(&self) -> f64 {
+        let Range { start, end } = self.part;
+        if self.is_complete() { 1.0 } else { (self.offset() - start) as f64 / (end - start) as f64 }
+    }
+
+    pub fn unread(&self) -> Vec<UnreadReplica> {
+        let replica = |(node, (partitions, _)): (&NodeId, &(u32, _))| UnreadReplica {
+            node: *node,
+            name: self.source.name_of(node),
+            partitions: *partitions,
+        };
+        let mut unread: Vec<UnreadReplica> = self.unread.iter().map(replica).collect();
+        unread.sort_by(|a, b| a.name.cmp(&b.name));
+        unread
+    }
+
+    /// Cancels the fetches and frees the buffered pages.
+    pub fn stop(&mut self) {
+        (self.fetches, self.window) = (JoinSet::new(), Window::new(0..0));
+    }
+
+    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<ScannedKey>>> {
+        let offset = self.offset();
+        if let Some(entry) = self.page.entries.pop_front() {
+            self.last = Some(offset);
+            return Poll::Ready(Some(Ok(entry)));
+        }
+        if self.is_complete() {
+            return Poll::Ready(None);
+        }
+        loop {
+            self.start_fetches();
+            let Poll::Ready(Some(fetched)) = self.fetches.poll_join_next(cx) else { break };
+            let fetched = fetched
+                .map_err(|error| Error::new(ErrorKind::Internal, format!("the scan stopped: {error}")));
+            if let Err(error) = fetched.and_then(|(fetch, reply)| self.on_fetched(&fetch, reply)) {
+                return Poll::Ready(Some(Err(error)));
+            }
+        }
+        if let Some(page) = self.window.pop() {
+            self.enter(page);
+            self.start_fetches();
+            // Yields once per page, so that on a single thread the fetches run while pages are buffered.
+            cx.waker().wake_by_ref();
+        }
+        Poll::Pending
+    }
+
+    fn start_fetches(&mut self) {
+        while let Some(fetch) = self.window.next_fetch() {
+            let source = Arc::clone(&self.source);
+            self.fetches.spawn(async move {
+                let reply = source.page(&fetch).await;
+                (fetch, reply)
+            });
+        }
+    }
+
+    /// Only the failure of the page that the reader needs ends the scan. A prefetch is repeated in its turn.
+    fn on_fetched(&mut self, fetch: &Fetch, reply: Result<ScanReply>) -> Result<()> {
+        let Range { start, end } = fetch.offsets;
+        let base = start - start % PARTITION_WIDTH;
+        let next_of = |reply: &ScanReply| reply.next.map_or(end, |next| base + u64::from(next));
+        match reply {
+            Ok(reply) if next_of(&reply) > start => {
+                let (next, bytes) =
+                    (next_of(&reply), reply.payload_bytes() + OVERHEAD_BYTES * (reply.entries.len() + 1));
+                let page = Page { base, entries: reply.entries.into(), next, unread: reply.unread };
+                self.window.add(fetch, next, page, bytes);
+            }
+            Err(error) if !fetch.is_prefetch => return Err(error),
+            Ok(_) | Err(_) => self.window.hold(fetch),
+        }
+        Ok(())
+    }
+
+    fn enter(&mut self, page: Page) {
+        for node in &page.unread {
+            let (partitions, last) = self.unread.entry(*node).or_default();
+            *partitions += u32::from(last.replace(page.base) != Some(page.base));
+        }
+        self.page = page;
+    }
+}

@@ -1,0 +1,148 @@
+//! A scan's requests to the cluster: the checks before it starts, and each page with its retries.
+
+use super::cursor::{HashSpace, locate};
+use super::window::Fetch;
+use crate::admin::changes::{RingError, older_than, order};
+use crate::client::Client;
+use crate::error::{Error, ErrorKind, Result};
+use crate::monitor;
+use crate::retry::{Attempt, Cause, OpError};
+use crate::routing::route;
+use crate::shared::Shared;
+use anser_model::ring::Record;
+use anser_model::{KeyspaceName, Level, NodeId};
+use anser_proto::client::{ClientRequest, Failure, Outcome};
+use anser_proto::scan::{KeySelection, ScanReply, ScanRequest};
+use anser_proto::{Body, Capability, Role};
+use bytes::Bytes;
+use std::time::{Duration, Instant};
+
+/// How long a scan waits for the members of a starting cluster to learn each other's protocol versions.
+const VERSIONS_WITHIN: Duration = Duration::from_secs(2);
+/// The pause before the nodes are asked again.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The options that apply to every page.
+#[derive(Clone, Debug)]
+pub(super) struct PageOptions {
+    pub prefix: Bytes,
+    pub has_values: bool,
+    pub level: Option<Level>,
+    pub all_reachable: bool,
+    pub timeout: Duration,
+}
+
+/// The source of a scan's pages.
+pub(super) struct Source {
+    client: Client,
+    name: KeyspaceName,
+    options: PageOptions,
+    /// The ring record at the scan's start.
+    record: Record,
+    pub space: HashSpace,
+}
+
+impl Source {
+    /// Looks up the keyspace, and checks that every member supports scans.
+    pub async fn open(client: Client, name: KeyspaceName, options: PageOptions) -> Result<Source> {
+        let record = client.ring().await.map_err(|error| of_ring(error, &name))?.record;
+        let started = Instant::now();
+        loop {
+            let old = old_members(&client.shared).await.map_err(|error| of_ring(error, &name))?;
+            if old.is_empty() {
+                break;
+            }
+            if started.elapsed() >= VERSIONS_WITHIN {
+                let names: Vec<String> = old.iter().map(|node| name_in(&record, node)).collect();
+                let message = format!(
+                    "scans need release 0.3.0 or later on every member; upgrade or start {}",
+                    names.join(", ")
+                );
+                return Err(Error::new(ErrorKind::InvalidInput, message));
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+        let keyspace = record.keyspace(&name).ok_or_else(|| denied(Failure::UnknownKeyspace, &name))?;
+        Ok(Source { space: HashSpace::new(&record, keyspace.id), client, name, options, record })
+    }
+
+    /// The name of a current member, or of one at the scan's start.
+    pub fn name_of(&self, node: &NodeId) -> String {
+        let view = self.client.shared.view();
+        name_in(if view.record.entry(node).is_some() { &view.record } else { &self.record }, node)
+    }
+
+    /// Fetches a page. Unlike a get, it retries an unavailable partition until the timeout, so that a long
+    /// scan survives a restart or a move.
+    pub async fn page(&self, fetch: &Fetch) -> Result<ScanReply> {
+        let (shared, request) = (&self.client.shared, self.request(fetch));
+        let body = |_retry| Body::Client(ClientRequest::Scan(Box::new(request.clone())));
+        let started = Instant::now();
+        loop {
+            // The pages of a segment go to one coordinator, whose replicas have read ahead.
+            let order = route::scan_order(&shared.view(), &self.name, request.keys.partition, fetch.segment);
+            let left = self.options.timeout.saturating_sub(started.elapsed());
+            let error = match shared.execute(&order, Role::Coordinator, &body, left, None).await {
+                Ok(Outcome::Scan(page)) if is_valid(&page, &request.keys) => return Ok(page),
+                Ok(_) => {
+                    return Err(Error::new(
+                        ErrorKind::Internal,
+                        "a node sent an invalid page; this is a bug",
+                    ));
+                }
+                Err(last) => Error::of_read(last, &self.name),
+            };
+            if !error.is_retryable() || started.elapsed() + 2 * PAUSE >= self.options.timeout {
+                return Err(error);
+            }
+            monitor::refresh_soon(shared);
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    fn request(&self, fetch: &Fetch) -> ScanRequest {
+        let PageOptions { prefix, has_values, level, all_reachable, .. } = self.options.clone();
+        let ((partition, first), (_, last)) = (locate(fetch.offsets.start), locate(fetch.offsets.end - 1));
+        let (keyspace, defers_large) = (self.space.keyspace, fetch.is_prefetch);
+        let keys = KeySelection { keyspace, partition, first, last, prefix, has_values, defers_large };
+        ScanRequest { keyspace: self.name.clone(), keys, level, all_reachable }
+    }
+}
+
+/// Whether a page ends within its range, and advances unless it may defer a large value.
+fn is_valid(page: &ScanReply, keys: &KeySelection) -> bool {
+    let has_advanced = |next| next > keys.first || (next == keys.first && keys.defers_large);
+    page.next.is_none_or(|next| has_advanced(next) && next <= keys.last)
+}
+
+/// The members that are not known to support scans, according to the first node that replies.
+async fn old_members(shared: &Shared) -> Result<Vec<NodeId>, RingError> {
+    for peer in order(shared) {
+        let Some(version) = peer.version(&shared.endpoint).await else { continue };
+        if !version.supports(Capability::Scan) {
+            let mut old = older_than(shared, Capability::Scan.since()).await;
+            old.extend(Some(peer.node).filter(|node| !old.contains(node)));
+            return Ok(old);
+        }
+        match shared.send(&peer, Role::Membership, ClientRequest::DescribeDifferences, VERSIONS_WITHIN).await
+        {
+            Attempt::Done(Outcome::Differences(reply)) => return Ok(reply.old),
+            Attempt::Denied(Failure::NotAllowed) => return Err(RingError::NotAllowed),
+            _ => {}
+        }
+    }
+    Err(RingError::Unreachable)
+}
+
+fn name_in(record: &Record, node: &NodeId) -> String {
+    record.entry(node).map_or_else(|| node.to_string(), |entry| entry.name.to_string())
+}
+
+/// A scan needs no operator's certificate, so a denial is reported as for a get.
+fn of_ring(error: RingError, name: &KeyspaceName) -> Error {
+    if error == RingError::NotAllowed { denied(Failure::NotAllowed, name) } else { error.into() }
+}
+
+fn denied(failure: Failure, name: &KeyspaceName) -> Error {
+    Error::of_read(OpError { maybe_applied: false, acked: 0, needed: 0, cause: Cause::Denied(failure) }, name)
+}

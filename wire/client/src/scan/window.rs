@@ -1,0 +1,216 @@
+//! Decides which pages a scan fetches, and buffers them until their turn. Performs no I/O.
+//!
+//! The hash space ahead of the reader is cut into *segments* of a few pages each. The pages of one segment
+//! are fetched in sequence, since each starts where the previous one ended; segments are fetched
+//! concurrently.
+//!
+//! Invariant: pages leave in order, without gap or overlap. Only the page that the reader needs next may hold
+//! a large value or exceed the budget.
+
+use super::cursor::PARTITION_WIDTH;
+use std::collections::VecDeque;
+use std::ops::Range;
+
+/// Most pages in flight. A scan starts with one, and adds one with each page that arrives.
+const FETCHES_MAX: usize = 8;
+/// Most segments.
+const SEGMENTS_MAX: usize = 32;
+/// Prefetching stops while the buffered pages have this size.
+const BUFFER_BYTES_MAX: usize = 16 << 20;
+/// The intended number of pages in a segment. The last one is partly empty.
+const SEGMENT_PAGES: u64 = 4;
+
+/// A page to fetch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Fetch {
+    /// The number of its segment.
+    pub segment: usize,
+    /// The offsets that the page may cover, within one partition.
+    pub offsets: Range<u64>,
+    /// Whether the reader needs another page first.
+    pub is_prefetch: bool,
+}
+
+#[derive(Debug)]
+struct Segment<P> {
+    number: usize,
+    /// The offsets that no fetched page covers yet.
+    left: Range<u64>,
+    /// The fetched pages, with their sizes.
+    pages: VecDeque<(P, usize)>,
+    has_advanced: bool,
+    is_fetching: bool,
+    /// A prefetch failed or met a large value, so the next page waits until the reader needs it.
+    is_held: bool,
+}
+
+/// The pages of type `P` ahead of a reader.
+#[derive(Debug)]
+pub(super) struct Window<P> {
+    segments: VecDeque<Segment<P>>,
+    /// The offsets that belong to no segment yet.
+    left: Range<u64>,
+    /// The width of the next segment.
+    width: u64,
+    fetches_max: usize,
+    buffered_bytes: usize,
+    segments_created: usize,
+}
+
+impl<P> Window<P> {
+    pub fn new(offsets: Range<u64>) -> Window<P> {
+        Window {
+            segments: VecDeque::new(),
+            left: offsets,
+            width: PARTITION_WIDTH,
+            fetches_max: 1,
+            buffered_bytes: 0,
+            segments_created: 0,
+        }
+    }
+
+    /// The next page to fetch now, if any. Its result must be reported to [`Window::add`] or
+    /// [`Window::hold`].
+    pub fn next_fetch(&mut self) -> Option<Fetch> {
+        let in_flight = self.segments.iter().filter(|segment| segment.is_fetching).count();
+        let may_prefetch = in_flight < self.fetches_max && self.buffered_bytes < BUFFER_BYTES_MAX;
+        let is_needed = |at: usize, segment: &Segment<P>| at == 0 && segment.pages.is_empty();
+        let is_due = |(at, segment): (usize, &Segment<P>)| {
+            let may_start = is_needed(at, segment) || (may_prefetch && !segment.is_held);
+            may_start && !segment.is_fetching && !segment.left.is_empty()
+        };
+        let due = self.segments.iter().enumerate().position(is_due);
+        let at = due.or_else(|| may_prefetch.then(|| self.add_segment()).flatten())?;
+        let segment = self.segments.get_mut(at)?;
+        segment.is_fetching = true;
+        Some(Fetch {
+            segment: segment.number,
+            offsets: segment.left.clone(),
+            is_prefetch: !is_needed(at, segment),
+        })
+    }
+
+    /// Appends a segment, and returns its index.
+    fn add_segment(&mut self) -> Option<usize> {
+        if self.left.is_empty() || self.segments.len() >= SEGMENTS_MAX {
+            return None;
+        }
+        let start = self.left.start;
+        let partition_end = (start / PARTITION_WIDTH + 1) * PARTITION_WIDTH;
+        self.left.start = (start + self.width).min(partition_end).min(self.left.end);
+        self.segments_created += 1;
+        self.segments.push_back(Segment {
+            number: self.segments_created,
+            left: start..self.left.start,
+            pages: VecDeque::new(),
+            has_advanced: false,
+            is_fetching: false,
+            is_held: false,
+        });
+        Some(self.segments.len() - 1)
+    }
+
+    /// Buffers a fetched page, which covers the offsets before `next`.
+    pub fn add(&mut self, fetch: &Fetch, next: u64, page: P, bytes: usize) {
+        let is_last = self.segments_created == fetch.segment;
+        let Some(segment) = self.segments.iter_mut().find(|segment| segment.number == fetch.segment) else {
+            return;
+        };
+        if next < fetch.offsets.end {
+            self.width = ((next - fetch.offsets.start) * SEGMENT_PAGES).clamp(1, PARTITION_WIDTH);
+        } else if !segment.has_advanced {
+            self.width = (self.width * 2).min(PARTITION_WIDTH);
+        }
+        segment.left.start = next;
+        if is_last {
+            // The first segment was cut before the density of the keys was known.
+            segment.left.end = segment.left.end.min(next + self.width);
+            self.left.start = segment.left.end;
+        }
+        segment.pages.push_back((page, bytes));
+        (segment.has_advanced, segment.is_fetching, segment.is_held) = (true, false, false);
+        self.buffered_bytes += bytes;
+        self.fetches_max = (self.fetches_max + 1).min(FETCHES_MAX);
+    }
+
+    /// Records a prefetch that yielded no page.
+    pub fn hold(&mut self, fetch: &Fetch) {
+        if let Some(segment) = self.segments.iter_mut().find(|segment| segment.number == fetch.segment) {
+            (segment.is_fetching, segment.is_held) = (false, true);
+        }
+    }
+
+    /// Takes the next page in order, if it has arrived.
+    pub fn pop(&mut self) -> Option<P> {
+        let segment = self.segments.front_mut()?;
+        let (page, bytes) = segment.pages.pop_front()?;
+        self.buffered_bytes -= bytes;
+        if segment.pages.is_empty() && segment.left.is_empty() {
+            self.segments.pop_front();
+        }
+        Some(page)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PAGE_BYTES: usize = 1 << 20;
+
+    /// Reads `offsets` through a window whose fetches complete in random order. `serve` returns the end of a
+    /// page, or `None` for a prefetch without one. Returns the number of fetches and the most in flight.
+    fn read(offsets: Range<u64>, seed: u64, mut serve: impl FnMut(&Fetch) -> Option<u64>) -> (usize, usize) {
+        let (mut window, mut random) = (Window::new(offsets.clone()), fastrand::Rng::with_seed(seed));
+        let (mut in_flight, mut position, mut fetches, mut most) = (Vec::new(), offsets.start, 0, 0);
+        while position < offsets.end {
+            in_flight.extend(std::iter::from_fn(|| window.next_fetch()));
+            most = most.max(in_flight.len());
+            assert!(window.buffered_bytes <= BUFFER_BYTES_MAX + (FETCHES_MAX + 1) * PAGE_BYTES);
+            // The reader is slow, unless there is nothing else to do.
+            if in_flight.is_empty() || random.u8(..4) == 0 {
+                match window.pop() {
+                    Some(Range { start, end }) => assert_eq!(start, std::mem::replace(&mut position, end)),
+                    None => assert!(!in_flight.is_empty(), "the scan is stuck"),
+                }
+                continue;
+            }
+            let fetch: Fetch = in_flight.swap_remove(random.usize(..in_flight.len()));
+            let Range { start, end } = fetch.offsets;
+            assert_eq!(start / PARTITION_WIDTH, (end - 1) / PARTITION_WIDTH);
+            fetches += 1;
+            match serve(&fetch).map(|next| next.min(end)) {
+                Some(next) => window.add(&fetch, next, start..next, PAGE_BYTES),
+                None => window.hold(&fetch),
+            }
+        }
+        assert_eq!((position, window.next_fetch(), in_flight), (offsets.end, None, vec![]));
+        (fetches, most)
+    }
+
+    #[test]
+    fn pages_leave_in_order_within_the_budget_despite_held_prefetches() {
+        for seed in 0..50 {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let (_, most) = read(77..5 * PARTITION_WIDTH - 3, seed, |fetch| {
+                let is_served = !fetch.is_prefetch || random.bool();
+                is_served.then(|| fetch.offsets.start + random.u64(1..PARTITION_WIDTH / 10))
+            });
+            assert!(most <= FETCHES_MAX + 1, "{most}");
+        }
+    }
+
+    #[test]
+    fn one_large_partition_is_fetched_concurrently_without_extra_pages() {
+        let (fetches, most) =
+            read(0..PARTITION_WIDTH, 1, |fetch| Some(fetch.offsets.start + PARTITION_WIDTH / 512));
+        assert!(fetches == 512 && most >= FETCHES_MAX, "{fetches} {most}");
+    }
+
+    #[test]
+    fn segments_widen_again_after_a_very_narrow_page() {
+        let (fetches, _) =
+            read(0..PARTITION_WIDTH, 1, |fetch| Some(if fetch.offsets.start == 0 { 1 } else { u64::MAX }));
+        assert!(fetches < 100, "{fetches}");
+    }
+}
