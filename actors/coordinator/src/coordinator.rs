@@ -9,6 +9,7 @@ use crate::failure::outcome_kind;
 use crate::get::Get;
 use crate::operation::{Cx, Operation, Progress};
 use crate::put::{Minters, Put, ValidatedPut};
+use crate::relay::Relayed;
 use crate::route::Ring;
 use crate::scan::{ScanPage, ScanThrottle};
 use crate::timers::{OpNumber, Timers};
@@ -151,6 +152,10 @@ impl Coordinator {
             (Role::Coordinator, Body::ForwardPut(request)) => {
                 self.put(requester, Minters::Own, *request, now, out)
             }
+            (Role::Coordinator, Body::Relay(relay)) => {
+                let op = self.next_number();
+                Relayed { relay: *relay, epoch: step, deadline }.forward(op, &self.view, now.tick, out);
+            }
             (_, Body::Replicated(ReplicaReply::DurableAll { seqs })) => {
                 for seq in seqs {
                     let durable = Body::Replicated(ReplicaReply::Durable);
@@ -162,7 +167,12 @@ impl Coordinator {
             }
             (
                 _,
-                Body::Client(_) | Body::ForwardPut(_) | Body::Replicate(_) | Body::Admin(_) | Body::Sync(_),
+                Body::Client(_)
+                | Body::ForwardPut(_)
+                | Body::Relay(_)
+                | Body::Replicate(_)
+                | Body::Admin(_)
+                | Body::Sync(_),
             ) => {
                 self.send(requester, Body::Refused(Refusal::NotAllowed), out);
             }

@@ -114,6 +114,7 @@ impl Operation for Get {
             Body::Gossip(_)
             | Body::Replicate(_)
             | Body::ForwardPut(_)
+            | Body::Relay(_)
             | Body::ForwardPutReply(_)
             | Body::Client(_)
             | Body::ClientReply(_)

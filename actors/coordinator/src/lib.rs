@@ -1,7 +1,7 @@
 //! The coordinator: runs puts, gets, deletes and scans against a quorum of replicas.
 //!
 //! [`Coordinator`] is a sans-I/O state machine. Any node's coordinator accepts any request. It implements
-//! consistency levels, sloppy quorums, hedged reads and read repair.
+//! consistency levels, sloppy quorums, hedged reads, read repair and the relay between data centres.
 //!
 //! Invariants:
 //!
@@ -25,6 +25,7 @@ mod latency;
 mod operation;
 mod probes;
 mod put;
+mod relay;
 mod replication;
 mod route;
 mod scan;

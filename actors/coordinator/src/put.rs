@@ -2,10 +2,11 @@
 //!
 //! One replica mints the version ([`mint`]), and the resulting key state is sent to the other replicas. In a
 //! sloppy quorum, fallback nodes substitute for unreachable replicas, and one of them mints if no replica
-//! answers. [`outcome`] decides the outcome.
+//! answers. Other data centres receive the state through [`relays`]. [`outcome`] decides the outcome.
 
 mod mint;
 mod outcome;
+mod relays;
 
 use crate::config::MARGIN_US_MAX;
 use crate::failure::{MintAnswer, classify_forward_failure, classify_mint_refusal};
@@ -23,9 +24,10 @@ use anser_model::state::{Supersedes, Write};
 use anser_model::{GcGeneration, KeyState, KeyspaceId, NodeId, PartitionId, RingVersion};
 use anser_proto::client::{ClientReply, Failure, Outcome, PutRequest};
 use anser_proto::replicate::{KeyLocation, ReadMode, ReplicaReply, ReplicaRequest};
-use anser_proto::{Address, Body, Refusal, Role, Tick};
+use anser_proto::{Address, Body, Capability, Refusal, Role, Tick};
 use bytes::Bytes;
 use mint::{Minting, Next, seen_now};
+use relays::Relays;
 
 /// The nodes that may mint a put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +57,7 @@ pub(crate) struct Put {
     remote_acks: u32,
     /// Set once the local replica has minted.
     replication: Option<Replication>,
+    relays: Relays,
     /// Whether fallback nodes may substitute for replicas.
     is_sloppy: bool,
     fallbacks: Fallbacks,
@@ -93,6 +96,7 @@ impl Put {
             acks: Acks::default(),
             remote_acks: 0,
             replication: None,
+            relays: Relays::default(),
             is_sloppy: served.is_sloppy() && cx.view.supports_hints(),
             fallbacks: Fallbacks::default(),
             fallback_at: None,
@@ -112,7 +116,7 @@ impl Operation for Put {
     fn wakes_at(&self) -> Tick {
         let minting = if self.replication.is_none() { self.minting.wakes_at() } else { None };
         let replication = self.replication.as_ref().and_then(Replication::wakes_at);
-        earlier(earlier(minting, replication), self.fallback_at)
+        earlier(earlier(minting, replication), earlier(self.relays.bypass_at, self.fallback_at))
             .map_or(self.answer_by, |at| at.min(self.answer_by))
     }
 
@@ -124,6 +128,7 @@ impl Operation for Put {
             Body::Gossip(_)
             | Body::Replicate(_)
             | Body::ForwardPut(_)
+            | Body::Relay(_)
             | Body::Client(_)
             | Body::ClientReply(_)
             | Body::Admin(_)
@@ -148,6 +153,9 @@ impl Operation for Put {
         }
         if let Some(gc_generation) = reload {
             self.reload(gc_generation, cx);
+        }
+        if take_due(&mut self.relays.bypass_at, cx.now.tick) {
+            self.bypass_relays(|_, _| true, cx);
         }
         if take_due(&mut self.fallback_at, cx.now.tick) {
             self.awaits_silent = false;
@@ -182,6 +190,7 @@ impl Operation for Put {
         self.attempt = self.attempt.next();
         self.acks.begin_epoch(self.attempt);
         self.fallbacks = Fallbacks::default();
+        self.relays = Relays::default();
         self.is_sloppy = served.is_sloppy() && cx.view.supports_hints();
         self.durability = served.durability;
         self.minting.reroute(self.minters(cx.view), cx.now.tick);
@@ -329,6 +338,7 @@ impl Put {
             return self.on_not_minted(from.node, attempt, answer, cx);
         };
         if from.role != Role::Replica {
+            self.bypass_relays(|_, relay| *relay == from.node, cx);
             return Progress::Wait;
         }
         if from.node == cx.view.config.me && replication.is_reload(attempt) {
@@ -401,15 +411,19 @@ impl Put {
 
     /// Sends the state to every live replica that lacks it, except `minter`. After an epoch change the local
     /// replica must store it first, because a replica that loses the state rebuilds it from there.
-    fn replicate(&self, minter: Option<NodeId>, cx: &mut Cx<'_>) {
+    fn replicate(&mut self, minter: Option<NodeId>, cx: &mut Cx<'_>) {
         if self.replication.as_ref().is_some_and(Replication::awaits_local_ack) {
             return self.store(cx.view.config.me, cx);
         }
-        for Replica { node, .. } in &self.plan.replicas {
+        let uses_relays = !self.plan.remote_sites.is_empty() && cx.view.supports(Capability::Relay);
+        for Replica { node, local, .. } in &self.plan.replicas {
             let holds = Some(*node) == minter || self.acks.has(node);
-            if !holds && !cx.view.is_dead(node) {
+            if !holds && (*local || !uses_relays) && !cx.view.is_dead(node) {
                 self.store(*node, cx);
             }
+        }
+        if uses_relays {
+            self.relay(cx);
         }
     }
 

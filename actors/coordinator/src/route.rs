@@ -5,7 +5,7 @@
 //! set.
 
 use crate::failure::count_u32;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_model::level::{ReplicaSite, UnsatisfiableLevel};
@@ -76,6 +76,8 @@ pub(crate) struct Quorum {
     pub level: Level,
     /// The current replicas in preference order, followed by the incoming one.
     pub replicas: Vec<Replica>,
+    /// The replicas in each other data centre, sorted.
+    pub remote_sites: Vec<Vec<NodeId>>,
     /// The replies that the consistency level requires.
     pub need: Result<Requirement, UnsatisfiableLevel>,
     /// The replicas on which a strict read's result must be durable, so that every later read at this level
@@ -259,6 +261,7 @@ impl Quorum {
             step: record.step,
             epoch: record.placement.epoch(profile, partition).unwrap_or_default(),
             level,
+            remote_sites: remote_sites(&rows, dc),
             need: level.need_in_rows(&rows, dc),
             durable: rows.iter().map(durable).collect::<Option<Vec<Requirement>>>().map(Requirement::of_all),
             fallbacks: fallbacks(record, profile, partition, &rows, &replicas),
@@ -274,11 +277,21 @@ impl Quorum {
             epoch: step,
             level,
             replicas: Vec::new(),
+            remote_sites: Vec::new(),
             need: Err(none),
             durable: None,
             fallbacks: Vec::new(),
         }
     }
+}
+
+/// Groups the current and incoming replicas outside the `local` data centre by their data centre.
+fn remote_sites(rows: &[Vec<ReplicaSite>], local: &DcName) -> Vec<Vec<NodeId>> {
+    let mut sites: BTreeMap<&DcName, BTreeSet<NodeId>> = BTreeMap::new();
+    for site in rows.iter().flatten().filter(|site| site.dc != *local) {
+        sites.entry(&site.dc).or_default().insert(site.node);
+    }
+    sites.into_values().map(Vec::from_iter).collect()
 }
 
 /// The number of replicas on which a strict read's result must be durable to intersect every later read.

@@ -12,7 +12,7 @@ use anser_model::{GcGeneration, Hlc, KeyState, KeyspaceId, NodeId, RingVersion, 
 use anser_proto::client::Failure;
 use anser_proto::gossip::PeerState;
 use anser_proto::replicate::{KeyLocation, ReplicaRequest};
-use anser_proto::{Address, Body, Envelope, OpId, Role, Tick, Version};
+use anser_proto::{Address, Body, Capability, Envelope, OpId, Role, Tick, Version};
 
 /// The low bits of a request's sequence number, which hold its attempt.
 const ATTEMPT_BITS: u32 = 8;
@@ -135,6 +135,11 @@ impl View {
         self.version >= Version::TWO
     }
 
+    /// Whether every member supports the capability.
+    pub fn supports(&self, capability: Capability) -> bool {
+        self.version.supports(capability)
+    }
+
     /// Whether every member supports hinted handoff.
     pub fn supports_hints(&self) -> bool {
         self.version >= Version::TWO
@@ -165,11 +170,16 @@ impl View {
         out.send(self.envelope(to, header, Body::Replicate(request)));
     }
 
+    /// The ID that replies to a request with this header carry.
+    pub fn op_id(&self, header: RequestHeader) -> OpId {
+        OpId { generation: self.config.generation, seq: header.seq() }
+    }
+
     pub fn envelope(&self, to: Address, header: RequestHeader, body: Body) -> Envelope {
         Envelope {
             from: self.address(),
             to,
-            op: OpId { generation: self.config.generation, seq: header.seq() },
+            op: self.op_id(header),
             step: header.epoch,
             deadline: header.deadline,
             body,

@@ -8,7 +8,7 @@ use crate::meter;
 use crate::shared::Shared;
 use crate::supervision::Cause;
 use anser_machine::{DiskRequest, Effect, Event, Fact, Now};
-use anser_proto::{Envelope, Refusal, Tick};
+use anser_proto::{Body, Envelope, Refusal, Tick};
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Interval between scans for requests that are past their deadline.
@@ -54,18 +54,26 @@ impl Host {
                 MessageKind::Reply => self.freed.replies += 1,
                 MessageKind::Request if envelope.deadline < now.tick => {
                     // The requester has stopped waiting, so the request is refused without being executed.
-                    self.freed.requests += 1;
-                    self.freed.request_bytes += self.shared.admission.charge(envelope);
+                    self.free_request(envelope);
                     self.out.send(envelope.refusal(Refusal::Busy));
                     self.done = self.out.len();
                     self.budget = self.budget.saturating_sub(1);
                     self.meter.note(meter::kind(&event));
                     return;
                 }
+                // A relay is forwarded in one step, and gets no reply that would free its capacity.
+                MessageKind::Request if matches!(envelope.body, Body::Relay(_)) => {
+                    self.free_request(envelope)
+                }
                 MessageKind::Request => self.inflight.note(envelope, self.shared.admission.charge(envelope)),
             }
         }
         self.step(now, event);
+    }
+
+    fn free_request(&mut self, request: &Envelope) {
+        self.freed.requests += 1;
+        self.freed.request_bytes += self.shared.admission.charge(request);
     }
 
     fn step(&mut self, now: Now, event: Event) {

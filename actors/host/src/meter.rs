@@ -11,7 +11,7 @@ use metrics::{Counter, Gauge, Histogram};
 use std::time::Duration;
 
 /// The values of the `message` label.
-const KINDS: [&str; 15] = [
+const KINDS: [&str; 16] = [
     "gossip",
     "replicate",
     "replicated",
@@ -27,6 +27,7 @@ const KINDS: [&str; 15] = [
     "timeout",
     "sync",
     "synced",
+    "relay",
 ];
 /// Index of timeouts in [`KINDS`].
 pub(crate) const TIMEOUT: usize = 12;
@@ -108,6 +109,7 @@ pub(crate) fn kind(event: &Event) -> usize {
             Body::Refused(_) => 9,
             Body::Sync(_) => 13,
             Body::Synced(_) => 14,
+            Body::Relay(_) => 15,
         },
         Event::Own(_) => 10,
         Event::Fact(_) => 11,

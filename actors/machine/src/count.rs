@@ -81,6 +81,8 @@ pub enum Count {
     },
     /// The merged state was sent to a stale replica.
     ReadRepair,
+    /// A put sent its state directly to remote replicas, because their relay failed or was silent.
+    RelayBypassed,
     /// A retried write had already been minted.
     RetryKnown,
     /// Two writes with one request ID had different bodies, which indicates a client bug.

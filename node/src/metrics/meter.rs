@@ -24,6 +24,7 @@ pub struct Meter {
     siblings: Histogram,
     extra_requests: [Counter; 2],
     read_repairs: Counter,
+    relay_bypasses: Counter,
     retries_known: Counter,
     body_clashes: Counter,
     bloom: [Counter; 2],
@@ -69,6 +70,7 @@ impl Meter {
             siblings: histogram!("anser_siblings"),
             extra_requests: ["pace", "hedge"]
                 .map(|reason| counter!("anser_extra_requests_total", "reason" => reason)),
+            relay_bypasses: counter!("anser_relay_bypasses_total"),
             read_repairs: counter!("anser_read_repairs_total"),
             retries_known: counter!("anser_retries_known_total"),
             body_clashes: counter!("anser_body_clashes_total"),
@@ -141,6 +143,7 @@ impl Meter {
             }
             Count::Siblings(versions) => self.siblings.record(f64::from(versions)),
             Count::ExtraRequest { hedge } => pick(&self.extra_requests, hedge).increment(1),
+            Count::RelayBypassed => self.relay_bypasses.increment(1),
             Count::ReadRepair => self.read_repairs.increment(1),
             Count::RetryKnown => self.retries_known.increment(1),
             Count::BodyClash => self.body_clashes.increment(1),

@@ -2,7 +2,7 @@
 
 use metrics::{describe_counter, describe_gauge, describe_histogram};
 
-const COUNTERS: [(&str, &str); 19] = [
+const COUNTERS: [(&str, &str); 21] = [
     ("anser_actor_messages_total", "Messages handled by an actor, by message kind"),
     ("anser_actor_restarts_total", "Restarts of an actor's state machine, by cause"),
     ("anser_requests_total", "Client requests answered by this node, by operation, keyspace and outcome"),
@@ -12,6 +12,14 @@ const COUNTERS: [(&str, &str); 19] = [
         "Reads sent to replicas beyond the consistency level: to hedge a slow replica, or to measure its latency",
     ),
     ("anser_read_repairs_total", "Read repairs sent to stale replicas"),
+    (
+        "anser_relay_bypasses_total",
+        "Direct sends to another data centre, after a put's relay failed or was silent",
+    ),
+    (
+        "anser_replication_dropped_total",
+        "Writes dropped from the backlog for a data centre, and left to anti-entropy",
+    ),
     ("anser_retries_known_total", "Retried writes that a replica deduplicated by request ID"),
     ("anser_body_clashes_total", "Writes that reused a request ID with a different body (a client bug)"),
     ("anser_bloom_total", "Bloom filter lookups, by whether they ruled out the SSTable"),
@@ -33,7 +41,7 @@ const COUNTERS: [(&str, &str); 19] = [
     ("anser_wire_rejected_total", "Rejected connections, by reason"),
 ];
 
-const GAUGES: [(&str, &str); 23] = [
+const GAUGES: [(&str, &str); 24] = [
     ("anser_actor_mailbox_depth", "Messages queued in an actor's mailbox"),
     ("anser_actors", "Actors that this node should be running, by kind"),
     ("anser_actor_up", "1 if the actor is running, 0 if it is down"),
@@ -52,6 +60,7 @@ const GAUGES: [(&str, &str); 23] = [
     ("anser_memory_target_bytes", "Configured memory target of the process, in bytes"),
     ("anser_disk_vacant_bytes", "Reusable bytes within the SSTable database file"),
     ("anser_disk_bytes", "Size of the store's files, in bytes"),
+    ("anser_replication_backlog_bytes", "Asynchronous replication queued for a data centre, in bytes"),
     ("anser_wire_rtt_seconds", "Round-trip time to a peer"),
     (
         "anser_replication_lag_seconds",

@@ -208,6 +208,14 @@ impl InboundSink for Switchboard {
         self.authorizer.is_member(node)
     }
 
+    fn is_remote(&self, node: &NodeId) -> bool {
+        self.authorizer.are_remote([&self.me, node])
+    }
+
+    fn backlog_arriving(&self, is_arriving: bool) {
+        self.publish(Fact::BacklogArriving(is_arriving));
+    }
+
     fn denied(&self, reason: &'static str) {
         authorizer::count_denial(reason);
     }

@@ -1,11 +1,11 @@
-//! Fuzzes the decoders of network frames, handshakes and ring records: any input is rejected or survives a
-//! round trip.
+//! Fuzzes the decoders of network frames, compressed batches, handshakes and ring records: any input is
+//! rejected or survives a round trip.
 #![no_main]
 
 use anser_model::NodeId;
 use anser_model::ring::Record;
 use anser_proto::hello::Hello;
-use anser_proto::{Tick, frame};
+use anser_proto::{Tick, batch, frame};
 use bytes::BytesMut;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
@@ -17,6 +17,7 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
         frame::encode(&envelope, Tick(0), &mut encoded).unwrap();
         assert_eq!(decode(&encoded[frame::LENGTH_BYTES..]), Ok(envelope));
     }
+    let _ = batch::unpack(input, frame::FRAME_BYTES_MAX, |content| decode(content).map(drop));
     if let Ok(hello) = Hello::decode(input) {
         assert_eq!(Hello::decode(&hello.encode().unwrap()), Ok(hello));
     }

@@ -30,6 +30,7 @@ pub(crate) fn classify(result: Result<Body, CallError>) -> (Attempt, Option<Hlc>
             | Body::Replicate(_)
             | Body::Replicated(_)
             | Body::ForwardPut(_)
+            | Body::Relay(_)
             | Body::ForwardPutReply(_)
             | Body::Client(_)
             | Body::Admin(_)

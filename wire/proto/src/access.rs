@@ -129,6 +129,7 @@ pub fn check_kind(sender: Sender<'_>, envelope: &Envelope) -> Result<(), Denial>
         Body::Sync(SyncRequest::RepairTree { with, .. }) => {
             is_node && *with == envelope.from.node && envelope.from.role == Role::Hints
         }
+        Body::Relay(_) => is_node && to == Role::Coordinator,
         Body::Gossip(_)
         | Body::Replicate(_)
         | Body::Replicated(_)

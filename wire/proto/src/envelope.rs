@@ -5,7 +5,7 @@
 
 use crate::address::Address;
 use crate::frame::LANE_FRAME_BYTES_MAX;
-use crate::{admin, client, gossip, replicate, sync};
+use crate::{admin, client, gossip, relay, replicate, sync};
 use alloc::boxed::Box;
 use anser_model::{GcGeneration, Hlc, RingVersion};
 use serde::{Deserialize, Serialize};
@@ -94,6 +94,8 @@ pub enum Body {
     Sync(sync::SyncRequest),
     /// The reply to a `Sync` request, or a progress notice for a page.
     Synced(sync::SyncReply),
+    /// A write for the replicas of the receiver's data centre. Since protocol 3.
+    Relay(Box<relay::Relay>),
 }
 
 /// Why a request was not executed. Only after `Crashed` may it have been executed.
@@ -140,6 +142,8 @@ pub enum TrafficClass {
     Control,
     /// A data lane, or the bulk endpoint for frames over [`crate::frame::LANE_FRAME_BYTES_MAX`].
     Data,
+    /// The backlog connection, for replication that no request waits for. Its queue drops the excess.
+    Backlog,
 }
 
 impl Body {
@@ -154,7 +158,9 @@ impl Body {
             Body::Synced(sync::SyncReply::PageInTransit | sync::SyncReply::PageCancelled) => {
                 TrafficClass::Control
             }
+            Body::Relay(relay) if relay.origin.is_none() => TrafficClass::Backlog,
             Body::Replicate(_)
+            | Body::Relay(_)
             | Body::Replicated(_)
             | Body::ForwardPut(_)
             | Body::ForwardPutReply(_)
@@ -166,12 +172,15 @@ impl Body {
         }
     }
 
-    /// Whether the message expects a reply. Only requests are subject to admission control.
+    /// Whether the message asks for work, and can be refused. Only requests are subject to admission control.
     pub fn is_request(&self) -> bool {
         match self {
-            Body::Replicate(_) | Body::ForwardPut(_) | Body::Client(_) | Body::Admin(_) | Body::Sync(_) => {
-                true
-            }
+            Body::Replicate(_)
+            | Body::ForwardPut(_)
+            | Body::Client(_)
+            | Body::Admin(_)
+            | Body::Sync(_)
+            | Body::Relay(_) => true,
             Body::Gossip(_)
             | Body::Replicated(_)
             | Body::ForwardPutReply(_)
@@ -197,6 +206,7 @@ impl Body {
             Body::Refused(_) => "refused",
             Body::Sync(_) => "sync",
             Body::Synced(_) => "synced",
+            Body::Relay(_) => "relay",
         }
     }
 
@@ -206,6 +216,7 @@ impl Body {
             Body::Replicate(request) => request.payload_bytes(),
             Body::Replicated(reply) => reply.payload_bytes(),
             Body::ForwardPut(put) => put.payload_bytes(),
+            Body::Relay(relay) => relay.payload_bytes(),
             Body::Client(request) => request.payload_bytes(),
             Body::ClientReply(reply) | Body::ForwardPutReply(reply) => reply.payload_bytes(),
             Body::Sync(request) => request.payload_bytes(),

@@ -52,9 +52,12 @@ impl Body {
             | Body::AdminReply(_)
             | Body::Refused(_)
             | Body::Synced(_) => true,
-            Body::Replicate(_) | Body::ForwardPut(_) | Body::Client(_) | Body::Admin(_) | Body::Sync(_) => {
-                false
-            }
+            Body::Replicate(_)
+            | Body::ForwardPut(_)
+            | Body::Client(_)
+            | Body::Admin(_)
+            | Body::Sync(_)
+            | Body::Relay(_) => false,
         }
     }
 }

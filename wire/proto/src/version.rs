@@ -45,6 +45,11 @@ pub enum Capability {
     LargeStates,
     /// The notices with which the replicas of a data centre share repairs over the WAN.
     WanTransfers,
+    /// Writes reach other data centres through a [relay](crate::relay), asynchronous ones on a backlog
+    /// connection.
+    Relay,
+    /// Compressed [batches](crate::batch) of frames.
+    Batches,
     /// The quorum scan.
     Scan,
     /// Replication lag and WAN traffic per data centre, for `cluster status`.
@@ -61,7 +66,9 @@ impl Capability {
             | Capability::TransferProgress
             | Capability::Scan
             | Capability::LargeStates
-            | Capability::WanTransfers => Version::THREE,
+            | Capability::WanTransfers
+            | Capability::Relay
+            | Capability::Batches => Version::THREE,
         }
     }
 }

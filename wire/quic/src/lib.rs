@@ -1,11 +1,13 @@
 //! Anser's transport: QUIC with mutual TLS, for nodes and clients. No other crate uses quinn or rustls.
 //!
 //! A node owns a [`NodeNetwork`] with two endpoints: the main one for control, data and session connections,
-//! and one for bulk transfers on its own thread. Two nodes keep at most one active connection per purpose. A
-//! client owns a [`ClientEndpoint`] and any number of [`ClientConnection`]s.
+//! and one for bulk and backlog connections on its own thread. Two nodes keep at most one active connection per
+//! purpose. A client owns a [`ClientEndpoint`] and any number of [`ClientConnection`]s.
 //!
 //! Most messages travel as frames on *lanes*, which are long-lived streams. Small gossip messages use
-//! datagrams, and a frame that is too large for a lane gets its own stream.
+//! datagrams, and a frame that is too large for a lane gets its own stream. Asynchronous replication to other
+//! data centres has its own queue and connection, so that no request waits behind it. Traffic between data
+//! centres is compressed.
 //!
 //! Invariants:
 //!
@@ -27,7 +29,7 @@
 //! | connections | `connection::{handshake, resets, settings, dial}` |
 //! | streams | `stream::{queue, writer, outbox, reader}` |
 //! | client | `client::{calls, endpoint}` |
-//! | server state | `server::{cluster_cell, config, inbound_sink, stats, watchdog}` |
+//! | server state | `server::{backlog, cluster_cell, config, inbound_sink, stats, watchdog}` |
 //! | | `server::peer::{fence, link, state}`, `server::session::{in_flight, table}` |
 //! | | `server::{security::tls_context, shared}` |
 //! | server tasks | `server::{route, security::authorization}` |
@@ -51,6 +53,7 @@ pub use connection::settings::SOCKET_BUFFER_BYTES;
 pub use host_port::{BadHostPort, HostPort, Unresolved};
 pub use log_limiter::LogLimiter;
 pub use rejection::{ConnectError, Rejection};
+pub use server::backlog::Backlog;
 pub use server::cluster_cell::ClusterCell;
 pub use server::config::{BindError, Clock, Limits, NetworkConfig};
 pub use server::inbound_sink::{InboundSink, Source};

@@ -32,6 +32,7 @@ impl Put {
                 None => Progress::failed(self.failure(cx.view)),
             };
         }
+        self.bypass_failed_relays(cx);
         let is_possible = self.assign_fallbacks(cx);
         if is_possible { Progress::Wait } else { Progress::failed(self.failure(cx.view)) }
     }
@@ -113,7 +114,7 @@ impl Put {
         failure
     }
 
-    fn need(&self) -> Option<&Requirement> {
+    pub(super) fn need(&self) -> Option<&Requirement> {
         self.plan.need.as_ref().ok()
     }
 

@@ -7,4 +7,5 @@ mod faults;
 mod gets;
 mod interval;
 mod puts;
+mod relays;
 mod rig;

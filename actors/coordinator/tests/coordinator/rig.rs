@@ -33,10 +33,14 @@ pub fn dc() -> DcName {
 /// A ring of `members` nodes. Its keyspaces are `default`, `strict`, `careful` (rejects blind writes) and
 /// `quick` (acknowledges from memory).
 pub fn record(members: u8) -> Record {
+    record_of(members, |_| dc())
+}
+
+fn record_of(members: u8, dc_of: impl Fn(u8) -> DcName) -> Record {
     let entry = |n: u8| RosterEntry {
         member: Member { node: node(n), folder: DirectoryId([n; 16]) },
         name: NodeName::new(format!("n{n}")).unwrap(),
-        dc: dc(),
+        dc: dc_of(n),
         zone: ZoneName::new("z1").unwrap(),
         weight: Weight::default(),
         state: MemberState::Serving,
@@ -154,6 +158,14 @@ impl Rig {
 
     pub fn with_protocol(version: Version) -> Rig {
         Rig::without_ring().introduced(version)
+    }
+
+    /// Node 1 of a cluster whose nodes 4 to 6 are in a second data centre.
+    pub fn two_data_centres(version: Version) -> Rig {
+        let record = Arc::new(record_of(6, |n| if n <= 3 { dc() } else { DcName::new("dc2").unwrap() }));
+        let mut rig = Rig { record, ..Rig::without_ring() }.introduced(version);
+        rig.peers(&[4, 5, 6].map(|n| (n, PeerState::Alive)));
+        rig
     }
 
     /// A coordinator that sends a latency probe with every get.

@@ -2,7 +2,10 @@
 
 use super::*;
 use crate::admission::GOSSIP_QUEUED_MAX;
+use anser_model::{KeyspaceId, PartitionId};
 use anser_proto::gossip::Gossip;
+use anser_proto::relay::Relay;
+use anser_proto::replicate::KeyLocation;
 
 #[test]
 fn full_mailbox_rejects_requests_as_busy_and_stays_bounded() {
@@ -126,5 +129,23 @@ fn replies_enter_a_full_mailbox_and_gossip_is_bounded() {
         fixture.actor.deliver(vec![gossip]);
         until(|| fixture.log.of_generation(0).len() == expected + 2).await;
         assert_eq!(fixture.recorder.count_of("Busy"), 2 * GOSSIP_QUEUED_MAX);
+    });
+}
+
+#[test]
+fn relay_frees_its_capacity_without_a_reply() {
+    in_virtual_time(async {
+        let fixture = Fixture::new(HostConfig { requests_max: 1, ..config() });
+        let place = KeyLocation {
+            keyspace: KeyspaceId(1),
+            partition: PartitionId(3),
+            gc_generation: GcGeneration(0),
+        };
+        let key = Key::new(&b"k"[..]).expect("a key");
+        let relay = Relay { place, key, state: bytes::Bytes::new(), peers: Vec::new(), origin: None };
+        fixture.actor.deliver([1, 2].map(|seq| message(seq, Body::Relay(Box::new(relay.clone())))).into());
+        advance_ms(10).await;
+        assert_eq!(fixture.recorder.answers(), answers(&[(2, "Busy")]));
+        assert_eq!(fixture.actor.requests_inside(), (0, 0));
     });
 }

@@ -27,7 +27,7 @@ fn assert_fits(effects: &[Effect]) {
         frame::encode(envelope, Tick(0), &mut frame).unwrap();
         let limit = match envelope.body.class() {
             TrafficClass::Datagram => DATAGRAM_BYTES_MAX,
-            TrafficClass::Control | TrafficClass::Data => LANE_FRAME_BYTES_MAX,
+            TrafficClass::Control | TrafficClass::Data | TrafficClass::Backlog => LANE_FRAME_BYTES_MAX,
         };
         assert!(frame.len() <= limit, "{} bytes of {}", frame.len(), envelope.body.name());
     }

@@ -1,8 +1,9 @@
 //! Divides the memory target among memtables, caches and request queues.
 //!
 //! About a quarter is left for untracked memory: code, stacks, allocator slack, QUIC buffers and 20 MB of
-//! unused histograms in sled. The live commit log also counts, because sled keeps most recent writes in
-//! memory.
+//! unused histograms in sled. The replication backlog, which is empty unless a link between data centres is
+//! overloaded, comes out of that quarter. The live commit log also counts, because sled keeps most recent
+//! writes in memory.
 
 use anser_storage::LOG_PER_MEMTABLE;
 
@@ -41,6 +42,11 @@ pub(crate) struct Budget {
 /// The most shards that `memory` bytes can support.
 pub(crate) fn shards_max(memory: u64) -> u32 {
     u32::try_from(memory / SHARD_BYTES_MIN).unwrap_or(u32::MAX)
+}
+
+/// The bound on asynchronous replication that waits for links to other data centres.
+pub(crate) fn backlog_bytes_max(memory: u64) -> usize {
+    usize::try_from((memory / 16).min(1 << 30)).unwrap_or(usize::MAX)
 }
 
 impl Budget {

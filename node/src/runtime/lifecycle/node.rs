@@ -7,8 +7,8 @@ use super::data_directory;
 use crate::config::Config;
 use crate::disk::{self, Disk};
 use crate::runtime::actors::clock::Clock;
-use crate::runtime::actors::spawn;
 use crate::runtime::actors::threads::Arbiters;
+use crate::runtime::actors::{budget, spawn};
 use crate::runtime::monitors::{config_drift, disk_hang, disk_space, stalled_rebuild, stuck_actors, upgrade};
 use crate::runtime::network::advertised::Advertised;
 use crate::runtime::network::{certificates, seeds, udp_buffers};
@@ -168,7 +168,11 @@ async fn start_network(
         cluster: switchboard.peers().cluster(),
         boot: spawn::random_u64(),
         clock: Arc::new(move || clock.tick()),
-        limits: Limits { session_requests_max: config.max_inflight, ..Limits::default() },
+        limits: Limits {
+            session_requests_max: config.max_inflight,
+            backlog_bytes_max: budget::backlog_bytes_max(config.memory_bytes),
+            ..Limits::default()
+        },
     };
     let inbound = switchboard.clone();
     let started = arbiters.on_network(async move { NodeNetwork::start(wanted, inbound) }).await?;

@@ -51,6 +51,13 @@ impl Authorizer {
         record.as_deref().is_some_and(|record| record.entry(node).is_some())
     }
 
+    /// Whether the newest record lists two nodes in different data centres.
+    pub(crate) fn are_remote(&self, nodes: [&NodeId; 2]) -> bool {
+        let record = self.record.read().unwrap_or_else(PoisonError::into_inner);
+        let entries = nodes.map(|node| record.as_deref()?.entry(node));
+        matches!(entries, [Some(one), Some(other)] if one.dc != other.dc)
+    }
+
     /// Whether an identity's connections are refused.
     pub(crate) fn is_revoked(&self, identity: &Identity) -> bool {
         let record = self.record.read().unwrap_or_else(PoisonError::into_inner);

@@ -31,9 +31,16 @@ fn refresh_wire(network: &NetworkHandle) {
     }
 }
 
-/// Records the gauges that have one series per member, inside a [`crate::metrics::snapshot`].
+/// Records the gauges that have one series per member or data centre, inside a [`crate::metrics::snapshot`].
 pub(super) fn record_per_peer(peers: &PeerTracker) {
     let (Some(network), Some(record)) = (peers.network(), peers.facts().record) else { return };
+    for backlog in network.backlogs() {
+        if let Some(entry) = record.entry(&backlog.node) {
+            let labels = [("dc", entry.dc.to_string())];
+            metrics::gauge!("anser_replication_backlog_bytes", &labels).increment(backlog.bytes as f64);
+            metrics::counter!("anser_replication_dropped_total", &labels).increment(backlog.dropped);
+        }
+    }
     for (node, rtt) in network.rtts() {
         if let Some(entry) = record.entry(&node) {
             metrics::gauge!("anser_wire_rtt_seconds", "peer" => entry.name.to_string())

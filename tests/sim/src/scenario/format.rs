@@ -88,6 +88,7 @@ pub(super) fn kind(body: &Body) -> &'static str {
         Body::Replicated(ReplicaReply::Digest { .. }) => "Digest",
         Body::Replicated(ReplicaReply::Page { .. }) => "Page",
         Body::ForwardPut(_) => "ForwardPut",
+        Body::Relay(_) => "Relay",
         Body::ForwardPutReply(_) => "ForwardPutReply",
         Body::Client(ClientRequest::Put(_)) => "Put",
         Body::Client(ClientRequest::Get(_)) => "Get",
@@ -153,6 +154,8 @@ impl Names {
             Body::Client(ClientRequest::Scan(scan)) => format!("of partition {}", scan.keys.partition.0),
             Body::ClientReply(reply) | Body::ForwardPutReply(reply) => self.reply(reply),
             Body::Replicated(ReplicaReply::DurableAll { seqs }) => format!("of {} writes", seqs.len()),
+            Body::Relay(relay) if relay.origin.is_some() => "awaited".to_owned(),
+            Body::Relay(_) => "asynchronous".to_owned(),
             Body::Refused(refusal) => format!("{refusal:?}"),
             // The minted state already appears in the append, or in the `StoreState` messages that follow.
             Body::Replicated(

@@ -71,7 +71,7 @@ impl Network {
     pub fn pass(&mut self, from: usize, to: usize, class: TrafficClass, may_duplicate: bool) -> Delivery {
         let loss = match class {
             TrafficClass::Datagram => self.loss,
-            TrafficClass::Control | TrafficClass::Data => self.loss / 8,
+            TrafficClass::Control | TrafficClass::Data | TrafficClass::Backlog => self.loss / 8,
         };
         if self.is_cut(from, to) || self.rng.chance(loss) {
             return Delivery::Lost;

@@ -41,6 +41,7 @@ fn may_duplicate(body: &Body) -> bool {
         Body::Gossip(_) | Body::Replicated(_) | Body::Synced(_) => true,
         Body::Replicate(request) => !matches!(request, ReplicaRequest::MintVersion { .. }),
         Body::ForwardPut(_)
+        | Body::Relay(_)
         | Body::ForwardPutReply(_)
         | Body::Client(_)
         | Body::ClientReply(_)

@@ -110,9 +110,11 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
             | ReplicaRequest::PurgeState { .. },
         )
         | Body::Sync(SyncRequest::RepairTree { .. }) => (Role::Replica, &[Member]),
-        Body::ForwardPut(_) | Body::ForwardPutReply(_) | Body::Replicated(_) | Body::Refused(_) => {
-            (Role::Coordinator, &[Member])
-        }
+        Body::ForwardPut(_)
+        | Body::Relay(_)
+        | Body::ForwardPutReply(_)
+        | Body::Replicated(_)
+        | Body::Refused(_) => (Role::Coordinator, &[Member]),
         Body::Sync(SyncRequest::CompareRoots { .. } | SyncRequest::Fence { .. }) | Body::Synced(_) => {
             (Role::Syncer, &[Member])
         }

@@ -32,9 +32,10 @@ fn hellos() -> Vec<(String, Hello)> {
     };
     let client =
         Hello { cluster: None, member: None, bulk_port: None, purpose: Purpose::Session, ..node.clone() };
-    let purposes = [Purpose::Data, Purpose::Bulk].map(|purpose| Hello { purpose, ..node.clone() });
-    let [data, bulk] = purposes;
-    [("control", node), ("data", data), ("bulk", bulk), ("session", client)]
+    let purposes =
+        [Purpose::Data, Purpose::Bulk, Purpose::Backlog].map(|purpose| Hello { purpose, ..node.clone() });
+    let [data, bulk, backlog] = purposes;
+    [("control", node), ("data", data), ("bulk", bulk), ("session", client), ("backlog", backlog)]
         .map(|(name, hello)| (format!("hello {name}"), hello))
         .to_vec()
 }
@@ -90,5 +91,5 @@ fn samples_cover_every_variant_once() {
     let distinct: BTreeSet<&String> = names.iter().collect();
     assert_eq!(distinct.len(), names.len());
     // The number of names that `name` can return, so a variant without a sample fails here.
-    assert_eq!(names.len(), 149);
+    assert_eq!(names.len(), 151);
 }

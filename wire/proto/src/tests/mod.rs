@@ -4,6 +4,7 @@ mod access;
 mod golden;
 mod malformed;
 mod names;
+mod relay;
 mod round_trip;
 mod samples;
 mod scan_samples;

@@ -48,6 +48,8 @@ pub(super) fn name(body: &Body) -> String {
             ReplicaReply::Range { more: Some(_), .. } => "replicated range".into(),
             ReplicaReply::Range { more: None, .. } => "replicated last range".into(),
         },
+        Body::Relay(relay) if relay.origin.is_some() => "relay awaited".into(),
+        Body::Relay(_) => "relay asynchronous".into(),
         Body::ForwardPut(_) => "forward put".into(),
         Body::ForwardPutReply(_) => "forward put reply".into(),
         Body::Client(request) => client_name(request),

@@ -50,11 +50,11 @@ fn v6() -> SocketAddr {
     "[2001:db8::1]:7400".parse().unwrap()
 }
 
-fn place() -> KeyLocation {
+pub(super) fn place() -> KeyLocation {
     KeyLocation { keyspace: KeyspaceId(1), partition: PartitionId(300), gc_generation: GcGeneration(2) }
 }
 
-fn key() -> Key {
+pub(super) fn key() -> Key {
     Key::new(&b"key"[..]).unwrap()
 }
 
@@ -487,6 +487,7 @@ pub(super) fn bodies() -> Vec<Body> {
         sync(),
         access_control(),
         super::scan_samples::scan(),
+        super::relay::samples(),
     ]
     .concat()
 }

@@ -38,13 +38,17 @@ impl HelloValidator<'_> {
     pub fn check_dialler(self, identity: &Identity, hello: &Hello) -> Result<(), Rejection> {
         self.check_cluster(identity, hello)?;
         match (identity.kind, hello.purpose, hello.member) {
-            (Kind::Node, Purpose::Control | Purpose::Data | Purpose::Bulk, Some(member)) => {
-                self.check_node(identity, member)
-            }
+            (
+                Kind::Node,
+                Purpose::Control | Purpose::Data | Purpose::Bulk | Purpose::Backlog,
+                Some(member),
+            ) => self.check_node(identity, member),
             (Kind::Client | Kind::Operator, Purpose::Session, None) => Ok(()),
-            (Kind::Client | Kind::Operator, Purpose::Control | Purpose::Data | Purpose::Bulk, _) => {
-                Err(Rejection::NotANode)
-            }
+            (
+                Kind::Client | Kind::Operator,
+                Purpose::Control | Purpose::Data | Purpose::Bulk | Purpose::Backlog,
+                _,
+            ) => Err(Rejection::NotANode),
             (Kind::Node, _, None)
             | (Kind::Node, Purpose::Session, Some(_))
             | (Kind::Client | Kind::Operator, Purpose::Session, Some(_)) => Err(Rejection::BadHello),

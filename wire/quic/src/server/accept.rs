@@ -91,7 +91,7 @@ async fn admit(shared: &Arc<Shared>, incoming: Incoming, bulk: bool) -> Result<(
     Remote::new(identity.clone(), &connection).admit(shared, &connection).map_err(refuse)?;
     let streams = Streams { send, recv };
     match (identity.kind, hello.purpose) {
-        (Kind::Node, Purpose::Bulk) if bulk => {
+        (Kind::Node, Purpose::Bulk | Purpose::Backlog) if bulk => {
             admit_node(shared, &connection, streams, &identity, &hello).await
         }
         (Kind::Node, Purpose::Control | Purpose::Data) if !bulk => {

@@ -54,6 +54,8 @@ pub struct Limits {
     /// Most bytes of large messages being received from all peers. Sessions share a second budget of this
     /// size.
     pub bulk_receive_bytes_max: usize,
+    /// Most bytes of asynchronous replication in the queues of all peers. Further writes are dropped.
+    pub backlog_bytes_max: usize,
     /// How long messages stay queued for a peer that is not connected, in milliseconds.
     pub unconnected_wait_ms: u64,
 }
@@ -70,6 +72,7 @@ impl Default for Limits {
             bulk_messages_max: 256,
             bulk_bytes_max: 256 * MIB,
             bulk_receive_bytes_max: 256 * MIB,
+            backlog_bytes_max: 64 * MIB,
             unconnected_wait_ms: 500,
         }
     }

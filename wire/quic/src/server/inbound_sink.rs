@@ -41,6 +41,15 @@ pub trait InboundSink: Send + Sync + 'static {
         true
     }
 
+    /// Whether a node is a member in another data centre. Traffic to it is compressed.
+    fn is_remote(&self, _node: &NodeId) -> bool {
+        false
+    }
+
+    /// A peer's replication backlog has started or stopped arriving. Anti-entropy would meanwhile fetch the
+    /// same writes again.
+    fn backlog_arriving(&self, _is_arriving: bool) {}
+
     /// A message or a connection was denied, for a [`Denial::reason`].
     fn denied(&self, _reason: &'static str) {}
 

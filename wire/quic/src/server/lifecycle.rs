@@ -23,7 +23,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Interval between checks for messages that have waited too long for a connection.
+/// Interval between checks for messages that have waited too long for a connection, and of the backlogs.
 const SWEEP_MS: u64 = 100;
 /// Timeout of each stage of a shutdown: draining the writers, then notifying the remote sides.
 const CLOSE_STAGE_MS: u64 = 1000;
@@ -72,6 +72,7 @@ pub(crate) fn run(
         limits: config.limits,
         inbound,
         stats: Stats::default(),
+        arrivals: Default::default(),
         rejection_log: Default::default(),
         denial_log: Default::default(),
         fence: Default::default(),
@@ -118,6 +119,7 @@ async fn sweep(shared: Arc<Shared>) {
     while !shared.is_closing() {
         ticks.tick().await;
         shared.sweep();
+        shared.review_backlogs();
     }
 }
 

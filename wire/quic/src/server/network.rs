@@ -5,8 +5,9 @@
 //! then takes eight times as long during a transfer.
 //!
 //! Invariant: [`NetworkHandle::send`] never blocks and never grows a queue past its limit. A request that
-//! cannot be sent is refused to its sender; any other such message is dropped.
+//! cannot be sent is refused to its sender; any other such message, and asynchronous replication, is dropped.
 
+use crate::server::backlog::Backlog;
 use crate::server::config::{BindError, NetworkConfig};
 use crate::server::inbound_sink::InboundSink;
 use crate::server::shared::Shared;
@@ -116,6 +117,11 @@ impl NetworkHandle {
     pub fn rtts(&self) -> Vec<(NodeId, Duration)> {
         let peers = self.0.all_peers();
         peers.iter().filter_map(|peer| Some((peer.node, peer.control.active()?.connection.rtt()))).collect()
+    }
+
+    /// The replication backlog of each peer in another data centre.
+    pub fn backlogs(&self) -> Vec<Backlog> {
+        self.0.all_peers().iter().filter(|peer| peer.is_remote()).map(|peer| peer.backlog_status()).collect()
     }
 
     /// Whether an endpoint has stopped responding without being closed: its task has ended, or it does not

@@ -11,6 +11,7 @@ use crate::server::shared::Shared;
 use crate::server::stats::{Direction, Traffic};
 use anser_model::NodeId;
 use anser_proto::frame::{self, DATAGRAM_BYTES_MAX, LANE_FRAME_BYTES_MAX, LENGTH_BYTES};
+use anser_proto::hello::Purpose;
 use anser_proto::sync::SyncReply;
 use anser_proto::{Body, Envelope, Refusal, Role, Tick, TrafficClass};
 use bytes::{Buf, BytesMut};
@@ -20,6 +21,9 @@ use std::sync::atomic::Ordering;
 /// Larger pages take the bulk connection even if they fit a lane: only there do they get progress notices and
 /// cancellation.
 const LANE_PAGE_BYTES_MAX: usize = 8 * 1024;
+
+/// How long a backlog waits for a connection. Longer than requests do, since nobody waits for it.
+const BACKLOG_UNCONNECTED_MS: u64 = 10_000;
 
 fn is_bulk(body: &Body) -> bool {
     body.payload_bytes() > if body.is_page() { LANE_PAGE_BYTES_MAX } else { LANE_FRAME_BYTES_MAX }
@@ -74,6 +78,7 @@ impl Shared {
             TrafficClass::Control => &peer.control,
             TrafficClass::Data if is_bulk(&envelope.body) => &peer.bulk,
             TrafficClass::Data => &peer.data,
+            TrafficClass::Backlog => &peer.backlog,
         };
         match link.queue.push(envelope, now) {
             Ok(()) => Some(link),
@@ -149,7 +154,10 @@ impl Shared {
     }
 
     /// Handles messages that will not be sent: refuses the requests and drops the rest.
-    pub fn unsent(&self, batch: Vec<Envelope>, why: Refusal) {
+    pub fn unsent(&self, mut batch: Vec<Envelope>, why: Refusal) {
+        for dropped in batch.extract_if(.., |envelope| envelope.body.class() == TrafficClass::Backlog) {
+            self.peer(dropped.to.node).inspect(|peer| peer.count_backlog_drop());
+        }
         let all = batch.len();
         let refusals: Vec<Envelope> = batch.iter().filter_map(|envelope| refusal(envelope, why)).collect();
         self.stats.count_refused(refusals.len());
@@ -162,20 +170,34 @@ impl Shared {
     /// Discards the messages that have waited too long for a connection.
     pub fn sweep(&self) {
         let now = self.now();
-        let wait_us = self.limits.unconnected_wait_ms.saturating_mul(1000);
-        let before = Tick(now.0.saturating_sub(wait_us));
-        if now.0 < wait_us {
-            return;
-        }
         for peer in self.all_peers() {
-            for link in peer.links() {
-                if !link.is_connected() {
-                    let expired = link.queue.expire(before, now);
-                    if !expired.is_empty() {
-                        self.unsent(expired, Refusal::NotSent);
+            for link in peer.links().into_iter().filter(|link| !link.is_connected()) {
+                let wait_ms = match link.purpose {
+                    Purpose::Backlog => BACKLOG_UNCONNECTED_MS,
+                    Purpose::Control | Purpose::Data | Purpose::Bulk | Purpose::Session => {
+                        self.limits.unconnected_wait_ms
                     }
+                };
+                let Some(before) = now.0.checked_sub(wait_ms.saturating_mul(1000)) else { continue };
+                let expired = link.queue.expire(Tick(before), now);
+                if !expired.is_empty() {
+                    self.unsent(expired, Refusal::NotSent);
                 }
             }
+        }
+    }
+
+    /// Divides the backlog's memory evenly among the peers in other data centres, so that a slow link cannot
+    /// take the share of a fast one. Reports whether a backlog is arriving.
+    pub fn review_backlogs(&self) {
+        let mut peers = self.all_peers();
+        peers.iter().for_each(|peer| peer.set_remote(self.inbound.is_remote(&peer.node)));
+        peers.retain(|peer| peer.is_remote());
+        for peer in &peers {
+            peer.backlog.queue.set_bytes_max(self.limits.backlog_bytes_max / peers.len());
+        }
+        if let Some(is_arriving) = self.arrivals.change(self.now()) {
+            self.inbound.backlog_arriving(is_arriving);
         }
     }
 }

@@ -4,6 +4,7 @@
 
 use crate::connection::handshake::HelloValidator;
 use crate::log_limiter::LogLimiter;
+use crate::server::backlog::Arrivals;
 use crate::server::cluster_cell::ClusterCell;
 use crate::server::config::{Clock, Limits};
 use crate::server::inbound_sink::InboundSink;
@@ -47,6 +48,7 @@ pub(crate) struct Shared {
     pub limits: Limits,
     pub inbound: Arc<dyn InboundSink>,
     pub stats: Stats,
+    pub arrivals: Arrivals,
     /// Limits the log of rejected connections, per address and reason.
     pub rejection_log: LogLimiter<(IpAddr, &'static str)>,
     /// Limits the log of denials, per certificate key.
@@ -54,7 +56,7 @@ pub(crate) struct Shared {
     pub fence: Fence,
     /// For control, data and session connections.
     pub main: BoundEndpoint,
-    /// For large messages between nodes; runs on its own thread.
+    /// For large messages and backlogs between nodes; runs on its own thread.
     pub bulk: BoundEndpoint,
     pub sessions: Sessions,
     /// Budgets for the large frames being received from nodes, and from sessions.
@@ -85,7 +87,7 @@ impl Shared {
     pub fn endpoint_for(&self, purpose: Purpose) -> &BoundEndpoint {
         match purpose {
             Purpose::Control | Purpose::Data | Purpose::Session => &self.main,
-            Purpose::Bulk => &self.bulk,
+            Purpose::Bulk | Purpose::Backlog => &self.bulk,
         }
     }
 

@@ -15,12 +15,20 @@ pub enum Traffic {
     Bulk,
     /// Clients and operators.
     Session,
+    /// Asynchronous replication between data centres.
+    Backlog,
 }
 
 impl Traffic {
     /// Every kind.
-    pub const ALL: [Traffic; 5] =
-        [Traffic::Datagram, Traffic::Control, Traffic::Data, Traffic::Bulk, Traffic::Session];
+    pub const ALL: [Traffic; 6] = [
+        Traffic::Datagram,
+        Traffic::Control,
+        Traffic::Data,
+        Traffic::Bulk,
+        Traffic::Session,
+        Traffic::Backlog,
+    ];
 
     /// The metric label value.
     pub fn name(self) -> &'static str {
@@ -30,6 +38,7 @@ impl Traffic {
             Traffic::Data => "data",
             Traffic::Bulk => "bulk",
             Traffic::Session => "session",
+            Traffic::Backlog => "backlog",
         }
     }
 }
@@ -59,7 +68,7 @@ impl Direction {
 /// The monotonic counters of one network.
 #[derive(Debug, Default)]
 pub struct Stats {
-    cells: [[Cell; 2]; 5],
+    cells: [[Cell; 2]; Traffic::ALL.len()],
     dropped: AtomicU64,
     refused: AtomicU64,
 }
@@ -72,13 +81,14 @@ struct Cell {
 
 impl Stats {
     fn cell(&self, traffic: Traffic, direction: Direction) -> &Cell {
-        let [datagram, control, data, bulk, session] = &self.cells;
+        let [datagram, control, data, bulk, session, backlog] = &self.cells;
         let [received, sent] = match traffic {
             Traffic::Datagram => datagram,
             Traffic::Control => control,
             Traffic::Data => data,
             Traffic::Bulk => bulk,
             Traffic::Session => session,
+            Traffic::Backlog => backlog,
         };
         match direction {
             Direction::Received => received,

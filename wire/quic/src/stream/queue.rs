@@ -7,7 +7,7 @@
 use anser_model::RingVersion;
 use anser_proto::{Address, Body, Envelope, OpId, Tick};
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -17,7 +17,7 @@ const NON_REQUEST_FACTOR: usize = 4;
 /// The bytes that a message is charged in addition to its payload.
 const ENVELOPE_BYTES: usize = 128;
 /// Most messages in one batch.
-const BATCH_MAX: usize = 1024;
+const BATCH_MAX: usize = anser_proto::batch::FRAMES_MAX;
 /// Most cancellations that wait for the writer. A dropped one is repeated after the page's next notice.
 const CANCELLED_MAX: usize = 64;
 
@@ -58,7 +58,7 @@ pub(crate) struct Queue {
     inner: Mutex<Inner>,
     ready: Notify,
     messages_max: usize,
-    bytes_max: usize,
+    bytes_max: AtomicUsize,
     taken: AtomicU64,
 }
 
@@ -87,9 +87,14 @@ impl Queue {
             inner: Mutex::default(),
             ready: Notify::new(),
             messages_max,
-            bytes_max,
+            bytes_max: AtomicUsize::new(bytes_max),
             taken: AtomicU64::new(0),
         }
+    }
+
+    /// Changes the byte limit for further messages.
+    pub fn set_bytes_max(&self, bytes_max: usize) {
+        self.bytes_max.store(bytes_max, Ordering::Relaxed);
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -103,7 +108,8 @@ impl Queue {
         let mut inner = self.lock();
         // An empty queue accepts a message of any size; the frame limit bounds it.
         let fits = inner.queued.len() < self.messages_max * factor
-            && (inner.queued.is_empty() || inner.bytes + weight <= self.bytes_max * factor);
+            && (inner.queued.is_empty()
+                || inner.bytes + weight <= self.bytes_max.load(Ordering::Relaxed) * factor);
         if !fits {
             return Err(Box::new(envelope));
         }

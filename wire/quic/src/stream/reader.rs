@@ -8,6 +8,7 @@ mod large;
 use crate::rejection::CLOSE_MALFORMED;
 use crate::stream::writer::Handler;
 use anser_proto::frame::{FrameError, LANE_FRAME_BYTES_MAX, LENGTH_BYTES};
+use anser_proto::{Envelope, Tick, batch};
 use bytes::{Bytes, BytesMut};
 pub(crate) use large::read_large;
 use quinn::{Connection, RecvStream};
@@ -111,8 +112,11 @@ pub(crate) async fn read_lane(mut stream: RecvStream, connection: Connection, ha
             bytes += chunk.len();
             outcome = outcome.and_then(|()| {
                 frames.feed(&chunk, LANE_FRAME_BYTES_MAX, |content| {
-                    batch.push(handler.decode(content, now)?);
-                    Ok(())
+                    // A few compressed frames can hold many messages.
+                    if batch.len() >= batch::FRAMES_MAX {
+                        handler.deliver(std::mem::take(&mut batch), 0);
+                    }
+                    decode(handler.as_ref(), content, LANE_FRAME_BYTES_MAX, now, &mut batch)
                 })
             });
         }
@@ -125,6 +129,22 @@ pub(crate) async fn read_lane(mut stream: RecvStream, connection: Connection, ha
             close_malformed(&connection, error);
             return;
         }
+    }
+}
+
+/// Decodes a frame's message, or the messages of a batch that is at most `bytes_max` when uncompressed.
+fn decode(
+    handler: &dyn Handler,
+    content: &[u8],
+    bytes_max: usize,
+    now: Tick,
+    into: &mut Vec<Envelope>,
+) -> Result<(), FrameError> {
+    let mut decode_one = |content: &[u8]| handler.decode(content, now).map(|envelope| into.push(envelope));
+    if batch::is_batch(content) && handler.accepts_batches() {
+        batch::unpack(content, bytes_max, decode_one)
+    } else {
+        decode_one(content)
     }
 }
 

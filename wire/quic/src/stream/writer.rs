@@ -4,11 +4,12 @@
 //! Invariant: a message counts as sent once a writer has taken it from the queue, even if the connection then
 //! fails. A message that is still queued was not sent. Requests past their deadline are never sent.
 
+mod backlog;
 mod large;
 
 use crate::stream::queue::Queue;
 use anser_proto::frame::{self, FrameError, LANE_FRAME_BYTES_MAX};
-use anser_proto::{Envelope, OpId, Refusal, Tick, Version};
+use anser_proto::{Envelope, OpId, Refusal, Tick, Version, batch};
 use bytes::{Bytes, BytesMut};
 use large::StreamWriter;
 use quinn::{Connection, SendStream};
@@ -18,6 +19,10 @@ use std::time::Duration;
 
 /// The approximate size limit of one write.
 const WRITE_BYTES_MAX: usize = 64 * 1024;
+/// Smaller writes are not worth compressing.
+const COMPRESSED_BYTES_MIN: usize = 256;
+/// Stream priorities repeat after this many streams.
+const PRIORITIES: u64 = 1 << 30;
 /// How long a draining lane waits for the remote side to acknowledge all data.
 const DRAIN_MS: u64 = 700;
 
@@ -42,6 +47,14 @@ pub(crate) trait Handler: Send + Sync + 'static {
     /// Whether the remote side's slow frames give up their share of the receive budget when it runs out.
     /// Frames of members do not, since replication would never finish on a slow link.
     fn yields_budget(&self) -> bool {
+        false
+    }
+    /// Whether the other end may send compressed batches. Only nodes do.
+    fn accepts_batches(&self) -> bool {
+        false
+    }
+    /// Whether to compress the frames for the other end.
+    fn compresses(&self) -> bool {
         false
     }
     /// Whether an operation's large messages are still wanted. Only clients abandon operations.
@@ -103,6 +116,20 @@ impl Writer {
         self.pass_wakeup();
     }
 
+    /// Like [`Writer::run_lane`], but gives each batch of messages its own stream.
+    pub async fn run_backlog(self, connection: Connection) {
+        backlog::run(&self, &connection).await;
+        self.pass_wakeup();
+    }
+
+    /// Compresses up to `bytes_max` of frames into a batch, if the link calls for it and it saves bytes.
+    fn compressed(&self, frames: Bytes, bytes_max: usize) -> Bytes {
+        if !(COMPRESSED_BYTES_MIN..=bytes_max).contains(&frames.len()) || !self.handler.compresses() {
+            return frames;
+        }
+        batch::pack(&frames).ok().filter(|packed| packed.len() < frames.len()).unwrap_or(frames)
+    }
+
     /// Passes a wakeup that this writer may have consumed on to the next writer.
     fn pass_wakeup(&self) {
         if !self.queue.is_empty() {
@@ -117,7 +144,9 @@ impl Writer {
             if self.state.is_stopped() {
                 break;
             }
-            let weight = self.queue.take(WRITE_BYTES_MAX, &mut batch);
+            // A compressed batch is one frame.
+            let bytes_max = if self.handler.compresses() { LANE_FRAME_BYTES_MAX } else { WRITE_BYTES_MAX };
+            let weight = self.queue.take(bytes_max, &mut batch);
             if batch.is_empty() {
                 if !self.state.is_running() {
                     break;
@@ -163,10 +192,15 @@ impl Writer {
             }
         }
         batch.clear();
-        (messages, buffer.freeze())
+        (messages, self.compressed(buffer.freeze(), LANE_FRAME_BYTES_MAX))
     }
 }
 
 fn is_late(envelope: &Envelope, now: Tick) -> bool {
     envelope.body.is_request() && envelope.deadline <= now
+}
+
+/// Ranks a stream below the lanes and all older streams.
+fn oldest_first(stream: &SendStream) {
+    let _ = stream.set_priority(-1 - i32::try_from(stream.id().index() % PRIORITIES).unwrap_or(0));
 }

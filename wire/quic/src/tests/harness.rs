@@ -125,6 +125,9 @@ pub(super) struct Events {
     /// The names that the node treats as revoked; set by the test.
     pub revoked: Vec<&'static str>,
     pub non_members: Vec<NodeId>,
+    /// The nodes in other data centres; set by the test.
+    pub remote: Vec<NodeId>,
+    pub backlog_arriving: Vec<bool>,
 }
 
 impl RecordingSink {
@@ -149,6 +152,14 @@ impl RecordingSink {
 impl InboundSink for RecordingSink {
     fn is_member(&self, node: &NodeId) -> bool {
         self.inspect(|events| !events.non_members.contains(node))
+    }
+
+    fn is_remote(&self, node: &NodeId) -> bool {
+        self.inspect(|events| events.remote.contains(node))
+    }
+
+    fn backlog_arriving(&self, is_arriving: bool) {
+        self.inspect(|events| events.backlog_arriving.push(is_arriving));
     }
 
     fn is_revoked(&self, identity: &Identity) -> bool {

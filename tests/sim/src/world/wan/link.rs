@@ -15,6 +15,7 @@ pub(super) enum Purpose {
     Control,
     Data,
     Bulk,
+    Backlog,
 }
 
 /// Identifies a connection by its sending and receiving node, and its purpose.

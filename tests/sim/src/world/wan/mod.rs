@@ -95,6 +95,7 @@ impl Wan {
                 (Purpose::Bulk, LARGE_QUEUE_FACTOR)
             }
             TrafficClass::Data => (Purpose::Data, 1),
+            TrafficClass::Backlog => (Purpose::Backlog, 1),
         };
         (purpose, self.queue_bytes * factor * if body.is_request() { 1 } else { NON_REQUEST_FACTOR })
     }

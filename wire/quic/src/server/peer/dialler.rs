@@ -118,7 +118,7 @@ async fn dial_node(
     let target = Target { address, expected, timeout: Duration::from_millis(DIAL_MS) };
     let endpoint = &shared.endpoint_for(purpose).endpoint;
     let mut config = shared.tls().dialler.clone();
-    if purpose == Purpose::Bulk {
+    if matches!(purpose, Purpose::Bulk | Purpose::Backlog) {
         config.transport_config(settings::transport(Side::NodeDialsBulk));
     }
     let dialled = dial(endpoint, config, target, &shared.hello(purpose), shared.validator()).await;

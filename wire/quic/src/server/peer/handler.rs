@@ -3,6 +3,7 @@
 //! Invariant: every message is authorized before it is delivered to the node.
 
 use crate::server::inbound_sink::Source;
+use crate::server::peer::state::Peer;
 use crate::server::route::refusal;
 use crate::server::security::authorization::Remote;
 use crate::server::shared::Shared;
@@ -10,7 +11,8 @@ use crate::server::stats::{Direction, Traffic};
 use crate::stream::writer::Handler;
 use anser_model::NodeId;
 use anser_proto::frame::{self, FrameError};
-use anser_proto::{Envelope, Refusal, Tick, Version};
+use anser_proto::relay::BACKLOG_MS_MAX;
+use anser_proto::{Capability, Envelope, Refusal, Tick, Version};
 use quinn::Connection;
 use std::sync::Arc;
 
@@ -29,6 +31,8 @@ pub(crate) async fn read_datagrams(connection: Connection, handler: Arc<PeerHand
 pub(crate) struct PeerHandler {
     pub shared: Arc<Shared>,
     pub node: NodeId,
+    pub peer: Arc<Peer>,
+    pub version: Version,
     pub remote: Remote,
     pub traffic: Traffic,
 }
@@ -68,7 +72,26 @@ impl Handler for PeerHandler {
 
     fn deliver(&self, batch: Vec<Envelope>, bytes: usize) {
         self.shared.stats.count(self.traffic, Direction::Received, batch.len(), bytes);
+        if let (Traffic::Backlog, Some(oldest)) = (self.traffic, batch.first()) {
+            let now = self.now();
+            self.shared.arrivals.note(now.plus_ms(BACKLOG_MS_MAX).since_us(oldest.deadline), now);
+        }
         self.deliver_authorized(batch);
+    }
+
+    fn progressed(&self, started: Tick) {
+        if self.traffic == Traffic::Backlog {
+            let now = self.now();
+            self.shared.arrivals.note(now.since_us(started), now);
+        }
+    }
+
+    fn accepts_batches(&self) -> bool {
+        self.version.supports(Capability::Batches)
+    }
+
+    fn compresses(&self) -> bool {
+        self.peer.is_remote() && self.version.supports(Capability::Batches)
     }
 
     fn large(&self, envelope: Envelope) {

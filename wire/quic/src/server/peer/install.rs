@@ -58,6 +58,7 @@ pub(crate) fn node(
         Purpose::Control => Arc::clone(&peer.control),
         Purpose::Data => Arc::clone(&peer.data),
         Purpose::Bulk => Arc::clone(&peer.bulk),
+        Purpose::Backlog => Arc::clone(&peer.backlog),
         Purpose::Session => return,
     };
     let writer_state = Arc::new(WriterState::default());
@@ -72,9 +73,7 @@ pub(crate) fn node(
         shared.inbound.peer_authenticated(identity, connection.remote_address(), hello);
         shared.inbound.peer_discovered(node, connection.remote_address(), version_of(&connection), hello);
     }
-    let remote = Remote::new(identity.clone(), &connection);
-    let handler =
-        Arc::new(PeerHandler { shared: Arc::clone(shared), node, remote, traffic: traffic(link.purpose) });
+    let handler = Arc::new(handler(shared, &peer, &connection, identity, link.purpose));
     match link.install(active, shared.me, node) {
         Installed::Redundant => {
             writer_state.stop();
@@ -100,11 +99,29 @@ pub(crate) fn node(
     tokio::spawn(read(Arc::clone(shared), peer, link, connection, streams.recv, handler));
 }
 
+fn handler(
+    shared: &Arc<Shared>,
+    peer: &Arc<Peer>,
+    connection: &Connection,
+    identity: &Identity,
+    purpose: Purpose,
+) -> PeerHandler {
+    PeerHandler {
+        shared: Arc::clone(shared),
+        node: peer.node,
+        peer: Arc::clone(peer),
+        version: version_of(connection),
+        remote: Remote::new(identity.clone(), connection),
+        traffic: traffic(purpose),
+    }
+}
+
 fn traffic(purpose: Purpose) -> Traffic {
     match purpose {
         Purpose::Control => Traffic::Control,
         Purpose::Data => Traffic::Data,
         Purpose::Bulk => Traffic::Bulk,
+        Purpose::Backlog => Traffic::Backlog,
         Purpose::Session => Traffic::Session,
     }
 }
@@ -116,7 +133,7 @@ fn warm_up(shared: &Arc<Shared>, peer: &Arc<Peer>) {
     if shared.me < peer.node {
         peer.data.wanted.store(true, Ordering::Release);
     }
-    for link in [&peer.data, &peer.bulk] {
+    for link in [&peer.data, &peer.bulk, &peer.backlog] {
         link.reset_backoff();
         if link.wanted.load(Ordering::Acquire) || !link.queue.is_empty() {
             shared.wake_or_dial(peer, link);
@@ -140,7 +157,7 @@ async fn close_later(connection: Connection) {
     connection.close(CLOSE_REPLACED, b"replaced by another connection");
 }
 
-/// Runs `writer` on each of a connection's lanes or, on a bulk connection, for its large messages.
+/// Runs `writer` on each of a connection's lanes, or for its large messages or backlog.
 fn spawn_writers(
     shared: &Shared,
     link: &Link,
@@ -150,6 +167,10 @@ fn spawn_writers(
 ) {
     if link.purpose == Purpose::Bulk {
         shared.writers.spawn(writer.run_streams(connection.clone()));
+        return;
+    }
+    if link.purpose == Purpose::Backlog {
+        shared.writers.spawn(writer.run_backlog(connection.clone()));
         return;
     }
     let extra = if link.purpose == Purpose::Data { EXTRA_DATA_LANES } else { 0 };
@@ -174,7 +195,7 @@ async fn read(
     handler: Arc<PeerHandler>,
 ) {
     let dyn_handler = || Arc::clone(&handler) as Arc<dyn Handler>;
-    if link.purpose == Purpose::Bulk {
+    if matches!(link.purpose, Purpose::Bulk | Purpose::Backlog) {
         drop(hello_stream);
         reader::read_large(&connection, dyn_handler(), &shared.node_budget).await;
     } else {

@@ -1,4 +1,4 @@
-//! Connections between nodes. Each peer has three links: control, data and bulk.
+//! Connections between nodes. Each peer has four links: control, data, bulk and backlog.
 
 pub(crate) mod dialler;
 pub(crate) mod duplicates;

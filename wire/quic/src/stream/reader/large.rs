@@ -3,7 +3,7 @@
 //! Invariant: a member's frame may take any time while it makes progress; a stalled or abandoned frame
 //! releases its memory.
 
-use super::{PERMIT_BYTES, close_malformed, length};
+use super::{PERMIT_BYTES, close_malformed, decode, length};
 use crate::stream::writer::Handler;
 use crate::tls::verify::version_of;
 use anser_proto::Capability;
@@ -87,8 +87,9 @@ async fn read_frame(
         let Ok(Ok(Some(chunk))) = read else { return Err(ReadError::Incomplete) };
         content.extend_from_slice(&chunk.bytes);
     }
-    let envelope = handler.decode(&content, handler.now()).map_err(ReadError::Malformed)?;
+    let mut messages = Vec::new();
+    decode(handler, &content, FRAME_BYTES_MAX, handler.now(), &mut messages).map_err(ReadError::Malformed)?;
     drop(content);
-    handler.deliver(vec![envelope], length + LENGTH_BYTES);
+    handler.deliver(messages, length + LENGTH_BYTES);
     Ok(())
 }

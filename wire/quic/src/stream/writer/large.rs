@@ -3,7 +3,7 @@
 //! Invariant: streams finish in order. Streams that share a slow link evenly all finish late, so that none
 //! meets its deadline. Deliberately absent: resuming a message on another connection.
 
-use super::{Writer, is_late};
+use super::{Writer, is_late, oldest_first};
 use crate::stream::queue::{Header, weight};
 use crate::tls::verify::version_of;
 use anser_proto::frame::{self, FrameError};
@@ -20,8 +20,6 @@ use tokio::time::Instant;
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a message keeps its stream past its deadline. A late write still spares its replica a repair.
 const GRACE_MS: u64 = 10_000;
-/// Stream priorities repeat after this many streams.
-const PRIORITIES: u64 = 1 << 30;
 /// The error code of a cancelled stream.
 const CANCELLED: VarInt = VarInt::from_u32(0);
 
@@ -136,8 +134,7 @@ impl<'a> StreamWriter<'a> {
                     continue;
                 }
             };
-            // Below the lanes and all older streams.
-            let _ = stream.set_priority(-1 - i32::try_from(stream.id().index() % PRIORITIES).unwrap_or(0));
+            oldest_first(&stream);
             handler.wrote(1, unwritten.len());
             if self.open.is_empty() {
                 self.oldest_since = now;
@@ -173,7 +170,7 @@ impl<'a> StreamWriter<'a> {
             }
             Err(_) => return Err(Refusal::NotSent),
         }
-        Ok(buffer.freeze())
+        Ok(self.writer.compressed(buffer.freeze(), frame::FRAME_BYTES_MAX))
     }
 
     /// When the requester stops waiting. Clients and requesters of pages wait while there is progress, and

@@ -5,6 +5,7 @@
 //! node keys. It does not cover TLS key shares and nonces, or quinn's first connection ID of a dial. Those
 //! change the bytes of a datagram, but not its size or timing.
 
+mod backlog;
 mod loss;
 mod network;
 mod not_sent;
