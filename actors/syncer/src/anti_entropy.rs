@@ -42,8 +42,8 @@ const WAN_REPAIR_TIMEOUT_MS: u64 = 600_000;
 const REPAIRS_MAX: usize = 4;
 /// The most concurrent repairs from other data centres. They mostly wait for the link.
 const WAN_REPAIRS_MAX: usize = 16;
-/// The pause after a local repair that fetched nothing. Under heavy writes, trees differ constantly, and few of the
-/// differences need repair.
+/// The pause after a local repair that fetched nothing. Under heavy writes, trees differ constantly, and few
+/// of the differences need repair.
 const FRUITLESS_PAUSE_MS: u64 = 50;
 /// The multiplier of Fibonacci hashing for 16 bits.
 const GOLDEN_RATIO: u16 = 40_503;

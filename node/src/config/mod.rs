@@ -183,11 +183,7 @@ impl Config {
                 ByteSize(memory_bytes)
             ));
         }
-        let max_value_bytes = raw.limits.max_value.map_or(VALUE_BYTES_MAX as u64, |size| size.0);
-        let max_value_bytes = usize::try_from(max_value_bytes)
-            .ok()
-            .filter(|bytes| (1..=VALUE_BYTES_MAX).contains(bytes))
-            .ok_or("[limits] max_value: must be between 1 byte and 16MiB".to_owned())?;
+        let max_value_bytes = raw.limits.max_value.map_or(Ok(VALUE_BYTES_MAX), check_max_value)?;
         Ok(Config {
             name: raw.node.name.ok_or_else(|| need("[node] name"))?,
             dc: raw.node.dc.ok_or_else(|| need("[node] dc"))?,
@@ -215,6 +211,13 @@ impl Config {
             warnings: Vec::new(),
         })
     }
+}
+
+fn check_max_value(size: ByteSize) -> Result<usize, String> {
+    usize::try_from(size.0)
+        .ok()
+        .filter(|bytes| (1..=VALUE_BYTES_MAX).contains(bytes))
+        .ok_or_else(|| "[limits] max_value: must be between 1 byte and 16MiB".to_owned())
 }
 
 fn check_wan_bandwidth(size: ByteSize) -> Result<u64, String> {

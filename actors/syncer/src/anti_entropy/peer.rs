@@ -347,7 +347,7 @@ impl Peer {
             Some(window) if keys > 0 => window.widen(),
             Some(window) => {
                 window.narrow(now, bytes);
-                // The sample stands for the queued trees, which would otherwise count as lag until their turn.
+                // The sample stands for all queued trees, so they do not count as lag.
                 self.lag.retain(|tree| !self.queued.contains(tree) || self.failed.contains(tree));
                 self.back_off(tree, REMOTE_SKIPPED_ROUNDS_MAX);
             }

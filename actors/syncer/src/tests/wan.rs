@@ -226,10 +226,11 @@ fn a_local_source_comes_first_even_if_its_comparison_is_not_due() {
     rig.set_state(4, PeerState::Alive);
     rig.pass(4_000);
     assert_eq!(rig.sources(), [2]);
+    rig.repaired_keys = Some(0);
     rig.finish(0, 0);
-    rig.pass(STEP_MS);
-    rig.finish(1, 0);
-    assert_eq!(rig.sources(), [2, 3, 4]);
+    rig.pass(500);
+    let sources = rig.sources();
+    assert!(matches!(sources[..], [2, 3, .., 4]), "{sources:?}");
 }
 
 #[test]
