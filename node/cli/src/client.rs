@@ -2,7 +2,7 @@
 
 use crate::failure::Failure;
 use crate::parse;
-use anser_client::{Client, HostProfile, ProfileError};
+use anser_client::{Client, ClientBuilder, HostProfile, ProfileError};
 use std::path::PathBuf;
 
 /// Options common to all client commands.
@@ -24,7 +24,7 @@ impl ClientArgs {
 
     /// Connects to the profile's cluster. The caller must close the client.
     pub async fn connect(&self) -> Result<Client, Failure> {
-        Ok(Client::connect_to_hosts(HostProfile::from_file(self.profile_path()?)?).await?)
+        Ok(ClientBuilder::from(HostProfile::from_file(self.profile_path()?)?).connect().await?)
     }
 
     /// Connects, runs `action`, and closes the client whether or not it succeeded.
@@ -48,7 +48,7 @@ impl ClientArgs {
         let operator = path.with_file_name("operator.toml");
         let has_both = path.ends_with("client.toml") && operator.exists();
         let profile = HostProfile::from_file(if has_both { operator } else { path })?;
-        let client = Client::connect_to_hosts(profile.clone()).await?;
+        let client = ClientBuilder::from(profile.clone()).connect().await?;
         let result = action(&client, &profile).await;
         client.close().await;
         result

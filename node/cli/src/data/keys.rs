@@ -6,7 +6,7 @@ use crate::output::json::{FoundJson, WrittenJson};
 use crate::parse::{self, KeyArg};
 use crate::{ClientArgs, output};
 use anser_client::{
-    Client, Found, GetError, GetOptions, Level, PutError, PutOptions, PutReceipt, ShownVersion, Written,
+    Client, ContextArg, Entry, Error, ErrorKind, Keyspace, Level, PutReceipt, Stored, Version,
 };
 use bytes::Bytes;
 use std::ffi::OsString;
@@ -120,24 +120,32 @@ pub struct GetArgs {
 }
 
 impl WriteArgs {
-    fn options(&self, ttl: Option<Duration>) -> PutOptions {
-        let context = parse::context(self.context.as_deref());
-        PutOptions { context, level: self.consistency.or(self.w), ttl, timeout: self.timeout }
+    /// A handle with the level and timeout of the write.
+    fn keyspace(&self, client: &Client, key: &KeyArg) -> Keyspace {
+        client
+            .keyspace(key.keyspace.clone())
+            .with_level(self.consistency.or(self.w))
+            .with_timeout(self.timeout)
+    }
+
+    /// The auxiliary read before or after the write, at the keyspace's level.
+    async fn read(&self, client: &Client, key: &KeyArg) -> Result<Entry, Error> {
+        let timeout = self.timeout / AUXILIARY_READ_DIVISOR;
+        client.keyspace(key.keyspace.clone()).entry(&key.key).timeout(timeout).await
     }
 
     /// Reads the key before a blind write, so that the write is ordered after the current versions even if
     /// they came from a machine whose clock is ahead.
     async fn read_before_write(&self, client: &Client, key: &KeyArg) {
         if self.context.is_none() {
-            let options = GetOptions { level: None, timeout: self.timeout / AUXILIARY_READ_DIVISOR };
             // If the read fails, the nodes' clocks order the write.
-            let _ignored = client.get(&key.keyspace, &key.key, options).await;
+            let _ignored = self.read(client, key).await;
         }
     }
 
-    fn print(&self, done: &str, written: Written, left: Option<usize>) -> Result<(), Failure> {
+    fn print(&self, done: &str, written: Stored, left: Option<usize>) -> Result<(), Failure> {
         if self.client.json {
-            return output::json(&WrittenJson::new(written, left));
+            return output::json(&WrittenJson::new(written.context, written.receipt, left));
         }
         let receipt = written.receipt;
         let fallbacks = match receipt.fallbacks {
@@ -182,13 +190,15 @@ impl PutArgs {
         if value.is_empty() && !self.allow_empty {
             return Err(at(Failure::usage("the value is empty; pass --allow-empty to store it anyway")));
         }
-        let options = self.write.options(self.ttl);
         let put = async |client: &Client| {
             self.write.read_before_write(client, &key).await;
-            match client.put(&key.keyspace, &key.key, value, options).await {
-                Ok(written) => Ok(written),
-                Err(error) => Err(put_failure(client, &key, error).await),
-            }
+            let put = self.write.keyspace(client, &key).put(&key.key, value).ttl(self.ttl);
+            let put = match parse::context(self.write.context.as_deref()) {
+                ContextArg::Blind => put,
+                ContextArg::Sibling => put.sibling(),
+                ContextArg::Token(token) => put.context(token),
+            };
+            with_advice(put.await, client, &key).await
         };
         let written = self.write.client.run(put).await.map_err(at)?;
         self.write.print("stored", written, None)
@@ -221,15 +231,16 @@ impl DelArgs {
     pub async fn run(self) -> Result<(), Failure> {
         let key = KeyArg::parse(&self.key).map_err(|failure| failure.at("del"))?;
         let at = |failure: Failure| failure.at(format_args!("del {key}"));
-        let options = self.write.options(None);
         let delete = async |client: &Client| {
             self.write.read_before_write(client, &key).await;
-            let deleted = match client.delete(&key.keyspace, &key.key, options).await {
-                Ok(deleted) => deleted,
-                Err(error) => return Err(put_failure(client, &key, error).await),
+            let delete = self.write.keyspace(client, &key).delete(&key.key);
+            let delete = match parse::context(self.write.context.as_deref()) {
+                ContextArg::Blind => delete,
+                ContextArg::Sibling => delete.sibling(),
+                ContextArg::Token(token) => delete.context(token),
             };
-            let options = GetOptions { level: None, timeout: self.write.timeout / AUXILIARY_READ_DIVISOR };
-            let left = client.get(&key.keyspace, &key.key, options).await;
+            let deleted = with_advice(delete.await, client, &key).await?;
+            let left = self.write.read(client, &key).await;
             Ok((deleted, left.ok().map(|found| found.versions.len())))
         };
         let (written, left) = self.write.client.run(delete).await.map_err(at)?;
@@ -241,18 +252,25 @@ impl GetArgs {
     pub async fn run(self) -> Result<(), Failure> {
         let key = KeyArg::parse(&self.key).map_err(|failure| failure.at("get"))?;
         let at = |failure: Failure| failure.at(format_args!("get {key}"));
-        let options = GetOptions { level: self.consistency.or(self.r), timeout: self.timeout };
-        let get = async |client: &Client| match client.get(&key.keyspace, &key.key, options).await {
-            Ok(found) => Ok(found),
-            Err(error) => Err(get_failure(client, &key, error).await),
+        let get = async |client: &Client| {
+            let get = client.keyspace(key.keyspace.clone()).entry(&key.key);
+            with_advice(get.level(self.consistency.or(self.r)).timeout(self.timeout).await, client, &key)
+                .await
         };
         let found = self.client.run(get).await.map_err(at)?;
         self.print(&key, &found).map_err(at)
     }
 
-    fn print(&self, key: &KeyArg, found: &Found) -> Result<(), Failure> {
+    fn print(&self, key: &KeyArg, found: &Entry) -> Result<(), Failure> {
         if self.client.json {
-            output::json(&FoundJson::new(key.keyspace.as_str(), key.key.as_bytes(), found))?;
+            let Entry { versions, context, receipt, .. } = found;
+            output::json(&FoundJson::new(
+                key.keyspace.as_str(),
+                key.key.as_bytes(),
+                versions,
+                context,
+                *receipt,
+            ))?;
         }
         match found.versions.as_slice() {
             [] => Err(Failure::new(FailureKind::Missing, "the key does not exist")),
@@ -285,30 +303,21 @@ impl GetArgs {
     }
 }
 
-/// Converts a failed write, adding advice where there is any.
-async fn put_failure(client: &Client, key: &KeyArg, error: PutError) -> Failure {
-    match error {
-        PutError::Unavailable { .. } | PutError::Unknown { needed: 1.., .. } => {
-            quorum_advice::add(error.into(), client, key).await
-        }
-        PutError::UnknownKeyspace => no_keyspace(key),
-        PutError::DiskFull => {
+/// Converts the error of a read or write, adding advice where there is any.
+async fn with_advice<T>(result: Result<T, Error>, client: &Client, key: &KeyArg) -> Result<T, Failure> {
+    let error = match result {
+        Ok(done) => return Ok(done),
+        Err(error) => error,
+    };
+    Err(match error.kind() {
+        _ if error.shortfall().is_some() => quorum_advice::add(error.into(), client, key).await,
+        ErrorKind::UnknownKeyspace => no_keyspace(key),
+        ErrorKind::DiskFull => {
             let line = format!("{error}; each node logs how much space it reserves ([limits] disk_reserve)");
             Failure::new(FailureKind::Unavailable, line)
         }
         _ => error.into(),
-    }
-}
-
-/// Converts a failed read, adding advice where there is any.
-async fn get_failure(client: &Client, key: &KeyArg, error: GetError) -> Failure {
-    match error {
-        GetError::Unavailable { .. } | GetError::NotAnswered { needed: 1.., .. } => {
-            quorum_advice::add(error.into(), client, key).await
-        }
-        GetError::UnknownKeyspace => no_keyspace(key),
-        _ => error.into(),
-    }
+    })
 }
 
 /// An unknown keyspace may really be the first part of a key that contains a slash.
@@ -320,7 +329,7 @@ fn no_keyspace(key: &KeyArg) -> Failure {
 }
 
 /// A one-line preview of a sibling.
-fn listed(version: &ShownVersion) -> String {
+fn listed(version: &Version) -> String {
     let text = String::from_utf8_lossy(&version.value);
     let mut shown: String = text.chars().take(LISTED_CHARS_MAX).flat_map(char::escape_debug).collect();
     if text.chars().count() > LISTED_CHARS_MAX {

@@ -3,7 +3,7 @@
 
 use crate::failure::Failure;
 use crate::parse::KeyArg;
-use anser_client::{Client, GetOptions, Level};
+use anser_client::{Client, Level};
 use std::time::Duration;
 
 /// Timeout of the probing read.
@@ -11,8 +11,13 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Adds the suggestion to `failure` if a read of the key at `local_quorum` succeeds now.
 pub(super) async fn add(failure: Failure, client: &Client, key: &KeyArg) -> Failure {
-    let options = GetOptions { level: Some(Level::LocalQuorum), timeout: PROBE_TIMEOUT };
-    match client.get(&key.keyspace, &key.key, options).await {
+    match client
+        .keyspace(key.keyspace.clone())
+        .entry(&key.key)
+        .level(Level::LocalQuorum)
+        .timeout(PROBE_TIMEOUT)
+        .await
+    {
         Ok(_) => {
             let line =
                 format!("{failure}; enough local replicas are available for --consistency local_quorum");

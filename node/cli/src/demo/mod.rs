@@ -1,18 +1,16 @@
 //! `anser demo`: a narrated run through storage, node failure, conflicts and repair on a temporary cluster.
 //! It succeeds only if no data was lost.
 
-mod concurrent;
 mod files;
 mod scenario;
 
 use crate::dev::{Cluster, DevArgs, free_base_port};
 use crate::{output, parse};
-use anser_client::{Client, HostProfile};
+use anser_client::Client;
 use anyhow::{Context, Result, bail, ensure};
 use files::Files;
 use scenario::{Measurements, Scenario};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Instant;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -90,8 +88,8 @@ async fn run_scenario(cluster: &mut Cluster, files: Files) -> Result<Measurement
         "\n1. Starting a cluster of {nodes} nodes: separate processes, connected by QUIC with mutual TLS."
     );
     cluster.ready().await?;
-    let client = Client::connect_to_hosts(HostProfile::from_file(cluster.layout.client_profile())?).await?;
-    let mut scenario = Scenario::new(client, Arc::new(files));
+    let client = Client::builder().profile(cluster.layout.client_profile()).connect().await?;
+    let mut scenario = Scenario::new(client, files);
     scenario.load().await?;
     scenario.read_back("Every file reads back byte for byte").await?;
     let victim = nodes - 1;

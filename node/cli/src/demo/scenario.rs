@@ -1,12 +1,10 @@
 //! The steps of the demo, and the measurements that they collect.
 
-use super::concurrent::each;
 use super::files::Files;
-use anser_client::{Client, ContextArg, GetOptions, Key, KeyspaceName, Level, PutOptions};
-use anyhow::{Context, Result, ensure};
+use anser_client::{Client, Keyspace, Level};
+use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use serde::Serialize;
-use std::sync::Arc;
 use std::time::Instant;
 
 /// Number of keys written while a node is down.
@@ -53,26 +51,25 @@ impl Measurements {
 /// The state of a running demo.
 pub(super) struct Scenario {
     client: Client,
-    keyspace: KeyspaceName,
-    files: Arc<Files>,
+    keyspace: Keyspace,
+    files: Files,
     pub measurements: Measurements,
 }
 
 impl Scenario {
-    pub(super) fn new(client: Client, files: Arc<Files>) -> Scenario {
+    pub(super) fn new(client: Client, files: Files) -> Scenario {
         let measurements = Measurements {
             files: files.len(),
             bytes: files.values().map(Bytes::len).sum(),
             ..Measurements::default()
         };
-        Scenario { client, keyspace: KeyspaceName::default(), files, measurements }
+        Scenario { keyspace: client.keyspace("default"), client, files, measurements }
     }
 
     /// Stores every file.
     pub(super) async fn load(&mut self) -> Result<()> {
         let started = Instant::now();
-        let failures =
-            self.put_all(self.files.iter().map(|(path, content)| (path.clone(), content.clone()))).await;
+        let failures = self.put_all(&self.files).await;
         ensure!(failures.is_empty(), "{} files could not be stored: {}", failures.len(), first(&failures));
         let seconds = started.elapsed().as_secs_f64();
         eprintln!(
@@ -85,25 +82,16 @@ impl Scenario {
         Ok(())
     }
 
-    async fn put_all(&self, items: impl Iterator<Item = (String, Bytes)>) -> Vec<String> {
-        let results = each(items, |(key, value)| {
-            let (client, keyspace) = (self.client.clone(), self.keyspace.clone());
-            async move {
-                let put = async {
-                    let key = Key::new(key.clone())?;
-                    anyhow::Ok(client.put(&keyspace, &key, value, PutOptions::default()).await?)
-                };
-                put.await.err().map(|error| format!("{key}: {error}"))
-            }
-        });
-        results.await.into_iter().flatten().collect()
+    /// Stores the files. Returns a message for each failure.
+    async fn put_all(&self, files: &Files) -> Vec<String> {
+        let results = files.keys().zip(self.keyspace.put_many(files).await);
+        results.filter_map(|(path, stored)| Some(format!("{path}: {}", stored.err()?))).collect()
     }
 
     /// Reads and verifies every file, then prints `message`.
     pub(super) async fn read_back(&mut self, message: &str) -> Result<()> {
         let started = Instant::now();
-        let wrong: Vec<String> =
-            self.compare_all(GetOptions::default()).await.into_iter().filter_map(Result::err).collect();
+        let wrong = self.compare_all(None).await;
         let seconds = started.elapsed().as_secs_f64();
         self.measurements.reads += self.files.len();
         self.measurements.reads_wrong += wrong.len();
@@ -112,24 +100,16 @@ impl Scenario {
         Ok(())
     }
 
-    /// Reads every file. Returns, for each, the number of replicas that answered or an error message.
-    async fn compare_all(&self, options: GetOptions) -> Vec<Result<usize, String>> {
-        let files = self.files.clone();
-        each(files.keys().cloned().collect::<Vec<_>>(), |path| {
-            let (client, keyspace, files, options) =
-                (self.client.clone(), self.keyspace.clone(), files.clone(), options.clone());
-            async move {
-                let key = Key::new(path.clone()).map_err(|error| error.to_string())?;
-                let found =
-                    client.get(&keyspace, &key, options).await.map_err(|error| format!("{path}: {error}"))?;
-                if found.value().is_some() && found.value() == files.get(&path) {
-                    Ok(usize::from(found.receipt.answered))
-                } else {
-                    Err(format!("{path}: wrong content, {} versions", found.versions.len()))
-                }
-            }
-        })
-        .await
+    /// Reads every file. Returns a message for each that is unreadable or differs.
+    async fn compare_all(&self, level: Option<Level>) -> Vec<String> {
+        let results = self.files.iter().zip(self.keyspace.get_many(self.files.keys()).level(level).await);
+        let mismatches = results.filter_map(|((path, content), found)| match found {
+            Ok(Some(value)) if value == content => None,
+            Ok(Some(_)) => Some(format!("{path}: wrong content")),
+            Ok(None) => Some(format!("{path}: missing")),
+            Err(error) => Some(format!("{path}: {error}")),
+        });
+        mismatches.collect()
     }
 
     /// Writes new keys while a node is down.
@@ -138,14 +118,12 @@ impl Scenario {
         let writes: Files = (0..WRITES_WHILE_DOWN)
             .map(|i| (format!("while-down/{i}"), Bytes::from(format!("written while a node was down, {i}"))))
             .collect();
-        let failures = self.put_all(writes.clone().into_iter()).await;
+        let failures = self.put_all(&writes).await;
         let seconds = started.elapsed().as_secs_f64();
         self.measurements.writes_while_down = writes.len();
         self.measurements.writes_failed = failures.len();
         ensure!(failures.is_empty(), "{} writes failed: {}", failures.len(), first(&failures));
-        let mut all = (*self.files).clone();
-        all.extend(writes);
-        self.files = Arc::new(all);
+        self.files.extend(writes);
         eprintln!(
             "   Writes continue: {WRITES_WHILE_DOWN} new keys, no failures, {:.0} writes/s.",
             WRITES_WHILE_DOWN as f64 / seconds
@@ -155,34 +133,22 @@ impl Scenario {
 
     /// Creates siblings with two concurrent writes, and resolves them with a third.
     pub(super) async fn conflict(&mut self) -> Result<()> {
-        let key = Key::new("cart")?;
-        let (client, keyspace) = (&self.client, &self.keyspace);
-        let before = client.put(keyspace, &key, "bread", PutOptions::default()).await?;
-        let seen = |token: &str| PutOptions {
-            context: ContextArg::Token(token.to_owned()),
-            ..PutOptions::default()
-        };
-        client.put(keyspace, &key, "bread, milk", seen(&before.context)).await?;
-        client.put(keyspace, &key, "bread, eggs", seen(&before.context)).await?;
-        let both = client.get(keyspace, &key, GetOptions::default()).await?;
+        let carts = self.keyspace.clone().text();
+        let before = carts.put("cart", "bread").await?;
+        carts.put("cart", "bread, milk").context(&before.context).await?;
+        carts.put("cart", "bread, eggs").context(&before.context).await?;
+        let both = carts.entry("cart").await?;
         self.measurements.siblings = both.versions.len();
-        let shown: Vec<String> = both
-            .versions
-            .iter()
-            .map(|version| format!("{:?}", String::from_utf8_lossy(&version.value)))
-            .collect();
+        let shown: Vec<String> = both.versions.iter().map(|version| format!("{:?}", version.value)).collect();
         eprintln!(
             "4. Two clients update the same cart concurrently. Both versions are kept as siblings: {}.",
             shown.join(" and ")
         );
-        client.put(keyspace, &key, "bread, milk, eggs", seen(&both.context)).await?;
-        let resolved = client.get(keyspace, &key, GetOptions::default()).await?;
-        self.measurements.siblings_settled = resolved.versions.len();
-        let value = resolved.value().context("the cart's siblings were not resolved")?;
-        eprintln!(
-            "   A third client reads both and writes the merged cart: {:?}.",
-            String::from_utf8_lossy(value)
-        );
+        carts.put("cart", "bread, milk, eggs").context(both.context).await?;
+        let resolved = carts.entry("cart").await?.versions;
+        self.measurements.siblings_settled = resolved.len();
+        let [merged] = resolved.as_slice() else { bail!("the cart's siblings were not resolved") };
+        eprintln!("   A third client reads both and writes the merged cart: {:?}.", merged.value);
         Ok(())
     }
 
@@ -197,10 +163,8 @@ impl Scenario {
              {:.1} s.",
             self.measurements.seconds_to_equal
         );
-        let everywhere = GetOptions { level: Some(Level::All), ..GetOptions::default() };
-        let results = self.compare_all(everywhere).await;
-        self.measurements.reads += results.len();
-        let wrong: Vec<String> = results.iter().filter_map(|result| result.clone().err()).collect();
+        let wrong = self.compare_all(Some(Level::All)).await;
+        self.measurements.reads += self.files.len();
         self.measurements.reads_wrong += wrong.len();
         ensure!(
             wrong.is_empty(),
@@ -208,8 +172,8 @@ impl Scenario {
             wrong.len(),
             first(&wrong)
         );
-        self.measurements.keys_on_all_replicas = results.len();
-        eprintln!("   All {} keys read back at consistency level `all`.", results.len());
+        self.measurements.keys_on_all_replicas = self.files.len();
+        eprintln!("   All {} keys read back at consistency level `all`.", self.files.len());
         Ok(())
     }
 }

@@ -4,9 +4,7 @@
 
 use crate::cluster::name_of;
 use anser_client::ring::{Blocker, Ring};
-use anser_client::{
-    ClusterReply, Differences, Found, GetReceipt, MemberView, PutReceipt, ShownVersion, Written,
-};
+use anser_client::{ClusterReply, Differences, GetReceipt, MemberView, PutReceipt, Version};
 use anser_model::NodeId;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -119,31 +117,37 @@ struct MemberJson {
 }
 
 impl WrittenJson {
-    pub fn new(written: Written, left: Option<usize>) -> WrittenJson {
-        let PutReceipt { replicas, durable, fallbacks, step, level } = written.receipt;
+    pub fn new(context: String, receipt: PutReceipt, left: Option<usize>) -> WrittenJson {
+        let PutReceipt { replicas, durable, fallbacks, step, level } = receipt;
         let consistency = level.to_string();
         let receipt = PutReceiptJson { replicas, durable, fallbacks, step: step.0, consistency };
-        WrittenJson { context: written.context, receipt, left }
+        WrittenJson { context, receipt, left }
     }
 }
 
 impl FoundJson {
-    pub fn new(keyspace: &str, key: &[u8], found: &Found) -> FoundJson {
-        let GetReceipt { replicas, answered, fallbacks, step, level } = found.receipt;
+    pub fn new(
+        keyspace: &str,
+        key: &[u8],
+        versions: &[Version],
+        context: &str,
+        receipt: GetReceipt,
+    ) -> FoundJson {
+        let GetReceipt { replicas, answered, fallbacks, step, level } = receipt;
         let consistency = level.to_string();
         FoundJson {
             keyspace: keyspace.to_owned(),
             key: String::from_utf8_lossy(key).into_owned(),
-            found: !found.versions.is_empty(),
-            versions: found.versions.iter().map(VersionJson::from).collect(),
-            context: found.context.clone(),
+            found: !versions.is_empty(),
+            versions: versions.iter().map(VersionJson::from).collect(),
+            context: context.to_owned(),
             receipt: GetReceiptJson { replicas, answered, fallbacks, step: step.0, consistency },
         }
     }
 }
 
-impl From<&ShownVersion> for VersionJson {
-    fn from(version: &ShownVersion) -> VersionJson {
+impl From<&Version> for VersionJson {
+    fn from(version: &Version) -> VersionJson {
         let text = std::str::from_utf8(&version.value).ok().map(str::to_owned);
         VersionJson {
             content_type: if text.is_some() { "text/plain" } else { "application/octet-stream" },
@@ -202,24 +206,24 @@ impl From<&MemberView> for MemberJson {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use anser_client::Level;
+    use anser_client::{Level, ShownVersion};
     use anser_model::{Dot, DotAuthor, InstanceId, RingVersion};
     use bytes::Bytes;
 
-    fn version(value: &'static [u8]) -> ShownVersion {
+    fn version(value: &'static [u8]) -> Version {
         let dot = Dot { actor: DotAuthor { node: NodeId([0xab; 16]), life: InstanceId(7) }, counter: 3 };
-        ShownVersion { value: Bytes::from_static(value), dot, written_at_ms: 5, expires_at_ms: None }
+        ShownVersion { value: Bytes::from_static(value), dot, written_at_ms: 5, expires_at_ms: None }.into()
     }
 
-    fn found(versions: Vec<ShownVersion>) -> Found {
+    fn found(versions: &[Version]) -> FoundJson {
         let receipt =
             GetReceipt { replicas: 3, answered: 2, fallbacks: 0, step: RingVersion(1), level: Level::Quorum };
-        Found { versions, context: "tok".to_owned(), receipt }
+        FoundJson::new("default", b"k", versions, "tok", receipt)
     }
 
     #[test]
     fn text_value_is_given_as_text_and_base64() {
-        let json = serde_json::to_string(&FoundJson::new("default", b"k", &found(vec![version(b"hi")])));
+        let json = serde_json::to_string(&found(&[version(b"hi")]));
         assert_eq!(
             json.unwrap(),
             r#"{"keyspace":"default","key":"k","found":true,"versions":[{"value":"hi","value_base64":"aGk=","content_type":"text/plain","written_at_ms":5,"dot":"abababab.0000000000000007.3"}],"context":"tok","receipt":{"replicas":3,"answered":2,"fallbacks":0,"step":1,"consistency":"quorum"}}"#
@@ -228,7 +232,7 @@ mod tests {
 
     #[test]
     fn binary_value_is_given_as_base64_only() {
-        let json = serde_json::to_value(FoundJson::new("default", b"k", &found(vec![version(&[0xff])])));
+        let json = serde_json::to_value(found(&[version(&[0xff])]));
         let json = json.unwrap();
         assert_eq!(json["versions"][0]["value"], serde_json::Value::Null);
         assert_eq!(json["versions"][0]["value_base64"], "/w==");
@@ -236,7 +240,7 @@ mod tests {
 
     #[test]
     fn missing_key_has_no_versions() {
-        let json = serde_json::to_value(FoundJson::new("default", b"k", &found(vec![]))).unwrap();
+        let json = serde_json::to_value(found(&[])).unwrap();
         assert_eq!(json["found"], false);
         assert_eq!(json["versions"], serde_json::json!([]));
     }
@@ -250,8 +254,7 @@ mod tests {
             step: RingVersion(4),
             level: Level::Count(2),
         };
-        let json =
-            serde_json::to_string(&WrittenJson::new(Written { context: "tok".to_owned(), receipt }, None));
+        let json = serde_json::to_string(&WrittenJson::new("tok".to_owned(), receipt, None));
         assert_eq!(
             json.unwrap(),
             r#"{"context":"tok","receipt":{"replicas":3,"durable":2,"fallbacks":1,"step":4,"consistency":"two"}}"#

@@ -6,9 +6,7 @@ use super::sample::{self, Sample, Verdict};
 use super::workload::{KeyChooser, Op, Workload};
 use crate::failure::{Failure, FailureKind};
 use crate::output::{self, progress};
-use anser_client::{
-    Certainty, Client, ContextArg, Found, GetError, GetOptions, Key, KeyspaceName, PutOptions,
-};
+use anser_client::{Client, Entry, Keyspace};
 use fastrand::Rng;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -31,15 +29,15 @@ pub(super) struct Bench {
 
 struct Shared {
     client: Client,
-    keyspace: KeyspaceName,
     workload: Workload,
     keys: u64,
     value_bytes: usize,
     concurrency: u16,
     seconds: f64,
     rate: Option<f64>,
-    put: PutOptions,
-    get: GetOptions,
+    /// The keyspace, with the options of writes and with those of reads.
+    puts: Keyspace,
+    gets: Keyspace,
     chooser: KeyChooser,
     writes: AtomicU64,
     recorder: Mutex<Recorder>,
@@ -62,22 +60,21 @@ pub(super) struct Verification {
 
 impl Bench {
     pub fn new(client: Client, args: &BenchArgs) -> Result<Bench, Failure> {
-        let put =
-            PutOptions { level: args.consistency.or(args.w), timeout: args.timeout, ..PutOptions::default() };
-        let get = GetOptions { level: args.consistency.or(args.r), timeout: args.timeout };
+        let keyspace = client.keyspace(args.keyspace.clone()).with_timeout(args.timeout);
+        let puts = keyspace.clone().with_level(args.consistency.or(args.w));
+        let gets = keyspace.with_level(args.consistency.or(args.r));
         let distribution = args.distribution.unwrap_or_else(|| args.workload.distribution());
         let run = u64::from(Rng::with_seed(getrandom::u64().map_err(Failure::bug)?).u32(..));
         let shared = Shared {
             client,
-            keyspace: args.keyspace.clone(),
             workload: args.workload,
             keys: args.keys,
             value_bytes: usize::try_from(args.value_bytes).map_err(Failure::bug)?,
             concurrency: args.concurrency,
             seconds: args.seconds,
             rate: args.rate,
-            put,
-            get,
+            puts,
+            gets,
             chooser: KeyChooser::new(distribution, args.keys),
             writes: AtomicU64::new(run << 32),
             recorder: Mutex::new(Recorder::new()?),
@@ -101,7 +98,7 @@ impl Bench {
                     if key >= shared.keys {
                         return Ok(());
                     }
-                    shared.write(key, ContextArg::Blind).await?;
+                    shared.write(key, None).await?;
                     bar.inc(1);
                 }
             });
@@ -233,30 +230,34 @@ impl Shared {
 
     async fn operate(&self, op: Op, random: &mut Rng) -> Result<(), Failure> {
         match op {
-            Op::Put => self.write(self.chooser.choose(random), ContextArg::Blind).await,
-            Op::Insert => self.write(self.chooser.insert(), ContextArg::Blind).await,
+            Op::Put => self.write(self.chooser.choose(random), None).await,
+            Op::Insert => self.write(self.chooser.insert(), None).await,
             Op::Get => self.read(self.chooser.choose(random)).await.map(drop),
             Op::ReadModifyWrite => {
                 let key = self.chooser.choose(random);
                 let found = self.read(key).await?;
-                self.write(key, ContextArg::Token(found.context)).await
+                self.write(key, Some(found.context)).await
             }
         }
     }
 
-    async fn write(&self, key: u64, context: ContextArg) -> Result<(), Failure> {
+    async fn write(&self, key: u64, context: Option<String>) -> Result<(), Failure> {
         let write = self.writes.fetch_add(1, Ordering::Relaxed);
-        let options = PutOptions { context, ..self.put.clone() };
         let value = sample::value(key, write, self.value_bytes);
         self.sample().start(key, write);
-        let done = self.client.put(&self.keyspace, &key_of(key)?, value, options).await;
-        let failed = done.as_ref().is_err_and(|error| error.certainty() == Certainty::Failed);
+        let mut put = self.puts.put(name(key), value);
+        if let Some(context) = context {
+            put = put.context(context);
+        }
+        let done = put.send().await;
+        let failed = done.as_ref().is_err_and(|error| !error.is_unknown());
         self.sample().end(key, write, done.is_ok(), failed);
         done.map(drop).map_err(|error| Failure::from(error).at(name(key)))
     }
 
-    async fn read(&self, key: u64) -> Result<Found, Failure> {
-        let found = self.get(key).await.map_err(|error| Failure::from(error).at(name(key)))?;
+    async fn read(&self, key: u64) -> Result<Entry, Failure> {
+        let found =
+            self.gets.entry(name(key)).send().await.map_err(|error| Failure::from(error).at(name(key)))?;
         if found.versions.is_empty() {
             self.recorder().missing += 1;
         }
@@ -266,16 +267,11 @@ impl Shared {
         Ok(found)
     }
 
-    async fn get(&self, key: u64) -> Result<Found, GetError> {
-        let key = key_of(key).map_err(|failure| GetError::Nonsense(failure.line))?;
-        self.client.get(&self.keyspace, &key, self.get.clone()).await
-    }
-
     /// Reads a key until it verifies, at most `VERIFY_TRIES` times.
     async fn verify(&self, key: u64) -> Result<Verdict, Failure> {
         let mut last = Ok(Verdict::Valid);
         for _ in 0..VERIFY_TRIES {
-            last = match self.get(key).await {
+            last = match self.gets.entry(name(key)).send().await {
                 Ok(found) => {
                     let returned: Vec<_> =
                         found.versions.iter().map(|version| version.value.as_ref()).collect();
@@ -313,8 +309,4 @@ impl Shared {
 
 fn name(key: u64) -> String {
     format!("bench-{key:012}")
-}
-
-fn key_of(key: u64) -> Result<Key, Failure> {
-    Key::new(name(key)).map_err(Failure::bug)
 }
