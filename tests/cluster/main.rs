@@ -45,6 +45,7 @@ mod refused_requests;
 mod replication_lag;
 mod sample_data;
 mod scrub;
+mod sdk;
 mod service_unit;
 mod siblings;
 mod soak;

@@ -112,3 +112,14 @@ pub use error::{Error, ErrorKind, Result, Shortfall};
 pub use handle::Keyspace;
 pub use options::{Found, GetOptions, PutOptions, TIMEOUT_DEFAULT, TIMEOUT_MAX, Written};
 pub use profile::{HostProfile, Profile, ProfileError};
+
+/// Compiles the programs in the README and the manual.
+#[cfg(doctest)]
+mod manual {
+    #[doc = include_str!("../../../README.md")]
+    struct Readme;
+
+    #[cfg(feature = "blocking")]
+    #[doc = include_str!("../../../node/docs/sdk.md")]
+    struct Sdk;
+}

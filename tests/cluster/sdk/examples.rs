@@ -1,0 +1,70 @@
+//! Runs the code of the SDK's examples, except for their `main` functions.
+
+#[expect(dead_code)]
+#[path = "../../../wire/client/examples/axum_service.rs"]
+mod axum_service;
+#[expect(dead_code)]
+#[path = "../../../wire/client/examples/expiring_logins.rs"]
+mod expiring_logins;
+#[expect(dead_code)]
+#[path = "../../../wire/client/examples/shopping_cart.rs"]
+mod shopping_cart;
+
+use crate::harness::SOON;
+use anser_client::Client;
+use expiring_logins::Logins;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+pub async fn cart_keeps_the_changes_of_both_devices(phone: &Client, laptop: &Client) {
+    assert_eq!(shopping_cart::shop(phone, laptop).await.unwrap(), ["6 eggs", "2 milk"]);
+    assert_eq!(phone.keyspace("default").entry("cart:ada").await.unwrap().versions.len(), 1);
+}
+
+pub async fn logins_end_by_logout_or_expiry(db: &Client) {
+    let logins = Logins::new(db, Duration::from_secs(3600));
+    let (ada, alan) = (logins.log_in("ada").await.unwrap(), logins.log_in("alan").await.unwrap());
+    logins.log_out(&alan).await.unwrap();
+    assert_eq!(logins.user(&alan).await.unwrap(), None);
+
+    let brief = Logins::new(db, Duration::from_millis(300)).log_in("grace").await.unwrap();
+    let started = Instant::now();
+    while logins.user(&brief).await.unwrap().is_some() {
+        assert!(started.elapsed() < SOON, "the login did not expire");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    assert_eq!(logins.user(&ada).await.unwrap().as_deref(), Some("ada"));
+}
+
+pub async fn web_service_stores_users(db: &Client) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(axum::serve(listener, axum_service::app(db)).into_future());
+    db.keyspace("default").put("user:odd", "[]").await.unwrap();
+    let (ada, too_long) = (r#"{"name":"Ada","born":1815}"#, "x".repeat(20_000));
+    for (method, id, sent, status, received) in [
+        ("GET", "ada", "", 404, ""),
+        ("PUT", "ada", ada, 204, ""),
+        ("GET", "ada", "", 200, ada),
+        ("DELETE", "ada", "", 204, ""),
+        ("GET", "ada", "", 404, ""),
+        ("GET", &too_long, "", 400, ""),
+        ("GET", "odd", "", 500, ""),
+    ] {
+        let reply = tokio::time::timeout(SOON, http(address, method, id, sent)).await.unwrap();
+        assert!(reply.starts_with(&format!("HTTP/1.0 {status} ")), "{method} {id:.20}: {reply}");
+        assert!(reply.ends_with(&format!("\r\n\r\n{received}")), "{method} {id:.20}: {reply}");
+    }
+}
+
+async fn http(address: SocketAddr, method: &str, id: &str, body: &str) -> String {
+    let headers = format!("Content-Type: application/json\r\nContent-Length: {}", body.len());
+    let request = format!("{method} /users/{id} HTTP/1.0\r\n{headers}\r\n\r\n{body}");
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut reply = String::new();
+    stream.read_to_string(&mut reply).await.unwrap();
+    reply
+}
