@@ -50,8 +50,9 @@ struct GetReceiptJson {
     consistency: String,
 }
 
+/// One version of a key.
 #[derive(Debug, Serialize)]
-struct VersionJson {
+pub struct VersionJson {
     value: Option<String>,
     value_base64: String,
     content_type: &'static str,
