@@ -42,6 +42,7 @@ mod protocol_upgrade;
 mod rebuild;
 mod refused_nodes;
 mod refused_requests;
+mod replication_factor;
 mod replication_lag;
 mod sample_data;
 mod scrub;

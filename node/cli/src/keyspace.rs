@@ -1,5 +1,7 @@
 //! `anser keyspace`: creates, lists, alters and drops keyspaces.
 
+mod replication;
+
 use crate::cluster::explain;
 use crate::failure::Failure;
 use crate::output::warnings::PauseArgs;
@@ -11,6 +13,7 @@ use anser_client::keyspaces::{
 use anser_client::ring::Warning;
 use anser_client::{Client, KeyspaceName, Level, RingError};
 use anser_node::duration;
+use replication::ReplicationArgs;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -59,14 +62,23 @@ Address a key in the keyspace logs as logs/KEY.")]
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Change a keyspace's properties, except `replicas` and `conflicts`
-    #[command(after_help = "Example:\n  anser keyspace alter logs --ttl 7d --write all")]
+    /// Change a keyspace's properties, except `conflicts`
+    #[command(after_help = "\
+Examples:
+  anser keyspace alter logs --ttl 7d --write all
+  anser keyspace alter logs --replicas dc1=3,dc2=2 --plan
+  anser keyspace alter logs --replicas dc2=3 --fewer-replicas
+
+With --replicas, the replicas move while clients read and write. Ctrl-C ends only the waiting; repeat
+the command to see the progress again.")]
     Alter {
         /// Keyspace name
         #[arg(value_parser = parse::keyspace)]
         name: KeyspaceName,
         #[command(flatten)]
         properties: PropertyArgs,
+        #[command(flatten)]
+        replication: ReplicationArgs,
         #[command(flatten)]
         client: ClientArgs,
     },
@@ -122,12 +134,15 @@ impl KeyspaceCommand {
                 let create = async |client: &Client| client.create_keyspace(&name, properties.into()).await;
                 change(&client, "keyspace create", &name, create).await
             }
-            KeyspaceCommand::Alter { name, properties, client } => {
+            KeyspaceCommand::Alter { name, properties, replication, client } => {
                 let properties = Properties::from(properties);
                 if properties == Properties::default() {
                     return Err(Failure::usage(
                         "keyspace alter: no property given; see `anser keyspace alter --help`",
                     ));
+                }
+                if properties.replicas.is_some() {
+                    return replication.run(&client, &name, properties).await;
                 }
                 let alter = async |client: &Client| client.alter_keyspace(&name, properties).await;
                 change(&client, "keyspace alter", &name, alter).await

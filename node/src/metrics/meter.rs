@@ -274,7 +274,12 @@ impl Meter {
             if record.move_in_flight(&one.profile, one.partition) == Some(one) {
                 continue;
             }
-            let mut row = record.placement.replicas(&one.profile, one.partition);
+            // A keyspace gets another profile when its replication starts or finishes changing.
+            let moved = before.keyspaces.iter().find(|keyspace| keyspace.replicas == one.profile);
+            let moved = moved.and_then(|keyspace| record.keyspace_by_id(keyspace.id));
+            let renamed = moved.filter(|_| !record.placement.has(&one.profile));
+            let profile = renamed.map_or(&one.profile, |keyspace| &keyspace.replicas);
+            let mut row = record.placement.replicas(profile, one.partition);
             let is_done = row.any(|member| member.node == self.me) == one.joins.is_some();
             let outcome = if is_done { "done" } else { "given_up" };
             counter!("anser_ring_moves_total", "outcome" => outcome).increment(1);

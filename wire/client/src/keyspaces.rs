@@ -1,14 +1,16 @@
 //! Keyspaces and their properties. See [`Client::keyspaces`] and [`Client::create_keyspace`].
 
 use crate::admin::changes::{self, RingError, order};
+pub use crate::admin::plan::ReplicationPlan;
 use crate::client::Client;
 use crate::retry::Attempt;
+use crate::ring::Ring;
 use anser_model::KeyspaceName;
-use anser_model::ring::Change;
 pub use anser_model::ring::{
     Blind, ChangeError, Compression, Conflicts, DcName, Durability, Keyspace, Properties, QuorumKind,
     Replicas,
 };
+use anser_model::ring::{Change, ReplicationChange};
 use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use std::time::Duration;
@@ -57,12 +59,64 @@ impl Client {
     }
 
     /// Changes a keyspace's properties. Unset properties keep their values. Needs an operator's certificate.
+    /// To change the replication factor, use [`Client::alter_replication`].
     ///
     /// # Errors
     /// [`RingError::Refused`] if the keyspace does not exist or the change is invalid. See [`RingError`] for
     /// the errors of every ring change.
     pub async fn alter_keyspace(&self, name: &KeyspaceName, properties: Properties) -> Result<(), RingError> {
         changes::change(&self.shared, Change::AlterKeyspace { name: name.clone(), properties }).await
+    }
+
+    /// Changes a keyspace's replication factor, together with any other `properties`. Needs an operator's
+    /// certificate.
+    ///
+    /// It returns once the change is committed, with a ring version that includes it. Replicas then move in
+    /// the background while the keyspace serves requests. The move is complete when a ring of at least that
+    /// [version](Ring::step) reports no [moving replicas](Ring::moving_in).
+    ///
+    /// `planned` is the ring on which the change was planned, and `fewer_replicas` allows a lower factor in
+    /// any data centre. Check [`Ring::plan_replication`] first.
+    ///
+    /// ```no_run
+    /// use anser_client::keyspaces::{Properties, Replicas};
+    ///
+    /// # async fn example(client: anser_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// let name = anser_client::KeyspaceName::new("orders")?;
+    /// let properties = Properties { replicas: Some(Replicas::PerDc(5)), ..Properties::default() };
+    /// let version = client.alter_replication(&client.ring().await?, &name, properties, false).await?;
+    /// loop {
+    ///     let ring = client.ring().await?;
+    ///     if ring.step() >= version && ring.moving_in(&name) == 0 {
+    ///         break;
+    ///     }
+    ///     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`RingError::Refused`] if members or keyspaces have changed since `planned` was read, if a data centre
+    /// would lose replicas without `fewer_replicas`, or if the change is invalid. [`RingError::OldMembers`]
+    /// while any member runs a release before 0.3.0. See [`RingError`] for the errors of every ring change.
+    pub async fn alter_replication(
+        &self,
+        planned: &Ring,
+        name: &KeyspaceName,
+        properties: Properties,
+        fewer_replicas: bool,
+    ) -> Result<u64, RingError> {
+        let (name, since) = (name.clone(), Some(planned.since()));
+        let current = planned.record.keyspace(&name).map(|keyspace| keyspace.replicas.setting());
+        let change = match properties.replicas == current {
+            // Members of every release support this.
+            true => Change::AlterKeyspace { name, properties },
+            false => {
+                Change::Replication(Box::new(ReplicationChange { name, properties, since, fewer_replicas }))
+            }
+        };
+        Ok(changes::commit(&self.shared, change).await?.0)
     }
 
     /// Drops a keyspace, and permanently deletes all its data. Needs an operator's certificate.

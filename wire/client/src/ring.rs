@@ -61,6 +61,11 @@ impl Ring {
         self.record.moves_left()
     }
 
+    /// Like [`Ring::moving`], for one keyspace. 0 if there is no such keyspace.
+    pub fn moving_in(&self, keyspace: &KeyspaceName) -> usize {
+        self.record.keyspace(keyspace).map_or(0, |keyspace| self.record.moves_left_of(&keyspace.replicas))
+    }
+
     /// Whether rebalancing has finished and every decommissioned node has left.
     pub fn is_settled(&self) -> bool {
         self.moving() == 0 && self.record.roster.iter().all(|entry| entry.state != MemberState::Leaving)

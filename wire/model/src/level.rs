@@ -182,6 +182,16 @@ impl Requirement {
         short.flat_map(|(group, _)| group).filter(|node| !answered(node)).copied().collect()
     }
 
+    /// Whether all responses that meet this requirement certainly share a node with all that meet `other`.
+    pub(crate) fn intersects(&self, other: &Requirement) -> bool {
+        self.groups.iter().any(|(ours, our_count)| {
+            other.groups.iter().any(|(theirs, their_count)| {
+                let either = ours.len() + theirs.iter().filter(|node| !ours.contains(node)).count();
+                our_count + their_count > either
+            })
+        })
+    }
+
     /// A lower bound on the number of responses required.
     pub fn total(&self) -> usize {
         self.total

@@ -63,6 +63,7 @@ pub fn required_version(change: &Change) -> Version {
         | Change::Members(_)
         | Change::ForceRemove { .. } => Version::TWO,
         Change::Access(_) => Capability::AccessControl.since(),
+        Change::Replication(_) => Capability::ReplicationChanges.since(),
     }
 }
 

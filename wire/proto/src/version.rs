@@ -50,6 +50,8 @@ pub enum Capability {
     Relay,
     /// Compressed [batches](crate::batch) of frames.
     Batches,
+    /// Changes of a keyspace's replication factor.
+    ReplicationChanges,
     /// The quorum scan.
     Scan,
     /// Replication lag and WAN traffic per data centre, for `cluster status`.
@@ -64,6 +66,7 @@ impl Capability {
             | Capability::RemovalProof
             | Capability::WanStatus
             | Capability::TransferProgress
+            | Capability::ReplicationChanges
             | Capability::Scan
             | Capability::LargeStates
             | Capability::WanTransfers

@@ -84,7 +84,9 @@ impl Components {
             (ClientRequest::DescribeCluster, Some(record)) => {
                 Outcome::Cluster(self.describe_cluster(cx, &record))
             }
-            (ClientRequest::DescribeKeyspaces, Some(record)) => Outcome::Keyspaces(record.keyspaces.clone()),
+            (ClientRequest::DescribeKeyspaces, Some(record)) => {
+                Outcome::Keyspaces(record.keyspace_definitions())
+            }
             (ClientRequest::DescribeDifferences, Some(_)) => {
                 Outcome::Differences(self.describe_differences(cx))
             }

@@ -6,7 +6,7 @@ pub mod change;
 pub mod init;
 pub mod members;
 mod new_node;
-mod plan;
+pub mod plan;
 pub mod rebalance;
 pub mod repair;
 mod ring;

@@ -34,13 +34,21 @@ pub struct PlanArgs {
 /// The planned transfers of each node.
 type Planned = BTreeMap<NodeName, PlannedMember>;
 
+/// The meaning of a plan's byte counts.
+#[derive(Clone, Copy, Debug)]
+pub enum Sizes {
+    Estimates,
+    /// Estimates that may include the data of unaffected keyspaces.
+    UpperBounds,
+}
+
 impl PlanArgs {
     pub async fn run(self) -> Result<(), Failure> {
         let (planned, warnings) = self.plan().await.map_err(|failure| failure.at("cluster plan"))?;
         if self.client.json {
             return output::json(&document(&planned, &warnings));
         }
-        output::line(&text(&planned))?;
+        output::line(&text(&planned, Sizes::Estimates))?;
         warnings::lines(&warnings).try_for_each(|line| output::line(&line))
     }
 
@@ -59,7 +67,7 @@ impl PlanArgs {
     }
 }
 
-fn document(planned: &Planned, warnings: &[Warning]) -> Value {
+pub fn document(planned: &Planned, warnings: &[Warning]) -> Value {
     let member = |(name, member): (&NodeName, &PlannedMember)| {
         (name.to_string(), json!({ "takes": member.takes, "gives": member.gives, "bytes": member.bytes }))
     };
@@ -73,10 +81,14 @@ fn document(planned: &Planned, warnings: &[Warning]) -> Value {
     })
 }
 
-fn text(planned: &Planned) -> String {
+pub fn text(planned: &Planned, sizes: Sizes) -> String {
     if planned.is_empty() {
         return "no replicas would move".to_owned();
     }
+    let about = match sizes {
+        Sizes::Estimates => "about",
+        Sizes::UpperBounds => "up to about",
+    };
     let width = planned.keys().map(|name| name.as_str().len()).max().unwrap_or(0);
     let line = |(name, member): (&NodeName, &PlannedMember)| {
         let name = name.as_str();
@@ -84,11 +96,11 @@ fn text(planned: &Planned) -> String {
         match (takes, gives) {
             (0, gives) => format!("{name:width$}  hands over {gives} partition replicas"),
             (takes, 0) => {
-                format!("{name:width$}  receives {takes} partition replicas (about {})", ByteSize(*bytes))
+                format!("{name:width$}  receives {takes} partition replicas ({about} {})", ByteSize(*bytes))
             }
             (takes, gives) => {
                 format!(
-                    "{name:width$}  receives {takes} partition replicas (about {}) and hands over {gives}",
+                    "{name:width$}  receives {takes} partition replicas ({about} {}) and hands over {gives}",
                     ByteSize(*bytes)
                 )
             }

@@ -65,13 +65,18 @@ impl RebalanceArgs {
             return output::json(&done);
         }
         let RebalanceJson { moved, left, seconds, .. } = done;
-        output::line(&match (moved, left) {
-            (0, 0) => "done; no replicas had to move".to_owned(),
-            (_, 0) => format!("moved {moved} partition replicas in {seconds:.1} s"),
-            (_, left) => {
-                format!("{left} partition replicas are moving; follow the progress with `anser cluster ring`")
-            }
-        })
+        output::line(&outcome(moved, left, seconds))
+    }
+}
+
+/// The last line of a command that moves replicas.
+pub fn outcome(moved: usize, left: usize, seconds: f64) -> String {
+    match (moved, left) {
+        (0, 0) => "done; no replicas had to move".to_owned(),
+        (_, 0) => format!("moved {moved} partition replicas in {seconds:.1} s"),
+        (_, left) => {
+            format!("{left} partition replicas are moving; follow the progress with `anser cluster ring`")
+        }
     }
 }
 
@@ -105,20 +110,24 @@ pub async fn change(
     }
     let wider_client = new_node::client_including(profile, &new_nodes).await;
     let client = wider_client.as_ref().unwrap_or(client);
-    let total = ring(client).await?.moving();
-    let left = if no_wait { total } else { wait(client, total).await? };
+    let total = ring_from(client, planned.step()).await?.moving();
+    if !no_wait {
+        wait(client, planned.step(), total, |ring| (!ring.is_settled()).then(|| ring.moving())).await?;
+    }
+    let left = if no_wait { total } else { 0 };
     if let Some(wider_client) = wider_client {
         wider_client.close().await;
     }
     let seconds = started.elapsed().as_secs_f64();
-    Ok(RebalanceJson { moved: total - left.min(total), left, seconds, warnings: Explained::all(&warnings) })
+    Ok(RebalanceJson { moved: total - left, left, seconds, warnings: Explained::all(&warnings) })
 }
 
-/// Fetches the ring from any node, retrying while none is reachable.
-async fn ring(client: &Client) -> Result<Ring, Failure> {
+/// Fetches a ring of at least version `step` from any node, retrying while no such node is reachable.
+pub async fn ring_from(client: &Client, step: u64) -> Result<Ring, Failure> {
     let started = Instant::now();
     loop {
-        match client.ring().await {
+        let ring = client.ring().await;
+        match ring.and_then(|ring| if ring.step() < step { Err(RingError::Unreachable) } else { Ok(ring) }) {
             Ok(ring) => return Ok(ring),
             Err(RingError::Unreachable) if started.elapsed() < UNREACHABLE_MAX => {
                 tokio::time::sleep(POLL_INTERVAL).await
@@ -133,20 +142,25 @@ async fn ring(client: &Client) -> Result<Ring, Failure> {
     }
 }
 
-/// Waits until all replicas have moved and all decommissioned nodes have left.
-async fn wait(client: &Client, total: usize) -> Result<usize, Failure> {
+/// Shows the progress of `total` moves, until `left` returns `None` for a ring of at least version `step`.
+pub async fn wait(
+    client: &Client,
+    step: u64,
+    total: usize,
+    left: impl Fn(&Ring) -> Option<usize>,
+) -> Result<(), Failure> {
     let bar = progress::bar("rebalancing", Some(u64::try_from(total).unwrap_or(u64::MAX)), false);
     let (mut last, mut moved_at, mut checked_at) = (total, Instant::now(), Instant::now());
     let mut reported = Vec::new();
     loop {
-        let now = ring(client).await?;
-        bar.set_position(u64::try_from(total.saturating_sub(now.moving())).unwrap_or(u64::MAX));
-        if now.is_settled() {
+        let now = ring_from(client, step).await?;
+        let Some(left) = left(&now) else {
             bar.finish_and_clear();
-            return Ok(0);
-        }
-        if now.moving() != last {
-            (last, moved_at, checked_at) = (now.moving(), Instant::now(), Instant::now());
+            return Ok(());
+        };
+        bar.set_position(u64::try_from(total.saturating_sub(left)).unwrap_or(u64::MAX));
+        if left != last {
+            (last, moved_at, checked_at) = (left, Instant::now(), Instant::now());
         } else if checked_at.elapsed() > DIAGNOSE_INTERVAL {
             let reasons = stall_reasons(client, &now, moved_at.elapsed()).await;
             if !reasons.is_empty() && reasons != reported {

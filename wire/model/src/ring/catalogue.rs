@@ -73,7 +73,8 @@ pub struct Keyspace {
     pub id: KeyspaceId,
     /// The name, unique within the cluster.
     pub name: KeyspaceName,
-    /// The replication setting.
+    /// The replication setting. In a ring record it is also the key of the keyspace's placement table, and
+    /// carries a marker while the setting changes; [`Replicas::setting`] removes that.
     pub replicas: Replicas,
     /// The default consistency level of reads.
     pub read: Level,

@@ -6,6 +6,7 @@
 mod access;
 mod dead_members;
 mod members;
+mod replication;
 mod stranded;
 mod voters;
 
@@ -21,6 +22,7 @@ use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 pub use members::{MemberChange, MemberChanges};
+pub use replication::ReplicationChange;
 use serde::{Deserialize, Serialize};
 pub use voters::{Electorate, VoteStatus};
 
@@ -38,7 +40,7 @@ pub enum Change {
         /// The properties that differ from the defaults.
         properties: Properties,
     },
-    /// Changes a keyspace's properties. Unset properties keep their values.
+    /// Changes a keyspace's properties, except its replication setting. Unset properties keep their values.
     AlterKeyspace {
         /// The keyspace to alter.
         name: KeyspaceName,
@@ -75,6 +77,8 @@ pub enum Change {
     },
     /// Revokes a certificate name, or changes its grants. Since protocol 3.
     Access(Box<AccessChange>),
+    /// Changes a keyspace's properties, including its replication setting. Since protocol 3.
+    Replication(Box<ReplicationChange>),
 }
 
 /// Optional keyspace properties, for creating or altering a keyspace.
@@ -145,8 +149,8 @@ pub enum ChangeError {
     /// Last-write-wins was combined with a `blind` setting other than `supersede`.
     #[error("with last_write_wins every write supersedes older versions; omit `blind`")]
     BlindByAge,
-    /// The replication setting of an existing keyspace cannot be changed.
-    #[error("`replicas` cannot be changed yet; create a new keyspace and copy the data into it")]
+    /// This call does not change the replication setting, since that moves data.
+    #[error("changing `replicas` moves data; use `Client::alter_replication` or `anser keyspace alter`")]
     ReplicasStay,
     /// The conflict mode of an existing keyspace cannot be changed, since it may already hold siblings.
     #[error("`conflicts` cannot be changed; create a new keyspace and copy the data into it")]
@@ -216,6 +220,7 @@ impl Record {
                 next.keyspace(name).ok_or_else(|| ChangeError::UnknownKeyspace(name.clone()))?;
                 next.keyspaces.retain(|keyspace| keyspace.name != *name);
             }
+            Change::Replication(change) => next.change_replication(change, self.since)?,
             Change::Rejoin { member } => next.register_directory(*member)?,
             Change::Members(changes) => next.change_members(changes, self.since)?,
             Change::RestoreVotes { members } => next.restore_votes(members, &[])?,
@@ -243,6 +248,8 @@ impl Record {
         next.update_tables(&profiles)?;
         if matches!(change, Change::Members(_) | Change::ForceRemove { .. }) {
             next.compute_target()?;
+        } else if matches!(change, Change::Replication(_)) {
+            next.adopt_target_if_reached();
         }
         next.voters = voters::elect(&next.voters, &next.roster);
         next.changes.push(id);
@@ -254,6 +261,7 @@ impl Record {
 
     /// Adds and removes placement tables, so that there is one for each of `profiles`.
     fn update_tables(&mut self, profiles: &[Replicas]) -> Result<(), PlacementError> {
+        self.share_transitional_targets(profiles);
         let updated = |placement: Placement| {
             placement.with_profiles(self.step, self.partitions, profiles, &self.roster)
         };
@@ -299,9 +307,10 @@ impl Record {
         let known = self.keyspace(name).ok_or_else(unknown)?;
         let mut altered = known.clone();
         properties.set(&mut altered);
-        if altered.replicas != known.replicas {
+        if properties.replicas.as_ref().is_some_and(|asked| *asked != known.replicas.setting()) {
             return Err(ChangeError::ReplicasStay);
         }
+        altered.replicas.clone_from(&known.replicas);
         if altered.conflicts != known.conflicts {
             return Err(ChangeError::ConflictsStay);
         }
@@ -339,6 +348,12 @@ impl Record {
         {
             return Err(ChangeError::UnknownDc(unknown.clone()));
         }
+        if let Replicas::Table(counts) = replicas
+            && (replicas.is_transitional() || !counts.is_sorted_by(|(a, _), (b, _)| a < b))
+        {
+            let rule = "list each data centre once, sorted by name, and use no reserved name";
+            return Err(ChangeError::Other(rule.to_string()));
+        }
         if serving.keys().all(|dc| replicas.in_dc(dc) == 0) {
             return Err(ChangeError::NoReplicas);
         }
@@ -360,8 +375,12 @@ impl Record {
             return Err(ChangeError::BlindByAge);
         }
         let serving = members::serving(&self.roster);
-        let there: usize =
+        let mut there: usize =
             serving.iter().map(|(dc, nodes)| usize::from(keyspace.replicas.in_dc(dc)).min(*nodes)).sum();
+        if keyspace.replicas.is_transitional() {
+            // The levels apply immediately. No replica set gets smaller than both its present and final size.
+            there = there.min(self.smallest_replica_set(&keyspace.replicas));
+        }
         for asked in [keyspace.read, keyspace.write] {
             if let Level::Count(count) = asked
                 && !(1..=there).contains(&usize::from(count))
@@ -392,6 +411,7 @@ impl Change {
             | Change::DropKeyspace { .. }
             | Change::Members(_)
             | Change::Access(_)
+            | Change::Replication(_)
             | Change::Rejoin { .. } => Electorate::Voters,
         }
     }

@@ -14,13 +14,15 @@ mod record;
 mod roster;
 mod secret;
 mod sources;
+mod transitional;
 mod warning;
 
 pub use access::{AccessAction, AccessChange, AccessError, AccessList, Permission, Rights};
 pub use blocker::Blocker;
 pub use catalogue::{Blind, Compression, Conflicts, Durability, Keyspace, QuorumKind, Replicas};
 pub use change::{
-    Change, ChangeError, ChangeId, Electorate, MemberChange, MemberChanges, Properties, VoteStatus,
+    Change, ChangeError, ChangeId, Electorate, MemberChange, MemberChanges, Properties, ReplicationChange,
+    VoteStatus,
 };
 pub use hash::{KeyPosition, position_of};
 pub use placement::{Placement, PlacementError};

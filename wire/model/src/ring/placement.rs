@@ -62,18 +62,6 @@ pub enum PlacementError {
     Partitions(u32),
 }
 
-impl Replicas {
-    /// The replication factor in a data centre, before it is capped at the number of members.
-    pub fn in_dc(&self, dc: &DcName) -> u8 {
-        match self {
-            Replicas::PerDc(count) => *count,
-            Replicas::Table(counts) => {
-                counts.iter().find(|(name, _)| name == dc).map_or(0, |(_, count)| *count)
-            }
-        }
-    }
-}
-
 impl Placement {
     /// Assigns `partitions` partitions of each replication setting to the serving members, moving as few
     /// replicas from `before` as balance allows. Every row gets the epoch `step`. The result is

@@ -9,6 +9,7 @@ use super::record::Record;
 use super::roster::{DcName, NodeName};
 use crate::id::PartitionId;
 use crate::key::KeyspaceName;
+use crate::level::ReplicaSite;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::fmt;
@@ -42,6 +43,20 @@ pub enum Warning {
         /// The data centres that exist already.
         existing: Vec<DcName>,
     },
+    /// A new replication setting leaves a data centre without replicas of a keyspace.
+    DataCentreLeft {
+        /// The keyspace.
+        keyspace: KeyspaceName,
+        /// The data centre.
+        dc: DcName,
+    },
+    /// With a new replication setting, a keyspace's default reads and writes no longer share a replica.
+    QuorumsDisjoint {
+        /// The keyspace.
+        keyspace: KeyspaceName,
+        /// The new number of replicas per key.
+        replicas: usize,
+    },
 }
 
 impl Record {
@@ -55,7 +70,28 @@ impl Record {
             nodes: next.member_names(|node| next.entry(node).is_some_and(|entry| entry.dc == *dc)),
             existing: before.iter().cloned().collect(),
         });
-        self.keyspaces.iter().filter_map(|keyspace| self.loss(keyspace, next)).chain(created).collect()
+        let losses = self.keyspaces.iter().filter_map(|keyspace| self.loss(keyspace, next));
+        let altered = self.keyspaces.iter().flat_map(|keyspace| self.replication_warnings(keyspace, next));
+        losses.chain(created).chain(altered).collect()
+    }
+
+    fn replication_warnings(&self, before: &Keyspace, next: &Record) -> Vec<Warning> {
+        let is_altered = |after: &&Keyspace| after.replicas.setting() != before.replicas.setting();
+        let Some(after) = next.keyspace_by_id(before.id).filter(is_altered) else { return Vec::new() };
+        let (old, new) = (self.final_replica_set(before), next.final_replica_set(after));
+        let keyspace = || before.name.clone();
+        let left: BTreeSet<&DcName> =
+            old.iter().map(|site| &site.dc).filter(|dc| after.replicas.in_dc(dc) == 0).collect();
+        let left =
+            left.into_iter().map(|dc| Warning::DataCentreLeft { keyspace: keyspace(), dc: dc.clone() });
+        let disjoint = (quorums_intersect(before, &old) && !quorums_intersect(after, &new))
+            .then(|| Warning::QuorumsDisjoint { keyspace: keyspace(), replicas: new.len() });
+        left.chain(disjoint).collect()
+    }
+
+    /// One of a keyspace's replica sets once all moves have finished. All have the same shape.
+    fn final_replica_set(&self, keyspace: &Keyspace) -> Vec<ReplicaSite> {
+        self.target.as_ref().unwrap_or(&self.placement).sites(&keyspace.replicas, PartitionId(0))
     }
 
     fn loss(&self, keyspace: &Keyspace, next: &Record) -> Option<Warning> {
@@ -80,6 +116,14 @@ impl Record {
     }
 }
 
+/// Whether the keyspace's default read and write share a replica, if one data centre coordinates both.
+fn quorums_intersect(keyspace: &Keyspace, replicas: &[ReplicaSite]) -> bool {
+    replicas.iter().all(|site| {
+        let needs = [keyspace.read, keyspace.write].map(|level| level.need(replicas, &site.dc));
+        matches!(&needs, [Ok(read), Ok(write)] if read.intersects(write))
+    })
+}
+
 impl fmt::Display for Warning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -100,6 +144,16 @@ impl fmt::Display for Warning {
                  additional replicas there, which count towards quorums; if that is unintended, correct `dc` in node.toml",
                 joined(nodes, ", "),
                 joined(existing, ", ")
+            ),
+            Warning::DataCentreLeft { keyspace, dc } => write!(
+                f,
+                "keyspace {keyspace} leaves data centre {dc}: nodes there will delete their replicas and refuse its \
+                 local_one and local_quorum requests; point such clients at another data centre first"
+            ),
+            Warning::QuorumsDisjoint { keyspace, replicas } => write!(
+                f,
+                "with {replicas} replicas, a read of keyspace {keyspace} at its default level can miss an acknowledged \
+                 write; to prevent that, add `--read quorum --write quorum`"
             ),
         }
     }

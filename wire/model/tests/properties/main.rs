@@ -15,4 +15,6 @@ mod outages;
 #[cfg(test)]
 mod placement;
 #[cfg(test)]
+mod replication;
+#[cfg(test)]
 mod states;

@@ -120,6 +120,7 @@ fn admin_name(request: &AdminRequest) -> &'static str {
             Change::CreateKeyspace { .. } => "admin create keyspace",
             Change::AlterKeyspace { .. } => "admin alter keyspace",
             Change::DropKeyspace { .. } => "admin drop keyspace",
+            Change::Replication(_) => "admin alter replication",
             Change::Members(_) => "admin change members",
             Change::Rejoin { .. } => "admin take seat",
             Change::RestoreVotes { .. } => "admin restore votes",

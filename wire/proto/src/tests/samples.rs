@@ -16,7 +16,7 @@ use crate::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
 use anser_model::ring::{
     AccessAction, AccessError, Blind, Change, ChangeError, ChangeId, Compression, Conflicts, DcName,
     Durability, Keyspace, MemberChange, MemberChanges, NodeName, Permission, Properties, QuorumKind,
-    Replicas, Weight, ZoneName,
+    Replicas, ReplicationChange, Weight, ZoneName,
 };
 use anser_model::state::{Supersedes, Write};
 use anser_model::token::TokenClocks;
@@ -409,7 +409,11 @@ fn changes() -> Vec<Change> {
         ttl_ms: Some(300),
         compression: Some(Compression::Off),
     };
+    let (since, fewer_replicas) = (Some(RingVersion(3)), true);
+    let altered =
+        ReplicationChange { name: name.clone(), properties: properties.clone(), since, fewer_replicas };
     vec![
+        Change::Replication(Box::new(altered)),
         Change::CreateKeyspace { name: name.clone(), properties },
         Change::AlterKeyspace { name: name.clone(), properties: Properties::default() },
         Change::DropKeyspace { name },

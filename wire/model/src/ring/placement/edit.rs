@@ -44,14 +44,39 @@ impl Placement {
 
     /// Copies the tables of another placement, whose members must all be in this one.
     fn take_tables(&mut self, other: &Placement) {
+        other.tables.iter().for_each(|table| self.insert_table(other, table.clone()));
+    }
+
+    /// Sets the table of `profile` to the rows that `other` has for `source`, with the epoch `step`. The
+    /// members of these rows must all be in this placement.
+    pub(in crate::ring) fn copy_table(
+        &mut self,
+        other: &Placement,
+        source: &Replicas,
+        profile: &Replicas,
+        step: RingVersion,
+    ) {
+        if let Some(table) = other.table(source) {
+            let epochs = alloc::vec![step; table.epochs.len()];
+            self.insert_table(other, Table { profile: profile.clone(), epochs, ..table.clone() });
+        }
+    }
+
+    /// Adds or replaces a table whose rows refer to the members of `other`.
+    fn insert_table(&mut self, other: &Placement, mut table: Table) {
         let indices: Vec<u16> =
             other.members.iter().map(|member| self.index(&member.node).unwrap_or(PADDING)).collect();
-        let here = |index: &u16| indices.get(usize::from(*index)).copied().unwrap_or(PADDING);
-        let tables = other.tables.iter();
-        let tables =
-            tables.map(|table| Table { rows: table.rows.iter().map(here).collect(), ..table.clone() });
-        self.tables.extend(tables);
-        self.tables.sort_by(|a, b| a.profile.cmp(&b.profile));
+        for index in &mut table.rows {
+            *index = indices.get(usize::from(*index)).copied().unwrap_or(PADDING);
+        }
+        self.retain_tables(|profile| *profile != table.profile);
+        let at = self.tables.partition_point(|known| known.profile < table.profile);
+        self.tables.insert(at, table);
+    }
+
+    /// Drops the tables whose profiles are not selected.
+    pub(in crate::ring) fn retain_tables(&mut self, is_kept: impl Fn(&Replicas) -> bool) {
+        self.tables.retain(|table| is_kept(&table.profile));
     }
 
     /// Keeps the tables of `profiles`, drops all others, and computes the missing ones with the epoch `step`.
@@ -62,7 +87,7 @@ impl Placement {
         profiles: &[Replicas],
         roster: &[RosterEntry],
     ) -> Result<Placement, PlacementError> {
-        self.tables.retain(|table| profiles.contains(&table.profile));
+        self.retain_tables(|profile| profiles.contains(profile));
         let unplaced: Vec<Replicas> = profiles.iter().filter(|profile| !self.has(profile)).cloned().collect();
         if unplaced.is_empty() {
             return Ok(self);

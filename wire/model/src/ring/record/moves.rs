@@ -10,6 +10,7 @@ use crate::id::{Member, NodeId, PartitionId};
 use crate::level::ReplicaSite;
 use crate::ring::catalogue::Replicas;
 use crate::ring::placement::{Placement, PlacementError};
+use crate::ring::roster::DcName;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
@@ -91,21 +92,34 @@ impl Record {
 
     /// The number of moves needed to reach the target placement, including those in flight.
     pub fn moves_left(&self) -> usize {
+        self.placement.profiles().map(|profile| self.moves_left_of(profile)).sum()
+    }
+
+    /// Like [`Record::moves_left`], for the replica sets of one profile.
+    pub fn moves_left_of(&self, profile: &Replicas) -> usize {
         let Some(target) = &self.target else { return 0 };
-        let left = |(partition, profile): ReplicaSetId| {
-            let current: Vec<Member> = self.placement.replicas(&profile, partition).collect();
-            let wanted: Vec<Member> = target.replicas(&profile, partition).collect();
-            let lacks = wanted.iter().filter(|member| !has_node(&current, member)).count();
-            lacks.max(current.iter().filter(|member| !has_node(&wanted, member)).count())
+        let left = |partition| {
+            let (current, wanted) =
+                (self.placement.sites(profile, partition), target.sites(profile, partition));
+            // One move replaces a replica only within its data centre.
+            let mut by_dc: BTreeMap<&DcName, (usize, usize)> = BTreeMap::new();
+            for joins in wanted.iter().filter(|site| !current.contains(site)) {
+                by_dc.entry(&joins.dc).or_default().0 += 1;
+            }
+            for leaves in current.iter().filter(|site| !wanted.contains(site)) {
+                by_dc.entry(&leaves.dc).or_default().1 += 1;
+            }
+            by_dc.into_values().map(|(joining, leaving)| joining.max(leaving)).sum::<usize>()
         };
-        self.pending_rows(target).into_iter().map(left).sum()
+        (0..self.partitions).map(PartitionId).map(left).sum()
     }
 
     /// Computes the target placement for the current members. Later records move the replicas.
     pub(in crate::ring) fn compute_target(&mut self) -> Result<(), PlacementError> {
         let profiles: Vec<Replicas> = self.placement.profiles().cloned().collect();
         let before = Some(&self.placement);
-        let target = Placement::compute(self.step, self.partitions, &profiles, &self.roster, before)?;
+        let mut target = Placement::compute(self.step, self.partitions, &profiles, &self.roster, before)?;
+        target.align_transitional_tables(self.step);
         self.placement = self.placement.clone().with_members(&self.roster)?;
         self.target = Some(target);
         self.adopt_target_if_reached();
@@ -241,10 +255,11 @@ impl Record {
     }
 
     /// Adopts the target placement once all replica sets match it.
-    fn adopt_target_if_reached(&mut self) {
+    pub(in crate::ring) fn adopt_target_if_reached(&mut self) {
         let Some(target) = self.target.take() else { return };
         if self.moves.is_empty() && self.pending_rows(&target).is_empty() {
             self.placement = target.with_epochs_of(&self.placement);
+            self.end_transitions();
         } else {
             self.target = Some(target);
         }
@@ -257,6 +272,9 @@ impl Record {
         };
         if !self.placement.profiles().eq(target.profiles()) {
             return Err("has a target placement for different replication settings");
+        }
+        if !target.has_aligned_tables(self.partitions) {
+            return Err("has different targets for one replication setting");
         }
         if self.moves.len() > MOVES_MAX {
             return Err("has too many concurrent moves");
