@@ -207,6 +207,11 @@ impl Assignment {
         self.holds(partition) && !self.replicated.contains(partition)
     }
 
+    /// Whether this shard is the only replica of a tree.
+    pub fn is_sole_replica(&self, tree: TreeId) -> bool {
+        self.keyspaces.get(&tree.keyspace).is_some_and(|entry| entry.sole.contains(tree.partition))
+    }
+
     /// The trees that have no other replica.
     pub fn sole_replicas(&self) -> impl Iterator<Item = TreeId> + '_ {
         self.keyspaces.iter().flat_map(|(&keyspace, entry)| {

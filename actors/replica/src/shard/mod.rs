@@ -251,6 +251,7 @@ impl Shard {
         let assignment = Assignment::new(record, &self.config);
         self.status.cancel_rebuilds(|partition| !assignment.holds(partition));
         if let Some(previous) = &self.assignment {
+            self.status.lose_new_sole_replicas(previous, &assignment);
             self.status.narrow_losses(|partition| previous.is_joining(partition), &assignment);
         }
         self.assignment = Some(assignment);

@@ -161,15 +161,32 @@ impl ReplicaStatus {
         }
     }
 
-    /// In a replacement directory, marks the sole replicas as lost.
+    /// In a replacement directory, marks the sole replicas as lost. A lost one that has gained another replica
+    /// is rebuilt from it, since that was filled before the loss.
     ///
     /// Repeated for every record until the fence is known: the first records may be outdated, so keyspaces
     /// that appear later may also predate the loss.
     pub fn update_sole_replicas(&mut self, ring: &Assignment) {
-        self.lost_sole.retain(|keyspace| ring.has_keyspace(keyspace));
+        for TreeId { partition, keyspace } in self.lost_sole.release(|tree| ring.is_sole_replica(tree)) {
+            if ring.is_current_replica(keyspace, partition) {
+                self.lost.insert(partition);
+                self.rebuilt.remove(&partition);
+            }
+        }
         if self.replaces_lost_directory && self.fence.is_none() {
             self.lost_sole.lose(ring.sole_replicas());
         }
+    }
+
+    /// Marks the replicas as lost that became the only ones before their rebuild could finish. The rebuild of
+    /// the partition's other keyspaces would otherwise let them serve without their data.
+    pub fn lose_new_sole_replicas(&mut self, previous: &Assignment, ring: &Assignment) {
+        let unfinished: BTreeSet<PartitionId> = self.needing_rebuild().collect();
+        self.lost_sole.lose(ring.sole_replicas().filter(|tree| {
+            unfinished.contains(&tree.partition)
+                && previous.has_keyspace(tree.keyspace)
+                && !previous.is_sole_replica(*tree)
+        }));
     }
 
     /// Accepts the loss of some sole replicas, on an operator's command.

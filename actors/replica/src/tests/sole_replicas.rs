@@ -144,6 +144,42 @@ fn a_lost_sole_replica_does_not_block_moves_of_other_keyspaces() {
     assert!(bench.summary.gone.contains(&sole) && !answers(&mut bench, sole), "the loss is still durable");
 }
 
+/// The same ring at a later version, after the keyspace `ONE` has changed to three replicas.
+fn replicated(ring: &Record) -> Record {
+    let mut ring = Record { step: ring.step.next(), ..ring.clone() };
+    ring.keyspaces[1].replicas = Replicas::PerDc(3);
+    ring
+}
+
+#[test]
+fn a_lost_sole_replica_is_rebuilt_once_its_keyspace_has_more_replicas() {
+    let ring = ring_with(&[ONE]);
+    let tree = *own_trees(&ring).first().unwrap();
+    let mut bench = started(1, FakeDisk::default(), &ring);
+    bench.pass_ms(0);
+    answer_with_empty_pages(&mut bench, |_| false);
+
+    bench.ring = Arc::new(replicated(&ring));
+    bench.adopt_ring();
+    assert!(bench.summary.gone.is_empty() && bench.summary.joining.contains(&tree.partition));
+    bench.pass_ms(0);
+    answer_with_empty_pages(&mut bench, |_| false);
+    assert!(answers(&mut bench, tree));
+}
+
+#[test]
+fn a_replica_that_becomes_the_only_one_during_its_rebuild_is_lost() {
+    let shrunk = Record { step: RingVersion(3), ..ring_with(&[ONE]) };
+    let mut bench = started(1, FakeDisk::default(), &replicated(&ring_with(&[ONE])));
+    bench.ring = Arc::new(shrunk.clone());
+    bench.adopt_ring();
+    bench.pass_ms(0);
+    answer_with_empty_pages(&mut bench, |_| false);
+    let tree = *own_trees(&shrunk).first().unwrap();
+    assert_eq!(bench.summary.gone, own_trees(&shrunk));
+    assert!(answers(&mut bench, TreeId { keyspace: KEYSPACE, ..tree }) && !answers(&mut bench, tree));
+}
+
 /// Adopts these ring records before any member has reported the GC fence, then receives the fence.
 fn adopt_before_the_fence(config: ReplicaConfig, records: [Record; 2]) -> Bench {
     let mut bench = Bench::cold(config, FakeDisk::default());

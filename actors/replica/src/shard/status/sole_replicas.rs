@@ -1,9 +1,10 @@
 //! Sole replicas that were lost with a data directory, and so cannot be rebuilt.
 //!
 //! Invariant: such a tree serves nothing until an operator has accepted the loss and that is durable. It then
-//! starts empty.
+//! starts empty. If it gains another replica first, it is rebuilt instead.
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
 use anser_model::merkle::TreeId;
 use anser_model::{KeyspaceId, PartitionId};
 
@@ -42,9 +43,9 @@ impl LostSoleReplicas {
         }
     }
 
-    /// Removes the trees of deleted keyspaces.
-    pub fn retain(&mut self, is_listed: impl Fn(KeyspaceId) -> bool) {
-        self.0.retain(|tree, _| is_listed(tree.keyspace));
+    /// Removes and returns the trees that are no longer sole replicas, or no longer exist.
+    pub fn release(&mut self, is_sole: impl Fn(TreeId) -> bool) -> Vec<TreeId> {
+        self.0.extract_if(.., |tree, _| !is_sole(*tree)).map(|(tree, _)| tree).collect()
     }
 
     pub fn contains(&self, tree: TreeId) -> bool {
