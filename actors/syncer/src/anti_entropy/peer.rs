@@ -108,7 +108,7 @@ impl Peer {
     /// Updates the peer's liveness. A peer that returns is compared immediately.
     pub fn set_alive(&mut self, now: Tick, is_alive: bool) {
         if !is_alive {
-            self.lag.comparison_pending(now);
+            self.lag.peer_down(now);
             self.timeout_ms = REPLY_TIMEOUT_MS;
         } else if !self.is_alive {
             self.compare_now(now);
@@ -219,6 +219,10 @@ impl Peer {
             let took_ms = self.timeout_ms.saturating_sub(deadline.since_us(now) / 1000);
             self.timeout_ms = (2 * took_ms).clamp(REPLY_TIMEOUT_MS, REPLY_TIMEOUT_MS_MAX);
         }
+        self.batch
+            .iter()
+            .filter(|tree| differing.contains(tree))
+            .for_each(|tree| self.lag.tree_differs(*tree));
         let mut queued = Vec::new();
         for tree in &self.batch {
             if !differing.contains(tree) {
@@ -336,6 +340,7 @@ impl Peer {
     /// Handles a repair that has read `bytes`, and found `keys` missing.
     pub fn on_repaired(&mut self, now: Tick, tree: TreeId, keys: u64, bytes: u64) {
         self.lag.repair_done(tree);
+        self.lag.sample(keys > 0, |tree| self.queued.contains(tree) && !self.failed.contains(tree));
         self.owed.remove(&tree);
         if keys > 0 {
             (self.throttled_until, self.repair_not_before) = (now, now);
@@ -347,8 +352,6 @@ impl Peer {
             Some(window) if keys > 0 => window.widen(),
             Some(window) => {
                 window.narrow(now, bytes);
-                // The sample stands for all queued trees, so they do not count as lag.
-                self.lag.retain(|tree| !self.queued.contains(tree) || self.failed.contains(tree));
                 self.back_off(tree, REMOTE_SKIPPED_ROUNDS_MAX);
             }
         }

@@ -59,6 +59,43 @@ fn lag_grows_while_the_peer_is_silent_or_down() {
 }
 
 #[test]
+fn lag_outlasts_an_outage_until_the_missed_writes_are_repaired() {
+    let (mut syncer, comparison) = comparing();
+    step(&mut syncer, 1, differ(&comparison, &[]));
+    step(&mut syncer, 1_000, Some(peers(PeerState::Dead)));
+    let comparison = step(&mut syncer, 61_000, Some(peers(PeerState::Alive))).remove(0);
+    step(&mut syncer, 61_000, differ(&comparison, &[1]));
+    assert_eq!(lag_ms(&mut syncer, 62_000), 61_000);
+    let comparison = step(&mut syncer, 63_000, None).remove(0);
+    let repair = step(&mut syncer, 63_000, differ(&comparison, &[1])).remove(0);
+    assert_eq!(lag_ms(&mut syncer, 64_000), 63_000);
+    step(&mut syncer, 64_000, answer(&repair, REPAIRED));
+    assert_eq!(lag_ms(&mut syncer, 64_000), 0);
+}
+
+#[test]
+fn queued_trees_count_as_lag_only_while_repairs_find_missing_keys() {
+    let all: Vec<u16> = (0..16).collect();
+    // Each repair takes 100 ms, and the pattern gives the keys that it fetches.
+    let lag_after = |pattern: [u64; 8]| {
+        let roots: Vec<_> = all.iter().map(|partition| (*partition, 1)).collect();
+        let (mut syncer, comparison) = comparing_in(ring_of(16), &roots);
+        step(&mut syncer, 1, differ(&comparison, &all));
+        let comparison = step(&mut syncer, 2_000, None).remove(0);
+        let mut repairs = step(&mut syncer, 2_000, differ(&comparison, &all));
+        for (ms, keys) in (2_100..).step_by(100).zip(pattern) {
+            let repaired =
+                answer(&repairs.remove(0), Body::Synced(SyncReply::TreeRepaired { keys, bytes: 0 }));
+            repairs.extend(step(&mut syncer, ms, repaired));
+            repairs.extend(step(&mut syncer, ms + 50, None));
+        }
+        lag_ms(&mut syncer, 3_000)
+    };
+    assert_eq!(lag_after([0; 8]), 0, "the differences are writes in flight");
+    assert_eq!(lag_after([9, 0, 0, 0, 9, 0, 0, 0]), 1_000, "a catch-up has some fruitless repairs");
+}
+
+#[test]
 fn comparison_timeout_follows_the_link() {
     let (mut syncer, mut comparison) = comparing();
     let mut ms = 0;
