@@ -8,7 +8,7 @@ use std::process::Command;
 type Labels = &'static [(&'static str, &'static [&'static str])];
 
 const ACTORS: &[&str] = &["membership", "coordinator", "replica", "compactor", "syncer", "hints"];
-const OPS: &[&str] = &["put", "get", "delete"];
+const OPS: &[&str] = &["put", "get", "delete", "scan"];
 const MESSAGES: &[&str] = &[
     "gossip",
     "replicate",

@@ -141,7 +141,7 @@ impl Coordinator {
                 self.get(requester, request, now, out)
             }
             (Role::Session, Body::Client(ClientRequest::Scan(request))) => {
-                self.scan(requester, *request, now, out);
+                self.scan(Requester { kind: Op::Scan, ..requester }, *request, now, out);
             }
             (Role::Coordinator, Body::ForwardPut(_))
                 if step > self.view.step() && self.view.ring.is_some() =>

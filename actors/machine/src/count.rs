@@ -11,11 +11,13 @@ pub enum Op {
     Get,
     /// Writes a tombstone.
     Delete,
+    /// Reads a page of a scan.
+    Scan,
 }
 
 impl Op {
     /// Every operation.
-    pub const ALL: [Op; 3] = [Op::Put, Op::Get, Op::Delete];
+    pub const ALL: [Op; 4] = [Op::Put, Op::Get, Op::Delete, Op::Scan];
 
     /// The metric label value.
     pub fn name(self) -> &'static str {
@@ -23,6 +25,7 @@ impl Op {
             Op::Put => "put",
             Op::Get => "get",
             Op::Delete => "delete",
+            Op::Scan => "scan",
         }
     }
 }

@@ -14,13 +14,13 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 use std::time::Instant;
 
 /// Counters of one keyspace's requests, by operation and outcome.
-type Requests = [[AtomicU64; 4]; 3];
+type Requests = [[AtomicU64; 4]; Op::ALL.len()];
 
 /// The metrics that a node's machines report.
 pub struct Meter {
     requests: RwLock<BTreeMap<Option<KeyspaceId>, Requests>>,
-    request_seconds: [Histogram; 3],
-    shortfalls: [Counter; 3],
+    request_seconds: [Histogram; Op::ALL.len()],
+    shortfalls: [Counter; Op::ALL.len()],
     siblings: Histogram,
     extra_requests: [Counter; 2],
     read_repairs: Counter,

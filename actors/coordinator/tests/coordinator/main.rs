@@ -9,3 +9,4 @@ mod interval;
 mod puts;
 mod relays;
 mod rig;
+mod scans;
