@@ -45,6 +45,7 @@ mod refused_requests;
 mod replication_factor;
 mod replication_lag;
 mod sample_data;
+mod scan;
 mod scrub;
 mod sdk;
 mod service_unit;

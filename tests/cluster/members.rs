@@ -29,7 +29,7 @@ const BENCH: [&str; 12] = [
 ];
 
 /// A process that is killed on drop.
-struct Running(Child);
+pub struct Running(Child);
 
 impl Drop for Running {
     fn drop(&mut self) {
@@ -39,14 +39,14 @@ impl Drop for Running {
 }
 
 /// Runs the node whose `node.toml` is in `directory`.
-fn start_node(directory: &Path) -> Running {
+pub fn start_node(directory: &Path) -> Running {
     let mut command = Command::new(ANSER);
     command.arg("node").arg("--config").arg(directory.join("node.toml"));
     Running(command.stdin(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
 }
 
 /// Runs a node with a new key and an empty data directory, ready to join.
-fn start_new_node(cluster: &TestCluster, name: &str, dc: &str, port: u16) -> Running {
+pub fn start_new_node(cluster: &TestCluster, name: &str, dc: &str, port: u16) -> Running {
     let (directory, certs, seed) = (cluster.scratch().join(name), cluster.certs(), cluster.nodes[0].quic);
     let certs = certs.to_str().unwrap();
     cluster.anser(&["certs", "node", name, "--ca", certs, "--dir", directory.to_str().unwrap()]).exits(0);

@@ -27,7 +27,7 @@ use client::ClientArgs;
 use cluster::{init, members, repair};
 #[cfg(feature = "fuzzing")]
 pub use data::load::fuzzing::read_csv_values;
-use data::{bench, keys, load};
+use data::{bench, keys, load, scan};
 use failure::{Failure, exit_code};
 
 use std::process::ExitCode;
@@ -69,6 +69,8 @@ enum Cli {
     Get(keys::GetArgs),
     /// Delete a key
     Del(keys::DelArgs),
+    /// List or count the keys of a keyspace
+    Scan(scan::ScanArgs),
     /// Import JSON, CSV or TSV
     Load(load::LoadArgs),
     /// Measure throughput and latency, and verify the values read
@@ -109,6 +111,7 @@ impl Cli {
             Cli::Put(args) => on_one_thread(args.run()),
             Cli::Get(args) => on_one_thread(args.run()),
             Cli::Del(args) => on_one_thread(args.run()),
+            Cli::Scan(args) => on_one_thread(args.run()),
             Cli::Load(args) => on_one_thread(args.run()),
             Cli::Bench(args) => on_one_thread(args.run()),
             Cli::Cluster(command) => on_one_thread(command.run()),

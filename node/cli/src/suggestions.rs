@@ -1,10 +1,11 @@
 //! Suggests the Anser equivalent of a command name known from other stores and tools.
 
 /// Foreign command names, and the command to suggest for them.
-const SYNONYMS: [(&[&str], &str); 11] = [
+const SYNONYMS: [(&[&str], &str); 12] = [
     (&["set", "write", "insert", "add", "update", "upsert", "save", "create"], "anser put KEY VALUE"),
     (&["read", "fetch", "show", "cat", "query", "select", "find"], "anser get KEY"),
     (&["delete", "remove", "rm", "unset", "erase", "drop"], "anser del KEY"),
+    (&["keys", "ls", "list", "count"], "anser scan"),
     (&["status", "stat", "info", "health", "members", "nodes", "ring", "ping"], "anser cluster status"),
     (&["start", "run", "up"], "anser dev"),
     (&["serve", "server", "daemon"], "anser node --config FILE"),

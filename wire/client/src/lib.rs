@@ -29,6 +29,7 @@
 //! | change a value | [`Keyspace::update`] with [`Keyspace::resolve`] |
 //! | see siblings, times and contexts | [`Keyspace::entry`] |
 //! | read and write many keys | [`Keyspace::get_many`], [`Keyspace::put_many`] |
+//! | list keys and values | [`Keyspace::scan`] |
 //! | set a TTL, consistency level or timeout | the methods of a [`request`], or [`Keyspace::with_ttl`] |
 //! | manage the cluster | [`keyspaces`], [`ring`], [`access`], [`Client::repair`] |
 //!
@@ -118,6 +119,9 @@ pub use profile::{HostProfile, Profile, ProfileError};
 mod manual {
     #[doc = include_str!("../../../README.md")]
     struct Readme;
+
+    #[doc = include_str!("../../../node/docs/scan.md")]
+    struct Scans;
 
     #[cfg(feature = "blocking")]
     #[doc = include_str!("../../../node/docs/sdk.md")]

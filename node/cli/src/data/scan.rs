@@ -1,0 +1,252 @@
+//! `anser scan`: lists or counts the keys of a keyspace.
+
+use crate::failure::Failure;
+use crate::output::json::VersionJson;
+use crate::output::progress;
+use crate::parse::{self, KEYSPACE_DEFAULT};
+use crate::{ClientArgs, output};
+use anser_client::scan::{Cursor, Scan, ScanEntry};
+use anser_client::{Client, ErrorKind, KeyspaceName, Level};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use indicatif::ProgressBar;
+use serde::Serialize;
+use std::ffi::{OsStr, OsString};
+use std::io::{self, BufWriter, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
+use tokio::time::MissedTickBehavior;
+
+/// The size of the output buffer.
+const BUFFER_BYTES: usize = 64 << 10;
+/// The interval at which buffered lines are written and the progress bar is updated.
+const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Arguments of `anser scan`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  anser scan
+  anser scan users/admin: --values
+  anser scan users --limit 100 --json
+  anser scan users --count
+
+Prints one key per line, in hash order. A prefix is a filter, so the nodes still read the whole keyspace.
+Control characters are escaped on a terminal. In scripts, use --json if keys or values may contain
+line breaks or tabs.")]
+pub struct ScanArgs {
+    /// Keyspace to list, and optionally the prefix of its keys [default: default]
+    #[arg(value_name = "KEYSPACE[/PREFIX]")]
+    keys: Option<OsString>,
+    /// Print each key with a tab and its value, and one such line for each sibling
+    #[arg(long, conflicts_with = "count")]
+    values: bool,
+    /// Print only the number of keys
+    #[arg(long)]
+    count: bool,
+    /// Stop after this many keys, and print a cursor
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    limit: Option<u64>,
+    /// Continue from the cursor of an earlier scan
+    #[arg(long, value_name = "CURSOR")]
+    cursor: Option<Cursor>,
+    /// Consistency level: one, two, three, quorum, all, local_one, local_quorum or each_quorum [default: the
+    /// keyspace's]
+    #[arg(long, value_name = "LEVEL", value_parser = parse::level)]
+    consistency: Option<Level>,
+    /// Consistency level as the number of replicas that must answer
+    #[arg(long, value_name = "N", value_parser = parse::count, conflicts_with = "consistency")]
+    r: Option<Level>,
+    /// Timeout of each page, including retries
+    #[arg(long, value_name = "DURATION", value_parser = parse::timeout, default_value = "10s")]
+    timeout: Duration,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+/// One line of `scan --json`.
+#[derive(Debug, Serialize)]
+struct EntryJson<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_base64: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    versions: Vec<VersionJson>,
+}
+
+/// The format of the lines.
+#[derive(Clone, Copy, Debug)]
+enum Format {
+    Json,
+    /// The stored bytes.
+    Raw,
+    /// Text with escapes, for a terminal.
+    Escaped,
+}
+
+/// Why the listing stopped early.
+enum Stopped {
+    Scan(anser_client::Error),
+    Output(io::Error),
+}
+
+impl ScanArgs {
+    pub async fn run(self) -> Result<(), Failure> {
+        let keys = self.keys.as_deref().unwrap_or(OsStr::new(KEYSPACE_DEFAULT));
+        let (keyspace, prefix) = split(keys.as_bytes()).map_err(|failure| failure.at("scan"))?;
+        let scan = async |client: &Client| {
+            let scan = client.keyspace(keyspace.as_str()).scan().prefix(prefix).timeout(self.timeout);
+            let scan = scan.level(self.consistency.or(self.r)).after(self.cursor.unwrap_or(Cursor::START));
+            let scan = scan.limit(self.limit.unwrap_or(u64::MAX));
+            let mut scan = if self.values { scan } else { scan.keys_only() };
+            let listed = self.list(&mut scan).await;
+            self.finish(&scan, listed, keys)
+        };
+        self.client.run(scan).await.map_err(|failure| failure.at(format_args!("scan {keyspace}")))
+    }
+
+    /// Prints the keys unless they are only counted, and returns their number.
+    async fn list(&self, scan: &mut Scan) -> Result<u64, Stopped> {
+        let format = match (self.client.json, output::to_terminal()) {
+            (true, _) => Format::Json,
+            (false, true) => Format::Escaped,
+            (false, false) => Format::Raw,
+        };
+        let mut out = BufWriter::with_capacity(BUFFER_BYTES, io::stdout());
+        // A bar would garble the lines on a terminal, also those of a pager or filter.
+        let bar = if self.count { progress::bar("counting", None, false) } else { ProgressBar::hidden() };
+        let mut refresh = tokio::time::interval(REFRESH_INTERVAL);
+        refresh.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut count = 0;
+        let ended = loop {
+            tokio::select! {
+                biased;
+                _ = refresh.tick() => {
+                    out.flush().map_err(Stopped::Output)?;
+                    bar.set_position(count);
+                    bar.set_message(format!("{:.0}%", 100.0 * scan.progress()));
+                }
+                entry = scan.next() => match entry {
+                    Some(Ok(_)) if self.count => count += 1,
+                    Some(Ok(entry)) => {
+                        count += 1;
+                        write_entry(&mut out, &entry, format).map_err(Stopped::Output)?;
+                    }
+                    Some(Err(error)) => break Err(Stopped::Scan(error)),
+                    None => break Ok(count),
+                },
+            }
+        };
+        bar.finish_and_clear();
+        out.flush().map_err(Stopped::Output)?;
+        ended
+    }
+
+    /// Prints the count and the cursor, or reports why the scan stopped.
+    fn finish(&self, scan: &Scan, listed: Result<u64, Stopped>, keys: &OsStr) -> Result<(), Failure> {
+        let cursor = scan.cursor();
+        let count = match listed {
+            Ok(count) => count,
+            Err(Stopped::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
+            Err(Stopped::Output(error)) => {
+                return Err(Failure::usage(format!("cannot write to stdout: {error}")));
+            }
+            Err(Stopped::Scan(error)) => {
+                let advice = match error.kind() {
+                    ErrorKind::UnknownKeyspace if !keys.as_bytes().contains(&b'/') => {
+                        "; to list keys by prefix, write default/PREFIX".to_owned()
+                    }
+                    _ if error.is_retryable() && !self.count && scan.progress() > 0.0 => {
+                        format!("; the list is incomplete: continue with --cursor {cursor}")
+                    }
+                    _ => String::new(),
+                };
+                let failure = Failure::from(error);
+                return Err(Failure::new(failure.kind, format!("{failure}{advice}")));
+            }
+        };
+        match (self.count, self.client.json) {
+            (true, true) => output::json(&serde_json::json!({ "count": count }))?,
+            (true, false) => output::line(&count.to_string())?,
+            (false, _) => {}
+        }
+        match (scan.is_complete(), self.client.json) {
+            (true, _) => {}
+            (false, true) => output::json(&serde_json::json!({ "cursor": u64::from(cursor) }))?,
+            (false, false) => output::note(&format!("more keys may follow; continue with --cursor {cursor}")),
+        }
+        Ok(())
+    }
+}
+
+/// Splits `KEYSPACE[/PREFIX]` at the first slash.
+fn split(keys: &[u8]) -> Result<(KeyspaceName, &[u8]), Failure> {
+    let mut parts = keys.splitn(2, |byte| *byte == b'/');
+    let name = String::from_utf8_lossy(parts.next().unwrap_or_default());
+    let keyspace = KeyspaceName::new(name)
+        .map_err(|error| Failure::usage(format!("{error}; to list keys by prefix, write default/PREFIX")))?;
+    Ok((keyspace, parts.next().unwrap_or_default()))
+}
+
+fn write_entry(out: &mut impl Write, entry: &ScanEntry, format: Format) -> io::Result<()> {
+    let key = entry.key.as_bytes();
+    let write_bytes = match format {
+        Format::Raw => Write::write_all,
+        Format::Escaped => write_escaped,
+        Format::Json => {
+            let text = std::str::from_utf8(key).ok();
+            let key_base64 = text.is_none().then(|| STANDARD.encode(key));
+            let versions = entry.versions.iter().map(VersionJson::from).collect();
+            serde_json::to_writer(&mut *out, &EntryJson { key: text, key_base64, versions })?;
+            return out.write_all(b"\n");
+        }
+    };
+    if entry.versions.is_empty() {
+        write_bytes(out, key)?;
+        out.write_all(b"\n")?;
+    }
+    for version in &entry.versions {
+        write_bytes(out, key)?;
+        out.write_all(b"\t")?;
+        write_bytes(out, &version.value)?;
+        out.write_all(b"\n")?;
+    }
+    Ok(())
+}
+
+/// Writes text with its unprintable characters and invalid bytes escaped.
+fn write_escaped(out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
+    for chunk in bytes.utf8_chunks() {
+        // Escaping quotes would make JSON values hard to read.
+        for piece in chunk.valid().split_inclusive(['"', '\'']) {
+            let text = piece.trim_end_matches(['"', '\'']);
+            write!(out, "{}{}", text.escape_debug(), piece.get(text.len()..).unwrap_or_default())?;
+        }
+        write!(out, "{}", chunk.invalid().escape_ascii())?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_slash_ends_the_keyspace() {
+        for (keys, keyspace, prefix) in
+            [("users", "users", ""), ("users/", "users", ""), ("a/b/c", "a", "b/c")]
+        {
+            assert_eq!(split(keys.as_bytes()), Ok((KeyspaceName::new(keyspace).unwrap(), prefix.as_bytes())));
+        }
+        assert!(split(b"user:").unwrap_err().line.ends_with("write default/PREFIX"));
+    }
+
+    #[test]
+    fn control_characters_and_invalid_bytes_are_escaped_for_a_terminal() {
+        let mut shown = Vec::new();
+        write_escaped(&mut shown, &["é{\"a\"}\x1b[2J\n\t\\\u{9b}\u{202e}".as_bytes(), b"\xff"].concat())
+            .unwrap();
+        assert_eq!(String::from_utf8(shown).unwrap(), r#"é{"a"}\u{1b}[2J\n\t\\\u{9b}\u{202e}\xff"#);
+    }
+}
