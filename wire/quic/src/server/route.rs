@@ -40,7 +40,10 @@ impl Shared {
         let now = self.now();
         let mut touched: Vec<(Arc<Peer>, Arc<Link>)> = Vec::new();
         let mut last: Option<Arc<Peer>> = None;
-        for envelope in batch {
+        for mut envelope in batch {
+            if let Some(at) = self.better_relay(&envelope) {
+                self.change_relay(&mut envelope, at);
+            }
             let to = envelope.to;
             if to.node == self.me && to.role == Role::Session {
                 self.sessions.send_reply(envelope, now, &self.stats);
@@ -63,6 +66,27 @@ impl Shared {
         }
         for (peer, link) in &touched {
             self.wake_or_dial(peer, link);
+        }
+    }
+
+    /// If the relay of an asynchronous write is unreachable, the index of one of its peers that may not be.
+    fn better_relay(&self, envelope: &Envelope) -> Option<usize> {
+        let Body::Relay(relay) = &envelope.body else { return None };
+        let is_blocked = |node: &NodeId| self.peer(*node).is_none_or(|peer| peer.is_backlog_blocked());
+        let is_stuck = relay.origin.is_none() && is_blocked(&envelope.to.node);
+        is_stuck.then(|| relay.peers.iter().position(|peer| !is_blocked(peer)))?
+    }
+
+    /// Exchanges a write's relay with one of its peers, and keeps dialling the former.
+    fn change_relay(self: &Arc<Shared>, envelope: &mut Envelope, at: usize) {
+        if let Some(blocked) = self.peer(envelope.to.node) {
+            blocked.backlog.wanted.store(true, Ordering::Release);
+            self.wake_or_dial(&blocked, &blocked.backlog);
+        }
+        if let Body::Relay(relay) = &mut envelope.body
+            && let Some(peer) = relay.peers.get_mut(at)
+        {
+            std::mem::swap(peer, &mut envelope.to.node);
         }
     }
 
@@ -188,13 +212,17 @@ impl Shared {
     }
 
     /// Divides the backlog's memory evenly among the peers in other data centres, so that a slow link cannot
-    /// take the share of a fast one. Reports whether a backlog is arriving.
-    pub fn review_backlogs(&self) {
+    /// take the share of a fast one. Moves the backlogs of unreachable relays to others, and reports whether a
+    /// backlog is arriving.
+    pub fn review_backlogs(self: &Arc<Shared>) {
         let mut peers = self.all_peers();
         peers.iter().for_each(|peer| peer.set_remote(self.inbound.is_remote(&peer.node)));
         peers.retain(|peer| peer.is_remote());
         for peer in &peers {
             peer.backlog.queue.set_bytes_max(self.limits.backlog_bytes_max / peers.len());
+            if peer.is_backlog_blocked() {
+                self.send(peer.backlog.queue.remove(|envelope| self.better_relay(envelope).is_some()));
+            }
         }
         if let Some(is_arriving) = self.arrivals.change(self.now()) {
             self.inbound.backlog_arriving(is_arriving);

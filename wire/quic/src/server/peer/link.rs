@@ -115,6 +115,11 @@ impl Link {
         self.connected.load(Ordering::Acquire)
     }
 
+    /// Whether the link has no connection, and its last dial failed.
+    pub fn is_failing(&self) -> bool {
+        !self.is_connected() && self.lock().failures > 0
+    }
+
     /// The connection that messages are sent on.
     pub fn active(&self) -> Option<ActiveConnection> {
         self.lock().active.clone()

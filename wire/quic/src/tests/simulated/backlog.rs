@@ -95,6 +95,33 @@ fn backlog_for_a_dead_relay_is_dropped() {
 }
 
 #[test]
+fn another_replica_relays_while_the_relay_is_unreachable() {
+    simulate(5, Faults::NONE, async |sim| {
+        let (a, b) = remote_pair(&sim).await;
+        let c = sim.start(3, 1);
+        a.add_peer(&c);
+        let write = |seq| {
+            let mut write = relay(&a, &b, seq, 100);
+            let Body::Relay(relay) = &mut write.body else { panic!() };
+            relay.peers.push(c.id);
+            a.handle.send(vec![write]);
+        };
+        sim.partition(&a, &b);
+        write(1);
+        advance(ms(3_000)).await;
+        write(2);
+        advance(ms(300)).await;
+        assert_eq!(c.taken(), [1, 2], "only the first write waits for the failed dial");
+        sim.wire.heal();
+        write(3);
+        advance(ms(5_000)).await;
+        write(4);
+        advance(ms(1_000)).await;
+        assert_eq!((b.taken(), c.taken()), (vec![4], vec![1, 2, 3]));
+    });
+}
+
+#[test]
 fn only_traffic_between_data_centres_is_compressed() {
     simulate(4, Faults::NONE, async |sim| {
         let (a, b) = remote_pair(&sim).await;
