@@ -185,6 +185,9 @@ impl Coordinator {
         if op.generation != self.view.config.generation {
             return;
         }
+        if attempt == Attempt::RELAYED && matches!(body, Body::Refused(_)) {
+            return out.count(Count::RelayRefused);
+        }
         if attempt == Attempt::PROBE {
             if let Some(us) = self.view.probes.answered(from.node, number, now.tick) {
                 self.view.latency.sample(from.node, us);

@@ -34,7 +34,11 @@ impl Relayed {
         let header =
             RequestHeader { op, attempt: Attempt::default(), epoch: self.epoch, deadline: self.deadline };
         let Some(Origin { node, op: awaited }) = origin else {
-            let header = RequestHeader { deadline: now.plus_ms(LOCAL_DELIVERY_MS), ..header };
+            let header = RequestHeader {
+                attempt: Attempt::RELAYED,
+                deadline: now.plus_ms(LOCAL_DELIVERY_MS),
+                ..header
+            };
             return peers.chain([me]).for_each(|replica| view.ask(replica, header, store(), out));
         };
         let coordinator = |node| Address { node, role: Role::Coordinator, slot: 0 };

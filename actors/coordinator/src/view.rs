@@ -200,6 +200,8 @@ pub(crate) struct RequestHeader {
 impl Attempt {
     /// Marks latency probes. No operation makes this many attempts.
     pub const PROBE: Attempt = Attempt(u8::MAX);
+    /// Marks the asynchronous writes that this node relays.
+    pub const RELAYED: Attempt = Attempt(u8::MAX - 1);
 
     /// Never saturates in practice, since mint attempts, retries and restarts are bounded.
     pub fn next(self) -> Attempt {

@@ -86,6 +86,8 @@ pub enum Count {
     ReadRepair,
     /// A put sent its state directly to remote replicas, because their relay failed or was silent.
     RelayBypassed,
+    /// A local replica refused an asynchronous write that this node relayed.
+    RelayRefused,
     /// A retried write had already been minted.
     RetryKnown,
     /// Two writes with one request ID had different bodies, which indicates a client bug.

@@ -25,6 +25,7 @@ pub struct Meter {
     extra_requests: [Counter; 2],
     read_repairs: Counter,
     relay_bypasses: Counter,
+    relay_refusals: Counter,
     retries_known: Counter,
     body_clashes: Counter,
     bloom: [Counter; 2],
@@ -70,6 +71,7 @@ impl Meter {
             siblings: histogram!("anser_siblings"),
             extra_requests: ["pace", "hedge"]
                 .map(|reason| counter!("anser_extra_requests_total", "reason" => reason)),
+            relay_refusals: counter!("anser_relay_refusals_total"),
             relay_bypasses: counter!("anser_relay_bypasses_total"),
             read_repairs: counter!("anser_read_repairs_total"),
             retries_known: counter!("anser_retries_known_total"),
@@ -144,6 +146,7 @@ impl Meter {
             Count::Siblings(versions) => self.siblings.record(f64::from(versions)),
             Count::ExtraRequest { hedge } => pick(&self.extra_requests, hedge).increment(1),
             Count::RelayBypassed => self.relay_bypasses.increment(1),
+            Count::RelayRefused => self.relay_refusals.increment(1),
             Count::ReadRepair => self.read_repairs.increment(1),
             Count::RetryKnown => self.retries_known.increment(1),
             Count::BodyClash => self.body_clashes.increment(1),

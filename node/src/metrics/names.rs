@@ -2,7 +2,7 @@
 
 use metrics::{describe_counter, describe_gauge, describe_histogram};
 
-const COUNTERS: [(&str, &str); 21] = [
+const COUNTERS: [(&str, &str); 22] = [
     ("anser_actor_messages_total", "Messages handled by an actor, by message kind"),
     ("anser_actor_restarts_total", "Restarts of an actor's state machine, by cause"),
     ("anser_requests_total", "Client requests answered by this node, by operation, keyspace and outcome"),
@@ -19,6 +19,10 @@ const COUNTERS: [(&str, &str); 21] = [
     (
         "anser_replication_dropped_total",
         "Writes dropped from the backlog for a data centre, and left to anti-entropy",
+    ),
+    (
+        "anser_relay_refusals_total",
+        "Relayed asynchronous writes that a replica refused, and left to anti-entropy",
     ),
     ("anser_retries_known_total", "Retried writes that a replica deduplicated by request ID"),
     ("anser_body_clashes_total", "Writes that reused a request ID with a different body (a client bug)"),

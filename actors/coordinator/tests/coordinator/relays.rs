@@ -174,4 +174,6 @@ fn asynchronous_relay_keeps_acknowledgements_in_its_data_centre() {
     for store in &sent {
         assert_eq!((store.from, brief(&rig.durable(store))), (coordinator_of(1), vec![]));
     }
+    assert_eq!(brief(&rig.refuse(&sent[0], Refusal::Busy)), []);
+    assert_eq!(rig.counts, [Count::RelayRefused]);
 }
