@@ -57,6 +57,7 @@ names! {
         Upgrade = "upgrade",
         RingChange = "ring_change",
         MemberChange = "member_change",
+        ReplicationChange = "replication_change",
         AccessChange = "access_change",
         Lost = "message_lost",
         Duplicated = "message_duplicated",

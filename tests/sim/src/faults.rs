@@ -132,6 +132,7 @@ impl World {
             Kind::ChangeAccess => self.change_access(n, rng),
             Kind::ChangeRing if self.nodes[n].up => self.change_ring(n, rng),
             Kind::ChangeMembers if self.nodes[n].up => self.change_members(n, rng),
+            Kind::ChangeReplication => self.change_replication(n, rng),
             Kind::Pause | Kind::Panic | Kind::Misrouted | Kind::ChangeRing | Kind::ChangeMembers => {}
             Kind::Poison => {
                 self.coverage.inject(Injected::Poison);

@@ -230,6 +230,28 @@ const RING: &[(Kind, u64)] = &[
     (Kind::Upgrade, 1_000),
     (Kind::ChangeAccess, 2_000),
 ];
+/// Continuous changes of replication factors, during membership changes and the other faults.
+const REPLICATION: &[(Kind, u64)] = &[
+    (Kind::ChangeReplication, 900),
+    (Kind::ChangeMembers, 4_000),
+    (Kind::ChangeRing, 2_000),
+    (Kind::Crash, 3_000),
+    (Kind::PowerLoss, 20_000),
+    (Kind::Partition, 7_000),
+    (Kind::OneWay, 6_000),
+    (Kind::ClientCut, 5_000),
+    (Kind::Pause, 6_000),
+    (Kind::Panic, 2_000),
+    (Kind::LossBurst, 6_000),
+    (Kind::SlowDisk, 5_000),
+    (Kind::CorruptTable, 4_000),
+    (Kind::LostDirectory, 12_000),
+    (Kind::UnreadableBlocks, 8_000),
+    (Kind::FlippedBits, 40_000),
+    (Kind::FullDisk, 15_000),
+    (Kind::StaleDirectory, 30_000),
+    (Kind::Upgrade, 300),
+];
 /// Repairs, rebuilds and tombstone GC over a slow link.
 const SLOW_LINK: &[(Kind, u64)] = &[
     (Kind::SlowLink, 2_000),
@@ -296,7 +318,7 @@ impl Profile {
 }
 
 /// All fault profiles.
-pub const PROFILES: [Profile; 19] = [
+pub const PROFILES: [Profile; 20] = [
     Profile { name: "calm", faults_ms: 5_000, loss: 0, late: 1_000, faults: &[], ..FAULTS },
     FAULTS,
     Profile { name: "disks", faults: DISKS, ..FAULTS },
@@ -343,6 +365,16 @@ pub const PROFILES: [Profile; 19] = [
     Profile { name: "deletes", has_gc: true, faults: DELETES, ..FAULTS },
     Profile { name: "steps", faults: STEPS, ..FAULTS },
     Profile { name: "ring", nodes_per_dc: (3, 5), spares: 3, has_gc: true, faults: RING, ..FAULTS },
+    Profile {
+        name: "replication",
+        extra_dcs: 1,
+        nodes_per_dc: (3, 4),
+        spares: 1,
+        keys: 3,
+        has_gc: true,
+        faults: REPLICATION,
+        ..FAULTS
+    },
     Profile { name: "fallbacks", nodes_per_dc: (5, 6), keys: 3, faults: FALLBACKS, ..FAULTS },
     Profile {
         name: "fallback_deletes",

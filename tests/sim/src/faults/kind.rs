@@ -71,6 +71,8 @@ pub(crate) enum Kind {
     ChangeRing,
     /// An operator adds, removes, drains or reweights a member.
     ChangeMembers,
+    /// An operator changes a keyspace's replication factor.
+    ChangeReplication,
     /// An operator revokes a name, or changes its grants.
     ChangeAccess,
 }
@@ -113,6 +115,7 @@ impl Kind {
             | Kind::Upgrade
             | Kind::ChangeRing
             | Kind::ChangeAccess
+            | Kind::ChangeReplication
             | Kind::ChangeMembers => false,
         }
     }
@@ -152,6 +155,7 @@ impl Kind {
             | Kind::LossBurst
             | Kind::ChangeRing
             | Kind::ChangeAccess
+            | Kind::ChangeReplication
             | Kind::ChangeMembers
             | Kind::LongPartition => false,
         }

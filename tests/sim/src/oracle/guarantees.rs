@@ -76,6 +76,11 @@ impl Oracle {
             Some((set, in_set)) if is_of(&slot.sites, set) => (*in_set, set.len()),
             _ => (needed, slot.before),
         };
-        if 2 * needed > replicas { needed } else { 0 }
+        if 2 * needed <= replicas {
+            return 0;
+        }
+        // An added replica has the write, and a removed one may have had it. A majority always remains.
+        let size = slot.nodes.len();
+        (needed + size).saturating_sub(replicas).max(size / 2 + 1)
     }
 }

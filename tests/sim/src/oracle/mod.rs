@@ -33,6 +33,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 pub(crate) use store::{Backup, NodeStore, Stored};
 
+/// The size of a replica set with the default replication factor and one data centre.
+const REPLICAS_DEFAULT: usize = 3;
+
 /// The condition of a node's data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DirectoryState {
@@ -63,6 +66,8 @@ pub(crate) struct Oracle {
     pub by_timestamp_from: Option<usize>,
     /// Whether clock skew has always stayed within the nodes' tolerance.
     pub clocks_agree: bool,
+    /// Whether an operator has asked for a single replica of a keyspace under test.
+    pub may_have_sole_replicas: bool,
     pub dots: HashMap<Dot, usize>,
     by_rid: HashMap<RequestId, usize>,
     by_hash: HashMap<u64, usize>,
@@ -113,7 +118,7 @@ impl Oracle {
                     keyspace_name: keyspace.name.clone(),
                     store_key: StoreKey::of(&record, keyspace.id, &key).as_bytes().clone(),
                     key,
-                    acked: vec![Context::default(); sites.len() + 1],
+                    acked: vec![Context::default(); nodes + 1],
                     nodes: sites.iter().filter_map(place).collect(),
                     before: 0,
                     moved: record.step,
@@ -148,6 +153,7 @@ impl Oracle {
             writes: Vec::new(),
             by_timestamp_from: None,
             clocks_agree: true,
+            may_have_sole_replicas: false,
             dots: HashMap::new(),
             by_rid: HashMap::new(),
             by_hash: HashMap::new(),
@@ -185,15 +191,16 @@ impl Oracle {
     }
 
     /// Whether a fault may destroy data now. A rebuild needs all other replicas, so every node must be
-    /// intact and a member, and no replica set smaller than it was initially.
+    /// intact and a member, and no replica set smaller than both its initial and the default size.
     pub fn may_lose_data(&self) -> bool {
         let at_first = |slot: &KeyHistory| {
             self.initial.keyspace_by_id(slot.keyspace).map_or(0, |keyspace| {
                 self.initial.placement.replicas(&keyspace.replicas, slot.partition()).count()
             })
         };
-        let is_short = |slot: &KeyHistory| slot.nodes.len() < at_first(slot);
+        let is_short = |slot: &KeyHistory| slot.nodes.len() < at_first(slot).min(REPLICAS_DEFAULT);
         !self.slots.iter().any(is_short)
+            && !self.may_have_sole_replicas
             && self.directories.iter().all(|directory| *directory == DirectoryState::Intact)
             && self.lost.iter().all(BTreeMap::is_empty)
             && !self.lacks_removed_replicas()
@@ -211,7 +218,7 @@ impl Oracle {
     pub fn is_alone(&self, node: usize, partition: PartitionId) -> bool {
         let id = self.ids[node];
         let placement = &self.newest.placement;
-        self.initial.keyspaces.iter().any(|keyspace| {
+        self.keyspaces_under_test(&self.newest).any(|keyspace| {
             let mut replicas = placement.replicas(&keyspace.replicas, partition);
             replicas.next().is_some_and(|member| member.node == id) && replicas.next().is_none()
         })
@@ -291,9 +298,16 @@ impl Oracle {
         let was_reminted = written.dots.len() > 1 && kept_by.len() >= needed;
         written.held_by = if interval || was_reminted { kept_by.clone() } else { held_by };
         written.kept_by = kept_by;
+        self.index_acknowledged(write, needed);
+    }
+
+    /// Adds a write that `needed` replicas hold to the index from which reads take their expectations.
+    fn index_acknowledged(&mut self, write: usize, needed: usize) {
+        let written = &self.writes[write];
         let slot = &mut self.slots[written.slot];
         match written.dots.as_slice() {
             [dot] => slot.acked.iter_mut().take(needed + 1).for_each(|context| context.insert(dot)),
+            _ if slot.acked_twice.contains(&write) => {}
             _ => slot.acked_twice.push(write),
         }
     }

@@ -1,7 +1,7 @@
 //! Follows changes of replica sets, and transfers the guarantees of acknowledged writes to the new replicas.
 
 use super::{Oracle, WriteOutcome};
-use anser_model::ring::{MemberState, Record};
+use anser_model::ring::{Keyspace, MemberState, Record};
 use anser_model::{Member, PartitionId, RingVersion};
 use std::sync::Arc;
 
@@ -89,26 +89,48 @@ impl Oracle {
                 .retain(|node| set.contains(node) && !kept_by.contains(node) && !had_it.contains(node));
             written.held_by.extend(kept_by.iter().chain(&had_it));
             (written.kept_by, written.hinted_at) = (kept_by, hinted_at);
+            if let WriteOutcome::Acked { needed, .. } = written.outcome
+                && set.len() > self.slots[slot].before
+            {
+                self.index_acknowledged(write, needed);
+            }
         }
     }
 
     /// Whether a node is a current or pending replica of a partition in a keyspace under test.
     pub fn holds(&self, node: usize, partition: PartitionId) -> bool {
-        self.holds_in(&self.newest, node, partition)
+        self.roles_in(&self.newest, node, partition).any(|is_replica| is_replica)
     }
 
-    fn holds_in(&self, record: &Record, node: usize, partition: PartitionId) -> bool {
-        let id = self.ids[node];
-        let keyspaces = self.initial.keyspaces.iter();
-        let mut sets = keyspaces.flat_map(|keyspace| record.replica_sets(&keyspace.replicas, partition));
-        sets.any(|set| set.iter().any(|site| site.node == id))
+    /// The keyspaces under test, with their replication settings in `record`.
+    pub(super) fn keyspaces_under_test<'a>(
+        &'a self,
+        record: &'a Record,
+    ) -> impl Iterator<Item = &'a Keyspace> {
+        self.initial.keyspaces.iter().filter_map(|keyspace| record.keyspace_by_id(keyspace.id))
     }
 
-    /// Whether a node's reply at `epoch` counts as that of a replica that has lost the partition. At an epoch
-    /// before the node joined the replica set, it replies as a fallback node, and hints are never rebuilt.
+    /// For each keyspace under test, whether a node is a current or pending replica of a partition.
+    fn roles_in<'a>(
+        &'a self,
+        record: &'a Record,
+        node: usize,
+        partition: PartitionId,
+    ) -> impl Iterator<Item = bool> {
+        self.keyspaces_under_test(record).map(move |keyspace| {
+            record
+                .replica_sets(&keyspace.replicas, partition)
+                .flatten()
+                .any(|site| site.node == self.ids[node])
+        })
+    }
+
+    /// Whether a node's reply at `epoch` counts as that of a replica that has lost the partition. Outside a
+    /// replica set it replies as a fallback node, and hints are never rebuilt. A reply names no keyspace, so it
+    /// counts only if the node is a replica in all.
     pub fn replies_as_lost(&self, node: usize, partition: PartitionId, epoch: RingVersion) -> bool {
-        self.lost[node].contains_key(&partition)
-            && self.rings.at(epoch).is_none_or(|record| self.holds_in(record, node, partition))
+        let holds_all = |record| self.roles_in(record, node, partition).all(|is_replica| is_replica);
+        self.lost[node].contains_key(&partition) && self.rings.at(epoch).is_none_or(holds_all)
     }
 
     /// Whether a node that was removed as dead is still in a replica set, or may yet be removed. Its replicas

@@ -10,13 +10,14 @@ use crate::rng::SimRng;
 use crate::schedule::{MS, SECOND};
 use anser_model::merkle::TreeId;
 use anser_model::ring::{
-    Blocker, Change, ChangeId, Compression, MemberChange, MemberChanges, MemberState, Properties, QuorumKind,
-    Replicas, RosterEntry, Weight,
+    Blocker, Change, ChangeId, Compression, DcName, Keyspace, MemberChange, MemberChanges, MemberState,
+    Properties, QuorumKind, Replicas, ReplicationChange, RosterEntry, Weight,
 };
 use anser_model::{KeyspaceName, NodeId, RingVersion};
 use anser_proto::admin::{AdminReply, AdminRequest, NotChanged};
 use anser_proto::sync::TreeName;
 use anser_proto::{Address, Body, Envelope, OpId, Role};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 /// The minimum and maximum timeout of an operator's request.
@@ -25,6 +26,8 @@ pub(crate) const TIMEOUT_MS: (u64, u64) = (120, 4_000);
 const GONE_US: u64 = 8 * SECOND;
 /// Probability, per million, that a member change may reduce the number of replicas.
 const FEWER: u64 = 300_000;
+/// The highest replication factor that operators choose for a data centre.
+const FACTOR_MAX: u64 = 4;
 /// The number of keyspace names that are repeatedly created, altered and dropped.
 const NAMES: u64 = 4;
 /// The keyspace under test whose quorum mode operators switch, which changes the epoch of all its keys.
@@ -82,8 +85,8 @@ impl World {
             _ => MemberChange::Weight(strength.expect("a weight")),
         };
         // Replica sets may shrink and grow again, but never to one replica, which a disk fault could destroy.
-        let holding = self.oracle.newest.roster.iter().filter(|entry| entry.state == MemberState::Serving);
-        let fewer_replicas = rng.chance(FEWER) && holding.count() > 2;
+        let holding = self.serving_nodes().get(&self.nodes[subject].entry.dc).copied().unwrap_or(0);
+        let fewer_replicas = rng.chance(FEWER) && holding > 2;
         let is_removal = change == MemberChange::RemoveDead;
         let changes = MemberChanges { changes: vec![(name, change)], since: None, fewer_replicas };
         let timeout_ms = rng.between(TIMEOUT_MS.0, TIMEOUT_MS.1);
@@ -96,6 +99,49 @@ impl World {
                 self.schedule.after(timeout_ms * MS, Job::RemovalExpires(id));
             }
         }
+    }
+
+    /// Requests a random replication factor for a random keyspace at node `n`.
+    pub(crate) fn change_replication(&mut self, n: usize, rng: &mut SimRng) {
+        if !self.nodes[n].up {
+            return;
+        }
+        let keyspaces = &self.oracle.newest.keyspaces;
+        let Keyspace { id, name, .. } = keyspaces[rng.index(keyspaces.len())].clone();
+        let serving = self.serving_nodes();
+        let mut draw =
+            |least, nodes: u64| u8::try_from(rng.between(least, nodes.min(FACTOR_MAX))).expect("few");
+        let counts = serving.iter().map(|(dc, nodes)| (dc.clone(), draw(0, *nodes)));
+        let counts: Vec<(DcName, u8)> = counts.filter(|(_, count)| *count > 0).collect();
+        let everywhere = draw(1, serving.values().copied().min().unwrap_or(1));
+        let is_table = rng.below(3) > 0 && !counts.is_empty();
+        let replicas = if is_table { Replicas::Table(counts) } else { Replicas::PerDc(everywhere) };
+        let is_sole = serving.keys().map(|dc| replicas.in_dc(dc)).sum::<u8>() == 1;
+        if is_sole && self.oracle.initial.keyspace_by_id(id).is_some() {
+            // The remaining replica must not be one that a fault has damaged, or will.
+            self.refresh_directories();
+            if !self.oracle.may_lose_data() {
+                return;
+            }
+            self.oracle.may_have_sole_replicas = true;
+        }
+        self.coverage.inject(Injected::ReplicationChange);
+        let properties = Properties { replicas: Some(replicas), ..Properties::default() };
+        let change = ReplicationChange { name, properties, since: None, fewer_replicas: true };
+        self.request_change(
+            n,
+            rng.between(TIMEOUT_MS.0, TIMEOUT_MS.1),
+            Change::Replication(Box::new(change)),
+        );
+    }
+
+    /// The number of serving members in each data centre that has any.
+    fn serving_nodes(&self) -> BTreeMap<DcName, u64> {
+        let mut serving = BTreeMap::new();
+        for entry in self.oracle.newest.roster.iter().filter(|entry| entry.state == MemberState::Serving) {
+            *serving.entry(entry.dc.clone()).or_default() += 1;
+        }
+        serving
     }
 
     /// Requests the given member changes at node `at`.

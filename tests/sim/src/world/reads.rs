@@ -40,7 +40,7 @@ impl World {
         for write in &read.shown {
             let fallback_holders = if known_strict { 0 } else { self.oracle.fallbacks(slot, *write).len() };
             let holders = self.oracle.acknowledgers(slot, *write).len() + fallback_holders;
-            let result = reads_are_durable::check(&self.oracle, read.start, *write, holders);
+            let result = reads_are_durable::check(&self.oracle, read, *write, holders);
             self.verify(Invariant::ReadsAreDurable, result);
         }
         let known = &self.oracle.slots[slot];

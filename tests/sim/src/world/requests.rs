@@ -405,13 +405,17 @@ impl World {
         if fallbacks > 0 {
             self.coverage.sometimes(Situation::FallbackRead);
         }
-        // The number of replicas that certainly took part.
-        let needed = operation.start.needed.saturating_sub(fallbacks);
+        // The number of replicas that certainly took part. The replica set may have changed since the start.
+        let set =
+            self.oracle.replica_sets_at(slot, reply.receipt.step).into_iter().next().unwrap_or_default();
+        let needed =
+            min_required(level, &set).unwrap_or(0).min(operation.start.needed).saturating_sub(fallbacks);
         // Below a majority, the read may have been served only by a replica that has been replaced since.
         let known = &self.oracle.slots[slot];
         let is_lone = reply.receipt.step < known.moved && 2 * needed <= known.nodes.len();
-        // The replica set may also have shrunk since the read began.
-        let needed = if is_lone { 0 } else { needed.min(known.nodes.len()) };
+        // The replicas that were removed since the read may have been among those that answered.
+        let needed =
+            if is_lone { 0 } else { needed.saturating_sub(set.len().saturating_sub(known.nodes.len())) };
         let start = ReadStart { needed, ..operation.start.clone() };
         let read = match seen {
             Ok((shown, (context, rids))) => Read { start: &start, reply, context, rids, shown },
