@@ -18,6 +18,10 @@ use anser_proto::relay::{BACKLOG_MS_MAX, Origin, Relay};
 use anser_proto::replicate::KeyLocation;
 use anser_proto::{Address, Body, Role, Tick};
 
+/// A retried put does not relay a larger state asynchronously. Large puts are retried because they are slow,
+/// so an earlier attempt has usually relayed it, and anti-entropy delivers it otherwise.
+const RETRY_STATE_BYTES_MAX: usize = 256 * 1024;
+
 /// The relays of one put.
 #[derive(Debug, Default)]
 pub(super) struct Relays {
@@ -70,8 +74,9 @@ impl Put {
         for alone in sites.extract_if(.., |site| is_awaited && site.peers.is_empty()) {
             self.store(alone.relay, cx);
         }
-        for site in &sites {
-            self.send_relay(site, is_awaited, cx);
+        let is_large = |replication: &Replication| replication.state().len() > RETRY_STATE_BYTES_MAX;
+        if is_awaited || !(self.request.retry && self.replication.as_ref().is_some_and(is_large)) {
+            sites.iter().for_each(|site| self.send_relay(site, is_awaited, cx));
         }
         // Remote replicas never count for a local level.
         sites.retain(|_| !self.is_level_local());

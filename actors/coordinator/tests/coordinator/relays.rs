@@ -2,7 +2,7 @@
 
 use crate::rig::*;
 use anser_machine::{Count, Event};
-use anser_model::{GcGeneration, Level, RingVersion, minter_order};
+use anser_model::{GcGeneration, Level, RingVersion};
 use anser_proto::client::{Outcome, PutRequest};
 use anser_proto::gossip::PeerState;
 use anser_proto::relay::{BACKLOG_MS_MAX, Origin, Relay};
@@ -17,9 +17,7 @@ struct Minted {
 }
 
 fn mint(rig: &mut Rig, level: Level) -> Minted {
-    let is_own = |put: &PutRequest| minter_order(put.rid, &[1, 2, 3, 4, 5, 6].map(node))[0] == node(1);
-    let request = (0..).map(|seq| put(seq, "v")).find(is_own).unwrap();
-    let request = PutRequest { level: Some(level), ..request };
+    let request = PutRequest { level: Some(level), ..put(1, "v") };
     let mint = rig.forwarded(request.clone()).remove(0);
     let sent = rig.minted(&mint, &minted(&request));
     let (local, remote) = sent.into_iter().partition(|envelope| envelope.to.node <= node(3));
@@ -128,6 +126,23 @@ fn level_without_a_spare_local_replica_awaits_the_relay() {
     assert!(mint(&mut rig, Level::Count(3)).relay().1.origin.is_some());
     rig.peers(&[(3, PeerState::Suspect)]);
     assert!(mint(&mut rig, Level::Count(2)).relay().1.origin.is_some());
+}
+
+#[test]
+fn retry_relays_a_large_state_again_only_if_it_is_awaited() {
+    let large = String::leak("v".repeat(300_000));
+    let cases = [
+        (Level::LocalQuorum, false, &*large, true),
+        (Level::LocalQuorum, true, large, false),
+        (Level::LocalQuorum, true, "small", true),
+        (Level::Quorum, true, large, true),
+    ];
+    for (level, retry, sibling, is_relayed) in cases {
+        let mut rig = Rig::two_data_centres(Version::THREE);
+        let mint = rig.forwarded(PutRequest { level: Some(level), retry, ..put(1, "v") }).remove(0);
+        let sent = rig.minted(&mint, &state(&[(1, "v"), (2, sibling)]));
+        assert_eq!(brief(&sent).iter().any(|(_, kind)| *kind == "relay"), is_relayed, "{level} {retry}");
+    }
 }
 
 #[test]
