@@ -180,6 +180,7 @@ impl Replica {
             Fact::DirectoryChecked(trust) => recovery.on_directory_checked(shard, trust, out),
             Fact::ClusterProtocol(version) => shard.set_cluster_version(version, out),
             Fact::LossAccepted(accepted) => transfers.on_loss_accepted(shard, now, &accepted),
+            Fact::BacklogArriving(is_arriving) => transfers.on_backlog_arriving(now, is_arriving),
             Fact::PeersChanged(peers) => transfers.on_peers(shard, now, &peers, out),
             Fact::RingAdopted(_)
             | Fact::DiskSpaceChanged(_)
@@ -192,8 +193,7 @@ impl Replica {
             | Fact::TablesChanged { .. }
             | Fact::RootsChanged { .. }
             | Fact::HintsChanged { .. }
-            | Fact::TombstoneGcBlocked(_)
-            | Fact::BacklogArriving(_) => {}
+            | Fact::TombstoneGcBlocked(_) => {}
         }
     }
 

@@ -54,6 +54,7 @@ struct Repair {
     tree: TreeId,
     source: NodeId,
     is_remote: bool,
+    started_at: Tick,
     deadline: Tick,
 }
 
@@ -134,7 +135,7 @@ impl AntiEntropy {
         if let SyncReply::FetchingTree { tree } = notice
             && is_shared(id_of(*tree), &from)
         {
-            self.wan.on_claim(cx.now, id_of(*tree));
+            self.wan.on_claim(cx, id_of(*tree), is_alive(&self.peers));
         } else if let SyncReply::TreeFetched { tree, by } = notice
             && is_shared(id_of(*tree), by)
             && let Some(peer) = self.peers.get_mut(by)
@@ -198,17 +199,18 @@ impl AntiEntropy {
     fn prefer_local_sources(&mut self, cx: &Context, queued: &[TreeId]) {
         for peer in self.peers.values_mut().filter(|peer| !peer.is_remote()) {
             peer.compare_if_idle(cx.now);
-            queued.iter().for_each(|tree| peer.queue_if_differing(*tree));
+            queued.iter().for_each(|tree| peer.queue_if_differing(cx.now, *tree));
         }
         for tree in queued {
-            self.wan.await_turn(cx, *tree, |node| self.peers.get(node).is_some_and(Peer::is_alive));
+            self.wan.await_turn(cx, *tree, is_alive(&self.peers));
         }
     }
 
     fn on_repaired(&mut self, cx: &mut Context, repair: Repair, keys: u64, bytes: u64) {
-        let Repair { tree, source, is_remote, .. } = repair;
+        let Repair { tree, source, is_remote, started_at, .. } = repair;
         if let Some(peer) = self.peers.get_mut(&source) {
             peer.on_repaired(cx.now, tree, keys, bytes);
+            peer.settle(tree, started_at);
         }
         let totals = self.totals.entry(tree.keyspace).or_default();
         totals.keys += keys;
@@ -229,8 +231,12 @@ impl AntiEntropy {
         if let Some(peer) = self.peers.get_mut(&from.address.node) {
             peer.on_refused(cx.now, from.op.seq);
         } else if from.address.node == cx.local.id
-            && let Some(Repair { tree, source, .. }) = self.repairs.remove(&from.op.seq)
+            && let Some(Repair { tree, source, is_remote, started_at, .. }) =
+                self.repairs.remove(&from.op.seq)
         {
+            if is_remote {
+                self.wan.on_failure(cx, tree, started_at, is_alive(&self.peers));
+            }
             if let Some(peer) = self.peers.get_mut(&source) {
                 // A busy replica will soon have capacity. Any other refusal is likely to recur.
                 if refusal != Refusal::Busy {
@@ -313,7 +319,7 @@ impl AntiEntropy {
         let to = cx.local_replica(tree.partition.0.into());
         let deadline = cx.now.plus_ms(if is_remote { WAN_REPAIR_TIMEOUT_MS } else { REPAIR_TIMEOUT_MS });
         let seq = cx.request(to, deadline, SyncRequest::RepairTree { tree: name_of(tree), with: source });
-        self.repairs.insert(seq, Repair { tree, source, is_remote, deadline });
+        self.repairs.insert(seq, Repair { tree, source, is_remote, started_at: cx.now, deadline });
     }
 
     pub fn next_deadline(&self) -> Tick {
@@ -371,7 +377,7 @@ impl AntiEntropy {
         let is_free = |tree: &TreeId| {
             !self.wan.is_held(now, tree)
                 && !self.is_being_repaired(tree)
-                && !self.peers.values().any(|peer| !peer.is_remote() && peer.has_queued(tree))
+                && !self.peers.values().any(|peer| !peer.is_remote() && peer.may_supply(now, tree))
         };
         let next = |(node, peer): (&NodeId, &Peer)| {
             let may_start = peer.has_open_window(now, self.count_repairs(|repair| repair.source == *node))
@@ -388,6 +394,10 @@ impl AntiEntropy {
             }
         }
     }
+}
+
+fn is_alive(peers: &BTreeMap<NodeId, Peer>) -> impl Fn(&NodeId) -> bool {
+    |node| peers.get(node).is_some_and(Peer::is_alive)
 }
 
 /// Whether `node` is in the replica set of `tree`.

@@ -260,6 +260,23 @@ fn manual_repair_ignores_comparisons_that_started_before_it() {
 }
 
 #[test]
+fn manual_repair_repeats_a_repair_that_started_before_it() {
+    let (mut syncer, request) = comparing();
+    step(&mut syncer, 1, differ(&request, &[1]));
+    let request = step(&mut syncer, 2_000, None).remove(0);
+    let earlier = step(&mut syncer, 2_000, differ(&request, &[1])).remove(0);
+    repair(&mut syncer, 2_100, true, None);
+    for ms in [4_000, 6_000] {
+        let request = step(&mut syncer, ms, None).remove(0);
+        assert_eq!(step(&mut syncer, ms, differ(&request, &[1])), []);
+    }
+    let done = Body::Synced(SyncReply::TreeRepaired { keys: 1, bytes: 9 });
+    let (sent, reply) = repair(&mut syncer, 6_100, false, answer(&earlier, done.clone()));
+    assert_eq!(reply.left, [OTHER], "the earlier repair may have passed a key before it was written");
+    assert_eq!(repair(&mut syncer, 6_200, false, answer(&sent[0], done)).1.left, []);
+}
+
+#[test]
 fn repeated_manual_repairs_do_not_starve_anti_entropy() {
     let (mut syncer, request) = comparing();
     let mut sent = step(&mut syncer, 1, differ(&request, &[1]));

@@ -97,6 +97,7 @@ pub(crate) fn bounds(rng: &mut SimRng, has_gc: bool) -> Bounds {
                 cache_bytes: 16 << 10,
             },
             retry_window_ms: if has_gc { RETRY_WINDOW_MS } else { usual.retry_window_ms },
+            wan_bytes_per_second: std::num::NonZeroU64::new(20_000).filter(|_| narrow),
             ..usual
         },
         replace_after_ms: None,

@@ -118,6 +118,18 @@ fn tombstone_gc_starts_no_run_while_a_page_is_in_transit() {
 }
 
 #[test]
+fn tombstone_gc_waits_for_a_replication_backlog_but_not_for_ever() {
+    let mut bench = Bench::new();
+    for (is_arriving, ms, is_accepted) in
+        [(true, 0, false), (false, 0, true), (true, 179_000, false), (true, 1_000, true)]
+    {
+        bench.step(Event::Fact(Fact::BacklogArriving(is_arriving)));
+        bench.pass_ms(ms);
+        assert_eq!(accepts_fence(&mut bench, 0, 1), is_accepted, "{is_arriving} {ms}");
+    }
+}
+
+#[test]
 fn page_of_an_earlier_gc_generation_is_cancelled() {
     let (mut bench, request) = repairing();
     assert!(accepts_fence(&mut bench, 1, 1));

@@ -84,3 +84,18 @@ fn the_wan_cap_delays_the_next_page_from_a_remote_source_only() {
         assert_eq!(bench.asked().len(), usize::from(is_delayed));
     }
 }
+
+#[test]
+fn a_pause_for_the_wan_cap_does_not_count_towards_the_deadline() {
+    let limits = Limits { wan_bytes_per_second: NonZeroU64::new(1_000), ..Limits::default() };
+    let mut bench = in_two_dcs(ReplicaConfig { limits, ..config(1) }, Version::TWO);
+    request_repair_from(&mut bench, "k", 1, 4);
+    bench.run_until_idle();
+    let request = bench.asked().remove(0);
+    let entry = bench.entry("k", &foreign(1, &"v".repeat(100_000)));
+    bench.answer(&request, range(vec![entry], Some(key("k"))));
+    bench.run_until_idle();
+    bench.pass_ms(101_000);
+    assert!(bench.now.tick > FAR_DEADLINE);
+    assert_eq!(bench.asked().len(), 1);
+}

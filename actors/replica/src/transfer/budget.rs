@@ -73,8 +73,9 @@ struct WanCap {
     bytes_per_second: NonZeroU64,
     /// When the replies so far are paid for.
     paid_at: Tick,
-    /// Requests are spaced by the cost of the last reply, or all waiting sessions would send theirs together.
-    last_cost_us: u64,
+    /// Requests are spaced by the cost of the last reply, up to [`WAN_BURST_US`], or all waiting sessions
+    /// would send theirs together.
+    spacing_us: u64,
     last_request_at: Tick,
 }
 
@@ -84,7 +85,7 @@ impl Budget {
         let cap = |bytes_per_second| WanCap {
             bytes_per_second,
             paid_at: never,
-            last_cost_us: 0,
+            spacing_us: 0,
             last_request_at: never,
         };
         Budget {
@@ -119,7 +120,7 @@ impl Budget {
         let paused_until = self.throttle(priority).map_or(now, |(paused_until, _)| *paused_until);
         let cap = self.wan_cap.as_mut().filter(|_| link == Link::Wan);
         let capped_until =
-            cap.as_ref().map_or(now, |cap| cap.paid_at.max(cap.last_request_at.plus_us(cap.last_cost_us)));
+            cap.as_ref().map_or(now, |cap| cap.paid_at.max(cap.last_request_at.plus_us(cap.spacing_us)));
         let opens_at = paused_until.max(capped_until);
         if now < opens_at {
             return Err(opens_at);
@@ -141,9 +142,10 @@ impl Budget {
         if link == Link::Wan {
             self.wan_page_bytes = bytes.max(self.wan_page_bytes - self.wan_page_bytes / 8);
             if let Some(cap) = &mut self.wan_cap {
-                cap.last_cost_us = bytes as u64 * 1_000_000 / cap.bytes_per_second;
+                let cost_us = bytes as u64 * 1_000_000 / cap.bytes_per_second;
+                cap.spacing_us = cost_us.min(WAN_BURST_US);
                 let earliest = Tick(now.0.saturating_sub(WAN_BURST_US));
-                cap.paid_at = cap.paid_at.max(earliest).plus_us(cap.last_cost_us);
+                cap.paid_at = cap.paid_at.max(earliest).plus_us(cost_us);
             }
         }
     }
@@ -197,6 +199,15 @@ mod tests {
             budget.charge(idle, priority, Link::Local, 100, 64_000);
             assert_eq!(budget.admit(idle, priority, Link::Local), Ok(()));
         }
+    }
+
+    #[test]
+    fn a_large_value_is_paid_for_once() {
+        let mut budget = Budget::new(NonZeroU64::new(1_000_000));
+        budget.charge(Tick(0), Priority::Repair, Link::Wan, 1, 16_000_000);
+        let paid_at = Tick(16_000_000);
+        let answers = [Tick(0), paid_at, paid_at].map(|now| budget.admit(now, Priority::Repair, Link::Wan));
+        assert_eq!(answers, [Err(paid_at), Ok(()), Err(paid_at.plus_us(WAN_BURST_US))]);
     }
 
     #[test]

@@ -39,6 +39,8 @@ use session::{Failure, Outcome, Scope, Session};
 
 /// How long a page is awaited after the source last reported it in transit.
 const STALL_MS: u64 = 10_000;
+/// The longest delay of tombstone GC by one replication backlog.
+const BACKLOG_GC_DELAY_MS_MAX: u64 = 180_000;
 
 /// The receiver of a session's outcome.
 #[derive(Debug)]
@@ -65,6 +67,8 @@ pub(crate) struct Transfers {
     budget: Budget,
     /// A slow page keeps tombstone GC from starting a run until this time.
     gc_delayed_until: Tick,
+    /// Since when replicated writes from another data centre have been arriving late.
+    backlog_since: Option<Tick>,
 }
 
 /// Whether jobs may run. Without a GC fence, the shard could not refuse obsolete states.
@@ -79,7 +83,13 @@ fn link_to(shard: &Shard, node: &NodeId) -> Link {
 impl Transfers {
     pub fn new(limits: &Limits) -> Transfers {
         let budget = Budget::new(limits.wan_bytes_per_second);
-        Transfers { sessions: Vec::new(), jobs: Jobs::default(), budget, gc_delayed_until: Tick(0) }
+        Transfers {
+            sessions: Vec::new(),
+            jobs: Jobs::default(),
+            budget,
+            gc_delayed_until: Tick(0),
+            backlog_since: None,
+        }
     }
 
     /// A coordinator has sent a request. Jobs are throttled only while that happens.
@@ -239,13 +249,18 @@ impl Transfers {
         notice.respond(Body::Synced(SyncReply::PageCancelled), out);
     }
 
-    /// Whether a new tombstone GC run must wait for a slow page.
+    pub fn on_backlog_arriving(&mut self, now: Now, is_arriving: bool) {
+        self.backlog_since = is_arriving.then(|| self.backlog_since.unwrap_or(now.tick));
+    }
+
+    /// Whether a new tombstone GC run must wait for a slow page, or for a backlog of replicated writes.
     ///
-    /// Each run invalidates all pages in transit, so a page that takes longer than the interval between runs
+    /// Each run invalidates all states in transit, so one that takes longer than the interval between runs
     /// would never be merged. Refusing a later stage of the run would not help: the other members would
     /// advance their GC generation, and this shard follows them.
     pub fn delays_gc(&self, now: Now) -> bool {
         now.tick < self.gc_delayed_until
+            || self.backlog_since.is_some_and(|since| now.tick < since.plus_ms(BACKLOG_GC_DELAY_MS_MAX))
     }
 
     pub fn on_peers(&mut self, shard: &mut Shard, now: Now, peers: &Peers, out: &mut Outbox) {

@@ -95,7 +95,7 @@ enum Reader {
 #[derive(Debug)]
 enum State {
     /// The next request goes to the source, once the budget allows it.
-    Paused,
+    Paused { since: Tick },
     /// Awaits the reply to a request that was sent in `gc_generation`.
     Reading { op: OpId, side: Side, gc_generation: GcGeneration, is_slow: bool },
     /// Awaits the acknowledgements of a page's keys.
@@ -150,7 +150,7 @@ impl Session {
             repaired_keys: 0,
             fetched_bytes: 0,
             reader: Reader::Full { cursor, is_done: false },
-            state: State::Paused,
+            state: State::Paused { since: now },
             is_rebuild: true,
             timeout_ms,
             deadline: Tick(u64::MAX),
@@ -168,7 +168,7 @@ impl Session {
     }
 
     pub fn is_paused(&self) -> bool {
-        matches!(self.state, State::Paused)
+        matches!(self.state, State::Paused { .. })
     }
 
     /// Waits for a page in transit `until` a later time. Returns `false`, and times out immediately, if the
@@ -190,8 +190,12 @@ impl Session {
         self.step(shard, now, false, out)
     }
 
-    /// Continues a paused session.
+    /// Continues a paused session. The pause does not count towards its deadline, or a low WAN cap could end
+    /// every session before its first page.
     pub fn resume(&mut self, shard: &mut Shard, now: Now, out: &mut Outbox) -> Option<Outcome> {
+        if let State::Paused { since } = self.state {
+            self.deadline = self.deadline.plus_us(now.tick.since_us(since));
+        }
         self.step(shard, now, true, out)
     }
 
@@ -213,7 +217,7 @@ impl Session {
             return Some(Err(Failure::ABORTED));
         }
         if side == Side::Source && !is_admitted {
-            self.state = State::Paused;
+            self.state = State::Paused { since: now.tick };
             return None;
         }
         let op = shard.ids.op(OpTag::Transfer);
@@ -267,7 +271,7 @@ impl Session {
             }
             (State::Reading { side, .. }, Body::Refused(refusal)) => Some(Err(Failure::of(*side, refusal))),
             (State::Merging { .. }, Body::Refused(refusal)) => Some(Err(Failure::Local(refusal))),
-            (State::Paused | State::Reading { .. } | State::Merging { .. }, _) => None,
+            (State::Paused { .. } | State::Reading { .. } | State::Merging { .. }, _) => None,
         }
     }
 
@@ -328,7 +332,7 @@ impl Session {
     /// Handles the timeout at [`Session::due_at`].
     pub fn on_timeout(&self) -> Option<Outcome> {
         match self.state {
-            State::Paused => None,
+            State::Paused { .. } => None,
             State::Reading { side: Side::Source, .. } => Some(Err(Failure::SourceTimeout)),
             State::Reading { side: Side::Local, .. } | State::Merging { .. } => Some(Err(Failure::ABORTED)),
         }

@@ -29,6 +29,8 @@ const THROTTLED_GAP_MS: u64 = 1_000;
 const SKIPPED_ROUNDS_MAX: u64 = 32;
 /// The same for a remote peer, whose rounds are further apart.
 const REMOTE_SKIPPED_ROUNDS_MAX: u64 = 3;
+/// How long repairs over the WAN wait for the queue of a local peer whose repairs fetch nothing.
+const LOCAL_PATIENCE_MS: u64 = 10_000;
 /// Timeout of a comparison. It doubles after each miss: the roots of many trees take seconds on a slow link.
 const REPLY_TIMEOUT_MS: u64 = 2_000;
 const REPLY_TIMEOUT_MS_MAX: u64 = 32_000;
@@ -55,11 +57,14 @@ pub(super) struct Peer {
     differing: BTreeSet<TreeId>,
     /// Trees that differed twice, and await repair.
     queued: BTreeSet<TreeId>,
+    /// When the queue was last empty, or a repair last fetched keys.
+    progress_at: Tick,
     /// Trees whose repair has failed, and has not started again.
     failed: BTreeSet<TreeId>,
     /// Trees that must be repaired or equal before a manual repair is complete.
     owed: BTreeSet<TreeId>,
-    is_manual: bool,
+    /// When the last manual repair started.
+    manual_at: Option<Tick>,
     /// Whether this round has found a new difference, and whether it is the extra round of a remote peer.
     has_new_differences: bool,
     is_confirming: bool,
@@ -139,7 +144,7 @@ impl Peer {
         (self.throttled_until, self.repair_not_before) = (now, now);
         self.rounds_from = now.plus_ms(RECHECK_MS);
         self.compare_at = self.compare_at.min(self.rounds_from);
-        (self.rounds, self.is_round_counted, self.is_manual) = (0, false, true);
+        (self.rounds, self.is_round_counted, self.manual_at) = (0, false, Some(now));
     }
 
     /// Whether all differences that the selected keyspaces had at the start of a manual repair are repaired.
@@ -152,7 +157,7 @@ impl Peer {
 
     /// Whether an operator waits for repairs from this peer.
     pub fn is_urgent(&self) -> bool {
-        self.is_manual && !self.owed.is_empty()
+        self.manual_at.is_some() && !self.owed.is_empty()
     }
 
     pub fn is_alive(&self) -> bool {
@@ -223,6 +228,7 @@ impl Peer {
             .iter()
             .filter(|tree| differing.contains(tree))
             .for_each(|tree| self.lag.tree_differs(*tree));
+        self.note_empty_queue(now);
         let mut queued = Vec::new();
         for tree in &self.batch {
             if !differing.contains(tree) {
@@ -273,6 +279,7 @@ impl Peer {
 
     /// Queues a tree that the peer has just fetched from another data centre.
     pub fn queue_fetched(&mut self, now: Tick, tree: TreeId) {
+        self.note_empty_queue(now);
         self.queued.insert(tree);
         self.backoffs.remove(&tree);
         self.lag.repair_pending(now, tree);
@@ -280,7 +287,8 @@ impl Peer {
     }
 
     /// Queues a tree that has differed only once, because a remote peer has confirmed that it differs.
-    pub fn queue_if_differing(&mut self, tree: TreeId) {
+    pub fn queue_if_differing(&mut self, now: Tick, tree: TreeId) {
+        self.note_empty_queue(now);
         if self.differing.contains(&tree) && !self.backoffs.contains_key(&tree) {
             self.queued.insert(tree);
         }
@@ -289,15 +297,22 @@ impl Peer {
     /// Forgets that a tree differs, because its missing keys came from elsewhere. The next rounds check that.
     pub fn dismiss(&mut self, tree: TreeId) {
         // A manual repair verifies every tree against every peer.
-        if !(self.is_manual && (self.rounds < 2 || self.owed.contains(&tree))) {
+        if !(self.manual_at.is_some() && (self.rounds < 2 || self.owed.contains(&tree))) {
             self.differing.remove(&tree);
             self.queued.remove(&tree);
             self.lag.repair_done(tree);
         }
     }
 
-    pub fn has_queued(&self, tree: &TreeId) -> bool {
-        self.is_alive && self.queued.contains(tree)
+    fn note_empty_queue(&mut self, now: Tick) {
+        if self.queued.is_empty() {
+            self.progress_at = now;
+        }
+    }
+
+    /// Whether a repair of the tree is queued, and worth waiting for. A failing peer's queue never empties.
+    pub fn may_supply(&self, now: Tick, tree: &TreeId) -> bool {
+        self.is_alive && now < self.progress_at.plus_ms(LOCAL_PATIENCE_MS) && self.queued.contains(tree)
     }
 
     pub fn has_any_queued(&self) -> bool {
@@ -331,9 +346,10 @@ impl Peer {
 
     /// Handles a failure that is likely to recur.
     pub fn on_repair_refused(&mut self, now: Tick, tree: TreeId) {
+        self.queued.remove(&tree);
         self.back_off(tree, SKIPPED_ROUNDS_MAX);
         if let Some(window) = &mut self.window {
-            window.narrow(now, 0);
+            window.narrow(now, 0, self.queued.len());
         }
     }
 
@@ -341,9 +357,8 @@ impl Peer {
     pub fn on_repaired(&mut self, now: Tick, tree: TreeId, keys: u64, bytes: u64) {
         self.lag.repair_done(tree);
         self.lag.sample(keys > 0, |tree| self.queued.contains(tree) && !self.failed.contains(tree));
-        self.owed.remove(&tree);
         if keys > 0 {
-            (self.throttled_until, self.repair_not_before) = (now, now);
+            (self.throttled_until, self.repair_not_before, self.progress_at) = (now, now, now);
             self.backoffs.remove(&tree);
         }
         match &mut self.window {
@@ -351,9 +366,19 @@ impl Peer {
             None => self.back_off(tree, SKIPPED_ROUNDS_MAX),
             Some(window) if keys > 0 => window.widen(),
             Some(window) => {
-                window.narrow(now, bytes);
+                window.narrow(now, bytes, self.queued.len());
                 self.back_off(tree, REMOTE_SKIPPED_ROUNDS_MAX);
             }
+        }
+    }
+
+    /// Counts a finished repair towards a manual one, unless it started earlier: it may then have passed a
+    /// key before that was written, and must be repeated.
+    pub fn settle(&mut self, tree: TreeId, started_at: Tick) {
+        if Some(started_at) >= self.manual_at {
+            self.owed.remove(&tree);
+        } else {
+            self.backoffs.remove(&tree);
         }
     }
 

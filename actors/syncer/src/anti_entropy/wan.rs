@@ -23,6 +23,9 @@ const TURN_MS: u64 = 1_000;
 /// The interval at which claims and backlog notices are repeated, and how long each of them holds.
 const NOTICE_INTERVAL_MS: u64 = 1_000;
 const NOTICE_TTL_MS: u64 = 3_000;
+/// After a failed repair, a replica leaves the tree to its neighbours for this multiple of the time lost.
+const YIELD_FACTOR: u64 = 3;
+const YIELD_US_MAX: u64 = 30_000_000;
 /// The longest wait for one backlog. A link that never catches up must not stop anti-entropy.
 const BACKLOG_WAIT_MS_MAX: u64 = 180_000;
 /// The interval at which waiting repairs are reconsidered.
@@ -51,14 +54,27 @@ pub(super) struct Wan {
 impl Wan {
     /// Leaves a tree to the live replicas that precede this one, for as long as they need to claim it.
     pub fn await_turn(&mut self, cx: &Context, tree: TreeId, is_alive: impl Fn(&NodeId) -> bool) {
-        let replicas = local_replicas(cx, tree);
-        let ahead = replicas.iter().take_while(|node| **node != cx.local.id).filter(|node| is_alive(node));
-        self.hold(tree, cx.now.plus_ms(FIRST_TURN_MS + TURN_MS * ahead.count() as u64));
+        self.hold(tree, cx.now.plus_ms(FIRST_TURN_MS + turn_ms(cx, tree, is_alive)));
     }
 
-    /// Another local replica is fetching a tree.
-    pub fn on_claim(&mut self, now: Tick, tree: TreeId) {
-        self.hold(tree, now.plus_ms(NOTICE_TTL_MS));
+    /// Another local replica is fetching a tree. If it stops, the rest take turns again.
+    pub fn on_claim(&mut self, cx: &Context, tree: TreeId, is_alive: impl Fn(&NodeId) -> bool) {
+        self.hold(tree, cx.now.plus_ms(NOTICE_TTL_MS + turn_ms(cx, tree, is_alive)));
+    }
+
+    /// This node failed to fetch a tree. If it tried the next source immediately, a node that cannot receive
+    /// pages would keep its claim for minutes.
+    pub fn on_failure(
+        &mut self,
+        cx: &Context,
+        tree: TreeId,
+        started_at: Tick,
+        is_alive: impl Fn(&NodeId) -> bool,
+    ) {
+        if local_replicas(cx, tree).iter().any(is_alive) {
+            let yield_us = cx.now.since_us(started_at).saturating_mul(YIELD_FACTOR).min(YIELD_US_MAX);
+            self.hold(tree, cx.now.plus_us(yield_us));
+        }
     }
 
     fn hold(&mut self, tree: TreeId, until: Tick) {
@@ -127,6 +143,13 @@ impl Wan {
     pub fn next_poll(&self, has_repairs: bool) -> Option<Tick> {
         (has_repairs || self.is_receiving_backlog).then_some(self.next_poll)
     }
+}
+
+/// The time for the turns of the live replicas that precede this one.
+fn turn_ms(cx: &Context, tree: TreeId, is_alive: impl Fn(&NodeId) -> bool) -> u64 {
+    let replicas = local_replicas(cx, tree);
+    let ahead = replicas.iter().take_while(|node| **node != cx.local.id).filter(|node| is_alive(node));
+    TURN_MS * ahead.count() as u64
 }
 
 /// The replicas of a tree in this node's data centre, in the order of their turns. The order differs between

@@ -11,9 +11,11 @@ const REPAIRS_MAX: u8 = 4;
 /// Each repair that fetches keys pays for this many that do not.
 const CREDIT_PER_FETCH: u8 = 8;
 const CREDIT_MAX: u8 = 32;
-/// The shortest and the longest pause between two samples.
+/// The usual and the longest pause between two samples.
 const PAUSE_MS: u64 = 1_500;
 const PAUSE_MS_MAX: u64 = 10_000;
+/// With many differing trees, pauses are shorter, so that they add up to at most this much for all trees.
+const PASS_MS: u64 = 360_000;
 /// A peer that is behind returns outdated states. Pauses limit those to this rate.
 const WASTED_BYTES_PER_MS: u64 = 32;
 
@@ -38,12 +40,28 @@ impl Window {
         self.paused_until = Tick(0);
     }
 
-    /// A repair failed, or read `wasted_bytes` without finding a missing key.
-    pub fn narrow(&mut self, now: Tick, wasted_bytes: u64) {
+    /// A repair failed, or read `wasted_bytes` without finding a missing key, while `queued` trees wait.
+    pub fn narrow(&mut self, now: Tick, wasted_bytes: u64, queued: usize) {
         self.credit = self.credit.saturating_sub(1);
         if self.credit == 0 {
+            let usual_ms = PAUSE_MS.min(PASS_MS / queued.max(1) as u64);
             self.paused_until =
-                now.plus_ms((wasted_bytes / WASTED_BYTES_PER_MS).clamp(PAUSE_MS, PAUSE_MS_MAX));
+                now.plus_ms((wasted_bytes / WASTED_BYTES_PER_MS).clamp(usual_ms, PAUSE_MS_MAX));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pause_shrinks_with_the_number_of_trees_and_grows_with_wasted_bytes() {
+        for (queued, wasted_bytes, pause_ms) in [(0, 0, 1_500), (3_600, 0, 100), (3_600, 128_000, 4_000)] {
+            let mut window = Window::default();
+            window.narrow(Tick(0), wasted_bytes, queued);
+            let is_open = |ms| window.is_open(Tick(0).plus_ms(ms), 0, false);
+            assert_eq!([is_open(pause_ms - 1), is_open(pause_ms)], [false, true]);
         }
     }
 }

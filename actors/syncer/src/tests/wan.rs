@@ -45,7 +45,7 @@ impl Rig {
         };
         let members = (1..=6).map(|n| (node(n), if n <= 3 { "dc1" } else { "dc2" }));
         rig.fact(Fact::RingAdopted(ring_with(members.collect(), PARTITIONS)));
-        rig.set_state(0, PeerState::Alive);
+        rig.set_states(&[], PeerState::Alive);
         rig.deliver(Some(roots(&Vec::from_iter((0..PARTITIONS).map(|partition| (partition, 1))))));
         rig.fact(Fact::ClusterProtocol(version));
         rig
@@ -59,10 +59,10 @@ impl Rig {
         self.deliver(Some(Event::Fact(fact)));
     }
 
-    /// Sets the state of node `which`. All other peers are alive.
-    fn set_state(&mut self, which: u8, state: PeerState) {
+    /// Sets the state of some peers. All other peers are alive.
+    fn set_states(&mut self, which: &[u8], state: PeerState) {
         let view = |n| {
-            let state = if n == which { state } else { PeerState::Alive };
+            let state = if which.contains(&n) { state } else { PeerState::Alive };
             (node(n), PeerView { address: "127.0.0.1:1".parse().unwrap(), state, incarnation: 1 })
         };
         self.fact(Fact::PeersChanged(Arc::new((2..=6).map(view).collect())));
@@ -101,6 +101,10 @@ impl Rig {
     fn finish(&mut self, nth: usize, keys: u64) {
         let reply = Body::Synced(SyncReply::TreeRepaired { keys, bytes: keys });
         self.deliver(answer(&self.started[nth].request, reply));
+    }
+
+    fn fail(&mut self, nth: usize) {
+        self.deliver(answer(&self.started[nth].request, Body::Refused(Refusal::NotServing)));
     }
 
     fn pass(&mut self, ms: u64) {
@@ -158,7 +162,7 @@ fn replicas_take_turns_and_fetch_each_tree_from_one_source() {
     assert_eq!(rig.starts(), [(2_000, 0), (3_000, 2), (4_000, 1)]);
 
     let mut rig = Rig::new(Version::THREE, &[2]);
-    rig.set_state(3, PeerState::Dead);
+    rig.set_states(&[3], PeerState::Dead);
     rig.pass(30_000);
     assert_eq!(rig.starts(), [(2_000, 2)], "a dead gateway gets no turn");
 }
@@ -168,7 +172,7 @@ fn a_tree_is_claimed_while_it_is_fetched_and_announced_afterwards() {
     let mut rig = Rig::new(Version::THREE, &[0]);
     rig.pass(2_000);
     assert_eq!(rig.recipients(&claim(0)), [2, 3]);
-    rig.set_state(rig.started[0].source, PeerState::Suspect);
+    rig.set_states(&[rig.started[0].source], PeerState::Suspect);
     rig.pass(100_000);
     assert_eq!(rig.recipients(&claim(0)).len(), 2 * 101, "a slow page keeps its claim");
     rig.notices.clear();
@@ -191,10 +195,12 @@ fn older_members_get_no_notices() {
 
 #[test]
 fn a_claimed_tree_waits_until_its_claim_lapses() {
-    let mut rig = Rig::new(Version::THREE, &[0]);
-    rig.keep_notifying(2, &claim(0), 40);
-    rig.pass(10_000);
-    assert_eq!(rig.starts(), [(42_000, 0)]);
+    for (partition, turn_ms) in [(0, 0), (1, 2_000)] {
+        let mut rig = Rig::new(Version::THREE, &[partition]);
+        rig.keep_notifying(2, &claim(partition), 40);
+        rig.pass(10_000);
+        assert_eq!(rig.starts(), [(42_000 + turn_ms, partition)]);
+    }
 }
 
 #[test]
@@ -222,8 +228,8 @@ fn a_local_source_comes_first_even_if_its_comparison_is_not_due() {
     let mut rig = Rig::new(Version::THREE, &[]);
     rig.pass(5_000);
     rig.differing = (2..=6).map(|n| (n, vec![0])).collect();
-    rig.set_state(4, PeerState::Dead);
-    rig.set_state(4, PeerState::Alive);
+    rig.set_states(&[4], PeerState::Dead);
+    rig.set_states(&[4], PeerState::Alive);
     rig.pass(4_000);
     assert_eq!(rig.sources(), [2]);
     rig.repaired_keys = Some(0);
@@ -284,4 +290,36 @@ fn a_manual_repair_checks_every_remote_replica_without_pauses() {
         rig.pass(500);
     }
     panic!("the repair does not end");
+}
+
+#[test]
+fn a_replica_that_receives_no_page_leaves_the_tree_to_its_neighbours() {
+    for (dead, is_yielding) in [(vec![], true), (vec![2, 3], false)] {
+        let mut rig = Rig::new(Version::THREE, &[0]);
+        rig.set_states(&dead, PeerState::Dead);
+        rig.pass(12_000);
+        rig.fail(0);
+        rig.pass(29_000);
+        assert_eq!(rig.started.len() == 1, is_yielding);
+        rig.pass(2_000);
+        assert_eq!(rig.started.len(), 2);
+    }
+}
+
+#[test]
+fn a_local_peer_that_delivers_nothing_does_not_block_repairs_over_the_wan() {
+    for trees in [1, PARTITIONS] {
+        let all = Vec::from_iter(0..trees);
+        let mut rig = Rig::new(Version::THREE, &all);
+        rig.differing.insert(2, all);
+        let mut failed = 0;
+        while !rig.sources().iter().any(|source| REMOTE.contains(source)) {
+            assert!(rig.ms < 15_000, "{trees} trees: {:?}", rig.starts());
+            rig.pass(500);
+            while rig.started.get(failed).is_some_and(|started| started.ms + 10_000 <= rig.ms) {
+                rig.fail(failed);
+                failed += 1;
+            }
+        }
+    }
 }
