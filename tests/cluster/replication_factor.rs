@@ -1,6 +1,6 @@
 //! Changing a keyspace's replication factor under load loses no acknowledged write, and fails no request.
 
-use crate::harness::{CommandOutput, SOON, Setup, Signal, TestCluster, block_on, signal, wait_for};
+use crate::harness::{CommandOutput, Setup, Signal, TestCluster, block_on, signal};
 use crate::ledger::{Load, Plan};
 use anser_client::Level;
 use serde_json::{Value, json};
@@ -58,10 +58,11 @@ fn no_acknowledged_write_is_lost_while_a_keyspace_grows_and_changes_data_centre(
     cluster.anser(&["keyspace", "create", "other"]).exits(0);
     cluster.anser(&["put", "other/key", "value"]).exits(0);
     // With strict quorums, every read of the workload must see its earlier writes.
-    alter(&cluster, "1", &["--fewer-replicas", "--quorum", "strict"]).exits(0);
+    alter(&cluster, "dc1=1", &["--fewer-replicas", "--quorum", "strict"]).exits(0);
     let load = Load::start(cluster.profile(), "meanwhile", Plan { writers: 4, ..Plan::default() });
     for (factor, flags, shown, count) in [
-        ("3", &["--json"][..], json!(3), 6),
+        ("1", &["--json"][..], json!(1), 2),
+        ("3", &["--json"], json!(3), 6),
         ("dc1=3,dc2=2", &["--json", "--fewer-replicas"], json!({"dc1": 3, "dc2": 2}), 5),
         ("dc2=3", &["--json", "--fewer-replicas"], json!({"dc2": 3}), 3),
     ] {
@@ -77,11 +78,7 @@ fn no_acknowledged_write_is_lost_while_a_keyspace_grows_and_changes_data_centre(
     ledger.assert_no_errors();
     assert_eq!(cluster.anser(&["get", "other/key"]).exits(0).text(), "value");
 
-    let (dc1, _) = cluster.nodes.split_at(3);
-    wait_for("dc1 has handed over its replicas", 4 * SOON, || {
-        dc1.iter().all(|node| node.metric("anser_hints_pending", &[]) == 0.0)
-    });
-    for node in dc1 {
+    for node in cluster.nodes.iter().take(3) {
         node.kill();
     }
     println!("checking {} acknowledged keys in dc2 alone", ledger.acknowledged());

@@ -3,13 +3,14 @@
 
 use super::harness::{Cluster, config, member};
 use crate::Membership;
-use anser_machine::Random;
+use anser_machine::{Event, Fact, Random};
 use anser_model::ring::{
-    Change, ChangeError, ChangeId, MemberChange, MemberChanges, NodeName, Properties, Record,
+    Change, ChangeError, ChangeId, MemberChange, MemberChanges, NodeName, Properties, Record, Replicas,
+    ReplicationChange,
 };
 use anser_model::{DirectoryId, KeyspaceName, Member, NodeId, RingVersion};
 use anser_proto::admin::{AdminReply, AdminRequest, NotChanged};
-use anser_proto::{Body, Refusal, Tick};
+use anser_proto::{Body, Refusal, Tick, Version};
 use std::collections::BTreeSet;
 
 /// A cluster of `n` nodes that has negotiated the newest protocol version.
@@ -226,6 +227,34 @@ fn change_is_refused_with_the_list_of_outdated_members() {
         Body::Refused(Refusal::NotAllowed),
         "only a node itself may request its rejoin"
     );
+}
+
+#[test]
+fn replication_changes_only_once_no_member_runs_protocol_2() {
+    let mut cluster = Cluster::initialized(3, 1);
+    let ids = cluster.ids.clone();
+    cluster.stop(ids[2]);
+    for (at, peer) in [(ids[0], ids[1]), (ids[1], ids[0])] {
+        for (node, version) in [(peer, Version::NEWEST), (ids[2], Version::TWO)] {
+            cluster.step(at, Some(Event::Fact(Fact::PeerProtocol { node, version })));
+        }
+    }
+    cluster.run_ms(200);
+    let properties = Properties { replicas: Some(Replicas::PerDc(2)), ..Properties::default() };
+    let asked = ReplicationChange { name: named("logs"), properties, since: None, fewer_replicas: true };
+    let alter = Change::Replication(Box::new(asked));
+    cluster.request_change(0, 7, create("logs"));
+    cluster.request_change(0, 8, alter.clone());
+    cluster.run_ms(1000);
+    assert_eq!(cluster.answer(7).cloned(), changed(2));
+    assert_eq!(cluster.answer(8), Some(&AdminReply::NotChanged(NotChanged::OldMembers(vec![ids[2]]))));
+
+    cluster.resume(ids[2]);
+    cluster.meet();
+    cluster.run_ms(1000);
+    cluster.request_change(0, 9, alter);
+    cluster.run_ms(1000);
+    assert!(matches!(cluster.answer(9), Some(AdminReply::Changed { .. })), "{:?}", cluster.answer(9));
 }
 
 #[test]
