@@ -161,8 +161,8 @@ impl ReplicaStatus {
         }
     }
 
-    /// In a replacement directory, marks the sole replicas as lost. A lost one that has gained another replica
-    /// is rebuilt from it, since that was filled before the loss.
+    /// In a replacement directory, marks the sole replicas as lost. A lost one that has gained another
+    /// replica is rebuilt from it, since that was filled before the loss.
     ///
     /// Repeated for every record until the fence is known: the first records may be outdated, so keyspaces
     /// that appear later may also predate the loss.

@@ -126,8 +126,8 @@ impl Oracle {
     }
 
     /// Whether a node's reply at `epoch` counts as that of a replica that has lost the partition. Outside a
-    /// replica set it replies as a fallback node, and hints are never rebuilt. A reply names no keyspace, so it
-    /// counts only if the node is a replica in all.
+    /// replica set it replies as a fallback node, and hints are never rebuilt. A reply names no keyspace, so
+    /// it counts only if the node is a replica in all.
     pub fn replies_as_lost(&self, node: usize, partition: PartitionId, epoch: RingVersion) -> bool {
         let holds_all = |record| self.roles_in(record, node, partition).all(|is_replica| is_replica);
         self.lost[node].contains_key(&partition) && self.rings.at(epoch).is_none_or(holds_all)
