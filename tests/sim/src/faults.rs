@@ -4,6 +4,7 @@
 
 mod cuts;
 mod kind;
+mod relays;
 mod sites;
 
 use crate::coverage::{Injected, Situation};
@@ -59,6 +60,8 @@ pub(crate) struct Faults {
     spared_until: u64,
     /// The pending targeted replica loss.
     pub target: Option<TargetedLoss>,
+    /// The generator of the pending relay failure.
+    relay_failure: Option<SimRng>,
 }
 
 impl Faults {
@@ -160,6 +163,7 @@ impl World {
             Kind::LostDirectory | Kind::StaleDirectory | Kind::FlippedBits => self.destroy_data(kind, n, rng),
             Kind::SlowLink => self.slow_down_link(),
             Kind::LinkCut | Kind::LinkOverload | Kind::SiteCrash => self.inject_site_fault(kind, n, rng),
+            Kind::RelayFailure => self.target_next_relay(rng),
             Kind::Swizzle => self.swizzle(rng),
             Kind::Upgrade => self.upgrade(rng),
             Kind::LossAtWrite => self.target_next_write(n, rng),

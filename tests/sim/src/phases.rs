@@ -282,7 +282,7 @@ impl World {
         self.do_all(gets.into_iter().flat_map(|get| [put(get), get]).collect());
     }
 
-    fn get_of_all(&self, slot: usize) -> Intent {
+    pub(crate) fn get_of_all(&self, slot: usize) -> Intent {
         Intent {
             slot,
             kind: OpKind::Get,
@@ -296,7 +296,7 @@ impl World {
     }
 
     /// Runs operations on client 0 within a time limit, then waits for the last read repairs.
-    fn do_all(&mut self, intents: Vec<Intent>) {
+    pub(crate) fn do_all(&mut self, intents: Vec<Intent>) {
         let bound = 2 * HEALED_TIMEOUT_US * (intents.len() as u64 + 1);
         self.clients[0].script.extend(intents);
         self.begin(0);

@@ -266,6 +266,8 @@ const WAN: &[(Kind, u64)] = &[
     (Kind::LinkCut, 7_000),
     (Kind::LinkOverload, 4_000),
     (Kind::SiteCrash, 15_000),
+    (Kind::RelayFailure, 2_000),
+    (Kind::ChangeReplication, 3_000),
     (Kind::Crash, 6_000),
     (Kind::OneWay, 6_000),
     (Kind::Pause, 8_000),

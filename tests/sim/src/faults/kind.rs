@@ -50,6 +50,8 @@ pub(crate) enum Kind {
     LinkOverload,
     /// All nodes of a data centre lose power.
     SiteCrash,
+    /// A node crashes, pauses or loses its link to a peer just as it relays a write.
+    RelayFailure,
     /// A node restarts with an empty data directory, and is rebuilt.
     LostDirectory,
     /// A data directory is restored from an earlier snapshot.
@@ -90,6 +92,7 @@ impl Kind {
             | Kind::Pause
             | Kind::LinkCut
             | Kind::LinkOverload
+            | Kind::RelayFailure
             | Kind::LossBurst => true,
             Kind::Crash
             | Kind::ReplicasDown
@@ -127,6 +130,7 @@ impl Kind {
             | Kind::LongCrash
             | Kind::ReplicasDown
             | Kind::SiteCrash
+            | Kind::RelayFailure
             | Kind::PowerLoss
             | Kind::Panic
             | Kind::Poison

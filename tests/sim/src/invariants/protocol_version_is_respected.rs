@@ -33,7 +33,7 @@ fn since(body: &Body) -> Version {
         Body::Replicate(ReplicaRequest::ListKeys(_)) | Body::Replicated(ReplicaReply::Keys(_)) => {
             Version::THREE
         }
-        Body::Gossip(Gossip::RemovedWithProof { .. }) => Version::THREE,
+        Body::Gossip(Gossip::RemovedWithProof { .. }) | Body::Relay(_) => Version::THREE,
         _ => Version::ONE,
     }
 }

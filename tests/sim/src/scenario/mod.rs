@@ -170,6 +170,7 @@ impl Scenario {
             | Job::RemovalExpires(_)
             | Job::Seeds { .. }
             | Job::Link(_)
+            | Job::BacklogEnds { .. }
             | Job::Fault(_)
             | Job::Undo(_) => self.run_traced(job),
         }

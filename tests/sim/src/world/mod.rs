@@ -59,6 +59,8 @@ pub(crate) enum Job {
     Frame { from: usize, to: usize, boot: u32, bytes: Bytes },
     /// A link between data centres is free for its next packet.
     Link(LinkId),
+    /// A replication backlog may have stopped arriving at a node.
+    BacklogEnds { node: usize, boot: u32 },
     /// A frame arrives at a client.
     Reply { client: usize, from: usize, bytes: Bytes },
     /// An item leaves an actor's mailbox.
@@ -264,7 +266,9 @@ impl World {
             }
             Job::Start { node, boot } if current(self, node, boot) => self.start(node),
             Job::Seeds { node, boot } if current(self, node, boot) => self.dial_seeds(node),
+            Job::BacklogEnds { node, boot } if current(self, node, boot) => self.end_backlog_if_quiet(node),
             Job::Mail { .. }
+            | Job::BacklogEnds { .. }
             | Job::Wake { .. }
             | Job::RestartActor { .. }
             | Job::Disk { .. }
@@ -310,6 +314,7 @@ impl World {
             Job::Quarantine { node, .. } => (16, *node, &[]),
             Job::RemovalExpires(_) => (17, 0, &[]),
             Job::Link((from, to)) => (18, from * 8 + to, &[]),
+            Job::BacklogEnds { node, .. } => (19, *node, &[]),
         };
         self.event_log.event(at, kind << 32 | index as u64, content);
     }

@@ -413,6 +413,7 @@ impl World {
     /// Observes a metric event.
     pub(super) fn observe_count(&mut self, count: &Count) {
         match count {
+            Count::RelayBypassed => self.coverage.sometimes(Situation::RelayBypassed),
             Count::RetryKnown => self.coverage.sometimes(Situation::RetryKnown),
             Count::ReadRepair => {
                 self.coverage.sometimes(Situation::ReadRepair);

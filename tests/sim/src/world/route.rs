@@ -8,6 +8,7 @@ use super::{Job, World};
 use crate::coverage::{Injected, Situation};
 use crate::scenario::TraceEvent;
 use crate::schedule::{MS, SECOND};
+use anser_model::{Key, KeyspaceId};
 use anser_proto::frame::{self, LENGTH_BYTES};
 use anser_proto::replicate::ReplicaRequest;
 use anser_proto::{Body, Envelope, Refusal, Role, Tick};
@@ -49,6 +50,18 @@ fn may_duplicate(body: &Body) -> bool {
         | Body::AdminReply(_)
         | Body::Refused(_)
         | Body::Sync(_) => false,
+    }
+}
+
+/// The keyspace, key and state of a write that a coordinator replicates, directly or through a relay.
+pub(super) fn replicated_write(envelope: &Envelope) -> Option<(KeyspaceId, &Key, &Bytes)> {
+    match &envelope.body {
+        _ if envelope.from.role != Role::Coordinator => None,
+        Body::Replicate(ReplicaRequest::StoreState { place, key, state }) => {
+            Some((place.keyspace, key, state))
+        }
+        Body::Relay(relay) => Some((relay.place.keyspace, &relay.key, &relay.state)),
+        _ => None,
     }
 }
 
@@ -164,6 +177,7 @@ impl World {
             self.handshake(from, to, &envelope.body);
         }
         if self.is_authorized(from, to, &envelope) {
+            self.fail_targeted_relay(to, &envelope.body);
             self.deliver(to, envelope);
         }
     }

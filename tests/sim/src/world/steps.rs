@@ -11,7 +11,7 @@ use crate::scenario::TraceEvent;
 use crate::schedule::MS;
 use crate::twin::Twin;
 use anser_machine::{Effect, Event, Fact, Feedback, Now, Outbox};
-use anser_proto::{Refusal, Tick};
+use anser_proto::{Body, Refusal, Tick};
 
 /// The minimum timer delay, as in the real host.
 const TIMER_FLOOR_US: u64 = MS;
@@ -46,7 +46,10 @@ impl World {
                         self.coverage.sometimes(Situation::Busy);
                         return self.send(n, envelope.refusal(Refusal::Busy));
                     }
-                    host.note(&envelope);
+                    // A relay is forwarded in one step, and gets no reply.
+                    if !matches!(envelope.body, Body::Relay(_)) {
+                        host.note(&envelope);
+                    }
                 }
                 Event::Message(*envelope)
             }

@@ -9,14 +9,15 @@
 use super::World;
 use super::network::Delivery;
 use super::node::SHARDS;
+use super::route::replicated_write;
 use crate::coverage::Injected;
 use crate::faults::Undo;
 use crate::rng::SimRng;
 use crate::schedule::{MS, SECOND};
 use anser_machine::Lsn;
-use anser_proto::replicate::ReplicaRequest;
-use anser_proto::{Body, Envelope, Role};
+use anser_proto::Envelope;
 use anser_storage::group_of;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// A delay longer than any operation.
 const TOO_LATE_US: u64 = 10 * SECOND;
@@ -38,10 +39,16 @@ pub(crate) struct TargetedLoss {
 struct TargetedWrite {
     at: u64,
     slot: usize,
+    /// The hash of its key state.
+    state: u64,
     /// The number of delayed messages so far.
     sent: usize,
     /// The node that will lose the write, and the log position of its previous durable state.
     loser: Option<(usize, Option<Lsn>)>,
+}
+
+fn delayed_by(us: u64) -> Delivery {
+    Delivery::Arrives { us, again_us: None, late: true }
 }
 
 impl World {
@@ -65,16 +72,17 @@ impl World {
         envelope: &Envelope,
         delivery: Delivery,
     ) -> Delivery {
-        let Some(mut target) = self.faults.target.filter(|target| target.coordinator == from) else {
-            return delivery;
-        };
-        let Body::Replicate(ReplicaRequest::StoreState { place, key, .. }) = &envelope.body else {
-            return delivery;
-        };
-        let slot = self.oracle.find_slot(place.keyspace, key);
-        let Some(slot) = slot.filter(|_| envelope.from.role == Role::Coordinator) else { return delivery };
+        let Some(mut target) = self.faults.target else { return delivery };
+        let Some((keyspace, key, state)) = replicated_write(envelope) else { return delivery };
+        let state = xxh3_64(state);
+        if from != target.coordinator {
+            // A relay must not pass the write on to the replicas that are to miss it.
+            let is_forwarded = target.write.is_some_and(|write| write.state == state);
+            return if is_forwarded { delayed_by(TOO_LATE_US) } else { delivery };
+        }
+        let Some(slot) = self.oracle.find_slot(keyspace, key) else { return delivery };
         let (at, known) = (self.now(), &self.oracle.slots[slot]);
-        let write = target.write.get_or_insert(TargetedWrite { at, slot, sent: 0, loser: None });
+        let write = target.write.get_or_insert(TargetedWrite { at, slot, state, sent: 0, loser: None });
         // The coordinator sends all messages of one write at the same instant.
         if (write.at, write.slot) != (at, slot) || known.interval {
             return delivery;
@@ -92,7 +100,7 @@ impl World {
         };
         write.sent += usize::from(!is_loser);
         self.faults.target = Some(target);
-        if is_loser { delivery } else { Delivery::Arrives { us, again_us: None, late: true } }
+        if is_loser { delivery } else { delayed_by(us) }
     }
 
     /// Called after a flush. If the new SSTable holds the targeted write, reports its partition group as

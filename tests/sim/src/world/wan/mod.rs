@@ -1,11 +1,15 @@
 //! Traffic between data centres: counts its bytes, and sends it over [`link`]s of limited bandwidth.
 //!
-//! A sender behaves like the real transport. A full queue refuses requests as busy, and drops other messages.
-//! An expired request is not sent, a slow page is announced and can be cancelled, and a crash empties the
-//! node's queues. Deliberately absent: clients, whose messages see only the latency.
+//! A sender behaves like the real transport. A full queue refuses requests as busy, and drops replies and
+//! asynchronous writes. An expired request is not sent, a slow page is announced and can be cancelled, and a
+//! crash empties the node's queues. Deliberately absent: compression; keeping a backlog while the link is
+//! cut; and clients, whose messages see only the latency.
 
+mod backlog;
 mod link;
 mod slow_link;
+#[cfg(test)]
+mod tests;
 
 use super::{Job, World};
 use crate::coverage::Situation;
@@ -38,6 +42,7 @@ struct Queued {
     from: usize,
     to: usize,
     envelope: Envelope,
+    queued_at: u64,
     /// The virtual time of a request's deadline.
     expires_at: Option<u64>,
     /// When a page is next reported as in transit.
@@ -52,6 +57,8 @@ pub(crate) struct Wan {
     /// The links for which a [`Job::Link`] is pending.
     scheduled: Vec<LinkId>,
     queue_bytes: usize,
+    /// The nodes at which a backlog is arriving, each with the time at which that ends.
+    backlogs: BTreeMap<usize, u64>,
     /// Whether the fault of [`slow_link`] is active.
     pub is_slow: bool,
     /// The bytes of the frames that crossed, by kind of message.
@@ -79,6 +86,7 @@ impl Wan {
 
     /// Empties the queues of a process that has exited.
     pub(super) fn drop_queues_of(&mut self, node: usize) {
+        self.backlogs.remove(&node);
         self.links.values_mut().for_each(|link| _ = link.remove(|queued| queued.from == node));
     }
 
@@ -138,9 +146,18 @@ impl World {
         let bytes = self.encode(envelope, self.nodes[from].tick(at)).len();
         let (purpose, bytes_max) = self.wan.connection_for(&envelope.body);
         let expires_at = envelope.body.is_request().then(|| self.nodes[from].when(envelope.deadline));
-        let queued = Queued { from, to, envelope: envelope.clone(), expires_at, notice_at: at + NOTICE_US };
+        let queued = Queued {
+            from,
+            to,
+            envelope: envelope.clone(),
+            queued_at: at,
+            expires_at,
+            notice_at: at + NOTICE_US,
+        };
         if self.wan.link(id).push((from, to, purpose), queued, bytes, bytes_max) {
             self.serve_link(id);
+        } else if purpose == Purpose::Backlog {
+            self.coverage.sometimes(Situation::BacklogFull);
         } else if envelope.body.is_request() {
             self.coverage.sometimes(Situation::LinkQueueFull);
             self.deliver(from, envelope.refusal(Refusal::Busy));
@@ -170,8 +187,11 @@ impl World {
             self.wan.scheduled.push(id);
             self.schedule.at(free_at, Job::Link(id));
         }
-        if let Some(Queued { from, to, envelope, .. }) = sent {
-            self.propagate(from, to, &envelope, self.nodes[from].tick(at), free_at - at);
+        if let Some(Queued { from, to, envelope, queued_at, .. }) = sent {
+            let arrives = self.propagate(from, to, &envelope, self.nodes[from].tick(at), free_at - at);
+            if arrives && envelope.body.class() == TrafficClass::Backlog {
+                self.note_backlog(to, free_at - queued_at);
+            }
         }
     }
 

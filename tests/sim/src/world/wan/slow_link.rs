@@ -8,11 +8,12 @@
 use super::{NOTICE_US, notice_of};
 use crate::coverage::Injected;
 use crate::schedule::SECOND;
+use crate::world::route::replicated_write;
 use crate::world::{Job, World};
 use anser_model::{Key, KeyspaceId};
-use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
+use anser_proto::replicate::ReplicaReply;
 use anser_proto::sync::SyncReply;
-use anser_proto::{Body, Envelope, Role, Tick};
+use anser_proto::{Body, Envelope, Tick};
 
 /// One key in this many is large.
 const LARGE_ONE_IN: usize = 7;
@@ -41,12 +42,10 @@ impl World {
         if !self.wan.is_slow || self.network.in_same_dc(from, to) {
             return Some(0);
         }
+        if replicated_write(envelope).is_some_and(|(keyspace, key, _)| self.is_large(keyspace, key)) {
+            return None;
+        }
         match &envelope.body {
-            Body::Replicate(ReplicaRequest::StoreState { place, key, .. })
-                if envelope.from.role == Role::Coordinator && self.is_large(place.keyspace, key) =>
-            {
-                None
-            }
             Body::Replicated(ReplicaReply::Page { entries, .. } | ReplicaReply::Range { entries, .. })
                 if entries.iter().any(|entry| self.is_large(entry.place.keyspace, &entry.place.key)) =>
             {
