@@ -78,6 +78,37 @@ fn repair_fails_if_the_source_refuses_or_times_out() {
 }
 
 #[test]
+fn repair_repeats_a_request_that_tombstone_gc_has_overtaken() {
+    let mut bench = Bench::new();
+    let stale = |generation| refused(Refusal::StaleGcGeneration(GcGeneration(generation)));
+    let asked_after = |asked: &Envelope| match &asked.body {
+        Body::Replicate(ReplicaRequest::ReadRange { gc_generation, range, .. }) => {
+            (gc_generation.0, range.after.clone())
+        }
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(request_repair(&mut bench, "k", 1), []);
+    let (first, _) = next_range_request(&mut bench);
+    assert_eq!(bench.answer(&first, range(Vec::new(), Some(key("j")))), []);
+    let (refused_by_source, _) = next_range_request(&mut bench);
+    assert_eq!(bench.answer(&refused_by_source, stale(1)), []);
+    let (in_transit, _) = next_range_request(&mut bench);
+    assert_eq!(asked_after(&in_transit), (1, Some(key("j"))));
+
+    // A late refusal advances the shard's generation, so that it cannot merge the page.
+    assert_eq!(bench.answer(&first, stale(2)), []);
+    assert_eq!(bench.answer(&in_transit, range(vec![bench.entry("k", &foreign(1, "v"))], None)), []);
+    let (mut asked, _) = next_range_request(&mut bench);
+    assert_eq!(asked_after(&asked), (2, Some(key("j"))));
+
+    for generation in 3..9 {
+        assert_eq!(bench.answer(&asked, stale(generation)), []);
+        (asked, _) = next_range_request(&mut bench);
+    }
+    assert_eq!(bench.answer(&asked, stale(9)), [(99, stale(9))], "the repetitions are bounded");
+}
+
+#[test]
 fn repair_ends_at_the_syncers_deadline() {
     let mut bench = Bench::new();
     assert_eq!(request_repair(&mut bench, "k", 1), []);

@@ -24,7 +24,7 @@ pub(super) enum Side {
 }
 
 /// The request that the diff needs answered next.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Query {
     /// The source's hashes of the children of these nodes.
     Children(Vec<u32>),
@@ -36,7 +36,7 @@ enum Query {
 }
 
 /// The progress of one comparison.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct MerkleDiff {
     tree: TreeId,
     level: u8,

@@ -23,6 +23,9 @@ use anser_proto::{Body, OpId, Refusal, Tick};
 /// Timeout for each reply and each merge of a Merkle diff. Progress notices extend the wait for a page.
 const DIFF_TIMEOUT_MS: u64 = 10_000;
 
+/// Most consecutive repetitions of a request that tombstone GC has overtaken.
+const REPEATS_MAX: u32 = 8;
+
 /// The data that a session reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Scope {
@@ -82,7 +85,7 @@ impl Failure {
 }
 
 /// Decides which requests a session sends.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Reader {
     Diff(MerkleDiff),
     /// `cursor` is the last key received.
@@ -115,6 +118,10 @@ pub(super) struct Session {
     /// The size of all keys and states fetched.
     pub fetched_bytes: u64,
     reader: Reader,
+    /// The reader as it was before the page that is being merged.
+    reader_before: Option<Reader>,
+    /// How often the current request has been repeated.
+    repeats: u32,
     state: State,
     /// Whether the local replica is being rebuilt.
     is_rebuild: bool,
@@ -150,6 +157,8 @@ impl Session {
             repaired_keys: 0,
             fetched_bytes: 0,
             reader: Reader::Full { cursor, is_done: false },
+            reader_before: None,
+            repeats: 0,
             state: State::Paused { since: now },
             is_rebuild: true,
             timeout_ms,
@@ -254,6 +263,7 @@ impl Session {
                 if from != self.node(shard, side) {
                     return None;
                 }
+                self.reader_before = (side == Side::Source).then(|| self.reader.clone());
                 match self.read(shard, reply) {
                     None => Some(Err(Failure::of(side, Refusal::NotServing))),
                     Some(entries) if entries.is_empty() => self.on_page_durable(shard, now, out),
@@ -268,6 +278,17 @@ impl Session {
             (State::Merging { remaining, .. }, Body::Replicated(ReplicaReply::Durable)) => {
                 *remaining = remaining.saturating_sub(1);
                 if *remaining == 0 { self.on_page_durable(shard, now, out) } else { None }
+            }
+            // Not a new session, since any member's GC run advances the generation: one that takes several
+            // round trips might never finish, and undelivered hints keep the runs coming.
+            (State::Reading { .. } | State::Merging { .. }, Body::Refused(Refusal::StaleGcGeneration(_)))
+                if self.repeats < REPEATS_MAX =>
+            {
+                self.repeats += 1;
+                if let Some(before) = self.reader_before.take() {
+                    self.reader = before;
+                }
+                self.advance(shard, now, out)
             }
             (State::Reading { side, .. }, Body::Refused(refusal)) => Some(Err(Failure::of(*side, refusal))),
             (State::Merging { .. }, Body::Refused(refusal)) => Some(Err(Failure::Local(refusal))),
@@ -323,6 +344,7 @@ impl Session {
     }
 
     fn on_page_durable(&mut self, shard: &mut Shard, now: Now, out: &mut Outbox) -> Option<Outcome> {
+        (self.reader_before, self.repeats) = (None, 0);
         if let Reader::Full { cursor, .. } = &self.reader {
             self.checkpoint.clone_from(cursor);
         }
