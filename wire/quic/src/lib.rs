@@ -1,8 +1,8 @@
 //! Anser's transport: QUIC with mutual TLS, for nodes and clients. No other crate uses quinn or rustls.
 //!
 //! A node owns a [`NodeNetwork`] with two endpoints: the main one for control, data and session connections,
-//! and one for bulk and backlog connections on its own thread. Two nodes keep at most one active connection per
-//! purpose. A client owns a [`ClientEndpoint`] and any number of [`ClientConnection`]s.
+//! and one for bulk and backlog connections on its own thread. Two nodes keep at most one active connection
+//! per purpose. A client owns a [`ClientEndpoint`] and any number of [`ClientConnection`]s.
 //!
 //! Most messages travel as frames on *lanes*, which are long-lived streams. Small gossip messages use
 //! datagrams, and a frame that is too large for a lane gets its own stream. Asynchronous replication to other

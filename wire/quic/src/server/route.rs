@@ -212,8 +212,8 @@ impl Shared {
     }
 
     /// Divides the backlog's memory evenly among the peers in other data centres, so that a slow link cannot
-    /// take the share of a fast one. Moves the backlogs of unreachable relays to others, and reports whether a
-    /// backlog is arriving.
+    /// take the share of a fast one. Moves the backlogs of unreachable relays to others, and reports whether
+    /// a backlog is arriving.
     pub fn review_backlogs(self: &Arc<Shared>) {
         let mut peers = self.all_peers();
         peers.iter().for_each(|peer| peer.set_remote(self.inbound.is_remote(&peer.node)));

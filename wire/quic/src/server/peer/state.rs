@@ -57,8 +57,8 @@ impl Peer {
         self.is_remote.store(is_remote, Ordering::Relaxed);
     }
 
-    /// Whether dials show that a backlog cannot reach the peer. Gossip may still report it alive: only its bulk
-    /// port may be blocked, or only the path from this node.
+    /// Whether dials show that a backlog cannot reach the peer. Gossip may still report it alive: only its
+    /// bulk port may be blocked, or only the path from this node.
     pub fn is_backlog_blocked(&self) -> bool {
         !self.backlog.is_connected() && (self.backlog.is_failing() || self.control.is_failing())
     }

@@ -1,8 +1,8 @@
 //! Sends the replication backlog to a node in another data centre, as compressed batches on one stream each.
 //!
-//! Invariant: QUIC holds little more than one round trip of the backlog. The rest stays in the queue, where it
-//! is measured, bounded and can expire. Not a lane, since QUIC would buffer a whole flow-control window of it,
-//! and reports acknowledgements only for finished streams.
+//! Invariant: QUIC holds little more than one round trip of the backlog. The rest stays in the queue, where
+//! it is measured, bounded and can expire. Not a lane, since QUIC would buffer a whole flow-control window of
+//! it, and reports acknowledgements only for finished streams.
 
 use super::{DRAIN_MS, Writer, is_late, oldest_first};
 use crate::tls::verify::version_of;
