@@ -132,6 +132,7 @@ pub(crate) fn outcome_kind(outcome: &Outcome) -> OutcomeKind {
         | Outcome::Ring(_)
         | Outcome::Cluster(_)
         | Outcome::Differences(_)
+        | Outcome::Hints(_)
         | Outcome::WanLinks(_)
         | Outcome::Keyspaces(_)
         | Outcome::Record(_)

@@ -23,6 +23,7 @@ use anser_model::ring::Durability;
 use anser_model::state::{Supersedes, Write};
 use anser_model::{GcGeneration, KeyState, KeyspaceId, NodeId, PartitionId, RingVersion};
 use anser_proto::client::{ClientReply, Failure, Outcome, PutRequest};
+use anser_proto::replace::EXPIRES_NEVER;
 use anser_proto::replicate::{KeyLocation, ReadMode, ReplicaReply, ReplicaRequest};
 use anser_proto::{Address, Body, Capability, Refusal, Role, Tick};
 use bytes::Bytes;
@@ -321,6 +322,7 @@ impl Put {
             | Outcome::Ring(_)
             | Outcome::Cluster(_)
             | Outcome::Differences(_)
+            | Outcome::Hints(_)
             | Outcome::WanLinks(_)
             | Outcome::Keyspaces(_)
             | Outcome::Record(_)
@@ -391,7 +393,8 @@ impl Put {
             let write = Write {
                 rid: self.request.rid,
                 issued: self.request.issued,
-                expires: self.request.expires,
+                // Cleared only here, or a forwarded put would get the keyspace's TTL.
+                expires: self.request.expires.filter(|at_ms| *at_ms != EXPIRES_NEVER),
                 body: self.request.body.clone(),
                 seen: seen_now(&self.seen, cx.view.supersedes_by_age()),
                 retry,

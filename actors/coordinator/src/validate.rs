@@ -9,6 +9,7 @@ use anser_model::Token;
 use anser_model::ring::{Blind, Conflicts};
 use anser_model::state::Supersedes;
 use anser_proto::client::{ContextArg, Failure, GetRequest, PutRequest, body_bytes};
+use anser_proto::replace;
 use anser_proto::scan::ScanRequest;
 
 /// Validates a put, and returns its route and the versions that it supersedes.
@@ -17,6 +18,7 @@ pub(crate) fn validate_put(
     request: &PutRequest,
 ) -> Result<(KeyspaceInfo, Plan, Supersedes), Failure> {
     let limit = view.config.value_bytes_max;
+    let supports_replace = view.supports_replace();
     let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
     let served = ring.keyspace(&request.keyspace).ok_or(Failure::UnknownKeyspace)?;
     if body_bytes(&request.body) > limit {
@@ -26,7 +28,18 @@ pub(crate) fn validate_put(
     if let Err(why) = &plan.need {
         return Err(unmeetable(*why));
     }
-    let seen = seen(ring, &served, request)?;
+    let read_token = match &request.context {
+        ContextArg::Token(text) => replace::read_token(text),
+        ContextArg::Blind | ContextArg::Sibling => None,
+    };
+    let seen = match read_token {
+        None => seen(ring, &served, request)?,
+        Some(_) if !supports_replace => return Err(Failure::NotReady),
+        Some("") => Supersedes::Present,
+        // The token only forces a timestamp after its versions. The watermark then supersedes those, and also
+        // the older ones that the read has missed.
+        Some(text) => open_token(ring, &served, request, text).map(|_| Supersedes::Present)?,
+    };
     Ok((served, plan, seen))
 }
 
@@ -85,16 +98,20 @@ fn seen(ring: &Ring, served: &KeyspaceInfo, request: &PutRequest) -> Result<Supe
             Blind::Sibling => Ok(Supersedes::Nothing),
             Blind::Reject => Err(Failure::ContextNeeded),
         },
-        ContextArg::Token(text) => {
-            let token = Token::open(text, &ring.record().mac_keys, served.id, &request.key);
-            let seen =
-                token.map(Token::into_supersedes).map_err(|why| Failure::BadContext(why.to_string()))?;
-            match seen {
-                Supersedes::Token { clocks, .. } if request.issued <= clocks.newest => {
-                    Err(behind(clocks.newest))
-                }
-                seen => Ok(seen),
-            }
-        }
+        ContextArg::Token(text) => open_token(ring, served, request, text),
+    }
+}
+
+/// The versions that a token covers. The write's timestamp must be after all of them.
+fn open_token(
+    ring: &Ring,
+    served: &KeyspaceInfo,
+    request: &PutRequest,
+    text: &str,
+) -> Result<Supersedes, Failure> {
+    let token = Token::open(text, &ring.record().mac_keys, served.id, &request.key);
+    match token.map(Token::into_supersedes).map_err(|why| Failure::BadContext(why.to_string()))? {
+        Supersedes::Token { clocks, .. } if request.issued <= clocks.newest => Err(behind(clocks.newest)),
+        seen => Ok(seen),
     }
 }

@@ -145,6 +145,11 @@ impl View {
         self.version >= Version::TWO
     }
 
+    /// Whether every member supports puts that replace a key's whole value.
+    pub fn supports_replace(&self) -> bool {
+        self.version.supports(anser_proto::Capability::Replace)
+    }
+
     /// Whether every member supports the quorum scan.
     pub fn supports_scans(&self) -> bool {
         self.version.supports(anser_proto::Capability::Scan)

@@ -23,7 +23,8 @@ use alloc::vec::Vec;
 use anser_machine::{Count, Event, Fact, HintedTrees, Machine, Now, Outbox, Peers};
 use anser_model::merkle::TreeId;
 use anser_model::ring::{DcName, Record};
-use anser_model::{NodeId, RingVersion, backoff};
+use anser_model::{Hlc, NodeId, RingVersion, backoff};
+use anser_proto::client::{ClientReply, ClientRequest, Failure, Outcome};
 use anser_proto::gossip::PeerState;
 use anser_proto::sync::{DROPS_MAX, SyncReply, SyncRequest, TreeName};
 use anser_proto::{Address, Body, Capability, Envelope, OpId, Refusal, Role, Tick, Version};
@@ -124,8 +125,13 @@ impl HintStore {
     fn on_message(&mut self, now: Now, envelope: Envelope, out: &mut Outbox) {
         let Envelope { from, to, op, deadline, body, .. } = envelope;
         if body.is_request() {
-            // The hint store serves no requests.
-            let body = Body::Refused(Refusal::NotAllowed);
+            let body = match body {
+                Body::Client(ClientRequest::DescribeHints) => Body::ClientReply(ClientReply {
+                    clock: Hlc::from_ms(now.wall_ms),
+                    outcome: self.describe(),
+                }),
+                _ => Body::Refused(Refusal::NotAllowed),
+            };
             out.send(Envelope { from: to, to: from, op, step: self.step(), deadline, body });
             return;
         }
@@ -180,6 +186,21 @@ impl HintStore {
         let record = self.record.as_ref()?;
         let dc = &record.entry(node)?.dc;
         (*dc != record.entry(&self.me)?.dc).then_some(dc)
+    }
+
+    /// Counts, per keyspace, the hints that no live replica has fetched. A scan would miss their writes.
+    fn describe(&self) -> Outcome {
+        let Some(record) = &self.record else { return Outcome::Failed(Failure::NotReady) };
+        let mut counts = BTreeMap::new();
+        for (tree, handoff) in &self.handoffs {
+            let has_fetched = |node: &NodeId| self.alive.contains(node) && handoff.is_read_by(node);
+            if let Some(keyspace) = record.keyspace_by_id(tree.keyspace)
+                && !self.replicas(*tree).iter().any(has_fetched)
+            {
+                *counts.entry(keyspace.name.clone()).or_default() += 1;
+            }
+        }
+        Outcome::Hints(counts.into_iter().collect())
     }
 
     fn step(&self) -> RingVersion {

@@ -201,3 +201,32 @@ fn remote_replica_keeps_its_turn_while_it_is_slow_but_not_for_ever() {
     let third = rig.pass(600);
     assert_eq!(recipients(&[first, second, third].concat()), [5, 6, 7]);
 }
+
+#[test]
+fn hint_is_reported_as_undelivered_until_a_live_replica_has_all_of_it() {
+    let undelivered = |rig: &mut Rig| {
+        let session = Address { node: node(1), role: Role::Session, slot: 7 };
+        let request = Envelope {
+            from: session,
+            to: Address { role: Role::Hints, slot: 0, ..session },
+            op: OpId::default(),
+            step: RingVersion(0),
+            deadline: Tick(u64::MAX),
+            body: Body::Client(ClientRequest::DescribeHints),
+        };
+        match rig.step(Some(Event::Message(request))).remove(0).body {
+            Body::ClientReply(ClientReply { outcome: Outcome::Hints(hints), .. }) => hints,
+            other => panic!("{other:?}"),
+        }
+    };
+    let (mut rig, one) = (Rig::new(), [(anser_model::KeyspaceName::default(), 1)]);
+    let asked = rig.alive(&[2]);
+    assert_eq!(undelivered(&mut rig), one);
+    rig.all_read(&asked);
+    assert_eq!(undelivered(&mut rig), []);
+    rig.alive(&[]);
+    assert_eq!(undelivered(&mut rig), one, "the only replica that has it is down");
+    rig.alive(&[2]);
+    rig.holds(Some(6));
+    assert_eq!(undelivered(&mut rig), one, "the hint has changed");
+}

@@ -52,6 +52,7 @@ fn of_outcome(outcome: Outcome) -> Attempt {
         | Outcome::Ring(_)
         | Outcome::Cluster(_)
         | Outcome::Differences(_)
+        | Outcome::Hints(_)
         | Outcome::WanLinks(_)
         | Outcome::Keyspaces(_)
         | Outcome::Record(_)

@@ -111,6 +111,7 @@ pub fn check_kind(sender: Sender<'_>, envelope: &Envelope) -> Result<(), Denial>
     let is_node = matches!(sender, Sender::Node(..));
     let is_allowed = match &envelope.body {
         Body::Client(ClientRequest::Repair { .. }) => !is_node && to == Role::Syncer,
+        Body::Client(ClientRequest::DescribeHints) => !is_node && to == Role::Hints,
         Body::Client(_) => !is_node && matches!(to, Role::Coordinator | Role::Membership),
         Body::Admin(AdminRequest::ChangeRing { change: Change::Access(change), .. }) => {
             sender == Sender::Operator(change.operator.as_str()) && to == Role::Membership
@@ -155,8 +156,8 @@ fn is_granted(name: &str, request: &ClientRequest, access: &AccessList) -> bool 
         ClientRequest::Get(get) => has(&get.keyspace, Permission::Read),
         ClientRequest::Scan(scan) => has(&scan.keyspace, Permission::Read),
         ClientRequest::Put(put) => has(&put.keyspace, Permission::Write),
-        // Only reads counters and the disk state, which `cluster status` shows.
-        ClientRequest::Repair { begin: false, .. } => true,
+        // Only read counters and the disk state, which the metrics and `cluster status` show.
+        ClientRequest::Repair { begin: false, .. } | ClientRequest::DescribeHints => true,
         ClientRequest::Repair { keyspace: Some(keyspace), .. } => has(keyspace, Permission::Write),
         ClientRequest::Repair { keyspace: None, .. } => access.rights(name).is_none(),
         // Every client needs the topology to route its requests.

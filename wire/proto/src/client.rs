@@ -44,6 +44,9 @@ pub enum ClientRequest {
     DescribeWanLinks,
     /// Reads a page of keys. Sent to a coordinator. Since protocol 3.
     Scan(Box<ScanRequest>),
+    /// Asks for the node's hints that no live replica has fetched. Sent to the hint store. Needs
+    /// [`crate::Capability::HintStatus`].
+    DescribeHints,
 }
 
 /// A request to write or delete a key.
@@ -126,6 +129,9 @@ pub enum Outcome {
     WanLinks(Vec<WanLinkReport>),
     /// The page met its consistency level.
     Scan(ScanReply),
+    /// The reply to [`ClientRequest::DescribeHints`]: the number of hinted partitions of each keyspace that
+    /// has any.
+    Hints(Vec<(KeyspaceName, u32)>),
 }
 
 /// The reply to a write that met its consistency level.
@@ -363,6 +369,7 @@ impl ClientRequest {
             ClientRequest::DescribeRing
             | ClientRequest::DescribeCluster
             | ClientRequest::DescribeDifferences
+            | ClientRequest::DescribeHints
             | ClientRequest::DescribeWanLinks
             | ClientRequest::DescribeKeyspaces
             | ClientRequest::DescribeRecord
@@ -382,6 +389,7 @@ impl ClientReply {
             }
             Outcome::Ring(RingReply { record, .. }) | Outcome::Record(record) => record.len(),
             Outcome::Keyspaces(keyspaces) => size_of_val(keyspaces.as_slice()),
+            Outcome::Hints(hints) => size_of_val(hints.as_slice()),
             Outcome::WanLinks(links) => size_of_val(links.as_slice()),
             Outcome::Cluster(_) | Outcome::Differences(_) | Outcome::Repair(_) | Outcome::Failed(_) => 0,
         }

@@ -20,6 +20,7 @@ pub mod frame;
 pub mod gossip;
 pub mod hello;
 pub mod relay;
+pub mod replace;
 pub mod replicate;
 mod reply;
 pub mod scan;

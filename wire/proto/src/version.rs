@@ -56,6 +56,10 @@ pub enum Capability {
     Scan,
     /// Replication lag and WAN traffic per data centre, for `cluster status`.
     WanStatus,
+    /// Puts that [replace](crate::replace) a key's whole value, for restores.
+    Replace,
+    /// The number of undelivered hints, for backups.
+    HintStatus,
 }
 
 impl Capability {
@@ -65,6 +69,8 @@ impl Capability {
             Capability::AccessControl
             | Capability::RemovalProof
             | Capability::WanStatus
+            | Capability::Replace
+            | Capability::HintStatus
             | Capability::TransferProgress
             | Capability::ReplicationChanges
             | Capability::Scan

@@ -1,5 +1,7 @@
 //! Single-step tests of minting, replication and the outcome of puts.
 
+mod replacing;
+
 use crate::rig::*;
 use anser_machine::{Count, Event, Fact, Machine, Op, OutcomeKind, ReplicaSummary};
 use anser_model::state::Supersedes;

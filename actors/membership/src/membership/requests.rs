@@ -70,6 +70,7 @@ impl Components {
             (
                 ClientRequest::Put(_)
                 | ClientRequest::Get(_)
+                | ClientRequest::DescribeHints
                 | ClientRequest::Scan(_)
                 | ClientRequest::Repair { .. },
                 _,

@@ -28,6 +28,7 @@ pub(crate) fn answer(body: Body) -> Answer {
             Outcome::Ring(_)
             | Outcome::Cluster(_)
             | Outcome::Differences(_)
+            | Outcome::Hints(_)
             | Outcome::WanLinks(_)
             | Outcome::Keyspaces(_)
             | Outcome::Record(_)

@@ -14,6 +14,7 @@ pub(crate) fn check(rid: &RequestId, outcome: &Outcome) -> Result<(), String> {
         | Outcome::Ring(_)
         | Outcome::Cluster(_)
         | Outcome::Differences(_)
+        | Outcome::Hints(_)
         | Outcome::WanLinks(_)
         | Outcome::Keyspaces(_)
         | Outcome::Record(_)

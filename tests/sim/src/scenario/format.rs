@@ -99,6 +99,7 @@ pub(super) fn kind(body: &Body) -> &'static str {
             | ClientRequest::DescribeKeyspaces
             | ClientRequest::DescribeRecord
             | ClientRequest::DescribeDifferences
+            | ClientRequest::DescribeHints
             | ClientRequest::DescribeWanLinks,
         ) => "Describe",
         Body::Client(ClientRequest::Repair { .. }) => "Repair",
@@ -169,6 +170,7 @@ impl Names {
                 ClientRequest::DescribeRing
                 | ClientRequest::DescribeCluster
                 | ClientRequest::DescribeDifferences
+                | ClientRequest::DescribeHints
                 | ClientRequest::DescribeWanLinks
                 | ClientRequest::DescribeKeyspaces
                 | ClientRequest::DescribeRecord
@@ -218,6 +220,7 @@ impl Names {
             Outcome::Ring(_)
             | Outcome::Cluster(_)
             | Outcome::Differences(_)
+            | Outcome::Hints(_)
             | Outcome::WanLinks(_)
             | Outcome::Keyspaces(_)
             | Outcome::Record(_)

@@ -186,6 +186,7 @@ impl MockNode {
             | ClientRequest::DescribeKeyspaces
             | ClientRequest::DescribeRecord
             | ClientRequest::DescribeDifferences
+            | ClientRequest::DescribeHints
             | ClientRequest::DescribeWanLinks => None,
         }
     }

@@ -74,6 +74,7 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
     match body {
         Body::Client(ClientRequest::Put(_)) => (Role::Coordinator, WRITERS),
         Body::Client(ClientRequest::Get(_) | ClientRequest::Scan(_)) => (Role::Coordinator, READERS),
+        Body::Client(ClientRequest::DescribeHints) => (Role::Hints, SESSIONS),
         Body::Client(ClientRequest::Repair { begin: false, .. }) => (Role::Syncer, SESSIONS),
         Body::Client(ClientRequest::Repair { keyspace: Some(_), .. }) => (Role::Syncer, WRITERS),
         Body::Client(ClientRequest::Repair { keyspace: None, .. }) => (Role::Syncer, UNRESTRICTED),

@@ -1,4 +1,4 @@
-//! One sample of every message of the quorum scan.
+//! One sample of every message of the quorum scan and of backups.
 
 use super::samples::node;
 use crate::Body;
@@ -50,6 +50,11 @@ pub(super) fn scan() -> Vec<Body> {
     let listed =
         [None, Some((key, Bytes::from_static(b"state")))].map(|state| ListedKey { fingerprint, state });
     vec![
+        Body::Client(ClientRequest::DescribeHints),
+        Body::ClientReply(ClientReply {
+            clock: Hlc(9),
+            outcome: Outcome::Hints(vec![(KeyspaceName::default(), 3)]),
+        }),
         Body::Client(ClientRequest::Scan(Box::new(request))),
         Body::ClientReply(ClientReply { clock: Hlc(9), outcome: Outcome::Scan(reply) }),
         list(WantedStates::None),
