@@ -55,7 +55,10 @@ impl Client {
         name: &KeyspaceName,
         properties: Properties,
     ) -> Result<(), RingError> {
-        changes::change(&self.shared, Change::CreateKeyspace { name: name.clone(), properties }).await
+        changes::change(&self.shared, Change::CreateKeyspace { name: name.clone(), properties }).await?;
+        // Requests are routed to the keyspace's replicas only once the view has it.
+        crate::monitor::refresh_soon(&self.shared);
+        Ok(())
     }
 
     /// Changes a keyspace's properties. Unset properties keep their values. Needs an operator's certificate.

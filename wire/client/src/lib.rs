@@ -87,6 +87,7 @@ mod options;
 mod peer;
 mod profile;
 mod renewal;
+mod replace;
 pub mod request;
 mod retry;
 pub mod ring;
@@ -97,6 +98,7 @@ mod trace;
 
 pub use admin::changes::RingError;
 pub use admin::differences::Differences;
+pub use admin::hints::UndeliveredHints;
 pub use admin::losses::Losses;
 pub use admin::plan::PlannedMember;
 pub use admin::repair::{Repair, RepairError};
@@ -113,6 +115,7 @@ pub use error::{Error, ErrorKind, Result, Shortfall};
 pub use handle::Keyspace;
 pub use options::{Found, GetOptions, PutOptions, TIMEOUT_DEFAULT, TIMEOUT_MAX, Written};
 pub use profile::{HostProfile, Profile, ProfileError};
+pub use replace::StoredValue;
 
 /// Compiles the programs in the README and the manual.
 #[cfg(doctest)]

@@ -3,6 +3,7 @@
 pub(crate) mod changes;
 pub(crate) mod differences;
 pub(crate) mod disk_space;
+pub(crate) mod hints;
 pub(crate) mod losses;
 pub(crate) mod plan;
 pub(crate) mod repair;

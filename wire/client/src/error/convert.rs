@@ -31,6 +31,16 @@ impl Error {
         if error == PutError::UnknownKeyspace { unknown_keyspace(keyspace) } else { error.into() }
     }
 
+    /// This error, for a call that had already stored some of its `total` versions.
+    pub(crate) fn after_versions(self, stored: usize, total: usize) -> Error {
+        if stored == 0 {
+            return self;
+        }
+        let message = format!("only {stored} of {total} versions are known to be stored; the next: {self}");
+        let (certainty, shortfall) = (Certainty::Unknown, self.shortfall());
+        Details { certainty, shortfall, ..Details::new(self.kind(), message) }.build()
+    }
+
     /// The error for a value that `codec` cannot encode.
     pub(crate) fn encode(codec: &str, error: &CodecError) -> Error {
         let why = printable(&error.to_string());
@@ -220,6 +230,13 @@ mod tests {
             assert_eq!(write(false), (kind, false, is_retryable), "{cause:?}");
             assert_eq!(write(true), (ErrorKind::Unconfirmed, true, false), "{cause:?}");
         }
+    }
+
+    #[test]
+    fn replacement_that_stored_some_versions_is_not_reported_as_failed() {
+        let after = |stored| Error::from(PutError::Overloaded).after_versions(stored, 3);
+        assert!(after(0).is_retryable() && !after(0).is_unknown());
+        assert!(after(1).is_unknown() && after(1).to_string().contains("1 of 3"));
     }
 
     #[test]

@@ -1,0 +1,101 @@
+//! Gives a key exactly the versions that it had elsewhere, for restoring and copying data.
+//!
+//! The first version supersedes all older ones on every replica, through the blind-write watermark. The rest
+//! are then added as siblings. Invariant: after a read, every write is ordered after the versions that it
+//! returned, however far ahead their writers' clocks were.
+
+use crate::codec::IntoBytes;
+use crate::entry::Version;
+use crate::error::{Error, ErrorKind, Result};
+use crate::handle::{Keyspace, Target};
+use crate::options::{Expiry, Options};
+use anser_model::{Body, Key, Level};
+use anser_proto::client::ContextArg;
+use anser_proto::replace::{self, EXPIRES_NEVER};
+use bytes::Bytes;
+
+/// The parts of a version that a copy keeps. See [`Keyspace::replace`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoredValue {
+    /// The value.
+    pub value: Bytes,
+    /// The expiry time, as Unix time in milliseconds; `None` if the value does not expire.
+    pub expires_at_ms: Option<u64>,
+}
+
+impl StoredValue {
+    /// A value with an optional expiry time.
+    pub fn new(value: impl IntoBytes, expires_at_ms: Option<u64>) -> StoredValue {
+        StoredValue { value: value.into_bytes(), expires_at_ms }
+    }
+}
+
+impl From<Version<Bytes>> for StoredValue {
+    fn from(version: Version<Bytes>) -> StoredValue {
+        StoredValue { value: version.value, expires_at_ms: version.expires_at_ms }
+    }
+}
+
+impl Keyspace {
+    /// Replaces a key's whole value with `versions`, which become siblings if there are several.
+    ///
+    /// The keyspace's `blind` and `ttl` properties do not apply; the [handle's TTL](Self::with_ttl) applies
+    /// to versions without an expiry time. A last-write-wins keyspace keeps only the last version. The key is
+    /// read first, at the handle's level or else at quorum, so that clock skew cannot preserve an old
+    /// version. Every member must run release 0.3.0 or later.
+    ///
+    /// ```no_run
+    /// use anser_client::StoredValue;
+    ///
+    /// # async fn example(db: anser_client::Client) -> anser_client::Result<()> {
+    /// let versions = [StoredValue::new("milk", None), StoredValue::new("eggs", Some(1_900_000_000_000))];
+    /// db.keyspace("carts").replace("ada", &versions).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// Those of a read and a write. Siblings are written one at a time, so after an
+    /// [unknown](Error::is_unknown) outcome or a cancellation the key may have only some of them. The call is
+    /// safe to repeat.
+    pub async fn replace(&self, key: impl IntoBytes, versions: &[StoredValue]) -> Result<()> {
+        run(&self.target, &Key::new(key.into_bytes())?, versions, true).await
+    }
+
+    /// Like [`replace`](Self::replace), but saves the read of a key with one version. Use it for keys that
+    /// are known to be absent: an existing version with a timestamp in the future would survive.
+    ///
+    /// # Errors
+    /// The same as for [`replace`](Self::replace).
+    pub async fn replace_unread(&self, key: impl IntoBytes, versions: &[StoredValue]) -> Result<()> {
+        run(&self.target, &Key::new(key.into_bytes())?, versions, versions.len() > 1).await
+    }
+}
+
+async fn run(target: &Target, key: &Key, versions: &[StoredValue], reads: bool) -> Result<()> {
+    let (shared, name, options) = (&target.client.shared, target.name()?, target.options);
+    if versions.is_empty() {
+        return Err(Error::new(
+            ErrorKind::InvalidInput,
+            "there is no version to write; delete the key instead",
+        ));
+    }
+    let mut read = None;
+    if reads {
+        let level = options.level.or(Some(Level::Quorum));
+        let found = shared.read(name, key, level, options.timeout, |last| Error::of_read(last, name));
+        read = Some(found.await?.context);
+    }
+    let first = replace::context(read.as_deref());
+    // The read's token does not cover the first write. It moves a sibling's timestamp as far ahead as that
+    // write's, so the sibling cannot fall below the new watermark.
+    let sibling = read.map_or(ContextArg::Sibling, ContextArg::Token);
+    for (stored, version) in versions.iter().enumerate() {
+        let expiry = version.expires_at_ms.map(Expiry::AtMs).or(options.expiry);
+        let options = Options { expiry: expiry.or(Some(Expiry::AtMs(EXPIRES_NEVER))), ..options };
+        let context = if stored == 0 { &first } else { &sibling };
+        let written = shared.write(name, key, Body::Value(version.value.clone()), context, options).await;
+        written.map_err(|error| Error::of_write(error, name).after_versions(stored, versions.len()))?;
+    }
+    Ok(())
+}
