@@ -10,6 +10,7 @@
 
 mod accepted_loss;
 mod access;
+mod backup;
 mod certificate_expiry;
 mod certificates;
 mod command_line;

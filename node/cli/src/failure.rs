@@ -68,6 +68,12 @@ impl Failure {
         Failure::new(FailureKind::Bug, line)
     }
 
+    /// Appends a further statement, such as the state in which the failure leaves things.
+    #[must_use]
+    pub fn and(self, statement: impl fmt::Display) -> Failure {
+        Failure::new(self.kind, format_args!("{}; {statement}", self.line))
+    }
+
     /// Prefixes the message with context, such as the name of the command.
     #[must_use]
     pub fn at(self, context: impl fmt::Display) -> Failure {

@@ -207,7 +207,7 @@ async fn find(client: &Client, name: &KeyspaceName) -> Result<Keyspace, Failure>
 }
 
 /// A keyspace as JSON. The fields are named after the options.
-fn document(keyspace: &Keyspace) -> Value {
+pub fn document(keyspace: &Keyspace) -> Value {
     let replicas = match &keyspace.replicas {
         Replicas::PerDc(count) => json!(count),
         Replicas::Table(counts) => counts.iter().map(|(dc, count)| (dc.to_string(), json!(count))).collect(),

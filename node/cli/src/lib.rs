@@ -26,6 +26,8 @@ use clap::{CommandFactory, Parser};
 use client::ClientArgs;
 use cluster::{init, members, repair};
 #[cfg(feature = "fuzzing")]
+pub use data::backup_file::fuzzing::read_backup;
+#[cfg(feature = "fuzzing")]
 pub use data::load::fuzzing::read_csv_values;
 use data::{bench, keys, load, scan};
 use failure::{Failure, exit_code};
@@ -73,6 +75,12 @@ enum Cli {
     Scan(scan::ScanArgs),
     /// Import JSON, CSV or TSV
     Load(load::LoadArgs),
+    /// Print a keyspace as JSON lines, which `load` reads back
+    Export(data::export::ExportArgs),
+    /// Back up keyspaces to a file while the cluster serves, or verify a backup
+    Backup(data::backup::BackupArgs),
+    /// Restore keyspaces from backups
+    Restore(data::restore::RestoreArgs),
     /// Measure throughput and latency, and verify the values read
     Bench(bench::BenchArgs),
     /// Inspect the cluster and change its topology
@@ -113,6 +121,9 @@ impl Cli {
             Cli::Del(args) => on_one_thread(args.run()),
             Cli::Scan(args) => on_one_thread(args.run()),
             Cli::Load(args) => on_one_thread(args.run()),
+            Cli::Export(args) => on_one_thread(args.run()),
+            Cli::Backup(args) => on_one_thread(args.run()),
+            Cli::Restore(args) => on_one_thread(args.run()),
             Cli::Bench(args) => on_one_thread(args.run()),
             Cli::Cluster(command) => on_one_thread(command.run()),
             Cli::Keyspace(command) => on_one_thread(command.run()),

@@ -1,7 +1,7 @@
 //! Suggests the Anser equivalent of a command name known from other stores and tools.
 
 /// Foreign command names, and the command to suggest for them.
-const SYNONYMS: [(&[&str], &str); 12] = [
+const SYNONYMS: [(&[&str], &str); 13] = [
     (&["set", "write", "insert", "add", "update", "upsert", "save", "create"], "anser put KEY VALUE"),
     (&["read", "fetch", "show", "cat", "query", "select", "find"], "anser get KEY"),
     (&["delete", "remove", "rm", "unset", "erase", "drop"], "anser del KEY"),
@@ -9,7 +9,8 @@ const SYNONYMS: [(&[&str], &str); 12] = [
     (&["status", "stat", "info", "health", "members", "nodes", "ring", "ping"], "anser cluster status"),
     (&["start", "run", "up"], "anser dev"),
     (&["serve", "server", "daemon"], "anser node --config FILE"),
-    (&["import", "restore", "mset"], "anser load FILE"),
+    (&["import", "mset"], "anser load FILE"),
+    (&["dump", "snapshot", "bgsave"], "anser backup FILE"),
     (&["benchmark", "perf"], "anser bench"),
     (&["check", "fsck", "verify"], "anser store check DIR"),
     (&["revoke", "grant", "acl", "auth", "permissions"], "anser access"),

@@ -1,8 +1,15 @@
-//! Commands that read and write keys: `put`, `get`, `del`, `scan`, `load` and `bench`.
+//! Commands that read and write keys, one at a time or in bulk.
 
+pub mod backup;
+pub mod backup_file;
 pub mod bench;
+pub mod export;
+mod full_scan;
+mod interruption;
 pub mod keys;
 pub mod load;
 mod preflight;
 mod quorum_advice;
+pub mod restore;
 pub mod scan;
+mod sink;

@@ -1,18 +1,30 @@
 //! Checks before a bulk command starts, so that a mistake is one error instead of one per row.
 
+use crate::cluster::explain;
 use crate::failure::Failure;
-use anser_client::{Client, KeyspaceName};
+use anser_client::{Client, KeyspaceName, RingError};
 
 /// Fails if the keyspace does not exist. If keyspaces cannot be listed, the requests themselves report the
 /// cause.
 pub(super) async fn require_keyspace(client: &Client, name: &KeyspaceName) -> Result<(), Failure> {
     match client.keyspaces().await {
         Ok(keyspaces) if keyspaces.iter().all(|keyspace| keyspace.name != *name) => {
-            Err(Failure::usage(format!(
-                "there is no keyspace {name}; see `anser keyspace list`, or run `anser keyspace create \
-                 {name}`"
-            )))
+            Err(Failure::usage(format!("{}, or run `anser keyspace create {name}`", no_keyspace(name))))
         }
         Ok(_) | Err(_) => Ok(()),
     }
+}
+
+/// The failure for a keyspace that does not exist.
+pub(super) fn no_keyspace(name: &KeyspaceName) -> Failure {
+    Failure::usage(format!("there is no keyspace {name}; see `anser keyspace list`"))
+}
+
+/// Fails, and names the members, if any is not known to run the current protocol version.
+pub(super) async fn require_current_release(client: &Client) -> Result<(), Failure> {
+    let old = match client.differences().await? {
+        Some(differences) => differences.old.into_iter().collect(),
+        None => client.cluster().await?.members.iter().map(|member| member.node).collect::<Vec<_>>(),
+    };
+    if old.is_empty() { Ok(()) } else { explain(client, Err(RingError::OldMembers(old))).await }
 }

@@ -147,11 +147,16 @@ impl FoundJson {
     }
 }
 
+/// A value's content type. None is stored; it follows from the bytes.
+pub fn content_type(value: &[u8]) -> &'static str {
+    if std::str::from_utf8(value).is_ok() { "text/plain" } else { "application/octet-stream" }
+}
+
 impl From<&Version> for VersionJson {
     fn from(version: &Version) -> VersionJson {
         let text = std::str::from_utf8(&version.value).ok().map(str::to_owned);
         VersionJson {
-            content_type: if text.is_some() { "text/plain" } else { "application/octet-stream" },
+            content_type: content_type(&version.value),
             value: text,
             value_base64: STANDARD.encode(&version.value),
             written_at_ms: version.written_at_ms,

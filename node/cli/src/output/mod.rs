@@ -36,6 +36,15 @@ pub fn note(line: &str) {
     let _ignored = writeln!(std::io::stderr().lock(), "{line}");
 }
 
+/// A key for a message: shortened, and with its control characters escaped.
+pub fn key(key: &anser_client::Key) -> String {
+    const SHOWN_CHARS_MAX: usize = 80;
+    let text = key.to_string();
+    let escaped = |char: char| if char.is_control() { char.escape_debug().to_string() } else { char.into() };
+    let more = text.chars().nth(SHOWN_CHARS_MAX).map(|_| "…".to_owned());
+    text.chars().take(SHOWN_CHARS_MAX).map(escaped).chain(more).collect()
+}
+
 /// Whether stdout is a terminal.
 pub fn to_terminal() -> bool {
     std::io::stdout().is_terminal()

@@ -20,3 +20,34 @@ pub fn bar(label: &'static str, length: Option<u64>, in_bytes: bool) -> Progress
     bar.set_prefix(label);
     bar
 }
+
+/// A progress bar for keys whose number is unknown, but whose completed share is known. Cleared on drop.
+pub struct Share(ProgressBar);
+
+impl Share {
+    /// The resolution of the share.
+    const STEPS: u32 = 1_000_000;
+
+    pub fn new(label: String) -> Share {
+        let bar = bar("", Some(Share::STEPS.into()), false);
+        if let Ok(style) = ProgressStyle::with_template("{prefix} [{bar:40}] {percent}% {msg}, {eta} left") {
+            bar.set_style(style.progress_chars("=> "));
+        }
+        Share(bar.with_prefix(label))
+    }
+
+    /// Shows that `keys` keys make up `share`, which is from 0 to 1.
+    pub fn set(&self, share: f64, keys: u64) {
+        if !self.0.is_hidden() {
+            self.0.set_position((share * f64::from(Share::STEPS)) as u64);
+            let rate = keys as f64 / self.0.elapsed().as_secs_f64().max(f64::EPSILON);
+            self.0.set_message(format!("{keys} keys, {rate:.0} keys/s"));
+        }
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.0.finish_and_clear();
+    }
+}

@@ -14,7 +14,7 @@ pub fn read_csv_values(
     let mut values = Vec::new();
     // Rejecting the input is a valid outcome.
     let _ = read(&mut text, &options, &mut Vec::new(), &mut |record: Record| {
-        values.extend(record.row.map(|row| row.value.to_vec()));
+        values.extend(record.row.iter().flat_map(|row| row.content.values()).map(|value| value.to_vec()));
         true
     });
     values

@@ -6,8 +6,8 @@ use crate::failure::Failure;
 use std::collections::VecDeque;
 use std::io::{BufRead, Cursor, ErrorKind, Read, Result as IoResult};
 
-/// Maximum size of a line or row: enough for the largest value in base64 or with many escapes.
-pub(super) const LINE_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Maximum size of a line or row: enough for an exported key with 63 MiB of siblings, all of it escaped.
+pub(super) const LINE_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 /// One line, including its terminator.
 #[derive(Debug, PartialEq, Eq)]
@@ -105,7 +105,7 @@ impl<'a> Lines<'a> {
                 break;
             }
             if bytes.len() > LINE_BYTES_MAX {
-                return Err(Failure::usage(format!("line {} is longer than 64 MiB", self.read + 1)));
+                return Err(Failure::usage(format!("line {} is longer than 128 MiB", self.read + 1)));
             }
         }
         if bytes.is_empty() {

@@ -18,13 +18,14 @@ mod tally;
 #[cfg(test)]
 mod tests;
 mod verify;
+mod versions;
 mod workers;
 
 use super::preflight::require_keyspace;
 use crate::failure::{Failure, FailureKind};
 use crate::output::{self, progress};
 use crate::{ClientArgs, parse};
-use anser_client::{GetOptions, KeyspaceName, Level, PutOptions};
+use anser_client::{KeyspaceName, Level};
 use duplicates::KEYS_REMEMBERED_MAX;
 use encoding_rs::Encoding;
 use input::Input;
@@ -36,7 +37,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tally::Tally;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, OnceCell, watch};
 use workers::{Import, StopReason, Task};
 
 /// Arguments of `anser load`.
@@ -54,6 +55,8 @@ JSON:
   give binary data as value_base64. With --key-field F, a row may be any object: field F is the key
   and the whole object is the value. The input may be JSON Lines, an array of rows, or an object
   that contains one such array.
+  Rows from `anser export` may have key_base64 instead of key, and versions instead of value. A row
+  with versions replaces the key's whole value, and keeps siblings and expiry times.
 
 CSV and TSV:
   A header row is required. The key is the --key-field column (in any case) or else the first column,
@@ -103,7 +106,7 @@ pub struct LoadArgs {
     /// Consistency level as a number of replicas
     #[arg(long, value_name = "N", value_parser = parse::count, conflicts_with = "consistency")]
     w: Option<Level>,
-    /// Expire the values after this time, such as 30s, 12h or 7d
+    /// Expire the values after this time, such as 30s, 12h or 7d, unless they have their own expiry time
     #[arg(long, value_name = "DURATION", value_parser = anser_node::duration::parse)]
     ttl: Option<Duration>,
     /// Timeout per row, including retries
@@ -164,10 +167,12 @@ impl LoadArgs {
             bar: bar.clone(),
         };
         let (rows, reader) = reader.start();
+        let keyspace = client.keyspace(self.keyspace.as_str()).with_level(self.consistency.or(self.w));
         let import = Import {
             client,
-            keyspace: self.keyspace.clone(),
-            task: self.task(),
+            keyspace: keyspace.with_timeout(self.timeout).with_ttl(self.ttl),
+            supports_versions: OnceCell::new(),
+            task: if self.verify { Task::Verify } else { Task::Store },
             tally: Mutex::new(Tally::default()),
             rows: tokio::sync::Mutex::new(rows),
             in_flight: Mutex::default(),
@@ -177,15 +182,6 @@ impl LoadArgs {
             started: Instant::now(),
         };
         Ok((Arc::new(import), reader))
-    }
-
-    fn task(&self) -> Task {
-        let (level, timeout) = (self.consistency.or(self.w), self.timeout);
-        if self.verify {
-            Task::Verify(GetOptions { level, timeout })
-        } else {
-            Task::Store(PutOptions { level, ttl: self.ttl, timeout, ..PutOptions::default() })
-        }
     }
 
     /// Prints the summary, and returns the command's result.

@@ -1,12 +1,15 @@
 //! Converts a JSON object or a table row into a key and a value. JSON values are stored exactly as written.
 
-use anser_client::Key;
+use super::versions;
+use anser_client::{Key, StoredValue};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use std::fmt;
+
+const NO_VALUE: &str = "missing field \"value\"; to store whole objects, name the key field with --key-field";
 
 /// A JSON object's fields in their original order, with unparsed values.
 pub(super) struct Object<'a>(Vec<(String, &'a RawValue)>);
@@ -17,8 +20,18 @@ impl<'a> Object<'a> {
         self.0.iter().map(|(_, value)| *value)
     }
 
+    /// The names of all fields.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|(name, _)| name.as_str())
+    }
+
+    /// Whether the object has a field.
+    pub fn has(&self, field: &str) -> bool {
+        self.names().any(|name| name == field)
+    }
+
     /// The value of a field. A duplicate field is ambiguous, and therefore an error.
-    fn get(&self, name: &str) -> Result<Option<&'a RawValue>, String> {
+    pub fn get(&self, name: &str) -> Result<Option<&'a RawValue>, String> {
         let mut named = self.0.iter().filter(|(field, _)| field == name).map(|(_, value)| *value);
         match (named.next(), named.next()) {
             (found, None) => Ok(found),
@@ -55,23 +68,54 @@ impl<'de: 'a, 'a> Deserialize<'de> for Object<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Row {
     pub key: Key,
-    pub value: Bytes,
+    pub content: Content,
 }
 
-/// Parses a JSON object. With `key_field`, the whole object is the value. Otherwise the object must have the
-/// fields `key` and either `value` or `value_base64`.
+/// The content of a row.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Content {
+    /// A value for an ordinary write, to which the keyspace's `blind` and `ttl` apply.
+    Value(Bytes),
+    /// The versions that replace the key's whole value.
+    Versions(Vec<StoredValue>),
+}
+
+#[cfg(any(test, feature = "fuzzing"))]
+impl Content {
+    /// The value of each version.
+    pub fn values(&self) -> Vec<&Bytes> {
+        match self {
+            Content::Value(value) => vec![value],
+            Content::Versions(versions) => versions.iter().map(|version| &version.value).collect(),
+        }
+    }
+}
+
+/// Parses a JSON object. With `key_field`, the whole object is the value. Otherwise the object must have
+/// `key` or else `key_base64`, and `value`, `value_base64` or else `versions`.
+///
+/// `key_base64` and `versions` count only in rows that would be invalid without them, because files written
+/// for earlier releases may use these names for fields that are ignored.
 pub(super) fn of_json(text: &str, key_field: Option<&str>) -> Result<Row, String> {
     let text = text.trim();
     let object: Object<'_> = serde_json::from_str(text).map_err(|error| {
         let reason = error.to_string().replace(" at line 1 column ", " at column ");
         format!("not a JSON object: {reason}")
     })?;
-    let key = key_of(&object, key_field.unwrap_or("key"))?;
-    let value = match key_field {
-        Some(_) => Bytes::copy_from_slice(text.as_bytes()),
-        None => value_of(&object)?,
+    if let Some(field) = key_field {
+        let content = Content::Value(Bytes::copy_from_slice(text.as_bytes()));
+        return Ok(Row { key: key_of(&object, field)?, content });
+    }
+    let binary_key = if object.has("key") { None } else { object.get("key_base64")? };
+    let key = match binary_key {
+        Some(raw) => Key::new(decode_base64("key_base64", raw)?).map_err(|error| error.to_string())?,
+        None => key_of(&object, "key")?,
     };
-    Ok(Row { key, value })
+    let content = match value_of(&object)? {
+        Some(value) => Content::Value(value),
+        None => Content::Versions(versions::parse(object.get("versions")?.ok_or(NO_VALUE)?)?),
+    };
+    Ok(Row { key, content })
 }
 
 /// Builds a row from a table's named fields. The value is a JSON object of the fields, in column order.
@@ -90,7 +134,7 @@ pub(super) fn of_table<'a>(
         value.push_str(&quote(field)?);
     }
     value.push('}');
-    Ok(Row { key: parse_key(key)?, value: Bytes::from(value) })
+    Ok(Row { key: parse_key(key)?, content: Content::Value(Bytes::from(value)) })
 }
 
 fn key_of(object: &Object<'_>, field: &str) -> Result<Key, String> {
@@ -121,24 +165,23 @@ fn parse_key(text: &str) -> Result<Key, String> {
     Key::new(text.as_bytes().to_vec()).map_err(|error| error.to_string())
 }
 
-fn value_of(object: &Object<'_>) -> Result<Bytes, String> {
+/// The value in the field `value` or `value_base64`, if there is one.
+pub(super) fn value_of(object: &Object<'_>) -> Result<Option<Bytes>, String> {
     match (object.get("value")?, object.get("value_base64")?) {
         (Some(_), Some(_)) => Err("the row has both value and value_base64".to_owned()),
-        (None, None) => {
-            Err("missing field \"value\"; to store whole objects, name the key field with --key-field"
-                .to_owned())
-        }
+        (None, None) => Ok(None),
         (Some(raw), None) if raw.get().starts_with('"') => {
             let text: String = serde_json::from_str(raw.get()).map_err(|error| error.to_string())?;
-            Ok(Bytes::from(text))
+            Ok(Some(Bytes::from(text)))
         }
-        (Some(raw), None) => Ok(Bytes::copy_from_slice(raw.get().as_bytes())),
-        (None, Some(raw)) => {
-            let text: String =
-                serde_json::from_str(raw.get()).map_err(|_| "value_base64 must be a string".to_owned())?;
-            STANDARD.decode(text).map(Bytes::from).map_err(|error| format!("value_base64: {error}"))
-        }
+        (Some(raw), None) => Ok(Some(Bytes::copy_from_slice(raw.get().as_bytes()))),
+        (None, Some(raw)) => decode_base64("value_base64", raw).map(Some),
     }
+}
+
+fn decode_base64(field: &str, raw: &RawValue) -> Result<Bytes, String> {
+    let text: String = serde_json::from_str(raw.get()).map_err(|_| format!("{field} must be a string"))?;
+    STANDARD.decode(text).map(Bytes::from).map_err(|error| format!("{field}: {error}"))
 }
 
 #[cfg(test)]
@@ -147,7 +190,7 @@ mod tests {
 
     fn pair(row: Result<Row, String>) -> (String, String) {
         let row = row.unwrap();
-        (row.key.to_string(), String::from_utf8(row.value.to_vec()).unwrap())
+        (row.key.to_string(), String::from_utf8(row.content.values()[0].to_vec()).unwrap())
     }
 
     fn expect(key: &str, value: &str) -> (String, String) {

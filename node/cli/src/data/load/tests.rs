@@ -14,7 +14,7 @@ type Rows = (Vec<(u64, Result<String, String>)>, Result<(), Failure>);
 fn rows_of(bytes: &[u8], options: &ParseOptions, encoding: Option<&'static Encoding>) -> Rows {
     let mut all = Vec::new();
     let mut sink = |Record { position, row }: Record| {
-        let row = row.map(|row| format!("{}={}", row.key, String::from_utf8_lossy(&row.value)));
+        let row = row.map(|row| format!("{}={}", row.key, String::from_utf8_lossy(row.content.values()[0])));
         all.push((position.number(), row));
         true
     };

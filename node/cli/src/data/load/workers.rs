@@ -1,32 +1,37 @@
 //! The concurrent workers that store or verify rows.
 
 use super::reader::QueuedRow;
-use super::row::Row;
+use super::row::{Content, Row};
 use super::source::Position;
 use super::tally::Tally;
 use super::verify;
+use crate::data::backup::contents::now_ms;
+use crate::data::preflight::require_current_release;
 use crate::failure::Failure;
 use crate::output;
-use anser_client::{Client, GetOptions, Key, KeyspaceName, PutOptions};
+use anser_client::{Client, Key, Keyspace};
 use indicatif::ProgressBar;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, OnceCell, mpsc, watch};
 use tokio::task::JoinSet;
 
 /// The operation applied to each row.
 pub(super) enum Task {
     /// Writes the row.
-    Store(PutOptions),
+    Store,
     /// Reads the key and compares its value with the row.
-    Verify(GetOptions),
+    Verify,
 }
 
 /// The state shared by all workers.
 pub(super) struct Import {
     pub client: Client,
-    pub keyspace: KeyspaceName,
+    /// The target, with the level, timeout and TTL of the command.
+    pub keyspace: Keyspace,
+    /// Whether the cluster supports rows with `versions`. Checked at the first such row.
+    pub supports_versions: OnceCell<Result<(), Failure>>,
     pub task: Task,
     pub tally: Mutex<Tally>,
     pub rows: tokio::sync::Mutex<mpsc::Receiver<QueuedRow>>,
@@ -95,8 +100,9 @@ impl Import {
             self.tally(|tally| tally.take(position, repeated));
             match row {
                 Ok(row) => {
-                    if !(repeated && matches!(self.task, Task::Verify(_))) {
-                        let done = self.process(&row).await.map_err(|failure| failure.at(&row.key));
+                    if !(repeated && matches!(self.task, Task::Verify)) {
+                        let done =
+                            self.process(&row).await.map_err(|failure| failure.at(output::key(&row.key)));
                         self.count(position, done);
                     }
                     self.release(&row.key);
@@ -125,16 +131,20 @@ impl Import {
     }
 
     async fn process(&self, row: &Row) -> Result<(), Failure> {
-        match &self.task {
-            Task::Store(options) => {
-                let put = self.client.put(&self.keyspace, &row.key, row.value.clone(), options.clone());
-                put.await.map(drop).map_err(Failure::from)
+        match (&self.task, &row.content) {
+            (Task::Store, Content::Value(value)) => {
+                self.keyspace.put(&row.key, value.clone()).send().await?;
             }
-            Task::Verify(options) => {
-                let found = self.client.get(&self.keyspace, &row.key, options.clone()).await;
-                verify::compare(row, &found.map_err(Failure::from)?)
+            (Task::Store, Content::Versions(versions)) => {
+                self.supports_versions.get_or_init(|| require_current_release(&self.client)).await.clone()?;
+                self.keyspace.replace(&row.key, versions).await?;
+            }
+            (Task::Verify, content) => {
+                let found = self.keyspace.entry(&row.key).send().await?;
+                verify::compare(content, &found.versions, now_ms())?;
             }
         }
+        Ok(())
     }
 
     /// Takes the next row, waiting while another row with its key is in flight. Thus the last row of a key

@@ -7,6 +7,7 @@ mod text;
 mod zstd;
 
 use super::lines::{fill, unreadable};
+use crate::data::backup_file::MAGIC;
 use crate::failure::Failure;
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use flate2::bufread::MultiGzDecoder;
@@ -123,6 +124,7 @@ fn decompress(mut source: Source) -> Result<Source, Failure> {
 /// Recognizes an unsupported binary format, and returns advice on converting it.
 fn unsupported_format(head: &[u8]) -> Option<&'static str> {
     match head {
+        _ if head == MAGIC => Some("this is a backup; use `anser restore`"),
         [b'P', b'K', 3 | 5, 4 | 6, ..] => Some(
             "this is a spreadsheet or another zip archive; save the sheet as CSV, or extract the archive",
         ),

@@ -62,7 +62,7 @@ impl<R: BufRead> Read for Limited<'_, R> {
     fn read(&mut self, out: &mut [u8]) -> IoResult<usize> {
         let read = self.source.read(out)?;
         let left = self.left.get().checked_sub(read);
-        self.left.set(left.ok_or_else(|| Error::other("an element is larger than 64 MiB"))?);
+        self.left.set(left.ok_or_else(|| Error::other("an element is larger than 128 MiB"))?);
         Ok(read)
     }
 }

@@ -44,7 +44,7 @@ pub(super) fn read(mut lines: Lines<'_>, key_field: Option<&str>, sink: Sink<'_>
 fn is_document(lines: &mut Lines<'_>, key_field: Option<&str>) -> Result<bool, Failure> {
     let Some(first) = lines.next_non_blank()? else { return Ok(false) };
     let text = first.text().unwrap_or_default();
-    if row::of_json(text, key_field).is_ok() {
+    if row::of_json(text, key_field).is_ok() && wrapped_rows(text, key_field).is_none() {
         lines.put_back([first].into_iter());
         return Ok(false);
     }
@@ -52,7 +52,7 @@ fn is_document(lines: &mut Lines<'_>, key_field: Option<&str>) -> Result<bool, F
     let is_object =
         |line: &Line| line.text().is_ok_and(|text| serde_json::from_str::<Object<'_>>(text).is_ok());
     let is_document = match (is_object(&first), &second) {
-        (true, None) => elements(text).is_some(),
+        (true, None) => wrapped_rows(text, key_field).is_some(),
         (true, Some(_)) => false,
         (false, None) => false,
         (false, Some(second)) => !is_object(second),
@@ -83,8 +83,7 @@ fn read_document(document: &str, key_field: Option<&str>, sink: Sink<'_>) -> Res
     let mut values = serde_json::Deserializer::from_str(document).into_iter::<&RawValue>();
     let first = values.next().transpose().map_err(syntax_error)?.map(RawValue::get).unwrap_or_default();
     let second = values.next().transpose().map_err(syntax_error)?;
-    let elements = if second.is_none() { elements(first) } else { None };
-    if let (Some(elements), Err(_)) = (elements, row::of_json(first, key_field)) {
+    if let Some(elements) = second.is_none().then(|| wrapped_rows(first, key_field)).flatten() {
         return each(elements.into_iter().map(|element| Ok(element.get())), key_field, sink);
     }
     let rest = second.into_iter().map(Ok).chain(values).map(|value| value.map(RawValue::get));
@@ -105,9 +104,23 @@ fn each<'a>(
     Ok(())
 }
 
-/// The elements of an object's array, if it has exactly one.
-fn elements(text: &str) -> Option<Vec<&RawValue>> {
+/// The elements of an object's only array, if the object is a wrapper of rows and not itself a row.
+fn wrapped_rows<'a>(text: &'a str, key_field: Option<&str>) -> Option<Vec<&'a RawValue>> {
     let object: Object<'_> = serde_json::from_str(text).ok()?;
+    let is_row = row::of_json(text, key_field).is_ok();
+    if is_row && (key_field.is_some() || object.has("key")) {
+        return None;
+    }
+    let elements = only_array(&object)?;
+    let has_key = |element: &&RawValue| {
+        serde_json::from_str::<Object<'_>>(element.get()).is_ok_and(|element| element.has("key"))
+    };
+    // An object that could be either is a wrapper, as it was before rows had `key_base64` and `versions`.
+    let is_exported = key_field.is_none() && (is_row || (object.has("key") && object.has("versions")));
+    (!is_exported || elements.iter().all(has_key)).then_some(elements)
+}
+
+fn only_array<'a>(object: &Object<'a>) -> Option<Vec<&'a RawValue>> {
     let mut arrays = object.values().filter_map(|value| serde_json::from_str(value.get()).ok());
     match (arrays.next(), arrays.next()) {
         (Some(elements), None) => Some(elements),

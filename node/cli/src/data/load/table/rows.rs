@@ -61,7 +61,7 @@ impl Rows<'_> {
                 break;
             }
             if bytes > LINE_BYTES_MAX {
-                return Err(unclosed_quote(opened_on_line, "no closing quote in the next 64 MiB"));
+                return Err(unclosed_quote(opened_on_line, "no closing quote in the next 128 MiB"));
             }
             line = match self.lines.next()? {
                 Some(next) => next,

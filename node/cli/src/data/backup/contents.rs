@@ -1,0 +1,108 @@
+//! The description of a backup that `backup` and `backup --verify` print, and the check that produces it.
+
+use crate::data::backup_file::{BadBackup, Header, Part, Reader, Summary};
+use crate::data::full_scan::Omissions;
+use crate::failure::Failure;
+use crate::output::progress;
+use indicatif::{HumanBytes, HumanDuration};
+use serde_json::{Value, json};
+use std::fs::File;
+use std::io::{self, IsTerminal, Read};
+use std::os::fd::AsFd;
+use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// The contents of a complete backup.
+pub struct Contents {
+    pub header: Header,
+    /// The number of keys of each keyspace in the header.
+    pub keys: Vec<u64>,
+    pub summary: Summary,
+    /// The size of the file.
+    pub bytes: u64,
+}
+
+/// Opens a backup for reading; `-` is stdin.
+pub fn open(path: &Path) -> Result<File, Failure> {
+    let file = match path == Path::new("-") {
+        true => io::stdin().as_fd().try_clone_to_owned().map(File::from),
+        false => File::open(path),
+    };
+    let file = file.map_err(BadBackup::Unreadable)?;
+    if file.is_terminal() {
+        return Err(Failure::usage("a backup is binary; name a file, or redirect stdin"));
+    }
+    Ok(file)
+}
+
+/// The local time, as Unix time in milliseconds.
+pub fn now_ms() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}
+
+impl Contents {
+    /// Reads a whole backup, and checks every checksum and record.
+    pub fn verify(file: &File) -> Result<Contents, Failure> {
+        let length = file.metadata().ok().filter(|kind| kind.is_file()).map(|kind| kind.len());
+        let bar = progress::bar("verifying", length, true);
+        let contents = Contents::read(bar.wrap_read(file));
+        let bytes = bar.position();
+        bar.finish_and_clear();
+        Ok(Contents { bytes, ..contents? })
+    }
+
+    fn read(source: impl Read) -> Result<Contents, BadBackup> {
+        let mut reader = Reader::open(source)?;
+        let mut keys = vec![0; reader.header().keyspaces.len()];
+        while let Some(entry) = reader.next()? {
+            keys.get_mut(entry.keyspace).into_iter().for_each(|keys| *keys += 1);
+        }
+        let summary = reader.summary().cloned().unwrap_or_default();
+        Ok(Contents { header: reader.header().clone(), keys, summary, bytes: 0 })
+    }
+
+    /// The replicas and hints that the backup could not include.
+    pub(in crate::data) fn omissions(summary: &Summary) -> Omissions {
+        let unread_nodes = summary.unread_nodes.iter().cloned().collect();
+        Omissions { unread_nodes, undelivered_hints: summary.undelivered_hints }
+    }
+
+    /// The output of `--json`.
+    pub(super) fn json(&self, took: Duration) -> Value {
+        let keyspaces = self.header.keyspaces.iter().zip(&self.keys);
+        let keyspaces =
+            keyspaces.map(|(keyspace, keys)| json!({ "name": keyspace.name.as_str(), "keys": keys }));
+        json!({
+            "cluster": self.header.cluster_name,
+            "cluster_id": self.header.cluster_id,
+            "started_at_ms": self.header.started_at_ms,
+            "part": self.header.part.to_string(),
+            "keyspaces": keyspaces.collect::<Vec<_>>(),
+            "keys": self.summary.keys,
+            "bytes": self.bytes,
+            "unread_nodes": self.summary.unread_nodes,
+            "undelivered_hints": self.summary.undelivered_hints,
+            "seconds": took.as_secs_f64(),
+        })
+    }
+
+    /// The number of keys, the part and the size.
+    pub(super) fn totals(&self) -> String {
+        let part = self.header.part;
+        let part = if part == Part::ALL { String::new() } else { format!("part {part}, ") };
+        format!("{} keys ({part}{})", self.summary.keys, HumanBytes(self.bytes))
+    }
+
+    /// The cluster and the age of the backup.
+    pub(super) fn origin(&self) -> String {
+        let age = HumanDuration(Duration::from_millis(now_ms().saturating_sub(self.header.started_at_ms)));
+        format!("cluster {}, {age} ago", self.header.cluster_name.escape_debug())
+    }
+
+    /// One indented line per keyspace, each preceded by a line break.
+    pub(super) fn keyspace_lines(&self) -> String {
+        let keyspaces = self.header.keyspaces.iter().zip(&self.keys);
+        keyspaces.map(|(keyspace, keys)| format!("\n  {}: {keys} keys", keyspace.name)).collect()
+    }
+}

@@ -1,0 +1,105 @@
+//! Where a backup is written.
+//!
+//! Invariant: a regular file is replaced only by a complete and durable backup. Until then the data goes to
+//! `FILE.RANDOM.partial`, which is removed after any failure except SIGKILL or a crash of the machine.
+
+use crate::data::sink::{self, write_failure};
+use crate::failure::Failure;
+use std::fs::{self, File};
+use std::io::{ErrorKind, IsTerminal};
+use std::path::{Path, PathBuf};
+use tempfile::TempPath;
+
+/// The destination of a backup that is being written.
+pub(super) enum Destination {
+    /// Stdout, a pipe or a device, which is written directly.
+    Stream,
+    /// A temporary file that will be renamed to `path`.
+    File { partial: TempPath, path: PathBuf },
+}
+
+impl Destination {
+    /// Opens the destination; `-` is stdout. A new file is readable only by its owner.
+    pub fn open(path: &Path) -> Result<(Destination, File), Failure> {
+        let stream = if path == Path::new("-") {
+            sink::stdout()?
+        } else {
+            match fs::metadata(path) {
+                Ok(kind) if kind.is_dir() => return Err(Failure::usage("this is a directory; name a file")),
+                // The target of a symbolic link is replaced, not the link.
+                Ok(kind) if kind.is_file() => return beside(fs::canonicalize(path).map_err(Failure::usage)?),
+                Ok(_) => File::options().write(true).open(path).map_err(|error| write_failure(&error))?,
+                Err(error) if error.kind() == ErrorKind::NotFound => return beside(path.to_owned()),
+                Err(error) => return Err(write_failure(&error)),
+            }
+        };
+        if stream.is_terminal() {
+            return Err(Failure::usage("a backup is binary; name a file, or redirect stdout"));
+        }
+        Ok((Destination::Stream, stream))
+    }
+
+    /// Gives the complete, synced backup its name.
+    pub fn commit(self) -> Result<(), Failure> {
+        let Destination::File { partial, path } = self else { return Ok(()) };
+        partial.persist(&path).map_err(|failed| write_failure(&failed.error))?;
+        File::open(directory_of(&path)).and_then(|directory| directory.sync_all()).map_err(|error| {
+            Failure::usage(format!("the backup is complete, but its directory cannot be synced: {error}"))
+        })
+    }
+}
+
+/// Creates the temporary file in the directory of `path`, since a rename cannot cross file systems.
+fn beside(path: PathBuf) -> Result<(Destination, File), Failure> {
+    let name = path.file_name().filter(|_| !path.as_os_str().as_encoded_bytes().ends_with(b"/"));
+    let mut prefix = name.ok_or_else(|| Failure::usage("this is a directory; name a file"))?.to_owned();
+    prefix.push(".");
+    let directory = directory_of(&path);
+    let created = tempfile::Builder::new().prefix(&prefix).suffix(".partial").tempfile_in(directory);
+    let (file, partial) = created
+        .map_err(|error| {
+            Failure::usage(format!("cannot create a file in {}: {}", directory.display(), error.kind()))
+        })?
+        .into_parts();
+    Ok((Destination::File { partial, path }, file))
+}
+
+fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Write;
+
+    #[test]
+    fn previous_file_is_replaced_only_by_a_commit() {
+        let directory = tempfile::tempdir().unwrap();
+        let (path, link) = (directory.path().join("nightly"), directory.path().join("latest"));
+        fs::write(&path, "old").unwrap();
+        std::os::unix::fs::symlink(&path, &link).unwrap();
+        let written = || {
+            let (destination, mut file) = Destination::open(&link).unwrap();
+            file.write_all(b"new").unwrap();
+            destination
+        };
+        let state = || (fs::read_to_string(&path).unwrap(), fs::read_dir(directory.path()).unwrap().count());
+        drop(written());
+        assert_eq!(state(), ("old".to_owned(), 2));
+        written().commit().unwrap();
+        assert_eq!(state(), ("new".to_owned(), 2));
+        assert!(link.is_symlink());
+    }
+
+    #[test]
+    fn directories_are_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        for (path, expected) in
+            [("", "is a directory"), ("new/", "is a directory"), ("new/file", "cannot create")]
+        {
+            let failure = Destination::open(&directory.path().join(path)).err().unwrap();
+            assert!(failure.line.contains(expected), "{path}: {failure}");
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! `anser backup`: streams keyspace definitions and keys into one file while the cluster serves, or verifies
+//! such a file.
+//!
+//! A backup is consistent per key, and is no snapshot across keys.
+
+pub(super) mod contents;
+mod destination;
+
+use super::backup_file::{Definition, Encoder, Header, Summary};
+use super::full_scan::{FullScan, FullScanArgs};
+use super::interruption::interruptible;
+use super::preflight::no_keyspace;
+use super::sink::Sink;
+use crate::cluster::explain;
+use crate::failure::Failure;
+use crate::{ClientArgs, output, parse};
+use anser_client::{Client, KeyspaceName};
+use contents::Contents;
+use destination::Destination;
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+/// Arguments of `anser backup`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  anser backup nightly.anser
+  anser backup users.anser --keyspace users sessions
+  anser backup - | ssh vault 'cat > nightly.anser'
+  anser backup part1.anser --part 1/2
+  anser backup --verify nightly.anser
+
+The cluster keeps serving. The backup holds every write that was acknowledged before it started and
+reached one of the replicas read, or a newer version of that key. It is no snapshot across keys.
+Nodes that could not be read and undelivered hints are reported, and recorded in the file.
+
+An existing FILE is replaced only by a complete backup. The file is compressed, but not encrypted.")]
+pub struct BackupArgs {
+    /// File to write, or - for stdout; with --verify, file to read, or - for stdin
+    #[arg(value_parser = parse::path())]
+    file: PathBuf,
+    /// Keyspaces to back up [default: all]
+    #[arg(long, value_name = "NAME", value_parser = parse::keyspace, value_delimiter = ',')]
+    keyspace: Vec<KeyspaceName>,
+    // The further names in `--keyspace A B`. An option with several values would consume a FILE after it.
+    #[arg(hide = true, value_name = "NAME", value_parser = parse::keyspace, requires = "keyspace")]
+    more_keyspaces: Vec<KeyspaceName>,
+    /// Instead of writing, check that FILE is complete and intact; needs no cluster
+    #[arg(long, conflicts_with_all = ["keyspace", "part", "consistency", "hint_wait"])]
+    verify: bool,
+    #[command(flatten)]
+    scan: FullScanArgs,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+impl BackupArgs {
+    pub async fn run(self) -> Result<(), Failure> {
+        let started = Instant::now();
+        let contents = match self.verify {
+            true => contents::open(&self.file).and_then(|file| Contents::verify(&file)),
+            false => self.back_up().await,
+        };
+        let contents =
+            contents.map_err(|failure| failure.at(format_args!("backup {}", self.file.display())))?;
+        Contents::omissions(&contents.summary).warn();
+        let (took, totals, keyspaces) = (started.elapsed(), contents.totals(), contents.keyspace_lines());
+        let report = match (self.client.json, self.verify) {
+            (true, _) => contents.json(took).to_string(),
+            (false, true) => format!("intact: {totals} from {}{keyspaces}", contents.origin()),
+            (false, false) => format!("backed up {totals} in {:.2} s{keyspaces}", took.as_secs_f64()),
+        };
+        if !self.verify && [Path::new("-"), Path::new("/dev/stdout")].contains(&self.file.as_path()) {
+            output::note(&report);
+            return Ok(());
+        }
+        output::line(&report)
+    }
+
+    async fn back_up(&self) -> Result<Contents, Failure> {
+        let (destination, file) = Destination::open(&self.file)?;
+        let write = async |client: &Client| self.write(client, Sink::start(file)).await;
+        match (interruptible(self.client.run(write)).await, destination) {
+            (Ok(contents), destination) => destination.commit().map(|()| contents),
+            (Err(failure), Destination::Stream) => Err(failure.and("the backup is incomplete")),
+            (Err(failure), Destination::File { .. }) => Err(failure.and("no file was created or changed")),
+        }
+    }
+
+    async fn write(&self, client: &Client, mut sink: Sink) -> Result<Contents, Failure> {
+        let header = self.header(client).await?;
+        let names: Vec<KeyspaceName> =
+            header.keyspaces.iter().map(|keyspace| keyspace.name.clone()).collect();
+        let (mut encoder, first) = Encoder::start(header.clone());
+        sink.write(first).await?;
+        let mut scan = FullScan::prepare(client, &self.scan, &names).await;
+        let mut keys = Vec::new();
+        for (index, name) in names.iter().enumerate() {
+            let before = encoder.keys();
+            encoder.keyspace(index);
+            scan.read(name, async |key, versions| sink.write(encoder.key(key, versions)).await).await?;
+            keys.push(encoder.keys() - before);
+        }
+        let summary = Summary {
+            keys: encoder.keys(),
+            unread_nodes: scan.omissions.unread_nodes.into_iter().collect(),
+            undelivered_hints: scan.omissions.undelivered_hints,
+        };
+        sink.write(encoder.finish(summary.clone())).await?;
+        Ok(Contents { header, keys, summary, bytes: sink.finish().await? })
+    }
+
+    /// Describes the cluster and the selected keyspaces.
+    async fn header(&self, client: &Client) -> Result<Header, Failure> {
+        let mut keyspaces = explain(client, client.keyspaces().await).await?;
+        let selected: Vec<&KeyspaceName> = self.keyspace.iter().chain(&self.more_keyspaces).collect();
+        if let Some(name) = selected.iter().find(|name| keyspaces.iter().all(|known| known.name != ***name)) {
+            return Err(no_keyspace(name));
+        }
+        keyspaces.retain(|keyspace| selected.is_empty() || selected.contains(&&keyspace.name));
+        let cluster = client.cluster().await?;
+        Ok(Header {
+            started_at_ms: contents::now_ms(),
+            cluster_name: cluster.name,
+            cluster_id: cluster.id,
+            part: self.scan.part,
+            keyspaces: keyspaces.iter().map(Definition::from).collect(),
+        })
+    }
+}

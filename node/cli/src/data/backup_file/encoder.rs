@@ -1,0 +1,72 @@
+//! Turns keys into the bytes of a backup file. Performs no I/O.
+
+use super::blocks::{BLOCK_BYTES, BlockEncoder};
+use super::records::{Header, Record, Summary};
+use anser_client::{Key, StoredValue};
+use std::mem;
+
+/// Encodes one backup. Its methods return the next bytes of the file, which are often none.
+#[derive(Debug, Default)]
+pub struct Encoder {
+    blocks: BlockEncoder,
+    /// The records of the open block.
+    content: Vec<u8>,
+    keys: u64,
+}
+
+impl Encoder {
+    /// Starts a file. The header has a block of its own, so that a reader of a pipe can start immediately.
+    pub fn start(header: Header) -> (Encoder, Vec<u8>) {
+        let mut encoder = Encoder::default();
+        encoder.append(&Record::Header(header));
+        let bytes = encoder.close_block();
+        (encoder, bytes)
+    }
+
+    /// Selects the keyspace of the following keys, by its index in the header.
+    pub fn keyspace(&mut self, index: usize) {
+        self.append(&Record::Keyspace(index));
+    }
+
+    /// Adds a key with its versions, oldest first.
+    #[must_use]
+    pub fn key(&mut self, key: Key, versions: impl IntoIterator<Item = StoredValue>) -> Vec<u8> {
+        let (mut key, mut bytes) = (Some(key), Vec::new());
+        for StoredValue { value, expires_at_ms, .. } in versions {
+            self.keys += u64::from(key.is_some());
+            self.append(&match key.take() {
+                Some(key) => Record::Key { key, value, expires_at_ms },
+                None => Record::Sibling { value, expires_at_ms },
+            });
+            if self.content.len() >= BLOCK_BYTES {
+                bytes.append(&mut self.close_block());
+            }
+        }
+        bytes
+    }
+
+    /// The number of keys added so far.
+    pub fn keys(&self) -> u64 {
+        self.keys
+    }
+
+    /// Completes the file.
+    #[must_use]
+    pub fn finish(mut self, summary: Summary) -> Vec<u8> {
+        self.append(&Record::End(summary));
+        self.close_block()
+    }
+
+    fn append(&mut self, record: &Record) {
+        match postcard::to_extend(record, mem::take(&mut self.content)) {
+            Ok(content) => self.content = content,
+            Err(error) => unreachable!("postcard encodes every record into a vector: {error}"),
+        }
+    }
+
+    fn close_block(&mut self) -> Vec<u8> {
+        let bytes = self.blocks.encode(&self.content);
+        self.content.clear();
+        bytes
+    }
+}

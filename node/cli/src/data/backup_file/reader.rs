@@ -1,0 +1,148 @@
+//! Reads the keys of a backup file in order, and checks its structure.
+//!
+//! Memory is bounded by one block and one key.
+
+use super::blocks::{BadBackup, BlockReader};
+use super::records::{Header, Record, Summary};
+use anser_client::{Key, StoredValue};
+use anser_proto::frame::MERGED_FRAME_BYTES_MAX;
+use std::io::Read;
+
+/// Maximum number of versions of a key: 64 from each of 1,024 nodes that minted in isolation.
+const VERSIONS_MAX: usize = 65_536;
+
+/// A key with all its versions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    /// The index of its keyspace in the header.
+    pub keyspace: usize,
+    pub key: Key,
+    /// Oldest first; never empty.
+    pub versions: Vec<StoredValue>,
+}
+
+impl Entry {
+    /// The size of the key and its values.
+    pub fn bytes(&self) -> usize {
+        self.key.as_bytes().len() + self.versions.iter().map(|version| version.value.len()).sum::<usize>()
+    }
+}
+
+/// A backup file that is being read.
+pub struct Reader<R> {
+    records: Records<R>,
+    header: Header,
+    keyspace: Option<usize>,
+    /// The latest key. It is complete once a record other than a sibling follows.
+    open: Option<Entry>,
+    open_bytes: usize,
+    keys: u64,
+    summary: Option<Summary>,
+}
+
+impl<R: Read> Reader<R> {
+    /// Reads the signature and the header.
+    pub fn open(source: R) -> Result<Reader<R>, BadBackup> {
+        let mut records = Records { blocks: BlockReader::open(source)?, content: Vec::new(), position: 0 };
+        let header = match records.next()? {
+            Record::Header(header) if header.part.is_valid() => header,
+            Record::Header(_)
+            | Record::Keyspace(_)
+            | Record::Key { .. }
+            | Record::Sibling { .. }
+            | Record::End(_) => return Err(records.blocks.corrupt("it has no valid header")),
+        };
+        Ok(Reader { records, header, keyspace: None, open: None, open_bytes: 0, keys: 0, summary: None })
+    }
+
+    pub fn header(&self) -> &Header {
+        &self.header
+    }
+
+    /// The summary, once the whole file has been checked.
+    pub fn summary(&self) -> Option<&Summary> {
+        self.summary.as_ref()
+    }
+
+    /// The next key. `None` means that the file is complete and intact.
+    pub fn next(&mut self) -> Result<Option<Entry>, BadBackup> {
+        while self.summary.is_none() {
+            let complete = match self.records.next()? {
+                Record::Header(_) => return Err(self.corrupt("it has a second header")),
+                Record::Keyspace(index) if index < self.header.keyspaces.len() => {
+                    self.keyspace = Some(index);
+                    self.open.take()
+                }
+                Record::Keyspace(_) => return Err(self.corrupt("a keyspace is not in the header")),
+                Record::Key { key, value, expires_at_ms } => {
+                    let keyspace = self.keyspace.ok_or_else(|| self.corrupt("a key has no keyspace"))?;
+                    (self.keys, self.open_bytes) = (self.keys + 1, value.len());
+                    let versions = vec![StoredValue::new(value, expires_at_ms)];
+                    self.open.replace(Entry { keyspace, key, versions })
+                }
+                Record::Sibling { value, expires_at_ms } => {
+                    self.add_sibling(StoredValue::new(value, expires_at_ms))?;
+                    None
+                }
+                Record::End(summary) => {
+                    if summary.keys != self.keys {
+                        return Err(self.corrupt("the number of keys differs from its summary"));
+                    }
+                    self.records.end()?;
+                    self.summary = Some(summary);
+                    self.open.take()
+                }
+            };
+            if complete.is_some() {
+                return Ok(complete);
+            }
+        }
+        Ok(None)
+    }
+
+    fn add_sibling(&mut self, version: StoredValue) -> Result<(), BadBackup> {
+        self.open_bytes += version.value.len();
+        match &mut self.open {
+            None => Err(self.corrupt("a sibling has no key")),
+            Some(entry)
+                if entry.versions.len() < VERSIONS_MAX && self.open_bytes <= MERGED_FRAME_BYTES_MAX =>
+            {
+                entry.versions.push(version);
+                Ok(())
+            }
+            Some(_) => Err(self.corrupt("a key is larger than any cluster can hold")),
+        }
+    }
+
+    fn corrupt(&self, reason: &'static str) -> BadBackup {
+        self.records.blocks.corrupt(reason)
+    }
+}
+
+/// The records of a sequence of blocks.
+struct Records<R> {
+    blocks: BlockReader<R>,
+    content: Vec<u8>,
+    position: usize,
+}
+
+impl<R: Read> Records<R> {
+    fn next(&mut self) -> Result<Record, BadBackup> {
+        if self.position == self.content.len() {
+            (self.content, self.position) = (self.blocks.next()?, 0);
+        }
+        let unread = self.content.get(self.position..).unwrap_or_default();
+        // The checksum is correct, so a newer release wrote the record.
+        let (record, rest) = postcard::take_from_bytes(unread)
+            .map_err(|_| BadBackup::UnknownRecord(self.blocks.block_offset))?;
+        self.position = self.content.len() - rest.len();
+        Ok(record)
+    }
+
+    fn end(&mut self) -> Result<(), BadBackup> {
+        if self.position < self.content.len() {
+            return Err(self.blocks.corrupt("data follows its end"));
+        }
+        self.blocks.end()
+    }
+}

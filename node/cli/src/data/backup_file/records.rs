@@ -1,0 +1,143 @@
+//! The upper layer of a backup file: its records, encoded with postcard. No record spans blocks.
+//!
+//! postcard is positional, so fields never change. New content, such as a typed value or a new keyspace
+//! property, is an appended variant of [`Record`], which older releases refuse instead of dropping it.
+
+use anser_client::keyspaces::{Keyspace, Properties};
+use anser_client::{Key, KeyspaceName};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::str::FromStr;
+
+/// One record of a backup.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Record {
+    /// The first record.
+    Header(Header),
+    /// The following keys belong to the keyspace with this index in the header.
+    Keyspace(usize),
+    /// A key and its oldest version.
+    Key { key: Key, value: Bytes, expires_at_ms: Option<u64> },
+    /// Another version of the preceding key.
+    Sibling { value: Bytes, expires_at_ms: Option<u64> },
+    /// The last record.
+    End(Summary),
+}
+
+/// The origin and scope of a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Header {
+    /// When the backup started, as Unix time in milliseconds.
+    pub started_at_ms: u64,
+    pub cluster_name: String,
+    /// The cluster's ID, in hexadecimal.
+    pub cluster_id: String,
+    pub part: Part,
+    pub keyspaces: Vec<Definition>,
+}
+
+/// A keyspace's name and properties.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Definition {
+    pub name: KeyspaceName,
+    /// Every property is set. The protocol's released `CreateKeyspace` fixes this encoding.
+    pub properties: Properties,
+}
+
+/// The outcome of a backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Summary {
+    /// The number of keys in the file.
+    pub keys: u64,
+    /// The nodes with replicas that were not read.
+    pub unread_nodes: Vec<String>,
+    /// The hints that no live replica had fetched when the backup stopped waiting.
+    pub undelivered_hints: u64,
+}
+
+/// One of `count` equal shares of the hash space, numbered from 1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Part {
+    pub number: u16,
+    pub count: u16,
+}
+
+impl Part {
+    /// All keys.
+    pub const ALL: Part = Part { number: 1, count: 1 };
+
+    pub(super) fn is_valid(self) -> bool {
+        (1..=self.count).contains(&self.number)
+    }
+}
+
+impl FromStr for Part {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Part, &'static str> {
+        let parse = |(number, count): (&str, &str)| {
+            Some(Part { number: number.parse().ok()?, count: count.parse().ok()? })
+        };
+        let part = text.split_once('/').and_then(parse).filter(|part| part.is_valid());
+        part.ok_or("expected I/N with I from 1 to N and N up to 65535, such as 2/4")
+    }
+}
+
+impl fmt::Display for Part {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.number, self.count)
+    }
+}
+
+impl Definition {
+    /// A keyspace with this name and these properties.
+    pub fn keyspace(&self) -> Keyspace {
+        let (properties, first) = (self.properties.clone(), Keyspace::first());
+        Keyspace {
+            name: self.name.clone(),
+            replicas: properties.replicas.unwrap_or(first.replicas),
+            read: properties.read.unwrap_or(first.read),
+            write: properties.write.unwrap_or(first.write),
+            quorum: properties.quorum.unwrap_or(first.quorum),
+            conflicts: properties.conflicts.unwrap_or(first.conflicts),
+            durability: properties.durability.unwrap_or(first.durability),
+            blind: properties.blind.unwrap_or(first.blind),
+            ttl_ms: properties.ttl_ms.filter(|ms| *ms > 0),
+            compression: properties.compression.unwrap_or(first.compression),
+            ..first
+        }
+    }
+}
+
+impl From<&Keyspace> for Definition {
+    fn from(keyspace: &Keyspace) -> Definition {
+        // Without `..`, so that a new property cannot be left out of backups by accident.
+        let Keyspace {
+            id: _,
+            since: _,
+            name,
+            replicas,
+            read,
+            write,
+            quorum,
+            conflicts,
+            durability,
+            blind,
+            ttl_ms,
+            compression,
+        } = keyspace.clone();
+        let properties = Properties {
+            replicas: Some(replicas),
+            read: Some(read),
+            write: Some(write),
+            quorum: Some(quorum),
+            conflicts: Some(conflicts),
+            durability: Some(durability),
+            blind: Some(blind),
+            ttl_ms: Some(ttl_ms.unwrap_or(0)),
+            compression: Some(compression),
+        };
+        Definition { name, properties }
+    }
+}

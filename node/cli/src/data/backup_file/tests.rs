@@ -1,0 +1,190 @@
+//! Tests of the backup format: golden bytes, round trips, and every way to truncate or corrupt a file.
+
+use super::blocks::{BLOCK_BYTES, BlockEncoder, BlockReader};
+use super::fuzzing::{Content, decode, encode, read_backup};
+use super::records::Record;
+use super::*;
+use anser_client::keyspaces::{Blind, DcName, Keyspace, Replicas};
+use anser_client::{Key, KeyspaceName, StoredValue};
+use anser_model::key::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use bytes::Bytes;
+
+/// A backup of [`sample`] in format 1. Every release must read it.
+const GOLDEN: &str = include_str!("golden.txt");
+
+fn header() -> Header {
+    let carts = Keyspace {
+        name: KeyspaceName::new("carts").unwrap(),
+        replicas: Replicas::Table(vec![(DcName::new("eu").unwrap(), 2)]),
+        blind: Blind::Reject,
+        ttl_ms: Some(60_000),
+        ..Keyspace::first()
+    };
+    Header {
+        started_at_ms: 1_700_000_000_000,
+        cluster_name: "prod".to_owned(),
+        cluster_id: "0f".to_owned(),
+        part: Part { number: 2, count: 3 },
+        keyspaces: vec![Definition::from(&Keyspace::first()), Definition::from(&carts)],
+    }
+}
+
+fn entry(keyspace: usize, key: &[u8], versions: &[(&[u8], Option<u64>)]) -> Entry {
+    let version = |(value, expires): &(&[u8], _)| StoredValue::new(Bytes::copy_from_slice(value), *expires);
+    Entry { keyspace, key: Key::new(key.to_vec()).unwrap(), versions: versions.iter().map(version).collect() }
+}
+
+fn content(entries: Vec<Entry>) -> Content {
+    let keys = entries.len() as u64;
+    (header(), entries, Summary { keys, unread_nodes: vec!["n3".to_owned()], undelivered_hints: 4 })
+}
+
+fn sample() -> Content {
+    content(vec![
+        entry(0, b"greeting", &[(b"hello", None)]),
+        entry(0, b"\xff\0", &[(b"", Some(1_800_000_000_000))]),
+        entry(1, b"ada", &[(b"bread", None), (b"\x89PNG", Some(5))]),
+    ])
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn from_hex(text: &str) -> Vec<u8> {
+    let text: String = text.split_whitespace().collect();
+    (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16).unwrap()).collect()
+}
+
+/// The error for a file with one block of these records.
+fn refusal(records: &[Record]) -> String {
+    let content: Vec<u8> = records.iter().flat_map(|record| postcard::to_allocvec(record).unwrap()).collect();
+    decode(&BlockEncoder::default().encode(&content)).unwrap_err().to_string()
+}
+
+#[test]
+fn sample_encodes_to_its_golden_bytes_and_back() {
+    // The compressor's output may change between its versions, so blocks are compared after decompression.
+    let blocks = |file: &[u8]| {
+        let mut reader = BlockReader::open(file).unwrap();
+        std::iter::from_fn(|| reader.next().ok().map(|block| hex(&block))).collect::<Vec<_>>()
+    };
+    assert_eq!(blocks(&encode(&sample())), blocks(&from_hex(GOLDEN)));
+    assert_eq!(decode(&from_hex(GOLDEN)).unwrap(), sample());
+}
+
+#[test]
+fn fuzzing_seeds_are_valid_backups() {
+    let seeds = include_str!("../../../../../tests/fuzz/seeds.txt");
+    let seeds: Vec<&str> = seeds.lines().filter_map(|line| line.strip_prefix("backup ")).collect();
+    assert!(!seeds.is_empty() && seeds.iter().all(|seed| read_backup(&from_hex(seed))));
+}
+
+#[test]
+fn largest_incompressible_values_survive_after_a_nearly_full_block() {
+    let mut noise = vec![0; VALUE_BYTES_MAX];
+    fastrand::Rng::with_seed(1).fill(&mut noise);
+    let content = content(vec![
+        entry(0, b"a", &[(&noise[..BLOCK_BYTES - 16], None)]),
+        entry(0, &noise[..KEY_BYTES_MAX], &[(&noise, Some(u64::MAX)), (&noise, None)]),
+    ]);
+    assert!(decode(&encode(&content)).unwrap() == content);
+}
+
+#[test]
+fn repetitive_values_are_compressed() {
+    let entries = (0..2_000_u32).map(|n| entry(0, &n.to_le_bytes(), &[(&[b'x'; 200], None)]));
+    assert!(encode(&content(entries.collect())).len() < 2_000 * 20);
+}
+
+#[test]
+fn every_truncation_is_reported_as_one() {
+    let file = encode(&sample());
+    assert!(matches!(decode(&[]), Err(BadBackup::Empty)));
+    for length in 1..file.len() {
+        let error = decode(&file[..length]).unwrap_err();
+        assert!(matches!(error, BadBackup::Truncated(at) if at == length as u64), "{length}: {error}");
+    }
+}
+
+#[test]
+fn every_flipped_bit_is_detected() {
+    let file = encode(&sample());
+    for bit in 0..file.len() * 8 {
+        let mut changed = file.clone();
+        changed[bit / 8] ^= 1 << (bit % 8);
+        match (bit / 8, decode(&changed).unwrap_err()) {
+            (0..8, BadBackup::Foreign(_)) | (8, BadBackup::Version(_)) | (9.., BadBackup::Corrupt { .. }) => {
+            }
+            (at, error) => panic!("byte {at}: {error}"),
+        }
+    }
+}
+
+#[test]
+fn intact_blocks_in_the_wrong_place_are_detected() {
+    let blocks = |started_at_ms| {
+        let (mut encoder, first) = Encoder::start(Header { started_at_ms, ..header() });
+        encoder.keyspace(0);
+        let [a, b] = [b"a", b"b"].map(|key| entry(0, key, &[(&vec![7; BLOCK_BYTES], None)]));
+        let [a, b] = [a, b].map(|entry| encoder.key(entry.key, entry.versions));
+        [first, a, b, encoder.finish(Summary { keys: 2, ..Summary::default() })]
+    };
+    let ([first, a, b, end], [_, _, foreign, _]) = (blocks(1), blocks(2));
+    let read = |order: &[&Vec<u8>]| decode(&order.iter().copied().flatten().copied().collect::<Vec<u8>>());
+    assert!(read(&[&first, &a, &b, &end]).is_ok());
+    for order in [
+        &[&first, &b, &a, &end][..],
+        &[&first, &a, &end],
+        &[&first, &a, &foreign, &end],
+        &[&first, &a, &b, &end, &end],
+    ] {
+        assert!(matches!(read(order), Err(BadBackup::Corrupt { .. })));
+    }
+}
+
+#[test]
+fn key_is_withheld_while_a_sibling_may_follow() {
+    let large = vec![7; BLOCK_BYTES];
+    let file = encode(&content(vec![entry(0, b"a", &[(&large, None), (b"second", None)])]));
+    let mut reader = Reader::open(&file[..file.len() - 1]).unwrap();
+    assert!(matches!(reader.next(), Err(BadBackup::Truncated(_))));
+}
+
+#[test]
+fn records_out_of_order_are_refused() {
+    let key = || Record::Key { key: Key::new("k").unwrap(), value: Bytes::new(), expires_at_ms: None };
+    let sibling = || Record::Sibling { value: Bytes::new(), expires_at_ms: None };
+    let (start, end) = (|| Record::Header(header()), || Record::End(Summary::default()));
+    let endless = [start(), Record::Keyspace(0), key()].into_iter().chain((0..65_536).map(|_| sibling()));
+    for (records, expected) in [
+        (vec![key()], "no valid header"),
+        (vec![Record::Header(Header { part: Part { number: 2, count: 1 }, ..header() })], "no valid header"),
+        (vec![start(), start()], "second header"),
+        (vec![start(), key()], "no keyspace"),
+        (vec![start(), Record::Keyspace(2)], "not in the header"),
+        (vec![start(), Record::Keyspace(0), key(), Record::Keyspace(1), sibling()], "no key"),
+        (vec![start(), Record::Keyspace(0), key(), end()], "number of keys"),
+        (vec![start(), end(), end()], "follows its end"),
+        (endless.collect(), "larger than"),
+    ] {
+        let refusal = refusal(&records);
+        assert!(refusal.contains(expected), "{expected}: {refusal}");
+    }
+}
+
+#[test]
+fn record_of_a_later_release_is_refused_not_skipped() {
+    let mut content = postcard::to_allocvec(&Record::Header(header())).unwrap();
+    content.push(5);
+    let error = decode(&BlockEncoder::default().encode(&content)).unwrap_err();
+    assert!(error.to_string().contains("use a newer anser"), "{error}");
+}
+
+#[test]
+fn part_is_numbered_from_one() {
+    assert_eq!("2/4".parse(), Ok(Part { number: 2, count: 4 }));
+    for text in ["0/4", "5/4", "1/0", "1", "a/b", "1/65536"] {
+        assert!(text.parse::<Part>().is_err(), "{text}");
+    }
+}

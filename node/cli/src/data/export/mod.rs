@@ -1,0 +1,76 @@
+//! `anser export`: prints a keyspace as JSON lines, which `anser load` reads back without loss.
+
+pub(super) mod row;
+
+use super::full_scan::{FullScan, FullScanArgs};
+use super::preflight::no_keyspace;
+use super::sink::{self, Sink};
+use crate::cluster::explain;
+use crate::failure::Failure;
+use crate::{ClientArgs, output, parse};
+use anser_client::keyspaces::Blind;
+use anser_client::{Client, KeyspaceName};
+use std::time::Instant;
+use std::{mem, slice};
+
+/// Lines are written once they add up to this size.
+const CHUNK_BYTES: usize = 64 * 1024;
+
+/// Arguments of `anser export`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  anser export users > users.jsonl
+  anser export users | gzip > users.jsonl.gz
+  anser export users | anser load - --keyspace users --profile other/client.toml
+
+Each line is one key, in hash order:
+  {\"key\":\"ada\",\"value\":{\"name\":\"Ada\"},\"content_type\":\"text/plain\"}
+  {\"key\":\"cart\",\"versions\":[{\"value\":\"milk\",\"expires_at_ms\":1900000000000,…},{\"value\":\"eggs\",…}]}
+
+The second form is used for siblings, for expiry, and for every key of a keyspace that has a TTL or
+does not let blind writes supersede. Binary data is given as key_base64 and value_base64.
+
+An export reads the cluster like `anser backup`, but has no checksums: check the exit status.")]
+pub struct ExportArgs {
+    /// Keyspace to export
+    #[arg(value_parser = parse::keyspace, default_value = parse::KEYSPACE_DEFAULT)]
+    keyspace: KeyspaceName,
+    #[command(flatten)]
+    scan: FullScanArgs,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+impl ExportArgs {
+    pub async fn run(self) -> Result<(), Failure> {
+        let exported = self.client.run(async |client| self.export(client).await).await;
+        exported.map_err(|failure| failure.at(format_args!("export {}", self.keyspace)))
+    }
+
+    async fn export(&self, client: &Client) -> Result<(), Failure> {
+        let started = Instant::now();
+        let keyspaces = explain(client, client.keyspaces().await).await?;
+        let keyspace = keyspaces.iter().find(|keyspace| keyspace.name == self.keyspace);
+        let keyspace = keyspace.ok_or_else(|| no_keyspace(&self.keyspace))?;
+        let allows_plain = keyspace.blind == Blind::Supersede && keyspace.ttl_ms.is_none();
+        let mut sink = Sink::start(sink::stdout()?);
+        let mut scan = FullScan::prepare(client, &self.scan, slice::from_ref(&self.keyspace)).await;
+        scan.shows_progress = !output::to_terminal();
+        let (mut lines, mut keys) = (Vec::new(), 0_u64);
+        let read = scan.read(&self.keyspace, async |key, versions| {
+            row::append(&mut lines, &key, &versions, allows_plain).map_err(Failure::bug)?;
+            keys += 1;
+            if lines.len() < CHUNK_BYTES { Ok(()) } else { sink.write(mem::take(&mut lines)).await }
+        });
+        let incomplete = |failure: Failure| failure.and("the export is incomplete");
+        read.await.map_err(incomplete)?;
+        sink.write(lines).await.map_err(incomplete)?;
+        sink.finish().await.map_err(incomplete)?;
+        scan.omissions.warn();
+        let seconds = started.elapsed().as_secs_f64();
+        let rate = keys as f64 / seconds.max(f64::EPSILON);
+        output::note(&format!("exported {keys} keys in {seconds:.2} s ({rate:.0} keys/s)"));
+        Ok(())
+    }
+}

@@ -1,0 +1,136 @@
+//! Formats a key as the JSON line from which `anser load` restores it.
+//!
+//! `load` has always ignored unknown fields next to `key` and `value`, and must continue to. Expiry and
+//! siblings therefore use a row without `value`, which no earlier release accepts.
+
+use crate::output::json::content_type;
+use anser_client::{Key, StoredValue};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::Serialize;
+use serde_json::value::RawValue;
+
+#[derive(Serialize)]
+struct Row<'a> {
+    #[serde(flatten)]
+    key: RowKey<'a>,
+    #[serde(flatten)]
+    content: Content<'a>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "snake_case")]
+enum RowKey<'a> {
+    Key(&'a str),
+    KeyBase64(String),
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Content<'a> {
+    Plain(Version<'a>),
+    Exact { versions: Vec<Version<'a>> },
+}
+
+#[derive(Serialize)]
+struct Version<'a> {
+    #[serde(flatten)]
+    value: Value<'a>,
+    content_type: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_at_ms: Option<u64>,
+}
+
+#[derive(Serialize)]
+enum Value<'a> {
+    #[serde(rename = "value")]
+    Json(&'a RawValue),
+    #[serde(rename = "value")]
+    Text(&'a str),
+    #[serde(rename = "value_base64")]
+    Binary(String),
+}
+
+/// Appends a key's line to `out`. `allows_plain` states whether an ordinary write to the keyspace replaces
+/// the key and adds no expiry; only then does a row with `value` reproduce it.
+pub(in crate::data) fn append(
+    out: &mut Vec<u8>,
+    key: &Key,
+    versions: &[StoredValue],
+    allows_plain: bool,
+) -> serde_json::Result<()> {
+    let key = text_of(key.as_bytes())
+        .map_or_else(|| RowKey::KeyBase64(STANDARD.encode(key.as_bytes())), RowKey::Key);
+    // Alone in a file, a row without `key` whose value is an array would be read as a wrapper of rows.
+    let is_ambiguous = |value: &[u8]| matches!(key, RowKey::KeyBase64(_)) && value.starts_with(b"[");
+    let content = match versions {
+        [only] if allows_plain && only.expires_at_ms.is_none() && !is_ambiguous(&only.value) => {
+            Content::Plain(version(only))
+        }
+        _ => Content::Exact { versions: versions.iter().map(version).collect() },
+    };
+    serde_json::to_writer(&mut *out, &Row { key, content })?;
+    out.push(b'\n');
+    Ok(())
+}
+
+fn version(stored: &StoredValue) -> Version<'_> {
+    let value = match text_of(&stored.value) {
+        Some(text) => embeddable(text).map_or(Value::Text(text), Value::Json),
+        None => Value::Binary(STANDARD.encode(&stored.value)),
+    };
+    Version { value, content_type: content_type(&stored.value), expires_at_ms: stored.expires_at_ms }
+}
+
+/// The bytes as text, unless they are not UTF-8 or have control characters besides tabs and line breaks. JSON
+/// would pass some of those to a terminal, and expand others sixfold, past the line limit of `load`.
+fn text_of(bytes: &[u8]) -> Option<&str> {
+    let is_control = |char: char| char.is_control() && !matches!(char, '\t' | '\n' | '\r');
+    std::str::from_utf8(bytes).ok().filter(|text| !text.contains(is_control))
+}
+
+/// The text as JSON, if it is an object or array that fits on the line exactly as it is.
+fn embeddable(text: &str) -> Option<&RawValue> {
+    let is_candidate =
+        text.starts_with(['{', '[']) && text.ends_with(['}', ']']) && !text.contains(['\n', '\r']);
+    is_candidate.then(|| serde_json::from_str(text).ok()).flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn line(key: &'static [u8], versions: &[(&'static [u8], Option<u64>)], allows_plain: bool) -> String {
+        let versions: Vec<_> = versions.iter().map(|(value, at)| StoredValue::new(*value, *at)).collect();
+        let mut out = Vec::new();
+        append(&mut out, &Key::new(key).unwrap(), &versions, allows_plain).unwrap();
+        String::from_utf8(out).unwrap().strip_suffix('\n').unwrap().to_owned()
+    }
+
+    #[test]
+    fn rows_have_their_golden_text() {
+        assert_eq!(
+            line(b"a", &[(b"two\nlines", None)], true),
+            r#"{"key":"a","value":"two\nlines","content_type":"text/plain"}"#
+        );
+        assert_eq!(
+            line(b"a", &[(br#"{"n" : 1.50}"#, None)], true),
+            r#"{"key":"a","value":{"n" : 1.50},"content_type":"text/plain"}"#
+        );
+        assert_eq!(
+            line(b"\xff", &[(b"\xfe", None)], true),
+            r#"{"key_base64":"/w==","value_base64":"/g==","content_type":"application/octet-stream"}"#
+        );
+        assert_eq!(
+            line(b"a", &[(b"1", Some(9)), (b"\x1b[2J", None)], true),
+            concat!(
+                r#"{"key":"a","versions":[{"value":"1","content_type":"text/plain","expires_at_ms":9},"#,
+                r#"{"value_base64":"G1sySg==","content_type":"text/plain"}]}"#
+            )
+        );
+        assert_eq!(
+            line(b"a", &[(b"", None)], false),
+            r#"{"key":"a","versions":[{"value":"","content_type":"text/plain"}]}"#
+        );
+    }
+}

@@ -1,0 +1,122 @@
+//! The scan behind `backup` and `export`: it waits for hinted handoff, then reads every reachable replica.
+//!
+//! Invariant: it returns every earlier acknowledged write that reached one of the replicas read, or a newer
+//! version. The replicas and hints that it could not include are recorded in [`Omissions`].
+
+use super::backup_file::Part;
+use crate::failure::Failure;
+use crate::output::{self, progress};
+use crate::parse;
+use anser_client::{Client, Key, KeyspaceName, Level, StoredValue};
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+/// The interval between requests for the number of undelivered hints.
+const HINT_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The progress bar is updated once per this many keys.
+const KEYS_PER_UPDATE: u64 = 64;
+
+/// The options of a full scan.
+#[derive(Debug, clap::Args)]
+pub struct FullScanArgs {
+    /// Fail unless this many replicas of every key can be read; all reachable replicas are read regardless
+    #[arg(long, value_name = "LEVEL", value_parser = parse::level, default_value = "quorum")]
+    consistency: Level,
+    /// Read only the I-th of N equal shares of the keys, with I from 1 to N
+    #[arg(long, value_name = "I/N", default_value_t = Part::ALL)]
+    pub part: Part,
+    /// How long to wait for hinted handoff before reading
+    #[arg(long, value_name = "DURATION", value_parser = anser_node::duration::parse, default_value = "30s")]
+    hint_wait: Duration,
+    /// Timeout per page of keys, including retries
+    #[arg(long, value_name = "DURATION", value_parser = parse::timeout, default_value = "30s")]
+    timeout: Duration,
+}
+
+/// The places that may hold acknowledged writes which a scan did not return.
+#[derive(Debug, Default)]
+pub(super) struct Omissions {
+    /// The nodes whose replicas or hints were not all read.
+    pub unread_nodes: BTreeSet<String>,
+    /// The hints that no live replica had fetched.
+    pub undelivered_hints: u64,
+}
+
+/// A scan of some keyspaces.
+pub(super) struct FullScan<'a> {
+    client: &'a Client,
+    args: &'a FullScanArgs,
+    /// Whether to draw a progress bar, which would garble other output on the same terminal.
+    pub shows_progress: bool,
+    pub omissions: Omissions,
+}
+
+impl<'a> FullScan<'a> {
+    /// Waits, for a bounded time, until live replicas have fetched the hints of `keyspaces`.
+    pub async fn prepare(client: &'a Client, args: &'a FullScanArgs, keyspaces: &[KeyspaceName]) -> Self {
+        let started = Instant::now();
+        let mut hints = client.undelivered_hints(keyspaces).await;
+        if hints.count > 0 {
+            let wait = anser_node::duration::format(args.hint_wait);
+            output::note(&format!("waiting up to {wait} for the handoff of {} hints", hints.count));
+        }
+        while hints.count > 0 && started.elapsed() < args.hint_wait {
+            tokio::time::sleep(HINT_POLL_INTERVAL).await;
+            hints = client.undelivered_hints(keyspaces).await;
+        }
+        let unread_nodes = hints.silent.iter().map(ToString::to_string).collect();
+        FullScan {
+            client,
+            args,
+            shows_progress: true,
+            omissions: Omissions { unread_nodes, undelivered_hints: hints.count },
+        }
+    }
+
+    /// Passes each key of a keyspace to `each`, with its versions from oldest to newest.
+    pub async fn read(
+        &mut self,
+        keyspace: &KeyspaceName,
+        mut each: impl AsyncFnMut(Key, Vec<StoredValue>) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let FullScanArgs { consistency, part, timeout, .. } = *self.args;
+        let scan = self.client.keyspace(keyspace.as_str()).scan().all_reachable().level(consistency);
+        let mut scan = scan.timeout(timeout).part(u32::from(part.number) - 1, u32::from(part.count));
+        let (bar, mut keys) = (self.shows_progress.then(|| progress::Share::new(keyspace.to_string())), 0);
+        while let Some(entry) = scan.next().await {
+            let mut entry =
+                entry.map_err(|error| Failure::from(error).at(format_args!("keyspace {keyspace}")))?;
+            entry.versions.sort_by_key(|version| version.written_at_ms);
+            each(entry.key, entry.versions.into_iter().map(StoredValue::from).collect()).await?;
+            keys += 1;
+            if let Some(bar) = bar.as_ref().filter(|_| keys % KEYS_PER_UPDATE == 1) {
+                bar.set(scan.progress(), keys);
+            }
+        }
+        if !scan.is_complete() {
+            return Err(Failure::bug(format!("the scan of keyspace {keyspace} ended early")));
+        }
+        self.omissions.unread_nodes.extend(scan.unread().into_iter().map(|replica| replica.name));
+        Ok(())
+    }
+}
+
+impl Omissions {
+    /// Prints a warning for each kind of omission.
+    pub fn warn(&self) {
+        if !self.unread_nodes.is_empty() {
+            let names: Vec<_> =
+                self.unread_nodes.iter().map(|name| name.escape_debug().to_string()).collect();
+            output::note(&format!(
+                "warning: some replicas or hints on {} were not read; writes that reached only those are missing",
+                names.join(", ")
+            ));
+        }
+        if self.undelivered_hints > 0 {
+            output::note(&format!(
+                "warning: {} hints were undelivered; writes that only fallback nodes held are missing",
+                self.undelivered_hints
+            ));
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! Parses the field `versions`, in which `anser export` lists a key's siblings and their expiry times.
+//!
+//! Unlike in a row, an unknown field is an error. It may be a typed value from a later release, or a
+//! misspelled expiry, and ignoring either would lose data.
+
+use super::row::{Object, value_of};
+use anser_client::StoredValue;
+use anser_model::state::SIBLINGS_MAX;
+use serde_json::value::RawValue;
+
+const FIELDS: [&str; 4] = ["value", "value_base64", "content_type", "expires_at_ms"];
+/// The content types that a read reports. They follow from the bytes, so no other can be stored.
+const CONTENT_TYPES: [&str; 2] = ["text/plain", "application/octet-stream"];
+/// Earlier expiry times (before March 1973) are taken to be in seconds, or to be durations.
+const EXPIRY_MS_MIN: u64 = 100_000_000_000;
+
+/// Parses an array of versions.
+pub(super) fn parse(array: &RawValue) -> Result<Vec<StoredValue>, String> {
+    let objects: Vec<Object<'_>> =
+        serde_json::from_str(array.get()).map_err(|_| "versions must be an array of objects")?;
+    if !(1..=SIBLINGS_MAX).contains(&objects.len()) {
+        return Err(format!("a key must have 1 to {SIBLINGS_MAX} versions, not {}", objects.len()));
+    }
+    let numbered = objects.iter().zip(1..);
+    numbered
+        .map(|(object, number)| version(object).map_err(|reason| format!("version {number}: {reason}")))
+        .collect()
+}
+
+fn version(object: &Object<'_>) -> Result<StoredValue, String> {
+    if let Some(name) = object.names().find(|name| !FIELDS.contains(name)) {
+        return Err(format!("unknown field {name:?}; this release reads {}", FIELDS.join(", ")));
+    }
+    let is_known = |raw: &RawValue| {
+        let name = serde_json::from_str::<Option<String>>(raw.get());
+        name.is_ok_and(|name| name.is_none_or(|name| CONTENT_TYPES.contains(&name.as_str())))
+    };
+    if !object.get("content_type")?.is_none_or(is_known) {
+        return Err(format!("content_type must be {}", CONTENT_TYPES.join(" or ")));
+    }
+    let expires = object.get("expires_at_ms")?.map_or(Ok(None), |raw| serde_json::from_str(raw.get()));
+    let expires_at_ms = expires.ok().filter(|at: &Option<u64>| at.is_none_or(|at| at >= EXPIRY_MS_MIN));
+    let expires_at_ms = expires_at_ms
+        .ok_or("expires_at_ms must be an integer: the milliseconds since 1970, such as 1900000000000")?;
+    let value = value_of(object)?.ok_or("missing field \"value\"")?;
+    Ok(StoredValue::new(value, expires_at_ms))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::row::{self, Content, Row};
+    use super::super::source::{self, ParseOptions, Record};
+    use super::*;
+    use crate::data::export;
+    use anser_client::Key;
+    use bytes::Bytes;
+
+    fn rows(mut text: &[u8]) -> Vec<Result<Row, String>> {
+        let mut rows = Vec::new();
+        let mut sink = |record: Record| {
+            rows.push(record.row);
+            true
+        };
+        source::read(&mut text, &ParseOptions::default(), &mut Vec::new(), &mut sink).unwrap();
+        rows
+    }
+
+    fn plain(key: &'static str, value: &'static str) -> Result<Row, String> {
+        Ok(Row { key: Key::new(key).unwrap(), content: Content::Value(Bytes::from(value)) })
+    }
+
+    #[test]
+    fn exported_rows_are_read_back_exactly() {
+        let deep = "[".repeat(500) + &"]".repeat(500);
+        let texts = [
+            "",
+            " ",
+            "1.0",
+            "null",
+            "\"quoted\"",
+            "{\"a\" :\t1.50}",
+            " {}",
+            "{} ",
+            "{\n}",
+            "{} {}",
+            "[1,",
+            &deep,
+            "[{\"key\":\"a\",\"value\":1}]",
+            "[\"\\ud800\"]",
+            "\u{feff}é\r\n",
+            "\0\u{9b}",
+            "\u{2028}",
+        ];
+        let samples = texts.iter().map(|text| text.as_bytes()).chain([&b"\xff\xfe"[..]]);
+        for sample in samples.map(Bytes::copy_from_slice) {
+            let key = Key::new(sample.clone()).unwrap_or(Key::new("k").unwrap());
+            let read_back = |versions: &[StoredValue]| {
+                let mut line = Vec::new();
+                export::row::append(&mut line, &key, versions, true).unwrap();
+                rows(&line)
+            };
+            let row = |content| [Ok(Row { key: key.clone(), content })];
+            let versions = [None, Some(u64::MAX - 1)].map(|at| StoredValue::new(sample.clone(), at));
+            assert_eq!(read_back(&versions[..1]), row(Content::Value(sample.clone())));
+            assert_eq!(read_back(&versions[1..]), row(Content::Versions(versions[1..].to_vec())));
+            assert_eq!(read_back(&versions), row(Content::Versions(versions.to_vec())));
+        }
+    }
+
+    #[test]
+    fn exported_array_under_a_binary_key_is_not_taken_for_rows() {
+        let key = Key::new(&b"\xff"[..]).unwrap();
+        for value in ["[]", r#"[{"key":"a","value":1}]"#] {
+            let (versions, mut line) = (vec![StoredValue::new(value, None)], Vec::new());
+            export::row::append(&mut line, &key, &versions, true).unwrap();
+            assert_eq!(rows(&line), [Ok(Row { key: key.clone(), content: Content::Versions(versions) })]);
+        }
+    }
+
+    #[test]
+    fn rows_that_loaded_before_export_existed_keep_their_meaning() {
+        let extra = r#""versions":[{"value":"b"}],"key_base64":"Yg==","expires_at_ms":1,"content_type":7"#;
+        let row = format!(r#"{{"key":"k","value":"a",{extra},{extra}}}"#);
+        assert_eq!(rows(row.as_bytes()), [plain("k", "a")]);
+        let whole = r#"{"key":"k","versions":[{"value":"b"}]}"#;
+        assert_eq!(row::of_json(whole, Some("key")), plain("k", whole));
+        assert!(row::of_json(r#"{"key_base64":"Yg==","value":1}"#, Some("key")).is_err());
+        for wrapper in [
+            r#"{"key":"k","versions":[{"key":"a","value":"b"}]}"#,
+            r#"{"key_base64":"Yg==","value":[{"key":"a","value":"b"}]}"#,
+            "{\n\"key_base64\":\"Yg==\",\n\"value\":1,\n\"rows\":[{\"key\":\"a\",\"value\":\"b\"}]\n}",
+        ] {
+            assert_eq!(rows(wrapper.as_bytes()), [plain("a", "b")], "{wrapper}");
+        }
+        assert_eq!(rows(br#"{"key":"k","versions":[]}"#), []);
+    }
+
+    #[test]
+    fn invalid_versions_are_explained() {
+        let many = format!("[{}]", [r#"{"value":1}"#; SIBLINGS_MAX + 1].join(","));
+        for (versions, expected) in [
+            ("7", "array of objects"),
+            (&many, "1 to 64 versions, not 65"),
+            (r#"[{"value":1},{}]"#, "version 2: missing field"),
+            (r#"[{"type":"set","value":1}]"#, "unknown field \"type\""),
+            (r#"[{"value":1,"content_type":"image/png"}]"#, "text/plain or"),
+            (r#"[{"value":1,"expires_at_ms":"1900000000000"}]"#, "integer"),
+            (r#"[{"value":1,"expires_at_ms":1900000000}]"#, "milliseconds"),
+        ] {
+            let reason =
+                rows(format!(r#"{{"key":"k","versions":{versions}}}"#).as_bytes()).remove(0).unwrap_err();
+            assert!(reason.contains(expected), "{versions}: {reason}");
+        }
+    }
+}

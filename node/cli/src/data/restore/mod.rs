@@ -1,0 +1,230 @@
+//! `anser restore`: writes the keys of one or more backups to a cluster.
+//!
+//! Keys get new versions, since the old timestamps may be below the floor of tombstone GC. Invariants: every
+//! write replaces its key's whole value, so a restore can be repeated; and files, unlike pipes, are verified
+//! completely before anything changes.
+
+mod source;
+mod targets;
+mod writers;
+
+use super::backup::contents::Contents;
+use super::backup_file::{Definition, Header, Summary};
+use super::interruption::interruptible;
+use super::preflight::require_current_release;
+use crate::failure::Failure;
+use crate::output::{self, progress};
+use crate::{ClientArgs, parse};
+use anser_client::{Client, KeyspaceName, Level};
+use serde_json::json;
+use source::{Batch, Source};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+use targets::Target;
+use writers::{Counts, WriteOptions, Writers};
+
+/// Arguments of `anser restore`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  anser restore nightly.anser
+  anser restore part1.anser part2.anser
+  anser restore nightly.anser --keyspace users --into users_yesterday
+  anser restore nightly.anser --overwrite
+  ssh vault cat nightly.anser | anser restore -
+
+Missing keyspaces are created, which needs an operator's certificate. Their replication is adapted to
+this cluster's data centres and size. Siblings and expiry times are kept.
+
+A keyspace that holds keys is refused (exit status 5) unless --overwrite is given. That replaces the
+whole value of each key in the backup, and leaves other keys alone. Use it to repeat an interrupted
+restore. Files are verified before anything is written; a pipe is verified as it is read.")]
+pub struct RestoreArgs {
+    /// Backups to restore, in this order, or - for stdin
+    #[arg(required = true, value_name = "FILE", value_parser = parse::path())]
+    files: Vec<PathBuf>,
+    /// Keyspaces to restore [default: all]
+    #[arg(long, value_name = "NAME", value_parser = parse::keyspace, value_delimiter = ',')]
+    keyspace: Vec<KeyspaceName>,
+    /// Restore the one selected keyspace under this name
+    #[arg(long, value_name = "NEW", value_parser = parse::keyspace, requires = "keyspace")]
+    into: Option<KeyspaceName>,
+    /// Allow keyspaces that hold keys, and replace the keys that are in the backup
+    #[arg(long)]
+    overwrite: bool,
+    /// Consistency level of the writes, and of the reads before them
+    #[arg(long, value_name = "LEVEL", value_parser = parse::level, default_value = "quorum")]
+    consistency: Level,
+    /// Maximum number of keys in flight
+    #[arg(long, value_name = "N", default_value_t = 256, value_parser = clap::value_parser!(u16).range(1..=4096))]
+    concurrency: u16,
+    /// Timeout per request, including retries
+    #[arg(long, value_name = "DURATION", value_parser = parse::timeout, default_value = "30s")]
+    timeout: Duration,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+impl RestoreArgs {
+    pub async fn run(self) -> Result<(), Failure> {
+        self.open_and_restore().await.map_err(|failure| failure.at("restore"))
+    }
+
+    async fn open_and_restore(&self) -> Result<(), Failure> {
+        if self.into.is_some() && self.keyspace.len() > 1 {
+            return Err(Failure::usage("--into needs exactly one --keyspace"));
+        }
+        if self.files.iter().collect::<BTreeSet<_>>().len() < self.files.len() {
+            return Err(Failure::usage("a file is named twice"));
+        }
+        let open = |path: &PathBuf| Source::open(path).map_err(|failure| failure.at(path.display()));
+        let sources = self.files.iter().map(open).collect::<Result<Vec<_>, _>>()?;
+        let definitions = self.definitions(&sources)?;
+        let restore = async |client: &Client, _: &_| self.restore(client, sources, &definitions).await;
+        self.client.run_as_operator(restore).await
+    }
+
+    /// The name under which a keyspace of a backup is restored; `None` if it is not selected.
+    fn target_name<'a>(&'a self, definition: &'a Definition) -> Option<&'a KeyspaceName> {
+        let is_selected = self.keyspace.is_empty() || self.keyspace.contains(&definition.name);
+        is_selected.then(|| self.into.as_ref().unwrap_or(&definition.name))
+    }
+
+    /// The selected keyspaces under their target names. The last file that has a keyspace defines it.
+    fn definitions(&self, sources: &[Source]) -> Result<Vec<Definition>, Failure> {
+        let all = sources.iter().flat_map(|source| &source.header().keyspaces);
+        let all: BTreeMap<&str, &Definition> = all.map(|known| (known.name.as_str(), known)).collect();
+        if let Some(name) = self.keyspace.iter().find(|name| !all.contains_key(name.as_str())) {
+            let names = all.into_keys().collect::<Vec<_>>().join(", ");
+            return Err(Failure::usage(format!("the backup has no keyspace {name}; it has {names}")));
+        }
+        let renamed =
+            |known: &Definition| Some(Definition { name: self.target_name(known)?.clone(), ..known.clone() });
+        Ok(all.into_values().filter_map(renamed).collect())
+    }
+
+    async fn restore(
+        &self,
+        client: &Client,
+        mut sources: Vec<Source>,
+        definitions: &[Definition],
+    ) -> Result<(), Failure> {
+        let started = Instant::now();
+        let keys = self.verify(&mut sources).await?;
+        require_current_release(client).await?;
+        let targets = targets::prepare(client, definitions, self.overwrite, self.consistency).await?;
+        missing_parts(sources.iter().map(Source::header)).iter().for_each(|line| output::note(line));
+        let bar = progress::bar("restoring", keys, false);
+        let (level, timeout, concurrency) = (self.consistency, self.timeout, self.concurrency.into());
+        let mut writers = Writers::new(client, WriteOptions { level, timeout, concurrency }, &bar);
+        let written = interruptible(async {
+            for source in sources {
+                let path = source.path.clone();
+                let summary = self.write(source, &targets, &mut writers).await;
+                let summary = summary.map_err(|failure| failure.at(path.display()))?;
+                bar.suspend(|| Contents::omissions(&summary).warn());
+            }
+            Ok(())
+        });
+        let written = written.await;
+        bar.finish_and_clear();
+        let counts = writers.counts;
+        written.map_err(|failure| {
+            let restored = counts.restored;
+            failure
+                .and(format!("the restore is incomplete after {restored} keys; repeat it with --overwrite"))
+        })?;
+        self.report(&counts, &targets, started.elapsed())
+    }
+
+    /// Verifies the files, and returns the number of keys to restore; `None` if a pipe leaves it unknown.
+    async fn verify(&self, sources: &mut [Source]) -> Result<Option<u64>, Failure> {
+        let mut total = Some(0);
+        for source in sources {
+            let keys = source.verify().await;
+            let keys = keys.map_err(|failure| failure.at(source.path.display()).and("nothing changed"))?;
+            total = total.zip(keys).map(|(total, keys)| {
+                let keyspaces = source.header().keyspaces.iter().zip(keys);
+                let selected = keyspaces.filter(|(definition, _)| self.target_name(definition).is_some());
+                total + selected.map(|(_, keys)| keys).sum::<u64>()
+            });
+        }
+        Ok(total)
+    }
+
+    /// Writes the selected keys of one backup. They are all acknowledged before a later file can replace
+    /// them.
+    async fn write(
+        &self,
+        source: Source,
+        targets: &BTreeMap<KeyspaceName, Target>,
+        writers: &mut Writers<'_>,
+    ) -> Result<Summary, Failure> {
+        let target = |definition| targets.get(self.target_name(definition)?);
+        let targets: Vec<Option<&Target>> = source.header().keyspaces.iter().map(target).collect();
+        let mut batches = source.read();
+        loop {
+            match batches.recv().await.ok_or_else(|| Failure::bug("the reader thread panicked"))?? {
+                Batch::End(summary) => return writers.drain().await.map(|()| summary),
+                Batch::Entries(entries) => {
+                    for entry in entries {
+                        if let Some(Some(target)) = targets.get(entry.keyspace) {
+                            writers.write(target, entry).await?;
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    /// Prints the summary, and fails if any key was refused.
+    fn report(
+        &self,
+        counts: &Counts,
+        targets: &BTreeMap<KeyspaceName, Target>,
+        took: Duration,
+    ) -> Result<(), Failure> {
+        let Counts { restored, expired, resolved, failed, first_failure } = counts;
+        let created = targets.values().filter(|target| target.is_created);
+        let created: Vec<&str> = created.map(|target| target.name.as_str()).collect();
+        if *expired > 0 {
+            output::note(&format!("{expired} of the keys have expired since the backup"));
+        }
+        if *resolved > 0 {
+            output::note(&format!(
+                "warning: {resolved} keys had siblings, of which a last_write_wins keyspace keeps only the newest"
+            ));
+        }
+        let seconds = took.as_secs_f64();
+        if self.client.json {
+            output::json(&json!({
+                "restored": restored, "expired": expired, "failed": failed, "created": created, "seconds": seconds,
+            }))?;
+        } else {
+            created.iter().try_for_each(|name| output::line(&format!("created keyspace {name}")))?;
+            let rate = *restored as f64 / seconds.max(f64::EPSILON);
+            output::line(&format!(
+                "restored {restored} keys in {seconds:.2} s ({rate:.0} keys/s), {failed} failed"
+            ))?;
+        }
+        let failure = first_failure.clone();
+        failure.map_or(Ok(()), |first| Err(first.at(format_args!("{failed} keys were not fully restored"))))
+    }
+}
+
+/// A warning for each backup of which only some parts are given. Parts may be restored separately.
+fn missing_parts<'a>(headers: impl Iterator<Item = &'a Header>) -> Vec<String> {
+    let mut given: BTreeMap<(&str, u16), BTreeSet<u16>> = BTreeMap::new();
+    for Header { cluster_id, part, .. } in headers {
+        given.entry((cluster_id, part.count)).or_default().insert(part.number);
+    }
+    let warning = |((_, count), numbers): ((&str, u16), BTreeSet<u16>)| {
+        let first = (1..=count).find(|number| !numbers.contains(number))?;
+        let given = numbers.len();
+        Some(format!(
+            "warning: only {given} of {count} parts are given; the first missing one is {first}/{count}"
+        ))
+    };
+    given.into_iter().filter_map(warning).collect()
+}

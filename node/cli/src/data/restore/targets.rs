@@ -1,0 +1,198 @@
+//! Prepares the keyspaces of a restore: checks the existing ones, and creates the missing ones.
+//!
+//! Invariant: nothing changes until every existing keyspace has passed its check.
+
+use crate::cluster::explain;
+use crate::data::backup_file::Definition;
+use crate::failure::{Failure, FailureKind};
+use crate::{keyspace, output};
+use anser_client::keyspaces::{ChangeError, Conflicts, Keyspace, Properties, Replicas};
+use anser_client::{Client, KeyspaceName, Level, RingError};
+use std::collections::BTreeMap;
+
+/// Most attempts to create a keyspace. Each adapts one data centre or level.
+const CREATE_ATTEMPTS_MAX: usize = 64;
+
+/// A keyspace that is ready to receive keys.
+#[derive(Clone, Debug)]
+pub(super) struct Target {
+    pub name: KeyspaceName,
+    /// Whether this restore created it.
+    pub is_created: bool,
+    /// Whether it may hold keys, which must be read in order to replace them.
+    pub may_hold_keys: bool,
+    pub keeps_siblings: bool,
+}
+
+/// Prepares a keyspace for each definition, and reports the properties that differ from it.
+pub(super) async fn prepare(
+    client: &Client,
+    definitions: &[Definition],
+    overwrite: bool,
+    level: Level,
+) -> Result<BTreeMap<KeyspaceName, Target>, Failure> {
+    let before = explain(client, client.keyspaces().await).await?;
+    let find = |all: &[Keyspace], name: &KeyspaceName| all.iter().find(|known| known.name == *name).cloned();
+    for Definition { name, .. } in definitions {
+        if !overwrite && find(&before, name).is_some() && holds_keys(client, name, level).await? {
+            let line = format!(
+                "keyspace {name} already holds keys; nothing changed; pass --overwrite to replace the keys in \
+                 the backup, or choose another keyspace with --keyspace and --into"
+            );
+            return Err(Failure::new(FailureKind::Conflict, line));
+        }
+    }
+    let mut targets = BTreeMap::new();
+    for definition in definitions {
+        let name = definition.name.clone();
+        let at = |failure: Failure| failure.at(format_args!("keyspace {name}"));
+        let is_created = match find(&before, &name) {
+            None => create(client, definition, overwrite).await.map_err(at)?,
+            Some(existing) => {
+                adopt(client, &existing, definition, level).await.map(|()| false).map_err(at)?
+            }
+        };
+        let after = explain(client, client.keyspaces().await).await?;
+        let actual = find(&after, &name).unwrap_or_else(|| definition.keyspace());
+        if let Some(differences) = differences(&actual, &definition.keyspace()) {
+            output::note(&format!("keyspace {name} differs from the backup: {differences}"));
+        }
+        let keeps_siblings = actual.conflicts == Conflicts::Siblings;
+        targets.insert(name.clone(), Target { name, is_created, may_hold_keys: overwrite, keeps_siblings });
+    }
+    Ok(targets)
+}
+
+async fn holds_keys(client: &Client, name: &KeyspaceName, level: Level) -> Result<bool, Failure> {
+    let first = client.keyspace(name.as_str()).scan().keys_only().level(level).limit(1).next().await;
+    Ok(first.transpose().map_err(|error| Failure::from(error).at(format_args!("keyspace {name}")))?.is_some())
+}
+
+/// Creates a keyspace with the closest properties that the cluster accepts. Returns false if a concurrent
+/// restore has created it, which only `overwrite` allows.
+async fn create(client: &Client, definition: &Definition, overwrite: bool) -> Result<bool, Failure> {
+    let mut properties = definition.properties.clone();
+    let mut result = client.create_keyspace(&definition.name, properties.clone()).await;
+    for _ in 1..CREATE_ATTEMPTS_MAX {
+        match &result {
+            Err(RingError::Refused(ChangeError::KeyspaceExists(_))) if overwrite => return Ok(false),
+            Err(RingError::Refused(refusal)) if adapt(&mut properties, refusal) => {}
+            _ => break,
+        }
+        result = client.create_keyspace(&definition.name, properties.clone()).await;
+    }
+    explain(client, result).await.map(|()| true).map_err(|failure| failure.at("cannot create it"))
+}
+
+/// `default` cannot be created, so it takes the backup's properties if it is empty and was never altered.
+async fn adopt(
+    client: &Client,
+    existing: &Keyspace,
+    definition: &Definition,
+    level: Level,
+) -> Result<(), Failure> {
+    let alterable = |properties| Properties { replicas: None, conflicts: None, ..properties };
+    let mut properties = alterable(definition.properties.clone());
+    if *existing != Keyspace::first()
+        || properties == alterable(Definition::from(existing).properties)
+        || holds_keys(client, &existing.name, level).await?
+    {
+        return Ok(());
+    }
+    let mut result = client.alter_keyspace(&existing.name, properties.clone()).await;
+    // Once for the read level, and once for the write level.
+    for _ in 0..2 {
+        if matches!(&result, Err(RingError::Refused(refusal)) if adapt(&mut properties, refusal)) {
+            result = client.alter_keyspace(&existing.name, properties.clone()).await;
+        }
+    }
+    match result {
+        // Restoring the data needs no operator's certificate. The difference is reported.
+        Err(RingError::NotAllowed) => Ok(()),
+        result => explain(client, result).await,
+    }
+}
+
+/// Changes the properties that do not fit this cluster. Returns false if the refusal has another cause.
+fn adapt(properties: &mut Properties, refusal: &ChangeError) -> bool {
+    let before = properties.clone();
+    match (refusal, &mut properties.replicas) {
+        (ChangeError::UnknownDc(_), Some(Replicas::Table(counts))) => {
+            properties.replicas = counts.iter().map(|(_, count)| *count).max().map(Replicas::PerDc);
+        }
+        (ChangeError::TooFewNodes { dc, there, .. }, Some(replicas)) => {
+            let there = u8::try_from(*there).unwrap_or(u8::MAX);
+            match replicas {
+                Replicas::Table(counts) => {
+                    counts.iter_mut().filter(|(name, _)| name == dc).for_each(|(_, count)| *count = there);
+                }
+                // The default of three replicas is accepted on fewer nodes, and is reached as nodes join.
+                Replicas::PerDc(3..) if there < 3 => properties.replicas = None,
+                Replicas::PerDc(count) => *count = there,
+            }
+        }
+        (ChangeError::UnmeetableLevel { asked, .. }, _) => {
+            for level in [&mut properties.read, &mut properties.write] {
+                *level = level.map(|level| if level == *asked { Level::All } else { level });
+            }
+        }
+        _ => {}
+    }
+    *properties != before
+}
+
+/// The properties in which `actual` differs from `wanted`, if any.
+fn differences(actual: &Keyspace, wanted: &Keyspace) -> Option<String> {
+    let (actual, wanted) = (keyspace::document(actual), keyspace::document(wanted));
+    let text = |value: &serde_json::Value| value.to_string().replace('"', "").replace("null", "off");
+    let differences = wanted.as_object()?.iter().filter_map(|(name, wanted)| {
+        let actual = actual.get(name).filter(|actual| *actual != wanted)?;
+        Some(format!("{name} is {} instead of {}", text(actual), text(wanted)))
+    });
+    Some(differences.collect::<Vec<_>>().join(", ")).filter(|text| !text.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use anser_client::keyspaces::DcName;
+
+    fn dc(name: &str) -> DcName {
+        DcName::new(name).unwrap()
+    }
+
+    #[test]
+    fn replication_is_adapted_to_the_data_centres_and_their_sizes() {
+        let table = |eu| Replicas::Table(vec![(dc("eu"), eu), (dc("us"), 2)]);
+        let too_few = |there| ChangeError::TooFewNodes { dc: dc("eu"), there, asked: 5 };
+        for (replicas, refusal, expected) in [
+            (table(5), ChangeError::UnknownDc(dc("us")), Some(Replicas::PerDc(5))),
+            (table(5), too_few(4), Some(table(4))),
+            (Replicas::PerDc(5), too_few(4), Some(Replicas::PerDc(4))),
+            (Replicas::PerDc(5), too_few(1), None),
+            (Replicas::PerDc(2), too_few(1), Some(Replicas::PerDc(1))),
+        ] {
+            let mut properties = Properties { replicas: Some(replicas), ..Properties::default() };
+            assert!(adapt(&mut properties, &refusal));
+            assert_eq!(properties.replicas, expected);
+        }
+    }
+
+    #[test]
+    fn unmeetable_level_becomes_all_and_other_refusals_are_final() {
+        let levels =
+            |read| Properties { read: Some(read), write: Some(Level::Count(1)), ..Properties::default() };
+        let mut properties = levels(Level::Count(4));
+        assert!(!adapt(&mut properties, &ChangeError::TooManyKeyspaces));
+        assert!(adapt(&mut properties, &ChangeError::UnmeetableLevel { asked: Level::Count(4), there: 3 }));
+        assert_eq!(properties, levels(Level::All));
+    }
+
+    #[test]
+    fn differences_name_both_values() {
+        let wanted = Keyspace { replicas: Replicas::PerDc(5), ttl_ms: Some(60_000), ..Keyspace::first() };
+        assert_eq!(differences(&wanted, &Definition::from(&wanted).keyspace()), None);
+        let text = differences(&Keyspace::first(), &wanted).unwrap();
+        assert_eq!(text, "replicas is 3 instead of 5, ttl is off instead of 1m");
+    }
+}

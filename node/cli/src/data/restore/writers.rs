@@ -1,0 +1,144 @@
+//! Writes the keys of a restore concurrently, within bounds on their number and size, and counts the
+//! outcomes.
+
+use super::targets::Target;
+use crate::data::backup::contents::now_ms;
+use crate::data::backup_file::Entry;
+use crate::failure::Failure;
+use crate::output;
+use anser_client::{Client, Error, ErrorKind, Key, KeyspaceName, Level};
+use indicatif::ProgressBar;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// Maximum size of the keys in flight. A larger key is written alone.
+const IN_FLIGHT_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Most attempts per key. Replacing a key is idempotent, so an *unknown* outcome is retried too.
+const ATTEMPTS_MAX: u32 = 3;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// Maximum number of refused keys that are listed.
+const LISTED_MAX: u64 = 10;
+
+/// The options of the writes.
+#[derive(Clone, Copy)]
+pub(super) struct WriteOptions {
+    pub level: Level,
+    pub timeout: Duration,
+    pub concurrency: usize,
+}
+
+/// The outcomes so far.
+#[derive(Debug, Default)]
+pub(super) struct Counts {
+    pub restored: u64,
+    /// Restored keys whose versions have all expired since the backup.
+    pub expired: u64,
+    /// Keys with siblings in a last-write-wins keyspace, which keeps only the newest.
+    pub resolved: u64,
+    /// Keys that exceed a limit of this cluster.
+    pub failed: u64,
+    pub first_failure: Option<Failure>,
+}
+
+/// A finished write.
+struct Outcome {
+    keyspace: KeyspaceName,
+    key: Key,
+    bytes: usize,
+    is_expired: bool,
+    result: Result<(), Error>,
+}
+
+/// The writes in flight. Dropping it cancels them.
+pub(super) struct Writers<'a> {
+    client: &'a Client,
+    options: WriteOptions,
+    bar: &'a ProgressBar,
+    tasks: JoinSet<Outcome>,
+    bytes: usize,
+    pub counts: Counts,
+}
+
+impl<'a> Writers<'a> {
+    pub fn new(client: &'a Client, options: WriteOptions, bar: &'a ProgressBar) -> Self {
+        Writers { client, options, bar, tasks: JoinSet::new(), bytes: 0, counts: Counts::default() }
+    }
+
+    /// Starts to write a key, once there is capacity. Fails if an earlier write has failed.
+    pub async fn write(&mut self, target: &Target, entry: Entry) -> Result<(), Failure> {
+        let bytes = entry.bytes();
+        while self.tasks.len() >= self.options.concurrency || self.bytes + bytes > IN_FLIGHT_BYTES_MAX {
+            let Some(outcome) = self.tasks.join_next().await else { break };
+            self.count(outcome.map_err(Failure::bug)?)?;
+        }
+        self.bytes += bytes;
+        self.counts.resolved += u64::from(!target.keeps_siblings && entry.versions.len() > 1);
+        let (client, target, options) = (self.client.clone(), target.clone(), self.options);
+        self.tasks.spawn(async move {
+            let result = replace(&client, &target, &entry, options).await;
+            let is_expired =
+                entry.versions.iter().all(|version| version.expires_at_ms.is_some_and(|at| at <= now_ms()));
+            Outcome { keyspace: target.name, key: entry.key, bytes, is_expired, result }
+        });
+        Ok(())
+    }
+
+    /// Waits for all writes in flight.
+    pub async fn drain(&mut self) -> Result<(), Failure> {
+        while let Some(outcome) = self.tasks.join_next().await {
+            self.count(outcome.map_err(Failure::bug)?)?;
+        }
+        Ok(())
+    }
+
+    /// Counts an outcome. A key that exceeds a limit is skipped; any other failure ends the restore.
+    fn count(
+        &mut self,
+        Outcome { keyspace, key, bytes, is_expired, result }: Outcome,
+    ) -> Result<(), Failure> {
+        self.bytes -= bytes;
+        self.bar.inc(1);
+        let Err(error) = result else {
+            self.counts.restored += 1;
+            self.counts.expired += u64::from(is_expired);
+            return Ok(());
+        };
+        let exceeds_limit = matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::TooManySiblings);
+        let failure = Failure::from(error).at(format_args!("{keyspace}/{}", output::key(&key)));
+        if !exceeds_limit {
+            return Err(failure);
+        }
+        self.counts.failed += 1;
+        if self.counts.failed <= LISTED_MAX {
+            self.bar.suspend(|| output::note(&failure.line));
+        }
+        self.counts.first_failure.get_or_insert(failure);
+        Ok(())
+    }
+}
+
+async fn replace(
+    client: &Client,
+    target: &Target,
+    entry: &Entry,
+    options: WriteOptions,
+) -> Result<(), Error> {
+    let keyspace =
+        client.keyspace(target.name.as_str()).with_level(options.level).with_timeout(options.timeout);
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
+        let result = match target.may_hold_keys {
+            true => keyspace.replace(&entry.key, &entry.versions).await,
+            false => keyspace.replace_unread(&entry.key, &entry.versions).await,
+        };
+        // A node may not have learned of a new keyspace yet.
+        let may_pass = |error: &Error| {
+            error.is_retryable() || error.is_unknown() || error.kind() == ErrorKind::UnknownKeyspace
+        };
+        if attempts == ATTEMPTS_MAX || !result.as_ref().is_err_and(may_pass) {
+            return result;
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}

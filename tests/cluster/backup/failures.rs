@@ -1,0 +1,152 @@
+//! Damaged files, full disks, closed pipes, signals and undelivered hints get a clear report and lose
+//! nothing.
+
+use super::samples::Samples;
+use super::{ONE_NODE, anser, path_in};
+use crate::harness::{ANSER, SOON, Setup, Signal, TestCluster, block_on, run, signal, wait_for};
+use crate::ledger::{keyspace, scatter};
+use std::fs::{self, File};
+use std::process::{Child, Command, Stdio};
+
+/// Enough keys for several blocks.
+const KEYS: u64 = 600;
+
+/// Loads keys with incompressible values of 2 KiB.
+fn fill(cluster: &TestCluster) -> Samples {
+    let value = |n: u64| (0..128).map(|at| format!("{:016x}", scatter(n << 8 | at))).collect::<String>();
+    let rows: String =
+        (0..KEYS).map(|n| format!("{{\"key\":\"k{n}\",\"value\":\"{}\"}}\n", value(n))).collect();
+    cluster.anser_with_input(&["load", "-"], rows.as_bytes()).exits(0);
+    Samples((0..KEYS).map(|n| (format!("k{n}").into_bytes(), vec![(value(n).into_bytes(), None)])).collect())
+}
+
+fn command(cluster: &TestCluster, line: &str) -> Command {
+    let mut command = Command::new(ANSER);
+    command.args(line.split(' ')).env("ANSER_PROFILE", cluster.profile_path()).stdin(Stdio::null());
+    command
+}
+
+/// The temporary files of unfinished backups.
+fn partial_files(cluster: &TestCluster) -> Vec<String> {
+    let paths = fs::read_dir(cluster.scratch()).unwrap().map(|entry| entry.unwrap().path());
+    paths.map(|path| path.to_str().unwrap().to_owned()).filter(|path| path.ends_with(".partial")).collect()
+}
+
+#[test]
+fn bad_files_and_failed_writes_lose_nothing() {
+    let cluster = TestCluster::start_as(ONE_NODE);
+    let samples = fill(&cluster);
+    let file = path_in(cluster.scratch(), "backup");
+    anser(&cluster, &format!("backup {file}")).exits(0);
+    let intact = fs::read(&file).unwrap();
+    damaged_files_change_nothing(&cluster, &intact);
+    interrupted_restore_is_repeated_with_overwrite(&cluster, &intact, &samples);
+    failed_output_is_an_error(&cluster);
+
+    // A limit on the file size stands in for a disk that fills up.
+    let mut limited = Command::new("sh");
+    limited.args(["-c", "trap '' XFSZ; ulimit -f 100; exec \"$0\" backup \"$1\"", ANSER, &file]);
+    limited.env("ANSER_PROFILE", cluster.profile_path());
+    run(limited, b"").refused(2, &["free some space", "no file was created or changed"]);
+    anser(&cluster, &format!("backup {file} --keyspace missing")).refused(2, &["no keyspace missing"]);
+    assert!(fs::read(&file).unwrap() == intact && partial_files(&cluster).is_empty());
+    anser(&cluster, &format!("restore {file} --keyspace missing")).refused(2, &["it has default"]);
+    anser(&cluster, &format!("load {file}")).refused(2, &["anser restore"]);
+    let verify =
+        anser(&cluster, &format!("backup --verify {file} --json --profile /nowhere")).exits(0).json();
+    assert_eq!((&verify["keys"], &verify["bytes"]), (&KEYS.into(), &intact.len().into()));
+}
+
+fn damaged_files_change_nothing(cluster: &TestCluster, intact: &[u8]) {
+    let mut flipped = intact.to_vec();
+    flipped[intact.len() - 100] ^= 1;
+    let file = path_in(cluster.scratch(), "damaged");
+    for (content, word) in [
+        (&intact[..intact.len() - 1], "truncated"),
+        (&flipped, "corrupt"),
+        (b"", "empty"),
+        (b"{\"key\":\"a\",\"value\":1}\n", "anser load"),
+    ] {
+        fs::write(&file, content).unwrap();
+        anser(cluster, &format!("backup --verify {file}")).refused(2, &[word]);
+        anser(cluster, &format!("restore {file} --keyspace default --into new")).refused(2, &[word]);
+    }
+    anser(cluster, "keyspace show new").exits(2);
+}
+
+fn interrupted_restore_is_repeated_with_overwrite(cluster: &TestCluster, intact: &[u8], samples: &Samples) {
+    anser(cluster, "keyspace create again --blind sibling").exits(0);
+    let restore = |extra: &str, input| {
+        let line = format!("restore - --keyspace default --into again {extra}");
+        cluster.anser_with_input(&line.split(' ').collect::<Vec<_>>(), input)
+    };
+    let cut = restore("--concurrency 8", &intact[..intact.len() - 1]).exits(2);
+    assert!(cut.err.contains("truncated") && cut.err.contains("repeat it with --overwrite"), "{}", cut.err);
+    restore("--json", intact).exits(5);
+    restore("--overwrite", intact).exits(0);
+    samples.check(cluster, "again");
+}
+
+fn failed_output_is_an_error(cluster: &TestCluster) {
+    for line in ["backup -", "export"] {
+        let full = Stdio::from(File::options().write(true).open("/dev/full").unwrap());
+        let closed = Stdio::from(std::io::pipe().unwrap().1);
+        for (stdout, word) in [(full, "free some space"), (closed, "pipe was closed")] {
+            let output = command(cluster, line).stdout(stdout).output().unwrap();
+            let err = String::from_utf8_lossy(&output.stderr);
+            assert_eq!(output.status.code(), Some(2), "{line}: {err}");
+            assert!(err.contains(word) && err.contains("incomplete"), "{line}: {err}");
+        }
+    }
+}
+
+/// A process that is killed when the test ends.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _already_ended = (self.0.kill(), self.0.wait());
+    }
+}
+
+#[test]
+fn backup_waits_for_hints_and_leaves_the_previous_file_when_interrupted() {
+    let cluster =
+        TestCluster::start_as(Setup { words: &["--nodes", "2", "--no-restart"], ..Setup::default() });
+    anser(&cluster, "keyspace create single --replicas 1").exits(0);
+    cluster.nodes[1].kill();
+    wait_for("n2 is reported as dead", SOON, || cluster.nodes[0].state_of("n2") == "dead");
+    let rows: String = (0..40).map(|n| format!("{{\"key\":{n},\"value\":1}}\n")).collect();
+    cluster.anser_with_input(&["load", "-", "--keyspace", "single"], rows.as_bytes()).exits(0);
+    let others = block_on(async { cluster.client().await.undelivered_hints(&[keyspace()]).await });
+    assert_eq!((others.count, others.silent.len()), (0, 1), "the hints belong to another keyspace");
+
+    let (file, log) = (path_in(cluster.scratch(), "backup"), cluster.scratch().join("stderr"));
+    fs::write(&file, "previous").unwrap();
+    let line = format!("backup {file} --keyspace single");
+    let waiting = || {
+        let mut backup = command(&cluster, &format!("{line} --hint-wait 60s"));
+        let backup =
+            Running(backup.stdout(Stdio::null()).stderr(File::create(&log).unwrap()).spawn().unwrap());
+        wait_for("the backup waits for hints", SOON, || {
+            fs::read_to_string(&log).unwrap().contains("handoff")
+        });
+        backup
+    };
+    anser(&cluster, &format!("{line} --hint-wait 1ms --timeout 1s")).exits(3);
+    for (which, code, left) in [(Signal::TERM, Some(130), 0), (Signal::KILL, None, 1)] {
+        let mut backup = waiting();
+        signal(backup.0.id(), which);
+        assert_eq!((backup.0.wait().unwrap().code(), partial_files(&cluster).len()), (code, left));
+        assert_eq!(fs::read_to_string(&file).unwrap(), "previous");
+    }
+    anser(&cluster, &format!("backup --verify {}", partial_files(&cluster)[0])).refused(2, &[]);
+
+    let mut backup = waiting();
+    let config = path_in(&cluster.nodes[1].directory, "node.toml");
+    let mut node = command(&cluster, &format!("node --config {config}"));
+    let _node = Running(node.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+    assert!(backup.0.wait().unwrap().success(), "{}", fs::read_to_string(&log).unwrap());
+    let report = anser(&cluster, &format!("backup --verify {file} --json")).exits(0).json();
+    assert_eq!((&report["keys"], &report["undelivered_hints"]), (&40.into(), &0.into()), "{report}");
+}

@@ -1,0 +1,124 @@
+//! `backup`, `restore`, `export` and `load` carry every acknowledged write to another cluster or keyspace,
+//! and fail without losing anything.
+
+mod failures;
+mod overwrite;
+mod samples;
+
+use crate::harness::{SOON, Setup, TestCluster, block_on, wait_for};
+use crate::ledger::{Load, Plan};
+use anser_client::Level;
+use samples::Samples;
+use serde_json::json;
+use std::fs;
+use std::path::Path;
+
+const ONE_NODE: Setup = Setup { words: &["--nodes", "1"], settings: &[], alone: false, confined: false };
+
+/// Runs a command whose arguments contain no spaces.
+fn anser(cluster: &TestCluster, line: &str) -> crate::harness::CommandOutput {
+    cluster.anser(&line.split(' ').collect::<Vec<_>>())
+}
+
+fn path_in(directory: &Path, name: &str) -> String {
+    directory.join(name).to_str().unwrap().to_owned()
+}
+
+/// A new five-node cluster, with its own CA and a data centre that the source does not have.
+fn five_nodes() -> TestCluster {
+    let settings = &[("ANSER_NODE_DC", "west")];
+    TestCluster::start_as(Setup { words: &["--nodes", "5"], settings, ..Setup::default() })
+}
+
+#[test]
+fn copies_taken_under_load_with_a_node_down_hold_everything_acknowledged() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = path_in(directory.path(), "all.anser");
+    let source = TestCluster::start_as(Setup { words: &["--no-restart"], ..Setup::default() });
+    anser(&source, "keyspace create carts --replicas dc1=3 --blind reject").exits(0);
+    let samples = Samples::write(&source, "carts");
+    // Values without expiry must not acquire the TTL that their keyspace got later.
+    anser(&source, "keyspace alter carts --ttl 1h").exits(0);
+    let earlier = Load::start(source.profile(), "earlier", Plan::default());
+    earlier.await_writes(300);
+    source.nodes[1].kill();
+    let meanwhile = Load::start(source.profile(), "meanwhile", Plan { writers: 2, ..Plan::default() });
+    earlier.await_writes(300);
+    meanwhile.await_writes(10);
+    let ledger = earlier.end();
+    let backup = anser(&source, &format!("backup {file} --json")).exits(0);
+    let [export, carts] = ["export", "export carts"].map(|line| anser(&source, line).exits(0));
+    meanwhile.await_writes(10);
+    meanwhile.end().assert_valid_reads();
+    assert_eq!(backup.json()["unread_nodes"], json!(["n2"]));
+    assert!(backup.err.contains("n2") && export.err.contains("n2"), "{}{}", backup.err, export.err);
+    wait_for("n2 is reported as dead", SOON, || {
+        [0, 2].iter().all(|n| source.nodes[*n].state_of("n2") == "dead")
+    });
+    let refused = anser(&source, &format!("backup {file} --consistency all --timeout 1s")).exits(3);
+    assert!(refused.err.contains("no file was created or changed"), "{}", refused.err);
+    drop(source);
+
+    let target = five_nodes();
+    let restored = anser(&target, &format!("restore {file} --json")).exits(0);
+    assert_eq!(restored.json()["restored"], backup.json()["keys"]);
+    assert!(restored.err.contains("replicas is 3 instead of {dc1:3}"), "{}", restored.err);
+    let shown = anser(&target, "keyspace show carts --json").exits(0).json();
+    assert_eq!((&shown["blind"], &shown["ttl"]), (&json!("reject"), &json!("1h")));
+    block_on(async { ledger.check(&target.client().await, Some(Level::Quorum)).await });
+    samples.check(&target, "carts");
+    drop(target);
+
+    let target = five_nodes();
+    target.anser_with_input(&["load", "-"], &export.out).exits(0);
+    anser(&target, "keyspace create carts --blind reject --ttl 1h").exits(0);
+    target.anser_with_input(&["load", "-", "--keyspace", "carts"], &carts.out).exits(0);
+    block_on(async { ledger.check(&target.client().await, Some(Level::Quorum)).await });
+    samples.check(&target, "carts");
+    println!("{} acknowledged keys are in both copies; {}", ledger.acknowledged(), backup.text());
+}
+
+#[test]
+fn keys_are_copied_exactly_in_parts_through_pipes_and_under_other_names() {
+    let cluster = TestCluster::start_as(ONE_NODE);
+    let samples = Samples::write(&cluster, "default");
+    let parts = [1, 2, 3].map(|number| {
+        let file = path_in(cluster.scratch(), &format!("part{number}"));
+        anser(&cluster, &format!("backup {file} --keyspace default --part {number}/3")).exits(0);
+        file
+    });
+    let report = anser(&cluster, &format!("restore {} --keyspace default --into a --json", parts.join(" ")));
+    assert_eq!(report.exits(0).json()["restored"], samples.0.len(), "the parts do not overlap");
+    samples.check(&cluster, "a");
+    let partial = anser(&cluster, &format!("restore {} --keyspace default --into part", parts[0])).exits(0);
+    assert!(partial.err.contains("only 1 of 3 parts"), "{}", partial.err);
+
+    let piped = anser(&cluster, "backup - --keyspace a part").exits(0);
+    assert!(piped.err.contains("backed up"), "{}", piped.err);
+    cluster.anser_with_input(&["restore", "-", "--keyspace", "a", "--into", "b"], &piped.out).exits(0);
+    samples.check(&cluster, "b");
+
+    let export = path_in(cluster.scratch(), "a.jsonl");
+    fs::write(&export, anser(&cluster, "export a").exits(0).out).unwrap();
+    anser(&cluster, "keyspace create c").exits(0);
+    anser(&cluster, &format!("load {export} --keyspace c")).exits(0);
+    samples.check(&cluster, "c");
+    anser(&cluster, &format!("load {export} --keyspace c --verify")).exits(0);
+    anser(&cluster, "put c/expiring soon").exits(0);
+    let differs = anser(&cluster, &format!("load {export} --keyspace c --verify")).exits(5);
+    assert!(differs.err.contains("expiry times"), "{}", differs.err);
+}
+
+#[test]
+fn unused_default_keyspace_takes_the_properties_in_the_backup() {
+    let cluster = TestCluster::start_as(ONE_NODE);
+    anser(&cluster, "keyspace alter default --ttl 7d --blind sibling").exits(0);
+    let backup = anser(&cluster, "backup -").exits(0).out;
+    let restore = || cluster.anser_with_input(&["restore", "-"], &backup).exits(0).err;
+    anser(&cluster, "keyspace alter default --ttl 1d").exits(0);
+    assert!(restore().contains("ttl is 1d instead of 7d"), "an altered keyspace keeps its properties");
+    anser(&cluster, "keyspace alter default --ttl off --blind supersede").exits(0);
+    assert_eq!(restore(), "");
+    let shown = anser(&cluster, "keyspace show default --json").json();
+    assert_eq!((&shown["blind"], &shown["ttl"]), (&json!("sibling"), &json!("7d")));
+}
