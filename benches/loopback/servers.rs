@@ -45,7 +45,7 @@ impl Servers {
         // The system's temporary directory may be in memory.
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let port = free_ports(2 * NODES).to_string();
-        let mut command = Command::new(std::env::var(ANSER_VARIABLE).as_deref().unwrap_or(ANSER));
+        let mut command = binary();
         // A restart would hide a node crash.
         command.args(["dev", "--json", "--no-restart", "--port", &port, "--dir"]).arg(dir.path());
         let mut dev = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
@@ -83,6 +83,14 @@ impl Servers {
             key: certs("client.key"),
         };
         Client::connect(profile).await.unwrap()
+    }
+
+    /// The command line under benchmark, with this cluster's profile.
+    #[allow(dead_code, reason = "only the backup benchmark runs commands")]
+    pub fn command(&self) -> Command {
+        let mut command = binary();
+        command.env("ANSER_PROFILE", self.dir.path().join("client.toml"));
+        command
     }
 
     /// The total CPU time of all nodes. Panics if one has exited.
@@ -137,6 +145,10 @@ impl Drop for Servers {
             }
         }
     }
+}
+
+fn binary() -> Command {
+    Command::new(std::env::var(ANSER_VARIABLE).as_deref().unwrap_or(ANSER))
 }
 
 /// Sends an HTTP GET to a node and returns the raw response.
