@@ -3,6 +3,7 @@
 use super::general::{Details, Error, ErrorKind, Shortfall};
 use super::{Certainty, ClusterError, ConnectError, GetError, HostError, PutError};
 use crate::admin::changes::RingError;
+use crate::admin::repair::RepairError;
 use crate::codec::CodecError;
 use crate::entry::Version;
 use crate::profile::ProfileError;
@@ -162,6 +163,17 @@ impl From<RingError> for Error {
             RingError::Unknown => (ErrorKind::Unconfirmed, Certainty::Unknown),
         };
         Details { certainty, ..Details::new(kind, error) }.build()
+    }
+}
+
+impl From<RepairError> for Error {
+    fn from(error: RepairError) -> Error {
+        let kind = match error {
+            RepairError::UnknownKeyspace => ErrorKind::UnknownKeyspace,
+            RepairError::OldMembers => ErrorKind::InvalidInput,
+            RepairError::NotAllowed => ErrorKind::NotAllowed,
+        };
+        Error::new(kind, error)
     }
 }
 

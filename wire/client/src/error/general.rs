@@ -52,8 +52,8 @@ pub(crate) struct Details {
 pub enum ErrorKind {
     /// The profile, an address or the credentials are missing or invalid.
     Config,
-    /// A keyspace name, key, context, consistency level or value size is invalid, or the keyspace requires a
-    /// context.
+    /// A keyspace name, key, context, consistency level or value size is invalid, the keyspace requires a
+    /// context, or the cluster refuses an administrative call.
     InvalidInput,
     /// The keyspace does not exist.
     UnknownKeyspace,
