@@ -64,7 +64,6 @@ impl Ledger {
             ))
         });
         cluster.signal(NODES, Signal::CONT);
-        cluster.wait_healthy(NODES);
         result
     }
 

@@ -39,6 +39,7 @@ const MEASURED: Sizes = Sizes {
     settle: Duration::from_secs(15),
     request_timeout: anser_client::TIMEOUT_DEFAULT,
     audits_max: 1,
+    tests_the_audit: false,
 };
 
 /// For an unoptimised build on a busy machine.
@@ -50,6 +51,7 @@ const TESTED: Sizes = Sizes {
     settle: Duration::from_secs(1),
     request_timeout: Duration::from_secs(30),
     audits_max: 30,
+    tests_the_audit: true,
 };
 
 fn main() {

@@ -30,6 +30,8 @@ pub struct Sizes {
     pub request_timeout: Duration,
     /// How often the replicas may be checked until they have converged.
     pub audits_max: u32,
+    /// Whether `catch_up` verifies that the check notices missing keys. That disturbs the measurement.
+    pub tests_the_audit: bool,
 }
 
 /// One scenario on a running cluster.
@@ -73,6 +75,9 @@ impl Run<'_> {
         self.cluster.link.set_cut(true);
         SITES.into_iter().for_each(|site| self.cluster.wait_healthy(site));
         let ledger = self.load(0).write("missed", self.sizes.stored_keys, 1_000, None);
+        if self.sizes.tests_the_audit {
+            assert!(ledger.audit(self.cluster).is_err(), "dc2 cannot have these keys yet");
+        }
         sleep(self.sizes.settle);
         let start = self.start();
         self.cluster.link.set_cut(false);
@@ -236,6 +241,7 @@ impl Run<'_> {
             }
         }
         result.unwrap_or_else(|difference| panic!("{}: {difference}", self.name));
+        self.cluster.wait_healthy(NODES);
         self.report(format!("all {} replicas of {} keys are correct", NODES.len(), ledger.keys()));
     }
 
