@@ -15,6 +15,7 @@ mod certificate_expiry;
 mod certificates;
 mod command_line;
 mod config_drift;
+mod data_centres;
 mod demo;
 mod dev;
 mod disk_faults;

@@ -2,13 +2,15 @@
 //! request.
 
 use super::replication_lag::ReplicationLag;
+use super::wan::{self, WanTraffic};
 use anser_machine::{Count, Fact, Op, OutcomeKind, Peers};
 use anser_model::ring::{Move, Record};
 use anser_model::{KeyspaceId, NodeId};
+use anser_proto::client::WanLinkReport;
 use anser_proto::gossip::PeerState;
-use anser_quic::Rejection;
+use anser_quic::{ByteCounts, Rejection};
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 use std::time::Instant;
@@ -37,6 +39,7 @@ pub struct Meter {
     hints_delivered: Counter,
     shards: OnceLock<Shards>,
     cluster: Mutex<ClusterState>,
+    wan_traffic: Mutex<WanTraffic>,
     me: NodeId,
 }
 
@@ -85,6 +88,7 @@ impl Meter {
             hints_delivered: counter!("anser_hints_delivered_total"),
             shards: OnceLock::new(),
             cluster: Mutex::default(),
+            wan_traffic: Mutex::default(),
             me,
         };
         gauge!("anser_ring_step").set(0.0);
@@ -205,6 +209,40 @@ impl Meter {
             gauge!("anser_replication_lag_seconds", "peer" => entry.name.to_string()).set(lag);
         }
         self.record_members(record, &cluster.peers);
+        self.record_wan_links(record);
+    }
+
+    /// Samples the network's byte counts per peer.
+    pub fn sample_traffic(&self, peers: &BTreeMap<NodeId, ByteCounts>) {
+        let Some(record) = self.cluster().record.clone() else { return };
+        self.wan_traffic().sample(Instant::now(), &record, peers);
+    }
+
+    /// The lag and traffic towards each other data centre, sorted by name.
+    pub fn wan_links(&self) -> Vec<WanLinkReport> {
+        let ClusterState { record, peers, lags, .. } = self.cluster().clone();
+        let Some(record) = record else { return Vec::new() };
+        let mut dcs: BTreeSet<_> = record.roster.iter().map(|entry| &entry.dc).collect();
+        dcs.retain(|dc| record.entry(&self.me).is_some_and(|own| own.dc != **dc));
+        let behind_peer = |node: &NodeId| lags.get(node).map_or(0, ReplicationLag::ms);
+        let traffic = self.wan_traffic();
+        dcs.into_iter().map(|dc| traffic.report(dc, wan::lag_ms(&record, &peers, dc, behind_peer))).collect()
+    }
+
+    fn record_wan_links(&self, record: &Record) {
+        let Some(own) = record.entry(&self.me) else { return };
+        for link in self.wan_links() {
+            let ends = [("local_dc", own.dc.to_string()), ("dc", link.dc.to_string())];
+            gauge!("anser_wan_lag_seconds", &ends).set(link.lag_ms as f64 / 1e3);
+            for (direction, bytes) in [("sent", link.sent_bytes), ("received", link.received_bytes)] {
+                let labels = [ends.as_slice(), &[("direction", direction.to_owned())]].concat();
+                counter!("anser_wan_bytes_total", &labels).absolute(bytes);
+            }
+        }
+    }
+
+    fn wan_traffic(&self) -> MutexGuard<'_, WanTraffic> {
+        self.wan_traffic.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn record_requests(&self, keyspace: Option<KeyspaceId>, name: &str) {

@@ -7,8 +7,10 @@ mod names;
 mod replication_lag;
 #[cfg(test)]
 mod tests;
+mod wan;
 
 pub use meter::Meter;
+pub use wan::SAMPLE_INTERVAL as WAN_SAMPLE_INTERVAL;
 
 use anyhow::{Context, Result};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};

@@ -2,7 +2,7 @@
 
 use metrics::{describe_counter, describe_gauge, describe_histogram};
 
-const COUNTERS: [(&str, &str); 22] = [
+const COUNTERS: &[(&str, &str)] = &[
     ("anser_actor_messages_total", "Messages handled by an actor, by message kind"),
     ("anser_actor_restarts_total", "Restarts of an actor's state machine, by cause"),
     ("anser_requests_total", "Client requests answered by this node, by operation, keyspace and outcome"),
@@ -41,11 +41,15 @@ const COUNTERS: [(&str, &str); 22] = [
         "anser_wire_bytes_total",
         "Bytes exchanged with other nodes and clients, by direction and traffic class",
     ),
+    (
+        "anser_wan_bytes_total",
+        "Bytes of IP packets exchanged with the nodes of another data centre, by direction",
+    ),
     ("anser_access_denied_total", "Messages and connections that access control denied, by reason"),
     ("anser_wire_rejected_total", "Rejected connections, by reason"),
 ];
 
-const GAUGES: [(&str, &str); 24] = [
+const GAUGES: &[(&str, &str)] = &[
     ("anser_actor_mailbox_depth", "Messages queued in an actor's mailbox"),
     ("anser_actors", "Actors that this node should be running, by kind"),
     ("anser_actor_up", "1 if the actor is running, 0 if it is down"),
@@ -70,12 +74,13 @@ const GAUGES: [(&str, &str); 24] = [
         "anser_replication_lag_seconds",
         "Age of the oldest unfinished anti-entropy comparison with the peer, or repair from it",
     ),
+    ("anser_wan_lag_seconds", "Replication lag behind another data centre"),
     ("anser_sync_oldest_seconds", "Seconds since the last anti-entropy comparison, maximum over all peers"),
     ("anser_clock_ahead_seconds", "Offset of this node's clock from the majority's; 0 if within a second"),
     ("anser_certificate_expiry_seconds", "Expiry of this node's certificate, as a Unix timestamp"),
 ];
 
-const HISTOGRAMS: [(&str, &str); 6] = [
+const HISTOGRAMS: &[(&str, &str)] = &[
     (
         "anser_actor_handle_seconds",
         "Mean time per message, sampled once for each batch that an actor handles",
@@ -89,13 +94,13 @@ const HISTOGRAMS: [(&str, &str); 6] = [
 
 /// Registers the help texts with the current recorder.
 pub(super) fn describe() {
-    for (name, help) in COUNTERS {
+    for &(name, help) in COUNTERS {
         describe_counter!(name, help);
     }
-    for (name, help) in GAUGES {
+    for &(name, help) in GAUGES {
         describe_gauge!(name, help);
     }
-    for (name, help) in HISTOGRAMS {
+    for &(name, help) in HISTOGRAMS {
         describe_histogram!(name, help);
     }
 }

@@ -23,6 +23,10 @@ pub(super) struct ReplicationLag {
 }
 
 impl ReplicationLag {
+    pub(super) fn ms(&self) -> u64 {
+        self.ms
+    }
+
     pub(super) fn seconds(&self) -> f64 {
         self.ms as f64 / 1e3
     }

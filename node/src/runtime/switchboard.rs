@@ -17,9 +17,10 @@ use crate::disk::{DiskHandle, FeedbackSink};
 use crate::metrics::Meter;
 use anser_host::EffectSink;
 use anser_machine::{Count, DiskClient, DiskRequest, Fact, Feedback, Now};
-use anser_model::NodeId;
+use anser_model::{Hlc, NodeId};
 use anser_proto::access::Denial;
 use anser_proto::admin::AdminRequest;
+use anser_proto::client::{ClientReply, ClientRequest, Outcome};
 use anser_proto::hello::Hello;
 use anser_proto::{Body, Envelope, Refusal, Role, Version};
 use anser_quic::{Identity, InboundSink, Source};
@@ -114,6 +115,16 @@ impl Switchboard {
                 None => self.refuse(batch),
             }
             batch = others;
+        }
+    }
+
+    /// Replaces a request for the WAN links with its reply. No machine knows the network's byte counts.
+    fn answer_from_meter(&self, envelope: &mut Envelope) {
+        if matches!(envelope.body, Body::Client(ClientRequest::DescribeWanLinks)) {
+            let clock = Hlc::from_ms(self.clock.now().wall_ms);
+            let reply = ClientReply { clock, outcome: Outcome::WanLinks(self.meter.wan_links()) };
+            (envelope.from, envelope.to) = (envelope.to, envelope.from);
+            envelope.body = Body::ClientReply(reply);
         }
     }
 
@@ -229,6 +240,7 @@ impl InboundSink for Switchboard {
             };
             self.refuse(batch.extract_if(.., is_refused).collect());
         }
+        batch.iter_mut().for_each(|envelope| self.answer_from_meter(envelope));
         // Use `send`, because the network's own refusals may be addressed to a client session.
         self.send(batch);
     }

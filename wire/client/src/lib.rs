@@ -97,6 +97,7 @@ mod shared;
 mod trace;
 
 pub use admin::changes::RingError;
+pub use admin::data_centres::{DataCentre, WanLink};
 pub use admin::differences::Differences;
 pub use admin::hints::UndeliveredHints;
 pub use admin::losses::Losses;

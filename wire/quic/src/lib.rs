@@ -29,7 +29,7 @@
 //! | connections | `connection::{handshake, resets, settings, dial}` |
 //! | streams | `stream::{queue, writer, outbox, reader}` |
 //! | client | `client::{calls, endpoint}` |
-//! | server state | `server::{backlog, cluster_cell, config, inbound_sink, stats, watchdog}` |
+//! | server state | `server::{backlog, cluster_cell, config, inbound_sink, peer_bytes, stats, watchdog}` |
 //! | | `server::peer::{fence, link, state}`, `server::session::{in_flight, table}` |
 //! | | `server::{security::tls_context, shared}` |
 //! | server tasks | `server::{route, security::authorization}` |
@@ -58,6 +58,7 @@ pub use server::cluster_cell::ClusterCell;
 pub use server::config::{BindError, Clock, Limits, NetworkConfig};
 pub use server::inbound_sink::{InboundSink, Source};
 pub use server::network::{NetworkHandle, NodeNetwork};
+pub use server::peer_bytes::{ByteCounts, PeerBytes};
 pub use server::stats::{Direction, Stats, Traffic};
 pub use tls::certificates::{
     CA_DAYS, CertificateError, LEAF_DAYS, PemPair, cluster_of_ca, create_ca, issue, renew, renew_until,

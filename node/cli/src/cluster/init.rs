@@ -7,6 +7,7 @@
 //! Nodes do not initialize a cluster by themselves, since they might form two. Nor can the genesis be created
 //! offline: it names the data directories, which nodes create on their first start.
 
+use super::failover_advice;
 use crate::failure::{Failure, FailureKind};
 use crate::{output, parse};
 use anser_client::HostProfile;
@@ -84,6 +85,7 @@ pub async fn run(args: InitArgs) -> Result<()> {
             record.partitions
         ))?;
     }
+    failover_advice::print(record.roster.iter().map(|entry| &entry.dc), &record.keyspaces);
     Ok(())
 }
 

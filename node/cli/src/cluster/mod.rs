@@ -3,6 +3,8 @@
 mod accept_loss;
 mod blockers;
 pub mod change;
+pub mod data_centres;
+pub mod failover_advice;
 pub mod init;
 pub mod members;
 mod new_node;

@@ -4,7 +4,7 @@
 //! command does not stop the rebalancing.
 
 use super::change::{self, ChangeRequest};
-use super::{blockers, explain, new_node};
+use super::{blockers, explain, failover_advice, new_node};
 use crate::ClientArgs;
 use crate::failure::{Failure, FailureKind};
 use crate::output::json::Explained;
@@ -111,6 +111,10 @@ pub async fn change(
     let wider_client = new_node::client_including(profile, &new_nodes).await;
     let client = wider_client.as_ref().unwrap_or(client);
     let total = ring_from(client, planned.step()).await?.moving();
+    if !new_nodes.is_empty() {
+        // Before the wait, since the new replicas count towards quorums as soon as they serve.
+        failover_advice::print_for(client).await;
+    }
     if !no_wait {
         wait(client, planned.step(), total, |ring| (!ring.is_settled()).then(|| ring.moving())).await?;
     }

@@ -1,6 +1,6 @@
-//! `anser cluster status`: lists the members as one node sees them.
+//! `anser cluster status`: lists the members as one node sees them, and the links between data centres.
 
-use super::{blockers, name_of};
+use super::{blockers, data_centres, name_of};
 use crate::failure::Failure;
 use crate::output::json::StatusJson;
 use crate::{ClientArgs, output};
@@ -16,6 +16,9 @@ REPLICAS counts partition replicas over all keyspaces; keyspaces with the same r
 share replica sets and count once. Lines that begin with `blocked:` report why a topology change
 cannot finish, and how to proceed.
 
+With several data centres, a second table shows how far each is behind each PEER, and its traffic
+with that PEER: over the last ten seconds, and since its nodes started.
+
 Examples:
   anser cluster status
   anser cluster status --json | jq '.members[] | select(.state != \"alive\")'")]
@@ -29,21 +32,25 @@ impl StatusArgs {
         let describe = async |client: &Client| {
             let cluster = client.cluster().await?;
             let ring = client.ring().await.ok();
-            let blockers = match &ring {
-                Some(ring) => blockers::find(client, &cluster, ring).await,
-                None => Vec::new(),
+            let (blockers, centres) = match &ring {
+                Some(ring) => {
+                    tokio::join!(blockers::find(client, &cluster, ring), client.data_centres(&cluster, ring))
+                }
+                None => (Vec::new(), Vec::new()),
             };
             // The differences are optional: a node of an older release cannot report them.
-            Ok((cluster, client.differences().await.ok().flatten(), ring, blockers))
+            Ok((cluster, client.differences().await.ok().flatten(), ring, blockers, centres))
         };
-        let (cluster, differences, ring, blockers) =
+        let (cluster, differences, ring, blockers, centres) =
             self.client.run(describe).await.map_err(|failure| failure.at("cluster status"))?;
         if self.client.json {
-            return output::json(&StatusJson::of(&cluster, differences.as_ref(), ring.as_ref(), &blockers));
+            let status = StatusJson::of(&cluster, differences.as_ref(), ring.as_ref(), &blockers, &centres);
+            return output::json(&status);
         }
         let notes = differences.iter().flat_map(|differences| notes(&cluster, differences));
         let notes = notes.chain(ring.iter().flat_map(rebalancing_notes)).chain(blockers::lines(&blockers));
-        output::line(&core::iter::once(table(&cluster)).chain(notes).collect::<Vec<_>>().join("\n"))
+        let tables = core::iter::once(table(&cluster)).chain(data_centres::lines(&centres));
+        output::line(&tables.chain(notes).collect::<Vec<_>>().join("\n"))
     }
 }
 
@@ -155,7 +162,7 @@ mod tests {
 
     #[test]
     fn json_includes_member_states() {
-        let json = serde_json::to_value(StatusJson::of(&cluster(), None, None, &[])).unwrap();
+        let json = serde_json::to_value(StatusJson::of(&cluster(), None, None, &[], &[])).unwrap();
         assert_eq!(json["step"], 1);
         assert_eq!(json["partitions"], 256);
         assert_eq!(json["members"][0]["state"], "dead");

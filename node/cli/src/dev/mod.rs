@@ -18,8 +18,9 @@ pub use child::NodeProcess;
 pub use layout::Layout;
 pub use ports::free_base_port;
 
-use crate::cluster::init;
+use crate::cluster::{failover_advice, init};
 use crate::{output, parse};
+use anser_client::{Client, HostProfile};
 use anser_node::http;
 use anyhow::{Context, Result, bail};
 use startup::StartupProgress;
@@ -290,6 +291,18 @@ async fn wait_for_orphans(dir: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Prints the advice for several data centres. It depends on the keyspaces, which an earlier run may have
+/// altered.
+async fn advise_on_failover(layout: &Layout) {
+    if layout.marker.shape.dcs > 1
+        && let Ok(profile) = HostProfile::from_file(layout.client_profile())
+        && let Ok(client) = Client::connect_to_hosts(profile).await
+    {
+        failover_advice::print_for(&client).await;
+        client.close().await;
+    }
+}
+
 /// Runs the cluster until SIGINT or SIGTERM, or resizes a cluster that is already running.
 pub async fn run(args: DevArgs) -> Result<()> {
     if (args.nodes.is_some() || args.dcs.is_some()) && !args.fresh && resize::is_running(&args.dir) {
@@ -316,6 +329,7 @@ pub async fn run(args: DevArgs) -> Result<()> {
     if let Some(process) = cluster.processes.first() {
         disk_space::warn_if_low(process).await;
     }
+    advise_on_failover(&cluster.layout).await;
     output::line("ready")?;
     let mut poll = tokio::time::interval(POLL_INTERVAL);
     loop {

@@ -2,9 +2,10 @@
 //!
 //! Invariant: scripts rely on these documents, so fields may be added but never renamed.
 
+use crate::cluster::data_centres::DataCentreJson;
 use crate::cluster::name_of;
 use anser_client::ring::{Blocker, Ring};
-use anser_client::{ClusterReply, Differences, GetReceipt, MemberView, PutReceipt, Version};
+use anser_client::{ClusterReply, DataCentre, Differences, GetReceipt, MemberView, PutReceipt, Version};
 use anser_model::NodeId;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -77,6 +78,8 @@ pub struct StatusJson {
     moving: Option<usize>,
     /// The reasons why rebalancing cannot finish; `None` if the ring is not known.
     blockers: Option<Vec<Explained<Blocker>>>,
+    /// `None` if the ring is not known.
+    data_centres: Option<Vec<DataCentreJson>>,
 }
 
 /// A warning or a blocker, with its fields for scripts and its message for people.
@@ -172,6 +175,7 @@ impl StatusJson {
         differences: Option<&Differences>,
         ring: Option<&Ring>,
         blockers: &[Blocker],
+        centres: &[DataCentre],
     ) -> StatusJson {
         let name = |node: &NodeId| name_of(cluster, node);
         let differences = differences.map(|differences| DifferencesJson {
@@ -189,6 +193,7 @@ impl StatusJson {
             differences,
             moving: ring.map(Ring::moving),
             blockers: ring.map(|_| Explained::all(blockers)),
+            data_centres: ring.map(|_| centres.iter().map(DataCentreJson::from).collect()),
         }
     }
 }

@@ -9,7 +9,9 @@ use crate::disk::{self, Disk};
 use crate::runtime::actors::clock::Clock;
 use crate::runtime::actors::threads::Arbiters;
 use crate::runtime::actors::{budget, spawn};
-use crate::runtime::monitors::{config_drift, disk_hang, disk_space, stalled_rebuild, stuck_actors, upgrade};
+use crate::runtime::monitors::{
+    config_drift, disk_hang, disk_space, stalled_rebuild, stuck_actors, upgrade, wan_traffic,
+};
 use crate::runtime::network::advertised::Advertised;
 use crate::runtime::network::{certificates, seeds, udp_buffers};
 use crate::runtime::status::view::NodeView;
@@ -101,6 +103,7 @@ impl Node {
         monitors.spawn_local(stalled_rebuild::watch(switchboard.clone()));
         monitors.spawn_local(config_drift::watch(config.clone(), switchboard.clone()));
         monitors.spawn_local(upgrade::watch(switchboard.clone()));
+        monitors.spawn_local(wan_traffic::watch(switchboard.clone(), network.handle()));
         monitors.spawn_local(own.clone().follow(identity.node, switchboard.clone()));
         monitors.spawn_local(seeds::dial(config.seeds.clone(), own, switchboard.clone(), network.handle()));
         monitors.spawn_local(certificates::watch(Arc::new(config), certificates, network.handle()));

@@ -6,3 +6,4 @@ pub(super) mod disk_space;
 pub(super) mod stalled_rebuild;
 pub(super) mod stuck_actors;
 pub(super) mod upgrade;
+pub(super) mod wan_traffic;

@@ -10,6 +10,7 @@ use crate::runtime::network::certificates;
 use crate::runtime::switchboard::Switchboard;
 use anser_machine::DirectoryTrust;
 use anser_model::NodeId;
+use anser_proto::client::WanLinkReport;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -132,10 +133,11 @@ impl View for NodeView {
                 })
             })
             .collect();
+        let wan_links: Vec<Value> = self.switchboard.meter().wan_links().iter().map(wan_link).collect();
         json!({
             "node": self.name, "id": self.me.to_string(), "founded": true, "cluster": record.cluster_name,
             "cluster_id": record.cluster.to_string(), "step": record.step.0, "partitions": record.partitions,
-            "members": members, "this_node": self.notes(),
+            "members": members, "this_node": self.notes(), "wan_links": wan_links,
         })
     }
 
@@ -180,4 +182,13 @@ impl View for NodeView {
         gauges::record_per_peer(self.switchboard.peers());
         self.switchboard.meter().record_ring_series();
     }
+}
+
+fn wan_link(link: &WanLinkReport) -> Value {
+    json!({
+        "dc": link.dc.as_str(), "lag_seconds": link.lag_ms as f64 / 1e3,
+        "sent_bytes": link.sent_bytes, "received_bytes": link.received_bytes,
+        "sent_bytes_per_second": link.sent_bytes_per_second,
+        "received_bytes_per_second": link.received_bytes_per_second,
+    })
 }

@@ -10,6 +10,7 @@ pub(crate) mod inbound_sink;
 pub(crate) mod lifecycle;
 pub(crate) mod network;
 pub(crate) mod peer;
+pub(crate) mod peer_bytes;
 pub(crate) mod route;
 pub(crate) mod security;
 pub(crate) mod session;

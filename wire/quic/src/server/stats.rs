@@ -1,5 +1,6 @@
 //! Traffic counters by kind and direction. The node exports them as metrics.
 
+use crate::server::peer_bytes::PeerBytes;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A kind of traffic.
@@ -71,6 +72,8 @@ pub struct Stats {
     cells: [[Cell; 2]; Traffic::ALL.len()],
     dropped: AtomicU64,
     refused: AtomicU64,
+    /// The bytes exchanged with each peer.
+    pub peers: PeerBytes,
 }
 
 #[derive(Debug, Default)]

@@ -194,6 +194,7 @@ async fn read(
     hello_stream: RecvStream,
     handler: Arc<PeerHandler>,
 ) {
+    let _tracked = shared.stats.peers.track(peer.node, &connection);
     let dyn_handler = || Arc::clone(&handler) as Arc<dyn Handler>;
     if matches!(link.purpose, Purpose::Bulk | Purpose::Backlog) {
         drop(hello_stream);

@@ -1,0 +1,70 @@
+//! What an operator of two data centres sees: the advice on `quorum`, replication lag, WAN traffic and votes.
+//!
+//! The `outage` scenario of `benches/wan` cuts a real link, and checks availability and convergence.
+
+use crate::harness::{READY_WITHIN, SOON, Setup, TestCluster, wait_for};
+use crate::standalone::Site;
+use serde_json::Value;
+
+const ADVISED: &str = "keyspace alter default --read local_quorum --write local_quorum";
+
+#[test]
+fn status_shows_the_traffic_and_the_lag_behind_a_failed_site() {
+    let words = &["--dcs", "2", "--nodes", "1", "--no-restart"];
+    let cluster = TestCluster::start_as(Setup { words, ..Setup::default() });
+    let log = std::fs::read_to_string(cluster.scratch().join("dev.log")).unwrap();
+    assert!(log.contains("while dc1 or dc2 is down") && log.contains(ADVISED), "{log}");
+    cluster.wait_healthy();
+    let centres = || cluster.anser(&["cluster", "status", "--json"]).exits(0).json()["data_centres"].clone();
+    let number = |value: &Value| value.as_f64().unwrap_or(0.0);
+
+    // Incompressible, so that all of it crosses the link.
+    let value: Vec<u8> =
+        (0..100_000u32).flat_map(|n| crc32c::crc32c(&(n * n.isqrt()).to_be_bytes()).to_le_bytes()).collect();
+    cluster.anser_with_input(&["put", "large", "--consistency", "all"], &value).exits(0);
+    let size = value.len() as f64;
+    wait_for("both ends count the value", SOON, || {
+        let centres = centres();
+        let [near, far] = [0, 1].map(|dc| &centres[dc]["links"][0]);
+        number(&near["sent_bytes"]) > size && number(&far["received_bytes"]) > size
+    });
+    let sent = || cluster.nodes[0].metric("anser_wan_bytes_total", &[("dc", "dc2"), ("direction", "sent")]);
+    let sent_before = sent();
+    assert!(sent_before > size);
+
+    wait_for("the advice is followed", SOON, || cluster.anser(&Vec::from_iter(ADVISED.split(' '))).code == 0);
+    cluster.nodes[1].kill();
+    let lag = || cluster.nodes[0].metric("anser_wan_lag_seconds", &[("local_dc", "dc1"), ("dc", "dc2")]);
+    wait_for("the lag grows", READY_WITHIN, || lag() > 4.0);
+    assert!(sent() >= sent_before, "closed connections still count");
+    cluster.anser(&["put", "key", "value"]).exits(0);
+    let link = cluster.nodes[0].page("/api/v1/cluster")["wan_links"][0].clone();
+    assert!(link["dc"] == "dc2" && number(&link["lag_seconds"]) > 4.0, "{link}");
+    let centres = centres();
+    assert!(
+        number(&centres[0]["links"][0]["lag_seconds"]) > 4.0 && centres[1]["reporting"] == 0,
+        "{centres}"
+    );
+    let text = cluster.anser(&["cluster", "status"]).exits(0).text();
+    let has_row = |row: &str| text.lines().any(|line| line.split_whitespace().eq(row.split(' ')));
+    assert!(has_row("dc2 dc1 ? ? ? ? ? 0 of 1") && text.contains("the ring cannot change while"), "{text}");
+}
+
+#[test]
+fn init_and_join_advise_local_quorum_while_quorum_needs_one_site() {
+    let site = Site::new(3);
+    for node in 2..=3 {
+        site.write(&format!("n{node}.toml"), &site.config(node).replace("dc1", "dc2"));
+    }
+    let nodes = [1, 2, 3].map(|node| site.start(node, site.node_command(node)));
+    let [one, two] = [1, 2].map(|node| format!("--member=n{node}={}", site.address(node)));
+    let init = site.anser(&["init", "--profile=alice.toml", "--partitions=16", &one, &two]).exits(0);
+    assert!(init.err.contains("while dc1 or dc2 is down") && init.err.contains(ADVISED), "{}", init.err);
+
+    wait_for("the members are ready", READY_WITHIN, || nodes[..2].iter().all(|node| node.answers("/ready")));
+    wait_for("the ring can change", SOON, || {
+        site.anser(&["keyspace", "create", "probe", "--profile=alice.toml"]).code == 0
+    });
+    let join = site.anser(&["join", &site.address(3), "--profile=alice.toml", "--no-wait"]).exits(0);
+    assert!(join.err.contains("while dc2 is down") && join.err.contains(ADVISED), "{}", join.err);
+}
