@@ -186,3 +186,57 @@ tests:
               summary: "n4 is 15m 0s behind n1"
               what_to_do: "Reads at local levels may be stale there, and losing the peer's data centre may lose writes. See deploy/docs/monitoring.md, \"Replication lag\"."
       - {eval_time: 22m, alertname: AnserReplicationLag}
+
+  - name: a data centre is unreachable only if no node of another one sees a live member
+    interval: 1m
+    input_series:
+      - {series: 'anser_members{job="anser", instance="n1", dc="dc1", state="alive"}', values: '2x30'}
+      - {series: 'anser_members{job="anser", instance="n1", dc="dc2", state="alive"}', values: '3x4 0x15 3x9'}
+      - {series: 'anser_members{job="anser", instance="n2", dc="dc2", state="alive"}', values: '1x9 0x10 3x9'}
+      - {series: 'anser_members{job="anser", instance="n4", dc="dc2", state="alive"}', values: '3x30'}
+      - {series: 'anser_wan_lag_seconds{job="anser", instance="n1", local_dc="dc1", dc="dc2"}', values: '7x30'}
+      - {series: 'anser_wan_lag_seconds{job="anser", instance="n2", local_dc="dc1", dc="dc2"}', values: '7x30'}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: AnserDataCentreUnreachable}
+      - eval_time: 12m
+        alertname: AnserDataCentreUnreachable
+        exp_alerts:
+          - exp_labels: {severity: page, local_dc: dc1, dc: dc2}
+            exp_annotations:
+              summary: "dc1 reaches no member of dc2"
+              what_to_do: "If the link is cut, both sides keep serving at local_quorum, and quorum may fail. Remove no nodes unless they are permanently lost. See deploy/docs/data-centres.md, \"Failover\"."
+      - {eval_time: 22m, alertname: AnserDataCentreUnreachable}
+
+  - name: lag alerts once per pair of data centres, and a short peak does not
+    interval: 1m
+    input_series:
+      - {series: 'anser_wan_lag_seconds{job="anser", instance="n4", local_dc="dc2", dc="dc1"}', values: '0+60x20 0x10'}
+      - {series: 'anser_wan_lag_seconds{job="anser", instance="n5", local_dc="dc2", dc="dc1"}', values: '0+50x20 0x10'}
+      - {series: 'anser_wan_lag_seconds{job="anser", instance="n1", local_dc="dc1", dc="dc2"}', values: '1x7 200x3 1x20'}
+    alert_rule_test:
+      - {eval_time: 7m, alertname: AnserDataCentreLag}
+      - eval_time: 10m
+        alertname: AnserDataCentreLag
+        exp_alerts:
+          - exp_labels: {severity: ticket, local_dc: dc2, dc: dc1}
+            exp_annotations:
+              summary: "dc2 is 10m 0s behind dc1"
+              what_to_do: "Losing dc1 now could lose that period's writes. Check that the link is up, and compare anser_wan_bytes_total with its bandwidth. See deploy/docs/data-centres.md, \"Slow links\"."
+      - {eval_time: 22m, alertname: AnserDataCentreLag}
+
+  - name: a backlog that keeps overflowing alerts, and a burst does not
+    interval: 1m
+    input_series:
+      - {series: 'anser_replication_dropped_total{job="anser", instance="n1", dc="dc2"}', values: '0+600x20 12000x10'}
+      - {series: 'anser_replication_dropped_total{job="anser", instance="n2", dc="dc2"}', values: '0+300x20 6000x10'}
+      - {series: 'anser_replication_dropped_total{job="anser", instance="n4", dc="dc1"}', values: '0x12 90000x18'}
+    alert_rule_test:
+      - {eval_time: 14m, alertname: AnserBacklogDropped}
+      - eval_time: 17m
+        alertname: AnserBacklogDropped
+        exp_alerts:
+          - exp_labels: {severity: ticket, dc: dc2}
+            exp_annotations:
+              summary: "15 writes per second to dc2 are left to anti-entropy"
+              what_to_do: "More is written than the link carries. Anti-entropy delivers the dropped writes once it has room. Add bandwidth, or replicate fewer keyspaces there. See deploy/docs/data-centres.md, \"Slow links\"."
+      - {eval_time: 27m, alertname: AnserBacklogDropped}

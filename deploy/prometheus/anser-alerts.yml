@@ -119,6 +119,34 @@ groups:
           summary: "{{ $labels.instance }} is {{ $value | humanizeDuration }} behind {{ $labels.peer }}"
           what_to_do: "Reads at local levels may be stale there, and losing the peer's data centre may lose writes. See deploy/docs/monitoring.md, \"Replication lag\"."
 
+      - alert: AnserDataCentreUnreachable
+        expr: >-
+          max by (local_dc, dc) (
+            anser_members{job="anser", state="alive"}
+            + on (instance, dc) group_left (local_dc) 0 * anser_wan_lag_seconds{job="anser"}
+          ) == 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.local_dc }} reaches no member of {{ $labels.dc }}"
+          what_to_do: "If the link is cut, both sides keep serving at local_quorum, and quorum may fail. Remove no nodes unless they are permanently lost. See deploy/docs/data-centres.md, \"Failover\"."
+
+      - alert: AnserDataCentreLag
+        expr: max by (local_dc, dc) (anser_wan_lag_seconds{job="anser"}) > 120
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.local_dc }} is {{ $value | humanizeDuration }} behind {{ $labels.dc }}"
+          what_to_do: "Losing {{ $labels.dc }} now could lose that period's writes. Check that the link is up, and compare anser_wan_bytes_total with its bandwidth. See deploy/docs/data-centres.md, \"Slow links\"."
+
+      - alert: AnserBacklogDropped
+        expr: sum by (dc) (rate(anser_replication_dropped_total{job="anser"}[5m])) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $value | humanize }} writes per second to {{ $labels.dc }} are left to anti-entropy"
+          what_to_do: "More is written than the link carries. Anti-entropy delivers the dropped writes once it has room. Add bandwidth, or replicate fewer keyspaces there. See deploy/docs/data-centres.md, \"Slow links\"."
+
       - alert: AnserDiskNearlyFull
         expr: >-
           anser_disk_free_bytes{job="anser"} + anser_disk_vacant_bytes < 2 * anser_disk_reserve_bytes
