@@ -134,6 +134,18 @@ fn backup_waits_for_hints_and_leaves_the_previous_file_when_interrupted() {
         backup
     };
     anser(&cluster, &format!("{line} --hint-wait 1ms --timeout 1s")).exits(3);
+    // About every second partition has its only replica on the live node, so some part can be backed up.
+    let part = |number| {
+        anser(
+            &cluster,
+            &format!("backup - --keyspace single --part {number}/256 --hint-wait 1ms --timeout 1s"),
+        )
+    };
+    let part = (1..=32).map(part).find(|part| part.code == 0).unwrap();
+    let verified = cluster.anser_with_input(&["backup", "--verify", "-"], &part.out).exits(0);
+    for report in [part.err, verified.err] {
+        assert!(report.contains("hints were undelivered") && report.contains("on n2"), "{report}");
+    }
     for (which, code, left) in [(Signal::TERM, Some(130), 0), (Signal::KILL, None, 1)] {
         let mut backup = waiting();
         signal(backup.0.id(), which);

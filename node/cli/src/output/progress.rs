@@ -29,11 +29,11 @@ impl Share {
     const STEPS: u32 = 1_000_000;
 
     pub fn new(label: String) -> Share {
-        let bar = bar("", Some(Share::STEPS.into()), false);
-        if let Ok(style) = ProgressStyle::with_template("{prefix} [{bar:40}] {percent}% {msg}, {eta} left") {
-            bar.set_style(style.progress_chars("=> "));
-        }
-        Share(bar.with_prefix(label))
+        // This draw target is hidden unless stderr is a terminal.
+        let bar = ProgressBar::with_draw_target(Some(Share::STEPS.into()), ProgressDrawTarget::stderr());
+        let style = ProgressStyle::with_template("{prefix} [{bar:40}] {percent}% {msg} {eta} left");
+        let style = style.unwrap_or_else(|_| ProgressStyle::default_bar()).progress_chars("=> ");
+        Share(bar.with_style(style).with_prefix(label))
     }
 
     /// Shows that `keys` keys make up `share`, which is from 0 to 1.
@@ -41,7 +41,7 @@ impl Share {
         if !self.0.is_hidden() {
             self.0.set_position((share * f64::from(Share::STEPS)) as u64);
             let rate = keys as f64 / self.0.elapsed().as_secs_f64().max(f64::EPSILON);
-            self.0.set_message(format!("{keys} keys, {rate:.0} keys/s"));
+            self.0.set_message(format!("{keys} keys, {rate:.0} keys/s,"));
         }
     }
 }

@@ -57,9 +57,7 @@ fn beside(path: PathBuf) -> Result<(Destination, File), Failure> {
     let directory = directory_of(&path);
     let created = tempfile::Builder::new().prefix(&prefix).suffix(".partial").tempfile_in(directory);
     let (file, partial) = created
-        .map_err(|error| {
-            Failure::usage(format!("cannot create a file in {}: {}", directory.display(), error.kind()))
-        })?
+        .map_err(|error| Failure::usage(format!("cannot create a temporary file: {error}")))?
         .into_parts();
     Ok((Destination::File { partial, path }, file))
 }

@@ -129,7 +129,9 @@ struct Records<R> {
 impl<R: Read> Records<R> {
     fn next(&mut self) -> Result<Record, BadBackup> {
         if self.position == self.content.len() {
-            (self.content, self.position) = (self.blocks.next()?, 0);
+            // Free a large block before the next one is read.
+            (self.content, self.position) = (Vec::new(), 0);
+            self.content = self.blocks.next()?;
         }
         let unread = self.content.get(self.position..).unwrap_or_default();
         // The checksum is correct, so a newer release wrote the record.

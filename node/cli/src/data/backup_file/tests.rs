@@ -122,6 +122,22 @@ fn every_flipped_bit_is_detected() {
 }
 
 #[test]
+fn backup_that_was_converted_or_compressed_is_explained() {
+    let file = encode(&sample());
+    let utf16 = [0xff, 0xfe].into_iter().chain(file.iter().flat_map(|byte| [*byte, 0]));
+    for (converted, expected) in [
+        (utf16.collect(), "binary mode"),
+        (String::from_utf8_lossy(&file).into_owned().into_bytes(), "binary mode"),
+        (file.iter().copied().map(char::from).collect::<String>().into_bytes(), "binary mode"),
+        ([&file[..], b"\r\n"].concat(), "data follows its end"),
+        (b"\x1f\x8b\x08".to_vec(), "zcat"),
+    ] {
+        let error = decode(&converted).unwrap_err().to_string();
+        assert!(error.contains(expected), "{expected}: {error}");
+    }
+}
+
+#[test]
 fn intact_blocks_in_the_wrong_place_are_detected() {
     let blocks = |started_at_ms| {
         let (mut encoder, first) = Encoder::start(Header { started_at_ms, ..header() });

@@ -38,12 +38,17 @@ fn version(object: &Object<'_>) -> Result<StoredValue, String> {
     if !object.get("content_type")?.is_none_or(is_known) {
         return Err(format!("content_type must be {}", CONTENT_TYPES.join(" or ")));
     }
-    let expires = object.get("expires_at_ms")?.map_or(Ok(None), |raw| serde_json::from_str(raw.get()));
-    let expires_at_ms = expires.ok().filter(|at: &Option<u64>| at.is_none_or(|at| at >= EXPIRY_MS_MIN));
-    let expires_at_ms = expires_at_ms
-        .ok_or("expires_at_ms must be an integer: the milliseconds since 1970, such as 1900000000000")?;
+    let expires_at_ms =
+        object.get("expires_at_ms")?.filter(|raw| raw.get() != "null").map(expiry).transpose()?;
     let value = value_of(object)?.ok_or("missing field \"value\"")?;
     Ok(StoredValue::new(value, expires_at_ms))
+}
+
+/// Parses an expiry time. Data frames write the integers of a column with gaps as `1900000000000.0`.
+fn expiry(raw: &RawValue) -> Result<u64, &'static str> {
+    let at_ms = raw.get().strip_suffix(".0").unwrap_or(raw.get()).parse().ok();
+    let at_ms = at_ms.filter(|at_ms| *at_ms >= EXPIRY_MS_MIN);
+    at_ms.ok_or("expires_at_ms must be an integer: the milliseconds since 1970, such as 1900000000000")
 }
 
 #[cfg(test)]
@@ -133,6 +138,13 @@ mod tests {
             assert_eq!(rows(wrapper.as_bytes()), [plain("a", "b")], "{wrapper}");
         }
         assert_eq!(rows(br#"{"key":"k","versions":[]}"#), []);
+    }
+
+    #[test]
+    fn expiry_survives_a_data_frame() {
+        let row = br#"{"key":"k","versions":[{"value":"a","expires_at_ms":1900000000000.0},{"value":"b","expires_at_ms":null}]}"#;
+        let versions = vec![StoredValue::new("a", Some(1_900_000_000_000)), StoredValue::new("b", None)];
+        assert_eq!(rows(row).remove(0).unwrap().content, Content::Versions(versions));
     }
 
     #[test]
