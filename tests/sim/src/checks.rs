@@ -16,6 +16,7 @@ names! {
         InDoubtMintsAreUnknown = "in_doubt_mints_are_unknown",
         FailedWritesAreAbsent = "failed_writes_are_absent",
         ReadsSeeAckedWrites = "reads_see_acked_writes",
+        ScansAreComplete = "scans_are_complete",
         StrictReadsAreMonotonic = "strict_reads_are_monotonic",
         ReadsAreDurable = "reads_are_durable",
         SiblingsAreConcurrent = "siblings_are_concurrent",

@@ -84,6 +84,8 @@ names! {
         Siblings = "a read returned siblings",
         SiblingsResolved = "a write resolved siblings",
         Deleted = "a read found a key deleted",
+        ScanSpannedMove = "a replica set changed during a completed scan",
+        ScanLeftUnread = "a scan of all reachable replicas left one unread",
         Flushed = "a memtable was flushed",
         Compacted = "SSTables were compacted",
         TablePruned = "an SSTable was pruned",

@@ -98,6 +98,7 @@ impl World {
 
     fn run_faults(&mut self) {
         self.plan_faults();
+        self.scan_after(0);
         for c in 0..self.clients.len() {
             self.begin(c);
         }

@@ -36,6 +36,8 @@ pub struct Profile {
     pub(crate) late: u64,
     /// Whether tombstone GC runs. A short retry window lets it run early.
     pub(crate) has_gc: bool,
+    /// Whether an additional client scans continuously.
+    pub(crate) has_scanner: bool,
     /// Each kind of fault, with its mean interval in milliseconds.
     pub(crate) faults: &'static [(Kind, u64)],
 }
@@ -298,6 +300,7 @@ const FAULTS: Profile = Profile {
     loss: 10_000,
     late: 5_000,
     has_gc: false,
+    has_scanner: false,
     faults: ALL,
 };
 
@@ -320,7 +323,7 @@ impl Profile {
 }
 
 /// All fault profiles.
-pub const PROFILES: [Profile; 20] = [
+pub const PROFILES: [Profile; 21] = [
     Profile { name: "calm", faults_ms: 5_000, loss: 0, late: 1_000, faults: &[], ..FAULTS },
     FAULTS,
     Profile { name: "disks", faults: DISKS, ..FAULTS },
@@ -375,6 +378,17 @@ pub const PROFILES: [Profile; 20] = [
         keys: 3,
         has_gc: true,
         faults: REPLICATION,
+        ..FAULTS
+    },
+    // Few partitions, so that each has several keys and pages.
+    Profile {
+        name: "scans",
+        spares: 3,
+        partitions: 4,
+        keys: 10,
+        has_gc: true,
+        has_scanner: true,
+        faults: RING,
         ..FAULTS
     },
     Profile { name: "fallbacks", nodes_per_dc: (5, 6), keys: 3, faults: FALLBACKS, ..FAULTS },

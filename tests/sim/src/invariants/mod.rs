@@ -41,6 +41,7 @@ pub(crate) mod removed_nodes_stay_out;
 pub(crate) mod replicas_agree;
 pub(crate) mod retries_are_idempotent;
 pub(crate) mod ring_versions_grow;
+pub(crate) mod scans_are_complete;
 pub(crate) mod sessions_are_monotonic;
 pub(crate) mod siblings_are_concurrent;
 pub(crate) mod sole_replicas_are_kept;

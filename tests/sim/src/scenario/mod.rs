@@ -104,6 +104,7 @@ impl Scenario {
             loss: 0,
             late: 0,
             has_gc: false,
+            has_scanner: false,
             faults: &[],
         };
         let mut world = World::new(SEED, profile, Options::default());

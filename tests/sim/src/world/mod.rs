@@ -18,6 +18,7 @@ mod process;
 mod reads;
 mod requests;
 pub(crate) mod route;
+mod scanner;
 pub(crate) mod stale_directories;
 mod steps;
 pub(crate) mod targeted_loss;
@@ -46,6 +47,7 @@ use host::Mail;
 use mints::Mints;
 use network::Network;
 use node::Node;
+use scanner::Scanner;
 use stale_directories::StaleDirectory;
 use wan::{LinkId, Wan};
 
@@ -109,6 +111,7 @@ pub(crate) struct World {
     pub network: Network,
     pub wan: Wan,
     pub clients: Vec<Client>,
+    scanner: Scanner,
     pub faults: Faults,
     /// Which nodes have completed cluster initialization. Spare nodes count as complete.
     pub initialized: Vec<bool>,
@@ -179,13 +182,15 @@ impl World {
             Client::new(number % dcs, hot, &profile, SimRng::new(seed, &format!("client-{number}")))
         };
         let clients: Vec<Client> = (0..profile.clients).map(client).collect();
-        let ends = nodes.iter().map(dc_of).chain(clients.iter().map(|client| client.dc)).collect();
+        // The last endpoint is the scanning client's.
+        let ends = nodes.iter().map(dc_of).chain(clients.iter().map(|client| client.dc)).chain([0]).collect();
         World {
             network: Network::new(SimRng::new(seed, "network"), ends, profile.loss, profile.late),
             wan: if profile.has_links { Wan::limited(SimRng::new(seed, "wan"), dcs) } else { Wan::default() },
             initialized: nodes.iter().map(|node| record.entry(&node.id()).is_none()).collect(),
             oracle: Oracle::new(record, profile.keys, nodes.iter().map(Node::id).collect()),
             trace: None,
+            scanner: Scanner::new(seed),
             mints: Mints::default(),
             repairing: false,
             largest_state: 0,
@@ -275,6 +280,10 @@ impl World {
             | Job::Start { .. }
             | Job::Seeds { .. } => {}
             Job::Link(id) => self.wake_link(id),
+            Job::Reply { client, from, bytes } if self.is_scanner(client) => {
+                self.scanner_receives(from, &bytes)
+            }
+            Job::Client { client, generation } if self.is_scanner(client) => self.scanner_wakes(generation),
             Job::Reply { client, from, bytes } => self.client_receives(client, from, &bytes),
             Job::Client { client, generation } => self.client_wakes(client, generation),
             Job::ClientNotSent { client, generation } => self.client_not_sent(client, generation),
