@@ -180,7 +180,9 @@ impl<C: Codec> Scan<C> {
     /// Returns the next key with one value, as [`Keyspace::get`] would: siblings are merged by the handle's
     /// resolver, and are otherwise an [`ErrorKind::Conflict`] without a context.
     pub async fn next_value(&mut self) -> Option<Result<(Key, C::Value)>> {
-        Some(poll_fn(|cx| self.poll_stored(cx)).await?.and_then(|(key, versions)| {
+        let stored = poll_fn(|cx| self.poll_stored(cx)).await?;
+        self.has_ended |= !self.options.has_values;
+        Some(stored.and_then(|(key, versions)| {
             let no_values = || Error::new(ErrorKind::InvalidInput, "a scan with `keys_only` has no values");
             let value = self.keyspace.merge(&key, versions, None)?.ok_or_else(no_values)?;
             Ok((key, value))

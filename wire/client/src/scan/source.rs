@@ -19,6 +19,9 @@ use std::time::{Duration, Instant};
 
 /// How long a scan waits for the members of a starting cluster to learn each other's protocol versions.
 const VERSIONS_WITHIN: Duration = Duration::from_secs(2);
+/// The last attempts of a page get its timeout divided by this number, however late they start. The program
+/// may have blocked the runtime meanwhile, as in `anser scan | less`.
+const RESERVED_PARTS: u32 = 4;
 /// The pause before the nodes are asked again.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -43,25 +46,27 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Looks up the keyspace, and checks that every member supports scans.
+    /// Looks up the keyspace, and checks that every member supports scans. Retries until the timeout.
     pub async fn open(client: Client, name: KeyspaceName, options: PageOptions) -> Result<Source> {
-        let record = client.ring().await.map_err(|error| of_ring(error, &name))?.record;
         let started = Instant::now();
-        loop {
-            let old = old_members(&client.shared).await.map_err(|error| of_ring(error, &name))?;
-            if old.is_empty() {
-                break;
-            }
-            if started.elapsed() >= VERSIONS_WITHIN {
-                let names: Vec<String> = old.iter().map(|node| name_in(&record, node)).collect();
-                let message = format!(
-                    "scans need release 0.3.0 or later on every member; upgrade or start {}",
-                    names.join(", ")
-                );
-                return Err(Error::new(ErrorKind::InvalidInput, message));
+        let record = loop {
+            let survey = async { Ok((client.ring().await?.record, old_members(&client.shared).await?)) };
+            match survey.await {
+                Ok((record, old)) if old.is_empty() => break record,
+                Ok((record, old)) if started.elapsed() >= VERSIONS_WITHIN => {
+                    let names: Vec<String> = old.iter().map(|node| name_in(&record, node)).collect();
+                    let message = format!(
+                        "scans need release 0.3.0 or later on every member; upgrade or start {}",
+                        names.join(", ")
+                    );
+                    return Err(Error::new(ErrorKind::InvalidInput, message));
+                }
+                Err(RingError::Unreachable) if started.elapsed() < options.timeout => {}
+                Err(error) => return Err(of_ring(error, &name)),
+                Ok(_) => {}
             }
             tokio::time::sleep(PAUSE).await;
-        }
+        };
         let keyspace = record.keyspace(&name).ok_or_else(|| denied(Failure::UnknownKeyspace, &name))?;
         Ok(Source { space: HashSpace::new(&record, keyspace.id), client, name, options, record })
     }
@@ -77,11 +82,13 @@ impl Source {
     pub async fn page(&self, fetch: &Fetch) -> Result<ScanReply> {
         let (shared, request) = (&self.client.shared, self.request(fetch));
         let body = |_retry| Body::Client(ClientRequest::Scan(Box::new(request.clone())));
-        let started = Instant::now();
+        let (started, reserved) = (Instant::now(), self.options.timeout / RESERVED_PARTS);
         loop {
             // The pages of a segment go to one coordinator, whose replicas have read ahead.
             let order = route::scan_order(&shared.view(), &self.name, request.keys.partition, fetch.segment);
-            let left = self.options.timeout.saturating_sub(started.elapsed());
+            let left = self.options.timeout.saturating_sub(started.elapsed() + reserved);
+            let is_last = left < PAUSE;
+            let left = if is_last { reserved } else { left };
             let error = match shared.execute(&order, Role::Coordinator, &body, left, None).await {
                 Ok(Outcome::Scan(page)) if is_valid(&page, &request.keys) => return Ok(page),
                 Ok(_) => {
@@ -92,7 +99,8 @@ impl Source {
                 }
                 Err(last) => Error::of_read(last, &self.name),
             };
-            if !error.is_retryable() || started.elapsed() + 2 * PAUSE >= self.options.timeout {
+            // A prefetch is repeated in its turn, with a timeout of its own.
+            if !error.is_retryable() || is_last || fetch.is_prefetch {
                 return Err(error);
             }
             monitor::refresh_soon(shared);

@@ -5,6 +5,7 @@
 mod cancellation;
 mod connecting;
 mod nodes;
+mod scans;
 
 use anser_client::{
     Certainty, Client, ConnectError, Key, KeyspaceName, PutError, PutOptions, RepairError, Written,

@@ -23,6 +23,9 @@ const CLUSTER: &str = "test";
 /// A node's reply to a write; `None` for no reply.
 pub type Script = dyn Fn(&PutRequest) -> Option<Outcome> + Send + Sync;
 
+/// A node's reply to a request for which it has no fixed one.
+type OthersScript = dyn Fn(&ClientRequest) -> Option<Outcome> + Send + Sync;
+
 /// One mock node's script, and the writes that it received.
 #[derive(Default)]
 struct MockNode {
@@ -30,6 +33,7 @@ struct MockNode {
     handle: OnceLock<NetworkHandle>,
     ring: OnceLock<RingReply>,
     script: Mutex<Option<Box<Script>>>,
+    others: OnceLock<Box<OthersScript>>,
 }
 
 /// The mock nodes, and a directory with client credentials.
@@ -91,7 +95,13 @@ impl Nodes {
         self.networks.push(network);
     }
 
-    fn ring(&self) -> RingReply {
+    /// The ID of the node with this index.
+    pub fn id(&self, at: usize) -> NodeId {
+        self.ids[at]
+    }
+
+    /// The ring record and addresses that the nodes report.
+    pub fn ring(&self) -> RingReply {
         let entry = |(node, at): (&NodeId, usize)| RosterEntry {
             member: Member { node: *node, folder: DirectoryId([1; 16]) },
             name: NodeName::new(format!("n{at}")).unwrap(),
@@ -125,6 +135,16 @@ impl Nodes {
         for (mocks, at) in self.mocks.iter().zip(0..) {
             let script = script.clone();
             *mocks.script.lock().unwrap() = Some(Box::new(move |put: &PutRequest| script(at, put)));
+        }
+    }
+
+    /// Sets all nodes' replies to reads and descriptions, which are otherwise left unanswered.
+    pub fn script_others(
+        &self,
+        script: impl Fn(&ClientRequest) -> Option<Outcome> + Clone + Send + Sync + 'static,
+    ) {
+        for mock in &self.mocks {
+            assert!(mock.others.set(Box::new(script.clone())).is_ok());
         }
     }
 
@@ -187,7 +207,7 @@ impl MockNode {
             | ClientRequest::DescribeRecord
             | ClientRequest::DescribeDifferences
             | ClientRequest::DescribeHints
-            | ClientRequest::DescribeWanLinks => None,
+            | ClientRequest::DescribeWanLinks => self.others.get()?(request),
         }
     }
 }
