@@ -308,7 +308,8 @@ fn a_replica_that_receives_no_page_leaves_the_tree_to_its_neighbours() {
 
 #[test]
 fn a_local_peer_that_delivers_nothing_does_not_block_repairs_over_the_wan() {
-    for trees in [1, PARTITIONS] {
+    // One tree whose repairs keep failing, or many that wait behind repairs that never end.
+    for (trees, fails_after_ms) in [(1, 10_000), (PARTITIONS, 60_000)] {
         let all = Vec::from_iter(0..trees);
         let mut rig = Rig::new(Version::THREE, &all);
         rig.differing.insert(2, all);
@@ -316,7 +317,7 @@ fn a_local_peer_that_delivers_nothing_does_not_block_repairs_over_the_wan() {
         while !rig.sources().iter().any(|source| REMOTE.contains(source)) {
             assert!(rig.ms < 15_000, "{trees} trees: {:?}", rig.starts());
             rig.pass(500);
-            while rig.started.get(failed).is_some_and(|started| started.ms + 10_000 <= rig.ms) {
+            while rig.started.get(failed).is_some_and(|started| started.ms + fails_after_ms <= rig.ms) {
                 rig.fail(failed);
                 failed += 1;
             }
