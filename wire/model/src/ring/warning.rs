@@ -7,10 +7,10 @@ use super::catalogue::Keyspace;
 use super::names::joined;
 use super::record::Record;
 use super::roster::{DcName, NodeName};
-use crate::id::PartitionId;
+use crate::id::{NodeId, PartitionId};
 use crate::key::KeyspaceName;
 use crate::level::ReplicaSite;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::fmt;
 use serde::Serialize;
@@ -57,6 +57,13 @@ pub enum Warning {
         /// The new number of replicas per key.
         replicas: usize,
     },
+    /// A keyspace's default reads and writes need not share a replica until its replicas have moved.
+    QuorumsDisjointWhileMoving {
+        /// The keyspace.
+        keyspace: KeyspaceName,
+        /// The largest number of replicas per key during the change.
+        replicas: usize,
+    },
 }
 
 impl Record {
@@ -84,9 +91,31 @@ impl Record {
             old.iter().map(|site| &site.dc).filter(|dc| after.replicas.in_dc(dc) == 0).collect();
         let left =
             left.into_iter().map(|dc| Warning::DataCentreLeft { keyspace: keyspace(), dc: dc.clone() });
-        let disjoint = (quorums_intersect(before, &old) && !quorums_intersect(after, &new))
-            .then(|| Warning::QuorumsDisjoint { keyspace: keyspace(), replicas: new.len() });
-        left.chain(disjoint).collect()
+        let disjoint = if quorums_intersect(after, &new) {
+            // The new levels apply immediately, and replica sets grow before they shrink.
+            let peak = self.peak_replica_set(before, &new);
+            (!quorums_intersect(after, &peak))
+                .then(|| Warning::QuorumsDisjointWhileMoving { keyspace: keyspace(), replicas: peak.len() })
+        } else {
+            Some(Warning::QuorumsDisjoint { keyspace: keyspace(), replicas: new.len() })
+        };
+        left.chain(disjoint.filter(|_| quorums_intersect(before, &old))).collect()
+    }
+
+    /// The shape of a keyspace's largest replica set on the way to `last`: in each data centre, the larger of
+    /// the current and the final size. Its node IDs are placeholders.
+    fn peak_replica_set(&self, keyspace: &Keyspace, last: &[ReplicaSite]) -> Vec<ReplicaSite> {
+        let current =
+            (0..self.partitions).map(|at| self.placement.sites(&keyspace.replicas, PartitionId(at)));
+        let mut sizes: BTreeMap<DcName, usize> = BTreeMap::new();
+        for set in current.chain([last.to_vec()]) {
+            for site in &set {
+                let size = sizes.entry(site.dc.clone()).or_default();
+                *size = set.iter().filter(|other| other.dc == site.dc).count().max(*size);
+            }
+        }
+        let dcs = sizes.into_iter().flat_map(|(dc, size)| core::iter::repeat_n(dc, size));
+        dcs.zip(0_u128..).map(|(dc, number)| ReplicaSite { node: NodeId(number.to_be_bytes()), dc }).collect()
     }
 
     /// One of a keyspace's replica sets once all moves have finished. All have the same shape.
@@ -148,13 +177,23 @@ impl fmt::Display for Warning {
             Warning::DataCentreLeft { keyspace, dc } => write!(
                 f,
                 "keyspace {keyspace} leaves data centre {dc}: nodes there will delete their replicas and refuse its \
-                 local_one and local_quorum requests; point such clients at another data centre first"
+                 local_one and local_quorum requests; first point such clients at a data centre that already has \
+                 replicas and keeps them (if there is none, add one in a separate change)"
             ),
             Warning::QuorumsDisjoint { keyspace, replicas } => write!(
                 f,
                 "with {replicas} replicas, a read of keyspace {keyspace} at its default level can miss an acknowledged \
                  write; to prevent that, add `--read quorum --write quorum`"
             ),
+            Warning::QuorumsDisjointWhileMoving { keyspace, replicas } => write!(
+                f,
+                "keyspace {keyspace} has up to {replicas} replicas during this change, so a read at its default level can \
+                 miss an acknowledged write; to prevent that, add `--read quorum --write quorum`, and set other levels \
+                 afterwards"
+            ),
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,65 @@
+//! Tests of the warning about quorums that are disjoint only while replicas move.
+
+use super::*;
+use crate::id::{ClusterId, DirectoryId, Member};
+use crate::level::Level;
+use crate::ring::{
+    Change, ChangeId, ClusterSpec, MemberState, Properties, Replicas, ReplicationChange, RosterEntry, Weight,
+    ZoneName,
+};
+use std::format;
+
+fn dc(id: u8) -> DcName {
+    DcName::new(format!("dc{id}")).unwrap()
+}
+
+/// Five nodes in each of `dc1` and `dc2`.
+fn cluster() -> Record {
+    let entry = |node: u8| RosterEntry {
+        member: Member { node: NodeId([node; 16]), folder: DirectoryId([node; 16]) },
+        name: NodeName::new(format!("n{node}")).unwrap(),
+        dc: dc(1 + node % 2),
+        zone: ZoneName::new("a").unwrap(),
+        weight: Weight::default(),
+        state: MemberState::Serving,
+    };
+    let spec = ClusterSpec {
+        cluster: ClusterId([9; 16]),
+        cluster_name: "test".into(),
+        roster: (1..=10).map(entry).collect(),
+        partitions: 4,
+        seed: 7,
+        mac_key: [5; 32],
+    };
+    Record::genesis(spec).unwrap()
+}
+
+/// Replicas in one data centre, with the same level for reads and writes.
+fn setting(id: u8, count: u8, level: Level) -> Properties {
+    let replicas = Some(Replicas::Table([(dc(id), count)].into()));
+    Properties { replicas, read: Some(level), write: Some(level), ..Properties::default() }
+}
+
+/// The size of the replica set that the warning names, if the change causes it.
+fn warned_size(before: Properties, properties: Properties) -> Option<usize> {
+    let name = KeyspaceName::new("a").unwrap();
+    let create = Change::CreateKeyspace { name: name.clone(), properties: before };
+    let record = cluster().next(ChangeId(1), &create).unwrap().unwrap();
+    let change = ReplicationChange { name, properties, since: None, fewer_replicas: true };
+    let next = record.next(ChangeId(2), &Change::Replication(change.into())).unwrap().unwrap();
+    record.warnings(&next).into_iter().find_map(|warning| {
+        let Warning::QuorumsDisjointWhileMoving { replicas, .. } = warning else { return None };
+        Some(replicas)
+    })
+}
+
+#[test]
+fn fixed_counts_are_checked_against_the_largest_replica_set() {
+    let (two, three, quorum) = (Level::Count(2), Level::Count(3), Level::Quorum);
+    assert_eq!(warned_size(setting(1, 3, two), setting(2, 3, two)), Some(6));
+    assert_eq!(warned_size(setting(1, 5, three), setting(1, 3, two)), Some(5));
+    assert_eq!(warned_size(setting(1, 5, three), setting(1, 3, quorum)), None);
+    assert_eq!(warned_size(setting(1, 3, two), setting(2, 3, quorum)), None);
+    assert_eq!(warned_size(setting(1, 3, two), setting(1, 2, two)), None);
+    assert_eq!(warned_size(setting(1, 5, two), setting(1, 3, two)), None, "they did not intersect before");
+}
