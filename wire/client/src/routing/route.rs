@@ -100,7 +100,8 @@ fn replicas(view: &View, keyspace: &KeyspaceName, key: &Key) -> impl Iterator<It
     replica_set.into_iter().flatten().map(|member| member.node)
 }
 
-/// The replicas, followed by other nodes that can coordinate if no replica is reachable.
+/// The replicas, followed by other nodes that can coordinate if no replica is reachable. Includes a healthy
+/// node of the home data centre if there is one, since the view may omit replicas while they move.
 fn candidates(view: &View, replicas: impl Iterator<Item = NodeId>, run: Run) -> Vec<Candidate> {
     let candidate = |peer: &Arc<Peer>, replica| Candidate {
         node: peer.node,
@@ -119,6 +120,12 @@ fn candidates(view: &View, replicas: impl Iterator<Item = NodeId>, run: Run) -> 
         if all.iter().all(|known| known.node != peer.node) {
             all.push(candidate(peer, false));
         }
+    }
+    if !all.iter().any(|known| known.home && known.failures == 0) {
+        let is_new = |peer: &Peer| all.iter().all(|known| known.node != peer.node);
+        let mut rotation = first.iter().chain(last);
+        let home = rotation.find(|peer| peer.failures() == 0 && view.is_home(&peer.node) && is_new(peer));
+        all.extend(home.map(|peer| candidate(peer, false)));
     }
     all
 }
@@ -193,6 +200,11 @@ fn peers(view: &View, candidates: &[Candidate]) -> Vec<Arc<Peer>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use anser_model::ring::{
+        ClusterSpec, DcName, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName,
+    };
+    use anser_model::{ClusterId, DirectoryId, Member};
+    use anser_proto::client::RingReply;
 
     fn candidate(id: u8, replica: bool, failures: u32, latency_us: u64) -> Candidate {
         Candidate { node: NodeId([id; 16]), home: true, replica, failures, latency_us }
@@ -269,6 +281,40 @@ mod tests {
         ];
         assert_eq!(put(&all, 0, 0).1, [2, 4, 1, 3]);
         assert_eq!(get(&all, 0), [4, 2, 1, 3]);
+    }
+
+    /// Nodes 1 to 20, of which only the last is in the home data centre.
+    fn view_with_one_home_node() -> View {
+        let entry = |id: u8| RosterEntry {
+            member: Member { node: NodeId([id; 16]), folder: DirectoryId([id; 16]) },
+            name: NodeName::new(format!("n{id}")).unwrap(),
+            dc: DcName::new(if id == 20 { "home" } else { "remote" }).unwrap(),
+            zone: ZoneName::new("a").unwrap(),
+            weight: Weight::default(),
+            state: MemberState::Serving,
+        };
+        let spec = ClusterSpec {
+            cluster: ClusterId([9; 16]),
+            cluster_name: "test".into(),
+            roster: (1..=20).map(entry).collect(),
+            partitions: 8,
+            seed: 7,
+            mac_key: [0; 32],
+        };
+        let addresses = (1..=20).map(|id| (NodeId([id; 16]), ([127, 0, 0, id], 1).into())).collect();
+        let reply = RingReply { record: Record::genesis(spec).unwrap().encode(), addresses };
+        let mut view = View::update(None, reply).unwrap().unwrap();
+        view.home = Some(entry(20).dc);
+        view
+    }
+
+    #[test]
+    fn home_node_coordinates_even_if_the_view_lists_only_remote_replicas() {
+        let view = view_with_one_home_node();
+        for run in 0..100 {
+            let all = candidates(&view, (1..=3).map(|id| NodeId([id; 16])), Run(run));
+            assert_eq!(firsts(&all, run), (20, 20));
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The placement as encoded in format 1 of the ring record.
 //!
 //! That format needs rows of equal width. While replica sets grow or shrink, every row is truncated to the
-//! shortest one, which still lets a protocol 1 client find a replica.
+//! shortest one. It keeps replicas of as many data centres as possible, so that clients find a local one.
 
 use super::{Placement, Table, without_padding};
 use crate::id::{Member, RingVersion};
@@ -36,7 +36,7 @@ impl From<&Placement> for PlacementOfFormat1 {
             TableOfFormat1 {
                 profile: profile.clone(),
                 width: u16::try_from(narrowest).unwrap_or(0),
-                rows: rows().flat_map(|row| row.iter().take(narrowest).copied()).collect(),
+                rows: rows().flat_map(|row| truncated(placement, row, narrowest)).collect(),
             }
         };
         PlacementOfFormat1 {
@@ -49,6 +49,18 @@ impl From<&Placement> for PlacementOfFormat1 {
     }
 }
 
+/// Selects `width` replicas of a row, from each data centre in turn, and keeps their order.
+fn truncated(placement: &Placement, row: &[u16], width: usize) -> Vec<u16> {
+    let row = without_padding(row);
+    let mut kept: Vec<(usize, u16)> = row.iter().copied().enumerate().collect();
+    kept.sort_by_key(|(at, index)| {
+        row.iter().take(*at).filter(|earlier| placement.dc(**earlier) == placement.dc(*index)).count()
+    });
+    kept.truncate(width);
+    kept.sort_unstable();
+    kept.into_iter().map(|(_, index)| index).collect()
+}
+
 impl From<PlacementOfFormat1> for Placement {
     fn from(first: PlacementOfFormat1) -> Placement {
         let table = |TableOfFormat1 { profile, width, rows }| {
@@ -57,5 +69,21 @@ impl From<PlacementOfFormat1> for Placement {
         };
         let tables = first.tables.into_iter().map(table).collect();
         Placement { members: first.members, dcs: first.dcs, dc_of: first.dc_of, tables }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::PADDING;
+    use super::*;
+
+    #[test]
+    fn truncated_rows_keep_a_replica_in_each_data_centre() {
+        let rows = [[0, 1, 2, 3, 4, 5], [5, 4, 3, 0, PADDING, PADDING], [4, 3, 0, PADDING, PADDING, PADDING]];
+        let table = Table { profile: Replicas::PerDc(3), width: 6, rows: rows.concat(), epochs: Vec::new() };
+        let (members, dcs) = Default::default();
+        let placement = Placement { members, dcs, dc_of: [0, 0, 0, 1, 1, 1].into(), tables: [table].into() };
+        let encoded = PlacementOfFormat1::from(&placement);
+        assert_eq!(encoded.tables[0].rows, [[0, 1, 3], [5, 4, 0], [4, 3, 0]].concat());
     }
 }
