@@ -15,6 +15,18 @@ fn joining(count: usize) -> Bench {
         (!replicas.contains(&member(1))).then(|| Move { partition, profile: profile.clone(), leaves, joins })
     };
     ring.moves = (0..8).map(PartitionId).filter_map(incoming).take(count).collect();
+    started_with(ring)
+}
+
+/// A shard that stays in a replica set of two, while node 2 leaves it.
+fn last_of_two() -> Bench {
+    let mut ring = ring_of(2);
+    let profile = ring.keyspaces[0].replicas.clone();
+    ring.moves = vec![Move { partition: PartitionId(0), profile, leaves: Some(member(2)), joins: None }];
+    started_with(ring)
+}
+
+fn started_with(ring: Record) -> Bench {
     let mut bench = Bench::cold(config(1), FakeDisk::default());
     bench.ring = Arc::new(ring);
     bench.adopt_ring();
@@ -59,6 +71,27 @@ fn data_read_in_another_epoch_does_not_count() {
     let request = bench.asked().remove(0);
     bench.answer(&request, range(vec![], None));
     assert_eq!(progress(&bench), [MoveProgress::Complete]);
+}
+
+#[test]
+fn the_last_of_two_replicas_reads_the_leaving_one() {
+    let mut bench = last_of_two();
+    assert_eq!(progress(&bench), [MoveProgress::InFlight]);
+    let request = bench.asked().remove(0);
+    assert_eq!(request.to.node, member(2).node);
+    bench.answer(&request, range(vec![], None));
+    assert_eq!(progress(&bench), [MoveProgress::Complete]);
+}
+
+#[test]
+fn the_last_of_two_replicas_waits_for_a_silent_one_only_during_the_grace_period() {
+    let mut bench = last_of_two();
+    for expected in [MoveProgress::InFlight, MoveProgress::Complete] {
+        for _ in 0..80 {
+            bench.pass_ms(1_000);
+        }
+        assert_eq!(progress(&bench), [expected]);
+    }
 }
 
 #[test]

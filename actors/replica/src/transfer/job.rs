@@ -57,6 +57,8 @@ pub(super) struct Job {
     pub ready_at: Option<Tick>,
     pub is_running: bool,
     has_had_turn: bool,
+    /// Whether the job has stopped waiting for its [optional source](Sources::optional_source).
+    skips_optional_source: bool,
     /// Fallback nodes that may store hints for a lost replica and have not been read. They are read first.
     /// `None` until a rebuild starts.
     pub fallbacks: Option<BTreeSet<NodeId>>,
@@ -66,9 +68,19 @@ pub(super) struct Job {
 
 impl Job {
     pub fn new(epoch: RingVersion, created_at: Tick, ready_at: Tick) -> Job {
-        let (read, history) = Default::default();
+        let (read, history, skips_optional_source) = Default::default();
         let (ready_at, is_running, has_had_turn) = (Some(ready_at), false, false);
-        Job { epoch, created_at, ready_at, is_running, has_had_turn, fallbacks: None, read, history }
+        Job {
+            epoch,
+            created_at,
+            ready_at,
+            is_running,
+            has_had_turn,
+            skips_optional_source,
+            fallbacks: None,
+            read,
+            history,
+        }
     }
 
     /// Restarts the grace period when the job first gets a slot. Time in the queue says nothing about its
@@ -84,13 +96,27 @@ impl Job {
     }
 
     pub fn has_read_enough(&self, sources: &Sources, is_grace_over: bool) -> bool {
-        sources.are_covered(|node| self.unread_scope(sources, *node).is_none(), is_grace_over)
+        let is_read = |node: &NodeId| self.unread_scope(sources, *node).is_none();
+        sources.are_covered(is_read, is_grace_over)
+            && (self.skips_optional_source || sources.optional_source().as_ref().is_none_or(is_read))
+    }
+
+    fn is_grace_over(&self, now: Tick) -> bool {
+        now.since_us(self.created_at) >= GRACE_MS * 1000
+    }
+
+    /// Stops waiting for an optional source that is dead, or after the grace period. Returns whether this
+    /// call did so.
+    pub fn skip_optional_source(&mut self, now: Tick, sources: &Sources, dead: &BTreeSet<NodeId>) -> bool {
+        let is_due = |source| dead.contains(&source) || self.is_grace_over(now);
+        sources.optional_source().is_some_and(is_due)
+            && !core::mem::replace(&mut self.skips_optional_source, true)
     }
 
     /// Chooses the candidate with the fewest failures that is not in backoff. Remote candidates wait for
     /// local ones, after which they have few keys left to send.
     pub fn choose(&self, now: Tick, sources: &Sources, dead: &BTreeSet<NodeId>) -> Choice {
-        let is_grace_over = now.since_us(self.created_at) >= GRACE_MS * 1000;
+        let is_grace_over = self.is_grace_over(now);
         let fallback = self.fallbacks.iter().flatten().next();
         let mut candidates = match fallback {
             Some(fallback) => [*fallback].into(),
@@ -259,6 +285,17 @@ mod tests {
     fn a_failed_source_is_retried_rather_than_a_removed_one() {
         let incoming = IncomingMove { removed: vec![node(3)], ..incoming(&THREE, Some(3)) };
         assert_eq!(run(&incoming, 1, &[2], Tick(0)), (vec![2], false));
+    }
+
+    #[test]
+    fn the_last_of_two_replicas_does_not_wait_for_a_dead_or_removed_one() {
+        let pair = incoming(&[(1, "a"), (2, "a")], Some(2));
+        let (mut job, sources) = (Job::new(pair.epoch, Tick(0), Tick(0)), Sources::of_move(&pair, node(1)));
+        assert!(!job.skip_optional_source(Tick(0), &sources, &BTreeSet::new()));
+        assert!(!job.has_read_enough(&sources, false));
+        assert!(job.skip_optional_source(Tick(0), &sources, &[node(2)].into()));
+        assert!(job.has_read_enough(&sources, false));
+        assert_eq!(run(&IncomingMove { removed: vec![node(2)], ..pair }, 1, &[], Tick(0)), (vec![], true));
     }
 
     #[test]

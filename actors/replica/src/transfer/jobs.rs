@@ -153,8 +153,20 @@ impl Jobs {
         Some(sources.map_or(Choice::Complete, |sources| job.choose(now, &sources, &self.dead)))
     }
 
+    /// Lets a move finish without its optional source if that is due. Returns whether this call did so.
+    fn skip_optional_source(&mut self, shard: &Shard, now: Tick, id: &JobId) -> bool {
+        let (Some(job), Some(ring)) = (self.jobs.get_mut(id), &shard.assignment) else { return false };
+        ring.incoming().iter().find(|incoming| JobId::of_move(incoming) == *id).is_some_and(|incoming| {
+            job.on_turn(now);
+            job.skip_optional_source(now, &Sources::of_move(incoming, shard.node()), &self.dead)
+        })
+    }
+
     /// Returns the next session of a ready job. Otherwise postpones or completes the job.
     pub fn advance(&mut self, shard: &mut Shard, now: Tick, id: &JobId) -> Option<Session> {
+        if self.skip_optional_source(shard, now, id) {
+            shard.notify(Notice::StatusChanged);
+        }
         let choice = self.choose(shard, now, id)?;
         let job = self.jobs.get_mut(id)?;
         match (choice, id) {

@@ -112,6 +112,12 @@ impl Sources {
         })
     }
 
+    /// The leaving replica, if the local one intersects every majority on its own, as one of two does. It is
+    /// read nevertheless, for the writes that only it has acknowledged.
+    pub fn optional_source(&self) -> Option<NodeId> {
+        self.leaving.filter(|leaving| !self.removed.contains(leaving) && self.are_covered(|_| false, false))
+    }
+
     /// The unread sources that the job may use now, best first.
     pub fn candidates(
         &self,
