@@ -76,6 +76,8 @@ pub(crate) struct ReplicaStatus {
     rebuilt: BTreeMap<PartitionId, u64>,
     /// These trees stay lost even after their partition has been rebuilt.
     lost_sole: LostSoleReplicas,
+    /// Whether `lost_sole` has unsaved trees that a restart could not derive from the ring.
+    has_unsaved_loss: bool,
     wiping: BTreeMap<Group, WipeState>,
     /// How often each group was lost since the actor started. An unfinished wipe from before counts once.
     losses: BTreeMap<Group, u32>,
@@ -182,11 +184,14 @@ impl ReplicaStatus {
     /// the partition's other keyspaces would otherwise let them serve without their data.
     pub fn lose_new_sole_replicas(&mut self, previous: &Assignment, ring: &Assignment) {
         let unfinished: BTreeSet<PartitionId> = self.needing_rebuild().collect();
-        self.lost_sole.lose(ring.sole_replicas().filter(|tree| {
+        let is_new_loss = |tree: &TreeId| {
             unfinished.contains(&tree.partition)
                 && previous.has_keyspace(tree.keyspace)
                 && !previous.is_sole_replica(*tree)
-        }));
+        };
+        let mut trees = ring.sole_replicas().filter(is_new_loss).peekable();
+        self.has_unsaved_loss |= trees.peek().is_some();
+        self.lost_sole.lose(trees);
     }
 
     /// Accepts the loss of some sole replicas, on an operator's command.
@@ -295,6 +300,7 @@ impl ReplicaStatus {
     fn is_save_due(&self) -> bool {
         self.saves_started == self.saves_done
             && (self.fence_save.is_none()
+                || self.has_unsaved_loss
                 || self.lost_sole.is_save_due()
                 || self.rebuilt.values().any(|save| *save == 0))
     }
@@ -321,6 +327,7 @@ impl ReplicaStatus {
             wiping: self.discarded_groups().into_iter().collect(),
         };
         let lost_sole = self.lost_sole.begin_save(saves_started);
+        self.has_unsaved_loss = false;
         self.fence_save.get_or_insert(saves_started);
         // Encoding into memory cannot fail. An empty slot would be rejected when it is loaded.
         let written = match self.fence {

@@ -180,6 +180,18 @@ fn a_replica_that_becomes_the_only_one_during_its_rebuild_is_lost() {
     assert!(answers(&mut bench, TreeId { keyspace: KEYSPACE, ..tree }) && !answers(&mut bench, tree));
 }
 
+#[test]
+fn the_loss_of_a_replica_that_became_the_only_one_survives_a_restart_during_the_rebuild() {
+    let shrunk = Record { step: RingVersion(3), ..ring_with(&[ONE]) };
+    let mut bench = started(1, FakeDisk::default(), &replicated(&ring_with(&[ONE])));
+    bench.run_until_idle();
+    bench.ring = Arc::new(shrunk.clone());
+    bench.adopt_ring();
+    bench.run_until_idle();
+    let bench = started(2, bench.disk, &shrunk);
+    assert_eq!(bench.summary.gone, own_trees(&shrunk));
+}
+
 /// Adopts these ring records before any member has reported the GC fence, then receives the fence.
 fn adopt_before_the_fence(config: ReplicaConfig, records: [Record; 2]) -> Bench {
     let mut bench = Bench::cold(config, FakeDisk::default());
