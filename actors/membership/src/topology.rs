@@ -8,6 +8,7 @@
 //! Invariant (I-15): a move completes only after its target has reported, under the current record, that it
 //! holds all required data.
 
+mod cooldown;
 mod downtime;
 mod shards;
 
@@ -21,6 +22,7 @@ use anser_model::ring::{MemberState, Move, MoveProgress, Record};
 use anser_model::{Member, NodeId, RingVersion};
 use anser_proto::Tick;
 use anser_proto::gossip::Gossip;
+use cooldown::Cooldown;
 use downtime::Downtime;
 use shards::MoveReport;
 
@@ -31,8 +33,6 @@ const PROPOSAL_GAP_MS: u64 = 100;
 /// The same with several data centres. Each record crosses the WAN once per remote member, and a report is
 /// void if the next record overtakes it, so the gap must be well above the round-trip time.
 const WAN_PROPOSAL_GAP_MS: u64 = 600;
-/// After a failed transfer, its target is assigned no replica for this long.
-const COOLDOWN_MS: u64 = 5_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Topology {
@@ -46,7 +46,7 @@ pub(crate) struct Topology {
     reports: BTreeMap<NodeId, MoveReport>,
     /// Leaving members that hold no data, with the ring version at which they reported that.
     drained: BTreeMap<NodeId, RingVersion>,
-    cooldowns: BTreeMap<NodeId, Tick>,
+    cooldowns: BTreeMap<NodeId, Cooldown>,
 }
 
 impl Topology {
@@ -122,7 +122,8 @@ impl Topology {
     /// member can be removed.
     pub fn next_record(&self, cx: &Context, peers: &PeerTable, base: &Record) -> Option<Record> {
         let can_receive = |member: &Member| {
-            peers.is_alive(&member.node) && self.cooldowns.get(&member.node).is_none_or(|end| *end <= cx.now)
+            peers.is_alive(&member.node)
+                && self.cooldowns.get(&member.node).is_none_or(|cooldown| cooldown.is_over(cx.now))
         };
         let is_drained = |member: &Member| self.drained.get(&member.node) == Some(&base.step);
         base.with_transitions(&self.downtime.state_changes(cx, peers, base))
@@ -139,10 +140,14 @@ impl Topology {
     /// Starts a cooldown for the target of each failed move. Called when the successor of `base` is proposed.
     pub fn start_cooldowns(&mut self, now: Tick, peers: &PeerTable, base: &Record) {
         for one in &base.moves {
-            if let Some(target) =
-                one.joins.filter(|_| self.progress(peers, base, one) == MoveProgress::Failed)
-            {
-                self.cooldowns.insert(target.node, now.plus_ms(COOLDOWN_MS));
+            let Some(Member { node, .. }) = one.joins else { continue };
+            let progress = self.progress(peers, base, one);
+            let cooldown = self.cooldowns.entry(node).or_default();
+            match progress {
+                MoveProgress::Failed if peers.is_up(&node) => cooldown.on_failure_reported(now),
+                MoveProgress::Failed => cooldown.on_target_down(now),
+                MoveProgress::Complete => cooldown.on_move_complete(),
+                MoveProgress::InFlight => {}
             }
         }
     }
