@@ -1,7 +1,7 @@
 //! Individual gets: their throughput in a closed loop, and their latency at a fixed rate.
 
 use crate::load;
-use anser_client::{Client, Keyspace, Level};
+use anser_client::{Client, KeyspaceHandle, Level};
 use hdrhistogram::Histogram;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
@@ -16,7 +16,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Reads the keys of one keyspace at quorum, in scattered order.
 #[derive(Clone)]
 pub struct Gets {
-    keyspace: Keyspace,
+    keyspace: KeyspaceHandle,
     keys: u64,
 }
 

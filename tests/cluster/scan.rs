@@ -3,7 +3,7 @@
 use crate::harness::{ANSER, READY_WITHIN, SOON, Setup, TestCluster, block_on, wait_for};
 use crate::members::{start_new_node, start_node};
 use anser_client::scan::{Cursor, Scan};
-use anser_client::{Bytes, ErrorKind, Keyspace, Level};
+use anser_client::{Bytes, ErrorKind, KeyspaceHandle, Level};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
@@ -20,7 +20,7 @@ const PAGE_WITHIN: Duration = Duration::from_secs(120);
 const NO_RESTART: Setup = Setup { words: &["--no-restart"], settings: &[], alone: false, confined: false };
 
 /// Puts each key that has a value, and deletes the others.
-async fn write_all(keyspace: &Keyspace, writes: impl Iterator<Item = (String, Option<String>)>) {
+async fn write_all(keyspace: &KeyspaceHandle, writes: impl Iterator<Item = (String, Option<String>)>) {
     let mut running = JoinSet::new();
     for (key, value) in writes {
         if running.len() >= WRITES_MAX {

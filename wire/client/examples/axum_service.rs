@@ -10,7 +10,7 @@
 //!
 //! axum drops a handler when its caller disconnects. That is safe, since requests are cancel-safe.
 
-use anser_client::{Client, Error, ErrorKind, Keyspace, codec};
+use anser_client::{Client, Error, ErrorKind, KeyspaceHandle, codec};
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::get;
@@ -23,7 +23,7 @@ struct User {
     born: i32,
 }
 
-type Users = Keyspace<codec::Json<User>>;
+type Users = KeyspaceHandle<codec::Json<User>>;
 
 /// The service's routes.
 pub fn app(db: &Client) -> Router {

@@ -7,7 +7,7 @@
 //! ```
 
 use anser_client::codec::Json;
-use anser_client::{Client, Keyspace};
+use anser_client::{Client, KeyspaceHandle};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ struct Login {
 ///
 /// Each login is written once, so it never has siblings. To extend one, issue a new token: rewriting the old
 /// one could undo a concurrent logout.
-pub struct Logins(Keyspace<Json<Login>>);
+pub struct Logins(KeyspaceHandle<Json<Login>>);
 
 impl Logins {
     /// Opens the store. New logins expire after `lifetime`.

@@ -7,7 +7,7 @@
 //! ```
 
 use anser_client::codec::Json;
-use anser_client::{Client, Keyspace, Result};
+use anser_client::{Client, KeyspaceHandle, Result};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -45,7 +45,7 @@ impl Cart {
     }
 }
 
-fn carts(db: &Client) -> Keyspace<Json<Cart>> {
+fn carts(db: &Client) -> KeyspaceHandle<Json<Cart>> {
     db.keyspace("default").json().resolve(Cart::merge)
 }
 

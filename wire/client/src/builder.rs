@@ -112,7 +112,7 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets the default timeout of calls through [`Keyspace`](crate::Keyspace) handles, in place of
+    /// Sets the default timeout of calls through a [`KeyspaceHandle`](crate::KeyspaceHandle), in place of
     /// [`TIMEOUT_DEFAULT`].
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);

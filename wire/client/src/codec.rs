@@ -2,9 +2,9 @@
 //!
 //! | handle | type | a put accepts | a get returns |
 //! |---|---|---|---|
-//! | `db.keyspace(name)` | `Keyspace` | any [`IntoBytes`] | [`Bytes`] |
-//! | [`.text()`](crate::Keyspace::text) | `Keyspace<Text>` | `&str` or `String` | `String` |
-//! | [`.json::<T>()`](crate::Keyspace::json) | `Keyspace<Json<T>>` | `&T` or `T` | `T` |
+//! | `db.keyspace(name)` | `KeyspaceHandle` | any [`IntoBytes`] | [`Bytes`] |
+//! | [`.text()`](crate::KeyspaceHandle::text) | `KeyspaceHandle<Text>` | `&str` or `String` | `String` |
+//! | [`.json::<T>()`](crate::KeyspaceHandle::json) | `KeyspaceHandle<Json<T>>` | `&T` or `T` | `T` |
 //!
 //! The cluster stores only the encoded bytes, so any handle and the command line can read any value. For
 //! another format, implement [`Codec`].
@@ -67,7 +67,7 @@ pub trait Codec: 'static {
 
 /// A type that a put accepts as its value, in a handle with the codec `C`.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` is not a value of a `Keyspace<{C}>`",
+    message = "`{Self}` is not a value of a `KeyspaceHandle<{C}>`",
     note = "to store a serde type, use a handle from `.json::<T>()`"
 )]
 pub trait Encode<C> {
@@ -191,5 +191,18 @@ impl<const N: usize> IntoBytes for [u8; N] {
 impl<const N: usize> IntoBytes for &[u8; N] {
     fn into_bytes(self) -> Bytes {
         Bytes::copy_from_slice(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_floats_are_read_back_exactly() {
+        for value in (1..1000).map(|n| f64::from(n).sqrt() / 7.0) {
+            let bytes = <Json<f64> as Codec>::encode(&value).unwrap();
+            assert_eq!(Json::<f64>::decode(bytes).unwrap().to_bits(), value.to_bits(), "{value}");
+        }
     }
 }

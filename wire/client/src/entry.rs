@@ -1,10 +1,10 @@
-//! The results of reads and writes through a [`Keyspace`](crate::Keyspace).
+//! The results of reads and writes through a [`KeyspaceHandle`](crate::KeyspaceHandle).
 
 use anser_model::Dot;
 use anser_proto::client::{GetReceipt, PutReceipt, ShownVersion};
 use bytes::Bytes;
 
-/// All current versions of a key. Returned by [`Keyspace::entry`](crate::Keyspace::entry).
+/// All current versions of a key. Returned by [`KeyspaceHandle::entry`](crate::KeyspaceHandle::entry).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Entry<V = Bytes> {

@@ -1,5 +1,5 @@
-//! [`Keyspace`], the handle through which a program reads and writes: its value type, resolver and default
-//! options. Its calls are in `request`.
+//! [`KeyspaceHandle`], the handle through which a program reads and writes: its value type, resolver and
+//! default options. Its calls are in `request`.
 
 use crate::client::Client;
 use crate::codec::{Codec, Json, Raw, Text};
@@ -31,7 +31,7 @@ use std::time::Duration;
 /// assert_eq!(logins.get("3f9a").await?.as_deref(), Some("ada"));
 /// # Ok(()) }
 /// ```
-pub struct Keyspace<C: Codec = Raw> {
+pub struct KeyspaceHandle<C: Codec = Raw> {
     pub(crate) target: Arc<Target>,
     resolver: Option<Arc<Resolver<C::Value>>>,
 }
@@ -58,22 +58,25 @@ impl Client {
     ///
     /// This sends no request. If the name is invalid or the keyspace does not exist, the handle's calls
     /// return the error.
-    pub fn keyspace(&self, name: impl Into<String>) -> Keyspace {
+    pub fn keyspace(&self, name: impl Into<String>) -> KeyspaceHandle {
         let options = Options { level: None, timeout: self.shared.timeout, expiry: None };
         let target = Target { client: self.clone(), name: KeyspaceName::new(name), options };
-        Keyspace { target: Arc::new(target), resolver: None }
+        KeyspaceHandle { target: Arc::new(target), resolver: None }
     }
 }
 
-impl Keyspace {
+impl KeyspaceHandle {
     /// Reads and writes values as UTF-8 text.
     #[must_use]
-    pub fn text(self) -> Keyspace<Text> {
+    pub fn text(self) -> KeyspaceHandle<Text> {
         self.codec()
     }
 
     /// Reads and writes values of the serde type `T`, stored as JSON. A stored value of another shape is an
     /// [`ErrorKind::Decode`](crate::ErrorKind::Decode).
+    ///
+    /// JSON has no NaN or infinity. A put stores them as `null`, which cannot be read as a float; an update
+    /// refuses a value that cannot be read back.
     ///
     /// ```no_run
     /// #[derive(serde::Serialize, serde::Deserialize)]
@@ -88,18 +91,18 @@ impl Keyspace {
     /// # Ok(()) }
     /// ```
     #[must_use]
-    pub fn json<T: Serialize + DeserializeOwned + Send + 'static>(self) -> Keyspace<Json<T>> {
+    pub fn json<T: Serialize + DeserializeOwned + Send + 'static>(self) -> KeyspaceHandle<Json<T>> {
         self.codec()
     }
 
     /// Reads and writes values with the codec `C`. Keeps the default options, but not the resolver.
     #[must_use]
-    pub fn codec<C: Codec>(self) -> Keyspace<C> {
-        Keyspace { target: self.target, resolver: None }
+    pub fn codec<C: Codec>(self) -> KeyspaceHandle<C> {
+        KeyspaceHandle { target: self.target, resolver: None }
     }
 }
 
-impl<C: Codec> Keyspace<C> {
+impl<C: Codec> KeyspaceHandle<C> {
     /// Merges siblings with `merge`, instead of reporting them as a conflict.
     ///
     /// `merge` receives the older value first, by the writers' clocks, and is applied repeatedly if there are
@@ -108,6 +111,8 @@ impl<C: Codec> Keyspace<C> {
     ///
     /// A read only returns the merged value; the next [`update`](Self::update) stores it. Reads do not write
     /// it back, since they would need a write grant, and concurrent readers would create new siblings.
+    ///
+    /// A last-write-wins keyspace has no siblings, so `merge` never runs there, and updates are refused.
     ///
     /// ```no_run
     /// use std::collections::BTreeSet;
@@ -119,7 +124,7 @@ impl<C: Codec> Keyspace<C> {
     /// ```
     #[must_use]
     pub fn resolve(self, merge: impl Fn(C::Value, C::Value) -> C::Value + Send + Sync + 'static) -> Self {
-        Keyspace { resolver: Some(Arc::new(merge)), ..self }
+        KeyspaceHandle { resolver: Some(Arc::new(merge)), ..self }
     }
 
     /// Sets the consistency level of this handle's reads and writes. `None` uses the keyspace's levels.
@@ -137,7 +142,7 @@ impl<C: Codec> Keyspace<C> {
     }
 
     /// Makes the values that this handle writes expire after `ttl`. `None` uses the keyspace's TTL, if it has
-    /// one.
+    /// one; an [`update`](Self::update) then keeps the value's expiry time.
     #[must_use]
     pub fn with_ttl(mut self, ttl: impl Into<Option<Duration>>) -> Self {
         Arc::make_mut(&mut self.target).options.expiry = ttl.into().map(Expiry::After);
@@ -146,8 +151,12 @@ impl<C: Codec> Keyspace<C> {
 
     /// Returns a handle with the same default options that reads and writes the stored bytes.
     #[must_use]
-    pub fn raw(&self) -> Keyspace {
-        Keyspace { target: Arc::clone(&self.target), resolver: None }
+    pub fn raw(&self) -> KeyspaceHandle {
+        KeyspaceHandle { target: Arc::clone(&self.target), resolver: None }
+    }
+
+    pub(crate) fn has_resolver(&self) -> bool {
+        self.resolver.is_some()
     }
 
     /// Decodes each version of a key.
@@ -184,16 +193,19 @@ impl<C: Codec> Keyspace<C> {
     }
 }
 
-impl<C: Codec> Clone for Keyspace<C> {
+impl<C: Codec> Clone for KeyspaceHandle<C> {
     fn clone(&self) -> Self {
-        Keyspace { target: Arc::clone(&self.target), resolver: self.resolver.clone() }
+        KeyspaceHandle { target: Arc::clone(&self.target), resolver: self.resolver.clone() }
     }
 }
 
-impl<C: Codec> fmt::Debug for Keyspace<C> {
+impl<C: Codec> fmt::Debug for KeyspaceHandle<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Target { name, options, .. } = &*self.target;
         let name = name.as_ref().map_or_else(|BadKeyspaceName(name)| name.as_str(), KeyspaceName::as_str);
-        f.debug_struct("Keyspace").field("name", &name).field("options", options).finish_non_exhaustive()
+        f.debug_struct("KeyspaceHandle")
+            .field("name", &name)
+            .field("options", options)
+            .finish_non_exhaustive()
     }
 }

@@ -24,13 +24,14 @@
 //! | to | use |
 //! |---|---|
 //! | connect | [`connect`], or [`Client::builder`] for your own hosts and credentials |
-//! | choose a keyspace and a value type | [`Client::keyspace`], [`Keyspace::text`], [`Keyspace::json`] |
-//! | read and write a key | [`Keyspace::get`], [`Keyspace::put`], [`Keyspace::delete`] |
-//! | change a value | [`Keyspace::update`] with [`Keyspace::resolve`] |
-//! | see siblings, times and contexts | [`Keyspace::entry`] |
-//! | read and write many keys | [`Keyspace::get_many`], [`Keyspace::put_many`] |
-//! | list keys and values | [`Keyspace::scan`] |
-//! | set a TTL, consistency level or timeout | the methods of a [`request`], or [`Keyspace::with_ttl`] |
+//! | choose a keyspace | [`Client::keyspace`] |
+//! | choose a value type | [`KeyspaceHandle::text`], [`KeyspaceHandle::json`] |
+//! | read and write a key | [`KeyspaceHandle::get`], [`KeyspaceHandle::put`], [`KeyspaceHandle::delete`] |
+//! | change a value | [`KeyspaceHandle::update`] with [`KeyspaceHandle::resolve`] |
+//! | see siblings, times and contexts | [`KeyspaceHandle::entry`] |
+//! | read and write many keys | [`KeyspaceHandle::get_many`], [`KeyspaceHandle::put_many`] |
+//! | list keys and values | [`KeyspaceHandle::scan`] |
+//! | set a TTL, consistency level or timeout | the methods of a [`request`] or a [`KeyspaceHandle`] |
 //! | manage the cluster | [`keyspaces`], [`ring`], [`access`], [`Client::repair`] |
 //!
 //! # Conflicts
@@ -51,7 +52,8 @@
 //! # Ok(()) }
 //! ```
 //!
-//! Without a resolver, reading such a key is an [`ErrorKind::Conflict`] that carries the siblings.
+//! Without a resolver, reading such a key is an [`ErrorKind::Conflict`] that carries the siblings. A
+//! keyspace created as last-write-wins has no siblings: it keeps only the latest of concurrent updates.
 //!
 //! # Errors and retries
 //!
@@ -113,7 +115,7 @@ pub use codec::IntoBytes;
 pub use entry::{Entry, Stored, Version};
 pub use error::{Certainty, ClusterError, ConnectError, GetError, HostError, PutError, Tried};
 pub use error::{Error, ErrorKind, Result, Shortfall};
-pub use handle::Keyspace;
+pub use handle::KeyspaceHandle;
 pub use options::{Found, GetOptions, PutOptions, TIMEOUT_DEFAULT, TIMEOUT_MAX, Written};
 pub use profile::{HostProfile, Profile, ProfileError};
 pub use replace::StoredValue;

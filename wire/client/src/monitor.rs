@@ -59,7 +59,7 @@ async fn tick(shared: &Weak<Shared>, refreshed: &mut Instant) -> Option<Duration
     let shared = shared.upgrade()?;
     let view = shared.view();
     let failing: Vec<Arc<Peer>> =
-        view.peers.iter().filter(|peer| peer.failures() > 0).take(PROBES_MAX).cloned().collect();
+        view.peers.iter().filter(|peer| peer.needs_probe()).take(PROBES_MAX).cloned().collect();
     let is_outdated = shared.outdated.load(Ordering::Relaxed);
     let every = match (is_outdated, failing.is_empty()) {
         (true, _) => REFRESH_OUTDATED_INTERVAL,
@@ -80,11 +80,11 @@ async fn tick(shared: &Weak<Shared>, refreshed: &mut Instant) -> Option<Duration
     for probe in probes {
         let _ended = probe.await;
     }
-    let is_waiting = is_outdated || view.peers.iter().any(|peer| peer.failures() > 0);
+    let is_waiting = is_outdated || view.peers.iter().any(|peer| peer.needs_probe());
     Some(if is_waiting { PROBE_INTERVAL } else { REFRESH_INTERVAL })
 }
 
-/// Sends a request only for its side effect: a reply resets the peer's failure count.
+/// Sends a request only for its side effect: a reply restores the peer's rank.
 async fn probe(shared: Arc<Shared>, peer: Arc<Peer>) {
     shared.send(&peer, Role::Membership, ClientRequest::DescribeCluster, REQUEST_TIMEOUT).await;
 }

@@ -1,9 +1,9 @@
-//! Executes one read or write of a key: routing, timestamps and request IDs. Both [`Keyspace`] handles and
+//! Executes one read or write of a key: routing, timestamps and request IDs. Both [`KeyspaceHandle`]s and
 //! the calls of [`Client`](crate::Client) use it.
 //!
 //! Invariant: a write that a node may have accepted is recorded in the clock, even if its caller cancels it.
 //!
-//! [`Keyspace`]: crate::Keyspace
+//! [`KeyspaceHandle`]: crate::KeyspaceHandle
 
 use crate::clock::{self, Clock};
 use crate::error::{GetError, PutError};

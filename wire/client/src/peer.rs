@@ -4,7 +4,7 @@ use anser_model::NodeId;
 use anser_proto::{Body, Refusal, Role, Version};
 use anser_quic::{CallError, ClientConnection, ClientEndpoint, ConnectError, Credentials, Rejection};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
@@ -23,6 +23,7 @@ pub(crate) struct Peer {
     dialling: Arc<tokio::sync::Mutex<()>>,
     latency_us: [AtomicU64; 2],
     failures: AtomicU32,
+    is_overdue: AtomicBool,
     /// The reason, if the node refused the latest dial.
     rejection: RwLock<Option<Rejection>>,
 }
@@ -46,6 +47,7 @@ impl Peer {
             dialling: Arc::default(),
             latency_us: Default::default(),
             failures: AtomicU32::new(0),
+            is_overdue: AtomicBool::new(false),
             rejection: RwLock::new(None),
         }
     }
@@ -60,7 +62,7 @@ impl Peer {
         if !self.is_connected() {
             self.set_link(link);
         }
-        self.failures.store(0, Ordering::Relaxed);
+        self.note_reply();
     }
 
     /// The moving average of the latency; zero if there is no sample yet.
@@ -84,6 +86,16 @@ impl Peer {
     /// The number of failed dials and calls since the last reply.
     pub fn failures(&self) -> u32 {
         self.failures.load(Ordering::Relaxed)
+    }
+
+    /// Whether a caller has cancelled an overdue request since the last reply.
+    pub fn is_overdue(&self) -> bool {
+        self.is_overdue.load(Ordering::Relaxed)
+    }
+
+    /// Whether the node is demoted until it replies.
+    pub fn needs_probe(&self) -> bool {
+        self.failures() > 0 || self.is_overdue()
     }
 
     /// Adds a latency sample.
@@ -132,11 +144,7 @@ impl Peer {
         };
         let result = link.call_while_progressing(to, body, left, limit.saturating_sub(slice - left)).await;
         match result {
-            Ok(_) => {
-                if self.failures() != 0 {
-                    self.failures.store(0, Ordering::Relaxed);
-                }
-            }
+            Ok(_) => self.note_reply(),
             Err(CallError::Busy) => {}
             Err(CallError::NotSent | CallError::Lost | CallError::TimedOut) => self.note_failure(),
         }
@@ -170,6 +178,18 @@ impl Peer {
 
     fn rejection(&self) -> Option<Rejection> {
         *self.rejection.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn note_reply(&self) {
+        if self.needs_probe() {
+            self.failures.store(0, Ordering::Relaxed);
+            self.is_overdue.store(false, Ordering::Relaxed);
+        }
+    }
+
+    /// Ranks the node last in its data centre, until it replies to a request or a probe.
+    pub fn note_overdue(&self) {
+        self.is_overdue.store(true, Ordering::Relaxed);
     }
 
     /// Ranks the node last, until it replies to a request or a probe.
@@ -224,6 +244,15 @@ impl Peer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn overdue_node_is_probed_until_it_replies_but_has_not_failed() {
+        let peer = Peer::new(NodeId([1; 16]), ([127, 0, 0, 1], 1).into());
+        peer.note_overdue();
+        assert!(peer.needs_probe() && peer.failures() == 0);
+        peer.note_reply();
+        assert!(!peer.needs_probe());
+    }
 
     #[test]
     fn one_trial_resets_the_read_latency() {

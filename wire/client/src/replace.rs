@@ -7,14 +7,14 @@
 use crate::codec::IntoBytes;
 use crate::entry::Version;
 use crate::error::{Error, ErrorKind, Result};
-use crate::handle::{Keyspace, Target};
+use crate::handle::{KeyspaceHandle, Target};
 use crate::options::{Expiry, Options};
 use anser_model::{Body, Key, Level};
 use anser_proto::client::ContextArg;
 use anser_proto::replace::{self, EXPIRES_NEVER};
 use bytes::Bytes;
 
-/// The parts of a version that a copy keeps. See [`Keyspace::replace`].
+/// The parts of a version that a copy keeps. See [`KeyspaceHandle::replace`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StoredValue {
@@ -37,7 +37,7 @@ impl From<Version<Bytes>> for StoredValue {
     }
 }
 
-impl Keyspace {
+impl KeyspaceHandle {
     /// Replaces a key's whole value with `versions`, which become siblings if there are several.
     ///
     /// The keyspace's `blind` and `ttl` properties do not apply; the [handle's TTL](Self::with_ttl) applies

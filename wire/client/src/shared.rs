@@ -57,7 +57,8 @@ pub(crate) struct Shared {
 /// An attempt that awaits its reply. It is dropped only if the caller cancels the operation.
 ///
 /// A caller whose own deadline is shorter than an attempt's never sees an attempt time out. An overdue reply
-/// therefore counts as a failure of the node, or that caller would never fail over.
+/// therefore demotes the node, or that caller would never fail over. It does not count as a failure, which
+/// could send the next request to another data centre.
 struct PendingAttempt<'a> {
     shared: &'a Shared,
     peer: &'a Peer,
@@ -67,9 +68,10 @@ struct PendingAttempt<'a> {
 
 impl Drop for PendingAttempt<'_> {
     fn drop(&mut self) {
-        let usual = self.measure.map(|kind| self.peer.latency(kind)).unwrap_or_default();
+        // Other requests, such as the pages of a scan, have no usual latency.
+        let Some(usual) = self.measure.map(|kind| self.peer.latency(kind)) else { return };
         if self.started.elapsed() >= OVERDUE_MIN.max(usual.saturating_mul(OVERDUE_LATENCIES)) {
-            self.peer.note_failure();
+            self.peer.note_overdue();
             self.shared.wake_monitor.notify_one();
         }
     }

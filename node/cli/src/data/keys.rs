@@ -6,7 +6,7 @@ use crate::output::json::{FoundJson, WrittenJson};
 use crate::parse::{self, KeyArg};
 use crate::{ClientArgs, output};
 use anser_client::{
-    Client, ContextArg, Entry, Error, ErrorKind, Keyspace, Level, PutReceipt, Stored, Version,
+    Client, ContextArg, Entry, Error, ErrorKind, KeyspaceHandle, Level, PutReceipt, Stored, Version,
 };
 use bytes::Bytes;
 use std::ffi::OsString;
@@ -121,7 +121,7 @@ pub struct GetArgs {
 
 impl WriteArgs {
     /// A handle with the level and timeout of the write.
-    fn keyspace(&self, client: &Client, key: &KeyArg) -> Keyspace {
+    fn keyspace(&self, client: &Client, key: &KeyArg) -> KeyspaceHandle {
         client
             .keyspace(key.keyspace.clone())
             .with_level(self.consistency.or(self.w))

@@ -1,7 +1,7 @@
 //! The steps of the demo, and the measurements that they collect.
 
 use super::files::Files;
-use anser_client::{Client, Keyspace, Level};
+use anser_client::{Client, KeyspaceHandle, Level};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use serde::Serialize;
@@ -51,7 +51,7 @@ impl Measurements {
 /// The state of a running demo.
 pub(super) struct Scenario {
     client: Client,
-    keyspace: Keyspace,
+    keyspace: KeyspaceHandle,
     files: Files,
     pub measurements: Measurements,
 }

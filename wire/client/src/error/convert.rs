@@ -69,8 +69,8 @@ impl Error {
         context: Option<String>,
     ) -> Error {
         let message = format!(
-            "{keyspace}/{} has {} conflicting versions; merge them with `Keyspace::resolve`, or read them \
-             with `Keyspace::entry` and write with its context",
+            "{keyspace}/{} has {} conflicting versions; merge them with `KeyspaceHandle::resolve`, or read them \
+             with `KeyspaceHandle::entry` and write with its context",
             printable(&key.to_string()),
             siblings.len()
         );

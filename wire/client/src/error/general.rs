@@ -23,7 +23,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// | the write may have been applied | yes | no |
 ///
 /// ```no_run
-/// # async fn example(orders: anser_client::Keyspace) -> anser_client::Result<()> {
+/// # async fn example(orders: anser_client::KeyspaceHandle) -> anser_client::Result<()> {
 /// match orders.put("1001", "paid").await {
 ///     Ok(_) => println!("stored"),
 ///     Err(error) if error.is_unknown() => println!("read the key to find out"),

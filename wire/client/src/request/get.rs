@@ -4,20 +4,20 @@ use super::parse_key;
 use crate::codec::{Codec, IntoBytes};
 use crate::entry::Entry;
 use crate::error::{Error, Result};
-use crate::handle::{Keyspace, Target};
+use crate::handle::{KeyspaceHandle, Target};
 use crate::options::{Found, Options};
 use anser_model::Key;
 
-/// A read of one key, which returns a `T`. Created by [`Keyspace::get`] and [`Keyspace::entry`].
+/// A read of one key, which returns a `T`. Created by [`KeyspaceHandle::get`] and [`KeyspaceHandle::entry`].
 #[must_use = "a request does nothing until it is awaited"]
 pub struct Get<C: Codec, T> {
-    keyspace: Keyspace<C>,
+    keyspace: KeyspaceHandle<C>,
     key: Result<Key>,
     options: Options,
-    finish: fn(&Keyspace<C>, &Key, Found) -> Result<T>,
+    finish: fn(&KeyspaceHandle<C>, &Key, Found) -> Result<T>,
 }
 
-impl<C: Codec> Keyspace<C> {
+impl<C: Codec> KeyspaceHandle<C> {
     /// Reads the value of a key. Returns `None` only if the key does not exist.
     ///
     /// ```no_run
@@ -63,7 +63,7 @@ impl<C: Codec> Keyspace<C> {
 
 impl<C: Codec> Get<C, Option<C::Value>> {
     /// A read that merges the key's versions into one value.
-    pub(super) fn value(keyspace: &Keyspace<C>, key: Result<Key>, options: Options) -> Self {
+    pub(super) fn value(keyspace: &KeyspaceHandle<C>, key: Result<Key>, options: Options) -> Self {
         Get {
             keyspace: keyspace.clone(),
             key,

@@ -8,11 +8,12 @@ use super::{Get, Put, parse_key};
 use crate::codec::{Codec, Encode, IntoBytes};
 use crate::entry::Stored;
 use crate::error::{Error, ErrorKind, Result};
-use crate::handle::{Keyspace, Target};
+use crate::handle::{KeyspaceHandle, Target};
 use crate::options::Options;
 use anser_model::Key;
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use std::ops::Deref;
 use std::sync::Arc;
 
 /// The default number of keys in flight in a [`GetMany`] or [`PutMany`].
@@ -24,16 +25,16 @@ const IN_FLIGHT_BYTES_MAX: usize = 8 << 20;
 /// After this many keys in a row have found the cluster unreachable, the remaining keys are not attempted.
 const UNREACHABLE_MAX: usize = 8;
 
-/// Reads of many keys. Created by [`Keyspace::get_many`].
+/// Reads of many keys. Created by [`KeyspaceHandle::get_many`].
 #[must_use = "a request does nothing until it is awaited"]
 pub struct GetMany<C: Codec> {
-    keyspace: Keyspace<C>,
+    keyspace: KeyspaceHandle<C>,
     keys: Vec<Result<Key>>,
     options: Options,
     concurrency: usize,
 }
 
-/// Writes of many keys. Created by [`Keyspace::put_many`].
+/// Writes of many keys. Created by [`KeyspaceHandle::put_many`].
 #[must_use = "a request does nothing until it is awaited"]
 pub struct PutMany {
     target: Arc<Target>,
@@ -42,7 +43,53 @@ pub struct PutMany {
     concurrency: usize,
 }
 
-impl<C: Codec> Keyspace<C> {
+/// The result of each write of a [`PutMany`], in the order of its items. Iterate over it, index it, or call
+/// [`into_result`](Self::into_result).
+#[derive(Clone, Debug)]
+#[must_use = "some writes may have failed; check each result, or call `into_result`"]
+pub struct PutResults(Vec<Result<Stored>>);
+
+impl PutResults {
+    /// Succeeds if every write did.
+    ///
+    /// # Errors
+    /// The first error with an [unknown](Error::is_unknown) outcome, or else the first error. It describes
+    /// one write; others may have been applied.
+    pub fn into_result(self) -> Result<Vec<Stored>> {
+        match self.iter().filter_map(|result| result.as_ref().err()).find(|error| error.is_unknown()) {
+            Some(unknown) => Err(unknown.clone()),
+            None => self.0.into_iter().collect(),
+        }
+    }
+}
+
+impl Deref for PutResults {
+    type Target = [Result<Stored>];
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl IntoIterator for PutResults {
+    type Item = Result<Stored>;
+    type IntoIter = std::vec::IntoIter<Self::Item>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.0.into_iter()
+    }
+}
+
+impl<'a> IntoIterator for &'a PutResults {
+    type Item = &'a Result<Stored>;
+    type IntoIter = std::slice::Iter<'a, Result<Stored>>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.0.iter()
+    }
+}
+
+impl<C: Codec> KeyspaceHandle<C> {
     /// Reads many keys concurrently. Returns the result of a [`get`](Self::get) for each key, in the order of
     /// `keys`. The results are not a snapshot.
     ///
@@ -73,9 +120,8 @@ impl<C: Codec> Keyspace<C> {
     /// ```no_run
     /// # async fn example(db: anser_client::Client) -> anser_client::Result<()> {
     /// let squares = db.keyspace("squares").json::<u64>();
-    /// for stored in squares.put_many((0..1000u64).map(|n| (n.to_string(), n * n))).concurrency(128).await {
-    ///     stored?;
-    /// }
+    /// let items = (0..1000u64).map(|n| (n.to_string(), n * n));
+    /// squares.put_many(items).concurrency(128).await.into_result()?;
     /// # Ok(()) }
     /// ```
     pub fn put_many(&self, items: impl IntoIterator<Item = (impl IntoBytes, impl Encode<C>)>) -> PutMany {
@@ -116,15 +162,15 @@ impl PutMany {
     }
 
     /// Sends the requests, as `.await` does.
-    pub async fn send(self) -> Vec<Result<Stored>> {
+    pub async fn send(self) -> PutResults {
         let PutMany { target, items, options, concurrency } = self;
-        run(items, concurrency, |(_, value)| value.len(), |item| Put::new(&target, Ok(item), options).send())
-            .await
+        let put = |item| Put::new(&target, Ok(item), options).send();
+        PutResults(run(items, concurrency, |(_, value)| value.len(), put).await)
     }
 }
 
 awaitable!([C: Codec] GetMany<C>, 'static, Vec<Result<Option<C::Value>>>, keyspace.target);
-awaitable!([] PutMany, 'static, Vec<Result<Stored>>, target);
+awaitable!([] PutMany, 'static, PutResults, target);
 
 /// Runs a request for each valid item, and returns the results in the order of the items. A slow request
 /// occupies one slot, and does not delay the items after it.

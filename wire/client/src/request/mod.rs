@@ -1,5 +1,5 @@
-//! The requests that the calls of a [`Keyspace`](crate::Keyspace) return. Set their options, then `.await`
-//! them.
+//! The requests that the calls of a [`KeyspaceHandle`](crate::KeyspaceHandle) return. Set their options,
+//! then `.await` them.
 //!
 //! A request owns its key and value, and sends nothing until it is awaited. An invalid keyspace name, key or
 //! value is returned as its error. Where a [`Future`] is required, as by `tokio::spawn`, call `send`.
@@ -82,7 +82,7 @@ mod update;
 mod write;
 
 pub use get::Get;
-pub use many::{CONCURRENCY_DEFAULT, CONCURRENCY_MAX, GetMany, PutMany};
+pub use many::{CONCURRENCY_DEFAULT, CONCURRENCY_MAX, GetMany, PutMany, PutResults};
 pub use update::Update;
 pub use write::{Delete, Put};
 

@@ -1,38 +1,45 @@
 //! Read-modify-write of one key.
 //!
 //! Invariant: the write carries the read's context, so it supersedes only versions that the closure has seen.
+//! A last-write-wins keyspace ignores contexts, so an update that relies on a resolver is refused there.
 
 use super::get::read;
 use super::parse_key;
 use super::write::write;
 use crate::codec::{Codec, IntoBytes};
-use crate::error::{Error, Result};
-use crate::handle::Keyspace;
+use crate::error::{Error, ErrorKind, Result};
+use crate::handle::KeyspaceHandle;
+use crate::monitor;
 use crate::options::{Expiry, Options};
+use anser_model::ring::Conflicts;
 use anser_model::{Body, Key};
 use anser_proto::client::{ContextArg, ShownVersion};
 use bytes::Bytes;
 
-/// A read-modify-write of one key, which returns a `T`. Created by [`Keyspace::update`] and
-/// [`Keyspace::update_with`].
+/// A read-modify-write of one key, which returns a `T`. Created by [`KeyspaceHandle::update`] and
+/// [`KeyspaceHandle::update_with`].
 #[must_use = "a request does nothing until it is awaited"]
 pub struct Update<'a, C: Codec, T> {
-    keyspace: Keyspace<C>,
+    keyspace: KeyspaceHandle<C>,
     key: Result<Key>,
     options: Options,
     change: Box<Change<'a, C::Value, T>>,
 }
 
 /// Maps the current value to the bytes to write, and the result of the request.
-type Change<'a, V, T> = dyn FnMut(Option<V>) -> Result<(Body, T)> + Send + 'a;
+type Change<'a, V, T> = dyn FnOnce(Option<V>) -> Result<(Body, T)> + Send + 'a;
 
-impl<C: Codec> Keyspace<C> {
+impl<C: Codec> KeyspaceHandle<C> {
     /// Reads a key, [resolves](Self::resolve) its siblings, applies `change`, and writes the result with the
     /// context of the read. A missing key starts from the default value. Returns the written value.
     ///
     /// An update is not atomic. Concurrent updates all succeed and become siblings, so give the handle a
-    /// resolver. The value keeps its expiry time, unless the request or the handle sets a TTL. The level and
-    /// the timeout apply to the read and to the write separately.
+    /// resolver. **In a last-write-wins keyspace, all but one of them are lost instead.** The level and the
+    /// timeout apply to the read and to the write separately.
+    ///
+    /// Unless the request or the handle sets a TTL, the value keeps its expiry time: unlike a put, an update
+    /// does not renew the keyspace's TTL, and it cannot remove an expiry time. A value without one gets the
+    /// keyspace's TTL, if there is one.
     ///
     /// ```no_run
     /// use std::collections::BTreeSet;
@@ -46,10 +53,12 @@ impl<C: Codec> Keyspace<C> {
     ///
     /// # Errors
     /// Those of [`get`](Self::get), after which nothing was written, and those of [`put`](Self::put).
+    /// [`ErrorKind::Encode`] if the changed value could not be read back. [`ErrorKind::InvalidInput`] if the
+    /// handle has a resolver, and the client knows the keyspace as last-write-wins.
     pub fn update<'a>(
         &self,
         key: impl IntoBytes,
-        mut change: impl FnMut(&mut C::Value) + Send + 'a,
+        change: impl FnOnce(&mut C::Value) + Send + 'a,
     ) -> Update<'a, C, C::Value>
     where
         C::Value: Default,
@@ -79,7 +88,7 @@ impl<C: Codec> Keyspace<C> {
     pub fn update_with<'a>(
         &self,
         key: impl IntoBytes,
-        mut change: impl FnMut(Option<C::Value>) -> Option<C::Value> + Send + 'a,
+        change: impl FnOnce(Option<C::Value>) -> Option<C::Value> + Send + 'a,
     ) -> Update<'a, C, Option<C::Value>> {
         Update::new(self, key, move |current| match change(current) {
             Some(value) => Ok((Body::Value(encode::<C>(&value)?), Some(value))),
@@ -90,9 +99,9 @@ impl<C: Codec> Keyspace<C> {
 
 impl<'a, C: Codec, T> Update<'a, C, T> {
     fn new(
-        keyspace: &Keyspace<C>,
+        keyspace: &KeyspaceHandle<C>,
         key: impl IntoBytes,
-        change: impl FnMut(Option<C::Value>) -> Result<(Body, T)> + Send + 'a,
+        change: impl FnOnce(Option<C::Value>) -> Result<(Body, T)> + Send + 'a,
     ) -> Self {
         let options = keyspace.target.options;
         Update { keyspace: keyspace.clone(), key: parse_key(key), options, change: Box::new(change) }
@@ -103,8 +112,9 @@ impl<'a, C: Codec, T> Update<'a, C, T> {
 
     /// Sends the request, as `.await` does.
     pub async fn send(self) -> Result<T> {
-        let Update { keyspace, key, options, mut change } = self;
+        let Update { keyspace, key, options, change } = self;
         let key = key?;
+        check_resolver(&keyspace)?;
         let found = read(&keyspace.target, &key, options).await?;
         let (exists, kept) = (!found.versions.is_empty(), latest_expiry(&found.versions));
         let (body, result) = change(keyspace.merge(&key, found.versions, Some(found.context.clone()))?)?;
@@ -121,8 +131,30 @@ impl<'a, C: Codec, T> Update<'a, C, T> {
 
 awaitable!(['a, C: Codec, T: Send + 'a] Update<'a, C, T>, 'a, Result<T>, keyspace.target);
 
+/// Refuses a resolver that would never run, since its caller expects concurrent updates to be merged.
+fn check_resolver<C: Codec>(keyspace: &KeyspaceHandle<C>) -> Result<()> {
+    let (shared, name) = (&keyspace.target.client.shared, keyspace.target.name()?);
+    let conflicts = shared.view().record.keyspace(name).map(|known| known.conflicts);
+    if !keyspace.has_resolver() || conflicts != Some(Conflicts::LastWriteWins) {
+        return Ok(());
+    }
+    // The keyspace may have been dropped and created again.
+    monitor::refresh_soon(shared);
+    let message = format!(
+        "the keyspace {name} is last-write-wins, so concurrent updates would be lost instead of resolved; use a \
+         keyspace that keeps siblings, or a handle without a resolver"
+    );
+    Err(Error::new(ErrorKind::InvalidInput, message))
+}
+
+/// Encodes a value, and checks that it can be decoded: JSON, for example, turns NaN into `null`, after which
+/// every get and update of the key would fail.
 fn encode<C: Codec>(value: &C::Value) -> Result<Bytes> {
-    C::encode(value).map_err(|error| Error::encode(&C::describe(), &error))
+    let bytes = C::encode(value).and_then(|bytes| match C::decode(bytes.clone()) {
+        Ok(_) => Ok(bytes),
+        Err(error) => Err(format!("it could not be read back ({error})").into()),
+    });
+    bytes.map_err(|error| Error::encode(&C::describe(), &error))
 }
 
 /// The time at which the last of the versions expires; `None` if there is none, or one never expires.

@@ -4,14 +4,14 @@ use super::parse_key;
 use crate::codec::{Codec, Encode, IntoBytes};
 use crate::entry::Stored;
 use crate::error::{Error, Result};
-use crate::handle::{Keyspace, Target};
+use crate::handle::{KeyspaceHandle, Target};
 use crate::options::{Options, Written};
 use anser_model::{Body, Key};
 use anser_proto::client::ContextArg;
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// A write of one value. Created by [`Keyspace::put`].
+/// A write of one value. Created by [`KeyspaceHandle::put`].
 #[must_use = "a request does nothing until it is awaited"]
 pub struct Put {
     target: Arc<Target>,
@@ -20,7 +20,7 @@ pub struct Put {
     options: Options,
 }
 
-/// A delete of one key. Created by [`Keyspace::delete`].
+/// A delete of one key. Created by [`KeyspaceHandle::delete`].
 #[must_use = "a request does nothing until it is awaited"]
 pub struct Delete {
     target: Arc<Target>,
@@ -29,7 +29,7 @@ pub struct Delete {
     options: Options,
 }
 
-impl<C: Codec> Keyspace<C> {
+impl<C: Codec> KeyspaceHandle<C> {
     /// Stores a value, and returns once the consistency level is met.
     ///
     /// Without a [`context`](Put::context), the value replaces all older versions, unless the keyspace has
@@ -80,13 +80,14 @@ impl Put {
 
     /// Supersedes exactly the versions in an [`Entry::context`](crate::Entry::context) or
     /// [`Stored::context`]. Concurrent writes remain as siblings. This is not a compare-and-set: a write with
-    /// an outdated context succeeds.
+    /// an outdated context succeeds. A last-write-wins keyspace ignores the context.
     pub fn context(mut self, context: impl Into<String>) -> Self {
         self.context = ContextArg::Token(context.into());
         self
     }
 
-    /// Supersedes nothing: the value becomes a sibling of the key's current versions.
+    /// Supersedes nothing: the value becomes a sibling of the key's current versions. A last-write-wins
+    /// keyspace ignores this.
     pub fn sibling(mut self) -> Self {
         self.context = ContextArg::Sibling;
         self
@@ -103,13 +104,14 @@ impl Delete {
     common_options!();
 
     /// Deletes only the versions in an [`Entry::context`](crate::Entry::context) or [`Stored::context`].
-    /// Concurrent writes survive.
+    /// Concurrent writes survive, except in a last-write-wins keyspace, which ignores the context.
     pub fn context(mut self, context: impl Into<String>) -> Self {
         self.context = ContextArg::Token(context.into());
         self
     }
 
-    /// Supersedes nothing: the tombstone becomes a sibling, and the key's current versions survive.
+    /// Supersedes nothing: the tombstone becomes a sibling, and the key's current versions survive. A
+    /// last-write-wins keyspace ignores this.
     pub fn sibling(mut self) -> Self {
         self.context = ContextArg::Sibling;
         self

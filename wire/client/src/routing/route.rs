@@ -2,7 +2,8 @@
 //! within it the key's replicas. Performs no I/O.
 //!
 //! A local consistency level refers to the coordinator's data centre, so a client that alternated between
-//! data centres could miss its own writes.
+//! data centres could miss its own writes. A node whose reply to a cancelled request was overdue therefore
+//! comes last only within its data centre.
 //!
 //! Nodes of equal rank are used in [rotation](crate::routing::rotation); for gets, only those with similar
 //! latency. The replica that mints a put follows from its request ID, so that a retry reaches the replica
@@ -34,6 +35,7 @@ struct Candidate {
     home: bool,
     replica: bool,
     failures: u32,
+    is_overdue: bool,
     latency_us: u64,
 }
 
@@ -108,6 +110,7 @@ fn candidates(view: &View, replicas: impl Iterator<Item = NodeId>, run: Run) -> 
         home: view.is_home(&peer.node),
         replica,
         failures: peer.failures(),
+        is_overdue: peer.is_overdue(),
         latency_us: u64::try_from(peer.latency(OpKind::Read).as_micros()).unwrap_or(u64::MAX),
     };
     let mut all = Vec::with_capacity(view.peers.len().min(CANDIDATES_MAX));
@@ -132,8 +135,8 @@ fn candidates(view: &View, replicas: impl Iterator<Item = NodeId>, run: Run) -> 
 
 impl Candidate {
     /// The sort key; lower is tried sooner.
-    fn rank(&self) -> (bool, bool, bool) {
-        (self.failures > 0, !self.home, !self.replica)
+    fn rank(&self) -> (bool, bool, bool, bool) {
+        (self.failures > 0, !self.home, self.is_overdue, !self.replica)
     }
 }
 
@@ -207,7 +210,7 @@ mod tests {
     use anser_proto::client::RingReply;
 
     fn candidate(id: u8, replica: bool, failures: u32, latency_us: u64) -> Candidate {
-        Candidate { node: NodeId([id; 16]), home: true, replica, failures, latency_us }
+        Candidate { node: NodeId([id; 16]), home: true, replica, failures, is_overdue: false, latency_us }
     }
 
     fn ids(candidates: &[Candidate]) -> Vec<u8> {
@@ -315,6 +318,18 @@ mod tests {
             let all = candidates(&view, (1..=3).map(|id| NodeId([id; 16])), Run(run));
             assert_eq!(firsts(&all, run), (20, 20));
         }
+    }
+
+    #[test]
+    fn overdue_node_comes_last_in_its_data_centre() {
+        let all = [
+            Candidate { home: false, ..candidate(1, true, 0, 100) },
+            Candidate { is_overdue: true, ..candidate(2, true, 0, 100) },
+            candidate(3, false, 0, 100),
+            candidate(4, true, 0, 100),
+        ];
+        assert_eq!(put(&all, 0, 0).1, [4, 3, 2, 1]);
+        assert_eq!(get(&all, 0), [4, 3, 2, 1]);
     }
 
     #[test]

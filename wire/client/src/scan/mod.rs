@@ -1,4 +1,4 @@
-//! Listing the keys of a keyspace, with their values. See [`Keyspace::scan`].
+//! Listing the keys of a keyspace, with their values. See [`KeyspaceHandle::scan`].
 
 mod cursor;
 mod reader;
@@ -8,7 +8,7 @@ mod window;
 use crate::codec::{Codec, Raw};
 use crate::entry::Version;
 use crate::error::{Error, ErrorKind, Result};
-use crate::handle::Keyspace;
+use crate::handle::KeyspaceHandle;
 use anser_model::{Key, Level, NodeId};
 use anser_proto::client::ShownVersion;
 use anser_proto::scan::KeyContent;
@@ -52,8 +52,8 @@ pub struct UnreadReplica {
     pub partitions: u32,
 }
 
-/// A [`Stream`] of the keys of a keyspace, in hash order. Created by [`Keyspace::scan`]. Set its options
-/// before you read from it; later changes may have no effect.
+/// A [`Stream`] of the keys of a keyspace, in hash order. Created by [`KeyspaceHandle::scan`]. Set its
+/// options before you read from it; later changes may have no effect.
 ///
 /// A key that exists throughout the scan is returned exactly once, at least as new as a get at the same
 /// consistency level would have returned it at the scan's start. A key that is created or deleted meanwhile
@@ -66,7 +66,7 @@ pub struct UnreadReplica {
 /// The scan prefetches up to 16 MiB in background tasks, which end when it is dropped.
 #[must_use = "a scan does nothing until it is read"]
 pub struct Scan<C: Codec = Raw> {
-    keyspace: Keyspace<C>,
+    keyspace: KeyspaceHandle<C>,
     options: PageOptions,
     after: Cursor,
     part: (u32, u32),
@@ -77,7 +77,7 @@ pub struct Scan<C: Codec = Raw> {
     has_ended: bool,
 }
 
-impl<C: Codec> Keyspace<C> {
+impl<C: Codec> KeyspaceHandle<C> {
     /// Lists the keyspace's keys and values. Needs a read grant, and release 0.3.0 or later on every member.
     ///
     /// ```no_run
@@ -122,7 +122,7 @@ impl<C: Codec> Scan<C> {
     /// ```no_run
     /// use anser_client::scan::Cursor;
     ///
-    /// # async fn example(orders: anser_client::Keyspace, cursor: Cursor) -> anser_client::Result<()> {
+    /// # async fn example(orders: anser_client::KeyspaceHandle, cursor: Cursor) -> anser_client::Result<()> {
     /// let mut page = orders.scan().keys_only().after(cursor).limit(100);
     /// while let Some(entry) = page.next().await {
     ///     println!("{}", entry?.key);
@@ -177,7 +177,7 @@ impl<C: Codec> Scan<C> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
-    /// Returns the next key with one value, as [`Keyspace::get`] would: siblings are merged by the handle's
+    /// Returns the next key with one value, as [`KeyspaceHandle::get`] would: siblings are merged by the handle's
     /// resolver, and are otherwise an [`ErrorKind::Conflict`] without a context.
     pub async fn next_value(&mut self) -> Option<Result<(Key, C::Value)>> {
         let stored = poll_fn(|cx| self.poll_stored(cx)).await?;

@@ -2,16 +2,21 @@
 
 use crate::nodes::{Nodes, stored};
 use crate::{FULL_ROTATION, SHORT, counter};
-use anser_client::{Keyspace, Profile};
-use anser_proto::client::{ClientRequest, Failure, Outcome};
+use anser_client::keyspaces::DcName;
+use anser_client::{Client, KeyspaceHandle, Profile};
+use anser_proto::client::{ClientRequest, DifferencesReply, Failure, Outcome};
 use anser_proto::{Body, Role};
 use anser_quic::{ClientEndpoint, Credentials};
 use futures_util::FutureExt;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-async fn keyspace(nodes: &Nodes) -> Keyspace {
+async fn keyspace(nodes: &Nodes) -> KeyspaceHandle {
     nodes.client("client").await.unwrap().keyspace("default").with_timeout(SHORT)
 }
+
+/// Long enough for the reply of a node without latency samples to be overdue.
+const OVERDUE: Duration = Duration::from_millis(20);
 
 /// Starts nodes that acknowledge only writes of the key `answered`.
 fn mostly_silent(count: usize) -> Nodes {
@@ -94,7 +99,7 @@ async fn caller_that_always_cancels_still_fails_over_from_a_silent_node() {
         // Gives up long before the attempt would time out.
         let impatience = async {
             until(|| unanswered() > before).await;
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            tokio::time::sleep(OVERDUE).await;
         };
         tokio::select! {
             stored = keys.put("k", "v") => drop(stored.unwrap()),
@@ -102,6 +107,50 @@ async fn caller_that_always_cancels_still_fails_over_from_a_silent_node() {
         }
     }
     assert!((1..16).contains(&unanswered()), "{} puts went to the silent node", unanswered());
+}
+
+#[tokio::test]
+async fn cancellation_does_not_send_the_next_request_to_another_data_centre() {
+    let nodes = Nodes::start_with(2, |record| {
+        let remote = record.roster.iter_mut().find(|entry| entry.name.as_str() == "n1");
+        remote.unwrap().dc = DcName::new("dc2").unwrap();
+    });
+    nodes.script(|_, put| stored().filter(|_| put.key.as_bytes() == "answered"));
+    let client = Client::connect(nodes.profile("client", vec![nodes.addresses()[0]])).await.unwrap();
+    let keys = client.keyspace("default").with_timeout(SHORT);
+    let mut put = keys.put("k", "v").into_future();
+    cancel_when(&mut put, || !nodes.writes().is_empty()).await;
+    tokio::time::sleep(OVERDUE).await;
+    drop(put);
+    keys.put("answered", "v").await.unwrap();
+    assert!(nodes.writes().iter().all(|(node, _)| *node == 0), "{:?}", nodes.writes());
+}
+
+#[tokio::test]
+async fn dropped_scan_does_not_demote_a_node() {
+    let nodes = Nodes::start(1);
+    let ((pages, next_page), (probes, next_probe)) = (counter(), counter());
+    let record = nodes.ring().record;
+    let differences = DifferencesReply { old: Vec::new(), clocks_ahead_ms: Vec::new(), clocks_agreed: true };
+    nodes.script_others(move |request| {
+        match request {
+            ClientRequest::DescribeRecord => return Some(Outcome::Record(record.clone())),
+            ClientRequest::DescribeDifferences => return Some(Outcome::Differences(differences.clone())),
+            ClientRequest::Scan(_) => next_page(),
+            ClientRequest::DescribeCluster => next_probe(),
+            _ => 0,
+        };
+        None
+    });
+    let keys = keyspace(&nodes).await;
+    let mut scan = keys.scan();
+    cancel_when(scan.next(), || pages.load(Ordering::Relaxed) > 0).await;
+    tokio::time::sleep(OVERDUE).await;
+    drop(scan);
+    // A demoted node is probed at once, so the probe would arrive before this put.
+    tokio::time::sleep(OVERDUE).await;
+    keys.put("k", "v").await.unwrap();
+    assert_eq!(probes.load(Ordering::Relaxed), 0);
 }
 
 #[tokio::test]

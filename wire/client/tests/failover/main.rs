@@ -4,6 +4,7 @@
 
 mod cancellation;
 mod connecting;
+mod handles;
 mod nodes;
 mod scans;
 

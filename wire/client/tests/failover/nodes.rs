@@ -54,6 +54,11 @@ pub fn stored() -> Option<Outcome> {
 impl Nodes {
     /// Starts `count` nodes. Each is a replica of every key, and acknowledges every write.
     pub fn start(count: usize) -> Nodes {
+        Nodes::start_with(count, |_| {})
+    }
+
+    /// Like [`Nodes::start`], but edits the ring record by which clients route their requests.
+    pub fn start_with(count: usize, edit: impl FnOnce(&mut Record)) -> Nodes {
         let ca = create_ca(CLUSTER).unwrap();
         let directory = tempfile::tempdir().unwrap();
         write_pair(directory.path(), "ca", &ca);
@@ -64,7 +69,10 @@ impl Nodes {
         for at in 0..count {
             nodes.add(&ca, &format!("n{at}"));
         }
-        let ring = nodes.ring();
+        let mut ring = nodes.ring();
+        let mut record = Record::decode(&ring.record).unwrap();
+        edit(&mut record);
+        ring.record = record.encode();
         for mocks in &nodes.mocks {
             mocks.ring.set(ring.clone()).unwrap();
         }

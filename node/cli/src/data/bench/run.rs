@@ -6,7 +6,7 @@ use super::sample::{self, Sample, Verdict};
 use super::workload::{KeyChooser, Op, Workload};
 use crate::failure::{Failure, FailureKind};
 use crate::output::{self, progress};
-use anser_client::{Client, Entry, Keyspace};
+use anser_client::{Client, Entry, KeyspaceHandle};
 use fastrand::Rng;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -36,8 +36,8 @@ struct Shared {
     seconds: f64,
     rate: Option<f64>,
     /// The keyspace, with the options of writes and with those of reads.
-    puts: Keyspace,
-    gets: Keyspace,
+    puts: KeyspaceHandle,
+    gets: KeyspaceHandle,
     chooser: KeyChooser,
     writes: AtomicU64,
     recorder: Mutex<Recorder>,

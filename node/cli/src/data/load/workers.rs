@@ -9,7 +9,7 @@ use crate::data::backup::contents::now_ms;
 use crate::data::preflight::require_current_release;
 use crate::failure::Failure;
 use crate::output;
-use anser_client::{Client, Key, Keyspace};
+use anser_client::{Client, Key, KeyspaceHandle};
 use indicatif::ProgressBar;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,7 +29,7 @@ pub(super) enum Task {
 pub(super) struct Import {
     pub client: Client,
     /// The target, with the level, timeout and TTL of the command.
-    pub keyspace: Keyspace,
+    pub keyspace: KeyspaceHandle,
     /// Whether the cluster supports rows with `versions`. Checked at the first such row.
     pub supports_versions: OnceCell<Result<(), Failure>>,
     pub task: Task,
