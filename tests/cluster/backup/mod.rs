@@ -93,7 +93,7 @@ fn keys_are_copied_exactly_in_parts_through_pipes_and_under_other_names() {
     let partial = anser(&cluster, &format!("restore {} --keyspace default --into part", parts[0])).exits(0);
     assert!(partial.err.contains("only 1 of 3 parts"), "{}", partial.err);
 
-    let piped = anser(&cluster, "backup - --keyspace a part").exits(0);
+    let piped = anser(&cluster, "backup /dev/fd/1 --keyspace a part").exits(0);
     assert!(piped.err.contains("backed up"), "{}", piped.err);
     cluster.anser_with_input(&["restore", "-", "--keyspace", "a", "--into", "b"], &piped.out).exits(0);
     samples.check(&cluster, "b");
@@ -121,4 +121,37 @@ fn unused_default_keyspace_takes_the_properties_in_the_backup() {
     assert_eq!(restore(), "");
     let shown = anser(&cluster, "keyspace show default --json").json();
     assert_eq!((&shown["blind"], &shown["ttl"]), (&json!("sibling"), &json!("7d")));
+}
+
+#[test]
+fn dropped_siblings_and_an_unmeetable_level_are_reported() {
+    let cluster = TestCluster::start_as(ONE_NODE);
+    let samples = Samples::write(&cluster, "default");
+    let [export, backup] = ["export", "backup -"].map(|line| anser(&cluster, line).exits(0).out);
+    let run =
+        |line: &str, input: &[u8]| cluster.anser_with_input(&line.split(' ').collect::<Vec<_>>(), input);
+    anser(&cluster, "keyspace create latest --conflicts last_write_wins").exits(0);
+    let loaded = run("load - --keyspace latest", &export).exits(0);
+    assert!(loaded.err.contains("2 keys had siblings"), "{}", loaded.err);
+    let restored = run("restore - --keyspace default --into latest --overwrite --json", &backup).exits(0);
+    assert_eq!(restored.json()["resolved"], 2);
+
+    run("restore - --overwrite --consistency three", &backup)
+        .refused(2, &["needs 3 replicas", "no key was written"]);
+    samples.check(&cluster, "default");
+}
+
+#[test]
+fn restore_continues_after_a_value_that_is_too_large() {
+    let source = TestCluster::start_as(ONE_NODE);
+    let samples = Samples::write(&source, "default");
+    let backup = anser(&source, "backup -").exits(0).out;
+    drop(source);
+    let target = TestCluster::start_as(Setup { settings: &[("ANSER_LIMITS_MAX_VALUE", "1KiB")], ..ONE_NODE });
+    let output = target.anser_with_input(&["restore", "-", "--json"], &backup).exits(2);
+    assert!(output.err.contains("default/large"), "{}", output.err);
+    assert_eq!(
+        (&output.json()["restored"], &output.json()["failed"]),
+        (&json!(samples.0.len() - 1), &json!(1))
+    );
 }

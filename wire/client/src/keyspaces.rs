@@ -2,6 +2,7 @@
 
 use crate::admin::changes::{self, RingError, order};
 pub use crate::admin::plan::ReplicationPlan;
+use crate::admin::survey::ask_members;
 use crate::client::Client;
 use crate::retry::Attempt;
 use crate::ring::Ring;
@@ -10,9 +11,9 @@ pub use anser_model::ring::{
     Blind, ChangeError, Compression, Conflicts, DcName, Durability, Keyspace, Properties, QuorumKind,
     Replicas,
 };
-use anser_model::ring::{Change, ReplicationChange};
-use anser_proto::Role;
+use anser_model::ring::{Change, Record, ReplicationChange};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
+use anser_proto::{Capability, Role};
 use std::time::Duration;
 
 /// The timeout of a request to one node.
@@ -42,6 +43,23 @@ impl Client {
             }
         }
         Err(last)
+    }
+
+    /// Like [`Client::keyspaces`], but asks every reachable member and uses the newest ring version. A node
+    /// that has missed a change thus cannot hide a keyspace. It takes some seconds if a member is down.
+    ///
+    /// # Errors
+    /// The same as for [`Client::keyspaces`].
+    pub async fn newest_keyspaces(&self) -> Result<Vec<Keyspace>, RingError> {
+        let request = ClientRequest::DescribeRecord;
+        let replies = ask_members(&self.shared, Capability::Scan, Role::Membership, &request).await;
+        let records = replies.into_iter().filter_map(|(_, reply)| match reply {
+            Some(Outcome::Record(bytes)) => Record::decode(&bytes).ok(),
+            _ => None,
+        });
+        let Some(newest) = records.max_by_key(|record| record.step.0) else { return self.keyspaces().await };
+        let plain = |keyspace: Keyspace| Keyspace { replicas: keyspace.replicas.setting(), ..keyspace };
+        Ok(newest.keyspaces.into_iter().map(plain).collect())
     }
 
     /// Creates a keyspace. Unset properties are copied from the keyspace `default`. Needs an operator's

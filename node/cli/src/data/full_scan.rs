@@ -11,7 +11,8 @@ use anser_client::{Client, Key, KeyspaceName, Level, StoredValue};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// The interval between requests for the number of undelivered hints.
+/// The interval between requests for the number of undelivered hints. It exceeds the 200 ms by which a
+/// node's count can lag behind its writes.
 const HINT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The progress bar is updated once per this many keys.
 const KEYS_PER_UPDATE: u64 = 64;
@@ -55,6 +56,8 @@ impl<'a> FullScan<'a> {
     /// Waits, for a bounded time, until live replicas have fetched the hints of `keyspaces`.
     pub async fn prepare(client: &'a Client, args: &'a FullScanArgs, keyspaces: &[KeyspaceName]) -> Self {
         let started = Instant::now();
+        // An immediate count could miss the hints of the latest acknowledged writes.
+        tokio::time::sleep(HINT_POLL_INTERVAL).await;
         let mut hints = client.undelivered_hints(keyspaces).await;
         if hints.count > 0 {
             let wait = anser_node::duration::format(args.hint_wait);

@@ -12,4 +12,5 @@ mod preflight;
 mod quorum_advice;
 pub mod restore;
 pub mod scan;
+mod siblings;
 mod sink;

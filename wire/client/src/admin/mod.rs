@@ -8,3 +8,4 @@ pub(crate) mod hints;
 pub(crate) mod losses;
 pub(crate) mod plan;
 pub(crate) mod repair;
+pub(crate) mod survey;

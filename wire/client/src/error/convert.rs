@@ -38,8 +38,9 @@ impl Error {
             return self;
         }
         let message = format!("only {stored} of {total} versions are known to be stored; the next: {self}");
-        let (certainty, shortfall) = (Certainty::Unknown, self.shortfall());
-        Details { certainty, shortfall, ..Details::new(self.kind(), message) }.build()
+        let (certainty, shortfall, exceeds_limit) =
+            (Certainty::Unknown, self.shortfall(), self.exceeds_limit());
+        Details { certainty, shortfall, exceeds_limit, ..Details::new(self.kind(), message) }.build()
     }
 
     /// The error for a value that `codec` cannot encode.
@@ -149,7 +150,9 @@ impl From<PutError> for Error {
             PutError::Unreachable { .. } => (ErrorKind::Unreachable, None),
             PutError::Unknown { acked, needed, .. } => (ErrorKind::Unconfirmed, shortfall(needed, acked)),
         };
-        Details { shortfall, certainty: error.certainty(), ..Details::new(kind, &error) }.build()
+        let exceeds_limit = matches!(error, PutError::ValueTooLarge { .. } | PutError::TooManySiblings);
+        Details { shortfall, exceeds_limit, certainty: error.certainty(), ..Details::new(kind, &error) }
+            .build()
     }
 }
 

@@ -41,6 +41,7 @@ pub(crate) struct Details {
     pub message: String,
     pub certainty: Certainty,
     pub is_transient: bool,
+    pub exceeds_limit: bool,
     pub shortfall: Option<Shortfall>,
     pub siblings: Vec<Version<Bytes>>,
     pub context: Option<String>,
@@ -115,6 +116,12 @@ impl Error {
         self.0.certainty == Certainty::Unknown
     }
 
+    /// Whether a write was refused for the size of its value or for the key's sibling limits. Writes of other
+    /// keys can still succeed.
+    pub fn exceeds_limit(&self) -> bool {
+        self.0.exceeds_limit
+    }
+
     /// Whether the same call is safe to repeat, and may then succeed. The client has already retried until
     /// the call's timeout, so wait before you repeat it.
     ///
@@ -151,6 +158,7 @@ impl Details {
             certainty: Certainty::Failed,
             is_transient: matches!(kind, Unavailable | Overloaded | Unreachable | Unconfirmed),
             shortfall: None,
+            exceeds_limit: false,
             siblings: Vec::new(),
             context: None,
         }

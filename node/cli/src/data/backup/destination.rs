@@ -1,12 +1,14 @@
 //! Where a backup is written.
 //!
 //! Invariant: a regular file is replaced only by a complete and durable backup. Until then the data goes to
-//! `FILE.RANDOM.partial`, which is removed after any failure except SIGKILL or a crash of the machine.
+//! `FILE.RANDOM.partial`, which is removed after any failure except SIGHUP, SIGKILL or a machine crash.
+//! SIGHUP has no handler, since one would defeat `nohup`.
 
 use crate::data::sink::{self, write_failure};
 use crate::failure::Failure;
 use std::fs::{self, File};
 use std::io::{ErrorKind, IsTerminal};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use tempfile::TempPath;
 
@@ -29,6 +31,9 @@ impl Destination {
                 // The target of a symbolic link is replaced, not the link.
                 Ok(kind) if kind.is_file() => return beside(fs::canonicalize(path).map_err(Failure::usage)?),
                 Ok(_) => File::options().write(true).open(path).map_err(|error| write_failure(&error))?,
+                Err(error) if error.kind() == ErrorKind::NotFound && path.is_symlink() => {
+                    return Err(Failure::usage("this is a symbolic link to a missing file; name its target"));
+                }
                 Err(error) if error.kind() == ErrorKind::NotFound => return beside(path.to_owned()),
                 Err(error) => return Err(write_failure(&error)),
             }
@@ -47,6 +52,13 @@ impl Destination {
             Failure::usage(format!("the backup is complete, but its directory cannot be synced: {error}"))
         })
     }
+}
+
+/// Whether `path` is `-` or another name of stdout, such as `/dev/fd/1`.
+pub(super) fn is_stdout(path: &Path) -> bool {
+    let identity = |file: fs::Metadata| (file.dev(), file.ino());
+    let stdout = sink::stdout().ok().and_then(|stdout| stdout.metadata().ok()).map(identity);
+    path == Path::new("-") || fs::metadata(path).is_ok_and(|file| Some(identity(file)) == stdout)
 }
 
 /// Creates the temporary file in the directory of `path`, since a rename cannot cross file systems.
@@ -91,11 +103,15 @@ mod tests {
     }
 
     #[test]
-    fn directories_are_refused() {
+    fn directories_and_dangling_links_are_refused() {
         let directory = tempfile::tempdir().unwrap();
-        for (path, expected) in
-            [("", "is a directory"), ("new/", "is a directory"), ("new/file", "cannot create")]
-        {
+        std::os::unix::fs::symlink("unmounted/nightly", directory.path().join("link")).unwrap();
+        for (path, expected) in [
+            ("", "is a directory"),
+            ("new/", "is a directory"),
+            ("new/file", "cannot create"),
+            ("link", "missing file"),
+        ] {
             let failure = Destination::open(&directory.path().join(path)).err().unwrap();
             assert!(failure.line.contains(expected), "{path}: {failure}");
         }

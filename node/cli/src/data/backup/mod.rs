@@ -17,7 +17,7 @@ use crate::{ClientArgs, output, parse};
 use anser_client::{Client, KeyspaceName};
 use contents::Contents;
 use destination::Destination;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Instant;
 
 /// Arguments of `anser backup`.
@@ -57,6 +57,7 @@ pub struct BackupArgs {
 impl BackupArgs {
     pub async fn run(self) -> Result<(), Failure> {
         let started = Instant::now();
+        let writes_to_stdout = !self.verify && destination::is_stdout(&self.file);
         let contents = match self.verify {
             true => contents::open(&self.file).and_then(|file| Contents::verify(&file)),
             false => self.back_up().await,
@@ -70,7 +71,7 @@ impl BackupArgs {
             (false, true) => format!("intact: {totals} from {}{keyspaces}", contents.origin()),
             (false, false) => format!("backed up {totals} in {:.2} s{keyspaces}", took.as_secs_f64()),
         };
-        if !self.verify && [Path::new("-"), Path::new("/dev/stdout")].contains(&self.file.as_path()) {
+        if writes_to_stdout {
             output::note(&report);
             return Ok(());
         }
@@ -112,7 +113,7 @@ impl BackupArgs {
 
     /// Describes the cluster and the selected keyspaces.
     async fn header(&self, client: &Client) -> Result<Header, Failure> {
-        let mut keyspaces = explain(client, client.keyspaces().await).await?;
+        let mut keyspaces = explain(client, client.newest_keyspaces().await).await?;
         let selected: Vec<&KeyspaceName> = self.keyspace.iter().chain(&self.more_keyspaces).collect();
         if let Some(name) = selected.iter().find(|name| keyspaces.iter().all(|known| known.name != ***name)) {
             return Err(no_keyspace(name));

@@ -4,6 +4,7 @@ pub(super) mod row;
 
 use super::full_scan::{FullScan, FullScanArgs};
 use super::preflight::no_keyspace;
+use super::siblings;
 use super::sink::{self, Sink};
 use crate::cluster::explain;
 use crate::failure::Failure;
@@ -15,6 +16,8 @@ use std::{mem, slice};
 
 /// Lines are written once they add up to this size.
 const CHUNK_BYTES: usize = 64 * 1024;
+/// Maximum number of keys beyond the sibling limits that are named.
+const LISTED_MAX: usize = 10;
 
 /// Arguments of `anser export`.
 #[derive(Debug, clap::Args)]
@@ -58,9 +61,15 @@ impl ExportArgs {
         let mut scan = FullScan::prepare(client, &self.scan, slice::from_ref(&self.keyspace)).await;
         scan.shows_progress = !output::to_terminal();
         let (mut lines, mut keys) = (Vec::new(), 0_u64);
+        let (mut oversized, mut listed) = (0_u64, Vec::new());
         let read = scan.read(&self.keyspace, async |key, versions| {
             row::append(&mut lines, &key, &versions, allows_plain).map_err(Failure::bug)?;
             keys += 1;
+            // Only such a key can also exceed the line limit of `load`.
+            if siblings::excess(&versions) > 0 {
+                oversized += 1;
+                listed.extend((listed.len() < LISTED_MAX).then(|| output::key(&key).to_string()));
+            }
             if lines.len() < CHUNK_BYTES { Ok(()) } else { sink.write(mem::take(&mut lines)).await }
         });
         let incomplete = |failure: Failure| failure.and("the export is incomplete");
@@ -68,6 +77,14 @@ impl ExportArgs {
         sink.write(lines).await.map_err(incomplete)?;
         sink.finish().await.map_err(incomplete)?;
         scan.omissions.warn();
+        if oversized > 0 {
+            output::note(&format!(
+                "warning: `anser load` cannot store {oversized} keys that exceed {}; resolve their \
+                 siblings and export again; they include {}",
+                siblings::limits(),
+                listed.join(", ")
+            ));
+        }
         let seconds = started.elapsed().as_secs_f64();
         let rate = keys as f64 / seconds.max(f64::EPSILON);
         output::note(&format!("exported {keys} keys in {seconds:.2} s ({rate:.0} keys/s)"));

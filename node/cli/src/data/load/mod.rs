@@ -22,6 +22,7 @@ mod versions;
 mod workers;
 
 use super::preflight::require_keyspace;
+use super::siblings;
 use crate::failure::{Failure, FailureKind};
 use crate::output::{self, progress};
 use crate::{ClientArgs, parse};
@@ -171,7 +172,9 @@ impl LoadArgs {
         let import = Import {
             client,
             keyspace: keyspace.with_timeout(self.timeout).with_ttl(self.ttl),
-            supports_versions: OnceCell::new(),
+            name: self.keyspace.clone(),
+            timeout: self.timeout,
+            keeps_siblings: OnceCell::new(),
             task: if self.verify { Task::Verify } else { Task::Store },
             tally: Mutex::new(Tally::default()),
             rows: tokio::sync::Mutex::new(rows),
@@ -206,6 +209,7 @@ impl LoadArgs {
         if let (Some(reader), false) = (&reader, stopped) {
             self.print_remarks(tally, reader);
         }
+        siblings::warn_of_resolved(tally.resolved);
         let (seconds, resume_from) = (took.as_secs_f64(), tally.resume_from(stopped));
         let (done, failed, repeated) = (tally.done, tally.failed, tally.repeated);
         if self.client.json {

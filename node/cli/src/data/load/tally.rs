@@ -15,6 +15,8 @@ pub(super) struct Tally {
     pub failed: u64,
     /// Rows with a duplicate key.
     pub repeated: u64,
+    /// Rows with siblings in a last-write-wins keyspace, which keeps only the newest.
+    pub resolved: u64,
     /// Workers that panicked.
     pub bugs: u64,
     taken: Option<(Position, Position)>,

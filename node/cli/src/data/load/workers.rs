@@ -5,15 +5,17 @@ use super::row::{Content, Row};
 use super::source::Position;
 use super::tally::Tally;
 use super::verify;
+use crate::cluster::explain;
 use crate::data::backup::contents::now_ms;
 use crate::data::preflight::require_current_release;
-use crate::failure::Failure;
+use crate::failure::{Failure, FailureKind};
 use crate::output;
-use anser_client::{Client, Key, KeyspaceHandle};
+use anser_client::keyspaces::Conflicts;
+use anser_client::{Client, Key, KeyspaceHandle, KeyspaceName};
 use indicatif::ProgressBar;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::{Notify, OnceCell, mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -30,8 +32,11 @@ pub(super) struct Import {
     pub client: Client,
     /// The target, with the level, timeout and TTL of the command.
     pub keyspace: KeyspaceHandle,
-    /// Whether the cluster supports rows with `versions`. Checked at the first such row.
-    pub supports_versions: OnceCell<Result<(), Failure>>,
+    pub name: KeyspaceName,
+    /// The timeout per row.
+    pub timeout: Duration,
+    /// Whether the keyspace keeps siblings. Set once the cluster is known to support rows with `versions`.
+    pub keeps_siblings: OnceCell<bool>,
     pub task: Task,
     pub tally: Mutex<Tally>,
     pub rows: tokio::sync::Mutex<mpsc::Receiver<QueuedRow>>,
@@ -136,8 +141,9 @@ impl Import {
                 self.keyspace.put(&row.key, value.clone()).send().await?;
             }
             (Task::Store, Content::Versions(versions)) => {
-                self.supports_versions.get_or_init(|| require_current_release(&self.client)).await.clone()?;
+                let keeps_siblings = self.prepare_for_versions().await?;
                 self.keyspace.replace(&row.key, versions).await?;
+                self.tally(|tally| tally.resolved += u64::from(!keeps_siblings && versions.len() > 1));
             }
             (Task::Verify, content) => {
                 let found = self.keyspace.entry(&row.key).send().await?;
@@ -145,6 +151,20 @@ impl Import {
             }
         }
         Ok(())
+    }
+
+    /// Checks that the cluster supports rows with `versions`, and returns whether the keyspace keeps
+    /// siblings. After a failure the next row checks again. The workers take turns, so the wait is bounded.
+    async fn prepare_for_versions(&self) -> Result<bool, Failure> {
+        let check = self.keeps_siblings.get_or_try_init(|| async {
+            require_current_release(&self.client).await?;
+            let keyspaces = explain(&self.client, self.client.keyspaces().await).await?;
+            let target = keyspaces.iter().find(|keyspace| keyspace.name == self.name);
+            Ok::<_, Failure>(target.is_none_or(|keyspace| keyspace.conflicts == Conflicts::Siblings))
+        });
+        let late = "the members' releases could not be checked in time; nothing was written; try again later";
+        let checked = tokio::time::timeout(self.timeout, check).await;
+        checked.map_err(|_| Failure::new(FailureKind::Unavailable, late))?.copied()
     }
 
     /// Takes the next row, waiting while another row with its key is in flight. Thus the last row of a key

@@ -12,6 +12,7 @@ use super::backup::contents::Contents;
 use super::backup_file::{Definition, Header, Summary};
 use super::interruption::interruptible;
 use super::preflight::require_current_release;
+use super::siblings;
 use crate::failure::Failure;
 use crate::output::{self, progress};
 use crate::{ClientArgs, parse};
@@ -191,15 +192,12 @@ impl RestoreArgs {
         if *expired > 0 {
             output::note(&format!("{expired} of the keys have expired since the backup"));
         }
-        if *resolved > 0 {
-            output::note(&format!(
-                "warning: {resolved} keys had siblings, of which a last_write_wins keyspace keeps only the newest"
-            ));
-        }
+        siblings::warn_of_resolved(*resolved);
         let seconds = took.as_secs_f64();
         if self.client.json {
             output::json(&json!({
-                "restored": restored, "expired": expired, "failed": failed, "created": created, "seconds": seconds,
+                "restored": restored, "expired": expired, "resolved": resolved, "failed": failed,
+                "created": created, "seconds": seconds,
             }))?;
         } else {
             created.iter().try_for_each(|name| output::line(&format!("created keyspace {name}")))?;

@@ -7,7 +7,7 @@ use crate::data::backup_file::Definition;
 use crate::failure::{Failure, FailureKind};
 use crate::{keyspace, output};
 use anser_client::keyspaces::{ChangeError, Conflicts, Keyspace, Properties, Replicas};
-use anser_client::{Client, KeyspaceName, Level, RingError};
+use anser_client::{Client, ErrorKind, KeyspaceName, Level, RingError};
 use std::collections::BTreeMap;
 
 /// Most attempts to create a keyspace. Each adapts one data centre or level.
@@ -52,6 +52,7 @@ pub(super) async fn prepare(
                 adopt(client, &existing, definition, level).await.map(|()| false).map_err(at)?
             }
         };
+        require_level(client, &name, level).await.map_err(at)?;
         let after = explain(client, client.keyspaces().await).await?;
         let actual = find(&after, &name).unwrap_or_else(|| definition.keyspace());
         if let Some(differences) = differences(&actual, &definition.keyspace()) {
@@ -63,8 +64,19 @@ pub(super) async fn prepare(
     Ok(targets)
 }
 
+/// Fails if the keyspace has too few replicas ever to meet `level`. The writes report other errors.
+async fn require_level(client: &Client, name: &KeyspaceName, level: Level) -> Result<(), Failure> {
+    match client.keyspace(name.as_str()).entry("any key").level(level).await {
+        Err(error) if error.kind() == ErrorKind::InvalidInput => {
+            Err(Failure::from(error).and("no key was written"))
+        }
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
 async fn holds_keys(client: &Client, name: &KeyspaceName, level: Level) -> Result<bool, Failure> {
-    let first = client.keyspace(name.as_str()).scan().keys_only().level(level).limit(1).next().await;
+    let first =
+        client.keyspace(name.as_str()).scan().keys_only().all_reachable().level(level).limit(1).next().await;
     Ok(first.transpose().map_err(|error| Failure::from(error).at(format_args!("keyspace {name}")))?.is_some())
 }
 

@@ -4,7 +4,8 @@
 use super::targets::Target;
 use crate::data::backup::contents::now_ms;
 use crate::data::backup_file::Entry;
-use crate::failure::Failure;
+use crate::data::siblings;
+use crate::failure::{Failure, FailureKind};
 use crate::output;
 use anser_client::{Client, Error, ErrorKind, Key, KeyspaceName, Level};
 use indicatif::ProgressBar;
@@ -46,6 +47,8 @@ struct Outcome {
     key: Key,
     bytes: usize,
     is_expired: bool,
+    /// The number of siblings that were not written, because of the sibling limits.
+    left_out: usize,
     result: Result<(), Error>,
 }
 
@@ -65,7 +68,7 @@ impl<'a> Writers<'a> {
     }
 
     /// Starts to write a key, once there is capacity. Fails if an earlier write has failed.
-    pub async fn write(&mut self, target: &Target, entry: Entry) -> Result<(), Failure> {
+    pub async fn write(&mut self, target: &Target, mut entry: Entry) -> Result<(), Failure> {
         let bytes = entry.bytes();
         while self.tasks.len() >= self.options.concurrency || self.bytes + bytes > IN_FLIGHT_BYTES_MAX {
             let Some(outcome) = self.tasks.join_next().await else { break };
@@ -73,12 +76,15 @@ impl<'a> Writers<'a> {
         }
         self.bytes += bytes;
         self.counts.resolved += u64::from(!target.keeps_siblings && entry.versions.len() > 1);
+        let excess = siblings::excess(&entry.versions);
+        entry.versions.drain(..excess);
+        let left_out = if target.keeps_siblings { excess } else { 0 };
         let (client, target, options) = (self.client.clone(), target.clone(), self.options);
         self.tasks.spawn(async move {
             let result = replace(&client, &target, &entry, options).await;
             let is_expired =
                 entry.versions.iter().all(|version| version.expires_at_ms.is_some_and(|at| at <= now_ms()));
-            Outcome { keyspace: target.name, key: entry.key, bytes, is_expired, result }
+            Outcome { keyspace: target.name, key: entry.key, bytes, is_expired, left_out, result }
         });
         Ok(())
     }
@@ -91,23 +97,28 @@ impl<'a> Writers<'a> {
         Ok(())
     }
 
-    /// Counts an outcome. A key that exceeds a limit is skipped; any other failure ends the restore.
+    /// Counts an outcome. A key that exceeds a limit is reported; any other failure ends the restore.
     fn count(
         &mut self,
-        Outcome { keyspace, key, bytes, is_expired, result }: Outcome,
+        Outcome { keyspace, key, bytes, is_expired, left_out, result }: Outcome,
     ) -> Result<(), Failure> {
         self.bytes -= bytes;
         self.bar.inc(1);
-        let Err(error) = result else {
-            self.counts.restored += 1;
-            self.counts.expired += u64::from(is_expired);
-            return Ok(());
+        let at = |failure: Failure| failure.at(format_args!("{keyspace}/{}", output::key(&key)));
+        let failure = match result {
+            Ok(()) if left_out == 0 => {
+                self.counts.restored += 1;
+                self.counts.expired += u64::from(is_expired);
+                return Ok(());
+            }
+            Ok(()) => {
+                let line =
+                    format!("the oldest {left_out} versions were left out, to meet {}", siblings::limits());
+                at(Failure::new(FailureKind::Conflict, line))
+            }
+            Err(error) if error.exceeds_limit() => at(error.into()),
+            Err(error) => return Err(at(error.into())),
         };
-        let exceeds_limit = matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::TooManySiblings);
-        let failure = Failure::from(error).at(format_args!("{keyspace}/{}", output::key(&key)));
-        if !exceeds_limit {
-            return Err(failure);
-        }
         self.counts.failed += 1;
         if self.counts.failed <= LISTED_MAX {
             self.bar.suspend(|| output::note(&failure.line));

@@ -1,0 +1,54 @@
+//! The siblings that a copy of a key cannot keep.
+//!
+//! Concurrent writes can merge into a key that exceeds the sibling limits, and no series of writes can
+//! reproduce such a key.
+
+use crate::output;
+use anser_client::StoredValue;
+use anser_model::state::{SIBLING_BYTES_MAX, SIBLINGS_MAX};
+
+/// The number of oldest versions that must be left out for the rest to fit the sibling limits.
+pub(super) fn excess(versions: &[StoredValue]) -> usize {
+    let mut bytes = 0;
+    let kept = versions.iter().rev().take(SIBLINGS_MAX).take_while(|version| {
+        bytes += version.value.len();
+        bytes <= SIBLING_BYTES_MAX
+    });
+    versions.len().saturating_sub(kept.count().max(1))
+}
+
+/// The limits, for a message.
+pub(super) fn limits() -> String {
+    format!("the limit of {SIBLINGS_MAX} versions or {} MiB per key", SIBLING_BYTES_MAX >> 20)
+}
+
+/// Warns of the keys, if any, whose siblings were written to a last-write-wins keyspace.
+pub(super) fn warn_of_resolved(keys: u64) {
+    if keys > 0 {
+        output::note(&format!(
+            "warning: {keys} keys had siblings, of which a last_write_wins keyspace keeps only the newest"
+        ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bytes::Bytes;
+
+    #[test]
+    fn restore_leaves_out_the_oldest_versions_beyond_either_limit() {
+        let zeros = Bytes::from(vec![0; SIBLING_BYTES_MAX]);
+        for (sizes, expected) in [
+            (vec![1; SIBLINGS_MAX], 0),
+            (vec![1; SIBLINGS_MAX + 2], 2),
+            (vec![1, SIBLING_BYTES_MAX - 1], 0),
+            (vec![1, 1, SIBLING_BYTES_MAX - 1], 1),
+            (vec![1, SIBLING_BYTES_MAX, 1], 2),
+        ] {
+            let versions: Vec<_> =
+                sizes.iter().map(|size| StoredValue::new(zeros.slice(..*size), None)).collect();
+            assert_eq!(excess(&versions), expected, "{sizes:?}");
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! Sends one request to every member, for answers that a single node cannot give.
+
+use crate::peer::Peer;
+use crate::retry::Attempt;
+use crate::shared::Shared;
+use anser_model::ring::NodeName;
+use anser_proto::client::{ClientRequest, Outcome};
+use anser_proto::{Capability, Role};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// Most waits for a connection to a member. A single wait is too short for a busy or distant one.
+const DIAL_WAITS_MAX: u32 = 4;
+/// Time for a connected member to reply.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Asks all members concurrently. The outcome is `None` for a member that did not reply or lacks `needed`.
+pub(crate) async fn ask_members(
+    shared: &Arc<Shared>,
+    needed: Capability,
+    role: Role,
+    request: &ClientRequest,
+) -> Vec<(NodeName, Option<Outcome>)> {
+    let (view, mut requests) = (shared.view(), JoinSet::new());
+    for entry in &view.record.roster {
+        let (shared, name, request) = (Arc::clone(shared), entry.name.clone(), request.clone());
+        let peer = view.peer(&entry.member.node).cloned();
+        requests.spawn(async move { (name, ask(&shared, peer, needed, role, request).await) });
+    }
+    requests.join_all().await
+}
+
+async fn ask(
+    shared: &Shared,
+    peer: Option<Arc<Peer>>,
+    needed: Capability,
+    role: Role,
+    request: ClientRequest,
+) -> Option<Outcome> {
+    let peer = peer?;
+    let mut version = None;
+    for _ in 0..DIAL_WAITS_MAX {
+        if version.is_none() {
+            version = peer.version(&shared.endpoint).await;
+        }
+    }
+    version.filter(|version| version.supports(needed))?;
+    match shared.send(&peer, role, request, REPLY_TIMEOUT).await {
+        Attempt::Done(outcome) => Some(outcome),
+        _ => None,
+    }
+}
