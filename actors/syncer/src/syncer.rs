@@ -152,6 +152,10 @@ impl Machine for Syncer {
     }
 
     fn handle_timeout(&mut self, now: Now, out: &mut Outbox) {
+        // Waiting WAN repairs are polled, so an early call would start them sooner and shift the polls.
+        if self.next_timeout().is_none_or(|(at, _)| now.tick < at) {
+            return;
+        }
         self.anti_entropy.expire_requests(now.tick);
         if self.is_ready() {
             self.anti_entropy.report_lag(now.tick, out);

@@ -177,8 +177,8 @@ impl<C: Codec> Scan<C> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
-    /// Returns the next key with one value, as [`KeyspaceHandle::get`] would: siblings are merged by the handle's
-    /// resolver, and are otherwise an [`ErrorKind::Conflict`] without a context.
+    /// Returns the next key with one value, as [`KeyspaceHandle::get`] would: siblings are merged by the
+    /// handle's resolver, and are otherwise an [`ErrorKind::Conflict`] without a context.
     pub async fn next_value(&mut self) -> Option<Result<(Key, C::Value)>> {
         let stored = poll_fn(|cx| self.poll_stored(cx)).await?;
         self.has_ended |= !self.options.has_values;
