@@ -43,6 +43,8 @@ pub(crate) struct Handoff {
     read: BTreeMap<NodeId, u64>,
     /// The number of timeouts per replica, for backoff.
     timeouts: BTreeMap<NodeId, u32>,
+    /// The sequence number and log position of each replica's last request that timed out.
+    overdue: BTreeMap<NodeId, (u64, u64)>,
     turns: BTreeMap<DcName, Turn>,
 }
 
@@ -61,7 +63,14 @@ impl Handoff {
         self.read.insert(replica, mark);
     }
 
-    pub fn timed_out(&mut self, replica: NodeId) {
+    /// Whether request `seq` timed out, and asked for all of the hint. A throttled replica finishes late, and
+    /// would fetch the same keys again if its reply did not count.
+    pub fn is_overdue(&self, replica: &NodeId, seq: u64) -> bool {
+        self.overdue.get(replica) == Some(&(seq, self.mark))
+    }
+
+    pub fn timed_out(&mut self, replica: NodeId, seq: u64, mark: u64) {
+        self.overdue.insert(replica, (seq, mark));
         let times = self.timeouts.entry(replica).or_default();
         *times = times.saturating_add(1);
         if let Some(TurnState::Running { has_timed_out, .. }) = self.turn_of(replica) {

@@ -137,7 +137,10 @@ impl HintStore {
         }
         let is_answer =
             matches!(body, Body::Synced(_) | Body::Refused(_)) && op.generation == self.generation;
-        let Some((pending, _)) = self.pending.get(&op.seq).copied().filter(|_| is_answer) else { return };
+        let awaited = self.pending.get(&op.seq).map(|(pending, _)| *pending);
+        let is_success = matches!(body, Body::Synced(SyncReply::TreeRepaired { .. }));
+        let overdue = || is_success.then(|| self.overdue(from.node, op.seq))?;
+        let Some(pending) = awaited.or_else(overdue).filter(|_| is_answer) else { return };
         match pending {
             Pending::CatchUp { tree, replica, mark } if replica == from.node => {
                 self.pending.remove(&op.seq);
@@ -161,6 +164,14 @@ impl HintStore {
             Pending::CatchUp { .. } | Pending::Drop => {}
         }
         self.advance(now, out);
+    }
+
+    /// The handoff that a replica's reply belongs to, if its request has timed out but is still current.
+    fn overdue(&self, replica: NodeId, seq: u64) -> Option<Pending> {
+        let mut handoffs = self.handoffs.iter();
+        let (tree, handoff) = handoffs
+            .find(|(_, handoff)| handoff.is_overdue(&replica, seq) && !handoff.is_read_by(&replica))?;
+        Some(Pending::CatchUp { tree: *tree, replica, mark: handoff.mark() })
     }
 
     /// Has the other replicas in the data centre of `by` repair a tree from it.
@@ -350,11 +361,11 @@ impl Machine for HintStore {
 
     fn handle_timeout(&mut self, now: Now, out: &mut Outbox) {
         let late = self.pending.extract_if(.., |_, (_, until)| *until <= now.tick);
-        for (_, (pending, _)) in late.collect::<Vec<_>>() {
-            if let Pending::CatchUp { tree, replica, .. } = pending
+        for (seq, (pending, _)) in late.collect::<Vec<_>>() {
+            if let Pending::CatchUp { tree, replica, mark } = pending
                 && let Some(handoff) = self.handoffs.get_mut(&tree)
             {
-                handoff.timed_out(replica);
+                handoff.timed_out(replica, seq, mark);
             }
         }
         self.advance(now, out);

@@ -171,6 +171,22 @@ fn dead_or_silent_replica_does_not_block_other_handoffs() {
 }
 
 #[test]
+fn reply_after_the_timeout_counts_unless_the_hint_has_changed() {
+    for (mark, lacking) in [(5, vec![]), (6, vec![2, 3, 4])] {
+        let mut rig = Rig::new();
+        let slow = rig.alive(&[2, 3, 4]);
+        for repeated in rig.pass(HANDOFF_MS) {
+            assert_eq!(rig.answer(&repeated, Body::Refused(Refusal::Busy)), []);
+        }
+        assert_eq!(rig.holds(Some(mark)), []);
+        assert_eq!(rig.all_read(&slow), []);
+        let mut asked = rig.pass(600);
+        asked.retain(|sent| sent.to.node != node(1));
+        assert_eq!(recipients(&asked), lacking);
+    }
+}
+
+#[test]
 fn hint_crosses_the_wan_to_one_replica_before_the_others_confirm_it() {
     for (version, notices) in [(Version::THREE, 2), (Version::TWO, 0)] {
         let mut rig = Rig::with(ring(7), version);
