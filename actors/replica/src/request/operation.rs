@@ -96,6 +96,8 @@ impl Operation {
                     shard.append(key, &state, &bytes, stored, out);
                 }
             }
+            // Not `check_capacity`, since a purge must also work on a full disk.
+            Action::Erase(_) if !shard.log.budget.admits(0) => return Err(Refusal::Busy.into()),
             Action::Erase(dead) => erase(shard, now, dead, key, stored, out)?,
             Action::Read(want) => {
                 let reply = match want {

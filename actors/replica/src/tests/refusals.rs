@@ -241,6 +241,10 @@ fn requests_over_the_pending_limit_are_refused_until_the_next_sync() {
     assert_eq!(answers, [(seq, refused(Refusal::Busy))]);
     let (seq, answers) = bench.read("k", ReadMode::Full);
     assert_eq!(answers, [(seq, refused(Refusal::Busy))]);
+    let (place, state) = (bench.place(&key("j")), KeyState::default().encode());
+    let header = Header { role: Role::Replica, ..Header::default() };
+    let (seq, answers) = bench.ask(header, ReplicaRequest::PurgeState { place, key: key("j"), state });
+    assert_eq!(answers, [(seq, refused(Refusal::Busy))]);
     let (seq, answers) = bench.read("i", ReadMode::Full);
     assert_eq!(answers, [(seq, state_reply(&KeyState::default()))], "a read that need not wait succeeds");
     assert_eq!((bench.disk.unsynced.len(), bench.replica.waiting()), (2, 2));
