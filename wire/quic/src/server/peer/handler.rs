@@ -9,7 +9,6 @@ use crate::server::security::authorization::Remote;
 use crate::server::shared::Shared;
 use crate::server::stats::{Direction, Traffic};
 use crate::stream::writer::Handler;
-use anser_model::NodeId;
 use anser_proto::frame::{self, FrameError};
 use anser_proto::relay::BACKLOG_MS_MAX;
 use anser_proto::{Capability, Envelope, Refusal, Tick, Version};
@@ -30,7 +29,6 @@ pub(crate) async fn read_datagrams(connection: Connection, handler: Arc<PeerHand
 /// The handler of one connection with a peer.
 pub(crate) struct PeerHandler {
     pub shared: Arc<Shared>,
-    pub node: NodeId,
     pub peer: Arc<Peer>,
     pub version: Version,
     pub remote: Remote,
@@ -53,10 +51,10 @@ impl PeerHandler {
             self.shared.send(refusals);
         }
         if self.traffic == Traffic::Control {
-            self.shared.cancel_pages(self.node, &mut batch);
+            self.shared.cancel_pages(self.peer.node, &mut batch);
         }
         if !batch.is_empty() {
-            self.shared.inbound.deliver(Source::Node(self.node), batch);
+            self.shared.inbound.deliver(Source::Node(self.peer.node), batch);
         }
     }
 }
@@ -67,7 +65,7 @@ impl Handler for PeerHandler {
     }
 
     fn decode(&self, content: &[u8], now: Tick) -> Result<Envelope, FrameError> {
-        frame::decode(content, self.node, self.shared.me, now)
+        frame::decode(content, self.peer.node, self.shared.me, now)
     }
 
     fn deliver(&self, batch: Vec<Envelope>, bytes: usize) {
@@ -91,11 +89,11 @@ impl Handler for PeerHandler {
     }
 
     fn compresses(&self) -> bool {
-        self.peer.is_remote() && self.version.supports(Capability::Batches)
+        self.peer.is_remote() && self.accepts_batches()
     }
 
     fn large(&self, envelope: Envelope) {
-        self.shared.send_large(self.node, envelope);
+        self.shared.send_large(self.peer.node, envelope);
     }
 
     fn unsent(&self, batch: Vec<Envelope>, why: Refusal) {
@@ -103,7 +101,7 @@ impl Handler for PeerHandler {
     }
 
     fn inbound_bytes_max(&self, version: Version) -> usize {
-        if self.shared.inbound.is_member(&self.node) {
+        if self.shared.inbound.is_member(&self.peer.node) {
             frame::bytes_max(version)
         } else {
             frame::FRAME_BYTES_MAX
@@ -111,7 +109,7 @@ impl Handler for PeerHandler {
     }
 
     fn yields_budget(&self) -> bool {
-        !self.shared.inbound.is_member(&self.node)
+        !self.shared.inbound.is_member(&self.peer.node)
     }
 
     fn send_notice(&self, notice: Envelope) {

@@ -108,7 +108,6 @@ fn handler(
 ) -> PeerHandler {
     PeerHandler {
         shared: Arc::clone(shared),
-        node: peer.node,
         peer: Arc::clone(peer),
         version: version_of(connection),
         remote: Remote::new(identity.clone(), connection),
