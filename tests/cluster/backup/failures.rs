@@ -43,7 +43,7 @@ fn bad_files_and_failed_writes_lose_nothing() {
     interrupted_restore_is_repeated_with_overwrite(&cluster, &intact, &samples);
     failed_output_is_an_error(&cluster);
 
-    // A limit on the file size stands in for a disk that fills up.
+    // A limit on the file size simulates a disk that fills up.
     let mut limited = Command::new("sh");
     limited.args(["-c", "trap '' XFSZ; ulimit -f 100; exec \"$0\" backup \"$1\"", ANSER, &file]);
     limited.env("ANSER_PROFILE", cluster.profile_path());
