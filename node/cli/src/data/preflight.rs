@@ -20,11 +20,8 @@ pub(super) fn no_keyspace(name: &KeyspaceName) -> Failure {
     Failure::usage(format!("there is no keyspace {name}; see `anser keyspace list`"))
 }
 
-/// Fails, and names the members, if any is not known to run the current protocol version.
+/// Fails, and names the members, if any is not known to support the writes that replace a key's whole value.
 pub(super) async fn require_current_release(client: &Client) -> Result<(), Failure> {
-    let old = match client.differences().await? {
-        Some(differences) => differences.old.into_iter().collect(),
-        None => client.cluster().await?.members.iter().map(|member| member.node).collect::<Vec<_>>(),
-    };
+    let old = explain(client, client.members_without_replace().await).await?;
     if old.is_empty() { Ok(()) } else { explain(client, Err(RingError::OldMembers(old))).await }
 }

@@ -1,7 +1,16 @@
 //! The report of protocol version and clock differences between members.
 
+use super::changes::{RingError, older_than, order};
+use crate::client::Client;
+use crate::retry::Attempt;
+use crate::shared::Shared;
 use anser_model::NodeId;
-use anser_proto::client::DifferencesReply;
+use anser_proto::client::{ClientRequest, DifferencesReply, Failure, Outcome};
+use anser_proto::{Capability, Role};
+use std::time::Duration;
+
+/// Time for a connected node to report its members' protocol versions.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Protocol version and clock differences between members, as seen by one node. Both lists are empty in a
 /// healthy cluster. Returned by [`Client::differences`](crate::Client::differences).
@@ -23,4 +32,33 @@ impl From<DifferencesReply> for Differences {
         let DifferencesReply { old, clocks_ahead_ms, clocks_agreed } = reply;
         Differences { old, clocks_ahead_ms, clocks_agreed }
     }
+}
+
+impl Client {
+    /// The members that are not known to support [`KeyspaceHandle::replace`](crate::KeyspaceHandle::replace).
+    /// [`Differences::old`] cannot decide that, since an older node does not count its own release as old.
+    ///
+    /// # Errors
+    /// [`RingError::Unreachable`] or [`RingError::NotAllowed`].
+    pub async fn members_without_replace(&self) -> Result<Vec<NodeId>, RingError> {
+        old_members(&self.shared, Capability::Replace).await
+    }
+}
+
+/// The members that are not known to support `needed`, according to the first node that replies.
+pub(crate) async fn old_members(shared: &Shared, needed: Capability) -> Result<Vec<NodeId>, RingError> {
+    for peer in order(shared) {
+        let Some(version) = peer.version(&shared.endpoint).await else { continue };
+        if !version.supports(needed) {
+            let mut old = older_than(shared, needed.since()).await;
+            old.extend(Some(peer.node).filter(|node| !old.contains(node)));
+            return Ok(old);
+        }
+        match shared.send(&peer, Role::Membership, ClientRequest::DescribeDifferences, REPLY_TIMEOUT).await {
+            Attempt::Done(Outcome::Differences(reply)) => return Ok(reply.old),
+            Attempt::Denied(Failure::NotAllowed) => return Err(RingError::NotAllowed),
+            _ => {}
+        }
+    }
+    Err(RingError::Unreachable)
 }

@@ -2,13 +2,13 @@
 
 use super::cursor::{HashSpace, locate};
 use super::window::Fetch;
-use crate::admin::changes::{RingError, older_than, order};
+use crate::admin::changes::RingError;
+use crate::admin::differences::old_members;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, Result};
 use crate::monitor;
-use crate::retry::{Attempt, Cause, OpError};
+use crate::retry::{Cause, OpError};
 use crate::routing::route;
-use crate::shared::Shared;
 use anser_model::ring::Record;
 use anser_model::{KeyspaceName, Level, NodeId};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
@@ -50,7 +50,9 @@ impl Source {
     pub async fn open(client: Client, name: KeyspaceName, options: PageOptions) -> Result<Source> {
         let started = Instant::now();
         let record = loop {
-            let survey = async { Ok((client.ring().await?.record, old_members(&client.shared).await?)) };
+            let survey = async {
+                Ok((client.ring().await?.record, old_members(&client.shared, Capability::Scan).await?))
+            };
             match survey.await {
                 Ok((record, old)) if old.is_empty() => break record,
                 Ok((record, old)) if started.elapsed() >= VERSIONS_WITHIN => {
@@ -121,25 +123,6 @@ impl Source {
 fn is_valid(page: &ScanReply, keys: &KeySelection) -> bool {
     let has_advanced = |next| next > keys.first || (next == keys.first && keys.defers_large);
     page.next.is_none_or(|next| has_advanced(next) && next <= keys.last)
-}
-
-/// The members that are not known to support scans, according to the first node that replies.
-async fn old_members(shared: &Shared) -> Result<Vec<NodeId>, RingError> {
-    for peer in order(shared) {
-        let Some(version) = peer.version(&shared.endpoint).await else { continue };
-        if !version.supports(Capability::Scan) {
-            let mut old = older_than(shared, Capability::Scan.since()).await;
-            old.extend(Some(peer.node).filter(|node| !old.contains(node)));
-            return Ok(old);
-        }
-        match shared.send(&peer, Role::Membership, ClientRequest::DescribeDifferences, VERSIONS_WITHIN).await
-        {
-            Attempt::Done(Outcome::Differences(reply)) => return Ok(reply.old),
-            Attempt::Denied(Failure::NotAllowed) => return Err(RingError::NotAllowed),
-            _ => {}
-        }
-    }
-    Err(RingError::Unreachable)
 }
 
 fn name_in(record: &Record, node: &NodeId) -> String {
