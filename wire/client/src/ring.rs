@@ -184,7 +184,21 @@ impl Client {
         changes: Vec<(NodeName, MemberChange)>,
         fewer_replicas: bool,
     ) -> Result<(), RingError> {
+        self.commit_member_changes(planned, changes, fewer_replicas).await.map(drop)
+    }
+
+    /// Like [`Client::change_members`], but returns a ring version that includes the changes. A [`Ring`] with
+    /// a lower [`step`](Ring::step) comes from a node that has not learned of them yet.
+    ///
+    /// # Errors
+    /// The same as for [`Client::change_members`].
+    pub async fn commit_member_changes(
+        &self,
+        planned: &Ring,
+        changes: Vec<(NodeName, MemberChange)>,
+        fewer_replicas: bool,
+    ) -> Result<u64, RingError> {
         let changes = MemberChanges { changes, since: Some(planned.since()), fewer_replicas };
-        changes::change(&self.shared, Change::Members(changes)).await
+        Ok(changes::commit(&self.shared, Change::Members(changes)).await?.0)
     }
 }

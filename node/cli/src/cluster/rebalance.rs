@@ -102,21 +102,24 @@ pub async fn change(
     // A replacement may have the address of the dead node, and must not be introduced to it.
     cluster.members.retain(|member| !changes.contains(&(member.name.clone(), MemberChange::RemoveDead)));
     let started = Instant::now();
-    if !changes.is_empty() {
-        explain(client, client.change_members(&planned, changes, fewer_replicas).await).await?;
-    }
+    let step = match changes.is_empty() {
+        true => planned.step(),
+        false => {
+            explain(client, client.commit_member_changes(&planned, changes, fewer_replicas).await).await?
+        }
+    };
     for joining in &new_nodes {
         joining.introduce(&cluster).await?;
     }
     let wider_client = new_node::client_including(profile, &new_nodes).await;
     let client = wider_client.as_ref().unwrap_or(client);
-    let total = ring_from(client, planned.step()).await?.moving();
+    let total = ring_from(client, step).await?.moving();
     if !new_nodes.is_empty() {
         // Before the wait, since the new replicas count towards quorums as soon as they serve.
         failover_advice::print_for(client).await;
     }
     if !no_wait {
-        wait(client, planned.step(), total, |ring| (!ring.is_settled()).then(|| ring.moving())).await?;
+        wait(client, step, total, |ring| (!ring.is_settled()).then(|| ring.moving())).await?;
     }
     let left = if no_wait { total } else { 0 };
     if let Some(wider_client) = wider_client {
