@@ -9,8 +9,8 @@ use anser_model::Token;
 use anser_model::ring::{Blind, Conflicts};
 use anser_model::state::Supersedes;
 use anser_proto::client::{ContextArg, Failure, GetRequest, PutRequest, body_bytes};
-use anser_proto::replace;
 use anser_proto::scan::ScanRequest;
+use anser_proto::{Capability, replace};
 
 /// Validates a put, and returns its route and the versions that it supersedes.
 pub(crate) fn validate_put(
@@ -18,7 +18,7 @@ pub(crate) fn validate_put(
     request: &PutRequest,
 ) -> Result<(KeyspaceInfo, Plan, Supersedes), Failure> {
     let limit = view.config.value_bytes_max;
-    let supports_replace = view.supports_replace();
+    let supports_replace = view.supports(Capability::Replace);
     let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
     let served = ring.keyspace(&request.keyspace).ok_or(Failure::UnknownKeyspace)?;
     if body_bytes(&request.body) > limit {
@@ -67,7 +67,7 @@ pub(crate) fn validate_get(view: &mut View, request: &GetRequest) -> Result<(Key
 
 /// Validates a scan page, and returns its route.
 pub(crate) fn validate_scan(view: &mut View, request: &ScanRequest) -> Result<(KeyspaceInfo, Plan), Failure> {
-    let is_supported = view.supports_scans();
+    let is_supported = view.supports(Capability::Scan);
     let ring = view.ring.as_mut().filter(|_| is_supported).ok_or(Failure::NotReady)?;
     let keys = &request.keys;
     if keys.keyspace > ring.record().last_keyspace {

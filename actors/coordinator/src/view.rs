@@ -145,16 +145,6 @@ impl View {
         self.version >= Version::TWO
     }
 
-    /// Whether every member supports puts that replace a key's whole value.
-    pub fn supports_replace(&self) -> bool {
-        self.version.supports(anser_proto::Capability::Replace)
-    }
-
-    /// Whether every member supports the quorum scan.
-    pub fn supports_scans(&self) -> bool {
-        self.version.supports(anser_proto::Capability::Scan)
-    }
-
     /// Converts a token for `state` to the format that all members can read.
     ///
     /// A blind-write watermark proves that they support protocol 2, even if this node has not learned that

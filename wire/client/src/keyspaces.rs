@@ -45,8 +45,9 @@ impl Client {
         Err(last)
     }
 
-    /// Like [`Client::keyspaces`], but asks every reachable member and uses the newest ring version. A node
-    /// that has missed a change thus cannot hide a keyspace. It takes some seconds if a member is down.
+    /// Like [`Client::keyspaces`], but asks every reachable member of release 0.3.0 or later, and uses the
+    /// newest ring version. A node that has missed a change thus cannot hide a keyspace. It takes some
+    /// seconds if a member is down.
     ///
     /// # Errors
     /// The same as for [`Client::keyspaces`].
@@ -58,8 +59,7 @@ impl Client {
             _ => None,
         });
         let Some(newest) = records.max_by_key(|record| record.step.0) else { return self.keyspaces().await };
-        let plain = |keyspace: Keyspace| Keyspace { replicas: keyspace.replicas.setting(), ..keyspace };
-        Ok(newest.keyspaces.into_iter().map(plain).collect())
+        Ok(newest.keyspace_definitions())
     }
 
     /// Creates a keyspace. Unset properties are copied from the keyspace `default`. Needs an operator's

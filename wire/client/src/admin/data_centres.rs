@@ -2,9 +2,9 @@
 //!
 //! Each node knows only its own figures, so the client asks every live member and combines the replies.
 
+use super::survey;
 use crate::client::Client;
 use crate::peer::Peer;
-use crate::retry::Attempt;
 use crate::ring::Ring;
 use crate::shared::Shared;
 use anser_model::NodeId;
@@ -16,11 +16,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
-
-/// Time for a member to reply, once connected.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often to wait for a connection. One wait is shorter than a handshake with a distant data centre.
-const DIAL_WAITS_MAX: u32 = 4;
 
 /// One data centre. Returned by [`Client::data_centres`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -137,18 +132,11 @@ async fn reports(shared: &Arc<Shared>, cluster: &ClusterReply) -> Vec<(NodeId, V
 }
 
 async fn ask(shared: &Shared, peer: &Arc<Peer>) -> Option<Vec<WanLinkReport>> {
-    for _ in 0..DIAL_WAITS_MAX {
-        let Some(version) = peer.version(&shared.endpoint).await else { continue };
-        if !version.supports(Capability::WanStatus) {
-            return None;
-        }
-        return match shared.send(peer, Role::Membership, ClientRequest::DescribeWanLinks, REPLY_TIMEOUT).await
-        {
-            Attempt::Done(Outcome::WanLinks(reports)) => Some(reports),
-            _ => None,
-        };
+    let (peer, request) = (Some(Arc::clone(peer)), ClientRequest::DescribeWanLinks);
+    match survey::ask(shared, peer, Capability::WanStatus, Role::Membership, request).await? {
+        Outcome::WanLinks(reports) => Some(reports),
+        _ => None,
     }
-    None
 }
 
 #[cfg(test)]

@@ -31,7 +31,8 @@ pub(crate) async fn ask_members(
     requests.join_all().await
 }
 
-async fn ask(
+/// Asks one member. `None` if it does not reply or lacks `needed`.
+pub(super) async fn ask(
     shared: &Shared,
     peer: Option<Arc<Peer>>,
     needed: Capability,
