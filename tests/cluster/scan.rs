@@ -177,7 +177,7 @@ fn command_prints_keys_values_counts_and_cursors_and_obeys_grants() {
     assert_eq!((first.len(), [first, rest].concat()), (30, all));
     assert!(anser("scan --limit 30").exits(0).err.ends_with(&format!("--cursor {cursor}\n")));
 
-    anser("scan --cursor 12345").refused(2, &["the cursor 12345 is damaged"]);
+    anser("scan --cursor 12345").refused(2, &["the cursor 12345 is invalid"]);
     anser("scan --cursor abc").refused(2, &["a cursor is a number"]);
     anser("scan missing").refused(2, &["no keyspace missing", "default/PREFIX"]);
     anser("scan --r 4").refused(2, &["4"]);

@@ -418,7 +418,7 @@ impl Put {
         if self.replication.as_ref().is_some_and(Replication::awaits_local_ack) {
             return self.store(cx.view.config.me, cx);
         }
-        let uses_relays = !self.plan.remote_sites.is_empty() && cx.view.supports(Capability::Relay);
+        let uses_relays = !self.plan.remote_dcs.is_empty() && cx.view.supports(Capability::Relay);
         for Replica { node, local, .. } in &self.plan.replicas {
             let holds = Some(*node) == minter || self.acks.has(node);
             if !holds && (*local || !uses_relays) && !cx.view.is_dead(node) {

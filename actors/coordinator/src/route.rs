@@ -77,7 +77,7 @@ pub(crate) struct Quorum {
     /// The current replicas in preference order, followed by the incoming one.
     pub replicas: Vec<Replica>,
     /// The replicas in each other data centre, sorted.
-    pub remote_sites: Vec<Vec<NodeId>>,
+    pub remote_dcs: Vec<Vec<NodeId>>,
     /// The replies that the consistency level requires.
     pub need: Result<Requirement, UnsatisfiableLevel>,
     /// The replicas on which a strict read's result must be durable, so that every later read at this level
@@ -261,7 +261,7 @@ impl Quorum {
             step: record.step,
             epoch: record.placement.epoch(profile, partition).unwrap_or_default(),
             level,
-            remote_sites: remote_sites(&rows, dc),
+            remote_dcs: remote_dcs(&rows, dc),
             need: level.need_in_rows(&rows, dc),
             durable: rows.iter().map(durable).collect::<Option<Vec<Requirement>>>().map(Requirement::of_all),
             fallbacks: fallbacks(record, profile, partition, &rows, &replicas),
@@ -277,7 +277,7 @@ impl Quorum {
             epoch: step,
             level,
             replicas: Vec::new(),
-            remote_sites: Vec::new(),
+            remote_dcs: Vec::new(),
             need: Err(none),
             durable: None,
             fallbacks: Vec::new(),
@@ -286,12 +286,12 @@ impl Quorum {
 }
 
 /// Groups the current and incoming replicas outside the `local` data centre by their data centre.
-fn remote_sites(rows: &[Vec<ReplicaSite>], local: &DcName) -> Vec<Vec<NodeId>> {
-    let mut sites: BTreeMap<&DcName, BTreeSet<NodeId>> = BTreeMap::new();
+fn remote_dcs(rows: &[Vec<ReplicaSite>], local: &DcName) -> Vec<Vec<NodeId>> {
+    let mut dcs: BTreeMap<&DcName, BTreeSet<NodeId>> = BTreeMap::new();
     for site in rows.iter().flatten().filter(|site| site.dc != *local) {
-        sites.entry(&site.dc).or_default().insert(site.node);
+        dcs.entry(&site.dc).or_default().insert(site.node);
     }
-    sites.into_values().map(Vec::from_iter).collect()
+    dcs.into_values().map(Vec::from_iter).collect()
 }
 
 /// The number of replicas on which a strict read's result must be durable to intersect every later read.

@@ -36,7 +36,7 @@ pub(crate) use throttle::ScanThrottle;
 const LATE_PARTS: u64 = 8;
 /// A page that reads all reachable replicas stops waiting for the surplus ones when its timeout divided by
 /// this number is left.
-const SETTLE_PARTS: u64 = 4;
+const SURPLUS_WAIT_PARTS: u64 = 4;
 
 /// A page in flight.
 #[derive(Debug)]
@@ -90,14 +90,14 @@ impl ScanPage {
         (served, plan): (KeyspaceInfo, Plan),
     ) -> ScanPage {
         let timeout_us = answer_by.since_us(starts_at);
-        let settles_at = starts_at.plus_us(timeout_us - timeout_us / SETTLE_PARTS);
+        let stops_waiting_at = starts_at.plus_us(timeout_us - timeout_us / SURPLUS_WAIT_PARTS);
         ScanPage {
             op,
             answer_by,
             served,
             plan,
             late_after_us: timeout_us / LATE_PARTS,
-            awaits_all_until: request.all_reachable.then_some(settles_at),
+            awaits_all_until: request.all_reachable.then_some(stops_waiting_at),
             request,
             starts_at: Some(starts_at),
             attempt: Attempt::default(),
@@ -245,8 +245,8 @@ impl ScanPage {
             return Progress::Wait;
         }
         let next = self.next_position();
-        let is_settled = |source: &Source| self.is_read(source, next) || !source.is_usable();
-        let awaits_more = self.awaits_all_until.is_some() && !self.sources.iter().all(is_settled);
+        let is_finished = |source: &Source| self.is_read(source, next) || !source.is_usable();
+        let awaits_more = self.awaits_all_until.is_some() && !self.sources.iter().all(is_finished);
         if !awaits_more && self.meets_level(|source| self.is_read(source, next)) {
             return self.finish(next, cx);
         }

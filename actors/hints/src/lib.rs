@@ -179,8 +179,8 @@ impl HintStore {
         if !self.protocol.supports(Capability::WanTransfers) {
             return;
         }
-        let is_neighbour = |node: &NodeId| *node != by && self.remote_dc(node) == self.remote_dc(&by);
-        for node in self.replicas(tree).into_iter().filter(is_neighbour) {
+        let is_in_same_dc = |node: &NodeId| *node != by && self.remote_dc(node) == self.remote_dc(&by);
+        for node in self.replicas(tree).into_iter().filter(is_in_same_dc) {
             out.send(Envelope {
                 from: Address { node: self.me, role: Role::Hints, slot: 0 },
                 to: Address { node, role: Role::Syncer, slot: 0 },

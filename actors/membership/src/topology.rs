@@ -31,7 +31,7 @@ const REPORT_INTERVAL_MS: u64 = 500;
 /// The minimum interval between proposals, so that each record completes many moves.
 const PROPOSAL_GAP_MS: u64 = 100;
 /// The same with several data centres. Each record crosses the WAN once per remote member, and a report is
-/// void if the next record overtakes it, so the gap must be well above the round-trip time.
+/// obsolete if the next record overtakes it, so the gap must be well above the round-trip time.
 const WAN_PROPOSAL_GAP_MS: u64 = 600;
 
 #[derive(Debug, Default)]

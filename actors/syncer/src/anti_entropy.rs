@@ -4,7 +4,7 @@
 //! Repair is pull-based, so two replicas converge once each has repaired from the other. A tree is repaired
 //! only after it has differed in two comparisons, because writes in flight cause transient differences.
 //!
-//! Repairs from another data centre come second to local ones, are paced by a [`window`], and are shared
+//! Repairs from another data centre come second to local ones, are throttled by a [`window`], and are shared
 //! among the local replicas by [`wan`].
 //!
 //! Invariant (I-20): once faults stop, the roots of all replicas become equal in bounded time.
@@ -128,9 +128,9 @@ impl AntiEntropy {
 
     /// Handles a notice from another node. Ignores those about trees that this node does not serve.
     pub fn on_notice(&mut self, cx: &Context, from: NodeId, notice: &SyncReply) {
-        let is_shared = |tree: TreeId, neighbour: &NodeId| {
+        let is_shared = |tree: TreeId, local_peer: &NodeId| {
             self.roots.values().any(|roots| roots.contains_key(&tree))
-                && wan::local_replicas(cx, tree).contains(neighbour)
+                && wan::local_replicas(cx, tree).contains(local_peer)
         };
         if let SyncReply::FetchingTree { tree } = notice
             && is_shared(id_of(*tree), &from)
@@ -210,7 +210,7 @@ impl AntiEntropy {
         let Repair { tree, source, is_remote, started_at, .. } = repair;
         if let Some(peer) = self.peers.get_mut(&source) {
             peer.on_repaired(cx.now, tree, keys, bytes);
-            peer.settle(tree, started_at);
+            peer.count_towards_manual_repair(tree, started_at);
         }
         let totals = self.totals.entry(tree.keyspace).or_default();
         totals.keys += keys;
@@ -304,8 +304,8 @@ impl AntiEntropy {
             self.start_repair(cx, source, tree);
         }
         let in_flight = self.repairs.values().filter(|repair| repair.is_remote).map(|repair| repair.tree);
-        let neighbours = self.peers.iter().filter(|(_, peer)| peer.is_alive() && !peer.is_remote());
-        self.wan.poll(cx, in_flight, neighbours.map(|(node, _)| *node));
+        let local_peers = self.peers.iter().filter(|(_, peer)| peer.is_alive() && !peer.is_remote());
+        self.wan.poll(cx, in_flight, local_peers.map(|(node, _)| *node));
         while let Some((source, tree)) = self.next_wan_repair(cx.now) {
             self.wan.claim(cx, tree);
             self.start_repair(cx, source, tree);

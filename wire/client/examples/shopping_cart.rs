@@ -49,7 +49,7 @@ fn carts(db: &Client) -> KeyspaceHandle<Json<Cart>> {
     db.keyspace("default").json().resolve(Cart::merge)
 }
 
-/// Plays the story, and returns the items at the checkout.
+/// Runs the scenario, and returns the items at the checkout.
 pub async fn shop(phone: &Client, laptop: &Client) -> Result<Vec<String>> {
     let (phone, laptop) = (carts(phone), carts(laptop));
     laptop.put("cart:ada", Cart::default()).await?;

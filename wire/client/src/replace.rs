@@ -67,7 +67,7 @@ impl KeyspaceHandle {
     ///
     /// # Errors
     /// The same as for [`replace`](Self::replace).
-    pub async fn replace_unread(&self, key: impl IntoBytes, versions: &[StoredValue]) -> Result<()> {
+    pub async fn replace_absent(&self, key: impl IntoBytes, versions: &[StoredValue]) -> Result<()> {
         run(&self.target, &Key::new(key.into_bytes())?, versions, versions.len() > 1).await
     }
 }

@@ -26,7 +26,7 @@ const RETRY_STATE_BYTES_MAX: usize = 256 * 1024;
 #[derive(Debug, Default)]
 pub(super) struct Relays {
     /// The data centres whose replicas have not been contacted directly.
-    sites: Vec<Site>,
+    dcs: Vec<RemoteDc>,
     /// Whether the relayed replicas were asked to acknowledge.
     is_awaited: bool,
     /// When direct sends replace the relays.
@@ -34,13 +34,13 @@ pub(super) struct Relays {
 }
 
 #[derive(Debug)]
-struct Site {
+struct RemoteDc {
     relay: NodeId,
     /// The other replicas in its data centre.
     peers: Vec<NodeId>,
 }
 
-impl Site {
+impl RemoteDc {
     fn replicas(&self) -> impl Iterator<Item = &NodeId> {
         [&self.relay].into_iter().chain(&self.peers)
     }
@@ -52,12 +52,12 @@ impl Site {
         partition: PartitionId,
         lacks: impl Fn(&NodeId) -> bool,
         state: impl Fn(&NodeId) -> PeerState,
-    ) -> Option<Site> {
+    ) -> Option<RemoteDc> {
         let first = usize::from(partition.0).checked_rem(replicas.len())?;
         let rotated = replicas.iter().cycle().skip(first).take(replicas.len());
         let mut peers: Vec<NodeId> = rotated.copied().filter(lacks).collect();
         let at = (0..peers.len()).min_by_key(|at| peers.get(*at).map(&state))?;
-        Some(Site { relay: peers.remove(at), peers })
+        Some(RemoteDc { relay: peers.remove(at), peers })
     }
 }
 
@@ -66,22 +66,22 @@ impl Put {
     pub(super) fn relay(&mut self, cx: &mut Cx<'_>) {
         let view = &*cx.view;
         let lacks = |node: &NodeId| !self.acks.has(node) && !view.is_dead(node);
-        let site_of = |replicas: &Vec<NodeId>| {
-            Site::of(replicas, self.plan.partition, lacks, |node| view.peer_state(node))
+        let dc_of = |replicas: &Vec<NodeId>| {
+            RemoteDc::of(replicas, self.plan.partition, lacks, |node| view.peer_state(node))
         };
-        let mut sites: Vec<Site> = self.plan.remote_sites.iter().filter_map(site_of).collect();
+        let mut dcs: Vec<RemoteDc> = self.plan.remote_dcs.iter().filter_map(dc_of).collect();
         let is_awaited = self.awaits_remote_replicas(view);
-        for alone in sites.extract_if(.., |site| is_awaited && site.peers.is_empty()) {
+        for alone in dcs.extract_if(.., |dc| is_awaited && dc.peers.is_empty()) {
             self.store(alone.relay, cx);
         }
         let is_large = |replication: &Replication| replication.state().len() > RETRY_STATE_BYTES_MAX;
         if is_awaited || !(self.request.retry && self.replication.as_ref().is_some_and(is_large)) {
-            sites.iter().for_each(|site| self.send_relay(site, is_awaited, cx));
+            dcs.iter().for_each(|dc| self.send_relay(dc, is_awaited, cx));
         }
         // Remote replicas never count for a local level.
-        sites.retain(|_| !self.is_level_local());
-        let bypass_at = (!sites.is_empty()).then(|| self.fallback_time(cx.now.tick));
-        self.relays = Relays { sites, is_awaited, bypass_at };
+        dcs.retain(|_| !self.is_level_local());
+        let bypass_at = (!dcs.is_empty()).then(|| self.fallback_time(cx.now.tick));
+        self.relays = Relays { dcs, is_awaited, bypass_at };
     }
 
     fn is_level_local(&self) -> bool {
@@ -97,7 +97,7 @@ impl Put {
         !need.met_if(is_near) || spares.any(|spare| !need.met_if(|node| node != spare && is_near(node)))
     }
 
-    fn send_relay(&self, site: &Site, is_awaited: bool, cx: &mut Cx<'_>) {
+    fn send_relay(&self, dc: &RemoteDc, is_awaited: bool, cx: &mut Cx<'_>) {
         let Some(replication) = &self.replication else { return };
         let mut header = self.header();
         if !is_awaited {
@@ -110,18 +110,18 @@ impl Put {
             },
             key: self.request.key.clone(),
             state: replication.state().clone(),
-            peers: site.peers.clone(),
+            peers: dc.peers.clone(),
             origin: is_awaited.then(|| Origin { node: cx.view.config.me, op: cx.view.op_id(header) }),
         };
-        let to = Address { node: site.relay, role: Role::Coordinator, slot: 0 };
+        let to = Address { node: dc.relay, role: Role::Coordinator, slot: 0 };
         cx.out.send(cx.view.envelope(to, header, Body::Relay(Box::new(relay))));
     }
 
     /// Bypasses the relays that are dead, and asynchronous ones once the other replicas no longer suffice.
     pub(super) fn bypass_failed_relays(&mut self, cx: &mut Cx<'_>) {
-        let Some(need) = self.need().filter(|_| !self.relays.sites.is_empty()) else { return };
+        let Some(need) = self.need().filter(|_| !self.relays.dcs.is_empty()) else { return };
         let is_relayed =
-            |node: &NodeId| self.relays.sites.iter().flat_map(Site::replicas).any(|at| at == node);
+            |node: &NodeId| self.relays.dcs.iter().flat_map(RemoteDc::replicas).any(|at| at == node);
         let is_given_up =
             |node: &NodeId| self.replication.iter().flat_map(Replication::given_up).any(|at| at == *node);
         let will_ack = |node: &NodeId| !is_relayed(node) && !is_given_up(node) && !cx.view.is_dead(node);
@@ -132,12 +132,11 @@ impl Put {
     /// Sends the state directly to the replicas behind the `failed` relays, if the put needs their
     /// acknowledgements.
     pub(super) fn bypass_relays(&mut self, failed: impl Fn(&View, &NodeId) -> bool, cx: &mut Cx<'_>) {
-        let sites: Vec<Site> =
-            self.relays.sites.extract_if(.., |site| failed(cx.view, &site.relay)).collect();
-        let Some(need) = self.need().filter(|_| !sites.is_empty()) else { return };
+        let dcs: Vec<RemoteDc> = self.relays.dcs.extract_if(.., |dc| failed(cx.view, &dc.relay)).collect();
+        let Some(need) = self.need().filter(|_| !dcs.is_empty()) else { return };
         let mut needed = need.lacking(|node| self.acks.has(node));
         needed.retain(|node| {
-            sites.iter().flat_map(Site::replicas).any(|at| at == node) && !cx.view.is_dead(node)
+            dcs.iter().flat_map(RemoteDc::replicas).any(|at| at == node) && !cx.view.is_dead(node)
         });
         // During a move, a replica is in both replica sets.
         needed.sort_unstable();
@@ -164,13 +163,13 @@ mod tests {
         let pick = |partition, holder, suspect| {
             let state =
                 |node: &NodeId| if node.0[0] == suspect { PeerState::Suspect } else { PeerState::Alive };
-            let site =
-                Site::of(&replicas, PartitionId(partition), |node| node.0[0] != holder, state).unwrap();
-            site.replicas().map(|node| node.0[0]).collect::<Vec<u8>>()
+            let dc =
+                RemoteDc::of(&replicas, PartitionId(partition), |node| node.0[0] != holder, state).unwrap();
+            dc.replicas().map(|node| node.0[0]).collect::<Vec<u8>>()
         };
         assert_eq!([pick(0, 0, 0), pick(1, 0, 0), pick(5, 0, 0)], [[1, 2, 3], [2, 3, 1], [3, 1, 2]]);
         assert_eq!(pick(1, 0, 2), [3, 2, 1], "a suspect node still gets the write");
         assert_eq!(pick(1, 2, 0), [3, 1], "a replica that holds the state is skipped");
-        assert!(Site::of(&replicas, PartitionId(0), |_| false, |_| PeerState::Alive).is_none());
+        assert!(RemoteDc::of(&replicas, PartitionId(0), |_| false, |_| PeerState::Alive).is_none());
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A scan stays open between pages and reads ahead, so consecutive pages read no block twice.
 //!
-//! Invariant: only an intact replica returns pages to others, and a page is sent only once all of it is
+//! Invariant: only an intact replica returns pages to other nodes, and a page is sent only once all of it is
 //! durable. The numbers of active and idle scans are bounded.
 
 use super::admission::{admit_listing, admit_transfer, check_intact};

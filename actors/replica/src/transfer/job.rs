@@ -52,7 +52,7 @@ pub(super) enum Choice {
 pub(super) struct Job {
     pub epoch: RingVersion,
     /// The start of the grace period.
-    pub created_at: Tick,
+    pub grace_started_at: Tick,
     /// When the job can next start a session. `None` for a completed move.
     pub ready_at: Option<Tick>,
     pub is_running: bool,
@@ -67,12 +67,12 @@ pub(super) struct Job {
 }
 
 impl Job {
-    pub fn new(epoch: RingVersion, created_at: Tick, ready_at: Tick) -> Job {
+    pub fn new(epoch: RingVersion, grace_started_at: Tick, ready_at: Tick) -> Job {
         let (read, history, skips_optional_source) = Default::default();
         let (ready_at, is_running, has_had_turn) = (Some(ready_at), false, false);
         Job {
             epoch,
-            created_at,
+            grace_started_at,
             ready_at,
             is_running,
             has_had_turn,
@@ -87,7 +87,7 @@ impl Job {
     /// preferred source.
     pub fn on_turn(&mut self, now: Tick) {
         if !core::mem::replace(&mut self.has_had_turn, true) {
-            self.created_at = now;
+            self.grace_started_at = now;
         }
     }
 
@@ -102,7 +102,7 @@ impl Job {
     }
 
     fn is_grace_over(&self, now: Tick) -> bool {
-        now.since_us(self.created_at) >= GRACE_MS * 1000
+        now.since_us(self.grace_started_at) >= GRACE_MS * 1000
     }
 
     /// Stops waiting for an optional source that is dead, or after the grace period. Returns whether this
@@ -132,8 +132,9 @@ impl Job {
             candidates.retain(|node| sources.is_local(node));
         }
         // A fallback is read in full even if it is also a remote replica of some keyspace.
-        let scope =
-            |node| fallback.map_or_else(|| self.unread_scope(sources, node), |_| Some(sources.whole()));
+        let scope = |node| {
+            fallback.map_or_else(|| self.unread_scope(sources, node), |_| Some(sources.partition_scope()))
+        };
         let rank = |node: &NodeId| {
             self.history.get(node).map_or((now, 0), |past| (past.retry_at.max(now), past.failures))
         };

@@ -99,7 +99,7 @@ impl Jobs {
             }
             let job = match old.remove(&id) {
                 Some(job) if job.epoch == epoch => job,
-                Some(job) => Job::new(epoch, job.created_at, now),
+                Some(job) => Job::new(epoch, job.grace_started_at, now),
                 None => {
                     let retries = shard.status.losses(group).checked_sub(2);
                     let delay_ms =
@@ -239,7 +239,7 @@ impl Jobs {
             {
                 self.intact.insert(*partition, nodes.clone());
                 if !job.is_running {
-                    *job = Job::new(job.epoch, job.created_at, now);
+                    *job = Job::new(job.epoch, job.grace_started_at, now);
                 }
             }
         }

@@ -86,7 +86,7 @@ impl Sources {
         self.remote_scopes.get(source).unwrap_or(&self.scopes)
     }
 
-    pub fn whole(&self) -> Scope {
+    pub fn partition_scope(&self) -> Scope {
         Scope::Partition(self.partition)
     }
 

@@ -374,7 +374,7 @@ impl Peer {
 
     /// Counts a finished repair towards a manual one, unless it started earlier: it may then have passed a
     /// key before that was written, and must be repeated.
-    pub fn settle(&mut self, tree: TreeId, started_at: Tick) {
+    pub fn count_towards_manual_repair(&mut self, tree: TreeId, started_at: Tick) {
         if Some(started_at) >= self.manual_at {
             self.owed.remove(&tree);
         } else {

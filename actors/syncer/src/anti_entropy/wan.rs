@@ -16,14 +16,14 @@ use anser_model::merkle::TreeId;
 use anser_proto::Tick;
 use anser_proto::sync::SyncReply;
 
-/// The gateway's wait, in which a neighbour can still report a backlog.
+/// The gateway's wait, in which a local peer can still report a backlog.
 const FIRST_TURN_MS: u64 = 500;
 /// The additional wait of each further replica.
 const TURN_MS: u64 = 1_000;
 /// The interval at which claims and backlog notices are repeated, and how long each of them holds.
 const NOTICE_INTERVAL_MS: u64 = 1_000;
 const NOTICE_TTL_MS: u64 = 3_000;
-/// After a failed repair, a replica leaves the tree to its neighbours for this multiple of the time lost.
+/// After a failed repair, a replica leaves the tree to its local peers for this multiple of the time lost.
 const YIELD_FACTOR: u64 = 3;
 const YIELD_US_MAX: u64 = 30_000_000;
 /// The longest wait for one backlog. A link that never catches up must not stop anti-entropy.
@@ -114,12 +114,12 @@ impl Wan {
         self.announce(cx, tree, &SyncReply::FetchingTree { tree: super::name_of(tree) });
     }
 
-    /// Repeats the claims on the trees in flight, and reports a backlog to the `neighbours`.
+    /// Repeats the claims on the trees in flight, and reports a backlog to the `local_peers`.
     pub fn poll(
         &mut self,
         cx: &mut Context,
         in_flight: impl Iterator<Item = TreeId>,
-        neighbours: impl Iterator<Item = NodeId>,
+        local_peers: impl Iterator<Item = NodeId>,
     ) {
         let now = cx.now;
         if self.next_poll <= now {
@@ -133,7 +133,7 @@ impl Wan {
         in_flight.for_each(|tree| self.claim(cx, tree));
         if self.is_receiving_backlog {
             self.on_backlog(now);
-            neighbours
+            local_peers
                 .filter(|_| self.sends_notices)
                 .for_each(|node| cx.notify(node, SyncReply::BacklogArriving));
         }

@@ -1,4 +1,4 @@
-//! The pace of repairs from one peer in another data centre.
+//! Throttles the repairs from one peer in another data centre.
 //!
 //! Under writes, most trees differ at any moment although nothing is missing, and repairing them all would
 //! cost more than replicating the writes. So repairs only sample the differing trees until one finds missing
@@ -26,7 +26,7 @@ pub(super) struct Window {
 }
 
 impl Window {
-    /// Whether another repair may start while `running` are in flight. An `urgent` one is not paced.
+    /// Whether another repair may start while `running` are in flight. An `urgent` one is not throttled.
     pub fn is_open(&self, now: Tick, running: usize, is_urgent: bool) -> bool {
         match is_urgent {
             true => running < usize::from(REPAIRS_MAX),

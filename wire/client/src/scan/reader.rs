@@ -51,7 +51,7 @@ impl Reader {
         let start = if after == Cursor::START { Some(part.start) } else { source.space.offset(after) };
         let start = start.filter(|start| (part.start..=part.end).contains(start)).ok_or_else(|| {
             invalid(format!(
-                "the cursor {after} is damaged, or belongs to another keyspace, cluster or part; copy it again, or \
+                "the cursor {after} is invalid, or belongs to another keyspace, cluster or part; copy it again, or \
                  scan without a cursor"
             ))
         })?;

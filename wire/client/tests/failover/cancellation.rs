@@ -147,7 +147,7 @@ async fn dropped_scan_does_not_demote_a_node() {
     cancel_when(scan.next(), || pages.load(Ordering::Relaxed) > 0).await;
     tokio::time::sleep(OVERDUE).await;
     drop(scan);
-    // A demoted node is probed at once, so the probe would arrive before this put.
+    // A demoted node is probed immediately, so the probe would arrive before this put.
     tokio::time::sleep(OVERDUE).await;
     keys.put("k", "v").await.unwrap();
     assert_eq!(probes.load(Ordering::Relaxed), 0);

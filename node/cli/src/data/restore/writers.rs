@@ -141,7 +141,7 @@ async fn replace(
         attempts += 1;
         let result = match target.may_hold_keys {
             true => keyspace.replace(&entry.key, &entry.versions).await,
-            false => keyspace.replace_unread(&entry.key, &entry.versions).await,
+            false => keyspace.replace_absent(&entry.key, &entry.versions).await,
         };
         // A node may not have learned of a new keyspace yet.
         let may_pass = |error: &Error| {
