@@ -3,7 +3,7 @@
 use crate::load;
 use anser_client::{Client, KeyspaceHandle, Level};
 use hdrhistogram::Histogram;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// Gets in flight in the closed loop.
@@ -41,9 +41,9 @@ impl Gets {
     pub async fn sample(&self, next: &mut u64, latency_us: &mut Histogram<u64>, more: impl Fn() -> bool) {
         let (mut ticks, mut tasks) = (tokio::time::interval(INTERVAL), JoinSet::new());
         while more() {
-            ticks.tick().await;
+            let started = ticks.tick().await;
             *next += 1;
-            let (gets, n, started) = (self.clone(), *next, Instant::now());
+            let (gets, n) = (self.clone(), *next);
             tasks.spawn_local(async move { gets.get(n).await.map(|()| started.elapsed()) });
         }
         for took in tasks.join_all().await {

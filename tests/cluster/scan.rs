@@ -180,7 +180,7 @@ fn command_prints_keys_values_counts_and_cursors_and_obeys_grants() {
     anser("scan --cursor 12345").refused(2, &["the cursor 12345 is invalid"]);
     anser("scan --cursor abc").refused(2, &["a cursor is a number"]);
     anser("scan missing").refused(2, &["no keyspace missing", "default/PREFIX"]);
-    anser("scan --r 4").refused(2, &["4"]);
+    anser("scan --r 4").refused(2, &["4 replicas"]);
 
     let mut command = Command::new(ANSER);
     command.args(["scan", "--values"]).env("ANSER_PROFILE", cluster.profile_path());

@@ -261,7 +261,9 @@ fn leaving_a_data_centre_and_disjoint_quorums_are_warned_of() {
 #[test]
 fn losing_the_destination_data_centre_does_not_drop_the_keyspace() {
     let record = apply(&with_keyspace(with(table(&[(1, 3)]))), &alter("a", with(table(&[(2, 3)])), true));
-    let record = advance(&record.unwrap(), MoveProgress::Complete).unwrap();
+    let record = record.unwrap();
+    assert_eq!(record.moves_left(), 6 * usize::from(PARTITIONS), "three replicas join, and three leave");
+    let record = advance(&record, MoveProgress::Complete).unwrap();
     let refused = apply(&record, &members(&[4, 5, 6], &MemberChange::RemoveDead)).unwrap_err();
     assert!(refused.to_string().contains("anser keyspace alter"), "{refused}");
 
