@@ -1,5 +1,5 @@
-//! Fuzzes the decoders of network frames, compressed batches, handshakes and ring records: any input is
-//! rejected or survives a round trip.
+//! Fuzzes the decoders of network frames, handshakes and ring records: any input is
+//! rejected or survives a round trip. Compressed batches are checked only for panics.
 #![no_main]
 
 use anser_model::NodeId;

@@ -134,7 +134,8 @@ impl<C: Codec> KeyspaceHandle<C> {
         self
     }
 
-    /// Sets the timeout of this handle's calls, in place of the [client's](crate::ClientBuilder::timeout).
+    /// Sets the timeout of this handle's calls other than scans, in place of the
+    /// [client's](crate::ClientBuilder::timeout).
     #[must_use]
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
         Arc::make_mut(&mut self.target).options.timeout = timeout;
