@@ -13,8 +13,9 @@ use crate::swim::{PeerTable, is_up};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::{DiskRequest, Fact};
+use anser_model::ring::Record;
 use anser_model::{NodeId, RingVersion};
-use anser_proto::{Tick, Version};
+use anser_proto::{Capability, Tick, Version};
 
 /// The interval between polls, which visit the peers in turn.
 const POLL_INTERVAL_MS: u64 = 1000;
@@ -121,9 +122,7 @@ impl ProtocolVersions {
         let version_of = |node| self.peers.get(&node).copied().unwrap_or(Version::ONE);
         let common = members().map(|node| if node == cx.me() { own } else { version_of(node) }).min();
         let reported = members().filter_map(|node| self.reported.get(&node).copied()).max();
-        // A second record exists only if all members understand ring changes.
-        let implied = (record.step > RingVersion(1)).then_some(RING_CHANGES_SINCE);
-        let version = common.max(reported).max(implied).unwrap_or(Version::ONE).min(own);
+        let version = common.max(reported).max(implied_version(&record)).unwrap_or(Version::ONE).min(own);
         if version > self.cluster {
             self.is_saving = true;
             cx.out.disk(DiskRequest::UpgradeFormat(version));
@@ -163,4 +162,14 @@ impl ProtocolVersions {
     fn next_poll(&self) -> Option<Tick> {
         self.peers.values().any(|version| *version >= POLLS_SINCE).then_some(self.poll_at)
     }
+}
+
+/// The version that every member must have supported for this record to be decided.
+fn implied_version(record: &Record) -> Option<Version> {
+    let features = [
+        (record.step > RingVersion(1), RING_CHANGES_SINCE),
+        (!record.access.is_empty(), Capability::AccessControl.since()),
+        (!record.linearizable.is_empty(), Version::THREE),
+    ];
+    features.into_iter().filter_map(|(is_used, since)| is_used.then_some(since)).max()
 }

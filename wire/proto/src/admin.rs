@@ -64,6 +64,7 @@ pub fn required_version(change: &Change) -> Version {
         | Change::ForceRemove { .. } => Version::TWO,
         Change::Access(_) => Capability::AccessControl.since(),
         Change::Replication(_) => Capability::ReplicationChanges.since(),
+        Change::CreateLinearizable { .. } => Version::THREE,
     }
 }
 

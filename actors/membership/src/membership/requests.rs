@@ -10,11 +10,10 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::ToString;
 use alloc::sync::Arc;
-use alloc::vec;
 use alloc::vec::Vec;
 use anser_machine::{AcceptedLoss, Fact};
 use anser_model::merkle::TreeId;
-use anser_model::ring::{AccessList, Record, Replicas, RosterEntry};
+use anser_model::ring::{Record, Replicas, RosterEntry};
 use anser_model::{Hlc, Member, NodeId, PartitionId};
 use anser_proto::admin::{AccessDescription, AdminReply, AdminRequest, NodeDescription, ReplicasDescription};
 use anser_proto::client::{
@@ -81,7 +80,7 @@ impl Components {
             (ClientRequest::DescribeWanLinks, _) => return cx.refuse(from, Refusal::NotServing),
             (_, None) => Outcome::Failed(Failure::NotReady),
             (ClientRequest::DescribeRing, Some(record)) => Outcome::Ring(self.describe_ring(cx, &record)),
-            (ClientRequest::DescribeRecord, Some(record)) => Outcome::Record(redact(&record).encode()),
+            (ClientRequest::DescribeRecord, Some(record)) => Outcome::Record(record.redacted().encode()),
             (ClientRequest::DescribeCluster, Some(record)) => {
                 Outcome::Cluster(self.describe_cluster(cx, &record))
             }
@@ -132,7 +131,7 @@ impl Components {
         let mut addresses = self.swim.peers().addresses();
         addresses.push((cx.me(), cx.local.config.address));
         addresses.sort_unstable();
-        RingReply { record: redact(record).encode_as_genesis(), addresses }
+        RingReply { record: record.redacted().encode_as_genesis(), addresses }
     }
 
     fn describe_cluster(&self, cx: &Context, record: &Record) -> ClusterReply {
@@ -165,13 +164,6 @@ impl Components {
             clocks_agreed: clocks.agreed,
         }
     }
-}
-
-/// The record as clients receive it. A key of zeros replaces the MAC keys, since a record needs at least one.
-/// The access list is for operators only; without it the record encodes in format 2, which 0.2.0 clients
-/// read.
-fn redact(record: &Record) -> Record {
-    Record { mac_keys: vec![[0; 32]], access: AccessList::default(), ..record.clone() }
 }
 
 fn describe_access(record: &Record) -> AccessDescription {

@@ -5,6 +5,7 @@
 
 mod access;
 mod dead_members;
+mod linearizable;
 mod members;
 mod replication;
 mod stranded;
@@ -15,7 +16,7 @@ use super::catalogue::{Blind, Compression, Conflicts, Durability, Keyspace, Quor
 use super::placement::{Placement, PlacementError};
 use super::record::{BadRecord, CHANGES_MAX, KEYSPACES_MAX, Record};
 use super::roster::{DcName, NodeName};
-use crate::id::{KeyspaceId, Member, NodeId, RingVersion};
+use crate::id::{Member, NodeId, RingVersion};
 use crate::key::KeyspaceName;
 use crate::level::Level;
 use alloc::boxed::Box;
@@ -79,6 +80,14 @@ pub enum Change {
     Access(Box<AccessChange>),
     /// Changes a keyspace's properties, including its replication setting. Since protocol 3.
     Replication(Box<ReplicationChange>),
+    /// Creates a linearizable keyspace. The mode fixes all properties except the replication setting, the TTL
+    /// and the compression. Since protocol 3.
+    CreateLinearizable {
+        /// The name of the new keyspace.
+        name: KeyspaceName,
+        /// The properties that differ from the defaults.
+        properties: Properties,
+    },
 }
 
 /// Optional keyspace properties, for creating or altering a keyspace.
@@ -212,6 +221,7 @@ impl Record {
         let mut next = Record { step, prev: self.hash(), since: step, ..self.clone() };
         match change {
             Change::CreateKeyspace { name, properties } => next.create_keyspace(name, properties)?,
+            Change::CreateLinearizable { name, properties } => next.create_linearizable(name, properties)?,
             Change::AlterKeyspace { name, properties } => next.alter_keyspace(name, properties)?,
             Change::DropKeyspace { name } => {
                 if *name == KeyspaceName::default() {
@@ -234,6 +244,7 @@ impl Record {
             }
         }
         next.reconcile_access()?;
+        next.reconcile_linearizable();
         let is_by_voters = change.electorate() == Electorate::Voters;
         if next.keyspaces == self.keyspaces
             && next.roster == self.roster
@@ -290,9 +301,10 @@ impl Record {
         if self.keyspaces.len() >= KEYSPACES_MAX {
             return Err(ChangeError::TooManyKeyspaces);
         }
-        let id = KeyspaceId(self.last_keyspace.0.saturating_add(1));
+        let id = self.next_keyspace_id();
         let mut keyspace = Keyspace { id, name: name.clone(), since: self.step, ..Keyspace::first() };
         properties.set(&mut keyspace);
+        self.check_mode(&keyspace)?;
         if let Some(replicas) = &properties.replicas {
             self.check_replicas(replicas)?;
         }
@@ -307,6 +319,7 @@ impl Record {
         let known = self.keyspace(name).ok_or_else(unknown)?;
         let mut altered = known.clone();
         properties.set(&mut altered);
+        self.check_mode(&altered)?;
         if properties.replicas.as_ref().is_some_and(|asked| *asked != known.replicas.setting()) {
             return Err(ChangeError::ReplicasStay);
         }
@@ -407,6 +420,7 @@ impl Change {
             Change::RestoreVotes { .. } => Electorate::AllBut(Vec::new()),
             Change::ForceRemove { nodes, .. } => Electorate::AllBut(nodes.clone()),
             Change::CreateKeyspace { .. }
+            | Change::CreateLinearizable { .. }
             | Change::AlterKeyspace { .. }
             | Change::DropKeyspace { .. }
             | Change::Members(_)

@@ -8,6 +8,7 @@ mod blocker;
 mod catalogue;
 mod change;
 mod hash;
+mod linearizable;
 mod names;
 mod placement;
 mod record;

@@ -66,6 +66,9 @@ pub struct Record {
     /// Revocations and grants. The derived encoding is format 2, which lacks this field; format 3 appends it.
     #[serde(skip)]
     pub access: AccessList,
+    /// The IDs of the linearizable keyspaces. Format 4 appends them to the fields of format 3.
+    #[serde(skip)]
+    pub linearizable: BTreeSet<KeyspaceId>,
 }
 
 /// Why a ring record could not be decoded or created.
@@ -128,6 +131,7 @@ impl Record {
             changes: Vec::new(),
             mac_keys: alloc::vec![spec.mac_key],
             access: AccessList::default(),
+            linearizable: BTreeSet::new(),
             roster,
         };
         record.check()?;
@@ -137,6 +141,14 @@ impl Record {
     /// The BLAKE3 hash of the encoded record, which the next record stores in `prev`.
     pub fn hash(&self) -> [u8; 32] {
         *blake3::hash(&self.encode()).as_bytes()
+    }
+
+    /// The record as clients receive it. A key of zeros replaces the MAC keys, since a record needs at least
+    /// one. The access list and the keyspace modes have requests of their own; without them the record
+    /// encodes in format 1 or 2, which 0.2.0 clients read.
+    pub fn redacted(&self) -> Record {
+        let (access, linearizable) = (AccessList::default(), BTreeSet::new());
+        Record { mac_keys: alloc::vec![[0; 32]], access, linearizable, ..self.clone() }
     }
 
     /// The partition of a key.

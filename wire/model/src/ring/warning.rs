@@ -64,6 +64,23 @@ pub enum Warning {
         /// The largest number of replicas per key during the change.
         replicas: usize,
     },
+    /// Some partitions of a linearizable keyspace lose a majority of their replicas, which voids the
+    /// keyspace's guarantees for them.
+    LinearizabilityLost {
+        /// The keyspace.
+        keyspace: KeyspaceName,
+        /// The number of affected partitions.
+        partitions: usize,
+        /// The number of partitions in the ring.
+        total: u16,
+    },
+    /// A new replication setting leaves a data centre without replicas of a linearizable keyspace.
+    LinearizableDataCentreLeft {
+        /// The keyspace.
+        keyspace: KeyspaceName,
+        /// The data centre.
+        dc: DcName,
+    },
 }
 
 impl Record {
@@ -79,7 +96,8 @@ impl Record {
         });
         let losses = self.keyspaces.iter().filter_map(|keyspace| self.loss(keyspace, next));
         let altered = self.keyspaces.iter().flat_map(|keyspace| self.replication_warnings(keyspace, next));
-        losses.chain(created).chain(altered).collect()
+        let voided = self.keyspaces.iter().filter_map(|keyspace| self.majority_loss(keyspace, next));
+        losses.chain(voided).chain(created).chain(altered).collect()
     }
 
     fn replication_warnings(&self, before: &Keyspace, next: &Record) -> Vec<Warning> {
@@ -89,8 +107,10 @@ impl Record {
         let keyspace = || before.name.clone();
         let left: BTreeSet<&DcName> =
             old.iter().map(|site| &site.dc).filter(|dc| after.replicas.in_dc(dc) == 0).collect();
-        let left =
-            left.into_iter().map(|dc| Warning::DataCentreLeft { keyspace: keyspace(), dc: dc.clone() });
+        let left = left.into_iter().cloned().map(|dc| match self.is_linearizable(before.id) {
+            true => Warning::LinearizableDataCentreLeft { keyspace: keyspace(), dc },
+            false => Warning::DataCentreLeft { keyspace: keyspace(), dc },
+        });
         let disjoint = if quorums_intersect(after, &new) {
             // The new levels apply immediately, and replica sets grow before they shrink.
             let peak = self.peak_replica_set(before, &new);
@@ -143,6 +163,23 @@ impl Record {
             total: self.partitions,
         })
     }
+
+    /// Warns if the change removes replicas of a linearizable keyspace, and those that remain may all have
+    /// missed an acknowledged write.
+    fn majority_loss(&self, keyspace: &Keyspace, next: &Record) -> Option<Warning> {
+        let is_voided = |partition: &PartitionId| {
+            let replicas = || self.placement.replicas(&keyspace.replicas, *partition);
+            let remaining =
+                |record: &Record| replicas().filter(|one| record.entry(&one.node).is_some()).count();
+            remaining(next) < remaining(self) && 2 * remaining(next) < replicas().count()
+        };
+        let partitions = (0..self.partitions).map(PartitionId).filter(is_voided).count();
+        (partitions > 0 && next.is_linearizable(keyspace.id)).then(|| Warning::LinearizabilityLost {
+            keyspace: keyspace.name.clone(),
+            partitions,
+            total: self.partitions,
+        })
+    }
 }
 
 /// Whether the keyspace's default read and write share a replica, if one data centre coordinates both.
@@ -190,6 +227,17 @@ impl fmt::Display for Warning {
                 "keyspace {keyspace} has up to {replicas} replicas during this change, so a read at its default level can \
                  miss an acknowledged write; to prevent that, add `--read quorum --write quorum`, and set other levels \
                  afterwards"
+            ),
+            Warning::LinearizabilityLost { keyspace, partitions, total } => write!(
+                f,
+                "linearizable keyspace {keyspace} loses a majority of the replicas in {partitions} of its {total} \
+                 partitions, which voids its guarantees there: acknowledged writes may be undone, and a lock may be \
+                 granted twice"
+            ),
+            Warning::LinearizableDataCentreLeft { keyspace, dc } => write!(
+                f,
+                "linearizable keyspace {keyspace} leaves data centre {dc}: nodes there will delete their replicas and \
+                 forward its requests to another data centre"
             ),
         }
     }

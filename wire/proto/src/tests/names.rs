@@ -120,6 +120,7 @@ fn admin_name(request: &AdminRequest) -> &'static str {
         AdminRequest::DescribeAccess => "admin describe access",
         AdminRequest::ChangeRing { change, .. } => match change {
             Change::CreateKeyspace { .. } => "admin create keyspace",
+            Change::CreateLinearizable { .. } => "admin create linearizable",
             Change::AlterKeyspace { .. } => "admin alter keyspace",
             Change::DropKeyspace { .. } => "admin drop keyspace",
             Change::Replication(_) => "admin alter replication",

@@ -415,6 +415,7 @@ fn changes() -> Vec<Change> {
     vec![
         Change::Replication(Box::new(altered)),
         Change::CreateKeyspace { name: name.clone(), properties },
+        Change::CreateLinearizable { name: name.clone(), properties: Properties::default() },
         Change::AlterKeyspace { name: name.clone(), properties: Properties::default() },
         Change::DropKeyspace { name },
         Change::Rejoin { member: member() },

@@ -1,7 +1,7 @@
 //! Tests of the validation of ring changes, and of the records that they produce.
 
 use super::*;
-use crate::id::{ClusterId, DirectoryId, NodeId, PartitionId};
+use crate::id::{ClusterId, DirectoryId, KeyspaceId, NodeId, PartitionId};
 use crate::ring::{ClusterSpec, MemberState, NodeName, RosterEntry, Weight, ZoneName};
 use std::format;
 

@@ -4,9 +4,10 @@
 //!   records in it, presented as a genesis.
 //! - Format 2 encodes later records.
 //! - Format 3 encodes records with a non-empty access list.
+//! - Format 4 encodes records with linearizable keyspaces.
 //!
 //! The content alone decides the format, so all nodes compute the same hash, and 0.2.0 nodes can read every
-//! record until the first access change.
+//! record until the first access change or linearizable keyspace.
 
 use super::{BadRecord, Record};
 use crate::id::{ClusterId, KeyspaceId, Member, NodeId, RingVersion};
@@ -16,6 +17,7 @@ use crate::ring::access::AccessList;
 use crate::ring::catalogue::{Blind, Compression, Conflicts, Durability, Keyspace, QuorumKind, Replicas};
 use crate::ring::placement::PlacementOfFormat1;
 use crate::ring::roster::RosterEntry;
+use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -28,6 +30,8 @@ const FORMAT_GENESIS: u8 = 1;
 const FORMAT_PLAIN: u8 = 2;
 /// Format 2 followed by the access list.
 const FORMAT_WITH_ACCESS: u8 = 3;
+/// Format 2 followed by the access list, which may be empty, and the IDs of the linearizable keyspaces.
+const FORMAT_WITH_MODES: u8 = 4;
 
 /// A reserved field of format 1. No other variant was ever written.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -80,6 +84,8 @@ impl Record {
     pub fn encode(&self) -> Bytes {
         if self.step == RingVersion(1) {
             self.encode_as_genesis()
+        } else if !self.linearizable.is_empty() {
+            encode(FORMAT_WITH_MODES, &(self, &self.access, &self.linearizable))
         } else if self.access.is_empty() {
             encode(FORMAT_PLAIN, self)
         } else {
@@ -106,6 +112,13 @@ impl Record {
                 }
                 (record, access) => Record { access, ..record },
             },
+            Some((&FORMAT_WITH_MODES, content)) => {
+                let (record, access, linearizable): (Record, _, BTreeSet<_>) = decode(content)?;
+                if linearizable.is_empty() || record.step == RingVersion(1) {
+                    return Err(BadRecord::Malformed);
+                }
+                Record { access, linearizable, ..record }
+            }
             Some((format, _)) => return Err(BadRecord::UnknownFormat(*format)),
             None => return Err(BadRecord::Malformed),
         };
@@ -173,6 +186,7 @@ impl From<RecordOfFormat1> for Record {
             changes: Vec::new(),
             mac_keys: first.mac_keys,
             access: AccessList::default(),
+            linearizable: BTreeSet::new(),
         }
     }
 }

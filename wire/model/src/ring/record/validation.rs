@@ -23,6 +23,7 @@ impl Record {
             .and_then(|()| self.check_roster())
             .and_then(|()| self.check_placements())
             .and_then(|()| self.check_keyspaces())
+            .and_then(|()| self.check_linearizable())
             .and_then(|()| self.access.check(&self.roster))
             .map_err(BadRecord::Rule)
     }
