@@ -59,6 +59,27 @@ impl OutcomeKind {
     }
 }
 
+/// An event in the coordination of a linearizable keyspace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RegisterCount {
+    /// A read was answered without a proposal, because a quorum held the same state.
+    FastRead,
+    /// A read was answered after a proposal.
+    SlowRead,
+    /// A proposer began a prepare phase.
+    Prepare,
+    /// A proposer met a higher ballot.
+    BallotRejected,
+    /// A batch of this many requests was decided.
+    Batch(u32),
+    /// The condition of a client's write did not hold.
+    ConditionFailed,
+    /// A request was forwarded to another node's proposer.
+    Forward,
+    /// A proposer did not answer a forwarded request in time, and is avoided.
+    Failover,
+}
+
 /// A counted event, or the new value of a gauge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Count {
@@ -88,6 +109,8 @@ pub enum Count {
     RelayBypassed,
     /// A local replica refused an asynchronous write that this node relayed.
     RelayRefused,
+    /// An event in a linearizable keyspace.
+    Register(RegisterCount),
     /// A retried write had already been minted.
     RetryKnown,
     /// Two writes with one request ID had different bodies, which indicates a client bug.

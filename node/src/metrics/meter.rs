@@ -1,6 +1,7 @@
 //! Turns the machines' counts and facts into Prometheus series. Metric handles are looked up once, not per
 //! request.
 
+use super::registers::RegisterMeter;
 use super::replication_lag::ReplicationLag;
 use super::wan::{self, WanTraffic};
 use anser_machine::{Count, Fact, Op, OutcomeKind, Peers};
@@ -28,6 +29,7 @@ pub struct Meter {
     read_repairs: Counter,
     relay_bypasses: Counter,
     relay_refusals: Counter,
+    registers: RegisterMeter,
     retries_known: Counter,
     body_clashes: Counter,
     bloom: [Counter; 2],
@@ -77,6 +79,7 @@ impl Meter {
             relay_refusals: counter!("anser_relay_refusals_total"),
             relay_bypasses: counter!("anser_relay_bypasses_total"),
             read_repairs: counter!("anser_read_repairs_total"),
+            registers: RegisterMeter::new(),
             retries_known: counter!("anser_retries_known_total"),
             body_clashes: counter!("anser_body_clashes_total"),
             bloom: ["maybe", "ruled_out"].map(|result| counter!("anser_bloom_total", "result" => result)),
@@ -152,6 +155,7 @@ impl Meter {
             Count::RelayBypassed => self.relay_bypasses.increment(1),
             Count::RelayRefused => self.relay_refusals.increment(1),
             Count::ReadRepair => self.read_repairs.increment(1),
+            Count::Register(count) => self.registers.count(count),
             Count::RetryKnown => self.retries_known.increment(1),
             Count::BodyClash => self.body_clashes.increment(1),
             Count::Bloom { ruled_out } => pick(&self.bloom, ruled_out).increment(1),

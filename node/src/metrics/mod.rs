@@ -4,6 +4,7 @@
 
 mod meter;
 mod names;
+mod registers;
 mod replication_lag;
 #[cfg(test)]
 mod tests;
@@ -43,6 +44,7 @@ pub fn install() -> Result<PrometheusHandle> {
         .set_buckets_for_metric(full("anser_actor_drain_seconds"), &HELD_SECONDS)?
         .set_buckets_for_metric(full("anser_commit_batch"), &COUNTS)?
         .set_buckets_for_metric(full("anser_siblings"), &COUNTS)?
+        .set_buckets_for_metric(full("anser_linearizable_batch"), &COUNTS)?
         .build_recorder();
     let handle = recorder.handle();
     metrics::set_global_recorder(recorder).context("a metrics recorder is already installed")?;

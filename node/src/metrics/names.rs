@@ -24,6 +24,15 @@ const COUNTERS: &[(&str, &str)] = &[
         "anser_relay_refusals_total",
         "Relayed asynchronous writes that a replica refused, and left to anti-entropy",
     ),
+    (
+        "anser_linearizable_reads_total",
+        "Reads of linearizable keys, by path: fast if a quorum agreed, slow if a proposal was needed",
+    ),
+    ("anser_linearizable_prepares_total", "Prepare phases that this node began as a proposer"),
+    ("anser_linearizable_ballots_rejected_total", "Ballots of this node that met a higher ballot"),
+    ("anser_linearizable_conditions_failed_total", "Conditional writes whose condition did not hold"),
+    ("anser_linearizable_forwards_total", "Requests forwarded to the key's proposer on another node"),
+    ("anser_linearizable_failovers_total", "Forwarded requests that their proposer did not answer in time"),
     ("anser_retries_known_total", "Retried writes that a replica deduplicated by request ID"),
     ("anser_body_clashes_total", "Writes that reused a request ID with a different body (a client bug)"),
     ("anser_bloom_total", "Bloom filter lookups, by whether they ruled out the SSTable"),
@@ -88,6 +97,7 @@ const HISTOGRAMS: &[(&str, &str)] = &[
     ("anser_actor_drain_seconds", "Time for which an actor held its thread without yielding"),
     ("anser_request_seconds", "Client request latency, from arrival to reply"),
     ("anser_siblings", "Siblings found per read"),
+    ("anser_linearizable_batch", "Requests per decided proposal"),
     ("anser_commit_seconds", "Duration of a group commit, including its fsync"),
     ("anser_commit_batch", "Records per group commit"),
 ];
