@@ -169,6 +169,7 @@ impl Coordinator {
                 _,
                 Body::Client(_)
                 | Body::ForwardPut(_)
+                | Body::ForwardExecute(_)
                 | Body::Relay(_)
                 | Body::Replicate(_)
                 | Body::Admin(_)

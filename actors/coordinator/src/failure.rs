@@ -28,7 +28,7 @@ pub(crate) fn classify_mint_refusal(refusal: Refusal, unavailable: &Failure, nod
         Refusal::Busy => MintAnswer::Elsewhere(Failure::Overloaded),
         Refusal::DiskFull => MintAnswer::Elsewhere(Failure::DiskFull),
         Refusal::NotSent => MintAnswer::Elsewhere(unavailable.clone()),
-        Refusal::NotServing | Refusal::NotAllowed => MintAnswer::Elsewhere(Failure::NotReady),
+        Refusal::NotServing | Refusal::Lost | Refusal::NotAllowed => MintAnswer::Elsewhere(Failure::NotReady),
         Refusal::StaleStep(_) | Refusal::FutureStep(_) | Refusal::StaleGcGeneration(_) => MintAnswer::Again,
         Refusal::TooOld => MintAnswer::Final(Failure::TooOld),
         Refusal::BadClock => MintAnswer::Final(Failure::BadClock { node_ms }),
@@ -59,6 +59,7 @@ pub(crate) fn classify_forward_failure(failure: Failure) -> MintAnswer {
         | Failure::TooManySiblings
         | Failure::BadClock { .. }
         | Failure::TooOld
+        | Failure::NotLinearizable
         | Failure::NotAllowed => MintAnswer::Final(failure),
     }
 }
@@ -75,6 +76,7 @@ pub(crate) fn is_definite_for_retries(failure: &Failure) -> bool {
         | Failure::ValueTooLarge { .. }
         | Failure::Overloaded
         | Failure::DiskFull
+        | Failure::NotLinearizable
         | Failure::NotReady
         | Failure::Unavailable { .. }
         | Failure::NotAllowed
@@ -102,6 +104,7 @@ pub(crate) fn classify_refusal(refusal: Refusal) -> ReplicaRefusal {
         | Refusal::DiskFull
         | Refusal::NotSent
         | Refusal::NotServing
+        | Refusal::Lost
         | Refusal::Crashed
         | Refusal::FutureStep(_) => ReplicaRefusal::Later,
         Refusal::StaleStep(_) => ReplicaRefusal::RingVersion,
@@ -133,6 +136,8 @@ pub(crate) fn outcome_kind(outcome: &Outcome) -> OutcomeKind {
         | Outcome::Cluster(_)
         | Outcome::Differences(_)
         | Outcome::Hints(_)
+        | Outcome::Executed(_)
+        | Outcome::Modes(_)
         | Outcome::WanLinks(_)
         | Outcome::Keyspaces(_)
         | Outcome::Record(_)
@@ -147,6 +152,7 @@ pub(crate) fn outcome_kind(outcome: &Outcome) -> OutcomeKind {
             | Failure::TooManySiblings
             | Failure::BadClock { .. }
             | Failure::TooOld
+            | Failure::NotLinearizable
             | Failure::NotAllowed => OutcomeKind::Invalid,
             Failure::Overloaded | Failure::DiskFull | Failure::NotReady | Failure::Unavailable { .. } => {
                 OutcomeKind::Refused

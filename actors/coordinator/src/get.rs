@@ -114,6 +114,7 @@ impl Operation for Get {
             Body::Gossip(_)
             | Body::Replicate(_)
             | Body::ForwardPut(_)
+            | Body::ForwardExecute(_)
             | Body::Relay(_)
             | Body::ForwardPutReply(_)
             | Body::Client(_)
@@ -257,6 +258,7 @@ impl Get {
             | ReplicaReply::Page { .. }
             | ReplicaReply::Nodes { .. }
             | ReplicaReply::Keys(_)
+            | ReplicaReply::Register(_)
             | ReplicaReply::Range { .. } => {
                 return Progress::Wait;
             }
@@ -281,6 +283,7 @@ impl Get {
             | ReplicaReply::Page { .. }
             | ReplicaReply::Nodes { .. }
             | ReplicaReply::Keys(_)
+            | ReplicaReply::Register(_)
             | ReplicaReply::Range { .. } => {}
         }
         self.decide(cx)

@@ -129,6 +129,7 @@ impl Operation for Put {
             Body::Gossip(_)
             | Body::Replicate(_)
             | Body::ForwardPut(_)
+            | Body::ForwardExecute(_)
             | Body::Relay(_)
             | Body::Client(_)
             | Body::ClientReply(_)
@@ -261,6 +262,7 @@ impl Put {
             | ReplicaReply::Page { .. }
             | ReplicaReply::Nodes { .. }
             | ReplicaReply::Keys(_)
+            | ReplicaReply::Register(_)
             | ReplicaReply::Range { .. } => Progress::Wait,
         }
     }
@@ -323,6 +325,8 @@ impl Put {
             | Outcome::Cluster(_)
             | Outcome::Differences(_)
             | Outcome::Hints(_)
+            | Outcome::Executed(_)
+            | Outcome::Modes(_)
             | Outcome::WanLinks(_)
             | Outcome::Keyspaces(_)
             | Outcome::Record(_)

@@ -132,6 +132,7 @@ pub(crate) fn kind_of(body: &Body) -> MessageKind {
         body if body.is_request() => MessageKind::Request,
         Body::Replicate(_)
         | Body::ForwardPut(_)
+        | Body::ForwardExecute(_)
         | Body::Relay(_)
         | Body::Client(_)
         | Body::Admin(_)

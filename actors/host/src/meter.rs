@@ -11,7 +11,7 @@ use metrics::{Counter, Gauge, Histogram};
 use std::time::Duration;
 
 /// The values of the `message` label.
-const KINDS: [&str; 16] = [
+const KINDS: [&str; 17] = [
     "gossip",
     "replicate",
     "replicated",
@@ -28,6 +28,7 @@ const KINDS: [&str; 16] = [
     "sync",
     "synced",
     "relay",
+    "forward_execute",
 ];
 /// Index of timeouts in [`KINDS`].
 pub(crate) const TIMEOUT: usize = 12;
@@ -110,6 +111,7 @@ pub(crate) fn kind(event: &Event) -> usize {
             Body::Sync(_) => 13,
             Body::Synced(_) => 14,
             Body::Relay(_) => 15,
+            Body::ForwardExecute(_) => 16,
         },
         Event::Own(_) => 10,
         Event::Fact(_) => 11,

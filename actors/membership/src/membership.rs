@@ -137,9 +137,11 @@ impl Components {
             Body::Gossip(gossip) if self.is_active() => self.on_gossip(cx, from, gossip),
             Body::Admin(request) => self.on_admin_request(cx, from, request),
             Body::Client(request) => self.on_client_request(cx, from, &request),
-            Body::Replicate(_) | Body::ForwardPut(_) | Body::Relay(_) | Body::Sync(_) => {
-                cx.refuse(from, Refusal::NotAllowed)
-            }
+            Body::Replicate(_)
+            | Body::ForwardPut(_)
+            | Body::ForwardExecute(_)
+            | Body::Relay(_)
+            | Body::Sync(_) => cx.refuse(from, Refusal::NotAllowed),
             // An inactive node drops gossip, and this actor expects none of these replies. A probe that could
             // not be sent simply times out.
             Body::Gossip(_)

@@ -85,6 +85,7 @@ impl Syncer {
             | Body::Replicate(_)
             | Body::Replicated(_)
             | Body::ForwardPut(_)
+            | Body::ForwardExecute(_)
             | Body::Relay(_)
             | Body::ForwardPutReply(_)
             | Body::Client(_)

@@ -30,6 +30,7 @@ pub(crate) fn classify(result: Result<Body, CallError>) -> (Attempt, Option<Hlc>
             | Body::Replicate(_)
             | Body::Replicated(_)
             | Body::ForwardPut(_)
+            | Body::ForwardExecute(_)
             | Body::Relay(_)
             | Body::ForwardPutReply(_)
             | Body::Client(_)
@@ -53,6 +54,8 @@ fn of_outcome(outcome: Outcome) -> Attempt {
         | Outcome::Cluster(_)
         | Outcome::Differences(_)
         | Outcome::Hints(_)
+        | Outcome::Executed(_)
+        | Outcome::Modes(_)
         | Outcome::WanLinks(_)
         | Outcome::Keyspaces(_)
         | Outcome::Record(_)
@@ -72,6 +75,7 @@ fn of_outcome(outcome: Outcome) -> Attempt {
             | Failure::ValueTooLarge { .. }
             | Failure::TooManySiblings
             | Failure::DiskFull
+            | Failure::NotLinearizable
             | Failure::BadClock { .. }
             | Failure::TooOld
             | Failure::NotAllowed => Attempt::Denied(failure),
@@ -84,6 +88,7 @@ fn of_refusal(refusal: Refusal) -> Attempt {
         Refusal::Busy => Attempt::Overloaded,
         Refusal::NotSent
         | Refusal::NotServing
+        | Refusal::Lost
         | Refusal::StaleStep(_)
         | Refusal::FutureStep(_)
         | Refusal::StaleGcGeneration(_) => Attempt::NotReady,

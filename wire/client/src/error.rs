@@ -254,7 +254,8 @@ impl PutError {
             Failure::TooOld => PutError::TooOld,
             Failure::Overloaded => PutError::Overloaded,
             Failure::DiskFull => PutError::DiskFull,
-            Failure::NotReady => PutError::NotReady,
+            // A put is never answered with `NotLinearizable`.
+            Failure::NotReady | Failure::NotLinearizable => PutError::NotReady,
             Failure::Unavailable { needed, alive } => PutError::Unavailable { needed, alive },
             Failure::NotAllowed => PutError::NotAllowed,
             Failure::Unknown { acked, needed } => PutError::Unknown {
@@ -367,6 +368,7 @@ impl GetError {
             | Failure::ContextNeeded
             | Failure::ValueTooLarge { .. }
             | Failure::DiskFull
+            | Failure::NotLinearizable
             | Failure::BadClock { .. }
             | Failure::TooOld => GetError::Nonsense(format!("{failure:?}")),
         }

@@ -1,5 +1,5 @@
-//! The data model shared by every layer of Anser: IDs, keys, timestamps, key states, context tokens,
-//! consistency levels, Merkle trees and the ring.
+//! The data model shared by every layer of Anser: IDs, keys, timestamps, key states, commands, context
+//! tokens, consistency levels, Merkle trees and the ring.
 //!
 //! The crate is `no_std` and performs no I/O. Time is passed in as a value, and decoders return an error for
 //! any invalid input. Deliberately absent: messages, actors and files.
@@ -16,6 +16,7 @@ pub mod key;
 pub mod level;
 pub mod merkle;
 pub mod minter;
+pub mod operation;
 pub mod ring;
 pub mod state;
 pub mod token;
@@ -30,6 +31,6 @@ pub use id::{
 };
 pub use key::{Key, KeyspaceName};
 pub use level::{Level, Requirement};
-pub use minter::{minter_order, minter_rank};
+pub use minter::{minter_order, minter_rank, proposer_rank};
 pub use state::{Body, KeyState, Version};
 pub use token::Token;

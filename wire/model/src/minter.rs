@@ -5,6 +5,7 @@
 //! and Ravishankar, "Using name-based mappings to increase hit rates" (1998).
 
 use crate::id::{NodeId, RequestId};
+use crate::key::Key;
 use alloc::vec::Vec;
 
 /// The replicas in the order in which they are asked to mint `rid`. The order is spread evenly over requests,
@@ -17,7 +18,17 @@ pub fn minter_order(rid: RequestId, replicas: &[NodeId]) -> Vec<NodeId> {
 
 /// The sort key of [`minter_order`]: the lowest is asked first.
 pub fn minter_rank(rid: RequestId) -> impl Fn(&NodeId) -> (u64, NodeId) {
-    let seed = rid.hash64();
+    rank(rid.hash64())
+}
+
+/// The sort key of a key's replicas as proposers, in a linearizable keyspace: the lowest is asked first.
+///
+/// It depends on the key and not on the request, so that one proposer batches the key's writes.
+pub fn proposer_rank(key: &Key) -> impl Fn(&NodeId) -> (u64, NodeId) + use<> {
+    rank(xxhash_rust::xxh3::xxh3_64(key.as_bytes()))
+}
+
+fn rank(seed: u64) -> impl Fn(&NodeId) -> (u64, NodeId) {
     move |node| (xxhash_rust::xxh3::xxh3_64_with_seed(&node.0, seed), *node)
 }
 

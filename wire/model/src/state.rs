@@ -2,7 +2,7 @@
 //! requests.
 //!
 //! Source: Preguiça et al., "Dotted Version Vectors" (2010). Versions are keyed by request ID, so that a
-//! retry does not create a sibling.
+//! retry does not create a sibling. In a linearizable keyspace, the state is a [`register`] instead.
 //!
 //! Invariants: I-1 (a dot belongs to one request), I-2 (the context covers only live or superseded writes),
 //! I-4 (no false siblings), I-5 (merging is commutative, associative and idempotent) and I-28 (sequential
@@ -12,6 +12,7 @@ mod codec;
 mod limits;
 mod merge;
 mod mint;
+pub mod register;
 mod superseded;
 mod tombstones;
 mod watermark;
@@ -20,8 +21,10 @@ use crate::context::Context;
 use crate::hlc::Hlc;
 use crate::id::{Dot, RequestId};
 use crate::token::TokenClocks;
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use register::Register;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use superseded::SupersededSet;
@@ -78,6 +81,8 @@ pub struct KeyState {
     live: Vec<(RequestId, Version)>,
     superseded: SupersededSet,
     watermark: Option<Stamp>,
+    /// Never empty. If present, all other fields are empty.
+    register: Option<Box<Register>>,
 }
 
 /// The versions that a write supersedes.
@@ -197,6 +202,7 @@ impl KeyState {
         let superseded = self.superseded.entries().iter().map(|(_, issued)| *issued);
         live.chain(superseded)
             .chain(self.watermark.map(|watermark| watermark.issued))
+            .chain(self.register().map(Register::newest))
             .max()
             .unwrap_or_default()
     }
@@ -213,15 +219,16 @@ impl KeyState {
         })
     }
 
-    /// A hash of the sorted live dots and their tombstone flags. States with equal digests give readers the
-    /// same result. Replicas of different releases compare digests, so the definition must never change.
+    /// A hash of the sorted live dots and their tombstone flags, or of a register's promise and proposal ID.
+    /// States with equal digests give readers the same result. Replicas of different releases compare
+    /// digests, so the definition must never change.
     pub fn digest(&self) -> u64 {
-        xxhash_rust::xxh3::xxh3_64(&self.live_dots(DIGEST_VERSION))
+        xxhash_rust::xxh3::xxh3_64(&self.hash_input(DIGEST_VERSION))
     }
 
     /// The input of digests and fingerprints: `hash_version`, then the sorted live dots with their tombstone
-    /// flags.
-    pub(crate) fn live_dots(&self, hash_version: u8) -> SmallVec<[u8; 128]> {
+    /// flags, or the identity of the register.
+    pub(crate) fn hash_input(&self, hash_version: u8) -> SmallVec<[u8; 128]> {
         let mut dots: SmallVec<[(Dot, bool); 2]> = SmallVec::new();
         for (_, version) in &self.live {
             let tombstone = version.body == Body::Tombstone;
@@ -230,6 +237,9 @@ impl KeyState {
         dots.sort_unstable();
         let mut bytes = SmallVec::new();
         bytes.push(hash_version);
+        if let Some(register) = &self.register {
+            bytes.extend_from_slice(register.identity().map(u64::to_le_bytes).as_flattened());
+        }
         for (dot, tombstone) in dots {
             bytes.extend_from_slice(&dot.actor.node.0);
             bytes.extend_from_slice(&dot.actor.life.0.to_le_bytes());

@@ -13,7 +13,11 @@
 //!
 //! Version 2 adds two timestamps. A write with the token must be newer than `newest`, or a blind write that
 //! it has seen would supersede it. `watermark` supersedes all older versions, although the token does not
-//! list them. Protocol 1 nodes read and write version 1.
+//! list them. Protocol 1 nodes read and write version 1. Version 3 is a [`RevisionToken`].
+
+mod revision;
+
+pub use revision::RevisionToken;
 
 use crate::context::Context;
 use crate::encoding::{ByteReader, put_length, put_varint};
@@ -142,10 +146,7 @@ impl Token {
             bytes.extend_from_slice(&newest.0.to_le_bytes());
             put_varint(&mut bytes, newest.0.saturating_sub(watermark.0));
         }
-        let content = bytes.get(1..).unwrap_or_default();
-        let mac = mac(mac_key, version, keyspace, key, content);
-        bytes.extend_from_slice(&mac);
-        URL_SAFE_NO_PAD.encode(&bytes)
+        seal(bytes, mac_key, keyspace, key)
     }
 
     /// Verifies and decodes a token that was sealed with any of `mac_keys`.
@@ -155,20 +156,7 @@ impl Token {
         keyspace: KeyspaceId,
         key: &Key,
     ) -> Result<Token, BadToken> {
-        if text.len() > TOKEN_TEXT_BYTES_MAX {
-            return Err(BadToken::Malformed);
-        }
-        let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| BadToken::Malformed)?;
-        let (version, rest) = bytes.split_first().ok_or(BadToken::Malformed)?;
-        if ![VERSION, VERSION_WITH_CLOCKS].contains(version) {
-            return Err(BadToken::UnknownVersion(*version));
-        }
-        let (content, sealed) = rest.split_last_chunk::<MAC_BYTES>().ok_or(BadToken::Malformed)?;
-        let ours = |mac_key| same_mac(&mac(mac_key, *version, keyspace, key, content), sealed);
-        if !mac_keys.iter().any(ours) {
-            return Err(BadToken::Forged);
-        }
-        read(*version, content).ok_or(BadToken::Malformed)
+        unseal(text, mac_keys, keyspace, key, read)
     }
 
     /// The versions that a write with this token supersedes.
@@ -177,7 +165,43 @@ impl Token {
     }
 }
 
+/// Appends the MAC to a token's version and content, and encodes the result as text.
+fn seal(mut bytes: Vec<u8>, mac_key: &[u8; 32], keyspace: KeyspaceId, key: &Key) -> String {
+    if let Some((version, content)) = bytes.split_first() {
+        let mac = mac(mac_key, *version, keyspace, key, content);
+        bytes.extend_from_slice(&mac);
+    }
+    URL_SAFE_NO_PAD.encode(&bytes)
+}
+
+/// Verifies a token's MAC, then decodes its version and content with `read`.
+fn unseal<T>(
+    text: &str,
+    mac_keys: &[[u8; 32]],
+    keyspace: KeyspaceId,
+    key: &Key,
+    read: impl FnOnce(u8, &[u8]) -> Option<T>,
+) -> Result<T, BadToken> {
+    if text.len() > TOKEN_TEXT_BYTES_MAX {
+        return Err(BadToken::Malformed);
+    }
+    let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| BadToken::Malformed)?;
+    let (version, rest) = bytes.split_first().ok_or(BadToken::Malformed)?;
+    if ![VERSION, VERSION_WITH_CLOCKS, revision::VERSION].contains(version) {
+        return Err(BadToken::UnknownVersion(*version));
+    }
+    let (content, sealed) = rest.split_last_chunk::<MAC_BYTES>().ok_or(BadToken::Malformed)?;
+    let ours = |mac_key| same_mac(&mac(mac_key, *version, keyspace, key, content), sealed);
+    if !mac_keys.iter().any(ours) {
+        return Err(BadToken::Forged);
+    }
+    read(*version, content).ok_or(BadToken::Malformed)
+}
+
 fn read(version: u8, content: &[u8]) -> Option<Token> {
+    if version == revision::VERSION {
+        return None;
+    }
     let mut reader = ByteReader::new(content);
     let context = Context::read(&mut reader)?;
     let count = reader.count(HASH_BYTES)?;
@@ -335,6 +359,6 @@ mod tests {
         assert_eq!(open("no token!"), Err(BadToken::Malformed));
         assert_eq!(open(&(text.clone() + "=")), Err(BadToken::Malformed));
         assert_eq!(open(&"A".repeat(TOKEN_TEXT_BYTES_MAX + 4)), Err(BadToken::Malformed));
-        assert_eq!(open("AwAA"), Err(BadToken::UnknownVersion(3)));
+        assert_eq!(open("BAAA"), Err(BadToken::UnknownVersion(4)));
     }
 }

@@ -135,6 +135,7 @@ pub fn check_kind(sender: Sender<'_>, envelope: &Envelope) -> Result<(), Denial>
         | Body::Replicate(_)
         | Body::Replicated(_)
         | Body::ForwardPut(_)
+        | Body::ForwardExecute(_)
         | Body::ForwardPutReply(_)
         | Body::Refused(_)
         | Body::Sync(SyncRequest::CompareRoots { .. } | SyncRequest::Fence { .. })
@@ -156,6 +157,10 @@ fn is_granted(name: &str, request: &ClientRequest, access: &AccessList) -> bool 
         ClientRequest::Get(get) => has(&get.keyspace, Permission::Read),
         ClientRequest::Scan(scan) => has(&scan.keyspace, Permission::Read),
         ClientRequest::Put(put) => has(&put.keyspace, Permission::Write),
+        ClientRequest::Execute(execute) if execute.request.is_read() => {
+            has(&execute.keyspace, Permission::Read)
+        }
+        ClientRequest::Execute(execute) => has(&execute.keyspace, Permission::Write),
         // Only read counters and the disk state, which the metrics and `cluster status` show.
         ClientRequest::Repair { begin: false, .. } | ClientRequest::DescribeHints => true,
         ClientRequest::Repair { keyspace: Some(keyspace), .. } => has(keyspace, Permission::Write),
@@ -166,6 +171,7 @@ fn is_granted(name: &str, request: &ClientRequest, access: &AccessList) -> bool 
         | ClientRequest::DescribeDifferences
         | ClientRequest::DescribeWanLinks
         | ClientRequest::DescribeKeyspaces
+        | ClientRequest::DescribeModes
         | ClientRequest::DescribeRecord => true,
     }
 }

@@ -2,13 +2,14 @@
 //! to the syncer.
 
 use crate::gossip::PeerState;
+use crate::register::{ExecuteReply, ExecuteRequest};
 use crate::scan::{ScanReply, ScanRequest};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use anser_model::ring::{DcName, Keyspace, NodeName, ZoneName};
 pub use anser_model::state::body_bytes;
-use anser_model::{Body, Dot, Hlc, Key, KeyspaceName, Level, NodeId, RequestId, RingVersion};
+use anser_model::{Body, Dot, Hlc, Key, KeyspaceId, KeyspaceName, Level, NodeId, RequestId, RingVersion};
 use bytes::Bytes;
 use core::net::SocketAddr;
 use serde::{Deserialize, Serialize};
@@ -47,6 +48,10 @@ pub enum ClientRequest {
     /// Asks for the node's hints that no live replica has fetched. Sent to the hint store. Needs
     /// [`crate::Capability::HintStatus`].
     DescribeHints,
+    /// Executes commands on a key. Sent to a coordinator. Needs [`crate::Capability::Linearizable`].
+    Execute(Box<ExecuteRequest>),
+    /// Asks for the linearizable keyspaces. Sent to membership. Needs [`crate::Capability::Linearizable`].
+    DescribeModes,
 }
 
 /// A request to write or delete a key.
@@ -132,6 +137,10 @@ pub enum Outcome {
     /// The reply to [`ClientRequest::DescribeHints`]: the number of hinted partitions of each keyspace that
     /// has any.
     Hints(Vec<(KeyspaceName, u32)>),
+    /// The commands were executed, and their results are decided.
+    Executed(ExecuteReply),
+    /// The reply to [`ClientRequest::DescribeModes`]: the linearizable keyspaces.
+    Modes(Vec<(KeyspaceId, KeyspaceName)>),
 }
 
 /// The reply to a write that met its consistency level.
@@ -350,6 +359,8 @@ pub enum Failure {
     },
     /// The disks of the key's replicas are nearly full. No effect.
     DiskFull,
+    /// The commands need a linearizable keyspace. No effect. Only a reply to [`ClientRequest::Execute`].
+    NotLinearizable,
 }
 
 impl PutRequest {
@@ -366,10 +377,12 @@ impl ClientRequest {
             ClientRequest::Put(put) => put.payload_bytes(),
             ClientRequest::Get(get) => get.key.as_bytes().len(),
             ClientRequest::Scan(scan) => scan.keys.prefix.len(),
+            ClientRequest::Execute(execute) => execute.payload_bytes(),
             ClientRequest::DescribeRing
             | ClientRequest::DescribeCluster
             | ClientRequest::DescribeDifferences
             | ClientRequest::DescribeHints
+            | ClientRequest::DescribeModes
             | ClientRequest::DescribeWanLinks
             | ClientRequest::DescribeKeyspaces
             | ClientRequest::DescribeRecord
@@ -384,6 +397,8 @@ impl ClientReply {
         match &self.outcome {
             Outcome::Put(put) => put.context.len(),
             Outcome::Scan(page) => page.payload_bytes(),
+            Outcome::Executed(executed) => executed.payload_bytes(),
+            Outcome::Modes(keyspaces) => size_of_val(keyspaces.as_slice()),
             Outcome::Get(get) => {
                 get.context.len() + get.versions.iter().map(|version| version.value.len()).sum::<usize>()
             }

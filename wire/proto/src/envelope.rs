@@ -5,7 +5,7 @@
 
 use crate::address::Address;
 use crate::frame::LANE_FRAME_BYTES_MAX;
-use crate::{admin, client, gossip, relay, replicate, sync};
+use crate::{admin, client, gossip, register, relay, replicate, sync};
 use alloc::boxed::Box;
 use anser_model::{GcGeneration, Hlc, RingVersion};
 use serde::{Deserialize, Serialize};
@@ -78,7 +78,7 @@ pub enum Body {
     Replicated(replicate::ReplicaReply),
     /// A client's write, forwarded to the coordinator on the node of the minting replica.
     ForwardPut(Box<client::PutRequest>),
-    /// The reply to a forwarded write.
+    /// The reply to a forwarded write, or to forwarded commands.
     ForwardPutReply(client::ClientReply),
     /// A client's request.
     Client(client::ClientRequest),
@@ -96,6 +96,8 @@ pub enum Body {
     Synced(sync::SyncReply),
     /// A write for the replicas of the receiver's data centre. Since protocol 3.
     Relay(Box<relay::Relay>),
+    /// Commands for the receiver to propose itself. Reply: `ForwardPutReply`. Since protocol 3.
+    ForwardExecute(Box<register::ExecuteRequest>),
 }
 
 /// Why a request was not executed. Only after `Crashed` may it have been executed.
@@ -131,6 +133,9 @@ pub enum Refusal {
     /// The write's timestamp is below the key's blind-write watermark, given here, in a way that only a wrong
     /// client clock explains. No effect. Sent only within a node.
     ClockBehind(Hlc),
+    /// The replica has lost its data and awaits a rebuild. No effect. Sent instead of `NotServing` only where
+    /// a linearizable keyspace depends on the difference. Since protocol 3.
+    Lost,
 }
 
 /// The transport that carries a message between nodes.
@@ -163,6 +168,7 @@ impl Body {
             | Body::Relay(_)
             | Body::Replicated(_)
             | Body::ForwardPut(_)
+            | Body::ForwardExecute(_)
             | Body::ForwardPutReply(_)
             | Body::Client(_)
             | Body::ClientReply(_)
@@ -177,6 +183,7 @@ impl Body {
         match self {
             Body::Replicate(_)
             | Body::ForwardPut(_)
+            | Body::ForwardExecute(_)
             | Body::Client(_)
             | Body::Admin(_)
             | Body::Sync(_)
@@ -198,6 +205,7 @@ impl Body {
             Body::Replicate(_) => "replicate",
             Body::Replicated(_) => "replicated",
             Body::ForwardPut(_) => "forward_put",
+            Body::ForwardExecute(_) => "forward_execute",
             Body::ForwardPutReply(_) => "forward_put_reply",
             Body::Client(_) => "client",
             Body::ClientReply(_) => "client_reply",
@@ -216,6 +224,7 @@ impl Body {
             Body::Replicate(request) => request.payload_bytes(),
             Body::Replicated(reply) => reply.payload_bytes(),
             Body::ForwardPut(put) => put.payload_bytes(),
+            Body::ForwardExecute(execute) => execute.payload_bytes(),
             Body::Relay(relay) => relay.payload_bytes(),
             Body::Client(request) => request.payload_bytes(),
             Body::ClientReply(reply) | Body::ForwardPutReply(reply) => reply.payload_bytes(),

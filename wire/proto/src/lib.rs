@@ -19,6 +19,7 @@ pub mod envelope;
 pub mod frame;
 pub mod gossip;
 pub mod hello;
+pub mod register;
 pub mod relay;
 pub mod replace;
 pub mod replicate;

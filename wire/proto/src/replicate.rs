@@ -6,6 +6,7 @@
 //! missed a write would otherwise keep the versions that it superseded. Every write therefore also repairs
 //! its key.
 
+use crate::register::{RegisterReply, RegisterRequest};
 use crate::scan::{KeyListing, ListKeys};
 use crate::sync::KeyRange;
 use alloc::boxed::Box;
@@ -108,6 +109,8 @@ pub enum ReplicaRequest {
     /// Lists keys for a quorum scan. Reply: `Keys`, once its states are durable on this replica. Since
     /// protocol 3.
     ListKeys(Box<ListKeys>),
+    /// A step of consensus on a key of a linearizable keyspace. Reply: `Register`. Since protocol 3.
+    Register(Box<RegisterRequest>),
 }
 
 /// A key with its keyspace. A partition is ordered by keyspace, then key hash, then key.
@@ -203,6 +206,8 @@ pub enum ReplicaReply {
     },
     /// A replica's part of a page of a quorum scan. Since protocol 3.
     Keys(KeyListing),
+    /// The reply to a step of consensus. Since protocol 3.
+    Register(RegisterReply),
 }
 
 impl PageKey {
@@ -224,6 +229,7 @@ impl ReplicaRequest {
             | ReplicaRequest::ReadNodes { partition, .. }
             | ReplicaRequest::ReadRange { partition, .. } => *partition,
             ReplicaRequest::ListKeys(request) => request.keys.partition,
+            ReplicaRequest::Register(request) => request.place.partition,
         }
     }
 
@@ -239,6 +245,7 @@ impl ReplicaRequest {
             ReplicaRequest::ReadState { key, .. } => key.as_bytes().len(),
             ReplicaRequest::ReadPage { after, .. } => after.as_ref().map_or(0, PageKey::bytes),
             ReplicaRequest::ListKeys(request) => request.payload_bytes(),
+            ReplicaRequest::Register(request) => request.payload_bytes(),
             ReplicaRequest::ReadNodes { nodes, .. } => size_of_val(nodes.as_slice()),
             ReplicaRequest::ReadRange { range, except, .. } => range.bytes() + size_of_val(except.as_slice()),
         }
@@ -253,6 +260,7 @@ impl ReplicaReply {
             ReplicaReply::Durable | ReplicaReply::InMemory | ReplicaReply::Digest { .. } => 0,
             ReplicaReply::DurableAll { seqs } => size_of_val(seqs.as_slice()),
             ReplicaReply::Keys(listing) => listing.payload_bytes(),
+            ReplicaReply::Register(reply) => reply.payload_bytes(),
             ReplicaReply::Nodes { children } => size_of_val(children.as_slice()),
             ReplicaReply::Page { entries, .. } | ReplicaReply::Range { entries, .. } => {
                 entries.iter().map(|entry| entry.place.bytes() + entry.state.len()).sum()

@@ -29,6 +29,7 @@ impl Body {
         match self {
             // A mint gets two replies: `Minted`, then `Durable` or `InMemory`.
             Body::Replicated(ReplicaReply::Minted { .. }) | Body::Gossip(_) => false,
+            Body::Replicated(ReplicaReply::Register(reply)) => !reply.precedes_durable(),
             Body::Synced(
                 SyncReply::PageInTransit
                 | SyncReply::PageCancelled
@@ -54,6 +55,7 @@ impl Body {
             | Body::Synced(_) => true,
             Body::Replicate(_)
             | Body::ForwardPut(_)
+            | Body::ForwardExecute(_)
             | Body::Client(_)
             | Body::Admin(_)
             | Body::Sync(_)

@@ -60,6 +60,8 @@ pub enum Capability {
     Replace,
     /// The number of undelivered hints, for backups.
     HintStatus,
+    /// Linearizable keyspaces and their [messages](crate::register).
+    Linearizable,
 }
 
 impl Capability {
@@ -71,6 +73,7 @@ impl Capability {
             | Capability::WanStatus
             | Capability::Replace
             | Capability::HintStatus
+            | Capability::Linearizable
             | Capability::TransferProgress
             | Capability::ReplicationChanges
             | Capability::Scan

@@ -246,6 +246,7 @@ impl World {
             | ReplicaRequest::ReadPage { .. }
             | ReplicaRequest::ReadNodes { .. }
             | ReplicaRequest::ListKeys(_)
+            | ReplicaRequest::Register(_)
             | ReplicaRequest::ReadRange { .. } => panic!("puts and gets never send this request"),
             ReplicaRequest::ReadState { key, want, .. } => {
                 let state = replica.memory.get(key).cloned().unwrap_or_default();

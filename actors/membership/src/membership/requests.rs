@@ -70,6 +70,8 @@ impl Components {
                 ClientRequest::Put(_)
                 | ClientRequest::Get(_)
                 | ClientRequest::DescribeHints
+                | ClientRequest::Execute(_)
+                | ClientRequest::DescribeModes
                 | ClientRequest::Scan(_)
                 | ClientRequest::Repair { .. },
                 _,

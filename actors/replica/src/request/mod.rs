@@ -120,6 +120,7 @@ impl Requests {
                 };
                 return self.listings.on_request(shard, now, request, out);
             }
+            ReplicaRequest::Register(_) => return shard.refuse(&requester, Refusal::NotServing, out),
             ReplicaRequest::ReadNodes { gc_generation, keyspace, level, nodes, .. } => {
                 shard.follow_gc_generation(&requester.from.node, gc_generation, out);
                 return match merkle_nodes::read(shard, &requester, keyspace, gc_generation, level, &nodes) {

@@ -29,6 +29,8 @@ pub(crate) fn answer(body: Body) -> Answer {
             | Outcome::Cluster(_)
             | Outcome::Differences(_)
             | Outcome::Hints(_)
+            | Outcome::Executed(_)
+            | Outcome::Modes(_)
             | Outcome::WanLinks(_)
             | Outcome::Keyspaces(_)
             | Outcome::Record(_)
@@ -51,6 +53,7 @@ fn of_failure(failure: Failure) -> Answer {
         | Failure::ValueTooLarge { .. }
         | Failure::TooManySiblings
         | Failure::DiskFull
+        | Failure::NotLinearizable
         | Failure::BadClock { .. }
         | Failure::TooOld
         | Failure::NotAllowed => Answer::Denied(failure),
@@ -62,6 +65,7 @@ fn of_refusal(refusal: Refusal) -> Answer {
         Refusal::Busy => Answer::Retryable(Failure::Overloaded),
         Refusal::NotSent
         | Refusal::NotServing
+        | Refusal::Lost
         | Refusal::StaleStep(_)
         | Refusal::FutureStep(_)
         | Refusal::StaleGcGeneration(_) => Answer::Retryable(Failure::NotReady),

@@ -15,6 +15,8 @@ pub(crate) fn check(rid: &RequestId, outcome: &Outcome) -> Result<(), String> {
         | Outcome::Cluster(_)
         | Outcome::Differences(_)
         | Outcome::Hints(_)
+        | Outcome::Executed(_)
+        | Outcome::Modes(_)
         | Outcome::WanLinks(_)
         | Outcome::Keyspaces(_)
         | Outcome::Record(_)

@@ -15,6 +15,7 @@ pub(crate) fn check(sent: &Envelope) -> Result<(), String> {
             | ReplicaReply::Page { .. }
             | ReplicaReply::Nodes { .. }
             | ReplicaReply::Keys(_)
+            | ReplicaReply::Register(_)
             | ReplicaReply::Range { .. },
         ) => Err(format!("a rebuilding replica sent {:?}", sent.body)),
         _ => Ok(()),

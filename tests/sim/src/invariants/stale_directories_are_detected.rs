@@ -28,6 +28,7 @@ pub(crate) fn check_sent(sent: &Envelope) -> Result<(), String> {
             | ReplicaReply::Page { .. }
             | ReplicaReply::Nodes { .. }
             | ReplicaReply::Keys(_)
+            | ReplicaReply::Register(_)
             | ReplicaReply::Range { .. },
         ) => Err(format!("a replica in a stale directory sent {:?}", sent.body)),
         _ => Ok(()),

@@ -89,6 +89,10 @@ pub(super) fn kind(body: &Body) -> &'static str {
         Body::Replicated(ReplicaReply::Page { .. }) => "Page",
         Body::ForwardPut(_) => "ForwardPut",
         Body::Relay(_) => "Relay",
+        Body::ForwardExecute(_) => "ForwardExecute",
+        Body::Replicate(ReplicaRequest::Register(_)) | Body::Replicated(ReplicaReply::Register(_)) => {
+            "Register"
+        }
         Body::ForwardPutReply(_) => "ForwardPutReply",
         Body::Client(ClientRequest::Put(_)) => "Put",
         Body::Client(ClientRequest::Get(_)) => "Get",
@@ -100,6 +104,8 @@ pub(super) fn kind(body: &Body) -> &'static str {
             | ClientRequest::DescribeRecord
             | ClientRequest::DescribeDifferences
             | ClientRequest::DescribeHints
+            | ClientRequest::Execute(_)
+            | ClientRequest::DescribeModes
             | ClientRequest::DescribeWanLinks,
         ) => "Describe",
         Body::Client(ClientRequest::Repair { .. }) => "Repair",
@@ -171,6 +177,8 @@ impl Names {
                 | ClientRequest::DescribeCluster
                 | ClientRequest::DescribeDifferences
                 | ClientRequest::DescribeHints
+                | ClientRequest::Execute(_)
+                | ClientRequest::DescribeModes
                 | ClientRequest::DescribeWanLinks
                 | ClientRequest::DescribeKeyspaces
                 | ClientRequest::DescribeRecord
@@ -221,6 +229,8 @@ impl Names {
             | Outcome::Cluster(_)
             | Outcome::Differences(_)
             | Outcome::Hints(_)
+            | Outcome::Executed(_)
+            | Outcome::Modes(_)
             | Outcome::WanLinks(_)
             | Outcome::Keyspaces(_)
             | Outcome::Record(_)
@@ -244,6 +254,7 @@ impl Names {
                 None => format!("of partition {}", partition.0),
             },
             ReplicaRequest::ListKeys(request) => format!("of partition {}", request.keys.partition.0),
+            ReplicaRequest::Register(request) => request.key.to_string(),
             ReplicaRequest::ReadNodes { partition, nodes, .. } => {
                 format!("below {} nodes of partition {}", nodes.len(), partition.0)
             }

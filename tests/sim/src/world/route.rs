@@ -43,6 +43,7 @@ fn may_duplicate(body: &Body) -> bool {
         Body::Replicate(request) => !matches!(request, ReplicaRequest::MintVersion { .. }),
         Body::ForwardPut(_)
         | Body::Relay(_)
+        | Body::ForwardExecute(_)
         | Body::ForwardPutReply(_)
         | Body::Client(_)
         | Body::ClientReply(_)

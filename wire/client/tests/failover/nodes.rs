@@ -215,6 +215,8 @@ impl MockNode {
             | ClientRequest::DescribeRecord
             | ClientRequest::DescribeDifferences
             | ClientRequest::DescribeHints
+            | ClientRequest::Execute(_)
+            | ClientRequest::DescribeModes
             | ClientRequest::DescribeWanLinks => self.others.get()?(request),
         }
     }

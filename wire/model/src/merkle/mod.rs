@@ -77,12 +77,13 @@ impl Fingerprint {
     /// xxh3-128 over the format version, the sorted live dots with their tombstone flags, and the stored key.
     ///
     /// Values, contexts, timestamps and superseded request IDs are excluded: replicas may differ in that
-    /// history.
+    /// history. A register contributes its promise and proposal ID instead of dots, so that a promise is
+    /// repaired even without a proposal.
     pub fn of(store_key: &[u8], state: &KeyState) -> Fingerprint {
-        if state.live().is_empty() {
+        if state.live().is_empty() && state.register().is_none() {
             return Fingerprint::NONE;
         }
-        let mut bytes = state.live_dots(VERSION);
+        let mut bytes = state.hash_input(VERSION);
         // The dots have a fixed size, so appending the key is unambiguous.
         bytes.extend_from_slice(store_key);
         Fingerprint(xxh3_128(&bytes))

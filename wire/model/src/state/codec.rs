@@ -13,8 +13,9 @@
 //! ```
 //!
 //! A state without a [blind-write watermark](KeyState::watermark) uses kind 1, which protocol 1 nodes can
-//! read.
+//! read. Kind 3 is a register, and is defined in `register/codec.rs`.
 
+use super::register::{self, Register};
 use super::superseded::SupersededSet;
 use super::{BadState, Body, KeyState, Stamp, Version, body_bytes};
 use crate::context::Context;
@@ -37,6 +38,9 @@ const SETTLED_BYTES: usize = 16;
 impl KeyState {
     /// Encodes the state. Equal states give equal bytes.
     pub fn encode(&self) -> Bytes {
+        if let Some(register) = &self.register {
+            return register.encode_non_empty();
+        }
         let mut bytes = Vec::with_capacity(self.encoded_size_hint());
         let out = &mut bytes;
 
@@ -80,6 +84,7 @@ impl KeyState {
             Some(KIND_WITH_WATERMARK) => {
                 read_state(&mut reader, keep).and_then(|state| read_watermark(&mut reader, state))
             }
+            Some(register::KIND) => Register::read(&mut reader, keep).map(KeyState::from),
             Some(kind) => return Err(BadState::UnknownKind(kind)),
             None => None,
         };
@@ -167,7 +172,13 @@ fn read_state(reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Opt
     }
     let superseded = SupersededSet::from_sorted(entries)?;
     let apart = live.iter().all(|(rid, _)| superseded.is_empty() || !superseded.contains(rid.hash64()));
-    (apart && dots_are_distinct(&live)).then_some(KeyState { context, live, superseded, watermark: None })
+    (apart && dots_are_distinct(&live)).then_some(KeyState {
+        context,
+        live,
+        superseded,
+        watermark: None,
+        register: None,
+    })
 }
 
 fn read_version(

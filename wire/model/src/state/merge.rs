@@ -14,6 +14,9 @@ use core::mem;
 impl KeyState {
     /// Merges another replica's state of the key into this one.
     pub fn merge(&mut self, other: &KeyState) -> MergeOutcome {
+        if self.register.is_some() || other.register.is_some() {
+            return MergeOutcome { changed: self.merge_register(other.register()), clashes: 0 };
+        }
         let mut merged = MergeOutcome::default();
         let superseded_before = self.superseded.clone();
         self.superseded.merge(&other.superseded);

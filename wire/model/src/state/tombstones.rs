@@ -4,6 +4,7 @@
 use super::codec::{
     DOT_BYTES_MIN, FLAG_EXPIRES, FLAG_TOMBSTONE, KIND, KIND_WITH_WATERMARK, VERSION_BYTES_MIN,
 };
+use super::register::{self, Register};
 use super::{Body, KeyState};
 use crate::context::ENTRY_BYTES_MIN;
 use crate::encoding::ByteReader;
@@ -14,7 +15,12 @@ const AUTHOR_BYTES: usize = 16 + 8;
 impl KeyState {
     /// The Unix time in milliseconds from which every version is deleted or expired, and no version's
     /// timestamp is in the future. `None` if the key has a value without expiry, or no version at all.
+    ///
+    /// A register counts as one version, and a promise without a proposal as a tombstone.
     pub fn dead_from_ms(&self) -> Option<u64> {
+        if let Some(register) = &self.register {
+            return register.dead_from_ms();
+        }
         let dead_from = |version: &super::Version| match (&version.body, version.expires) {
             (Body::Tombstone, _) => Some(version.issued.ms()),
             (Body::Value(_), Some(end)) => Some(end.max(version.issued.ms())),
@@ -30,6 +36,9 @@ impl KeyState {
     /// The same state with empty values, which is enough to identify its versions.
     #[must_use]
     pub fn without_values(mut self) -> KeyState {
+        if let Some(register) = &mut self.register {
+            register.clear_value();
+        }
         for (_, version) in &mut self.live {
             if let Body::Value(value) = &mut version.body {
                 value.clear();
@@ -42,7 +51,11 @@ impl KeyState {
     /// that it reads is malformed.
     pub fn encoded_dead_from_ms(state: &[u8]) -> Option<u64> {
         let mut reader = ByteReader::new(state);
-        reader.byte().filter(|kind| [KIND, KIND_WITH_WATERMARK].contains(kind))?;
+        match reader.byte()? {
+            KIND | KIND_WITH_WATERMARK => {}
+            register::KIND => return Register::read_dead_from_ms(&mut reader),
+            _ => return None,
+        }
         for _ in 0..reader.count(ENTRY_BYTES_MIN)? {
             reader.take(AUTHOR_BYTES)?;
             reader.canonical_varint()?;

@@ -72,7 +72,8 @@ const GOSSIPERS: &[Identity] = &[Member, MemberNamesake, NeverJoined, Removed, R
 /// The actor that handles a message, and the only identities that may send it.
 fn rule(body: &Body) -> (Role, &'static [Identity]) {
     match body {
-        Body::Client(ClientRequest::Put(_)) => (Role::Coordinator, WRITERS),
+        Body::Client(ClientRequest::Execute(it)) if it.request.is_read() => (Role::Coordinator, READERS),
+        Body::Client(ClientRequest::Put(_) | ClientRequest::Execute(_)) => (Role::Coordinator, WRITERS),
         Body::Client(ClientRequest::Get(_) | ClientRequest::Scan(_)) => (Role::Coordinator, READERS),
         Body::Client(ClientRequest::DescribeHints) => (Role::Hints, SESSIONS),
         Body::Client(ClientRequest::Repair { begin: false, .. }) => (Role::Syncer, SESSIONS),
@@ -84,6 +85,7 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
             | ClientRequest::DescribeDifferences
             | ClientRequest::DescribeWanLinks
             | ClientRequest::DescribeKeyspaces
+            | ClientRequest::DescribeModes
             | ClientRequest::DescribeRecord,
         ) => (Role::Membership, SESSIONS),
         Body::Admin(AdminRequest::ChangeRing { change: Change::Access(_), .. }) => {
@@ -108,11 +110,13 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
             | ReplicaRequest::ReadNodes { .. }
             | ReplicaRequest::ReadRange { .. }
             | ReplicaRequest::ListKeys(_)
+            | ReplicaRequest::Register(_)
             | ReplicaRequest::PurgeState { .. },
         )
         | Body::Sync(SyncRequest::RepairTree { .. }) => (Role::Replica, &[Member]),
         Body::ForwardPut(_)
         | Body::Relay(_)
+        | Body::ForwardExecute(_)
         | Body::ForwardPutReply(_)
         | Body::Replicated(_)
         | Body::Refused(_) => (Role::Coordinator, &[Member]),

@@ -4,6 +4,7 @@ mod access;
 mod golden;
 mod malformed;
 mod names;
+mod register;
 mod relay;
 mod round_trip;
 mod samples;

@@ -1,5 +1,6 @@
 //! The name of every message variant in `golden.txt`. A new variant does not compile until it has one.
 
+use super::register::{action_name, reply_name};
 use crate::admin::{AdminReply, AdminRequest, NotChanged};
 use crate::client::{ClientRequest, ContextArg, Failure, Outcome};
 use crate::gossip::Gossip;
@@ -31,6 +32,9 @@ pub(super) fn name(body: &Body) -> String {
                 WantedStates::None => "replicate list fingerprints".into(),
                 WantedStates::Except(_) => "replicate list states".into(),
             },
+            ReplicaRequest::Register(request) => {
+                format!("replicate register {}", action_name(&request.action))
+            }
             ReplicaRequest::ReadNodes { .. } => "replicate read nodes".into(),
             ReplicaRequest::ReadRange { range, .. } => format!("replicate read {}", range_name(range)),
         },
@@ -44,6 +48,7 @@ pub(super) fn name(body: &Body) -> String {
             ReplicaReply::Page { more: true, .. } => "replicated page".into(),
             ReplicaReply::Page { more: false, .. } => "replicated last page".into(),
             ReplicaReply::Keys(_) => "replicated keys".into(),
+            ReplicaReply::Register(reply) => format!("replicated register {}", reply_name(reply)),
             ReplicaReply::Nodes { .. } => "replicated nodes".into(),
             ReplicaReply::Range { more: Some(_), .. } => "replicated range".into(),
             ReplicaReply::Range { more: None, .. } => "replicated last range".into(),
@@ -51,6 +56,7 @@ pub(super) fn name(body: &Body) -> String {
         Body::Relay(relay) if relay.origin.is_some() => "relay awaited".into(),
         Body::Relay(_) => "relay asynchronous".into(),
         Body::ForwardPut(_) => "forward put".into(),
+        Body::ForwardExecute(_) => "forward execute".into(),
         Body::ForwardPutReply(_) => "forward put reply".into(),
         Body::Client(request) => client_name(request),
         Body::ClientReply(reply) => client_reply_name(&reply.outcome),
@@ -80,6 +86,9 @@ fn client_name(request: &ClientRequest) -> String {
             ContextArg::Token(_) => "client put token".into(),
         },
         ClientRequest::Get(_) => "client get".into(),
+        ClientRequest::Execute(execute) if execute.request.is_read() => "client execute read".into(),
+        ClientRequest::Execute(_) => "client execute write".into(),
+        ClientRequest::DescribeModes => "client describe modes".into(),
         ClientRequest::Scan(_) => "client scan".into(),
         ClientRequest::DescribeRing => "client describe ring".into(),
         ClientRequest::DescribeCluster => "client describe cluster".into(),
@@ -96,6 +105,8 @@ fn client_reply_name(outcome: &Outcome) -> String {
     match outcome {
         Outcome::Put(_) => "client reply put".into(),
         Outcome::Get(_) => "client reply get".into(),
+        Outcome::Executed(_) => "client reply executed".into(),
+        Outcome::Modes(_) => "client reply modes".into(),
         Outcome::Scan(_) => "client reply scan".into(),
         Outcome::Ring(_) => "client reply ring".into(),
         Outcome::Cluster(_) => "client reply cluster".into(),
@@ -213,6 +224,7 @@ fn failure_name(failure: &Failure) -> &'static str {
         Failure::Unavailable { .. } => "unavailable",
         Failure::NotAllowed => "not allowed",
         Failure::Unknown { .. } => "unknown",
+        Failure::NotLinearizable => "not linearizable",
         Failure::DiskFull => "disk full",
     }
 }
@@ -231,6 +243,7 @@ fn refusal_name(refusal: &Refusal) -> &'static str {
         Refusal::TooManySiblings => "too many siblings",
         Refusal::DiskFailed => "disk failed",
         Refusal::Crashed => "crashed",
+        Refusal::Lost => "lost",
         Refusal::DiskFull => "disk full",
         Refusal::ClockBehind(_) => "clock behind",
     }

@@ -493,6 +493,7 @@ pub(super) fn bodies() -> Vec<Body> {
         access_control(),
         super::scan_samples::scan(),
         super::relay::samples(),
+        super::register::samples(),
     ]
     .concat()
 }

@@ -1,0 +1,210 @@
+//! The state of a key in a linearizable keyspace: the acceptor state of a consensus register.
+//!
+//! Source: Rystsov, "CASPaxos: Replicated State Machines without logs" (2018). A register merges like any
+//! other key state, so the commit log, anti-entropy and rebalancing carry it.
+//!
+//! Invariants: `promised` is never below the accepted proposal's ballot, and I-31 (one ID names one
+//! proposal), which is why digests need not cover values. Deliberately absent: a commit message or flag. A
+//! proposal is known to be decided only when a quorum is seen to hold it.
+
+mod codec;
+mod propose;
+mod recent;
+
+pub(super) use codec::KIND;
+pub use propose::{Proposer, Request, Step, Verdict};
+pub use recent::{RECENT_BYTES_MAX, RECENT_MAX, RECENT_MS};
+
+use super::KeyState;
+use crate::hlc::Hlc;
+use crate::operation::{Entry, Revision, Value};
+use alloc::boxed::Box;
+use recent::RecentRequests;
+use serde::{Deserialize, Serialize};
+
+/// A Paxos ballot. The default is below all others and means "none": no proposer uses a `time` of 0.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Ballot {
+    /// The proposer's clock, raised above the ballots that it knew.
+    pub time: Hlc,
+    /// Identifies the proposer: a hash of its node, its shard's instance ID and the key's epoch.
+    pub owner: u64,
+}
+
+/// Identifies and orders the proposals of a key. The default is below all others and means "none".
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct ProposalId {
+    /// The ballot under which the proposal was made.
+    pub ballot: Ballot,
+    /// The proposal's position among those of its ballot, from 0.
+    pub seq: u64,
+}
+
+/// The complete content of a key after a batch of requests.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Proposal {
+    id: ProposalId,
+    /// `None` in a tombstone.
+    entry: Option<Entry>,
+    /// The revision of the last change. A tombstone keeps it, so that a new value gets a greater one.
+    revision: Revision,
+    recent: RecentRequests,
+}
+
+impl Proposal {
+    /// The proposal's ID.
+    pub fn id(&self) -> ProposalId {
+        self.id
+    }
+
+    /// The key's content, even if it has expired; `None` for a tombstone.
+    pub fn entry(&self) -> Option<&Entry> {
+        self.entry.as_ref()
+    }
+
+    /// The revision of the last change, including a delete; 0 if there was none.
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+}
+
+/// One replica's promise and accepted proposal for a key. The default is the state of an unknown key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Register {
+    promised: Ballot,
+    accepted: Option<Proposal>,
+}
+
+impl Register {
+    /// A promise without a proposal. An acceptor merges it to answer `Prepare`.
+    pub fn promise(ballot: Ballot) -> Register {
+        Register { promised: ballot, accepted: None }
+    }
+
+    /// The highest ballot that the replica has seen.
+    pub fn promised(&self) -> Ballot {
+        self.promised
+    }
+
+    /// The highest proposal that the replica has seen.
+    pub fn accepted(&self) -> Option<&Proposal> {
+        self.accepted.as_ref()
+    }
+
+    /// The ID of the accepted proposal; the default if there is none.
+    pub fn accepted_id(&self) -> ProposalId {
+        self.accepted.as_ref().map(Proposal::id).unwrap_or_default()
+    }
+
+    /// The accepted content, even if it is undecided or has expired.
+    pub fn entry(&self) -> Option<&Entry> {
+        self.accepted.as_ref()?.entry()
+    }
+
+    /// Whether the replica has seen no ballot.
+    pub fn is_empty(&self) -> bool {
+        self.promised.time == Hlc::default()
+    }
+
+    /// Whether the register is empty, or has promised no ballot above that of its proposal.
+    ///
+    /// Only a clean register is evidence of a vote: anti-entropy may bring a proposal to a replica that would
+    /// have rejected it.
+    pub fn is_clean(&self) -> bool {
+        self.promised == self.accepted_id().ballot
+    }
+
+    /// Whether this proposer may skip `Prepare`, because the last proposal is its own and is unchallenged.
+    pub fn is_owned_by(&self, owner: u64) -> bool {
+        !self.is_empty() && self.is_clean() && self.promised.owner == owner
+    }
+
+    /// Whether a read may return [`Register::entry`] once a quorum has reported this state. Expiry must be
+    /// decided like a write, or a replica with a slower clock could return the value afterwards.
+    pub fn allows_fast_read(&self, now_ms: u64) -> bool {
+        self.is_clean() && self.entry().is_none_or(|entry| !entry.is_expired(now_ms))
+    }
+
+    /// Keeps the higher promise and, independently, the higher proposal. Returns whether anything changed.
+    pub fn merge(&mut self, other: &Register) -> bool {
+        let has_promise = other.promised > self.promised;
+        if has_promise {
+            self.promised = other.promised;
+        }
+        let has_proposal = other.accepted_id() > self.accepted_id();
+        if has_proposal {
+            self.accepted.clone_from(&other.accepted);
+        }
+        has_promise || has_proposal
+    }
+
+    /// The greatest timestamp in the register: of its ballots, its revision and its requests.
+    pub fn newest(&self) -> Hlc {
+        let proposed = self.accepted.as_ref().map(|it| Hlc(it.revision.0).max(it.recent.newest()));
+        self.promised.time.max(proposed.unwrap_or_default())
+    }
+
+    /// Whether tombstone GC may remove the register (I-36). A proposer that finds the key empty then picks a
+    /// ballot and a revision above `floor`, and refuses requests up to it, so nothing that was removed is
+    /// needed again.
+    pub fn is_collectable(&self, floor: Hlc) -> bool {
+        !self.is_empty() && self.is_clean() && self.entry().is_none() && self.newest() <= floor
+    }
+
+    /// See [`KeyState::dead_from_ms`].
+    pub(super) fn dead_from_ms(&self) -> Option<u64> {
+        let expires_at_ms = self.entry().map_or(Some(0), |entry| entry.expires_at_ms)?;
+        Some(expires_at_ms.max(self.newest().ms()))
+    }
+
+    /// See [`KeyState::without_values`].
+    pub(super) fn clear_value(&mut self) {
+        if let Some(Proposal { entry: Some(Entry { value: Value::Bytes(bytes), .. }), .. }) =
+            &mut self.accepted
+        {
+            bytes.clear();
+        }
+    }
+
+    /// The input of digests and fingerprints. It must never change.
+    pub(super) fn identity(&self) -> [u64; 5] {
+        let ProposalId { ballot, seq } = self.accepted_id();
+        [self.promised.time.0, self.promised.owner, ballot.time.0, ballot.owner, seq]
+    }
+}
+
+impl From<Register> for KeyState {
+    fn from(register: Register) -> KeyState {
+        KeyState { register: (!register.is_empty()).then(|| Box::new(register)), ..KeyState::default() }
+    }
+}
+
+impl KeyState {
+    /// The register of a key in a linearizable keyspace; `None` if it is empty.
+    pub fn register(&self) -> Option<&Register> {
+        self.register.as_deref()
+    }
+
+    /// The register of a key in a linearizable keyspace, which is empty for an unknown key.
+    pub fn into_register(self) -> Register {
+        self.register.map(|register| *register).unwrap_or_default()
+    }
+
+    /// [`KeyState::merge`] where either side is a register. Returns whether anything changed.
+    ///
+    /// A keyspace never changes its mode, so the other side is a register or empty. To keep merging total, a
+    /// register prevails over versions.
+    pub(super) fn merge_register(&mut self, other: Option<&Register>) -> bool {
+        match (&mut self.register, other) {
+            (Some(mine), Some(theirs)) => mine.merge(theirs),
+            (None, Some(theirs)) => {
+                *self = theirs.clone().into();
+                true
+            }
+            (_, None) => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

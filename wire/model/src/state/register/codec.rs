@@ -1,0 +1,104 @@
+//! The encoding of a register, which is kind 3 of a key state.
+//!
+//! The encoding is canonical. An empty register is encoded as the empty state of kind 1. Numbers are sizes in
+//! bytes, and fields without one are varints.
+//!
+//! ```text
+//! kind 3 | flags 1 | promised: time 8, owner 8
+//!        | if proposal: ballot 16 if unclean, seq, revision 8, recent requests,
+//!        |              if value: expires?, type 1, length, bytes
+//! ```
+//!
+//! Other flags and value types are refused. Flag 128 is reserved for the intents of multi-key transactions.
+
+use super::recent::RecentRequests;
+use super::{Ballot, Proposal, ProposalId, Register};
+use crate::encoding::{ByteReader, put_length_prefixed, put_varint};
+use crate::hlc::Hlc;
+use crate::operation::{Entry, Revision, Value};
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+pub(in crate::state) const KIND: u8 = 3;
+const FLAG_PROPOSAL: u8 = 1;
+/// The proposal's ballot is below the promise.
+const FLAG_UNCLEAN: u8 = 2;
+const FLAG_VALUE: u8 = 4;
+const FLAG_EXPIRES: u8 = 8;
+const TYPE_BYTES: u8 = 0;
+/// Maximum size of everything but the value and the recent requests.
+const HEADER_BYTES_MAX: usize = 2 + 16 + 16 + 10 + 8 + 10 + 1 + 10;
+
+impl Register {
+    /// Encodes a register that is not empty.
+    pub(in crate::state) fn encode_non_empty(&self) -> Bytes {
+        let recent_bytes = self.accepted.as_ref().map_or(0, |proposal| proposal.recent.encoded_size_hint());
+        let value_bytes = self.entry().map_or(0, |entry| entry.value.payload_bytes());
+        let mut out = Vec::with_capacity(HEADER_BYTES_MAX + recent_bytes + value_bytes);
+        out.extend_from_slice(&[KIND, self.flags()]);
+        put_ballot(&mut out, self.promised);
+        if let Some(proposal) = &self.accepted {
+            if !self.is_clean() {
+                put_ballot(&mut out, proposal.id.ballot);
+            }
+            put_varint(&mut out, proposal.id.seq);
+            out.extend_from_slice(&proposal.revision.0.to_le_bytes());
+            proposal.recent.encode_into(&mut out);
+        }
+        if let Some(Entry { value: Value::Bytes(bytes), expires_at_ms, .. }) = self.entry() {
+            if let Some(expires_at_ms) = expires_at_ms {
+                put_varint(&mut out, *expires_at_ms);
+            }
+            out.push(TYPE_BYTES);
+            put_length_prefixed(&mut out, bytes);
+        }
+        Bytes::from(out)
+    }
+
+    fn flags(&self) -> u8 {
+        let flag = |flag, is_set| if is_set { flag } else { 0 };
+        flag(FLAG_PROPOSAL, self.accepted.is_some())
+            | flag(FLAG_UNCLEAN, self.accepted.is_some() && !self.is_clean())
+            | flag(FLAG_VALUE, self.entry().is_some())
+            | flag(FLAG_EXPIRES, self.entry().is_some_and(|entry| entry.expires_at_ms.is_some()))
+    }
+
+    /// Reads the bytes after the kind. `keep` turns the value's bytes into the stored value.
+    pub(in crate::state) fn read(reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Option<Self> {
+        let flags = reader.byte()?;
+        let mut register = Register::promise(read_ballot(reader)?);
+        if flags & FLAG_PROPOSAL != 0 {
+            let ballot = if flags & FLAG_UNCLEAN == 0 { register.promised } else { read_ballot(reader)? };
+            let id = ProposalId { ballot, seq: reader.canonical_varint()? };
+            let revision = Revision(reader.u64()?);
+            let recent = RecentRequests::read(reader)?;
+            let mut entry = None;
+            if flags & FLAG_VALUE != 0 {
+                let expires_at_ms =
+                    if flags & FLAG_EXPIRES == 0 { None } else { Some(reader.canonical_varint()?) };
+                reader.byte().filter(|tag| *tag == TYPE_BYTES)?;
+                let length = reader.count(1)?;
+                entry =
+                    Some(Entry { value: Value::Bytes(keep(reader.take(length)?)), revision, expires_at_ms });
+            }
+            register.accepted = Some(Proposal { id, entry, revision, recent });
+        }
+        (register.flags() == flags && register.accepted_id().ballot <= register.promised).then_some(register)
+    }
+
+    /// [`Register::dead_from_ms`] of the bytes after the kind. Most values never expire, and are not decoded.
+    pub(in crate::state) fn read_dead_from_ms(reader: &mut ByteReader<'_>) -> Option<u64> {
+        reader.rest().first().filter(|flags| *flags & (FLAG_VALUE | FLAG_EXPIRES) != FLAG_VALUE)?;
+        Register::read(reader, |_| Bytes::new())?.dead_from_ms()
+    }
+}
+
+fn put_ballot(out: &mut Vec<u8>, ballot: Ballot) {
+    out.extend_from_slice(&ballot.time.0.to_le_bytes());
+    out.extend_from_slice(&ballot.owner.to_le_bytes());
+}
+
+fn read_ballot(reader: &mut ByteReader<'_>) -> Option<Ballot> {
+    let ballot = Ballot { time: Hlc(reader.u64()?), owner: reader.u64()? };
+    (ballot.time != Hlc::default()).then_some(ballot)
+}

@@ -1,0 +1,155 @@
+//! Proposing: the atomic step in which a replica promises a new ballot, or applies a batch of requests under
+//! a ballot that a quorum has promised.
+//!
+//! Invariants I-31 (one ID names one proposal), I-33 (a request takes effect at most once) and I-34 (revisions
+//! strictly increase).
+//!
+//! A key's first write needs `Prepare` too. Without it, a high ballot could overwrite a value that this
+//! replica missed, and a low one could lose to a returning tombstone.
+
+use super::{Ballot, Proposal, ProposalId, Register};
+use crate::hlc::Hlc;
+use crate::id::RequestId;
+use crate::operation::{Command, Edit, Environment, Reply, Revision, apply};
+use alloc::vec::Vec;
+use serde::{Deserialize, Serialize};
+
+/// A client's commands on one key, which take effect together and in order.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Request {
+    /// The request ID, which is the same in all retries.
+    pub rid: RequestId,
+    /// The client's timestamp at the first attempt.
+    pub issued: Hlc,
+    /// Whether an earlier attempt may have been proposed. An attempt without this mark must be proposed at
+    /// most once.
+    pub retry: bool,
+    /// The commands; at most [`COMMANDS_MAX`](crate::operation::COMMANDS_MAX).
+    pub commands: Vec<Command>,
+}
+
+impl Request {
+    /// Whether the request never changes the key, and so may be repeated freely.
+    pub fn is_read(&self) -> bool {
+        self.commands.iter().all(Command::is_read)
+    }
+
+    /// The approximate size, in bytes.
+    pub fn payload_bytes(&self) -> usize {
+        size_of_val(self.commands.as_slice())
+            + self.commands.iter().map(Command::payload_bytes).sum::<usize>()
+    }
+}
+
+/// The proposing replica at the time of the step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Proposer {
+    /// See [`Ballot::owner`]. It must change whenever the replica may have lost a proposal that it made.
+    pub owner: u64,
+    /// The replica's clock.
+    pub clock: Hlc,
+    /// The GC floor: tombstones up to this time may have been collected.
+    pub floor: Hlc,
+    /// The greatest timestamp that a request may have.
+    pub issued_max: Hlc,
+    /// The keyspace's TTL.
+    pub default_ttl_ms: Option<u64>,
+}
+
+/// The result of [`Register::propose`]. In both cases the register has changed, and must be stored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// The replica promised this new ballot, and applied nothing. A quorum must promise it too.
+    Preparing(Ballot),
+    /// The replica accepted a new proposal, with one verdict per request. A quorum must accept it too.
+    Proposed(Vec<Verdict>),
+}
+
+/// The outcome of one request in a proposal.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Verdict {
+    /// One reply per command, from this attempt or an earlier one. Valid only once a quorum has accepted the
+    /// proposal.
+    Replied(Vec<Reply>),
+    /// This attempt was not applied, because another attempt may have been and its result is no longer known.
+    TooOld {
+        /// A new request needs a timestamp after this one.
+        after: Hlc,
+    },
+    /// This attempt was not applied, because its timestamp is too far ahead of the proposer's clock.
+    TooNew,
+}
+
+impl Register {
+    /// Applies `requests` if the proposer owns the key, or if `prepared` is its own ballot and still the
+    /// highest. Otherwise promises a new ballot.
+    ///
+    /// `prepared` is a ballot that a quorum has promised. The newest proposal of that quorum must have been
+    /// merged before.
+    pub fn propose(&mut self, proposer: &Proposer, prepared: Option<Ballot>, requests: &[Request]) -> Step {
+        let is_prepared =
+            !self.is_empty() && prepared == Some(self.promised) && self.promised.owner == proposer.owner;
+        if !is_prepared && !self.is_owned_by(proposer.owner) {
+            self.promised = Ballot { time: proposer.after(self.promised.time), owner: proposer.owner };
+            return Step::Preparing(self.promised);
+        }
+        let proposal = self.accepted.get_or_insert_default();
+        let seq = if proposal.id.ballot == self.promised { proposal.id.seq.saturating_add(1) } else { 0 };
+        proposal.id = ProposalId { ballot: self.promised, seq };
+        proposal.expire(proposer.clock.ms());
+        proposal.recent.evict_old(proposer.clock.ms());
+        let verdicts = requests.iter().map(|request| proposal.execute(proposer, request)).collect();
+        proposal.recent.evict_excess();
+        Step::Proposed(verdicts)
+    }
+}
+
+impl Proposer {
+    /// The next ballot time or revision. It exceeds those of a collected tombstone even if the clock is slow.
+    fn after(&self, last: Hlc) -> Hlc {
+        self.clock.max(Hlc(last.max(self.floor).0.saturating_add(1)))
+    }
+}
+
+impl Proposal {
+    fn expire(&mut self, now_ms: u64) {
+        self.entry.take_if(|entry| entry.is_expired(now_ms));
+    }
+
+    fn execute(&mut self, proposer: &Proposer, request: &Request) -> Verdict {
+        if request.is_read() {
+            return Verdict::Replied(self.apply_all(proposer, &request.commands));
+        }
+        let after = proposer.floor.max(self.recent.horizon(request.retry));
+        if let Some(recorded) = self.recent.find(request) {
+            return recorded.map_or(Verdict::TooOld { after }, Verdict::Replied);
+        }
+        if request.issued <= after {
+            return Verdict::TooOld { after };
+        }
+        if request.issued > proposer.issued_max {
+            return Verdict::TooNew;
+        }
+        let replies = self.apply_all(proposer, &request.commands);
+        // A failed condition is recorded too, or a delayed attempt could succeed after the client saw it fail.
+        self.recent.record(request, &replies);
+        Verdict::Replied(replies)
+    }
+
+    fn apply_all(&mut self, proposer: &Proposer, commands: &[Command]) -> Vec<Reply> {
+        let (now_ms, default_ttl_ms) = (proposer.clock.ms(), proposer.default_ttl_ms);
+        let apply_one = |command| {
+            let next_revision = Revision(proposer.after(Hlc(self.revision.0)).0);
+            let environment = Environment { next_revision, now_ms, default_ttl_ms };
+            let (reply, edit) = apply(command, self.entry.as_ref(), &environment);
+            match edit {
+                Edit::Nothing => {}
+                Edit::Replace(entry) => (self.revision, self.entry) = (entry.revision, Some(entry)),
+                Edit::Remove => (self.revision, self.entry) = (next_revision, None),
+            }
+            self.expire(now_ms);
+            reply
+        };
+        commands.iter().map(apply_one).collect()
+    }
+}

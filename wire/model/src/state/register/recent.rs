@@ -1,0 +1,148 @@
+//! The results of a key's recent writes, with which a proposer answers a retry instead of applying it again.
+//!
+//! Invariant I-33: a request that was applied is either listed, or refused by a horizon. The list stays
+//! encoded, because most registers are only stored, merged and sent.
+//!
+//! ```text
+//! horizon 8 | retry horizon 8 | length | (request ID hash 8, issued 8, was retry 1, length, replies)*
+//! ```
+
+use super::Request;
+use crate::encoding::{ByteReader, put_length_prefixed};
+use crate::hlc::Hlc;
+use crate::operation::Reply;
+use alloc::vec::Vec;
+
+/// How long a write's result is kept after the client's first attempt, in milliseconds.
+pub const RECENT_MS: u64 = 10_000;
+/// Maximum number of results kept for a key.
+pub const RECENT_MAX: usize = 128;
+/// Maximum encoded size of the results kept for a key.
+pub const RECENT_BYTES_MAX: usize = 64 << 10;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct RecentRequests {
+    /// The newest timestamp of an evicted request. A retry up to it may have been applied.
+    horizon: Hlc,
+    /// The newest timestamp of an evicted request that was applied as a retry. A first attempt up to it may
+    /// have been overtaken. A single horizon would refuse ordinary writes to hot keys.
+    retry_horizon: Hlc,
+    /// The records, in the order in which they were applied.
+    records: Vec<u8>,
+}
+
+struct Record<'a> {
+    hash: u64,
+    issued: Hlc,
+    was_retry: bool,
+    /// A `Vec<Reply>` in postcard.
+    replies: &'a [u8],
+    /// The whole encoded record.
+    bytes: &'a [u8],
+}
+
+impl RecentRequests {
+    /// The recorded result of a request. The inner `None` is a result that this build cannot decode.
+    pub(super) fn find(&self, request: &Request) -> Option<Option<Vec<Reply>>> {
+        let hash = request.rid.hash64();
+        let record = records(&self.records).find(|record| record.hash == hash)?;
+        Some(postcard::from_bytes(record.replies).ok())
+    }
+
+    /// The timestamp up to which an attempt of this kind may repeat an evicted request.
+    pub(super) fn horizon(&self, is_retry: bool) -> Hlc {
+        if is_retry { self.horizon } else { self.retry_horizon }
+    }
+
+    pub(super) fn record(&mut self, request: &Request, replies: &[Reply]) {
+        let value_bytes: usize = replies.iter().map(Reply::payload_bytes).sum();
+        let encoded = (value_bytes <= RECENT_BYTES_MAX).then(|| postcard::to_allocvec(replies).ok());
+        let Some(encoded) = encoded.flatten() else {
+            return self.raise_horizons(request.issued, request.retry);
+        };
+        self.records.extend_from_slice(&request.rid.hash64().to_le_bytes());
+        self.records.extend_from_slice(&request.issued.0.to_le_bytes());
+        self.records.push(u8::from(request.retry));
+        put_length_prefixed(&mut self.records, &encoded);
+    }
+
+    /// Evicts the results that are older than [`RECENT_MS`].
+    pub(super) fn evict_old(&mut self, now_ms: u64) {
+        let oldest = Hlc::from_ms(now_ms.saturating_sub(RECENT_MS));
+        self.evict(|record| record.issued < oldest);
+    }
+
+    /// Evicts the earliest results until the list respects its limits.
+    pub(super) fn evict_excess(&mut self) {
+        let (mut count, mut bytes) = (records(&self.records).count(), self.records.len());
+        if count <= RECENT_MAX && bytes <= RECENT_BYTES_MAX {
+            return;
+        }
+        self.evict(|record| {
+            let is_excess = count > RECENT_MAX || bytes > RECENT_BYTES_MAX;
+            (count, bytes) = (count - 1, bytes - record.bytes.len());
+            is_excess
+        });
+    }
+
+    fn evict(&mut self, mut is_evicted: impl FnMut(&Record<'_>) -> bool) {
+        let before = core::mem::take(&mut self.records);
+        self.records.reserve(before.len());
+        for record in records(&before) {
+            if is_evicted(&record) {
+                self.raise_horizons(record.issued, record.was_retry);
+            } else {
+                self.records.extend_from_slice(record.bytes);
+            }
+        }
+    }
+
+    fn raise_horizons(&mut self, issued: Hlc, was_retry: bool) {
+        self.horizon = self.horizon.max(issued);
+        if was_retry {
+            self.retry_horizon = self.retry_horizon.max(issued);
+        }
+    }
+
+    /// The greatest timestamp of a listed or evicted request.
+    pub(super) fn newest(&self) -> Hlc {
+        records(&self.records).map(|record| record.issued).fold(self.horizon, Hlc::max)
+    }
+
+    /// A slight overestimate of the encoded size.
+    pub(super) fn encoded_size_hint(&self) -> usize {
+        20 + self.records.len()
+    }
+
+    pub(super) fn encode_into(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.horizon.0.to_le_bytes());
+        out.extend_from_slice(&self.retry_horizon.0.to_le_bytes());
+        put_length_prefixed(out, &self.records);
+    }
+
+    pub(super) fn read(reader: &mut ByteReader<'_>) -> Option<RecentRequests> {
+        let (horizon, retry_horizon) = (Hlc(reader.u64()?), Hlc(reader.u64()?));
+        let length = reader.count(1)?;
+        let bytes = reader.take(length)?;
+        let valid_bytes: usize = records(bytes).map(|record| record.bytes.len()).sum();
+        (valid_bytes == length && retry_horizon <= horizon).then(|| RecentRequests {
+            horizon,
+            retry_horizon,
+            records: bytes.to_vec(),
+        })
+    }
+}
+
+/// The records in `bytes`, up to the first malformed one.
+fn records(bytes: &[u8]) -> impl Iterator<Item = Record<'_>> {
+    let mut reader = ByteReader::new(bytes);
+    core::iter::from_fn(move || {
+        let start = reader.rest();
+        let (hash, issued) = (reader.u64()?, Hlc(reader.u64()?));
+        let was_retry = reader.byte().filter(|byte| *byte <= 1)? == 1;
+        let length = reader.count(1)?;
+        let replies = reader.take(length)?;
+        let bytes = start.get(..start.len() - reader.rest().len())?;
+        Some(Record { hash, issued, was_retry, replies, bytes })
+    })
+}

@@ -1,0 +1,225 @@
+//! Tests of the register's rules and of its encoding.
+
+use super::*;
+use crate::RequestId;
+use crate::merkle::Fingerprint;
+use crate::operation::{Command, Condition, Expiry, Reply};
+
+const NOW_MS: u64 = 1_000_000;
+const INCREMENT: Command = Command::Increment { by: 1 };
+
+fn proposer(owner: u64, now_ms: u64) -> Proposer {
+    let (clock, issued_max) = (Hlc::from_ms(now_ms), Hlc::from_ms(now_ms + 60_000));
+    Proposer { owner, clock, floor: Hlc::default(), issued_max, default_ttl_ms: None }
+}
+
+/// A first attempt, whose timestamp grows with `seq`.
+fn request(seq: u64, command: Command) -> Request {
+    let issued = Hlc(Hlc::from_ms(NOW_MS).0 + seq);
+    Request { rid: RequestId { writer: 1, seq }, issued, retry: false, commands: vec![command] }
+}
+
+fn retry(seq: u64, command: Command) -> Request {
+    Request { retry: true, ..request(seq, command) }
+}
+
+fn put(expiry: Expiry, condition: Condition) -> Command {
+    Command::Put { value: Value::Bytes("v".into()), expiry, condition }
+}
+
+/// Proposes as the only replica would.
+fn run(register: &mut Register, proposer: &Proposer, request: Request) -> Verdict {
+    let requests = [request];
+    let step = match register.propose(proposer, None, &requests) {
+        Step::Preparing(ballot) => register.propose(proposer, Some(ballot), &requests),
+        step @ Step::Proposed(_) => step,
+    };
+    let Step::Proposed(mut verdicts) = step else { panic!("{step:?}") };
+    verdicts.remove(0)
+}
+
+fn number(verdict: &Verdict) -> i64 {
+    let Verdict::Replied(replies) = verdict else { panic!("{verdict:?}") };
+    let [Reply::Number { value, .. }] = replies[..] else { panic!("{verdict:?}") };
+    value
+}
+
+/// A promise, a value, an expiring value, that value under a higher promise, and a tombstone.
+fn samples() -> [Register; 5] {
+    let (first, second) = (proposer(1, NOW_MS), proposer(2, NOW_MS));
+    let mut register = Register::default();
+    let mut next = |step: &dyn Fn(&mut Register)| {
+        step(&mut register);
+        register.clone()
+    };
+    [
+        next(&|it| drop(it.propose(&first, None, &[]))),
+        next(&|it| drop(run(it, &first, request(1, put(Expiry::Never, Condition::None))))),
+        next(&|it| drop(run(it, &first, retry(2, put(Expiry::AfterMs(500), Condition::None))))),
+        next(&|it| drop(it.propose(&second, None, &[]))),
+        next(&|it| drop(run(it, &second, request(3, Command::Delete { condition: Condition::None })))),
+    ]
+}
+
+#[test]
+fn only_the_owner_of_a_clean_register_skips_prepare() {
+    let [promise, value, _, unclean, _] = samples();
+    let skips = |register: &Register, owner, prepared| {
+        matches!(register.clone().propose(&proposer(owner, NOW_MS), prepared, &[]), Step::Proposed(_))
+    };
+    assert!(skips(&value, 1, None));
+    assert!(!skips(&value, 2, None));
+    assert!(!skips(&promise, 1, None), "no quorum is known to have promised");
+    assert!(!skips(&unclean, 1, None) && !skips(&unclean, 2, None));
+    assert!(!skips(&Register::default(), 0, Some(Ballot::default())));
+    assert!(skips(&unclean, 2, Some(unclean.promised())));
+    assert!(!skips(&unclean, 3, Some(unclean.promised())), "the shard has restarted");
+    assert!(!skips(&unclean, 1, Some(value.promised())), "a higher ballot has arrived");
+}
+
+#[test]
+fn ballots_and_revisions_exceed_their_predecessors_and_the_floor_under_a_slow_clock() {
+    let [.., mut tombstone] = samples();
+    let (ballot, revision) = (tombstone.promised(), tombstone.accepted().unwrap().revision());
+    let slow = Proposer { clock: Hlc(1), ..proposer(0, NOW_MS) };
+    let after_gc = Proposer { floor: tombstone.newest(), ..slow };
+    for (register, proposer) in [(&mut tombstone, slow), (&mut Register::default(), after_gc)] {
+        run(register, &proposer, request(9, INCREMENT));
+        assert!(register.promised() > ballot && register.entry().unwrap().revision > revision);
+    }
+}
+
+#[test]
+fn retry_returns_the_recorded_result_until_it_is_evicted() {
+    let (mut register, proposer) = (Register::default(), proposer(1, NOW_MS));
+    let first = run(&mut register, &proposer, request(5, INCREMENT));
+    for seq in 6..5 + RECENT_MAX as u64 {
+        run(&mut register, &proposer, request(seq, INCREMENT));
+    }
+    assert_eq!(run(&mut register, &proposer, retry(5, INCREMENT)), first);
+    assert_eq!(number(&run(&mut register, &proposer, request(200, INCREMENT))), 129);
+    let after = request(5, INCREMENT).issued;
+    assert_eq!(run(&mut register, &proposer, retry(5, INCREMENT)), Verdict::TooOld { after });
+    assert_eq!(number(&run(&mut register, &proposer, request(4, INCREMENT))), 130, "a slow first attempt");
+}
+
+#[test]
+fn first_attempt_that_its_retry_overtook_is_never_applied() {
+    let (mut register, proposer) = (Register::default(), proposer(1, NOW_MS));
+    let create = put(Expiry::Never, Condition::Absent);
+    run(&mut register, &proposer, request(1, create.clone()));
+    let failed = run(&mut register, &proposer, retry(2, create.clone()));
+    run(&mut register, &proposer, request(3, Command::Delete { condition: Condition::None }));
+    assert_eq!(run(&mut register, &proposer, request(2, create.clone())), failed);
+    let later = Proposer { clock: Hlc::from_ms(NOW_MS + RECENT_MS + 1), ..proposer };
+    let delayed = request(2, create);
+    assert_eq!(run(&mut register, &later, delayed.clone()), Verdict::TooOld { after: delayed.issued });
+    assert_eq!(register.entry(), None);
+}
+
+#[test]
+fn writes_outside_the_clock_limits_are_refused_and_reads_are_not() {
+    let (floor, issued_max) = (request(5, INCREMENT).issued, request(7, INCREMENT).issued);
+    let (mut register, proposer) =
+        (Register::default(), Proposer { floor, issued_max, ..proposer(1, NOW_MS) });
+    assert_eq!(run(&mut register, &proposer, request(5, INCREMENT)), Verdict::TooOld { after: floor });
+    assert_eq!(run(&mut register, &proposer, request(8, INCREMENT)), Verdict::TooNew);
+    assert_eq!(
+        run(&mut register, &proposer, retry(1, Command::Get)),
+        Verdict::Replied(vec![Reply::Value(None)])
+    );
+}
+
+#[test]
+fn large_results_are_not_kept() {
+    for bytes in [RECENT_BYTES_MAX - 1, RECENT_BYTES_MAX + 1] {
+        let (mut register, proposer) = (Register::default(), proposer(1, NOW_MS));
+        let value = Value::Bytes(vec![0; bytes].into());
+        let write = Command::Put { value, expiry: Expiry::Never, condition: Condition::None };
+        let commands = vec![write, Command::Get, Command::Delete { condition: Condition::None }];
+        let request = Request { commands, ..retry(1, Command::Get) };
+        assert!(matches!(run(&mut register, &proposer, request.clone()), Verdict::Replied(_)));
+        assert!(KeyState::from(register.clone()).encode().len() < 100);
+        assert_eq!(run(&mut register, &proposer, request.clone()), Verdict::TooOld { after: request.issued });
+    }
+}
+
+#[test]
+fn expiry_is_a_write_that_a_slow_clock_cannot_undo() {
+    let [_, _, mut lease, ..] = samples();
+    assert!(lease.allows_fast_read(NOW_MS + 499) && !lease.allows_fast_read(NOW_MS + 500));
+    let absent = Verdict::Replied(vec![Reply::Value(None)]);
+    assert_eq!(run(&mut lease, &proposer(2, NOW_MS + 500), request(8, Command::Get)), absent);
+    assert_eq!(run(&mut lease, &proposer(3, NOW_MS), request(9, Command::Get)), absent);
+}
+
+#[test]
+fn merge_keeps_the_higher_promise_and_the_higher_proposal() {
+    let states = samples().map(KeyState::from);
+    for (index, older) in states.iter().enumerate() {
+        for newer in &states[index + 1..] {
+            let (mut a, mut b) = (older.clone(), newer.clone());
+            assert_eq!((a.merge(newer).changed, b.merge(older).changed), (true, false));
+            assert_eq!((&a, &b), (newer, newer));
+            assert_ne!(older.digest(), newer.digest());
+            assert_ne!(Fingerprint::of(b"k", older), Fingerprint::of(b"k", newer));
+        }
+        let mut empty = KeyState::default();
+        assert!(!older.clone().merge(&empty).changed && empty.merge(older).changed && empty == *older);
+        assert_ne!(Fingerprint::of(b"k", older), Fingerprint::NONE);
+    }
+    let [_, _, expiring, unclean, _] = samples();
+    let mut merged = Register::promise(unclean.promised());
+    assert!(merged.merge(&expiring) && merged == unclean && !merged.allows_fast_read(0));
+}
+
+#[test]
+fn only_a_clean_tombstone_below_the_floor_is_collectable() {
+    let far = Hlc(u64::MAX);
+    assert_eq!(samples().map(|it| it.is_collectable(far)), [false, false, false, false, true]);
+    let [.., mut tombstone] = samples();
+    assert_eq!(tombstone.newest(), request(3, INCREMENT).issued);
+    assert!(!tombstone.is_collectable(Hlc(tombstone.newest().0 - 1)));
+    tombstone.propose(&proposer(9, NOW_MS), None, &[]);
+    assert!(!tombstone.is_collectable(far) && !Register::default().is_collectable(far));
+
+    let dead_from = [Some(NOW_MS), None, Some(NOW_MS + 500), Some(NOW_MS + 500), Some(NOW_MS)];
+    let states = samples().map(KeyState::from);
+    assert_eq!(states.each_ref().map(KeyState::dead_from_ms), dead_from);
+    assert_eq!(states.map(|state| KeyState::encoded_dead_from_ms(&state.encode())), dead_from);
+}
+
+#[test]
+fn registers_have_their_golden_bytes_and_digests() {
+    let line = |state: KeyState| {
+        let hex: String = state.encode().iter().map(|byte| format!("{byte:02x}")).collect();
+        format!("{:016x} {:032x} {hex}\n", state.digest(), Fingerprint::of(b"k", &state).0)
+    };
+    let text = samples().map(KeyState::from).map(line).concat();
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/state/register/golden.txt");
+    if std::env::var_os("UPDATE").is_some() {
+        std::fs::write(path, &text).unwrap();
+    }
+    assert_eq!(text, std::fs::read_to_string(path).unwrap());
+    assert_eq!(KeyState::from(Register::default()).encode(), KeyState::default().encode());
+}
+
+#[test]
+fn decoder_accepts_only_canonical_encodings() {
+    for state in samples().map(KeyState::from) {
+        let bytes = state.encode();
+        assert_eq!(KeyState::decode_shared(&bytes).as_ref(), Ok(&state));
+        assert_eq!(KeyState::decode_without_values(&bytes), Ok(state.without_values()));
+        for at in 0..bytes.len() {
+            assert!(KeyState::decode(&bytes[..at]).is_err());
+            for byte in 0..=u8::MAX {
+                let mut changed = bytes.to_vec();
+                changed[at] = byte;
+                let dead_from = KeyState::encoded_dead_from_ms(&changed);
+                if let Ok(decoded) = KeyState::decode(&changed) {
+                    assert_eq!((&decoded.encode()[..], decoded.dead_from_ms()), (&changed[..], dead_from));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! The context token of a linearizable keyspace, which makes a write conditional on the revision that the
+//! client has read.
+//!
+//! ```text
+//! version 3 | revision 8, unless the key was absent | MAC 16
+//! ```
+
+use super::{BadToken, MAC_BYTES, seal, unseal};
+use crate::id::KeyspaceId;
+use crate::key::Key;
+use crate::operation::{Condition, Revision};
+use alloc::string::String;
+use alloc::vec;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+
+pub(super) const VERSION: u8 = 3;
+
+/// The revision that a client has seen; `None` if the key was absent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RevisionToken(pub Option<Revision>);
+
+impl RevisionToken {
+    /// Encodes the token as text, authenticated with `mac_key`.
+    pub fn seal(self, mac_key: &[u8; 32], keyspace: KeyspaceId, key: &Key) -> String {
+        let mut bytes = vec![VERSION];
+        bytes.extend(self.0.iter().flat_map(|revision| revision.0.to_le_bytes()));
+        seal(bytes, mac_key, keyspace, key)
+    }
+
+    /// Verifies and decodes a token that was sealed with any of `mac_keys`.
+    pub fn open(
+        text: &str,
+        mac_keys: &[[u8; 32]],
+        keyspace: KeyspaceId,
+        key: &Key,
+    ) -> Result<RevisionToken, BadToken> {
+        unseal(text, mac_keys, keyspace, key, read)
+    }
+
+    /// Decodes a token without verifying it, as a client does. `None` for any other kind of token.
+    pub fn peek(text: &str) -> Option<RevisionToken> {
+        let mut buffer = [0; 1 + size_of::<Revision>() + MAC_BYTES];
+        let length = URL_SAFE_NO_PAD.decode_slice(text, &mut buffer).ok()?;
+        let (version, content) = buffer.get(..length.checked_sub(MAC_BYTES)?)?.split_first()?;
+        read(*version, content)
+    }
+
+    /// The condition of a write with this token.
+    pub fn condition(self) -> Condition {
+        self.0.map_or(Condition::Absent, Condition::Revision)
+    }
+}
+
+fn read(version: u8, content: &[u8]) -> Option<RevisionToken> {
+    match (version, content) {
+        (VERSION, []) => Some(RevisionToken(None)),
+        (VERSION, _) => Some(RevisionToken(Some(Revision(u64::from_le_bytes(content.try_into().ok()?))))),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{KeyState, Token};
+
+    const SECRET: [u8; 32] = [7; 32];
+
+    #[test]
+    fn token_has_its_golden_text_and_belongs_to_one_key_and_keyspace() {
+        let (keyspace, key) = (KeyspaceId(1), Key::new("k").unwrap());
+        let open = |text: &str, keyspace, key| RevisionToken::open(text, &[SECRET], keyspace, key);
+        let tokens = [None, Some(Revision(1 << 60))].map(RevisionToken);
+        let texts = tokens.map(|token| token.seal(&SECRET, keyspace, &key));
+        assert_eq!(texts, ["GOLD1", "GOLD2"]);
+        let other = Key::new("other").unwrap();
+        for (token, text) in tokens.into_iter().zip(texts) {
+            assert_eq!(open(&text, keyspace, &key), Ok(token));
+            assert_eq!(RevisionToken::peek(&text), Some(token));
+            assert_eq!(open(&text, keyspace, &other), Err(BadToken::Forged));
+            assert_eq!(Token::open(&text, &[SECRET], KeyspaceId(2), &key), Err(BadToken::Forged));
+            assert_eq!(Token::open(&text, &[SECRET], keyspace, &key), Err(BadToken::Malformed));
+        }
+        let causal = Token::of(&KeyState::default()).seal(&SECRET, keyspace, &key);
+        assert_eq!([&causal, "", "Aw"].map(RevisionToken::peek), [None; 3]);
+        assert_eq!(open(&causal, keyspace, &key), Err(BadToken::Malformed));
+    }
+}
