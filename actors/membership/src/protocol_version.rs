@@ -169,7 +169,7 @@ fn implied_version(record: &Record) -> Option<Version> {
     let features = [
         (record.step > RingVersion(1), RING_CHANGES_SINCE),
         (!record.access.is_empty(), Capability::AccessControl.since()),
-        (!record.linearizable.is_empty(), Version::THREE),
+        (!record.linearizable.is_empty(), Capability::Linearizable.since()),
     ];
     features.into_iter().filter_map(|(is_used, since)| is_used.then_some(since)).max()
 }

@@ -71,7 +71,6 @@ impl Components {
                 | ClientRequest::Get(_)
                 | ClientRequest::DescribeHints
                 | ClientRequest::Execute(_)
-                | ClientRequest::DescribeModes
                 | ClientRequest::Scan(_)
                 | ClientRequest::Repair { .. },
                 _,
@@ -88,6 +87,10 @@ impl Components {
             }
             (ClientRequest::DescribeKeyspaces, Some(record)) => {
                 Outcome::Keyspaces(record.keyspace_definitions())
+            }
+            (ClientRequest::DescribeModes, Some(record)) => {
+                let linearizable = record.keyspaces.iter().filter(|one| record.is_linearizable(one.id));
+                Outcome::Modes(linearizable.map(|one| (one.id, one.name.clone())).collect())
             }
             (ClientRequest::DescribeDifferences, Some(_)) => {
                 Outcome::Differences(self.describe_differences(cx))

@@ -38,7 +38,7 @@ impl Cluster {
     }
 
     /// The reply to the request `id`, if any.
-    fn answer(&self, id: u64) -> Option<&AdminReply> {
+    pub(super) fn answer(&self, id: u64) -> Option<&AdminReply> {
         let reply = self.replies.iter().find(|reply| reply.op.seq == id)?;
         match &reply.body {
             Body::AdminReply(reply) => Some(reply),
