@@ -61,6 +61,27 @@ fn repair_merges_missing_keys_page_by_page_and_counts_them() {
 }
 
 #[test]
+fn repair_waits_for_the_sync_of_keys_that_it_skipped_as_equal() {
+    let mut bench = Bench::new();
+    let partition = bench.place(&key("k")).partition;
+    // Enough keys that the tree has more than one leaf.
+    for number in 0..1_000 {
+        bench.store(&format!("k{number}"), &foreign(1, "v"));
+    }
+    assert_eq!(request_repair(&mut bench, "k", 1), []);
+    let asked = bench.asked().remove(0);
+    let tree = bench.replica.leaves(partition, KEYSPACE).unwrap();
+    let children = tree.children(0, 0);
+    let children = children.iter().map(|(_, child)| anser_model::merkle::short(child.hash)).collect();
+    assert_eq!(bench.answer(&asked, Body::Replicated(ReplicaReply::Nodes { children })), []);
+    assert_eq!((bench.asked(), bench.sent.len()), (vec![], 0), "the trees are equal");
+    bench.sync();
+    let synced = bench.sent.remove(0);
+    let done = Body::Synced(SyncReply::TreeRepaired { keys: 0, bytes: 0 });
+    assert_eq!(bench.step(Event::Message(synced)), [(99, done)]);
+}
+
+#[test]
 fn repair_fails_if_the_source_refuses_or_times_out() {
     let mut bench = Bench::new();
     assert_eq!(request_repair(&mut bench, "k", 1), []);

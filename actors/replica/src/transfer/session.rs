@@ -14,7 +14,7 @@ use crate::ids::OpTag;
 use crate::request::{Action, Operation, Requests};
 use crate::shard::Shard;
 use alloc::vec::Vec;
-use anser_machine::{Now, Outbox};
+use anser_machine::{Lsn, Now, Outbox};
 use anser_model::merkle::TreeId;
 use anser_model::{GcGeneration, NodeId, PartitionId, RingVersion};
 use anser_proto::replicate::{KeyLocation, PageEntry, PageKey, ReplicaReply, ReplicaRequest};
@@ -69,9 +69,10 @@ pub(super) enum Failure {
 impl Failure {
     pub const ABORTED: Failure = Failure::Local(Refusal::NotServing);
 
+    /// The refusal for the session's requester, to which `Lost` would describe this replica.
     pub fn refusal(self) -> Refusal {
         match self {
-            Failure::SourceTimeout => Refusal::NotServing,
+            Failure::SourceTimeout | Failure::Source(Refusal::Lost) => Refusal::NotServing,
             Failure::Source(refusal) | Failure::Local(refusal) => refusal,
         }
     }
@@ -101,7 +102,7 @@ enum State {
     Paused { since: Tick },
     /// Awaits the reply to a request that was sent in `gc_generation`.
     Reading { op: OpId, side: Side, gc_generation: GcGeneration, is_slow: bool },
-    /// Awaits the acknowledgements of a page's keys.
+    /// Awaits the acknowledgements of a page's keys, or the sync that ends a diff.
     Merging { op: OpId, remaining: usize },
 }
 
@@ -131,6 +132,8 @@ pub(super) struct Session {
     deadline: Tick,
     /// The end of the last durable page of a full read, until the owner takes it.
     checkpoint: Option<PageKey>,
+    /// The end of the log when a diff last compared hashes, if it was not synced then.
+    compared_through: Option<Lsn>,
 }
 
 impl Session {
@@ -164,6 +167,7 @@ impl Session {
             timeout_ms,
             deadline: Tick(u64::MAX),
             checkpoint: None,
+            compared_through: None,
         }
     }
 
@@ -221,7 +225,7 @@ impl Session {
                 ReplicaRequest::ReadPage { partition, gc_generation, after: cursor.clone() },
             )),
         };
-        let Some((side, request)) = next else { return Some(Ok(())) };
+        let Some((side, request)) = next else { return self.finish(shard, now, out) };
         if self.deadline < now.tick {
             return Some(Err(Failure::ABORTED));
         }
@@ -234,6 +238,21 @@ impl Session {
         self.due_at = now.tick.plus_ms(self.timeout_ms);
         let header = shard.requester(partition, op, self.scope.epoch(shard), self.due_at);
         Shard::send(header, self.node(shard, side), request, out);
+        None
+    }
+
+    /// Ends a session that has read its whole scope. The local Merkle tree includes unsynced writes, so the
+    /// keys that a diff skipped as equal may first have to become durable.
+    fn finish(&mut self, shard: &mut Shard, now: Now, out: &mut Outbox) -> Option<Outcome> {
+        let lsn = self.compared_through.take();
+        if shard.log.is_durable(lsn) {
+            return Some(Ok(()));
+        }
+        let op = shard.ids.op(OpTag::Transfer);
+        self.state = State::Merging { op, remaining: 1 };
+        self.due_at = now.tick.plus_ms(self.timeout_ms);
+        let requester = shard.requester(self.scope.partition(), op, self.scope.epoch(shard), self.due_at);
+        shard.log.reply_when_synced(&requester, ReplicaReply::Durable, lsn, out);
         None
     }
 
@@ -298,6 +317,9 @@ impl Session {
 
     /// Passes a reply to the reader. Returns the entries to merge, or `None` if the reply is invalid.
     fn read(&mut self, shard: &Shard, reply: ReplicaReply) -> Option<Vec<PageEntry>> {
+        if matches!(reply, ReplicaReply::Nodes { .. }) && shard.log.unsynced() > 0 {
+            self.compared_through = Some(shard.log.last());
+        }
         let (cursor, is_done) = match &mut self.reader {
             Reader::Diff(diff) => return diff.on_reply(shard, reply),
             Reader::Full { cursor, is_done } => (cursor, is_done),
