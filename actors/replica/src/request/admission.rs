@@ -10,7 +10,8 @@ use crate::requester::Requester;
 use crate::shard::Shard;
 use crate::shard::assignment::Assignment;
 use anser_model::merkle::TreeId;
-use anser_model::{GcGeneration, KeyspaceId, RingVersion};
+use anser_model::{GcGeneration, KeyspaceId, PartitionId, RingVersion};
+use anser_proto::register::{RegisterAction, RegisterRequest};
 use anser_proto::replicate::KeyLocation;
 use anser_proto::{Refusal, Role};
 use core::cmp::Ordering;
@@ -27,8 +28,10 @@ pub(super) fn admit_operation(shard: &Shard, hints: &Hints, operation: &Operatio
     check_sender(&operation.requester, ring.epoch(keyspace, partition), ring)?;
     let is_intact = || shard.status.serves_tree(tree);
     let is_fallback = || shard.cluster_supports_sync() && ring.accepts_hints(keyspace, partition);
+    let is_local = || operation.requester.from.node == shard.node();
     let is_responsible = match &operation.action {
-        Action::Mint(_) if operation.requester.from.node != shard.node() => return Err(Refusal::NotAllowed),
+        Action::Mint(_) if !is_local() || ring.is_linearizable(keyspace) => return Err(Refusal::NotAllowed),
+        Action::Register(request) => takes_part(shard, ring, &operation.requester, request)?,
         Action::Mint(_) => (is_intact() && ring.is_current_replica(keyspace, partition)) || is_fallback(),
         Action::Read(_) => (is_intact() && ring.accepts_writes(keyspace, partition)) || is_fallback(),
         Action::Store(_) => ring.accepts_writes(keyspace, partition) || is_fallback(),
@@ -39,6 +42,46 @@ pub(super) fn admit_operation(shard: &Shard, hints: &Hints, operation: &Operatio
         return Err(Refusal::NotServing);
     }
     check_gc_generation(shard, gc_generation)
+}
+
+/// Checks a `Confirm`, which concerns a whole tree. Its GC generation does not matter, since a quorum of one
+/// generation remains a quorum.
+pub(super) fn admit_confirm(
+    shard: &Shard,
+    requester: &Requester,
+    request: &RegisterRequest,
+) -> Result<(), Refusal> {
+    let ring = shard.serving()?;
+    check_sender(requester, ring.epoch(request.place.keyspace, request.place.partition), ring)?;
+    takes_part(shard, ring, requester, request)?.then_some(()).ok_or(Refusal::NotServing)
+}
+
+/// Whether the shard has the role that a step of consensus needs. A fallback node has none.
+fn takes_part(
+    shard: &Shard,
+    ring: &Assignment,
+    requester: &Requester,
+    request: &RegisterRequest,
+) -> Result<bool, Refusal> {
+    let KeyLocation { partition, keyspace, .. } = request.place;
+    match request.action {
+        _ if !ring.is_linearizable(keyspace) => Err(Refusal::NotAllowed),
+        // It may have forgotten a promise.
+        _ if !shard.status.serves_tree(TreeId { partition, keyspace }) => {
+            Err(refusal_of_lost(shard, ring, partition))
+        }
+        // An incoming replica votes before it is filled, since the current replica set must agree too.
+        RegisterAction::Prepare { .. } | RegisterAction::Accept { .. } => {
+            Ok(ring.accepts_writes(keyspace, partition))
+        }
+        RegisterAction::Propose { .. } | RegisterAction::Read if requester.from.node != shard.node() => {
+            Err(Refusal::NotAllowed)
+        }
+        // Rebuilds read only current replicas, so no other may hold a proposal alone.
+        RegisterAction::Propose { .. } | RegisterAction::Read | RegisterAction::Confirm { .. } => {
+            Ok(ring.is_current_replica(keyspace, partition))
+        }
+    }
 }
 
 /// Checks a coordinator's request to list keys. Unlike a read of one key, it is never served from hints.
@@ -71,7 +114,14 @@ pub(super) fn check_intact(
         // Lost sole replicas do not matter here: no other node rebuilds their keyspaces.
         None => !ring.holds(partition) || shard.status.serves(partition),
     };
-    if is_intact { Ok(()) } else { Err(Refusal::NotServing) }
+    if is_intact { Ok(()) } else { Err(refusal_of_lost(shard, ring, partition)) }
+}
+
+/// The refusal of a replica that is not intact. Rebuilds of linearizable keyspaces must tell a lost source
+/// from one that is starting or stopping. `Lost` is not sent elsewhere, since older peers cannot decode it.
+fn refusal_of_lost(shard: &Shard, ring: &Assignment, partition: PartitionId) -> Refusal {
+    let is_lost = !shard.status.serves(partition) && ring.holds_registers(partition);
+    if is_lost { Refusal::Lost } else { Refusal::NotServing }
 }
 
 /// Checks a replica's request to read one keyspace of a partition, or all. Hints can be read too, once every

@@ -1,9 +1,9 @@
 //! Merges a key state from another replica into the stored state.
 
 use super::operation::OperationError;
-use crate::shard::Minter;
+use crate::shard::{Minter, has_value};
 use anser_machine::{Count, Outbox};
-use anser_model::{Body, KeyState};
+use anser_model::KeyState;
 use anser_proto::Refusal;
 use bytes::Bytes;
 
@@ -12,13 +12,15 @@ pub(super) fn merge(
     stored: Option<&Bytes>,
     sent: &Bytes,
     minter: Minter,
+    is_linearizable: bool,
     out: &mut Outbox,
 ) -> Result<Option<(KeyState, Bytes)>, OperationError> {
     // The encoding is canonical.
     if stored == Some(sent) {
         return Ok(None);
     }
-    let other = KeyState::decode_shared(sent).map_err(|_| Refusal::NotAllowed)?;
+    let other = KeyState::decode_shared(sent).ok().filter(|other| fits_mode(other, is_linearizable));
+    let other = other.ok_or(Refusal::NotAllowed)?;
     if other.context().get(&minter.author) > minter.counter {
         return Err(OperationError::DuplicateInstance);
     }
@@ -35,8 +37,12 @@ pub(super) fn merge(
     }))
 }
 
-/// Whether an encoded state contains only tombstones.
+/// Whether a keyspace of this mode may store the state. The empty state fits both modes.
+pub(super) fn fits_mode(state: &KeyState, is_linearizable: bool) -> bool {
+    state.register().is_some() == is_linearizable || *state == KeyState::default()
+}
+
+/// Whether an encoded state contains no value.
 pub(super) fn is_delete(state: &[u8]) -> bool {
-    KeyState::decode_without_values(state)
-        .is_ok_and(|state| state.live().iter().all(|(_, version)| version.body == Body::Tombstone))
+    KeyState::decode_without_values(state).is_ok_and(|state| !has_value(&state))
 }

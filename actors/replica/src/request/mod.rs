@@ -1,7 +1,9 @@
 //! Serves requests from coordinators and other replicas.
 //!
 //! A request for a key passes [`admission`], has its key looked up (waiting in [`fetches`] if a block must be
-//! read), and is executed by [`operation`]. Other replicas also read pages of keys ([`scans`]) and Merkle
+//! read), and is executed by [`operation`], or by [`register`] in a linearizable keyspace.
+//!
+//! Other replicas also read pages of keys ([`scans`]) and Merkle
 //! tree nodes ([`merkle_nodes`]), and quorum scans list keys ([`listing`]). Writes accepted as a fallback
 //! node are tracked in [`hints`].
 
@@ -13,6 +15,7 @@ mod merge;
 mod merkle_nodes;
 mod mint;
 mod operation;
+mod register;
 mod scans;
 
 use crate::recovery::{discard_group, discard_table};
@@ -20,7 +23,7 @@ use crate::requester::Requester;
 use crate::shard::{BlockId, Notice, Shard, StoredState};
 use alloc::vec::Vec;
 use anser_machine::{Now, Outbox, Ticket};
-use anser_model::merkle::TreeId;
+use anser_proto::register::RegisterAction;
 use anser_proto::replicate::ReplicaRequest;
 use anser_proto::{Body, Envelope, Refusal};
 use anser_storage::{Lookup, Search, StoreKey, group_of};
@@ -80,6 +83,8 @@ pub(crate) fn prefetch(shard: &Shard, messages: &[Envelope]) {
         ) = &message.body
         {
             words.push(ring.first_word(place.keyspace, key));
+        } else if let Body::Replicate(ReplicaRequest::Register(request)) = &message.body {
+            words.push(ring.first_word(request.place.keyspace, &request.key));
         }
     }
     shard.engine.prefetch(&words);
@@ -99,6 +104,17 @@ impl Requests {
             ReplicaRequest::StoreState { place, key, state } => (place, key, Action::Store(state)),
             ReplicaRequest::ReadState { place, key, want } => (place, key, Action::Read(want)),
             ReplicaRequest::PurgeState { place, key, state } => (place, key, Action::Erase(state)),
+            ReplicaRequest::Register(request) => match request.action {
+                RegisterAction::Confirm { owner } => {
+                    return register::confirm(shard, &requester, &request, owner, out);
+                }
+                RegisterAction::Propose { .. }
+                | RegisterAction::Read
+                | RegisterAction::Prepare { .. }
+                | RegisterAction::Accept { .. } => {
+                    (request.place, request.key.clone(), Action::Register(request))
+                }
+            },
             ReplicaRequest::ReadPage { gc_generation, after, .. } => {
                 let request = PageRequest { requester, gc_generation, filter: PageFilter::After(after) };
                 return self.scans.on_request(shard, now, request, out);
@@ -120,7 +136,6 @@ impl Requests {
                 };
                 return self.listings.on_request(shard, now, request, out);
             }
-            ReplicaRequest::Register(_) => return shard.refuse(&requester, Refusal::NotServing, out),
             ReplicaRequest::ReadNodes { gc_generation, keyspace, level, nodes, .. } => {
                 shard.follow_gc_generation(&requester.from.node, gc_generation, out);
                 return match merkle_nodes::read(shard, &requester, keyspace, gc_generation, level, &nodes) {
@@ -181,7 +196,7 @@ impl Requests {
         let old_lsn = stored.lsn;
         let result = operation.execute(shard, now, key, stored, out);
         if let Some(lsn) = stored.lsn.filter(|_| stored.lsn != old_lsn) {
-            let tree = TreeId { partition: place.partition, keyspace: place.keyspace };
+            let tree = operation.tree();
             if shard.assignment.as_ref().is_some_and(|ring| ring.is_hinted(tree.keyspace, tree.partition)) {
                 self.hints.on_write(tree, lsn, matches!(action, Action::Mint(_)));
             }

@@ -5,13 +5,16 @@
 
 use super::merge::{is_delete, merge};
 use super::mint::mint;
+use super::register::RegisterStep;
 use crate::requester::Requester;
 use crate::shard::tombstones::is_dead;
 use crate::shard::{Shard, StoredState};
 use alloc::boxed::Box;
 use anser_machine::{Count, Now, Outbox};
+use anser_model::merkle::TreeId;
 use anser_model::state::{Minted, Write};
 use anser_model::{Body, Key, KeyState};
+use anser_proto::register::RegisterRequest;
 use anser_proto::replicate::{KeyLocation, ReadMode, ReplicaReply};
 use anser_proto::{Refusal, Role};
 use anser_storage::StoreKey;
@@ -38,6 +41,8 @@ pub(crate) enum Action {
     Read(ReadMode),
     /// Erase the key, unless it has versions that this encoded state lacks.
     Erase(Bytes),
+    /// Take a step of consensus on a register.
+    Register(Box<RegisterRequest>),
 }
 
 /// Why an operation failed. Nothing was written, and the requester has not been answered.
@@ -58,12 +63,17 @@ impl From<Refusal> for OperationError {
 }
 
 impl Operation {
+    pub(super) fn tree(&self) -> TreeId {
+        TreeId { partition: self.place.partition, keyspace: self.place.keyspace }
+    }
+
     /// The approximate memory that the operation occupies while it waits.
     pub(super) fn payload_bytes(&self) -> usize {
         let action = match &self.action {
             Action::Mint(write) => anser_proto::client::body_bytes(&write.body),
             Action::Store(state) | Action::Erase(state) => state.len(),
             Action::Read(_) => 0,
+            Action::Register(request) => return request.payload_bytes(),
         };
         self.key.as_bytes().len() + action
     }
@@ -92,13 +102,18 @@ impl Operation {
             }
             Action::Store(sent) => {
                 shard.check_capacity(|| is_delete(sent))?;
-                if let Some((state, bytes)) = merge(stored.encoded.as_ref(), sent, shard.minter, out)? {
+                let is_linearizable = shard.serving()?.is_linearizable(self.place.keyspace);
+                let merged = merge(stored.encoded.as_ref(), sent, shard.minter, is_linearizable, out)?;
+                if let Some((state, bytes)) = merged {
                     shard.append(key, &state, &bytes, stored, out);
                 }
             }
             // Not `check_capacity`, since a purge must also work on a full disk.
             Action::Erase(_) if !shard.log.budget.admits(0) => return Err(Refusal::Busy.into()),
             Action::Erase(dead) => erase(shard, now, dead, key, stored, out)?,
+            Action::Register(request) => {
+                return RegisterStep { shard, operation: self, key, stored, out }.execute(now, request);
+            }
             Action::Read(want) => {
                 let reply = match want {
                     ReadMode::Full => ReplicaReply::State { state: encoded(shard, stored), gc_generation },
@@ -156,11 +171,11 @@ fn erase(
     Ok(())
 }
 
-fn decode(stored: &StoredState) -> Result<KeyState, OperationError> {
+pub(super) fn decode(stored: &StoredState) -> Result<KeyState, OperationError> {
     let Some(bytes) = &stored.encoded else { return Ok(KeyState::default()) };
     KeyState::decode_shared(bytes).map_err(|_| OperationError::CorruptState)
 }
 
-fn encoded(shard: &Shard, stored: &StoredState) -> Bytes {
+pub(super) fn encoded(shard: &Shard, stored: &StoredState) -> Bytes {
     stored.encoded.as_ref().unwrap_or(&shard.empty_state).clone()
 }

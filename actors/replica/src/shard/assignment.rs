@@ -220,13 +220,24 @@ impl Assignment {
         })
     }
 
-    /// The current replica sets of a partition: one for each replication setting under which this shard
-    /// holds it.
-    pub fn replica_sets(&self, partition: PartitionId) -> Vec<Vec<ReplicaSite>> {
-        let held = |keyspace: &&Keyspace| self.accepts_writes(keyspace.id, partition);
-        let profiles: BTreeSet<&Replicas> =
-            self.record.keyspaces.iter().filter(held).map(|keyspace| &keyspace.replicas).collect();
-        profiles.into_iter().map(|profile| self.record.placement.sites(profile, partition)).collect()
+    /// The current replica sets of a partition, each with whether it is linearizable: one for each
+    /// combination of replication setting and mode under which this shard holds the partition.
+    pub fn replica_sets(&self, partition: PartitionId) -> Vec<(Vec<ReplicaSite>, bool)> {
+        let held =
+            self.record.keyspaces.iter().filter(|keyspace| self.accepts_writes(keyspace.id, partition));
+        let kinds: BTreeSet<(&Replicas, bool)> =
+            held.map(|keyspace| (&keyspace.replicas, self.is_linearizable(keyspace.id))).collect();
+        let sites = |profile| self.record.placement.sites(profile, partition);
+        kinds.into_iter().map(|(profile, is_linearizable)| (sites(profile), is_linearizable)).collect()
+    }
+
+    pub fn is_linearizable(&self, keyspace: KeyspaceId) -> bool {
+        self.record.is_linearizable(keyspace)
+    }
+
+    /// Whether this shard is a replica of the partition in a linearizable keyspace.
+    pub fn holds_registers(&self, partition: PartitionId) -> bool {
+        self.record.linearizable.iter().any(|keyspace| self.accepts_writes(*keyspace, partition))
     }
 
     /// The epoch of a keyspace's keys in a partition, or `None` for an unknown keyspace.
@@ -325,6 +336,11 @@ impl Assignment {
     /// Whether a keyspace's reads and writes are answered before the log is synced.
     pub fn acks_from_memory(&self, keyspace: KeyspaceId) -> bool {
         self.keyspaces.get(&keyspace).is_some_and(|entry| entry.durability == Durability::Interval)
+    }
+
+    /// A keyspace's default TTL, if it has one.
+    pub fn ttl_ms(&self, keyspace: KeyspaceId) -> Option<u64> {
+        self.record.keyspace_by_id(keyspace)?.ttl_ms
     }
 
     /// The storage engine's form of a key.

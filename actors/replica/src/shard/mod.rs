@@ -89,6 +89,12 @@ pub(crate) struct StoredState {
     pub fingerprint: Option<Fingerprint>,
 }
 
+/// Whether a state holds a value, even an expired one.
+pub(crate) fn has_value(state: &KeyState) -> bool {
+    state.live().iter().any(|(_, version)| version.body != anser_model::Body::Tombstone)
+        || state.register().is_some_and(|register| register.entry().is_some())
+}
+
 /// The source of this shard's dots.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Minter {
@@ -99,7 +105,7 @@ pub(crate) struct Minter {
 
 impl Minter {
     /// Switches to a new instance ID. Required whenever the shard loses or drops versions that it minted:
-    /// its contexts would otherwise cover dots that it no longer stores.
+    /// its contexts would otherwise cover dots that it no longer stores. Also changes [`Shard::owner`].
     pub fn renew(&mut self) {
         self.author.life = self.author.life.next();
         self.counter = 0;
@@ -194,6 +200,16 @@ impl Shard {
             .as_ref()
             .and_then(|ring| ring.epoch(tree.keyspace, tree.partition))
             .unwrap_or_default()
+    }
+
+    /// The owner ID in the shard's ballots for a tree: a hash of the node, the instance ID and the epoch.
+    ///
+    /// It changes whenever the shard may have lost a proposal, or the replica set that promised its ballots
+    /// may have changed. The shard must then prepare again.
+    pub fn owner(&self, tree: TreeId) -> u64 {
+        let DotAuthor { node, life } = self.minter.author;
+        let life_and_epoch = u128::from(life.0) << u64::BITS | u128::from(self.epoch(tree).0);
+        xxhash_rust::xxh3::xxh3_64([node.0, life_and_epoch.to_le_bytes()].as_flattened())
     }
 
     pub fn gc_generation(&self) -> GcGeneration {
@@ -295,8 +311,7 @@ impl Shard {
         stored: &mut StoredState,
         out: &mut Outbox,
     ) {
-        let has_value = state.live().iter().any(|(_, version)| version.body != anser_model::Body::Tombstone);
-        self.tombstones.update(key, state.dead_from_ms(), has_value);
+        self.tombstones.update(key, state.dead_from_ms(), has_value(state));
         // The caller has decoded the old state, so its fingerprint can be computed.
         let compute = || fingerprint_of(key.as_bytes(), stored.encoded.as_ref()?).ok();
         let old_fingerprint = stored.fingerprint.or_else(compute).unwrap_or(Fingerprint::NONE);

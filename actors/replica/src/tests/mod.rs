@@ -11,6 +11,7 @@ mod listings;
 mod rebalancing;
 mod rebuild;
 mod refusals;
+mod registers;
 mod repair;
 mod scans;
 mod slow_pages;

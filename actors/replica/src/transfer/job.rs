@@ -63,12 +63,14 @@ pub(super) struct Job {
     /// `None` until a rebuild starts.
     pub fallbacks: Option<BTreeSet<NodeId>>,
     read: BTreeSet<(NodeId, Scope)>,
+    /// The sources of a rebuild that have reported themselves lost.
+    lost: BTreeSet<NodeId>,
     history: BTreeMap<NodeId, SourceState>,
 }
 
 impl Job {
     pub fn new(epoch: RingVersion, grace_started_at: Tick, ready_at: Tick) -> Job {
-        let (read, history, skips_optional_source) = Default::default();
+        let (read, lost, history, skips_optional_source) = Default::default();
         let (ready_at, is_running, has_had_turn) = (Some(ready_at), false, false);
         Job {
             epoch,
@@ -79,6 +81,7 @@ impl Job {
             skips_optional_source,
             fallbacks: None,
             read,
+            lost,
             history,
         }
     }
@@ -97,7 +100,7 @@ impl Job {
 
     pub fn has_read_enough(&self, sources: &Sources, is_grace_over: bool) -> bool {
         let is_read = |node: &NodeId| self.unread_scope(sources, *node).is_none();
-        sources.are_covered(is_read, is_grace_over)
+        sources.are_covered(is_read, &self.lost, is_grace_over)
             && (self.skips_optional_source || sources.optional_source().as_ref().is_none_or(is_read))
     }
 
@@ -202,6 +205,16 @@ impl Job {
             }
         }
         false
+    }
+
+    /// A source of a rebuild has reported itself lost, and may be skipped. After its first report, all other
+    /// sources are read again from the start: until it was lost, it could complete a quorum with their
+    /// votes.
+    pub fn on_source_lost(&mut self, source: NodeId) {
+        if self.lost.insert(source) {
+            self.read.clear();
+            self.history.values_mut().for_each(|past| past.cursor = None);
+        }
     }
 
     /// The sources that have been failing for a long time.

@@ -9,7 +9,7 @@
 use super::budget::Priority;
 use super::job::{Choice, Job};
 use super::may_run_jobs;
-use super::session::{Outcome, Session};
+use super::session::{Failure, Outcome, Session};
 use super::sources::Sources;
 use crate::shard::assignment::{Assignment, IncomingMove};
 use crate::shard::{Notice, Shard};
@@ -17,9 +17,9 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use anser_machine::{Group, IncomingTransfers, Peers};
 use anser_model::ring::{MoveProgress, Replicas};
 use anser_model::{NodeId, PartitionId, backoff};
-use anser_proto::Tick;
 use anser_proto::gossip::PeerState;
 use anser_proto::replicate::PageKey;
+use anser_proto::{Refusal, Tick};
 use anser_storage::group_of;
 
 /// Backoff before the rebuild of a group that was lost more than once. On a bad disk, the group would
@@ -219,6 +219,7 @@ impl Jobs {
             (Priority::Rebalance, Ok(())) => shard.notify(Notice::StatusChanged),
             // A move with several silent sources never waits for all of them, and would keep its slot.
             (Priority::Rebalance, Err(_)) => job.ready_at = Some(now),
+            (Priority::Rebuild, Err(Failure::Source(Refusal::Lost))) => job.on_source_lost(session.source),
             (Priority::Rebuild | Priority::Repair, _) => {}
         }
     }

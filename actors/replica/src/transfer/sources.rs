@@ -11,6 +11,15 @@
 //! |---|---|---|
 //! | rebuild | all other replicas | no |
 //! | move | the leaving replica, unless there is none or it is dead | yes, if it is in the replica set |
+//!
+//! A rebuild of a linearizable keyspace has no grace period. The lost replica may have voted for a proposal
+//! that so far only its proposer holds, and the proposer may count that vote at any later time. So the
+//! rebuild reads every replica that could still complete a quorum, however long that one is unreachable.
+//! It skips only replicas that report themselves lost, since their proposals can no longer be confirmed; two
+//! rebuilds would otherwise wait for each other.
+//!
+//! A move needs no such rule. Its sources refuse votes of earlier epochs once they have been read, and every
+//! later quorum includes a majority of the next replica set.
 
 use super::session::Scope;
 use crate::shard::assignment::{Assignment, IncomingMove};
@@ -24,13 +33,22 @@ use anser_model::{NodeId, PartitionId};
 /// may have counted the lost replica, and not yet have reached the sources that were read.
 pub(super) const GRACE_MS: u64 = 90_000;
 
+/// A replica set that a job must cover.
+#[derive(Debug)]
+struct SourceSet {
+    sites: Vec<ReplicaSite>,
+    /// The data centre of the job. Majorities within it count too.
+    dc: DcName,
+    /// Whether the rule for rebuilds of linearizable keyspaces applies.
+    is_linearizable: bool,
+}
+
 /// The sources of one job under the current ring.
 #[derive(Debug)]
 pub(super) struct Sources {
     me: NodeId,
     partition: PartitionId,
-    /// The replica sets to cover, each with the data centre whose majorities count too.
-    sets: Vec<(Vec<ReplicaSite>, DcName)>,
+    sets: Vec<SourceSet>,
     /// Whether the local replica is being rebuilt.
     is_lost: bool,
     leaving: Option<NodeId>,
@@ -50,11 +68,11 @@ impl Sources {
         partition: PartitionId,
         intact: Option<&BTreeSet<NodeId>>,
     ) -> Sources {
-        let sets = ring.replica_sets(partition).into_iter().filter_map(|mut set| {
-            set.retain(|site| site.node == me || intact.is_none_or(|intact| intact.contains(&site.node)));
-            let dc = set.iter().find(|site| site.node == me)?.dc.clone();
+        let sets = ring.replica_sets(partition).into_iter().filter_map(|(mut sites, is_linearizable)| {
+            sites.retain(|site| site.node == me || intact.is_none_or(|intact| intact.contains(&site.node)));
+            let dc = sites.iter().find(|site| site.node == me)?.dc.clone();
             // A sole replica has no source. Its loss is tracked in the replica status.
-            (set.len() > 1).then_some((set, dc))
+            (sites.len() > 1).then_some(SourceSet { sites, dc, is_linearizable })
         });
         let (sets, scopes) = (sets.collect(), [Scope::Partition(partition)].into());
         let (removed, remote_scopes) = Default::default();
@@ -77,7 +95,8 @@ impl Sources {
     pub fn of_move(incoming: &IncomingMove, me: NodeId) -> Sources {
         let IncomingMove { partition, replicas, dc, leaving, removed, trees, .. } = incoming.clone();
         let scopes = trees.into_iter().map(Scope::Tree).collect();
-        let (sets, remote_scopes) = ([(replicas, dc)].into(), BTreeMap::new());
+        let sets = [SourceSet { sites: replicas, dc, is_linearizable: false }].into();
+        let remote_scopes = BTreeMap::new();
         Sources { me, partition, sets, is_lost: false, leaving, removed, scopes, remote_scopes }
     }
 
@@ -92,14 +111,24 @@ impl Sources {
 
     /// Whether a source is in the data centre of the rebuild or move.
     pub fn is_local(&self, source: &NodeId) -> bool {
-        self.sets.iter().any(|(set, dc)| set.iter().any(|site| site.node == *source && site.dc == *dc))
+        self.sets.iter().any(|set| set.sites.iter().any(|site| site.node == *source && site.dc == set.dc))
     }
 
-    /// Whether the sources for which `is_read` holds are enough.
-    pub fn are_covered(&self, is_read: impl Fn(&NodeId) -> bool, is_grace_over: bool) -> bool {
+    /// Whether the sources for which `is_read` holds are enough. They must have been read after the last of
+    /// the `lost` sources reported its loss.
+    pub fn are_covered(
+        &self,
+        is_read: impl Fn(&NodeId) -> bool,
+        lost: &BTreeSet<NodeId>,
+        is_grace_over: bool,
+    ) -> bool {
         let is_me = |node: &NodeId| *node == self.me;
-        self.sets.iter().all(|(set, dc)| {
-            if self.is_lost {
+        self.sets.iter().all(|SourceSet { sites: set, dc, is_linearizable }| {
+            if *is_linearizable {
+                let peers = || set.iter().map(|site| site.node).filter(|node| !is_me(node));
+                peers().all(|node| is_read(&node) || lost.contains(&node))
+                    && peers().filter(&is_read).count() >= set.len().div_ceil(2)
+            } else if self.is_lost {
                 // With no other replica in the data centre, writes acknowledged only there are lost.
                 let has_majorities = is_grace_over && intersects_majorities(set, dc, is_me, &is_read);
                 set.len() > 1
@@ -115,7 +144,8 @@ impl Sources {
     /// The leaving replica, if the local one intersects every majority on its own, as one of two does. It is
     /// read nevertheless, for the writes that only it has acknowledged.
     pub fn optional_source(&self) -> Option<NodeId> {
-        self.leaving.filter(|leaving| !self.removed.contains(leaving) && self.are_covered(|_| false, false))
+        let suffices_alone = || self.are_covered(|_| false, &BTreeSet::new(), false);
+        self.leaving.filter(|leaving| !self.removed.contains(leaving) && suffices_alone())
     }
 
     /// The unread sources that the job may use now, best first.
@@ -131,7 +161,7 @@ impl Sources {
             return [leaving].into();
         }
         let sites =
-            self.sets.iter().flat_map(|(set, dc)| set.iter().map(move |site| (site.node, site.dc != *dc)));
+            self.sets.iter().flat_map(|set| set.sites.iter().map(|site| (site.node, site.dc != set.dc)));
         let mut peers: Vec<(NodeId, bool)> = sites.filter(|(node, _)| *node != self.me).collect();
         // Partitions start with different sources, and each with those in its own data centre.
         let first = usize::from(self.partition.0).checked_rem(peers.len()).unwrap_or(0);
@@ -156,7 +186,7 @@ mod tests {
         let site =
             |(number, dc)| ReplicaSite { node: node(number), dc: DcName::new(format!("dc{dc}")).unwrap() };
         let set: Vec<ReplicaSite> = dcs.iter().enumerate().map(site).collect();
-        let sets = vec![(set.clone(), set[0].dc.clone())];
+        let sets = vec![SourceSet { dc: set[0].dc.clone(), sites: set, is_linearizable: false }];
         let partition = PartitionId(0);
         Sources {
             me: node(0),
@@ -173,7 +203,7 @@ mod tests {
     /// Whether a rebuild is complete during the grace period, and after it.
     fn coverage(dcs: &[u8], read: &[usize]) -> [bool; 2] {
         let is_read = |id: &NodeId| read.iter().any(|number| node(*number) == *id);
-        [false, true].map(|is_grace_over| rebuild(dcs).are_covered(is_read, is_grace_over))
+        [false, true].map(|is_grace_over| rebuild(dcs).are_covered(is_read, &BTreeSet::new(), is_grace_over))
     }
 
     #[test]
@@ -208,6 +238,57 @@ mod tests {
                 // In the worst case, the write is on the peers that were not read.
                 let [_, is_covered] = coverage(&vec![1; replicas], &Vec::from_iter(1..=count));
                 assert_eq!(is_covered, acked + count > peers, "{count} of {replicas}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_linearizable_rebuild_skips_only_lost_replicas_and_reads_half_of_the_set() {
+        let table: [(&[u8], &[usize], &[usize], bool); 11] = [
+            (&[1; 2], &[1], &[], true),
+            (&[1; 2], &[], &[1], false),
+            (&[1; 3], &[1], &[2], false),
+            (&[1; 4], &[1, 2], &[], false),
+            (&[1; 4], &[1, 2], &[3], true),
+            (&[1; 5], &[1, 2, 3], &[], false),
+            (&[1; 5], &[1, 2, 3], &[4], true),
+            (&[1; 5], &[1, 2], &[3, 4], false),
+            (&[1; 7], &[1, 2, 3, 4], &[5], false),
+            (&[1; 7], &[1, 2, 3, 4], &[5, 6], true),
+            (&[1, 1, 1, 2, 2, 2], &[3, 4, 5], &[1, 2], true),
+        ];
+        for (dcs, read, lost, expected) in table {
+            let mut sources = rebuild(dcs);
+            sources.sets[0].is_linearizable = true;
+            let is_read = |id: &NodeId| read.iter().any(|number| node(*number) == *id);
+            let lost = lost.iter().copied().map(node).collect();
+            for is_grace_over in [false, true] {
+                assert_eq!(sources.are_covered(is_read, &lost, is_grace_over), expected, "{dcs:?} {read:?}");
+            }
+        }
+    }
+
+    /// Every change of the replication factor is a series of such moves. Sets of replicas are bit masks.
+    #[test]
+    fn a_move_leaves_the_state_of_every_majority_on_a_majority_of_the_next_replica_set() {
+        let is_majority = |part: u32, set: u32| 2 * (part & set).count_ones() > set.count_ones();
+        for replicas in 1..=6 {
+            let (current, joiner) = ((1_u32 << replicas) - 1, replicas);
+            // Add a replica, replace the first, or remove the first. Then a majority of the rest receives.
+            let moves = [(None, joiner), (Some(0), joiner), (Some(0), 1)];
+            for (leaving, me) in moves.into_iter().take(if replicas > 1 { 3 } else { 2 }) {
+                let next = (current | 1 << me) & !u32::from(leaving.is_some());
+                let (me_bit, base) = (1 << me, rebuild(&vec![1; replicas]));
+                let sources = Sources { me: node(me), is_lost: false, leaving: leaving.map(node), ..base };
+                let is_enough =
+                    |read: &u32| sources.are_covered(|id| read & 1 << id.0[0] != 0, &BTreeSet::new(), false);
+                for read in (0..=current).filter(is_enough) {
+                    for voters in (0..=current).filter(|voters| is_majority(*voters, current)) {
+                        let receivers = if me == joiner { me_bit } else { next };
+                        let received = if (read | me_bit) & voters == 0 { 0 } else { receivers };
+                        assert!(is_majority(voters | received, next), "{next:b} {read:b} {voters:b}");
+                    }
+                }
             }
         }
     }

@@ -1,0 +1,178 @@
+//! The replica's steps of consensus on a key of a linearizable keyspace: proposing, voting and reading.
+//!
+//! Invariant (I-31): a proposal is made and appended in one step, under an owner ID that changes whenever the
+//! shard may have lost one.
+//!
+//! Invariant (I-35): a vote or a read reports only durable state. `Preparing` and `Proposed` precede the
+//! sync, and are not votes: the proposer's own vote is the `Durable` that follows.
+//!
+//! Deliberately absent: quorums, batching and retries, which belong to the coordinator.
+
+use super::admission::admit_confirm;
+use super::merge::fits_mode;
+use super::operation::{Operation, OperationError, decode, encoded};
+use crate::requester::Requester;
+use crate::shard::{Shard, StoredState};
+use anser_machine::{Now, Outbox};
+use anser_model::merkle::TreeId;
+use anser_model::operation::Command;
+use anser_model::state::register::{Ballot, Proposal, ProposalId, Proposer, Register, Request, Step};
+use anser_model::{Hlc, KeyState};
+use anser_proto::Refusal;
+use anser_proto::register::{RegisterAction, RegisterReply, RegisterRequest};
+use anser_proto::replicate::ReplicaReply;
+use anser_storage::StoreKey;
+use bytes::Bytes;
+
+/// Tells a coordinator whether the replica has lost nothing since it reported `owner`. Needs no key lookup.
+pub(super) fn confirm(
+    shard: &Shard,
+    requester: &Requester,
+    request: &RegisterRequest,
+    owner: u64,
+    out: &mut Outbox,
+) {
+    let tree = TreeId { partition: request.place.partition, keyspace: request.place.keyspace };
+    let reply = match admit_confirm(shard, requester, request) {
+        Err(refusal) => return shard.refuse(requester, refusal, out),
+        Ok(()) if owner == shard.owner(tree) => RegisterReply::Confirmed,
+        Ok(()) => RegisterReply::OwnerChanged,
+    };
+    requester.reply(ReplicaReply::Register(reply), out);
+}
+
+/// An admitted operation on a register whose stored state has been looked up.
+pub(super) struct RegisterStep<'a> {
+    pub shard: &'a mut Shard,
+    pub operation: &'a Operation,
+    pub key: &'a StoreKey,
+    pub stored: &'a mut StoredState,
+    pub out: &'a mut Outbox,
+}
+
+impl RegisterStep<'_> {
+    /// Applies the action to the stored state, and replies.
+    pub fn execute(mut self, now: Now, request: &RegisterRequest) -> Result<(), OperationError> {
+        match &request.action {
+            RegisterAction::Propose { requests, learned, prepared } => {
+                self.propose(now, requests, learned.as_ref(), *prepared)?;
+            }
+            RegisterAction::Read => {
+                let (state, gc_generation) = (encoded(self.shard, self.stored), self.shard.gc_generation());
+                let owner = self.shard.owner(self.operation.tree());
+                self.return_when_synced(RegisterReply::State { state, owner, gc_generation });
+            }
+            RegisterAction::Confirm { owner } => {
+                confirm(self.shard, &self.operation.requester, request, *owner, self.out);
+            }
+            RegisterAction::Prepare { ballot, known } => self.prepare(*ballot, *known)?,
+            RegisterAction::Accept { state } => self.accept(state)?,
+        }
+        Ok(())
+    }
+
+    fn propose(
+        &mut self,
+        now: Now,
+        requests: &[Request],
+        learned: Option<&Bytes>,
+        prepared: Option<Ballot>,
+    ) -> Result<(), OperationError> {
+        let mut commands = requests.iter().flat_map(|request| &request.commands);
+        self.shard.check_capacity(|| !commands.any(writes_value))?;
+        let mut register = decode(self.stored)?.into_register();
+        if let Some(learned) = learned {
+            register.merge(&decode_sent(learned)?);
+        }
+        let step = register.propose(&self.proposer(now, &register), prepared, requests);
+        let (id, gc_generation) = (register.accepted_id(), self.shard.gc_generation());
+        self.append(register, None);
+        let reply = match step {
+            Step::Preparing(ballot) => RegisterReply::Preparing { ballot, known: id, gc_generation },
+            Step::Proposed(verdicts) => {
+                let state = encoded(self.shard, self.stored);
+                RegisterReply::Proposed { state, id, verdicts, gc_generation }
+            }
+        };
+        // Sent before the sync, so that the other replicas vote in parallel with it.
+        let requester = &self.operation.requester;
+        requester.reply(ReplicaReply::Register(reply), self.out);
+        self.shard.log.reply_when_synced(requester, ReplicaReply::Durable, self.stored.lsn, self.out);
+        Ok(())
+    }
+
+    fn proposer(&self, now: Now, register: &Register) -> Proposer {
+        let (shard, tree) = (&*self.shard, self.operation.tree());
+        let floor = shard.status.fence().unwrap_or_default().floor;
+        let clock = Hlc::from_ms(now.wall_ms);
+        // A key that was written while a clock ran ahead must remain writable, with a later timestamp.
+        let latest = clock.max(register.newest()).max(floor);
+        Proposer {
+            owner: shard.owner(tree),
+            clock,
+            floor,
+            issued_max: Hlc(latest.0.saturating_add(Hlc::from_ms(shard.config.limits.max_drift_ms).0)),
+            default_ttl_ms: shard.assignment.as_ref().and_then(|ring| ring.ttl_ms(tree.keyspace)),
+        }
+    }
+
+    fn prepare(&mut self, ballot: Ballot, known: ProposalId) -> Result<(), OperationError> {
+        let promise = Register::promise(ballot);
+        if promise.is_empty() {
+            return Err(Refusal::NotAllowed.into());
+        }
+        // Deletes and reads need promises too, and must work while disk space is low.
+        self.shard.check_capacity(|| true)?;
+        let register = decode(self.stored)?.into_register();
+        self.vote(register, &promise, known, None);
+        Ok(())
+    }
+
+    fn accept(&mut self, state: &Bytes) -> Result<(), OperationError> {
+        let sent = decode_sent(state)?;
+        let proposal = sent.accepted().filter(|_| sent.is_clean()).ok_or(Refusal::NotAllowed)?;
+        let register = decode(self.stored)?.into_register();
+        let keeps_value = || register.accepted().map(Proposal::revision) >= Some(proposal.revision());
+        self.shard.check_capacity(|| proposal.entry().is_none() || keeps_value())?;
+        self.vote(register, &sent, proposal.id(), Some(state));
+        Ok(())
+    }
+
+    /// Merges a promise or a proposal, and reports the result once it is durable. The proposer has the
+    /// proposal `known`.
+    fn vote(&mut self, mut register: Register, sent: &Register, known: ProposalId, encoding: Option<&Bytes>) {
+        let has_changed = register.merge(sent);
+        let (promised, accepted) = (register.promised(), register.accepted_id());
+        if has_changed {
+            let equals_sent = (promised, accepted) == (sent.promised(), sent.accepted_id());
+            self.append(register, encoding.filter(|_| equals_sent));
+        }
+        let newer = (accepted > known).then(|| encoded(self.shard, self.stored));
+        self.return_when_synced(RegisterReply::Voted { promised, newer });
+    }
+
+    /// Stores a register. Its `encoding` is reused if it is known.
+    fn append(&mut self, register: Register, encoding: Option<&Bytes>) {
+        let state = KeyState::from(register);
+        let encoding = encoding.cloned().unwrap_or_else(|| state.encode());
+        self.shard.append(self.key, &state, &encoding, self.stored, self.out);
+    }
+
+    fn return_when_synced(&mut self, reply: RegisterReply) {
+        let (requester, reply) = (&self.operation.requester, ReplicaReply::Register(reply));
+        self.shard.log.return_when_synced(requester, reply, self.stored.lsn, self.out);
+    }
+}
+
+/// Decodes a register that a coordinator sent.
+fn decode_sent(encoded: &Bytes) -> Result<Register, Refusal> {
+    let state = KeyState::decode_shared(encoded).ok().filter(|state| fits_mode(state, true));
+    state.map(KeyState::into_register).ok_or(Refusal::NotAllowed)
+}
+
+fn writes_value(command: &Command) -> bool {
+    match command {
+        Command::Put { .. } | Command::Increment { .. } | Command::Restore { .. } => true,
+        Command::Get | Command::Delete { .. } => false,
+    }
+}
