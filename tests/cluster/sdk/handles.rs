@@ -120,10 +120,10 @@ pub async fn update_with_creates_and_deletes(db: &Client) {
     assert_eq!(numbers.update_with("number", |current| current).await.unwrap(), None);
     assert_eq!(numbers.get("number").await.unwrap(), None);
     assert_eq!(numbers.update_with("number", |current| current.or(Some(7))).await.unwrap(), Some(7));
-    let mut seen = None;
-    let take = |current| std::mem::replace(&mut seen, current);
+    let seen = std::sync::Mutex::new(None);
+    let take = |current| std::mem::replace(&mut *seen.lock().unwrap(), current);
     assert_eq!(numbers.update_with("number", take).await.unwrap(), None);
-    assert_eq!((seen, numbers.get("number").await.unwrap()), (Some(7), None));
+    assert_eq!((seen.into_inner().unwrap(), numbers.get("number").await.unwrap()), (Some(7), None));
 }
 
 pub async fn many_keys_have_a_result_each(db: &Client) {

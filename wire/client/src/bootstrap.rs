@@ -7,10 +7,10 @@ use crate::attempt;
 use crate::builder::Tls;
 use crate::error::{ConnectError, HostError, Tried};
 use crate::peer::Peer;
-use crate::retry::Attempt;
 use crate::routing::view::View;
 use anser_model::Hlc;
 use anser_proto::client::{ClientRequest, Failure, Outcome, RingReply};
+use anser_proto::retry::Attempt;
 use anser_proto::{Body, Role};
 use anser_quic::{
     ClientConnection, ClientEndpoint, ConnectError as DialError, CredentialFiles, Credentials, HostPort,

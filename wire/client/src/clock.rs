@@ -3,6 +3,7 @@
 //!
 //! No safety guarantee depends on it, but the order of blind writes does.
 
+use crate::options::Expiry;
 use anser_model::Hlc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -70,6 +71,20 @@ impl Clock {
         let early_ms = stamp.ms().saturating_sub(node_ms.saturating_add(NODE_DRIFT_MS));
         let wait_ms = if early_ms > 0 { early_ms + DIFFERENCE_MS_MIN } else { 0 };
         (stamp, Duration::from_millis(wait_ms))
+    }
+
+    /// Like [`Clock::restamp`]. Without a time from the node, the refused timestamp was too old for tombstone
+    /// GC, and the reissued write gets the current time.
+    pub fn reissue(&self, refused: Hlc, node_ms: Option<u64>) -> (Hlc, Duration) {
+        node_ms.map_or_else(|| (self.stamp(), Duration::ZERO), |node_ms| self.restamp(refused, node_ms))
+    }
+
+    /// The expiry time of a value that is written now.
+    pub fn expiry_ms(&self, expiry: Expiry) -> u64 {
+        match expiry {
+            Expiry::After(ttl) => self.now_ms().saturating_add(millis(ttl)),
+            Expiry::AtMs(ms) => ms,
+        }
     }
 
     fn now_at(&self, wall_ms: u64) -> u64 {

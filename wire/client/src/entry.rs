@@ -1,5 +1,6 @@
 //! The results of reads and writes through a [`KeyspaceHandle`](crate::KeyspaceHandle).
 
+use crate::linearizable::Revision;
 use anser_model::Dot;
 use anser_proto::client::{GetReceipt, PutReceipt, ShownVersion};
 use bytes::Bytes;
@@ -37,10 +38,27 @@ pub struct Version<V = Bytes> {
 #[non_exhaustive]
 pub struct Stored {
     /// The causal context of the write. A write that passes it to [`context`](crate::request::Put::context)
-    /// supersedes this one, but no sibling that the writer has not read.
+    /// supersedes this one, but no sibling that the writer has not read. Empty after a write with a
+    /// condition; use `revision` there.
     pub context: String,
     /// How many replicas had acknowledged the write when it returned.
     pub receipt: PutReceipt,
+    /// The key's new revision; `None` after a delete, and in an available keyspace.
+    pub revision: Option<Revision>,
+}
+
+impl<V> Entry<V> {
+    /// The key's revision; `None` if the key does not exist, and in an available keyspace.
+    pub fn revision(&self) -> Option<Revision> {
+        self.versions.first().and_then(Version::revision)
+    }
+}
+
+impl<V> Version<V> {
+    /// The value's revision; `None` in an available keyspace.
+    pub fn revision(&self) -> Option<Revision> {
+        Revision::in_dot(self.dot)
+    }
 }
 
 impl From<ShownVersion> for Version {

@@ -6,12 +6,14 @@
 
 mod convert;
 mod general;
+mod linearizable;
 
+pub(crate) use convert::path;
 pub use general::{Error, ErrorKind, Result, Shortfall};
 
-use crate::retry::{Cause, OpError};
 use anser_model::state::{SIBLING_BYTES_MAX, SIBLINGS_MAX};
 use anser_proto::client::Failure;
+use anser_proto::retry::{Cause, OpError};
 use anser_quic::Unresolved;
 use std::net::SocketAddr;
 
@@ -205,9 +207,9 @@ pub enum PutError {
         tried: usize,
     },
     /// The write was sent, but its outcome was not observed. **It may or may not have been applied**, and may
-    /// still be applied shortly. Read the key to find out.
+    /// still be applied shortly, even after a read that missed it.
     #[error(
-        "unknown: {why}{}; the write may or may not have been applied; read the key to find out",
+        "unknown: {why}{}; the write may or may not have been applied, and may still take effect; repeat it if applying it twice is harmless",
         replica_counts(*acked, *needed))]
     Unknown {
         /// The highest number of acknowledgements that a coordinator reported.

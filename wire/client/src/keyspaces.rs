@@ -4,7 +4,8 @@ use crate::admin::changes::{self, RingError, order};
 pub use crate::admin::plan::ReplicationPlan;
 use crate::admin::survey::ask_members;
 use crate::client::Client;
-use crate::retry::Attempt;
+use crate::linearizable::Mode;
+use crate::linearizable::modes::with_modes;
 use crate::ring::Ring;
 use anser_model::KeyspaceName;
 pub use anser_model::ring::{
@@ -13,6 +14,7 @@ pub use anser_model::ring::{
 };
 use anser_model::ring::{Change, Record, ReplicationChange};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
+use anser_proto::retry::Attempt;
 use anser_proto::{Capability, Role};
 use std::time::Duration;
 
@@ -45,21 +47,31 @@ impl Client {
         Err(last)
     }
 
-    /// Like [`Client::keyspaces`], but asks every reachable member of release 0.3.0 or later, and uses the
-    /// newest ring version. A node that has missed a change thus cannot hide a keyspace. It takes some
-    /// seconds if a member is down.
+    /// Like [`Client::keyspaces`], but also returns the modes. It asks every reachable member of release 0.3.0
+    /// or later, and uses the newest ring version. A node that has missed a change thus cannot hide a
+    /// keyspace. It takes some seconds if a member is down.
     ///
     /// # Errors
     /// The same as for [`Client::keyspaces`].
-    pub async fn newest_keyspaces(&self) -> Result<Vec<Keyspace>, RingError> {
+    pub async fn newest_keyspaces(&self) -> Result<Vec<(Keyspace, Mode)>, RingError> {
         let request = ClientRequest::DescribeRecord;
         let replies = ask_members(&self.shared, Capability::Scan, Role::Membership, &request).await;
-        let records = replies.into_iter().filter_map(|(_, reply)| match reply {
-            Some(Outcome::Record(bytes)) => Record::decode(&bytes).ok(),
+        let records = replies.into_iter().filter_map(|(name, reply)| match reply {
+            Some(Outcome::Record(bytes)) => Some((name, Record::decode(&bytes).ok()?)),
             _ => None,
         });
-        let Some(newest) = records.max_by_key(|record| record.step.0) else { return self.keyspaces().await };
-        Ok(newest.keyspace_definitions())
+        let record = match records.max_by_key(|(_, record)| record.step) {
+            Some((name, record)) => {
+                let view = self.shared.view();
+                let entry = view.record.roster.iter().find(|entry| entry.name == name);
+                let peer =
+                    entry.and_then(|entry| view.peer(&entry.member.node)).ok_or(RingError::Unreachable)?;
+                with_modes(&self.shared, peer, record, REQUEST_TIMEOUT).await.ok_or(RingError::Unreachable)?
+            }
+            None => self.ring().await?.record,
+        };
+        let with_mode = |keyspace: &Keyspace| (keyspace.clone(), Mode::of(&record, keyspace));
+        Ok(record.keyspace_definitions().iter().map(with_mode).collect())
     }
 
     /// Creates a keyspace. Unset properties are copied from the keyspace `default`. Needs an operator's

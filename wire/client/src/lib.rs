@@ -28,6 +28,7 @@
 //! | choose a value type | [`KeyspaceHandle::text`], [`KeyspaceHandle::json`] |
 //! | read and write a key | [`KeyspaceHandle::get`], [`KeyspaceHandle::put`], [`KeyspaceHandle::delete`] |
 //! | change a value | [`KeyspaceHandle::update`] with [`KeyspaceHandle::resolve`] |
+//! | write conditionally, count, or take a lock | [`linearizable`] |
 //! | see siblings, times and contexts | [`KeyspaceHandle::entry`] |
 //! | read and write many keys | [`KeyspaceHandle::get_many`], [`KeyspaceHandle::put_many`] |
 //! | list keys and values | [`KeyspaceHandle::scan`] |
@@ -36,8 +37,8 @@
 //!
 //! # Conflicts
 //!
-//! Anser takes no locks. If two clients update a key concurrently, both succeed, and the key keeps both
-//! values as *siblings*. A resolver tells the handle how to merge them:
+//! Unless a keyspace is [`linearizable`], two concurrent updates of a key both succeed, and the key keeps
+//! both values as *siblings*. A resolver tells the handle how to merge them:
 //!
 //! ```no_run
 //! use std::collections::BTreeSet;
@@ -83,6 +84,7 @@ mod entry;
 mod error;
 mod handle;
 pub mod keyspaces;
+pub mod linearizable;
 mod monitor;
 mod operations;
 mod options;
@@ -91,7 +93,6 @@ mod profile;
 mod renewal;
 mod replace;
 pub mod request;
-mod retry;
 pub mod ring;
 mod routing;
 pub mod scan;
@@ -116,6 +117,7 @@ pub use entry::{Entry, Stored, Version};
 pub use error::{Certainty, ClusterError, ConnectError, GetError, HostError, PutError, Tried};
 pub use error::{Error, ErrorKind, Result, Shortfall};
 pub use handle::KeyspaceHandle;
+pub use linearizable::Revision;
 pub use options::{Found, GetOptions, PutOptions, TIMEOUT_DEFAULT, TIMEOUT_MAX, Written};
 pub use profile::{HostProfile, Profile, ProfileError};
 pub use replace::StoredValue;

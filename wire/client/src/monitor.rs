@@ -1,14 +1,15 @@
-//! A background task that refreshes the ring and probes failed nodes, so that no operation has to pay for
-//! either.
+//! A background task that refreshes the ring and the keyspace modes, and probes failed nodes, so that no
+//! operation has to pay for them.
 
 use crate::attempt;
 use crate::bootstrap;
+use crate::linearizable::modes;
 use crate::peer::Peer;
-use crate::retry::Attempt;
 use crate::routing::route;
 use crate::routing::view::View;
 use crate::shared::Shared;
 use anser_proto::client::{ClientRequest, Outcome, RingReply};
+use anser_proto::retry::Attempt;
 use anser_proto::{Body, Role};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -31,6 +32,11 @@ pub(crate) fn spawn(shared: &Arc<Shared>) {
     let shared = Arc::downgrade(shared);
     tokio::spawn(async move {
         let mut refreshed = Instant::now();
+        if let Some(shared) = shared.upgrade()
+            && let Some(peer) = shared.view().peers.iter().find(|peer| peer.is_connected())
+        {
+            learn_modes(&shared, peer).await;
+        }
         let mut pause = REFRESH_INTERVAL;
         loop {
             if pause > PROBE_INTERVAL {
@@ -101,6 +107,7 @@ async fn refresh(shared: &Shared, view: &View) {
         }
         if let Attempt::Done(Outcome::Ring(ring)) = answer {
             update(shared, view, ring);
+            learn_modes(shared, &peer).await;
             return;
         }
     }
@@ -111,6 +118,18 @@ async fn refresh(shared: &Shared, view: &View) {
                 return;
             }
         }
+    }
+}
+
+/// Adds the modes that a node knows to the view. Missing ones are requested again at the next refresh.
+async fn learn_modes(shared: &Shared, peer: &Arc<Peer>) {
+    let view = shared.view();
+    if modes::may_lack_modes(&view.record)
+        && let Some(record) = modes::with_modes(shared, peer, view.record.clone(), REQUEST_TIMEOUT).await
+    {
+        let mut view = View::clone(&view);
+        view.record = record;
+        shared.set_view(view);
     }
 }
 

@@ -5,19 +5,19 @@
 //!
 //! [`KeyspaceHandle`]: crate::KeyspaceHandle
 
-use crate::clock::{self, Clock};
+use crate::clock::Clock;
 use crate::error::{GetError, PutError};
-use crate::options::{Expiry, Found, Options, Written};
+use crate::linearizable::send::Delivery;
+use crate::options::{Found, Options, Written};
 use crate::peer::OpKind;
-use crate::retry::{Cause, OpError};
 use crate::routing::route;
 use crate::shared::Shared;
 use crate::trace::Span;
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::{Body as Value, Hlc, Key, KeyspaceName, Level, RequestId};
-use anser_proto::client::{ClientRequest, ContextArg, Failure, GetRequest, Outcome, PutRequest};
+use anser_proto::client::{ClientRequest, ContextArg, Failure, GetRequest, Outcome, PutRequest, body_bytes};
+use anser_proto::retry::{Cause, OpError};
 use anser_proto::{Body, Role};
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// Most reissues of a write whose timestamp was rejected. The first corrects a clock that runs ahead; the
@@ -33,8 +33,24 @@ struct Write<'a> {
     options: Options,
 }
 
+impl Write<'_> {
+    fn request(&self, rid: RequestId, issued: Hlc, expires: Option<u64>, retry: bool) -> ClientRequest {
+        ClientRequest::Put(Box::new(PutRequest {
+            keyspace: self.keyspace.clone(),
+            key: self.key.clone(),
+            rid,
+            issued,
+            expires,
+            body: self.value.clone(),
+            context: self.context.clone(),
+            level: self.options.level,
+            retry,
+        }))
+    }
+}
+
 /// Records a write's timestamp as possibly accepted when dropped, unless it was taken out.
-struct Issued<'a>(&'a Clock, Option<Hlc>);
+pub(crate) struct Issued<'a>(pub &'a Clock, pub Option<Hlc>);
 
 impl Drop for Issued<'_> {
     fn drop(&mut self) {
@@ -70,9 +86,8 @@ impl Shared {
         }
     }
 
-    /// Executes a put or delete. If a node rejects the timestamp, the write is reissued under a new request
-    /// ID: with the timestamp that the node asks for or, if it was too old for tombstone GC, with the current
-    /// time as learned from the reply.
+    /// Executes a put or delete. The keyspace's mode selects only the route and the timing of retries, so an
+    /// outdated one is harmless.
     pub async fn write(
         &self,
         keyspace: &KeyspaceName,
@@ -92,26 +107,12 @@ impl Shared {
             Value::Tombstone => Span::new("delete", keyspace),
         };
         let write = Write { keyspace, key, value, context, options };
-        let started = Instant::now();
-        let mut issued = self.clock.stamp();
-        let mut result = span.instrument(self.write_once(&write, issued, options.timeout)).await;
-        for _ in 0..REISSUES_MAX {
-            let Err(OpError { maybe_applied: false, cause: Cause::Denied(failure), .. }) = &result else {
-                break;
-            };
-            let (restamped, wait) = match failure {
-                Failure::BadClock { node_ms } => self.clock.restamp(issued, *node_ms),
-                Failure::TooOld => (self.clock.stamp(), Duration::ZERO),
-                _ => break,
-            };
-            let left = options.timeout.saturating_sub(started.elapsed() + wait);
-            if left.is_zero() {
-                break;
-            }
-            tokio::time::sleep(wait).await;
-            issued = restamped;
-            result = span.instrument(self.write_once(&write, issued, left)).await;
-        }
+        let result = if self.view().is_linearizable(keyspace) {
+            // Boxed, so that it does not enlarge the future of every write.
+            span.instrument(Box::pin(self.write_to_proposer(&write))).await
+        } else {
+            span.instrument(self.write_to_minter(&write)).await
+        };
         span.finish(&result, true);
         match result.map_err(PutError::of)? {
             Outcome::Put(reply) => Ok(Written { context: reply.context, receipt: reply.receipt }),
@@ -121,36 +122,52 @@ impl Shared {
         }
     }
 
+    async fn write_to_proposer(&self, write: &Write<'_>) -> Result<Outcome, OpError> {
+        let Write { keyspace, key, ref value, options, .. } = *write;
+        let (bytes, kind, timeout) = (body_bytes(value), OpKind::Write, options.timeout);
+        let expires = options.expiry.map(|expiry| self.clock.expiry_ms(expiry));
+        let request = |rid, issued, retry| write.request(rid, issued, expires, retry);
+        self.send_to_proposer(Delivery { keyspace, key, bytes, kind, timeout }, request).await
+    }
+
+    /// If a node rejects the timestamp, the write is reissued under a new request ID.
+    async fn write_to_minter(&self, write: &Write<'_>) -> Result<Outcome, OpError> {
+        let (started, timeout) = (Instant::now(), write.options.timeout);
+        let mut issued = self.clock.stamp();
+        let mut result = self.write_once(write, issued, timeout).await;
+        for _ in 0..REISSUES_MAX {
+            let Err(OpError { maybe_applied: false, cause: Cause::Denied(failure), .. }) = &result else {
+                break;
+            };
+            let (restamped, wait) = match failure {
+                Failure::BadClock { node_ms } => self.clock.reissue(issued, Some(*node_ms)),
+                Failure::TooOld => self.clock.reissue(issued, None),
+                _ => break,
+            };
+            let left = timeout.saturating_sub(started.elapsed() + wait);
+            if left.is_zero() {
+                break;
+            }
+            tokio::time::sleep(wait).await;
+            issued = restamped;
+            result = self.write_once(write, issued, left).await;
+        }
+        result
+    }
+
     async fn write_once(
         &self,
         write: &Write<'_>,
         issued: Hlc,
         timeout: Duration,
     ) -> Result<Outcome, OpError> {
-        let Write { keyspace, key, ref value, context, options } = *write;
+        let Write { keyspace, key, options, .. } = *write;
         // Reserve all candidate IDs in one step, right after the timestamp: nodes infer a wrong clock if IDs
         // and timestamps are in different orders.
-        let first = RequestId {
-            writer: self.writer,
-            seq: self.seq.fetch_add(route::REQUEST_IDS_MAX, Ordering::Relaxed),
-        };
+        let first = self.request_ids(route::REQUEST_IDS_MAX);
         let (rid, order) = route::put_order(&self.view(), keyspace, key, self.rotation.next_run(), first);
-        let expires = options.expiry.map(|expiry| match expiry {
-            Expiry::After(ttl) => self.clock.now_ms().saturating_add(clock::millis(ttl)),
-            Expiry::AtMs(ms) => ms,
-        });
-        let request = |retry| PutRequest {
-            keyspace: keyspace.clone(),
-            key: key.clone(),
-            rid,
-            issued,
-            expires,
-            body: value.clone(),
-            context: context.clone(),
-            level: options.level,
-            retry,
-        };
-        let body = |retry| Body::Client(ClientRequest::Put(Box::new(request(retry))));
+        let expires = options.expiry.map(|expiry| self.clock.expiry_ms(expiry));
+        let body = |retry| Body::Client(write.request(rid, issued, expires, retry));
         let mut accepted = Issued(&self.clock, Some(issued));
         let done = self.execute(&order, Role::Coordinator, body, timeout, Some(OpKind::Write)).await;
         accepted.1.take_if(|_| done.as_ref().is_err_and(|error| !error.maybe_applied));

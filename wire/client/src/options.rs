@@ -1,6 +1,7 @@
 //! The options and results of reads and writes.
 
-use anser_model::Level;
+use crate::clock;
+use anser_model::{Level, operation};
 use anser_proto::client::{ContextArg, GetReceipt, PutReceipt, ShownVersion};
 use bytes::Bytes;
 use std::time::Duration;
@@ -28,6 +29,15 @@ pub(crate) enum Expiry {
     AtMs(u64),
 }
 
+impl From<Expiry> for operation::Expiry {
+    fn from(expiry: Expiry) -> operation::Expiry {
+        match expiry {
+            Expiry::After(ttl) => operation::Expiry::AfterMs(clock::millis(ttl)),
+            Expiry::AtMs(ms) => operation::Expiry::AtMs(ms),
+        }
+    }
+}
+
 impl From<&PutOptions> for Options {
     fn from(options: &PutOptions) -> Options {
         Options { level: options.level, timeout: options.timeout, expiry: options.ttl.map(Expiry::After) }
@@ -44,6 +54,9 @@ pub struct PutOptions {
     /// - [`ContextArg::Token`] supersedes exactly the versions in a [`Found::context`] or
     ///   [`Written::context`].
     /// - [`ContextArg::Sibling`] supersedes none.
+    ///
+    /// In a [linearizable](crate::linearizable) keyspace, a token makes the write conditional on the revision
+    /// that was read. A mismatch, or `Sibling`, is a [`PutError::BadContext`](crate::PutError::BadContext).
     pub context: ContextArg,
     /// The consistency level. `None` uses the keyspace's default.
     pub level: Option<Level>,

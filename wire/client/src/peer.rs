@@ -136,7 +136,7 @@ impl Peer {
                 let started = Instant::now();
                 // Boxed, because few operations dial and the dial's future would enlarge all of them.
                 let link = Box::pin(self.dial(endpoint, slice.min(DIAL_WAIT_MAX))).await;
-                if link.is_none() && self.rejection() == Some(Rejection::Revoked) {
+                if link.is_none() && self.is_revoked() {
                     return Ok(Body::Refused(Refusal::NotAllowed));
                 }
                 (link.ok_or(CallError::NotSent)?, slice.saturating_sub(started.elapsed()))
@@ -153,9 +153,20 @@ impl Peer {
 
     /// The negotiated protocol version, after dialling if necessary; `None` if the node is unreachable.
     pub async fn version(self: &Arc<Self>, endpoint: &ClientEndpoint) -> Option<Version> {
+        self.version_within(endpoint, DIAL_WAIT_MAX).await
+    }
+
+    /// Like [`Peer::version`], but waits at most `wait_max` for a dial.
+    pub async fn version_within(
+        self: &Arc<Self>,
+        endpoint: &ClientEndpoint,
+        wait_max: Duration,
+    ) -> Option<Version> {
         match self.link() {
             Some(link) => Some(link.version()),
-            None => self.dial(endpoint, DIAL_WAIT_MAX).await.map(|link| link.version()),
+            None => {
+                Box::pin(self.dial(endpoint, wait_max.min(DIAL_WAIT_MAX))).await.map(|link| link.version())
+            }
         }
     }
 
@@ -167,6 +178,11 @@ impl Peer {
     /// Whether the node refused the latest dial because of the client's certificate.
     pub fn has_refused_certificate(&self) -> bool {
         self.rejection().is_some_and(Rejection::is_certificate_error)
+    }
+
+    /// Whether the node refused the latest dial because the client's certificate is revoked.
+    pub fn is_revoked(&self) -> bool {
+        self.rejection() == Some(Rejection::Revoked)
     }
 
     /// Closes the connection unless a CA of these credentials issued the node's certificate.

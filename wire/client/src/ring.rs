@@ -2,14 +2,15 @@
 
 use crate::admin::changes::{self, RingError, order};
 use crate::client::Client;
+use crate::linearizable::modes::with_modes;
 use crate::monitor;
-use crate::retry::Attempt;
 pub use anser_model::ring::{Blocker, MemberChange, NodeName, Warning, Weight};
 use anser_model::ring::{Change, MemberChanges, MemberState, Record, Replicas};
 use anser_model::{KeyspaceName, NodeId, PartitionId, RingVersion};
 use anser_proto::Role;
 use anser_proto::client::{ClientRequest, ClusterReply, Failure, Outcome};
 use anser_proto::gossip::PeerState;
+use anser_proto::retry::Attempt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -151,7 +152,9 @@ impl Client {
                 .await
             {
                 Attempt::Done(Outcome::Record(bytes)) => {
-                    if let Ok(record) = Record::decode(&bytes) {
+                    if let Ok(record) = Record::decode(&bytes)
+                        && let Some(record) = with_modes(&self.shared, &peer, record, REQUEST_TIMEOUT).await
+                    {
                         let view = self.shared.view();
                         if record.roster.iter().any(|entry| view.peer(&entry.member.node).is_none()) {
                             // The members that this client knows may be about to leave.

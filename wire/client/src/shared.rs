@@ -8,12 +8,12 @@ use crate::builder::Settings;
 use crate::clock::Clock;
 use crate::options::TIMEOUT_MAX;
 use crate::peer::{OpKind, Peer};
-use crate::retry::{Attempt, Cause, Decision, OpError, RetryPolicy};
 use crate::routing::rotation::Rotation;
 use crate::routing::view::View;
 use crate::trace;
 use anser_model::RequestId;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
+use anser_proto::retry::{Attempt, Cause, Decision, OpError, RetryPolicy};
 use anser_proto::{Body, Role};
 use anser_quic::{ClientEndpoint, HostPort};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -47,7 +47,7 @@ pub(crate) struct Shared {
     view: RwLock<Arc<View>>,
     /// The random part of this client's request IDs, and the next sequence number.
     pub writer: u128,
-    pub seq: AtomicU64,
+    seq: AtomicU64,
     pub rotation: Rotation,
     draws: AtomicU64,
     pub attempts: AtomicU64,
@@ -123,10 +123,11 @@ impl Shared {
     }
 
     /// Schedules a refresh of the view if a receipt has a new ring version, since replicas may have moved.
-    fn note_ring_version(&self, outcome: &Outcome) {
+    pub fn note_ring_version(&self, outcome: &Outcome) {
         let step = match outcome {
             Outcome::Put(put) => put.receipt.step.0,
             Outcome::Get(get) => get.receipt.step.0,
+            Outcome::Executed(executed) => executed.step.0,
             _ => return,
         };
         let before = self.ring_version.fetch_max(step, Ordering::Relaxed);
@@ -134,6 +135,22 @@ impl Shared {
             self.outdated.store(true, Ordering::Relaxed);
             self.wake_monitor.notify_one();
         }
+    }
+
+    /// Reserves `count` consecutive request IDs, and returns the first.
+    pub fn request_ids(&self, count: u64) -> RequestId {
+        RequestId { writer: self.writer, seq: self.seq.fetch_add(count, Ordering::Relaxed) }
+    }
+
+    /// Completes the final error of an operation that tried the peers in `order`, and has them probed.
+    pub fn give_up(&self, mut error: OpError, order: &[Arc<Peer>]) -> OpError {
+        if matches!(error.cause, Cause::Unreachable { .. })
+            && order.iter().any(|peer| peer.has_refused_certificate())
+        {
+            error.cause = Cause::Denied(Failure::NotAllowed);
+        }
+        self.wake_monitor.notify_one();
+        error
     }
 
     /// Runs one operation: tries the peers in `order` as the retry policy decides. `body` builds the request,
@@ -165,15 +182,9 @@ impl Shared {
                     tokio::time::sleep(wait).await;
                     continue;
                 }
-                Decision::GiveUp(mut error) => {
-                    if matches!(error.cause, Cause::Unreachable { .. })
-                        && order.iter().any(|peer| peer.has_refused_certificate())
-                    {
-                        error.cause = Cause::Denied(Failure::NotAllowed);
-                    }
+                Decision::GiveUp(error) => {
                     self.refused.fetch_add(policy.refused(), Ordering::Relaxed);
-                    self.wake_monitor.notify_one();
-                    return Err(error);
+                    return Err(self.give_up(error, order));
                 }
             };
             let Some(peer) = order.get(candidate) else { continue };

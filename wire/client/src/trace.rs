@@ -5,9 +5,9 @@
 #![cfg_attr(not(feature = "tracing"), allow(unused_variables))]
 
 use crate::peer::Peer;
-use crate::retry::{Attempt, OpError};
 use anser_model::KeyspaceName;
 use anser_proto::client::Outcome;
+use anser_proto::retry::{Attempt, OpError};
 
 /// The span of one get, put or delete, over all its attempts.
 pub(crate) struct Span(#[cfg(feature = "tracing")] tracing::Span);

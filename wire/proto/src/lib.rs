@@ -19,11 +19,13 @@ pub mod envelope;
 pub mod frame;
 pub mod gossip;
 pub mod hello;
+pub mod mismatch;
 pub mod register;
 pub mod relay;
 pub mod replace;
 pub mod replicate;
 mod reply;
+pub mod retry;
 pub mod scan;
 pub mod sync;
 #[cfg(test)]

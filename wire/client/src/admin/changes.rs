@@ -3,13 +3,14 @@
 //! Invariant: all attempts carry one change ID, so a retry is never applied twice. Once a node may have
 //! proposed the change, every error is [`RingError::Unknown`].
 
+use crate::attempt;
 use crate::peer::Peer;
 use crate::routing::route;
 use crate::shared::Shared;
-use crate::{attempt, retry::Attempt};
 use anser_model::ring::{Change, ChangeError, ChangeId};
 use anser_model::{NodeId, RingVersion};
 use anser_proto::admin::{AdminReply, AdminRequest, NotChanged, required_version};
+use anser_proto::retry::Attempt;
 use anser_proto::{Body, Refusal, Role, Version};
 use std::sync::Arc;
 use std::time::{Duration, Instant};

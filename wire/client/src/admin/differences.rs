@@ -2,10 +2,10 @@
 
 use super::changes::{RingError, older_than, order};
 use crate::client::Client;
-use crate::retry::Attempt;
 use crate::shared::Shared;
 use anser_model::NodeId;
 use anser_proto::client::{ClientRequest, DifferencesReply, Failure, Outcome};
+use anser_proto::retry::Attempt;
 use anser_proto::{Capability, Role};
 use std::time::Duration;
 

@@ -4,11 +4,11 @@
 
 use crate::client::Client;
 use crate::peer::Peer;
-use crate::retry::Attempt;
 use crate::shared::Shared;
 use anser_model::NodeId;
 use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Outcome};
+use anser_proto::retry::Attempt;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

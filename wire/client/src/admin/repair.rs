@@ -2,11 +2,11 @@
 
 use crate::client::Client;
 use crate::peer::Peer;
-use crate::retry::Attempt;
 use crate::shared::Shared;
 use anser_model::{KeyspaceName, NodeId};
 use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Failure, Outcome, RepairReply};
+use anser_proto::retry::Attempt;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

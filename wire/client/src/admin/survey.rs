@@ -1,10 +1,10 @@
 //! Sends one request to every member, for answers that a single node cannot give.
 
 use crate::peer::Peer;
-use crate::retry::Attempt;
 use crate::shared::Shared;
 use anser_model::ring::NodeName;
 use anser_proto::client::{ClientRequest, Outcome};
+use anser_proto::retry::Attempt;
 use anser_proto::{Capability, Role};
 use std::sync::Arc;
 use std::time::Duration;

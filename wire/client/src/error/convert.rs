@@ -7,10 +7,10 @@ use crate::admin::repair::RepairError;
 use crate::codec::CodecError;
 use crate::entry::Version;
 use crate::profile::ProfileError;
-use crate::retry::{Cause, OpError};
 use anser_model::key::{BadKey, BadKeyspaceName};
 use anser_model::{Key, KeyspaceName};
 use anser_proto::client::Failure;
+use anser_proto::retry::{Cause, OpError};
 use bytes::Bytes;
 
 /// Most characters in a message of a key, or of a codec's error, which may quote the value.
@@ -54,9 +54,9 @@ impl Error {
 
     /// The error for a stored value that `codec` cannot decode.
     pub(crate) fn decode(keyspace: &KeyspaceName, key: &Key, codec: &str, error: &CodecError) -> Error {
-        let (key, why) = (printable(&key.to_string()), printable(&error.to_string()));
+        let (path, why) = (path(keyspace, key), printable(&error.to_string()));
         let message = format!(
-            "the value of {keyspace}/{key} is not {codec}: {why}; read it with another type or as bytes, or \
+            "the value of {path} is not {codec}: {why}; read it with another type or as bytes, or \
              overwrite it"
         );
         Error::new(ErrorKind::Decode, message)
@@ -70,9 +70,9 @@ impl Error {
         context: Option<String>,
     ) -> Error {
         let message = format!(
-            "{keyspace}/{} has {} conflicting versions; merge them with `KeyspaceHandle::resolve`, or read them \
+            "{} has {} conflicting versions; merge them with `KeyspaceHandle::resolve`, or read them \
              with `KeyspaceHandle::entry` and write with its context",
-            printable(&key.to_string()),
+            path(keyspace, key),
             siblings.len()
         );
         Details { siblings, context, ..Details::new(ErrorKind::Conflict, message) }.build()
@@ -82,6 +82,11 @@ impl Error {
 fn unknown_keyspace(name: &KeyspaceName) -> Error {
     let message = format!("there is no keyspace {name}; create it with `anser keyspace create {name}`");
     Error::new(ErrorKind::UnknownKeyspace, message)
+}
+
+/// A key with its keyspace, for a message.
+pub(crate) fn path(keyspace: &KeyspaceName, key: &Key) -> String {
+    format!("{keyspace}/{}", printable(&key.to_string()))
 }
 
 /// Shortens users' text and escapes its control characters, since messages end up in terminals and logs.

@@ -5,6 +5,7 @@
 
 use crate::entry::Version;
 use crate::error::Certainty;
+use crate::linearizable::Revision;
 use bytes::Bytes;
 use std::fmt;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// # async fn example(orders: anser_client::KeyspaceHandle) -> anser_client::Result<()> {
 /// match orders.put("1001", "paid").await {
 ///     Ok(_) => println!("stored"),
-///     Err(error) if error.is_unknown() => println!("read the key to find out"),
+///     Err(error) if error.is_unknown() => println!("possibly stored"),
 ///     Err(error) if error.is_retryable() => println!("not stored; try again later"),
 ///     Err(error) => return Err(error),
 /// }
@@ -45,6 +46,7 @@ pub(crate) struct Details {
     pub shortfall: Option<Shortfall>,
     pub siblings: Vec<Version<Bytes>>,
     pub context: Option<String>,
+    pub current_revision: Option<Revision>,
 }
 
 /// The category of an [`Error`]. Later releases add kinds.
@@ -64,6 +66,14 @@ pub enum ErrorKind {
     Decode,
     /// The key has siblings, and the handle has no resolver. See [`Error::siblings`].
     Conflict,
+    /// The condition of a write did not hold. See [`Error::current_revision`].
+    ConditionFailed,
+    /// The call needs a [linearizable](crate::linearizable) keyspace.
+    NotLinearizable,
+    /// Concurrent writers kept an atomic update from succeeding, or a lease stayed held. Retryable.
+    Contended,
+    /// The lease has expired or was removed, or could not be renewed in time.
+    LeaseLost,
     /// The write would exceed the limit on a key's siblings. Resolve them first.
     TooManySiblings,
     /// The certificate is revoked or invalid, or lacks a grant.
@@ -146,21 +156,28 @@ impl Error {
     pub fn context(&self) -> Option<&str> {
         self.0.context.as_deref()
     }
+
+    /// After [`ErrorKind::ConditionFailed`], the key's revision, or `None` if the key does not exist. `None`
+    /// for other kinds.
+    pub fn current_revision(&self) -> Option<Revision> {
+        self.0.current_revision
+    }
 }
 
 impl Details {
     /// The details of an error after which nothing was applied.
     pub fn new(kind: ErrorKind, message: impl fmt::Display) -> Details {
-        use ErrorKind::{Overloaded, Unavailable, Unconfirmed, Unreachable};
+        use ErrorKind::{Contended, Overloaded, Unavailable, Unconfirmed, Unreachable};
         Details {
             kind,
             message: message.to_string(),
             certainty: Certainty::Failed,
-            is_transient: matches!(kind, Unavailable | Overloaded | Unreachable | Unconfirmed),
+            is_transient: matches!(kind, Unavailable | Overloaded | Unreachable | Unconfirmed | Contended),
             shortfall: None,
             exceeds_limit: false,
             siblings: Vec::new(),
             context: None,
+            current_revision: None,
         }
     }
 

@@ -2,40 +2,58 @@
 //!
 //! Invariant: the write carries the read's context, so it supersedes only versions that the closure has seen.
 //! A last-write-wins keyspace ignores contexts, so an update that relies on a resolver is refused there.
+//!
+//! In a linearizable keyspace the write requires the revision that was read. Invariant (I-33): the change is
+//! repeated only after a failed condition, and never after an unknown outcome. The read's context tells the
+//! mode, so no cached mode can be wrong.
 
 use super::get::read;
 use super::parse_key;
-use super::write::write;
+use super::write::{Basis, write};
 use crate::codec::{Codec, IntoBytes};
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{Error, ErrorKind, Result, path};
 use crate::handle::KeyspaceHandle;
 use crate::monitor;
-use crate::options::{Expiry, Options};
+use crate::options::{Expiry, Found, Options};
 use anser_model::ring::Conflicts;
-use anser_model::{Body, Key};
+use anser_model::token::RevisionToken;
+use anser_model::{Body, Key, backoff};
 use anser_proto::client::{ContextArg, ShownVersion};
 use bytes::Bytes;
+use std::time::{Duration, Instant};
 
-/// A read-modify-write of one key, which returns a `T`. Created by [`KeyspaceHandle::update`] and
-/// [`KeyspaceHandle::update_with`].
+/// Most tries of an atomic update. Usually its timeout ends it sooner.
+const TRIES_MAX: u32 = 1000;
+/// The limit of the random pause after the first failed condition. It doubles with each one.
+const BACKOFF_FIRST_MS: u64 = 4;
+/// The highest such limit.
+const BACKOFF_MAX_MS: u64 = 200;
+
+/// A read-modify-write of one key, which returns a `T`. Created by [`KeyspaceHandle::update`],
+/// [`KeyspaceHandle::update_with`] and [`KeyspaceHandle::try_update`].
 #[must_use = "a request does nothing until it is awaited"]
 pub struct Update<'a, C: Codec, T> {
     keyspace: KeyspaceHandle<C>,
     key: Result<Key>,
     options: Options,
+    must_be_atomic: bool,
     change: Box<Change<'a, C::Value, T>>,
 }
 
-/// Maps the current value to the bytes to write, and the result of the request.
-type Change<'a, V, T> = dyn FnOnce(Option<V>) -> Result<(Body, T)> + Send + 'a;
+/// Maps the current value to the bytes to write, if any, and the result of the request.
+type Change<'a, V, T> = dyn FnMut(Option<V>) -> Result<(Option<Body>, T)> + Send + 'a;
 
 impl<C: Codec> KeyspaceHandle<C> {
     /// Reads a key, [resolves](Self::resolve) its siblings, applies `change`, and writes the result with the
     /// context of the read. A missing key starts from the default value. Returns the written value.
     ///
-    /// An update is not atomic. Concurrent updates all succeed and become siblings, so give the handle a
-    /// resolver. **In a last-write-wins keyspace, all but one of them are lost instead.** The level and the
-    /// timeout apply to the read and to the write separately.
+    /// In a [linearizable](crate::linearizable) keyspace, an update is atomic. If another writer changes the
+    /// key first, it starts again with a clone of `change`, until the timeout has passed. It never does so
+    /// after an unknown outcome, so it takes effect at most once.
+    ///
+    /// Elsewhere, concurrent updates all succeed and become siblings, so give the handle a resolver. **In a
+    /// last-write-wins keyspace, all but one of them are lost instead.** The level and the timeout apply to
+    /// each read and write separately.
     ///
     /// Unless the request or the handle sets a TTL, the value keeps its expiry time: unlike a put, an update
     /// does not renew the keyspace's TTL, and it cannot remove an expiry time. A value without one gets the
@@ -55,10 +73,11 @@ impl<C: Codec> KeyspaceHandle<C> {
     /// Those of [`get`](Self::get), after which nothing was written, and those of [`put`](Self::put).
     /// [`ErrorKind::Encode`] if the changed value could not be read back. [`ErrorKind::InvalidInput`] if the
     /// handle has a resolver, and the client knows the keyspace as last-write-wins.
+    /// [`ErrorKind::Contended`] if an atomic update kept losing to other writers.
     pub fn update<'a>(
         &self,
         key: impl IntoBytes,
-        change: impl FnOnce(&mut C::Value) + Send + 'a,
+        change: impl FnOnce(&mut C::Value) + Clone + Send + 'a,
     ) -> Update<'a, C, C::Value>
     where
         C::Value: Default,
@@ -66,7 +85,7 @@ impl<C: Codec> KeyspaceHandle<C> {
         Update::new(self, key, move |current| {
             let mut value = current.unwrap_or_default();
             change(&mut value);
-            Ok((Body::Value(encode::<C>(&value)?), value))
+            Ok((Some(Body::Value(encode::<C>(&value)?)), value))
         })
     }
 
@@ -88,12 +107,44 @@ impl<C: Codec> KeyspaceHandle<C> {
     pub fn update_with<'a>(
         &self,
         key: impl IntoBytes,
-        change: impl FnOnce(Option<C::Value>) -> Option<C::Value> + Send + 'a,
+        change: impl FnOnce(Option<C::Value>) -> Option<C::Value> + Clone + Send + 'a,
     ) -> Update<'a, C, Option<C::Value>> {
         Update::new(self, key, move |current| match change(current) {
-            Some(value) => Ok((Body::Value(encode::<C>(&value)?), Some(value))),
-            None => Ok((Body::Tombstone, None)),
+            Some(value) => Ok((Some(Body::Value(encode::<C>(&value)?)), Some(value))),
+            None => Ok((Some(Body::Tombstone), None)),
         })
+    }
+
+    /// Like [`update`](Self::update), for a change that checks the value first. Returns the result of
+    /// `change`, and writes nothing if that is an error. Needs a [linearizable](crate::linearizable) keyspace.
+    ///
+    /// ```no_run
+    /// # async fn example(db: anser_client::Client) -> anser_client::Result<()> {
+    /// let seats = db.keyspace("seats").json::<u32>();
+    /// let book = |free: &mut u32| free.checked_sub(2).map(|left| *free = left).ok_or("sold out");
+    /// if let Err(why) = seats.try_update("flight 12", book).await? {
+    ///     println!("{why}");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// [`ErrorKind::NotLinearizable`] in an available keyspace, and those of [`update`](Self::update).
+    pub fn try_update<'a, T, E>(
+        &self,
+        key: impl IntoBytes,
+        change: impl FnOnce(&mut C::Value) -> Result<T, E> + Clone + Send + 'a,
+    ) -> Update<'a, C, Result<T, E>>
+    where
+        C::Value: Default,
+    {
+        let update = Update::new(self, key, move |current| {
+            let mut value = current.unwrap_or_default();
+            let result = change(&mut value);
+            let bytes = result.is_ok().then(|| encode::<C>(&value)).transpose()?;
+            Ok((bytes.map(Body::Value), result))
+        });
+        update.atomic()
     }
 }
 
@@ -101,30 +152,62 @@ impl<'a, C: Codec, T> Update<'a, C, T> {
     fn new(
         keyspace: &KeyspaceHandle<C>,
         key: impl IntoBytes,
-        change: impl FnOnce(Option<C::Value>) -> Result<(Body, T)> + Send + 'a,
+        change: impl FnOnce(Option<C::Value>) -> Result<(Option<Body>, T)> + Clone + Send + 'a,
     ) -> Self {
-        let options = keyspace.target.options;
-        Update { keyspace: keyspace.clone(), key: parse_key(key), options, change: Box::new(change) }
+        let (options, change) = (keyspace.target.options, Box::new(move |current| change.clone()(current)));
+        Update { keyspace: keyspace.clone(), key: parse_key(key), options, must_be_atomic: false, change }
     }
 
     common_options!();
     expiry_options!();
 
+    /// Fails with [`ErrorKind::NotLinearizable`] in a keyspace where the update would not be atomic.
+    pub fn atomic(mut self) -> Self {
+        self.must_be_atomic = true;
+        self
+    }
+
     /// Sends the request, as `.await` does.
-    pub async fn send(self) -> Result<T> {
-        let Update { keyspace, key, options, change } = self;
-        let key = key?;
-        check_resolver(&keyspace)?;
-        let found = read(&keyspace.target, &key, options).await?;
-        let (exists, kept) = (!found.versions.is_empty(), latest_expiry(&found.versions));
-        let (body, result) = change(keyspace.merge(&key, found.versions, Some(found.context.clone()))?)?;
-        let expiry = match body {
-            Body::Value(_) => options.expiry.or(kept),
-            Body::Tombstone if exists => None,
-            Body::Tombstone => return Ok(result),
+    pub async fn send(mut self) -> Result<T> {
+        let (key, started) = (self.key.clone()?, Instant::now());
+        check_resolver(&self.keyspace)?;
+        for tries in 0..TRIES_MAX {
+            match self.try_once(&key).await {
+                Err(error) if error.kind() == ErrorKind::ConditionFailed => {}
+                result => return result,
+            }
+            // The keyspace may be dropped and created again in the other mode.
+            self.must_be_atomic = true;
+            let limit_ms = backoff(BACKOFF_FIRST_MS, BACKOFF_MAX_MS, tries);
+            let pause = Duration::from_millis(self.keyspace.target.client.shared.random().u64(..=limit_ms));
+            if started.elapsed() + pause >= self.options.timeout {
+                break;
+            }
+            tokio::time::sleep(pause).await;
+        }
+        let message = format!(
+            "concurrent writers kept changing {}; nothing was written; try again, or allow a longer timeout",
+            path(self.keyspace.target.name()?, &key)
+        );
+        Err(Error::new(ErrorKind::Contended, message))
+    }
+
+    async fn try_once(&mut self, key: &Key) -> Result<T> {
+        let target = &self.keyspace.target;
+        let Found { versions, context, .. } = read(target, key, self.options).await?;
+        let basis = match RevisionToken::peek(&context) {
+            Some(token) => Basis::Condition(token.condition()),
+            None if self.must_be_atomic => return Err(Error::not_linearizable(target.name()?)),
+            None => Basis::Context(ContextArg::Token(context.clone())),
         };
-        let options = Options { expiry, ..options };
-        write(&keyspace.target, &key, body, &ContextArg::Token(found.context), options).await?;
+        let (exists, kept) = (!versions.is_empty(), latest_expiry(&versions));
+        let (body, result) = (self.change)(self.keyspace.merge(key, versions, Some(context))?)?;
+        let (body, expiry) = match body {
+            Some(value @ Body::Value(_)) => (value, self.options.expiry.or(kept)),
+            Some(Body::Tombstone) if exists => (Body::Tombstone, None),
+            Some(Body::Tombstone) | None => return Ok(result),
+        };
+        write(target, key, body, &basis, Options { expiry, ..self.options }).await?;
         Ok(result)
     }
 }

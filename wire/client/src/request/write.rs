@@ -3,11 +3,16 @@
 use super::parse_key;
 use crate::codec::{Codec, Encode, IntoBytes};
 use crate::entry::Stored;
-use crate::error::{Error, Result};
+use crate::error::{Error, PutError, Result};
 use crate::handle::{KeyspaceHandle, Target};
+use crate::linearizable::Revision;
+use crate::linearizable::execute::write_if;
 use crate::options::{Options, Written};
+use anser_model::operation::Condition;
+use anser_model::token::RevisionToken;
 use anser_model::{Body, Key};
 use anser_proto::client::ContextArg;
+use anser_proto::mismatch::Mismatch;
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -16,7 +21,7 @@ use std::sync::Arc;
 pub struct Put {
     target: Arc<Target>,
     item: Result<(Key, Bytes)>,
-    context: ContextArg,
+    basis: Basis,
     options: Options,
 }
 
@@ -25,8 +30,18 @@ pub struct Put {
 pub struct Delete {
     target: Arc<Target>,
     key: Result<Key>,
-    context: ContextArg,
+    basis: Basis,
     options: Options,
+}
+
+/// How a write relates to the key's current content. The option that is set last applies.
+pub(super) enum Basis {
+    Context(ContextArg),
+    Condition(Condition),
+}
+
+impl Basis {
+    const BLIND: Basis = Basis::Context(ContextArg::Blind);
 }
 
 impl<C: Codec> KeyspaceHandle<C> {
@@ -66,13 +81,13 @@ impl<C: Codec> KeyspaceHandle<C> {
     /// The same as for [`put`](Self::put).
     pub fn delete(&self, key: impl IntoBytes) -> Delete {
         let options = Options { expiry: None, ..self.target.options };
-        Delete { target: Arc::clone(&self.target), key: parse_key(key), context: ContextArg::Blind, options }
+        Delete { target: Arc::clone(&self.target), key: parse_key(key), basis: Basis::BLIND, options }
     }
 }
 
 impl Put {
     pub(super) fn new(target: &Arc<Target>, item: Result<(Key, Bytes)>, options: Options) -> Put {
-        Put { target: Arc::clone(target), item, context: ContextArg::Blind, options }
+        Put { target: Arc::clone(target), item, basis: Basis::BLIND, options }
     }
 
     common_options!();
@@ -81,22 +96,49 @@ impl Put {
     /// Supersedes exactly the versions in an [`Entry::context`](crate::Entry::context) or
     /// [`Stored::context`]. Concurrent writes remain as siblings. This is not a compare-and-set: a write with
     /// an outdated context succeeds. A last-write-wins keyspace ignores the context.
+    ///
+    /// In a linearizable keyspace it is one: the write requires the revision, or the absence, that was read.
     pub fn context(mut self, context: impl Into<String>) -> Self {
-        self.context = ContextArg::Token(context.into());
+        self.basis = Basis::Context(ContextArg::Token(context.into()));
         self
     }
 
     /// Supersedes nothing: the value becomes a sibling of the key's current versions. A last-write-wins
     /// keyspace ignores this.
     pub fn sibling(mut self) -> Self {
-        self.context = ContextArg::Sibling;
+        self.basis = Basis::Context(ContextArg::Sibling);
+        self
+    }
+
+    /// Writes only if the key does not exist, and otherwise fails with
+    /// [`ConditionFailed`](crate::ErrorKind::ConditionFailed). Needs a [linearizable](crate::linearizable)
+    /// keyspace. It replaces an earlier condition or context, and a later one replaces it.
+    pub fn if_absent(mut self) -> Self {
+        self.basis = Basis::Condition(Condition::Absent);
+        self
+    }
+
+    /// Like [`if_absent`](Self::if_absent), but writes only if the key has this revision: a compare-and-set.
+    ///
+    /// ```no_run
+    /// # async fn example(db: anser_client::Client) -> anser_client::Result<()> {
+    /// let settings = db.keyspace("settings").text();
+    /// let put = settings.put("theme", "dark");
+    /// match settings.entry("theme").await?.revision() {
+    ///     Some(revision) => put.if_revision(revision).await?,
+    ///     None => put.if_absent().await?,
+    /// };
+    /// # Ok(()) }
+    /// ```
+    pub fn if_revision(mut self, revision: Revision) -> Self {
+        self.basis = Basis::Condition(Condition::Revision(revision.on_wire()));
         self
     }
 
     /// Sends the request, as `.await` does.
     pub async fn send(self) -> Result<Stored> {
         let (key, value) = self.item?;
-        write(&self.target, &key, Body::Value(value), &self.context, self.options).await
+        write(&self.target, &key, Body::Value(value), &self.basis, self.options).await
     }
 }
 
@@ -105,21 +147,29 @@ impl Delete {
 
     /// Deletes only the versions in an [`Entry::context`](crate::Entry::context) or [`Stored::context`].
     /// Concurrent writes survive, except in a last-write-wins keyspace, which ignores the context.
+    ///
+    /// In a linearizable keyspace, the delete requires the revision that was read.
     pub fn context(mut self, context: impl Into<String>) -> Self {
-        self.context = ContextArg::Token(context.into());
+        self.basis = Basis::Context(ContextArg::Token(context.into()));
         self
     }
 
     /// Supersedes nothing: the tombstone becomes a sibling, and the key's current versions survive. A
     /// last-write-wins keyspace ignores this.
     pub fn sibling(mut self) -> Self {
-        self.context = ContextArg::Sibling;
+        self.basis = Basis::Context(ContextArg::Sibling);
+        self
+    }
+
+    /// Deletes the key only if it has this revision. See [`Put::if_revision`].
+    pub fn if_revision(mut self, revision: Revision) -> Self {
+        self.basis = Basis::Condition(Condition::Revision(revision.on_wire()));
         self
     }
 
     /// Sends the request, as `.await` does.
     pub async fn send(self) -> Result<Stored> {
-        write(&self.target, &self.key?, Body::Tombstone, &self.context, self.options).await
+        write(&self.target, &self.key?, Body::Tombstone, &self.basis, self.options).await
     }
 }
 
@@ -136,12 +186,31 @@ pub(super) async fn write(
     target: &Target,
     key: &Key,
     body: Body,
-    context: &ContextArg,
+    basis: &Basis,
     options: Options,
 ) -> Result<Stored> {
-    let name = target.name()?;
-    match target.client.shared.write(name, key, body, context, options).await {
-        Ok(Written { context, receipt }) => Ok(Stored { context, receipt }),
-        Err(error) => Err(Error::of_write(error, name)),
+    let context = match basis {
+        Basis::Context(context) => context,
+        // Boxed, so that it does not enlarge the future of every write.
+        Basis::Condition(condition) => {
+            return Box::pin(write_if(target, key, body, *condition, options)).await;
+        }
+    };
+    let (shared, name) = (&target.client.shared, target.name()?);
+    let error = match shared.write(name, key, body, context, options).await {
+        Ok(Written { context, receipt }) => {
+            let revision = RevisionToken::peek(&context).and_then(|token| token.0).map(Revision::of);
+            return Ok(Stored { context, receipt, revision });
+        }
+        Err(error) => error,
+    };
+    if let PutError::BadContext(why) = &error
+        && let Some(Mismatch(current)) = Mismatch::parse(why)
+    {
+        Err(Error::condition_failed(name, key, current.map(Revision::of)))
+    } else if shared.view().is_linearizable(name) {
+        Err(Error::of_linearizable_write(error, name))
+    } else {
+        Err(Error::of_write(error, name))
     }
 }

@@ -12,7 +12,7 @@
 use crate::peer::{OpKind, Peer};
 use crate::routing::rotation::Run;
 use crate::routing::view::View;
-use anser_model::{Key, KeyspaceName, NodeId, PartitionId, RequestId, minter_rank};
+use anser_model::{Key, KeyspaceName, NodeId, PartitionId, RequestId, minter_rank, proposer_rank};
 use fastrand::Rng;
 use std::sync::Arc;
 
@@ -51,6 +51,15 @@ pub(crate) fn put_order(
     let mut candidates = candidates(view, replicas(view, keyspace, key), run);
     let rid = order_puts(&mut candidates, run, first);
     (rid, peers(view, &candidates))
+}
+
+/// The candidates of a request in a linearizable keyspace, best first. Within a rank they are in the order in
+/// which nodes prefer them as the key's proposer, so that the request need not be forwarded.
+pub(crate) fn proposer_order(view: &View, keyspace: &KeyspaceName, key: &Key, run: Run) -> Vec<Arc<Peer>> {
+    let mut candidates = candidates(view, replicas(view, keyspace, key), run);
+    let proposer_rank = proposer_rank(key);
+    candidates.sort_unstable_by_key(|candidate| (candidate.rank(), proposer_rank(&candidate.node)));
+    peers(view, &candidates)
 }
 
 /// Returns a get's candidates, best first. Occasionally a slow replica comes first, as a

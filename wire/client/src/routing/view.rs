@@ -3,13 +3,15 @@
 //! A view is immutable. A newer view replaces it, and takes over the unchanged peers with their connections.
 
 use crate::peer::Peer;
-use anser_model::NodeId;
 use anser_model::ring::{BadRecord, DcName, Record};
+use anser_model::{KeyspaceName, NodeId};
 use anser_proto::client::RingReply;
 use std::sync::Arc;
 
 /// An immutable snapshot of the cluster.
+#[derive(Clone)]
 pub(crate) struct View {
+    /// The ring, with the keyspace modes that the client has learned so far.
     pub record: Record,
     /// The members with a known address, sorted by node ID.
     pub peers: Vec<Arc<Peer>>,
@@ -24,12 +26,16 @@ impl View {
         if before.is_some_and(|before| before.reply == reply) {
             return Ok(None);
         }
-        let record = match before {
+        let mut record = match before {
             Some(before) if before.reply.record == reply.record => before.record.clone(),
             Some(_) | None => Record::decode(&reply.record)?,
         };
         if before.is_some_and(|before| before.record.step > record.step) {
             return Ok(None);
+        }
+        if let Some(before) = before {
+            let ids = record.keyspaces.iter().map(|keyspace| keyspace.id);
+            record.linearizable.extend(ids.filter(|id| before.record.is_linearizable(*id)));
         }
         let mut peers: Vec<Arc<Peer>> = reply
             .addresses
@@ -53,6 +59,12 @@ impl View {
     pub fn is_home(&self, node: &NodeId) -> bool {
         let dc = self.record.entry(node).map(|entry| &entry.dc);
         self.home.is_none() || dc == self.home.as_ref()
+    }
+
+    /// Whether the keyspace is known to be linearizable. It may have been dropped and created again since.
+    pub fn is_linearizable(&self, name: &KeyspaceName) -> bool {
+        !self.record.linearizable.is_empty()
+            && self.record.keyspace(name).is_some_and(|keyspace| self.record.is_linearizable(keyspace.id))
     }
 
     pub fn peer(&self, node: &NodeId) -> Option<&Arc<Peer>> {

@@ -5,6 +5,7 @@
 mod cancellation;
 mod connecting;
 mod handles;
+mod linearizable;
 mod nodes;
 mod scans;
 

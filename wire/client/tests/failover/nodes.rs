@@ -59,6 +59,11 @@ impl Nodes {
 
     /// Like [`Nodes::start`], but edits the ring record by which clients route their requests.
     pub fn start_with(count: usize, edit: impl FnOnce(&mut Record)) -> Nodes {
+        Nodes::start_as(count, &Version::ALL, edit)
+    }
+
+    /// Like [`Nodes::start_with`], for nodes that support only these protocol versions.
+    pub fn start_as(count: usize, versions: &'static [Version], edit: impl FnOnce(&mut Record)) -> Nodes {
         let ca = create_ca(CLUSTER).unwrap();
         let directory = tempfile::tempdir().unwrap();
         write_pair(directory.path(), "ca", &ca);
@@ -67,7 +72,7 @@ impl Nodes {
         write_pair(directory.path(), "stranger", &stranger);
         let mut nodes = Nodes { mocks: vec![], ids: vec![], networks: vec![], directory };
         for at in 0..count {
-            nodes.add(&ca, &format!("n{at}"));
+            nodes.add(&ca, &format!("n{at}"), versions);
         }
         let mut ring = nodes.ring();
         let mut record = Record::decode(&ring.record).unwrap();
@@ -79,14 +84,14 @@ impl Nodes {
         nodes
     }
 
-    fn add(&mut self, ca: &PemPair, name: &str) {
+    fn add(&mut self, ca: &PemPair, name: &str, versions: &'static [Version]) {
         let pair = leaf(ca, Kind::Node, name);
         let credentials = Credentials::from_pem(&ca.certificate, &pair.certificate, &pair.key).unwrap();
         let node = credentials.identity().node;
         let mocks = Arc::new(MockNode::default());
         let born = Instant::now();
         let config = NetworkConfig {
-            credentials,
+            credentials: credentials.with_versions(versions),
             quic: SocketAddr::from(([127, 0, 0, 1], 0)),
             bulk: SocketAddr::from(([127, 0, 0, 1], 0)),
             member: Member { node, folder: DirectoryId([1; 16]) },
@@ -151,8 +156,17 @@ impl Nodes {
         &self,
         script: impl Fn(&ClientRequest) -> Option<Outcome> + Clone + Send + Sync + 'static,
     ) {
-        for mock in &self.mocks {
-            assert!(mock.others.set(Box::new(script.clone())).is_ok());
+        self.script_others_by_node(move |_, request| script(request));
+    }
+
+    /// Like [`Nodes::script_others`]. The script's first argument is the node's index.
+    pub fn script_others_by_node(
+        &self,
+        script: impl Fn(usize, &ClientRequest) -> Option<Outcome> + Clone + Send + Sync + 'static,
+    ) {
+        for (mock, at) in self.mocks.iter().zip(0..) {
+            let script = script.clone();
+            assert!(mock.others.set(Box::new(move |request: &ClientRequest| script(at, request))).is_ok());
         }
     }
 

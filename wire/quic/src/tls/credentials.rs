@@ -103,9 +103,9 @@ impl Credentials {
         Ok(Credentials(Arc::new(inner), &Version::ALL))
     }
 
-    /// Restricts the protocol versions, to imitate an older release.
-    #[cfg(test)]
-    pub(crate) fn with_versions(self, versions: &'static [Version]) -> Credentials {
+    /// Restricts the protocol versions, so that tests can imitate an older release.
+    #[doc(hidden)]
+    pub fn with_versions(self, versions: &'static [Version]) -> Credentials {
         Credentials(self.0, versions)
     }
 

@@ -113,7 +113,8 @@ impl BackupArgs {
 
     /// Describes the cluster and the selected keyspaces.
     async fn header(&self, client: &Client) -> Result<Header, Failure> {
-        let mut keyspaces = explain(client, client.newest_keyspaces().await).await?;
+        let keyspaces = explain(client, client.newest_keyspaces().await).await?;
+        let mut keyspaces: Vec<_> = keyspaces.into_iter().map(|(keyspace, _)| keyspace).collect();
         let selected: Vec<&KeyspaceName> = self.keyspace.iter().chain(&self.more_keyspaces).collect();
         if let Some(name) = selected.iter().find(|name| keyspaces.iter().all(|known| known.name != ***name)) {
             return Err(no_keyspace(name));

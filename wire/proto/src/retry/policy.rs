@@ -6,16 +6,19 @@
 //! Invariant (I-7): once an attempt's outcome is unknown, `maybe_applied` stays set, so the operation is
 //! never reported as failed. Deliberately absent: any knowledge of the operation's type.
 
+use super::Attempt;
+use crate::client::{Failure, Outcome};
+use alloc::borrow::ToOwned;
+use alloc::string::String;
 use anser_model::backoff;
-use anser_proto::client::{Failure, Outcome};
-use std::time::Duration;
+use core::time::Duration;
 
 /// An attempt gets this share of the remaining time, so that one operation can fail over from an unresponsive
 /// node.
 const ATTEMPT_SHARE: f64 = 0.4;
 /// The longest first attempt, whatever the operation's timeout. The limit doubles after each attempt with an
 /// unknown outcome, since the cause is then more likely a slow operation than a failed node.
-const ATTEMPT_FIRST_MAX: Duration = Duration::from_millis(800);
+pub(super) const ATTEMPT_FIRST_MAX: Duration = Duration::from_millis(800);
 /// If the node's latency is known, the first attempt gets this multiple of it. A premature retry only wastes
 /// work, because it has the same request ID.
 const ATTEMPT_FIRST_LATENCIES: u32 = 20;
@@ -43,31 +46,18 @@ const BACKOFF_MAX_MS: u64 = 250;
 /// partitioned.
 const UNAVAILABLE_REPORTS: usize = 2;
 
-/// The result of one attempt.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Attempt {
-    /// The operation succeeded.
-    Done(Outcome),
-    /// The request did not reach the node. Not applied.
-    NotSent,
-    /// A queue in the client or the node was full. Not applied.
-    Overloaded,
-    /// The node is not serving. Not applied.
-    NotReady,
-    /// The node sees too few live replicas. Not applied.
-    Unavailable { needed: u32, alive: u32 },
-    /// No reply arrived, or the consistency level was not met. Possibly applied.
-    Unknown { acked: u32, needed: u32, why: &'static str },
-    /// Refused for a reason that holds on every node. Not applied.
-    Denied(Failure),
-}
-
 /// The policy's next step.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Decision {
-    /// Try the candidate with this index, with the timeout `slice`. `retry` is set if an earlier attempt may
-    /// have been applied.
-    Try { candidate: usize, slice: Duration, retry: bool },
+pub enum Decision {
+    /// Send an attempt.
+    Try {
+        /// The index of the node to ask.
+        candidate: usize,
+        /// The timeout of the attempt.
+        slice: Duration,
+        /// Whether an earlier attempt may have been applied.
+        retry: bool,
+    },
     /// Back off, then ask the policy again.
     Wait(Duration),
     /// The operation has ended without success.
@@ -76,7 +66,7 @@ pub(crate) enum Decision {
 
 /// The final error of an operation, before it becomes a `PutError` or `GetError`.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct OpError {
+pub struct OpError {
     /// Whether any attempt may have been applied.
     pub maybe_applied: bool,
     /// The highest number of acknowledgements that a coordinator reported.
@@ -89,7 +79,7 @@ pub(crate) struct OpError {
 
 /// The last failure that an operation observed. It is displayed only as the reason for an unknown outcome.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
-pub(crate) enum Cause {
+pub enum Cause {
     /// A refusal that holds on every node.
     #[error("one attempt was not confirmed, and a retry was refused ({0:?})")]
     Denied(Failure),
@@ -101,10 +91,18 @@ pub(crate) enum Cause {
     NotReady,
     /// Too few replicas were up.
     #[error("one attempt was not confirmed, and then {alive} of {needed} replicas were up")]
-    Unavailable { needed: u32, alive: u32 },
+    Unavailable {
+        /// The number of replicas that the level needs.
+        needed: u32,
+        /// The number of replicas that appeared to be up.
+        alive: u32,
+    },
     /// No candidate was reached.
     #[error("one attempt was not confirmed, and then no node was reachable")]
-    Unreachable { tried: usize },
+    Unreachable {
+        /// The number of candidates.
+        tried: usize,
+    },
     /// An attempt's outcome is unknown, for this reason.
     #[error("{0}")]
     Unconfirmed(String),
@@ -112,7 +110,7 @@ pub(crate) enum Cause {
 
 /// The retry state of one operation. It cycles through the candidates in order.
 #[derive(Debug)]
-pub(crate) struct RetryPolicy {
+pub struct RetryPolicy {
     candidates: usize,
     slice_min: Duration,
     first_max: Duration,
@@ -155,6 +153,16 @@ impl RetryPolicy {
             self.first_max = (time * ATTEMPT_FIRST_LATENCIES).clamp(ATTEMPT_FIRST_MIN, ATTEMPT_FIRST_MAX);
         }
         self
+    }
+
+    /// Limits the first attempt to `time`.
+    pub(super) fn with_first_attempt(self, time: Duration) -> RetryPolicy {
+        RetryPolicy { first_max: time, ..self }
+    }
+
+    /// Continues with the same candidate after a refusal whose cause the caller has removed.
+    pub(super) fn resume(&mut self) {
+        self.denied = false;
     }
 
     /// Decides the next step, given the remaining time and a random `jitter` from 0 to 1.

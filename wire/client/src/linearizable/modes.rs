@@ -1,0 +1,114 @@
+//! The mode of a keyspace: creating linearizable keyspaces, and asking nodes which they are.
+//!
+//! A mode is immutable and a keyspace ID is never reused, so modes are tracked by ID. The client's copy only
+//! guides routing and error messages; nodes decide how a request runs.
+
+use crate::admin::changes::{self, RingError};
+use crate::client::Client;
+use crate::monitor;
+use crate::peer::Peer;
+use crate::ring::Ring;
+use crate::shared::Shared;
+use anser_model::KeyspaceName;
+use anser_model::ring::{Change, Keyspace, Properties, QuorumKind, Record};
+use anser_proto::client::{ClientRequest, Outcome};
+use anser_proto::retry::Attempt;
+use anser_proto::{Capability, Role};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How a keyspace trades availability against consistency. It cannot be changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Mode {
+    /// Requests choose a consistency level, and concurrent writes conflict.
+    Available,
+    /// Requests run through consensus, and writes can be conditional.
+    Linearizable,
+}
+
+impl Mode {
+    /// The mode of one of a record's keyspaces.
+    pub(crate) fn of(record: &Record, keyspace: &Keyspace) -> Mode {
+        if record.is_linearizable(keyspace.id) { Mode::Linearizable } else { Mode::Available }
+    }
+}
+
+impl fmt::Display for Mode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Mode::Available => "available",
+            Mode::Linearizable => "linearizable",
+        })
+    }
+}
+
+impl Ring {
+    /// The mode of a keyspace; `None` if there is no such keyspace.
+    pub fn keyspace_mode(&self, name: &KeyspaceName) -> Option<Mode> {
+        self.record.keyspace(name).map(|keyspace| Mode::of(&self.record, keyspace))
+    }
+}
+
+impl Client {
+    /// Creates a [linearizable](crate::linearizable) keyspace. It always has strict quorums and `fsync`
+    /// durability. Needs an operator's certificate.
+    ///
+    /// # Errors
+    /// [`RingError::Refused`] if the name is taken or the properties are invalid. [`RingError::OldMembers`]
+    /// while any member runs a release before 0.3.0. See [`RingError`] for the errors of every ring change.
+    pub async fn create_linearizable_keyspace(
+        &self,
+        name: &KeyspaceName,
+        properties: Properties,
+    ) -> Result<(), RingError> {
+        changes::change(&self.shared, Change::CreateLinearizable { name: name.clone(), properties }).await?;
+        monitor::refresh_soon(&self.shared);
+        Ok(())
+    }
+
+    /// Returns the mode of a keyspace, as known to the first node that replies; `None` if there is no such
+    /// keyspace.
+    ///
+    /// # Errors
+    /// The same as for [`Client::ring`].
+    pub async fn keyspace_mode(&self, name: &KeyspaceName) -> Result<Option<Mode>, RingError> {
+        Ok(self.ring().await?.keyspace_mode(name))
+    }
+
+    /// Returns the names of the linearizable keyspaces, as known to the first node that replies.
+    ///
+    /// # Errors
+    /// The same as for [`Client::ring`].
+    pub async fn linearizable_keyspaces(&self) -> Result<Vec<KeyspaceName>, RingError> {
+        let Ring { record } = self.ring().await?;
+        let linearizable = record.keyspaces.iter().filter(|keyspace| record.is_linearizable(keyspace.id));
+        Ok(linearizable.map(|keyspace| keyspace.name.clone()).collect())
+    }
+}
+
+/// Whether a record has a keyspace that could be linearizable, but is not marked as such.
+pub(crate) fn may_lack_modes(record: &Record) -> bool {
+    let is_open =
+        |keyspace: &Keyspace| keyspace.quorum == QuorumKind::Strict && !record.is_linearizable(keyspace.id);
+    record.keyspaces.iter().any(is_open)
+}
+
+/// Adds the modes, which records for clients omit. `peer` must have sent the record, so that it knows all its
+/// keyspaces. Returns `None` if the node does not reply.
+pub(crate) async fn with_modes(
+    shared: &Shared,
+    peer: &Arc<Peer>,
+    mut record: Record,
+    timeout: Duration,
+) -> Option<Record> {
+    if !may_lack_modes(&record) || !peer.version(&shared.endpoint).await?.supports(Capability::Linearizable) {
+        return Some(record);
+    }
+    let reply = shared.send(peer, Role::Membership, ClientRequest::DescribeModes, timeout).await;
+    let Attempt::Done(Outcome::Modes(linearizable)) = reply else { return None };
+    let ids = record.keyspaces.iter().map(|keyspace| keyspace.id);
+    record.linearizable.extend(ids.filter(|id| linearizable.iter().any(|(listed, _)| listed == id)));
+    Some(record)
+}

@@ -1,0 +1,171 @@
+//! Sends a request to a key's preferred proposer, and fails over to its other replicas.
+//!
+//! This is the I/O shell around [`RegisterRetries`], which makes the decisions. A silent node is left early,
+//! but its call stays open: if the node was only slow, its reply may be the only record of the result.
+
+use crate::attempt;
+use crate::operations::Issued;
+use crate::options::TIMEOUT_MAX;
+use crate::peer::{OpKind, Peer};
+use crate::routing::route;
+use crate::shared::Shared;
+use crate::trace;
+use anser_model::{Hlc, Key, KeyspaceName, RequestId};
+use anser_proto::client::{ClientRequest, Failure, Outcome};
+use anser_proto::retry::{Attempt, OpError, RegisterRetries, Step};
+use anser_proto::{Body, Capability, Role};
+use futures_util::future::{BoxFuture, FutureExt, select};
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+/// Most calls of one request that stay open after their nodes fell silent.
+const OVERDUE_CALLS_MAX: usize = 4;
+/// From this payload size, a node is left only once the transfer stalls: silence is expected on a slow link,
+/// and a concurrent retry would compete for it.
+const LARGE_BYTES: usize = 64 << 10;
+
+/// The properties of a request that its attempts depend on.
+pub(crate) struct Delivery<'a> {
+    pub keyspace: &'a KeyspaceName,
+    pub key: &'a Key,
+    pub bytes: usize,
+    pub kind: OpKind,
+    pub timeout: Duration,
+}
+
+/// The open calls to silent nodes, oldest first.
+#[derive(Default)]
+struct Overdue<'a>(Vec<BoxFuture<'a, Attempt>>);
+
+impl<'a> Overdue<'a> {
+    /// Resolves once one of the calls succeeds. Late failures are ignored: they already count as unknown.
+    async fn success(&mut self) -> Attempt {
+        poll_fn(|context| {
+            let mut success = Poll::Pending;
+            self.0.retain_mut(|call| {
+                let Poll::Ready(answer) = call.poll_unpin(context) else { return true };
+                if matches!(answer, Attempt::Done(_)) {
+                    success = Poll::Ready(answer);
+                }
+                false
+            });
+            success
+        })
+        .await
+    }
+
+    /// Waits for `call`, or for an earlier one to succeed. After `patience`, the call becomes overdue.
+    async fn race(&mut self, mut call: BoxFuture<'a, Attempt>, patience: Duration) -> Option<Attempt> {
+        let either = async { select(pin!(self.success()), &mut call).await.factor_first().0 };
+        let answer = tokio::time::timeout(patience, either).await.ok();
+        if answer.is_none() && self.0.len() < OVERDUE_CALLS_MAX {
+            self.0.push(call);
+        }
+        answer
+    }
+}
+
+impl Shared {
+    /// Runs one request in a linearizable keyspace. `request` builds an attempt from the request ID, the
+    /// timestamp and the `retry` flag.
+    pub async fn send_to_proposer(
+        &self,
+        delivery: Delivery<'_>,
+        request: impl Fn(RequestId, Hlc, bool) -> ClientRequest,
+    ) -> Result<Outcome, OpError> {
+        let Delivery { keyspace, key, bytes, kind, timeout } = delivery;
+        self.used.store(true, Ordering::Relaxed);
+        let _in_flight = self.rotation.track();
+        let started = Instant::now();
+        let left = || timeout.min(TIMEOUT_MAX).saturating_sub(started.elapsed());
+        let order = route::proposer_order(&self.view(), keyspace, key, self.rotation.next_run());
+        let latency = order.first().map(|peer| peer.latency(kind)).unwrap_or_default();
+        let mut retries = RegisterRetries::new(order.len(), bytes, latency);
+        let (mut issued, mut rid) = (self.clock.stamp(), self.request_ids(1));
+        let mut accepted = Issued(&self.clock, Some(issued));
+        let (mut overdue, mut random) = (Overdue::default(), self.random());
+        let result = loop {
+            match retries.next(left(), random.f64()) {
+                Step::Try { candidate, slice, retry } => {
+                    let Some(peer) = order.get(candidate) else { continue };
+                    self.attempts.fetch_add(1, Ordering::Relaxed);
+                    let answer = match self.check_node(peer, slice).await {
+                        Err(answer) => answer,
+                        Ok(()) => {
+                            let (patience, deadline) = if bytes < LARGE_BYTES {
+                                (slice.min(left()), left())
+                            } else {
+                                (left(), slice)
+                            };
+                            let call = self.call(peer, request(rid, issued, retry), kind, deadline, left());
+                            overdue.race(call.boxed(), patience).await.unwrap_or_else(|| {
+                                peer.note_failure();
+                                Attempt::TIMED_OUT
+                            })
+                        }
+                    };
+                    trace::attempt(peer, &answer);
+                    if peer.failures() > 0 {
+                        self.wake_monitor.notify_one();
+                    }
+                    if let Some(outcome) = retries.record(answer) {
+                        break Ok(outcome);
+                    }
+                }
+                Step::Wait(wait) => tokio::time::sleep(wait).await,
+                Step::Reissue { node_ms } => {
+                    let (restamped, wait) = self.clock.reissue(issued, node_ms);
+                    (issued, rid, accepted.1) = (restamped, self.request_ids(1), Some(restamped));
+                    tokio::time::sleep(wait.min(left())).await;
+                }
+                Step::GiveUp(error) => {
+                    let late = overdue.success().now_or_never().and_then(|answer| retries.record(answer));
+                    accepted.1.take_if(|_| !error.maybe_applied);
+                    break late.ok_or_else(|| self.give_up(error, &order));
+                }
+            }
+        };
+        if retries.refused() > 0 {
+            self.refused.fetch_add(retries.refused(), Ordering::Relaxed);
+        }
+        result.inspect(|outcome| self.note_ring_version(outcome))
+    }
+
+    /// Connects to a node, and checks that it can decode the request.
+    async fn check_node(&self, peer: &Arc<Peer>, wait_max: Duration) -> Result<(), Attempt> {
+        match peer.version_within(&self.endpoint, wait_max).await {
+            Some(version) if version.supports(Capability::Linearizable) => Ok(()),
+            // No keyspace is linearizable while a member runs an older release.
+            Some(_) if self.view().record.linearizable.is_empty() => {
+                Err(Attempt::Denied(Failure::NotLinearizable))
+            }
+            None if peer.is_revoked() => Err(Attempt::Denied(Failure::NotAllowed)),
+            Some(_) | None => Err(Attempt::NotSent),
+        }
+    }
+
+    /// Sends one attempt, and updates the clock and the node's latency from its reply.
+    async fn call(
+        &self,
+        peer: &Arc<Peer>,
+        request: ClientRequest,
+        kind: OpKind,
+        deadline: Duration,
+        limit: Duration,
+    ) -> Attempt {
+        let (started, body) = (Instant::now(), Body::Client(request));
+        let call = peer.call_while_progressing(&self.endpoint, Role::Coordinator, body, deadline, limit);
+        let (answer, clock) = attempt::classify(call.await);
+        if let Some(clock) = clock {
+            self.clock.follow(clock);
+        }
+        if matches!(answer, Attempt::Done(_)) {
+            peer.note_latency(kind, started.elapsed());
+        }
+        answer
+    }
+}

@@ -1,0 +1,127 @@
+//! Classifies the reply to one attempt.
+//!
+//! Invariant (I-7): an attempt counts as possibly applied unless it is known to have had no effect.
+
+use crate::client::{ClientReply, Failure, Outcome};
+use crate::{Body, Refusal};
+use anser_model::Hlc;
+
+/// The result of one attempt.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Attempt {
+    /// The operation succeeded.
+    Done(Outcome),
+    /// The request did not reach the node. Not applied.
+    NotSent,
+    /// A queue in the client or the node was full. Not applied.
+    Overloaded,
+    /// The node is not serving. Not applied.
+    NotReady,
+    /// The node sees too few live replicas. Not applied.
+    Unavailable {
+        /// The number of replicas that the level needs.
+        needed: u32,
+        /// The number of replicas that appear to be up.
+        alive: u32,
+    },
+    /// No reply arrived, or the consistency level was not met. Possibly applied.
+    Unknown {
+        /// The number of acknowledgements that the coordinator reported.
+        acked: u32,
+        /// The number that it needed; 0 if it reported none.
+        needed: u32,
+        /// The reason, as text for people.
+        why: &'static str,
+    },
+    /// Refused for a reason that holds on every node. Not applied.
+    Denied(Failure),
+}
+
+impl Attempt {
+    /// The request was sent, and no reply arrived in time.
+    pub const TIMED_OUT: Attempt = unknown("timed out waiting for a reply");
+    /// The request was sent, and then the connection was lost.
+    pub const LOST: Attempt = unknown("the connection was lost before the reply arrived");
+
+    /// Returns the attempt's result, and the node's clock if the reply carries it.
+    pub fn of_reply(reply: Body) -> (Attempt, Option<Hlc>) {
+        match reply {
+            Body::ClientReply(ClientReply { clock, outcome }) => (of_outcome(outcome), Some(clock)),
+            Body::Refused(refusal) => (of_refusal(refusal), None),
+            Body::Gossip(_)
+            | Body::Replicate(_)
+            | Body::Replicated(_)
+            | Body::ForwardPut(_)
+            | Body::ForwardExecute(_)
+            | Body::Relay(_)
+            | Body::ForwardPutReply(_)
+            | Body::Client(_)
+            | Body::Admin(_)
+            | Body::AdminReply(_)
+            | Body::Sync(_)
+            | Body::Synced(_) => (unknown("a node sent an unexpected reply"), None),
+        }
+    }
+}
+
+fn of_outcome(outcome: Outcome) -> Attempt {
+    match outcome {
+        Outcome::Put(_)
+        | Outcome::Get(_)
+        | Outcome::Ring(_)
+        | Outcome::Cluster(_)
+        | Outcome::Differences(_)
+        | Outcome::Hints(_)
+        | Outcome::Executed(_)
+        | Outcome::Modes(_)
+        | Outcome::WanLinks(_)
+        | Outcome::Keyspaces(_)
+        | Outcome::Record(_)
+        | Outcome::Scan(_)
+        | Outcome::Repair(_) => Attempt::Done(outcome),
+        Outcome::Failed(failure) => match failure {
+            Failure::Overloaded => Attempt::Overloaded,
+            Failure::NotReady => Attempt::NotReady,
+            Failure::Unavailable { needed, alive } => Attempt::Unavailable { needed, alive },
+            Failure::Unknown { acked, needed } => {
+                Attempt::Unknown { acked, needed, why: "the consistency level was not met in time" }
+            }
+            Failure::UnknownKeyspace
+            | Failure::UnmeetableLevel { .. }
+            | Failure::BadContext(_)
+            | Failure::ContextNeeded
+            | Failure::ValueTooLarge { .. }
+            | Failure::TooManySiblings
+            | Failure::DiskFull
+            | Failure::NotLinearizable
+            | Failure::BadClock { .. }
+            | Failure::TooOld
+            | Failure::NotAllowed => Attempt::Denied(failure),
+        },
+    }
+}
+
+fn of_refusal(refusal: Refusal) -> Attempt {
+    match refusal {
+        Refusal::Busy => Attempt::Overloaded,
+        Refusal::NotSent
+        | Refusal::NotServing
+        | Refusal::Lost
+        | Refusal::StaleStep(_)
+        | Refusal::FutureStep(_)
+        | Refusal::StaleGcGeneration(_) => Attempt::NotReady,
+        Refusal::NotAllowed => Attempt::Denied(Failure::NotAllowed),
+        Refusal::TooOld => Attempt::Denied(Failure::TooOld),
+        Refusal::TooManySiblings => Attempt::Denied(Failure::TooManySiblings),
+        Refusal::DiskFull => Attempt::Denied(Failure::DiskFull),
+        Refusal::BadClock | Refusal::ClockBehind(_) => {
+            unknown("a node rejected the write's timestamp without reporting its own clock")
+        }
+        Refusal::DiskFailed => unknown("a node's disk failed"),
+        Refusal::Crashed => unknown("an actor on a node restarted before it replied"),
+    }
+}
+
+const fn unknown(why: &'static str) -> Attempt {
+    Attempt::Unknown { acked: 0, needed: 0, why }
+}
