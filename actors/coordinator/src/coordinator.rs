@@ -5,14 +5,16 @@
 //! operations is bounded.
 
 use crate::config::Config;
-use crate::failure::outcome_kind;
 use crate::get::Get;
 use crate::operation::{Cx, Operation, Progress};
 use crate::put::{Minters, Put, ValidatedPut};
+use crate::register::Registers;
+use crate::register::request::{Validated, kind};
 use crate::relay::Relayed;
-use crate::route::Ring;
+use crate::requester::Requester;
+use crate::route::{KeyspaceInfo, Ring};
 use crate::scan::{ScanPage, ScanThrottle};
-use crate::timers::{OpNumber, Timers};
+use crate::timers::{OpNumber, Timers, earlier};
 use crate::validate::{expiry, validate_get, validate_put, validate_scan};
 use crate::view::{Attempt, View, answer_by, split_seq};
 use alloc::boxed::Box;
@@ -20,10 +22,11 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{Count, DirectoryTrust, Event, Fact, Machine, Now, Op, Outbox, Peers, ReplicaSummary};
-use anser_model::KeyspaceId;
+use anser_model::KeyspaceName;
 use anser_model::ring::Record;
 use anser_model::state::Body as ValueBody;
-use anser_proto::client::{ClientReply, ClientRequest, Failure, GetRequest, Outcome, PutRequest};
+use anser_proto::client::{ClientRequest, Failure, GetRequest, Outcome, PutRequest};
+use anser_proto::register::ExecuteRequest;
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::scan::ScanRequest;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
@@ -34,21 +37,10 @@ pub struct Coordinator {
     view: View,
     operations: BTreeMap<OpNumber, InFlight>,
     timers: Timers,
-    last: OpNumber,
+    registers: Registers,
     scans: ScanThrottle,
     /// The state of the local replicas, by shard.
     summaries: BTreeMap<u32, Arc<ReplicaSummary>>,
-}
-
-/// The client or forwarding coordinator that awaits an operation, and the labels for its metrics.
-#[derive(Clone, Copy, Debug)]
-struct Requester {
-    address: Address,
-    op: OpId,
-    deadline: Tick,
-    since: Tick,
-    kind: Op,
-    keyspace: Option<KeyspaceId>,
 }
 
 #[derive(Debug)]
@@ -96,7 +88,7 @@ impl Machine for Coordinator {
     }
 
     fn next_timeout(&self) -> Option<(Tick, &'static str)> {
-        self.timers.next().map(|at| (at, "operation"))
+        earlier(self.timers.next(), self.registers.next_timeout()).map(|at| (at, "operation"))
     }
 
     fn handle_timeout(&mut self, now: Now, out: &mut Outbox) {
@@ -108,6 +100,7 @@ impl Machine for Coordinator {
             self.timers.add(operation.wakes_at, op);
             self.apply(op, progress, now, out);
         }
+        self.registers.on_timeout(&mut Cx { view: &mut self.view, now, out });
     }
 }
 
@@ -118,7 +111,7 @@ impl Coordinator {
             view: View::new(config),
             operations: BTreeMap::new(),
             timers: Timers::default(),
-            last: 0,
+            registers: Registers::default(),
             scans: ScanThrottle::default(),
             summaries: BTreeMap::new(),
         }
@@ -126,7 +119,7 @@ impl Coordinator {
 
     /// The number of operations in flight.
     pub fn inflight(&self) -> usize {
-        self.operations.len()
+        self.operations.len() + self.registers.inflight()
     }
 
     fn on_message(&mut self, now: Now, envelope: Envelope, out: &mut Outbox) {
@@ -143,17 +136,23 @@ impl Coordinator {
             (Role::Session, Body::Client(ClientRequest::Scan(request))) => {
                 self.scan(Requester { kind: Op::Scan, ..requester }, *request, now, out);
             }
-            (Role::Coordinator, Body::ForwardPut(_))
+            (Role::Session, Body::Client(ClientRequest::Execute(request))) => {
+                self.execute(requester, *request, now, out);
+            }
+            (Role::Coordinator | Role::Replica, Body::ForwardPut(_) | Body::ForwardExecute(_))
                 if step > self.view.step() && self.view.ring.is_some() =>
             {
                 let own = self.view.step();
-                self.send(requester, Body::Refused(Refusal::FutureStep(own)), out);
+                requester.refuse(Refusal::FutureStep(own), &self.view, out);
             }
             (Role::Coordinator, Body::ForwardPut(request)) => {
                 self.put(requester, Minters::Own, *request, now, out)
             }
+            (Role::Coordinator | Role::Replica, Body::ForwardExecute(request)) => {
+                self.execute(requester, *request, now, out);
+            }
             (Role::Coordinator, Body::Relay(relay)) => {
-                let op = self.next_number();
+                let op = self.view.next_number();
                 Relayed { relay: *relay, epoch: step, deadline }.forward(op, &self.view, now.tick, out);
             }
             (_, Body::Replicated(ReplicaReply::DurableAll { seqs })) => {
@@ -175,7 +174,7 @@ impl Coordinator {
                 | Body::Admin(_)
                 | Body::Sync(_),
             ) => {
-                self.send(requester, Body::Refused(Refusal::NotAllowed), out);
+                requester.refuse(Refusal::NotAllowed, &self.view, out);
             }
             (_, Body::Gossip(_) | Body::ClientReply(_) | Body::AdminReply(_) | Body::Synced(_)) => {}
         }
@@ -195,8 +194,10 @@ impl Coordinator {
             }
             return;
         }
-        let Some(operation) = self.operations.get_mut(&number) else { return };
         let mut cx = Cx { view: &mut self.view, now, out };
+        let Some(operation) = self.operations.get_mut(&number) else {
+            return self.registers.on_answer(from, number, attempt, body, &mut cx);
+        };
         let progress = operation.work.on_answer(from, attempt, body, &mut cx);
         self.apply(number, progress, now, out);
     }
@@ -211,6 +212,7 @@ impl Coordinator {
         let dc = record.entry(&config.me).map_or(&config.dc, |entry| &entry.dc).clone();
         self.view.ring = Some(Ring::new(record, dc));
         self.for_each_operation(now, out, |work, cx| work.on_ring(cx));
+        self.registers.on_cluster_change(&mut Cx { view: &mut self.view, now, out });
     }
 
     fn on_peers(&mut self, now: Now, peers: Arc<Peers>, out: &mut Outbox) {
@@ -221,6 +223,7 @@ impl Coordinator {
         };
         if self.view.peers.iter().any(died) {
             self.for_each_operation(now, out, |work, cx| work.on_deaths(cx));
+            self.registers.on_cluster_change(&mut Cx { view: &mut self.view, now, out });
         }
     }
 
@@ -260,9 +263,12 @@ impl Coordinator {
         };
         let mut requester = Requester { kind, ..requester };
         self.view.learn_stamp(request.issued);
-        let admitted =
-            self.admit(&requester, now).and_then(|by| Ok((by, validate_put(&mut self.view, &request)?)));
-        let (answer_by, (served, plan, seen)) = match admitted {
+        let Some((answer_by, served)) = self.admit_to(&request.keyspace, requester, now, out) else { return };
+        if served.is_linearizable {
+            let validated = Validated::put(&mut self.view, &served, request);
+            return self.start_call(requester, answer_by, validated, now, out);
+        }
+        let (plan, seen) = match validate_put(&mut self.view, &served, &request) {
             Ok(order) => order,
             Err(failure) => return self.answer(requester, Outcome::Failed(failure), now, out),
         };
@@ -270,9 +276,9 @@ impl Coordinator {
         let me = self.view.config.me;
         let is_fallback = served.is_sloppy() && plan.is_fallback(&me) && self.view.supports_hints();
         if minters == Minters::Own && !plan.is_current_replica(&me) && !is_fallback {
-            return self.send(requester, Body::Refused(Refusal::NotServing), out);
+            return requester.refuse(Refusal::NotServing, &self.view, out);
         }
-        let op = self.next_number();
+        let op = self.view.next_number();
         let request = PutRequest { expires: expiry(&served, &request), ..request };
         let order = ValidatedPut { op, answer_by, served, request, seen, plan, minters };
         let (put, progress) = Put::start(order, &mut Cx { view: &mut self.view, now, out });
@@ -280,17 +286,43 @@ impl Coordinator {
     }
 
     fn get(&mut self, mut requester: Requester, request: GetRequest, now: Now, out: &mut Outbox) {
-        let admitted =
-            self.admit(&requester, now).and_then(|by| Ok((by, validate_get(&mut self.view, &request)?)));
-        let (answer_by, (served, plan)) = match admitted {
-            Ok(order) => order,
+        let Some((answer_by, served)) = self.admit_to(&request.keyspace, requester, now, out) else { return };
+        if served.is_linearizable {
+            let validated = Validated::get(&mut self.view, &served, request.key);
+            return self.start_call(requester, answer_by, validated, now, out);
+        }
+        let plan = match validate_get(&mut self.view, &served, &request) {
+            Ok(plan) => plan,
             Err(failure) => return self.answer(requester, Outcome::Failed(failure), now, out),
         };
         requester.keyspace = Some(served.id);
-        let op = self.next_number();
+        let op = self.view.next_number();
         let mut get = Box::new(Get::new(op, answer_by, served, request, plan, now.tick));
         let progress = get.begin(&mut Cx { view: &mut self.view, now, out });
         self.add(op, requester, get, progress, now, out);
+    }
+
+    fn execute(&mut self, requester: Requester, request: ExecuteRequest, now: Now, out: &mut Outbox) {
+        let requester = Requester { kind: kind(&request.request), ..requester };
+        let Some((answer_by, served)) = self.admit_to(&request.keyspace, requester, now, out) else { return };
+        let validated = Validated::execute(&mut self.view, &served, request, requester.address.role);
+        self.start_call(requester, answer_by, validated, now, out);
+    }
+
+    /// Begins a request to a linearizable keyspace, if it is valid.
+    fn start_call(
+        &mut self,
+        requester: Requester,
+        answer_by: Tick,
+        validated: Result<Validated, Failure>,
+        now: Now,
+        out: &mut Outbox,
+    ) {
+        let mut cx = Cx { view: &mut self.view, now, out };
+        match validated {
+            Ok(request) => self.registers.start(requester, answer_by, request, &mut cx),
+            Err(failure) => requester.answer(Outcome::Failed(failure), &mut cx),
+        }
     }
 
     fn scan(&mut self, mut requester: Requester, request: ScanRequest, now: Now, out: &mut Outbox) {
@@ -301,7 +333,7 @@ impl Coordinator {
             Err(failure) => return self.answer(requester, Outcome::Failed(failure), now, out),
         };
         requester.keyspace = Some(request.keys.keyspace);
-        let op = self.next_number();
+        let op = self.view.next_number();
         self.scans.retain(|page| self.operations.contains_key(page));
         let Some(starts_at) = self.scans.admit(op, request.keys.first == 0, now.tick, answer_by) else {
             return self.answer(requester, Outcome::Failed(Failure::Overloaded), now, out);
@@ -317,13 +349,20 @@ impl Coordinator {
             return Err(Failure::NotReady);
         }
         let answer_by = answer_by(now.tick, requester.deadline);
-        let has_capacity = self.operations.len() < self.view.config.inflight_max;
+        let has_capacity = self.inflight() < self.view.config.inflight_max;
         if has_capacity && answer_by > now.tick { Ok(answer_by) } else { Err(Failure::Overloaded) }
     }
 
-    fn next_number(&mut self) -> OpNumber {
-        self.last += 1;
-        self.last
+    /// Admits a request to a keyspace, or else answers it.
+    fn admit_to(
+        &mut self,
+        keyspace: &KeyspaceName,
+        requester: Requester,
+        now: Now,
+        out: &mut Outbox,
+    ) -> Option<(Tick, KeyspaceInfo)> {
+        let admitted = self.admit(&requester, now).and_then(|by| Ok((by, self.view.keyspace(keyspace)?)));
+        admitted.map_err(|failure| self.answer(requester, Outcome::Failed(failure), now, out)).ok()
     }
 
     fn add(
@@ -366,30 +405,7 @@ impl Coordinator {
         }
     }
 
-    /// Sends the reply. A forwarded put is counted only by the coordinator that the client contacted.
-    fn answer(&self, requester: Requester, outcome: Outcome, now: Now, out: &mut Outbox) {
-        let is_client = requester.address.role == Role::Session;
-        if is_client {
-            if let Outcome::Failed(Failure::Unknown { .. } | Failure::Unavailable { .. }) = &outcome {
-                out.count(Count::QuorumShortfall(requester.kind));
-            }
-            let us = now.tick.since_us(requester.since);
-            let outcome = outcome_kind(&outcome);
-            out.count(Count::Request { op: requester.kind, keyspace: requester.keyspace, outcome, us });
-        }
-        let reply = ClientReply { clock: self.view.clock(), outcome };
-        let body = if is_client { Body::ClientReply(reply) } else { Body::ForwardPutReply(reply) };
-        self.send(requester, body, out);
-    }
-
-    fn send(&self, requester: Requester, body: Body, out: &mut Outbox) {
-        out.send(Envelope {
-            from: self.view.address(),
-            to: requester.address,
-            op: requester.op,
-            step: self.view.step(),
-            deadline: requester.deadline,
-            body,
-        });
+    fn answer(&mut self, requester: Requester, outcome: Outcome, now: Now, out: &mut Outbox) {
+        requester.answer(outcome, &mut Cx { view: &mut self.view, now, out });
     }
 }

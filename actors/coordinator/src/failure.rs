@@ -127,6 +127,11 @@ pub(crate) fn unmeetable(why: UnsatisfiableLevel) -> Failure {
     Failure::UnmeetableLevel { asked: count_u32(asked), there: count_u32(there) }
 }
 
+/// The failure for values that exceed `limit` bytes.
+pub(crate) fn too_large(limit: usize) -> Failure {
+    Failure::ValueTooLarge { limit: u64::try_from(limit).unwrap_or(u64::MAX) }
+}
+
 /// The metric label for an outcome.
 pub(crate) fn outcome_kind(outcome: &Outcome) -> OutcomeKind {
     match outcome {

@@ -204,7 +204,8 @@ impl Get {
             self.ask(*node, if at == 0 { ReadMode::Full } else { ReadMode::Digest }, cx);
         }
         if let Some(node) = probe_target(count, &self.candidates, cx.now.tick, cx.view) {
-            self.probe(node, cx);
+            let place = cx.view.place(self.served.id, &self.plan);
+            cx.view.probe(node, self.header(), place, &self.request.key, cx.now.tick, cx.out);
         }
         self.expect(cx);
         self.fallback_at = self.is_sloppy(cx.view).then(|| self.fallback_time(cx.now.tick));
@@ -231,18 +232,6 @@ impl Get {
         let place = cx.view.place(self.served.id, &self.plan);
         let request = ReplicaRequest::ReadState { place, key: self.request.key.clone(), want };
         cx.view.ask(node, self.header(), request, cx.out);
-    }
-
-    /// Sends a latency probe. The get does not use or await the reply.
-    fn probe(&self, node: NodeId, cx: &mut Cx<'_>) {
-        if let Some(us) = cx.view.probes.ask(node, self.op, cx.now.tick) {
-            cx.view.latency.sample(node, us);
-        }
-        let place = cx.view.place(self.served.id, &self.plan);
-        let request =
-            ReplicaRequest::ReadState { place, key: self.request.key.clone(), want: ReadMode::Digest };
-        cx.view.ask(node, RequestHeader { attempt: Attempt::PROBE, ..self.header() }, request, cx.out);
-        cx.out.count(Count::ExtraRequest { hedge: false });
     }
 
     fn on_reply(&mut self, node: NodeId, reply: ReplicaReply, cx: &mut Cx<'_>) -> Progress {

@@ -1,7 +1,8 @@
 //! The coordinator: runs puts, gets, deletes and scans against a quorum of replicas.
 //!
 //! [`Coordinator`] is a sans-I/O state machine. Any node's coordinator accepts any request. It implements
-//! consistency levels, sloppy quorums, hedged reads, read repair and the relay between data centres.
+//! consistency levels, sloppy quorums, hedged reads, read repair and the relay between data centres. In
+//! linearizable keyspaces it is the proposer of each key's consensus register.
 //!
 //! Invariants:
 //!
@@ -9,6 +10,8 @@
 //! - I-8: with strict quorums and R + W > N, a read sees every write that was acknowledged before it.
 //! - I-10: an acknowledged write is durable on as many nodes as its consistency level requires.
 //! - I-11: a receipt counts only replicas that acknowledged.
+//! - I-33: a request to a linearizable keyspace takes effect at most once, and never if it *failed*.
+//! - I-35: every quorum of a register is durable, of one epoch, and includes the proposer's replica.
 //!
 //! Minting and storage belong to the replica actor, failure detection to membership, and hinted handoff to
 //! the hint store.
@@ -25,8 +28,10 @@ mod latency;
 mod operation;
 mod probes;
 mod put;
+mod register;
 mod relay;
 mod replication;
+mod requester;
 mod route;
 mod scan;
 mod timers;

@@ -27,6 +27,7 @@ pub(crate) struct KeyspaceInfo {
     pub durability: Durability,
     pub blind: Blind,
     pub ttl_ms: Option<u64>,
+    pub is_linearizable: bool,
     since: RingVersion,
 }
 
@@ -177,6 +178,7 @@ impl Ring {
                 durability: keyspace.durability,
                 blind: keyspace.blind,
                 ttl_ms: keyspace.ttl_ms,
+                is_linearizable: record.is_linearizable(keyspace.id),
                 since: keyspace.since,
             };
             keyspaces.insert(keyspace.name.clone(), served);

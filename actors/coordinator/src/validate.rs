@@ -1,6 +1,6 @@
 //! Validates a request's keyspace, value size, consistency level and context before any replica is asked.
 
-use crate::failure::{behind, unmeetable};
+use crate::failure::{behind, too_large, unmeetable};
 use crate::route::{KeyspaceInfo, Plan, Ring};
 use crate::view::View;
 use alloc::string::ToString;
@@ -15,16 +15,16 @@ use anser_proto::{Capability, replace};
 /// Validates a put, and returns its route and the versions that it supersedes.
 pub(crate) fn validate_put(
     view: &mut View,
+    served: &KeyspaceInfo,
     request: &PutRequest,
-) -> Result<(KeyspaceInfo, Plan, Supersedes), Failure> {
+) -> Result<(Plan, Supersedes), Failure> {
     let limit = view.config.value_bytes_max;
     let supports_replace = view.supports(Capability::Replace);
     let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
-    let served = ring.keyspace(&request.keyspace).ok_or(Failure::UnknownKeyspace)?;
     if body_bytes(&request.body) > limit {
-        return Err(Failure::ValueTooLarge { limit: u64::try_from(limit).unwrap_or(u64::MAX) });
+        return Err(too_large(limit));
     }
-    let plan = ring.plan(&served, &request.key, request.level.unwrap_or(served.write));
+    let plan = ring.plan(served, &request.key, request.level.unwrap_or(served.write));
     if let Err(why) = &plan.need {
         return Err(unmeetable(*why));
     }
@@ -33,14 +33,14 @@ pub(crate) fn validate_put(
         ContextArg::Blind | ContextArg::Sibling => None,
     };
     let seen = match read_token {
-        None => seen(ring, &served, request)?,
+        None => seen(ring, served, request)?,
         Some(_) if !supports_replace => return Err(Failure::NotReady),
         Some("") => Supersedes::Present,
         // The token only forces a timestamp after its versions. The watermark then supersedes those, and also
         // the older ones that the read has missed.
-        Some(text) => open_token(ring, &served, request, text).map(|_| Supersedes::Present)?,
+        Some(text) => open_token(ring, served, request, text).map(|_| Supersedes::Present)?,
     };
-    Ok((served, plan, seen))
+    Ok((plan, seen))
 }
 
 /// The expiry time of a write: its own, or else by the keyspace's TTL. The TTL counts from the first
@@ -55,12 +55,15 @@ pub(crate) fn expiry(served: &KeyspaceInfo, request: &PutRequest) -> Option<u64>
 }
 
 /// Validates a get, and returns its route.
-pub(crate) fn validate_get(view: &mut View, request: &GetRequest) -> Result<(KeyspaceInfo, Plan), Failure> {
+pub(crate) fn validate_get(
+    view: &mut View,
+    served: &KeyspaceInfo,
+    request: &GetRequest,
+) -> Result<Plan, Failure> {
     let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
-    let served = ring.keyspace(&request.keyspace).ok_or(Failure::UnknownKeyspace)?;
-    let plan = ring.plan(&served, &request.key, request.level.unwrap_or(served.read));
+    let plan = ring.plan(served, &request.key, request.level.unwrap_or(served.read));
     match &plan.need {
-        Ok(_) => Ok((served, plan)),
+        Ok(_) => Ok(plan),
         Err(why) => Err(unmeetable(*why)),
     }
 }

@@ -4,14 +4,14 @@ use crate::config::{Config, MARGIN_US_MAX, OPERATION_MS_MAX};
 use crate::failure::count_u32;
 use crate::latency::{HedgeBudget, Latency};
 use crate::probes::Probes;
-use crate::route::{Plan, Ring};
+use crate::route::{KeyspaceInfo, Plan, Ring};
 use crate::timers::OpNumber;
 use alloc::sync::Arc;
-use anser_machine::{Outbox, Peers, Random};
-use anser_model::{GcGeneration, Hlc, KeyState, KeyspaceId, NodeId, RingVersion, Token};
+use anser_machine::{Count, Outbox, Peers, Random};
+use anser_model::{GcGeneration, Hlc, Key, KeyState, KeyspaceId, KeyspaceName, NodeId, RingVersion, Token};
 use anser_proto::client::Failure;
 use anser_proto::gossip::PeerState;
-use anser_proto::replicate::{KeyLocation, ReplicaRequest};
+use anser_proto::replicate::{KeyLocation, ReadMode, ReplicaRequest};
 use anser_proto::{Address, Body, Capability, Envelope, OpId, Role, Tick, Version};
 
 /// The low bits of a request's sequence number, which hold its attempt.
@@ -38,6 +38,7 @@ pub(crate) struct View {
     wall_ms: u64,
     /// The cluster protocol version.
     version: Version,
+    last_op: OpNumber,
 }
 
 impl View {
@@ -53,12 +54,23 @@ impl View {
             clock: Hlc::default(),
             wall_ms: 0,
             version: Version::ONE,
+            last_op: 0,
             config,
         }
     }
 
     pub fn address(&self) -> Address {
         Address { node: self.config.me, role: Role::Coordinator, slot: 0 }
+    }
+
+    /// A number that no operation has had.
+    pub fn next_number(&mut self) -> OpNumber {
+        self.last_op += 1;
+        self.last_op
+    }
+
+    pub fn keyspace(&self, name: &KeyspaceName) -> Result<KeyspaceInfo, Failure> {
+        self.ring.as_ref().ok_or(Failure::NotReady)?.keyspace(name).ok_or(Failure::UnknownKeyspace)
     }
 
     /// The adopted ring version, or 0 without a record.
@@ -92,6 +104,11 @@ impl View {
     /// Addresses a partition in the highest known GC generation.
     pub fn place(&self, keyspace: KeyspaceId, plan: &Plan) -> KeyLocation {
         KeyLocation { keyspace, partition: plan.partition, gc_generation: self.gc_generation }
+    }
+
+    /// The highest known GC generation.
+    pub fn gc_generation(&self) -> GcGeneration {
+        self.gc_generation
     }
 
     pub fn learn_gc_generation(&mut self, gc_generation: GcGeneration) {
@@ -163,6 +180,24 @@ impl View {
         let slot = u32::from(request.partition().0);
         let to = Address { node, role: Role::Replica, slot };
         out.send(self.envelope(to, header, Body::Replicate(request)));
+    }
+
+    /// Sends a latency probe on behalf of a read, which does not use or await the reply.
+    pub fn probe(
+        &mut self,
+        node: NodeId,
+        header: RequestHeader,
+        place: KeyLocation,
+        key: &Key,
+        now: Tick,
+        out: &mut Outbox,
+    ) {
+        if let Some(us) = self.probes.ask(node, header.op, now) {
+            self.latency.sample(node, us);
+        }
+        let request = ReplicaRequest::ReadState { place, key: key.clone(), want: ReadMode::Digest };
+        self.ask(node, RequestHeader { attempt: Attempt::PROBE, ..header }, request, out);
+        out.count(Count::ExtraRequest { hedge: false });
     }
 
     /// The ID that replies to a request with this header carry.

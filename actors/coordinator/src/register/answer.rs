@@ -1,0 +1,36 @@
+//! The replies that calls and proposers await.
+
+use anser_model::GcGeneration;
+use anser_proto::client::ClientReply;
+use anser_proto::register::RegisterReply;
+use anser_proto::replicate::ReplicaReply;
+use anser_proto::{Body, Refusal};
+
+#[derive(Debug)]
+pub(super) enum Answer {
+    Register(RegisterReply),
+    /// The local replica has synced the result of `Propose`.
+    Durable,
+    /// Another replica's answer to a fast read.
+    Digest(u64, GcGeneration),
+    /// Another proposer's answer to a forwarded request.
+    Forwarded(ClientReply),
+    Refused(Refusal),
+}
+
+impl Answer {
+    /// `None` for a message that answers no request of this module.
+    pub fn of(body: Body) -> Option<Answer> {
+        if let Body::Replicated(ReplicaReply::Register(reply)) = body {
+            Some(Answer::Register(reply))
+        } else if let Body::Replicated(ReplicaReply::Digest { digest, gc_generation }) = body {
+            Some(Answer::Digest(digest, gc_generation))
+        } else if let Body::ForwardPutReply(reply) = body {
+            Some(Answer::Forwarded(reply))
+        } else if let Body::Refused(refusal) = body {
+            Some(Answer::Refused(refusal))
+        } else {
+            matches!(body, Body::Replicated(ReplicaReply::Durable)).then_some(Answer::Durable)
+        }
+    }
+}

@@ -1,0 +1,363 @@
+//! One request on its way to a result: a fast read if possible, then one proposer after another.
+//!
+//! Invariant (I-33): an attempt is marked as a retry if an earlier one may have been proposed, and a write is
+//! *failed* only if none of this coordinator's attempts was or will be proposed.
+
+use super::answer::Answer;
+use super::preference::Preference;
+use super::read::{FastRead, ReadStep};
+use super::request::{Form, Validated};
+use super::target::{Target, transfer_us};
+use crate::config::RESTARTS_MAX;
+use crate::failure::{MintAnswer, classify_forward_failure, classify_mint_refusal};
+use crate::operation::Cx;
+use crate::requester::Requester;
+use crate::timers::OpNumber;
+use crate::view::{Attempt, RequestHeader};
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use anser_machine::{Count, RegisterCount};
+use anser_model::NodeId;
+use anser_model::operation::Reply;
+use anser_model::state::register::Request;
+use anser_proto::client::{ClientReply, Failure, Outcome};
+use anser_proto::register::ExecuteRequest;
+use anser_proto::{Address, Body, Refusal, Role, Tick};
+
+/// Most fast reads and proposals that one call asks for.
+const ATTEMPTS_MAX: Attempt = Attempt(64);
+/// A call waits for one proposer for at most its remaining time divided by this number.
+const PATIENCE_PARTS: u64 = 2;
+
+/// The result of one step of a call.
+#[derive(Debug)]
+pub(super) enum Next {
+    /// The call awaits replies or a timer.
+    Wait,
+    /// The call goes to the local proposer.
+    Propose,
+    Done(Result<Vec<Reply>, Failure>),
+}
+
+/// An attempt at another node's proposer that has not been answered.
+#[derive(Clone, Copy, Debug)]
+struct Forward {
+    node: NodeId,
+    attempt: Attempt,
+    sent: Tick,
+}
+
+/// When the call stops waiting for its latest forward.
+#[derive(Clone, Copy, Debug)]
+struct Patience {
+    forward: Forward,
+    until: Tick,
+    /// `until` is postponed up to this time while the proposer answers other requests.
+    limit: Tick,
+}
+
+#[derive(Debug)]
+pub(super) struct Call {
+    pub op: OpNumber,
+    pub requester: Requester,
+    pub answer_by: Tick,
+    pub form: Form,
+    pub target: Target,
+    /// The request as it arrived.
+    pub request: Request,
+    attempt: Attempt,
+    read: Option<FastRead>,
+    /// The proposers that were asked in the key's current epoch.
+    tried: Vec<NodeId>,
+    forwards: Vec<Forward>,
+    patience: Option<Patience>,
+    /// Whether an attempt that is not in `forwards` may have been proposed.
+    is_proposed: bool,
+    /// The reason for which the last attempt failed.
+    failure: Option<Failure>,
+}
+
+impl Call {
+    pub fn new(op: OpNumber, requester: Requester, answer_by: Tick, validated: Validated) -> Call {
+        let Validated { form, target, request } = validated;
+        Call {
+            op,
+            requester: Requester { keyspace: Some(target.keyspace), ..requester },
+            answer_by,
+            form,
+            target,
+            request,
+            attempt: Attempt::default(),
+            read: None,
+            tried: Vec::new(),
+            forwards: Vec::new(),
+            patience: None,
+            is_proposed: false,
+            failure: None,
+        }
+    }
+
+    pub fn wakes_at(&self) -> Tick {
+        let at = self.read.as_ref().map(FastRead::wakes_at).or(self.patience.map(|patience| patience.until));
+        at.map_or(self.answer_by, |at| at.min(self.answer_by))
+    }
+
+    /// The request as the next attempt must carry it.
+    pub fn next_attempt(&self) -> Request {
+        Request { retry: self.request.retry || self.may_be_proposed(), ..self.request.clone() }
+    }
+
+    /// Records that the local proposer may have applied the request.
+    pub fn mark_proposed(&mut self) {
+        self.is_proposed = true;
+    }
+
+    /// Starts a fast read, or looks for a proposer if this node cannot make one.
+    pub fn read(&mut self, preference: &Preference, cx: &mut Cx<'_>) -> Next {
+        let is_possible = self.target.plan.is_current_replica(&cx.view.config.me)
+            && self.form != Form::Settle
+            && self.attempt <= Attempt(RESTARTS_MAX)
+            && self.target.check_available(cx.view).is_ok();
+        if !is_possible {
+            return self.route(preference, cx);
+        }
+        self.attempt = self.attempt.next();
+        self.read = Some(FastRead::start(&self.target, self.header(), cx));
+        Next::Wait
+    }
+
+    /// Asks the best proposer that has not been asked, or waits or fails if there is none.
+    pub fn route(&mut self, preference: &Preference, cx: &mut Cx<'_>) -> Next {
+        (self.read, self.patience) = (None, None);
+        if let Err(failure) = self.refresh(cx).and_then(|_| self.target.check_available(cx.view)) {
+            return self.fail(failure);
+        }
+        let (me, now) = (cx.view.config.me, cx.now.tick);
+        // One hop at most, so that coordinators with different views cannot pass a request in a circle.
+        let is_forwarded = !self.requester.is_client() && self.requester.address.node != me;
+        // Another proposer might find a quorum without the replica that is to be settled.
+        let may_forward = !is_forwarded && self.form != Form::Settle;
+        let has_attempts = self.attempt < ATTEMPTS_MAX && now < self.answer_by;
+        let is_eligible = |node: &NodeId| (may_forward || *node == me) && !self.tried.contains(node);
+        let Some(node) = preference.choose(&self.target, cx.view, now, is_eligible).filter(|_| has_attempts)
+        else {
+            let failure = self.failure.clone().unwrap_or(Failure::NotReady);
+            return if self.forwards.is_empty() { self.fail(failure) } else { Next::Wait };
+        };
+        self.attempt = self.attempt.next();
+        if node == me { Next::Propose } else { self.forward(node, preference, cx) }
+    }
+
+    pub fn on_answer(
+        &mut self,
+        from: Address,
+        attempt: Attempt,
+        answer: Answer,
+        preference: &mut Preference,
+        cx: &mut Cx<'_>,
+    ) -> Next {
+        if from.role == Role::Coordinator {
+            return self.on_forwarded(from.node, attempt, answer, preference, cx);
+        }
+        let Some(read) = self.read.as_mut().filter(|_| attempt == self.attempt) else { return Next::Wait };
+        let step = read.on_answer(&self.target, from.node, answer, cx);
+        self.after_read(step, preference, cx)
+    }
+
+    pub fn on_timeout(&mut self, preference: &mut Preference, cx: &mut Cx<'_>) -> Next {
+        let now = cx.now.tick;
+        if now >= self.answer_by {
+            return self.fail(self.unknown());
+        }
+        if let Some(read) = &mut self.read {
+            let step = read.on_timeout(&self.target, cx);
+            return self.after_read(step, preference, cx);
+        }
+        let Some(patience) = self.patience.as_mut().filter(|patience| patience.until <= now) else {
+            return Next::Wait;
+        };
+        let Forward { node, sent, .. } = patience.forward;
+        // A proposer that answers other requests is busy, and a rival would only slow it down.
+        let silent_from = preference.answered_at(&node).plus_us(preference.patience_us(&node, cx.view));
+        let is_silent = preference.answered_at(&node) <= sent || silent_from <= now;
+        if is_silent {
+            preference.avoid(node, self.op, sent, now);
+        } else if now < patience.limit {
+            patience.until = silent_from.min(patience.limit);
+            return Next::Wait;
+        }
+        cx.out.count(Count::Register(RegisterCount::Failover));
+        self.route(preference, cx)
+    }
+
+    /// Starts again if the key's epoch has changed, and stops waiting for a dead proposer.
+    pub fn on_cluster_change(&mut self, preference: &mut Preference, cx: &mut Cx<'_>) -> Next {
+        let is_new_epoch = match self.refresh(cx) {
+            Ok(is_new_epoch) => is_new_epoch,
+            Err(failure) => return self.fail(failure),
+        };
+        let awaits_dead = self.patience.is_some_and(|patience| cx.view.is_dead(&patience.forward.node));
+        let has_new_proposers = is_new_epoch && self.patience.is_none();
+        if is_new_epoch && self.read.is_some() {
+            self.read(preference, cx)
+        } else if awaits_dead || has_new_proposers || self.target.check_available(cx.view).is_err() {
+            self.route(preference, cx)
+        } else {
+            Next::Wait
+        }
+    }
+
+    /// Continues with the local proposer's result.
+    pub fn on_returned(
+        &mut self,
+        result: Result<Vec<Reply>, MintAnswer>,
+        preference: &Preference,
+        cx: &mut Cx<'_>,
+    ) -> Next {
+        match result {
+            Ok(replies) => Next::Done(Ok(replies)),
+            Err(answer) => {
+                // The answers to forwards were dropped while the proposer had the call.
+                self.is_proposed = self.may_be_proposed();
+                self.forwards.clear();
+                self.tried.push(cx.view.config.me);
+                self.on_undecided(answer, preference, cx)
+            }
+        }
+    }
+
+    /// Follows the adopted ring record. Returns whether the key's epoch has changed.
+    fn refresh(&mut self, cx: &mut Cx<'_>) -> Result<bool, Failure> {
+        let is_new_epoch = self.target.refresh(cx.view)?;
+        if is_new_epoch {
+            self.tried.clear();
+        }
+        Ok(is_new_epoch)
+    }
+
+    fn after_read(&mut self, step: ReadStep, preference: &Preference, cx: &mut Cx<'_>) -> Next {
+        match step {
+            ReadStep::Wait => Next::Wait,
+            ReadStep::Decided(entry) => {
+                cx.out.count(Count::Register(RegisterCount::FastRead));
+                Next::Done(Ok(alloc::vec![Reply::Value(entry); self.request.commands.len()]))
+            }
+            ReadStep::Restart => self.read(preference, cx),
+            ReadStep::Slow => self.route(preference, cx),
+        }
+    }
+
+    fn forward(&mut self, node: NodeId, preference: &Preference, cx: &mut Cx<'_>) -> Next {
+        let Some(keyspace) = self.target.keyspace_name(cx.view) else {
+            return self.fail(Failure::UnknownKeyspace);
+        };
+        let now = cx.now.tick;
+        let request = ExecuteRequest {
+            keyspace,
+            key: self.target.key.clone(),
+            request: self.next_attempt(),
+            read_level: None,
+            write_level: None,
+        };
+        let to = Address { node, role: Role::Coordinator, slot: 0 };
+        cx.out.send(cx.view.envelope(to, self.header(), Body::ForwardExecute(Box::new(request))));
+        cx.out.count(Count::Register(RegisterCount::Forward));
+        let forward = Forward { node, attempt: self.attempt, sent: now };
+        let limit = now.plus_us(self.answer_by.since_us(now) / PATIENCE_PARTS);
+        let patience_us = preference.patience_us(&node, cx.view) + transfer_us(self.request.payload_bytes());
+        self.patience = Some(Patience { forward, until: now.plus_us(patience_us).min(limit), limit });
+        self.forwards.push(forward);
+        self.tried.push(node);
+        Next::Wait
+    }
+
+    fn on_forwarded(
+        &mut self,
+        node: NodeId,
+        attempt: Attempt,
+        answer: Answer,
+        preference: &mut Preference,
+        cx: &mut Cx<'_>,
+    ) -> Next {
+        let is_answered = |forward: &mut Forward| forward.node == node && forward.attempt == attempt;
+        let Some(Forward { sent, .. }) = self.forwards.extract_if(.., is_answered).next() else {
+            return Next::Wait;
+        };
+        let answer = match answer {
+            Answer::Forwarded(ClientReply { outcome: Outcome::Executed(executed), clock }) => {
+                cx.view.learn_stamp(clock);
+                preference.sample(node, cx.now.tick.since_us(sent));
+                return Next::Done(Ok(executed.replies));
+            }
+            // Another proposer would compete with this one, and add to the overload.
+            Answer::Forwarded(ClientReply { outcome: Outcome::Failed(Failure::Overloaded), .. })
+            | Answer::Refused(Refusal::Busy) => MintAnswer::Final(Failure::Overloaded),
+            // The proposer has another keyspace of this name, so one of the two rings is outdated.
+            Answer::Forwarded(ClientReply { outcome: Outcome::Failed(Failure::NotLinearizable), .. }) => {
+                MintAnswer::Elsewhere(Failure::NotReady)
+            }
+            Answer::Forwarded(ClientReply { outcome: Outcome::Failed(failure), clock }) => {
+                cx.view.learn_stamp(clock);
+                classify_forward_failure(failure)
+            }
+            Answer::Refused(refusal) => {
+                if refusal == Refusal::NotSent {
+                    preference.avoid(node, self.op, sent, cx.now.tick);
+                }
+                classify_mint_refusal(refusal, &cx.view.unavailable(&self.target.plan), cx.now.wall_ms)
+            }
+            Answer::Forwarded(_) | Answer::Register(_) | Answer::Durable | Answer::Digest(..) => {
+                MintAnswer::Open
+            }
+        };
+        if self.patience.is_some_and(|patience| patience.forward.attempt != attempt) {
+            // A later attempt is under way.
+            self.is_proposed |= answer == MintAnswer::Open;
+            return Next::Wait;
+        }
+        self.on_undecided(answer, preference, cx)
+    }
+
+    /// Continues after an attempt that brought no result.
+    fn on_undecided(&mut self, answer: MintAnswer, preference: &Preference, cx: &mut Cx<'_>) -> Next {
+        self.failure = Some(match answer {
+            MintAnswer::Final(failure) => return self.fail(failure),
+            MintAnswer::Elsewhere(failure) => failure,
+            MintAnswer::Again => Failure::NotReady,
+            MintAnswer::Open => {
+                self.is_proposed = true;
+                self.unknown()
+            }
+        });
+        self.route(preference, cx)
+    }
+
+    fn may_be_proposed(&self) -> bool {
+        self.is_proposed || !self.forwards.is_empty()
+    }
+
+    /// Ends the call. Every failure passes through here, which enforces the invariant.
+    fn fail(&self, failure: Failure) -> Next {
+        // A refusal of the timestamp tells the client that it may reissue the request, or that its own earlier
+        // attempt may have been applied. Each is true only of the matching kind of attempt.
+        let is_misleading = match self.request.retry {
+            true => matches!(failure, Failure::BadClock { .. }),
+            false => failure == Failure::TooOld,
+        };
+        let is_open = !self.request.is_read() && (self.may_be_proposed() || is_misleading);
+        Next::Done(Err(if is_open { self.unknown() } else { failure }))
+    }
+
+    pub fn unknown(&self) -> Failure {
+        Failure::Unknown { acked: 0, needed: self.target.plan.needed() }
+    }
+
+    fn header(&self) -> RequestHeader {
+        RequestHeader {
+            op: self.op,
+            attempt: self.attempt,
+            epoch: self.target.epoch,
+            deadline: self.answer_by,
+        }
+    }
+}

@@ -1,0 +1,421 @@
+//! The proposer of one key: decides one batch of calls at a time.
+//!
+//! ```text
+//! Propose -> Preparing -> Prepare round -> Propose -> Proposed -> Accept round -> Confirm -> results
+//!         \------------- the local replica owns the key --------/
+//! ```
+//!
+//! `Propose` and `Confirm` go to the local replica, and each round runs during its sync. After any setback the
+//! proposer backs off, and starts again with `Propose`.
+//!
+//! Invariant (I-35): a round counts only once the local replica's part is durable, and a later epoch or GC
+//! generation discards it. Results leave only after `Confirm`: a replica that lost its proposal may have been
+//! rebuilt from a peer just before that peer voted.
+
+use super::answer::Answer;
+use super::batch::{Batches, Returned};
+use super::call::Call;
+use super::request::stores_value;
+use super::round::{RESEND_US_MIN, Round};
+use super::table::NEVER;
+use super::target::Target;
+use crate::failure::{MintAnswer, behind, count_u32};
+use crate::operation::Cx;
+use crate::timers::OpNumber;
+use crate::view::{Attempt, RequestHeader};
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use anser_machine::{Count, RegisterCount};
+use anser_model::operation::Reply;
+use anser_model::state::register::{Ballot, Register, Verdict};
+use anser_model::{GcGeneration, KeyState, NodeId, backoff};
+use anser_proto::client::Failure;
+use anser_proto::register::{RegisterAction, RegisterReply};
+use anser_proto::{Refusal, Tick};
+use bytes::Bytes;
+
+/// The shortest backoff.
+const BACKOFF_US_MIN: u64 = 2_000;
+/// The longest backoff.
+const BACKOFF_US_MAX: u64 = 200_000;
+/// After this attempt, the proposer continues under a new operation number.
+const ATTEMPT_LAST: Attempt = Attempt(200);
+
+#[derive(Debug)]
+enum Stage {
+    /// There are no calls.
+    Idle,
+    /// `Propose` is unanswered, so the batch may have been applied.
+    Proposing {
+        expects_ownership: bool,
+    },
+    Preparing(Round),
+    Accepting(Round, Vec<Verdict>),
+    Confirming(Vec<Verdict>),
+    /// Waits for `restart_at`.
+    BackingOff,
+}
+
+#[derive(Debug)]
+pub(super) struct Proposer {
+    /// Numbers each `Propose` and its round, and each `Confirm`. Answers to earlier ones are ignored.
+    header: RequestHeader,
+    target: Target,
+    batches: Batches,
+    stage: Stage,
+    /// Whether the local replica has synced the result of the last `Propose`.
+    is_durable: bool,
+    /// The state to merge with the next `Propose`, and the GC generation in which it was learned.
+    learned: Option<(Register, GcGeneration)>,
+    /// A rejected round continues until this time, since the remaining replicas may form a quorum.
+    restart_at: Tick,
+    /// The number of backoffs since the last decided batch.
+    setbacks: u8,
+    /// The duration of the last round that ended.
+    round_us: u64,
+    decided_at: Tick,
+}
+
+impl Proposer {
+    pub fn new(op: OpNumber, target: Target) -> Proposer {
+        Proposer {
+            header: RequestHeader { op, attempt: Attempt::default(), epoch: target.epoch, deadline: Tick(0) },
+            target,
+            batches: Batches::new(),
+            stage: Stage::Idle,
+            is_durable: false,
+            learned: None,
+            restart_at: NEVER,
+            setbacks: 0,
+            round_us: 0,
+            decided_at: Tick(0),
+        }
+    }
+
+    /// The operation number of the awaited answers. Any step may change it.
+    pub fn number(&self) -> OpNumber {
+        self.header.op
+    }
+
+    pub fn target(&self) -> &Target {
+        &self.target
+    }
+
+    pub fn is_idle(&self) -> bool {
+        matches!(self.stage, Stage::Idle)
+    }
+
+    /// Whether the key is about to change.
+    pub fn has_writes(&self) -> bool {
+        self.batches.has_writes()
+    }
+
+    /// Moves the calls that have left this proposer to `returned`.
+    pub fn take_returned(&mut self, returned: &mut Vec<Returned>) {
+        returned.append(&mut self.batches.returned);
+    }
+
+    pub fn wakes_at(&self, now: Tick) -> Tick {
+        let stage = match &self.stage {
+            Stage::Preparing(round) | Stage::Accepting(round, _) => round.wakes_at(),
+            // A round follows. A spurious wake-up is cheaper than moving the timer then.
+            Stage::Proposing { .. } => now.plus_us(RESEND_US_MIN),
+            Stage::Idle | Stage::Confirming(_) | Stage::BackingOff => NEVER,
+        };
+        stage.min(self.restart_at).min(self.batches.expires_at())
+    }
+
+    pub fn enqueue(&mut self, call: Box<Call>, cx: &mut Cx<'_>) {
+        self.batches.enqueue(call);
+        if self.is_idle() {
+            self.propose(None, false, cx);
+        }
+    }
+
+    pub fn on_answer(&mut self, node: NodeId, attempt: Attempt, answer: Answer, cx: &mut Cx<'_>) {
+        if attempt != self.header.attempt {
+            return;
+        }
+        let is_local = node == cx.view.config.me;
+        match answer {
+            Answer::Register(reply) if is_local => self.on_local(reply, cx),
+            Answer::Register(RegisterReply::Voted { promised, newer }) => {
+                self.on_vote(node, promised, newer, cx)
+            }
+            Answer::Durable if is_local => self.is_durable = true,
+            Answer::Refused(refusal) if is_local => self.on_local_refusal(refusal, cx),
+            Answer::Refused(refusal) => self.on_remote_refusal(node, refusal, cx),
+            Answer::Register(_) | Answer::Durable | Answer::Digest(..) | Answer::Forwarded(_) => {}
+        }
+        self.end_round_if_won(cx);
+    }
+
+    pub fn on_timeout(&mut self, cx: &mut Cx<'_>) {
+        let now = cx.now.tick;
+        if self.batches.expires_at() <= now {
+            self.expire(now);
+        }
+        if self.restart_at <= now || self.batches.batched().next().is_none() {
+            self.restart(cx);
+        } else if let Stage::Preparing(round) | Stage::Accepting(round, _) = &mut self.stage {
+            round.send_due(&self.target, self.header, cx);
+        }
+    }
+
+    /// Starts again if the key's epoch has changed, and gives up if no quorum is left.
+    pub fn on_cluster_change(&mut self, cx: &mut Cx<'_>) {
+        match self.target.refresh(cx.view) {
+            Err(failure) => self.give_up(MintAnswer::Final(failure)),
+            Ok(true) => {
+                self.learned = None;
+                self.restart(cx);
+            }
+            Ok(false) if matches!(self.stage, Stage::Confirming(_)) => {}
+            Ok(false) => {
+                if let Err(failure) = self.target.check_available(cx.view) {
+                    self.give_up(MintAnswer::Final(failure));
+                }
+            }
+        }
+    }
+
+    /// Sends the batch, filled from the queue, to the local replica.
+    fn propose(&mut self, prepared: Option<Ballot>, expects_ownership: bool, cx: &mut Cx<'_>) {
+        (self.stage, self.restart_at, self.is_durable) = (Stage::Idle, NEVER, false);
+        let requests = self.batches.fill();
+        let Some(deadline) = self.batches.batched().map(|call| call.answer_by).max() else { return };
+        if !self.target.plan.is_current_replica(&cx.view.config.me) {
+            return self.give_up(MintAnswer::Elsewhere(Failure::NotReady));
+        }
+        (self.header.epoch, self.header.deadline) = (self.target.epoch, deadline);
+        let (learned, gc_generation) = match self.learned.take() {
+            Some((learned, gc_generation)) => {
+                ((!learned.is_empty()).then(|| KeyState::from(learned).encode()), gc_generation)
+            }
+            None => (None, cx.view.gc_generation()),
+        };
+        let action = RegisterAction::Propose { requests, learned, prepared };
+        self.ask_local(gc_generation, action, cx);
+        self.stage = Stage::Proposing { expects_ownership };
+    }
+
+    fn ask_local(&mut self, gc_generation: GcGeneration, action: RegisterAction, cx: &mut Cx<'_>) {
+        if self.header.attempt >= ATTEMPT_LAST {
+            (self.header.op, self.header.attempt) = (cx.view.next_number(), Attempt::default());
+        }
+        self.header.attempt = self.header.attempt.next();
+        cx.view.ask(cx.view.config.me, self.header, self.target.request(gc_generation, action), cx.out);
+    }
+
+    fn on_local(&mut self, reply: RegisterReply, cx: &mut Cx<'_>) {
+        let now = cx.now.tick;
+        match (reply, &mut self.stage) {
+            (
+                RegisterReply::Preparing { ballot, known, gc_generation },
+                Stage::Proposing { expects_ownership },
+            ) => {
+                // A rival has prepared since this proposer's last round, and needs time to finish.
+                let send_at = if *expects_ownership { self.on_rejected(cx) } else { now };
+                cx.out.count(Count::Register(RegisterCount::Prepare));
+                let action = RegisterAction::Prepare { ballot, known };
+                self.stage = Stage::Preparing(self.begin_round(ballot, gc_generation, action, send_at, cx));
+            }
+            (RegisterReply::Proposed { id, state, verdicts, gc_generation }, Stage::Proposing { .. }) => {
+                self.batches.mark_proposed(|at| matches!(verdicts.get(at), Some(Verdict::Replied(_))));
+                let round =
+                    self.begin_round(id.ballot, gc_generation, RegisterAction::Accept { state }, now, cx);
+                self.stage = Stage::Accepting(round, verdicts);
+            }
+            (RegisterReply::Confirmed, Stage::Confirming(verdicts)) => {
+                let verdicts = core::mem::take(verdicts);
+                cx.out.count(Count::Register(RegisterCount::Batch(count_u32(verdicts.len()))));
+                self.batches.finish(verdicts, |call, verdict| result(call, verdict, cx));
+                (self.setbacks, self.decided_at) = (0, now);
+                self.propose(None, true, cx);
+            }
+            (RegisterReply::OwnerChanged, Stage::Confirming(_)) => self.back_off(cx),
+            (
+                RegisterReply::Preparing { .. }
+                | RegisterReply::Proposed { .. }
+                | RegisterReply::State { .. }
+                | RegisterReply::Confirmed
+                | RegisterReply::OwnerChanged
+                | RegisterReply::Voted { .. },
+                _,
+            ) => {}
+        }
+    }
+
+    fn begin_round(
+        &self,
+        ballot: Ballot,
+        gc_generation: GcGeneration,
+        action: RegisterAction,
+        send_at: Tick,
+        cx: &mut Cx<'_>,
+    ) -> Round {
+        cx.view.learn_gc_generation(gc_generation);
+        let mut round =
+            Round::new(ballot, gc_generation, self.target.request(gc_generation, action), send_at);
+        round.send_due(&self.target, self.header, cx);
+        round
+    }
+
+    fn on_vote(&mut self, node: NodeId, promised: Ballot, state: Option<Bytes>, cx: &mut Cx<'_>) {
+        let (Stage::Preparing(round) | Stage::Accepting(round, _)) = &mut self.stage else { return };
+        let Ok(state) = state.as_ref().map(KeyState::decode_shared).transpose() else { return };
+        let state = state.map(KeyState::into_register).unwrap_or_default();
+        if round.add(node, promised, &state) {
+            return;
+        }
+        let (learned, _) = self.learned.get_or_insert_with(|| (Register::default(), round.gc_generation));
+        learned.merge(&state);
+        learned.merge(&Register::promise(promised));
+        if self.restart_at == NEVER {
+            self.round_us = cx.now.tick.since_us(round.began);
+            self.restart_at = self.on_rejected(cx);
+        }
+    }
+
+    /// Continues once a quorum that includes the local replica has voted durably.
+    fn end_round_if_won(&mut self, cx: &mut Cx<'_>) {
+        let (Stage::Preparing(round) | Stage::Accepting(round, _)) = &mut self.stage else { return };
+        if !self.is_durable || !round.has_quorum(&self.target, cx.view) {
+            return;
+        }
+        let (ballot, gc_generation) = (round.ballot, round.gc_generation);
+        let learned = core::mem::take(&mut round.learned);
+        self.round_us = cx.now.tick.since_us(round.began);
+        if let Stage::Accepting(_, verdicts) = &mut self.stage {
+            self.stage = Stage::Confirming(core::mem::take(verdicts));
+            (self.learned, self.restart_at) = (None, NEVER);
+            self.ask_local(gc_generation, RegisterAction::Confirm { owner: ballot.owner }, cx);
+        } else {
+            self.learned = Some((learned, gc_generation));
+            self.propose(Some(ballot), true, cx);
+        }
+    }
+
+    fn on_remote_refusal(&mut self, node: NodeId, refusal: Refusal, cx: &mut Cx<'_>) {
+        let (Stage::Preparing(round) | Stage::Accepting(round, _)) = &mut self.stage else { return };
+        if matches!(refusal, Refusal::StaleStep(_) | Refusal::StaleGcGeneration(_)) {
+            self.back_off(cx);
+        } else {
+            round.on_refused(node, refusal, cx.now.tick);
+        }
+    }
+
+    fn on_local_refusal(&mut self, refusal: Refusal, cx: &mut Cx<'_>) {
+        let may_have_applied = matches!(refusal, Refusal::Crashed | Refusal::DiskFailed);
+        match self.stage {
+            Stage::Idle | Stage::BackingOff => return,
+            Stage::Proposing { .. } if may_have_applied => self.batches.mark_proposed(|_| true),
+            Stage::Proposing { .. } | Stage::Preparing(_) | Stage::Accepting(..) => {}
+            // The replica may be intact under a new owner. If not, it refuses the next `Propose`.
+            Stage::Confirming(_) => return self.back_off(cx),
+        }
+        self.stage = Stage::BackingOff;
+        match refusal {
+            Refusal::Busy
+            | Refusal::StaleStep(_)
+            | Refusal::FutureStep(_)
+            | Refusal::StaleGcGeneration(_) => {
+                self.back_off(cx);
+            }
+            // Reads and deletes may still be accepted without the writes of values.
+            Refusal::DiskFull if self.batches.batched().any(|call| stores_value(&call.request)) => {
+                self.batches.give_up(|call, _| {
+                    stores_value(&call.request).then_some(MintAnswer::Elsewhere(Failure::DiskFull))
+                });
+                self.restart(cx);
+            }
+            Refusal::DiskFull => self.give_up(MintAnswer::Elsewhere(Failure::DiskFull)),
+            Refusal::NotServing
+            | Refusal::Lost
+            | Refusal::NotAllowed
+            | Refusal::NotSent
+            | Refusal::Crashed
+            | Refusal::DiskFailed
+            | Refusal::TooOld
+            | Refusal::BadClock
+            | Refusal::ClockBehind(_)
+            | Refusal::TooManySiblings => self.give_up(MintAnswer::Elsewhere(Failure::NotReady)),
+        }
+    }
+
+    /// Discards the votes and all that they taught, and starts again after a backoff.
+    fn back_off(&mut self, cx: &mut Cx<'_>) {
+        (self.stage, self.learned) = (Stage::BackingOff, None);
+        self.restart_at = self.backoff_end(BACKOFF_US_MIN, cx);
+    }
+
+    /// Counts a rejection, and returns the time at which to compete again. The rival needs about two rounds.
+    fn on_rejected(&mut self, cx: &mut Cx<'_>) -> Tick {
+        cx.out.count(Count::Register(RegisterCount::BallotRejected));
+        self.backoff_end(self.round_us.saturating_mul(2).clamp(BACKOFF_US_MIN, BACKOFF_US_MAX / 2), cx)
+    }
+
+    fn backoff_end(&mut self, first_us: u64, cx: &mut Cx<'_>) -> Tick {
+        let least_us = backoff(first_us, BACKOFF_US_MAX / 2, self.setbacks.into());
+        self.setbacks = self.setbacks.saturating_add(1);
+        cx.now.tick.plus_us(least_us + cx.view.random.below(least_us))
+    }
+
+    /// Abandons the current stage, and proposes the remaining calls.
+    fn restart(&mut self, cx: &mut Cx<'_>) {
+        self.abandon();
+        self.propose(None, false, cx);
+    }
+
+    /// Abandons the current stage, and returns all calls.
+    fn give_up(&mut self, answer: MintAnswer) {
+        self.abandon();
+        self.batches.give_up(|_, _| Some(answer.clone()));
+    }
+
+    fn abandon(&mut self) {
+        if matches!(self.stage, Stage::Proposing { .. }) {
+            self.batches.mark_proposed(|_| true);
+        }
+        self.stage = Stage::Idle;
+    }
+
+    /// Returns the calls whose time has ended.
+    fn expire(&mut self, now: Tick) {
+        let shortfall = match &self.stage {
+            Stage::Preparing(round) | Stage::Accepting(round, _) => round.shortfall(&self.target),
+            Stage::Idle | Stage::Proposing { .. } | Stage::Confirming(_) | Stage::BackingOff => {
+                Failure::Overloaded
+            }
+        };
+        let (is_proposing, decided_at) = (matches!(self.stage, Stage::Proposing { .. }), self.decided_at);
+        self.batches.give_up(|call, is_batched| {
+            if call.answer_by > now {
+                return None;
+            }
+            if is_batched && is_proposing {
+                call.mark_proposed();
+            }
+            let has_progressed = decided_at > call.requester.since;
+            Some(MintAnswer::Final(if has_progressed { Failure::Overloaded } else { shortfall.clone() }))
+        });
+    }
+}
+
+/// The result of a call in a decided batch.
+fn result(call: &Call, verdict: Verdict, cx: &mut Cx<'_>) -> Result<Vec<Reply>, MintAnswer> {
+    match verdict {
+        Verdict::Replied(replies) => {
+            if call.request.is_read() {
+                cx.out.count(Count::Register(RegisterCount::SlowRead));
+            }
+            Ok(replies)
+        }
+        Verdict::TooOld { .. } if call.request.retry => Err(MintAnswer::Final(Failure::TooOld)),
+        Verdict::TooOld { after } => {
+            cx.view.learn_stamp(after);
+            Err(MintAnswer::Final(behind(after.max(cx.view.clock()))))
+        }
+        Verdict::TooNew => Err(MintAnswer::Final(Failure::BadClock { node_ms: cx.now.wall_ms })),
+    }
+}

@@ -1,0 +1,211 @@
+//! Validates the requests to linearizable keyspaces, translates them to commands, and answers them.
+//!
+//! Puts, deletes and gets run through consensus too, so that clients which know only those need no change. A
+//! context token makes the write conditional on the revision that it holds.
+
+use super::call::Call;
+use super::target::Target;
+use crate::failure::{count_u8, too_large};
+use crate::operation::Cx;
+use crate::route::{KeyspaceInfo, Ring};
+use crate::view::View;
+use alloc::string::{String, ToString};
+use alloc::vec;
+use alloc::vec::Vec;
+use anser_machine::{Count, Op, RegisterCount};
+use anser_model::operation::{COMMANDS_MAX, Command, Condition, Expiry, Reply, Revision, Value};
+use anser_model::state::register::Request;
+use anser_model::token::RevisionToken;
+use anser_model::{Body, Hlc, Key, KeyspaceId, Level, RequestId};
+use anser_proto::Role;
+use anser_proto::client::{
+    ContextArg, Failure, GetReceipt, GetReply, Outcome, PutReceipt, PutReply, PutRequest, ShownVersion,
+};
+use anser_proto::frame::FRAME_BYTES_MAX;
+use anser_proto::mismatch::Mismatch;
+use anser_proto::register::{ExecuteReply, ExecuteRequest};
+use anser_proto::replace::{self, EXPIRES_NEVER};
+
+/// Most bytes of values in the replies to one request, which must fit a frame.
+const REPLY_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
+
+/// The message that a request came in, which determines its answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Form {
+    Execute,
+    Put,
+    Get,
+    /// A slow read at the local proposer, for tombstone GC.
+    Settle,
+}
+
+/// A valid request with its route.
+pub(crate) struct Validated {
+    pub(super) form: Form,
+    pub(super) target: Target,
+    pub(super) request: Request,
+}
+
+impl Validated {
+    /// Commands from a client, another coordinator, or an actor of this node.
+    pub fn execute(
+        view: &mut View,
+        served: &KeyspaceInfo,
+        execute: ExecuteRequest,
+        from: Role,
+    ) -> Result<Validated, Failure> {
+        let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
+        let form = if from == Role::Replica { Form::Settle } else { Form::Execute };
+        Validated { form, target: Target::new(ring, served, execute.key)?, request: execute.request }
+            .within_limits(view)
+    }
+
+    pub fn put(view: &mut View, served: &KeyspaceInfo, put: PutRequest) -> Result<Validated, Failure> {
+        let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
+        let condition = condition(ring, served.id, &put)?;
+        let expiry = match put.expires {
+            None => Expiry::KeyspaceDefault,
+            Some(EXPIRES_NEVER) => Expiry::Never,
+            Some(at_ms) => Expiry::AtMs(at_ms),
+        };
+        let command = match put.body {
+            Body::Value(bytes) => Command::Put { value: Value::Bytes(bytes), expiry, condition },
+            Body::Tombstone => Command::Delete { condition },
+        };
+        let request = Request { rid: put.rid, issued: put.issued, retry: put.retry, commands: vec![command] };
+        Validated { form: Form::Put, target: Target::new(ring, served, put.key)?, request }
+            .within_limits(view)
+    }
+
+    pub fn get(view: &mut View, served: &KeyspaceInfo, key: Key) -> Result<Validated, Failure> {
+        let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
+        Ok(Validated { form: Form::Get, target: Target::new(ring, served, key)?, request: read() })
+    }
+
+    fn within_limits(self, view: &mut View) -> Result<Validated, Failure> {
+        let (commands, limit) = (&self.request.commands, view.config.value_bytes_max);
+        if commands.len() > COMMANDS_MAX {
+            return Err(Failure::BadContext(alloc::format!("a request has at most {COMMANDS_MAX} commands")));
+        }
+        if commands.iter().map(Command::payload_bytes).sum::<usize>() > limit {
+            return Err(too_large(limit));
+        }
+        view.learn_stamp(self.request.issued);
+        Ok(self)
+    }
+}
+
+/// The label under which a request is counted.
+pub(crate) fn kind(request: &Request) -> Op {
+    if request.is_read() {
+        Op::Get
+    } else if stores_value(request) {
+        Op::Put
+    } else {
+        Op::Delete
+    }
+}
+
+/// Whether the request may store a value, and so needs disk space.
+pub(super) fn stores_value(request: &Request) -> bool {
+    request.commands.iter().any(|command| !matches!(command, Command::Get | Command::Delete { .. }))
+}
+
+/// A read is never recorded, so it needs no ID or timestamp.
+fn read() -> Request {
+    Request {
+        rid: RequestId { writer: 0, seq: 0 },
+        issued: Hlc::default(),
+        retry: false,
+        commands: vec![Command::Get],
+    }
+}
+
+/// The condition that a put's context stands for.
+fn condition(ring: &Ring, keyspace: KeyspaceId, put: &PutRequest) -> Result<Condition, Failure> {
+    let open = |text| {
+        RevisionToken::open(text, &ring.record().mac_keys, keyspace, &put.key)
+            .map_err(|why| Failure::BadContext(why.to_string()))
+    };
+    match &put.context {
+        ContextArg::Blind => Ok(Condition::None),
+        ContextArg::Sibling => {
+            Err(Failure::BadContext("a linearizable keyspace has no siblings".to_string()))
+        }
+        ContextArg::Token(text) => match replace::read_token(text) {
+            None => open(text).map(RevisionToken::condition),
+            Some("") => Ok(Condition::None),
+            // The token only orders the put after its read, which consensus does anyway.
+            Some(read) => open(read).map(|_| Condition::None),
+        },
+    }
+}
+
+/// Sends a call's result to its requester.
+pub(super) fn answer(call: Call, result: Result<Vec<Reply>, Failure>, cx: &mut Cx<'_>) {
+    let outcome = result.and_then(|replies| {
+        let is_failed = |reply: &Reply| matches!(reply, Reply::ConditionFailed { .. });
+        if call.requester.is_client() && replies.iter().any(is_failed) {
+            cx.out.count(Count::Register(RegisterCount::ConditionFailed));
+        }
+        outcome(&call, replies, cx.view)
+    });
+    call.requester.answer(outcome.unwrap_or_else(Outcome::Failed), cx);
+}
+
+fn outcome(call: &Call, mut replies: Vec<Reply>, view: &View) -> Result<Outcome, Failure> {
+    match (call.form, replies.as_mut_slice()) {
+        (Form::Execute, all) if all.iter().map(Reply::payload_bytes).sum::<usize>() > REPLY_BYTES_MAX => {
+            Err(if call.request.is_read() { too_large(REPLY_BYTES_MAX) } else { call.unknown() })
+        }
+        (Form::Execute | Form::Settle, _) => {
+            let (replicas, durable) = participants(&call.target);
+            Ok(Outcome::Executed(ExecuteReply { replies, replicas, durable, step: call.target.plan.step }))
+        }
+        (Form::Get, [Reply::Value(entry)]) => {
+            let context = token(call, entry.as_ref().map(|entry| entry.revision), view)?;
+            let (replicas, answered) = participants(&call.target);
+            let receipt = GetReceipt {
+                replicas,
+                answered,
+                fallbacks: 0,
+                step: call.target.plan.step,
+                level: Level::Quorum,
+            };
+            Ok(Outcome::Get(GetReply {
+                versions: entry.take().map(ShownVersion::from).into_iter().collect(),
+                context,
+                receipt,
+            }))
+        }
+        (Form::Put, [Reply::Written { revision }]) => written(call, Some(*revision), view),
+        (Form::Put, [Reply::Deleted { .. }]) => written(call, None, view),
+        (Form::Put, [Reply::ConditionFailed { current }]) => {
+            Err(Failure::BadContext(Mismatch(*current).to_string()))
+        }
+        // The recorded replies of another request, whose ID the client has used again.
+        (Form::Get | Form::Put, _) => Err(call.unknown()),
+    }
+}
+
+fn written(call: &Call, revision: Option<Revision>, view: &View) -> Result<Outcome, Failure> {
+    let (replicas, durable) = participants(&call.target);
+    let receipt =
+        PutReceipt { replicas, durable, fallbacks: 0, step: call.target.plan.step, level: Level::Quorum };
+    Ok(Outcome::Put(PutReply { context: token(call, revision, view)?, receipt }))
+}
+
+/// The size of the replica set, and of the majority that is known to have taken part.
+fn participants(target: &Target) -> (u8, u8) {
+    let replicas = target.plan.current_replicas().count();
+    (count_u8(replicas), count_u8(replicas / 2 + 1))
+}
+
+fn token(call: &Call, revision: Option<Revision>, view: &View) -> Result<String, Failure> {
+    let mac_key = view.ring.as_ref().and_then(|ring| ring.record().mac_keys.first());
+    Ok(RevisionToken(revision).seal(
+        mac_key.ok_or_else(|| call.unknown())?,
+        call.target.keyspace,
+        &call.target.key,
+    ))
+}

@@ -1,0 +1,53 @@
+//! The client or coordinator that awaits a request's outcome, and the metrics of answered requests.
+
+use crate::failure::outcome_kind;
+use crate::operation::Cx;
+use crate::view::View;
+use anser_machine::{Count, Op, Outbox};
+use anser_model::KeyspaceId;
+use anser_proto::client::{ClientReply, Failure, Outcome};
+use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
+
+/// The sender of a request, and the labels for its metrics.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Requester {
+    pub address: Address,
+    pub op: OpId,
+    pub deadline: Tick,
+    pub since: Tick,
+    pub kind: Op,
+    pub keyspace: Option<KeyspaceId>,
+}
+
+impl Requester {
+    pub fn is_client(&self) -> bool {
+        self.address.role == Role::Session
+    }
+
+    /// Sends the reply. A forwarded request is counted only by the coordinator that the client contacted.
+    pub fn answer(self, outcome: Outcome, cx: &mut Cx<'_>) {
+        if self.is_client() {
+            if let Outcome::Failed(Failure::Unknown { .. } | Failure::Unavailable { .. }) = &outcome {
+                cx.out.count(Count::QuorumShortfall(self.kind));
+            }
+            let us = cx.now.tick.since_us(self.since);
+            let outcome = outcome_kind(&outcome);
+            cx.out.count(Count::Request { op: self.kind, keyspace: self.keyspace, outcome, us });
+        }
+        let reply = ClientReply { clock: cx.view.clock(), outcome };
+        self.send(
+            if self.is_client() { Body::ClientReply(reply) } else { Body::ForwardPutReply(reply) },
+            cx.view,
+            cx.out,
+        );
+    }
+
+    pub fn refuse(self, refusal: Refusal, view: &View, out: &mut Outbox) {
+        self.send(Body::Refused(refusal), view, out);
+    }
+
+    fn send(self, body: Body, view: &View, out: &mut Outbox) {
+        let (from, step) = (view.address(), view.step());
+        out.send(Envelope { from, to: self.address, op: self.op, step, deadline: self.deadline, body });
+    }
+}
