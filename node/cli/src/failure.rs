@@ -167,11 +167,16 @@ impl HasKind for anser_client::Error {
             ErrorKind::Config
             | ErrorKind::InvalidInput
             | ErrorKind::UnknownKeyspace
+            | ErrorKind::NotLinearizable
             | ErrorKind::Encode
             | ErrorKind::Decode => FailureKind::Usage,
             ErrorKind::Unavailable | ErrorKind::Overloaded | ErrorKind::DiskFull => FailureKind::Unavailable,
             ErrorKind::Unconfirmed => FailureKind::Unknown,
-            ErrorKind::Conflict | ErrorKind::TooManySiblings => FailureKind::Conflict,
+            ErrorKind::Conflict
+            | ErrorKind::TooManySiblings
+            | ErrorKind::ConditionFailed
+            | ErrorKind::Contended
+            | ErrorKind::LeaseLost => FailureKind::Conflict,
             ErrorKind::NotAllowed => FailureKind::NotAllowed,
             ErrorKind::Unreachable => FailureKind::Unreachable,
             // `Internal`, and any kind that the SDK gains without a status here.

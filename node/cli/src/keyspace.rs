@@ -1,23 +1,27 @@
 //! `anser keyspace`: creates, lists, alters and drops keyspaces.
 
+mod definition;
 mod replication;
 
-use crate::cluster::explain;
+pub use definition::Definition;
+
+use crate::cluster::{explain, failover_advice};
 use crate::failure::Failure;
 use crate::output::warnings::PauseArgs;
 use crate::{ClientArgs, output, parse};
 use anser_client::keyspaces::{
-    Blind, ChangeError, Compression, Conflicts, DcName, Durability, Keyspace, Properties, QuorumKind,
-    Replicas,
+    Blind, Compression, Conflicts, DcName, Durability, Keyspace, Properties, QuorumKind, Replicas,
 };
+use anser_client::linearizable::Mode;
 use anser_client::ring::Warning;
-use anser_client::{Client, KeyspaceName, Level, RingError};
+use anser_client::{Client, KeyspaceName, Level};
 use anser_node::duration;
 use replication::ReplicationArgs;
 use serde_json::{Value, json};
 use std::time::Duration;
 
 /// The names of each property's values, for parsing and printing. The default comes first.
+const MODES: [(&str, Mode); 2] = [("available", Mode::Available), ("linearizable", Mode::Linearizable)];
 const QUORUMS: [(&str, QuorumKind); 2] = [("sloppy", QuorumKind::Sloppy), ("strict", QuorumKind::Strict)];
 const CONFLICTS: [(&str, Conflicts); 2] =
     [("siblings", Conflicts::Siblings), ("last_write_wins", Conflicts::LastWriteWins)];
@@ -36,15 +40,23 @@ Examples:
   anser keyspace create logs --replicas 2 --ttl 30d
   anser keyspace create accounts --quorum strict
   anser keyspace create counters --replicas dc1=3,dc2=2 --conflicts last_write_wins
+  anser keyspace create bank --mode linearizable
 
-Defaults: --replicas 3 --read quorum --write quorum --quorum sloppy --conflicts siblings
---durability fsync --blind supersede --ttl off --compression lz4
+Defaults: --mode available --replicas 3 --read quorum --write quorum --quorum sloppy
+--conflicts siblings --durability fsync --blind supersede --ttl off --compression lz4
+
+A linearizable keyspace takes only --replicas, --ttl and --compression. Each of its requests needs a
+majority of the key's replicas over all data centres.
 
 Address a key in the keyspace logs as logs/KEY.")]
     Create {
         /// Keyspace name: 1 to 64 characters from a-z, 0-9, _ and -
         #[arg(value_parser = parse::keyspace)]
         name: KeyspaceName,
+        /// Consistency model: available (tunable quorums), or linearizable (consensus per key, with
+        /// conditional writes); it cannot be changed later
+        #[arg(long, value_name = "MODE", value_parser = |text: &str| parse_choice(&MODES, text))]
+        mode: Option<Mode>,
         #[command(flatten)]
         properties: PropertyArgs,
         #[command(flatten)]
@@ -62,7 +74,7 @@ Address a key in the keyspace logs as logs/KEY.")]
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Change a keyspace's properties, except `conflicts`
+    /// Change a keyspace's properties, except `conflicts` and `mode`
     #[command(after_help = "\
 Examples:
   anser keyspace alter logs --ttl 7d --write all
@@ -75,6 +87,9 @@ the command to see the progress again.")]
         /// Keyspace name
         #[arg(value_parser = parse::keyspace)]
         name: KeyspaceName,
+        /// Always refused, with the remedy
+        #[arg(long, hide = true)]
+        mode: Option<String>,
         #[command(flatten)]
         properties: PropertyArgs,
         #[command(flatten)]
@@ -130,11 +145,17 @@ pub struct PropertyArgs {
 impl KeyspaceCommand {
     pub async fn run(self) -> Result<(), Failure> {
         match self {
-            KeyspaceCommand::Create { name, properties, client } => {
-                let create = async |client: &Client| client.create_keyspace(&name, properties.into()).await;
-                change(&client, "keyspace create", &name, create).await
+            KeyspaceCommand::Create { name, mode, properties, client } => {
+                let create =
+                    async |client: &Client, _: &_| create(client, &name, mode, properties.into()).await;
+                let created = client.run_as_operator(create).await;
+                created.map_err(|failure| failure.at("keyspace create"))?.print(client.json)
             }
-            KeyspaceCommand::Alter { name, properties, replication, client } => {
+            KeyspaceCommand::Alter { mode: Some(_), .. } => Err(Failure::usage(
+                "keyspace alter: `mode` cannot be changed; create a new keyspace and copy the data into it with \
+                 `anser export` and `anser load`",
+            )),
+            KeyspaceCommand::Alter { name, mode: None, properties, replication, client } => {
                 let properties = Properties::from(properties);
                 if properties == Properties::default() {
                     return Err(Failure::usage(
@@ -144,19 +165,25 @@ impl KeyspaceCommand {
                 if properties.replicas.is_some() {
                     return replication.run(&client, &name, properties).await;
                 }
-                let alter = async |client: &Client| client.alter_keyspace(&name, properties).await;
-                change(&client, "keyspace alter", &name, alter).await
+                let alter = async |client: &Client, _: &_| {
+                    explain(client, client.alter_keyspace(&name, properties).await).await?;
+                    Definition::find(client, &name).await
+                };
+                let altered = client.run_as_operator(alter).await;
+                altered.map_err(|failure| failure.at("keyspace alter"))?.print(client.json)
             }
             KeyspaceCommand::List(client) => {
-                let all = client.run(keyspaces).await.map_err(|failure| failure.at("keyspace list"))?;
+                let all = client.run(Definition::all).await.map_err(|failure| failure.at("keyspace list"))?;
                 match client.json {
-                    true => output::json(&all.iter().map(document).collect::<Vec<_>>()),
-                    false => output::line(&all.iter().map(summary).collect::<Vec<_>>().join("\n")),
+                    true => output::json(&all.iter().map(Definition::document).collect::<Vec<_>>()),
+                    false => {
+                        output::line(&all.iter().map(Definition::summary).collect::<Vec<_>>().join("\n"))
+                    }
                 }
             }
             KeyspaceCommand::Show { name, client } => {
-                let found = client.run(async |client| find(client, &name).await).await;
-                print(&found.map_err(|failure| failure.at("keyspace show"))?, client.json)
+                let found = client.run(async |client| Definition::find(client, &name).await).await;
+                found.map_err(|failure| failure.at("keyspace show"))?.print(client.json)
             }
             KeyspaceCommand::Drop { name, pause, client } => {
                 let drop = async |client: &Client, _: &_| drop_keyspace(client, &name, pause).await;
@@ -170,43 +197,32 @@ impl KeyspaceCommand {
     }
 }
 
-/// Applies a change to a keyspace, and prints the resulting properties.
-async fn change(
-    args: &ClientArgs,
-    command: &str,
+async fn create(
+    client: &Client,
     name: &KeyspaceName,
-    apply: impl AsyncFnOnce(&Client) -> Result<(), RingError>,
-) -> Result<(), Failure> {
-    let apply = async |client: &Client, _: &_| {
-        explain(client, apply(client).await).await?;
-        find(client, name).await
-    };
-    print(&args.run_as_operator(apply).await.map_err(|failure| failure.at(command))?, args.json)
-}
-
-fn print(keyspace: &Keyspace, json: bool) -> Result<(), Failure> {
-    if json { output::json(&document(keyspace)) } else { output::line(&summary(keyspace)) }
+    mode: Option<Mode>,
+    properties: Properties,
+) -> Result<Definition, Failure> {
+    if mode != Some(Mode::Linearizable) {
+        explain(client, client.create_keyspace(name, properties).await).await?;
+        return Definition::find(client, name).await;
+    }
+    explain(client, client.create_linearizable_keyspace(name, properties).await).await?;
+    let created = Definition::find(client, name).await?;
+    failover_advice::print_about(client, std::slice::from_ref(&created)).await;
+    Ok(created)
 }
 
 async fn drop_keyspace(client: &Client, name: &KeyspaceName, pause: PauseArgs) -> Result<(), Failure> {
     // Without a pause the warning would only repeat the command. The cluster refuses to drop `default`.
     if pause.pauses() && *name != KeyspaceName::default() {
-        let keyspace = find(client, name).await?.name;
+        let keyspace = Definition::find(client, name).await?.keyspace.name;
         pause.warn(&[Warning::KeyspaceDropped { keyspace }]).await;
     }
     explain(client, client.drop_keyspace(name).await).await
 }
 
-async fn keyspaces(client: &Client) -> Result<Vec<Keyspace>, Failure> {
-    explain(client, client.keyspaces().await).await
-}
-
-async fn find(client: &Client, name: &KeyspaceName) -> Result<Keyspace, Failure> {
-    let found = keyspaces(client).await?.into_iter().find(|keyspace| keyspace.name == *name);
-    found.ok_or_else(|| Failure::usage(ChangeError::UnknownKeyspace(name.clone())))
-}
-
-/// A keyspace as JSON. The fields are named after the options.
+/// A keyspace's name and properties as JSON. The fields are named after the options.
 pub fn document(keyspace: &Keyspace) -> Value {
     let replicas = match &keyspace.replicas {
         Replicas::PerDc(count) => json!(count),
@@ -224,25 +240,6 @@ pub fn document(keyspace: &Keyspace) -> Value {
         "compression": choice_name(&COMPRESSIONS, &keyspace.compression),
         "ttl": keyspace.ttl_ms.map(|ms| duration::format(Duration::from_millis(ms))),
     })
-}
-
-/// A keyspace's name and properties on one line.
-fn summary(keyspace: &Keyspace) -> String {
-    let document = document(keyspace);
-    let pairs = document
-        .as_object()
-        .into_iter()
-        .flatten()
-        .filter(|(name, value)| *name != "name" && !value.is_null());
-    let pairs = pairs.map(|(name, value)| match value {
-        Value::String(text) => format!("{name}={text}"),
-        Value::Object(counts) => {
-            let counts: Vec<String> = counts.iter().map(|(dc, count)| format!("{dc}={count}")).collect();
-            format!("{name}={}", counts.join(","))
-        }
-        other => format!("{name}={other}"),
-    });
-    format!("{}: {}", keyspace.name, pairs.collect::<Vec<_>>().join(" "))
 }
 
 fn parse_choice<T: Copy>(table: &[(&str, T)], text: &str) -> Result<T, String> {
@@ -314,9 +311,9 @@ mod tests {
     fn properties_are_printed_with_their_option_names_and_values() {
         let mut keyspace = Keyspace::first();
         assert_eq!(
-            summary(&keyspace),
-            "default: blind=supersede compression=lz4 conflicts=siblings durability=fsync quorum=sloppy \
-             read=quorum replicas=3 write=quorum"
+            Definition { keyspace: keyspace.clone(), mode: Mode::Available }.summary(),
+            "default: blind=supersede compression=lz4 conflicts=siblings durability=fsync mode=available \
+             quorum=sloppy read=quorum replicas=3 write=quorum"
         );
         (keyspace.ttl_ms, keyspace.replicas) = (ttl("36h").ok(), replicas("dc1=3,dc2=2").unwrap());
         let shown = document(&keyspace);

@@ -10,7 +10,7 @@ use crate::output::json::Explained;
 use crate::output::warnings::{self, PauseArgs};
 use crate::{ClientArgs, output};
 use anser_client::ring::{NodeName, Warning};
-use anser_client::{Client, ClusterReply, Losses};
+use anser_client::{Client, ClusterReply, KeyspaceName, Losses};
 use anser_model::NodeId;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +27,9 @@ Remove permanently lost nodes with `anser cluster remove NODE --dead`. That need
 voters. Without one, name all lost nodes with --without. They must stay switched off: if one returns,
 the writes that it accepts are lost. A keyspace is dropped if it is replicated only to data centres
 whose nodes are all abandoned.
+
+Accepting a loss voids the guarantees of linearizable keyspaces for the affected partitions. Stop the
+applications that rely on their locks, revisions or counters first.
 
 Examples:
   anser cluster accept-loss                          list affected partitions and intact replicas
@@ -57,9 +60,12 @@ struct LossesJson {
     old: Vec<String>,
     votes_lost: bool,
     accepted: bool,
-    /// The keyspaces that lose their last replicas with the nodes in `given_up`.
+    /// The keyspaces that lose their last replicas, or their guarantees, with the nodes in `given_up`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<Explained<Warning>>,
+    /// The linearizable keyspaces whose guarantees the loss voids, in the partitions of `waiting` and `gone`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    linearizable: Vec<String>,
 }
 
 /// The number of blocked partitions whose intact replicas are on the nodes in `whole`.
@@ -83,16 +89,19 @@ impl AcceptLossArgs {
             let given_up = given_up(&cluster, &self.without)?;
             let losses = explain(client, client.losses_without(&given_up).await).await?;
             check_abandoned(&cluster, &losses, &given_up)?;
+            let voided = voided(&losses, &explain(client, client.linearizable_keyspaces().await).await?);
             let accepts = self.yes && !losses.is_empty();
             if accepts {
                 check_all_members_reported(&cluster, &losses)?;
                 PauseArgs::SKIP.warn(&losses.warnings).await;
+                voided.iter().for_each(|keyspace| output::note(&voided_warning(keyspace)));
                 explain(client, client.accept_losses(&losses).await).await?;
             }
-            Ok((cluster, losses, accepts))
+            Ok((cluster, losses, voided, accepts))
         };
         let done = self.client.run_as_operator(action).await;
-        let (cluster, losses, accepted) = done.map_err(|failure| failure.at("cluster accept-loss"))?;
+        let (cluster, losses, voided, accepted) =
+            done.map_err(|failure| failure.at("cluster accept-loss"))?;
         let report = LossesJson {
             waiting: blocked(&cluster, &losses),
             gone: gone(&losses),
@@ -102,15 +111,31 @@ impl AcceptLossArgs {
             votes_lost: losses.votes_lost,
             accepted,
             warnings: Explained::all(&losses.warnings),
+            linearizable: voided,
         };
         if self.client.json {
             return output::json(&report);
         }
         if !accepted {
-            warnings::lines(&losses.warnings).try_for_each(|line| output::line(&line))?;
+            let voided = report.linearizable.iter().map(|keyspace| voided_warning(keyspace));
+            warnings::lines(&losses.warnings).chain(voided).try_for_each(|line| output::line(&line))?;
         }
         output::line(&text(&report))
     }
+}
+
+/// The linearizable keyspaces that the losses affect. A blocked rebuild affects every keyspace, because accepting
+/// it restricts the sources of the whole partition.
+fn voided(losses: &Losses, linearizable: &[KeyspaceName]) -> Vec<String> {
+    let is_affected = |name: &&KeyspaceName| !losses.waiting.is_empty() || losses.gone.contains_key(name);
+    linearizable.iter().filter(is_affected).map(KeyspaceName::to_string).collect()
+}
+
+fn voided_warning(keyspace: &str) -> String {
+    format!(
+        "warning: accepting the loss voids the guarantees of linearizable keyspace {keyspace} in the affected \
+         partitions: acknowledged writes may be undone, and a lock may be granted twice"
+    )
 }
 
 /// Resolves the names given with `--without`.

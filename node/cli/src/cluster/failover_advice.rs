@@ -3,8 +3,10 @@
 //!
 //! Only `quorum` is reported, because it is the default. Any other level was the operator's own choice.
 
+use crate::keyspace::Definition;
 use crate::output;
 use anser_client::Client;
+use anser_client::linearizable::Mode;
 use anser_model::Level;
 use anser_model::ring::{DcName, Keyspace, Replicas};
 use std::collections::BTreeMap;
@@ -15,37 +17,59 @@ const COMMANDS_MAX: usize = 3;
 /// Prints the advice for the client's cluster. Prints nothing if the cluster does not reply, since the
 /// command that asks has already succeeded.
 pub async fn print_for(client: &Client) {
-    if let (Ok(cluster), Ok(keyspaces)) = (client.cluster().await, client.keyspaces().await) {
-        print(cluster.members.iter().map(|member| &member.dc), &keyspaces);
+    if let Ok(keyspaces) = Definition::all(client).await {
+        print_about(client, &keyspaces).await;
     }
 }
 
+/// Like [`print_for`], for some of the cluster's keyspaces.
+pub async fn print_about(client: &Client, keyspaces: &[Definition]) {
+    if let Ok(cluster) = client.cluster().await {
+        print(cluster.members.iter().map(|member| &member.dc), keyspaces);
+    }
+}
+
+/// Prints the advice for a new cluster, whose only keyspace is `default`.
+pub fn print_for_new_cluster<'a>(members: impl Iterator<Item = &'a DcName>) {
+    print(members, &[Definition { keyspace: Keyspace::first(), mode: Mode::Available }]);
+}
+
 /// Prints the advice on stderr, if there is any. `members` has the data centre of each member.
-pub fn print<'a>(members: impl Iterator<Item = &'a DcName>, keyspaces: &[Keyspace]) {
+fn print<'a>(members: impl Iterator<Item = &'a DcName>, keyspaces: &[Definition]) {
     let mut nodes = BTreeMap::new();
     members.for_each(|dc| *nodes.entry(dc).or_default() += 1);
     lines(&nodes, keyspaces).iter().for_each(|line| output::note(line));
 }
 
-fn lines(nodes: &BTreeMap<&DcName, usize>, keyspaces: &[Keyspace]) -> Vec<String> {
+fn lines(nodes: &BTreeMap<&DcName, usize>, keyspaces: &[Definition]) -> Vec<String> {
     let at_quorum =
-        keyspaces.iter().filter(|keyspace| [keyspace.read, keyspace.write].contains(&Level::Quorum));
-    let needs = at_quorum.map(|keyspace| (&keyspace.name, needed_by_quorum(nodes, &keyspace.replicas)));
+        keyspaces.iter().filter(|one| [one.keyspace.read, one.keyspace.write].contains(&Level::Quorum));
+    let needs = at_quorum.map(|one| (one, needed_by_quorum(nodes, &one.keyspace.replicas)));
     let affected: Vec<_> = needs.filter(|(_, needed)| !needed.is_empty()).collect();
-    let mut lines = Vec::new();
-    for (keyspace, needed) in affected.iter().take(COMMANDS_MAX) {
-        lines.push(format!(
-            "note: keyspace {keyspace} uses the consistency level quorum, which stops serving while {} is down. \
-             To keep serving, at the cost of reads that can miss another data centre's latest writes, run:\n  \
-             anser keyspace alter {keyspace} --read local_quorum --write local_quorum",
-            needed.join(" or ")
-        ));
-    }
+    let shown = affected.iter().take(COMMANDS_MAX);
+    let mut lines: Vec<String> = shown.map(|(one, needed)| advice(one, &needed.join(" or "))).collect();
     if affected.len() > COMMANDS_MAX {
         let more = affected.len() - COMMANDS_MAX;
         lines.push(format!("note: the same applies to {more} more; see `anser keyspace list`"));
     }
     lines
+}
+
+/// The note on a keyspace that stops serving without the data centres in `needed`.
+fn advice(definition: &Definition, needed: &str) -> String {
+    let keyspace = &definition.keyspace.name;
+    if definition.mode == Mode::Linearizable {
+        return format!(
+            "note: linearizable keyspace {keyspace} needs a majority of its replicas, so it stops serving while \
+             {needed} is down. To keep serving, spread its replicas over three data centres, with fewer than \
+             half in each."
+        );
+    }
+    format!(
+        "note: keyspace {keyspace} uses the consistency level quorum, which stops serving while {needed} is down. \
+         To keep serving, at the cost of reads that can miss another data centre's latest writes, run:\n  \
+         anser keyspace alter {keyspace} --read local_quorum --write local_quorum"
+    )
 }
 
 /// The data centres that hold at least half of the replicas, but not all: without replicas elsewhere, no
@@ -89,9 +113,19 @@ mod tests {
         let dcs = dcs();
         let nodes = dcs.iter().zip([3, 3]).collect();
         let local = Keyspace { read: Level::LocalQuorum, write: Level::LocalQuorum, ..Keyspace::first() };
-        assert!(lines(&nodes, &[local]).is_empty());
-        let many = lines(&nodes, &vec![Keyspace::first(); 10]);
+        let available = |keyspace| Definition { keyspace, mode: Mode::Available };
+        assert!(lines(&nodes, &[available(local)]).is_empty());
+        let many = lines(&nodes, &vec![available(Keyspace::first()); 10]);
         assert_eq!(many.len(), COMMANDS_MAX + 1);
         assert!(many[COMMANDS_MAX].contains("7 more"));
+    }
+
+    #[test]
+    fn linearizable_keyspace_is_never_advised_a_local_level() {
+        let dcs = dcs();
+        let linearizable = [Definition { keyspace: Keyspace::first(), mode: Mode::Linearizable }];
+        let advice = lines(&dcs.iter().zip([3, 3]).collect(), &linearizable).concat();
+        assert!(advice.contains("while a or b is down") && !advice.contains("local_quorum"), "{advice}");
+        assert!(lines(&dcs.iter().zip([3, 3, 1]).collect(), &linearizable).is_empty());
     }
 }

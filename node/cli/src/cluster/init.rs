@@ -85,7 +85,7 @@ pub async fn run(args: InitArgs) -> Result<()> {
             record.partitions
         ))?;
     }
-    failover_advice::print(record.roster.iter().map(|entry| &entry.dc), &record.keyspaces);
+    failover_advice::print_for_new_cluster(record.roster.iter().map(|entry| &entry.dc));
     Ok(())
 }
 

@@ -64,12 +64,21 @@ pub async fn explain<T>(client: &Client, result: Result<T, RingError>) -> Result
         RingError::Unavailable { .. } => FailureKind::Unavailable,
         RingError::NotAllowed => FailureKind::NotAllowed,
         RingError::Unreachable => FailureKind::Unreachable,
+        // A node has seen every member run its release, but has not saved that yet.
+        RingError::OldMembers(old) if old.is_empty() => {
+            let line = "the cluster is still raising its protocol version; nothing changed; try again";
+            return Err(Failure::new(FailureKind::Unavailable, line));
+        }
         RingError::OldMembers(old) => {
             let Ok(cluster) = client.cluster().await else {
                 return Err(Failure::new(FailureKind::Unavailable, error));
             };
             let names: Vec<String> = old.iter().map(|node| name_of(&cluster, node)).collect();
-            let line = format!("{error}: {}; upgrade them and try again", names.join(", "));
+            let line = format!(
+                "some members run an older release that does not support this, or have been down since the \
+                 upgrade: {}; upgrade or start them, and try again",
+                names.join(", ")
+            );
             return Err(Failure::new(FailureKind::Unavailable, line));
         }
         _ => FailureKind::Unknown,

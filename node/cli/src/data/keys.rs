@@ -6,7 +6,7 @@ use crate::output::json::{FoundJson, WrittenJson};
 use crate::parse::{self, KeyArg};
 use crate::{ClientArgs, output};
 use anser_client::{
-    Client, ContextArg, Entry, Error, ErrorKind, KeyspaceHandle, Level, PutReceipt, Stored, Version,
+    Client, ContextArg, Entry, Error, ErrorKind, KeyspaceHandle, Level, PutReceipt, Revision, Stored, Version,
 };
 use bytes::Bytes;
 use std::ffi::OsString;
@@ -29,6 +29,10 @@ pub struct WriteArgs {
     /// sibling [default: supersede all older versions]
     #[arg(long, value_name = "CONTEXT")]
     context: Option<String>,
+    /// Write only if the key has this revision, from `get --json` or `put --json`; needs a linearizable
+    /// keyspace
+    #[arg(long, value_name = "REVISION", value_parser = revision, conflicts_with = "context")]
+    if_revision: Option<Revision>,
     /// Consistency level: one, two, three, quorum, all, local_one, local_quorum or each_quorum [default: the
     /// keyspace's]
     #[arg(long, value_name = "LEVEL", value_parser = parse::level)]
@@ -50,9 +54,13 @@ Examples:
   anser put greeting 'hello, world'
   anser put default/1001 --file ada.json --consistency all
   date | anser put today --ttl 24h
+  anser put names/ada 'user 17' --if-absent
 
 The first slash in KEY ends the keyspace name: users/1001 is the key 1001 in the keyspace users.
-Write a key that contains a slash as default/a/b.")]
+Write a key that contains a slash as default/a/b.
+
+In a linearizable keyspace, --if-absent, --if-revision and --context make the write conditional. A
+failed condition writes nothing, reports the current revision and exits with status 5.")]
 pub struct PutArgs {
     /// Key to write, as KEY or KEYSPACE/KEY
     key: OsString,
@@ -68,6 +76,9 @@ pub struct PutArgs {
     /// Expire the value after this time, such as 30s, 12h or 7d
     #[arg(long, value_name = "DURATION", value_parser = anser_node::duration::parse)]
     ttl: Option<Duration>,
+    /// Write only if the key does not exist; needs a linearizable keyspace
+    #[arg(long, conflicts_with_all = ["context", "if_revision"])]
+    if_absent: bool,
     #[command(flatten)]
     write: WriteArgs,
 }
@@ -78,9 +89,13 @@ pub struct PutArgs {
 Examples:
   anser del greeting
   anser del default/1001 --consistency all --json
+  anser del names/ada --if-revision 117857263452831744
 
 Deleting a missing key succeeds. With --context, versions that the context does not cover survive.
-The command reports them, and --json gives their number as `left`.")]
+The command reports them, and --json gives their number as `left`.
+
+In a linearizable keyspace, --if-revision and --context make the delete conditional. A failed
+condition deletes nothing, reports the current revision and exits with status 5.")]
 pub struct DelArgs {
     /// Key to delete, as KEY or KEYSPACE/KEY
     key: OsString,
@@ -98,7 +113,7 @@ Examples:
 
 Prints the value unchanged, adding a newline only on a terminal. Exits with status 1 if the key does
 not exist, and with 5 if it has siblings (conflicting versions). To resolve siblings, write the key
-with the context from `get --json`.")]
+with the context from `get --json`. In a linearizable keyspace, --json includes the key's revision.")]
 pub struct GetArgs {
     /// Key to read, as KEY or KEYSPACE/KEY
     key: OsString,
@@ -145,8 +160,10 @@ impl WriteArgs {
 
     fn print(&self, done: &str, written: Stored, left: Option<usize>) -> Result<(), Failure> {
         if self.client.json {
-            return output::json(&WrittenJson::new(written.context, written.receipt, left));
+            return output::json(&WrittenJson::new(written.context, written.revision, written.receipt, left));
         }
+        let done =
+            written.revision.map_or(done.to_owned(), |revision| format!("{done} at revision {revision}"));
         let receipt = written.receipt;
         let fallbacks = match receipt.fallbacks {
             0 => String::new(),
@@ -191,8 +208,12 @@ impl PutArgs {
             return Err(at(Failure::usage("the value is empty; pass --allow-empty to store it anyway")));
         }
         let put = async |client: &Client| {
-            self.write.read_before_write(client, &key).await;
-            let put = self.write.keyspace(client, &key).put(&key.key, value).ttl(self.ttl);
+            let mut put = self.write.keyspace(client, &key).put(&key.key, value).ttl(self.ttl);
+            match self.write.if_revision {
+                Some(revision) => put = put.if_revision(revision),
+                None if self.if_absent => put = put.if_absent(),
+                None => self.write.read_before_write(client, &key).await,
+            }
             let put = match parse::context(self.write.context.as_deref()) {
                 ContextArg::Blind => put,
                 ContextArg::Sibling => put.sibling(),
@@ -232,8 +253,11 @@ impl DelArgs {
         let key = KeyArg::parse(&self.key).map_err(|failure| failure.at("del"))?;
         let at = |failure: Failure| failure.at(format_args!("del {key}"));
         let delete = async |client: &Client| {
-            self.write.read_before_write(client, &key).await;
-            let delete = self.write.keyspace(client, &key).delete(&key.key);
+            let mut delete = self.write.keyspace(client, &key).delete(&key.key);
+            match self.write.if_revision {
+                Some(revision) => delete = delete.if_revision(revision),
+                None => self.write.read_before_write(client, &key).await,
+            }
             let delete = match parse::context(self.write.context.as_deref()) {
                 ContextArg::Blind => delete,
                 ContextArg::Sibling => delete.sibling(),
@@ -241,7 +265,9 @@ impl DelArgs {
             };
             let deleted = with_advice(delete.await, client, &key).await?;
             let left = self.write.read(client, &key).await;
-            Ok((deleted, left.ok().map(|found| found.versions.len())))
+            // No version survives a linearizable delete: one with a revision was written afterwards.
+            let survivors = |found: Entry| if found.revision().is_some() { 0 } else { found.versions.len() };
+            Ok((deleted, left.ok().map(survivors)))
         };
         let (written, left) = self.write.client.run(delete).await.map_err(at)?;
         self.write.print("deleted", written, left)
@@ -318,6 +344,12 @@ async fn with_advice<T>(result: Result<T, Error>, client: &Client, key: &KeyArg)
         }
         _ => error.into(),
     })
+}
+
+/// Parses a revision.
+fn revision(text: &str) -> Result<Revision, &'static str> {
+    text.parse()
+        .map_err(|_| "expected the digits of `revision` in the output of `get --json` or `put --json`")
 }
 
 /// An unknown keyspace may really be the first part of a key that contains a slash.

@@ -1,7 +1,8 @@
-//! `anser demo`: a narrated run through storage, node failure, conflicts and repair on a temporary cluster.
-//! It succeeds only if no data was lost.
+//! `anser demo`: a narrated run through storage, node failure, conflicts, conditional writes and repair on a
+//! temporary cluster. It succeeds only if no data was lost.
 
 mod files;
+mod linearizable;
 mod scenario;
 
 use crate::dev::{Cluster, DevArgs, free_base_port};
@@ -17,8 +18,8 @@ use tokio::signal::unix::{SignalKind, signal};
 /// Arguments of `anser demo`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Starts a temporary cluster, stores files in it, kills a node, resolves a conflict and repairs the
-node. Fails if any data is lost.
+Starts a temporary cluster, stores files in it, kills a node, resolves a conflict, races
+conditional writes in a linearizable keyspace and repairs the node. Fails if any data is lost.
 
 Examples:
   anser demo                                 use the files in the current directory
@@ -89,7 +90,10 @@ async fn run_scenario(cluster: &mut Cluster, files: Files) -> Result<Measurement
     );
     cluster.ready().await?;
     let client = Client::builder().profile(cluster.layout.client_profile()).connect().await?;
-    let mut scenario = Scenario::new(client, files);
+    let operator = Client::builder().profile(cluster.layout.operator_profile()).connect().await?;
+    linearizable::create_keyspace(&operator).await?;
+    operator.close().await;
+    let mut scenario = Scenario::new(client.clone(), files);
     scenario.load().await?;
     scenario.read_back("Every file reads back byte for byte").await?;
     let victim = nodes - 1;
@@ -97,8 +101,10 @@ async fn run_scenario(cluster: &mut Cluster, files: Files) -> Result<Measurement
     scenario.read_back("Every file still reads back from the remaining nodes").await?;
     scenario.write_while_down().await?;
     scenario.conflict().await?;
+    scenario.measurements.seat_bookings = linearizable::book_seat(&client).await?;
+    scenario.measurements.distinct_tickets = linearizable::draw_tickets(&client).await?;
     cluster.restart_now(victim).await?;
-    eprintln!("5. Restarted the killed node. It has replayed its commit log and serves again.");
+    eprintln!("6. Restarted the killed node. It has replayed its commit log and serves again.");
     scenario.repair().await?;
     Ok(scenario.measurements)
 }

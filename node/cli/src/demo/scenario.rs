@@ -1,6 +1,7 @@
 //! The steps of the demo, and the measurements that they collect.
 
 use super::files::Files;
+use super::linearizable::TICKETS;
 use anser_client::{Client, KeyspaceHandle, Level};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
@@ -29,6 +30,10 @@ pub(super) struct Measurements {
     pub siblings: usize,
     /// Versions left after a write with the siblings' context.
     pub siblings_settled: usize,
+    /// Successful conditional writes among those that raced for one key.
+    pub seat_bookings: usize,
+    /// Distinct numbers returned by concurrent increments of one counter.
+    pub distinct_tickets: usize,
     /// Duration of the repair after the killed node was restarted.
     pub seconds_to_equal: f64,
     /// Keys that were finally read at consistency level `all`, which includes the restarted node.
@@ -44,6 +49,8 @@ impl Measurements {
             && self.writes_failed == 0
             && self.siblings == 2
             && self.siblings_settled == 1
+            && self.seat_bookings == 1
+            && self.distinct_tickets == TICKETS
             && self.keys_on_all_replicas == self.files + self.writes_while_down
     }
 }

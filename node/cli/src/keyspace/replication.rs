@@ -3,7 +3,7 @@
 //!
 //! Interrupting the command does not stop the moves, and repeating it shows their progress again.
 
-use super::{document, find, summary};
+use super::Definition;
 use crate::ClientArgs;
 use crate::cluster::plan::{self, Sizes};
 use crate::cluster::{explain, rebalance};
@@ -81,8 +81,8 @@ impl ReplicationArgs {
         }
         let (moved, left) = if self.no_wait { (0, total) } else { (total, 0) };
         let seconds = started.elapsed().as_secs_f64();
-        let keyspace = find(client, name).await?;
-        let mut document = document(&keyspace);
+        let keyspace = Definition::find(client, name).await?;
+        let mut document = keyspace.document();
         let warnings = json!(Explained::all(&plan.warnings));
         let added = [("moved", json!(moved)), ("left", json!(left)), ("seconds", json!(seconds))];
         if let Value::Object(fields) = &mut document {
@@ -92,7 +92,7 @@ impl ReplicationArgs {
         if total > 0 {
             output::note(&rebalance::outcome(moved, left, seconds));
         }
-        Ok(Report { document, text: summary(&keyspace) })
+        Ok(Report { document, text: keyspace.summary() })
     }
 }
 

@@ -5,7 +5,9 @@
 use crate::cluster::data_centres::DataCentreJson;
 use crate::cluster::name_of;
 use anser_client::ring::{Blocker, Ring};
-use anser_client::{ClusterReply, DataCentre, Differences, GetReceipt, MemberView, PutReceipt, Version};
+use anser_client::{
+    ClusterReply, DataCentre, Differences, GetReceipt, MemberView, PutReceipt, Revision, Version,
+};
 use anser_model::NodeId;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -16,6 +18,9 @@ use std::collections::BTreeMap;
 #[derive(Debug, Serialize)]
 pub struct WrittenJson {
     context: String,
+    /// The new revision, after a put in a linearizable keyspace. A string, since it exceeds 2^53.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    revision: Option<String>,
     receipt: PutReceiptJson,
     /// After a delete, the number of surviving versions, if it could be read.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -39,6 +44,9 @@ pub struct FoundJson {
     found: bool,
     versions: Vec<VersionJson>,
     context: String,
+    /// The revision of a key that exists in a linearizable keyspace. A string, since it exceeds 2^53.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    revision: Option<String>,
     receipt: GetReceiptJson,
 }
 
@@ -121,11 +129,16 @@ struct MemberJson {
 }
 
 impl WrittenJson {
-    pub fn new(context: String, receipt: PutReceipt, left: Option<usize>) -> WrittenJson {
+    pub fn new(
+        context: String,
+        revision: Option<Revision>,
+        receipt: PutReceipt,
+        left: Option<usize>,
+    ) -> WrittenJson {
         let PutReceipt { replicas, durable, fallbacks, step, level } = receipt;
         let consistency = level.to_string();
         let receipt = PutReceiptJson { replicas, durable, fallbacks, step: step.0, consistency };
-        WrittenJson { context, receipt, left }
+        WrittenJson { context, revision: revision.as_ref().map(Revision::to_string), receipt, left }
     }
 }
 
@@ -145,6 +158,7 @@ impl FoundJson {
             found: !versions.is_empty(),
             versions: versions.iter().map(VersionJson::from).collect(),
             context: context.to_owned(),
+            revision: versions.first().and_then(Version::revision).as_ref().map(Revision::to_string),
             receipt: GetReceiptJson { replicas, answered, fallbacks, step: step.0, consistency },
         }
     }
@@ -265,7 +279,7 @@ mod tests {
             step: RingVersion(4),
             level: Level::Count(2),
         };
-        let json = serde_json::to_string(&WrittenJson::new("tok".to_owned(), receipt, None));
+        let json = serde_json::to_string(&WrittenJson::new("tok".to_owned(), None, receipt, None));
         assert_eq!(
             json.unwrap(),
             r#"{"context":"tok","receipt":{"replicas":3,"durable":2,"fallbacks":1,"step":4,"consistency":"two"}}"#

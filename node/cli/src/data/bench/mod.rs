@@ -24,7 +24,11 @@ Examples:
   anser bench --workload b --rate 5000 --json
 
 Keys are named bench-000000000000, bench-000000000001 and so on. At the end, a sample of the written
-keys is read back and verified; a wrong value causes exit status 70.")]
+keys is read back and verified; a wrong value causes exit status 70.
+
+In a linearizable keyspace, consistency levels are ignored, and the read-modify-write of workload f is
+a compare-and-set. One that loses a race is not retried; it counts as an operation, and in
+`conditions_failed`.")]
 pub struct BenchArgs {
     /// Operation mix: put, get, or a YCSB workload (a, b, c, d, f)
     #[arg(long, value_name = "MIX", default_value = "a")]

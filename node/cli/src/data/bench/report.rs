@@ -28,6 +28,8 @@ pub struct Recorder {
     by_op: BTreeMap<Op, Stats>,
     /// Number of gets that found no value.
     pub missing: u64,
+    /// Number of read-modify-writes whose key changed between the read and the conditional write.
+    pub conditions_failed: u64,
     /// The current second; `seconds` holds the completed ones.
     second: Stats,
     seconds: Vec<SecondReport>,
@@ -50,6 +52,7 @@ pub struct Report {
     refused: u64,
     verified: u64,
     missing: u64,
+    conditions_failed: u64,
     seconds: f64,
     ops_per_second: f64,
     latency_us: Latency,
@@ -80,7 +83,14 @@ impl Recorder {
     pub fn new() -> Result<Recorder, Failure> {
         let empty = Histogram::new_with_bounds(1, LATENCY_US_MAX, DIGITS).map_err(Failure::bug)?;
         let second = Stats { latency: empty.clone(), errors: 0 };
-        Ok(Recorder { empty, by_op: BTreeMap::new(), missing: 0, second, seconds: Vec::new() })
+        Ok(Recorder {
+            empty,
+            by_op: BTreeMap::new(),
+            missing: 0,
+            conditions_failed: 0,
+            second,
+            seconds: Vec::new(),
+        })
     }
 
     /// Records an operation that completed at `ended`, relative to the start of the run. Failed operations
@@ -125,6 +135,7 @@ impl Recorder {
             refused,
             verified,
             missing: self.missing,
+            conditions_failed: self.conditions_failed,
             seconds,
             ops_per_second: rate(all.len(), seconds),
             latency_us: Latency::of(&all),
@@ -164,6 +175,12 @@ impl Report {
         }
         if self.missing > 0 {
             text.push_str(&format!("\n{} gets found no key; --load writes all keys first", self.missing));
+        }
+        if self.conditions_failed > 0 {
+            let count = self.conditions_failed;
+            text.push_str(&format!(
+                "\n{count} read-modify-writes wrote nothing, because their key had changed"
+            ));
         }
         text
     }

@@ -6,7 +6,7 @@ use super::sample::{self, Sample, Verdict};
 use super::workload::{KeyChooser, Op, Workload};
 use crate::failure::{Failure, FailureKind};
 use crate::output::{self, progress};
-use anser_client::{Client, Entry, KeyspaceHandle};
+use anser_client::{Client, Entry, ErrorKind, KeyspaceHandle};
 use fastrand::Rng;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -252,6 +252,11 @@ impl Shared {
         let done = put.send().await;
         let failed = done.as_ref().is_err_and(|error| !error.is_unknown());
         self.sample().end(key, write, done.is_ok(), failed);
+        if done.as_ref().is_err_and(|error| error.kind() == ErrorKind::ConditionFailed) {
+            // In a linearizable keyspace the context is a condition. Losing the race is a regular result.
+            self.recorder().conditions_failed += 1;
+            return Ok(());
+        }
         done.map(drop).map_err(|error| Failure::from(error).at(name(key)))
     }
 
