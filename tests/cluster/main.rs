@@ -37,6 +37,7 @@ mod killed_cluster;
 mod killed_node;
 mod large_states;
 mod ledger;
+mod linearizable;
 mod load;
 mod members;
 mod non_members;

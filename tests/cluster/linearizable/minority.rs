@@ -1,0 +1,88 @@
+//! Without a majority, every read and write ends with an error within its timeout, even on a node that still
+//! considers itself the owner of a key.
+
+use super::nodes::Nodes;
+use super::recorder::{History, Interface, Recorder};
+use crate::harness::{SOON, Signal, block_on};
+use anser_sim::linearizability::{Command, Condition, Outcome, Reply};
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// Each node proposes for a third of the keys. The chance that one has none of these is below 10^-8.
+const KEYS: u64 = 48;
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// Allowance for a busy machine, beyond the timeout.
+const LATE_MAX: Duration = Duration::from_secs(3);
+
+fn put(value: i64, condition: Condition) -> Command {
+    Command::Put { value, condition, expires: false }
+}
+
+/// Runs the operations concurrently, each with this timeout.
+async fn run_all(
+    client: &Recorder,
+    timeout: Duration,
+    operations: impl Iterator<Item = (u64, Command)>,
+) -> History {
+    let mut tasks = JoinSet::new();
+    for (key, command) in operations {
+        let mut recorder = client.fork(timeout);
+        tasks.spawn(async move {
+            let outcome = tokio::time::timeout(timeout + LATE_MAX, recorder.run(key, command)).await;
+            assert!(outcome.is_ok(), "key {key}, {command:?} outlasted its timeout");
+            recorder.history
+        });
+    }
+    let mut history = History::default();
+    tasks.join_all().await.into_iter().for_each(|one| history.merge(one));
+    history
+}
+
+/// Runs a command on every key, and asserts that each gets a reply.
+async fn on_every_key(client: &Recorder, command: Command) -> History {
+    let history = run_all(client, SOON, (0..KEYS).map(|key| (key, command))).await;
+    assert!(history.errors.is_empty(), "{command:?}: {:?}", history.errors);
+    history
+}
+
+#[test]
+fn former_owner_without_a_majority_answers_no_request() {
+    let mut nodes = Nodes::start(3, 0);
+    block_on(async {
+        let client = Recorder::connect(nodes.profile(), Interface::Execute, SOON).await;
+        let plain = Recorder::connect(nodes.profile(), Interface::Plain, SOON).await;
+        let mut history = on_every_key(&client, put(1, Condition::None)).await;
+        // Each would get a reply from the first value alone: a stale read, a failed condition, or a write.
+        let mut operations = Vec::new();
+        for event in &history.events {
+            let Outcome::Replied { reply: Reply::Written { revision }, .. } = event.outcome else {
+                panic!("{event:?}");
+            };
+            let commands = [Command::Get, put(3, Condition::Absent), put(4, Condition::Revision(revision))];
+            operations.extend(commands.map(|command| (event.key, command)));
+        }
+        let plain_operations =
+            (0..KEYS).flat_map(|key| [(key, Command::Get), (key, put(5, Condition::None))]);
+
+        // A pause keeps the node's memory, and so its belief that it owns its keys.
+        nodes.signal(1, Signal::STOP);
+        history.merge(on_every_key(&client, put(2, Condition::None)).await);
+        nodes.kill(2);
+        nodes.kill(3);
+        nodes.signal(1, Signal::CONT);
+        let (mut refused, more) = tokio::join!(
+            run_all(&client, TIMEOUT, operations.into_iter()),
+            run_all(&plain, TIMEOUT, plain_operations)
+        );
+        refused.merge(more);
+        let answered = refused.events.iter().find(|event| matches!(event.outcome, Outcome::Replied { .. }));
+        assert_eq!(answered, None);
+        assert!(nodes.metric("anser_quorum_shortfalls_total") > 0.0, "no request reached the remaining node");
+        history.merge(refused);
+
+        nodes.run(2);
+        history.merge(on_every_key(&client, Command::Get).await);
+        history.assert_linearizable();
+    });
+    nodes.assert_no_panics();
+}

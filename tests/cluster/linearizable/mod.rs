@@ -1,0 +1,14 @@
+//! Linearizable keyspaces on real processes. Clients record their operations through the SDK, and the
+//! simulator's linearizability checker judges the history.
+
+mod faults;
+mod minority;
+mod nodes;
+mod recorder;
+mod replication_factor;
+mod stale_reads;
+mod tombstone_gc;
+mod workload;
+
+/// The linearizable keyspace of every test cluster here.
+const KEYSPACE: &str = "registers";

@@ -1,0 +1,167 @@
+//! A cluster with a linearizable keyspace, whose nodes a test kills, pauses, wipes, adds and removes.
+//!
+//! Invariant: every process is killed on drop, paused or not.
+
+use super::KEYSPACE;
+use crate::harness::{
+    ClusterPermit, CommandOutput, READY_WITHIN, SOON, Signal, http_get, run, samples, wait_for,
+};
+use crate::standalone::{Site, StandaloneNode};
+use anser_client::Profile;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Few partitions keep rebuilds and moves short.
+const PARTITIONS: &str = "32";
+/// Time allowed for a rebuild or a rebalancing under load.
+const MOVED_WITHIN: Duration = Duration::from_secs(180);
+/// Lines printed from the end of each log when a test fails.
+const LOG_LINES_SHOWN: usize = 20;
+
+/// The nodes of a cluster, numbered from 1.
+pub struct Nodes {
+    pub members: BTreeSet<u16>,
+    running: BTreeMap<u16, StandaloneNode>,
+    /// The logs of each node's past processes.
+    logs: BTreeMap<u16, String>,
+    site: Site,
+    _permit: ClusterPermit,
+}
+
+impl Nodes {
+    /// Starts a cluster of `members` nodes, with certificates for `spares` more.
+    pub fn start(members: u16, spares: u16) -> Nodes {
+        let (_permit, site) = (ClusterPermit::take(false), Site::new(members + spares));
+        let (running, logs) = (BTreeMap::new(), BTreeMap::new());
+        let mut nodes = Nodes { members: (1..=members).collect(), running, logs, site, _permit };
+        (1..=members).for_each(|node| nodes.run(node));
+        let flags: Vec<_> =
+            (1..=members).map(|node| format!("--member=n{node}={}", nodes.address(node))).collect();
+        let flags = flags.iter().map(String::as_str);
+        nodes
+            .anser(&["init", "--partitions", PARTITIONS].into_iter().chain(flags).collect::<Vec<_>>())
+            .exits(0);
+        nodes.wait_ready();
+        // Succeeds once all members have announced a protocol version with linearizable keyspaces.
+        nodes.change(&["keyspace", "create", KEYSPACE, "--mode", "linearizable"]);
+        nodes
+    }
+
+    /// A node's address.
+    pub fn address(&self, node: u16) -> String {
+        self.site.address(node)
+    }
+
+    /// A client profile with the addresses of the members.
+    pub fn profile(&self) -> Profile {
+        let addresses = self.members.iter().map(|node| self.address(*node).parse().unwrap()).collect();
+        let file = |name| self.site.path().join(name);
+        Profile { addresses, ca: file("ca.pem"), cert: file("web.pem"), key: file("web.key") }
+    }
+
+    /// Runs the command line as an operator.
+    pub fn anser(&self, words: &[&str]) -> CommandOutput {
+        let mut command = self.site.command(words);
+        command.env("ANSER_PROFILE", "alice.toml");
+        run(command, b"")
+    }
+
+    /// Repeats an operator's command until the cluster accepts it.
+    pub fn change(&self, words: &[&str]) {
+        let mut last_error = String::new();
+        wait_for(&format!("`{}` succeeds", words.join(" ")), SOON, || {
+            let output = self.anser(words);
+            if output.code != 0 && output.err != last_error {
+                eprint!("{}", output.err);
+                last_error = output.err;
+            }
+            output.code == 0
+        });
+    }
+
+    /// Starts a node's process, with the members as its seeds.
+    pub fn run(&mut self, node: u16) {
+        let seeds: Vec<String> = self.members.iter().map(|member| self.address(*member)).collect();
+        let config = format!("{}[cluster]\nseeds = {seeds:?}\n", self.site.config(node));
+        self.site.write(&format!("n{node}.toml"), &config);
+        let mut command = self.site.node_command(node);
+        command.env("ANSER_LIMITS_MEMORY", "256MiB");
+        self.running.insert(node, self.site.start(node, command));
+    }
+
+    /// Kills a node with SIGKILL, and waits for it to exit.
+    pub fn kill(&mut self, node: u16) {
+        let process = self.running.remove(&node).expect("the node runs");
+        self.logs.entry(node).or_default().push_str(&process.log());
+    }
+
+    /// Sends a signal to a node.
+    pub fn signal(&self, node: u16, signal: Signal) {
+        self.running[&node].signal(signal);
+    }
+
+    /// Kills a node, deletes its data directory and starts it again.
+    pub fn wipe(&mut self, node: u16) {
+        self.kill(node);
+        std::fs::remove_dir_all(self.site.path().join(format!("data-{node}"))).unwrap();
+        self.run(node);
+    }
+
+    /// The sum of a metric over all its labels and all running nodes.
+    pub fn metric(&self, name: &str) -> f64 {
+        let pages = self.running.values().map(|node| http_get(node.http, "/metrics").unwrap().1);
+        let samples = pages.flat_map(|page| samples(&page));
+        samples.filter(|sample| sample.name == name).map(|sample| sample.value).sum()
+    }
+
+    /// Waits until one node serves all its replicas.
+    pub fn wait_node_ready(&self, node: u16) {
+        wait_for(&format!("n{node} is ready"), READY_WITHIN, || self.running[&node].answers("/ready"));
+    }
+
+    /// Waits until every member serves all its replicas, so no rebuild is running.
+    pub fn wait_ready(&self) {
+        wait_for("every member is ready", MOVED_WITHIN, || {
+            self.members.iter().all(|node| self.running[node].answers("/ready"))
+        });
+    }
+
+    /// Waits until the ring has exactly the expected members, and no replica is moving.
+    pub fn wait_settled(&self) {
+        wait_for("the ring settles", MOVED_WITHIN, || {
+            let output = self.anser(&["cluster", "ring", "--json"]);
+            output.code == 0 && {
+                let ring = output.json();
+                ring["settled"] == true && ring["members"].as_object().unwrap().len() == self.members.len()
+            }
+        });
+    }
+
+    /// Asserts that no actor has panicked. A node restarts such an actor, so clients may not notice.
+    pub fn assert_no_panics(&self) {
+        for (node, log) in self.all_logs() {
+            let panic = log.lines().find(|line| line.contains("panicked"));
+            assert_eq!(panic, None, "n{node}");
+        }
+    }
+
+    fn all_logs(&self) -> BTreeMap<u16, String> {
+        let mut logs = self.logs.clone();
+        for (node, process) in &self.running {
+            logs.entry(*node).or_default().push_str(&process.log());
+        }
+        logs
+    }
+}
+
+impl Drop for Nodes {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            for (node, log) in self.all_logs() {
+                let lines: Vec<&str> = log.lines().collect();
+                let tail = &lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..];
+                eprintln!("--- the end of the log of n{node}\n{}", tail.join("\n"));
+            }
+        }
+    }
+}
