@@ -134,6 +134,7 @@ impl Names {
             Body::Replicated(ReplicaReply::Page { entries, more }) => {
                 format!("of {} keys{}", entries.len(), if *more { ", more follow" } else { "" })
             }
+            Body::ForwardExecute(_) | Body::Replicated(ReplicaReply::Register(_)) => String::new(),
             Body::Replicated(ReplicaReply::Keys(listing)) => format!("of {} keys", listing.entries.len()),
             Body::Replicated(ReplicaReply::Nodes { children }) => format!("of {} nodes", children.len()),
             Body::Replicated(ReplicaReply::Range { entries, .. }) => format!("of {} keys", entries.len()),
