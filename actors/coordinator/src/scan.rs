@@ -3,12 +3,17 @@
 //! It asks the replicas that a get would ask: one for states, the others for fingerprints. It then fetches
 //! the states that differ, and merges them ([`states`]). A replica that refuses or is late is replaced.
 //!
+//! In a linearizable keyspace, a majority is listed in a fixed order ([`anchor`]), and states are never
+//! merged: a key on which the listings differ is read through consensus ([`registers`]).
+//!
 //! Invariant: a page is merged from intact replicas that meet the consistency level, all read in one epoch
 //! and one GC generation. Otherwise it fails, so a scan never has a gap.
 //!
 //! Deliberately absent: fallback nodes, which hold only recent writes and so cannot list a range; and read
 //! repair, which would turn a scan of a stale replica into an unthrottled transfer.
 
+mod anchor;
+mod registers;
 mod states;
 mod throttle;
 
@@ -24,6 +29,7 @@ use crate::view::{Attempt, RequestHeader};
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use anchor::Phase;
 use anser_model::{GcGeneration, NodeId, PartitionId};
 use anser_proto::client::{Failure, Outcome};
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
@@ -56,6 +62,7 @@ pub(crate) struct ScanPage {
     /// The live replicas, best first.
     sources: Vec<Source>,
     states: States,
+    phase: Phase,
 }
 
 /// One replica in the current attempt.
@@ -86,9 +93,11 @@ impl ScanPage {
     pub fn new(
         op: OpNumber,
         (starts_at, answer_by): (Tick, Tick),
-        request: ScanRequest,
+        mut request: ScanRequest,
         (served, plan): (KeyspaceInfo, Plan),
     ) -> ScanPage {
+        // A majority of a linearizable keyspace's replicas has every acknowledged write.
+        request.all_reachable &= !served.is_linearizable;
         let timeout_us = answer_by.since_us(starts_at);
         let stops_waiting_at = starts_at.plus_us(timeout_us - timeout_us / SURPLUS_WAIT_PARTS);
         ScanPage {
@@ -104,6 +113,7 @@ impl ScanPage {
             gc_generation: GcGeneration(0),
             sources: Vec::new(),
             states: States::default(),
+            phase: Phase::Listing,
         }
     }
 }
@@ -115,13 +125,26 @@ impl Operation for ScanPage {
             Status::RetryAt(at) => Some(at),
             Status::Unasked | Status::Listed(_) | Status::Unusable => None,
         });
-        sources.chain(self.starts_at).chain(self.awaits_all_until).fold(self.answer_by, Tick::min)
+        let confirmed_by =
+            if let Phase::Confirming { late_at, .. } = self.phase { Some(late_at) } else { None };
+        sources
+            .chain(self.starts_at)
+            .chain(self.awaits_all_until)
+            .chain(confirmed_by)
+            .fold(self.answer_by, Tick::min)
     }
 
     fn on_answer(&mut self, from: Address, attempt: Attempt, body: Body, cx: &mut Cx<'_>) -> Progress {
         let is_awaited =
             |source: &Source| source.node == from.node && matches!(source.status, Status::Asked { .. });
         let is_current = attempt == self.attempt && from.role == Role::Replica;
+        match &mut self.phase {
+            Phase::Reading(page) => return page.on_answer(attempt, body),
+            Phase::Confirming { anchor, .. } if is_current && *anchor == from.node => {
+                return self.on_confirmation(body, cx);
+            }
+            Phase::Listing | Phase::Anchored { .. } | Phase::Confirming { .. } => {}
+        }
         let Some(at) = self.sources.iter().position(is_awaited).filter(|_| is_current) else {
             return Progress::Wait;
         };
@@ -140,7 +163,8 @@ impl Operation for ScanPage {
             return Progress::failed(self.timed_out());
         }
         take_due(&mut self.awaits_all_until, now);
-        if take_due(&mut self.starts_at, now) {
+        let is_unconfirmed = matches!(self.phase, Phase::Confirming { late_at, .. } if late_at <= now);
+        if take_due(&mut self.starts_at, now) || is_unconfirmed {
             return self.start(cx);
         }
         for at in 0..self.sources.len() {
@@ -154,6 +178,9 @@ impl Operation for ScanPage {
     }
 
     fn on_deaths(&mut self, cx: &mut Cx<'_>) -> Progress {
+        if matches!(self.phase, Phase::Confirming { anchor, .. } if cx.view.is_dead(&anchor)) {
+            return self.start(cx);
+        }
         for source in &mut self.sources {
             if cx.view.is_dead(&source.node) && !matches!(source.status, Status::Listed(_)) {
                 source.status = Status::Unusable;
@@ -182,6 +209,9 @@ impl Operation for ScanPage {
 impl ScanPage {
     /// Starts an attempt with the current ring record and GC generation, and discards all earlier answers.
     fn start(&mut self, cx: &mut Cx<'_>) -> Progress {
+        if matches!(self.phase, Phase::Reading(_)) {
+            return Progress::Wait;
+        }
         if self.attempt > Attempt(RESTARTS_MAX) {
             return Progress::failed(self.timed_out());
         }
@@ -200,10 +230,19 @@ impl ScanPage {
             nodes.into_iter().map(|node| Source { node, status: Status::Unasked, retries: 0 }).collect();
         self.gc_generation = cx.view.place(self.served.id, &self.plan).gc_generation;
         (self.attempt, self.starts_at, self.states) = (self.attempt.next(), None, States::default());
+        self.phase = Phase::Listing;
         self.advance(cx)
     }
 
+    /// Abandons the attempt, and starts another after a delay.
+    fn restart_soon(&mut self, cx: &Cx<'_>) -> Progress {
+        (self.sources, self.phase) = (Vec::new(), Phase::Listing);
+        self.starts_at = Some(cx.now.tick.plus_us(retry_delay_us(self.attempt.0)));
+        Progress::Wait
+    }
+
     fn on_listing(&mut self, at: usize, listing: KeyListing) {
+        let (awaits_anchor, owner) = (self.awaits_anchor(), listing.owner);
         let Some(source) = self.sources.get_mut(at) else { return };
         let is_for_states = matches!(source.status, Status::Asked { for_states: true, .. });
         match self.states.add(listing) {
@@ -212,18 +251,18 @@ impl ScanPage {
             Ok(listing) => source.status = Status::Listed(listing),
             Err(_) => source.status = Status::Unusable,
         }
+        if awaits_anchor && source.listing().is_some() {
+            let anchor = source.node;
+            self.set_anchor(anchor, owner);
+        }
     }
 
     fn on_refused(&mut self, at: usize, refusal: Refusal, cx: &mut Cx<'_>) -> Progress {
         let now = cx.now.tick;
         let Some(source) = self.sources.get_mut(at) else { return Progress::Wait };
         source.status = match classify_refusal(refusal) {
-            ReplicaRefusal::RingVersion => {
-                // A restart needs the newer ring record, which gossip should deliver soon.
-                self.sources.clear();
-                self.starts_at = Some(now.plus_us(retry_delay_us(self.attempt.0)));
-                return Progress::Wait;
-            }
+            // A restart needs the newer ring record, which gossip should deliver soon.
+            ReplicaRefusal::RingVersion => return self.restart_soon(cx),
             ReplicaRefusal::GcGeneration(newer) => {
                 // An earlier answer may have a value whose tombstone the other replicas have since erased.
                 cx.view.learn_gc_generation(newer);
@@ -241,7 +280,7 @@ impl ScanPage {
 
     /// Replies if the answers suffice. Otherwise sends the requests that are missing.
     fn advance(&mut self, cx: &mut Cx<'_>) -> Progress {
-        if self.starts_at.is_some() {
+        if self.starts_at.is_some() || matches!(self.phase, Phase::Confirming { .. } | Phase::Reading(_)) {
             return Progress::Wait;
         }
         let next = self.next_position();
@@ -263,6 +302,9 @@ impl ScanPage {
     /// A replica to ask: an unasked one if the level needs it, or one whose listing differs. States are
     /// fetched from one replica at a time, since they often cover the other listings too.
     fn next_to_ask(&self, next: Option<u32>) -> Option<usize> {
+        if self.awaits_anchor() {
+            return self.next_anchor();
+        }
         let needs_more = self.request.all_reachable || !self.meets_level(Source::is_expected);
         let may_fetch = !self.expects_states();
         self.sources.iter().position(|source| match &source.status {
@@ -273,18 +315,25 @@ impl ScanPage {
     }
 
     fn ask(&mut self, at: usize, cx: &mut Cx<'_>) {
-        let for_states = !self.expects_states();
+        let for_states = self.awaits_anchor() || !self.expects_states();
+        let header = self.header();
         let Some(source) = self.sources.get_mut(at) else { return };
         let late_at = Some(cx.now.tick.plus_us(self.late_after_us));
         source.status = Status::Asked { for_states, late_at };
         let states = if for_states { WantedStates::Except(self.states.known()) } else { WantedStates::None };
         let request = ListKeys { keys: self.request.keys.clone(), gc_generation: self.gc_generation, states };
-        let epoch = self.served.epoch(&self.plan);
-        let header = RequestHeader { op: self.op, attempt: self.attempt, epoch, deadline: self.answer_by };
         cx.view.ask(source.node, header, ReplicaRequest::ListKeys(Box::new(request)), cx.out);
     }
 
+    fn header(&self) -> RequestHeader {
+        let epoch = self.served.epoch(&self.plan);
+        RequestHeader { op: self.op, attempt: self.attempt, epoch, deadline: self.answer_by }
+    }
+
     fn finish(&mut self, next: Option<u32>, cx: &mut Cx<'_>) -> Progress {
+        if let Phase::Anchored { anchor, owner } = self.phase {
+            return self.confirm(anchor, owner, next, cx);
+        }
         let is_read = |node: &NodeId| {
             self.sources.iter().any(|source| source.node == *node && self.is_read(source, next))
         };

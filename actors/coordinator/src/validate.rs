@@ -5,9 +5,9 @@ use crate::route::{KeyspaceInfo, Plan, Ring};
 use crate::view::View;
 use alloc::string::ToString;
 use anser_model::Body;
-use anser_model::Token;
 use anser_model::ring::{Blind, Conflicts};
 use anser_model::state::Supersedes;
+use anser_model::{Level, Token};
 use anser_proto::client::{ContextArg, Failure, GetRequest, PutRequest, body_bytes};
 use anser_proto::scan::ScanRequest;
 use anser_proto::{Capability, replace};
@@ -83,7 +83,8 @@ pub(crate) fn validate_scan(view: &mut View, request: &ScanRequest) -> Result<(K
     if keys.partition.0 >= ring.record().partitions || keys.first > keys.last {
         return Err(Failure::BadContext("the scan's range is outside the ring".to_string()));
     }
-    let plan = ring.partition_plan(&served, keys.partition, request.level.unwrap_or(served.read));
+    let level = if served.is_linearizable { Level::Quorum } else { request.level.unwrap_or(served.read) };
+    let plan = ring.partition_plan(&served, keys.partition, level);
     match &plan.need {
         Ok(_) => Ok((served, plan)),
         Err(why) => Err(unmeetable(*why)),

@@ -41,7 +41,8 @@ pub struct ScanRequest {
     pub keyspace: KeyspaceName,
     /// The keys to read.
     pub keys: KeySelection,
-    /// The consistency level; `None` for the keyspace's default for reads.
+    /// The consistency level; `None` for the keyspace's default for reads. A linearizable keyspace ignores
+    /// it and `all_reachable`, and reads a majority.
     pub level: Option<Level>,
     /// Whether to read every reachable intact replica, instead of only as many as the level requires.
     pub all_reachable: bool,
@@ -74,7 +75,8 @@ pub struct ScannedKey {
 pub enum KeyContent {
     /// The request asked for no values.
     Omitted,
-    /// The key's value, or several siblings.
+    /// The key's value, or several siblings. In a linearizable keyspace, the one version's dot has the
+    /// revision, as in the reply to a get.
     Values(Vec<ShownVersion>),
 }
 
@@ -114,6 +116,9 @@ pub struct KeyListing {
     pub entries: Vec<ListedKey>,
     /// The first position that is not listed; `None` if the listing reached [`KeySelection::last`].
     pub next: Option<u32>,
+    /// The replica's [ballot owner](anser_model::state::register::Ballot::owner), which changes when it loses
+    /// data.
+    pub owner: u64,
 }
 
 /// One key of a [`KeyListing`].
@@ -128,16 +133,20 @@ pub struct ListedKey {
 impl ScanReply {
     /// The approximate payload size, for admission control.
     pub fn payload_bytes(&self) -> usize {
-        let content_bytes = |content: &KeyContent| match content {
+        self.entries.iter().map(ScannedKey::payload_bytes).sum()
+    }
+}
+
+impl ScannedKey {
+    /// The approximate payload size.
+    pub fn payload_bytes(&self) -> usize {
+        let content_bytes = match &self.content {
             KeyContent::Omitted => 0,
             KeyContent::Values(versions) => {
                 versions.iter().map(|version| size_of::<ShownVersion>() + version.value.len()).sum()
             }
         };
-        let entry_bytes = |entry: &ScannedKey| {
-            size_of::<u32>() + entry.key.as_bytes().len() + content_bytes(&entry.content)
-        };
-        self.entries.iter().map(entry_bytes).sum()
+        size_of::<u32>() + self.key.as_bytes().len() + content_bytes
     }
 }
 

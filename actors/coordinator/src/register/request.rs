@@ -112,7 +112,7 @@ pub(super) fn stores_value(request: &Request) -> bool {
 }
 
 /// A read is never recorded, so it needs no ID or timestamp.
-fn read() -> Request {
+pub(crate) fn read() -> Request {
     Request {
         rid: RequestId { writer: 0, seq: 0 },
         issued: Hlc::default(),

@@ -16,13 +16,23 @@ pub(super) struct Listing {
     pub next: Option<u32>,
 }
 
+impl Listing {
+    fn contains(&self, fingerprint: &KeyFingerprint) -> bool {
+        let start = self.fingerprints.partition_point(|listed| listed.position < fingerprint.position);
+        let from_start = self.fingerprints.iter().skip(start);
+        from_start
+            .take_while(|listed| listed.position == fingerprint.position)
+            .any(|listed| listed == fingerprint)
+    }
+}
+
 /// The distinct states that the replicas have sent.
 #[derive(Debug, Default)]
 pub(super) struct States(BTreeMap<KeyFingerprint, (Key, KeyState)>);
 
 impl States {
     /// Keeps the states of a replica's reply, and returns the rest of it.
-    pub fn add(&mut self, KeyListing { entries, next }: KeyListing) -> Result<Listing, BadState> {
+    pub fn add(&mut self, KeyListing { entries, next, .. }: KeyListing) -> Result<Listing, BadState> {
         let mut fingerprints = Vec::with_capacity(entries.len());
         for ListedKey { fingerprint, state } in entries {
             fingerprints.push(fingerprint);
@@ -42,6 +52,19 @@ impl States {
     /// The sorted fingerprints of states that a replica need not send.
     pub fn known(&self) -> Vec<KeyFingerprint> {
         self.0.keys().copied().take(FINGERPRINTS_MAX).collect()
+    }
+
+    /// The position and key of each key before `next`, in order, with its state if all `listings` have the
+    /// same one.
+    pub fn unanimous(self, listings: &[&Listing], next: Option<u32>) -> Vec<(u32, Key, Option<KeyState>)> {
+        let mut keys = BTreeMap::new();
+        for (listed, (key, state)) in
+            self.0.into_iter().take_while(|(listed, _)| is_before(listed.position, next))
+        {
+            let state = listings.iter().all(|listing| listing.contains(&listed)).then_some(state);
+            keys.entry((listed.position, key)).and_modify(|first| *first = None).or_insert(state);
+        }
+        keys.into_iter().map(|((position, key), state)| (position, key, state)).collect()
     }
 
     /// Merges the states of each key before `next`, and returns the keys that have a value at `now_ms`.

@@ -1,5 +1,7 @@
 //! Single-step tests of the pages of a quorum scan.
 
+mod registers;
+
 use crate::rig::*;
 use anser_machine::{Event, Fact, ReplicaSummary};
 use anser_model::state::Write;
@@ -64,7 +66,8 @@ fn list(rig: &mut Rig, sent: &Envelope, keys: &[Stored], next: Option<u32>) -> V
         let is_wanted = matches!(&list_request(sent).states, WantedStates::Except(known) if !known.contains(&fingerprint));
         ListedKey { fingerprint, state: is_wanted.then(|| (key(name), state.encode())) }
     };
-    let listing = KeyListing { entries: keys.iter().map(entry).collect(), next };
+    let listing =
+        KeyListing { entries: keys.iter().map(entry).collect(), next, owner: u64::from(sent.to.node.0[0]) };
     rig.answer(sent, Body::Replicated(ReplicaReply::Keys(listing)))
 }
 

@@ -11,7 +11,7 @@ use anser_proto::scan::{KeyFingerprint, KeyListing, LARGE_STATE_BYTES, ListKeys,
 use anser_storage::Page;
 
 /// Lists the selected keys of a stored page, which must end after a complete position.
-pub(super) fn list(request: &ListKeys, page: Page) -> Result<KeyListing, BadState> {
+pub(super) fn list(request: &ListKeys, page: Page, owner: u64) -> Result<KeyListing, BadState> {
     let ListKeys { keys, states, .. } = request;
     let last = page.entries.last().filter(|_| page.more);
     let mut next = last.and_then(|(stored, _)| stored.position().0.checked_add(1));
@@ -41,5 +41,5 @@ pub(super) fn list(request: &ListKeys, page: Page) -> Result<KeyListing, BadStat
         }
         entries.push(ListedKey { fingerprint, state: state.map(|state| (key, state)) });
     }
-    Ok(KeyListing { entries, next })
+    Ok(KeyListing { entries, next, owner })
 }

@@ -15,7 +15,7 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_machine::{Now, Outbox, Ticket};
-use anser_model::merkle::{Fingerprint, short};
+use anser_model::merkle::{Fingerprint, TreeId, short};
 use anser_model::ring::KeyPosition;
 use anser_model::state::BadState;
 use anser_model::{GcGeneration, Key, KeyspaceId, PartitionId};
@@ -163,7 +163,7 @@ impl Scans {
                     let is_too_large =
                         request.is_listing() && open.scan.held_bytes() > IDLE_LISTING_BYTES_MAX;
                     let (lsn, continues) = (page.lsn, page.more && !is_too_large);
-                    let Ok(reply) = request.filter.reply(page) else {
+                    let Ok(reply) = request.filter.reply(page, shard) else {
                         return shard.refuse(&requester, Refusal::DiskFailed, out);
                     };
                     shard.log.return_when_synced(&requester, reply, lsn, out);
@@ -274,7 +274,7 @@ impl PageRequest {
 }
 
 impl PageFilter {
-    fn reply(self, page: Page) -> Result<ReplicaReply, BadState> {
+    fn reply(self, page: Page, shard: &Shard) -> Result<ReplicaReply, BadState> {
         let entry = |(key, state): (StoreKey, Bytes)| {
             let (_, keyspace, key) = key.parts()?;
             Some(PageEntry { place: PageKey { keyspace, key }, state })
@@ -295,7 +295,14 @@ impl PageFilter {
                 let entries = page.entries.into_iter().filter(is_missing).filter_map(entry).collect();
                 ReplicaReply::Range { entries, more }
             }
-            PageFilter::Listing(request) => ReplicaReply::Keys(listing::list(&request, page)?),
+            PageFilter::Listing(request) => {
+                let KeySelection { keyspace, partition, .. } = request.keys;
+                ReplicaReply::Keys(listing::list(
+                    &request,
+                    page,
+                    shard.owner(TreeId { partition, keyspace }),
+                )?)
+            }
         })
     }
 }

@@ -104,9 +104,10 @@ fn a_large_value_is_omitted_or_deferred_on_request() {
     bench.store("k", &foreign(1, &"v".repeat(LARGE_STATE_BYTES)));
     bench.sync();
     let mut request = all_of(&bench, "k");
-    let whole = list(&mut bench, &request).entries.remove(0);
+    let KeyListing { mut entries, owner, .. } = list(&mut bench, &request);
+    let whole = entries.remove(0);
     request.keys.defers_large = true;
-    let deferred = KeyListing { entries: Vec::new(), next: Some(whole.fingerprint.position) };
+    let deferred = KeyListing { entries: Vec::new(), next: Some(whole.fingerprint.position), owner };
     assert_eq!(list(&mut bench, &request), deferred);
     request.keys.has_values = false;
     let stripped = list(&mut bench, &request).entries.remove(0);

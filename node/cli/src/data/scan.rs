@@ -33,7 +33,10 @@ Examples:
 
 Prints one key per line, in hash order. A prefix is a filter, so the nodes still read the whole keyspace.
 Control characters are escaped on a terminal. In scripts, use --json if keys or values may contain
-line breaks or tabs.")]
+line breaks or tabs.
+
+In a linearizable keyspace, each key is read as by `anser get`, whatever the consistency level, and
+--values --json prints its revision.")]
 pub struct ScanArgs {
     /// Keyspace to list, and optionally the prefix of its keys [default: default]
     #[arg(value_name = "KEYSPACE[/PREFIX]")]
@@ -73,6 +76,8 @@ struct EntryJson<'a> {
     key_base64: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     versions: Vec<VersionJson>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    revision: Option<String>,
 }
 
 /// The format of the lines.
@@ -198,7 +203,8 @@ fn write_entry(out: &mut impl Write, entry: &ScanEntry, format: Format) -> io::R
             let text = std::str::from_utf8(key).ok();
             let key_base64 = text.is_none().then(|| STANDARD.encode(key));
             let versions = entry.versions.iter().map(VersionJson::from).collect();
-            serde_json::to_writer(&mut *out, &EntryJson { key: text, key_base64, versions })?;
+            let revision = entry.revision().map(|revision| revision.to_string());
+            serde_json::to_writer(&mut *out, &EntryJson { key: text, key_base64, versions, revision })?;
             return out.write_all(b"\n");
         }
     };

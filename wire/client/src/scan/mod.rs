@@ -9,6 +9,7 @@ use crate::codec::{Codec, Raw};
 use crate::entry::Version;
 use crate::error::{Error, ErrorKind, Result};
 use crate::handle::KeyspaceHandle;
+use crate::linearizable::Revision;
 use anser_model::{Key, Level, NodeId};
 use anser_proto::client::ShownVersion;
 use anser_proto::scan::KeyContent;
@@ -40,6 +41,13 @@ pub struct ScanEntry<V = Bytes> {
     pub versions: Vec<Version<V>>,
 }
 
+impl<V> ScanEntry<V> {
+    /// The key's revision. `None` in an available keyspace, and with [`Scan::keys_only`].
+    pub fn revision(&self) -> Option<Revision> {
+        self.versions.first()?.revision()
+    }
+}
+
 /// A node whose replicas a scan of [all reachable replicas](Scan::all_reachable) could not read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -57,7 +65,8 @@ pub struct UnreadReplica {
 ///
 /// A key that exists throughout the scan is returned exactly once, at least as new as a get at the same
 /// consistency level would have returned it at the scan's start. A key that is created or deleted meanwhile
-/// may or may not be returned.
+/// may or may not be returned. In a linearizable keyspace, each key is read as by a get: only decided values
+/// are returned, and [`level`](Scan::level) and [`all_reachable`](Scan::all_reachable) have no effect.
 ///
 /// An [`ErrorKind::Decode`] or [`ErrorKind::Conflict`] concerns one key, and the scan continues. Any other
 /// error ends it; resume with [`after`](Scan::after) and the [`cursor`](Scan::cursor). Reading is

@@ -59,6 +59,6 @@ pub(super) fn scan() -> Vec<Body> {
         Body::ClientReply(ClientReply { clock: Hlc(9), outcome: Outcome::Scan(reply) }),
         list(WantedStates::None),
         list(WantedStates::Except(vec![fingerprint])),
-        Body::Replicated(ReplicaReply::Keys(KeyListing { entries: listed.into(), next: None })),
+        Body::Replicated(ReplicaReply::Keys(KeyListing { entries: listed.into(), next: None, owner: 8 })),
     ]
 }

@@ -1,0 +1,131 @@
+//! The keys of a page of a linearizable keyspace, and the reads of those that the listings leave undecided.
+//!
+//! Invariant: a key is returned or omitted only on the evidence that a get needs. Either every listing of the
+//! page has the same state, which allows a fast read, or the key is read on its own through consensus.
+
+use super::states::{Listing, States};
+use crate::operation::{Cx, Progress};
+use crate::register::request::read;
+use crate::view::{Attempt, RequestHeader};
+use alloc::boxed::Box;
+use alloc::vec;
+use alloc::vec::Vec;
+use anser_model::operation::{Entry, Reply};
+use anser_model::{Key, KeyState, KeyspaceName};
+use anser_proto::Body;
+use anser_proto::client::{Failure, Outcome};
+use anser_proto::register::ExecuteRequest;
+use anser_proto::scan::{KeyContent, LARGE_STATE_BYTES, ScanReply, ScannedKey};
+
+/// Most keys of a page that are read on their own. The page ends before the next such key.
+const READS_MAX: usize = 64;
+/// The attempt number of the first such read. It is above those of the listings.
+const FIRST_READ: u8 = 128;
+
+/// A page whose listings are complete.
+#[derive(Debug)]
+pub(super) struct RegisterPage {
+    has_values: bool,
+    /// The keys that are known to exist, in any order.
+    entries: Vec<ScannedKey>,
+    /// The position and key of each read, until it is answered.
+    reads: Vec<Option<(u32, Key)>>,
+    next: Option<u32>,
+}
+
+impl RegisterPage {
+    /// Sorts the keys before `next` into decided and undecided ones. `listings` must be those of a quorum.
+    pub fn new(
+        states: States,
+        listings: &[&Listing],
+        next: Option<u32>,
+        has_values: bool,
+        now_ms: u64,
+    ) -> RegisterPage {
+        let mut page = RegisterPage { has_values, entries: Vec::new(), reads: Vec::new(), next };
+        for (position, key, state) in states.unanimous(listings, next) {
+            match state.map(KeyState::into_register).filter(|register| register.allows_fast_read(now_ms)) {
+                Some(register) => page.add(position, key, register.entry().cloned()),
+                None if page.reads.len() < READS_MAX => page.reads.push(Some((position, key))),
+                None => {
+                    page.end_before(position);
+                    break;
+                }
+            }
+        }
+        page
+    }
+
+    /// Has the local coordinator read each undecided key, like a client's get.
+    pub fn start_reads(
+        &mut self,
+        keyspace: &KeyspaceName,
+        header: RequestHeader,
+        cx: &mut Cx<'_>,
+    ) -> Progress {
+        for ((_, key), attempt) in self.reads.iter().flatten().zip(FIRST_READ..) {
+            let request = ExecuteRequest {
+                keyspace: keyspace.clone(),
+                key: key.clone(),
+                request: read(),
+                read_level: None,
+                write_level: None,
+            };
+            let header = RequestHeader { attempt: Attempt(attempt), ..header };
+            cx.out.send(cx.view.envelope(cx.view.address(), header, Body::ForwardExecute(Box::new(request))));
+        }
+        self.progress()
+    }
+
+    /// Handles the reply to a read. One that fails has had its retries, and fails the page.
+    pub fn on_answer(&mut self, attempt: Attempt, body: Body) -> Progress {
+        let read = attempt.0.checked_sub(FIRST_READ).and_then(|at| self.reads.get_mut(usize::from(at)));
+        let Some((position, key)) = read.and_then(Option::take) else { return Progress::Wait };
+        let Body::ForwardPutReply(reply) = body else { return Progress::failed(Failure::Overloaded) };
+        if let Outcome::Executed(executed) = &reply.outcome
+            && let [Reply::Value(entry)] = executed.replies.as_slice()
+        {
+            self.add(position, key, entry.clone());
+            return self.progress();
+        }
+        Progress::failed(if let Outcome::Failed(failure) = reply.outcome {
+            failure
+        } else {
+            Failure::NotReady
+        })
+    }
+
+    fn add(&mut self, position: u32, key: Key, entry: Option<Entry>) {
+        let content = |entry: Entry| match self.has_values {
+            true => KeyContent::Values(vec![entry.into()]),
+            false => KeyContent::Omitted,
+        };
+        self.entries.extend(entry.map(content).map(|content| ScannedKey { position, key, content }));
+    }
+
+    fn end_before(&mut self, position: u32) {
+        self.entries.retain(|entry| entry.position < position);
+        self.reads.retain(|read| read.as_ref().is_some_and(|(at, _)| *at < position));
+        self.next = Some(position);
+    }
+
+    /// Replies once every read is answered.
+    fn progress(&mut self) -> Progress {
+        if self.reads.iter().any(Option::is_some) {
+            return Progress::Wait;
+        }
+        self.entries.sort_by(|a, b| (a.position, &a.key).cmp(&(b.position, &b.key)));
+        // Values may have grown since they were listed, and the page must still fit into a frame.
+        let mut bytes = 0;
+        let excess = self.entries.chunk_by(|a, b| a.position == b.position).find(|keys| {
+            let is_full = bytes > LARGE_STATE_BYTES;
+            bytes += keys.iter().map(ScannedKey::payload_bytes).sum::<usize>();
+            is_full
+        });
+        if let Some(position) = excess.and_then(<[_]>::first).map(|entry| entry.position) {
+            self.end_before(position);
+        }
+        let entries = core::mem::take(&mut self.entries);
+        Progress::Done(Outcome::Scan(ScanReply { entries, next: self.next, unread: Vec::new() }))
+    }
+}
