@@ -1,13 +1,15 @@
 //! The scan behind `backup` and `export`: it waits for hinted handoff, then reads every reachable replica.
 //!
 //! Invariant: it returns every earlier acknowledged write that reached one of the replicas read, or a newer
-//! version. The replicas and hints that it could not include are recorded in [`Omissions`].
+//! version. The replicas and hints that it could not include are recorded in [`Omissions`]. A linearizable
+//! keyspace has none: it uses no hints, and a majority of its replicas has every acknowledged write.
 
-use super::backup_file::Part;
+use super::backup_file::{Definition, Part};
+use super::saved::SavedKey;
 use crate::failure::Failure;
 use crate::output::{self, progress};
 use crate::parse;
-use anser_client::{Client, Key, KeyspaceName, Level, StoredValue};
+use anser_client::{Client, KeyspaceName, Level};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -54,43 +56,48 @@ pub(super) struct FullScan<'a> {
 
 impl<'a> FullScan<'a> {
     /// Waits, for a bounded time, until live replicas have fetched the hints of `keyspaces`.
-    pub async fn prepare(client: &'a Client, args: &'a FullScanArgs, keyspaces: &[KeyspaceName]) -> Self {
+    pub async fn prepare(client: &'a Client, args: &'a FullScanArgs, keyspaces: &[Definition]) -> Self {
+        let scan = FullScan { client, args, shows_progress: true, omissions: Omissions::default() };
+        let available = keyspaces.iter().filter(|keyspace| !keyspace.is_linearizable);
+        let keyspaces: Vec<KeyspaceName> = available.map(|keyspace| keyspace.name.clone()).collect();
+        if keyspaces.is_empty() {
+            return scan;
+        }
         let started = Instant::now();
         // An immediate count could miss the hints of the latest acknowledged writes.
         tokio::time::sleep(HINT_POLL_INTERVAL).await;
-        let mut hints = client.undelivered_hints(keyspaces).await;
+        let mut hints = client.undelivered_hints(&keyspaces).await;
         if hints.count > 0 {
             let wait = anser_node::duration::format(args.hint_wait);
             output::note(&format!("waiting up to {wait} for the handoff of {} hints", hints.count));
         }
         while hints.count > 0 && started.elapsed() < args.hint_wait {
             tokio::time::sleep(HINT_POLL_INTERVAL).await;
-            hints = client.undelivered_hints(keyspaces).await;
+            hints = client.undelivered_hints(&keyspaces).await;
         }
         let unread_nodes = hints.silent.iter().map(ToString::to_string).collect();
-        FullScan {
-            client,
-            args,
-            shows_progress: true,
-            omissions: Omissions { unread_nodes, undelivered_hints: hints.count },
-        }
+        FullScan { omissions: Omissions { unread_nodes, undelivered_hints: hints.count }, ..scan }
     }
 
-    /// Passes each key of a keyspace to `each`, with its versions from oldest to newest.
+    /// Passes each key of a keyspace to `each`.
     pub async fn read(
         &mut self,
-        keyspace: &KeyspaceName,
-        mut each: impl AsyncFnMut(Key, Vec<StoredValue>) -> Result<(), Failure>,
+        Definition { name: keyspace, is_linearizable, .. }: &Definition,
+        mut each: impl AsyncFnMut(SavedKey) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let FullScanArgs { consistency, part, timeout, .. } = *self.args;
         let scan = self.client.keyspace(keyspace.as_str()).scan().all_reachable().level(consistency);
         let mut scan = scan.timeout(timeout).part(u32::from(part.number) - 1, u32::from(part.count));
         let (bar, mut keys) = (self.shows_progress.then(|| progress::Share::new(keyspace.to_string())), 0);
         while let Some(entry) = scan.next().await {
-            let mut entry =
+            let entry =
                 entry.map_err(|error| Failure::from(error).at(format_args!("keyspace {keyspace}")))?;
-            entry.versions.sort_by_key(|version| version.written_at_ms);
-            each(entry.key, entry.versions.into_iter().map(StoredValue::from).collect()).await?;
+            if entry.revision().is_some() != *is_linearizable {
+                let line =
+                    format!("keyspace {keyspace} was dropped and created again in another mode; try again");
+                return Err(Failure::usage(line));
+            }
+            each(entry.into()).await?;
             keys += 1;
             if let Some(bar) = bar.as_ref().filter(|_| keys % KEYS_PER_UPDATE == 1) {
                 bar.set(scan.progress(), keys);

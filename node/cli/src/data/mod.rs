@@ -11,6 +11,7 @@ pub mod load;
 mod preflight;
 mod quorum_advice;
 pub mod restore;
+mod saved;
 pub mod scan;
 mod siblings;
 mod sink;

@@ -1,7 +1,9 @@
 //! Checks before a bulk command starts, so that a mistake is one error instead of one per row.
 
+use super::backup_file::Definition;
 use crate::cluster::explain;
 use crate::failure::Failure;
+use crate::keyspace;
 use anser_client::{Client, KeyspaceName, RingError};
 
 /// Fails if the keyspace does not exist. If keyspaces cannot be listed, the requests themselves report the
@@ -13,6 +15,12 @@ pub(super) async fn require_keyspace(client: &Client, name: &KeyspaceName) -> Re
         }
         Ok(_) | Err(_) => Ok(()),
     }
+}
+
+/// The definitions of all keyspaces.
+pub(super) async fn definitions(client: &Client) -> Result<Vec<Definition>, Failure> {
+    let all = keyspace::Definition::all(client).await?;
+    Ok(all.iter().map(|one| Definition::new(&one.keyspace, one.mode)).collect())
 }
 
 /// The failure for a keyspace that does not exist.

@@ -1,11 +1,42 @@
 //! The siblings that a copy of a key cannot keep.
 //!
 //! Concurrent writes can merge into a key that exceeds the sibling limits, and no series of writes can
-//! reproduce such a key.
+//! reproduce such a key. Nor does every keyspace keep siblings.
 
+use super::backup_file::Definition;
+use crate::failure::Failure;
 use crate::output;
 use anser_client::StoredValue;
+use anser_client::keyspaces::Conflicts;
 use anser_model::state::{SIBLING_BYTES_MAX, SIBLINGS_MAX};
+
+/// How a keyspace stores a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum KeyModel {
+    Siblings,
+    /// Keeps only the newest of several versions.
+    LastWriteWins,
+    /// One value with a revision. Siblings are refused: nobody chose a rule to resolve them.
+    Register,
+}
+
+impl KeyModel {
+    pub fn of(keyspace: &Definition) -> KeyModel {
+        match (keyspace.is_linearizable, keyspace.keyspace().conflicts) {
+            (true, _) => KeyModel::Register,
+            (false, Conflicts::Siblings) => KeyModel::Siblings,
+            (false, Conflicts::LastWriteWins) => KeyModel::LastWriteWins,
+        }
+    }
+}
+
+/// The failure for a key with several versions in a linearizable keyspace.
+pub(super) fn in_register(versions: usize) -> Failure {
+    Failure::usage(format!(
+        "the key has {versions} siblings, and a linearizable keyspace holds one value per key; nothing was \
+         written; resolve the siblings first"
+    ))
+}
 
 /// The number of oldest versions that must be left out for the rest to fit the sibling limits.
 pub(super) fn excess(versions: &[StoredValue]) -> usize {

@@ -40,7 +40,7 @@ impl Definition {
     }
 
     /// The definition as JSON. The fields are named after the options.
-    pub(super) fn document(&self) -> Value {
+    pub fn document(&self) -> Value {
         let mut document = super::document(&self.keyspace);
         if let Value::Object(fields) = &mut document {
             fields.insert("mode".to_owned(), choice_name(&MODES, &self.mode).into());

@@ -1,7 +1,8 @@
 //! The description of a backup that `backup` and `backup --verify` print, and the check that produces it.
 
-use crate::data::backup_file::{BadBackup, Header, Part, Reader, Summary};
+use crate::data::backup_file::{BadBackup, Definition, Header, Part, Reader, Summary};
 use crate::data::full_scan::Omissions;
+use crate::data::saved::SavedKey;
 use crate::failure::Failure;
 use crate::output::progress;
 use indicatif::{HumanBytes, HumanDuration};
@@ -15,11 +16,25 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// The contents of a complete backup.
 pub struct Contents {
     pub header: Header,
-    /// The number of keys of each keyspace in the header.
-    pub keys: Vec<u64>,
+    /// The numbers of keys of each keyspace in the header.
+    pub keys: Vec<KeyCounts>,
     pub summary: Summary,
     /// The size of the file.
     pub bytes: u64,
+}
+
+/// The numbers of keys of one keyspace.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct KeyCounts {
+    pub all: u64,
+    pub with_siblings: u64,
+}
+
+impl KeyCounts {
+    pub(super) fn add(&mut self, saved: &SavedKey) {
+        self.all += 1;
+        self.with_siblings += u64::from(saved.versions.len() > 1);
+    }
 }
 
 /// Opens a backup for reading; `-` is stdin.
@@ -54,9 +69,9 @@ impl Contents {
 
     fn read(source: impl Read) -> Result<Contents, BadBackup> {
         let mut reader = Reader::open(source)?;
-        let mut keys = vec![0; reader.header().keyspaces.len()];
+        let mut keys = vec![KeyCounts::default(); reader.header().keyspaces.len()];
         while let Some(entry) = reader.next()? {
-            keys.get_mut(entry.keyspace).into_iter().for_each(|keys| *keys += 1);
+            keys.get_mut(entry.keyspace).into_iter().for_each(|keys| keys.add(&entry.saved));
         }
         let summary = reader.summary().cloned().unwrap_or_default();
         Ok(Contents { header: reader.header().clone(), keys, summary, bytes: 0 })
@@ -72,7 +87,7 @@ impl Contents {
     pub(super) fn json(&self, took: Duration) -> Value {
         let keyspaces = self.header.keyspaces.iter().zip(&self.keys);
         let keyspaces =
-            keyspaces.map(|(keyspace, keys)| json!({ "name": keyspace.name.as_str(), "keys": keys }));
+            keyspaces.map(|(keyspace, keys)| json!({ "name": keyspace.name.as_str(), "mode": keyspace.mode().to_string(), "keys": keys.all }));
         json!({
             "cluster": self.header.cluster_name,
             "cluster_id": self.header.cluster_id,
@@ -103,6 +118,10 @@ impl Contents {
     /// One indented line per keyspace, each preceded by a line break.
     pub(super) fn keyspace_lines(&self) -> String {
         let keyspaces = self.header.keyspaces.iter().zip(&self.keys);
-        keyspaces.map(|(keyspace, keys)| format!("\n  {}: {keys} keys", keyspace.name)).collect()
+        let line = |(keyspace, keys): (&Definition, &KeyCounts)| {
+            let mode = if keyspace.is_linearizable { " (linearizable)" } else { "" };
+            format!("\n  {}: {} keys{mode}", keyspace.name, keys.all)
+        };
+        keyspaces.map(line).collect()
     }
 }

@@ -15,7 +15,7 @@ use crate::cluster::explain;
 use crate::failure::Failure;
 use crate::{ClientArgs, output, parse};
 use anser_client::{Client, KeyspaceName};
-use contents::Contents;
+use contents::{Contents, KeyCounts};
 use destination::Destination;
 use std::path::PathBuf;
 use std::time::Instant;
@@ -90,17 +90,17 @@ impl BackupArgs {
 
     async fn write(&self, client: &Client, mut sink: Sink) -> Result<Contents, Failure> {
         let header = self.header(client).await?;
-        let names: Vec<KeyspaceName> =
-            header.keyspaces.iter().map(|keyspace| keyspace.name.clone()).collect();
         let (mut encoder, first) = Encoder::start(header.clone());
         sink.write(first).await?;
-        let mut scan = FullScan::prepare(client, &self.scan, &names).await;
-        let mut keys = Vec::new();
-        for (index, name) in names.iter().enumerate() {
-            let before = encoder.keys();
+        let mut scan = FullScan::prepare(client, &self.scan, &header.keyspaces).await;
+        let mut keys = vec![KeyCounts::default(); header.keyspaces.len()];
+        for (index, (keyspace, counts)) in header.keyspaces.iter().zip(&mut keys).enumerate() {
             encoder.keyspace(index);
-            scan.read(name, async |key, versions| sink.write(encoder.key(key, versions)).await).await?;
-            keys.push(encoder.keys() - before);
+            let write = async |saved| {
+                counts.add(&saved);
+                sink.write(encoder.key(saved)).await
+            };
+            scan.read(keyspace, write).await?;
         }
         let summary = Summary {
             keys: encoder.keys(),
@@ -114,7 +114,8 @@ impl BackupArgs {
     /// Describes the cluster and the selected keyspaces.
     async fn header(&self, client: &Client) -> Result<Header, Failure> {
         let keyspaces = explain(client, client.newest_keyspaces().await).await?;
-        let mut keyspaces: Vec<_> = keyspaces.into_iter().map(|(keyspace, _)| keyspace).collect();
+        let define = |(keyspace, mode): &(_, _)| Definition::new(keyspace, *mode);
+        let mut keyspaces: Vec<Definition> = keyspaces.iter().map(define).collect();
         let selected: Vec<&KeyspaceName> = self.keyspace.iter().chain(&self.more_keyspaces).collect();
         if let Some(name) = selected.iter().find(|name| keyspaces.iter().all(|known| known.name != ***name)) {
             return Err(no_keyspace(name));
@@ -126,7 +127,7 @@ impl BackupArgs {
             cluster_name: cluster.name,
             cluster_id: cluster.id,
             part: self.scan.part,
-            keyspaces: keyspaces.iter().map(Definition::from).collect(),
+            keyspaces,
         })
     }
 }

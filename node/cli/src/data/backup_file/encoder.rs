@@ -2,7 +2,8 @@
 
 use super::blocks::{BLOCK_BYTES, BlockEncoder};
 use super::records::{Header, Record, Summary};
-use anser_client::{Key, StoredValue};
+use crate::data::saved::SavedKey;
+use anser_client::{Revision, StoredValue};
 use std::mem;
 
 /// Encodes one backup. Its methods return the next bytes of the file, which are often none.
@@ -18,7 +19,7 @@ impl Encoder {
     /// Starts a file. The header has a block of its own, so that a reader of a pipe can start immediately.
     pub fn start(header: Header) -> (Encoder, Vec<u8>) {
         let mut encoder = Encoder::default();
-        encoder.append(&Record::Header(header));
+        encoder.append(&header.into_record());
         let bytes = encoder.close_block();
         (encoder, bytes)
     }
@@ -28,15 +29,16 @@ impl Encoder {
         self.append(&Record::Keyspace(index));
     }
 
-    /// Adds a key with its versions, oldest first.
+    /// Adds a key. It must have a revision exactly if its keyspace is linearizable.
     #[must_use]
-    pub fn key(&mut self, key: Key, versions: impl IntoIterator<Item = StoredValue>) -> Vec<u8> {
+    pub fn key(&mut self, SavedKey { key, versions, revision }: SavedKey) -> Vec<u8> {
         let (mut key, mut bytes) = (Some(key), Vec::new());
         for StoredValue { value, expires_at_ms, .. } in versions {
             self.keys += u64::from(key.is_some());
-            self.append(&match key.take() {
-                Some(key) => Record::Key { key, value, expires_at_ms },
-                None => Record::Sibling { value, expires_at_ms },
+            self.append(&match (key.take(), revision.map(Revision::get)) {
+                (Some(key), None) => Record::Key { key, value, expires_at_ms },
+                (Some(key), Some(revision)) => Record::Register { key, value, expires_at_ms, revision },
+                (None, _) => Record::Sibling { value, expires_at_ms },
             });
             if self.content.len() >= BLOCK_BYTES {
                 bytes.append(&mut self.close_block());

@@ -33,7 +33,7 @@ pub(super) fn encode((header, entries, summary): &Content) -> Vec<u8> {
     for entries in entries.chunk_by(|a, b| a.keyspace == b.keyspace) {
         entries.iter().take(1).for_each(|first| encoder.keyspace(first.keyspace));
         for entry in entries {
-            file.extend(encoder.key(entry.key.clone(), entry.versions.clone()));
+            file.extend(encoder.key(entry.saved.clone()));
         }
     }
     file.extend(encoder.finish(summary.clone()));

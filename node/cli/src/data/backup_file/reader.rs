@@ -4,28 +4,20 @@
 
 use super::blocks::{BadBackup, BlockReader};
 use super::records::{Header, Record, Summary};
-use anser_client::{Key, StoredValue};
+use crate::data::saved::SavedKey;
+use anser_client::{Key, Revision, StoredValue};
 use anser_proto::frame::MERGED_FRAME_BYTES_MAX;
 use std::io::Read;
 
 /// Maximum number of versions of a key: 64 from each of 1,024 nodes that minted in isolation.
 const VERSIONS_MAX: usize = 65_536;
 
-/// A key with all its versions.
+/// A key of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The index of its keyspace in the header.
     pub keyspace: usize,
-    pub key: Key,
-    /// Oldest first; never empty.
-    pub versions: Vec<StoredValue>,
-}
-
-impl Entry {
-    /// The size of the key and its values.
-    pub fn bytes(&self) -> usize {
-        self.key.as_bytes().len() + self.versions.iter().map(|version| version.value.len()).sum::<usize>()
-    }
+    pub saved: SavedKey,
 }
 
 /// A backup file that is being read.
@@ -44,14 +36,8 @@ impl<R: Read> Reader<R> {
     /// Reads the signature and the header.
     pub fn open(source: R) -> Result<Reader<R>, BadBackup> {
         let mut records = Records { blocks: BlockReader::open(source)?, content: Vec::new(), position: 0 };
-        let header = match records.next()? {
-            Record::Header(header) if header.part.is_valid() => header,
-            Record::Header(_)
-            | Record::Keyspace(_)
-            | Record::Key { .. }
-            | Record::Sibling { .. }
-            | Record::End(_) => return Err(records.blocks.corrupt("it has no valid header")),
-        };
+        let header = Header::from_record(records.next()?);
+        let header = header.ok_or_else(|| records.blocks.corrupt("it has no valid header"))?;
         Ok(Reader { records, header, keyspace: None, open: None, open_bytes: 0, keys: 0, summary: None })
     }
 
@@ -68,17 +54,19 @@ impl<R: Read> Reader<R> {
     pub fn next(&mut self) -> Result<Option<Entry>, BadBackup> {
         while self.summary.is_none() {
             let complete = match self.records.next()? {
-                Record::Header(_) => return Err(self.corrupt("it has a second header")),
+                Record::Header(_) | Record::HeaderWithModes { .. } => {
+                    return Err(self.corrupt("it has a second header"));
+                }
                 Record::Keyspace(index) if index < self.header.keyspaces.len() => {
                     self.keyspace = Some(index);
                     self.open.take()
                 }
                 Record::Keyspace(_) => return Err(self.corrupt("a keyspace is not in the header")),
                 Record::Key { key, value, expires_at_ms } => {
-                    let keyspace = self.keyspace.ok_or_else(|| self.corrupt("a key has no keyspace"))?;
-                    (self.keys, self.open_bytes) = (self.keys + 1, value.len());
-                    let versions = vec![StoredValue::new(value, expires_at_ms)];
-                    self.open.replace(Entry { keyspace, key, versions })
+                    self.open_key(key, StoredValue::new(value, expires_at_ms), None)?
+                }
+                Record::Register { key, value, expires_at_ms, revision } => {
+                    self.open_key(key, StoredValue::new(value, expires_at_ms), Some(Revision::new(revision)))?
                 }
                 Record::Sibling { value, expires_at_ms } => {
                     self.add_sibling(StoredValue::new(value, expires_at_ms))?;
@@ -100,14 +88,33 @@ impl<R: Read> Reader<R> {
         Ok(None)
     }
 
+    /// Starts the next key, and returns the previous one.
+    fn open_key(
+        &mut self,
+        key: Key,
+        version: StoredValue,
+        revision: Option<Revision>,
+    ) -> Result<Option<Entry>, BadBackup> {
+        let keyspace = self.keyspace.ok_or_else(|| self.corrupt("a key has no keyspace"))?;
+        if self.header.keyspaces.get(keyspace).is_none_or(|known| known.is_linearizable != revision.is_some())
+        {
+            return Err(self.corrupt("a key does not fit the mode of its keyspace"));
+        }
+        (self.keys, self.open_bytes) = (self.keys + 1, version.value.len());
+        Ok(self.open.replace(Entry { keyspace, saved: SavedKey { key, versions: vec![version], revision } }))
+    }
+
     fn add_sibling(&mut self, version: StoredValue) -> Result<(), BadBackup> {
         self.open_bytes += version.value.len();
-        match &mut self.open {
+        match self.open.as_mut().map(|entry| &mut entry.saved) {
             None => Err(self.corrupt("a sibling has no key")),
-            Some(entry)
-                if entry.versions.len() < VERSIONS_MAX && self.open_bytes <= MERGED_FRAME_BYTES_MAX =>
+            Some(SavedKey { revision: Some(_), .. }) => {
+                Err(self.corrupt("a key with a revision has a sibling"))
+            }
+            Some(saved)
+                if saved.versions.len() < VERSIONS_MAX && self.open_bytes <= MERGED_FRAME_BYTES_MAX =>
             {
-                entry.versions.push(version);
+                saved.versions.push(version);
                 Ok(())
             }
             Some(_) => Err(self.corrupt("a key is larger than any cluster can hold")),

@@ -4,6 +4,7 @@
 //! property, is an appended variant of [`Record`], which older releases refuse instead of dropping it.
 
 use anser_client::keyspaces::{Keyspace, Properties};
+use anser_client::linearizable::Mode;
 use anser_client::{Key, KeyspaceName};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -13,7 +14,7 @@ use std::str::FromStr;
 /// One record of a backup.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Record {
-    /// The first record.
+    /// The first record, if every keyspace is available.
     Header(Header),
     /// The following keys belong to the keyspace with this index in the header.
     Keyspace(usize),
@@ -23,6 +24,10 @@ pub(super) enum Record {
     Sibling { value: Bytes, expires_at_ms: Option<u64> },
     /// The last record.
     End(Summary),
+    /// The first record, if the keyspaces with these indexes in the header are linearizable.
+    HeaderWithModes { header: Header, linearizable: Vec<usize> },
+    /// A key of a linearizable keyspace.
+    Register { key: Key, value: Bytes, expires_at_ms: Option<u64>, revision: u64 },
 }
 
 /// The origin and scope of a backup.
@@ -37,12 +42,15 @@ pub struct Header {
     pub keyspaces: Vec<Definition>,
 }
 
-/// A keyspace's name and properties.
+/// A keyspace's name, properties and mode.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Definition {
     pub name: KeyspaceName,
     /// Every property is set. The protocol's released `CreateKeyspace` fixes this encoding.
     pub properties: Properties,
+    /// Encoded apart, in [`Record::HeaderWithModes`].
+    #[serde(skip)]
+    pub is_linearizable: bool,
 }
 
 /// The outcome of a backup.
@@ -63,11 +71,41 @@ pub struct Part {
     pub count: u16,
 }
 
+impl Header {
+    /// The first record of a file.
+    pub(super) fn into_record(self) -> Record {
+        let keyspaces = self.keyspaces.iter().enumerate();
+        let linearizable: Vec<usize> =
+            keyspaces.filter(|(_, keyspace)| keyspace.is_linearizable).map(|(index, _)| index).collect();
+        match linearizable.is_empty() {
+            true => Record::Header(self),
+            false => Record::HeaderWithModes { header: self, linearizable },
+        }
+    }
+
+    /// The header in a file's first record; `None` if that is not a valid header.
+    pub(super) fn from_record(record: Record) -> Option<Header> {
+        let (mut header, linearizable) = match record {
+            Record::Header(header) => (header, Vec::new()),
+            Record::HeaderWithModes { header, linearizable } => (header, linearizable),
+            Record::Keyspace(_)
+            | Record::Key { .. }
+            | Record::Sibling { .. }
+            | Record::End(_)
+            | Record::Register { .. } => return None,
+        };
+        for index in linearizable {
+            header.keyspaces.get_mut(index)?.is_linearizable = true;
+        }
+        header.part.is_valid().then_some(header)
+    }
+}
+
 impl Part {
     /// All keys.
     pub const ALL: Part = Part { number: 1, count: 1 };
 
-    pub(super) fn is_valid(self) -> bool {
+    fn is_valid(self) -> bool {
         (1..=self.count).contains(&self.number)
     }
 }
@@ -108,10 +146,14 @@ impl Definition {
             ..first
         }
     }
-}
 
-impl From<&Keyspace> for Definition {
-    fn from(keyspace: &Keyspace) -> Definition {
+    /// The keyspace's mode.
+    pub fn mode(&self) -> Mode {
+        if self.is_linearizable { Mode::Linearizable } else { Mode::Available }
+    }
+
+    /// The definition of a keyspace.
+    pub fn new(keyspace: &Keyspace, mode: Mode) -> Definition {
         // Without `..`, so that a new property cannot be left out of backups by accident.
         let Keyspace {
             id: _,
@@ -138,6 +180,6 @@ impl From<&Keyspace> for Definition {
             ttl_ms: Some(ttl_ms.unwrap_or(0)),
             compression: Some(compression),
         };
-        Definition { name, properties }
+        Definition { name, properties, is_linearizable: mode == Mode::Linearizable }
     }
 }

@@ -4,13 +4,17 @@ use super::blocks::{BLOCK_BYTES, BlockEncoder, BlockReader};
 use super::fuzzing::{Content, decode, encode, read_backup};
 use super::records::Record;
 use super::*;
+use crate::data::saved::SavedKey;
 use anser_client::keyspaces::{Blind, DcName, Keyspace, Replicas};
-use anser_client::{Key, KeyspaceName, StoredValue};
+use anser_client::linearizable::Mode;
+use anser_client::{Key, KeyspaceName, Revision, StoredValue};
 use anser_model::key::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use bytes::Bytes;
 
 /// A backup of [`sample`] in format 1. Every release must read it.
 const GOLDEN: &str = include_str!("golden.txt");
+/// A backup of [`linearizable_sample`] in format 1. Every release must read it.
+const GOLDEN_LINEARIZABLE: &str = include_str!("golden_linearizable.txt");
 
 fn header() -> Header {
     let carts = Keyspace {
@@ -25,13 +29,17 @@ fn header() -> Header {
         cluster_name: "prod".to_owned(),
         cluster_id: "0f".to_owned(),
         part: Part { number: 2, count: 3 },
-        keyspaces: vec![Definition::from(&Keyspace::first()), Definition::from(&carts)],
+        keyspaces: vec![
+            Definition::new(&Keyspace::first(), Mode::Available),
+            Definition::new(&carts, Mode::Available),
+        ],
     }
 }
 
 fn entry(keyspace: usize, key: &[u8], versions: &[(&[u8], Option<u64>)]) -> Entry {
     let version = |(value, expires): &(&[u8], _)| StoredValue::new(Bytes::copy_from_slice(value), *expires);
-    Entry { keyspace, key: Key::new(key.to_vec()).unwrap(), versions: versions.iter().map(version).collect() }
+    let (key, versions) = (Key::new(key.to_vec()).unwrap(), versions.iter().map(version).collect());
+    Entry { keyspace, saved: SavedKey { key, versions, revision: None } }
 }
 
 fn content(entries: Vec<Entry>) -> Content {
@@ -45,6 +53,22 @@ fn sample() -> Content {
         entry(0, b"\xff\0", &[(b"", Some(1_800_000_000_000))]),
         entry(1, b"ada", &[(b"bread", None), (b"\x89PNG", Some(5))]),
     ])
+}
+
+/// A backup whose second keyspace is linearizable.
+fn linearizable_sample() -> Content {
+    let register = |key, version, revision| {
+        let mut entry = entry(1, key, &[version]);
+        entry.saved.revision = Some(Revision::new(revision));
+        entry
+    };
+    let (mut header, entries, summary) = content(vec![
+        entry(0, b"greeting", &[(b"hello", None)]),
+        register(b"ada", (b"100", None), (1_700_000_000_000 << 16) + 1),
+        register(b"lock", (b"", Some(1_800_000_000_000)), 7),
+    ]);
+    header.keyspaces[1].is_linearizable = true;
+    (header, entries, summary)
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -63,14 +87,16 @@ fn refusal(records: &[Record]) -> String {
 }
 
 #[test]
-fn sample_encodes_to_its_golden_bytes_and_back() {
+fn samples_encode_to_their_golden_bytes_and_back() {
     // The compressor's output may change between its versions, so blocks are compared after decompression.
     let blocks = |file: &[u8]| {
         let mut reader = BlockReader::open(file).unwrap();
         std::iter::from_fn(|| reader.next().ok().map(|block| hex(&block))).collect::<Vec<_>>()
     };
-    assert_eq!(blocks(&encode(&sample())), blocks(&from_hex(GOLDEN)));
-    assert_eq!(decode(&from_hex(GOLDEN)).unwrap(), sample());
+    for (sample, golden) in [(sample(), GOLDEN), (linearizable_sample(), GOLDEN_LINEARIZABLE)] {
+        assert_eq!(blocks(&encode(&sample)), blocks(&from_hex(golden)));
+        assert_eq!(decode(&from_hex(golden)).unwrap(), sample);
+    }
 }
 
 #[test]
@@ -143,7 +169,7 @@ fn intact_blocks_in_the_wrong_place_are_detected() {
         let (mut encoder, first) = Encoder::start(Header { started_at_ms, ..header() });
         encoder.keyspace(0);
         let [a, b] = [b"a", b"b"].map(|key| entry(0, key, &[(&vec![7; BLOCK_BYTES], None)]));
-        let [a, b] = [a, b].map(|entry| encoder.key(entry.key, entry.versions));
+        let [a, b] = [a, b].map(|entry| encoder.key(entry.saved));
         [first, a, b, encoder.finish(Summary { keys: 2, ..Summary::default() })]
     };
     let ([first, a, b, end], [_, _, foreign, _]) = (blocks(1), blocks(2));
@@ -172,6 +198,13 @@ fn records_out_of_order_are_refused() {
     let key = || Record::Key { key: Key::new("k").unwrap(), value: Bytes::new(), expires_at_ms: None };
     let sibling = || Record::Sibling { value: Bytes::new(), expires_at_ms: None };
     let (start, end) = (|| Record::Header(header()), || Record::End(Summary::default()));
+    let modes = |index| Record::HeaderWithModes { header: header(), linearizable: vec![index] };
+    let register = || Record::Register {
+        key: Key::new("k").unwrap(),
+        value: Bytes::new(),
+        expires_at_ms: None,
+        revision: 1,
+    };
     let endless = [start(), Record::Keyspace(0), key()].into_iter().chain((0..65_536).map(|_| sibling()));
     for (records, expected) in [
         (vec![key()], "no valid header"),
@@ -182,6 +215,11 @@ fn records_out_of_order_are_refused() {
         (vec![start(), Record::Keyspace(0), key(), Record::Keyspace(1), sibling()], "no key"),
         (vec![start(), Record::Keyspace(0), key(), end()], "number of keys"),
         (vec![start(), end(), end()], "follows its end"),
+        (vec![modes(2)], "no valid header"),
+        (vec![start(), modes(1)], "second header"),
+        (vec![modes(1), Record::Keyspace(0), register()], "mode of its keyspace"),
+        (vec![modes(1), Record::Keyspace(1), key()], "mode of its keyspace"),
+        (vec![modes(1), Record::Keyspace(1), register(), sibling()], "has a sibling"),
         (endless.collect(), "larger than"),
     ] {
         let refusal = refusal(&records);
@@ -192,7 +230,7 @@ fn records_out_of_order_are_refused() {
 #[test]
 fn record_of_a_later_release_is_refused_not_skipped() {
     let mut content = postcard::to_allocvec(&Record::Header(header())).unwrap();
-    content.push(5);
+    content.push(7);
     let error = decode(&BlockEncoder::default().encode(&content)).unwrap_err();
     assert!(error.to_string().contains("use a newer anser"), "{error}");
 }

@@ -3,10 +3,10 @@
 pub(super) mod row;
 
 use super::full_scan::{FullScan, FullScanArgs};
-use super::preflight::no_keyspace;
+use super::preflight::{definitions, no_keyspace};
+use super::saved::SavedKey;
 use super::siblings;
 use super::sink::{self, Sink};
-use crate::cluster::explain;
 use crate::failure::Failure;
 use crate::{ClientArgs, output, parse};
 use anser_client::keyspaces::Blind;
@@ -32,7 +32,8 @@ Each line is one key, in hash order:
   {\"key\":\"cart\",\"versions\":[{\"value\":\"milk\",\"expires_at_ms\":1900000000000,…},{\"value\":\"eggs\",…}]}
 
 The second form is used for siblings, for expiry, and for every key of a keyspace that has a TTL or
-does not let blind writes supersede. Binary data is given as key_base64 and value_base64.
+does not let blind writes supersede. Keys of a linearizable keyspace have that form too, and their
+revision as a string. Binary data is given as key_base64 and value_base64.
 
 An export reads the cluster like `anser backup`, but has no checksums: check the exit status.")]
 pub struct ExportArgs {
@@ -53,22 +54,22 @@ impl ExportArgs {
 
     async fn export(&self, client: &Client) -> Result<(), Failure> {
         let started = Instant::now();
-        let keyspaces = explain(client, client.keyspaces().await).await?;
-        let keyspace = keyspaces.iter().find(|keyspace| keyspace.name == self.keyspace);
-        let keyspace = keyspace.ok_or_else(|| no_keyspace(&self.keyspace))?;
+        let definition = definitions(client).await?.into_iter().find(|known| known.name == self.keyspace);
+        let definition = definition.ok_or_else(|| no_keyspace(&self.keyspace))?;
+        let keyspace = definition.keyspace();
         let allows_plain = keyspace.blind == Blind::Supersede && keyspace.ttl_ms.is_none();
         let mut sink = Sink::start(sink::stdout()?);
-        let mut scan = FullScan::prepare(client, &self.scan, slice::from_ref(&self.keyspace)).await;
+        let mut scan = FullScan::prepare(client, &self.scan, slice::from_ref(&definition)).await;
         scan.shows_progress = !output::to_terminal();
         let (mut lines, mut keys) = (Vec::new(), 0_u64);
         let (mut oversized, mut listed) = (0_u64, Vec::new());
-        let read = scan.read(&self.keyspace, async |key, versions| {
-            row::append(&mut lines, &key, &versions, allows_plain).map_err(Failure::bug)?;
+        let read = scan.read(&definition, async |saved: SavedKey| {
+            row::append(&mut lines, &saved, allows_plain).map_err(Failure::bug)?;
             keys += 1;
             // Only such a key can also exceed the line limit of `load`.
-            if siblings::excess(&versions) > 0 {
+            if siblings::excess(&saved.versions) > 0 {
                 oversized += 1;
-                listed.extend((listed.len() < LISTED_MAX).then(|| output::key(&key).to_string()));
+                listed.extend((listed.len() < LISTED_MAX).then(|| output::key(&saved.key).to_string()));
             }
             if lines.len() < CHUNK_BYTES { Ok(()) } else { sink.write(mem::take(&mut lines)).await }
         });

@@ -1,10 +1,11 @@
 //! Formats a key as the JSON line from which `anser load` restores it.
 //!
-//! `load` has always ignored unknown fields next to `key` and `value`, and must continue to. Expiry and
-//! siblings therefore use a row without `value`, which no earlier release accepts.
+//! `load` has always ignored unknown fields next to `key` and `value`, and must continue to. Expiry,
+//! siblings and revisions therefore use a row without `value`, which no earlier release accepts.
 
+use crate::data::saved::SavedKey;
 use crate::output::json::content_type;
-use anser_client::{Key, StoredValue};
+use anser_client::StoredValue;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
@@ -29,7 +30,12 @@ enum RowKey<'a> {
 #[serde(untagged)]
 enum Content<'a> {
     Plain(Version<'a>),
-    Exact { versions: Vec<Version<'a>> },
+    Exact {
+        versions: Vec<Version<'a>>,
+        /// A string, since revisions exceed the integers that JavaScript and jq hold exactly.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        revision: Option<String>,
+    },
 }
 
 #[derive(Serialize)]
@@ -55,19 +61,21 @@ enum Value<'a> {
 /// the key and adds no expiry; only then does a row with `value` reproduce it.
 pub(in crate::data) fn append(
     out: &mut Vec<u8>,
-    key: &Key,
-    versions: &[StoredValue],
+    SavedKey { key, versions, revision }: &SavedKey,
     allows_plain: bool,
 ) -> serde_json::Result<()> {
     let key = text_of(key.as_bytes())
         .map_or_else(|| RowKey::KeyBase64(STANDARD.encode(key.as_bytes())), RowKey::Key);
     // Alone in a file, a row without `key` whose value is an array would be read as a wrapper of rows.
     let is_ambiguous = |value: &[u8]| matches!(key, RowKey::KeyBase64(_)) && value.starts_with(b"[");
-    let content = match versions {
-        [only] if allows_plain && only.expires_at_ms.is_none() && !is_ambiguous(&only.value) => {
+    let content = match (versions.as_slice(), revision) {
+        ([only], None) if allows_plain && only.expires_at_ms.is_none() && !is_ambiguous(&only.value) => {
             Content::Plain(version(only))
         }
-        _ => Content::Exact { versions: versions.iter().map(version).collect() },
+        _ => Content::Exact {
+            versions: versions.iter().map(version).collect(),
+            revision: revision.map(|revision| revision.to_string()),
+        },
     };
     serde_json::to_writer(&mut *out, &Row { key, content })?;
     out.push(b'\n');
@@ -99,11 +107,16 @@ fn embeddable(text: &str) -> Option<&RawValue> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use anser_client::{Key, Revision};
 
     fn line(key: &'static [u8], versions: &[(&'static [u8], Option<u64>)], allows_plain: bool) -> String {
         let versions: Vec<_> = versions.iter().map(|(value, at)| StoredValue::new(*value, *at)).collect();
+        text(&SavedKey { key: Key::new(key).unwrap(), versions, revision: None }, allows_plain)
+    }
+
+    fn text(saved: &SavedKey, allows_plain: bool) -> String {
         let mut out = Vec::new();
-        append(&mut out, &Key::new(key).unwrap(), &versions, allows_plain).unwrap();
+        append(&mut out, saved, allows_plain).unwrap();
         String::from_utf8(out).unwrap().strip_suffix('\n').unwrap().to_owned()
     }
 
@@ -131,6 +144,11 @@ mod tests {
         assert_eq!(
             line(b"a", &[(b"", None)], false),
             r#"{"key":"a","versions":[{"value":"","content_type":"text/plain"}]}"#
+        );
+        let (versions, revision) = (vec![StoredValue::new("1", None)], Some(Revision::new((1 << 56) + 1)));
+        assert_eq!(
+            text(&SavedKey { key: Key::new("a").unwrap(), versions, revision }, true),
+            r#"{"key":"a","versions":[{"value":"1","content_type":"text/plain"}],"revision":"72057594037927937"}"#
         );
     }
 }

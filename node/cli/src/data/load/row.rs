@@ -1,7 +1,7 @@
 //! Converts a JSON object or a table row into a key and a value. JSON values are stored exactly as written.
 
 use super::versions;
-use anser_client::{Key, StoredValue};
+use anser_client::{Key, Revision, StoredValue};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -76,8 +76,8 @@ pub(super) struct Row {
 pub(super) enum Content {
     /// A value for an ordinary write, to which the keyspace's `blind` and `ttl` apply.
     Value(Bytes),
-    /// The versions that replace the key's whole value.
-    Versions(Vec<StoredValue>),
+    /// The versions that replace the key's whole value, and the revision that its new one must exceed.
+    Versions(Vec<StoredValue>, Option<Revision>),
 }
 
 #[cfg(any(test, feature = "fuzzing"))]
@@ -86,13 +86,13 @@ impl Content {
     pub fn values(&self) -> Vec<&Bytes> {
         match self {
             Content::Value(value) => vec![value],
-            Content::Versions(versions) => versions.iter().map(|version| &version.value).collect(),
+            Content::Versions(versions, _) => versions.iter().map(|version| &version.value).collect(),
         }
     }
 }
 
 /// Parses a JSON object. With `key_field`, the whole object is the value. Otherwise the object must have
-/// `key` or else `key_base64`, and `value`, `value_base64` or else `versions`.
+/// `key` or else `key_base64`, and `value`, `value_base64` or else `versions` with an optional `revision`.
 ///
 /// `key_base64` and `versions` count only in rows that would be invalid without them, because files written
 /// for earlier releases may use these names for fields that are ignored.
@@ -113,7 +113,10 @@ pub(super) fn of_json(text: &str, key_field: Option<&str>) -> Result<Row, String
     };
     let content = match value_of(&object)? {
         Some(value) => Content::Value(value),
-        None => Content::Versions(versions::parse(object.get("versions")?.ok_or(NO_VALUE)?)?),
+        None => Content::Versions(
+            versions::parse(object.get("versions")?.ok_or(NO_VALUE)?)?,
+            versions::revision(&object)?,
+        ),
     };
     Ok(Row { key, content })
 }

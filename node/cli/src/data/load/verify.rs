@@ -6,13 +6,13 @@ use anser_client::{StoredValue, Version};
 use bytes::Bytes;
 
 /// Checks that the key has exactly the row's value or, for a row with `versions`, exactly those of them that
-/// have not expired at `now_ms`, with their expiry times.
+/// have not expired at `now_ms`, with their expiry times. Revisions are not compared: a copy has its own.
 pub(super) fn compare(row: &Content, found: &[Version<Bytes>], now_ms: u64) -> Result<(), Failure> {
     let differs = |reason: String| Err(Failure::new(FailureKind::Conflict, reason));
     match (row, found) {
-        (Content::Versions(versions), _) if are_same(versions, found, now_ms) => Ok(()),
+        (Content::Versions(versions, _), _) if are_same(versions, found, now_ms) => Ok(()),
         (_, []) => Err(Failure::new(FailureKind::Missing, "the key does not exist")),
-        (Content::Versions(_), _) => differs("the key has different versions or expiry times".to_owned()),
+        (Content::Versions(..), _) => differs("the key has different versions or expiry times".to_owned()),
         (Content::Value(value), [version]) if version.value == value => Ok(()),
         (Content::Value(_), [version]) => {
             differs(format!("the key has a different value ({} bytes)", version.value.len()))

@@ -1,10 +1,11 @@
-//! Parses the field `versions`, in which `anser export` lists a key's siblings and their expiry times.
+//! Parses the field `versions`, in which `anser export` lists a key's siblings and their expiry times, and the
+//! field `revision` next to it.
 //!
-//! Unlike in a row, an unknown field is an error. It may be a typed value from a later release, or a
-//! misspelled expiry, and ignoring either would lose data.
+//! Unlike in a row, an unknown field of a version is an error. It may be a typed value from a later release,
+//! or a misspelled expiry, and ignoring either would lose data.
 
 use super::row::{Object, value_of};
-use anser_client::StoredValue;
+use anser_client::{Revision, StoredValue};
 use anser_model::state::SIBLINGS_MAX;
 use serde_json::value::RawValue;
 
@@ -25,6 +26,15 @@ pub(super) fn parse(array: &RawValue) -> Result<Vec<StoredValue>, String> {
     numbered
         .map(|(object, number)| version(object).map_err(|reason| format!("version {number}: {reason}")))
         .collect()
+}
+
+/// Parses the revision of a row with `versions`. A number is refused, since many tools round it.
+pub(super) fn revision(row: &Object<'_>) -> Result<Option<Revision>, String> {
+    let Some(raw) = row.get("revision")?.filter(|raw| raw.get() != "null") else { return Ok(None) };
+    let revision = serde_json::from_str::<String>(raw.get()).ok().and_then(|text| text.parse().ok());
+    let invalid = "revision must be a string of decimal digits, as `anser export` writes it; a number may have \
+                   been rounded";
+    revision.map(Some).ok_or_else(|| invalid.to_owned())
 }
 
 fn version(object: &Object<'_>) -> Result<StoredValue, String> {
@@ -57,6 +67,7 @@ mod tests {
     use super::super::source::{self, ParseOptions, Record};
     use super::*;
     use crate::data::export;
+    use crate::data::saved::SavedKey;
     use anser_client::Key;
     use bytes::Bytes;
 
@@ -68,6 +79,13 @@ mod tests {
         };
         source::read(&mut text, &ParseOptions::default(), &mut Vec::new(), &mut sink).unwrap();
         rows
+    }
+
+    fn exported(key: &Key, versions: &[StoredValue], revision: Option<Revision>) -> Vec<Result<Row, String>> {
+        let (saved, mut line) =
+            (SavedKey { key: key.clone(), versions: versions.to_vec(), revision }, Vec::new());
+        export::row::append(&mut line, &saved, true).unwrap();
+        rows(&line)
     }
 
     fn plain(key: &'static str, value: &'static str) -> Result<Row, String> {
@@ -99,16 +117,14 @@ mod tests {
         let samples = texts.iter().map(|text| text.as_bytes()).chain([&b"\xff\xfe"[..]]);
         for sample in samples.map(Bytes::copy_from_slice) {
             let key = Key::new(sample.clone()).unwrap_or(Key::new("k").unwrap());
-            let read_back = |versions: &[StoredValue]| {
-                let mut line = Vec::new();
-                export::row::append(&mut line, &key, versions, true).unwrap();
-                rows(&line)
-            };
+            let read_back = |versions: &[StoredValue]| exported(&key, versions, None);
             let row = |content| [Ok(Row { key: key.clone(), content })];
             let versions = [None, Some(u64::MAX - 1)].map(|at| StoredValue::new(sample.clone(), at));
             assert_eq!(read_back(&versions[..1]), row(Content::Value(sample.clone())));
-            assert_eq!(read_back(&versions[1..]), row(Content::Versions(versions[1..].to_vec())));
-            assert_eq!(read_back(&versions), row(Content::Versions(versions.to_vec())));
+            assert_eq!(read_back(&versions[1..]), row(Content::Versions(versions[1..].to_vec(), None)));
+            assert_eq!(read_back(&versions), row(Content::Versions(versions.to_vec(), None)));
+            let (only, revision) = (&versions[..1], Some(Revision::new(u64::MAX - 1)));
+            assert_eq!(exported(&key, only, revision), row(Content::Versions(only.to_vec(), revision)));
         }
     }
 
@@ -116,15 +132,15 @@ mod tests {
     fn exported_array_under_a_binary_key_is_not_taken_for_rows() {
         let key = Key::new(&b"\xff"[..]).unwrap();
         for value in ["[]", r#"[{"key":"a","value":1}]"#] {
-            let (versions, mut line) = (vec![StoredValue::new(value, None)], Vec::new());
-            export::row::append(&mut line, &key, &versions, true).unwrap();
-            assert_eq!(rows(&line), [Ok(Row { key: key.clone(), content: Content::Versions(versions) })]);
+            let versions = vec![StoredValue::new(value, None)];
+            let content = Content::Versions(versions.clone(), None);
+            assert_eq!(exported(&key, &versions, None), [Ok(Row { key: key.clone(), content })]);
         }
     }
 
     #[test]
     fn rows_that_loaded_before_export_existed_keep_their_meaning() {
-        let extra = r#""versions":[{"value":"b"}],"key_base64":"Yg==","expires_at_ms":1,"content_type":7"#;
+        let extra = r#""versions":[{"value":"b"}],"key_base64":"Yg==","expires_at_ms":1,"content_type":7,"revision":2"#;
         let row = format!(r#"{{"key":"k","value":"a",{extra},{extra}}}"#);
         assert_eq!(rows(row.as_bytes()), [plain("k", "a")]);
         let whole = r#"{"key":"k","versions":[{"value":"b"}]}"#;
@@ -142,9 +158,9 @@ mod tests {
 
     #[test]
     fn expiry_survives_a_data_frame() {
-        let row = br#"{"key":"k","versions":[{"value":"a","expires_at_ms":1900000000000.0},{"value":"b","expires_at_ms":null}]}"#;
+        let row = br#"{"key":"k","versions":[{"value":"a","expires_at_ms":1900000000000.0},{"value":"b","expires_at_ms":null}],"revision":null}"#;
         let versions = vec![StoredValue::new("a", Some(1_900_000_000_000)), StoredValue::new("b", None)];
-        assert_eq!(rows(row).remove(0).unwrap().content, Content::Versions(versions));
+        assert_eq!(rows(row).remove(0).unwrap().content, Content::Versions(versions, None));
     }
 
     #[test]
@@ -158,6 +174,8 @@ mod tests {
             (r#"[{"value":1,"content_type":"image/png"}]"#, "text/plain or"),
             (r#"[{"value":1,"expires_at_ms":"1900000000000"}]"#, "integer"),
             (r#"[{"value":1,"expires_at_ms":1900000000}]"#, "milliseconds"),
+            (r#"[{"value":1}],"revision":72057594037927940"#, "may have been rounded"),
+            (r#"[{"value":1}],"revision":"7.2e16""#, "decimal digits"),
         ] {
             let reason =
                 rows(format!(r#"{{"key":"k","versions":{versions}}}"#).as_bytes()).remove(0).unwrap_err();

@@ -5,13 +5,12 @@ use super::row::{Content, Row};
 use super::source::Position;
 use super::tally::Tally;
 use super::verify;
-use crate::cluster::explain;
 use crate::data::backup::contents::now_ms;
-use crate::data::preflight::require_current_release;
+use crate::data::preflight::{definitions, require_current_release};
+use crate::data::siblings::{self, KeyModel};
 use crate::failure::{Failure, FailureKind};
 use crate::output;
-use anser_client::keyspaces::Conflicts;
-use anser_client::{Client, Key, KeyspaceHandle, KeyspaceName};
+use anser_client::{Client, Key, KeyspaceHandle, KeyspaceName, Revision};
 use indicatif::ProgressBar;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -35,8 +34,8 @@ pub(super) struct Import {
     pub name: KeyspaceName,
     /// The timeout per row.
     pub timeout: Duration,
-    /// Whether the keyspace keeps siblings. Set once the cluster is known to support rows with `versions`.
-    pub keeps_siblings: OnceCell<bool>,
+    /// How the keyspace stores keys. Set once the cluster is known to support rows with `versions`.
+    pub model: OnceCell<KeyModel>,
     pub task: Task,
     pub tally: Mutex<Tally>,
     pub rows: tokio::sync::Mutex<mpsc::Receiver<QueuedRow>>,
@@ -140,10 +139,18 @@ impl Import {
             (Task::Store, Content::Value(value)) => {
                 self.keyspace.put(&row.key, value.clone()).send().await?;
             }
-            (Task::Store, Content::Versions(versions)) => {
-                let keeps_siblings = self.prepare_for_versions().await?;
-                self.keyspace.replace(&row.key, versions).await?;
-                self.tally(|tally| tally.resolved += u64::from(!keeps_siblings && versions.len() > 1));
+            (Task::Store, Content::Versions(versions, revision)) => {
+                match (self.prepare_for_versions().await?, versions.as_slice()) {
+                    (KeyModel::Register, [only]) => {
+                        self.keyspace.restore(&row.key, only, revision.unwrap_or(Revision::new(0))).await?;
+                    }
+                    (KeyModel::Register, _) => return Err(siblings::in_register(versions.len())),
+                    (KeyModel::Siblings, _) => self.keyspace.replace(&row.key, versions).await?,
+                    (KeyModel::LastWriteWins, _) => {
+                        self.keyspace.replace(&row.key, versions).await?;
+                        self.tally(|tally| tally.resolved += u64::from(versions.len() > 1));
+                    }
+                }
             }
             (Task::Verify, content) => {
                 let found = self.keyspace.entry(&row.key).send().await?;
@@ -153,14 +160,13 @@ impl Import {
         Ok(())
     }
 
-    /// Checks that the cluster supports rows with `versions`, and returns whether the keyspace keeps
-    /// siblings. After a failure the next row checks again. The workers take turns, so the wait is bounded.
-    async fn prepare_for_versions(&self) -> Result<bool, Failure> {
-        let check = self.keeps_siblings.get_or_try_init(|| async {
+    /// Checks that the cluster supports rows with `versions`, and returns how the keyspace stores keys.
+    /// After a failure the next row checks again. The workers take turns, so the wait is bounded.
+    async fn prepare_for_versions(&self) -> Result<KeyModel, Failure> {
+        let check = self.model.get_or_try_init(|| async {
             require_current_release(&self.client).await?;
-            let keyspaces = explain(&self.client, self.client.keyspaces().await).await?;
-            let target = keyspaces.iter().find(|keyspace| keyspace.name == self.name);
-            Ok::<_, Failure>(target.is_none_or(|keyspace| keyspace.conflicts == Conflicts::Siblings))
+            let target = definitions(&self.client).await?.into_iter().find(|known| known.name == self.name);
+            Ok::<_, Failure>(target.as_ref().map_or(KeyModel::Siblings, KeyModel::of))
         });
         let late = "the members' releases could not be checked in time; nothing was written; try again later";
         let checked = tokio::time::timeout(self.timeout, check).await;

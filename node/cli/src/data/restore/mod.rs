@@ -1,8 +1,8 @@
 //! `anser restore`: writes the keys of one or more backups to a cluster.
 //!
 //! Keys get new versions, since the old timestamps may be below the floor of tombstone GC. Invariants: every
-//! write replaces its key's whole value, so a restore can be repeated; and files, unlike pipes, are verified
-//! completely before anything changes.
+//! write replaces its key's whole value, so a restore can be repeated; a restored revision exceeds the saved
+//! one; and files, unlike pipes, are verified completely before anything changes.
 
 mod source;
 mod targets;
@@ -12,7 +12,7 @@ use super::backup::contents::Contents;
 use super::backup_file::{Definition, Header, Summary};
 use super::interruption::interruptible;
 use super::preflight::require_current_release;
-use super::siblings;
+use super::siblings::{self, KeyModel};
 use crate::failure::Failure;
 use crate::output::{self, progress};
 use crate::{ClientArgs, parse};
@@ -22,7 +22,7 @@ use source::{Batch, Source};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
-use targets::Target;
+use targets::{SavedSiblings, Target};
 use writers::{Counts, WriteOptions, Writers};
 
 /// Arguments of `anser restore`.
@@ -36,7 +36,8 @@ Examples:
   ssh vault cat nightly.anser | anser restore -
 
 Missing keyspaces are created, which needs an operator's certificate. Their replication is adapted to
-this cluster's data centres and size. Siblings and expiry times are kept.
+this cluster's data centres and size. Modes, siblings and expiry times are kept. In a linearizable
+keyspace, each key gets a revision above the saved one; a backup with siblings is refused there.
 
 A keyspace that holds keys is refused (exit status 5) unless --overwrite is given. That replaces the
 whole value of each key in the backup, and leaves other keys alone. Use it to repeat an interrupted
@@ -114,7 +115,9 @@ impl RestoreArgs {
         let started = Instant::now();
         let keys = self.verify(&mut sources).await?;
         require_current_release(client).await?;
-        let targets = targets::prepare(client, definitions, self.overwrite, self.consistency).await?;
+        let siblings = self.saved_siblings(&sources);
+        let targets =
+            targets::prepare(client, definitions, &siblings, self.overwrite, self.consistency).await?;
         missing_parts(sources.iter().map(Source::header)).iter().for_each(|line| output::note(line));
         let bar = progress::bar("restoring", keys, false);
         let (level, timeout, concurrency) = (self.consistency, self.timeout, self.concurrency.into());
@@ -143,15 +146,34 @@ impl RestoreArgs {
     async fn verify(&self, sources: &mut [Source]) -> Result<Option<u64>, Failure> {
         let mut total = Some(0);
         for source in sources {
-            let keys = source.verify().await;
-            let keys = keys.map_err(|failure| failure.at(source.path.display()).and("nothing changed"))?;
-            total = total.zip(keys).map(|(total, keys)| {
+            let verified = source.verify().await;
+            verified.map_err(|failure| failure.at(source.path.display()).and("nothing changed"))?;
+            total = total.zip(source.keys.as_ref()).map(|(total, keys)| {
                 let keyspaces = source.header().keyspaces.iter().zip(keys);
                 let selected = keyspaces.filter(|(definition, _)| self.target_name(definition).is_some());
-                total + selected.map(|(_, keys)| keys).sum::<u64>()
+                total + selected.map(|(_, keys)| keys.all).sum::<u64>()
             });
         }
         Ok(total)
+    }
+
+    /// The target keyspaces that will or may receive siblings.
+    fn saved_siblings(&self, sources: &[Source]) -> BTreeMap<KeyspaceName, SavedSiblings> {
+        let mut all = BTreeMap::new();
+        for source in sources {
+            for (index, definition) in source.header().keyspaces.iter().enumerate() {
+                let siblings = match source.keys.as_ref().and_then(|keys| keys.get(index)) {
+                    Some(keys) if keys.with_siblings > 0 => SavedSiblings::Counted(keys.with_siblings),
+                    None if KeyModel::of(definition) == KeyModel::Siblings => SavedSiblings::Unverified,
+                    Some(_) | None => continue,
+                };
+                if let Some(name) = self.target_name(definition) {
+                    let known = all.entry(name.clone()).or_insert(SavedSiblings::Counted(0));
+                    *known = known.plus(siblings);
+                }
+            }
+        }
+        all
     }
 
     /// Writes the selected keys of one backup. They are all acknowledged before a later file can replace
@@ -171,7 +193,7 @@ impl RestoreArgs {
                 Batch::Entries(entries) => {
                     for entry in entries {
                         if let Some(Some(target)) = targets.get(entry.keyspace) {
-                            writers.write(target, entry).await?;
+                            writers.write(target, entry.saved).await?;
                         }
                     }
                 }

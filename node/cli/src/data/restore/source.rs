@@ -1,6 +1,6 @@
 //! One backup that is being restored, and the thread that reads its keys.
 
-use crate::data::backup::contents::{self, Contents};
+use crate::data::backup::contents::{self, Contents, KeyCounts};
 use crate::data::backup_file::{BadBackup, Entry, Header, Reader, Summary};
 use crate::failure::Failure;
 use std::fs::File;
@@ -21,6 +21,8 @@ pub(super) struct Source {
     reader: Reader<File>,
     /// Another handle of the file, if it can be read twice. It shares the reader's position.
     again: Option<File>,
+    /// The numbers of keys of each keyspace in the header, once the file is verified. `None` for a pipe.
+    pub keys: Option<Vec<KeyCounts>>,
 }
 
 /// A message from the reader thread. After `End` or an error, none follows.
@@ -35,24 +37,25 @@ impl Source {
         let file = contents::open(path)?;
         let is_regular = file.metadata().is_ok_and(|kind| kind.is_file());
         let again = is_regular.then(|| file.try_clone()).transpose().map_err(BadBackup::Unreadable)?;
-        Ok(Source { path: path.to_owned(), reader: Reader::open(file)?, again })
+        Ok(Source { path: path.to_owned(), reader: Reader::open(file)?, again, keys: None })
     }
 
     pub fn header(&self) -> &Header {
         self.reader.header()
     }
 
-    /// Checks the whole file, and returns the number of keys in each keyspace. `None` for a pipe.
-    pub async fn verify(&mut self) -> Result<Option<Vec<u64>>, Failure> {
-        let Some(mut file) = self.again.take() else { return Ok(None) };
+    /// Checks the whole file, and counts its keys. Does nothing for a pipe.
+    pub async fn verify(&mut self) -> Result<(), Failure> {
+        let Some(mut file) = self.again.take() else { return Ok(()) };
         let verify = move || {
             let position = file.stream_position().map_err(BadBackup::Unreadable)?;
             file.rewind().map_err(BadBackup::Unreadable)?;
             let contents = Contents::verify(&file)?;
             file.seek(SeekFrom::Start(position)).map_err(BadBackup::Unreadable)?;
-            Ok(Some(contents.keys))
+            Ok::<_, Failure>(contents.keys)
         };
-        tokio::task::spawn_blocking(verify).await.map_err(Failure::bug)?
+        self.keys = Some(tokio::task::spawn_blocking(verify).await.map_err(Failure::bug)??);
+        Ok(())
     }
 
     /// Starts the reader thread. It ends when the receiver is dropped.
@@ -72,7 +75,7 @@ impl Source {
 fn send_entries(mut reader: Reader<File>, send: impl Fn(Vec<Entry>) -> bool) -> Result<Summary, BadBackup> {
     let (mut entries, mut bytes) = (Vec::new(), 0);
     while let Some(entry) = reader.next()? {
-        bytes += entry.bytes();
+        bytes += entry.saved.bytes();
         entries.push(entry);
         if entries.len() >= BATCH_KEYS_MAX || bytes >= BATCH_BYTES {
             bytes = 0;

@@ -1,12 +1,15 @@
 //! Prepares the keyspaces of a restore: checks the existing ones, and creates the missing ones.
 //!
-//! Invariant: nothing changes until every existing keyspace has passed its check.
+//! Invariant: nothing changes until every keyspace has passed its check.
 
 use crate::cluster::explain;
 use crate::data::backup_file::Definition;
+use crate::data::preflight;
+use crate::data::siblings::KeyModel;
 use crate::failure::{Failure, FailureKind};
 use crate::{keyspace, output};
-use anser_client::keyspaces::{ChangeError, Conflicts, Keyspace, Properties, Replicas};
+use anser_client::keyspaces::{ChangeError, Keyspace, Properties, Replicas};
+use anser_client::linearizable::Mode;
 use anser_client::{Client, ErrorKind, KeyspaceName, Level, RingError};
 use std::collections::BTreeMap;
 
@@ -21,19 +24,62 @@ pub(super) struct Target {
     pub is_created: bool,
     /// Whether it may hold keys, which must be read in order to replace them.
     pub may_hold_keys: bool,
-    pub keeps_siblings: bool,
+    pub model: KeyModel,
+}
+
+/// The keys with siblings that the backups have for one keyspace.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum SavedSiblings {
+    Counted(u64),
+    /// A pipe may hold some.
+    Unverified,
+}
+
+impl SavedSiblings {
+    pub fn plus(self, other: SavedSiblings) -> SavedSiblings {
+        match (self, other) {
+            (SavedSiblings::Counted(one), SavedSiblings::Counted(other)) => {
+                SavedSiblings::Counted(one + other)
+            }
+            (SavedSiblings::Unverified, _) | (_, SavedSiblings::Unverified) => SavedSiblings::Unverified,
+        }
+    }
+
+    /// The failure for a restore of these keys into a linearizable keyspace.
+    fn refusal(self, name: &KeyspaceName) -> Failure {
+        let (cause, remedy) = match self {
+            SavedSiblings::Counted(keys) => (
+                format!("{keys} keys of the backup have siblings"),
+                "resolve them and back up again, or choose an available keyspace with --keyspace and --into",
+            ),
+            SavedSiblings::Unverified => (
+                "a pipe cannot be checked for siblings".to_owned(),
+                "save the backup to a file, and restore that",
+            ),
+        };
+        Failure::usage(format!(
+            "keyspace {name} is linearizable and holds one value per key, but {cause}; nothing changed; {remedy}"
+        ))
+    }
 }
 
 /// Prepares a keyspace for each definition, and reports the properties that differ from it.
 pub(super) async fn prepare(
     client: &Client,
     definitions: &[Definition],
+    siblings: &BTreeMap<KeyspaceName, SavedSiblings>,
     overwrite: bool,
     level: Level,
 ) -> Result<BTreeMap<KeyspaceName, Target>, Failure> {
-    let before = explain(client, client.keyspaces().await).await?;
-    let find = |all: &[Keyspace], name: &KeyspaceName| all.iter().find(|known| known.name == *name).cloned();
-    for Definition { name, .. } in definitions {
+    let before = preflight::definitions(client).await?;
+    let find =
+        |all: &[Definition], name: &KeyspaceName| all.iter().find(|known| known.name == *name).cloned();
+    for Definition { name, is_linearizable, .. } in definitions {
+        let is_linearizable =
+            find(&before, name).map_or(*is_linearizable, |existing| existing.is_linearizable);
+        if let Some(siblings) = siblings.get(name).filter(|_| is_linearizable) {
+            return Err(siblings.refusal(name));
+        }
         if !overwrite && find(&before, name).is_some() && holds_keys(client, name, level).await? {
             let line = format!(
                 "keyspace {name} already holds keys; nothing changed; pass --overwrite to replace the keys in \
@@ -53,13 +99,18 @@ pub(super) async fn prepare(
             }
         };
         require_level(client, &name, level).await.map_err(at)?;
-        let after = explain(client, client.keyspaces().await).await?;
-        let actual = find(&after, &name).unwrap_or_else(|| definition.keyspace());
-        if let Some(differences) = differences(&actual, &definition.keyspace()) {
+        let actual =
+            find(&preflight::definitions(client).await?, &name).unwrap_or_else(|| definition.clone());
+        if let Some(differences) = differences(&actual, definition) {
             output::note(&format!("keyspace {name} differs from the backup: {differences}"));
         }
-        let keeps_siblings = actual.conflicts == Conflicts::Siblings;
-        targets.insert(name.clone(), Target { name, is_created, may_hold_keys: overwrite, keeps_siblings });
+        if definition.is_linearizable && !actual.is_linearizable {
+            output::note(&format!(
+                "warning: keyspace {name} is not linearizable, so it has no revisions and no conditional writes"
+            ));
+        }
+        let model = KeyModel::of(&actual);
+        targets.insert(name.clone(), Target { name, is_created, may_hold_keys: overwrite, model });
     }
     Ok(targets)
 }
@@ -84,29 +135,35 @@ async fn holds_keys(client: &Client, name: &KeyspaceName, level: Level) -> Resul
 /// restore has created it, which only `overwrite` allows.
 async fn create(client: &Client, definition: &Definition, overwrite: bool) -> Result<bool, Failure> {
     let mut properties = definition.properties.clone();
-    let mut result = client.create_keyspace(&definition.name, properties.clone()).await;
+    let create = async |properties: &Properties| match definition.is_linearizable {
+        true => client.create_linearizable_keyspace(&definition.name, properties.clone()).await,
+        false => client.create_keyspace(&definition.name, properties.clone()).await,
+    };
+    let mut result = create(&properties).await;
     for _ in 1..CREATE_ATTEMPTS_MAX {
         match &result {
             Err(RingError::Refused(ChangeError::KeyspaceExists(_))) if overwrite => return Ok(false),
             Err(RingError::Refused(refusal)) if adapt(&mut properties, refusal) => {}
             _ => break,
         }
-        result = client.create_keyspace(&definition.name, properties.clone()).await;
+        result = create(&properties).await;
     }
     explain(client, result).await.map(|()| true).map_err(|failure| failure.at("cannot create it"))
 }
 
 /// `default` cannot be created, so it takes the backup's properties if it is empty and was never altered.
+/// The properties of a linearizable keyspace were not chosen for an available one.
 async fn adopt(
     client: &Client,
-    existing: &Keyspace,
+    existing: &Definition,
     definition: &Definition,
     level: Level,
 ) -> Result<(), Failure> {
     let alterable = |properties| Properties { replicas: None, conflicts: None, ..properties };
     let mut properties = alterable(definition.properties.clone());
-    if *existing != Keyspace::first()
-        || properties == alterable(Definition::from(existing).properties)
+    if *existing != Definition::new(&Keyspace::first(), Mode::Available)
+        || definition.is_linearizable
+        || properties == alterable(existing.properties.clone())
         || holds_keys(client, &existing.name, level).await?
     {
         return Ok(());
@@ -154,8 +211,9 @@ fn adapt(properties: &mut Properties, refusal: &ChangeError) -> bool {
 }
 
 /// The properties in which `actual` differs from `wanted`, if any.
-fn differences(actual: &Keyspace, wanted: &Keyspace) -> Option<String> {
-    let (actual, wanted) = (keyspace::document(actual), keyspace::document(wanted));
+fn differences(actual: &Definition, wanted: &Definition) -> Option<String> {
+    let [actual, wanted] = [actual, wanted]
+        .map(|one| keyspace::Definition { keyspace: one.keyspace(), mode: one.mode() }.document());
     let text = |value: &serde_json::Value| value.to_string().replace('"', "").replace("null", "off");
     let differences = wanted.as_object()?.iter().filter_map(|(name, wanted)| {
         let actual = actual.get(name).filter(|actual| *actual != wanted)?;
@@ -203,8 +261,9 @@ mod tests {
     #[test]
     fn differences_name_both_values() {
         let wanted = Keyspace { replicas: Replicas::PerDc(5), ttl_ms: Some(60_000), ..Keyspace::first() };
-        assert_eq!(differences(&wanted, &Definition::from(&wanted).keyspace()), None);
-        let text = differences(&Keyspace::first(), &wanted).unwrap();
+        let wanted = Definition::new(&wanted, Mode::Available);
+        assert_eq!(differences(&wanted, &Definition::new(&wanted.keyspace(), Mode::Available)), None);
+        let text = differences(&Definition::new(&Keyspace::first(), Mode::Available), &wanted).unwrap();
         assert_eq!(text, "replicas is 3 instead of 5, ttl is off instead of 1m");
     }
 }

@@ -3,11 +3,11 @@
 
 use super::targets::Target;
 use crate::data::backup::contents::now_ms;
-use crate::data::backup_file::Entry;
-use crate::data::siblings;
+use crate::data::saved::SavedKey;
+use crate::data::siblings::{self, KeyModel};
 use crate::failure::{Failure, FailureKind};
 use crate::output;
-use anser_client::{Client, Error, ErrorKind, Key, KeyspaceName, Level};
+use anser_client::{Client, Error, ErrorKind, Key, KeyspaceName, Level, Revision};
 use indicatif::ProgressBar;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -68,17 +68,22 @@ impl<'a> Writers<'a> {
     }
 
     /// Starts to write a key, once there is capacity. Fails if an earlier write has failed.
-    pub async fn write(&mut self, target: &Target, mut entry: Entry) -> Result<(), Failure> {
+    pub async fn write(&mut self, target: &Target, mut entry: SavedKey) -> Result<(), Failure> {
+        if target.model == KeyModel::Register && entry.versions.len() > 1 {
+            let failure = siblings::in_register(entry.versions.len());
+            return Err(failure.at(format_args!("{}/{}", target.name, output::key(&entry.key))));
+        }
         let bytes = entry.bytes();
         while self.tasks.len() >= self.options.concurrency || self.bytes + bytes > IN_FLIGHT_BYTES_MAX {
             let Some(outcome) = self.tasks.join_next().await else { break };
             self.count(outcome.map_err(Failure::bug)?)?;
         }
         self.bytes += bytes;
-        self.counts.resolved += u64::from(!target.keeps_siblings && entry.versions.len() > 1);
+        self.counts.resolved +=
+            u64::from(target.model == KeyModel::LastWriteWins && entry.versions.len() > 1);
         let excess = siblings::excess(&entry.versions);
         entry.versions.drain(..excess);
-        let left_out = if target.keeps_siblings { excess } else { 0 };
+        let left_out = if target.model == KeyModel::Siblings { excess } else { 0 };
         let (client, target, options) = (self.client.clone(), target.clone(), self.options);
         self.tasks.spawn(async move {
             let result = replace(&client, &target, &entry, options).await;
@@ -131,7 +136,7 @@ impl<'a> Writers<'a> {
 async fn replace(
     client: &Client,
     target: &Target,
-    entry: &Entry,
+    entry: &SavedKey,
     options: WriteOptions,
 ) -> Result<(), Error> {
     let keyspace =
@@ -139,9 +144,12 @@ async fn replace(
     let mut attempts = 0;
     loop {
         attempts += 1;
-        let result = match target.may_hold_keys {
-            true => keyspace.replace(&entry.key, &entry.versions).await,
-            false => keyspace.replace_absent(&entry.key, &entry.versions).await,
+        let result = match entry.versions.as_slice() {
+            [only] if target.model == KeyModel::Register => {
+                keyspace.restore(&entry.key, only, entry.revision.unwrap_or(Revision::new(0))).await.map(drop)
+            }
+            _ if target.may_hold_keys => keyspace.replace(&entry.key, &entry.versions).await,
+            _ => keyspace.replace_absent(&entry.key, &entry.versions).await,
         };
         // A node may not have learned of a new keyspace yet.
         let may_pass = |error: &Error| {
