@@ -7,7 +7,7 @@ use super::merge::{is_delete, merge};
 use super::mint::mint;
 use super::register::RegisterStep;
 use crate::requester::Requester;
-use crate::shard::tombstones::is_dead;
+use crate::shard::tombstones::{is_covered, is_dead};
 use crate::shard::{Shard, StoredState};
 use alloc::boxed::Box;
 use anser_machine::{Count, Now, Outbox};
@@ -160,8 +160,12 @@ fn erase(
 ) -> Result<(), OperationError> {
     let dead = KeyState::decode(dead).map_err(|_| Refusal::NotAllowed)?;
     let state = decode(stored)?;
-    let is_covered = state.live().iter().all(|(rid, _)| dead.live().iter().any(|(other, _)| other == rid));
-    if state != KeyState::default() && is_covered {
+    if state != KeyState::default() && is_covered(&state, &dead) {
+        let floor = shard.status.fence().unwrap_or_default().floor;
+        if state.register().is_some_and(|register| !register.is_collectable(floor)) {
+            // This replica could later propose a ballot or a revision below the erased one.
+            return Err(Refusal::BadClock.into());
+        }
         if !is_dead(&state, now.wall_ms.saturating_sub(shard.config.limits.max_drift_ms)) {
             // By this node's clock the value has not expired yet.
             return Err(Refusal::BadClock.into());

@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 use anser_model::level::ReplicaSite;
 use anser_model::merkle::TreeId;
 use anser_model::ring::{DcName, Durability, Keyspace, MemberState, Move, QuorumKind, Record, Replicas};
-use anser_model::{DirectoryId, Key, KeyspaceId, NodeId, PartitionId, RingVersion};
+use anser_model::{DirectoryId, Key, KeyspaceId, KeyspaceName, NodeId, PartitionId, RingVersion};
 use anser_storage::StoreKey;
 
 /// One shard's view of a ring record, precomputed so that admitting a request takes only lookups.
@@ -341,6 +341,10 @@ impl Assignment {
     /// A keyspace's default TTL, if it has one.
     pub fn ttl_ms(&self, keyspace: KeyspaceId) -> Option<u64> {
         self.record.keyspace_by_id(keyspace)?.ttl_ms
+    }
+
+    pub fn keyspace_name(&self, keyspace: KeyspaceId) -> Option<&KeyspaceName> {
+        self.record.keyspace_by_id(keyspace).map(|keyspace| &keyspace.name)
     }
 
     /// The storage engine's form of a key.

@@ -251,7 +251,7 @@ impl Bench {
             match effect {
                 Effect::Send(envelope) => {
                     assert_eq!(envelope.from.role, Role::Replica);
-                    if envelope.to.role == Role::Replica && envelope.op.generation != 4 {
+                    if envelope.op.generation != 4 {
                         self.sent.push(envelope);
                         continue;
                     }

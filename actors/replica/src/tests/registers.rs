@@ -3,6 +3,7 @@
 mod admission;
 mod proposing;
 mod rebuild;
+mod tombstone_gc;
 mod voting;
 
 use super::rebuild::replacement_config;

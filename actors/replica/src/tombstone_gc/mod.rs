@@ -8,6 +8,9 @@
 //! | `InitFence` | sets the first fence of an empty data directory |
 //!
 //! [`run`] tracks the keys of the current run, and [`scan`] finds candidates that are not indexed.
+//!
+//! Of a linearizable keyspace, only clean tombstones are erased (I-36). Any other dead register is first
+//! decided by a read, which makes it one.
 
 mod run;
 mod scan;
@@ -18,13 +21,18 @@ use crate::requester::Requester;
 use crate::shard::fence::Fence;
 use crate::shard::tombstones::is_dead;
 use crate::shard::{Notice, Shard};
+use alloc::boxed::Box;
+use alloc::vec;
 use alloc::vec::Vec;
 use anser_machine::{Now, Outbox};
 use anser_model::merkle::TreeId;
-use anser_model::{GcGeneration, Hlc, KeyState, NodeId};
+use anser_model::operation::Command;
+use anser_model::state::register::Request;
+use anser_model::{GcGeneration, Hlc, KeyState, NodeId, RequestId};
+use anser_proto::register::ExecuteRequest;
 use anser_proto::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
 use anser_proto::sync::{SyncReply, SyncRequest};
-use anser_proto::{Body, OpId, Refusal, Role, Tick};
+use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 use anser_storage::StoreKey;
 use bytes::Bytes;
 use run::{Candidate, REPLY_TIMEOUT_MS, Run, Stage};
@@ -169,6 +177,13 @@ impl TombstoneGc {
                         ReplicaRequest::StoreState { place, key: key.key.clone(), state: state.clone() };
                     send(shard, now, op, key.tree, key.replicas.iter().copied(), &store, out);
                     self.run.await_replicas(op, state);
+                } else if let Some(read) = deciding_read(shard, key, &state, floor) {
+                    // The reply ends the key's part in this run.
+                    let deadline = now.tick.plus_ms(REPLY_TIMEOUT_MS);
+                    let Requester { from, step, .. } =
+                        shard.requester(key.tree.partition, op, shard.ring_version(), deadline);
+                    let to = Address { role: Role::Coordinator, slot: 0, ..from };
+                    out.send(Envelope { from, to, op, step, deadline, body: read });
                 } else {
                     if KeyState::encoded_dead_from_ms(&state).is_none() {
                         shard.tombstones.remove_revision(&key.store_key, key.revision);
@@ -233,9 +248,26 @@ fn candidate(shard: &Shard, store_key: StoreKey, floor: Hlc) -> Option<Candidate
 /// Whether a state has no visible value on any node's clock, and none of its writes can still be retried.
 fn is_collectable(shard: &Shard, now: Now, state: &Bytes, floor: Hlc) -> bool {
     let slowest_clock_ms = now.wall_ms.saturating_sub(shard.config.limits.max_drift_ms);
-    KeyState::decode_without_values(state).is_ok_and(|state| {
-        !state.live().is_empty() && state.newest() <= floor && is_dead(&state, slowest_clock_ms)
+    KeyState::decode_without_values(state).is_ok_and(|state| match state.register() {
+        Some(register) => register.is_collectable(floor),
+        None => !state.live().is_empty() && state.newest() <= floor && is_dead(&state, slowest_clock_ms),
     })
+}
+
+/// The read that this node's coordinator must propose, if `state` is a register that has been dead since
+/// `floor`: an expired value, a tombstone under a higher promise, or only a promise.
+fn deciding_read(shard: &Shard, candidate: &Candidate, state: &Bytes, floor: Hlc) -> Option<Body> {
+    let state = KeyState::decode_without_values(state).ok()?;
+    state.register().filter(|_| is_dead(&state, floor.ms()))?;
+    // A read is not recorded, so it needs no identity.
+    let rid = RequestId { writer: 0, seq: 0 };
+    Some(Body::ForwardExecute(Box::new(ExecuteRequest {
+        keyspace: shard.assignment.as_ref()?.keyspace_name(candidate.tree.keyspace)?.clone(),
+        key: candidate.key.clone(),
+        request: Request { rid, issued: Hlc::default(), retry: false, commands: vec![Command::Get] },
+        read_level: None,
+        write_level: None,
+    })))
 }
 
 fn send(

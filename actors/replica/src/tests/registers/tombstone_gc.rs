@@ -1,0 +1,81 @@
+//! Tombstone GC erases only clean tombstones, and has other dead registers decided first.
+
+use super::*;
+use crate::shard::fence::Fence;
+use anser_proto::sync::SyncRequest;
+
+/// A floor above every timestamp of these tests.
+const FLOOR_MS: u64 = WALL_MS + 1_000;
+
+fn under_higher_promise(mut register: Register) -> Register {
+    register.merge(&Register::promise(ballot(9)));
+    register
+}
+
+/// A sole replica that has held `register` for an hour.
+fn holding(register: &Register, floor_ms: u64) -> Bench {
+    let mut bench = started(config(1), FakeDisk::default(), replicated(1, 1));
+    bench.store("k", &register.clone().into());
+    bench.sync();
+    bench.replica.shard.status.raise_fence(Fence { floor: Hlc::from_ms(floor_ms), ..Fence::default() });
+    bench.now.wall_ms += 3_600_000;
+    bench
+}
+
+#[test]
+fn only_the_selected_clean_tombstone_below_the_floor_is_erased() {
+    let tombstone = proposal(ballot(1), delete(1));
+    let (unclean, value) = (under_higher_promise(tombstone.clone()), proposal(ballot(1), put(1, "v")));
+    let next = successor(tombstone.clone(), ballot(1), delete(2));
+    for (stored, selected, floor_ms, is_erased) in [
+        (&tombstone, &tombstone, FLOOR_MS, true),
+        (&tombstone, &tombstone, WALL_MS, false),
+        (&tombstone, &Register::default(), FLOOR_MS, false),
+        (&unclean, &tombstone, FLOOR_MS, false),
+        (&unclean, &unclean, FLOOR_MS, false),
+        (&next, &tombstone, FLOOR_MS, false),
+        (&value, &value, FLOOR_MS, false),
+    ] {
+        let mut bench = holding(stored, floor_ms);
+        let (place, state) = (bench.place(&key("k")), encode(selected));
+        bench.ask(Header::default(), ReplicaRequest::PurgeState { place, key: key("k"), state });
+        bench.sync();
+        assert_eq!(bench.register(), if is_erased { Register::default() } else { stored.clone() });
+    }
+}
+
+#[test]
+fn other_dead_registers_are_decided_by_a_read() {
+    let tombstone = proposal(ballot(1), delete(1));
+    let (value, expiry) = (operation::Value::Bytes("v".into()), Expiry::AfterMs(5));
+    let expired = request(1, Command::Put { value, expiry, condition: Condition::None });
+    for (register, needs_read) in [
+        (Register::promise(ballot(1)), true),
+        (under_higher_promise(tombstone.clone()), true),
+        (proposal(ballot(1), expired), true),
+        (tombstone, false),
+    ] {
+        let mut bench = holding(&register, FLOOR_MS);
+        let syncer = Address { node: member(1).node, role: Role::Syncer, slot: 0 };
+        bench.step(Event::Message(Envelope {
+            from: syncer,
+            to: Address { role: Role::Replica, ..syncer },
+            op: OpId { generation: 4, seq: 99 },
+            step: bench.ring.step,
+            deadline: FAR_DEADLINE,
+            body: Body::Sync(SyncRequest::ReplicateTombstones { floor: Hlc::from_ms(FLOOR_MS) }),
+        }));
+        // The shard reads the key from itself: a request and its reply.
+        for _ in 0..2 {
+            let message = bench.sent.remove(0);
+            bench.step(Event::Message(message));
+        }
+        let [Envelope { to, body, .. }] = &bench.sent[..] else { panic!("{:?}", bench.sent) };
+        if needs_read {
+            assert_eq!(*to, Address { role: Role::Coordinator, ..syncer });
+            assert!(matches!(body, Body::ForwardExecute(it) if it.request.commands == [Command::Get]));
+        } else {
+            assert!(matches!(body, Body::Replicate(ReplicaRequest::StoreState { .. })), "{body:?}");
+        }
+    }
+}
