@@ -73,7 +73,7 @@ mod tests {
         let open = |text: &str, keyspace, key| RevisionToken::open(text, &[SECRET], keyspace, key);
         let tokens = [None, Some(Revision(1 << 60))].map(RevisionToken);
         let texts = tokens.map(|token| token.seal(&SECRET, keyspace, &key));
-        assert_eq!(texts, ["GOLD1", "GOLD2"]);
+        assert_eq!(texts, ["A3JuhuQWPmgnOa7hG-ZXsCE", "AwAAAAAAAAAQk6T49qShCX4UIVK3lg2Nug"]);
         let other = Key::new("other").unwrap();
         for (token, text) in tokens.into_iter().zip(texts) {
             assert_eq!(open(&text, keyspace, &key), Ok(token));
