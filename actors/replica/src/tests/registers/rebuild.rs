@@ -28,7 +28,8 @@ struct Rebuild {
 
 impl Rebuild {
     fn new(ring: Record, peers: &[(u8, Peer)]) -> Rebuild {
-        let bench = started(replacement_config(1), FakeDisk::default(), ring);
+        let mut bench = started(replacement_config(1), FakeDisk::default(), ring);
+        bench.step(Event::Fact(Fact::ClusterProtocol(Version::NEWEST)));
         Rebuild { bench, peers: peers.iter().cloned().collect(), started: Vec::new() }
     }
 
@@ -51,6 +52,7 @@ impl Rebuild {
             Body::Replicate(ReplicaRequest::ReadRange { .. }) => (true, true),
             other => panic!("{other:?}"),
         };
+        assert_eq!(is_diff, self.bench.replica.shard.serving().unwrap().is_remote(&asked.to.node));
         let node = asked.to.node.0[0];
         self.started.extend((is_of_key && is_start).then_some(node));
         let entry = |register: &Register| vec![self.bench.entry("k", &register.clone().into())];

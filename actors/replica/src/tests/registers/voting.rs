@@ -79,12 +79,8 @@ fn registers_without_a_value_survive_log_replay_and_flushes() {
             bench.store("k", &register.clone().into());
             bench.sync();
             bench.serve_disk();
-            let partition = bench.place(&key("k")).partition;
-            let root = |bench: &Bench| bench.replica.leaves(partition, KEYSPACE).unwrap().root();
-            let before = root(&bench);
-            assert_eq!(({ before.keys }, bench.disk.tables()), (1, tables));
-            let mut bench = bench.restarted(2);
-            assert_eq!((root(&bench), bench.register()), (before, register.clone()));
+            assert_eq!(bench.disk.tables(), tables);
+            assert_eq!(bench.restarted(2).register(), register);
         }
     }
 }

@@ -1,13 +1,16 @@
 //! Tests that the check passes an intact store, and detects and locates any corrupted byte.
 
 use super::*;
+use crate::compaction::Compaction;
 use crate::fingerprint_of;
 use crate::store::memory::Memory;
 use crate::store::{install, log};
 use crate::table::{self, chunk};
-use anser_machine::{FrozenMemtable, MemtableEntry, Superseded, TableId};
+use anser_machine::{CompactionInputs, FrozenMemtable, MemtableEntry, Superseded, TableId};
 use anser_model::merkle::Fingerprint;
+use anser_model::operation::{Command, Condition, Expiry, Value};
 use anser_model::ring::{Compression, KeyPosition};
+use anser_model::state::register::{Ballot, Proposer, Register, Request};
 use anser_model::state::{Supersedes, Write};
 use anser_model::{Body, DotAuthor, Hlc, InstanceId, Key, KeyspaceId, NodeId, RequestId};
 
@@ -124,6 +127,50 @@ fn values(trees: &Memory) -> Vec<(TreeName, Vec<u8>, usize)> {
             .unwrap();
     }
     all
+}
+
+/// A bare promise, a tombstone and an expired value.
+fn registers_without_a_value() -> [Bytes; 3] {
+    let (ballot, condition) = (Ballot { time: Hlc::from_ms(1), owner: 7 }, Condition::None);
+    let value = Value::Bytes(Bytes::from_static(b"expired"));
+    let commands =
+        [Command::Delete { condition }, Command::Put { value, expiry: Expiry::AtMs(2), condition }];
+    let [deleted, expired] = commands.map(|command| {
+        let (mut register, clock) = (Register::promise(ballot), ballot.time);
+        let proposer = Proposer { owner: 7, clock, floor: Hlc(0), issued_max: clock, default_ttl_ms: None };
+        let rid = RequestId { writer: 1, seq: 1 };
+        let request = Request { rid, issued: clock, retry: false, commands: vec![command] };
+        register.propose(&proposer, Some(ballot), &[request]);
+        register
+    });
+    [Register::promise(ballot), deleted, expired].map(|register| KeyState::from(register).encode())
+}
+
+#[test]
+fn registers_without_a_value_survive_a_full_compaction_and_pass_the_check() {
+    let (trees, mut manifest) = (Memory::default(), Manifest { next_table: 5, ..Manifest::default() });
+    let mut entries = Vec::new();
+    for (number, state) in (1..).zip(registers_without_a_value()) {
+        let fingerprint = fingerprint_of(key(number).as_bytes(), &state).unwrap();
+        entries.push((key(number).as_bytes().clone(), state.clone()));
+        let entry = MemtableEntry { state, lsn: Lsn(1), fingerprint, replaces: Superseded::NOTHING };
+        let frozen = [(key(number).memtable_key().clone(), entry)].into_iter().collect();
+        let frozen = FrozenMemtable { indexes_tombstones: true, ..frozen };
+        let written = install::write_frozen(&trees, &mut || TableId(number.into()), 0, &frozen).unwrap();
+        manifest.install(0, written.into_iter().map(|(entry, _)| entry), Lsn(1));
+    }
+    let inputs = CompactionInputs::Adjacent([1, 2, 3].map(TableId).to_vec());
+    let mut merge = Compaction::begin(&trees, &manifest, 0, &inputs, &Default::default()).unwrap().unwrap();
+    assert!(merge.step(&trees, usize::MAX, &mut || TableId(4)).unwrap());
+    let merged = merge.finish();
+    let table = table::Table::open(TableId(4), merged.added[0].1.clone()).unwrap();
+    manifest.replace(&merged.removed, merged.added.into_iter().map(|(entry, _)| entry), merged.clear_through);
+    Manifest::CELL.write(&trees, &manifest.encode()).unwrap().sweep(&trees).unwrap();
+
+    let block = crate::store::recovery::read_block(&trees, TableId(4), 0).unwrap();
+    assert_eq!(table::block::entries(&block).unwrap(), entries);
+    assert_eq!(table.dead_from(&[], 2), Some(&entries[0].0[..]), "tombstone GC finds them");
+    assert_eq!(corruptions(&trees), []);
 }
 
 #[test]
