@@ -153,6 +153,7 @@ impl Bench {
         fs::remove_file(self.directory.path().join("default.anser")).unwrap();
         let (gets, mut next) = (Gets::new(&self.client, "default", keys), GETS_MAX);
         let [mut alone, mut beside] = [(); 2].map(|()| Histogram::<u64>::new(3).unwrap());
+        let mut backups = Vec::new();
         for is_first in [true, false] {
             self.servers.settle().await;
             let started = Instant::now();
@@ -162,7 +163,7 @@ impl Bench {
                 let line = "backup default.anser --keyspace default";
                 let backup = commands::start(&self.servers, self.directory.path(), line, Stdio::null());
                 gets.sample(&mut next, &mut beside, || !backup.is_finished()).await;
-                backup.join().unwrap();
+                backups.push(backup.join().unwrap().seconds);
             }
         }
         for (name, latency_us) in [("alone", &alone), ("beside a backup", &beside)] {
@@ -171,5 +172,7 @@ impl Bench {
         }
         let ratio = beside.value_at_quantile(0.99) as f64 / alone.value_at_quantile(0.99) as f64;
         println!("p99 beside a backup: {ratio:.2} times alone (limit 2)");
+        let seconds = backups.iter().sum::<f64>() / backups.len() as f64;
+        println!("backup beside the gets: {seconds:.2} s, {:.0} keys/s", keys as f64 / seconds);
     }
 }

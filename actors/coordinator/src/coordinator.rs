@@ -13,7 +13,7 @@ use crate::register::request::{Validated, kind};
 use crate::relay::Relayed;
 use crate::requester::Requester;
 use crate::route::{KeyspaceInfo, Ring};
-use crate::scan::{ScanPage, ScanThrottle};
+use crate::scan::{PAGES_MAX, ScanPage};
 use crate::timers::{OpNumber, Timers, earlier};
 use crate::validate::{expiry, validate_get, validate_put, validate_scan};
 use crate::view::{Attempt, View, answer_by, split_seq};
@@ -38,7 +38,8 @@ pub struct Coordinator {
     operations: BTreeMap<OpNumber, InFlight>,
     timers: Timers,
     registers: Registers,
-    scans: ScanThrottle,
+    /// The scan pages that may still be in flight.
+    pages: Vec<OpNumber>,
     /// The state of the local replicas, by shard.
     summaries: BTreeMap<u32, Arc<ReplicaSummary>>,
 }
@@ -112,7 +113,7 @@ impl Coordinator {
             operations: BTreeMap::new(),
             timers: Timers::default(),
             registers: Registers::default(),
-            scans: ScanThrottle::default(),
+            pages: Vec::new(),
             summaries: BTreeMap::new(),
         }
     }
@@ -333,12 +334,13 @@ impl Coordinator {
             Err(failure) => return self.answer(requester, Outcome::Failed(failure), now, out),
         };
         requester.keyspace = Some(request.keys.keyspace);
-        let op = self.view.next_number();
-        self.scans.retain(|page| self.operations.contains_key(page));
-        let Some(starts_at) = self.scans.admit(op, request.keys.first == 0, now.tick, answer_by) else {
+        self.pages.retain(|page| self.operations.contains_key(page));
+        if self.pages.len() >= PAGES_MAX {
             return self.answer(requester, Outcome::Failed(Failure::Overloaded), now, out);
-        };
-        let mut page = Box::new(ScanPage::new(op, (starts_at, answer_by), request, route));
+        }
+        let op = self.view.next_number();
+        self.pages.push(op);
+        let mut page = Box::new(ScanPage::new(op, (now.tick, answer_by), request, route));
         let progress = page.on_timeout(&mut Cx { view: &mut self.view, now, out });
         self.add(op, requester, page, progress, now, out);
     }

@@ -15,7 +15,6 @@
 mod anchor;
 mod registers;
 mod states;
-mod throttle;
 
 use crate::config::{RESTARTS_MAX, retry_delay_us};
 use crate::failure::{ReplicaRefusal, classify_refusal, count_u32};
@@ -36,8 +35,9 @@ use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::scan::{KeyListing, ListKeys, ScanReply, ScanRequest, WantedStates};
 use anser_proto::{Address, Body, Refusal, Role, Tick};
 use states::{Listing, States};
-pub(crate) use throttle::ScanThrottle;
 
+/// Most pages in flight.
+pub(crate) const PAGES_MAX: usize = 64;
 /// A replica is late after the page's timeout divided by this number. It may still answer.
 const LATE_PARTS: u64 = 8;
 /// A page that reads all reachable replicas stops waiting for the surplus ones when its timeout divided by

@@ -258,6 +258,7 @@ impl Machine for Replica {
             (self.transfers.wakes_at(shard), "transfer"),
             (self.roots.due_at(shard), "roots"),
             (self.requests.hints.report_due_at(shard), "hints"),
+            (self.requests.listings.due_at(), "scan"),
             (self.gc.wakes_at(shard), "tombstone gc"),
             (shard.disk_space.flush_due_at(), "disk space"),
         ];
@@ -275,6 +276,7 @@ impl Machine for Replica {
         if shard.is_serving() {
             roots.send_if_due(shard, now, out);
             requests.hints.report_if_due(shard, now, out);
+            requests.listings.start_due(shard, now, out);
             gc.on_timeout(shard, &mut requests.scans, now, out);
             shard.flush_if_space_is_low(now, out);
         }

@@ -173,6 +173,13 @@ impl Rig {
         Rig::exploring(1).introduced(Version::TWO)
     }
 
+    /// A coordinator that admits `inflight_max` operations.
+    pub fn with_capacity(inflight_max: usize) -> Rig {
+        let mut config = Config::new(node(1), dc(), 4, 1);
+        config.inflight_max = inflight_max;
+        Rig { machine: Coordinator::new(config), ..Rig::without_ring() }.introduced(Version::THREE)
+    }
+
     fn introduced(mut self, version: Version) -> Rig {
         let rig = &mut self;
         rig.handle(Event::Fact(Fact::ClusterProtocol(version)));

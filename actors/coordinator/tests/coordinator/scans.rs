@@ -262,12 +262,12 @@ fn invalid_pages_reach_no_replica() {
 }
 
 #[test]
-fn pages_wait_their_turn_beside_gets() {
-    let mut rig = rig();
+fn pages_in_flight_are_bounded() {
+    let mut rig = Rig::with_capacity(100);
+    let pages: Vec<_> = (0..64).map(|_| asked(scan(&mut rig, request()), [true, false])).collect();
+    assert_eq!(outcome(&scan(&mut rig, request())), Outcome::Failed(Failure::Overloaded));
+    for sent in &pages[0] {
+        list(&mut rig, sent, &[], None);
+    }
     asked(scan(&mut rig, request()), [true, false]);
-    let reads = rig.get(get());
-    rig.full(&reads[0], &old());
-    rig.digest(&reads[1], &old());
-    assert_eq!(scan(&mut rig, request()), []);
-    asked(rig.pass(10_000), [true, false]);
 }

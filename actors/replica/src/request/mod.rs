@@ -17,6 +17,7 @@ mod mint;
 mod operation;
 mod register;
 mod scans;
+mod throttle;
 
 use crate::recovery::{discard_group, discard_table};
 use crate::requester::Requester;
@@ -25,7 +26,7 @@ use alloc::vec::Vec;
 use anser_machine::{Now, Outbox, Ticket};
 use anser_proto::register::RegisterAction;
 use anser_proto::replicate::ReplicaRequest;
-use anser_proto::{Body, Envelope, Refusal};
+use anser_proto::{Body, Envelope, Refusal, Role};
 use anser_storage::{Lookup, Search, StoreKey, group_of};
 use bytes::Bytes;
 use fetches::Fetches;
@@ -39,8 +40,9 @@ pub(crate) use scans::{Scans, partition_end};
 #[derive(Default)]
 pub(crate) struct Requests {
     pub scans: Scans,
-    /// Quorum scans have their own limits, so that they never crowd out transfers.
-    listings: Scans,
+    /// Quorum scans have their own limits, so that they never crowd out transfers. Only they are throttled
+    /// here: a transfer is throttled by its receiver.
+    pub listings: Scans,
     pub hints: Hints,
     fetches: Fetches,
 }
@@ -144,6 +146,9 @@ impl Requests {
                 };
             }
         };
+        if requester.from.role == Role::Coordinator {
+            self.listings.throttle.on_foreground_request(now.tick);
+        }
         shard.follow_gc_generation(&requester.from.node, place.gc_generation, out);
         self.submit(shard, now, Operation { requester, place, key, action }, out);
     }

@@ -3,16 +3,17 @@
 //! A scan stays open between pages and reads ahead, so consecutive pages read no block twice.
 //!
 //! Invariant: only an intact replica returns pages to other nodes, and a page is sent only once all of it is
-//! durable. The numbers of active and idle scans are bounded.
+//! durable. The numbers of active, idle and waiting scans are bounded.
 
 use super::admission::{admit_listing, admit_transfer, check_intact};
 use super::listing;
+use super::throttle::Throttle;
 use crate::recovery::discard_table;
 use crate::requester::Requester;
 use crate::shard::assignment::Assignment;
 use crate::shard::{BlockId, Shard};
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use anser_machine::{Now, Outbox, Ticket};
 use anser_model::merkle::{Fingerprint, TreeId, short};
@@ -28,6 +29,8 @@ use bytes::Bytes;
 
 /// Maximum number of pages assembled concurrently.
 const ACTIVE_MAX: usize = 8;
+/// Maximum number of requests that wait for the [`Throttle`].
+const WAITING_MAX: usize = 32;
 /// Maximum number of open scans, including idle ones.
 const OPEN_MAX: usize = 12;
 /// How long an idle scan waits for the request for its next page.
@@ -74,6 +77,9 @@ pub(crate) struct Scans {
     /// The block reads in flight, each with the ID of its scan.
     reads: BTreeMap<Ticket, (u64, BlockRange)>,
     last_id: u64,
+    pub(super) throttle: Throttle,
+    /// The requests that the throttle delays, oldest first.
+    waiting: VecDeque<PageRequest>,
 }
 
 /// The first stored key after a partition, or `None` for the highest partition ID.
@@ -89,12 +95,29 @@ impl Scans {
 
     pub(super) fn on_request(&mut self, shard: &mut Shard, now: Now, request: PageRequest, out: &mut Outbox) {
         shard.follow_gc_generation(&request.requester.from.node, request.gc_generation, out);
-        match &shard.assignment {
-            _ if self.is_full() => shard.refuse(&request.requester, Refusal::Busy, out),
-            None => shard.refuse(&request.requester, Refusal::NotServing, out),
-            Some(ring) => {
-                let bounds = request.bounds(ring);
-                self.start(shard, now, request, bounds, out);
+        if self.waiting.len() >= WAITING_MAX {
+            return shard.refuse(&request.requester, Refusal::Busy, out);
+        }
+        self.waiting.push_back(request);
+        self.start_due(shard, now, out);
+    }
+
+    /// When the next waiting request may start.
+    pub fn due_at(&self) -> Option<Tick> {
+        (!self.waiting.is_empty()).then(|| self.throttle.opens_at())
+    }
+
+    /// Starts the waiting requests that the throttle permits.
+    pub fn start_due(&mut self, shard: &mut Shard, now: Now, out: &mut Outbox) {
+        while let Some(request) = self.waiting.pop_front_if(|_| self.throttle.opens_at() <= now.tick) {
+            match &shard.assignment {
+                _ if request.requester.has_expired(now) => {}
+                _ if self.is_full() => shard.refuse(&request.requester, Refusal::Busy, out),
+                None => shard.refuse(&request.requester, Refusal::NotServing, out),
+                Some(ring) => {
+                    let bounds = request.bounds(ring);
+                    self.start(shard, now, request, bounds, out);
+                }
             }
         }
     }
@@ -128,12 +151,14 @@ impl Scans {
             self.last_id += 1;
             self.last_id
         });
+        let page_bytes = self.throttle.page_bytes(now.tick, shard.config.limits.page_bytes);
         let new = || {
-            let scan = Scan::between(from, to, PAGE_ENTRIES_MAX, shard.config.limits.page_bytes);
+            let scan = Scan::between(from, to, PAGE_ENTRIES_MAX, page_bytes);
             if request.is_listing() { scan.with_whole_positions() } else { scan }
         };
         let scan = self.open.remove(&id).map_or_else(new, |open| open.scan);
         self.open.insert(id, OpenScan { scan, request: Some(request), last_used: now.tick });
+        self.throttle.on_page_started(now.tick);
         self.advance(shard, now, id, out);
     }
 
@@ -160,6 +185,7 @@ impl Scans {
         let stays_open = loop {
             match shard.engine.scan(&mut open.scan) {
                 ScanStep::Page(page) => {
+                    self.throttle.on_page_read(now.tick, &page);
                     let is_too_large =
                         request.is_listing() && open.scan.held_bytes() > IDLE_LISTING_BYTES_MAX;
                     let (lsn, continues) = (page.lsn, page.more && !is_too_large);
@@ -220,7 +246,8 @@ impl Scans {
     }
 
     pub(super) fn abort(&mut self) -> impl Iterator<Item = Requester> + use<> {
-        core::mem::take(self).open.into_values().filter_map(|open| Some(open.request?.requester))
+        let Scans { open, waiting, .. } = core::mem::take(self);
+        open.into_values().filter_map(|open| open.request).chain(waiting).map(|request| request.requester)
     }
 
     #[cfg(test)]

@@ -7,6 +7,8 @@ use anser_proto::scan::{KeyListing, KeySelection, LARGE_STATE_BYTES, ListKeys, W
 
 /// Two keys with the same partition and position in [`ring`].
 const COLLIDING: [&str; 2] = ["k167014", "k25015"];
+/// A time at which the writes that prepared a test no longer throttle its pages.
+const IDLE: Tick = Tick(300_000);
 
 /// Asks for all states in the partition of a key.
 fn all_of(bench: &Bench, name: &str) -> ListKeys {
@@ -23,6 +25,7 @@ fn all_of(bench: &Bench, name: &str) -> ListKeys {
 }
 
 fn ask(bench: &mut Bench, request: &ListKeys) -> Vec<Answer> {
+    bench.now.tick = bench.now.tick.max(IDLE);
     bench.ask(Header::default(), ReplicaRequest::ListKeys(Box::new(request.clone()))).1
 }
 
@@ -163,4 +166,55 @@ fn a_replica_that_loses_its_data_during_a_page_refuses_it() {
     let answers = [bench.serve_disk(), ask(&mut bench, &request)].concat();
     let bodies: Vec<Body> = answers.into_iter().map(|(_, body)| body).collect();
     assert_eq!(bodies, [refused(Refusal::NotServing), refused(Refusal::NotServing)]);
+}
+
+/// Lets time pass, with a get in each millisecond if `has_gets`. Returns each page's time and number of keys.
+fn pages_within(bench: &mut Bench, ms: u64, has_gets: bool) -> Vec<(u64, usize)> {
+    let mut pages = Vec::new();
+    for at_ms in 0..ms {
+        let mut answers = if has_gets { bench.read("absent", ReadMode::Full).1 } else { Vec::new() };
+        if bench.replica.next_timeout().is_some_and(|(at, _)| at <= bench.now.tick) {
+            answers.extend(bench.timeout());
+        }
+        for (_, body) in [answers, bench.serve_disk()].concat() {
+            if let Body::Replicated(ReplicaReply::Keys(listing)) = body {
+                pages.push((at_ms, listing.entries.len()));
+            }
+        }
+        bench.now.tick = bench.now.tick.plus_ms(1);
+    }
+    pages
+}
+
+#[test]
+fn pages_are_short_and_spaced_out_only_beside_gets() {
+    let (mut bench, _) = with_pages();
+    let request = all_of(&bench, "k");
+    bench.now.tick = IDLE;
+    let (unthrottled, throttled) = ([(0, 10); 3], [(0, 3), (1, 3), (2, 3)]);
+    for (gets, idle_ms, expected) in [
+        (0, 0, unthrottled),
+        (1, 0, throttled),
+        (1, 30, unthrottled),
+        (20, 200, throttled),
+        (20, 250, unthrottled),
+    ] {
+        pages_within(&mut bench, gets, true);
+        pages_within(&mut bench, idle_ms, false);
+        (0..3).for_each(|_| assert_eq!(ask(&mut bench, &request), []));
+        assert_eq!(pages_within(&mut bench, 10, false), expected, "{gets} gets, {idle_ms} ms ago");
+    }
+}
+
+#[test]
+fn throttled_pages_are_bounded_and_refused_when_the_shard_stops() {
+    let (mut bench, _) = with_pages();
+    let request = all_of(&bench, "k");
+    bench.now.tick = IDLE;
+    pages_within(&mut bench, 20, true);
+    let bodies = |answers: Vec<Answer>| answers.into_iter().map(|(_, body)| body).collect::<Vec<_>>();
+    // One page is being read, and 32 wait.
+    (0..33).for_each(|_| assert_eq!(ask(&mut bench, &request), []));
+    assert_eq!(bodies(ask(&mut bench, &request)), [refused(Refusal::Busy)]);
+    assert_eq!(bodies(bench.own(Feedback::DiskFailed)), vec![refused(Refusal::DiskFailed); 33]);
 }

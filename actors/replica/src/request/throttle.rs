@@ -1,0 +1,58 @@
+//! Makes quorum scans yield to puts and gets: while the shard serves those, it reads one short page at a
+//! time, and pauses after each in proportion to its size.
+//!
+//! A page occupies the threads of its replicas and its coordinator, so its size bounds the delay of a request
+//! that arrives meanwhile. The pauses keep such delays from adding up.
+//!
+//! Deliberately absent: a throttle in the coordinator, which sees neither the load on the replicas nor the
+//! pages of other coordinators.
+
+use anser_proto::Tick;
+use anser_storage::Page;
+
+/// Each put or get extends the throttling by this time, so that rare requests barely slow a scan.
+const YIELD_US: u64 = 20_000;
+/// The throttling ends at most this long after the last request. That spans a client's turns at other nodes.
+const YIELD_US_MAX: u64 = 250_000;
+/// A throttled page has the usual size divided by this number.
+const PAGE_PARTS: usize = 4;
+/// The pause after a page: a fixed part, a part per key, and a microsecond per this many bytes.
+const PAUSE_US: u64 = 500;
+const KEY_PAUSE_US: u64 = 45;
+const BYTES_PER_PAUSE_US: u64 = 64;
+/// The longest pause. The next page also starts after this time if the current one fails or is slow.
+const PAUSE_US_MAX: u64 = 50_000;
+
+/// The pace of a shard's scan pages.
+#[derive(Debug, Default)]
+pub(super) struct Throttle {
+    yields_until: Tick,
+    paused_until: Tick,
+}
+
+impl Throttle {
+    pub fn on_foreground_request(&mut self, now: Tick) {
+        self.yields_until = self.yields_until.max(now).plus_us(YIELD_US).min(now.plus_us(YIELD_US_MAX));
+    }
+
+    /// The earliest start of the next page.
+    pub fn opens_at(&self) -> Tick {
+        self.paused_until.min(self.yields_until)
+    }
+
+    /// The size limit of a page that starts now.
+    pub fn page_bytes(&self, now: Tick, usual: usize) -> usize {
+        if now < self.yields_until { usual.div_ceil(PAGE_PARTS) } else { usual }
+    }
+
+    pub fn on_page_started(&mut self, now: Tick) {
+        self.paused_until = now.plus_us(PAUSE_US_MAX);
+    }
+
+    pub fn on_page_read(&mut self, now: Tick, page: &Page) {
+        let bytes: usize = page.entries.iter().map(|(_, state)| state.len()).sum();
+        let pause_us =
+            PAUSE_US + page.entries.len() as u64 * KEY_PAUSE_US + bytes as u64 / BYTES_PER_PAUSE_US;
+        self.paused_until = now.plus_us(pause_us.min(PAUSE_US_MAX));
+    }
+}
