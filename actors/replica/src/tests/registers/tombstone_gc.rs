@@ -15,8 +15,10 @@ fn under_higher_promise(mut register: Register) -> Register {
 /// A sole replica that has held `register` for an hour.
 fn holding(register: &Register, floor_ms: u64) -> Bench {
     let mut bench = started(config(1), FakeDisk::default(), replicated(1, 1));
-    bench.store("k", &register.clone().into());
+    let (place, state) = (bench.place(&key("k")), encode(register));
+    bench.ask(bench.local(), ReplicaRequest::StoreState { place, key: key("k"), state });
     bench.sync();
+    assert_eq!(bench.register(), *register);
     bench.replica.shard.status.raise_fence(Fence { floor: Hlc::from_ms(floor_ms), ..Fence::default() });
     bench.now.wall_ms += 3_600_000;
     bench
@@ -38,7 +40,7 @@ fn only_the_selected_clean_tombstone_below_the_floor_is_erased() {
     ] {
         let mut bench = holding(stored, floor_ms);
         let (place, state) = (bench.place(&key("k")), encode(selected));
-        bench.ask(Header::default(), ReplicaRequest::PurgeState { place, key: key("k"), state });
+        bench.ask(bench.local(), ReplicaRequest::PurgeState { place, key: key("k"), state });
         bench.sync();
         assert_eq!(bench.register(), if is_erased { Register::default() } else { stored.clone() });
     }
