@@ -78,7 +78,8 @@ impl Registers {
 
     pub fn on_answer(&mut self, from: Address, op: OpNumber, attempt: Attempt, body: Body, cx: &mut Cx<'_>) {
         let Some(answer) = Answer::of(body) else { return };
-        if matches!(answer, Answer::Forwarded(_)) {
+        // A refusal is no sign of life: the local transport may have made it.
+        if from.node != cx.view.config.me && !matches!(answer, Answer::Refused(_)) {
             self.preference.answered(from.node, op, cx.now.tick);
         }
         if let Answer::Refused(Refusal::StaleGcGeneration(gc_generation)) = answer {

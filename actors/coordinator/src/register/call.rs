@@ -178,7 +178,7 @@ impl Call {
         };
         let Forward { node, sent, .. } = patience.forward;
         // A proposer that answers other requests is busy, and a rival would only slow it down.
-        let silent_from = preference.answered_at(&node).plus_us(preference.patience_us(&node, cx.view));
+        let silent_from = preference.answered_at(&node).plus_us(preference.patience_us(&node, &self.target));
         let is_silent = preference.answered_at(&node) <= sent || silent_from <= now;
         if is_silent {
             preference.avoid(node, self.op, sent, now);
@@ -264,7 +264,8 @@ impl Call {
         cx.out.count(Count::Register(RegisterCount::Forward));
         let forward = Forward { node, attempt: self.attempt, sent: now };
         let limit = now.plus_us(self.answer_by.since_us(now) / PATIENCE_PARTS);
-        let patience_us = preference.patience_us(&node, cx.view) + transfer_us(self.request.payload_bytes());
+        let patience_us =
+            preference.patience_us(&node, &self.target) + transfer_us(self.request.payload_bytes());
         self.patience = Some(Patience { forward, until: now.plus_us(patience_us).min(limit), limit });
         self.forwards.push(forward);
         self.tried.push(node);

@@ -15,6 +15,9 @@ use anser_proto::Tick;
 
 /// Shortest wait for a proposer before the next one is tried.
 const PATIENCE_US_MIN: u64 = 50_000;
+/// Longest wait for a silent proposer in this data centre. Clients forward mostly after a stall, so the few
+/// samples overstate its latency.
+const LOCAL_PATIENCE_US_MAX: u64 = 100_000;
 /// A proposer gets this many times its p95 latency.
 const PATIENCE_LATENCIES: u64 = 4;
 /// How long a silent proposer is avoided, unless it answers.
@@ -49,17 +52,17 @@ impl Preference {
     }
 
     /// How long a proposer may be silent.
-    pub fn patience_us(&self, node: &NodeId, view: &View) -> u64 {
-        let p95_us = self.latency.p95_us(node).max(view.latency.p95_us(node));
-        (p95_us * PATIENCE_LATENCIES).max(PATIENCE_US_MIN)
+    pub fn patience_us(&self, node: &NodeId, target: &Target) -> u64 {
+        let patience_us = (self.latency.p95_us(node) * PATIENCE_LATENCIES).max(PATIENCE_US_MIN);
+        if target.plan.is_local(node) { patience_us.min(LOCAL_PATIENCE_US_MAX) } else { patience_us }
     }
 
-    /// When the proposer last answered any request.
+    /// When the node last answered any request, as a proposer or as a replica.
     pub fn answered_at(&self, node: &NodeId) -> Tick {
         self.answered_at.get(node).copied().unwrap_or_default()
     }
 
-    /// Records a proposer's answer to operation `op`, which may have ended.
+    /// Records a node's answer to operation `op`, which may have ended.
     pub fn answered(&mut self, node: NodeId, op: OpNumber, now: Tick) {
         self.answered_at.insert(node, now);
         self.avoided_until.remove(&node);

@@ -7,6 +7,7 @@ mod faults;
 mod gets;
 mod interval;
 mod puts;
+mod registers;
 mod relays;
 mod rig;
 mod scans;

@@ -1,0 +1,311 @@
+//! Tests of linearizable keyspaces: node 1's coordinator, with replicas that hold real registers in memory.
+
+mod forwarding;
+mod proposing;
+mod reading;
+mod released;
+
+use crate::rig::*;
+use anser_coordinator::{Config, Coordinator};
+use anser_machine::{Count, Event, Fact, Machine, RegisterCount};
+use anser_model::operation::{Command, Condition, Expiry, Reply, Value};
+use anser_model::ring::{Keyspace, QuorumKind, Record};
+use anser_model::state::register::{Ballot, Proposer, Register, Request, Step};
+use anser_model::{GcGeneration, Hlc, Key, KeyState, KeyspaceId, RequestId, RingVersion, proposer_rank};
+use anser_proto::client::{ClientRequest, Failure, Outcome};
+use anser_proto::gossip::PeerState;
+use anser_proto::register::{ExecuteRequest, RegisterAction, RegisterReply};
+use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
+use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Version};
+use bytes::Bytes;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+const BANK: KeyspaceId = KeyspaceId(5);
+const INCREMENT: Command = Command::Increment { by: 1 };
+const UNKNOWN: Outcome = Outcome::Failed(Failure::Unknown { acked: 0, needed: 2 });
+const VALUE_BYTES_MAX: usize = 1 << 20;
+
+/// The coordinator under test, and one key of the linearizable keyspace `bank`.
+struct Bank {
+    rig: Rig,
+    key: Key,
+    registers: BTreeMap<u8, Register>,
+    /// The owner ID of node 1's replica.
+    owner: u64,
+    gc_generation: GcGeneration,
+    floor: Hlc,
+    /// Every message that [`Bank::run`] has delivered.
+    log: Vec<(u8, &'static str)>,
+    requests: u64,
+}
+
+impl Bank {
+    /// Three nodes, of which node 1 is the key's preferred proposer.
+    fn new() -> Bank {
+        Bank::with_proposers(3, [1, 2, 3])
+    }
+
+    /// A cluster of `members` nodes, and a key with these replicas in order of preference.
+    fn with_proposers(members: u8, proposers: [u8; 3]) -> Bank {
+        let mut record = record(members);
+        let first = record.keyspaces[0].clone();
+        record.keyspaces.push(Keyspace {
+            id: BANK,
+            name: name_of("bank"),
+            quorum: QuorumKind::Strict,
+            ..first.clone()
+        });
+        record.linearizable.insert(BANK);
+        record.last_keyspace = BANK;
+        let has_proposers = |key: &Key| {
+            let mut sites = record.placement.sites(&first.replicas, record.partition_of(BANK, key));
+            sites.sort_by_key(|site| proposer_rank(key)(&site.node));
+            sites.iter().map(|site| site.node).eq(proposers.map(node))
+        };
+        let key = (0..10_000).map(|n| Key::new(format!("k{n}")).unwrap()).find(has_proposers).unwrap();
+        let mut rig = Rig::without_ring();
+        let config = Config::new(node(1), dc(), 4, 1);
+        rig.machine =
+            Coordinator::new(Config { explore_one_in: 0, value_bytes_max: VALUE_BYTES_MAX, ..config });
+        rig.record = Arc::new(record);
+        rig.handle(Event::Fact(Fact::ClusterProtocol(Version::THREE)));
+        rig.handle(Event::Fact(Fact::RingAdopted(Arc::clone(&rig.record))));
+        rig.peers(&(2..=members).map(|n| (n, PeerState::Alive)).collect::<Vec<_>>());
+        let (gc_generation, floor) = (GcGeneration(0), Hlc::default());
+        Bank {
+            rig,
+            key,
+            registers: BTreeMap::new(),
+            owner: 1,
+            gc_generation,
+            floor,
+            log: Vec::new(),
+            requests: 0,
+        }
+    }
+
+    /// A first attempt with a new request ID.
+    fn request(&mut self, command: Command) -> ExecuteRequest {
+        self.requests += 1;
+        let rid = RequestId { writer: 7, seq: self.requests };
+        let request = Request { rid, issued: Hlc::from_ms(WALL_MS), retry: false, commands: vec![command] };
+        ExecuteRequest {
+            keyspace: name_of("bank"),
+            key: self.key.clone(),
+            request,
+            read_level: None,
+            write_level: None,
+        }
+    }
+
+    fn send(&mut self, request: ExecuteRequest) -> Vec<Envelope> {
+        self.rig.client(ClientRequest::Execute(Box::new(request)))
+    }
+
+    fn start(&mut self, command: Command) -> Vec<Envelope> {
+        let request = self.request(command);
+        self.send(request)
+    }
+
+    /// Sends a command as another coordinator or a local actor does.
+    fn start_from(&mut self, from: Address, command: Command) -> Vec<Envelope> {
+        let body = Body::ForwardExecute(Box::new(self.request(command)));
+        let (op, deadline) = (OpId { generation: 0, seq: 77 }, self.rig.tick.plus_us(TIMEOUT_US));
+        let envelope = Envelope { from, to: coordinator_of(1), op, step: RingVersion(1), deadline, body };
+        self.rig.handle(Event::Message(envelope))
+    }
+
+    /// Executes a command without faults.
+    fn execute(&mut self, command: Command) -> Reply {
+        let sent = self.start(command);
+        reply(&self.finish(sent))
+    }
+
+    fn finish(&mut self, sent: Vec<Envelope>) -> Vec<Envelope> {
+        self.run(sent, |_| false)
+    }
+
+    /// Lets the replicas answer `sent` and all that follows. Returns the messages that are held or are not for
+    /// a replica.
+    fn run(&mut self, sent: Vec<Envelope>, is_held: impl Fn((u8, &str)) -> bool) -> Vec<Envelope> {
+        let (mut pending, mut held) = (VecDeque::from(sent), Vec::new());
+        while let Some(message) = pending.pop_front() {
+            if message.to.role != Role::Replica || message.op.generation == 0 || is_held(label(&message)) {
+                held.push(message);
+                continue;
+            }
+            self.log.push(label(&message));
+            for body in self.serve(&message) {
+                pending.extend(self.rig.answer(&message, body));
+            }
+        }
+        held
+    }
+
+    /// Advances time, with all replicas answering.
+    fn pass(&mut self, us: u64) -> Vec<Envelope> {
+        let sent = self.rig.pass(us);
+        self.finish(sent)
+    }
+
+    /// A replica's replies to a request.
+    fn serve(&mut self, message: &Envelope) -> Vec<Body> {
+        let (owner, gc_generation, proposer) = (self.owner, self.gc_generation, self.proposer(self.owner));
+        let register = self.registers.entry(message.to.node.0[0]).or_default();
+        let (place, action) = match &message.body {
+            Body::Replicate(ReplicaRequest::Register(request)) => (request.place, Some(&request.action)),
+            Body::Replicate(ReplicaRequest::ReadState { place, .. }) => (*place, None),
+            other => panic!("{other:?}"),
+        };
+        if place.gc_generation < gc_generation {
+            return vec![Body::Refused(Refusal::StaleGcGeneration(gc_generation))];
+        }
+        let Some(action) = action else {
+            let digest = KeyState::from(register.clone()).digest();
+            return vec![Body::Replicated(ReplicaReply::Digest { digest, gc_generation })];
+        };
+        let mut vote = |sent: Register, known| {
+            register.merge(&sent);
+            let newer = (register.accepted_id() > known).then(|| encode(register));
+            RegisterReply::Voted { promised: register.promised(), newer }
+        };
+        let reply = match action {
+            RegisterAction::Prepare { ballot, known } => vote(Register::promise(*ballot), *known),
+            RegisterAction::Accept { state } => vote(decode(state), decode(state).accepted_id()),
+            RegisterAction::Read => RegisterReply::State { state: encode(register), owner, gc_generation },
+            RegisterAction::Confirm { owner: sent } if *sent == owner => RegisterReply::Confirmed,
+            RegisterAction::Confirm { .. } => RegisterReply::OwnerChanged,
+            RegisterAction::Propose { requests, learned, prepared } => {
+                register.merge(&learned.as_ref().map(decode).unwrap_or_default());
+                let step = register.propose(&proposer, *prepared, requests);
+                let id = register.accepted_id();
+                match step {
+                    Step::Preparing(ballot) => RegisterReply::Preparing { ballot, known: id, gc_generation },
+                    Step::Proposed(verdicts) => {
+                        RegisterReply::Proposed { state: encode(register), id, verdicts, gc_generation }
+                    }
+                }
+            }
+        };
+        let durable = reply.precedes_durable().then_some(ReplicaReply::Durable);
+        [ReplicaReply::Register(reply)].into_iter().chain(durable).map(Body::Replicated).collect()
+    }
+
+    fn proposer(&self, owner: u64) -> Proposer {
+        let (clock, issued_max) = (Hlc::from_ms(WALL_MS), Hlc::from_ms(WALL_MS + 1_000));
+        Proposer { owner, clock, floor: self.floor, issued_max, default_ttl_ms: None }
+    }
+
+    /// Another proposer prepares at these replicas, and has them accept a command.
+    fn rival_writes(&mut self, replicas: &[u8], command: Command) {
+        let (mut register, rival) = (self.merged(replicas), self.proposer(99));
+        let requests = [self.request(command).request];
+        if let Step::Preparing(ballot) = register.propose(&rival, None, &requests) {
+            register.propose(&rival, Some(ballot), &requests);
+        }
+        self.merge_into(replicas, &register);
+    }
+
+    /// Another proposer prepares at these replicas, and stops.
+    fn rival_prepares(&mut self, replicas: &[u8]) {
+        let time = Hlc(self.merged(replicas).promised().time.0 + 1_000);
+        self.merge_into(replicas, &Register::promise(Ballot { time, owner: 99 }));
+    }
+
+    fn merged(&self, replicas: &[u8]) -> Register {
+        let mut merged = Register::default();
+        for register in replicas.iter().filter_map(|n| self.registers.get(n)) {
+            merged.merge(register);
+        }
+        merged
+    }
+
+    fn merge_into(&mut self, replicas: &[u8], register: &Register) {
+        for n in replicas {
+            self.registers.entry(*n).or_default().merge(register);
+        }
+    }
+
+    /// Adopts the next ring version, in which the keyspace has a new epoch.
+    fn change_ring(&mut self, change: impl FnOnce(&mut Record)) -> Vec<Envelope> {
+        let mut record = Record::clone(&self.rig.record);
+        record.step = RingVersion(record.step.0 + 1);
+        record.keyspaces[4].since = record.step;
+        change(&mut record);
+        self.owner += 1;
+        self.rig.record = Arc::new(record);
+        self.rig.handle(Event::Fact(Fact::RingAdopted(Arc::clone(&self.rig.record))))
+    }
+
+    fn counted(&self, count: RegisterCount) -> usize {
+        self.rig.counts.iter().filter(|counted| **counted == Count::Register(count)).count()
+    }
+
+    fn assert_idle(&self) {
+        assert_eq!((self.rig.machine.inflight(), self.rig.machine.next_timeout()), (0, None));
+    }
+}
+
+fn encode(register: &Register) -> Bytes {
+    KeyState::from(register.clone()).encode()
+}
+
+fn decode(state: &Bytes) -> Register {
+    KeyState::decode(state).unwrap().into_register()
+}
+
+fn write(value: impl Into<Bytes>, expiry: Expiry) -> Command {
+    Command::Put { value: Value::Bytes(value.into()), expiry, condition: Condition::None }
+}
+
+/// The destination and kind of a message.
+fn label(message: &Envelope) -> (u8, &'static str) {
+    let Body::Replicate(ReplicaRequest::Register(request)) = &message.body else {
+        return brief(std::slice::from_ref(message))[0];
+    };
+    let kind = match request.action {
+        RegisterAction::Propose { .. } => "propose",
+        RegisterAction::Read => "read",
+        RegisterAction::Confirm { .. } => "confirm",
+        RegisterAction::Prepare { .. } => "prepare",
+        RegisterAction::Accept { .. } => "accept",
+    };
+    (message.to.node.0[0], kind)
+}
+
+fn labels(sent: &[Envelope]) -> Vec<(u8, &'static str)> {
+    sent.iter().map(label).collect()
+}
+
+/// The requests in a `Propose` or a forward.
+fn attempts(message: &Envelope) -> Vec<Request> {
+    match &message.body {
+        Body::ForwardExecute(execute) => vec![execute.request.clone()],
+        Body::Replicate(ReplicaRequest::Register(request)) => match &request.action {
+            RegisterAction::Propose { requests, .. } => requests.clone(),
+            other => panic!("{other:?}"),
+        },
+        other => panic!("{other:?}"),
+    }
+}
+
+/// The only reply in the last message.
+fn reply(sent: &[Envelope]) -> Reply {
+    match outcome(sent) {
+        Outcome::Executed(mut executed) if executed.replies.len() == 1 => executed.replies.remove(0),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// The number that an increment wrote, or that a read found.
+fn number(reply: Reply) -> i64 {
+    match reply {
+        Reply::Number { value, .. } => value,
+        Reply::Value(Some(entry)) => {
+            let Value::Bytes(bytes) = entry.value;
+            std::str::from_utf8(&bytes).unwrap().parse().unwrap()
+        }
+        other => panic!("{other:?}"),
+    }
+}

@@ -1,0 +1,150 @@
+//! The choice of a proposer: forwarding, failover, and the marking of retries.
+
+use super::*;
+use anser_proto::client::ClientReply;
+use anser_proto::register::ExecuteReply;
+
+const FORWARD: &str = "forward_execute";
+const PATIENCE_US: u64 = 50_000;
+
+/// Node 1 holds no replica of the key.
+fn outsider() -> Bank {
+    Bank::with_proposers(4, [2, 3, 4])
+}
+
+fn answer(bank: &mut Bank, forward: &Envelope, outcome: Outcome) -> Vec<Envelope> {
+    bank.rig.answer(forward, Body::ForwardPutReply(ClientReply { clock: Hlc::from_ms(WALL_MS), outcome }))
+}
+
+fn deleted() -> Outcome {
+    let replies = vec![Reply::Deleted { existed: true }];
+    Outcome::Executed(ExecuteReply { replies, replicas: 3, durable: 2, step: RingVersion(1) })
+}
+
+/// The destination of the only message, and whether it is marked as a retry.
+fn attempt(sent: &[Envelope]) -> (u8, bool) {
+    assert_eq!(sent.len(), 1, "{sent:?}");
+    (label(&sent[0]).0, attempts(&sent[0])[0].retry)
+}
+
+#[test]
+fn requests_go_to_the_first_proposer_that_gossip_trusts() {
+    let mut bank = outsider();
+    for command in [INCREMENT, Command::Get] {
+        let sent = bank.start(command);
+        assert_eq!(attempt(&sent), (2, false));
+        assert_eq!(outcome(&answer(&mut bank, &sent[0], deleted())), deleted());
+    }
+    assert_eq!(bank.counted(RegisterCount::Forward), 2);
+    bank.assert_idle();
+    bank.rig.peers(&[(2, PeerState::Suspect)]);
+    assert_eq!(attempt(&bank.start(INCREMENT)), (3, false));
+}
+
+#[test]
+fn forwarded_request_makes_no_second_hop_but_a_local_actors_does() {
+    let mut bank = Bank::with_proposers(3, [2, 3, 1]);
+    let sent = bank.start_from(coordinator_of(3), INCREMENT);
+    assert_eq!(labels(&bank.finish(sent)), [(3, "forward_put_reply")]);
+    assert!(!bank.rig.counts.iter().any(|count| matches!(count, Count::Request { .. })));
+    assert_eq!(labels(&bank.start_from(coordinator_of(1), INCREMENT)), [(2, FORWARD)]);
+    assert_eq!(
+        outcome(&outsider().start_from(coordinator_of(3), INCREMENT)),
+        Outcome::Failed(Failure::NotReady)
+    );
+}
+
+#[test]
+fn silent_proposer_is_replaced_and_avoided_for_a_second() {
+    let mut bank = Bank::with_proposers(3, [2, 1, 3]);
+    bank.start(INCREMENT);
+    assert!(bank.rig.pass(PATIENCE_US - 1).is_empty());
+    let local = bank.rig.pass(1);
+    assert_eq!(attempt(&local), (1, true));
+    assert_eq!(number(reply(&bank.run(local, |(n, _)| n == 2))), 1);
+    let next = bank.start(INCREMENT);
+    assert_eq!(attempt(&next), (1, false));
+    bank.run(next, |(n, _)| n == 2);
+    bank.rig.pass(1_000_000);
+    assert_eq!(attempt(&bank.start(INCREMENT)), (2, false));
+    assert_eq!(bank.counted(RegisterCount::Failover), 1);
+}
+
+#[test]
+fn late_result_is_taken_and_restores_the_preference_with_bounded_patience() {
+    let mut bank = outsider();
+    let first = bank.start(INCREMENT);
+    bank.rig.pass(600_000);
+    assert_eq!(outcome(&answer(&mut bank, &first[0], deleted())), deleted());
+    assert_eq!(attempt(&bank.start(INCREMENT)), (2, false));
+    assert!(bank.rig.pass(2 * PATIENCE_US - 1).is_empty());
+    assert_eq!(attempt(&bank.rig.pass(1)), (3, true));
+}
+
+#[test]
+fn proposer_that_answers_other_requests_is_not_replaced() {
+    let mut bank = outsider();
+    bank.start(INCREMENT);
+    for _ in 0..10 {
+        assert!(bank.rig.pass(PATIENCE_US - 10_000).is_empty());
+        let other = bank.start(Command::Get);
+        answer(&mut bank, &other[0], deleted());
+    }
+    assert_eq!(attempt(&bank.rig.pass(PATIENCE_US)), (3, true), "half of the timeout has passed");
+}
+
+#[test]
+fn refusals_keep_the_attempt_first_and_the_failure_definite() {
+    let mut bank = outsider();
+    let sent = bank.start(INCREMENT);
+    let sent = bank.rig.refuse(&sent[0], Refusal::NotSent);
+    assert_eq!(attempt(&sent), (3, false));
+    let sent = answer(&mut bank, &sent[0], Outcome::Failed(Failure::NotReady));
+    assert_eq!(attempt(&sent), (4, false));
+    let full = Outcome::Failed(Failure::DiskFull);
+    assert_eq!(outcome(&answer(&mut bank, &sent[0], full.clone())), full);
+    bank.assert_idle();
+}
+
+#[test]
+fn overloaded_proposer_gets_no_rival() {
+    let mut bank = outsider();
+    let sent = bank.start(INCREMENT);
+    assert_eq!(outcome(&bank.rig.refuse(&sent[0], Refusal::Busy)), Outcome::Failed(Failure::Overloaded));
+}
+
+#[test]
+fn every_failure_is_unknown_once_an_attempt_may_have_been_proposed() {
+    let openings: [fn(&mut Bank, &Envelope) -> Vec<Envelope>; 3] = [
+        |bank, _| bank.rig.pass(PATIENCE_US),
+        |bank, first| bank.rig.refuse(first, Refusal::Crashed),
+        |bank, first| answer(bank, first, UNKNOWN),
+    ];
+    for open in openings {
+        for failure in [Failure::Overloaded, Failure::TooOld, Failure::BadClock { node_ms: WALL_MS }] {
+            let mut bank = outsider();
+            let first = bank.start(INCREMENT);
+            let second = open(&mut bank, &first[0]);
+            assert_eq!(attempt(&second), (3, true));
+            assert_eq!(outcome(&answer(&mut bank, &second[0], Outcome::Failed(failure))), UNKNOWN);
+        }
+    }
+}
+
+#[test]
+fn failed_local_replica_passes_its_requests_on() {
+    for (refusal, retry) in [(Refusal::Lost, false), (Refusal::Crashed, true), (Refusal::DiskFailed, true)] {
+        let mut bank = Bank::new();
+        let propose = bank.start(INCREMENT);
+        assert_eq!(attempt(&bank.rig.refuse(&propose[0], refusal)), (2, retry), "{refusal:?}");
+    }
+}
+
+#[test]
+fn silence_of_all_proposers_is_unknown_in_time() {
+    let mut bank = outsider();
+    bank.start(INCREMENT);
+    assert_eq!(labels(&bank.rig.pass(ANSWER_US - 1)), [(3, FORWARD), (4, FORWARD)]);
+    assert_eq!(outcome(&bank.rig.pass(1)), UNKNOWN);
+    bank.assert_idle();
+}
