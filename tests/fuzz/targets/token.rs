@@ -1,7 +1,7 @@
-//! Fuzzes the decoder of context tokens, both before and behind its MAC check.
+//! Fuzzes the decoders of causal and revision tokens, both before and behind their MAC check.
 #![no_main]
 
-use anser_model::token::BadToken;
+use anser_model::token::{BadToken, RevisionToken};
 use anser_model::{Key, KeyspaceId, Token};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -24,9 +24,17 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let open = |text: &str| Token::open(text, &[SECRET], KEYSPACE, &key);
     assert!(open(&String::from_utf8_lossy(input)).is_err());
     assert!(open(&URL_SAFE_NO_PAD.encode(input)).is_err());
+    let open_revision = |text: &str| RevisionToken::open(text, &[SECRET], KEYSPACE, &key);
+    assert!(open_revision(&String::from_utf8_lossy(input)).is_err());
+    assert!(open_revision(&URL_SAFE_NO_PAD.encode(input)).is_err());
 
     let Some((version, content)) = input.split_first() else { return };
-    match open(&seal(*version, content)) {
+    let sealed = seal(*version, content);
+    if let Ok(token) = open_revision(&sealed) {
+        assert_eq!(token.seal(&SECRET, KEYSPACE, &key), sealed);
+        assert!(open(&sealed).is_err(), "a token is of one kind");
+    }
+    match open(&sealed) {
         Ok(token) => assert_eq!(open(&token.seal(&SECRET, KEYSPACE, &key)), Ok(token)),
         Err(error) => assert_ne!(error, BadToken::Forged, "`seal` no longer matches the token format"),
     }
