@@ -3,7 +3,7 @@
 //! `save_data.sh` created the fixtures; [`written`] repeats the data that it wrote. Contexts issued by a
 //! release must still supersede their versions, and no directory may be quarantined and rebuilt.
 
-use crate::harness::{ANSER, TestCluster, block_on, run};
+use crate::harness::{ANSER, Setup, TestCluster, block_on, run};
 use anser_client::{Client, ContextArg, GetOptions, Key, KeyspaceName, Level, PutOptions};
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,27 +23,28 @@ pub fn unpack(saved: &Path, to: &Path) {
     run(tar, b"").exits(0);
 }
 
+/// Checks a saved cluster directory offline, and starts its nodes.
+pub fn start_saved(saved: &Path, setup: Setup) -> TestCluster {
+    // Replace the directory that the harness created with the saved one.
+    let mut cluster = TestCluster::start_as(setup);
+    cluster.stop();
+    fs::remove_dir_all(&cluster.dir).unwrap();
+    unpack(saved, &cluster.dir);
+    renew_certificates(&cluster);
+    check_directories(&cluster);
+    cluster.run_dev();
+    for node in &cluster.nodes {
+        let own = &node.page("/api/v1/cluster")["this_node"];
+        assert_eq!(own["set_aside"], serde_json::json!([]), "{} quarantined its data directory", node.name);
+    }
+    cluster
+}
+
 #[test]
 fn data_written_by_releases_is_readable() {
     // The second archive comes from a pre-release build of 0.2.0.
     for saved in ["data.tar.gz", "data-format-7.tar.gz"].into_iter().flat_map(crate::of_releases) {
-        // Replace the directory that the harness created with the saved one.
-        let mut cluster = TestCluster::start();
-        cluster.stop();
-        fs::remove_dir_all(&cluster.dir).unwrap();
-        unpack(&saved, &cluster.dir);
-        renew_certificates(&cluster);
-        check_directories(&cluster);
-        cluster.run_dev();
-        for node in &cluster.nodes {
-            let own = &node.page("/api/v1/cluster")["this_node"];
-            assert_eq!(
-                own["set_aside"],
-                serde_json::json!([]),
-                "{} quarantined its data directory",
-                node.name
-            );
-        }
+        let mut cluster = start_saved(&saved, Setup::default());
         if let Ok(saved) = fs::read_to_string(cluster.dir.join("access.json")) {
             let listed = cluster.anser(&["access", "list", "--json"]).exits(0).json();
             assert_eq!(listed["names"][0]["name"], "leaked");
@@ -59,17 +60,18 @@ fn data_written_by_releases_is_readable() {
 /// Renews the saved certificates, which may have expired.
 fn renew_certificates(cluster: &TestCluster) {
     let certs = cluster.certs();
-    for name in ["n1", "n2", "n3", "client", "operator"] {
+    for name in cluster.nodes.iter().map(|node| node.name.as_str()).chain(["client", "operator"]) {
         let mut renew = Command::new(ANSER);
         renew.args(["certs", "renew", name, "--ca"]).arg(&certs).arg("--dir").arg(&certs);
         run(renew, b"").exits(0);
     }
 }
 
-fn check_directories(cluster: &TestCluster) {
-    for node in ["n1", "n2", "n3"] {
+/// Verifies the data directories of a stopped cluster, which must have SSTables and commit log records.
+pub fn check_directories(cluster: &TestCluster) {
+    for node in &cluster.nodes {
         let mut check = Command::new(ANSER);
-        check.args(["store", "check", "--json"]).arg(cluster.dir.join(node).join("data"));
+        check.args(["store", "check", "--json"]).arg(node.directory.join("data"));
         let report = run(check, b"").exits(0).json();
         assert!(report["tables"].as_u64() > Some(0) && report["log_records"].as_u64() > Some(0), "{report}");
     }

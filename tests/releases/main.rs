@@ -16,6 +16,7 @@ mod cluster {
 }
 mod data;
 mod interface;
+mod registers;
 mod sdk;
 mod settings;
 
