@@ -2,6 +2,7 @@
 //! and fail without losing anything.
 
 mod failures;
+mod linearizable;
 mod overwrite;
 mod samples;
 

@@ -2,9 +2,9 @@
 //!
 //! One current replica, the *anchor*, has the role that the local replica has in a fast read: it is listed
 //! before any other is asked, and confirms after the last listing that it has not lost its data meanwhile.
-//! Equal listings alone prove too little. A replica could list a proposal, lose it, and be rebuilt from a peer
-//! just before that peer accepts and lists it; no quorum would ever have held the proposal. If a replica other
-//! than the anchor is lost, its rebuild reads the anchor.
+//! Equal listings alone prove too little. A replica could list a proposal, lose it, and be rebuilt from a
+//! peer just before that peer accepts and lists it; no quorum would ever have held the proposal. If a replica
+//! other than the anchor is lost, its rebuild reads the anchor.
 
 use super::registers::RegisterPage;
 use super::states::Listing;

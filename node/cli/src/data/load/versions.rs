@@ -1,5 +1,5 @@
-//! Parses the field `versions`, in which `anser export` lists a key's siblings and their expiry times, and the
-//! field `revision` next to it.
+//! Parses the field `versions`, in which `anser export` lists a key's siblings and their expiry times, and
+//! the field `revision` next to it.
 //!
 //! Unlike in a row, an unknown field of a version is an error. It may be a typed value from a later release,
 //! or a misspelled expiry, and ignoring either would lose data.

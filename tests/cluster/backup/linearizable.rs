@@ -1,0 +1,158 @@
+//! Scans, exports and backups of linearizable keyspaces return decided values with their revisions, and their
+//! copies get greater revisions.
+
+use super::samples::Samples;
+use super::{ONE_NODE, anser, path_in};
+use crate::harness::{SOON, Setup, TestCluster, block_on};
+use anser_client::{Revision, StoredValue};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::fs;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// An expiry time in the year 2100.
+const LATER_MS: u64 = 4_102_444_800_123;
+const ACCOUNTS: usize = 200;
+
+/// The value, expiry time and revision of each key.
+type Contents = BTreeMap<String, (String, Option<u64>, u64)>;
+
+/// Parses the lines of `export` or `scan --values --json`.
+fn contents(cluster: &TestCluster, command: &str) -> Contents {
+    let row = |line: &str| {
+        let row: Value = serde_json::from_str(line).unwrap();
+        let (text, version) = (|value: &Value| value.as_str().unwrap().to_owned(), &row["versions"][0]);
+        let revision = text(&row["revision"]).parse().unwrap();
+        (text(&row["key"]), (text(&version["value"]), version["expires_at_ms"].as_u64(), revision))
+    };
+    let text = anser(cluster, command).exits(0).text();
+    let contents: Contents = text.lines().map(row).collect();
+    assert_eq!(contents.len(), text.lines().count(), "a key is listed twice");
+    contents
+}
+
+/// Asserts that a keyspace has the values and expiry times of `saved` and greater revisions, and returns
+/// them.
+#[track_caller]
+fn check_copy(cluster: &TestCluster, keyspace: &str, saved: &Contents) -> Contents {
+    let copy = contents(cluster, &format!("export {keyspace}"));
+    assert!(copy.keys().eq(saved.keys()), "{:?}", copy.keys());
+    for ((key, (value, expiry, revision)), saved) in copy.iter().zip(saved.values()) {
+        assert!(
+            (value, expiry) == (&saved.0, &saved.1) && *revision > saved.2,
+            "{key}: {revision} after {saved:?}"
+        );
+    }
+    copy
+}
+
+/// Writes `value` to every account, and a deleted key, an expired key and a key whose revision is an hour
+/// ahead of the clock. Returns the keys that exist.
+fn write(cluster: &TestCluster, value: &str) -> Contents {
+    block_on(async {
+        let bank = cluster.client().await.keyspace("bank").with_timeout(SOON);
+        let now_ms =
+            u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap();
+        let ahead = anser_model::Hlc::from_ms(now_ms + 3_600_000).0;
+        let accounts = (0..ACCOUNTS).map(|number| (format!("account-{number}"), None, 0));
+        let others =
+            [("ahead", Some(LATER_MS), ahead), ("expired", Some(now_ms - 60_000), 0), ("deleted", None, 0)];
+        let mut writes = tokio::task::JoinSet::new();
+        for (key, expiry, above) in accounts.chain(others.map(|(key, at, above)| (key.to_owned(), at, above)))
+        {
+            let (bank, value) = (bank.clone(), value.to_owned());
+            writes.spawn(async move {
+                let stored = StoredValue::new(value.clone(), expiry);
+                let revision = bank.restore(key.clone(), &stored, Revision::new(above)).await.unwrap();
+                (key, (value, expiry, revision.get()))
+            });
+        }
+        let written = writes.join_all().await.into_iter();
+        bank.delete("deleted").await.unwrap();
+        written.filter(|(key, _)| !["expired", "deleted"].contains(&key.as_str())).collect()
+    })
+}
+
+#[test]
+fn copies_hold_the_decided_values_and_get_greater_revisions() {
+    let directory = tempfile::tempdir().unwrap();
+    let [backup, export] = ["bank.anser", "bank.jsonl"].map(|name| path_in(directory.path(), name));
+    let source = TestCluster::start_as(Setup { words: &["--no-restart"], ..Setup::default() });
+    anser(&source, "keyspace create bank --mode linearizable").exits(0);
+    let first = write(&source, "first");
+    assert_eq!(contents(&source, "scan bank --values --json --consistency one"), first);
+    source.nodes[1].kill();
+    let saved = write(&source, "second");
+    // Values without expiry must not acquire the TTL that their keyspace got later.
+    anser(&source, "keyspace alter bank --ttl 1h").exits(0);
+    assert_eq!(contents(&source, "scan bank --values --json --consistency all"), saved);
+    assert_eq!(anser(&source, "scan bank --count").exits(0).text().trim(), saved.len().to_string());
+    fs::write(&export, anser(&source, "export bank").exits(0).out).unwrap();
+    let report = anser(&source, &format!("backup {backup} --keyspace bank --json")).exits(0).json();
+    assert_eq!(report["keyspaces"], json!([{ "name": "bank", "mode": "linearizable", "keys": saved.len() }]));
+    assert_eq!(report["unread_nodes"], json!([]));
+    source.nodes[2].kill();
+    let minority = anser(&source, "scan bank --consistency one --timeout 500ms").exits(3);
+    assert_eq!(minority.text(), "");
+    drop(source);
+
+    let target = TestCluster::start_as(ONE_NODE);
+    let restored = anser(&target, &format!("restore {backup} --json")).exits(0);
+    assert_eq!((&restored.json()["created"], restored.err.as_str()), (&json!(["bank"]), ""));
+    let shown = anser(&target, "keyspace show bank --json").exits(0).json();
+    assert_eq!((&shown["mode"], &shown["ttl"]), (&json!("linearizable"), &json!("1h")));
+    let copy = check_copy(&target, "bank", &saved);
+    anser(&target, &format!("put bank/ahead stale --if-revision {}", saved["ahead"].2)).exits(5);
+    anser(&target, &format!("put bank/ahead changed --if-revision {}", copy["ahead"].2)).exits(0);
+    let mut current = contents(&target, "export bank");
+    current.get_mut("ahead").unwrap().0 = "second".to_owned();
+    current.get_mut("ahead").unwrap().1 = Some(LATER_MS);
+    anser(&target, &format!("restore {backup}")).refused(5, &["already holds keys"]);
+    anser(&target, &format!("restore {backup} --overwrite")).exits(0);
+    check_copy(&target, "bank", &current);
+    anser(&target, &format!("restore {backup} --keyspace bank --into renamed")).exits(0);
+    check_copy(&target, "renamed", &saved);
+
+    anser(&target, "keyspace create loaded --mode linearizable --ttl 1h").exits(0);
+    anser(&target, &format!("load {export} --keyspace loaded")).exits(0);
+    anser(&target, &format!("load {export} --keyspace loaded --verify")).exits(0);
+    check_copy(&target, "loaded", &saved);
+
+    let converted = anser(&target, &format!("restore {backup} --keyspace bank --into default")).exits(0);
+    assert!(converted.err.contains("default is not linearizable"), "{}", converted.err);
+    anser(&target, &format!("load {export} --verify")).exits(0);
+    anser(&target, &format!("load {export}")).exits(0);
+}
+
+#[test]
+fn available_data_enters_a_linearizable_keyspace_only_without_siblings() {
+    let cluster = TestCluster::start_as(ONE_NODE);
+    let file = path_in(cluster.scratch(), "default.anser");
+    let mut samples = Samples::write(&cluster, "default");
+    let restore = format!("restore {file} --keyspace default --into restored");
+    for keyspace in ["restored", "loaded"] {
+        anser(&cluster, &format!("keyspace create {keyspace} --mode linearizable")).exits(0);
+    }
+    anser(&cluster, &format!("backup {file}")).exits(0);
+    anser(&cluster, &restore).refused(2, &["2 keys of the backup have siblings", "nothing changed"]);
+    let piped = ["restore", "-", "--keyspace", "default", "--into", "restored"];
+    cluster.anser_with_input(&piped, &fs::read(&file).unwrap()).refused(2, &["pipe", "nothing changed"]);
+    Samples(BTreeMap::new()).check(&cluster, "restored");
+
+    let mut rows = anser(&cluster, "export").exits(0).out;
+    let loaded = cluster.anser_with_input(&["load", "-", "--keyspace", "loaded", "--json"], &rows).exits(2);
+    assert!(loaded.err.contains("has 3 siblings") && loaded.json()["failed"] == 2, "{}", loaded.err);
+    samples.0.retain(|_, versions| versions.len() == 1);
+    samples.check(&cluster, "loaded");
+    rows = br#"{"key":"k","versions":[{"value":1}],"revision":"18446744073709551615"}"#.to_vec();
+    let too_large = cluster.anser_with_input(&["load", "-", "--keyspace", "loaded"], &rows).exits(2);
+    assert!(too_large.err.contains("saved revision is greater"), "{}", too_large.err);
+
+    for key in ["cart", "large"] {
+        anser(&cluster, &format!("del {key}")).exits(0);
+    }
+    anser(&cluster, &format!("backup {file}")).exits(0);
+    let restored = anser(&cluster, &restore).exits(0);
+    assert!(restored.err.contains("mode is linearizable instead of available"), "{}", restored.err);
+    samples.check(&cluster, "restored");
+}
