@@ -5,6 +5,7 @@
 mod cuts;
 mod kind;
 mod relays;
+mod rounds;
 mod sites;
 
 use crate::coverage::{Injected, Situation};
@@ -21,6 +22,7 @@ use crate::world::{Job, SYNC_US, World};
 use anser_machine::{Fact, Feedback, Group, SpaceLevel};
 use anser_proto::Version;
 pub(crate) use kind::Kind;
+use rounds::RoundFailure;
 use std::collections::BTreeMap;
 
 /// Minimum downtime of a long crash.
@@ -62,6 +64,8 @@ pub(crate) struct Faults {
     pub target: Option<TargetedLoss>,
     /// The generator of the pending relay failure.
     relay_failure: Option<SimRng>,
+    /// The pending fault of a consensus round.
+    round: Option<RoundFailure>,
 }
 
 impl Faults {
@@ -98,12 +102,12 @@ impl World {
             || (kind.separates() && self.nodes.iter().any(|node| node.is_stale));
         if !is_spared && !self.options.skip.contains(&number) {
             self.event_log.line(at, || format!("fault {number}: {kind:?}"));
-            self.inject(kind, &mut rng);
+            self.inject(kind, rng.index(self.nodes.len()), &mut rng);
         }
     }
 
-    fn inject(&mut self, kind: Kind, rng: &mut SimRng) {
-        let n = rng.index(self.nodes.len());
+    /// Injects a fault. Those that concern one node strike node `n`.
+    pub(crate) fn inject(&mut self, kind: Kind, n: usize, rng: &mut SimRng) {
         match kind {
             Kind::Crash => {
                 self.coverage.inject(Injected::Crash);
@@ -136,6 +140,7 @@ impl World {
             Kind::ChangeRing if self.nodes[n].up => self.change_ring(n, rng),
             Kind::ChangeMembers if self.nodes[n].up => self.change_members(n, rng),
             Kind::ChangeReplication => self.change_replication(n, rng),
+            Kind::ChangeRegisterReplicas => self.change_register_replicas(n, rng),
             Kind::Pause | Kind::Panic | Kind::Misrouted | Kind::ChangeRing | Kind::ChangeMembers => {}
             Kind::Poison => {
                 self.coverage.inject(Injected::Poison);
@@ -164,6 +169,7 @@ impl World {
             Kind::SlowLink => self.slow_down_link(),
             Kind::LinkCut | Kind::LinkOverload | Kind::SiteCrash => self.inject_site_fault(kind, n, rng),
             Kind::RelayFailure => self.target_next_relay(rng),
+            Kind::RoundFailure => self.target_next_round(rng),
             Kind::Swizzle => self.swizzle(rng),
             Kind::Upgrade => self.upgrade(rng),
             Kind::LossAtWrite => self.target_next_write(n, rng),

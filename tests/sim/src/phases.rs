@@ -15,6 +15,7 @@ use crate::schedule::{MS, SECOND};
 use crate::world::World;
 use crate::world::host::{Actor, ActorHost};
 use crate::world::node::true_wall_ms;
+use crate::world::registers::KEYSPACES;
 use crate::{Options, Report};
 use anser_model::ring::MemberState;
 use anser_model::{Hlc, Level, RingVersion};
@@ -93,6 +94,9 @@ impl World {
             world.initialized.iter().all(|initialized| *initialized) && world.views().is_ok()
         });
         self.verify(Invariant::ViewsAgree, initialized);
+        if self.profile.has_registers {
+            self.create_linearizable(&KEYSPACES);
+        }
         (self.network.loss, self.network.late) = (loss, late);
     }
 
@@ -155,6 +159,7 @@ impl World {
             let collected =
                 collected.map_err(|late| format!("{late}: {:?}", self.tombstones_are_collected()));
             self.verify(Invariant::TombstonesAreCollected, collected);
+            self.await_registers_collected();
         }
     }
 
@@ -270,7 +275,7 @@ impl World {
     /// Reads every key at level all, which repairs its replicas, and checks that they agree. Then writes
     /// every key, retrying as if the first reply were lost, and reads it again.
     fn check_availability(&mut self) {
-        let slots = 0..self.oracle.slots.len();
+        let slots = 0..self.oracle.register_slots().start;
         let gets: Vec<Intent> = slots.map(|slot| self.get_of_all(slot)).collect();
         let put = |get: Intent| Intent {
             kind: OpKind::Put(ContextKind::Token),
@@ -281,6 +286,7 @@ impl World {
         self.do_all(gets.clone());
         self.check_replicas();
         self.do_all(gets.into_iter().flat_map(|get| [put(get), get]).collect());
+        self.check_registers_available();
     }
 
     pub(crate) fn get_of_all(&self, slot: usize) -> Intent {
@@ -319,6 +325,7 @@ impl World {
     }
 
     fn check_final_state(&mut self) {
+        self.check_history();
         for slot in 0..self.oracle.slots.len() {
             let result = acked_write_survives::check(&self.oracle, slot, &self.oracle.merged(slot));
             self.verify(Invariant::AckedWriteSurvives, result);
@@ -363,7 +370,7 @@ impl World {
         (0..self.nodes.len()).filter(removed).filter(serves).collect()
     }
 
-    fn ring_versions_agree(&self) -> bool {
+    pub(crate) fn ring_versions_agree(&self) -> bool {
         let newest = self.oracle.rings.newest().map(|record| record.step);
         self.members().into_iter().all(|n| Some(self.nodes[n].step) == newest)
     }
@@ -390,7 +397,7 @@ impl World {
     }
 
     /// Advances time until a condition holds. Fails after `within` microseconds, or on a violation.
-    fn wait_for(&mut self, within: u64, predicate: impl Fn(&World) -> bool) -> Result<(), String> {
+    pub(crate) fn wait_for(&mut self, within: u64, predicate: impl Fn(&World) -> bool) -> Result<(), String> {
         let end = self.now() + within;
         while !predicate(self) {
             if self.now() >= end || self.checks.violation().is_some() {

@@ -38,6 +38,8 @@ pub struct Profile {
     pub(crate) has_gc: bool,
     /// Whether an additional client scans continuously.
     pub(crate) has_scanner: bool,
+    /// Whether the cluster has linearizable keyspaces, on which all clients but the first work.
+    pub(crate) has_registers: bool,
     /// Each kind of fault, with its mean interval in milliseconds.
     pub(crate) faults: &'static [(Kind, u64)],
 }
@@ -280,6 +282,26 @@ const WAN: &[(Kind, u64)] = &[
     (Kind::ChangeRing, 3_000),
     (Kind::Upgrade, 500),
 ];
+/// Faults of linearizable keyspaces.
+const LINEARIZABLE: &[(Kind, u64)] = &[
+    (Kind::RoundFailure, 500),
+    (Kind::ChangeMembers, 5_000),
+    (Kind::ChangeRegisterReplicas, 4_000),
+    (Kind::Crash, 6_000),
+    (Kind::PowerLoss, 25_000),
+    (Kind::Partition, 7_000),
+    (Kind::OneWay, 2_500),
+    (Kind::ClientCut, 3_000),
+    (Kind::Pause, 7_000),
+    (Kind::Grey, 8_000),
+    (Kind::Panic, 1_500),
+    (Kind::LossBurst, 5_000),
+    (Kind::SlowDisk, 5_000),
+    (Kind::ClockJump, 3_000),
+    (Kind::CorruptTable, 6_000),
+    (Kind::LostDirectory, 15_000),
+    (Kind::FullDisk, 25_000),
+];
 const STALE_DIRECTORIES: &[(Kind, u64)] =
     &[(Kind::Crash, 2_000), (Kind::PowerLoss, 10_000), (Kind::StaleDirectory, 4_000)];
 
@@ -301,7 +323,21 @@ const FAULTS: Profile = Profile {
     late: 5_000,
     has_gc: false,
     has_scanner: false,
+    has_registers: false,
     faults: ALL,
+};
+const REGISTERS: Profile = Profile {
+    name: "linearizable",
+    nodes_per_dc: (3, 6),
+    spares: 1,
+    partitions: 8,
+    clients: 7,
+    faults_ms: 8_000,
+    has_gc: true,
+    has_scanner: true,
+    has_registers: true,
+    faults: LINEARIZABLE,
+    ..FAULTS
 };
 
 impl Profile {
@@ -323,7 +359,7 @@ impl Profile {
 }
 
 /// All fault profiles.
-pub const PROFILES: [Profile; 21] = [
+pub const PROFILES: [Profile; 23] = [
     Profile { name: "calm", faults_ms: 5_000, loss: 0, late: 1_000, faults: &[], ..FAULTS },
     FAULTS,
     Profile { name: "disks", faults: DISKS, ..FAULTS },
@@ -422,6 +458,9 @@ pub const PROFILES: [Profile; 21] = [
         faults: WAN,
         ..FAULTS
     },
+    REGISTERS,
+    // Rounds last long enough to overlap with each other, and with faults.
+    Profile { name: "linearizable_dcs", dcs: 2, nodes_per_dc: (2, 3), ..REGISTERS },
     Profile { name: "long", nodes_per_dc: (3, 7), faults_ms: 180_000, keys: 8, faults: LONG, ..FAULTS },
 ];
 

@@ -2,6 +2,7 @@
 //! until its deadline, and passes the contexts that it receives to later writes.
 
 mod answer;
+mod registers;
 mod workload;
 
 use crate::invariants::ReadStart;
@@ -11,6 +12,7 @@ use anser_model::{Context, Hlc, Level};
 use anser_proto::OpId;
 use anser_proto::client::ClientRequest;
 pub(crate) use answer::{Answer, answer};
+pub(crate) use registers::{RegisterClient, RegisterIntent, RegisterOperation, Seen, put, unique_value};
 use std::collections::{BTreeMap, VecDeque};
 pub(crate) use workload::{FILL, owner};
 
@@ -121,6 +123,8 @@ pub(crate) struct Client {
     pub stopping: bool,
     /// Incremented for each new wait, which invalidates older timers.
     pub generation: u64,
+    /// Set if the client works on linearizable keyspaces instead of available ones.
+    pub registers: Option<RegisterClient>,
 }
 
 impl Client {
@@ -144,11 +148,13 @@ impl Client {
             hot,
             stopping: false,
             generation: 0,
+            registers: None,
         }
     }
 
     /// Whether no operation is running or scripted.
     pub fn is_idle(&self) -> bool {
-        self.current.is_none() && self.script.is_empty()
+        let is_idle = |client: &RegisterClient| client.current.is_none() && client.script.is_empty();
+        self.current.is_none() && self.script.is_empty() && self.registers.as_ref().is_none_or(is_idle)
     }
 }

@@ -52,6 +52,8 @@ pub(crate) enum Kind {
     SiteCrash,
     /// A node crashes, pauses or loses its link to a peer just as it relays a write.
     RelayFailure,
+    /// The messages of a consensus round are delayed, and a participant crashes or loses its data meanwhile.
+    RoundFailure,
     /// A node restarts with an empty data directory, and is rebuilt.
     LostDirectory,
     /// A data directory is restored from an earlier snapshot.
@@ -75,6 +77,8 @@ pub(crate) enum Kind {
     ChangeMembers,
     /// An operator changes a keyspace's replication factor.
     ChangeReplication,
+    /// An operator gives a linearizable keyspace three to five replicas.
+    ChangeRegisterReplicas,
     /// An operator revokes a name, or changes its grants.
     ChangeAccess,
 }
@@ -93,6 +97,7 @@ impl Kind {
             | Kind::LinkCut
             | Kind::LinkOverload
             | Kind::RelayFailure
+            | Kind::RoundFailure
             | Kind::LossBurst => true,
             Kind::Crash
             | Kind::ReplicasDown
@@ -119,6 +124,7 @@ impl Kind {
             | Kind::ChangeRing
             | Kind::ChangeAccess
             | Kind::ChangeReplication
+            | Kind::ChangeRegisterReplicas
             | Kind::ChangeMembers => false,
         }
     }
@@ -131,6 +137,7 @@ impl Kind {
             | Kind::ReplicasDown
             | Kind::SiteCrash
             | Kind::RelayFailure
+            | Kind::RoundFailure
             | Kind::PowerLoss
             | Kind::Panic
             | Kind::Poison
@@ -160,6 +167,7 @@ impl Kind {
             | Kind::ChangeRing
             | Kind::ChangeAccess
             | Kind::ChangeReplication
+            | Kind::ChangeRegisterReplicas
             | Kind::ChangeMembers
             | Kind::LongPartition => false,
         }

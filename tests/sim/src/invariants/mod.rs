@@ -12,12 +12,15 @@ pub(crate) mod blind_writes_supersede_older;
 pub(crate) mod clocks_are_corrected;
 pub(crate) mod contexts_grow;
 pub(crate) mod corruption_is_detected;
+pub(crate) mod decided_proposals_are_extended;
 pub(crate) mod dots_are_unique;
 pub(crate) mod failed_disks_stop_shards;
 pub(crate) mod failed_writes_are_absent;
+pub(crate) mod gc_collects_clean_tombstones;
 pub(crate) mod gc_keeps_live_values;
 pub(crate) mod gc_never_resurrects;
 pub(crate) mod hints_are_delivered;
+pub(crate) mod histories_are_linearizable;
 pub(crate) mod in_doubt_mints_are_unknown;
 pub(crate) mod incarnations_grow;
 pub(crate) mod merkle_trees_match_data;
@@ -29,17 +32,22 @@ pub(crate) mod no_leaked_requests;
 pub(crate) mod no_phantom_values;
 pub(crate) mod one_record_per_version;
 pub(crate) mod one_writer_one_version;
+pub(crate) mod proposal_ids_are_unique;
 pub(crate) mod protocol_version_is_respected;
 pub(crate) mod queues_are_bounded;
+pub(crate) mod quorums_are_valid;
 pub(crate) mod quorums_intersect;
 pub(crate) mod reads_are_durable;
 pub(crate) mod reads_see_acked_writes;
 pub(crate) mod rebuilding_replicas_are_silent;
 pub(crate) mod rebuilds_keep_acked_writes;
 pub(crate) mod receipts_are_accurate;
+pub(crate) mod registers_make_progress;
 pub(crate) mod removed_nodes_stay_out;
 pub(crate) mod replicas_agree;
+pub(crate) mod requests_apply_once;
 pub(crate) mod retries_are_idempotent;
+pub(crate) mod revisions_grow;
 pub(crate) mod ring_versions_grow;
 pub(crate) mod scans_are_complete;
 pub(crate) mod sessions_are_monotonic;
@@ -56,6 +64,7 @@ pub(crate) mod views_agree;
 pub(crate) mod voters_can_vote;
 
 use crate::oracle::{Oracle, WriteHistory, WriteOutcome};
+use anser_model::state::register::ProposalId;
 use anser_model::{Context, RequestId};
 use anser_proto::client::GetReply;
 
@@ -113,6 +122,12 @@ pub(crate) fn number_of(value: &[u8]) -> Option<usize> {
 /// Formats a request ID for messages.
 pub(crate) fn short_id(rid: &RequestId) -> String {
     format!("{:04x}:{}", rid.writer & 0xffff, rid.seq)
+}
+
+/// Formats a proposal ID for messages: its ballot's time and owner, then its sequence number.
+pub(crate) fn short_proposal(id: ProposalId) -> String {
+    let (time, owner) = (id.ballot.time, id.ballot.owner & 0xffff);
+    format!("{}.{}/{owner:04x}#{}", time.ms() % 1_000_000, time.0 & 0xffff, id.seq)
 }
 
 /// Formats a write's request ID and timestamp for messages.

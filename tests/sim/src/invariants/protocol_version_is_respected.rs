@@ -5,7 +5,7 @@ use anser_model::KeyState;
 use anser_proto::gossip::Gossip;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::sync::SyncReply;
-use anser_proto::{Body, Version};
+use anser_proto::{Body, Refusal, Version};
 
 /// The protocol version that introduced a message.
 fn since(body: &Body) -> Version {
@@ -33,7 +33,12 @@ fn since(body: &Body) -> Version {
         Body::Replicate(ReplicaRequest::ListKeys(_)) | Body::Replicated(ReplicaReply::Keys(_)) => {
             Version::THREE
         }
-        Body::Gossip(Gossip::RemovedWithProof { .. }) | Body::Relay(_) => Version::THREE,
+        Body::Gossip(Gossip::RemovedWithProof { .. })
+        | Body::Relay(_)
+        | Body::ForwardExecute(_)
+        | Body::Replicate(ReplicaRequest::Register(_))
+        | Body::Replicated(ReplicaReply::Register(_))
+        | Body::Refused(Refusal::Lost) => Version::THREE,
         _ => Version::ONE,
     }
 }

@@ -1,5 +1,7 @@
-//! A replica that has lost its data serves no reads or pages, and mints nothing, until it is rebuilt.
+//! A replica that has lost its data serves no reads or pages, and neither mints, proposes nor votes, until it
+//! is rebuilt.
 
+use anser_proto::register::RegisterReply;
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Body, Envelope};
 
@@ -8,6 +10,7 @@ pub(crate) fn check(sent: &Envelope) -> Result<(), String> {
     match &sent.body {
         // The rebuild compares the replica's own keys with those of a remote source.
         Body::Replicated(ReplicaReply::Range { .. }) if sent.to == sent.from => Ok(()),
+        Body::Replicated(ReplicaReply::Register(RegisterReply::OwnerChanged)) => Ok(()),
         Body::Replicated(
             ReplicaReply::Minted { .. }
             | ReplicaReply::State { .. }

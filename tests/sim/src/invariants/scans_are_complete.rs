@@ -13,8 +13,19 @@ use anser_model::{Context, Level, RingVersion};
 use anser_proto::client::{GetReceipt, GetReply, ShownVersion};
 use anser_proto::scan::{KeyContent, ScanReply, ScanRequest};
 
-/// Checks a page that was first requested at time `at`.
+/// The slots within the range of a page, each with the versions that the page returns for it.
+pub(crate) type Contents = Vec<(usize, Vec<ShownVersion>)>;
+
+/// Checks a page of an available keyspace that was first requested at time `at`.
 pub(crate) fn check(oracle: &Oracle, request: &ScanRequest, page: &ScanReply, at: u64) -> Result<(), String> {
+    contents(oracle, request, page)?.into_iter().try_for_each(|(slot, versions)| {
+        let level = request.level.unwrap_or(oracle.slots[slot].read);
+        check_key(oracle, slot, level, versions, at).map_err(|why| format!("in a scan of key {slot}, {why}"))
+    })
+}
+
+/// Checks the range and the order of a page, and returns its contents.
+pub(crate) fn contents(oracle: &Oracle, request: &ScanRequest, page: &ScanReply) -> Result<Contents, String> {
     let keys = &request.keys;
     if page.next.is_some_and(|next| next <= keys.first || next > keys.last) {
         return Err(format!("the page of {keys:?} continues at {:?}", page.next));
@@ -30,7 +41,7 @@ pub(crate) fn check(oracle: &Oracle, request: &ScanRequest, page: &ScanReply, at
         }
     }
     slots.sort_unstable();
-    let mut entries = page.entries.iter().peekable();
+    let (mut entries, mut contents) = (page.entries.iter().peekable(), Vec::new());
     for (position, key, slot) in slots {
         let versions = match entries.next_if(|entry| (entry.position, &entry.key) == (position, key)) {
             None => Vec::new(),
@@ -39,12 +50,10 @@ pub(crate) fn check(oracle: &Oracle, request: &ScanRequest, page: &ScanReply, at
                 content => return Err(format!("a scan returned {key} with {content:?}")),
             },
         };
-        let level = request.level.unwrap_or(oracle.slots[slot].read);
-        check_key(oracle, slot, level, versions, at)
-            .map_err(|why| format!("in a scan of key {slot}, {why}"))?;
+        contents.push((slot, versions));
     }
     match entries.next() {
-        None => Ok(()),
+        None => Ok(contents),
         Some(entry) => Err(format!("the page of {keys:?} repeats or misplaces {}", entry.key)),
     }
 }

@@ -80,6 +80,8 @@ pub(crate) struct KeyHistory {
     /// The ring versions at which the current and the previous replica set took effect.
     pub moved: RingVersion,
     pub moved_before: RingVersion,
+    /// Whether the keyspace is linearizable.
+    pub is_register: bool,
     pub strict: bool,
     /// Whether the keyspace has durability `interval`.
     pub interval: bool,

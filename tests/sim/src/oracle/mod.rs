@@ -8,6 +8,7 @@ mod guarantees;
 mod hints;
 mod history;
 mod losses;
+mod registers;
 mod replica_sets;
 mod ring_history;
 mod store;
@@ -27,8 +28,10 @@ use bytes::Bytes;
 pub(crate) use guarantees::{Guarantee, min_required};
 pub(crate) use history::{KeyHistory, WriteHistory, WriteOutcome};
 pub(crate) use losses::Loss;
+pub(crate) use registers::{Lineage, Phase, ProposalHistory, Registers, RequestHistory, Round, Subject};
 pub(crate) use ring_history::{Removal, RingHistory};
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 pub(crate) use store::{Backup, NodeStore, Stored};
@@ -62,6 +65,8 @@ pub(crate) struct Oracle {
     pub rings: RingHistory,
     pub slots: Vec<KeyHistory>,
     pub writes: Vec<WriteHistory>,
+    /// The history of the linearizable keyspaces, whose operations are not among `writes`.
+    pub registers: Registers,
     /// The first write after all nodes began to supersede by timestamp; `None` until they have.
     pub by_timestamp_from: Option<usize>,
     /// Whether clock skew has always stayed within the nodes' tolerance.
@@ -124,6 +129,7 @@ impl Oracle {
                     moved: record.step,
                     moved_before: record.step,
                     sites,
+                    is_register: record.is_linearizable(keyspace.id),
                     strict: keyspace.quorum == QuorumKind::Strict,
                     interval: keyspace.durability == Durability::Interval,
                     supersedes: keyspace.blind == Blind::Supersede,
@@ -151,6 +157,7 @@ impl Oracle {
             lost: vec![BTreeMap::new(); nodes],
             slots,
             writes: Vec::new(),
+            registers: Registers::default(),
             by_timestamp_from: None,
             clocks_agree: true,
             may_have_sole_replicas: false,
@@ -159,6 +166,19 @@ impl Oracle {
             by_hash: HashMap::new(),
             by_store_key,
         }
+    }
+
+    /// Puts `keys` keys of every keyspace in the newest record under test. Nothing may have been written yet.
+    pub fn test_new_keyspaces(&mut self, keys: usize) {
+        assert!(self.writes.is_empty(), "the history of the writes would be lost");
+        let fresh = Oracle::new(Arc::clone(&self.newest), keys, self.ids.clone());
+        let rings = std::mem::take(&mut self.rings);
+        *self = Oracle { rings, by_timestamp_from: self.by_timestamp_from, ..fresh };
+    }
+
+    /// The slots of the linearizable keyspaces, which follow all others.
+    pub fn register_slots(&self) -> Range<usize> {
+        self.slots.partition_point(|slot| !slot.is_register)..self.slots.len()
     }
 
     /// The slot of a store key, if the key is under test.

@@ -5,6 +5,7 @@ use super::{Category, Scenario};
 use crate::schedule::MS;
 use crate::world::Job;
 use crate::world::node::true_wall_ms;
+use anser_model::operation::Condition;
 use anser_model::{
     Body as Value, Hlc, Key, KeyspaceId, Level, NodeId, PartitionId, RequestId, RingVersion, minter_order,
 };
@@ -12,6 +13,7 @@ use anser_proto::client::{ClientRequest, ContextArg, GetRequest, PutRequest};
 use anser_proto::frame::{self, LENGTH_BYTES};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
 use bytes::BytesMut;
+use std::collections::BTreeMap;
 
 /// Default request timeout.
 const TIMEOUT_MS: u64 = 1000;
@@ -19,12 +21,14 @@ const TIMEOUT_MS: u64 = 1000;
 /// The state of one scripted client.
 #[derive(Debug, Default)]
 pub(super) struct ScriptedClient {
-    seq: u64,
-    writes: u64,
+    pub seq: u64,
+    pub writes: u64,
     requests_sent: u64,
-    clock: Hlc,
-    /// The last write and its coordinator, for `retry`.
-    last: Option<(PutRequest, usize)>,
+    pub clock: Hlc,
+    /// The last write or command and its coordinator, for `retry`.
+    pub last: Option<(ClientRequest, usize)>,
+    /// The request ID of each attempt to execute a command, by sequence number.
+    pub executed: BTreeMap<u64, RequestId>,
 }
 
 /// The optional `name=value` arguments of a request.
@@ -36,6 +40,11 @@ pub(super) struct RequestOptions {
     pub level: Option<Level>,
     pub keyspace: Option<String>,
     pub timeout_ms: Option<u64>,
+    pub condition: Option<Condition>,
+    pub ttl_ms: Option<u64>,
+    /// How far the client's clock is behind.
+    pub behind_ms: u64,
+    pub times: Option<usize>,
 }
 
 /// The placement of a key.
@@ -48,11 +57,13 @@ pub(super) struct Location {
 }
 
 impl Scenario {
-    /// Locates a key in the named keyspace, or by default in the first.
+    /// Locates a key in the named keyspace, or by default in the linearizable one, or else in the first.
     pub(super) fn locate(&self, keyspace: Option<&str>, key: &Key) -> Result<Location, String> {
         let record = &self.world.oracle.newest;
-        let mut keyspaces = record.keyspaces.iter();
-        let known = keyspaces.find(|known| keyspace.is_none_or(|name| known.name.as_str() == name));
+        let known = match keyspace {
+            Some(name) => record.keyspaces.iter().find(|known| known.name.as_str() == name),
+            None => record.keyspaces.iter().min_by_key(|known| !record.is_linearizable(known.id)),
+        };
         let known = known.ok_or("no such keyspace")?;
         let partition = record.partition_of(known.id, key);
         let sites = record.placement.sites(&known.replicas, partition);
@@ -108,16 +119,21 @@ impl Scenario {
             retry: false,
         };
         self.names.register(rid, format!("c{}.{}", c + 1, self.clients[c].writes));
-        self.clients[c].last = Some((put.clone(), at));
-        self.ask(c, at, ClientRequest::Put(Box::new(put)), options.timeout_ms);
+        let request = ClientRequest::Put(Box::new(put));
+        self.clients[c].last = Some((request.clone(), at));
+        self.ask(c, at, request, options.timeout_ms);
         Ok(())
     }
 
     /// Sends the last write of client `c` again, with the same request ID.
     pub(super) fn retry(&mut self, c: usize, options: &RequestOptions) -> Result<(), String> {
-        let (put, at) = self.clients[c].last.clone().ok_or("the client has no write to retry")?;
-        let put = PutRequest { retry: true, ..put };
-        self.ask(c, options.at.unwrap_or(at), ClientRequest::Put(Box::new(put)), options.timeout_ms);
+        let (mut request, at) = self.clients[c].last.clone().ok_or("the client has no write to retry")?;
+        match &mut request {
+            ClientRequest::Put(put) => put.retry = true,
+            ClientRequest::Execute(execute) => execute.request.retry = true,
+            _ => {}
+        }
+        self.ask(c, options.at.unwrap_or(at), request, options.timeout_ms);
         Ok(())
     }
 
@@ -130,9 +146,14 @@ impl Scenario {
         Ok(())
     }
 
-    fn ask(&mut self, c: usize, n: usize, request: ClientRequest, timeout_ms: Option<u64>) {
+    /// Sends a request from client `c` to node `n`.
+    pub(super) fn ask(&mut self, c: usize, n: usize, request: ClientRequest, timeout_ms: Option<u64>) {
         let now = self.world.now();
-        self.clients[c].requests_sent += 1;
+        let client = &mut self.clients[c];
+        client.requests_sent += 1;
+        if let ClientRequest::Execute(execute) = &request {
+            client.executed.insert(client.requests_sent, execute.request.rid);
+        }
         let (end, id) = (self.world.nodes.len() + c, self.world.nodes[n].id());
         let slot = u32::try_from(c).expect("few clients");
         let envelope = Envelope {

@@ -3,10 +3,13 @@
 //! Cluster and output:
 //!
 //! - `cluster nodes=3 [dcs=1] [memtable=BYTES]` creates a cluster with `nodes` nodes per data centre.
+//!   `linearizable=3` adds a [register](super::registers) with three replicas, and `gc=on` starts
+//!   tombstone GC.
 //! - `trace [clients] [nodes] [disks] [facts] [gossip] [Kind…]` selects the traced categories and message
 //!   kinds. Without arguments it selects all categories except gossip.
 //! - `advance 500ms` advances virtual time.
 //! - `replicas KEY` prints a key's replica set, and `show KEY [keyspace=quick]` each replica's state.
+//! - `proposers` prints the register's replicas, in their order of preference as proposers.
 //! - `membership` prints each node's view of its peers.
 //! - `ring KEYSPACE…` prints the number of replicas per node, and the pending moves.
 //!
@@ -15,6 +18,9 @@
 //! - `put c1 KEY VALUE`, `delete c1 KEY` and `get c1 KEY` send a request. Options: `at=n1` (coordinator),
 //!   `minter=n2`, `context=T1` or `context=none`, `level=all`, `keyspace=strict`, `timeout=300ms`. The value
 //!   `x*3000` repeats `x` 3000 times.
+//! - `execute c1 get`, `execute c1 put 7`, `execute c1 delete` and `execute c1 increment` send a command for
+//!   the register. Further options: `if=absent`, `if=present` or `if=r1`, `ttl=500ms`, `times=200`, and
+//!   `behind=1s` for a client with a slow clock.
 //! - `retry c1 [at=n2]` repeats the client's last write.
 //!
 //! Network, where FILTER is `[n1 -> n2] [Kind]`, and `*` matches any endpoint:
@@ -36,6 +42,8 @@
 //! - `start n1`, `pause n1` and `resume n1` start, suspend and continue a process.
 //! - `panic n1.coordinator`, `panic n1.membership` and `panic n1.replica KEY` make the actor's next step
 //!   panic.
+//! - `corrupt n1` reports the SSTables that hold the register as corrupt.
+//! - `clock n1 ahead 500ms` and `clock n1 behind 500ms` set the error of a wall clock.
 //!
 //! Operator requests, sent to the first node named:
 //!
@@ -46,7 +54,7 @@
 
 use super::client::RequestOptions;
 use super::network::{Filter, HeldMessage};
-use super::{CLIENTS, COMMAND_US, Category, KEYS_MAX, Scenario};
+use super::{CLIENTS, COMMAND_US, Category, ClusterOptions, KEYS_MAX, Scenario};
 use crate::disk::{CrashKeeps, DiskTask};
 use crate::faults::Undo;
 use crate::oracle::NodeStore;
@@ -77,16 +85,19 @@ pub(super) fn run(scenario: &mut Option<Scenario>, command: &str) -> String {
 }
 
 fn cluster(named: &[&str]) -> Result<Scenario, String> {
-    let (mut dcs, mut nodes, mut memtable) = (1, 3, None);
+    let mut options =
+        ClusterOptions { dcs: 1, nodes_per_dc: 3, memtable_bytes: None, linearizable: None, has_gc: false };
     for word in named {
         match word.split_once('=') {
-            Some(("dcs", count)) => dcs = number(count)?,
-            Some(("nodes", count)) => nodes = number(count)?,
-            Some(("memtable", bytes)) => memtable = Some(number(bytes)?),
+            Some(("dcs", count)) => options.dcs = number(count)?,
+            Some(("nodes", count)) => options.nodes_per_dc = number(count)?,
+            Some(("memtable", bytes)) => options.memtable_bytes = Some(number(bytes)?),
+            Some(("linearizable", replicas)) => options.linearizable = Some(number(replicas)?),
+            Some(("gc", "on")) => options.has_gc = true,
             _ => return Err(format!("unknown argument {word}")),
         }
     }
-    Ok(Scenario::new(dcs, nodes, memtable))
+    Ok(Scenario::new(&options))
 }
 
 fn number(text: &str) -> Result<usize, String> {
@@ -132,6 +143,7 @@ impl Scenario {
                 self.put(client(c)?, key(key_text)?, Value::Tombstone, self.options(named)?)?;
             }
             ("get", [c, key_text]) => self.get(client(c)?, key(key_text)?, &self.options(named)?)?,
+            ("execute", [c, words @ ..]) => self.execute(client(c)?, words, &self.options(named)?)?,
             ("retry", [c]) => self.retry(client(c)?, &self.options(named)?)?,
             ("hold", [a, "<->", b]) => {
                 for link in [[*a, "->", *b], [*b, "->", *a]] {
@@ -153,6 +165,11 @@ impl Scenario {
                 }
             }
             ("panic", [actor, rest @ ..]) => self.panic(actor, rest)?,
+            ("corrupt", [node]) => self.corrupt_register(self.node(node)?)?,
+            ("clock", [node, direction @ ("ahead" | "behind"), text]) => {
+                let (n, error_ms) = (self.node(node)?, ms(text)?.cast_signed());
+                self.world.nodes[n].wall_offset_ms = if *direction == "ahead" { error_ms } else { -error_ms };
+            }
             ("change", [at]) => self.change_members(self.node(at)?, named)?,
             ("keyspace", [at, name]) => self.create_keyspace(self.node(at)?, name, named)?,
             ("ring", keyspaces) => self.print_ring(keyspaces),
@@ -161,6 +178,7 @@ impl Scenario {
                 self.since = Some(self.world.now());
             }
             ("replicas", [text]) => self.print_replicas(text)?,
+            ("proposers", []) => self.print_proposers()?,
             ("show", [text]) => self.show(text, named)?,
             ("membership", []) => self.print_membership(),
             _ => return Err("no such command".to_owned()),
@@ -207,6 +225,12 @@ impl Scenario {
                 }
                 Some(("keyspace", name)) => options.keyspace = Some(name.to_owned()),
                 Some(("timeout", time)) => options.timeout_ms = Some(ms(time)?),
+                Some(("if", name)) => {
+                    options.condition = Some(self.names.condition_named(name).ok_or("unknown condition")?);
+                }
+                Some(("ttl", time)) => options.ttl_ms = Some(ms(time)?),
+                Some(("behind", time)) => options.behind_ms = ms(time)?,
+                Some(("times", count)) => options.times = Some(number(count)?),
                 Some(("context", "none")) => options.context = Some(ContextArg::Sibling),
                 Some(("context", name)) => {
                     let token = self.names.token_named(name).ok_or(format!("unknown context {name}"))?;

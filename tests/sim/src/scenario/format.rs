@@ -1,6 +1,7 @@
 //! Formats messages, disk requests and facts for scenario traces.
 
 use super::names::{Names, text, value};
+use super::registers::{action_kind, reply_kind};
 use crate::disk::FIRST_SHARD;
 use crate::world::node::{COMPACTOR, COORDINATOR, HINTS, MEMBERSHIP, SYNCER};
 use anser_machine::{CompactionInputs, DirectoryTrust, DiskRequest, Fact, Feedback, SlotName};
@@ -90,12 +91,12 @@ pub(super) fn kind(body: &Body) -> &'static str {
         Body::ForwardPut(_) => "ForwardPut",
         Body::Relay(_) => "Relay",
         Body::ForwardExecute(_) => "ForwardExecute",
-        Body::Replicate(ReplicaRequest::Register(_)) | Body::Replicated(ReplicaReply::Register(_)) => {
-            "Register"
-        }
+        Body::Replicate(ReplicaRequest::Register(request)) => action_kind(&request.action),
+        Body::Replicated(ReplicaReply::Register(reply)) => reply_kind(reply),
         Body::ForwardPutReply(_) => "ForwardPutReply",
         Body::Client(ClientRequest::Put(_)) => "Put",
         Body::Client(ClientRequest::Get(_)) => "Get",
+        Body::Client(ClientRequest::Execute(_)) => "Execute",
         Body::Client(ClientRequest::Scan(_)) => "Scan",
         Body::Client(
             ClientRequest::DescribeRing
@@ -104,7 +105,6 @@ pub(super) fn kind(body: &Body) -> &'static str {
             | ClientRequest::DescribeRecord
             | ClientRequest::DescribeDifferences
             | ClientRequest::DescribeHints
-            | ClientRequest::Execute(_)
             | ClientRequest::DescribeModes
             | ClientRequest::DescribeWanLinks,
         ) => "Describe",
@@ -134,29 +134,15 @@ impl Names {
             Body::Replicated(ReplicaReply::Page { entries, more }) => {
                 format!("of {} keys{}", entries.len(), if *more { ", more follow" } else { "" })
             }
-            Body::ForwardExecute(_) | Body::Replicated(ReplicaReply::Register(_)) => String::new(),
             Body::Replicated(ReplicaReply::Keys(listing)) => format!("of {} keys", listing.entries.len()),
             Body::Replicated(ReplicaReply::Nodes { children }) => format!("of {} nodes", children.len()),
             Body::Replicated(ReplicaReply::Range { entries, .. }) => format!("of {} keys", entries.len()),
-            Body::Sync(SyncRequest::CompareRoots { roots }) => format!("of {} trees", roots.len()),
-            Body::Sync(SyncRequest::RepairTree { with, .. }) => format!("with {}", self.id(with)),
-            Body::Sync(
-                SyncRequest::Fence { gc_generation, .. }
-                | SyncRequest::InitFence { gc_generation, .. }
-                | SyncRequest::PurgeTombstones { gc_generation },
-            )
-            | Body::Synced(SyncReply::Fenced { gc_generation, .. }) => {
-                format!("in GC generation {}", gc_generation.0)
+            Body::Replicated(ReplicaReply::Register(reply)) => self.register_reply(reply),
+            Body::Sync(request) => self.sync(request),
+            Body::Synced(reply) => format_synced(reply),
+            Body::ForwardExecute(execute) | Body::Client(ClientRequest::Execute(execute)) => {
+                self.commands(&execute.request)
             }
-            Body::Sync(SyncRequest::ReplicateTombstones { .. }) => "tombstones".into(),
-            Body::Sync(SyncRequest::DropHints { trees }) => format!("{} trees", trees.len()),
-            Body::Synced(
-                SyncReply::TombstonesReplicated { keys, .. } | SyncReply::TombstonesPurged { keys },
-            ) => {
-                format!("{keys} keys")
-            }
-            Body::Synced(SyncReply::DifferingTrees { trees }) => format!("in {} trees", trees.len()),
-            Body::Synced(SyncReply::TreeRepaired { keys, .. }) => format!("{keys} keys repaired"),
             Body::ForwardPut(put) | Body::Client(ClientRequest::Put(put)) => self.put(put),
             Body::Client(ClientRequest::Get(get)) => format_get(get),
             Body::Client(ClientRequest::Scan(scan)) => format!("of partition {}", scan.keys.partition.0),
@@ -169,16 +155,11 @@ impl Names {
             Body::Replicated(
                 ReplicaReply::Minted { .. } | ReplicaReply::Durable | ReplicaReply::InMemory,
             )
-            | Body::Synced(SyncReply::Dropped | SyncReply::PageInTransit | SyncReply::PageCancelled)
-            | Body::Synced(
-                SyncReply::FetchingTree { .. } | SyncReply::TreeFetched { .. } | SyncReply::BacklogArriving,
-            )
             | Body::Client(
                 ClientRequest::DescribeRing
                 | ClientRequest::DescribeCluster
                 | ClientRequest::DescribeDifferences
                 | ClientRequest::DescribeHints
-                | ClientRequest::Execute(_)
                 | ClientRequest::DescribeModes
                 | ClientRequest::DescribeWanLinks
                 | ClientRequest::DescribeKeyspaces
@@ -189,6 +170,20 @@ impl Names {
             | Body::AdminReply(_) => String::new(),
         };
         format!("{} {detail}", kind(body)).trim_end().to_owned()
+    }
+
+    fn sync(&self, request: &SyncRequest) -> String {
+        match request {
+            SyncRequest::CompareRoots { roots } => format!("of {} trees", roots.len()),
+            SyncRequest::RepairTree { with, .. } => format!("with {}", self.id(with)),
+            SyncRequest::Fence { gc_generation, .. }
+            | SyncRequest::InitFence { gc_generation, .. }
+            | SyncRequest::PurgeTombstones { gc_generation } => {
+                format!("in GC generation {}", gc_generation.0)
+            }
+            SyncRequest::ReplicateTombstones { .. } => "tombstones".into(),
+            SyncRequest::DropHints { trees } => format!("{} trees", trees.len()),
+        }
     }
 
     fn put(&mut self, put: &PutRequest) -> String {
@@ -225,12 +220,12 @@ impl Names {
                 let token = self.token(&get.context);
                 format!("{found}; {answered} of {replicas}{fallbacks} replied; context {token}")
             }
+            Outcome::Executed(executed) => self.results(&executed.replies),
             Outcome::Failed(failure) => format_failure(failure),
             Outcome::Ring(_)
             | Outcome::Cluster(_)
             | Outcome::Differences(_)
             | Outcome::Hints(_)
-            | Outcome::Executed(_)
             | Outcome::Modes(_)
             | Outcome::WanLinks(_)
             | Outcome::Keyspaces(_)
@@ -255,7 +250,7 @@ impl Names {
                 None => format!("of partition {}", partition.0),
             },
             ReplicaRequest::ListKeys(request) => format!("of partition {}", request.keys.partition.0),
-            ReplicaRequest::Register(request) => request.key.to_string(),
+            ReplicaRequest::Register(request) => self.action(&request.action),
             ReplicaRequest::ReadNodes { partition, nodes, .. } => {
                 format!("below {} nodes of partition {}", nodes.len(), partition.0)
             }
@@ -333,6 +328,23 @@ impl Names {
     }
 }
 
+fn format_synced(reply: &SyncReply) -> String {
+    match reply {
+        SyncReply::Fenced { gc_generation, .. } => format!("in GC generation {}", gc_generation.0),
+        SyncReply::TombstonesReplicated { keys, .. } | SyncReply::TombstonesPurged { keys } => {
+            format!("{keys} keys")
+        }
+        SyncReply::DifferingTrees { trees } => format!("in {} trees", trees.len()),
+        SyncReply::TreeRepaired { keys, .. } => format!("{keys} keys repaired"),
+        SyncReply::Dropped
+        | SyncReply::PageInTransit
+        | SyncReply::PageCancelled
+        | SyncReply::FetchingTree { .. }
+        | SyncReply::TreeFetched { .. }
+        | SyncReply::BacklogArriving => String::new(),
+    }
+}
+
 /// The part of a receipt that counts fallback nodes.
 fn fallbacks(count: u8) -> String {
     if count > 0 { format!(" + {count} fallback") } else { String::new() }
@@ -348,6 +360,7 @@ fn format_failure(failure: &Failure) -> String {
         Failure::Unavailable { needed, alive } => {
             format!("failed: unavailable, {alive} alive of {needed} needed")
         }
+        Failure::BadClock { .. } => "failed: BadClock".into(),
         other => format!("failed: {other:?}"),
     }
 }

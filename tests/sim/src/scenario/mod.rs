@@ -9,6 +9,7 @@ mod commands;
 mod format;
 mod names;
 mod network;
+mod registers;
 mod script;
 mod topology;
 mod trace;
@@ -25,7 +26,7 @@ use crate::world::node::replica_actor;
 use crate::world::route::OPERATOR;
 use crate::world::{Job, World};
 use anser_machine::{DiskRequest, Fact, Feedback, Peers};
-use anser_model::KeyState;
+use anser_model::{KeyState, RequestId};
 use anser_proto::{Body, Envelope, Role};
 use anser_replica::{EngineLimits, Limits};
 use anser_storage::record;
@@ -61,11 +62,24 @@ enum Category {
     Gossip,
 }
 
+/// The arguments of the `cluster` command.
+#[derive(Debug)]
+struct ClusterOptions {
+    dcs: usize,
+    nodes_per_dc: usize,
+    memtable_bytes: Option<usize>,
+    /// The number of replicas in the linearizable keyspace, if there is one.
+    linearizable: Option<usize>,
+    has_gc: bool,
+}
+
 /// A running scenario: the simulated cluster, and the state of the script that controls it.
 struct Scenario {
     world: World,
     names: Names,
     clients: [ScriptedClient; CLIENTS],
+    /// The index of each executed command in the oracle's history.
+    events: BTreeMap<RequestId, usize>,
     /// Messages that match one of these filters are held.
     filters: Vec<Filter>,
     held: Vec<HeldMessage>,
@@ -85,7 +99,8 @@ struct Scenario {
 
 impl Scenario {
     /// Creates an initialized cluster whose nodes have discovered each other.
-    fn new(dcs: usize, nodes_per_dc: usize, memtable_bytes: Option<usize>) -> Scenario {
+    fn new(options: &ClusterOptions) -> Scenario {
+        let ClusterOptions { dcs, nodes_per_dc, memtable_bytes, linearizable, has_gc } = *options;
         let nodes = nodes_per_dc as u64;
         let profile = Profile {
             extra_dcs: 0,
@@ -103,8 +118,9 @@ impl Scenario {
             faults_ms: 0,
             loss: 0,
             late: 0,
-            has_gc: false,
+            has_gc,
             has_scanner: false,
+            has_registers: false,
             faults: &[],
         };
         let mut world = World::new(SEED, profile, Options::default());
@@ -115,10 +131,14 @@ impl Scenario {
             // Fixed, so that traces do not change when other code draws more or fewer random numbers.
             node.machine_seed = Some(seed);
             node.disk.health = Health { sync_us: 0, bad_blocks: 0, fails: false };
-            node.bounds.replica = Limits { engine, ..Limits::default() };
+            node.bounds.replica =
+                Limits { engine, retry_window_ms: node.bounds.replica.retry_window_ms, ..Limits::default() };
             (node.bounds.inflight, node.bounds.requests) = (4096, 4096);
         }
         world.init_cluster();
+        if let Some(replicas) = linearizable {
+            world.create_linearizable(&[("bank", replicas as u64)]);
+        }
         let names = Names::of(&world);
         let nodes = world.nodes.iter().enumerate();
         let views = nodes.filter_map(|(n, node)| Some((n, node.view.clone()?))).collect();
@@ -128,6 +148,7 @@ impl Scenario {
             world,
             names,
             clients: Default::default(),
+            events: BTreeMap::new(),
             filters: Vec::new(),
             held: Vec::new(),
             stalled: BTreeSet::new(),
@@ -172,6 +193,7 @@ impl Scenario {
             | Job::Seeds { .. }
             | Job::Link(_)
             | Job::BacklogEnds { .. }
+            | Job::Strike { .. }
             | Job::Fault(_)
             | Job::Undo(_) => self.run_traced(job),
         }
@@ -189,6 +211,7 @@ impl Scenario {
             match event {
                 TraceEvent::Sent { node, envelope } if envelope.to.slot != OPERATOR => {
                     self.trace_message(node, &envelope);
+                    self.follow_reply(&envelope);
                 }
                 TraceEvent::Sent { .. } => {}
                 TraceEvent::DiskRequested { node, actor, request } => {

@@ -4,6 +4,8 @@
 //! replica instance of node 1. After its versions, a state lists only the metadata that they do not imply.
 
 use crate::world::World;
+use anser_model::operation::Revision;
+use anser_model::state::register::Ballot;
 use anser_model::{Body as Value, Context, Dot, InstanceId, KeyState, NodeId, RequestId};
 use std::collections::BTreeMap;
 
@@ -21,6 +23,8 @@ pub(super) struct Names {
     hashes: BTreeMap<u64, String>,
     tokens: Vec<String>,
     digests: BTreeMap<u64, String>,
+    pub ballots: Vec<Ballot>,
+    pub revisions: Vec<Revision>,
 }
 
 impl Names {
@@ -73,12 +77,7 @@ impl Names {
 
     /// The name of a context token. Tokens are numbered in order of first appearance.
     pub fn token(&mut self, text: &str) -> String {
-        let known = self.tokens.iter().position(|token| token == text);
-        let number = known.unwrap_or_else(|| {
-            self.tokens.push(text.to_owned());
-            self.tokens.len() - 1
-        });
-        format!("T{}", number + 1)
+        format!("T{}", ordinal(&mut self.tokens, text.to_owned()))
     }
 
     /// Looks up a context token by name.
@@ -94,11 +93,7 @@ impl Names {
 
     fn actor(&mut self, id: &NodeId, instance: InstanceId) -> String {
         let index = self.index_of(id).unwrap_or(usize::MAX);
-        let instances = self.instances.entry(index).or_default();
-        let number = instances.iter().position(|known| *known == instance).unwrap_or_else(|| {
-            instances.push(instance);
-            instances.len() - 1
-        });
+        let number = ordinal(self.instances.entry(index).or_default(), instance) - 1;
         let letter = char::from(b'a' + u8::try_from(number % 26).unwrap_or(0));
         format!("{}{letter}", self.id(id))
     }
@@ -114,6 +109,11 @@ impl Names {
 
     /// Formats a key state.
     pub fn state(&mut self, state: &KeyState) -> String {
+        if let Some(register) = state.register() {
+            let text = self.register_state(register);
+            self.digests.insert(state.digest(), text.clone());
+            return text;
+        }
         let mut implied = Context::default();
         let (mut versions, mut all_dots) = (Vec::new(), Vec::new());
         for (rid, version) in state.live() {
@@ -147,6 +147,15 @@ impl Names {
         parts.retain(|part| !part.is_empty());
         format!("{{{}}}", parts.join("; "))
     }
+}
+
+/// The number of an item in order of appearance, from 1.
+pub(super) fn ordinal<T: PartialEq>(seen: &mut Vec<T>, item: T) -> usize {
+    let index = seen.iter().position(|known| *known == item).unwrap_or_else(|| {
+        seen.push(item);
+        seen.len() - 1
+    });
+    index + 1
 }
 
 /// Formats a value or tombstone.

@@ -159,10 +159,10 @@ impl World {
     }
 
     /// Sometimes crashes the node: handling a loss takes several steps, and a crash between any two must be
-    /// harmless.
+    /// harmless. A scenario has only the crashes of its script.
     fn crash_soon(&mut self, n: usize) {
         let node = &mut self.nodes[n];
-        if node.rng.chance(CRASH_AT_LOSS) {
+        if self.trace.is_none() && node.rng.chance(CRASH_AT_LOSS) {
             let us = node.rng.wait(SYNC_US);
             self.schedule.after(us, Job::Stop { node: n, us: 50 * MS });
         }

@@ -16,6 +16,7 @@ mod observe;
 pub(crate) mod operators;
 mod process;
 mod reads;
+pub(crate) mod registers;
 mod requests;
 pub(crate) mod route;
 mod scanner;
@@ -27,7 +28,7 @@ mod upgrades;
 pub(crate) mod wan;
 
 use crate::checks::{Checks, Invariant};
-use crate::clients::Client;
+use crate::clients::{Client, RegisterClient};
 use crate::coverage::{Coverage, Situation};
 use crate::disk::{Disk, DiskTask, Health};
 use crate::event_log::EventLog;
@@ -47,6 +48,7 @@ use host::Mail;
 use mints::Mints;
 use network::Network;
 use node::Node;
+use registers::Consensus;
 use scanner::Scanner;
 use stale_directories::StaleDirectory;
 use wan::{LinkId, Wan};
@@ -93,6 +95,8 @@ pub(crate) enum Job {
     RemovalExpires(ChangeId),
     /// The next occurrence of the profile's fault with this index.
     Fault(usize),
+    /// A stage of a targeted fault strikes a node, with a generator of this seed.
+    Strike { kind: Kind, node: usize, seed: u64 },
     /// A fault ends.
     Undo(u64),
 }
@@ -118,6 +122,7 @@ pub(crate) struct World {
     /// Events for a scenario's trace; `None` outside scenarios.
     pub trace: Option<Vec<TraceEvent>>,
     mints: Mints,
+    consensus: Consensus,
     /// Whether the next `StoreState` message is a read repair.
     repairing: bool,
     /// The sizes of the largest appended state and log entry, in bytes.
@@ -135,6 +140,8 @@ const REPLACE_AFTER_MS: u64 = 3_000;
 /// the older version.
 const UPGRADES: u64 = 600_000;
 const OLD_NODES: u64 = 600_000;
+/// One in this many clients of registers uses the released requests.
+const RELEASED_ONE_IN: usize = 3;
 
 /// Sometimes puts initial members on an older protocol version. Spare nodes always run the newest, since
 /// older builds cannot be told to join.
@@ -181,7 +188,11 @@ impl World {
         let client = |number: usize| {
             Client::new(number % dcs, hot, &profile, SimRng::new(seed, &format!("client-{number}")))
         };
-        let clients: Vec<Client> = (0..profile.clients).map(client).collect();
+        let mut clients: Vec<Client> = (0..profile.clients).map(client).collect();
+        for (number, client) in clients.iter_mut().enumerate().skip(1).filter(|_| profile.has_registers) {
+            let is_released = number.is_multiple_of(RELEASED_ONE_IN);
+            client.registers = Some(RegisterClient { is_released, ..RegisterClient::default() });
+        }
         // The last endpoint is the scanning client's.
         let ends = nodes.iter().map(dc_of).chain(clients.iter().map(|client| client.dc)).chain([0]).collect();
         World {
@@ -192,6 +203,7 @@ impl World {
             trace: None,
             scanner: Scanner::new(seed),
             mints: Mints::default(),
+            consensus: Consensus::default(),
             repairing: false,
             largest_state: 0,
             largest_entry: 0,
@@ -293,6 +305,8 @@ impl World {
             Job::Quarantine { node, boot } => self.quarantine(node, boot),
             Job::RemovalExpires(id) => self.oracle.rings.expire_removal(id),
             Job::Fault(which) => self.next_fault(which),
+            Job::Strike { .. } if self.faults.over => {}
+            Job::Strike { kind, node, seed } => self.inject(kind, node, &mut SimRng::new(seed, "strike")),
             Job::Undo(number) => {
                 if let Some(undo) = self.faults.active.remove(&number) {
                     self.undo(undo);
@@ -324,6 +338,7 @@ impl World {
             Job::RemovalExpires(_) => (17, 0, &[]),
             Job::Link((from, to)) => (18, from * 8 + to, &[]),
             Job::BacklogEnds { node, .. } => (19, *node, &[]),
+            Job::Strike { node, .. } => (20, *node, &[]),
         };
         self.event_log.event(at, kind << 32 | index as u64, content);
     }

@@ -19,7 +19,7 @@ use crate::invariants::{
 };
 use crate::oracle::{Appended, Mint};
 use crate::scenario::TraceEvent;
-use anser_machine::{Count, DiskRequest, Fact, Feedback, Lsn, SlotName};
+use anser_machine::{Count, DiskRequest, Fact, Feedback, Lsn, RegisterCount, SlotName};
 use anser_model::merkle::TreeId;
 use anser_model::ring::{MemberState, Record, RosterEntry};
 use anser_model::{Key, KeyState, KeyspaceId};
@@ -58,6 +58,9 @@ impl World {
         let number = u32::try_from(shard).expect("few shards");
         let Appended { before, after, mints } =
             oracle.append(n, number, log_record.lsn, slot, &record.state, &mine);
+        if self.oracle.slots[slot].is_register {
+            return self.observe_register(n, slot, &before, &after);
+        }
         if *after == KeyState::default() && *before != *after {
             self.observe_gc(n, slot, &before);
         } else {
@@ -146,6 +149,7 @@ impl World {
         match feedback {
             Feedback::Durable { through } => {
                 self.oracle.stores[n].synced(shard_of(actor), *through);
+                self.count_own_votes(n);
             }
             Feedback::RecoveredLog { records, next } => {
                 for log_record in records {
@@ -164,6 +168,7 @@ impl World {
                 let shard = shard_of(actor);
                 self.oracle.stores[n].synced(shard, *through);
                 self.nodes[n].unflushed[shard as usize].written(*through);
+                self.count_own_votes(n);
                 self.coverage.sometimes(Situation::Flushed);
             }
             Feedback::Fetched { blocks, .. } if blocks.len() > 1 => {
@@ -347,6 +352,9 @@ impl World {
             self.cover_repair(place.keyspace, key);
         }
         self.observe_rebuilding_replica(n, envelope);
+        if !self.oracle.initial.linearizable.is_empty() {
+            self.observe_consensus(n, envelope);
+        }
         if actor == COORDINATOR {
             self.observe_coordinator(n, envelope);
         }
@@ -415,6 +423,12 @@ impl World {
         match count {
             Count::RelayBypassed => self.coverage.sometimes(Situation::RelayBypassed),
             Count::RetryKnown => self.coverage.sometimes(Situation::RetryKnown),
+            Count::Register(RegisterCount::FastRead) => self.coverage.sometimes(Situation::FastRead),
+            Count::Register(RegisterCount::SlowRead) => self.coverage.sometimes(Situation::SlowRead),
+            Count::Register(RegisterCount::BallotRejected) => {
+                self.coverage.sometimes(Situation::BallotRejected)
+            }
+            Count::Register(RegisterCount::Failover) => self.coverage.sometimes(Situation::ProposerFailover),
             Count::ReadRepair => {
                 self.coverage.sometimes(Situation::ReadRepair);
                 self.repairing = true;

@@ -136,7 +136,7 @@ impl World {
     }
 
     /// The number of serving members in each data centre that has any.
-    fn serving_nodes(&self) -> BTreeMap<DcName, u64> {
+    pub(super) fn serving_nodes(&self) -> BTreeMap<DcName, u64> {
         let mut serving = BTreeMap::new();
         for entry in self.oracle.newest.roster.iter().filter(|entry| entry.state == MemberState::Serving) {
             *serving.entry(entry.dc.clone()).or_default() += 1;

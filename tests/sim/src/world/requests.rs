@@ -16,6 +16,7 @@ use crate::schedule::MS;
 use anser_model::{Body as Value, Hlc, NodeId, RequestId, minter_order};
 use anser_proto::client::{ClientRequest, ContextArg, Failure, GetReply, GetRequest, PutReply, PutRequest};
 use anser_proto::frame;
+use anser_proto::retry::Attempt;
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
 
 /// How far ahead of their clocks nodes accept timestamps.
@@ -33,7 +34,10 @@ const ATTEMPT_US_MIN: u64 = 2 * MS;
 impl World {
     /// Starts a client's next operation, if it has one.
     pub(crate) fn begin(&mut self, c: usize) {
-        let slots = self.oracle.slots.len();
+        if self.clients[c].registers.is_some() {
+            return self.begin_on_register(c);
+        }
+        let slots = self.oracle.register_slots().start;
         let period = (self.now() / MS).checked_div(self.profile.hot_key_ms);
         let clients = self.clients.len();
         let client = &mut self.clients[c];
@@ -194,6 +198,9 @@ impl World {
         if self.clients[c].generation != generation {
             return;
         }
+        if self.clients[c].registers.is_some() {
+            return self.register_client_wakes(c);
+        }
         match &mut self.clients[c].current {
             None => self.begin(c),
             Some(operation) => {
@@ -210,8 +217,10 @@ impl World {
 
     /// Handles a request that could not be sent.
     pub(super) fn client_not_sent(&mut self, c: usize, generation: u64) {
-        if self.clients[c].generation == generation {
-            self.after_answer(c, Answer::Retryable(Failure::NotReady));
+        match self.clients[c].registers {
+            _ if self.clients[c].generation != generation => {}
+            Some(_) => self.end_attempt(c, Attempt::NotSent),
+            None => self.after_answer(c, Answer::Retryable(Failure::NotReady)),
         }
     }
 
@@ -239,6 +248,9 @@ impl World {
                 .take(200)
                 .collect()
         });
+        if self.clients[c].registers.is_some() {
+            return self.register_client_receives(c, from, envelope);
+        }
         if asked != Some((from, envelope.op)) {
             return;
         }
@@ -266,11 +278,8 @@ impl World {
                 if matches!(failure, Failure::Unavailable { .. }) {
                     self.coverage.sometimes(Situation::Unavailable);
                 }
-                let client = &mut self.clients[c];
-                client.generation += 1;
-                let generation = client.generation;
-                let us = client.rng.between(CLIENT_BACKOFF_US / 2, CLIENT_BACKOFF_US * 4);
-                self.schedule.after(us, Job::Client { client: c, generation });
+                let us = self.clients[c].rng.between(CLIENT_BACKOFF_US / 2, CLIENT_BACKOFF_US * 4);
+                self.wake_client_after(c, us);
             }
             Answer::Denied(failure) => {
                 if let Failure::BadClock { node_ms } = failure {
@@ -440,10 +449,14 @@ impl World {
     /// Schedules a client's next operation after its think time.
     fn think(&mut self, c: usize) {
         let client = &mut self.clients[c];
-        client.generation += 1;
-        let generation = client.generation;
         let us = if client.script.is_empty() { client.think_us() } else { 1 };
         let us = us + std::mem::take(&mut client.early_ms) * MS;
-        self.schedule.after(us, Job::Client { client: c, generation });
+        self.wake_client_after(c, us);
+    }
+
+    /// Replaces a client's timer.
+    pub(super) fn wake_client_after(&mut self, c: usize, us: u64) {
+        self.clients[c].generation += 1;
+        self.schedule.after(us, Job::Client { client: c, generation: self.clients[c].generation });
     }
 }

@@ -16,8 +16,9 @@ use anser_proto::scan::{KeySelection, ScanReply, ScanRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick, frame};
 use bytes::Bytes;
 
-/// Mean time between two pages.
+/// Mean time between two pages, and the same in linearizable keyspaces, where scans are a side load.
 const THINK_US: u64 = 5 * MS;
+const REGISTER_THINK_US: u64 = 30 * MS;
 
 /// The state of the scanning client.
 #[derive(Debug)]
@@ -81,7 +82,8 @@ impl World {
     fn first_page(&mut self) -> ScanRequest {
         self.scanner.step = self.oracle.newest.step;
         let rng = &mut self.scanner.rng;
-        let slot = &self.oracle.slots[rng.index(self.oracle.slots.len())];
+        let first = if self.profile.has_registers { self.oracle.register_slots().start } else { 0 };
+        let slot = &self.oracle.slots[first + rng.index(self.oracle.slots.len() - first)];
         let keys = KeySelection {
             keyspace: slot.keyspace,
             partition: PartitionId(0),
@@ -107,14 +109,21 @@ impl World {
             return self.scan_after(CLIENT_BACKOFF_US);
         };
         self.page_done(&page);
-        let think_us = self.scanner.rng.wait(THINK_US);
+        let think_us =
+            self.scanner.rng.wait(if self.profile.has_registers { REGISTER_THINK_US } else { THINK_US });
         self.scan_after(think_us);
     }
 
     /// Checks a page, and advances the cursor.
     fn page_done(&mut self, page: &ScanReply) {
         let Some((mut request, at)) = self.scanner.page.take() else { return };
-        self.verify(Invariant::ScansAreComplete, scans_are_complete::check(&self.oracle, &request, page, at));
+        let result = match self.oracle.initial.is_linearizable(request.keys.keyspace) {
+            false => scans_are_complete::check(&self.oracle, &request, page, at),
+            true => scans_are_complete::contents(&self.oracle, &request, page).map(|contents| {
+                contents.iter().for_each(|(slot, versions)| self.record_scanned(*slot, versions, at));
+            }),
+        };
+        self.verify(Invariant::ScansAreComplete, result);
         if !page.unread.is_empty() {
             self.coverage.sometimes(Situation::ScanLeftUnread);
         }

@@ -1,0 +1,49 @@
+//! The history of the linearizable keyspaces: the clients' operations, the fate of each request ID, and every
+//! proposal and vote.
+
+mod lineage;
+mod rounds;
+
+use crate::linearizability::Event;
+use anser_model::RequestId;
+use anser_model::operation::Reply;
+pub(crate) use lineage::{Lineage, ProposalHistory};
+pub(crate) use rounds::{Phase, Round, Subject};
+use std::collections::{BTreeMap, HashMap};
+
+/// The fate of one write request, over all its attempts.
+#[derive(Debug, Default)]
+pub(crate) struct RequestHistory {
+    /// Whether some proposal has applied it, decided or not.
+    pub is_proposed: bool,
+    /// Whether its client takes it as not applied.
+    pub is_failed: bool,
+    /// Its result in the first decided proposal that applied it.
+    pub result: Option<Vec<Reply>>,
+    /// Whether a retry of it has reached a proposer.
+    pub was_retried: bool,
+}
+
+/// The oracle's record of all registers.
+#[derive(Debug, Default)]
+pub(crate) struct Registers {
+    /// The clients' operations. An event's key is its slot.
+    pub history: Vec<Event>,
+    pub requests: HashMap<RequestId, RequestHistory>,
+    /// The proposals of each key, by slot.
+    pub lineages: BTreeMap<usize, Lineage>,
+    /// The rounds that may still reach a quorum.
+    pub rounds: Vec<Round>,
+}
+
+impl Registers {
+    /// The history of a request, which is empty at first.
+    pub fn request(&mut self, rid: RequestId) -> &mut RequestHistory {
+        self.requests.entry(rid).or_default()
+    }
+
+    /// The proposals of a key.
+    pub fn lineage(&mut self, slot: usize) -> &mut Lineage {
+        self.lineages.entry(slot).or_default()
+    }
+}

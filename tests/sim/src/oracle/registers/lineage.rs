@@ -1,0 +1,84 @@
+//! The proposals of one key. Each was computed from a parent, so they form a tree, in which the decided ones
+//! must lie on one path.
+
+use anser_model::RequestId;
+use anser_model::operation::{Reply, Revision};
+use anser_model::state::register::{Ballot, Proposal, ProposalId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The history of one proposal.
+#[derive(Debug)]
+pub(crate) struct ProposalHistory {
+    pub content: Proposal,
+    /// The newest proposal that its proposer knew, or else the last collected tombstone. The default ID
+    /// means that the key was never written.
+    pub parent: ProposalId,
+    /// The highest revision among its ancestors.
+    pub revision_before: Revision,
+    /// The results of its write requests, whether it applied them or found them recorded.
+    pub results: Vec<(RequestId, Vec<Reply>)>,
+    /// Whether its proposer has reported it to the coordinator.
+    pub is_reported: bool,
+    /// Whether it or a descendant was decided.
+    pub is_effective: bool,
+}
+
+/// The proposals and ballots of one key.
+#[derive(Debug, Default)]
+pub(crate) struct Lineage {
+    pub proposals: BTreeMap<ProposalId, ProposalHistory>,
+    /// The ballots that a quorum has promised.
+    pub prepared: BTreeSet<Ballot>,
+    /// The proposals that a quorum has voted for.
+    pub decided: BTreeSet<ProposalId>,
+    /// The tombstones that some replica has collected.
+    pub collected: BTreeSet<ProposalId>,
+}
+
+impl Lineage {
+    /// Records a proposal on its first sighting, when the replica's previous one was `previous`.
+    pub fn see(&mut self, content: &Proposal, previous: ProposalId) {
+        self.proposals.entry(content.id()).or_insert_with(|| ProposalHistory {
+            content: content.clone(),
+            parent: previous,
+            revision_before: Revision(0),
+            results: Vec::new(),
+            is_reported: false,
+            is_effective: false,
+        });
+    }
+
+    /// Completes the history of a proposal from its proposer's report. `learned` is the newest proposal that
+    /// the coordinator had passed on.
+    pub fn report(&mut self, id: ProposalId, learned: ProposalId, results: Vec<(RequestId, Vec<Reply>)>) {
+        let known = self.proposals[&id].parent.max(learned);
+        let collected = self.collected.range(..id).next_back().copied();
+        let parent = collected.filter(|_| known == ProposalId::default()).unwrap_or(known);
+        let highest = |parent: &ProposalHistory| parent.revision_before.max(parent.content.revision());
+        let revision_before = self.proposals.get(&parent).map(highest).unwrap_or_default();
+        let proposal = self.proposals.get_mut(&id).expect("a proposal is seen before it is reported");
+        (proposal.parent, proposal.revision_before) = (parent, revision_before);
+        (proposal.results, proposal.is_reported) = (results, true);
+    }
+
+    /// A proposal and its ancestors, newest first.
+    pub fn ancestry(&self, id: ProposalId) -> impl Iterator<Item = ProposalId> + '_ {
+        let parent = |id: &ProposalId| {
+            let parent = self.proposals.get(id)?.parent;
+            (parent < *id && self.proposals.contains_key(&parent)).then_some(parent)
+        };
+        std::iter::successors(Some(id), parent)
+    }
+
+    /// Records a decision. Returns the proposals that take effect with it, oldest first.
+    pub fn decide(&mut self, id: ProposalId) -> Vec<ProposalId> {
+        self.decided.insert(id);
+        let mut new: Vec<ProposalId> =
+            self.ancestry(id).take_while(|id| !self.proposals[id].is_effective).collect();
+        new.reverse();
+        for id in &new {
+            self.proposals.get_mut(id).expect("a known proposal").is_effective = true;
+        }
+        new
+    }
+}

@@ -1,0 +1,291 @@
+//! Observes the consensus on registers: follows proposals and votes in the replicas' messages and appends,
+//! and checks their invariants.
+
+use crate::checks::Invariant;
+use crate::coverage::Situation;
+use crate::invariants::{
+    decided_proposals_are_extended, gc_collects_clean_tombstones, proposal_ids_are_unique, quorums_are_valid,
+    requests_apply_once, revisions_grow, short_proposal,
+};
+use crate::oracle::{Phase, Round, Subject};
+use crate::schedule::SECOND;
+use crate::world::World;
+use crate::world::node::SHARDS;
+use anser_model::state::register::{Ballot, Proposal, ProposalId, Register, Request, Verdict};
+use anser_model::{GcGeneration, Hlc, InstanceId, KeyState, RingVersion};
+use anser_proto::register::{RegisterAction, RegisterReply, RegisterRequest};
+use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
+use anser_proto::sync::SyncReply;
+use anser_proto::{Body, Envelope, OpId, Refusal, Role};
+use std::collections::BTreeMap;
+
+/// A round is forgotten after this time, which exceeds every deadline.
+const ROUND_US_MAX: u64 = 60 * SECOND;
+
+/// A proposer's request that awaits its reply.
+#[derive(Debug)]
+enum Asked {
+    Propose(Batch),
+    Vote(Phase),
+}
+
+/// The content of a `Propose` request.
+#[derive(Debug)]
+struct Batch {
+    slot: usize,
+    epoch: RingVersion,
+    requests: Vec<Request>,
+    learned: ProposalId,
+}
+
+/// The observer's own state.
+#[derive(Debug, Default)]
+pub(crate) struct Consensus {
+    /// By the proposer's node, the replica's node and the operation ID.
+    asked: BTreeMap<(usize, usize, OpId), Asked>,
+    /// The highest GC floor that any shard has reported.
+    floor: Hlc,
+}
+
+fn register_of(state: &[u8]) -> Register {
+    KeyState::decode(state).expect("a machine sends valid states").into_register()
+}
+
+impl World {
+    /// Observes node `n` appending a new state of a register.
+    pub(in crate::world) fn observe_register(
+        &mut self,
+        n: usize,
+        slot: usize,
+        before: &KeyState,
+        after: &KeyState,
+    ) {
+        match (before.register(), after.register()) {
+            (Some(collected), None) => {
+                let result = gc_collects_clean_tombstones::check(n, collected, self.consensus.floor);
+                self.verify(Invariant::GcCollectsCleanTombstones, result);
+                self.oracle.registers.lineage(slot).collected.insert(collected.accepted_id());
+                self.coverage.sometimes(Situation::RegisterCollected);
+                self.log(|| {
+                    format!("node {n} collects key {slot}: {}", short_proposal(collected.accepted_id()))
+                });
+            }
+            (before, Some(after)) => {
+                self.log(|| {
+                    let promised = short_proposal(ProposalId { ballot: after.promised(), seq: 0 });
+                    format!(
+                        "node {n} key {slot}: promised {promised}, holds {}",
+                        short_proposal(after.accepted_id())
+                    )
+                });
+                if let Some(proposal) = after.accepted() {
+                    self.see_proposal(slot, proposal, before);
+                }
+            }
+            (None, None) => {}
+        }
+    }
+
+    fn see_proposal(&mut self, slot: usize, proposal: &Proposal, before: Option<&Register>) {
+        let lineage = self.oracle.registers.lineage(slot);
+        let result = proposal_ids_are_unique::check(lineage, proposal);
+        lineage.see(proposal, before.map(Register::accepted_id).unwrap_or_default());
+        self.verify(Invariant::ProposalIdsAreUnique, result);
+    }
+
+    /// Observes a message that an actor of node `n` sends.
+    pub(in crate::world) fn observe_consensus(&mut self, n: usize, envelope: &Envelope) {
+        match &envelope.body {
+            Body::Replicate(ReplicaRequest::Register(request)) => self.observe_asked(n, envelope, request),
+            Body::Replicated(ReplicaReply::Register(reply)) => self.observe_replied(n, envelope, reply),
+            Body::Synced(SyncReply::Fenced { floor, .. }) => {
+                self.consensus.floor = self.consensus.floor.max(*floor);
+            }
+            Body::ForwardExecute(_) if envelope.from.role == Role::Replica => {
+                self.coverage.sometimes(Situation::RegisterSettled);
+            }
+            Body::Refused(Refusal::Lost) => self.coverage.sometimes(Situation::LostReplicaRefused),
+            _ => {}
+        }
+    }
+
+    fn observe_asked(&mut self, n: usize, envelope: &Envelope, request: &RegisterRequest) {
+        let Some(slot) = self.oracle.find_slot(request.place.keyspace, &request.key) else { return };
+        let (epoch, gc_generation) = (envelope.step, request.place.gc_generation);
+        let vote = |subject| Asked::Vote(Phase { slot, subject, epoch, gc_generation });
+        let asked = match &request.action {
+            RegisterAction::Propose { requests, learned, .. } => {
+                let learned =
+                    learned.as_ref().map(|state| register_of(state).accepted_id()).unwrap_or_default();
+                Asked::Propose(Batch { slot, epoch, requests: requests.clone(), learned })
+            }
+            RegisterAction::Prepare { ballot, .. } => vote(Subject::Promise(*ballot)),
+            RegisterAction::Accept { state } => vote(Subject::Proposal(register_of(state).accepted_id())),
+            RegisterAction::Read | RegisterAction::Confirm { .. } => return,
+        };
+        self.consensus.asked.insert((n, self.oracle.node(&envelope.to.node), envelope.op), asked);
+    }
+
+    fn observe_replied(&mut self, n: usize, envelope: &Envelope, reply: &RegisterReply) {
+        let proposer = self.oracle.node(&envelope.to.node);
+        match (self.consensus.asked.remove(&(proposer, n, envelope.op)), reply) {
+            (Some(Asked::Propose(batch)), RegisterReply::Preparing { ballot, gc_generation, .. }) => {
+                self.begin_round(n, &batch, Subject::Promise(*ballot), *gc_generation);
+            }
+            (Some(Asked::Propose(batch)), RegisterReply::Proposed { state, id, verdicts, gc_generation }) => {
+                let before = self.oracle.stores[n].memory(batch.slot).register().cloned();
+                let proposal = register_of(state).accepted().cloned().expect("a proposal");
+                self.see_proposal(batch.slot, &proposal, before.as_ref());
+                self.observe_proposed(n, &batch, *id, verdicts);
+                self.begin_round(n, &batch, Subject::Proposal(*id), *gc_generation);
+            }
+            (Some(Asked::Vote(phase)), RegisterReply::Voted { promised, .. }) => {
+                self.observe_vote(n, phase, *promised);
+            }
+            (_, RegisterReply::OwnerChanged) => self.coverage.sometimes(Situation::OwnerChanged),
+            _ => {}
+        }
+    }
+
+    /// Observes a new proposal of node `n`.
+    fn observe_proposed(&mut self, n: usize, batch: &Batch, id: ProposalId, verdicts: &[Verdict]) {
+        let mut results = Vec::new();
+        for (request, verdict) in
+            batch.requests.iter().zip(verdicts).filter(|(request, _)| !request.is_read())
+        {
+            self.observe_verdict(request, verdict);
+            if let Verdict::Replied(replies) = verdict {
+                results.push((request.rid, replies.clone()));
+            }
+        }
+        let (slot, is_batched) = (batch.slot, results.len() > 1);
+        let lineage = self.oracle.registers.lineage(slot);
+        lineage.report(id, batch.learned, results);
+        let checks = [
+            (
+                Invariant::DecidedProposalsAreExtended,
+                decided_proposals_are_extended::check_proposal(lineage, id),
+            ),
+            (Invariant::RevisionsGrow, revisions_grow::check(lineage, id)),
+            (Invariant::QuorumsAreValid, quorums_are_valid::check_proposal(lineage, id)),
+        ];
+        let proposal = &lineage.proposals[&id];
+        let inherited = lineage.proposals.get(&proposal.parent).and_then(|parent| parent.content.entry());
+        let has_value = proposal.content.entry().is_some();
+        let is_unchanged = proposal.content.revision() == proposal.revision_before;
+        let situations = [
+            (Situation::Batched, is_batched),
+            (Situation::PrepareSkipped, id.seq > 0),
+            (Situation::ExpiryDecided, inherited.is_some() && !has_value && is_unchanged),
+            (Situation::RegisterRecreated, has_value && lineage.collected.contains(&proposal.parent)),
+        ];
+        self.event_log.line(self.schedule.now(), || {
+            let (id, parent) = (short_proposal(id), short_proposal(proposal.parent));
+            format!("node {n} proposes {id} after {parent} for key {slot}: {:?} {verdicts:?}", batch.requests)
+        });
+        self.cover(situations);
+        checks.into_iter().for_each(|(invariant, result)| self.verify(invariant, result));
+    }
+
+    /// Observes the verdict on one attempt of a write.
+    fn observe_verdict(&mut self, request: &Request, verdict: &Verdict) {
+        let known = self.oracle.registers.request(request.rid);
+        let is_replied = matches!(verdict, Verdict::Replied(_));
+        let situations = [
+            (Situation::ResultRepeated, is_replied && known.result.is_some()),
+            (Situation::RetryTooOld, request.retry && matches!(verdict, Verdict::TooOld { .. })),
+            (Situation::FirstAttemptOvertaken, !request.retry && known.was_retried),
+        ];
+        known.is_proposed |= is_replied;
+        known.was_retried |= request.retry;
+        let result = requests_apply_once::check_failure(&request.rid, known);
+        self.verify(Invariant::RequestsApplyOnce, result);
+        self.cover(situations);
+    }
+
+    /// Counts the situations that have occurred.
+    fn cover(&mut self, situations: impl IntoIterator<Item = (Situation, bool)>) {
+        for (situation, _) in situations.into_iter().filter(|(_, has_occurred)| *has_occurred) {
+            self.coverage.sometimes(situation);
+        }
+    }
+
+    /// The boot and the instance ID of node `n`'s replica of a key.
+    fn instance_of(&self, n: usize, slot: usize) -> (u32, InstanceId) {
+        (self.nodes[n].boot, self.nodes[n].instances[self.oracle.slots[slot].shard(SHARDS)])
+    }
+
+    fn begin_round(&mut self, n: usize, batch: &Batch, subject: Subject, gc_generation: GcGeneration) {
+        let phase = Phase { slot: batch.slot, subject, epoch: batch.epoch, gc_generation };
+        let (instance, began) = (self.instance_of(n, batch.slot), self.now());
+        let rounds = &mut self.oracle.registers.rounds;
+        rounds.retain(|round| round.began + ROUND_US_MAX > began);
+        rounds.push(Round { phase, proposer: n, instance, is_durable: false, voters: Vec::new(), began });
+    }
+
+    /// Observes the reply of node `n` to a `Prepare` or an `Accept`.
+    fn observe_vote(&mut self, n: usize, phase: Phase, promised: Ballot) {
+        if promised != phase.subject.ballot() {
+            return;
+        }
+        self.verify(Invariant::QuorumsAreValid, quorums_are_valid::check_vote(&self.oracle, n, &phase));
+        let rounds = &mut self.oracle.registers.rounds;
+        if let Some(index) = rounds.iter().rposition(|round| round.phase == phase) {
+            rounds[index].voters.push(n);
+            self.conclude_round(index);
+        }
+    }
+
+    /// Counts the votes of node `n` in its own rounds, after a sync.
+    pub(in crate::world) fn count_own_votes(&mut self, n: usize) {
+        for index in (0..self.oracle.registers.rounds.len()).rev() {
+            let round = &mut self.oracle.registers.rounds[index];
+            if round.proposer == n && !round.is_durable {
+                let Phase { slot, subject, .. } = round.phase;
+                round.is_durable = subject.is_held_by(self.oracle.stores[n].durable(slot).register());
+                self.conclude_round(index);
+            }
+        }
+    }
+
+    /// Ends a round if it has a quorum, or if its proposer's replica is gone.
+    fn conclude_round(&mut self, index: usize) {
+        let round = &self.oracle.registers.rounds[index];
+        let is_void = round.instance != self.instance_of(round.proposer, round.phase.slot);
+        if !is_void && !quorums_are_valid::has_quorum(&self.oracle, round) {
+            return;
+        }
+        let Phase { slot, subject, epoch, .. } = self.oracle.registers.rounds.remove(index).phase;
+        match subject {
+            _ if is_void => {}
+            Subject::Promise(ballot) => _ = self.oracle.registers.lineage(slot).prepared.insert(ballot),
+            Subject::Proposal(id) => {
+                let sets = self.oracle.replica_sets_at(slot, epoch);
+                let has_five = sets.iter().any(|set| set.len() == 5);
+                self.cover([
+                    (Situation::DecidedInMove, sets.len() > 1),
+                    (Situation::DecidedByFive, has_five),
+                ]);
+                self.decide(slot, id);
+            }
+        }
+    }
+
+    fn decide(&mut self, slot: usize, id: ProposalId) {
+        self.log(|| format!("key {slot}: {} is decided", short_proposal(id)));
+        let lineage = self.oracle.registers.lineage(slot);
+        let effective = lineage.decide(id);
+        let result = decided_proposals_are_extended::check_decision(lineage, id);
+        self.verify(Invariant::DecidedProposalsAreExtended, result);
+        for ancestor in effective {
+            let registers = &mut self.oracle.registers;
+            let proposal = &registers.lineages[&slot].proposals[&ancestor];
+            let result = requests_apply_once::check_proposal(&registers.requests, proposal);
+            for (rid, replies) in &proposal.results {
+                registers.requests.entry(*rid).or_default().result.get_or_insert_with(|| replies.clone());
+            }
+            self.verify(Invariant::RequestsApplyOnce, result);
+            self.cover([(Situation::UndecidedAdopted, ancestor.ballot.owner != id.ballot.owner)]);
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! A failure scenario with too many clients for a script.
+
+use crate::clients::RegisterIntent;
+use crate::faults::Undo;
+use crate::linearizability::{Command as Invoked, Outcome, Reply};
+use crate::schedule::{MS, SECOND};
+use crate::world::World;
+use crate::{Options, Profile, profile};
+use anser_model::operation::Command;
+use anser_model::proposer_rank;
+
+const CLIENTS: usize = 500;
+const PAUSE_US: u64 = 1500 * MS;
+
+/// A cluster of three nodes without faults, whose clients all work on one counter. Returns it with the
+/// counter's slot.
+fn contended_counter() -> (World, usize) {
+    let usual = profile("linearizable").expect("a known profile");
+    let profile =
+        Profile { nodes_per_dc: (3, 3), spares: 0, clients: CLIENTS + 1, think_ms: 500, loss: 0, ..usual };
+    let mut world = World::new(1, profile, Options::default());
+    for node in &mut world.nodes {
+        node.bounds.replica = anser_replica::Limits::default();
+        (node.bounds.inflight, node.bounds.requests) = (4096, 4096);
+    }
+    world.init_cluster();
+    let slot = world.oracle.register_slots().start;
+    for c in 1..=CLIENTS {
+        world.clients[c].registers.as_mut().expect("a client of registers").counter = Some(slot);
+        let us = world.clients[c].think_us();
+        world.wake_client_after(c, us);
+    }
+    (world, slot)
+}
+
+#[test]
+fn increments_of_500_clients_resume_within_a_second_of_a_paused_proposer() {
+    let (mut world, slot) = contended_counter();
+    world.run_until(world.now() + 300 * MS);
+    let rank = proposer_rank(&world.oracle.slots[slot].key);
+    let proposer = (0..3).min_by_key(|n| rank(&world.oracle.ids[*n])).expect("three nodes");
+    let paused_at = world.now();
+    world.nodes[proposer].paused = true;
+    world.undo_after(PAUSE_US, Undo::Pause(proposer));
+    world.run_until(paused_at + PAUSE_US + 200 * MS);
+    world.clients.iter_mut().for_each(|client| client.stopping = true);
+    let idle = |world: &World| world.clients.iter().all(|client| client.is_idle());
+    let stopped = world.wait_for(5 * SECOND, idle);
+    let reader = world.clients[1].registers.as_mut().expect("a client of registers");
+    reader.script.push_back(RegisterIntent::new(slot, Command::Get, SECOND));
+    world.begin(1);
+    let read = world.wait_for(SECOND, idle);
+    world.check_history();
+    assert_eq!((world.checks.violation(), stopped, read), (None, Ok(()), Ok(())));
+
+    let history = &world.oracle.registers.history;
+    let (mut acked, mut unknown) = (Vec::new(), 0);
+    for event in history.iter().filter(|event| event.command != Invoked::Get) {
+        match event.outcome {
+            Outcome::Replied { at, reply: Reply::Value { .. } | Reply::Written { .. } } => acked.push(at),
+            Outcome::Unknown => unknown += 1,
+            Outcome::Replied { .. } | Outcome::Failed => {}
+        }
+    }
+    acked.sort_unstable();
+    let during_pause = acked.iter().filter(|at| (paused_at + 10 * MS..paused_at + PAUSE_US).contains(at));
+    assert!(during_pause.count() > CLIENTS / 2, "few of {} writes succeeded during the pause", acked.len());
+    let longest_gap = acked.windows(2).map(|pair| pair[1] - pair[0]).max();
+    assert!(longest_gap < Some(SECOND), "no write succeeded for {longest_gap:?} us");
+    let Some(Outcome::Replied { reply: Reply::Value { value, .. }, .. }) =
+        history.last().map(|last| last.outcome)
+    else {
+        panic!("the final read ended as {:?}", history.last());
+    };
+    let total = usize::try_from(value).expect("a count");
+    assert!((acked.len()..=acked.len() + unknown).contains(&total), "{total}: {} + {unknown}", acked.len());
+}
