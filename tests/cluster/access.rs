@@ -1,8 +1,10 @@
 //! Revocations and grants, through the command line and on open SDK connections.
 
+use crate::conditional_writes::create_bank;
 use crate::harness::{CommandOutput, SOON, Setup, TestCluster, block_on, wait_for};
 use crate::ledger::{keyspace, name};
-use anser_client::{Client, GetError, GetOptions, Profile, PutError, PutOptions};
+use anser_client::linearizable::Command;
+use anser_client::{Client, ErrorKind, GetError, GetOptions, Profile, PutError, PutOptions};
 use anser_proto::client::{ClientReply, ClientRequest, Outcome};
 use anser_proto::{Body, Role};
 use anser_quic::{ClientEndpoint, Credentials};
@@ -98,6 +100,39 @@ fn grants_limit_a_client_to_its_keyspaces() {
     assert_eq!(admin("access list --json").exits(0).json(), json!({ "names": listed, "unconfirmed": [] }));
     admin("access reset web").exits(0);
     web("del k").exits(0);
+}
+
+#[test]
+fn grants_apply_to_every_command_in_a_linearizable_keyspace() {
+    let cluster = TestCluster::start();
+    let profile = issue(&cluster, "client", "web");
+    let (admin, web) =
+        (|command| run_as(&cluster, "operator", command), |command| run_as(&cluster, "web", command));
+    let grant = |command| assert_eq!(admin(command).exits(0).json()["unconfirmed"], json!([]));
+    let execute = |commands: Vec<Command>| {
+        block_on(async {
+            let bank = Client::connect(profile.clone()).await.unwrap().keyspace("bank").with_timeout(SOON);
+            bank.execute("k", commands).await.map(drop).map_err(|error| error.kind())
+        })
+    };
+    create_bank(&cluster);
+    web("keyspace create locks --mode linearizable").refused(6, &["operator"]);
+
+    grant("access grant web bank write --json");
+    web("put bank/k 1 --if-absent").exits(0);
+    assert_eq!(block_on(record_format(&profile)), 2, "0.2.0 clients cannot decode a later format");
+
+    grant("access grant web bank read --json");
+    assert_eq!(execute(vec![Command::get()]), Ok(()));
+    assert_eq!(execute(vec![Command::get(), Command::increment(1)]), Err(ErrorKind::NotAllowed));
+    for command in ["put bank/k 2", "put bank/new 2 --if-absent", "del bank/k --if-revision 7"] {
+        web(command).refused(6, &["certificate"]);
+    }
+    assert_eq!(web("get bank/k").exits(0).text(), "1");
+
+    grant("access grant web bank none --json");
+    assert_eq!(execute(vec![Command::get()]), Err(ErrorKind::NotAllowed));
+    assert_eq!(web("keyspace show bank --json").exits(0).json()["mode"], "linearizable");
 }
 
 #[test]

@@ -27,6 +27,7 @@ fn demo_succeeds_and_cleans_up() {
         assert_eq!(figures[zero], 0, "{figures}");
     }
     assert_eq!((&figures["siblings"], &figures["siblings_settled"]), (&2.into(), &1.into()), "{figures}");
+    assert_eq!([&figures["seat_bookings"], &figures["distinct_tickets"]], [1, 100], "{figures}");
     assert!(output.err.contains("SIGKILL") && output.err.contains("No data was lost"), "{}", output.err);
     assert_eq!(fs::read_dir(&temporary).unwrap().count(), 0, "the demo's directory is removed");
 }

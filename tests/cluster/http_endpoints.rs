@@ -54,6 +54,12 @@ const COUNTERS: &[(&str, Labels)] = &[
     ("anser_quorum_shortfalls_total", &[("op", OPS)]),
     ("anser_extra_requests_total", &[("reason", &["hedge", "pace"])]),
     ("anser_read_repairs_total", &[]),
+    ("anser_linearizable_reads_total", &[("path", &["fast", "slow"])]),
+    ("anser_linearizable_prepares_total", &[]),
+    ("anser_linearizable_ballots_rejected_total", &[]),
+    ("anser_linearizable_conditions_failed_total", &[]),
+    ("anser_linearizable_forwards_total", &[]),
+    ("anser_linearizable_failovers_total", &[]),
     ("anser_sync_rounds_total", &[]),
     ("anser_sync_keys_repaired_total", &[]),
     ("anser_sync_bytes_total", &[]),
@@ -101,6 +107,7 @@ const HISTOGRAMS: &[(&str, Labels)] = &[
     ("anser_siblings", &[]),
     ("anser_commit_seconds", &[]),
     ("anser_commit_batch", &[]),
+    ("anser_linearizable_batch", &[]),
 ];
 /// More series than this would mean a label that grows without bound.
 const SERIES_MAX: usize = 600;

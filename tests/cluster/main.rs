@@ -14,6 +14,7 @@ mod backup;
 mod certificate_expiry;
 mod certificates;
 mod command_line;
+mod conditional_writes;
 mod config_drift;
 mod data_centres;
 mod demo;

@@ -86,11 +86,17 @@ impl Site {
     }
 
     /// Starts a node with `command`, and waits until it is live.
-    pub fn start(&self, node: u16, mut command: Command) -> StandaloneNode {
-        let log = self.path().join(format!("n{node}.log"));
+    pub fn start(&self, node: u16, command: Command) -> StandaloneNode {
+        let http = SocketAddr::from(([127, 0, 0, 1], self.port + 2 * node - 1));
+        StandaloneNode::start(command, http, self.path().join(format!("n{node}.log")))
+    }
+}
+
+impl StandaloneNode {
+    /// Runs `command` with its stderr in `log`, and waits until the node is live at `http`.
+    pub fn start(mut command: Command, http: SocketAddr, log: PathBuf) -> StandaloneNode {
         let quiet = command.stdin(Stdio::null()).stdout(Stdio::null());
         let process = quiet.stderr(File::create(&log).unwrap()).spawn().unwrap();
-        let http = SocketAddr::from(([127, 0, 0, 1], self.port + 2 * node - 1));
         let mut started = StandaloneNode { http, log, process };
         wait_for("the node is live", READY_WITHIN, || {
             assert!(started.process.try_wait().unwrap().is_none(), "the node exited: {}", started.log());
@@ -98,9 +104,7 @@ impl Site {
         });
         started
     }
-}
 
-impl StandaloneNode {
     /// Whether an HTTP endpoint returns 200.
     pub fn answers(&self, path: &str) -> bool {
         http_get(self.http, path).is_some_and(|(status, _)| status == 200)

@@ -6,7 +6,8 @@ contexts, by the released client and by today's, while each node is stopped and 
 fails if a command does, if an acknowledged write is lost, or if a read is older than the last acknowledged write.
 
 The released `anser bench` adds concurrent load throughout, and none of its requests may fail. Keyspaces can be created
-during the upgrade; access can be revoked only after it. Then each node is restarted once more.
+during the upgrade; access can be revoked, and a linearizable keyspace created, only after it. The released client then
+uses that keyspace, and each node is restarted once more.
 
 Run it before a release. It takes two minutes, and a build of each that is not given:
 
@@ -313,6 +314,18 @@ def refuse_released_node(old: Path, new: Path, first: Node, port: int) -> None:
         node.stop()
 
 
+def use_linearizable(old: Path, new: Path, profile: Path) -> None:
+    """Checks that the released client's contexts are conditions in the keyspace `bank`."""
+    options = ("--profile", profile)
+    first = json.loads(run(old, "put", "bank/k", "1", "--json", *options))["context"]
+    run(old, "put", "bank/k", "2", "--context", first, *options)
+    run(old, "put", "bank/k", "3", "--context", first, *options, allowed=(2,))
+    run(old, "keyspace", "list", *options)
+    values = [run(client, "get", "bank/k", *options) for client in (old, new)]
+    if values != ["2", "2"]:
+        raise Broken(f"bank/k reads as {values} after a write with a stale context")
+
+
 def replace_all(old: Path, new: Path, folder: Path, port: int) -> None:
     """The whole story."""
     nodes = found_cluster(old, folder, port)
@@ -328,14 +341,18 @@ def replace_all(old: Path, new: Path, folder: Path, port: int) -> None:
         writer = Writer(folder / "web.toml", old)
         operator = ("--profile", folder / "alice.toml")
         revoke = (new, "access", "revoke", "leaked", *operator)
+        bank = (new, "keyspace", "create", "bank", "--mode", "linearizable", *operator)
         speak_anew(nodes, protocol(old))
         for node in nodes:
             run(new, "keyspace", "create", f"before-{node.name}", *operator)
             run(*revoke, allowed=(3,))
+            run(*bank, allowed=(3,))
             replace(node, new, writer, (old, new))
         speak_anew(nodes, protocol(new))
         refuse_released_node(old, new, nodes[0], port + 6)
         run(*revoke)
+        run(*bank)
+        use_linearizable(old, new, writer.profile)
         run(old, "keyspace", "create", "after", *operator)
         print("a revocation was refused until then, and succeeds now", flush=True)
         for node in nodes:
