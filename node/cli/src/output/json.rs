@@ -17,6 +17,8 @@ use std::collections::BTreeMap;
 /// Output of `put --json` and `del --json`.
 #[derive(Debug, Serialize)]
 pub struct WrittenJson {
+    /// A write with `--if-absent` or `--if-revision` returns no context.
+    #[serde(skip_serializing_if = "String::is_empty")]
     context: String,
     /// The new revision, after a put in a linearizable keyspace. A string, since it exceeds 2^53.
     #[serde(skip_serializing_if = "Option::is_none")]
