@@ -1,9 +1,11 @@
-//! Linearizable keyspaces: their creation needs protocol 3, and clients learn the modes apart from the record.
+//! Linearizable keyspaces: their creation needs protocol 3, and clients learn the modes apart from the
+//! record.
 
 use super::harness::{Cluster, genesis};
+use super::ring_changes::cluster_with_an_outdated_member;
 use super::single_node::SingleNode;
 use super::steps::RING;
-use anser_machine::{DiskRequest, Effect, Event, Fact};
+use anser_machine::{DiskRequest, Effect};
 use anser_model::ring::{Change, ChangeId, Properties, Record};
 use anser_model::{KeyspaceId, KeyspaceName};
 use anser_proto::admin::{AdminReply, NotChanged};
@@ -29,15 +31,8 @@ fn describe(cluster: &mut Cluster, request: ClientRequest) -> Outcome {
 
 #[test]
 fn creation_waits_for_the_last_member_at_protocol_2() {
-    let mut cluster = Cluster::initialized(3, 1);
+    let mut cluster = cluster_with_an_outdated_member();
     let ids = cluster.ids.clone();
-    cluster.stop(ids[2]);
-    for (at, peer) in [(ids[0], ids[1]), (ids[1], ids[0])] {
-        for (node, version) in [(peer, Version::NEWEST), (ids[2], Version::TWO)] {
-            cluster.step(at, Some(Event::Fact(Fact::PeerProtocol { node, version })));
-        }
-    }
-    cluster.run_ms(200);
     cluster.request_change(0, 7, create_bank());
     cluster.run_ms(1000);
     assert_eq!(cluster.answer(7), Some(&AdminReply::NotChanged(NotChanged::OldMembers(vec![ids[2]]))));

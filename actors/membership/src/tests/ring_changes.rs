@@ -21,6 +21,20 @@ fn cluster(n: usize, seed: u64) -> Cluster {
     cluster
 }
 
+/// A cluster of three, whose last member is down and was last seen at protocol 2.
+pub(super) fn cluster_with_an_outdated_member() -> Cluster {
+    let mut cluster = Cluster::initialized(3, 1);
+    let ids = cluster.ids.clone();
+    cluster.stop(ids[2]);
+    for (at, peer) in [(ids[0], ids[1]), (ids[1], ids[0])] {
+        for (node, version) in [(peer, Version::NEWEST), (ids[2], Version::TWO)] {
+            cluster.step(at, Some(Event::Fact(Fact::PeerProtocol { node, version })));
+        }
+    }
+    cluster.run_ms(200);
+    cluster
+}
+
 fn named(name: &str) -> KeyspaceName {
     KeyspaceName::new(name).unwrap()
 }
@@ -231,15 +245,8 @@ fn change_is_refused_with_the_list_of_outdated_members() {
 
 #[test]
 fn replication_changes_only_once_no_member_runs_protocol_2() {
-    let mut cluster = Cluster::initialized(3, 1);
+    let mut cluster = cluster_with_an_outdated_member();
     let ids = cluster.ids.clone();
-    cluster.stop(ids[2]);
-    for (at, peer) in [(ids[0], ids[1]), (ids[1], ids[0])] {
-        for (node, version) in [(peer, Version::NEWEST), (ids[2], Version::TWO)] {
-            cluster.step(at, Some(Event::Fact(Fact::PeerProtocol { node, version })));
-        }
-    }
-    cluster.run_ms(200);
     let properties = Properties { replicas: Some(Replicas::PerDc(2)), ..Properties::default() };
     let asked = ReplicationChange { name: named("logs"), properties, since: None, fewer_replicas: true };
     let alter = Change::Replication(Box::new(asked));

@@ -124,8 +124,8 @@ impl AcceptLossArgs {
     }
 }
 
-/// The linearizable keyspaces that the losses affect. A blocked rebuild affects every keyspace, because accepting
-/// it restricts the sources of the whole partition.
+/// The linearizable keyspaces that the losses affect. A blocked rebuild affects every keyspace, because
+/// accepting it restricts the sources of the whole partition.
 fn voided(losses: &Losses, linearizable: &[KeyspaceName]) -> Vec<String> {
     let is_affected = |name: &&KeyspaceName| !losses.waiting.is_empty() || losses.gone.contains_key(name);
     linearizable.iter().filter(is_affected).map(KeyspaceName::to_string).collect()
