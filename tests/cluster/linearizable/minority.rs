@@ -48,10 +48,11 @@ async fn on_every_key(client: &Recorder, command: Command) -> History {
 #[test]
 fn former_owner_without_a_majority_answers_no_request() {
     let mut nodes = Nodes::start(3, 0);
+    let profile = nodes.profile();
+    // Each phase has new clients, which know nothing of the earlier outages.
+    let connect = |interface| Recorder::connect(profile.clone(), interface, SOON);
     block_on(async {
-        let client = Recorder::connect(nodes.profile(), Interface::Execute, SOON).await;
-        let plain = Recorder::connect(nodes.profile(), Interface::Plain, SOON).await;
-        let mut history = on_every_key(&client, put(1, Condition::None)).await;
+        let mut history = on_every_key(&connect(Interface::Execute).await, put(1, Condition::None)).await;
         // Each would get a reply from the first value alone: a stale read, a failed condition, or a write.
         let mut operations = Vec::new();
         for event in &history.events {
@@ -64,12 +65,15 @@ fn former_owner_without_a_majority_answers_no_request() {
         let plain_operations =
             (0..KEYS).flat_map(|key| [(key, Command::Get), (key, put(5, Condition::None))]);
 
-        // A pause keeps the node's memory, and so its belief that it owns its keys.
+        // A pause keeps the node's belief that it owns its keys, unless the new proposers' messages wait in
+        // its socket. Nobody sends to a dead node.
         nodes.signal(1, Signal::STOP);
-        history.merge(on_every_key(&client, put(2, Condition::None)).await);
+        nodes.wait_dead(1);
+        history.merge(on_every_key(&connect(Interface::Execute).await, put(2, Condition::None)).await);
         nodes.kill(2);
         nodes.kill(3);
         nodes.signal(1, Signal::CONT);
+        let (client, plain) = (connect(Interface::Execute).await, connect(Interface::Plain).await);
         let (mut refused, more) = tokio::join!(
             run_all(&client, TIMEOUT, operations.into_iter()),
             run_all(&plain, TIMEOUT, plain_operations)

@@ -8,6 +8,7 @@ use crate::harness::{
 };
 use crate::standalone::{Site, StandaloneNode};
 use anser_client::Profile;
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -112,6 +113,19 @@ impl Nodes {
         let pages = self.running.values().map(|node| http_get(node.http, "/metrics").unwrap().1);
         let samples = pages.flat_map(|page| samples(&page));
         samples.filter(|sample| sample.name == name).map(|sample| sample.value).sum()
+    }
+
+    /// Waits until every other running node reports a node as dead.
+    pub fn wait_dead(&self, node: u16) {
+        let name = format!("n{node}");
+        for (_, observer) in self.running.iter().filter(|(other, _)| **other != node) {
+            wait_for(&format!("{name} is reported as dead"), SOON, || {
+                let (_, page) = http_get(observer.http, "/api/v1/cluster").unwrap();
+                let page: Value = serde_json::from_str(&page).unwrap();
+                let members = page["members"].as_array().unwrap();
+                members.iter().any(|member| member["node"] == name && member["state"] == "dead")
+            });
+        }
     }
 
     /// Waits until one node serves all its replicas.
