@@ -14,6 +14,9 @@ use tokio::task::JoinSet;
 
 /// The keys below this number get half of all operations, so that clients contend for them.
 const HOT_KEYS: u64 = 12;
+/// The SDK instances that the clients share. With one each, a node's restart starts more handshakes than the
+/// single thread can finish within their timeout on a busy machine.
+const INTERFACES: [Interface; 3] = [Interface::Execute, Interface::Plain, Interface::Execute];
 /// A client's pause after an error, which keeps it from spinning during an outage.
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(20);
 
@@ -50,22 +53,17 @@ pub struct Workload {
 #[derive(Default)]
 struct Progress {
     stop: AtomicBool,
-    connected: AtomicU64,
     /// Acknowledged puts and increments.
     writes: AtomicU64,
 }
 
 impl Workload {
-    /// Starts the clients, and waits until all are connected.
+    /// Starts the clients.
     pub fn start(profile: Profile, plan: Plan) -> Workload {
         let progress = Arc::new(Progress::default());
         let shared = progress.clone();
         let thread = Some(std::thread::spawn(move || block_on(run_clients(profile, plan, shared))));
-        let workload = Workload { progress, thread };
-        workload.wait_for("all clients are connected", |progress| {
-            progress.connected.load(Ordering::Relaxed) == plan.clients
-        });
-        workload
+        Workload { progress, thread }
     }
 
     /// The number of acknowledged puts and increments so far.
@@ -76,13 +74,9 @@ impl Workload {
     /// Waits for this many more acknowledged writes.
     pub fn await_writes(&self, count: u64) {
         let target = self.writes() + count;
-        self.wait_for("writes make progress", |progress| progress.writes.load(Ordering::Relaxed) >= target);
-    }
-
-    fn wait_for(&self, what: &str, condition: impl Fn(&Progress) -> bool) {
-        wait_for(what, READY_WITHIN, || {
+        wait_for("writes make progress", READY_WITHIN, || {
             assert!(!self.thread.as_ref().unwrap().is_finished(), "a client panicked");
-            condition(&self.progress)
+            self.writes() >= target
         });
     }
 
@@ -100,14 +94,15 @@ impl Drop for Workload {
 }
 
 async fn run_clients(profile: Profile, plan: Plan, progress: Arc<Progress>) -> History {
+    let mut connections = Vec::new();
+    for interface in INTERFACES {
+        connections.push(Recorder::connect(profile.clone(), interface, SOON).await);
+    }
     let mut clients = JoinSet::new();
-    for number in 0..plan.clients {
-        let interface = if number % 3 == 0 { Interface::Plain } else { Interface::Execute };
-        let timeout = plan.timeouts[number as usize % plan.timeouts.len()];
-        let recorder = Recorder::connect(profile.clone(), interface, timeout).await;
+    for (number, connection) in (0..plan.clients).zip(connections.iter().cycle()) {
+        let recorder = connection.fork(plan.timeouts[number as usize % plan.timeouts.len()]);
         let rng = SimRng::new(plan.seed, &format!("client {number}"));
         clients.spawn(Worker { recorder, rng, plan, number, progress: progress.clone() }.run());
-        progress.connected.fetch_add(1, Ordering::Relaxed);
     }
     let (mut history, mut readers) = (History::default(), Vec::new());
     for recorder in clients.join_all().await {
