@@ -7,7 +7,8 @@
 use crate::admin::changes::{self, RingError};
 use crate::client::Client;
 use crate::ring::Warning;
-use anser_model::ring::{Change, Record};
+use anser_model::level::ReplicaSite;
+use anser_model::ring::{Change, Record, intersects_majorities};
 use anser_model::{KeyspaceName, Member, NodeId, PartitionId};
 use anser_proto::admin::{AdminReply, AdminRequest, ReplicasDescription};
 use anser_proto::sync::TreeName;
@@ -171,18 +172,18 @@ fn waiting(
             |node: &NodeId| reports.get(node).is_some_and(|copies| copies.lost.contains(&partition));
         let (mut needs_operator, mut sources) = (false, BTreeSet::new());
         for profile in record.placement.profiles() {
-            let replica_set: Vec<NodeId> =
-                record.placement.replicas(profile, partition).map(|member| member.node).collect();
+            let sites = record.placement.sites(profile, partition);
+            let replica_set: Vec<NodeId> = sites.iter().map(|site| site.node).collect();
             needs_operator |=
                 replica_set.iter().all(is_gone) && replica_set.iter().any(|node| given_up.contains(node));
-            // A lost replica needs enough intact ones to intersect every majority. An only replica has none
-            // to wait for.
+            // An only replica has none to wait for.
             if replica_set.len() > 1 && replica_set.iter().any(is_lost) {
-                let intact = || replica_set.iter().filter(|node| !is_lost(node) && !is_gone(node));
-                needs_operator |= intact().count() < replica_set.len() - replica_set.len() / 2;
+                let is_intact = |node: &NodeId| !is_lost(node) && !is_gone(node);
+                needs_operator |= has_blocked_rebuild(&sites, is_lost, is_intact);
                 // Accepting a loss restricts the sources for all keyspaces of the partition, so each keeps
                 // its own.
-                sources.extend(intact().filter(|node| reports.contains_key(node)));
+                sources
+                    .extend(replica_set.iter().filter(|node| is_intact(node) && reports.contains_key(node)));
             }
         }
         if needs_operator {
@@ -190,4 +191,50 @@ fn waiting(
         }
     }
     waiting
+}
+
+/// Whether a lost replica has too few sources: the intact replicas must intersect every majority, both
+/// overall and in its data centre.
+fn has_blocked_rebuild(
+    sites: &[ReplicaSite],
+    is_lost: impl Fn(&NodeId) -> bool,
+    is_intact: impl Fn(&NodeId) -> bool,
+) -> bool {
+    let mut lost = sites.iter().filter(|site| is_lost(&site.node));
+    lost.any(|site| !intersects_majorities(sites, &site.dc, |node| *node == site.node, &is_intact))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use anser_model::ring::DcName;
+
+    #[test]
+    fn a_rebuild_is_blocked_without_half_of_the_replicas_overall_or_in_its_data_centre() {
+        // The replicas by data centre: intact (i), lost (l) or removed (r).
+        let table = [
+            ("lii", false),
+            ("lli", true),
+            ("lri", true),
+            ("lliii", false),
+            ("l i i", false),
+            ("lii lii", false),
+            ("lii rrr", true),
+            ("lli iii", true),
+            ("lri iii", true),
+            ("lll iii", true),
+        ];
+        for (replicas, is_blocked) in table {
+            let (mut sites, mut states) = (Vec::new(), BTreeMap::new());
+            for (dc, replicas) in replicas.split(' ').enumerate() {
+                for state in replicas.chars() {
+                    let node = NodeId([u8::try_from(sites.len()).unwrap(); 16]);
+                    sites.push(ReplicaSite { node, dc: DcName::new(format!("dc{dc}")).unwrap() });
+                    states.insert(node, state);
+                }
+            }
+            let (is_lost, is_intact) = (|node: &_| states[node] == 'l', |node: &_| states[node] == 'i');
+            assert_eq!(has_blocked_rebuild(&sites, is_lost, is_intact), is_blocked, "{replicas}");
+        }
+    }
 }
