@@ -244,7 +244,8 @@ mod tests {
 
     #[test]
     fn a_linearizable_rebuild_skips_only_lost_replicas_and_reads_half_of_the_set() {
-        let table: [(&[u8], &[usize], &[usize], bool); 11] = [
+        type Nodes = &'static [usize];
+        let table: [(&[u8], Nodes, Nodes, bool); 11] = [
             (&[1; 2], &[1], &[], true),
             (&[1; 2], &[], &[1], false),
             (&[1; 3], &[1], &[2], false),
