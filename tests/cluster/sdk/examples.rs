@@ -4,15 +4,23 @@
 #[path = "../../../wire/client/examples/axum_service.rs"]
 mod axum_service;
 #[expect(dead_code)]
+#[path = "../../../wire/client/examples/bank_account.rs"]
+mod bank_account;
+#[expect(dead_code)]
 #[path = "../../../wire/client/examples/expiring_logins.rs"]
 mod expiring_logins;
+#[expect(dead_code)]
+#[path = "../../../wire/client/examples/leader_election.rs"]
+mod leader_election;
 #[expect(dead_code)]
 #[path = "../../../wire/client/examples/shopping_cart.rs"]
 mod shopping_cart;
 
 use crate::harness::SOON;
 use anser_client::Client;
+use bank_account::{Bank, Declined};
 use expiring_logins::Logins;
+use leader_election::{Candidate, Fenced, Journal};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -36,6 +44,27 @@ pub async fn logins_end_by_logout_or_expiry(db: &Client) {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     assert_eq!(logins.user(&ada).await.unwrap().as_deref(), Some("ada"));
+}
+
+pub async fn account_is_never_overdrawn(db: &Client) {
+    let bank = Bank::new(db);
+    assert_eq!(bank_account::spend(&bank, "ada").await.unwrap(), 3);
+    assert_eq!(bank.pay("ada", 100, -101).await.unwrap(), Err(Declined));
+    for _repeated in 0..2 {
+        assert_eq!(bank.pay("ada", 101, -60).await.unwrap(), Ok(40));
+    }
+    assert_eq!(bank.balance("ada").await.unwrap(), 40);
+}
+
+pub async fn leaders_take_turns_and_former_ones_are_fenced(one: &Client, other: &Client) {
+    let (alice, bob) = (Candidate::new(one, "alice", SOON), Candidate::new(other, "bob", SOON));
+    let (of_alice, of_bob) = tokio::try_join!(alice.serve_term(2), bob.serve_term(2)).unwrap();
+    assert_eq!(alice.append(of_alice.min(of_bob)).await.unwrap(), Err(Fenced));
+    let journal = one.keyspace("locks").json::<Journal>().get("journal").await.unwrap().unwrap();
+    assert_eq!(
+        (journal.entries, journal.author.as_str()),
+        (4, if of_alice > of_bob { "alice" } else { "bob" })
+    );
 }
 
 pub async fn web_service_stores_users(db: &Client) {

@@ -2,6 +2,7 @@
 
 use super::builder;
 use crate::harness::{SOON, TestCluster, wait_for};
+use anser_client::linearizable::Mode;
 use std::fs::{self, File};
 use tracing_subscriber::fmt::format::FmtSpan;
 use tracing_subscriber::layer::SubscriberExt;
@@ -32,6 +33,18 @@ pub fn blocking_client_serves_several_threads(cluster: &TestCluster) {
     assert_eq!(client_threads(), 1);
     drop(numbers);
     wait_for("the client's thread has ended", SOON, || client_threads() == 0);
+}
+
+pub fn blocking_client_has_conditions_and_leases(cluster: &TestCluster) {
+    let db = builder(cluster).profile(cluster.dir.join("operator.toml")).connect_blocking().unwrap();
+    let keys = db.wait(super::linearizable::create(cluster, &db, "locks", Mode::Linearizable));
+    let revision = keys.put("n", "1").if_absent().wait().unwrap().revision;
+    assert_eq!(keys.put("n", "2").if_absent().wait().unwrap_err().current_revision(), revision);
+    assert_eq!(db.wait(keys.increment("n", 2)).unwrap(), 3);
+    let mut lease = db.wait(keys.lease("job", SOON).acquire(SOON)).unwrap();
+    db.wait(lease.renew()).unwrap();
+    db.wait(lease.release()).unwrap();
+    assert_eq!(keys.get("job").wait().unwrap(), None);
 }
 
 pub fn requests_are_traced_without_keys_or_values(cluster: &TestCluster) {

@@ -1,12 +1,15 @@
 //! The SDK's keyspace handles, features and examples work against a real cluster.
 //!
-//! The checks use different keys and share two clusters, since starting one takes longer than all of them.
+//! The checks use different keys and share three clusters, since starting one takes longer than all of them.
 
 mod examples;
 mod features;
 mod handles;
+mod leases;
+mod linearizable;
 
 use crate::harness::{SOON, Setup, TestCluster, block_on};
+use anser_client::linearizable::Mode;
 use anser_client::{Client, ClientBuilder};
 
 fn builder(cluster: &TestCluster) -> ClientBuilder {
@@ -32,6 +35,32 @@ fn handles_read_and_write_typed_values_and_report_errors() {
 }
 
 #[test]
+fn linearizable_keyspaces_have_conditions_updates_and_leases() {
+    let cluster = TestCluster::start_as(Setup { words: &["--no-restart"], ..Setup::default() });
+    cluster.wait_healthy();
+    block_on(async {
+        let db = builder(&cluster).profile(cluster.dir.join("operator.toml")).connect().await.unwrap();
+        let other = builder(&cluster).connect().await.unwrap();
+        let keys = linearizable::create(&cluster, &db, "bank", Mode::Linearizable).await;
+        let locks = linearizable::create(&cluster, &db, "locks", Mode::Linearizable).await;
+        linearizable::failed_conditions_return_the_current_revision(&keys).await;
+        linearizable::concurrent_updates_and_increments_each_apply_once(&keys).await;
+        linearizable::commands_run_in_order_and_restores_raise_the_revision(&keys).await;
+        leases::lease_has_one_holder_and_a_stable_token(&locks).await;
+        leases::invalid_leases_are_refused(&locks).await;
+        examples::account_is_never_overdrawn(&other).await;
+        tokio::join!(
+            leases::expired_holder_cannot_disturb_its_successor(&locks),
+            leases::hold_renews_until_the_lease_is_removed(&locks),
+            examples::leaders_take_turns_and_former_ones_are_fenced(&db, &other),
+        );
+        linearizable::handle_follows_a_keyspace_that_is_recreated_in_the_other_mode(&cluster, &db, &other)
+            .await;
+        linearizable::increments_apply_once_while_a_proposer_is_killed(&keys, &cluster).await;
+    });
+}
+
+#[test]
 fn examples_and_features_work() {
     let cluster = TestCluster::start();
     cluster.wait_healthy();
@@ -43,5 +72,6 @@ fn examples_and_features_work() {
         examples::web_service_stores_users(&db).await;
     });
     features::blocking_client_serves_several_threads(&cluster);
+    features::blocking_client_has_conditions_and_leases(&cluster);
     features::requests_are_traced_without_keys_or_values(&cluster);
 }

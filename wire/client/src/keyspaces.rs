@@ -47,8 +47,8 @@ impl Client {
         Err(last)
     }
 
-    /// Like [`Client::keyspaces`], but also returns the modes. It asks every reachable member of release 0.3.0
-    /// or later, and uses the newest ring version. A node that has missed a change thus cannot hide a
+    /// Like [`Client::keyspaces`], but also returns the modes. It asks every reachable member of release
+    /// 0.3.0 or later, and uses the newest ring version. A node that has missed a change thus cannot hide a
     /// keyspace. It takes some seconds if a member is down.
     ///
     /// # Errors

@@ -18,21 +18,21 @@ impl Error {
     /// The error of a call that needs a linearizable keyspace.
     pub(crate) fn not_linearizable(keyspace: &KeyspaceName) -> Error {
         let message = format!(
-            "the keyspace {keyspace} is not linearizable, so it has no conditions, revisions or atomic updates; \
-             nothing was written; use a keyspace from `anser keyspace create NAME --mode linearizable`"
+            "the keyspace {keyspace} is not linearizable, so it has no conditions, revisions or atomic \
+             updates; nothing was written; use a keyspace from `anser keyspace create NAME --mode linearizable`"
         );
         Error::new(ErrorKind::NotLinearizable, message)
     }
 
-    /// Converts the error of a write in a linearizable keyspace, where a read cannot settle an unknown outcome.
+    /// Converts the error of a write in a linearizable keyspace, where no read resolves an unknown outcome.
     pub(crate) fn of_linearizable_write(error: PutError, keyspace: &KeyspaceName) -> Error {
         let PutError::Unknown { acked, needed, why } = &error else {
             return Error::of_write(error, keyspace);
         };
         let message = format!(
             "unknown: {why}{}; the write may or may not have been applied, and can still take effect after a \
-             read that misses it; repeat it only with a condition on the revision, or if applying it twice is \
-             harmless",
+             read that misses it; repeat it only with a condition on the revision, or if applying it twice \
+             is harmless",
             replica_counts(*acked, *needed)
         );
         let (certainty, shortfall) = (Certainty::Unknown, Error::from(error).shortfall());

@@ -5,8 +5,8 @@ use super::Revision;
 use crate::clock;
 use crate::codec::IntoBytes;
 use crate::entry::Version;
-use anser_model::Hlc;
-use anser_model::operation::{self, Condition, Entry, Expiry, Value};
+use anser_model::operation::{self, Condition, Expiry, Value};
+use anser_proto::client::ShownVersion;
 use std::time::Duration;
 
 /// An operation on one key of a linearizable keyspace.
@@ -137,7 +137,9 @@ pub enum Reply {
 impl Reply {
     pub(super) fn of(reply: operation::Reply) -> Reply {
         match reply {
-            operation::Reply::Value(entry) => Reply::Found(entry.map(version)),
+            operation::Reply::Value(entry) => {
+                Reply::Found(entry.map(|entry| ShownVersion::from(entry).into()))
+            }
             operation::Reply::Written { revision } => Reply::Written { revision: Revision::of(revision) },
             operation::Reply::Deleted { existed } => Reply::Deleted { existed },
             operation::Reply::Number { value, revision } => {
@@ -149,8 +151,4 @@ impl Reply {
             operation::Reply::Rejected(why) => Reply::Rejected { why: why.to_string() },
         }
     }
-}
-
-fn version(Entry { value: Value::Bytes(value), revision, expires_at_ms }: Entry) -> Version {
-    Version { value, dot: Revision::of(revision).dot(), written_at_ms: Hlc(revision.0).ms(), expires_at_ms }
 }

@@ -6,7 +6,7 @@ use super::{Command, Reply, Revision};
 use crate::client::Client;
 use crate::codec::{Codec, IntoBytes};
 use crate::entry::Stored;
-use crate::error::{Error, ErrorKind, GetError, PutError, Result};
+use crate::error::{Error, ErrorKind, GetError, PutError, Result, path};
 use crate::handle::{KeyspaceHandle, Target};
 use crate::monitor;
 use crate::options::Options;
@@ -193,8 +193,7 @@ pub(crate) async fn execute_one(
     match replies.pop().ok_or_else(|| unexpected(&"nothing", true))? {
         Reply::ConditionFailed { current } => Err(Error::condition_failed(name, key, current)),
         Reply::Rejected { why } => {
-            let message =
-                format!("cannot change {}: {why}; nothing was written", crate::error::path(name, key));
+            let message = format!("cannot change {}: {why}; nothing was written", path(name, key));
             Err(Error::new(ErrorKind::InvalidInput, message))
         }
         reply => Ok((reply, receipt)),

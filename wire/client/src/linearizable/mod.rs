@@ -43,7 +43,7 @@ mod command;
 pub(crate) mod execute;
 mod lease;
 pub(crate) mod modes;
-pub(crate) mod revision;
+mod revision;
 pub(crate) mod send;
 
 pub use command::{Command, Reply};

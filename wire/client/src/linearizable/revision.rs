@@ -41,10 +41,6 @@ impl Revision {
         operation::Revision(self.0)
     }
 
-    pub(crate) fn dot(self) -> Dot {
-        Dot { actor: NO_AUTHOR, counter: self.0 }
-    }
-
     /// The revision in a version's dot; `None` for a dot of an available keyspace.
     pub(crate) fn in_dot(dot: Dot) -> Option<Revision> {
         (dot.actor == NO_AUTHOR).then_some(Revision(dot.counter))

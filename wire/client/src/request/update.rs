@@ -116,7 +116,7 @@ impl<C: Codec> KeyspaceHandle<C> {
     }
 
     /// Like [`update`](Self::update), for a change that checks the value first. Returns the result of
-    /// `change`, and writes nothing if that is an error. Needs a [linearizable](crate::linearizable) keyspace.
+    /// `change`, and writes nothing if that is an error. Needs a linearizable keyspace.
     ///
     /// ```no_run
     /// # async fn example(db: anser_client::Client) -> anser_client::Result<()> {

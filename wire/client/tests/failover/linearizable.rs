@@ -12,13 +12,14 @@ use anser_model::{Hlc, Key, KeyspaceId, KeyspaceName, Level, RingVersion, propos
 use anser_proto::Version;
 use anser_proto::client::{ClientRequest, Failure, GetReceipt, GetReply, Outcome};
 use anser_proto::register::ExecuteReply;
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+use tokio::sync::mpsc;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const TOO_OLD: Option<Outcome> = Some(Outcome::Failed(Failure::TooOld));
 
-type Log = Arc<Mutex<Vec<(usize, Request)>>>;
+type Log = Arc<Mutex<Vec<Request>>>;
 
 fn executed(replies: Vec<Reply>) -> Option<Outcome> {
     Some(Outcome::Executed(ExecuteReply { replies, replicas: 3, durable: 2, step: RingVersion(1) }))
@@ -39,7 +40,7 @@ async fn start(
     });
     let (log, script) = (Log::default(), Arc::new(script));
     let requests = Arc::clone(&log);
-    nodes.script_others_by_node(move |at, request| match request {
+    nodes.script_others(move |request| match request {
         ClientRequest::DescribeModes => Some(Outcome::Modes(vec![(id, KeyspaceName::default())])),
         ClientRequest::Get(get) => {
             let receipt = GetReceipt {
@@ -54,7 +55,7 @@ async fn start(
         }
         ClientRequest::Execute(execute) => {
             let mut requests = requests.lock().unwrap();
-            requests.push((at, execute.request.clone()));
+            requests.push(execute.request.clone());
             let earlier = requests.len() - 1;
             drop(requests);
             script(earlier, &execute.request)
@@ -98,14 +99,16 @@ async fn plain_puts_go_to_the_preferred_proposer_and_leave_it_with_a_retry() {
 
 #[tokio::test]
 async fn late_reply_to_the_first_attempt_is_the_result() {
-    let (retried, is_retried) = mpsc::channel();
-    let is_retried = Mutex::new(is_retried);
-    let (_nodes, keys, _) = start(move |_, request| match request.retry {
-        true => retried.send(()).ok().and(None),
-        false => is_retried.lock().unwrap().recv_timeout(SHORT).ok().and(number(7)),
-    })
-    .await;
-    assert_eq!(keys.increment("k", 1).await.unwrap(), 7);
+    let (retried, mut retries) = mpsc::unbounded_channel();
+    let (nodes, keys, _) = start(move |_, request| retried.send(request.retry).ok().and(None)).await;
+    let late = async {
+        while !tokio::time::timeout(SHORT, retries.recv()).await.unwrap().unwrap() {}
+        nodes.reply_late(|request| match request {
+            ClientRequest::Execute(execute) if !execute.request.retry => number(7),
+            _ => None,
+        });
+    };
+    assert_eq!(tokio::join!(keys.increment("k", 1), late).0.unwrap(), 7);
 }
 
 #[tokio::test]
@@ -120,12 +123,12 @@ async fn refused_timestamp_is_reissued_only_before_any_retry() {
     let error = keys.increment("k", 1).await.unwrap_err();
     assert!(error.is_unknown() && error.to_string().contains("after a read that misses it"), "{error}");
     let log = log.lock().unwrap();
-    let [(_, refused), (_, reissued), retries @ ..] = log.as_slice() else { panic!("{log:?}") };
+    let [refused, reissued, retries @ ..] = log.as_slice() else { panic!("{log:?}") };
     assert!(
         reissued.rid != refused.rid && reissued.issued.ms() >= refused.issued.ms() + 500 && !reissued.retry
     );
     assert!(!retries.is_empty());
-    assert!(retries.iter().all(|(_, retry)| *retry == Request { retry: true, ..reissued.clone() }));
+    assert!(retries.iter().all(|retry| *retry == Request { retry: true, ..reissued.clone() }));
 }
 
 #[tokio::test]
@@ -139,7 +142,7 @@ async fn update_repeats_after_a_failed_condition_but_not_after_an_unknown_outcom
     let runs = Mutex::new(0);
     let error = keys.text().update("k", |_| *runs.lock().unwrap() += 1).await.unwrap_err();
     assert!(error.is_unknown(), "{error}");
-    let firsts = log.lock().unwrap().iter().filter(|(_, request)| !request.retry).count();
+    let firsts = log.lock().unwrap().iter().filter(|request| !request.retry).count();
     assert_eq!((runs.into_inner().unwrap(), firsts), (2, 2));
 }
 

@@ -30,6 +30,7 @@ type OthersScript = dyn Fn(&ClientRequest) -> Option<Outcome> + Send + Sync;
 #[derive(Default)]
 struct MockNode {
     writes: Mutex<Vec<PutRequest>>,
+    unanswered: Mutex<Vec<Envelope>>,
     handle: OnceLock<NetworkHandle>,
     ring: OnceLock<RingReply>,
     script: Mutex<Option<Box<Script>>>,
@@ -156,17 +157,21 @@ impl Nodes {
         &self,
         script: impl Fn(&ClientRequest) -> Option<Outcome> + Clone + Send + Sync + 'static,
     ) {
-        self.script_others_by_node(move |_, request| script(request));
+        for mock in &self.mocks {
+            assert!(mock.others.set(Box::new(script.clone())).is_ok());
+        }
     }
 
-    /// Like [`Nodes::script_others`]. The script's first argument is the node's index.
-    pub fn script_others_by_node(
-        &self,
-        script: impl Fn(usize, &ClientRequest) -> Option<Outcome> + Clone + Send + Sync + 'static,
-    ) {
-        for (mock, at) in self.mocks.iter().zip(0..) {
-            let script = script.clone();
-            assert!(mock.others.set(Box::new(move |request: &ClientRequest| script(at, request))).is_ok());
+    /// Offers the requests that are unanswered so far to `script`, once.
+    pub fn reply_late(&self, script: impl Fn(&ClientRequest) -> Option<Outcome>) {
+        for mock in &self.mocks {
+            for envelope in std::mem::take(&mut *mock.unanswered.lock().unwrap()) {
+                if let Body::Client(request) = &envelope.body
+                    && let Some(outcome) = script(request)
+                {
+                    mock.reply(envelope, outcome);
+                }
+            }
         }
     }
 
@@ -211,6 +216,12 @@ fn write_pair(directory: &Path, name: &str, pair: &PemPair) {
 }
 
 impl MockNode {
+    fn reply(&self, request: Envelope, outcome: Outcome) {
+        let body = Body::ClientReply(ClientReply { clock: Hlc::default(), outcome });
+        let reply = Envelope { from: request.to, to: request.from, body, ..request };
+        self.handle.get().unwrap().send(vec![reply]);
+    }
+
     fn answer(&self, request: &ClientRequest) -> Option<Outcome> {
         match request {
             ClientRequest::DescribeRing => self.ring.get().cloned().map(Outcome::Ring),
@@ -240,10 +251,10 @@ impl InboundSink for MockNode {
     fn deliver(&self, _from: Source, batch: Vec<Envelope>) {
         for envelope in batch {
             let Body::Client(request) = &envelope.body else { continue };
-            let Some(outcome) = self.answer(request) else { continue };
-            let body = Body::ClientReply(ClientReply { clock: Hlc::default(), outcome });
-            let reply = Envelope { from: envelope.to, to: envelope.from, body, ..envelope };
-            self.handle.get().unwrap().send(vec![reply]);
+            match self.answer(request) {
+                Some(outcome) => self.reply(envelope, outcome),
+                None => self.unanswered.lock().unwrap().push(envelope),
+            }
         }
     }
 

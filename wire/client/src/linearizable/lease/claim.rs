@@ -10,8 +10,8 @@
 //! `token`, since its own revision becomes the token.
 
 use crate::clock;
-use crate::codec::{Codec, IntoBytes, Json};
-use crate::error::{Error, ErrorKind, Result};
+use crate::codec::{Codec, CodecError, IntoBytes, Json};
+use crate::error::{Error, ErrorKind, Result, path};
 use crate::handle::{KeyspaceHandle, Target};
 use crate::linearizable::execute::{execute_one, unexpected};
 use crate::linearizable::{Command, Reply, Revision};
@@ -46,7 +46,7 @@ impl Claim {
         Claim { token: Some(token.to_string()), ..self.clone() }
     }
 
-    fn decode(bytes: Bytes) -> Result<Claim, crate::codec::CodecError> {
+    fn decode(bytes: Bytes) -> Result<Claim, CodecError> {
         let claim = Json::<Claim>::decode(bytes)?;
         if claim.lease != FORMAT {
             return Err(format!("its format is {}, and this client reads {FORMAT}", claim.lease).into());
@@ -130,9 +130,7 @@ impl Terms {
 
     pub fn error(&self, kind: ErrorKind, predicate: &str) -> Error {
         match self.target.name() {
-            Ok(name) => {
-                Error::new(kind, format!("the lease {} {predicate}", crate::error::path(name, &self.key)))
-            }
+            Ok(name) => Error::new(kind, format!("the lease {} {predicate}", path(name, &self.key))),
             Err(error) => error,
         }
     }
