@@ -11,7 +11,7 @@ use crate::oracle::{Phase, Round, Subject};
 use crate::schedule::SECOND;
 use crate::world::World;
 use crate::world::node::SHARDS;
-use anser_model::state::register::{Ballot, Proposal, ProposalId, Register, Request, Verdict};
+use anser_model::state::register::{Proposal, ProposalId, Register, Request, Verdict};
 use anser_model::{GcGeneration, Hlc, InstanceId, KeyState, RingVersion};
 use anser_proto::register::{RegisterAction, RegisterReply, RegisterRequest};
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
@@ -128,7 +128,8 @@ impl World {
 
     fn observe_replied(&mut self, n: usize, envelope: &Envelope, reply: &RegisterReply) {
         let proposer = self.oracle.node(&envelope.to.node);
-        match (self.consensus.asked.remove(&(proposer, n, envelope.op)), reply) {
+        let request = (proposer, n, envelope.op);
+        match (self.consensus.asked.remove(&request), reply) {
             (Some(Asked::Propose(batch)), RegisterReply::Preparing { ballot, gc_generation, .. }) => {
                 self.begin_round(n, &batch, Subject::Promise(*ballot), *gc_generation);
             }
@@ -140,7 +141,12 @@ impl World {
                 self.begin_round(n, &batch, Subject::Proposal(*id), *gc_generation);
             }
             (Some(Asked::Vote(phase)), RegisterReply::Voted { promised, .. }) => {
-                self.observe_vote(n, phase, *promised);
+                if *promised == phase.subject.ballot() {
+                    self.observe_vote(n, phase);
+                } else {
+                    // The rejection of a repeated request may overtake a vote that still awaits its sync.
+                    self.consensus.asked.insert(request, Asked::Vote(phase));
+                }
             }
             (_, RegisterReply::OwnerChanged) => self.coverage.sometimes(Situation::OwnerChanged),
             _ => {}
@@ -223,11 +229,8 @@ impl World {
         rounds.push(Round { phase, proposer: n, instance, is_durable: false, voters: Vec::new(), began });
     }
 
-    /// Observes the reply of node `n` to a `Prepare` or an `Accept`.
-    fn observe_vote(&mut self, n: usize, phase: Phase, promised: Ballot) {
-        if promised != phase.subject.ballot() {
-            return;
-        }
+    /// Observes the vote of node `n` on a `Prepare` or an `Accept`.
+    fn observe_vote(&mut self, n: usize, phase: Phase) {
         self.verify(Invariant::QuorumsAreValid, quorums_are_valid::check_vote(&self.oracle, n, &phase));
         let rounds = &mut self.oracle.registers.rounds;
         if let Some(index) = rounds.iter().rposition(|round| round.phase == phase) {
