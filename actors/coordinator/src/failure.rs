@@ -9,9 +9,9 @@ use anser_model::level::UnsatisfiableLevel;
 use anser_proto::Refusal;
 use anser_proto::client::{Failure, Outcome};
 
-/// The meaning of a minter's negative reply.
+/// The meaning of a negative reply from a minter, or from a proposer, for which minting means proposing.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum MintAnswer {
+pub(crate) enum Setback {
     /// Nothing was minted, and another minter may succeed. The failure is reported if none does.
     Elsewhere(Failure),
     /// Nothing was minted. The same minter may succeed once the ring version or GC generation has caught up.
@@ -23,19 +23,19 @@ pub(crate) enum MintAnswer {
 }
 
 /// Classifies a minter's refusal. `unavailable` is the failure to report for an unreachable minter.
-pub(crate) fn classify_mint_refusal(refusal: Refusal, unavailable: &Failure, node_ms: u64) -> MintAnswer {
+pub(crate) fn classify_mint_refusal(refusal: Refusal, unavailable: &Failure, node_ms: u64) -> Setback {
     match refusal {
-        Refusal::Busy => MintAnswer::Elsewhere(Failure::Overloaded),
-        Refusal::DiskFull => MintAnswer::Elsewhere(Failure::DiskFull),
-        Refusal::NotSent => MintAnswer::Elsewhere(unavailable.clone()),
-        Refusal::NotServing | Refusal::Lost | Refusal::NotAllowed => MintAnswer::Elsewhere(Failure::NotReady),
-        Refusal::StaleStep(_) | Refusal::FutureStep(_) | Refusal::StaleGcGeneration(_) => MintAnswer::Again,
-        Refusal::TooOld => MintAnswer::Final(Failure::TooOld),
-        Refusal::BadClock => MintAnswer::Final(Failure::BadClock { node_ms }),
-        Refusal::ClockBehind(than) => MintAnswer::Final(behind(than)),
-        Refusal::TooManySiblings => MintAnswer::Final(Failure::TooManySiblings),
+        Refusal::Busy => Setback::Elsewhere(Failure::Overloaded),
+        Refusal::DiskFull => Setback::Elsewhere(Failure::DiskFull),
+        Refusal::NotSent => Setback::Elsewhere(unavailable.clone()),
+        Refusal::NotServing | Refusal::Lost | Refusal::NotAllowed => Setback::Elsewhere(Failure::NotReady),
+        Refusal::StaleStep(_) | Refusal::FutureStep(_) | Refusal::StaleGcGeneration(_) => Setback::Again,
+        Refusal::TooOld => Setback::Final(Failure::TooOld),
+        Refusal::BadClock => Setback::Final(Failure::BadClock { node_ms }),
+        Refusal::ClockBehind(than) => Setback::Final(behind(than)),
+        Refusal::TooManySiblings => Setback::Final(Failure::TooManySiblings),
         // The replica may have minted and replicated the write before its disk or actor failed.
-        Refusal::DiskFailed | Refusal::Crashed => MintAnswer::Open,
+        Refusal::DiskFailed | Refusal::Crashed => Setback::Open,
     }
 }
 
@@ -45,11 +45,11 @@ pub(crate) fn behind(than: Hlc) -> Failure {
 }
 
 /// Classifies the failure of a forwarded put.
-pub(crate) fn classify_forward_failure(failure: Failure) -> MintAnswer {
+pub(crate) fn classify_forward_failure(failure: Failure) -> Setback {
     match failure {
-        Failure::Unknown { .. } => MintAnswer::Open,
+        Failure::Unknown { .. } => Setback::Open,
         Failure::Overloaded | Failure::DiskFull | Failure::NotReady | Failure::Unavailable { .. } => {
-            MintAnswer::Elsewhere(failure)
+            Setback::Elsewhere(failure)
         }
         Failure::UnknownKeyspace
         | Failure::UnmeetableLevel { .. }
@@ -60,7 +60,7 @@ pub(crate) fn classify_forward_failure(failure: Failure) -> MintAnswer {
         | Failure::BadClock { .. }
         | Failure::TooOld
         | Failure::NotLinearizable
-        | Failure::NotAllowed => MintAnswer::Final(failure),
+        | Failure::NotAllowed => Setback::Final(failure),
     }
 }
 
@@ -185,20 +185,20 @@ mod tests {
     #[test]
     fn only_a_crash_and_a_failed_disk_leave_a_mint_open() {
         let table = [
-            (Refusal::Busy, MintAnswer::Elsewhere(Failure::Overloaded)),
-            (Refusal::DiskFull, MintAnswer::Elsewhere(Failure::DiskFull)),
-            (Refusal::NotSent, MintAnswer::Elsewhere(UNAVAILABLE)),
-            (Refusal::NotServing, MintAnswer::Elsewhere(Failure::NotReady)),
-            (Refusal::NotAllowed, MintAnswer::Elsewhere(Failure::NotReady)),
-            (Refusal::StaleStep(RingVersion(2)), MintAnswer::Again),
-            (Refusal::FutureStep(RingVersion(1)), MintAnswer::Again),
-            (Refusal::StaleGcGeneration(GcGeneration(3)), MintAnswer::Again),
-            (Refusal::TooOld, MintAnswer::Final(Failure::TooOld)),
-            (Refusal::BadClock, MintAnswer::Final(Failure::BadClock { node_ms: 9 })),
-            (Refusal::ClockBehind(Hlc::from_ms(9)), MintAnswer::Final(Failure::BadClock { node_ms: 10 })),
-            (Refusal::TooManySiblings, MintAnswer::Final(Failure::TooManySiblings)),
-            (Refusal::DiskFailed, MintAnswer::Open),
-            (Refusal::Crashed, MintAnswer::Open),
+            (Refusal::Busy, Setback::Elsewhere(Failure::Overloaded)),
+            (Refusal::DiskFull, Setback::Elsewhere(Failure::DiskFull)),
+            (Refusal::NotSent, Setback::Elsewhere(UNAVAILABLE)),
+            (Refusal::NotServing, Setback::Elsewhere(Failure::NotReady)),
+            (Refusal::NotAllowed, Setback::Elsewhere(Failure::NotReady)),
+            (Refusal::StaleStep(RingVersion(2)), Setback::Again),
+            (Refusal::FutureStep(RingVersion(1)), Setback::Again),
+            (Refusal::StaleGcGeneration(GcGeneration(3)), Setback::Again),
+            (Refusal::TooOld, Setback::Final(Failure::TooOld)),
+            (Refusal::BadClock, Setback::Final(Failure::BadClock { node_ms: 9 })),
+            (Refusal::ClockBehind(Hlc::from_ms(9)), Setback::Final(Failure::BadClock { node_ms: 10 })),
+            (Refusal::TooManySiblings, Setback::Final(Failure::TooManySiblings)),
+            (Refusal::DiskFailed, Setback::Open),
+            (Refusal::Crashed, Setback::Open),
         ];
         for (refusal, answer) in table {
             assert_eq!(classify_mint_refusal(refusal, &UNAVAILABLE, 9), answer, "{refusal:?}");
@@ -207,12 +207,12 @@ mod tests {
 
     #[test]
     fn only_unknown_leaves_a_forward_open() {
-        assert_eq!(classify_forward_failure(Failure::Unknown { acked: 1, needed: 2 }), MintAnswer::Open);
-        assert_eq!(classify_forward_failure(Failure::Overloaded), MintAnswer::Elsewhere(Failure::Overloaded));
-        assert_eq!(classify_forward_failure(UNAVAILABLE), MintAnswer::Elsewhere(UNAVAILABLE));
+        assert_eq!(classify_forward_failure(Failure::Unknown { acked: 1, needed: 2 }), Setback::Open);
+        assert_eq!(classify_forward_failure(Failure::Overloaded), Setback::Elsewhere(Failure::Overloaded));
+        assert_eq!(classify_forward_failure(UNAVAILABLE), Setback::Elsewhere(UNAVAILABLE));
         assert_eq!(
             classify_forward_failure(Failure::TooManySiblings),
-            MintAnswer::Final(Failure::TooManySiblings)
+            Setback::Final(Failure::TooManySiblings)
         );
     }
 }

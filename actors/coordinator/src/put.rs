@@ -9,7 +9,7 @@ mod outcome;
 mod relays;
 
 use crate::config::MARGIN_US_MAX;
-use crate::failure::{MintAnswer, classify_forward_failure, classify_mint_refusal};
+use crate::failure::{Setback, classify_forward_failure, classify_mint_refusal};
 use crate::fallbacks::Fallbacks;
 use crate::operation::{Cx, Operation, Progress};
 use crate::replication::{Acks, Replication};
@@ -360,7 +360,7 @@ impl Put {
         &mut self,
         node: NodeId,
         attempt: Attempt,
-        answer: MintAnswer,
+        answer: Setback,
         cx: &mut Cx<'_>,
     ) -> Progress {
         if !self.minting.answered(node, attempt, answer) || self.replication.is_some() {

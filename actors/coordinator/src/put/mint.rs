@@ -6,7 +6,7 @@
 //! otherwise.
 
 use crate::config::{MINT_ATTEMPTS_MAX, MINT_PATIENCE_MS_MIN, MINT_PATIENCE_PARTS, retry_delay_us};
-use crate::failure::MintAnswer;
+use crate::failure::Setback;
 use crate::route::{FallbackNode, Plan};
 use crate::timers::take_due;
 use crate::view::{Attempt, View};
@@ -152,20 +152,20 @@ impl Minting {
     }
 
     /// Records a negative reply. Returns false for a late or duplicate one.
-    pub fn answered(&mut self, node: NodeId, attempt: Attempt, answer: MintAnswer) -> bool {
+    pub fn answered(&mut self, node: NodeId, attempt: Attempt, answer: Setback) -> bool {
         let waited = |sent: &&mut MintAttempt| {
             sent.node == node && sent.attempt == attempt && sent.status == MintStatus::Waiting
         };
         let Some(attempt) = self.attempts.iter_mut().find(waited) else { return false };
         attempt.status = MintStatus::Nothing;
         match answer {
-            MintAnswer::Elsewhere(failure) => self.failure = Some(failure),
-            MintAnswer::Again => {
+            Setback::Elsewhere(failure) => self.failure = Some(failure),
+            Setback::Again => {
                 self.failure = Some(Failure::NotReady);
                 self.needs_backoff = true;
             }
-            MintAnswer::Open => attempt.status = MintStatus::Open,
-            MintAnswer::Final(failure) => {
+            Setback::Open => attempt.status = MintStatus::Open,
+            Setback::Final(failure) => {
                 self.failure = Some(failure);
                 self.is_final = true;
             }
@@ -271,10 +271,10 @@ mod tests {
     #[test]
     fn refusals_lead_to_the_next_minter_and_then_to_the_failure() {
         let mut minting = asked(&[A, B]);
-        assert!(minting.answered(A, Attempt(1), MintAnswer::Elsewhere(Failure::Overloaded)));
+        assert!(minting.answered(A, Attempt(1), Setback::Elsewhere(Failure::Overloaded)));
         assert_eq!(minting.next(alive), Next::Ask(B));
         minting.asked(B, Attempt(2), Tick(0));
-        assert!(minting.answered(B, Attempt(2), MintAnswer::Elsewhere(Failure::NotReady)));
+        assert!(minting.answered(B, Attempt(2), Setback::Elsewhere(Failure::NotReady)));
         assert_eq!(minting.next(alive), Next::GiveUp);
         assert_eq!((minting.may_have_minted(), minting.failure()), (false, Some(Failure::NotReady)));
     }
@@ -288,10 +288,10 @@ mod tests {
         );
         assert_eq!(minting.next(alive), Next::Ask(B));
         minting.asked(B, Attempt(2), Tick(100_000));
-        assert!(minting.answered(B, Attempt(2), MintAnswer::Final(Failure::TooManySiblings)));
+        assert!(minting.answered(B, Attempt(2), Setback::Final(Failure::TooManySiblings)));
         assert_eq!((minting.next(alive), minting.may_have_minted()), (Next::Wait, true));
-        assert!(minting.answered(A, Attempt(1), MintAnswer::Elsewhere(Failure::Overloaded)));
-        assert!(!minting.answered(A, Attempt(1), MintAnswer::Open), "a duplicate reply");
+        assert!(minting.answered(A, Attempt(1), Setback::Elsewhere(Failure::Overloaded)));
+        assert!(!minting.answered(A, Attempt(1), Setback::Open), "a duplicate reply");
         assert_eq!((minting.next(alive), minting.may_have_minted()), (Next::GiveUp, false));
     }
 
@@ -299,7 +299,7 @@ mod tests {
     fn a_crash_stays_open_and_is_asked_again_a_bounded_number_of_times() {
         let mut minting = asked(&[A]);
         let mut attempt = 1;
-        while minting.answered(A, Attempt(attempt), MintAnswer::Open) {
+        while minting.answered(A, Attempt(attempt), Setback::Open) {
             match minting.next(alive) {
                 Next::Pause => minting.pause(Tick(0)),
                 Next::GiveUp => break,
@@ -318,7 +318,7 @@ mod tests {
         assert_eq!(minting.next(|node| *node == A), Next::Ask(B));
         minting.asked(B, Attempt(1), Tick(0));
         assert!(minting.waits_for(|node| *node == B));
-        minting.answered(B, Attempt(1), MintAnswer::Again);
+        minting.answered(B, Attempt(1), Setback::Again);
         assert_eq!(minting.next(alive), Next::Pause);
         minting.pause(Tick(0));
         assert_eq!(minting.wakes_at(), Some(Tick(4_000)));

@@ -2,7 +2,7 @@
 
 use super::call::Call;
 use super::table::NEVER;
-use crate::failure::MintAnswer;
+use crate::failure::Setback;
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -19,7 +19,7 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 const QUEUE_MAX: usize = 1024;
 
 /// A call that has left its proposer, with its result or the reason why it has none.
-pub(super) type Returned = (Box<Call>, Result<Vec<Reply>, MintAnswer>);
+pub(super) type Returned = (Box<Call>, Result<Vec<Reply>, Setback>);
 
 #[derive(Debug)]
 pub(super) struct Batches {
@@ -38,7 +38,7 @@ impl Batches {
 
     pub fn enqueue(&mut self, call: Box<Call>) {
         if self.queue.len() >= QUEUE_MAX {
-            return self.returned.push((call, Err(MintAnswer::Final(Failure::Overloaded))));
+            return self.returned.push((call, Err(Setback::Final(Failure::Overloaded))));
         }
         self.expires_at = self.expires_at.min(call.answer_by);
         self.queue.push_back(call);
@@ -75,7 +75,7 @@ impl Batches {
     pub fn finish<V>(
         &mut self,
         verdicts: Vec<V>,
-        mut result: impl FnMut(&Call, V) -> Result<Vec<Reply>, MintAnswer>,
+        mut result: impl FnMut(&Call, V) -> Result<Vec<Reply>, Setback>,
     ) {
         for (slot, verdict) in self.batch.iter_mut().zip(verdicts) {
             if let Some(call) = slot.take() {
@@ -86,7 +86,7 @@ impl Batches {
     }
 
     /// Returns every call for which `reason` gives one, from the batch and the queue.
-    pub fn give_up(&mut self, mut reason: impl FnMut(&mut Call, bool) -> Option<MintAnswer>) {
+    pub fn give_up(&mut self, mut reason: impl FnMut(&mut Call, bool) -> Option<Setback>) {
         for slot in &mut self.batch {
             if let Some(answer) = slot.as_mut().and_then(|call| reason(call, true)) {
                 self.returned.extend(slot.take().map(|call| (call, Err(answer))));

@@ -9,7 +9,7 @@ use super::read::{FastRead, ReadStep};
 use super::request::{Form, Validated};
 use super::target::{Target, transfer_us};
 use crate::config::RESTARTS_MAX;
-use crate::failure::{MintAnswer, classify_forward_failure, classify_mint_refusal};
+use crate::failure::{Setback, classify_forward_failure, classify_mint_refusal};
 use crate::operation::Cx;
 use crate::requester::Requester;
 use crate::timers::OpNumber;
@@ -210,7 +210,7 @@ impl Call {
     /// Continues with the local proposer's result.
     pub fn on_returned(
         &mut self,
-        result: Result<Vec<Reply>, MintAnswer>,
+        result: Result<Vec<Reply>, Setback>,
         preference: &Preference,
         cx: &mut Cx<'_>,
     ) -> Next {
@@ -292,10 +292,10 @@ impl Call {
             }
             // Another proposer would compete with this one, and add to the overload.
             Answer::Forwarded(ClientReply { outcome: Outcome::Failed(Failure::Overloaded), .. })
-            | Answer::Refused(Refusal::Busy) => MintAnswer::Final(Failure::Overloaded),
+            | Answer::Refused(Refusal::Busy) => Setback::Final(Failure::Overloaded),
             // The proposer has another keyspace of this name, so one of the two rings is outdated.
             Answer::Forwarded(ClientReply { outcome: Outcome::Failed(Failure::NotLinearizable), .. }) => {
-                MintAnswer::Elsewhere(Failure::NotReady)
+                Setback::Elsewhere(Failure::NotReady)
             }
             Answer::Forwarded(ClientReply { outcome: Outcome::Failed(failure), clock }) => {
                 cx.view.learn_stamp(clock);
@@ -308,24 +308,24 @@ impl Call {
                 classify_mint_refusal(refusal, &cx.view.unavailable(&self.target.plan), cx.now.wall_ms)
             }
             Answer::Forwarded(_) | Answer::Register(_) | Answer::Durable | Answer::Digest(..) => {
-                MintAnswer::Open
+                Setback::Open
             }
         };
         if self.patience.is_some_and(|patience| patience.forward.attempt != attempt) {
             // A later attempt is under way.
-            self.is_proposed |= answer == MintAnswer::Open;
+            self.is_proposed |= answer == Setback::Open;
             return Next::Wait;
         }
         self.on_undecided(answer, preference, cx)
     }
 
     /// Continues after an attempt that brought no result.
-    fn on_undecided(&mut self, answer: MintAnswer, preference: &Preference, cx: &mut Cx<'_>) -> Next {
+    fn on_undecided(&mut self, answer: Setback, preference: &Preference, cx: &mut Cx<'_>) -> Next {
         self.failure = Some(match answer {
-            MintAnswer::Final(failure) => return self.fail(failure),
-            MintAnswer::Elsewhere(failure) => failure,
-            MintAnswer::Again => Failure::NotReady,
-            MintAnswer::Open => {
+            Setback::Final(failure) => return self.fail(failure),
+            Setback::Elsewhere(failure) => failure,
+            Setback::Again => Failure::NotReady,
+            Setback::Open => {
                 self.is_proposed = true;
                 self.unknown()
             }
@@ -339,8 +339,8 @@ impl Call {
 
     /// Ends the call. Every failure passes through here, which enforces the invariant.
     fn fail(&self, failure: Failure) -> Next {
-        // A refusal of the timestamp tells the client that it may reissue the request, or that its own earlier
-        // attempt may have been applied. Each is true only of the matching kind of attempt.
+        // A refusal of the timestamp tells the client that it may reissue the request, or that its own
+        // earlier attempt may have been applied. Each is true only of the matching kind of attempt.
         let is_misleading = match self.request.retry {
             true => matches!(failure, Failure::BadClock { .. }),
             false => failure == Failure::TooOld,

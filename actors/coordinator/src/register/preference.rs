@@ -1,8 +1,8 @@
 //! Chooses the replica that proposes for a key, and tracks how proposers on other nodes respond.
 //!
-//! Clients and coordinators rank a key's replicas alike, so that one proposer keeps its ballot and batches all
-//! writes. A proposer that falls silent is avoided long before gossip suspects it. Safety never depends on
-//! this choice.
+//! Clients and coordinators rank a key's replicas alike, so that one proposer keeps its ballot and batches
+//! all writes. A proposer that falls silent is avoided long before gossip suspects it. Safety never depends
+//! on this choice.
 
 use super::target::Target;
 use crate::latency::Latency;

@@ -5,8 +5,8 @@
 //!         \------------- the local replica owns the key --------/
 //! ```
 //!
-//! `Propose` and `Confirm` go to the local replica, and each round runs during its sync. After any setback the
-//! proposer backs off, and starts again with `Propose`.
+//! `Propose` and `Confirm` go to the local replica, and each round runs during its sync. After any setback
+//! the proposer backs off, and starts again with `Propose`.
 //!
 //! Invariant (I-35): a round counts only once the local replica's part is durable, and a later epoch or GC
 //! generation discards it. Results leave only after `Confirm`: a replica that lost its proposal may have been
@@ -19,7 +19,7 @@ use super::request::stores_value;
 use super::round::{RESEND_US_MIN, Round};
 use super::table::NEVER;
 use super::target::Target;
-use crate::failure::{MintAnswer, behind, count_u32};
+use crate::failure::{Setback, behind, count_u32};
 use crate::operation::Cx;
 use crate::timers::OpNumber;
 use crate::view::{Attempt, RequestHeader};
@@ -165,7 +165,7 @@ impl Proposer {
     /// Starts again if the key's epoch has changed, and gives up if no quorum is left.
     pub fn on_cluster_change(&mut self, cx: &mut Cx<'_>) {
         match self.target.refresh(cx.view) {
-            Err(failure) => self.give_up(MintAnswer::Final(failure)),
+            Err(failure) => self.give_up(Setback::Final(failure)),
             Ok(true) => {
                 self.learned = None;
                 self.restart(cx);
@@ -173,7 +173,7 @@ impl Proposer {
             Ok(false) if matches!(self.stage, Stage::Confirming(_)) => {}
             Ok(false) => {
                 if let Err(failure) = self.target.check_available(cx.view) {
-                    self.give_up(MintAnswer::Final(failure));
+                    self.give_up(Setback::Final(failure));
                 }
             }
         }
@@ -185,7 +185,7 @@ impl Proposer {
         let requests = self.batches.fill();
         let Some(deadline) = self.batches.batched().map(|call| call.answer_by).max() else { return };
         if !self.target.plan.is_current_replica(&cx.view.config.me) {
-            return self.give_up(MintAnswer::Elsewhere(Failure::NotReady));
+            return self.give_up(Setback::Elsewhere(Failure::NotReady));
         }
         (self.header.epoch, self.header.deadline) = (self.target.epoch, deadline);
         let (learned, gc_generation) = match self.learned.take() {
@@ -325,11 +325,11 @@ impl Proposer {
             // Reads and deletes may still be accepted without the writes of values.
             Refusal::DiskFull if self.batches.batched().any(|call| stores_value(&call.request)) => {
                 self.batches.give_up(|call, _| {
-                    stores_value(&call.request).then_some(MintAnswer::Elsewhere(Failure::DiskFull))
+                    stores_value(&call.request).then_some(Setback::Elsewhere(Failure::DiskFull))
                 });
                 self.restart(cx);
             }
-            Refusal::DiskFull => self.give_up(MintAnswer::Elsewhere(Failure::DiskFull)),
+            Refusal::DiskFull => self.give_up(Setback::Elsewhere(Failure::DiskFull)),
             Refusal::NotServing
             | Refusal::Lost
             | Refusal::NotAllowed
@@ -339,7 +339,7 @@ impl Proposer {
             | Refusal::TooOld
             | Refusal::BadClock
             | Refusal::ClockBehind(_)
-            | Refusal::TooManySiblings => self.give_up(MintAnswer::Elsewhere(Failure::NotReady)),
+            | Refusal::TooManySiblings => self.give_up(Setback::Elsewhere(Failure::NotReady)),
         }
     }
 
@@ -368,7 +368,7 @@ impl Proposer {
     }
 
     /// Abandons the current stage, and returns all calls.
-    fn give_up(&mut self, answer: MintAnswer) {
+    fn give_up(&mut self, answer: Setback) {
         self.abandon();
         self.batches.give_up(|_, _| Some(answer.clone()));
     }
@@ -397,13 +397,13 @@ impl Proposer {
                 call.mark_proposed();
             }
             let has_progressed = decided_at > call.requester.since;
-            Some(MintAnswer::Final(if has_progressed { Failure::Overloaded } else { shortfall.clone() }))
+            Some(Setback::Final(if has_progressed { Failure::Overloaded } else { shortfall.clone() }))
         });
     }
 }
 
 /// The result of a call in a decided batch.
-fn result(call: &Call, verdict: Verdict, cx: &mut Cx<'_>) -> Result<Vec<Reply>, MintAnswer> {
+fn result(call: &Call, verdict: Verdict, cx: &mut Cx<'_>) -> Result<Vec<Reply>, Setback> {
     match verdict {
         Verdict::Replied(replies) => {
             if call.request.is_read() {
@@ -411,11 +411,11 @@ fn result(call: &Call, verdict: Verdict, cx: &mut Cx<'_>) -> Result<Vec<Reply>, 
             }
             Ok(replies)
         }
-        Verdict::TooOld { .. } if call.request.retry => Err(MintAnswer::Final(Failure::TooOld)),
+        Verdict::TooOld { .. } if call.request.retry => Err(Setback::Final(Failure::TooOld)),
         Verdict::TooOld { after } => {
             cx.view.learn_stamp(after);
-            Err(MintAnswer::Final(behind(after.max(cx.view.clock()))))
+            Err(Setback::Final(behind(after.max(cx.view.clock()))))
         }
-        Verdict::TooNew => Err(MintAnswer::Final(Failure::BadClock { node_ms: cx.now.wall_ms })),
+        Verdict::TooNew => Err(Setback::Final(Failure::BadClock { node_ms: cx.now.wall_ms })),
     }
 }

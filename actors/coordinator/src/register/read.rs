@@ -1,8 +1,8 @@
 //! The fast read: answers without a proposal if a quorum holds the same clean state.
 //!
-//! Invariant (I-30, I-35): the local replica is read first, the other replicas in its epoch and GC generation,
-//! and the local replica then confirms that it has lost nothing meanwhile. Deliberately absent: read repair,
-//! since only a proposal can decide between differing states.
+//! Invariant (I-30, I-35): the local replica is read first, the other replicas in its epoch and GC
+//! generation, and the local replica then confirms that it has lost nothing meanwhile. Deliberately absent:
+//! read repair, since only a proposal can decide between differing states.
 
 use super::answer::Answer;
 use super::target::Target;
@@ -101,8 +101,14 @@ impl FastRead {
                     cx.view.learn_gc_generation(gc_generation);
                     return ReadStep::Restart;
                 }
-                let status = if digest == local.digest { Status::Agrees } else { Status::Differs };
-                self.on_remote(target, node, status, cx)
+                if digest == local.digest {
+                    return self.on_remote(target, node, Status::Agrees, cx);
+                }
+                let step = self.on_remote(target, node, Status::Differs, cx);
+                // The remaining replicas may be down, and a slow read is quicker than waiting for them.
+                let patience_us = cx.view.latency.p95_us(&node).max(HEDGE_US_MIN);
+                self.hedge_at = self.hedge_at.min(cx.now.tick.plus_us(patience_us));
+                step
             }
             Answer::Register(RegisterReply::Confirmed) if is_local && self.is_confirming => {
                 self.local.take().map_or(ReadStep::Wait, |local| ReadStep::Decided(local.entry))

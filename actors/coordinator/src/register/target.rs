@@ -3,7 +3,7 @@
 //! Invariant (I-35): a quorum is a majority of the replica set in all data centres together, of both sets
 //! during a move, and includes the local replica. Requested consistency levels are ignored.
 
-use crate::failure::unmeetable;
+use crate::failure::{count_u32, unmeetable};
 use crate::route::{KeyspaceInfo, Plan, Ring};
 use crate::view::View;
 use alloc::boxed::Box;
@@ -12,8 +12,8 @@ use anser_proto::client::Failure;
 use anser_proto::register::{RegisterAction, RegisterRequest};
 use anser_proto::replicate::{KeyLocation, ReplicaRequest};
 
-/// The time that a request gets for each MiB that it carries, in addition to its usual time.
-const TRANSFER_US_PER_MIB: u64 = 100_000;
+/// The time that a request gets for each KiB that it carries, in addition to its usual time.
+const TRANSFER_US_PER_KIB: u64 = 100;
 
 #[derive(Clone, Debug)]
 pub(super) struct Target {
@@ -91,5 +91,5 @@ impl Target {
 
 /// The time that a message of this size may take to be sent and stored.
 pub(super) fn transfer_us(bytes: usize) -> u64 {
-    u64::try_from(bytes).unwrap_or(u64::MAX).saturating_mul(TRANSFER_US_PER_MIB) >> 20
+    u64::from(count_u32(bytes / 1024)) * TRANSFER_US_PER_KIB
 }

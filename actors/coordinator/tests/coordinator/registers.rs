@@ -126,8 +126,8 @@ impl Bank {
         self.run(sent, |_| false)
     }
 
-    /// Lets the replicas answer `sent` and all that follows. Returns the messages that are held or are not for
-    /// a replica.
+    /// Lets the replicas answer `sent` and all that follows. Returns the messages that are held or are not
+    /// for a replica.
     fn run(&mut self, sent: Vec<Envelope>, is_held: impl Fn((u8, &str)) -> bool) -> Vec<Envelope> {
         let (mut pending, mut held) = (VecDeque::from(sent), Vec::new());
         while let Some(message) = pending.pop_front() {

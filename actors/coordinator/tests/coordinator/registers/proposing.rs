@@ -24,8 +24,8 @@ fn accepting(bank: &mut Bank) -> Vec<Envelope> {
 fn first_write_prepares_and_the_owner_then_needs_one_round() {
     let mut bank = Bank::new();
     bank.execute(INCREMENT);
-    let accept = [(1, "propose"), (2, "accept"), (3, "accept"), (1, "confirm")];
-    assert_eq!(bank.log, [&[(1, "propose"), (2, "prepare"), (3, "prepare")], &accept[..]].concat());
+    let accept = [(1, "propose"), (3, "accept"), (2, "accept"), (1, "confirm")];
+    assert_eq!(bank.log, [&[(1, "propose"), (3, "prepare"), (2, "prepare")], &accept[..]].concat());
     bank.log.clear();
     assert_eq!(number(bank.execute(INCREMENT)), 2);
     assert_eq!(bank.log, accept);
@@ -118,7 +118,8 @@ fn votes_for_an_earlier_batch_of_the_same_ballot_do_not_count() {
     let mut first = accepting(&mut bank);
     let late = first.split_off(1);
     bank.start(INCREMENT);
-    let second = bank.run(first, |label| label == (3, "accept") || label == (1, "propose"));
+    let mut second = bank.run(first, |(_, kind)| kind == "propose");
+    assert_eq!(number(reply(&second.split_off(1))), 2);
     let second = bank.run(second, |(_, kind)| kind == "accept");
     assert!(bank.finish(late).is_empty());
     assert_eq!(number(reply(&bank.finish(second))), 3);

@@ -80,6 +80,17 @@ fn silent_peer_is_hedged() {
 }
 
 #[test]
+fn mismatch_does_not_wait_for_a_silent_peer() {
+    let mut bank = written();
+    let late = comparing(&mut bank);
+    let stale = label(&late[0]).0;
+    bank.registers.remove(&stale);
+    assert_eq!(labels(&bank.rig.pass(20_000)), [(5 - stale, "digest")]);
+    assert!(bank.finish(late).is_empty());
+    assert_eq!(labels(&bank.rig.pass(10_000)), [(1, "propose")]);
+}
+
+#[test]
 fn read_starts_again_after_a_change_of_owner_epoch_or_gc_generation() {
     let changes: [fn(&mut Bank) -> Vec<Envelope>; 3] = [
         |bank| {
