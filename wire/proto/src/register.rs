@@ -126,7 +126,7 @@ pub enum RegisterReply {
     Confirmed,
     /// The replica has restarted, lost data or changed its epoch, so the phase must start again.
     OwnerChanged,
-    /// The replica's durable state after the merge. This is a vote only if `promised` is the proposer's ballot.
+    /// The replica's durable state after the merge. A vote only if `promised` is the proposer's ballot.
     Voted {
         /// The replica's promise.
         promised: Ballot,

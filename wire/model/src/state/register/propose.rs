@@ -1,8 +1,8 @@
 //! Proposing: the atomic step in which a replica promises a new ballot, or applies a batch of requests under
 //! a ballot that a quorum has promised.
 //!
-//! Invariants I-31 (one ID names one proposal), I-33 (a request takes effect at most once) and I-34 (revisions
-//! strictly increase).
+//! Invariants I-31 (one ID names one proposal), I-33 (a request takes effect at most once) and I-34
+//! (revisions strictly increase).
 //!
 //! A key's first write needs `Prepare` too. Without it, a high ballot could overwrite a value that this
 //! replica missed, and a low one could lose to a returning tombstone.
@@ -131,7 +131,7 @@ impl Proposal {
             return Verdict::TooNew;
         }
         let replies = self.apply_all(proposer, &request.commands);
-        // A failed condition is recorded too, or a delayed attempt could succeed after the client saw it fail.
+        // A failed condition is recorded too, or a delayed attempt could succeed after its retry failed.
         self.recent.record(request, &replies);
         Verdict::Replied(replies)
     }
