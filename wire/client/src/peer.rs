@@ -22,6 +22,8 @@ pub(crate) struct Peer {
     link: RwLock<Option<ClientConnection>>,
     dialling: Arc<tokio::sync::Mutex<()>>,
     latency_us: [AtomicU64; 2],
+    /// When the node last completed a request in a linearizable keyspace.
+    progressed: RwLock<Option<Instant>>,
     failures: AtomicU32,
     is_overdue: AtomicBool,
     /// The reason, if the node refused the latest dial.
@@ -46,6 +48,7 @@ impl Peer {
             link: RwLock::new(None),
             dialling: Arc::default(),
             latency_us: Default::default(),
+            progressed: RwLock::new(None),
             failures: AtomicU32::new(0),
             is_overdue: AtomicBool::new(false),
             rejection: RwLock::new(None),
@@ -108,6 +111,17 @@ impl Peer {
             old - old / LATENCY_WEIGHT + new / LATENCY_WEIGHT
         };
         self.cell(kind).store(next, Ordering::Relaxed);
+    }
+
+    /// Records that the node has completed a request in a linearizable keyspace.
+    pub fn note_progress(&self) {
+        *self.progressed.write().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
+
+    /// The time since [`Peer::note_progress`]; [`Duration::MAX`] if it was never called.
+    pub fn silence(&self) -> Duration {
+        let progressed = *self.progressed.read().unwrap_or_else(PoisonError::into_inner);
+        progressed.map_or(Duration::MAX, |at| at.elapsed())
     }
 
     /// Sends a request and waits for the reply, after dialling if necessary. `slice` is the timeout for both.

@@ -27,6 +27,8 @@ const OVERDUE_CALLS_MAX: usize = 4;
 /// From this payload size, a node is left only once the transfer stalls: silence is expected on a slow link,
 /// and a concurrent retry would compete for it.
 const LARGE_BYTES: usize = 64 << 10;
+/// A node that completes other requests is waited for up to this many times as long as a silent one.
+const BUSY_PATIENCES: u32 = 8;
 
 /// The properties of a request that its attempts depend on.
 pub(crate) struct Delivery<'a> {
@@ -58,10 +60,19 @@ impl<'a> Overdue<'a> {
         .await
     }
 
-    /// Waits for `call`, or for an earlier one to succeed. After `patience`, the call becomes overdue.
-    async fn race(&mut self, mut call: BoxFuture<'a, Attempt>, patience: Duration) -> Option<Attempt> {
-        let either = async { select(pin!(self.success()), &mut call).await.factor_first().0 };
-        let answer = tokio::time::timeout(patience, either).await.ok();
+    /// Waits for `call`, or for an earlier one to succeed. The call is overdue once `wait` returns zero.
+    async fn race(
+        &mut self,
+        mut call: BoxFuture<'a, Attempt>,
+        wait: impl Fn() -> Duration,
+    ) -> Option<Attempt> {
+        let answer = loop {
+            let either = async { select(pin!(self.success()), &mut call).await.factor_first().0 };
+            let answer = tokio::time::timeout(wait(), either).await.ok();
+            if answer.is_some() || wait().is_zero() {
+                break answer;
+            }
+        };
         if answer.is_none() && self.0.len() < OVERDUE_CALLS_MAX {
             self.0.push(call);
         }
@@ -96,13 +107,12 @@ impl Shared {
                     let answer = match self.check_node(peer, slice).await {
                         Err(answer) => answer,
                         Ok(()) => {
-                            let (patience, deadline) = if bytes < LARGE_BYTES {
-                                (slice.min(left()), left())
-                            } else {
-                                (left(), slice)
-                            };
-                            let call = self.call(peer, request(rid, issued, retry), kind, deadline, left());
-                            overdue.race(call.boxed(), patience).await.unwrap_or_else(|| {
+                            let (sent, limit) = (Instant::now(), left());
+                            let (patience, deadline) =
+                                if bytes < LARGE_BYTES { (slice, limit) } else { (limit, slice) };
+                            let call = self.call(peer, request(rid, issued, retry), kind, deadline, limit);
+                            let wait = || wait_left(patience, limit, sent.elapsed(), peer.silence());
+                            overdue.race(call.boxed(), wait).await.unwrap_or_else(|| {
                                 peer.note_failure();
                                 Attempt::TIMED_OUT
                             })
@@ -165,7 +175,39 @@ impl Shared {
         }
         if matches!(answer, Attempt::Done(_)) {
             peer.note_latency(kind, started.elapsed());
+            peer.note_progress();
         }
         answer
+    }
+}
+
+/// How much longer to wait for a call that has `waited`, with `limit` for it and all later attempts.
+///
+/// `patience` counts from the node's last completed request, `silence` ago: a node that is only busy would
+/// get the retry forwarded, and become busier. Half of `limit` is kept for other nodes.
+fn wait_left(patience: Duration, limit: Duration, waited: Duration, silence: Duration) -> Duration {
+    let total_max = patience.saturating_mul(BUSY_PATIENCES).min(limit / 2).max(patience).min(limit);
+    patience.saturating_sub(waited.min(silence)).min(total_max.saturating_sub(waited))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn silent_node_is_left_on_time_and_a_busy_one_within_a_bound() {
+        let ms = Duration::from_millis;
+        for (limit, waited, silence, expected) in [
+            (2000, 0, u64::MAX, 100),
+            (2000, 100, u64::MAX, 0),
+            (2000, 100, 30, 70),
+            (2000, 300, 100, 0),
+            (2000, 790, 0, 10),
+            (2000, 800, 0, 0),
+            (600, 300, 0, 0),
+            (40, 0, 0, 40),
+        ] {
+            assert_eq!(wait_left(ms(100), ms(limit), ms(waited), ms(silence)), ms(expected));
+        }
     }
 }
