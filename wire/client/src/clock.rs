@@ -79,6 +79,13 @@ impl Clock {
         node_ms.map_or_else(|| (self.stamp(), Duration::ZERO), |node_ms| self.restamp(refused, node_ms))
     }
 
+    /// Adopts a node's time if it rejected a timestamp for being ahead of that.
+    pub fn correct_if_ahead(&self, refused: Hlc, node_ms: u64) {
+        if refused.ms() >= node_ms {
+            self.correct_at(node_ms, wall_ms());
+        }
+    }
+
     /// The expiry time of a value that is written now.
     pub fn expiry_ms(&self, expiry: Expiry) -> u64 {
         match expiry {
@@ -150,6 +157,17 @@ mod tests {
         assert_eq!(clock.stamp_at(100_000).ms(), 100_000);
         clock.correct_at(50_000, 100_000);
         assert_eq!(clock.stamp_at(100_010).ms(), 50_010);
+    }
+
+    #[test]
+    fn rejection_corrects_only_a_clock_that_is_ahead() {
+        let (clock, node_ms) = (Clock::default(), wall_ms());
+        let ahead_ms = node_ms + 3_600_000;
+        clock.correct_if_ahead(Hlc::from_ms(node_ms), ahead_ms);
+        assert!(clock.stamp().ms() < ahead_ms);
+        clock.follow(Hlc::from_ms(ahead_ms));
+        clock.correct_if_ahead(clock.stamp(), node_ms);
+        assert!(clock.stamp().ms() < ahead_ms);
     }
 
     #[test]

@@ -110,7 +110,8 @@ impl Shared {
                             let (sent, limit) = (Instant::now(), left());
                             let (patience, deadline) =
                                 if bytes < LARGE_BYTES { (slice, limit) } else { (limit, slice) };
-                            let call = self.call(peer, request(rid, issued, retry), kind, deadline, limit);
+                            let call =
+                                self.call(peer, request(rid, issued, retry), issued, kind, deadline, limit);
                             let wait = || wait_left(patience, limit, sent.elapsed(), peer.silence());
                             overdue.race(call.boxed(), wait).await.unwrap_or_else(|| {
                                 peer.note_failure();
@@ -163,6 +164,7 @@ impl Shared {
         &self,
         peer: &Arc<Peer>,
         request: ClientRequest,
+        issued: Hlc,
         kind: OpKind,
         deadline: Duration,
         limit: Duration,
@@ -172,6 +174,10 @@ impl Shared {
         let (answer, clock) = attempt::classify(call.await);
         if let Some(clock) = clock {
             self.clock.follow(clock);
+        }
+        if let Attempt::Denied(Failure::BadClock { node_ms }) = &answer {
+            // An overdue rejection cannot reissue its write, but later writes must not be rejected too.
+            self.clock.correct_if_ahead(issued, *node_ms);
         }
         if matches!(answer, Attempt::Done(_)) {
             peer.note_latency(kind, started.elapsed());
