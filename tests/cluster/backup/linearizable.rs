@@ -3,7 +3,7 @@
 
 use super::samples::Samples;
 use super::{ONE_NODE, anser, path_in};
-use crate::harness::{SOON, Setup, TestCluster, block_on};
+use crate::harness::{SOON, Setup, TestCluster, block_on, wait_for};
 use anser_client::{Revision, StoredValue};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -92,6 +92,9 @@ fn copies_hold_the_decided_values_and_get_greater_revisions() {
     assert_eq!(report["keyspaces"], json!([{ "name": "bank", "mode": "linearizable", "keys": saved.len() }]));
     assert_eq!(report["unread_nodes"], json!([]));
     source.nodes[2].kill();
+    wait_for("n2 and n3 are reported as dead", SOON, || {
+        ["n2", "n3"].iter().all(|name| source.nodes[0].state_of(name) == "dead")
+    });
     let minority = anser(&source, "scan bank --consistency one --timeout 500ms").exits(3);
     assert_eq!(minority.text(), "");
     drop(source);
