@@ -5,7 +5,7 @@ use anser_client::{Client, GetOptions, Key, KeyspaceName, Level, PutOptions};
 use std::time::Duration;
 
 /// Timeout of an operation including retries. Generous, so that none fails on a busy machine.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
+pub const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The consistency level of puts and gets.
 const LEVEL: Level = Level::Count(2);
 

@@ -15,7 +15,7 @@ use tempfile::TempDir;
 const ANSER: &str = env!("CARGO_BIN_EXE_anser");
 /// The environment variable that selects another binary, for comparing builds.
 const ANSER_VARIABLE: &str = "BENCH_ANSER";
-const NODES: u16 = 3;
+pub const NODES: u16 = 3;
 /// The range searched for free ports.
 const PORTS: std::ops::Range<u16> = 31_000..32_500;
 /// Read timeout of HTTP requests to a node.
@@ -86,11 +86,17 @@ impl Servers {
     }
 
     /// The command line under benchmark, with this cluster's profile.
-    #[allow(dead_code, reason = "only the backup benchmark runs commands")]
+    #[allow(dead_code, reason = "the loopback benchmark runs no commands")]
     pub fn command(&self) -> Command {
         let mut command = binary();
         command.env("ANSER_PROFILE", self.dir.path().join("client.toml"));
         command
+    }
+
+    /// Kills a node with SIGKILL. It is not restarted.
+    #[allow(dead_code, reason = "only the comparison with etcd kills nodes")]
+    pub fn kill(&self, node: u16) {
+        kill(self.pids[usize::from(node)]);
     }
 
     /// The total CPU time of all nodes. Panics if one has exited.
@@ -121,9 +127,8 @@ impl Servers {
     }
 
     fn terminate(&self) {
-        let pid = Pid::from_raw(i32::try_from(self.dev.id()).unwrap()).unwrap();
         // The process may already have exited.
-        let _ = kill_process(pid, Signal::TERM);
+        let _ = kill_process(pid_of(self.dev.id()), Signal::TERM);
     }
 }
 
@@ -145,6 +150,15 @@ impl Drop for Servers {
             }
         }
     }
+}
+
+/// Sends SIGKILL to a server that this benchmark has started.
+pub fn kill(pid: u32) {
+    kill_process(pid_of(pid), Signal::KILL).unwrap();
+}
+
+fn pid_of(pid: u32) -> Pid {
+    Pid::from_raw(i32::try_from(pid).unwrap()).unwrap()
 }
 
 fn binary() -> Command {

@@ -1,8 +1,10 @@
-//! Compares Anser with Redis and Dynomite by running the same puts and gets on each in turn, on this machine.
+//! Compares Anser with other stores by running the same workloads on each in turn, on this machine: an
+//! available keyspace with Redis and Dynomite, and a linearizable keyspace with etcd.
 //!
-//! Run with `cargo bench --bench peers`. Each store has three servers that sync their logs before replying,
-//! and acknowledges a put once two servers have it. Every get is verified. Compare only ratios within one
-//! run; there are no pass/fail thresholds. `benches/README.md` lists the differences between the stores.
+//! Run with `cargo bench --bench peers`, optionally with the filter `available`, `linearizable`, `throughput`
+//! or `failover`. Each store has three servers that sync their logs before replying, and acknowledges a put
+//! once two servers have it. Every get is verified. Compare only ratios within one run; targets are printed
+//! but not enforced. `benches/README.md` lists the differences between the stores.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "benchmarks may panic, like tests")]
 
 #[expect(dead_code, reason = "only the loopback benchmark counts attempts")]
@@ -11,6 +13,10 @@ mod anser;
 #[path = "../loopback/cpu.rs"]
 mod cpu;
 mod dynomite;
+mod etcd;
+mod failover;
+mod grpc;
+mod linearizable;
 #[path = "../loopback/load.rs"]
 mod load;
 #[path = "../mode/mod.rs"]
@@ -25,6 +31,7 @@ mod store;
 mod table;
 
 use cpu::Cpu;
+use failover::Schedule;
 use mode::Mode;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -32,17 +39,35 @@ use std::time::{Duration, Instant};
 use store::Store;
 use table::Measurement;
 
-/// The concurrency levels to measure.
+/// The concurrency levels for an available keyspace.
 const OUTSTANDING: [u64; 3] = [1, 64, 256];
-/// Puts come first, so that gets have keys to read.
-const OPERATIONS: [Operation; 2] = [Operation::Put, Operation::Get];
-/// Timeout of a turn. Requests to Redis and Dynomite have no timeout of their own.
+/// The concurrency level and the operations for a linearizable keyspace.
+const LINEARIZABLE_OUTSTANDING: u64 = 64;
+const LINEARIZABLE_OPERATIONS: [Operation; 4] =
+    [Operation::Put, Operation::Overwrite, Operation::HotKey, Operation::Get];
+/// Timeout of a turn. Requests to the other stores have no timeout of their own.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Operation {
+    /// The first write of a key.
     Put,
+    /// A write of one of the existing keys, in scattered order.
+    Overwrite,
+    /// A write of the key that all other writers write too.
+    HotKey,
     Get,
+}
+
+impl Operation {
+    fn name(self) -> &'static str {
+        match self {
+            Operation::Put => "put",
+            Operation::Overwrite => "overwrite",
+            Operation::HotKey => "hot key",
+            Operation::Get => "get",
+        }
+    }
 }
 
 /// Workload parameters.
@@ -61,22 +86,44 @@ struct Subject {
 }
 
 fn main() {
-    let sizes = match Mode::from_args("peers") {
-        Mode::Skip => return,
-        Mode::Measure => Sizes { rounds: 5, turn: Duration::from_millis(700), operations_max: u64::MAX },
-        Mode::Test => Sizes { rounds: 1, turn: Duration::from_secs(1), operations_max: 300 },
-    };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    tokio::task::LocalSet::new().block_on(&runtime, compare(&sizes));
+    tokio::task::LocalSet::new().block_on(&runtime, async {
+        if let Some(sizes) = Sizes::of("peers/available", Duration::from_millis(700)) {
+            let workloads =
+                [Operation::Put, Operation::Get].map(|operation| OUTSTANDING.map(|n| (operation, n)));
+            let stores = Store::available(OUTSTANDING.into_iter().max().unwrap()).await;
+            compare(stores, workloads.as_flattened(), &sizes).await;
+        }
+        // A turn spans many of etcd's backend commits, which are 100 ms apart.
+        if let Some(sizes) = Sizes::of("peers/linearizable/throughput", Duration::from_millis(1_500)) {
+            let workloads = LINEARIZABLE_OPERATIONS.map(|operation| (operation, LINEARIZABLE_OUTSTANDING));
+            compare(Store::linearizable().await, &workloads, &sizes).await;
+            println!("targets for the ops/s ratio: put 1, overwrite 2, hot key 1, get 3");
+        }
+        match Mode::from_args("peers/linearizable/failover") {
+            Mode::Skip => {}
+            Mode::Measure => failover::compare(Schedule::FULL).await,
+            Mode::Test => failover::compare(Schedule::TEST).await,
+        }
+    });
 }
 
-/// Runs every workload on every store, and prints the result table.
-async fn compare(sizes: &Sizes) {
-    let stores = Store::all(OUTSTANDING.into_iter().max().unwrap()).await;
+impl Sizes {
+    /// The sizes of the comparison called `name`, or `None` if the filter excludes it.
+    fn of(name: &str, turn: Duration) -> Option<Sizes> {
+        match Mode::from_args(name) {
+            Mode::Skip => None,
+            Mode::Measure => Some(Sizes { rounds: 5, turn, operations_max: u64::MAX }),
+            Mode::Test => Some(Sizes { rounds: 1, turn, operations_max: 300 }),
+        }
+    }
+}
+
+/// Runs every workload on every store, and prints the result table. The first workload must put, so that the
+/// others have keys.
+async fn compare(stores: Vec<Store>, workloads: &[(Operation, u64)], sizes: &Sizes) {
     let subjects: Vec<Subject> =
         stores.into_iter().map(|store| Subject { store: Rc::new(store), keys: Cell::new(0) }).collect();
-    let workloads = OPERATIONS.map(|operation| OUTSTANDING.map(|outstanding| (operation, outstanding)));
-    let workloads = workloads.as_flattened();
     let mut turns = vec![vec![Vec::new(); subjects.len()]; workloads.len()];
     for round in 0..=sizes.rounds {
         for (workload, turns) in workloads.iter().zip(&mut turns) {
@@ -96,7 +143,7 @@ async fn compare(sizes: &Sizes) {
             .zip(turns)
             .map(|(subject, turns)| (subject.store.name(), Measurement::medians(turns)))
             .collect();
-        table::print(&format!("{operation:?}, {outstanding} outstanding").to_lowercase(), &rows);
+        table::print(&format!("{}, {outstanding} outstanding", operation.name()), &rows);
     }
 }
 
@@ -109,6 +156,8 @@ impl Subject {
         let (store, keys) = (self.store.clone(), self.keys.get());
         let load = load::run(outstanding, more, async move |n| match operation {
             Operation::Put => store.put(keys + n).await,
+            Operation::Overwrite => store.put(load::any_of(keys, n)).await,
+            Operation::HotKey => store.put(0).await,
             Operation::Get => store.get(load::any_of(keys, n)).await,
         });
         let name = self.store.name();

@@ -1,4 +1,4 @@
-//! Finds and runs the Redis and Dynomite binaries.
+//! Finds and runs the binaries of the other stores.
 
 use std::fs::File;
 use std::io::Write as _;

@@ -3,6 +3,8 @@
 use crate::anser::Anser;
 use crate::cpu::Cpu;
 use crate::dynomite::Dynomite;
+use crate::etcd::Etcd;
+use crate::linearizable::Linearizable;
 use crate::redis::Redis;
 use crate::servers::Servers;
 
@@ -11,11 +13,13 @@ pub enum Store {
     Anser(Anser, Servers),
     Redis(Redis),
     Dynomite(Dynomite),
+    Linearizable(Linearizable),
+    Etcd(Etcd),
 }
 
 impl Store {
-    /// Starts Anser and then each installed store. Prints a note about missing ones.
-    pub async fn all(outstanding_max: u64) -> Vec<Store> {
+    /// Starts Anser, and then Redis and Dynomite if they are installed. Prints a note about missing ones.
+    pub async fn available(outstanding_max: u64) -> Vec<Store> {
         let servers = Servers::start();
         let mut stores = vec![Store::Anser(Anser::new(servers.client().await), servers)];
         let Some(redis) = Redis::program() else {
@@ -34,21 +38,47 @@ impl Store {
         stores
     }
 
+    /// Starts Anser with a linearizable keyspace, and then etcd. Prints a note if etcd is missing.
+    pub async fn linearizable() -> Vec<Store> {
+        let mut stores = vec![Store::Linearizable(Linearizable::start().await)];
+        let Some(program) = Etcd::program() else {
+            println!("skipping etcd: run `apt-get install etcd-server`, or set BENCH_ETCD to its path");
+            return stores;
+        };
+        let etcd = Etcd::start(&program).await;
+        println!("etcd {}", etcd.version);
+        stores.push(Store::Etcd(etcd));
+        stores
+    }
+
     /// The display name.
     pub fn name(&self) -> &'static str {
         match self {
-            Store::Anser(..) => "Anser",
+            Store::Anser(..) | Store::Linearizable(_) => "Anser",
             Store::Redis(_) => "Redis",
             Store::Dynomite(_) => "Dynomite",
+            Store::Etcd(_) => "etcd",
         }
     }
 
     /// The total CPU time of the store's servers.
     pub fn cpu(&self) -> Cpu {
         match self {
-            Store::Anser(_, servers) => servers.cpu(),
+            Store::Anser(_, servers) | Store::Linearizable(Linearizable { servers, .. }) => servers.cpu(),
             Store::Redis(redis) => Cpu::of_all(&redis.pids()),
             Store::Dynomite(dynomite) => Cpu::of_all(&dynomite.pids()),
+            Store::Etcd(etcd) => Cpu::of_all(&etcd.pids()),
+        }
+    }
+
+    /// Kills the given Anser node, or etcd's leader.
+    pub async fn kill(&self, node: u16) {
+        match self {
+            Store::Anser(_, servers) | Store::Linearizable(Linearizable { servers, .. }) => {
+                servers.kill(node)
+            }
+            Store::Etcd(etcd) => etcd.kill_leader().await,
+            Store::Redis(_) | Store::Dynomite(_) => panic!("failover is not measured for {}", self.name()),
         }
     }
 
@@ -58,6 +88,8 @@ impl Store {
             Store::Anser(anser, _) => anser.put(n).await,
             Store::Redis(redis) => redis.put(n).await,
             Store::Dynomite(dynomite) => dynomite.put(n).await,
+            Store::Linearizable(anser) => anser.put(n).await,
+            Store::Etcd(etcd) => etcd.put(n).await,
         }
     }
 
@@ -67,6 +99,8 @@ impl Store {
             Store::Anser(anser, _) => anser.get(n).await,
             Store::Redis(redis) => redis.get(n).await,
             Store::Dynomite(dynomite) => dynomite.get(n).await,
+            Store::Linearizable(anser) => anser.get(n).await,
+            Store::Etcd(etcd) => etcd.get(n).await,
         }
     }
 }

@@ -1,0 +1,39 @@
+//! Puts and gets in a linearizable keyspace, through one SDK client with its default routing and retries.
+
+use crate::load::{key, value};
+use crate::servers::Servers;
+use anser_client::KeyspaceHandle;
+
+const KEYSPACE: &str = "registers";
+
+/// Three nodes, and their linearizable keyspace.
+pub struct Linearizable {
+    keyspace: KeyspaceHandle,
+    pub servers: Servers,
+}
+
+impl Linearizable {
+    /// Starts the nodes and creates the keyspace.
+    pub async fn start() -> Linearizable {
+        let servers = Servers::start();
+        let created =
+            servers.command().args(["keyspace", "create", KEYSPACE, "--mode", "linearizable"]).output();
+        let created = created.unwrap();
+        assert!(created.status.success(), "{}", String::from_utf8_lossy(&created.stderr));
+        let keyspace = servers.client().await.keyspace(KEYSPACE).with_timeout(crate::anser::REPLY_TIMEOUT);
+        Linearizable { keyspace, servers }
+    }
+
+    /// Writes key `n`.
+    pub async fn put(&self, n: u64) -> Result<(), String> {
+        self.keyspace.put(key(n), value(n)).await.map(|_| ()).map_err(|error| error.to_string())
+    }
+
+    /// Reads key `n` and verifies its value.
+    pub async fn get(&self, n: u64) -> Result<(), String> {
+        match self.keyspace.get(key(n)).await.map_err(|error| error.to_string())? {
+            Some(found) if found == value(n) => Ok(()),
+            other => Err(format!("key {n} was read as {other:?}")),
+        }
+    }
+}
