@@ -36,6 +36,8 @@ pub(crate) struct View {
     clock: Hlc,
     /// The wall clock at the current step, in milliseconds since 1970.
     wall_ms: u64,
+    /// The latest time for which a proposer has asked a client, because a key's horizon was that far ahead.
+    requested_ms: u64,
     /// The cluster protocol version.
     version: Version,
     last_op: OpNumber,
@@ -53,6 +55,7 @@ impl View {
             gc_generation: GcGeneration(0),
             clock: Hlc::default(),
             wall_ms: 0,
+            requested_ms: 0,
             version: Version::ONE,
             last_op: 0,
             config,
@@ -136,6 +139,17 @@ impl View {
         if stamp.ms() <= self.latest_ms() {
             self.clock = self.clock.max(stamp);
         }
+    }
+
+    /// Records that a client was asked to reissue a write at this time.
+    pub fn note_requested(&mut self, ms: u64) {
+        self.requested_ms = self.requested_ms.max(ms);
+    }
+
+    /// Refuses a timestamp that is too far ahead of the wall clock, unless it may have been requested.
+    pub fn check_not_ahead(&self, stamp: Hlc) -> Result<(), Failure> {
+        let latest_ms = self.latest_ms().max(self.requested_ms.saturating_add(self.config.max_drift_ms));
+        if stamp.ms() <= latest_ms { Ok(()) } else { Err(Failure::BadClock { node_ms: self.wall_ms }) }
     }
 
     /// The latest acceptable timestamp.

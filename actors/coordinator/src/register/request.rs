@@ -90,6 +90,11 @@ impl Validated {
         if commands.iter().map(Command::payload_bytes).sum::<usize>() > limit {
             return Err(too_large(limit));
         }
+        // The proposer would refuse it only after a round, when the client may have sent a retry and can no
+        // longer reissue the write. A retry is passed on, since its result may be recorded.
+        if !self.request.retry && !self.request.is_read() {
+            view.check_not_ahead(self.request.issued)?;
+        }
         view.learn_stamp(self.request.issued);
         Ok(self)
     }
@@ -130,7 +135,7 @@ fn condition(ring: &Ring, keyspace: KeyspaceId, put: &PutRequest) -> Result<Cond
     match &put.context {
         ContextArg::Blind => Ok(Condition::None),
         ContextArg::Sibling => {
-            Err(Failure::BadContext("a linearizable keyspace has no siblings".to_string()))
+            Err(Failure::BadContext("a linearizable keyspace has no siblings; omit the context".to_string()))
         }
         ContextArg::Token(text) => match replace::read_token(text) {
             None => open(text).map(RevisionToken::condition),
@@ -143,6 +148,9 @@ fn condition(ring: &Ring, keyspace: KeyspaceId, put: &PutRequest) -> Result<Cond
 
 /// Sends a call's result to its requester.
 pub(super) fn answer(call: Call, result: Result<Vec<Reply>, Failure>, cx: &mut Cx<'_>) {
+    if let Err(Failure::BadClock { node_ms }) = &result {
+        cx.view.note_requested(*node_ms);
+    }
     let outcome = result.and_then(|replies| {
         let is_failed = |reply: &Reply| matches!(reply, Reply::ConditionFailed { .. });
         if call.requester.is_client() && replies.iter().any(is_failed) {

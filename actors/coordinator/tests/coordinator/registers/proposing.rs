@@ -301,6 +301,8 @@ fn invalid_requests_reach_no_replica() {
     };
     assert_eq!(failure(&|it| it.keyspace = name_of("default")), Failure::NotLinearizable);
     assert_eq!(failure(&|it| it.keyspace = name_of("missing")), Failure::UnknownKeyspace);
+    let ahead = Hlc::from_ms(WALL_MS + 1_001);
+    assert_eq!(failure(&|it| it.request.issued = ahead), Failure::BadClock { node_ms: WALL_MS });
     let large = write(vec![0; VALUE_BYTES_MAX / 2 + 1], Expiry::Never);
     let too_large = Failure::ValueTooLarge { limit: VALUE_BYTES_MAX as u64 };
     assert_eq!(failure(&|it| it.request.commands = vec![large.clone(); 2]), too_large);
