@@ -16,14 +16,16 @@ use anser_proto::retry::{Attempt, OpError, RegisterRetries, Step};
 use anser_proto::{Body, Capability, Role};
 use futures_util::future::{BoxFuture, FutureExt, select};
 use std::future::poll_fn;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 /// Most calls of one request that stay open after their nodes fell silent.
 const OVERDUE_CALLS_MAX: usize = 4;
+/// How long those calls are awaited once the retries have ended. A busy key refuses a retry within
+/// milliseconds, although it would still accept the first attempt.
+const OVERDUE_WAIT_MAX: Duration = Duration::from_millis(500);
 /// From this payload size, a node is left only once the transfer stalls: silence is expected on a slow link,
 /// and a concurrent retry would compete for it.
 const LARGE_BYTES: usize = 64 << 10;
@@ -44,30 +46,37 @@ pub(crate) struct Delivery<'a> {
 struct Overdue<'a>(Vec<BoxFuture<'a, Attempt>>);
 
 impl<'a> Overdue<'a> {
-    /// Resolves once one of the calls succeeds. Late failures are ignored: they already count as unknown.
-    async fn success(&mut self) -> Attempt {
-        poll_fn(|context| {
-            let mut success = Poll::Pending;
-            self.0.retain_mut(|call| {
-                let Poll::Ready(answer) = call.poll_unpin(context) else { return true };
-                if matches!(answer, Attempt::Done(_)) {
-                    success = Poll::Ready(answer);
-                }
-                false
-            });
-            success
-        })
-        .await
+    /// Ready once one of the calls is decided. Late failures are ignored: they already count as unknown.
+    fn poll_decided(&mut self, context: &mut Context<'_>) -> Poll<Attempt> {
+        let mut decided = Poll::Pending;
+        self.0.retain_mut(|call| {
+            let Poll::Ready(answer) = call.poll_unpin(context) else { return true };
+            if answer.is_decided() {
+                decided = Poll::Ready(answer);
+            }
+            false
+        });
+        decided
     }
 
-    /// Waits for `call`, or for an earlier one to succeed. The call is overdue once `wait` returns zero.
+    /// Waits until one of the calls is decided, all have ended, or `wait` has passed.
+    async fn finish(&mut self, wait: Duration) -> Option<Attempt> {
+        let ended = poll_fn(|context| match self.poll_decided(context) {
+            Poll::Pending if self.0.is_empty() => Poll::Ready(None),
+            decided => decided.map(Some),
+        });
+        tokio::time::timeout(wait, ended).await.ok().flatten()
+    }
+
+    /// Waits for `call`, or for an earlier one to be decided. The call is overdue once `wait` returns zero.
     async fn race(
         &mut self,
         mut call: BoxFuture<'a, Attempt>,
         wait: impl Fn() -> Duration,
     ) -> Option<Attempt> {
         let answer = loop {
-            let either = async { select(pin!(self.success()), &mut call).await.factor_first().0 };
+            let earlier = poll_fn(|context| self.poll_decided(context));
+            let either = async { select(earlier, &mut call).await.factor_first().0 };
             let answer = tokio::time::timeout(wait(), either).await.ok();
             if answer.is_some() || wait().is_zero() {
                 break answer;
@@ -134,9 +143,13 @@ impl Shared {
                     tokio::time::sleep(wait.min(left())).await;
                 }
                 Step::GiveUp(error) => {
-                    let late = overdue.success().now_or_never().and_then(|answer| retries.record(answer));
-                    accepted.1.take_if(|_| !error.maybe_applied);
-                    break late.ok_or_else(|| self.give_up(error, &order));
+                    let Some(late) = overdue.finish(left().min(OVERDUE_WAIT_MAX)).await else {
+                        accepted.1.take_if(|_| !error.maybe_applied);
+                        break Err(self.give_up(error, &order));
+                    };
+                    if let Some(outcome) = retries.record(late) {
+                        break Ok(outcome);
+                    }
                 }
             }
         };
@@ -199,6 +212,17 @@ fn wait_left(patience: Duration, limit: Duration, waited: Duration, silence: Dur
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn overdue_calls_are_awaited_until_one_is_decided_or_all_have_ended() {
+        const HOUR: Duration = Duration::from_secs(3600);
+        let late = |answer| tokio::time::sleep(Duration::from_millis(5)).map(move |()| answer).boxed();
+        let done = Attempt::Done(Outcome::Modes(Vec::new()));
+        let decided = Overdue(vec![late(Attempt::LOST), late(done)]).finish(HOUR).await;
+        assert!(matches!(decided, Some(Attempt::Done(_))));
+        assert!(Overdue(vec![late(Attempt::LOST)]).finish(HOUR).await.is_none());
+        assert!(Overdue(vec![std::future::pending().boxed()]).finish(Duration::ZERO).await.is_none());
+    }
 
     #[test]
     fn silent_node_is_left_on_time_and_a_busy_one_within_a_bound() {

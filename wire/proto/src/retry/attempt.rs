@@ -3,6 +3,7 @@
 //! Invariant (I-7): an attempt counts as possibly applied unless it is known to have had no effect.
 
 use crate::client::{ClientReply, Failure, Outcome};
+use crate::mismatch::Mismatch;
 use crate::{Body, Refusal};
 use anser_model::Hlc;
 
@@ -42,6 +43,13 @@ impl Attempt {
     pub const TIMED_OUT: Attempt = unknown("timed out waiting for a reply");
     /// The request was sent, and then the connection was lost.
     pub const LOST: Attempt = unknown("the connection was lost before the reply arrived");
+
+    /// Whether this is the decided result of a request in a linearizable keyspace: a success, or the failed
+    /// condition of a put with a context. No other attempt can then have another effect.
+    pub fn is_decided(&self) -> bool {
+        matches!(self, Attempt::Done(_))
+            || matches!(self, Attempt::Denied(Failure::BadContext(text)) if Mismatch::parse(text).is_some())
+    }
 
     /// Returns the attempt's result, and the node's clock if the reply carries it.
     pub fn of_reply(reply: Body) -> (Attempt, Option<Hlc>) {

@@ -165,6 +165,11 @@ impl RetryPolicy {
         self.denied = false;
     }
 
+    /// Records that the attempts with an unknown outcome were not applied, and never will be.
+    pub(super) fn exclude_earlier_attempts(&mut self) {
+        self.error.maybe_applied = false;
+    }
+
     /// Decides the next step, given the remaining time and a random `jitter` from 0 to 1.
     pub fn next(&mut self, left: Duration, jitter: f64) -> Decision {
         if self.denied || self.candidates == 0 || left < ATTEMPT_MIN {

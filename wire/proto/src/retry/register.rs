@@ -6,7 +6,7 @@
 //!
 //! - every further attempt is marked as a retry;
 //! - the write is never reissued under a new request ID;
-//! - every error is unknown.
+//! - every error is unknown, except a failed condition, which the register records for all attempts.
 //!
 //! An attempt that was not sent, or that a node refused without effect, does not count. Marking its successor
 //! as a retry would make a busy key's horizon refuse writes that were merely delayed by overload.
@@ -91,6 +91,9 @@ impl RegisterRetries {
 
     /// Records the result of an attempt. Returns the outcome if the request succeeded.
     pub fn record(&mut self, answer: Attempt) -> Option<Outcome> {
+        if answer.is_decided() {
+            self.policy.exclude_earlier_attempts();
+        }
         self.policy.record(answer)
     }
 
@@ -145,6 +148,18 @@ mod tests {
         }
         retries.record(BAD_CLOCK);
         assert!(matches!(retries.next(LEFT, 0.5), Step::GiveUp(OpError { maybe_applied: false, .. })));
+    }
+
+    #[test]
+    fn only_a_mismatch_makes_a_refused_retry_definite() {
+        let mismatch = crate::mismatch::Mismatch(None).to_string();
+        for (text, is_unknown) in [(mismatch, false), ("the context is malformed".into(), true)] {
+            let mut retries = retries();
+            retries.record(Attempt::TIMED_OUT);
+            retries.record(Attempt::Denied(Failure::BadContext(text)));
+            let Step::GiveUp(error) = retries.next(LEFT, 0.5) else { panic!("the refusal is final") };
+            assert_eq!(error.maybe_applied, is_unknown);
+        }
     }
 
     fn any_attempt() -> impl Strategy<Value = Attempt> {
