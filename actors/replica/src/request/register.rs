@@ -106,7 +106,7 @@ impl RegisterStep<'_> {
         let floor = shard.status.fence().unwrap_or_default().floor;
         let clock = Hlc::from_ms(now.wall_ms);
         // A key that was written while a clock ran ahead must remain writable, with a later timestamp.
-        let latest = clock.max(register.newest()).max(floor);
+        let latest = clock.max(register.latest_clock()).max(floor);
         Proposer {
             owner: shard.owner(tree),
             clock,

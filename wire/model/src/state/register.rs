@@ -140,8 +140,12 @@ impl Register {
 
     /// The greatest timestamp in the register: of its ballots, its revision and its requests.
     pub fn newest(&self) -> Hlc {
-        let proposed = self.accepted.as_ref().map(|it| Hlc(it.revision.0).max(it.recent.newest()));
-        self.promised.time.max(proposed.unwrap_or_default())
+        self.latest_clock().max(Hlc(self.accepted.as_ref().map_or(0, |proposal| proposal.revision.0)))
+    }
+
+    /// The latest clock reading in the register. The revision is none, since a restore may have raised it.
+    pub fn latest_clock(&self) -> Hlc {
+        self.promised.time.max(self.accepted.as_ref().map(|it| it.recent.newest()).unwrap_or_default())
     }
 
     /// Whether tombstone GC may remove the register (I-36). A proposer that finds the key empty then picks a

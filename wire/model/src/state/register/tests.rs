@@ -131,6 +131,15 @@ fn writes_outside_the_clock_limits_are_refused_and_reads_are_not() {
 }
 
 #[test]
+fn restored_revision_delays_gc_and_is_no_clock_reading() {
+    let (mut register, proposer) = (Register::default(), proposer(1, NOW_MS));
+    let (value, above) = (Value::Bytes("v".into()), Revision::RESTORED_MAX);
+    let restore = request(1, Command::Restore { value, expiry: Expiry::Never, above });
+    run(&mut register, &proposer, restore.clone());
+    assert_eq!((register.latest_clock(), register.newest()), (restore.issued, Hlc(above.0 + 1)));
+}
+
+#[test]
 fn large_results_are_not_kept() {
     for bytes in [RECENT_BYTES_MAX - 1, RECENT_BYTES_MAX + 1] {
         let (mut register, proposer) = (Register::default(), proposer(1, NOW_MS));
