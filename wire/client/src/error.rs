@@ -314,7 +314,10 @@ pub enum GetError {
         tried: usize,
     },
     /// The read was sent, but did not complete before the timeout, or its reply would be too large.
-    #[error("no answer: {why}{}; try again, or use a lower consistency level", replica_counts(*answered, *needed))]
+    #[error(
+        "no answer: {why}{}; try again, or use a lower consistency level unless the keyspace is linearizable",
+        replica_counts(*answered, *needed)
+    )]
     NotAnswered {
         /// The number of replicas that replied to a coordinator. In a strict keyspace it may instead count
         /// the replicas that hold the result.

@@ -1,7 +1,7 @@
 //! Commands on one key, and their replies.
 //!
 //! A command is data. It is evaluated once, by the replica that proposes it, as a pure function of the key's
-//! value and the time ([`apply`]). Commands and replies are encoded with postcard, on the wire and in stored
+//! value and the time ([`apply()`]). Commands and replies are encoded with postcard, on the wire and in stored
 //! registers, so variants are only ever appended. Deliberately absent: replication, and commands on several
 //! keys.
 
