@@ -175,7 +175,7 @@ names! {
         Reissued = "a write to a register was reissued with a new timestamp",
         RegisterWriteUnknown = "a write to a register had an unknown outcome",
         ExpiryDecided = "a proposal removed an expired value",
-        RegisterSettled = "tombstone GC asked for a register to be settled",
+        RegisterReadForGc = "tombstone GC had a register decided by a read",
         RegisterCollected = "a register was collected",
         RegisterRecreated = "a collected register was written again",
         RegisterScanned = "a scan returned the value of a register",

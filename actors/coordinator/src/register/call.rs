@@ -115,7 +115,7 @@ impl Call {
     /// Starts a fast read, or looks for a proposer if this node cannot make one.
     pub fn read(&mut self, preference: &Preference, cx: &mut Cx<'_>) -> Next {
         let is_possible = self.target.plan.is_current_replica(&cx.view.config.me)
-            && self.form != Form::Settle
+            && self.form != Form::GcRead
             && self.attempt <= Attempt(RESTARTS_MAX)
             && self.target.check_available(cx.view).is_ok();
         if !is_possible {
@@ -135,8 +135,8 @@ impl Call {
         let (me, now) = (cx.view.config.me, cx.now.tick);
         // One hop at most, so that coordinators with different views cannot pass a request in a circle.
         let is_forwarded = !self.requester.is_client() && self.requester.address.node != me;
-        // Another proposer might find a quorum without the replica that is to be settled.
-        let may_forward = !is_forwarded && self.form != Form::Settle;
+        // Another proposer might find a quorum without the replica whose state GC needs decided.
+        let may_forward = !is_forwarded && self.form != Form::GcRead;
         let has_attempts = self.attempt < ATTEMPTS_MAX && now < self.answer_by;
         let is_eligible = |node: &NodeId| (may_forward || *node == me) && !self.tried.contains(node);
         let Some(node) = preference.choose(&self.target, cx.view, now, is_eligible).filter(|_| has_attempts)
@@ -312,7 +312,7 @@ impl Call {
             }
         };
         if self.patience.is_some_and(|patience| patience.forward.attempt != attempt) {
-            // A later attempt is under way.
+            // A later attempt is in flight.
             self.is_proposed |= answer == Setback::Open;
             return Next::Wait;
         }

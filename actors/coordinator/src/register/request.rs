@@ -36,7 +36,7 @@ pub(super) enum Form {
     Put,
     Get,
     /// A slow read at the local proposer, for tombstone GC.
-    Settle,
+    GcRead,
 }
 
 /// A valid request with its route.
@@ -55,7 +55,7 @@ impl Validated {
         from: Role,
     ) -> Result<Validated, Failure> {
         let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
-        let form = if from == Role::Replica { Form::Settle } else { Form::Execute };
+        let form = if from == Role::Replica { Form::GcRead } else { Form::Execute };
         Validated { form, target: Target::new(ring, served, execute.key)?, request: execute.request }
             .within_limits(view)
     }
@@ -166,7 +166,7 @@ fn outcome(call: &Call, mut replies: Vec<Reply>, view: &View) -> Result<Outcome,
         (Form::Execute, all) if all.iter().map(Reply::payload_bytes).sum::<usize>() > REPLY_BYTES_MAX => {
             Err(if call.request.is_read() { too_large(REPLY_BYTES_MAX) } else { call.unknown() })
         }
-        (Form::Execute | Form::Settle, _) => {
+        (Form::Execute | Form::GcRead, _) => {
             let (replicas, durable) = participants(&call.target);
             Ok(Outcome::Executed(ExecuteReply { replies, replicas, durable, step: call.target.plan.step }))
         }

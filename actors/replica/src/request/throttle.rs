@@ -23,7 +23,7 @@ const BYTES_PER_PAUSE_US: u64 = 64;
 /// The longest pause. The next page also starts after this time if the current one fails or is slow.
 const PAUSE_US_MAX: u64 = 50_000;
 
-/// The pace of a shard's scan pages.
+/// The throttle of a shard's scan pages.
 #[derive(Debug, Default)]
 pub(super) struct Throttle {
     yields_until: Tick,

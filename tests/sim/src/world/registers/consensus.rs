@@ -102,7 +102,7 @@ impl World {
                 self.consensus.floor = self.consensus.floor.max(*floor);
             }
             Body::ForwardExecute(_) if envelope.from.role == Role::Replica => {
-                self.coverage.sometimes(Situation::RegisterSettled);
+                self.coverage.sometimes(Situation::RegisterReadForGc);
             }
             Body::Refused(Refusal::Lost) => self.coverage.sometimes(Situation::LostReplicaRefused),
             _ => {}
