@@ -1,9 +1,9 @@
 //! Commands on one key, and their replies.
 //!
 //! A command is data. It is evaluated once, by the replica that proposes it, as a pure function of the key's
-//! value and the time ([`apply()`]). Commands and replies are encoded with postcard, on the wire and in stored
-//! registers, so variants are only ever appended. Deliberately absent: replication, and commands on several
-//! keys.
+//! value and the time ([`apply()`]). Commands and replies are encoded with postcard, on the wire and in
+//! stored registers, so variants are only ever appended. Deliberately absent: replication, and commands on
+//! several keys.
 
 mod apply;
 
