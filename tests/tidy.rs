@@ -9,11 +9,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Each workspace crate, and the workspace crates that it may depend on.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 17] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 20] = [
     ("anser-model", &[]),
     ("anser-proto", &["anser-model"]),
     ("anser-quic", &["anser-model", "anser-proto"]),
     ("anser-client", &["anser-model", "anser-proto", "anser-quic"]),
+    ("anser-resp", &["anser-model"]),
+    ("anser-script", &["anser-model", "anser-resp"]),
+    ("anser-gateway", &["anser-model", "anser-proto", "anser-quic", "anser-resp", "anser-script"]),
     ("anser-machine", &["anser-model", "anser-proto"]),
     ("anser-storage", &["anser-model", "anser-machine"]),
     ("anser-membership", &["anser-model", "anser-proto", "anser-machine", "anser-storage"]),
@@ -53,6 +56,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 17] = [
             "anser-syncer",
             "anser-hints",
             "anser-host",
+            "anser-gateway",
         ],
     ),
     (
@@ -68,6 +72,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 17] = [
             "anser-proto",
             "anser-quic",
             "anser-client",
+            "anser-resp",
             "anser-machine",
             "anser-storage",
             "anser-membership",
@@ -82,9 +87,10 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 17] = [
 ];
 
 /// External crates, and the only workspace crates that may depend on them.
-const RESERVED: [(&str, &[&str]); 10] = [
+const RESERVED: [(&str, &[&str]); 11] = [
     ("quinn", &["anser-quic"]),
-    ("rustls", &["anser-quic"]),
+    ("rustls", &["anser-quic", "anser-gateway"]),
+    ("mlua", &["anser-script"]),
     ("rcgen", &["anser-quic"]),
     ("actix", &["anser-host"]),
     ("actix-rt", &["anser-host"]),
@@ -92,7 +98,10 @@ const RESERVED: [(&str, &[&str]); 10] = [
     ("axum", &["anser-node"]),
     ("clap", &["anser-cli", "anser-sim"]),
     ("anyhow", &["anser-node", "anser-cli", "anser"]),
-    ("tokio", &["anser-quic", "anser-client", "anser-host", "anser-node", "anser-cli", "anser"]),
+    (
+        "tokio",
+        &["anser-quic", "anser-client", "anser-host", "anser-gateway", "anser-node", "anser-cli", "anser"],
+    ),
 ];
 
 /// The `no_std` crates, which cannot use clocks, sockets, files, threads or executors.

@@ -1,0 +1,1 @@
+//! The Redis gateway: connections, authentication, pipelines and transactions.

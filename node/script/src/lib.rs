@@ -1,0 +1,1 @@
+//! Lua scripts on one key, in a sandbox.

@@ -1,0 +1,1 @@
+//! The Redis protocol: the codec and the command table.
