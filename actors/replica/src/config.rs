@@ -38,6 +38,8 @@ pub struct Limits {
     pub pending_bytes_max: usize,
     /// How far a write's timestamp may be ahead of this node's clock.
     pub max_drift_ms: u64,
+    /// The largest size that a command may grow a string to.
+    pub value_bytes_max: usize,
     /// How long a client may retry a write. Tombstone GC never erases younger writes.
     pub retry_window_ms: u64,
     /// The size at which a page of a transfer ends.
@@ -54,6 +56,7 @@ impl Default for Limits {
             pending_max: 16 * 1024,
             pending_bytes_max: 64 << 20,
             max_drift_ms: 1000,
+            value_bytes_max: 16 << 20,
             retry_window_ms: 5 * 60_000,
             page_bytes: 128 << 10,
             wan_bytes_per_second: None,

@@ -6,9 +6,19 @@
 //! several keys.
 
 mod apply;
+mod command;
+mod edit;
+mod value;
 
-pub use apply::{Edit, Environment, apply};
+pub use apply::{Environment, apply};
+pub use command::{
+    BitRange, Bound, Comparison, End, KeyCommand, ListCommand, MapCommand, MemberRange, Presence, SetCommand,
+    SortedSetCommand, StringCommand,
+};
+pub use edit::{Edit, Edits, execute, run_request};
+pub use value::{COLLECTION_BYTES_MAX, Collection, ELEMENT_OVERHEAD_BYTES, Kind, Score, Value};
 
+use alloc::vec::Vec;
 use bytes::Bytes;
 use core::fmt;
 use core::num::ParseIntError;
@@ -44,27 +54,12 @@ impl FromStr for Revision {
     }
 }
 
-/// A value with its type.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Value {
-    /// Arbitrary bytes.
-    Bytes(Bytes),
-}
-
-impl Value {
-    /// The approximate size, in bytes.
-    pub fn payload_bytes(&self) -> usize {
-        let Value::Bytes(bytes) = self;
-        bytes.len()
-    }
-}
-
 /// The content of a key that exists.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// The value.
     pub value: Value,
-    /// The revision of the change that wrote the value.
+    /// The revision of the last change. In an available keyspace it is a digest, which has no order.
     pub revision: Revision,
     /// The expiry time, as Unix time in milliseconds.
     pub expires_at_ms: Option<u64>,
@@ -138,21 +133,18 @@ pub enum Command {
         /// The saved revision; at most [`Revision::RESTORED_MAX`].
         above: Revision,
     },
-}
-
-impl Command {
-    /// Whether the command never changes the key.
-    pub fn is_read(&self) -> bool {
-        *self == Command::Get
-    }
-
-    /// The size of the value that the command carries, in bytes.
-    pub fn payload_bytes(&self) -> usize {
-        match self {
-            Command::Put { value, .. } | Command::Restore { value, .. } => value.payload_bytes(),
-            Command::Get | Command::Delete { .. } | Command::Increment { .. } => 0,
-        }
-    }
+    /// A command on a key of any type. This and the following commands work in both modes.
+    Key(KeyCommand),
+    /// A command on a string or counter.
+    String(StringCommand),
+    /// A command on a map.
+    Map(MapCommand),
+    /// A command on a set.
+    Set(SetCommand),
+    /// A command on a sorted set.
+    SortedSet(SortedSetCommand),
+    /// A command on a list.
+    List(ListCommand),
 }
 
 /// The result of a command.
@@ -184,6 +176,36 @@ pub enum Reply {
     },
     /// The command cannot be applied. Nothing changed.
     Rejected(Rejection),
+    /// The command succeeded, and has no other result.
+    Done,
+    /// There is no such value.
+    Nil,
+    /// The command was not executed, because an earlier [`KeyCommand::Require`] failed.
+    Skipped,
+    /// A number.
+    Integer(i64),
+    /// A string or an item.
+    Bytes(Bytes),
+    /// A member's score.
+    Score(Score),
+    /// A member's rank and score.
+    Rank(u64, Score),
+    /// Several numbers.
+    Integers(Vec<i64>),
+    /// Items, members, fields or values.
+    Items(Vec<Bytes>),
+    /// The value of each requested field.
+    OptionalItems(Vec<Option<Bytes>>),
+    /// The score of each requested member.
+    OptionalScores(Vec<Option<Score>>),
+    /// Fields with their values.
+    Pairs(Vec<(Bytes, Bytes)>),
+    /// Members with their scores.
+    Scored(Vec<(Bytes, Score)>),
+    /// The key's type; `None` if it does not exist.
+    Kind(Option<Kind>),
+    /// The key's revision; `None` if it does not exist.
+    Observed(Option<Revision>),
 }
 
 impl Reply {
@@ -205,4 +227,40 @@ pub enum Rejection {
     /// A restore exceeds [`Revision::RESTORED_MAX`].
     #[error("the saved revision is greater than {}", Revision::RESTORED_MAX)]
     RevisionTooLarge,
+    /// The command is for another type.
+    #[error("the key holds a value of another type")]
+    WrongType,
+    /// The key's value or the addend is not a decimal number.
+    #[error("the value is not a decimal number")]
+    NotADecimal,
+    /// An increment found another kind of value in a map's field.
+    #[error("the field's value is not a decimal 64-bit integer")]
+    FieldNotAnInteger,
+    /// A decimal increment found another kind of value in a map's field.
+    #[error("the field's value is not a decimal number")]
+    FieldNotADecimal,
+    /// The result of a decimal increment is infinite or out of range.
+    #[error("the sum is out of range")]
+    DecimalOverflow,
+    /// An increment added infinite scores of opposite signs.
+    #[error("the resulting score is not a number")]
+    ScoreNotANumber,
+    /// The command needs an existing key.
+    #[error("the key does not exist")]
+    NoSuchKey,
+    /// The list has no item at the index.
+    #[error("the index is out of range")]
+    IndexOutOfRange,
+    /// The collection would grow past [`COLLECTION_BYTES_MAX`].
+    #[error("the collection would exceed {} MiB; split it over several keys", COLLECTION_BYTES_MAX >> 20)]
+    CollectionTooLarge,
+    /// The string would grow past the node's limit.
+    #[error("the value would exceed the limit of {limit} bytes (`[limits] max_value`)")]
+    ValueTooLarge {
+        /// The limit, in bytes.
+        limit: u64,
+    },
+    /// The reply would be too large.
+    #[error("the reply would be too large; request fewer elements")]
+    ReplyTooLarge,
 }

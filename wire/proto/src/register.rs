@@ -8,7 +8,7 @@
 use crate::client::ShownVersion;
 use crate::replicate::KeyLocation;
 use alloc::vec::Vec;
-use anser_model::operation::{Entry, Reply, Value};
+use anser_model::operation::{Entry, Reply};
 use anser_model::state::register::{Ballot, ProposalId, Request, Verdict};
 use anser_model::{
     Dot, DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyspaceName, Level, NodeId, RingVersion,
@@ -138,7 +138,8 @@ pub enum RegisterReply {
 /// A linearizable value as gets and scans return it. Its dot has a zero author, and the revision as counter.
 impl From<Entry> for ShownVersion {
     fn from(entry: Entry) -> ShownVersion {
-        let Entry { value: Value::Bytes(value), revision, expires_at_ms } = entry;
+        let Entry { value, revision, expires_at_ms } = entry;
+        let value = value.render();
         let actor = DotAuthor { node: NodeId([0; 16]), life: InstanceId(0) };
         let dot = Dot { actor, counter: revision.0 };
         ShownVersion { value, dot, written_at_ms: Hlc(revision.0).ms(), expires_at_ms }

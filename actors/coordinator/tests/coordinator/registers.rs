@@ -194,7 +194,14 @@ impl Bank {
 
     fn proposer(&self, owner: u64) -> Proposer {
         let (clock, issued_max) = (Hlc::from_ms(WALL_MS), Hlc::from_ms(WALL_MS + 1_000));
-        Proposer { owner, clock, floor: self.floor, issued_max, default_ttl_ms: None }
+        Proposer {
+            owner,
+            clock,
+            floor: self.floor,
+            issued_max,
+            default_ttl_ms: None,
+            value_bytes_max: 1 << 20,
+        }
     }
 
     /// Another proposer prepares at these replicas, and has them accept a command.
@@ -303,7 +310,7 @@ fn number(reply: Reply) -> i64 {
     match reply {
         Reply::Number { value, .. } => value,
         Reply::Value(Some(entry)) => {
-            let Value::Bytes(bytes) = entry.value;
+            let bytes = entry.value.render();
             std::str::from_utf8(&bytes).unwrap().parse().unwrap()
         }
         other => panic!("{other:?}"),

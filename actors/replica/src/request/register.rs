@@ -79,7 +79,7 @@ impl RegisterStep<'_> {
         prepared: Option<Ballot>,
     ) -> Result<(), OperationError> {
         let mut commands = requests.iter().flat_map(|request| &request.commands);
-        self.shard.check_capacity(|| !commands.any(writes_value))?;
+        self.shard.check_capacity(|| !commands.any(Command::stores_data))?;
         let mut register = decode(self.stored)?.into_register();
         if let Some(learned) = learned {
             register.merge(&decode_sent(learned)?);
@@ -113,6 +113,7 @@ impl RegisterStep<'_> {
             floor,
             issued_max: Hlc(latest.0.saturating_add(Hlc::from_ms(shard.config.limits.max_drift_ms).0)),
             default_ttl_ms: shard.assignment.as_ref().and_then(|ring| ring.ttl_ms(tree.keyspace)),
+            value_bytes_max: shard.config.limits.value_bytes_max,
         }
     }
 
@@ -168,11 +169,4 @@ impl RegisterStep<'_> {
 fn decode_sent(encoded: &Bytes) -> Result<Register, Refusal> {
     let state = KeyState::decode_shared(encoded).ok().filter(|state| fits_mode(state, true));
     state.map(KeyState::into_register).ok_or(Refusal::NotAllowed)
-}
-
-fn writes_value(command: &Command) -> bool {
-    match command {
-        Command::Put { .. } | Command::Increment { .. } | Command::Restore { .. } => true,
-        Command::Get | Command::Delete { .. } => false,
-    }
 }

@@ -70,7 +70,14 @@ fn proposal(ballot: Ballot, request: Request) -> Register {
 /// The register of a proposer that has applied a request to `register` under `ballot`.
 fn successor(mut register: Register, ballot: Ballot, request: Request) -> Register {
     let (owner, clock) = (ballot.owner, ballot.time);
-    let proposer = Proposer { owner, clock, floor: Hlc(0), issued_max: Hlc(u64::MAX), default_ttl_ms: None };
+    let proposer = Proposer {
+        owner,
+        clock,
+        floor: Hlc(0),
+        issued_max: Hlc(u64::MAX),
+        default_ttl_ms: None,
+        value_bytes_max: 1 << 20,
+    };
     register.merge(&Register::promise(ballot));
     register.propose(&proposer, Some(ballot), &[request]);
     register
@@ -85,7 +92,7 @@ fn decode(state: &[u8]) -> Register {
 }
 
 fn text(register: &Register) -> Option<&str> {
-    let operation::Value::Bytes(bytes) = &register.entry()?.value;
+    let operation::Value::Bytes(bytes) = &register.entry()?.value else { return None };
     Some(std::str::from_utf8(bytes).unwrap())
 }
 

@@ -160,7 +160,8 @@ impl Names {
         format!("{}.{}", self.ballot(id.ballot), id.seq)
     }
 
-    fn entry(&mut self, Entry { value: Value::Bytes(value), revision, expires_at_ms }: &Entry) -> String {
+    fn entry(&mut self, Entry { value, revision, expires_at_ms }: &Entry) -> String {
+        let value = &value.render();
         let ttl = if expires_at_ms.is_some() { " with TTL" } else { "" };
         format!("{} {}{ttl}", text(value), self.revision(*revision))
     }

@@ -70,10 +70,10 @@ impl Command {
     }
 
     pub(crate) fn only_if(mut self, wanted: Condition) -> Command {
-        use operation::Command::{Delete, Get, Increment, Put, Restore};
+        use operation::Command::{Delete, Put};
         match &mut self.0 {
             Ok(Put { condition, .. } | Delete { condition }) => *condition = wanted,
-            Ok(Get | Increment { .. } | Restore { .. }) => {
+            Ok(_) => {
                 self.0 = Err("only a put or a delete can have a condition");
             }
             Err(_) => {}
@@ -82,12 +82,10 @@ impl Command {
     }
 
     pub(crate) fn expiring(mut self, wanted: Expiry) -> Command {
-        use operation::Command::{Delete, Get, Increment, Put, Restore};
+        use operation::Command::{Put, Restore};
         match &mut self.0 {
             Ok(Put { expiry, .. } | Restore { expiry, .. }) => *expiry = wanted,
-            Ok(Get | Delete { .. } | Increment { .. }) => {
-                self.0 = Err("only a put or a restore can have a TTL")
-            }
+            Ok(_) => self.0 = Err("only a put or a restore can have a TTL"),
             Err(_) => {}
         }
         self
@@ -149,6 +147,7 @@ impl Reply {
                 Reply::ConditionFailed { current: current.map(Revision::of) }
             }
             operation::Reply::Rejected(why) => Reply::Rejected { why: why.to_string() },
+            _ => Reply::Rejected { why: "the reply is for another command".to_owned() },
         }
     }
 }

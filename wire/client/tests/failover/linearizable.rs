@@ -156,7 +156,14 @@ async fn update_that_keeps_losing_ends_as_retryable() {
 /// Runs a request on a register with a single replica.
 fn propose(register: &Mutex<Register>, request: &Request) -> Vec<Reply> {
     let (floor, issued_max) = (Hlc(0), Hlc(u64::MAX));
-    let proposer = Proposer { owner: 1, clock: request.issued, floor, issued_max, default_ttl_ms: None };
+    let proposer = Proposer {
+        owner: 1,
+        clock: request.issued,
+        floor,
+        issued_max,
+        default_ttl_ms: None,
+        value_bytes_max: 1 << 20,
+    };
     let (mut register, mut prepared) = (register.lock().unwrap(), None);
     loop {
         match register.propose(&proposer, prepared, std::slice::from_ref(request)) {

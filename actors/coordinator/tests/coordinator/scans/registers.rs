@@ -41,8 +41,14 @@ fn bank() -> ScanRequest {
 
 /// A clean register after one proposal for each command.
 fn register(commands: &[Command]) -> Register {
-    let proposer =
-        Proposer { owner: 7, clock: WRITTEN, floor: Hlc(0), issued_max: WRITTEN, default_ttl_ms: None };
+    let proposer = Proposer {
+        owner: 7,
+        clock: WRITTEN,
+        floor: Hlc(0),
+        issued_max: WRITTEN,
+        default_ttl_ms: None,
+        value_bytes_max: 1 << 20,
+    };
     let mut register = Register::default();
     register.propose(&proposer, None, &[]);
     for (command, seq) in commands.iter().zip(1..) {

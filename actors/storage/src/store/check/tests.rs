@@ -137,7 +137,14 @@ fn registers_without_a_value() -> [Bytes; 3] {
         [Command::Delete { condition }, Command::Put { value, expiry: Expiry::AtMs(2), condition }];
     let [deleted, expired] = commands.map(|command| {
         let (mut register, clock) = (Register::promise(ballot), ballot.time);
-        let proposer = Proposer { owner: 7, clock, floor: Hlc(0), issued_max: clock, default_ttl_ms: None };
+        let proposer = Proposer {
+            owner: 7,
+            clock,
+            floor: Hlc(0),
+            issued_max: clock,
+            default_ttl_ms: None,
+            value_bytes_max: 1 << 20,
+        };
         let rid = RequestId { writer: 1, seq: 1 };
         let request = Request { rid, issued: clock, retry: false, commands: vec![command] };
         register.propose(&proposer, Some(ballot), &[request]);

@@ -26,7 +26,7 @@ fn condition_of(condition: operation::Condition) -> Condition {
 
 /// The keyspaces under test have no default TTL, and their values are numbers.
 fn command_of(command: &operation::Command) -> Command {
-    let put = |Value::Bytes(value): &Value, expiry: &Expiry, condition| Command::Put {
+    let put = |value: &Value, expiry: &Expiry, condition| Command::Put {
         value: number_of(value).expect("clients write numbers"),
         condition,
         expires: matches!(expiry, Expiry::AtMs(_) | Expiry::AfterMs(_)),
@@ -46,7 +46,7 @@ pub(crate) fn reply_of(replies: &[operation::Reply]) -> Option<Reply> {
     Some(match reply {
         operation::Reply::Value(None) => Reply::Absent,
         operation::Reply::Value(Some(entry)) => {
-            let Value::Bytes(value) = &entry.value;
+            let value = &entry.value.render();
             Reply::Value { value: number_of(value)?, revision: entry.revision.0 }
         }
         operation::Reply::Written { revision } => Reply::Written { revision: revision.0 },

@@ -10,7 +10,7 @@
 use super::{Ballot, Proposal, ProposalId, Register};
 use crate::hlc::Hlc;
 use crate::id::RequestId;
-use crate::operation::{Command, Edit, Environment, Reply, Revision, apply};
+use crate::operation::{Command, Environment, Reply, Revision, execute, run_request};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
@@ -54,6 +54,8 @@ pub struct Proposer {
     pub issued_max: Hlc,
     /// The keyspace's TTL.
     pub default_ttl_ms: Option<u64>,
+    /// The largest size that a command may grow a string to.
+    pub value_bytes_max: usize,
 }
 
 /// The result of [`Register::propose`]. In both cases the register has changed, and must be stored.
@@ -138,18 +140,13 @@ impl Proposal {
 
     fn apply_all(&mut self, proposer: &Proposer, commands: &[Command]) -> Vec<Reply> {
         let (now_ms, default_ttl_ms) = (proposer.clock.ms(), proposer.default_ttl_ms);
-        let apply_one = |command| {
+        let (writer, value_bytes_max) = (proposer.owner, proposer.value_bytes_max);
+        run_request(commands, |command| {
             let next_revision = Revision(proposer.after(Hlc(self.revision.0)).0);
-            let environment = Environment { next_revision, now_ms, default_ttl_ms };
-            let (reply, edit) = apply(command, self.entry.as_ref(), &environment);
-            match edit {
-                Edit::Nothing => {}
-                Edit::Replace(entry) => (self.revision, self.entry) = (entry.revision, Some(entry)),
-                Edit::Remove => (self.revision, self.entry) = (next_revision, None),
-            }
-            self.expire(now_ms);
+            let environment = Environment { next_revision, now_ms, default_ttl_ms, writer, value_bytes_max };
+            let (reply, changed) = execute(command, &mut self.entry, &environment);
+            self.revision = changed.unwrap_or(self.revision);
             reply
-        };
-        commands.iter().map(apply_one).collect()
+        })
     }
 }

@@ -10,7 +10,14 @@ const INCREMENT: Command = Command::Increment { by: 1 };
 
 fn proposer(owner: u64, now_ms: u64) -> Proposer {
     let (clock, issued_max) = (Hlc::from_ms(now_ms), Hlc::from_ms(now_ms + 60_000));
-    Proposer { owner, clock, floor: Hlc::default(), issued_max, default_ttl_ms: None }
+    Proposer {
+        owner,
+        clock,
+        floor: Hlc::default(),
+        issued_max,
+        default_ttl_ms: None,
+        value_bytes_max: 1 << 20,
+    }
 }
 
 /// A first attempt, whose timestamp grows with `seq`.

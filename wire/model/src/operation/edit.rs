@@ -1,0 +1,114 @@
+//! The changes that a command makes, and their effect on a value that is not replicated by merging.
+
+use super::{Collection, Command, Entry, Environment, Kind, Reply, Revision, Value, apply};
+use alloc::vec::Vec;
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+/// The edits of one command, in order. Empty if the key is unchanged.
+pub type Edits = SmallVec<[Edit; 2]>;
+
+/// One change of a key. An edit that creates the key also gives it the keyspace's TTL, except for `Replace`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Edit {
+    /// Replaces the whole value and its expiry time.
+    Replace {
+        /// The new string; `None` deletes the key.
+        string: Option<Bytes>,
+        /// The expiry time, as Unix time in milliseconds.
+        expires_at_ms: Option<u64>,
+    },
+    /// Writes an element of a collection.
+    Put {
+        /// The collection's type.
+        kind: Kind,
+        /// The element's name.
+        name: Bytes,
+        /// Its content.
+        content: Bytes,
+    },
+    /// Removes an element of a collection, and the key with the last one.
+    Remove {
+        /// The collection's type.
+        kind: Kind,
+        /// The element's name.
+        name: Bytes,
+    },
+    /// Writes the result of an increment. Concurrent increments add up where the numbers allow it.
+    Count {
+        /// A string, a map or a sorted set.
+        kind: Kind,
+        /// The element's name; empty for a string.
+        name: Bytes,
+        /// The new number: decimal text, or a score.
+        content: Bytes,
+    },
+    /// Sets or removes the expiry time of an existing key.
+    Expire(Option<u64>),
+}
+
+impl Edit {
+    /// Applies the edit to a plain value, which gets `revision`.
+    pub fn perform(self, entry: &mut Option<Entry>, revision: Revision, environment: &Environment) {
+        let (value, expires_at_ms) = match entry.take() {
+            Some(entry) => (Some(entry.value), entry.expires_at_ms),
+            None => (None, environment.default_ttl_ms.map(|ms| environment.now_ms.saturating_add(ms))),
+        };
+        let collection = |value, kind| match value {
+            Some(Value::Collection(collection)) => collection,
+            Some(Value::Bytes(_)) | None => Collection::new(kind),
+        };
+        let (value, expires_at_ms) = match self {
+            Edit::Replace { string, expires_at_ms } => (string.map(Value::Bytes), expires_at_ms),
+            Edit::Count { kind: Kind::String, content, .. } => (Some(Value::Bytes(content)), expires_at_ms),
+            Edit::Put { kind, name, content } | Edit::Count { kind, name, content } => {
+                let mut collection = collection(value, kind);
+                collection.insert(name, content);
+                (Some(Value::Collection(collection)), expires_at_ms)
+            }
+            Edit::Remove { kind, name } => {
+                let mut collection = collection(value, kind);
+                collection.remove(&name);
+                ((!collection.is_empty()).then_some(Value::Collection(collection)), expires_at_ms)
+            }
+            Edit::Expire(expires_at_ms) => (value, expires_at_ms),
+        };
+        *entry = value.map(|value| Entry { value, revision, expires_at_ms });
+    }
+}
+
+/// Executes a command on a plain value. Returns its reply, and the revision of its change if it made one.
+pub fn execute(
+    command: &Command,
+    entry: &mut Option<Entry>,
+    environment: &Environment,
+) -> (Reply, Option<Revision>) {
+    entry.take_if(|entry| entry.is_expired(environment.now_ms));
+    let (reply, edits) = apply(command, entry.as_ref(), environment);
+    let revision = match reply {
+        Reply::Written { revision } => revision,
+        _ => environment.next_revision,
+    };
+    let changed = (!edits.is_empty()).then_some(revision);
+    edits.into_iter().for_each(|edit| edit.perform(entry, revision, environment));
+    entry.take_if(|entry| entry.is_expired(environment.now_ms));
+    (reply, changed)
+}
+
+/// Runs the commands of one request in order, and skips those after a failed
+/// [`Require`](super::KeyCommand::Require).
+pub fn run_request(commands: &[Command], mut run: impl FnMut(&Command) -> Reply) -> Vec<Reply> {
+    let mut is_aborted = false;
+    let run_one = |command| {
+        if is_aborted {
+            return Reply::Skipped;
+        }
+        let reply = run(command);
+        is_aborted = matches!(
+            (command, &reply),
+            (Command::Key(super::KeyCommand::Require(_)), Reply::ConditionFailed { .. })
+        );
+        reply
+    };
+    commands.iter().map(run_one).collect()
+}
