@@ -44,6 +44,7 @@ mod members;
 mod non_members;
 mod protocol_upgrade;
 mod rebuild;
+mod redis;
 mod refused_nodes;
 mod refused_requests;
 mod replication_factor;
