@@ -7,6 +7,7 @@
 
 mod apply;
 mod command;
+pub mod decimal;
 mod edit;
 mod value;
 
@@ -20,6 +21,7 @@ pub use value::{COLLECTION_BYTES_MAX, Collection, ELEMENT_OVERHEAD_BYTES, Kind, 
 
 use alloc::vec::Vec;
 use bytes::Bytes;
+use command::{elements_bytes, items_bytes};
 use core::fmt;
 use core::num::ParseIntError;
 use core::str::FromStr;
@@ -209,9 +211,38 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// The size of the value that the reply carries, in bytes.
+    /// The size of the data that the reply carries, in bytes. Each of several elements also counts
+    /// [`ELEMENT_OVERHEAD_BYTES`].
     pub fn payload_bytes(&self) -> usize {
-        if let Reply::Value(Some(entry)) = self { entry.value.payload_bytes() } else { 0 }
+        match self {
+            Reply::Value(entry) => entry.as_ref().map_or(0, |entry| entry.value.payload_bytes()),
+            Reply::Bytes(bytes) => bytes.len(),
+            Reply::Integers(numbers) => numbers.len() * ELEMENT_OVERHEAD_BYTES,
+            Reply::OptionalScores(scores) => scores.len() * ELEMENT_OVERHEAD_BYTES,
+            Reply::Items(items) => items_bytes(items),
+            Reply::OptionalItems(items) => {
+                elements_bytes(items.iter().map(|item| item.as_ref().map_or(0, Bytes::len)))
+            }
+            Reply::Pairs(pairs) => {
+                elements_bytes(pairs.iter().map(|(field, value)| field.len() + value.len()))
+            }
+            Reply::Scored(members) => {
+                elements_bytes(members.iter().map(|(member, score)| member.len() + size_of_val(score)))
+            }
+            Reply::Written { .. }
+            | Reply::Deleted { .. }
+            | Reply::ConditionFailed { .. }
+            | Reply::Number { .. }
+            | Reply::Rejected(_)
+            | Reply::Done
+            | Reply::Nil
+            | Reply::Skipped
+            | Reply::Integer(_)
+            | Reply::Score(_)
+            | Reply::Rank(..)
+            | Reply::Kind(_)
+            | Reply::Observed(_) => 0,
+        }
     }
 }
 

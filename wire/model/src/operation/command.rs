@@ -14,22 +14,42 @@ pub use set::SetCommand;
 pub use sorted_set::{Bound, MemberRange, SortedSetCommand};
 pub use string::{BitRange, StringCommand};
 
-use super::Command;
+use super::{Command, Condition, ELEMENT_OVERHEAD_BYTES};
+use bytes::Bytes;
+
+/// The greatest effect that a command can have on its key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Effect {
+    Reads,
+    /// Removes data or changes the expiry time.
+    Removes,
+    Stores,
+}
 
 impl Command {
     /// Whether the command never changes the key.
     pub fn is_read(&self) -> bool {
-        *self == Command::Get
+        self.effect() == Effect::Reads
     }
 
-    /// Whether the command may store data, and so needs disk space.
+    /// Whether the command may store data, and so needs disk space. Removals and changes of the expiry time do
+    /// not, since they are the means to free space.
     pub fn stores_data(&self) -> bool {
-        !matches!(self, Command::Get | Command::Delete { .. })
+        self.effect() == Effect::Stores
     }
 
     /// Whether the command is meaningful only if one node executes all commands of the key, as for a pop.
     pub fn is_conditional(&self) -> bool {
-        false
+        match self {
+            Command::Get | Command::Increment { .. } | Command::Restore { .. } => false,
+            Command::Put { condition, .. } | Command::Delete { condition } => *condition != Condition::None,
+            Command::Key(command) => matches!(command, KeyCommand::Observe | KeyCommand::Require(_)),
+            Command::String(command) => command.is_conditional(),
+            Command::Map(command) => matches!(command, MapCommand::SetIfAbsent { .. }),
+            Command::Set(command) => matches!(command, SetCommand::Pop(_)),
+            Command::SortedSet(command) => command.is_conditional(),
+            Command::List(command) => matches!(command, ListCommand::Pop { .. }),
+        }
     }
 
     /// Whether only linearizable keyspaces accept the command.
@@ -50,11 +70,41 @@ impl Command {
             || matches!(self, Command::Key(KeyCommand::Read | KeyCommand::Observe | KeyCommand::Require(_)))
     }
 
-    /// The size of the data that the command carries, in bytes.
+    /// The size of the data that the command carries, in bytes. Each of several elements also counts
+    /// [`ELEMENT_OVERHEAD_BYTES`].
     pub fn payload_bytes(&self) -> usize {
         match self {
             Command::Put { value, .. } | Command::Restore { value, .. } => value.payload_bytes(),
-            _ => 0,
+            Command::Get | Command::Delete { .. } | Command::Increment { .. } => 0,
+            Command::Key(command) => command.payload_bytes(),
+            Command::String(command) => command.payload_bytes(),
+            Command::Map(command) => command.payload_bytes(),
+            Command::Set(command) => command.payload_bytes(),
+            Command::SortedSet(command) => command.payload_bytes(),
+            Command::List(command) => command.payload_bytes(),
         }
     }
+
+    fn effect(&self) -> Effect {
+        match self {
+            Command::Get => Effect::Reads,
+            Command::Delete { .. } => Effect::Removes,
+            Command::Put { .. } | Command::Increment { .. } | Command::Restore { .. } => Effect::Stores,
+            Command::Key(command) => command.effect(),
+            Command::String(command) => command.effect(),
+            Command::Map(command) => command.effect(),
+            Command::Set(command) => command.effect(),
+            Command::SortedSet(command) => command.effect(),
+            Command::List(command) => command.effect(),
+        }
+    }
+}
+
+/// The size of several elements, given the length of each.
+pub(super) fn elements_bytes(lengths: impl Iterator<Item = usize>) -> usize {
+    lengths.map(|length| length + ELEMENT_OVERHEAD_BYTES).sum()
+}
+
+pub(super) fn items_bytes(items: &[Bytes]) -> usize {
+    elements_bytes(items.iter().map(Bytes::len))
 }

@@ -1,5 +1,6 @@
 //! Commands on a key of any type.
 
+use super::Effect;
 use crate::operation::{Expiry, Revision, Value};
 use serde::{Deserialize, Serialize};
 
@@ -39,6 +40,25 @@ pub enum KeyCommand {
     /// Checks that the key is unchanged since `Observe` or `Read`. Reply: `Done`, or `ConditionFailed`, after
     /// which the remaining commands of the request are `Skipped`.
     Require(Option<Revision>),
+}
+
+impl KeyCommand {
+    pub(super) fn effect(&self) -> Effect {
+        match self {
+            Self::Kind
+            | Self::Read
+            | Self::TimeToLive
+            | Self::ExpiryTime
+            | Self::Observe
+            | Self::Require(_) => Effect::Reads,
+            Self::Delete | Self::Expire { .. } | Self::Persist => Effect::Removes,
+            Self::Write { .. } => Effect::Stores,
+        }
+    }
+
+    pub(super) fn payload_bytes(&self) -> usize {
+        if let Self::Write { value, .. } = self { value.payload_bytes() } else { 0 }
+    }
 }
 
 /// A requirement on the existence of a key, a member or an expiry time.

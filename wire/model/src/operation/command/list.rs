@@ -1,5 +1,6 @@
 //! Commands on lists. Negative indices count from the back, and ranges include both ends.
 
+use super::{Effect, items_bytes};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -67,6 +68,25 @@ pub enum ListCommand {
         /// The greatest number of items to remove.
         count: u64,
     },
+}
+
+impl ListCommand {
+    pub(super) fn effect(&self) -> Effect {
+        match self {
+            Self::Range(..) | Self::Length | Self::Get(_) | Self::Find { .. } => Effect::Reads,
+            Self::Remove { .. } | Self::Trim(..) | Self::Pop { .. } => Effect::Removes,
+            Self::Push { .. } | Self::Insert { .. } | Self::Set { .. } => Effect::Stores,
+        }
+    }
+
+    pub(super) fn payload_bytes(&self) -> usize {
+        match self {
+            Self::Push { items, .. } => items_bytes(items),
+            Self::Insert { pivot, item, .. } => pivot.len() + item.len(),
+            Self::Set { item, .. } | Self::Remove { item, .. } | Self::Find { item, .. } => item.len(),
+            Self::Trim(..) | Self::Range(..) | Self::Length | Self::Get(_) | Self::Pop { .. } => 0,
+        }
+    }
 }
 
 /// An end of a list or a sorted set.

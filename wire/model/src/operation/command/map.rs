@@ -1,5 +1,6 @@
 //! Commands on maps.
 
+use super::{Effect, elements_bytes, items_bytes};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -44,4 +45,31 @@ pub enum MapCommand {
     Length,
     /// Picks up to this many distinct fields; a negative count allows repetitions. Reply: `Pairs`.
     Random(i64),
+}
+
+impl MapCommand {
+    pub(super) fn effect(&self) -> Effect {
+        match self {
+            Self::Get(_) | Self::All | Self::Fields | Self::Values | Self::Length | Self::Random(_) => {
+                Effect::Reads
+            }
+            Self::Remove(_) => Effect::Removes,
+            Self::Set(_)
+            | Self::SetIfAbsent { .. }
+            | Self::Increment { .. }
+            | Self::IncrementDecimal { .. } => Effect::Stores,
+        }
+    }
+
+    pub(super) fn payload_bytes(&self) -> usize {
+        match self {
+            Self::Set(pairs) => elements_bytes(pairs.iter().map(|(field, value)| field.len() + value.len())),
+            Self::SetIfAbsent { field, value } | Self::IncrementDecimal { field, by: value } => {
+                field.len() + value.len()
+            }
+            Self::Remove(fields) | Self::Get(fields) => items_bytes(fields),
+            Self::Increment { field, .. } => field.len(),
+            Self::All | Self::Fields | Self::Values | Self::Length | Self::Random(_) => 0,
+        }
+    }
 }

@@ -1,5 +1,6 @@
 //! Commands on sets.
 
+use super::{Effect, items_bytes};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -21,4 +22,21 @@ pub enum SetCommand {
     Random(i64),
     /// Removes up to this many random members. Reply: `Items`.
     Pop(u64),
+}
+
+impl SetCommand {
+    pub(super) fn effect(&self) -> Effect {
+        match self {
+            Self::Members | Self::Contains(_) | Self::Length | Self::Random(_) => Effect::Reads,
+            Self::Remove(_) | Self::Pop(_) => Effect::Removes,
+            Self::Add(_) => Effect::Stores,
+        }
+    }
+
+    pub(super) fn payload_bytes(&self) -> usize {
+        match self {
+            Self::Add(members) | Self::Remove(members) | Self::Contains(members) => items_bytes(members),
+            Self::Members | Self::Length | Self::Random(_) | Self::Pop(_) => 0,
+        }
+    }
 }

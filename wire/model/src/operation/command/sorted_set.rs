@@ -1,6 +1,6 @@
 //! Commands on sorted sets. Members are ordered by score, then by their bytes.
 
-use super::{Comparison, End, Presence};
+use super::{Comparison, Effect, End, Presence, elements_bytes, items_bytes};
 use crate::operation::Score;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -72,6 +72,43 @@ pub enum SortedSetCommand {
     Operand,
 }
 
+impl SortedSetCommand {
+    pub(super) fn effect(&self) -> Effect {
+        match self {
+            Self::Scores(_)
+            | Self::Length
+            | Self::Count(_)
+            | Self::Rank { .. }
+            | Self::Range { .. }
+            | Self::Random(_)
+            | Self::Operand => Effect::Reads,
+            Self::Remove(_) | Self::RemoveRange(_) | Self::Pop { .. } => Effect::Removes,
+            Self::Add { .. } | Self::Increment { .. } => Effect::Stores,
+        }
+    }
+
+    pub(super) fn is_conditional(&self) -> bool {
+        if let Self::Add { presence, comparison, .. } | Self::Increment { presence, comparison, .. } = self {
+            return *presence != Presence::Any || *comparison != Comparison::Any;
+        }
+        matches!(self, Self::Pop { .. })
+    }
+
+    pub(super) fn payload_bytes(&self) -> usize {
+        match self {
+            Self::Add { members, .. } => {
+                elements_bytes(members.iter().map(|(member, score)| member.len() + size_of_val(score)))
+            }
+            Self::Increment { member, .. } | Self::Rank { member, .. } => member.len(),
+            Self::Remove(members) | Self::Scores(members) => items_bytes(members),
+            Self::RemoveRange(range) | Self::Count(range) | Self::Range { range, .. } => {
+                range.payload_bytes()
+            }
+            Self::Length | Self::Random(_) | Self::Pop { .. } | Self::Operand => 0,
+        }
+    }
+}
+
 /// Consecutive members of a sorted set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberRange {
@@ -81,6 +118,19 @@ pub enum MemberRange {
     Scores(Bound<Score>, Bound<Score>),
     /// The lower and the upper bound of the members' bytes, for members that all have one score.
     Names(Bound<Bytes>, Bound<Bytes>),
+}
+
+impl MemberRange {
+    fn payload_bytes(&self) -> usize {
+        let bytes = |bound: &Bound<Bytes>| match bound {
+            Bound::Included(name) | Bound::Excluded(name) => name.len(),
+            Bound::Lowest | Bound::Highest => 0,
+        };
+        match self {
+            Self::Names(lower, upper) => bytes(lower) + bytes(upper),
+            Self::Ranks(..) | Self::Scores(..) => 0,
+        }
+    }
 }
 
 /// One end of a range.

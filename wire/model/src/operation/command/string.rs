@@ -1,6 +1,6 @@
 //! Commands on strings and counters. Negative offsets count from the end, and ranges include both ends.
 
-use super::Presence;
+use super::{Effect, Presence};
 use crate::operation::Expiry;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -65,6 +65,52 @@ pub enum StringCommand {
     Increment(i64),
     /// Adds a decimal number, given as text. Reply: `Bytes`, the sum.
     IncrementDecimal(Bytes),
+}
+
+impl StringCommand {
+    pub(super) fn effect(&self) -> Effect {
+        match self {
+            Self::Get
+            | Self::Length
+            | Self::Range { .. }
+            | Self::GetBit(_)
+            | Self::CountBits(_)
+            | Self::FindBit { .. } => Effect::Reads,
+            Self::GetAndDelete | Self::GetAndExpire(_) => Effect::Removes,
+            Self::Set { .. }
+            | Self::Append(_)
+            | Self::SetRange { .. }
+            | Self::SetBit { .. }
+            | Self::Increment(_)
+            | Self::IncrementDecimal(_) => Effect::Stores,
+        }
+    }
+
+    pub(super) fn is_conditional(&self) -> bool {
+        if let Self::Set { presence, returns_old, .. } = self {
+            return *presence != Presence::Any || *returns_old;
+        }
+        matches!(self, Self::GetAndDelete | Self::Append(_) | Self::SetRange { .. } | Self::SetBit { .. })
+    }
+
+    pub(super) fn payload_bytes(&self) -> usize {
+        match self {
+            Self::Set { value, .. }
+            | Self::Append(value)
+            | Self::SetRange { value, .. }
+            | Self::IncrementDecimal(value) => value.len(),
+            Self::Get
+            | Self::GetAndDelete
+            | Self::GetAndExpire(_)
+            | Self::Length
+            | Self::Range { .. }
+            | Self::GetBit(_)
+            | Self::SetBit { .. }
+            | Self::CountBits(_)
+            | Self::FindBit { .. }
+            | Self::Increment(_) => 0,
+        }
+    }
 }
 
 /// A part of a string. The default is the whole string.
