@@ -196,6 +196,7 @@ impl Names {
                 (format!("put {}", text(value)), condition)
             }
             Command::Delete { condition } => ("delete".into(), condition),
+            typed => return format!("{typed:?}"),
         };
         match condition {
             Condition::None => verb,
@@ -219,6 +220,7 @@ impl Names {
             }
             Reply::Number { value, revision } => format!("{value}, {}", self.revision(*revision)),
             Reply::Rejected(rejection) => format!("rejected: {rejection}"),
+            typed => format!("{typed:?}"),
         };
         replies.iter().map(result).collect::<Vec<String>>().join("; ")
     }

@@ -27,7 +27,7 @@ fn condition_of(condition: operation::Condition) -> Condition {
 /// The keyspaces under test have no default TTL, and their values are numbers.
 fn command_of(command: &operation::Command) -> Command {
     let put = |value: &Value, expiry: &Expiry, condition| Command::Put {
-        value: number_of(value).expect("clients write numbers"),
+        value: number_of(&value.render()).expect("clients write numbers"),
         condition,
         expires: matches!(expiry, Expiry::AtMs(_) | Expiry::AfterMs(_)),
     };
@@ -37,6 +37,7 @@ fn command_of(command: &operation::Command) -> Command {
         operation::Command::Restore { value, expiry, .. } => put(value, expiry, Condition::None),
         operation::Command::Delete { condition } => Command::Delete { condition: condition_of(*condition) },
         operation::Command::Increment { by } => Command::Increment { by: *by, expires: false },
+        typed => unreachable!("no register client sends {typed:?}"),
     }
 }
 
@@ -55,7 +56,7 @@ pub(crate) fn reply_of(replies: &[operation::Reply]) -> Option<Reply> {
             Reply::ConditionFailed { current: current.map(|revision| revision.0) }
         }
         operation::Reply::Number { value, revision } => Reply::Value { value: *value, revision: revision.0 },
-        operation::Reply::Rejected(_) => return None,
+        _ => return None,
     })
 }
 
