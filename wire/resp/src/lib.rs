@@ -1,1 +1,31 @@
-//! The Redis protocol: the codec and the command table.
+//! The Redis protocol as a standalone Redis 7.2 speaks it, without I/O.
+//!
+//! A request passes through four steps:
+//!
+//! 1. [`Decoder`] splits a connection's bytes into requests, each a list of arguments.
+//! 2. [`lookup`] finds the request's [`Spec`] in the command table.
+//! 3. [`Spec::parse`] turns the arguments into an [`Action`], which the caller executes.
+//! 4. The action's [`Render`] or [`Combine`] turns the replies into a [`Frame`], which encodes itself.
+//!
+//! Deliberately absent: the commands' effects on values, which `anser_model::operation` defines, and the
+//! state of a connection.
+
+mod action;
+mod combine;
+mod decoder;
+mod frame;
+mod number;
+mod pattern;
+mod render;
+mod table;
+
+pub use action::{
+    Action, Blocking, ClientAction, ConnectionAction, Credentials, KeyspaceAction, Pop, Scan, ScriptAction,
+    ScriptSource, TransactionAction,
+};
+pub use combine::Combine;
+pub use decoder::{DecodeError, Decoder, Limits};
+pub use frame::{Frame, Protocol};
+pub use pattern::Pattern;
+pub use render::{Render, type_name};
+pub use table::{Spec, lookup, parse};

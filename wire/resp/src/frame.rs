@@ -1,0 +1,179 @@
+//! Replies, and their encoding in RESP2 and RESP3.
+//!
+//! Invariant: a frame encodes as exactly one reply, since line breaks in errors and statuses become spaces.
+//!
+//! Not the encoder of the `redis-protocol` crate, since it cannot write RESP2's null array, writes the score
+//! 1e300 with 301 digits where Redis writes `1e+300`, and copies line breaks into errors. The tests use that
+//! crate to decode this module's output.
+
+use anser_model::operation::Score;
+use bytes::{BufMut, Bytes, BytesMut};
+
+/// The protocol version of a connection's replies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Protocol {
+    /// The version of a new connection.
+    #[default]
+    Resp2,
+    /// The version after `HELLO 3`.
+    Resp3,
+}
+
+/// A reply, independent of the protocol version.
+///
+/// Encoding and dropping are recursive: code that builds frames from user input must limit their depth.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Frame {
+    /// A status, such as `OK`.
+    Simple(Bytes),
+    /// An error, whose first word is its code, such as `ERR`.
+    Error(Bytes),
+    /// A number.
+    Integer(i64),
+    /// A string.
+    Bulk(Bytes),
+    /// Text for display. RESP2: a string.
+    Verbatim(Bytes),
+    /// A score. RESP2: a string.
+    Double(Score),
+    /// A missing string.
+    Null,
+    /// A missing array, which RESP2 distinguishes from a missing string.
+    NullArray,
+    /// A sequence.
+    Array(Vec<Frame>),
+    /// Distinct elements. RESP2: an array.
+    Set(Vec<Frame>),
+    /// Keys with values. RESP2: a flat array.
+    Map(Vec<(Frame, Frame)>),
+    /// An array of two-element arrays. RESP2: a flat array.
+    Pairs(Vec<(Frame, Frame)>),
+}
+
+impl Frame {
+    /// The status `OK`.
+    pub const OK: Frame = Frame::status("OK");
+
+    /// A status.
+    pub const fn status(text: &'static str) -> Frame {
+        Frame::Simple(Bytes::from_static(text.as_bytes()))
+    }
+
+    /// An error. The text starts with its code, such as `ERR`.
+    pub fn error(text: impl Into<Bytes>) -> Frame {
+        Frame::Error(text.into())
+    }
+
+    /// A string.
+    pub fn bulk(bytes: impl Into<Bytes>) -> Frame {
+        Frame::Bulk(bytes.into())
+    }
+
+    /// A number of things, saturated to the protocol's range.
+    pub fn count(count: impl TryInto<i64>) -> Frame {
+        Frame::Integer(count.try_into().unwrap_or(i64::MAX))
+    }
+
+    /// Whether the frame is an error.
+    pub fn is_error(&self) -> bool {
+        matches!(self, Frame::Error(_))
+    }
+
+    /// The frame as a RESP2 client sees it: without `Verbatim`, `Double`, `Set`, `Map` and `Pairs`.
+    pub fn into_resp2(self) -> Frame {
+        match self {
+            Frame::Verbatim(text) => Frame::Bulk(text),
+            Frame::Double(score) => Frame::bulk(score_text(score)),
+            Frame::Array(items) | Frame::Set(items) => {
+                Frame::Array(items.into_iter().map(Frame::into_resp2).collect())
+            }
+            Frame::Map(pairs) | Frame::Pairs(pairs) => {
+                Frame::Array(pairs.into_iter().flat_map(|(a, b)| [a.into_resp2(), b.into_resp2()]).collect())
+            }
+            Frame::Simple(_)
+            | Frame::Error(_)
+            | Frame::Integer(_)
+            | Frame::Bulk(_)
+            | Frame::Null
+            | Frame::NullArray => self,
+        }
+    }
+
+    /// Appends the frame's encoding.
+    pub fn encode(&self, protocol: Protocol, out: &mut BytesMut) {
+        let is_resp3 = protocol == Protocol::Resp3;
+        match self {
+            Frame::Simple(text) => line(b'+', text, out),
+            Frame::Error(text) => line(b'-', text, out),
+            Frame::Integer(number) => header(b':', *number < 0, number.unsigned_abs(), out),
+            Frame::Verbatim(text) if is_resp3 => string(b'=', b"txt:", text, out),
+            Frame::Bulk(bytes) | Frame::Verbatim(bytes) => string(b'$', b"", bytes, out),
+            Frame::Double(score) if is_resp3 => line(b',', score_text(*score).as_bytes(), out),
+            Frame::Double(score) => string(b'$', b"", score_text(*score).as_bytes(), out),
+            Frame::Null | Frame::NullArray if is_resp3 => out.put_slice(b"_\r\n"),
+            Frame::Null => out.put_slice(b"$-1\r\n"),
+            Frame::NullArray => out.put_slice(b"*-1\r\n"),
+            Frame::Array(items) | Frame::Set(items) => {
+                let is_set = is_resp3 && matches!(self, Frame::Set(_));
+                length(if is_set { b'~' } else { b'*' }, items.len(), out);
+                items.iter().for_each(|item| item.encode(protocol, out));
+            }
+            Frame::Map(pairs) | Frame::Pairs(pairs) => {
+                let is_map = is_resp3 && matches!(self, Frame::Map(_));
+                let count = if is_resp3 { pairs.len() } else { 2 * pairs.len() };
+                length(if is_map { b'%' } else { b'*' }, count, out);
+                for (first, second) in pairs {
+                    if is_resp3 && !is_map {
+                        length(b'*', 2, out);
+                    }
+                    first.encode(protocol, out);
+                    second.encode(protocol, out);
+                }
+            }
+        }
+    }
+}
+
+pub(crate) fn score_text(score: Score) -> String {
+    score.get().to_string()
+}
+
+fn line(marker: u8, text: &[u8], out: &mut BytesMut) {
+    out.put_u8(marker);
+    out.extend(text.iter().map(|&byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }));
+    out.put_slice(b"\r\n");
+}
+
+fn string(marker: u8, prefix: &[u8], bytes: &[u8], out: &mut BytesMut) {
+    out.reserve(HEADER_BYTES_MAX + prefix.len() + bytes.len() + 2);
+    length(marker, prefix.len() + bytes.len(), out);
+    out.put_slice(prefix);
+    out.put_slice(bytes);
+    out.put_slice(b"\r\n");
+}
+
+fn length(marker: u8, length: usize, out: &mut BytesMut) {
+    header(marker, false, length as u64, out);
+}
+
+/// A marker, a sign, 20 digits and a line break.
+const HEADER_BYTES_MAX: usize = 24;
+
+/// Writes a number without `fmt`, since every element of every reply has one.
+fn header(marker: u8, is_negative: bool, mut magnitude: u64, out: &mut BytesMut) {
+    let mut buffer = [0; HEADER_BYTES_MAX];
+    let mut slots = buffer.iter_mut().rev();
+    let mut prepend = |byte| slots.next().into_iter().for_each(|slot| *slot = byte);
+    prepend(b'\n');
+    prepend(b'\r');
+    for _ in 0..=magnitude.checked_ilog10().unwrap_or(0) {
+        prepend(b'0' + (magnitude % 10) as u8);
+        magnitude /= 10;
+    }
+    if is_negative {
+        prepend(b'-');
+    }
+    prepend(marker);
+    let start = slots.len();
+    out.put_slice(buffer.get(start..).unwrap_or_default());
+}
