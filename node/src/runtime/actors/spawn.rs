@@ -127,6 +127,7 @@ fn replica(config: &Config, member: Member, shard: u32, shards: u32, budget: Bud
         config.wan_bytes_per_second.and_then(|rate| NonZeroU64::new(rate / u64::from(shards)));
     let limits = Limits {
         pending_bytes_max: budget.shard_requests,
+        value_bytes_max: config.max_value_bytes,
         wan_bytes_per_second,
         engine,
         ..Limits::default()
