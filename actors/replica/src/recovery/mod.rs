@@ -119,7 +119,12 @@ impl Recovery {
                 self.is_directory_trusted = true;
                 self.serve_if_trusted(shard, out);
             }
-            DirectoryTrust::Stale { .. } | DirectoryTrust::Removed => shard.stop(Refusal::NotServing, out),
+            DirectoryTrust::Stale { .. } | DirectoryTrust::Removed => {
+                // A later start may trust the directory, if the members that know better are down.
+                shard.status.writers.discard_all();
+                shard.status.save_writers(out);
+                shard.stop(Refusal::NotServing, out);
+            }
         }
     }
 

@@ -414,6 +414,8 @@ impl Shard {
 
     /// Deletes all keys of some trees. The caller must refuse writes to them until the drop is durable.
     pub fn drop_trees(&mut self, trees: BTreeSet<TreeId>, out: &mut Outbox) {
+        trees.iter().for_each(|tree| self.status.writers.discard(tree.partition));
+        self.status.save_writers(out);
         self.tombstones.remove_trees(&trees);
         out.disk(self.engine.drop_trees(Arc::new(trees), self.log.last()));
         self.reports.storage(&self.engine, out);

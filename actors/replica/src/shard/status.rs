@@ -1,4 +1,5 @@
-//! The durable status of a shard's replicas: which are lost, which groups must be wiped, and the GC fence.
+//! The durable status of a shard's replicas: which are lost, which groups must be wiped, the GC fence and the
+//! [writer IDs](writers).
 //!
 //! The status is stored in one slot. Its saves share a queue with the log appends.
 //!
@@ -7,6 +8,7 @@
 //! cleared.
 
 mod sole_replicas;
+mod writers;
 
 use super::assignment::Assignment;
 use super::fence::Fence;
@@ -20,9 +22,12 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sole_replicas::{LostSoleReplicas, StoredTrees};
+use writers::{StoredWriters, Writers};
 
-/// The newest slot format.
-const FORMAT: u8 = 2;
+/// The newest slot format. It is written only while there are writer IDs, which need protocol version 3.
+const FORMAT_WITH_WRITERS: u8 = 3;
+/// The format of protocol version 2.
+const FORMAT_FENCED: u8 = 2;
 /// The format of protocol version 1. It is still written while there is no fence and no lost sole replica.
 const FORMAT_UNFENCED: u8 = 1;
 
@@ -34,7 +39,7 @@ struct SlotV1 {
     wiping: BTreeSet<Group>,
 }
 
-/// The slot in format 2.
+/// The slot in format 2. In format 3, the writer IDs follow.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct SlotV2 {
     content: SlotV1,
@@ -79,6 +84,8 @@ pub(crate) struct ReplicaStatus {
     /// Whether `lost_sole` has unsaved trees that a restart could not derive from the ring.
     has_unsaved_loss: bool,
     wiping: BTreeMap<Group, WipeState>,
+    /// They share the slot, so that one save records a loss and discards the affected IDs.
+    pub writers: Writers,
     /// How often each group was lost since the actor started. An unfinished wipe from before counts once.
     losses: BTreeMap<Group, u32>,
     /// Saves complete in order.
@@ -97,13 +104,16 @@ impl ReplicaStatus {
     pub fn decode(slot: Option<&[u8]>) -> Option<ReplicaStatus> {
         let Some(slot) = slot else { return Some(ReplicaStatus::intact()) };
         let (format, rest) = slot.split_first()?;
-        let SlotV2 { content: SlotV1 { ring_directory, lost, wiping }, fence, lost_sole } = match *format {
-            FORMAT => read(rest)?,
+        let (slot, writers) = match *format {
+            FORMAT_WITH_WRITERS => read(rest)?,
+            FORMAT_FENCED => (read(rest)?, StoredWriters::new()),
             FORMAT_UNFENCED => {
-                SlotV2 { content: read(rest)?, fence: Some(Fence::default()), lost_sole: StoredTrees::new() }
+                let (fence, lost_sole) = (Some(Fence::default()), StoredTrees::new());
+                (SlotV2 { content: read(rest)?, fence, lost_sole }, StoredWriters::new())
             }
             _ => return None,
         };
+        let SlotV2 { content: SlotV1 { ring_directory, lost, wiping }, fence, lost_sole } = slot;
         let losses = wiping.iter().map(|group| (*group, 1)).collect();
         let wiping = wiping.into_iter().map(|group| (group, WipeState::Marked)).collect();
         let lost_sole = LostSoleReplicas::restored(lost_sole);
@@ -114,6 +124,7 @@ impl ReplicaStatus {
             lost_sole,
             wiping,
             losses,
+            writers: Writers::restored(writers),
             ..ReplicaStatus::intact()
         })
     }
@@ -151,6 +162,7 @@ impl ReplicaStatus {
         self.replaces_lost_directory |= is_replacement || own != named;
         if self.ring_directory.replace(named) != Some(named) && own != named && !is_replacement {
             self.lost.extend(held);
+            self.writers.discard_all();
             self.fence = None;
         }
     }
@@ -171,8 +183,7 @@ impl ReplicaStatus {
     pub fn update_sole_replicas(&mut self, ring: &Assignment) {
         for TreeId { partition, keyspace } in self.lost_sole.release(|tree| ring.is_sole_replica(tree)) {
             if ring.is_current_replica(keyspace, partition) {
-                self.lost.insert(partition);
-                self.rebuilt.remove(&partition);
+                self.lose(partition);
             }
         }
         if self.replaces_lost_directory && self.fence.is_none() {
@@ -196,6 +207,11 @@ impl ReplicaStatus {
 
     /// Accepts the loss of some sole replicas, on an operator's command.
     pub fn accept_loss(&mut self, trees: &BTreeSet<TreeId>, ring: &Assignment) {
+        for tree in trees {
+            if !self.serves_tree(*tree) {
+                self.writers.discard(tree.partition);
+            }
+        }
         self.lost_sole.accept(trees);
         // A partition without any other replica has no rebuild that could finish.
         let kept = ring.sole_replicas().filter(|tree| !trees.contains(tree));
@@ -236,12 +252,15 @@ impl ReplicaStatus {
 
     /// Discards a group and marks its partitions as lost. The caller must save the change immediately.
     pub fn lose_group(&mut self, group: Group, partitions: impl Iterator<Item = PartitionId>) {
-        for partition in partitions {
-            self.lost.insert(partition);
-            self.rebuilt.remove(&partition);
-        }
+        partitions.for_each(|partition| self.lose(partition));
         self.wiping.insert(group, WipeState::Marking(self.saves_started.saturating_add(1)));
         *self.losses.entry(group).or_default() += 1;
+    }
+
+    fn lose(&mut self, partition: PartitionId) {
+        self.lost.insert(partition);
+        self.rebuilt.remove(&partition);
+        self.writers.discard(partition);
     }
 
     /// How often a group was lost.
@@ -301,6 +320,7 @@ impl ReplicaStatus {
         self.saves_started == self.saves_done
             && (self.fence_save.is_none()
                 || self.has_unsaved_loss
+                || self.writers.has_unsaved_change()
                 || self.lost_sole.is_save_due()
                 || self.rebuilt.values().any(|save| *save == 0))
     }
@@ -316,6 +336,14 @@ impl ReplicaStatus {
         }
     }
 
+    /// Writes the slot if the writer IDs have changed, even if another save is in flight. It is then durable
+    /// before any later append is acknowledged, and before any later drop takes effect.
+    pub fn save_writers(&mut self, out: &mut Outbox) {
+        if self.writers.has_unsaved_change() {
+            self.save(out);
+        }
+    }
+
     /// Starts a save and returns the new contents of the slot.
     fn begin_save(&mut self) -> Bytes {
         self.saves_started = self.saves_started.saturating_add(1);
@@ -327,14 +355,17 @@ impl ReplicaStatus {
             wiping: self.discarded_groups().into_iter().collect(),
         };
         let lost_sole = self.lost_sole.begin_save(saves_started);
+        let writers = self.writers.begin_save();
         self.has_unsaved_loss = false;
         self.fence_save.get_or_insert(saves_started);
         // Encoding into memory cannot fail. An empty slot would be rejected when it is loaded.
-        let written = match self.fence {
-            Some(fence) if fence == Fence::default() && lost_sole.is_empty() => {
-                postcard::to_extend(&content, Vec::from([FORMAT_UNFENCED]))
-            }
-            fence => postcard::to_extend(&SlotV2 { content, fence, lost_sole }, Vec::from([FORMAT])),
+        let slot = SlotV2 { content, fence: self.fence, lost_sole };
+        let written = if !writers.is_empty() {
+            postcard::to_extend(&(slot, writers), Vec::from([FORMAT_WITH_WRITERS]))
+        } else if slot.fence == Some(Fence::default()) && slot.lost_sole.is_empty() {
+            postcard::to_extend(&slot.content, Vec::from([FORMAT_UNFENCED]))
+        } else {
+            postcard::to_extend(&slot, Vec::from([FORMAT_FENCED]))
         };
         written.unwrap_or_default().into()
     }

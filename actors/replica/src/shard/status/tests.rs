@@ -73,6 +73,52 @@ fn the_slot_matches_its_golden_bytes_and_round_trips() {
     assert_eq!(lost(&ReplicaStatus::decode(None).unwrap()), []);
 }
 
+/// A saved status with a writer ID in partitions 3 and 300.
+fn with_writers() -> ReplicaStatus {
+    let mut status = ReplicaStatus::intact();
+    status.bind_directory(OWN, OWN, partitions(&[3, 300]));
+    status.writers.keep(PartitionId(3), 7);
+    status.writers.keep(PartitionId(300), u64::MAX);
+    ReplicaStatus::decode(Some(&status.begin_save())).unwrap()
+}
+
+fn writers(status: &ReplicaStatus) -> Vec<Option<u64>> {
+    partitions(&[3, 300]).map(|partition| status.writers.get(partition)).collect()
+}
+
+#[test]
+fn the_slot_has_format_3_only_while_there_are_writer_ids() {
+    let mut status = with_writers();
+    assert_eq!(writers(&status), [Some(7), Some(u64::MAX)]);
+    let content = [&[1][..], &[1; 16], &[0, 0]].concat();
+    let slot = status.begin_save();
+    assert_eq!(slot, [&[3][..], &content, &[1, 0, 0, 0], &[2, 3, 7, 0xac, 2], &[0xff; 9], &[1]].concat());
+    assert!((0..slot.len()).all(|cut| ReplicaStatus::decode(Some(&slot[..cut])).is_none()));
+    status.writers.discard_all();
+    assert_eq!(status.begin_save(), [&[1][..], &content].concat());
+}
+
+#[test]
+fn the_save_that_records_a_loss_discards_the_writer_ids() {
+    let saved = |mut status: ReplicaStatus| {
+        assert!(status.is_save_due());
+        writers(&ReplicaStatus::decode(Some(&status.begin_save())).unwrap())
+    };
+    let mut corrupt = with_writers();
+    corrupt.lose_group(0, partitions(&[2, 3]));
+    assert_eq!(saved(corrupt), [None, Some(u64::MAX)]);
+    let mut replaced = with_writers();
+    replaced.bind_directory(OWN, FORMER, partitions(&[3]));
+    assert_eq!(saved(replaced), [None, None], "hints have writer IDs too");
+}
+
+proptest::proptest! {
+    #[test]
+    fn arbitrary_slots_are_decoded_without_a_panic(format in 0..5_u8, rest: Vec<u8>) {
+        ReplicaStatus::decode(Some(&[&[format][..], &rest].concat()));
+    }
+}
+
 #[test]
 fn a_directory_that_the_ring_does_not_name_has_lost_its_replicas() {
     let held = || partitions(&[0, 2]);
