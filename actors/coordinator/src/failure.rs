@@ -60,6 +60,7 @@ pub(crate) fn classify_forward_failure(failure: Failure) -> Setback {
         | Failure::BadClock { .. }
         | Failure::TooOld
         | Failure::NotLinearizable
+        | Failure::SupersedeNeeded
         | Failure::NotAllowed => Setback::Final(failure),
     }
 }
@@ -77,6 +78,7 @@ pub(crate) fn is_definite_for_retries(failure: &Failure) -> bool {
         | Failure::Overloaded
         | Failure::DiskFull
         | Failure::NotLinearizable
+        | Failure::SupersedeNeeded
         | Failure::NotReady
         | Failure::Unavailable { .. }
         | Failure::NotAllowed
@@ -158,6 +160,7 @@ pub(crate) fn outcome_kind(outcome: &Outcome) -> OutcomeKind {
             | Failure::BadClock { .. }
             | Failure::TooOld
             | Failure::NotLinearizable
+            | Failure::SupersedeNeeded
             | Failure::NotAllowed => OutcomeKind::Invalid,
             Failure::Overloaded | Failure::DiskFull | Failure::NotReady | Failure::Unavailable { .. } => {
                 OutcomeKind::Refused

@@ -247,6 +247,8 @@ impl Get {
             | ReplicaReply::Page { .. }
             | ReplicaReply::Nodes { .. }
             | ReplicaReply::Keys(_)
+            | ReplicaReply::Applied(_)
+            | ReplicaReply::Stamp { .. }
             | ReplicaReply::Register(_)
             | ReplicaReply::Range { .. } => {
                 return Progress::Wait;
@@ -272,6 +274,8 @@ impl Get {
             | ReplicaReply::Page { .. }
             | ReplicaReply::Nodes { .. }
             | ReplicaReply::Keys(_)
+            | ReplicaReply::Applied(_)
+            | ReplicaReply::Stamp { .. }
             | ReplicaReply::Register(_)
             | ReplicaReply::Range { .. } => {}
         }

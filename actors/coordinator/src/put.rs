@@ -262,6 +262,8 @@ impl Put {
             | ReplicaReply::Page { .. }
             | ReplicaReply::Nodes { .. }
             | ReplicaReply::Keys(_)
+            | ReplicaReply::Applied(_)
+            | ReplicaReply::Stamp { .. }
             | ReplicaReply::Register(_)
             | ReplicaReply::Range { .. } => Progress::Wait,
         }

@@ -256,8 +256,8 @@ impl PutError {
             Failure::TooOld => PutError::TooOld,
             Failure::Overloaded => PutError::Overloaded,
             Failure::DiskFull => PutError::DiskFull,
-            // A put is never answered with `NotLinearizable`.
-            Failure::NotReady | Failure::NotLinearizable => PutError::NotReady,
+            // A put is never answered with the last two.
+            Failure::NotReady | Failure::NotLinearizable | Failure::SupersedeNeeded => PutError::NotReady,
             Failure::Unavailable { needed, alive } => PutError::Unavailable { needed, alive },
             Failure::NotAllowed => PutError::NotAllowed,
             Failure::Unknown { acked, needed } => PutError::Unknown {
@@ -374,6 +374,7 @@ impl GetError {
             | Failure::ValueTooLarge { .. }
             | Failure::DiskFull
             | Failure::NotLinearizable
+| Failure::SupersedeNeeded
             | Failure::BadClock { .. }
             | Failure::TooOld => GetError::Nonsense(format!("{failure:?}")),
         }

@@ -361,6 +361,9 @@ pub enum Failure {
     DiskFull,
     /// The commands need a linearizable keyspace. No effect. Only a reply to [`ClientRequest::Execute`].
     NotLinearizable,
+    /// Typed commands that write need a keyspace with `blind = supersede`. No effect. Only a reply to
+    /// [`ClientRequest::Execute`].
+    SupersedeNeeded,
 }
 
 impl PutRequest {

@@ -30,6 +30,7 @@ pub mod scan;
 pub mod sync;
 #[cfg(test)]
 mod tests;
+pub mod update;
 mod version;
 
 pub use address::{Address, Role};

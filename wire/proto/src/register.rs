@@ -23,7 +23,8 @@ pub struct ExecuteRequest {
     pub keyspace: KeyspaceName,
     /// The key.
     pub key: Key,
-    /// The commands, and the identity of the attempt.
+    /// The commands, and the identity of the attempt. The request ID must be unique in both modes. An
+    /// available keyspace cannot recognize a repeated write, and refuses one that is marked as a retry.
     pub request: Request,
     /// The consistency level for reading; `None` for the keyspace's. Ignored in linearizable keyspaces.
     pub read_level: Option<Level>,
@@ -38,8 +39,11 @@ pub struct ExecuteReply {
     pub replies: Vec<Reply>,
     /// The number of replicas of the key.
     pub replicas: u8,
-    /// The number of replicas that had stored the result durably before the reply was sent.
+    /// The number of replicas that had stored the result durably before the reply was sent. For a
+    /// request that changed nothing, the number that was read.
     pub durable: u8,
+    /// The number of fallback nodes that took part in place of replicas. Not included in `durable`.
+    pub fallbacks: u8,
     /// The ring version at which the commands were executed.
     pub step: RingVersion,
 }
@@ -198,6 +202,6 @@ impl RegisterReply {
     }
 }
 
-fn replies_bytes(replies: &[Reply]) -> usize {
+pub(crate) fn replies_bytes(replies: &[Reply]) -> usize {
     size_of_val(replies) + replies.iter().map(Reply::payload_bytes).sum::<usize>()
 }

@@ -9,10 +9,11 @@
 use crate::register::{RegisterReply, RegisterRequest};
 use crate::scan::{KeyListing, ListKeys};
 use crate::sync::KeyRange;
+use crate::update::{Applied, ApplyCommands};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_model::state::Write;
-use anser_model::{GcGeneration, Key, KeyspaceId, PartitionId};
+use anser_model::{GcGeneration, Hlc, Key, KeyspaceId, PartitionId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -31,7 +32,7 @@ pub struct KeyLocation {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplicaRequest {
     /// Mints a version. Sent only to a replica on the coordinator's own node. Replies: `Minted` immediately,
-    /// then `Durable` or `InMemory`.
+    /// or once durable if the state has cells (I-45); then `Durable` or `InMemory`.
     MintVersion {
         /// The key's location.
         place: KeyLocation,
@@ -111,6 +112,9 @@ pub enum ReplicaRequest {
     ListKeys(Box<ListKeys>),
     /// A step of consensus on a key of a linearizable keyspace. Reply: `Register`. Since protocol 3.
     Register(Box<RegisterRequest>),
+    /// Executes a batch of updates. Sent only to a replica on the coordinator's own node. Reply: `Applied`.
+    /// Since protocol 3.
+    ApplyCommands(Box<ApplyCommands>),
 }
 
 /// A key with its keyspace. A partition is ordered by keyspace, then key hash, then key.
@@ -138,6 +142,8 @@ pub enum ReadMode {
     Full,
     /// Only the [digest](anser_model::KeyState::digest).
     Digest,
+    /// Only the newest timestamp. The reply is `Stamp`, which does not wait for durability. Since protocol 3.
+    Stamp,
 }
 
 /// Maximum number of Merkle tree nodes in one request.
@@ -208,6 +214,17 @@ pub enum ReplicaReply {
     Keys(KeyListing),
     /// The reply to a step of consensus. Since protocol 3.
     Register(RegisterReply),
+    /// The result of a batch of updates. Since protocol 3.
+    Applied(Box<Applied>),
+    /// The facts that a blind put needs in order to replace the key's state. Since protocol 3.
+    Stamp {
+        /// See [`anser_model::KeyState::newest`].
+        newest: Hlc,
+        /// Whether the state has cells.
+        has_cells: bool,
+        /// The partition's GC generation on the replica.
+        gc_generation: GcGeneration,
+    },
 }
 
 impl PageKey {
@@ -230,6 +247,7 @@ impl ReplicaRequest {
             | ReplicaRequest::ReadRange { partition, .. } => *partition,
             ReplicaRequest::ListKeys(request) => request.keys.partition,
             ReplicaRequest::Register(request) => request.place.partition,
+            ReplicaRequest::ApplyCommands(request) => request.place.partition,
         }
     }
 
@@ -246,6 +264,7 @@ impl ReplicaRequest {
             ReplicaRequest::ReadPage { after, .. } => after.as_ref().map_or(0, PageKey::bytes),
             ReplicaRequest::ListKeys(request) => request.payload_bytes(),
             ReplicaRequest::Register(request) => request.payload_bytes(),
+            ReplicaRequest::ApplyCommands(request) => request.payload_bytes(),
             ReplicaRequest::ReadNodes { nodes, .. } => size_of_val(nodes.as_slice()),
             ReplicaRequest::ReadRange { range, except, .. } => range.bytes() + size_of_val(except.as_slice()),
         }
@@ -257,7 +276,11 @@ impl ReplicaReply {
     pub fn payload_bytes(&self) -> usize {
         match self {
             ReplicaReply::Minted { state, .. } | ReplicaReply::State { state, .. } => state.len(),
-            ReplicaReply::Durable | ReplicaReply::InMemory | ReplicaReply::Digest { .. } => 0,
+            ReplicaReply::Durable
+            | ReplicaReply::InMemory
+            | ReplicaReply::Digest { .. }
+            | ReplicaReply::Stamp { .. } => 0,
+            ReplicaReply::Applied(applied) => applied.payload_bytes(),
             ReplicaReply::DurableAll { seqs } => size_of_val(seqs.as_slice()),
             ReplicaReply::Keys(listing) => listing.payload_bytes(),
             ReplicaReply::Register(reply) => reply.payload_bytes(),

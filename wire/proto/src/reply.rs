@@ -46,6 +46,8 @@ impl Body {
                 | ReplicaReply::Page { .. }
                 | ReplicaReply::Nodes { .. }
                 | ReplicaReply::Keys(_)
+                | ReplicaReply::Applied(_)
+                | ReplicaReply::Stamp { .. }
                 | ReplicaReply::Range { .. },
             )
             | Body::ForwardPutReply(_)

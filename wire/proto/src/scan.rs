@@ -6,6 +6,7 @@
 
 use crate::client::ShownVersion;
 use alloc::vec::Vec;
+use anser_model::operation::{Entry, Kind};
 use anser_model::{GcGeneration, Key, KeyspaceId, KeyspaceName, Level, NodeId, PartitionId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -46,6 +47,9 @@ pub struct ScanRequest {
     pub level: Option<Level>,
     /// Whether to read every reachable intact replica, instead of only as many as the level requires.
     pub all_reachable: bool,
+    /// Whether keys are returned with their types: as [`KeyContent::Kind`] instead of `Omitted`, and
+    /// collections as [`KeyContent::Collection`] instead of their rendering.
+    pub is_typed: bool,
 }
 
 /// A page that met its consistency level.
@@ -70,7 +74,7 @@ pub struct ScannedKey {
     pub content: KeyContent,
 }
 
-/// The content of a scanned key. Another data type is another variant.
+/// The content of a scanned key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyContent {
     /// The request asked for no values.
@@ -78,6 +82,11 @@ pub enum KeyContent {
     /// The key's value, or several siblings. In a linearizable keyspace, the one version's dot has the
     /// revision, as in the reply to a get.
     Values(Vec<ShownVersion>),
+    /// The key's type, for a typed request without values.
+    Kind(Kind),
+    /// A map, set, sorted set or list as commands see it, for a typed request with values. Strings and
+    /// counters are `Values`.
+    Collection(Entry),
 }
 
 /// A coordinator's request for one replica's part of a page.
@@ -141,7 +150,8 @@ impl ScannedKey {
     /// The approximate payload size.
     pub fn payload_bytes(&self) -> usize {
         let content_bytes = match &self.content {
-            KeyContent::Omitted => 0,
+            KeyContent::Omitted | KeyContent::Kind(_) => 0,
+            KeyContent::Collection(entry) => entry.value.payload_bytes(),
             KeyContent::Values(versions) => {
                 versions.iter().map(|version| size_of::<ShownVersion>() + version.value.len()).sum()
             }

@@ -62,6 +62,8 @@ pub enum Capability {
     HintStatus,
     /// Linearizable keyspaces and their [messages](crate::register).
     Linearizable,
+    /// Key states with cells, and the [updates](crate::update) that write them.
+    Types,
 }
 
 impl Capability {
@@ -74,6 +76,7 @@ impl Capability {
             | Capability::Replace
             | Capability::HintStatus
             | Capability::Linearizable
+            | Capability::Types
             | Capability::TransferProgress
             | Capability::ReplicationChanges
             | Capability::Scan

@@ -168,7 +168,13 @@ fn outcome(call: &Call, mut replies: Vec<Reply>, view: &View) -> Result<Outcome,
         }
         (Form::Execute | Form::GcRead, _) => {
             let (replicas, durable) = participants(&call.target);
-            Ok(Outcome::Executed(ExecuteReply { replies, replicas, durable, step: call.target.plan.step }))
+            Ok(Outcome::Executed(ExecuteReply {
+                replies,
+                replicas,
+                durable,
+                fallbacks: 0,
+                step: call.target.plan.step,
+            }))
         }
         (Form::Get, [Reply::Value(entry)]) => {
             let context = token(call, entry.as_ref().map(|entry| entry.revision), view)?;

@@ -247,6 +247,7 @@ impl World {
             | ReplicaRequest::ReadNodes { .. }
             | ReplicaRequest::ListKeys(_)
             | ReplicaRequest::Register(_)
+            | ReplicaRequest::ApplyCommands(_)
             | ReplicaRequest::ReadRange { .. } => panic!("puts and gets never send this request"),
             ReplicaRequest::ReadState { key, want, .. } => {
                 let state = replica.memory.get(key).cloned().unwrap_or_default();
@@ -254,6 +255,9 @@ impl World {
                 let reply = match want {
                     ReadMode::Full => ReplicaReply::State { state: state.encode(), gc_generation },
                     ReadMode::Digest => ReplicaReply::Digest { digest: state.digest(), gc_generation },
+                    ReadMode::Stamp => {
+                        ReplicaReply::Stamp { newest: state.newest(), has_cells: false, gc_generation }
+                    }
                 };
                 let synced = replica.durable.get(key).cloned().unwrap_or_default() == state;
                 let answer = answer(Body::Replicated(reply));

@@ -37,7 +37,7 @@ fn request() -> ScanRequest {
         has_values: true,
         defers_large: false,
     };
-    ScanRequest { keyspace: name_of("default"), keys, level: None, all_reachable: false }
+    ScanRequest { keyspace: name_of("default"), keys, level: None, all_reachable: false, is_typed: false }
 }
 
 fn scan(rig: &mut Rig, request: ScanRequest) -> Vec<Envelope> {
@@ -81,7 +81,7 @@ fn page(sent: &[Envelope]) -> ScanReply {
 /// Each key as `key=value|value`.
 fn shown(page: &ScanReply) -> Vec<String> {
     let values = |content: &KeyContent| match content {
-        KeyContent::Omitted => Vec::new(),
+        KeyContent::Omitted | KeyContent::Kind(_) | KeyContent::Collection(_) => Vec::new(),
         KeyContent::Values(all) => {
             all.iter().map(|one| String::from_utf8(one.value.to_vec()).unwrap()).collect()
         }

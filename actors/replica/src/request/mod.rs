@@ -117,6 +117,7 @@ impl Requests {
                     (request.place, request.key.clone(), Action::Register(request))
                 }
             },
+            ReplicaRequest::ApplyCommands(_) => return shard.refuse(&requester, Refusal::NotServing, out),
             ReplicaRequest::ReadPage { gc_generation, after, .. } => {
                 let request = PageRequest { requester, gc_generation, filter: PageFilter::After(after) };
                 return self.scans.on_request(shard, now, request, out);

@@ -117,6 +117,11 @@ impl Operation {
             Action::Read(want) => {
                 let reply = match want {
                     ReadMode::Full => ReplicaReply::State { state: encoded(shard, stored), gc_generation },
+                    ReadMode::Stamp => ReplicaReply::Stamp {
+                        newest: decode(stored)?.newest(),
+                        has_cells: false,
+                        gc_generation,
+                    },
                     ReadMode::Digest => {
                         ReplicaReply::Digest { digest: decode(stored)?.digest(), gc_generation }
                     }

@@ -54,6 +54,7 @@ fn of_failure(failure: Failure) -> Answer {
         | Failure::TooManySiblings
         | Failure::DiskFull
         | Failure::NotLinearizable
+        | Failure::SupersedeNeeded
         | Failure::BadClock { .. }
         | Failure::TooOld
         | Failure::NotAllowed => Answer::Denied(failure),

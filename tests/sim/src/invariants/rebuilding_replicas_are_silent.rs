@@ -18,6 +18,8 @@ pub(crate) fn check(sent: &Envelope) -> Result<(), String> {
             | ReplicaReply::Page { .. }
             | ReplicaReply::Nodes { .. }
             | ReplicaReply::Keys(_)
+            | ReplicaReply::Applied(_)
+            | ReplicaReply::Stamp { .. }
             | ReplicaReply::Register(_)
             | ReplicaReply::Range { .. },
         ) => Err(format!("a rebuilding replica sent {:?}", sent.body)),

@@ -28,6 +28,8 @@ pub(crate) fn check_sent(sent: &Envelope) -> Result<(), String> {
             | ReplicaReply::Page { .. }
             | ReplicaReply::Nodes { .. }
             | ReplicaReply::Keys(_)
+            | ReplicaReply::Applied(_)
+            | ReplicaReply::Stamp { .. }
             | ReplicaReply::Register(_)
             | ReplicaReply::Range { .. },
         ) => Err(format!("a replica in a stale directory sent {:?}", sent.body)),

@@ -88,6 +88,9 @@ pub(super) fn kind(body: &Body) -> &'static str {
         Body::Replicated(ReplicaReply::State { .. }) => "State",
         Body::Replicated(ReplicaReply::Digest { .. }) => "Digest",
         Body::Replicated(ReplicaReply::Page { .. }) => "Page",
+        Body::Replicate(ReplicaRequest::ApplyCommands(_)) => "ApplyCommands",
+        Body::Replicated(ReplicaReply::Applied(_)) => "Applied",
+        Body::Replicated(ReplicaReply::Stamp { .. }) => "Stamp",
         Body::ForwardPut(_) => "ForwardPut",
         Body::Relay(_) => "Relay",
         Body::ForwardExecute(_) => "ForwardExecute",
@@ -138,6 +141,8 @@ impl Names {
             Body::Replicated(ReplicaReply::Nodes { children }) => format!("of {} nodes", children.len()),
             Body::Replicated(ReplicaReply::Range { entries, .. }) => format!("of {} keys", entries.len()),
             Body::Replicated(ReplicaReply::Register(reply)) => self.register_reply(reply),
+            Body::Replicated(ReplicaReply::Applied(applied)) => self.encoded(&applied.state),
+            Body::Replicated(ReplicaReply::Stamp { .. }) => String::new(),
             Body::Sync(request) => self.sync(request),
             Body::Synced(reply) => format_synced(reply),
             Body::ForwardExecute(execute) | Body::Client(ClientRequest::Execute(execute)) => {
@@ -251,6 +256,8 @@ impl Names {
             },
             ReplicaRequest::ListKeys(request) => format!("of partition {}", request.keys.partition.0),
             ReplicaRequest::Register(request) => self.action(&request.action),
+            ReplicaRequest::ApplyCommands(_) => String::new(),
+            ReplicaRequest::ReadState { want: ReadMode::Stamp, .. } => "stamp".into(),
             ReplicaRequest::ReadNodes { partition, nodes, .. } => {
                 format!("below {} nodes of partition {}", nodes.len(), partition.0)
             }

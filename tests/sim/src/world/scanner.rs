@@ -94,7 +94,13 @@ impl World {
             defers_large: false,
         };
         let level = (rng.below(8) == 0).then_some(Level::Count(1));
-        ScanRequest { keyspace: slot.keyspace_name.clone(), keys, level, all_reachable: rng.below(4) == 0 }
+        ScanRequest {
+            keyspace: slot.keyspace_name.clone(),
+            keys,
+            level,
+            all_reachable: rng.below(4) == 0,
+            is_typed: false,
+        }
     }
 
     /// Handles a frame that arrives at the scanning client.

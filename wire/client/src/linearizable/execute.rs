@@ -147,13 +147,13 @@ impl Shared {
         let done = span.instrument(self.send_to_proposer(delivery, request)).await;
         span.finish(&done, is_write);
         match done.map_err(|last| convert(last, keyspace, is_write))? {
-            Outcome::Executed(ExecuteReply { replies, replicas, durable, step })
+            Outcome::Executed(ExecuteReply { replies, replicas, durable, fallbacks, step })
                 if replies.len() == commands.len() =>
             {
                 if !self.view().is_linearizable(keyspace) {
                     monitor::refresh_soon(self);
                 }
-                let receipt = PutReceipt { replicas, durable, fallbacks: 0, step, level: Level::Quorum };
+                let receipt = PutReceipt { replicas, durable, fallbacks, step, level: Level::Quorum };
                 Ok((replies.into_iter().map(Reply::of).collect(), receipt))
             }
             other => Err(unexpected(&other, is_write)),

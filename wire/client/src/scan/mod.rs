@@ -240,7 +240,8 @@ impl<C: Codec> Scan<C> {
         }
         Poll::Ready(next.map(|entry| {
             entry.map(|entry| match entry.content {
-                KeyContent::Omitted => (entry.key, Vec::new()),
+                KeyContent::Omitted | KeyContent::Kind(_) => (entry.key, Vec::new()),
+                KeyContent::Collection(collection) => (entry.key, vec![collection.into()]),
                 KeyContent::Values(versions) => (entry.key, versions),
             })
         }))

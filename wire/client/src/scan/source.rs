@@ -115,7 +115,7 @@ impl Source {
         let ((partition, first), (_, last)) = (locate(fetch.offsets.start), locate(fetch.offsets.end - 1));
         let (keyspace, defers_large) = (self.space.keyspace, fetch.is_prefetch);
         let keys = KeySelection { keyspace, partition, first, last, prefix, has_values, defers_large };
-        ScanRequest { keyspace: self.name.clone(), keys, level, all_reachable }
+        ScanRequest { keyspace: self.name.clone(), keys, level, all_reachable, is_typed: false }
     }
 }
 

@@ -22,7 +22,13 @@ const TOO_OLD: Option<Outcome> = Some(Outcome::Failed(Failure::TooOld));
 type Log = Arc<Mutex<Vec<Request>>>;
 
 fn executed(replies: Vec<Reply>) -> Option<Outcome> {
-    Some(Outcome::Executed(ExecuteReply { replies, replicas: 3, durable: 2, step: RingVersion(1) }))
+    Some(Outcome::Executed(ExecuteReply {
+        replies,
+        replicas: 3,
+        durable: 2,
+        fallbacks: 0,
+        step: RingVersion(1),
+    }))
 }
 
 fn number(value: i64) -> Option<Outcome> {

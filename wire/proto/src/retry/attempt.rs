@@ -102,6 +102,7 @@ fn of_outcome(outcome: Outcome) -> Attempt {
             | Failure::TooManySiblings
             | Failure::DiskFull
             | Failure::NotLinearizable
+            | Failure::SupersedeNeeded
             | Failure::BadClock { .. }
             | Failure::TooOld
             | Failure::NotAllowed => Attempt::Denied(failure),

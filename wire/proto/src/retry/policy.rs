@@ -165,6 +165,11 @@ impl RetryPolicy {
         self.denied = false;
     }
 
+    /// Allows no further attempt.
+    pub(super) fn stop(&mut self) {
+        self.denied = true;
+    }
+
     /// Records that the attempts with an unknown outcome were not applied, and never will be.
     pub(super) fn exclude_earlier_attempts(&mut self) {
         self.error.maybe_applied = false;

@@ -111,6 +111,7 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
             | ReplicaRequest::ReadRange { .. }
             | ReplicaRequest::ListKeys(_)
             | ReplicaRequest::Register(_)
+            | ReplicaRequest::ApplyCommands(_)
             | ReplicaRequest::PurgeState { .. },
         )
         | Body::Sync(SyncRequest::RepairTree { .. }) => (Role::Replica, &[Member]),

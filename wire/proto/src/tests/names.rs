@@ -7,6 +7,7 @@ use crate::gossip::Gossip;
 use crate::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
 use crate::scan::WantedStates;
 use crate::sync::{KeyRange, SyncReply, SyncRequest};
+use crate::update::Batch;
 use crate::{Body, Refusal};
 use anser_model::ring::{AccessAction, Change, ChangeError};
 use anser_model::state::Supersedes;
@@ -26,11 +27,16 @@ pub(super) fn name(body: &Body) -> String {
             ReplicaRequest::PurgeState { .. } => "replicate forget".into(),
             ReplicaRequest::ReadState { want: ReadMode::Full, .. } => "replicate read full".into(),
             ReplicaRequest::ReadState { want: ReadMode::Digest, .. } => "replicate read digest".into(),
+            ReplicaRequest::ReadState { want: ReadMode::Stamp, .. } => "replicate read stamp".into(),
             ReplicaRequest::ReadPage { after: None, .. } => "replicate read first page".into(),
             ReplicaRequest::ReadPage { after: Some(_), .. } => "replicate read next page".into(),
             ReplicaRequest::ListKeys(request) => match request.states {
                 WantedStates::None => "replicate list fingerprints".into(),
                 WantedStates::Except(_) => "replicate list states".into(),
+            },
+            ReplicaRequest::ApplyCommands(request) => match request.batch {
+                Batch::Requests(_) => "replicate apply commands".into(),
+                Batch::Purge => "replicate apply purge".into(),
             },
             ReplicaRequest::Register(request) => {
                 format!("replicate register {}", action_name(&request.action))
@@ -47,6 +53,8 @@ pub(super) fn name(body: &Body) -> String {
             ReplicaReply::Digest { .. } => "replicated digest".into(),
             ReplicaReply::Page { more: true, .. } => "replicated page".into(),
             ReplicaReply::Page { more: false, .. } => "replicated last page".into(),
+            ReplicaReply::Applied(_) => "replicated applied".into(),
+            ReplicaReply::Stamp { .. } => "replicated stamp".into(),
             ReplicaReply::Keys(_) => "replicated keys".into(),
             ReplicaReply::Register(reply) => format!("replicated register {}", reply_name(reply)),
             ReplicaReply::Nodes { .. } => "replicated nodes".into(),
@@ -225,6 +233,7 @@ fn failure_name(failure: &Failure) -> &'static str {
         Failure::NotAllowed => "not allowed",
         Failure::Unknown { .. } => "unknown",
         Failure::NotLinearizable => "not linearizable",
+        Failure::SupersedeNeeded => "supersede needed",
         Failure::DiskFull => "disk full",
     }
 }

@@ -29,6 +29,7 @@ pub(super) fn scan() -> Vec<Body> {
         keys: keys.clone(),
         level: Some(Level::Quorum),
         all_reachable: true,
+        is_typed: false,
     };
     let version = ShownVersion {
         value: Bytes::from_static(b"value"),

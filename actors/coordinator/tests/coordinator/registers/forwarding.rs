@@ -18,7 +18,7 @@ fn answer(bank: &mut Bank, forward: &Envelope, outcome: Outcome) -> Vec<Envelope
 
 fn deleted() -> Outcome {
     let replies = vec![Reply::Deleted { existed: true }];
-    Outcome::Executed(ExecuteReply { replies, replicas: 3, durable: 2, step: RingVersion(1) })
+    Outcome::Executed(ExecuteReply { replies, replicas: 3, durable: 2, fallbacks: 0, step: RingVersion(1) })
 }
 
 /// The destination of the only message, and whether it is marked as a retry.

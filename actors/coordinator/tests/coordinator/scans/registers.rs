@@ -36,7 +36,13 @@ fn rig() -> Rig {
 /// A request whose level and `all_reachable` must be ignored.
 fn bank() -> ScanRequest {
     let keys = KeySelection { keyspace: KeyspaceId(2), ..request().keys };
-    ScanRequest { keyspace: name_of("strict"), keys, level: Some(Level::Count(1)), all_reachable: true }
+    ScanRequest {
+        keyspace: name_of("strict"),
+        keys,
+        level: Some(Level::Count(1)),
+        all_reachable: true,
+        is_typed: false,
+    }
 }
 
 /// A clean register after one proposal for each command.
@@ -113,7 +119,13 @@ fn decide(rig: &mut Rig, read: &Envelope, value: Option<Bytes>) -> Vec<Envelope>
     reply(
         rig,
         read,
-        Outcome::Executed(ExecuteReply { replies, replicas: 3, durable: 2, step: RingVersion(2) }),
+        Outcome::Executed(ExecuteReply {
+            replies,
+            replicas: 3,
+            durable: 2,
+            fallbacks: 0,
+            step: RingVersion(2),
+        }),
     )
 }
 
