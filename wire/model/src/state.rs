@@ -3,11 +3,13 @@
 //!
 //! Source: Preguiça et al., "Dotted Version Vectors" (2010). Versions are keyed by request ID, so that a
 //! retry does not create a sibling. In a linearizable keyspace, the state is a [`register`] instead.
+//! Counters and collections add *cells* to the versions: see [`KeyState::update`] and [`KeyState::view`].
 //!
 //! Invariants: I-1 (a dot belongs to one request), I-2 (the context covers only live or superseded writes),
 //! I-4 (no false siblings), I-5 (merging is commutative, associative and idempotent) and I-28 (sequential
 //! blind writes by one client leave one version).
 
+mod cells;
 mod codec;
 mod limits;
 mod merge;
@@ -24,6 +26,7 @@ use crate::token::TokenClocks;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use cells::Cells;
 use register::Register;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -37,10 +40,13 @@ pub const SIBLINGS_MAX: usize = 64;
 /// A merge is never refused, since both sides may have been acknowledged. It can exceed this limit and
 /// [`SIBLINGS_MAX`] by a factor of the number of nodes that minted without seeing each other's writes.
 pub const SIBLING_BYTES_MAX: usize = 63 << 20;
+pub use cells::{Batch, CellBody, CellInfo, Executor, Shown, Updated};
 pub use superseded::SUPERSEDED_MAX;
 pub use watermark::Stamp;
 /// The format version of a digest's input, hashed with it.
 const DIGEST_VERSION: u8 = 1;
+/// Set in the format version of a hash's input if the state has cells.
+const HASH_HAS_CELLS: u8 = 0x80;
 
 /// The content of a version.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -81,6 +87,8 @@ pub struct KeyState {
     live: Vec<(RequestId, Version)>,
     superseded: SupersededSet,
     watermark: Option<Stamp>,
+    /// No entry or deadline is older than the watermark.
+    cells: Option<Box<Cells>>,
     /// Never empty. If present, all other fields are empty.
     register: Option<Box<Register>>,
 }
@@ -170,7 +178,19 @@ impl KeyState {
         &self.context
     }
 
-    /// The live versions, including tombstones, sorted by request ID.
+    /// Whether the state has no version, no cells and no register. It may still have a context.
+    pub fn is_empty(&self) -> bool {
+        self.live.is_empty() && self.cells.is_none() && self.register.is_none()
+    }
+
+    /// Whether the state stores any value or element, expired or not.
+    pub fn has_value(&self) -> bool {
+        self.live.iter().any(|(_, version)| version.body != Body::Tombstone)
+            || self.has_live_cells(self.swept())
+            || self.register().is_some_and(|register| register.entry().is_some())
+    }
+
+    /// The live versions, including tombstones, sorted by request ID. A counter or a collection may have none.
     pub fn live(&self) -> &[(RequestId, Version)] {
         &self.live
     }
@@ -202,6 +222,7 @@ impl KeyState {
         let superseded = self.superseded.entries().iter().map(|(_, issued)| *issued);
         live.chain(superseded)
             .chain(self.watermark.map(|watermark| watermark.issued))
+            .chain(self.cells.as_deref().map(Cells::newest))
             .chain(self.register().map(Register::newest))
             .max()
             .unwrap_or_default()
@@ -212,7 +233,8 @@ impl KeyState {
         self.find(rid).is_ok() || (!self.superseded.is_empty() && self.superseded.contains(rid.hash64()))
     }
 
-    /// The versions that a read returns: the values that have not expired at `now_ms`.
+    /// The versions that a read of a key without cells returns: the values that have not expired at `now_ms`.
+    /// For any key, use [`KeyState::shown`].
     pub fn visible(&self, now_ms: u64) -> impl Iterator<Item = &(RequestId, Version)> {
         self.live.iter().filter(move |(_, version)| {
             version.body != Body::Tombstone && version.expires.is_none_or(|expires_ms| now_ms < expires_ms)
@@ -220,14 +242,15 @@ impl KeyState {
     }
 
     /// A hash of the sorted live dots and their tombstone flags, or of a register's promise and proposal ID.
-    /// States with equal digests give readers the same result. Replicas of different releases compare
-    /// digests, so the definition must never change.
+    /// With cells, it also covers them, their context and the watermark's timestamp. States with equal
+    /// digests give readers the same result. Replicas of different releases compare digests, so the
+    /// definition must never change.
     pub fn digest(&self) -> u64 {
         xxhash_rust::xxh3::xxh3_64(&self.hash_input(DIGEST_VERSION))
     }
 
-    /// The input of digests and fingerprints: `hash_version`, then the sorted live dots with their tombstone
-    /// flags, or the identity of the register.
+    /// The input of digests and fingerprints: `hash_version`, any cells, then the sorted live dots with their
+    /// tombstone flags, or the identity of the register.
     pub(crate) fn hash_input(&self, hash_version: u8) -> SmallVec<[u8; 128]> {
         let mut dots: SmallVec<[(Dot, bool); 2]> = SmallVec::new();
         for (_, version) in &self.live {
@@ -236,7 +259,11 @@ impl KeyState {
         }
         dots.sort_unstable();
         let mut bytes = SmallVec::new();
-        bytes.push(hash_version);
+        bytes.push(if self.has_cells() { hash_version | HASH_HAS_CELLS } else { hash_version });
+        if let Some(cells) = &self.cells {
+            bytes.extend_from_slice(&self.swept().0.to_le_bytes());
+            bytes.extend_from_slice(&cells.hash().to_le_bytes());
+        }
         if let Some(register) = &self.register {
             bytes.extend_from_slice(register.identity().map(u64::to_le_bytes).as_flattened());
         }

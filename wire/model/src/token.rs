@@ -14,6 +14,9 @@
 //! Version 2 adds two timestamps. A write with the token must be newer than `newest`, or a blind write that
 //! it has seen would supersede it. `watermark` supersedes all older versions, although the token does not
 //! list them. Protocol 1 nodes read and write version 1. Version 3 is a [`RevisionToken`].
+//!
+//! No token covers cells. A read of a counter or a collection returns version 4, which has no content and
+//! which every write refuses, so that no client writes the rendered value back as a string.
 
 mod revision;
 
@@ -37,6 +40,7 @@ pub const TOKEN_TEXT_BYTES_MAX: usize = 256 * 1024;
 const VERSION: u8 = 1;
 /// Version 1 followed by [`TokenClocks`].
 const VERSION_WITH_CLOCKS: u8 = 2;
+const VERSION_READ_ONLY: u8 = 4;
 const MAC_BYTES: usize = 16;
 const HASH_BYTES: usize = 8;
 
@@ -47,6 +51,7 @@ pub struct Token {
     rids: Vec<u64>,
     /// `None` in a version 1 token.
     clocks: Option<TokenClocks>,
+    is_read_only: bool,
 }
 
 /// The timestamps of the key state from which a token was made.
@@ -70,21 +75,38 @@ pub enum BadToken {
     /// The MAC does not match: the token was altered, or belongs to another cluster, keyspace or key.
     #[error("the context does not belong to this cluster, keyspace and key; read the key again")]
     Forged,
+    /// The token is from a read of a counter or a collection.
+    #[error(
+        "the context is read-only, since the key holds a counter or a collection; use the commands of its type, or write without a context to replace it"
+    )]
+    ReadOnly,
 }
 
 impl Token {
-    /// The token for a read of `state`: its whole context, and all its live and superseded request IDs.
+    /// The token for a get of `state` at the Unix time `now_ms`. If the key has cells, it is read-only while
+    /// any of them is visible, and otherwise carries their expiry.
+    pub fn of_read(state: &KeyState, now_ms: u64) -> Token {
+        let mut token = Token::of(state);
+        if state.has_cells() {
+            let watermark = state.swept_at(now_ms);
+            token.clocks = Some(TokenClocks { newest: state.newest().max(watermark), watermark });
+            token.is_read_only = state.has_live_cells(watermark);
+        }
+        token
+    }
+
+    /// The token for the versions of `state`: its whole context, and all its live and superseded request IDs.
     pub fn of(state: &KeyState) -> Token {
         let live = state.live().iter().map(|(rid, _)| rid.hash64());
         let superseded = state.superseded().iter().map(|(hash, _)| *hash);
         let mut rids: Vec<u64> = live.chain(superseded).collect();
         rids.sort_unstable();
         rids.dedup();
-        let watermark = state.watermark().map_or(Hlc::default(), |watermark| watermark.issued);
         Token {
             context: state.context().clone(),
             rids,
-            clocks: Some(TokenClocks { newest: state.newest(), watermark }),
+            clocks: Some(TokenClocks { newest: state.newest(), watermark: state.swept() }),
+            is_read_only: false,
         }
     }
 
@@ -132,6 +154,9 @@ impl Token {
 
     /// Encodes the token as text (base64url without padding), authenticated with `mac_key`.
     pub fn seal(&self, mac_key: &[u8; 32], keyspace: KeyspaceId, key: &Key) -> String {
+        if self.is_read_only {
+            return seal(alloc::vec![VERSION_READ_ONLY], mac_key, keyspace, key);
+        }
         let mut bytes = Vec::with_capacity(
             1 + 3 + 34 * self.context.len() + 3 + HASH_BYTES * self.rids.len() + 18 + MAC_BYTES,
         );
@@ -187,13 +212,16 @@ fn unseal<T>(
     }
     let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| BadToken::Malformed)?;
     let (version, rest) = bytes.split_first().ok_or(BadToken::Malformed)?;
-    if ![VERSION, VERSION_WITH_CLOCKS, revision::VERSION].contains(version) {
+    if ![VERSION, VERSION_WITH_CLOCKS, revision::VERSION, VERSION_READ_ONLY].contains(version) {
         return Err(BadToken::UnknownVersion(*version));
     }
     let (content, sealed) = rest.split_last_chunk::<MAC_BYTES>().ok_or(BadToken::Malformed)?;
     let ours = |mac_key| same_mac(&mac(mac_key, *version, keyspace, key, content), sealed);
     if !mac_keys.iter().any(ours) {
         return Err(BadToken::Forged);
+    }
+    if *version == VERSION_READ_ONLY {
+        return Err(BadToken::ReadOnly);
     }
     read(*version, content).ok_or(BadToken::Malformed)
 }
@@ -210,7 +238,7 @@ fn read(version: u8, content: &[u8]) -> Option<Token> {
         rids.push(reader.u64()?);
     }
     let clocks = if version == VERSION_WITH_CLOCKS { Some(read_clocks(&mut reader)?) } else { None };
-    reader.rest().is_empty().then_some(Token { context, rids, clocks })
+    reader.rest().is_empty().then_some(Token { context, rids, clocks, is_read_only: false })
 }
 
 fn read_clocks(reader: &mut ByteReader<'_>) -> Option<TokenClocks> {
@@ -359,6 +387,6 @@ mod tests {
         assert_eq!(open("no token!"), Err(BadToken::Malformed));
         assert_eq!(open(&(text.clone() + "=")), Err(BadToken::Malformed));
         assert_eq!(open(&"A".repeat(TOKEN_TEXT_BYTES_MAX + 4)), Err(BadToken::Malformed));
-        assert_eq!(open("BAAA"), Err(BadToken::UnknownVersion(4)));
+        assert_eq!(open("BQAA"), Err(BadToken::UnknownVersion(5)));
     }
 }

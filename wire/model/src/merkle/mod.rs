@@ -70,17 +70,17 @@ pub(crate) fn leaves_at(depth: u8) -> usize {
 pub struct Fingerprint(pub u128);
 
 impl Fingerprint {
-    /// The fingerprint of a key without live versions, which counts as absent. Readers cannot tell the two
-    /// apart, and a replica that still has a version superseded by this key's context differs anyway.
+    /// The fingerprint of a key without live versions or cells, which counts as absent. Readers cannot tell the
+    /// two apart, and a replica that still has a version superseded by this key's context differs anyway.
     pub const NONE: Fingerprint = Fingerprint(0);
 
     /// xxh3-128 over the format version, the sorted live dots with their tombstone flags, and the stored key.
     ///
     /// Values, contexts, timestamps and superseded request IDs are excluded: replicas may differ in that
     /// history. A register contributes its promise and proposal ID instead of dots, so that a promise is
-    /// repaired even without a proposal.
+    /// repaired even without a proposal. Cells count whole, with their context and the watermark's timestamp.
     pub fn of(store_key: &[u8], state: &KeyState) -> Fingerprint {
-        if state.live().is_empty() && state.register().is_none() {
+        if state.is_empty() {
             return Fingerprint::NONE;
         }
         let mut bytes = state.hash_input(VERSION);

@@ -13,8 +13,10 @@
 //! ```
 //!
 //! A state without a [blind-write watermark](KeyState::watermark) uses kind 1, which protocol 1 nodes can
-//! read. Kind 3 is a register, and is defined in `register/codec.rs`.
+//! read. Kind 3 is a register, and is defined in `register/codec.rs`. Kind 4 adds cells to kind 1 or 2, and is
+//! defined in `cells/codec.rs`.
 
+use super::cells::{self, Cells};
 use super::register::{self, Register};
 use super::superseded::SupersededSet;
 use super::{BadState, Body, KeyState, Stamp, Version, body_bytes};
@@ -22,6 +24,7 @@ use crate::context::Context;
 use crate::encoding::{ByteReader, put_length, put_length_prefixed, put_varint};
 use crate::hlc::Hlc;
 use crate::id::{Dot, RequestId};
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -44,6 +47,9 @@ impl KeyState {
         let mut bytes = Vec::with_capacity(self.encoded_size_hint());
         let out = &mut bytes;
 
+        if self.has_cells() {
+            out.push(cells::KIND);
+        }
         out.push(if self.watermark.is_some() { KIND_WITH_WATERMARK } else { KIND });
         self.context.encode_into(out);
         put_length(out, self.live.len());
@@ -58,32 +64,41 @@ impl KeyState {
         if let Some(watermark) = &self.watermark {
             put_watermark(out, watermark, &self.live);
         }
+        if let Some(cells) = &self.cells {
+            cells.encode_into(out);
+        }
         Bytes::from(bytes)
     }
 
     /// Decodes a state. Never panics, and uses memory bounded by the input's length.
     pub fn decode(bytes: &[u8]) -> Result<KeyState, BadState> {
-        KeyState::decode_with(bytes, Bytes::copy_from_slice)
+        KeyState::decode_with(bytes, Bytes::copy_from_slice, Bytes::copy_from_slice)
     }
 
     /// Decodes without copying the values. Each value keeps all of `bytes` allocated, so use this for
     /// short-lived states.
     pub fn decode_shared(bytes: &Bytes) -> Result<KeyState, BadState> {
-        KeyState::decode_with(bytes, |value| bytes.slice_ref(value))
+        KeyState::decode_with(bytes, |value| bytes.slice_ref(value), |cells| bytes.slice_ref(cells))
     }
 
     /// Decodes the metadata only: every value is empty, so the cost does not depend on the values' size.
+    /// Cells are kept whole, since digests and fingerprints cover them.
     pub fn decode_without_values(bytes: &[u8]) -> Result<KeyState, BadState> {
-        KeyState::decode_with(bytes, |_| Bytes::new())
+        KeyState::decode_with(bytes, |_| Bytes::new(), Bytes::copy_from_slice)
     }
 
-    fn decode_with(bytes: &[u8], keep: impl Fn(&[u8]) -> Bytes) -> Result<KeyState, BadState> {
+    fn decode_with(
+        bytes: &[u8],
+        keep: impl Fn(&[u8]) -> Bytes,
+        keep_cells: impl Fn(&[u8]) -> Bytes,
+    ) -> Result<KeyState, BadState> {
         let mut reader = ByteReader::new(bytes);
         let state = match reader.byte() {
             Some(KIND) => read_state(&mut reader, keep),
             Some(KIND_WITH_WATERMARK) => {
                 read_state(&mut reader, keep).and_then(|state| read_watermark(&mut reader, state))
             }
+            Some(cells::KIND) => read_with_cells(&mut reader, keep, keep_cells),
             Some(register::KIND) => Register::read(&mut reader, keep).map(KeyState::from),
             Some(kind) => return Err(BadState::UnknownKind(kind)),
             None => None,
@@ -96,8 +111,28 @@ impl KeyState {
         let version_bytes = |version: &Version| 49 + 13 * version.dots.len() + body_bytes(&version.body);
         let versions: usize = self.live.iter().map(|(_, version)| version_bytes(version)).sum();
         let watermark = if self.watermark.is_some() { 34 } else { 0 };
-        16 + 34 * self.context.len() + versions + SETTLED_BYTES * self.superseded.entries().len() + watermark
+        let superseded = SETTLED_BYTES * self.superseded.entries().len();
+        16 + 34 * self.context.len() + versions + superseded + watermark + self.cells_bytes()
     }
+
+    /// A slight overestimate of the encoded size of the cells; 0 if there are none.
+    pub(super) fn cells_bytes(&self) -> usize {
+        self.cells.as_deref().map_or(0, Cells::encoded_size_hint)
+    }
+}
+
+fn read_with_cells(
+    reader: &mut ByteReader<'_>,
+    keep: impl Fn(&[u8]) -> Bytes,
+    keep_cells: impl Fn(&[u8]) -> Bytes,
+) -> Option<KeyState> {
+    let mut state = match reader.byte()? {
+        KIND => read_state(reader, keep)?,
+        KIND_WITH_WATERMARK => read_state(reader, keep).and_then(|state| read_watermark(reader, state))?,
+        _ => return None,
+    };
+    state.cells = Some(Box::new(Cells::read(reader, state.swept(), keep_cells)?));
+    Some(state)
 }
 
 fn put_version(out: &mut Vec<u8>, context: &Context, rid: &RequestId, version: &Version) {
@@ -177,6 +212,7 @@ fn read_state(reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Opt
         live,
         superseded,
         watermark: None,
+        cells: None,
         register: None,
     })
 }

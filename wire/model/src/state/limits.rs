@@ -8,8 +8,10 @@ use crate::id::RequestId;
 impl KeyState {
     /// Whether a write respects the limits. Above the size limit, it must not increase the total.
     pub(super) fn has_capacity_for(&self, body: &Body, seen: &Supersedes, stamp: Stamp) -> bool {
-        let (present, added) = (total_bytes(self.live.iter()), body_bytes(body));
-        if self.live.len() < SIBLINGS_MAX && present + added <= SIBLING_BYTES_MAX {
+        // Cells share the frame with the siblings, unless the write sweeps them.
+        let cells = if matches!(seen, Supersedes::Older) { 0 } else { self.cells_bytes() };
+        let (present, added) = (total_bytes(self.live.iter()) + cells, body_bytes(body) + cells);
+        if self.live.len() < SIBLINGS_MAX && present + body_bytes(body) <= SIBLING_BYTES_MAX {
             return true;
         }
         let remaining = self.live.iter().filter(|(rid, version)| match seen {

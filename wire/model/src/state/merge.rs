@@ -22,6 +22,9 @@ impl KeyState {
         self.superseded.merge(&other.superseded);
         merged.changed |= self.watermark < other.watermark;
         self.watermark = self.watermark.max(other.watermark);
+        if self.has_cells() || other.has_cells() {
+            merged.changed |= self.merge_cells(other);
+        }
 
         let mine = mem::take(&mut self.live);
         self.live.reserve(mine.len().max(other.live.len()));

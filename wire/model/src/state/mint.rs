@@ -4,7 +4,7 @@
 //! the write's token and its own dot).
 
 use super::{KeyState, MintError, Minted, Stamp, Supersedes, Version, Write};
-use crate::id::{Dot, DotAuthor};
+use crate::id::{Dot, DotAuthor, RequestId};
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -14,9 +14,12 @@ impl KeyState {
     /// A write below the blind-write watermark was concurrent with the blind write that superseded it, and
     /// counts as [`Minted::Known`].
     ///
+    /// A write affects cells only through the watermark: a blind write removes all older ones, and a token
+    /// those that had expired when it was read.
+    ///
     /// [`Supersedes::Present`] is adjusted in three cases:
     ///
-    /// - If the state has a watermark, the write acts as [`Supersedes::Older`].
+    /// - If the state has a watermark or cells, the write acts as [`Supersedes::Older`].
     /// - Otherwise a retry becomes a sibling. A later write may have superseded its first attempt; if the
     ///   retry superseded that write in turn, a merge would drop both.
     /// - A write that is no newer than any entry of a full superseded set also becomes a sibling, since it
@@ -34,7 +37,7 @@ impl KeyState {
             return Ok(Minted::Known);
         }
         let seen = match &write.seen {
-            Supersedes::Present if self.watermark.is_some() => &Supersedes::Older,
+            Supersedes::Present if self.watermark.is_some() || self.has_cells() => &Supersedes::Older,
             Supersedes::Present if write.retry || self.superseded.may_have_evicted(write.issued) => {
                 &Supersedes::Nothing
             }
@@ -46,18 +49,23 @@ impl KeyState {
         }
         self.supersede(seen, stamp);
         let dot = Dot { actor, counter };
-        assert!(!self.context.contains(&dot), "dot {dot} was minted before: the instance ID is not unique");
-        self.context.insert(&dot);
         let version = Version {
             dots: vec![dot],
             issued: write.issued,
             expires: write.expires,
             body: write.body.clone(),
         };
-        if let Err(at) = self.find(&write.rid) {
-            self.live.insert(at, (write.rid, version));
-        }
+        self.add_version(write.rid, dot, version);
         Ok(Minted::New(dot))
+    }
+
+    /// Adds a version with a new dot.
+    pub(super) fn add_version(&mut self, rid: RequestId, dot: Dot, version: Version) {
+        assert!(!self.context.contains(&dot), "dot {dot} was minted before: the instance ID is not unique");
+        self.context.insert(&dot);
+        if let Err(at) = self.find(&rid) {
+            self.live.insert(at, (rid, version));
+        }
     }
 
     /// Removes the versions that a write supersedes. A write never supersedes its own request, even if its

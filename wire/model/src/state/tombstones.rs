@@ -1,6 +1,7 @@
 //! The time from which a key holds only tombstones and expired values, and so becomes a candidate for
 //! tombstone GC.
 
+use super::cells;
 use super::codec::{
     DOT_BYTES_MIN, FLAG_EXPIRES, FLAG_TOMBSTONE, KIND, KIND_WITH_WATERMARK, VERSION_BYTES_MIN,
 };
@@ -16,10 +17,14 @@ impl KeyState {
     /// The Unix time in milliseconds from which every version is deleted or expired, and no version's
     /// timestamp is in the future. `None` if the key has a value without expiry, or no version at all.
     ///
-    /// A register counts as one version, and a promise without a proposal as a tombstone.
+    /// A register counts as one version, and a promise without a proposal as a tombstone. A key with cells
+    /// is dead once its view is absent, but [may need a purge](KeyState::needs_purge) before it is erased.
     pub fn dead_from_ms(&self) -> Option<u64> {
         if let Some(register) = &self.register {
             return register.dead_from_ms();
+        }
+        if let Some(cells) = &self.cells {
+            return self.cells_dead_from_ms(cells);
         }
         let dead_from = |version: &super::Version| match (&version.body, version.expires) {
             (Body::Tombstone, _) => Some(version.issued.ms()),
@@ -33,7 +38,7 @@ impl KeyState {
         latest
     }
 
-    /// The same state with empty values, which is enough to identify its versions.
+    /// The same state with empty values, which is enough to identify its versions. Cells are kept whole.
     #[must_use]
     pub fn without_values(mut self) -> KeyState {
         if let Some(register) = &mut self.register {
@@ -54,6 +59,7 @@ impl KeyState {
         match reader.byte()? {
             KIND | KIND_WITH_WATERMARK => {}
             register::KIND => return Register::read_dead_from_ms(&mut reader),
+            cells::KIND => return KeyState::decode_without_values(state).ok()?.dead_from_ms(),
             _ => return None,
         }
         for _ in 0..reader.count(ENTRY_BYTES_MIN)? {

@@ -22,17 +22,20 @@ pub struct Stamp {
 }
 
 impl KeyState {
-    /// Raises the watermark to `stamp`, and drops the versions below it.
+    /// Raises the watermark to `stamp`, and removes the versions and cells below it.
     pub(super) fn raise_watermark(&mut self, stamp: Stamp) {
         self.watermark = self.watermark.max(Some(stamp));
         let mut live = core::mem::take(&mut self.live);
         live.retain(|(rid, version)| !self.is_below_watermark(rid, version));
         self.live = live;
+        if self.has_cells() {
+            self.sweep_cells();
+        }
     }
 
     /// Raises the watermark to a bare timestamp, which is all that a token carries of it.
     pub(super) fn raise_watermark_to(&mut self, clock: Hlc) {
-        if self.watermark.map_or(Hlc::default(), |watermark| watermark.issued) < clock {
+        if self.swept() < clock {
             self.raise_watermark(Stamp { issued: clock, rid: RequestId { writer: 0, seq: 0 } });
         }
     }

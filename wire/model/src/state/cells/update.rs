@@ -1,0 +1,284 @@
+//! Executing a batch of commands on a key state, and recording their edits.
+//!
+//! Invariant I-41: after each command, the state's view is the plain value that the command's edits give. The
+//! view is therefore derived once and then edited as a plain value, and the cells are rewritten once.
+
+use super::changes::{Changes, Target};
+use super::{CellDot, Cells, Total, number};
+use crate::hlc::Hlc;
+use crate::id::{Dot, DotAuthor, InstanceId, RequestId};
+use crate::operation::{Command, Edit, Entry, Environment, Kind, Reply, Revision, Value, apply, run_request};
+use crate::state::{Body, KeyState, Stamp, Version};
+use alloc::boxed::Box;
+use alloc::vec;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::mem;
+use serde::{Deserialize, Serialize};
+
+/// The replica that executes a batch, and its clock and settings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Executor {
+    /// Identifies the replica in cells. A state [without cells](KeyState::has_cells) does not depend on it.
+    ///
+    /// The state must contain every earlier write of the key under this ID that any other node can have. So
+    /// a state with cells may leave the replica only once it is durable there, and the replica must discard
+    /// its ID before it drops or loses data.
+    pub writer: u64,
+    /// The author of strings that are written to a key without cells.
+    pub author: DotAuthor,
+    /// The last counter that `author` has used.
+    pub counter: u64,
+    /// The current Unix time in milliseconds.
+    pub now_ms: u64,
+    /// A timestamp that all commands must follow.
+    pub clock: Hlc,
+    /// The floor of tombstone GC, which is above every timestamp of a removed state.
+    pub floor: Hlc,
+    /// The keyspace's TTL.
+    pub default_ttl_ms: Option<u64>,
+    /// The largest size that a command may grow a string to.
+    pub value_bytes_max: usize,
+}
+
+/// Identifies the changes of one batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Batch {
+    /// The executor's writer ID.
+    pub writer: u64,
+    /// The timestamp of the last change.
+    pub stamp: Hlc,
+}
+
+/// The result of [`KeyState::update`] and [`KeyState::purge`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Updated {
+    /// The replies to each request.
+    pub replies: Vec<Vec<Reply>>,
+    /// `None` if the state is unchanged.
+    pub batch: Option<Batch>,
+    /// The greatest timestamp in the state.
+    pub newest: Hlc,
+    /// The last counter that [`Executor::author`] has now used.
+    pub counter: u64,
+}
+
+impl Updated {
+    /// Whether the state must be stored and replicated.
+    pub fn is_changed(&self) -> bool {
+        self.batch.is_some()
+    }
+}
+
+impl KeyState {
+    /// Executes requests in order. Each command gets a timestamp above the executor's clock and floor and
+    /// above every timestamp in the state, which is also the command's time. Not for registers.
+    ///
+    /// # Panics
+    /// If the context has a dot of the executor's `author` above its `counter`, as for [`KeyState::mint`].
+    pub fn update<'a>(
+        &mut self,
+        executor: &Executor,
+        requests: impl IntoIterator<Item = &'a [Command]>,
+    ) -> Updated {
+        let mut update = Update::new(self, executor);
+        let run = |commands| run_request(commands, |command| update.execute(command));
+        let replies = requests.into_iter().map(run).collect();
+        update.finish(replies)
+    }
+
+    /// Whether the state includes a batch, or a sweep that has removed all its effects.
+    pub fn covers(&self, Batch { writer, stamp }: Batch) -> bool {
+        let is_own = |rid: RequestId| rid.writer >> 64 == u128::from(writer);
+        self.watermark.is_some_and(|last| last.issued > stamp || (last.issued == stamp && is_own(last.rid)))
+            || self.cells.as_ref().is_some_and(|cells| cells.seen.covers(CellDot { stamp, writer }))
+    }
+}
+
+/// A batch in progress.
+pub(super) struct Update<'a> {
+    state: &'a mut KeyState,
+    executor: &'a Executor,
+    counter: u64,
+    /// The current command's timestamp.
+    stamp: Hlc,
+    /// The timestamp of the last edit.
+    edited: Option<Hlc>,
+    /// `Some` if there are edits that the state's cells do not reflect yet.
+    changes: Option<Changes>,
+    /// The key's content, with all edits.
+    entry: Option<Entry>,
+    /// The Unix time in milliseconds at which `entry` was derived; `None` if it must be derived again.
+    derived_at_ms: Option<u64>,
+    /// The watermark that expiry sets, which the first edit stores.
+    swept: Hlc,
+    /// Whether `entry` has its revision.
+    has_revision: bool,
+}
+
+impl<'a> Update<'a> {
+    pub fn new(state: &'a mut KeyState, executor: &'a Executor) -> Update<'a> {
+        Update {
+            counter: executor.counter,
+            stamp: state.newest().max(executor.clock).max(executor.floor),
+            edited: None,
+            changes: None,
+            entry: None,
+            derived_at_ms: None,
+            swept: Hlc::default(),
+            has_revision: false,
+            state,
+            executor,
+        }
+    }
+
+    pub fn finish(mut self, replies: Vec<Vec<Reply>>) -> Updated {
+        self.flush();
+        let batch = self.edited.map(|stamp| Batch { writer: self.executor.writer, stamp });
+        Updated { replies, batch, newest: self.state.newest(), counter: self.counter }
+    }
+
+    /// Stores the expiry of an absent key, and drops its deadlines.
+    pub fn purge(&mut self) {
+        self.start_command();
+        if self.entry.is_none() {
+            self.edit().drop_deadlines();
+        }
+    }
+
+    fn execute(&mut self, command: &Command) -> Reply {
+        self.start_command();
+        if command.uses_revision() && !mem::replace(&mut self.has_revision, true) {
+            self.flush();
+            self.entry.iter_mut().for_each(|entry| entry.revision = Revision(self.state.digest()));
+        }
+        let environment = Environment {
+            next_revision: Revision(self.stamp.0),
+            now_ms: self.stamp.ms(),
+            default_ttl_ms: self.executor.default_ttl_ms,
+            writer: self.executor.writer,
+            value_bytes_max: self.executor.value_bytes_max,
+        };
+        let (reply, edits) = apply(command, self.entry.as_ref(), &environment);
+        for edit in edits {
+            self.record(&edit, &environment);
+            let is_removal = matches!(edit, Edit::Remove { .. });
+            edit.perform(&mut self.entry, Revision::default(), &environment);
+            // Removing the last element may uncover a type that was created concurrently.
+            if self.entry.as_ref().map_or(is_removal, |entry| entry.is_expired(environment.now_ms)) {
+                self.derived_at_ms = None;
+            }
+        }
+        reply
+    }
+
+    /// Takes the next timestamp, and brings the view up to its time. The time of a batch changes only once
+    /// in 65,536 timestamps.
+    fn start_command(&mut self) {
+        self.stamp = self.stamp.tick(self.executor.now_ms);
+        let now_ms = self.stamp.ms();
+        if self.derived_at_ms.replace(now_ms) != Some(now_ms) {
+            self.flush();
+            self.swept = self.state.swept_at(now_ms);
+            self.stamp = self.stamp.max(self.swept);
+            (self.entry, self.has_revision) = (self.state.entry(self.swept), false);
+        }
+    }
+
+    /// Starts an edit: stores the expiry that the view has applied, and returns the pending changes.
+    fn edit(&mut self) -> &mut Changes {
+        self.state.raise_watermark_to(self.swept);
+        (self.edited, self.has_revision) = (Some(self.stamp), false);
+        self.changes.get_or_insert_default()
+    }
+
+    /// Records an edit of the current view.
+    fn record(&mut self, edit: &Edit, environment: &Environment) {
+        let stamp = self.stamp;
+        if self.entry.is_none() && matches!(edit, Edit::Put { .. } | Edit::Count { .. }) {
+            self.edit().drop_deadlines();
+            if let Some(ttl_ms) = environment.default_ttl_ms {
+                self.expire(Some(environment.now_ms.saturating_add(ttl_ms)));
+            }
+        }
+        match edit {
+            Edit::Replace { string, expires_at_ms } => self.replace(string.clone(), *expires_at_ms),
+            Edit::Put { kind, name, content } => {
+                self.edit().overwrite(*kind, name.clone(), Some((stamp, content.clone())));
+            }
+            Edit::Remove { kind, name } => self.edit().overwrite(*kind, name.clone(), None),
+            Edit::Count { kind, name, content } => self.count(*kind, name, content, environment),
+            Edit::Expire(at_ms) => self.expire(*at_ms),
+        }
+    }
+
+    fn expire(&mut self, at_ms: Option<u64>) {
+        self.edit();
+        let dot = CellDot { stamp: self.stamp, writer: self.executor.writer };
+        self.changes.get_or_insert_default().expire(self.state.cells.as_deref(), dot, at_ms);
+    }
+
+    /// Records an increment as a share if both the old and the new number allow it, and otherwise overwrites.
+    fn count(&mut self, kind: Kind, name: &Bytes, content: &Bytes, environment: &Environment) {
+        let stamp = self.stamp;
+        let old = self.entry.as_ref().and_then(|entry| match &entry.value {
+            Value::Bytes(string) => Some(string),
+            Value::Collection(collection) => collection.get(name),
+        });
+        let is_number = old.is_none_or(|old| number::parse(kind, old).is_some());
+        match number::parse_exact(kind, content).filter(|_| is_number) {
+            Some(units) => self.edit().count(kind, name.clone(), Total { stamp, units }),
+            None if kind == Kind::String => {
+                let default_ms = environment.default_ttl_ms.map(|ms| environment.now_ms.saturating_add(ms));
+                self.replace(
+                    Some(content.clone()),
+                    self.entry.as_ref().map_or(default_ms, |it| it.expires_at_ms),
+                );
+            }
+            None => self.edit().overwrite(kind, name.clone(), Some((stamp, content.clone()))),
+        }
+    }
+
+    /// Mints a blind put or delete, which sweeps everything else.
+    fn replace(&mut self, string: Option<Bytes>, expires: Option<u64>) {
+        if self.edited == Some(self.stamp) {
+            // The sweep must pass the earlier edits of this command too.
+            self.stamp = self.stamp.tick(0);
+        }
+        *self.edit() = Changes::default();
+        let (dot, issued) = (self.next_dot(), self.stamp);
+        // The dot makes the request ID unique, and the writer lets `covers` recognize it.
+        let writer = u128::from(self.executor.writer) << 64 | u128::from(dot.actor.life.0);
+        let rid = RequestId { writer, seq: dot.counter };
+        self.state.raise_watermark(Stamp { issued, rid });
+        let body = string.map_or(Body::Tombstone, Body::Value);
+        self.state.add_version(rid, dot, Version { dots: vec![dot], issued, expires, body });
+    }
+
+    /// The dot of a new version. On a key with cells its author is the writer, so that restarts do not add to
+    /// the context (I-46).
+    fn next_dot(&mut self) -> Dot {
+        let Executor { author, writer, .. } = *self.executor;
+        if self.state.has_cells() {
+            let actor = DotAuthor { node: author.node, life: InstanceId(writer) };
+            return Dot {
+                actor,
+                counter: self.stamp.0.max(self.state.context.get(&actor).saturating_add(1)),
+            };
+        }
+        self.counter = self.counter.saturating_add(1);
+        Dot { actor: author, counter: self.counter }
+    }
+
+    /// Writes the pending changes to the state's cells.
+    fn flush(&mut self) {
+        let Some((changes, stamp)) = self.changes.take().zip(self.edited) else { return };
+        if !self.state.has_cells() && changes.adds_no_cell() {
+            return;
+        }
+        let (dot, swept) = (CellDot { stamp, writer: self.executor.writer }, self.state.swept());
+        let target = Target { dot, swept, string: self.state.string(swept).map(Bytes::as_ref) };
+        let cells = changes.write(self.state.cells.as_deref().unwrap_or(&Cells::default()), target);
+        self.state.cells = Some(Box::new(cells));
+    }
+}
