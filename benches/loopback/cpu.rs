@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 
 /// The unit of times in `/proc` (`USER_HZ`), which is the same on all supported Linux systems.
 const TICKS_PER_SECOND: f64 = 100.0;
-/// Indices of user and system time in `/proc/PID/stat`, counted from the field after the command name.
-const USER: usize = 11;
-const SYSTEM: usize = 12;
+/// Indices of user time in `/proc/PID/stat`, counted from the field after the command name. System time
+/// follows each.
+const OWN: usize = 11;
+const EXITED_CHILDREN: usize = 13;
 /// Servers count as idle when they use at most this much CPU time per [`POLL_INTERVAL`].
 const QUIET_US: f64 = 10_000.0;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -24,7 +25,7 @@ pub struct Cpu {
 impl Cpu {
     /// The CPU time of a process, including threads that have exited.
     pub fn of(pid: u32) -> Cpu {
-        parse(&fs::read_to_string(format!("/proc/{pid}/stat")).unwrap())
+        parse(&fs::read_to_string(format!("/proc/{pid}/stat")).unwrap(), OWN)
     }
 
     /// The total CPU time of several processes. Panics if one has exited.
@@ -34,6 +35,12 @@ impl Cpu {
 
     pub fn of_this_process() -> Cpu {
         Cpu::of(std::process::id())
+    }
+
+    /// The CPU time of the child processes that this process has waited for.
+    #[allow(dead_code, reason = "only the gateway's benchmark has an external client")]
+    pub fn of_exited_children() -> Cpu {
+        parse(&fs::read_to_string("/proc/self/stat").unwrap(), EXITED_CHILDREN)
     }
 
     /// The CPU time used since the reading `before`.
@@ -66,9 +73,9 @@ pub async fn settle(spent: impl Fn() -> Cpu) -> Duration {
     started.elapsed()
 }
 
-fn parse(stat: &str) -> Cpu {
+fn parse(stat: &str, user: usize) -> Cpu {
     let (_, fields) = stat.rsplit_once(')').unwrap();
     let fields: Vec<&str> = fields.split_whitespace().collect();
     let us = |at: usize| fields[at].parse::<f64>().unwrap() / TICKS_PER_SECOND * 1e6;
-    Cpu { user_us: us(USER), system_us: us(SYSTEM) }
+    Cpu { user_us: us(user), system_us: us(user + 1) }
 }

@@ -99,6 +99,12 @@ impl Servers {
         kill(self.pids[usize::from(node)]);
     }
 
+    /// The port of a node's Redis gateway. Any number selects a node.
+    #[allow(dead_code, reason = "only the comparison with other stores uses the gateway")]
+    pub fn redis_port(&self, node: usize) -> u16 {
+        self.addresses[node % self.addresses.len()].port()
+    }
+
     /// The total CPU time of all nodes. Panics if one has exited.
     pub fn cpu(&self) -> Cpu {
         Cpu::of_all(&self.pids)

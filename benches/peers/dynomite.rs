@@ -21,6 +21,7 @@ const TOKEN: u32 = 1_383_429_731;
 pub struct Dynomite {
     servers: Vec<ChildProcess>,
     connections: Vec<Connection>,
+    first_port: u16,
     _directory: TempDir,
 }
 
@@ -57,12 +58,17 @@ impl Dynomite {
             .await;
             connections.push(connection);
         }
-        Dynomite { servers, connections, _directory: directory }
+        Dynomite { servers, connections, first_port: port, _directory: directory }
     }
 
     /// The IDs of the Dynomite and Redis processes.
     pub fn pids(&self) -> Vec<u32> {
         self.servers.iter().map(ChildProcess::pid).collect()
+    }
+
+    /// The client port of a node. Any number selects a node.
+    pub fn port(&self, node: usize) -> u16 {
+        self.first_port + u16::try_from(node).unwrap() % NODES * PORTS_EACH + 2
     }
 
     /// Writes key `n`.

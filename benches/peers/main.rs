@@ -1,10 +1,10 @@
 //! Compares Anser with other stores by running the same workloads on each in turn, on this machine: an
 //! available keyspace with Redis and Dynomite, and a linearizable keyspace with etcd.
 //!
-//! Run with `cargo bench --bench peers`, optionally with the filter `available`, `linearizable`, `throughput`
-//! or `failover`. Each store has three servers that sync their logs before replying, and acknowledges a put
-//! once two servers have it. Every get is verified. Compare only ratios within one run; targets are printed
-//! but not enforced. `benches/README.md` lists the differences between the stores.
+//! Run with `cargo bench --bench peers`, optionally with the filter `available`, `linearizable`, `throughput`,
+//! `failover`, `gateway`, `strings` or `collections`. Each store has three servers that sync their logs before
+//! replying, and acknowledges a put once two servers have it. Compare only ratios within one run; targets are
+//! printed but not enforced. `benches/README.md` lists the differences between the stores.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "benchmarks may panic, like tests")]
 
 #[expect(dead_code, reason = "only the loopback benchmark counts attempts")]
@@ -15,6 +15,7 @@ mod cpu;
 mod dynomite;
 mod etcd;
 mod failover;
+mod gateway;
 mod grpc;
 mod linearizable;
 #[path = "../loopback/load.rs"]
@@ -100,12 +101,24 @@ fn main() {
             compare(Store::linearizable().await, &workloads, &sizes).await;
             println!("targets for the ops/s ratio: put 1, overwrite 2, hot key 1, get 3");
         }
+        if let Some(benchmark) = gateway_benchmark("peers/gateway/strings") {
+            benchmark.compare().await;
+        }
+        if let Some(benchmark) = gateway_benchmark("peers/gateway/collections") {
+            benchmark.collections().await;
+        }
         match Mode::from_args("peers/linearizable/failover") {
             Mode::Skip => {}
             Mode::Measure => failover::compare(Schedule::FULL).await,
             Mode::Test => failover::compare(Schedule::TEST).await,
         }
     });
+}
+
+/// The benchmark called `name`, or `None` if the filter excludes it or its client is missing.
+fn gateway_benchmark(name: &str) -> Option<gateway::Benchmark> {
+    let mode = Mode::from_args(name);
+    (mode != Mode::Skip).then(|| gateway::Benchmark::find(mode == Mode::Test))?
 }
 
 impl Sizes {

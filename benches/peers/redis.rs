@@ -25,6 +25,8 @@ pub struct Redis {
     idle: RefCell<Vec<Connection>>,
     /// All gets share this connection, as Anser's gets share one client.
     shared: Connection,
+    /// The port of the primary.
+    pub port: u16,
     _directory: TempDir,
 }
 
@@ -54,7 +56,7 @@ impl Redis {
         for _ in 0..outstanding_max {
             idle.push(connect(port).await);
         }
-        Redis { servers, idle: RefCell::new(idle), shared, _directory: directory }
+        Redis { servers, idle: RefCell::new(idle), shared, port, _directory: directory }
     }
 
     /// The IDs of the server processes.

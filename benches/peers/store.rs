@@ -18,10 +18,15 @@ pub enum Store {
 }
 
 impl Store {
+    /// Starts Anser with an available keyspace.
+    pub async fn anser() -> Store {
+        let servers = Servers::start();
+        Store::Anser(Anser::new(servers.client().await), servers)
+    }
+
     /// Starts Anser, and then Redis and Dynomite if they are installed. Prints a note about missing ones.
     pub async fn available(outstanding_max: u64) -> Vec<Store> {
-        let servers = Servers::start();
-        let mut stores = vec![Store::Anser(Anser::new(servers.client().await), servers)];
+        let mut stores = vec![Store::anser().await];
         let Some(redis) = Redis::program() else {
             println!(
                 "skipping Redis and Dynomite: run `apt-get install redis-server`, or set BENCH_REDIS to its path"
@@ -68,6 +73,16 @@ impl Store {
             Store::Redis(redis) => Cpu::of_all(&redis.pids()),
             Store::Dynomite(dynomite) => Cpu::of_all(&dynomite.pids()),
             Store::Etcd(etcd) => Cpu::of_all(&etcd.pids()),
+        }
+    }
+
+    /// The port on which a node serves the Redis protocol. Any number selects a node.
+    pub fn redis_port(&self, node: usize) -> u16 {
+        match self {
+            Store::Anser(_, servers) => servers.redis_port(node),
+            Store::Redis(redis) => redis.port,
+            Store::Dynomite(dynomite) => dynomite.port(node),
+            Store::Linearizable(_) | Store::Etcd(_) => panic!("only available keyspaces are compared over RESP"),
         }
     }
 

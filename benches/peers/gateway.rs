@@ -1,0 +1,117 @@
+//! Runs the same `redis-benchmark` commands on the Redis gateway and on the other stores, and measures how the
+//! cost of an update grows with the size of its collection.
+//!
+//! `redis-benchmark` connects to one node, so each round uses the next one. It exits at the first error reply.
+
+use crate::cpu::{self, Cpu};
+use crate::program;
+use crate::store::Store;
+use crate::table::{self, Measurement};
+use std::path::PathBuf;
+use std::process::Command;
+
+/// The number of keys of the workloads with random keys.
+const KEYS: &str = "20000";
+/// The name, options and requests per turn of each workload without pipelines. `SET` must precede `GET`.
+const WORKLOADS: [(&str, &[&str], u64); 4] = [
+    ("SET", &["-t", "set", "-r", KEYS], 20_000),
+    ("GET", &["-t", "get", "-r", KEYS], 40_000),
+    ("SET of one key", &["-t", "set"], 20_000),
+    ("INCR of one key", &["-t", "incr"], 20_000),
+];
+const PIPELINE_DEPTHS: [u64; 2] = [1, 16];
+const ELEMENTS: [u64; 3] = [10, 1_000, 10_000];
+/// The fields that one command adds while a hash is filled.
+const FILL_BATCH: u64 = 1_000;
+
+/// The `redis-benchmark` program, and the size of a run.
+pub struct Benchmark {
+    program: PathBuf,
+    /// Measured turns per store and workload, after one warm-up turn.
+    rounds: usize,
+    /// The factor by which turns are shortened.
+    divisor: u64,
+}
+
+impl Benchmark {
+    /// `None`, with a note, if the program is not installed.
+    pub fn find(is_test: bool) -> Option<Benchmark> {
+        let Some(program) = program::find("BENCH_REDIS_BENCHMARK", "redis-benchmark") else {
+            println!("skipping the gateway: run `apt-get install redis-tools`, or set BENCH_REDIS_BENCHMARK");
+            return None;
+        };
+        let (rounds, divisor) = if is_test { (1, 100) } else { (5, 1) };
+        Some(Benchmark { program, rounds, divisor })
+    }
+
+    /// Compares the stores on strings and counters.
+    pub async fn compare(&self) {
+        let stores = Store::available(1).await;
+        println!("redis-benchmark -c 64 -d 100; medians of {} turns", self.rounds);
+        table::print_head();
+        for depth in PIPELINE_DEPTHS {
+            for (name, options, requests) in WORKLOADS {
+                let (depth_text, requests) = (depth.to_string(), requests * depth.isqrt());
+                let options = [&["-c", "64", "-d", "100", "-P", &depth_text], options].concat();
+                let rows = self.medians(&stores, requests, &options).await;
+                table::print(&format!("{name}, -P {depth}"), &rows);
+            }
+        }
+        println!("targets for the ops/s ratio to Dynomite: GET 1, SET 0.8, INCR of one key 1");
+    }
+
+    /// Overwrites and reads random fields of hashes whose elements have 20 bytes.
+    pub async fn collections(&self) {
+        let stores = [Store::anser().await];
+        table::print_head();
+        for elements in ELEMENTS {
+            let (key, range) = (format!("hash:{elements}"), elements.to_string());
+            for first in (0..elements).step_by(FILL_BATCH as usize) {
+                // `redis-benchmark` replaces `__rand_int__` by a number with 12 digits.
+                let fields: Vec<String> =
+                    (first..elements.min(first + FILL_BATCH)).map(|field| format!("{field:012}")).collect();
+                let pairs = fields.iter().flat_map(|field| [field.as_str(), "12345678"]);
+                let command: Vec<&str> = ["-c", "1", "HSET", &key].into_iter().chain(pairs).collect();
+                self.turn(&stores[0], 0, 1, &command).await;
+            }
+            let (write, read) = (["HSET", &key, "__rand_int__", "87654321"], ["HGET", &key, "__rand_int__"]);
+            for (command, clients, requests) in [(&write[..], "1", 300), (&write, "64", 6_000), (&read, "1", 1_000)] {
+                let options = [&["-c", clients, "-r", &range], command].concat();
+                let rows = self.medians(&stores, requests, &options).await;
+                table::print(&format!("{} on {elements} elements, -c {clients}", command[0]), &rows);
+            }
+        }
+    }
+
+    /// Runs a workload on the stores in turn.
+    async fn medians(&self, stores: &[Store], requests: u64, options: &[&str]) -> Vec<(&str, Measurement)> {
+        let mut turns = vec![Vec::new(); stores.len()];
+        for round in 0..=self.rounds {
+            for (store, turns) in stores.iter().zip(&mut turns) {
+                turns.push(self.turn(store, round, requests / self.divisor, options).await);
+            }
+        }
+        stores.iter().zip(turns).map(|(store, turns)| (store.name(), Measurement::medians(&turns[1..]))).collect()
+    }
+
+    async fn turn(&self, store: &Store, round: usize, requests: u64, options: &[&str]) -> Measurement {
+        let (before, client_before) = (store.cpu(), Cpu::of_exited_children());
+        let (port, count) = (store.redis_port(round).to_string(), requests.to_string());
+        let mut command = Command::new(&self.program);
+        let output = command.args(["-p", &port, "-n", &count, "--csv"]).args(options).output().unwrap();
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "redis-benchmark failed on {}: {errors}", store.name());
+        cpu::settle(|| store.cpu()).await;
+        // The columns end with: requests per second, then the mean, least, p50, p95, p99 and greatest latency.
+        let text = String::from_utf8(output.stdout).unwrap();
+        let figure = |column: &str| column.trim_matches('"').parse().unwrap();
+        let figures: Vec<f64> = text.trim_end().rsplit(',').take(7).map(figure).collect();
+        Measurement {
+            per_second: figures[6],
+            p50_us: figures[3] * 1e3,
+            p99_us: figures[1] * 1e3,
+            servers_us: store.cpu().since(&before).total_us() / requests as f64,
+            client_us: Cpu::of_exited_children().since(&client_before).total_us() / requests as f64,
+        }
+    }
+}

@@ -1,0 +1,146 @@
+"""Generates random Redis commands, valid and invalid, on a few keys.
+
+In a template, `<name>` is a random argument, `[a b]` is optional, `{a b}` is repeated one to three times, and
+`a|b` is a choice.
+"""
+
+import random
+import re
+import time
+
+TEMPLATES = {
+    "string": """
+        GET <key>; SET <key> <value>; SET <key> <value> [NX|XX] [GET] [EX|PX <ttl>] [KEEPTTL]
+        SET <key> <value> EXAT <seconds>; SET <key> <value> PXAT <ms>; SETEX|PSETEX <key> <ttl> <value>
+        SETNX|GETSET|APPEND <key> <value>; GETDEL|STRLEN <key>; GETEX <key> [PERSIST]; GETEX <key> EX|PX <ttl>
+        GETEX <key> PXAT <ms>; GETRANGE|SUBSTR <key> <index> <index>; SETRANGE <key> <index> <value>
+        GETBIT <key> <offset>; SETBIT <key> <offset> 0|1|1|2; BITCOUNT <key> [<index> <index> BYTE|BIT]
+        BITCOUNT <key> <index> <index>; BITPOS <key> 0|1 [<index>] [<index>]; MGET {<key>}
+        BITPOS <key> 0|1 <index> <index> BYTE|BIT; MSET {<key> <value>}""",
+    "counter": """
+        INCR|DECR <key>; INCRBY|DECRBY <key> <integer>; INCRBYFLOAT <key> <decimal>; GET <key>
+        SET <key> <integer> [KEEPTTL]; INCR <key>; APPEND <key> 0|7; GETDEL|STRLEN <key>""",
+    "hash": """
+        HSET|HMSET <key> {<name> <value>}; HSET <key> {<name> <integer>}; HSETNX <key> <name> <value>
+        HDEL|HMGET <key> {<name>}; HINCRBY <key> <name> <integer>; HINCRBYFLOAT <key> <name> <decimal>
+        HGET|HEXISTS|HSTRLEN <key> <name>; HGETALL|HKEYS|HVALS|HLEN <key>; HSCAN <key> 0 [MATCH <pattern>]
+        HRANDFIELD <key> [<index>]; HRANDFIELD <key> <index> WITHVALUES""",
+    "set": """
+        SADD <key> {<name>}; SADD <key> {<name> <name>}; SREM|SMISMEMBER <key> {<name>}; SMEMBERS|SCARD <key>
+        SISMEMBER <key> <name>; SSCAN <key> 0 [MATCH <pattern>]; SRANDMEMBER|SPOP <key> [<index>]
+        SINTER|SUNION|SDIFF {<key>}; SINTERCARD 2 <key> <key> [LIMIT <count>]""",
+    "sorted": """
+        ZADD <key> {<score> <name>}; ZADD <key> {<score> <name> <score> <name>}; ZINCRBY <key> <score> <name>
+        ZADD <key> [NX|XX] [GT|LT] [CH] {<score> <name>}; ZADD <key> [NX|XX] [GT|LT] INCR <score> <name>
+        ZREM|ZMSCORE <key> {<name>}; ZSCORE <key> <name>; ZCARD <key>; ZRANK|ZREVRANK <key> <name> [WITHSCORE]
+        ZCOUNT|ZCOUNT|ZREMRANGEBYSCORE <key> <bound> <bound>; ZREMRANGEBYRANK <key> <index> <index>
+        ZRANGE <key> <index> <index> [REV] [WITHSCORES]; ZREVRANGE <key> <index> <index> [WITHSCORES]
+        ZRANGE <key> <bound> <bound> BYSCORE [REV] [LIMIT <index> <index>] [WITHSCORES]
+        ZRANGEBYSCORE|ZREVRANGEBYSCORE <key> <bound> <bound> [WITHSCORES] [LIMIT <index> <index>]
+        ZSCAN <key> 0 [MATCH <pattern>]; ZRANDMEMBER <key> [<index>]; ZRANDMEMBER <key> <index> WITHSCORES
+        ZPOPMIN|ZPOPMAX <key> [<count>]; ZMPOP 2 <key> <key> MIN|MAX [COUNT <count>]
+        ZINTER|ZUNION 2 <key> <key> [WEIGHTS <count> <decimal>] [AGGREGATE SUM|MIN|MAX] [WITHSCORES]
+        ZDIFF 2 <key> <key> [WITHSCORES]; ZINTERCARD 2 <key> <key> [LIMIT <count>]""",
+    # Redis defines ranges of names only for members that all have one score.
+    "lexical": """
+        ZADD <key> {0 <name> 0 <name>}; ZLEXCOUNT|ZLEXCOUNT|ZREMRANGEBYLEX <key> <edge> <edge>
+        ZRANGEBYLEX|ZREVRANGEBYLEX <key> <edge> <edge> [LIMIT <index> <index>]
+        ZRANGE <key> <edge> <edge> BYLEX [REV] [LIMIT <index> <index>]""",
+    "list": """
+        LPUSH|RPUSH <key> {<name>}; LPUSH|RPUSH <key> {<name> <name>}; LPUSHX|RPUSHX <key> {<name>}
+        LINSERT <key> BEFORE|AFTER <name> <name>; LSET|LREM <key> <index> <name>; LLEN <key>
+        LRANGE|LRANGE|LTRIM <key> <index> <index>; LRANGE <key> 0 -1; LINDEX <key> <index>
+        LPOS <key> <name> [RANK <index>] [COUNT <count>] [MAXLEN <count>]; LPOP|RPOP <key> [<count>]
+        LMPOP 2 <key> <key> LEFT|RIGHT [COUNT <count>]""",
+    "any": """
+        DEL|UNLINK <key> [<key>]; EXISTS|TOUCH {<key>}; TYPE|PERSIST <key>; TTL|PTTL <key>
+        EXPIRETIME|PEXPIRETIME <key>; EXPIRE|PEXPIRE <key> <ttl> [NX|XX] [GT|LT]
+        EXPIREAT <key> <seconds> [NX|XX|GT|LT]; PEXPIREAT <key> <ms> [NX|XX|GT|LT]""",
+    "slow": """
+        BLPOP|BRPOP|BZPOPMIN|BZPOPMAX {<key>} 0.01; BLMPOP 0.01 1 <key> LEFT|RIGHT [COUNT <count>]
+        BZMPOP 0.01 1 <key> MIN|MAX [COUNT <count>]; KEYS *|s*|?ash:[0-1]; DBSIZE""",
+}
+TYPES = ["string", "counter", "hash", "set", "sorted", "lexical", "list"]
+KEYS_PER_TYPE = 3
+KEYS = [f"{kind}:{number}" for kind in TYPES for number in range(KEYS_PER_TYPE)]
+INTEGERS = "0 1 -1 2 7 -12 100 4000000000 9223372036854775807 -9223372036854775808".split()
+# Exact in binary and in decimal, so that sums of moderate size agree.
+DECIMALS = "0 1 -1 0.5 -0.25 3.125 1e2 -2.5e1 +4 .5".split()
+SCORES = "0 1 1 2 3 -1 1.5 0.1 -0.7 1e-7 3.3e10 1e17 1e300 inf -inf".split()
+NAMES = ["a", "b", "c", "d", "e", "f", "g", "ab", "", "10", "9", "a b", "\r\n", "\0é"]
+INVALID = ["", "x", "1.5", "-1", "0", " 1", "nan", "99999999999999999999", "NX", "(", "01"]
+# Replies that cannot be compared inside a transaction or a pipeline, or commands that a transaction refuses.
+ALONE = "SPOP SRANDMEMBER HRANDFIELD ZRANDMEMBER INCRBYFLOAT HINCRBYFLOAT LMPOP ZMPOP".split()
+
+
+class Grammar:
+    """A reproducible source of commands."""
+
+    def __init__(self, seed: int) -> None:
+        self.random = random.Random(seed)
+        self.templates = {kind: re.split(r"[;\n]", text.strip()) for kind, text in TEMPLATES.items()}
+        self.start_s = int(time.time())
+
+    def command(self, key: str | None = None) -> list[str]:
+        """A command on `key`, or on random keys."""
+        chance = self.random.random
+        owner = key.split(":")[0] if key else self.random.choice(TYPES)
+        kind = "any" if chance() < 0.1 else owner
+        if chance() < 0.04 and owner != "lexical":
+            kind = self.random.choice([other for other in TYPES if other != "lexical"])
+        if chance() < 0.002 and not key:
+            kind = "slow"
+        template = self.random.choice(self.templates[kind])
+        template = re.sub(r" \[([^]]*)\]", lambda m: " " + m[1] if chance() < 0.4 else "", template)
+        template = re.sub(r"\{(.*?)\}", lambda m: " ".join([m[1]] * self.random.randint(1, 3)), template)
+        words = [self.word(word, owner, key) for word in template.split()]
+        if chance() < 0.03 and kind not in ("slow", "lexical"):
+            self.corrupt(words)
+        return words
+
+    def corrupt(self, words: list[str]) -> None:
+        """Drops or replaces an argument. Keys, cursors and the units of expiry times stay as they are."""
+        if "SCAN" in words[0] or any(word in ("EX", "PX", "PXAT", "EXAT") for word in words):
+            return
+        at = self.random.randrange(len(words))
+        if at == len(words) - 1 and at > 0 and self.random.random() < 0.5:
+            words.pop()
+        elif at > 0 and words[at] not in KEYS:
+            words[at] = self.random.choice(INVALID)
+
+    def word(self, template: str, owner: str, key: str | None) -> str:
+        choice, between = self.random.choice, self.random.randint
+        # An expiry time is past or far away, so that no key expires between the two servers' replies.
+        at_s = 1 if between(0, 9) == 0 else self.start_s + between(10**5, 10**8)
+        match template:
+            case "<key>":
+                return key or f"{owner}:{between(0, KEYS_PER_TYPE - 1)}"
+            case "<value>":
+                return choice([*NAMES, *INTEGERS, "some longer text"])
+            case "<name>":
+                return choice(NAMES)
+            case "<integer>":
+                return choice(INTEGERS) if between(0, 4) == 0 else str(between(-9, 9))
+            case "<decimal>":
+                return choice(DECIMALS)
+            case "<score>":
+                return choice(SCORES)
+            case "<bound>":
+                return choice(["", "("]) + choice([*SCORES, "-inf", "+inf"])
+            case "<edge>":
+                return choice(["-", "+", "[" + choice(NAMES), "(" + choice(NAMES)])
+            case "<index>":
+                return str(between(-7, 7))
+            case "<count>":
+                return str(between(0, 3))
+            case "<offset>":
+                return str(between(0, 70))
+            case "<pattern>":
+                return choice(["*", "a*", "?", "[a-c]", "[^a]*", "\\a"])
+            case "<ttl>":
+                return str(between(-1, 0) if between(0, 9) == 0 else between(10**8, 10**10))
+            case "<seconds>":
+                return str(at_s)
+            case "<ms>":
+                return str(at_s * 1000 + between(0, 999))
+        return choice(template.split("|"))

@@ -1,0 +1,137 @@
+"""Starts `anser dev` and `redis-server` on loopback, in temporary directories."""
+
+import argparse
+import json
+import os
+import signal
+import socket
+import subprocess
+import tempfile
+import time
+import urllib.request
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from resp import Connection
+
+# The `SELECT` index of a keyspace of each mode.
+DATABASES = {"available": 0, "linearizable": 2}
+PORTS = range(30_000, 31_000, 20)
+READY_WITHIN_S = 90
+
+
+def arguments(description: str | None) -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawTextHelpFormatter)
+    default = Path(__file__).resolve().parents[2] / "target/release/anser"
+    parser.add_argument("--anser", type=Path, default=default, help="the binary under test")
+    return parser
+
+
+def wait_for(what: str, condition: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + READY_WITHIN_S
+    while True:
+        try:
+            if condition():
+                return
+        except OSError:
+            pass
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"timed out waiting until {what}")
+        time.sleep(0.05)
+
+
+def free_ports() -> int:
+    """The first of a range of free ports."""
+
+    def is_free(port: int, kind: int) -> bool:
+        with socket.socket(type=kind) as probe:
+            try:
+                probe.bind(("127.0.0.1", port))
+            except OSError:
+                return False
+        return True
+
+    kinds = (socket.SOCK_STREAM, socket.SOCK_DGRAM)
+    return next(
+        base for base in PORTS if all(is_free(base + i, kind) for i in range(PORTS.step) for kind in kinds)
+    )
+
+
+class Cluster:
+    """A running cluster, whose nodes restart after a crash."""
+
+    def __init__(self, binary: Path, directory: Path, base: int, names: list[str]) -> None:
+        self.binary, self.directory, self.names = binary, directory, names
+        # A node's gateway has the port number of its QUIC endpoint. HTTP and bulk transfers use the next.
+        self.ports = [base + 2 * node for node in range(len(names))]
+
+    def run(self, *words: str) -> str:
+        profile = {"ANSER_PROFILE": str(self.directory / "client.toml")}
+        command = [str(self.binary), *words]
+        return subprocess.check_output(command, env=os.environ | profile, text=True, timeout=READY_WITHIN_S)
+
+    def pid(self, node: int) -> int:
+        return int((self.directory / self.names[node] / "pid").read_text())
+
+    def kill(self, node: int) -> int:
+        """Sends SIGKILL to a node, and returns its process ID."""
+        pid = self.pid(node)
+        os.kill(pid, signal.SIGKILL)
+        return pid
+
+    def is_ready(self, node: int) -> bool:
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with opener.open(f"http://127.0.0.1:{self.ports[node] + 1}/ready", timeout=5):
+            return True
+
+    def wait_serving(self, node: int, database: int) -> None:
+        def serves() -> bool:
+            connection = Connection(self.ports[node], database)
+            try:
+                return not connection.call("EXISTS", "any").is_error
+            finally:
+                connection.close()
+
+        wait_for(f"{self.names[node]} serves", lambda: self.is_ready(node) and serves())
+
+    def wait_restarted(self, node: int, killed_pid: int, database: int) -> None:
+        wait_for(f"{self.names[node]} has restarted", lambda: self.pid(node) != killed_pid)
+        self.wait_serving(node, database)
+
+
+@contextmanager
+def anser(binary: Path, *options: str) -> Iterator[Cluster]:
+    """Runs `anser dev`, with a keyspace of each mode."""
+    with tempfile.TemporaryDirectory() as root:
+        directory, base = Path(root, "cluster"), free_ports()
+        command = [str(binary), "dev", "--json", "--dir", str(directory), "--port", str(base), *options]
+        log = Path(root, "log")
+        with log.open("w") as errors, subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors) as dev:
+            try:
+                assert dev.stdout
+                table = dev.stdout.readline()
+                if b"ready\n" not in dev.stdout:
+                    raise RuntimeError(f"the cluster did not start:\n{log.read_text()}")
+                cluster = Cluster(binary, directory, base, [n["node"] for n in json.loads(table)["nodes"]])
+                cluster.run("keyspace", "create", f"db{DATABASES['linearizable']}", "--mode", "linearizable")
+                for node in range(len(cluster.names)):
+                    for database in DATABASES.values():
+                        cluster.wait_serving(node, database)
+                yield cluster
+            finally:
+                dev.terminate()
+
+
+@contextmanager
+def redis_server(binary: str) -> Iterator[int]:
+    """Runs Redis without persistence, and yields its port."""
+    port = free_ports()
+    command = [binary, "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
+    with tempfile.TemporaryDirectory() as root:
+        with subprocess.Popen(command, cwd=root, stdout=subprocess.DEVNULL) as server:
+            try:
+                wait_for("Redis serves", lambda: Connection(port).call("PING").text == b"PONG")
+                yield port
+            finally:
+                server.terminate()
