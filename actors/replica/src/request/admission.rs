@@ -30,9 +30,14 @@ pub(super) fn admit_operation(shard: &Shard, hints: &Hints, operation: &Operatio
     let is_fallback = || shard.cluster_supports_sync() && ring.accepts_hints(keyspace, partition);
     let is_local = || operation.requester.from.node == shard.node();
     let is_responsible = match &operation.action {
-        Action::Mint(_) if !is_local() || ring.is_linearizable(keyspace) => return Err(Refusal::NotAllowed),
+        Action::Mint(_) | Action::Update(_) if !is_local() || ring.is_linearizable(keyspace) => {
+            return Err(Refusal::NotAllowed);
+        }
+        Action::Update(_) if !shard.cluster_supports_types() => false,
         Action::Register(request) => takes_part(shard, ring, &operation.requester, request)?,
-        Action::Mint(_) => (is_intact() && ring.is_current_replica(keyspace, partition)) || is_fallback(),
+        Action::Mint(_) | Action::Update(_) => {
+            (is_intact() && ring.is_current_replica(keyspace, partition)) || is_fallback()
+        }
         Action::Read(_) => (is_intact() && ring.accepts_writes(keyspace, partition)) || is_fallback(),
         Action::Store(_) => ring.accepts_writes(keyspace, partition) || is_fallback(),
         Action::Erase(_) => ring.accepts_writes(keyspace, partition),

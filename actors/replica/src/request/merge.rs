@@ -1,7 +1,7 @@
 //! Merges a key state from another replica into the stored state.
 
 use super::operation::OperationError;
-use crate::shard::{Minter, has_value};
+use crate::shard::Minter;
 use anser_machine::{Count, Outbox};
 use anser_model::KeyState;
 use anser_proto::Refusal;
@@ -19,22 +19,37 @@ pub(super) fn merge(
     if stored == Some(sent) {
         return Ok(None);
     }
-    let other = KeyState::decode_shared(sent).ok().filter(|other| fits_mode(other, is_linearizable));
-    let other = other.ok_or(Refusal::NotAllowed)?;
-    if other.context().get(&minter.author) > minter.counter {
-        return Err(OperationError::DuplicateInstance);
-    }
+    let other = decode_sent(sent, minter, is_linearizable)?;
     let Some(stored) = stored else {
         return Ok((other != KeyState::default()).then(|| (other, sent.clone())));
     };
     let mut state = KeyState::decode_shared(stored).map_err(|_| OperationError::CorruptState)?;
-    let merged = state.merge(&other);
-    (0..merged.clashes).for_each(|_| out.count(Count::BodyClash));
-    Ok(merged.changed.then(|| {
+    Ok(merge_into(&mut state, &other, out).then(|| {
         // Usually the sender had seen the whole stored state, and its encoding can be reused.
         let encoded = if state == other { sent.clone() } else { state.encode() };
         (state, encoded)
     }))
+}
+
+/// Decodes a state from another node, and checks that this shard may merge it.
+pub(super) fn decode_sent(
+    sent: &Bytes,
+    minter: Minter,
+    is_linearizable: bool,
+) -> Result<KeyState, OperationError> {
+    let state = KeyState::decode_shared(sent).ok().filter(|state| fits_mode(state, is_linearizable));
+    let state = state.ok_or(Refusal::NotAllowed)?;
+    if state.context().get(&minter.author) > minter.counter {
+        return Err(OperationError::DuplicateInstance);
+    }
+    Ok(state)
+}
+
+/// Merges `other` into `state`, and returns whether that changed it.
+pub(super) fn merge_into(state: &mut KeyState, other: &KeyState, out: &mut Outbox) -> bool {
+    let merged = state.merge(other);
+    (0..merged.clashes).for_each(|_| out.count(Count::BodyClash));
+    merged.changed
 }
 
 /// Whether a keyspace of this mode may store the state. The empty state fits both modes.
@@ -42,7 +57,16 @@ pub(super) fn fits_mode(state: &KeyState, is_linearizable: bool) -> bool {
     state.register().is_some() == is_linearizable || *state == KeyState::default()
 }
 
-/// Whether an encoded state contains no value.
-pub(super) fn is_delete(state: &[u8]) -> bool {
-    KeyState::decode_without_values(state).is_ok_and(|state| !has_value(&state))
+/// Whether `sent` is accepted while disk space is low: it contains no value, or it has cells and does not
+/// enlarge the stored value. A state does not tell which commands produced it.
+pub(super) fn is_removal(stored: Option<&Bytes>, sent: &Bytes, now_ms: u64) -> bool {
+    if !KeyState::encoded_has_cells(sent) {
+        return KeyState::decode_without_values(sent).is_ok_and(|state| !state.has_value());
+    }
+    let Ok(sent) = KeyState::decode_shared(sent) else { return false };
+    let mut state = stored.and_then(|stored| KeyState::decode_shared(stored).ok()).unwrap_or_default();
+    let value_bytes = |state: &KeyState| state.view(now_ms).map(|entry| entry.value.payload_bytes());
+    let before = value_bytes(&state);
+    state.merge(&sent);
+    value_bytes(&state) <= before
 }

@@ -1,7 +1,8 @@
 //! Serves requests from coordinators and other replicas.
 //!
 //! A request for a key passes [`admission`], has its key looked up (waiting in [`fetches`] if a block must be
-//! read), and is executed by [`operation`], or by [`register`] in a linearizable keyspace.
+//! read), and is executed by [`operation`], by [`update`] if it has typed commands, or by [`register`] in a
+//! linearizable keyspace.
 //!
 //! Other replicas also read pages of keys ([`scans`]) and Merkle
 //! tree nodes ([`merkle_nodes`]), and quorum scans list keys ([`listing`]). Writes accepted as a fallback
@@ -18,6 +19,7 @@ mod operation;
 mod register;
 mod scans;
 mod throttle;
+mod update;
 
 use crate::recovery::{discard_group, discard_table};
 use crate::requester::Requester;
@@ -117,7 +119,9 @@ impl Requests {
                     (request.place, request.key.clone(), Action::Register(request))
                 }
             },
-            ReplicaRequest::ApplyCommands(_) => return shard.refuse(&requester, Refusal::NotServing, out),
+            ReplicaRequest::ApplyCommands(request) => {
+                (request.place, request.key.clone(), Action::Update(request))
+            }
             ReplicaRequest::ReadPage { gc_generation, after, .. } => {
                 let request = PageRequest { requester, gc_generation, filter: PageFilter::After(after) };
                 return self.scans.on_request(shard, now, request, out);
@@ -204,7 +208,7 @@ impl Requests {
         if let Some(lsn) = stored.lsn.filter(|_| stored.lsn != old_lsn) {
             let tree = operation.tree();
             if shard.assignment.as_ref().is_some_and(|ring| ring.is_hinted(tree.keyspace, tree.partition)) {
-                self.hints.on_write(tree, lsn, matches!(action, Action::Mint(_)));
+                self.hints.on_write(tree, lsn, matches!(action, Action::Mint(_) | Action::Update(_)));
             }
             if requester.from == requester.to {
                 shard.notify(Notice::KeyRepaired(requester.op));

@@ -2,10 +2,14 @@
 //!
 //! Invariant: acknowledgements and read results wait for the log sync that covers them. Only coordinators of
 //! keyspaces with durability `interval` are answered from memory, with [`ReplicaReply::InMemory`] for writes.
+//!
+//! Invariant (I-45): a state with cells is returned only once it is durable, whatever the keyspace's
+//! durability.
 
-use super::merge::{is_delete, merge};
+use super::merge::{is_removal, merge};
 use super::mint::mint;
 use super::register::RegisterStep;
+use super::update::UpdateStep;
 use crate::requester::Requester;
 use crate::shard::tombstones::{is_covered, is_dead};
 use crate::shard::{Shard, StoredState};
@@ -16,6 +20,7 @@ use anser_model::state::{Minted, Write};
 use anser_model::{Body, Key, KeyState};
 use anser_proto::register::RegisterRequest;
 use anser_proto::replicate::{KeyLocation, ReadMode, ReplicaReply};
+use anser_proto::update::ApplyCommands;
 use anser_proto::{Refusal, Role};
 use anser_storage::StoreKey;
 use bytes::Bytes;
@@ -43,6 +48,8 @@ pub(crate) enum Action {
     Erase(Bytes),
     /// Take a step of consensus on a register.
     Register(Box<RegisterRequest>),
+    /// Execute a batch of updates.
+    Update(Box<ApplyCommands>),
 }
 
 /// Why an operation failed. Nothing was written, and the requester has not been answered.
@@ -74,6 +81,7 @@ impl Operation {
             Action::Store(state) | Action::Erase(state) => state.len(),
             Action::Read(_) => 0,
             Action::Register(request) => return request.payload_bytes(),
+            Action::Update(request) => return request.payload_bytes(),
         };
         self.key.as_bytes().len() + action
     }
@@ -96,12 +104,18 @@ impl Operation {
                     Minted::New(_) => shard.append(key, &state, &state.encode(), stored, out),
                     Minted::Known => out.count(Count::RetryKnown),
                 }
+                let minted = ReplicaReply::Minted { state: encoded(shard, stored), gc_generation };
+                if stored.has_cells() {
+                    for reply in [minted, ReplicaReply::Durable] {
+                        shard.log.reply_when_synced(&self.requester, reply, stored.lsn, out);
+                    }
+                    return Ok(());
+                }
                 // Sent before the sync, so that replication runs in parallel with it.
-                self.requester
-                    .reply(ReplicaReply::Minted { state: encoded(shard, stored), gc_generation }, out);
+                self.requester.reply(minted, out);
             }
             Action::Store(sent) => {
-                shard.check_capacity(|| is_delete(sent))?;
+                shard.check_capacity(|| is_removal(stored.encoded.as_ref(), sent, now.wall_ms))?;
                 let is_linearizable = shard.serving()?.is_linearizable(self.place.keyspace);
                 let merged = merge(stored.encoded.as_ref(), sent, shard.minter, is_linearizable, out)?;
                 if let Some((state, bytes)) = merged {
@@ -114,29 +128,40 @@ impl Operation {
             Action::Register(request) => {
                 return RegisterStep { shard, operation: self, key, stored, out }.execute(now, request);
             }
-            Action::Read(want) => {
-                let reply = match want {
-                    ReadMode::Full => ReplicaReply::State { state: encoded(shard, stored), gc_generation },
-                    ReadMode::Stamp => ReplicaReply::Stamp {
-                        newest: decode(stored)?.newest(),
-                        has_cells: false,
-                        gc_generation,
-                    },
-                    ReadMode::Digest => {
-                        ReplicaReply::Digest { digest: decode(stored)?.digest(), gc_generation }
-                    }
-                };
-                match self.is_answered_from_memory(shard) {
-                    true => self.requester.reply(reply, out),
-                    false => shard.log.return_when_synced(&self.requester, reply, stored.lsn, out),
-                }
-                return Ok(());
+            Action::Update(request) => {
+                return UpdateStep { shard, requester: &self.requester, key, stored, out }
+                    .execute(now, request);
             }
+            Action::Read(want) => return self.read(shard, *want, stored, out),
         }
         if self.is_answered_from_memory(shard) && !shard.log.is_durable(stored.lsn) {
             self.requester.reply(ReplicaReply::InMemory, out);
         } else {
             shard.log.reply_when_synced(&self.requester, ReplicaReply::Durable, stored.lsn, out);
+        }
+        Ok(())
+    }
+
+    fn read(
+        &self,
+        shard: &mut Shard,
+        want: ReadMode,
+        stored: &StoredState,
+        out: &mut Outbox,
+    ) -> Result<(), OperationError> {
+        let (gc_generation, has_cells) = (shard.gc_generation(), stored.has_cells());
+        let reply = match want {
+            ReadMode::Full => ReplicaReply::State { state: encoded(shard, stored), gc_generation },
+            ReadMode::Digest => ReplicaReply::Digest { digest: decode(stored)?.digest(), gc_generation },
+            ReadMode::Stamp => {
+                ReplicaReply::Stamp { newest: decode(stored)?.newest(), has_cells, gc_generation }
+            }
+        };
+        // A timestamp without its writer covers no cell.
+        if want == ReadMode::Stamp || (self.is_answered_from_memory(shard) && !has_cells) {
+            self.requester.reply(reply, out);
+        } else {
+            shard.log.return_when_synced(&self.requester, reply, stored.lsn, out);
         }
         Ok(())
     }
@@ -169,6 +194,14 @@ fn erase(
         let floor = shard.status.fence().unwrap_or_default().floor;
         if state.register().is_some_and(|register| !register.is_collectable(floor)) {
             // This replica could later propose a ballot or a revision below the erased one.
+            return Err(Refusal::BadClock.into());
+        }
+        if state.needs_purge() {
+            // This replica's next update would remove a deadline on the others, but not their expired cells.
+            return Err(Refusal::NotAllowed.into());
+        }
+        if state.has_cells() && state.newest() > floor {
+            // This replica could later write below the erased timestamps, under the same writer ID.
             return Err(Refusal::BadClock.into());
         }
         if !is_dead(&state, now.wall_ms.saturating_sub(shard.config.limits.max_drift_ms)) {

@@ -15,7 +15,7 @@ use crate::requester::Requester;
 use crate::shard::{Shard, StoredState};
 use anser_machine::{Now, Outbox};
 use anser_model::merkle::TreeId;
-use anser_model::operation::Command;
+use anser_model::operation::{Command, Entry};
 use anser_model::state::register::{Ballot, Proposal, ProposalId, Proposer, Register, Request, Step};
 use anser_model::{Hlc, KeyState};
 use anser_proto::Refusal;
@@ -134,7 +134,8 @@ impl RegisterStep<'_> {
         let proposal = sent.accepted().filter(|_| sent.is_clean()).ok_or(Refusal::NotAllowed)?;
         let register = decode(self.stored)?.into_register();
         let keeps_value = || register.accepted().map(Proposal::revision) >= Some(proposal.revision());
-        self.shard.check_capacity(|| proposal.entry().is_none() || keeps_value())?;
+        let stored = register.accepted().and_then(Proposal::entry);
+        self.shard.check_capacity(|| is_removal(stored, proposal.entry()) || keeps_value())?;
         self.vote(register, &sent, proposal.id(), Some(state));
         Ok(())
     }
@@ -163,6 +164,13 @@ impl RegisterStep<'_> {
         let (requester, reply) = (&self.operation.requester, ReplicaReply::Register(reply));
         self.shard.log.return_when_synced(requester, reply, self.stored.lsn, self.out);
     }
+}
+
+/// Whether a proposal deletes the value, shrinks it, or changes only its expiry time. Such a proposal is
+/// accepted while disk space is low.
+fn is_removal(stored: Option<&Entry>, proposed: Option<&Entry>) -> bool {
+    let Some((stored, proposed)) = stored.zip(proposed) else { return proposed.is_none() };
+    proposed.value.payload_bytes() < stored.value.payload_bytes() || proposed.value == stored.value
 }
 
 /// Decodes a register that a coordinator sent.

@@ -315,7 +315,7 @@ impl PageFilter {
                 let last = page.entries.last().filter(|_| page.more);
                 let more = last.and_then(|(key, _)| key.parts()).map(|(_, _, key)| key);
                 let is_missing = |(key, state): &(StoreKey, Bytes)| {
-                    // A key without live versions is not in the Merkle tree, so no replica lacks it.
+                    // A key without versions or cells is not in the Merkle tree, so no replica lacks it.
                     let fingerprint = fingerprint_of(key.as_bytes(), state).unwrap_or_default();
                     fingerprint != Fingerprint::NONE && !except.contains(&short(fingerprint.0))
                 };

@@ -28,7 +28,7 @@ use anser_model::merkle::{Fingerprint, Tree, TreeId};
 use anser_model::ring::Record;
 use anser_model::{DotAuthor, GcGeneration, KeyState, NodeId, PartitionId, RingVersion};
 use anser_proto::replicate::ReplicaRequest;
-use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
+use anser_proto::{Address, Body, Capability, Envelope, OpId, Refusal, Role, Tick, Version};
 use anser_storage::{Engine, StoreKey, fingerprint_of, record};
 use assignment::Assignment;
 use bytes::Bytes;
@@ -89,10 +89,11 @@ pub(crate) struct StoredState {
     pub fingerprint: Option<Fingerprint>,
 }
 
-/// Whether a state holds a value, even an expired one.
-pub(crate) fn has_value(state: &KeyState) -> bool {
-    state.live().iter().any(|(_, version)| version.body != anser_model::Body::Tombstone)
-        || state.register().is_some_and(|register| register.entry().is_some())
+impl StoredState {
+    /// Whether the state has cells, and so must not leave the shard before it is durable (I-45).
+    pub fn has_cells(&self) -> bool {
+        self.encoded.as_deref().is_some_and(KeyState::encoded_has_cells)
+    }
 }
 
 /// The source of this shard's dots.
@@ -187,6 +188,11 @@ impl Shard {
     /// Whether every member supports anti-entropy, hints, tombstone GC and keyspace deletion.
     pub fn cluster_supports_sync(&self) -> bool {
         self.cluster_version >= Version::TWO
+    }
+
+    /// Whether every member can store states with cells, and the data directory may contain writer IDs.
+    pub fn cluster_supports_types(&self) -> bool {
+        self.cluster_version.supports(Capability::Types)
     }
 
     /// The adopted ring version, or 0 without a ring.
@@ -311,7 +317,7 @@ impl Shard {
         stored: &mut StoredState,
         out: &mut Outbox,
     ) {
-        self.tombstones.update(key, state.dead_from_ms(), has_value(state));
+        self.tombstones.update(key, state.dead_from_ms(), state.has_value());
         // The caller has decoded the old state, so its fingerprint can be computed.
         let compute = || fingerprint_of(key.as_bytes(), stored.encoded.as_ref()?).ok();
         let old_fingerprint = stored.fingerprint.or_else(compute).unwrap_or(Fingerprint::NONE);

@@ -49,16 +49,17 @@ pub(crate) struct Entry {
 
 /// Whether a state has no visible value from the Unix time `at_ms` on.
 pub(crate) fn is_dead(state: &KeyState, at_ms: u64) -> bool {
-    let is_empty = state.live().is_empty() && state.register().is_none();
-    is_empty || state.dead_from_ms().is_some_and(|from| from <= at_ms)
+    state.is_empty() || state.dead_from_ms().is_some_and(|from| from <= at_ms)
 }
 
 /// Whether erasing `state` removes nothing that the `selected` state lacks.
 ///
-/// A register must be unchanged (I-36). With a higher promise, the replica would forget a vote.
+/// A register must be unchanged (I-36). With a higher promise, the replica would forget a vote. So must the
+/// cells be (I-44): their context may record a removal that another replica has not received.
 pub(crate) fn is_covered(state: &KeyState, selected: &KeyState) -> bool {
     let identity = |register: &Register| (register.promised(), register.accepted_id());
     state.register().map(identity) == selected.register().map(identity)
+        && state.has_same_cells(selected)
         && state.live().iter().all(|(rid, _)| selected.live().iter().any(|(other, _)| other == rid))
 }
 

@@ -1,6 +1,8 @@
 //! An in-memory disk that loses unsynced data in a crash.
 
 use anser_machine::{DiskRequest, Feedback, GroupTrees, LogRecord, Lsn, SlotName, StoredTable, TableId};
+use anser_model::merkle::TreeId;
+use anser_storage::record;
 use anser_storage::table::{self, block, chunk};
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -119,6 +121,16 @@ impl FakeDisk {
             }
             DiskRequest::Load { slot: SlotName::ReplicaStatus } => {
                 Feedback::Loaded { slot: SlotName::ReplicaStatus, bytes: self.status_slot.clone() }
+            }
+            // Only for trees that were never flushed.
+            DiskRequest::DropTrees { trees, through, .. } => {
+                self.synced.retain(|logged| {
+                    let (partition, keyspace, _) =
+                        record::decode(&logged.bytes).unwrap().key.parts().unwrap();
+                    logged.lsn > through || !trees.contains(&TreeId { partition, keyspace })
+                });
+                self.dropped = self.dropped.max(Some(through));
+                Feedback::TreesDropped { trees }
             }
             DiskRequest::Wipe { group } => {
                 self.tables.retain(|data_bytes| data_bytes.listed.group != group);

@@ -19,6 +19,7 @@ mod sole_replicas;
 mod stopping;
 mod suspects;
 mod tombstone_gc;
+mod updates;
 mod wan;
 
 use crate::shard::fence::Fence;

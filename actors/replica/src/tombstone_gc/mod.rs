@@ -11,6 +11,9 @@
 //!
 //! Of a linearizable keyspace, only clean tombstones are erased (I-36). Any other dead register is first
 //! decided by a read, which makes it one.
+//!
+//! A state with cells is erased only if nothing is left of them but spent shares (I-44). Any other dead one
+//! is first purged by an update on all replicas. A later run erases it.
 
 mod run;
 mod scan;
@@ -177,13 +180,13 @@ impl TombstoneGc {
                         ReplicaRequest::StoreState { place, key: key.key.clone(), state: state.clone() };
                     send(shard, now, op, key.tree, key.replicas.iter().copied(), &store, out);
                     self.run.await_replicas(op, state);
-                } else if let Some(read) = deciding_read(shard, key, &state, floor) {
+                } else if let Some(body) = preparation(shard, key, &state, floor) {
                     // The reply ends the key's part in this run.
                     let deadline = now.tick.plus_ms(REPLY_TIMEOUT_MS);
                     let Requester { from, step, .. } =
                         shard.requester(key.tree.partition, op, shard.ring_version(), deadline);
                     let to = Address { role: Role::Coordinator, slot: 0, ..from };
-                    out.send(Envelope { from, to, op, step, deadline, body: read });
+                    out.send(Envelope { from, to, op, step, deadline, body });
                 } else {
                     if KeyState::encoded_dead_from_ms(&state).is_none() {
                         shard.tombstones.remove_revision(&key.store_key, key.revision);
@@ -250,19 +253,27 @@ fn is_collectable(shard: &Shard, now: Now, state: &Bytes, floor: Hlc) -> bool {
     let slowest_clock_ms = now.wall_ms.saturating_sub(shard.config.limits.max_drift_ms);
     KeyState::decode_without_values(state).is_ok_and(|state| match state.register() {
         Some(register) => register.is_collectable(floor),
-        None => !state.live().is_empty() && state.newest() <= floor && is_dead(&state, slowest_clock_ms),
+        None if state.is_empty() || state.needs_purge() => false,
+        None => state.newest() <= floor && is_dead(&state, slowest_clock_ms),
     })
 }
 
-/// The read that this node's coordinator must propose, if `state` is a register that has been dead since
-/// `floor`: an expired value, a tombstone under a higher promise, or only a promise.
-fn deciding_read(shard: &Shard, candidate: &Candidate, state: &Bytes, floor: Hlc) -> Option<Body> {
-    let state = KeyState::decode_without_values(state).ok()?;
-    state.register().filter(|_| is_dead(&state, floor.ms()))?;
+/// The request that this node's coordinator must execute before a state that has been dead since `floor` can
+/// be erased.
+///
+/// Cells need a purge. A register needs a read, if it is an expired value, a tombstone under a higher promise,
+/// or only a promise.
+fn preparation(shard: &Shard, candidate: &Candidate, state: &Bytes, floor: Hlc) -> Option<Body> {
+    let state = KeyState::decode_without_values(state).ok().filter(|state| is_dead(state, floor.ms()))?;
+    let keyspace = shard.assignment.as_ref()?.keyspace_name(candidate.tree.keyspace)?.clone();
+    if state.needs_purge() {
+        return Some(Body::ForwardExecute(Box::new(ExecuteRequest::purge(keyspace, candidate.key.clone()))));
+    }
+    state.register()?;
     // A read is not recorded, so it needs no identity.
     let rid = RequestId { writer: 0, seq: 0 };
     Some(Body::ForwardExecute(Box::new(ExecuteRequest {
-        keyspace: shard.assignment.as_ref()?.keyspace_name(candidate.tree.keyspace)?.clone(),
+        keyspace,
         key: candidate.key.clone(),
         request: Request { rid, issued: Hlc::default(), retry: false, commands: vec![Command::Get] },
         read_level: None,

@@ -1,0 +1,133 @@
+//! Tombstone GC never erases a live or merely expired collection, and eventually erases every absent one.
+
+use super::*;
+use anser_model::operation::MapCommand;
+use anser_model::ring::{Placement, Replicas};
+use anser_proto::register::ExecuteRequest;
+use anser_proto::sync::SyncRequest;
+
+const HOUR_MS: u64 = 3_600_000;
+
+fn sole_replica(config: ReplicaConfig) -> Bench {
+    let mut ring = ring_of(1);
+    ring.keyspaces[0].replicas = Replicas::PerDc(1);
+    ring.placement = Placement::compute(ring.step, 8, &[Replicas::PerDc(1)], &ring.roster, None).unwrap();
+    started(config, FakeDisk::default(), ring)
+}
+
+/// Advances the clock by an hour, and raises the floor to half an hour ago.
+fn age(bench: &mut Bench) -> Hlc {
+    bench.now.wall_ms += HOUR_MS;
+    let floor = Hlc::from_ms(bench.now.wall_ms - HOUR_MS / 2);
+    bench.replica.shard.status.raise_fence(Fence { floor, ..Fence::default() });
+    floor
+}
+
+/// Runs one stage of GC, and executes the purges that it requests. Returns their number.
+fn run_stage(bench: &mut Bench, request: SyncRequest) -> usize {
+    let syncer = Address { node: member(1).node, role: Role::Syncer, slot: 0 };
+    let (to, op) = (Address { role: Role::Replica, ..syncer }, OpId { generation: 4, seq: 99 });
+    let body = Body::Sync(request);
+    bench.sent.push(Envelope { from: syncer, to, op, step: bench.ring.step, deadline: FAR_DEADLINE, body });
+    let mut purges = 0;
+    while let Some(message) = bench.sent.pop() {
+        if message.to.role == Role::Coordinator {
+            let purge = ExecuteRequest::purge(bench.ring.keyspaces[0].name.clone(), key("k"));
+            assert_eq!(message.body, Body::ForwardExecute(Box::new(purge)));
+            bench.execute(ApplyCommands { batch: Batch::Purge, ..bench.batch("k", &[]) });
+            bench.answer(&message, refused(Refusal::Busy));
+            purges += 1;
+        } else {
+            bench.step(Event::Message(message));
+            bench.serve_disk();
+            bench.sync();
+        }
+    }
+    purges
+}
+
+/// Runs GC an hour later. Returns the number of purges.
+fn collect(bench: &mut Bench) -> usize {
+    let floor = age(bench);
+    run_stage(bench, SyncRequest::ReplicateTombstones { floor })
+        + run_stage(bench, SyncRequest::PurgeTombstones { gc_generation: GcGeneration(0) })
+}
+
+#[test]
+fn absent_keys_are_erased_after_at_most_one_purge_and_live_keys_stay() {
+    let count = || Command::Map(MapCommand::Increment { field: "n".into(), by: 1 });
+    let delete = || Command::Key(KeyCommand::Delete);
+    // The commands, and the number of purges before the key is erased.
+    let table = [
+        (vec![add(&["a"])], None),
+        (vec![count()], None),
+        (vec![add(&["a"]), delete(), add(&["b"])], None),
+        (vec![add(&["a"]), expire_in(10 * HOUR_MS)], None),
+        (vec![add(&["a"]), remove(&["a"])], Some(0)),
+        (vec![count(), delete()], Some(0)),
+        (vec![add(&["a"]), expire_in(5)], Some(1)),
+        (vec![count(), expire_in(5)], Some(1)),
+    ];
+    for (commands, expected) in table {
+        for is_flushed in [false, true] {
+            let mut config = config(1);
+            if is_flushed {
+                config.limits.engine.memtable_bytes = 1;
+            }
+            let mut bench = sole_replica(config);
+            let written = bench.update("k", &commands);
+            // After a restart, the log or the SSTables must reveal the key.
+            let mut bench = bench.after_power_cut();
+            bench.now.wall_ms += 1000;
+            bench.pass_ms(1000);
+            let purges = collect(&mut bench);
+            assert_eq!(purges, expected.unwrap_or(0), "{commands:?}");
+            assert!(purges == 0 || bench.state_of("k").has_cells(), "a later run erases a purged key");
+            assert_eq!(collect(&mut bench), 0, "{commands:?}");
+            let left = if expected.is_some() { KeyState::default() } else { written };
+            assert_eq!(bench.state_of("k"), left, "{commands:?}");
+        }
+    }
+}
+
+#[test]
+fn only_the_selected_cells_are_erased_and_only_if_none_is_left_and_the_floor_covers_them() {
+    let after = |state: &KeyState, commands: &[Command]| updated_elsewhere(state.clone(), commands);
+    let live = after(&KeyState::default(), &[add(&["a"])]);
+    let (emptied, expired) = (after(&live, &[remove(&["a"])]), after(&live, &[expire_in(5)]));
+    let emptied_again = after(&emptied, &[add(&["b"]), remove(&["b"])]);
+    let tombstone = after(&foreign(1, "v"), &[Command::Key(KeyCommand::Delete)]);
+    let revived = after(&tombstone, &[add(&["a"])]);
+    for (stored, selected, raises_floor, is_erased) in [
+        (&emptied, &emptied, true, true),
+        (&emptied, &emptied, false, false),
+        (&live, &live, true, false),
+        (&live, &KeyState::default(), true, false),
+        (&expired, &expired, true, false),
+        (&emptied_again, &emptied, true, false),
+        (&revived, &tombstone, true, false),
+    ] {
+        let mut bench = empty();
+        bench.store("k", stored);
+        bench.now.wall_ms += HOUR_MS;
+        if raises_floor {
+            age(&mut bench);
+        }
+        let (place, state) = (bench.place(&key("k")), selected.encode());
+        bench.ask(Header::default(), ReplicaRequest::PurgeState { place, key: key("k"), state });
+        bench.sync();
+        assert_eq!(bench.state_of("k"), if is_erased { KeyState::default() } else { stored.clone() });
+    }
+}
+
+#[test]
+fn an_update_after_the_erasure_survives_a_merge_with_a_replica_that_missed_it() {
+    let mut bench = sole_replica(config(1));
+    let mut replica = bench.update("k", &[add(&["a"]), remove(&["a"])]);
+    let writer = bench.writer("k");
+    collect(&mut bench);
+    assert_eq!((bench.state_of("k"), bench.writer("k")), (KeyState::default(), writer));
+    bench.now.wall_ms = WALL_MS - 1;
+    replica.merge(&bench.update("k", &[add(&["b"])]));
+    assert_eq!(members(&replica), items(&["b"]), "even if the clock went backwards");
+}
