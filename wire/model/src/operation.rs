@@ -6,18 +6,24 @@
 //! several keys.
 
 mod apply;
+mod collection;
 mod command;
 pub mod decimal;
 mod edit;
+mod json;
+mod position;
+mod score;
 mod value;
 
-pub use apply::{Environment, apply};
+pub use apply::{Environment, REPLY_BYTES_MAX, apply};
+pub use collection::{COLLECTION_BYTES_MAX, Collection, ELEMENT_OVERHEAD_BYTES, MERGED_BYTES_MAX};
 pub use command::{
     BitRange, Bound, Comparison, End, KeyCommand, ListCommand, MapCommand, MemberRange, Presence, SetCommand,
     SortedSetCommand, StringCommand,
 };
 pub use edit::{Edit, Edits, execute, run_request};
-pub use value::{COLLECTION_BYTES_MAX, Collection, ELEMENT_OVERHEAD_BYTES, Kind, Score, Value};
+pub use score::Score;
+pub use value::{Kind, Value};
 
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -291,7 +297,7 @@ pub enum Rejection {
         /// The limit, in bytes.
         limit: u64,
     },
-    /// The reply would be too large.
+    /// The reply would exceed [`REPLY_BYTES_MAX`].
     #[error("the reply would be too large; request fewer elements")]
     ReplyTooLarge,
 }

@@ -1,8 +1,25 @@
-//! The semantics of every command, independent of replication.
+//! The semantics of every command, independent of replication. Typed commands behave as in Redis 7.2.
+//!
+//! Invariant: a rejected command has no edits. A write has its edits even if the content is unchanged, so that
+//! it prevails over a concurrent removal.
 
-use super::{Command, Condition, Edit, Edits, Entry, Expiry, Rejection, Reply, Revision, Value};
-use alloc::string::ToString;
-use smallvec::smallvec;
+mod bits;
+mod elements;
+mod key;
+mod list;
+mod map;
+mod set;
+mod sorted_set;
+mod string;
+
+use super::{Command, Condition, Edits, Entry, Expiry, Rejection, Reply, Revision};
+use super::{MERGED_BYTES_MAX, Value};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// Largest [reply](Reply::payload_bytes) of a command that can repeat elements.
+pub const REPLY_BYTES_MAX: usize = MERGED_BYTES_MAX;
+
+type Outcome = Result<(Reply, Edits), Rejection>;
 
 /// The inputs of a command besides the key's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,31 +37,63 @@ pub struct Environment {
     pub value_bytes_max: usize,
 }
 
+impl Environment {
+    /// The Unix time in milliseconds at which a value that is written now expires.
+    pub fn expiry_time(&self, expiry: Expiry) -> Option<u64> {
+        let after = |ms: u64| self.now_ms.saturating_add(ms);
+        match expiry {
+            Expiry::KeyspaceDefault => self.default_ttl_ms.map(after),
+            Expiry::Never => None,
+            Expiry::AtMs(ms) => Some(ms),
+            Expiry::AfterMs(ms) => Some(after(ms)),
+        }
+    }
+
+    fn has_passed(&self, expires_at_ms: Option<u64>) -> bool {
+        expires_at_ms.is_some_and(|expires_at_ms| expires_at_ms <= self.now_ms)
+    }
+
+    /// A pseudorandom number that identifies the command.
+    fn tag(&self) -> u64 {
+        let identity = [self.next_revision.0, self.writer].map(u64::to_le_bytes);
+        xxh3_64_with_seed(identity.as_flattened(), self.now_ms)
+    }
+}
+
 /// Evaluates a command on a key's content, which must not have expired.
 pub fn apply(command: &Command, current: Option<&Entry>, environment: &Environment) -> (Reply, Edits) {
+    evaluate(command, current, environment)
+        .unwrap_or_else(|rejection| (Reply::Rejected(rejection), Edits::new()))
+}
+
+fn evaluate(command: &Command, current: Option<&Entry>, environment: &Environment) -> Outcome {
     let revision = current.map(|entry| entry.revision);
+    let write = |value: &Value, expiry: Expiry, revision| {
+        Ok((Reply::Written { revision }, key::write(value, environment.expiry_time(expiry), environment)?))
+    };
     match command {
-        Command::Get => (Reply::Value(current.cloned()), Edits::new()),
+        Command::Get => unchanged(Reply::Value(current.cloned())),
         Command::Put { condition, .. } | Command::Delete { condition } if !holds(*condition, revision) => {
-            (Reply::ConditionFailed { current: revision }, Edits::new())
+            unchanged(Reply::ConditionFailed { current: revision })
         }
-        Command::Put { value, expiry, .. } => {
-            write(value, environment.next_revision, expiry_time(*expiry, environment))
+        Command::Put { value, expiry, .. } => write(value, *expiry, environment.next_revision),
+        Command::Delete { .. } if current.is_none() => unchanged(Reply::Deleted { existed: false }),
+        Command::Delete { .. } => Ok((Reply::Deleted { existed: true }, key::delete())),
+        Command::Increment { by } => {
+            let string = string::of(current).map_err(|_| Rejection::NotAnInteger)?;
+            let (value, edits) = string::increment(string, *by)?;
+            Ok((Reply::Number { value, revision: environment.next_revision }, edits))
         }
-        Command::Delete { .. } if current.is_none() => (Reply::Deleted { existed: false }, Edits::new()),
-        Command::Delete { .. } => {
-            (Reply::Deleted { existed: true }, smallvec![Edit::Replace { string: None, expires_at_ms: None }])
-        }
-        Command::Increment { by } => increment(current, *by, environment)
-            .unwrap_or_else(|rejection| (Reply::Rejected(rejection), Edits::new())),
-        Command::Restore { above, .. } if *above > Revision::RESTORED_MAX => {
-            (Reply::Rejected(Rejection::RevisionTooLarge), Edits::new())
-        }
+        Command::Restore { above, .. } if *above > Revision::RESTORED_MAX => Err(Rejection::RevisionTooLarge),
         Command::Restore { value, expiry, above } => {
-            let revision = environment.next_revision.max(Revision(above.0 + 1));
-            write(value, revision, expiry_time(*expiry, environment))
+            write(value, *expiry, environment.next_revision.max(Revision(above.0 + 1)))
         }
-        _ => (Reply::Rejected(Rejection::WrongType), Edits::new()),
+        Command::Key(command) => key::apply(command, current, environment),
+        Command::String(command) => string::apply(command, current, environment),
+        Command::Map(command) => map::apply(command, current, environment),
+        Command::Set(command) => set::apply(command, current, environment),
+        Command::SortedSet(command) => sorted_set::apply(command, current, environment),
+        Command::List(command) => list::apply(command, current, environment),
     }
 }
 
@@ -57,38 +106,20 @@ fn holds(condition: Condition, current: Option<Revision>) -> bool {
     }
 }
 
-fn expiry_time(expiry: Expiry, environment: &Environment) -> Option<u64> {
-    let after = |ms: u64| environment.now_ms.saturating_add(ms);
-    match expiry {
-        Expiry::KeyspaceDefault => environment.default_ttl_ms.map(after),
-        Expiry::Never => None,
-        Expiry::AtMs(ms) => Some(ms),
-        Expiry::AfterMs(ms) => Some(after(ms)),
-    }
+fn unchanged(reply: Reply) -> Outcome {
+    Ok((reply, Edits::new()))
 }
 
-fn write(value: &Value, revision: Revision, expires_at_ms: Option<u64>) -> (Reply, Edits) {
-    (Reply::Written { revision }, smallvec![Edit::Replace { string: Some(value.render()), expires_at_ms }])
+/// A length, an index or a time as a signed number.
+fn signed(number: impl TryInto<i64>) -> i64 {
+    number.try_into().unwrap_or(i64::MAX)
 }
 
-fn increment(
-    current: Option<&Entry>,
-    by: i64,
-    environment: &Environment,
-) -> Result<(Reply, Edits), Rejection> {
-    let (number, expires_at_ms) = match current {
-        Some(entry) => (integer(&entry.value).ok_or(Rejection::NotAnInteger)?, entry.expires_at_ms),
-        None => (0, expiry_time(Expiry::KeyspaceDefault, environment)),
-    };
-    let sum = number.checked_add(by).ok_or(Rejection::Overflow)?;
-    let revision = environment.next_revision;
-    let string = Some(sum.to_string().into());
-    Ok((Reply::Number { value: sum, revision }, smallvec![Edit::Replace { string, expires_at_ms }]))
+fn integer(number: impl TryInto<i64>) -> Reply {
+    Reply::Integer(signed(number))
 }
 
-/// Accepts only the form that an increment writes: `007` is more likely an identifier than a counter.
-fn integer(value: &Value) -> Option<i64> {
-    let Value::Bytes(bytes) = value else { return None };
-    let text = core::str::from_utf8(bytes).ok()?;
-    text.parse().ok().filter(|number: &i64| number.to_string() == text)
+/// A count from a command, limited to the address space.
+fn size(count: u64) -> usize {
+    count.try_into().unwrap_or(usize::MAX)
 }

@@ -32,8 +32,8 @@ impl Command {
         self.effect() == Effect::Reads
     }
 
-    /// Whether the command may store data, and so needs disk space. Removals and changes of the expiry time do
-    /// not, since they are the means to free space.
+    /// Whether the command may store data, and so needs disk space. Removals and changes of the expiry time
+    /// do not, since they are the means to free space.
     pub fn stores_data(&self) -> bool {
         self.effect() == Effect::Stores
     }

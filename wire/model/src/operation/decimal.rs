@@ -23,8 +23,8 @@ pub fn integer(text: &[u8]) -> Option<i64> {
     core::str::from_utf8((is_canonical && is_short).then_some(text)?).ok()?.parse().ok()
 }
 
-/// Parses a number such as `-1.5`, `.5` or `+3e-2` into units of 10^-17, rounding halves away from zero. `None`
-/// for other text, and for a number out of range.
+/// Parses a number such as `-1.5`, `.5` or `+3e-2` into units of 10^-17, rounding halves away from zero.
+/// `None` for other text, and for a number out of range.
 pub fn parse(text: &[u8]) -> Option<i128> {
     let text = as_text(text)?;
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);

@@ -1,11 +1,12 @@
 //! The changes that a command makes, and their effect on a value that is not replicated by merging.
 
-use super::{Collection, Command, Entry, Environment, Kind, Reply, Revision, Value, apply};
+use super::{Collection, Command, Entry, Environment, Expiry, Kind, Reply, Revision, Value, apply};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-/// The edits of one command, in order. Empty if the key is unchanged.
+/// The edits of one command, in order. Empty if the key is unchanged. They name each element at most
+/// once, and never both write and remove elements.
 pub type Edits = SmallVec<[Edit; 2]>;
 
 /// One change of a key. An edit that creates the key also gives it the keyspace's TTL, except for `Replace`.
@@ -48,32 +49,58 @@ pub enum Edit {
 }
 
 impl Edit {
-    /// Applies the edit to a plain value, which gets `revision`.
+    /// Applies the edit to a plain value, which gets `revision`. For several edits, use [`Edit::perform_all`].
     pub fn perform(self, entry: &mut Option<Entry>, revision: Revision, environment: &Environment) {
-        let (value, expires_at_ms) = match entry.take() {
+        Edit::perform_all([self], entry, revision, environment);
+    }
+
+    /// Applies the edits of one command to a plain value, which gets `revision`. A collection that is empty
+    /// between two of them keeps its expiry time.
+    pub fn perform_all(
+        edits: impl IntoIterator<Item = Edit>,
+        entry: &mut Option<Entry>,
+        revision: Revision,
+        environment: &Environment,
+    ) {
+        let default_expiry = environment.expiry_time(Expiry::KeyspaceDefault);
+        let (mut value, mut expiry) = match entry.take() {
             Some(entry) => (Some(entry.value), entry.expires_at_ms),
-            None => (None, environment.default_ttl_ms.map(|ms| environment.now_ms.saturating_add(ms))),
+            None => (None, default_expiry),
         };
-        let collection = |value, kind| match value {
-            Some(Value::Collection(collection)) => collection,
-            Some(Value::Bytes(_)) | None => Collection::new(kind),
-        };
-        let (value, expires_at_ms) = match self {
-            Edit::Replace { string, expires_at_ms } => (string.map(Value::Bytes), expires_at_ms),
-            Edit::Count { kind: Kind::String, content, .. } => (Some(Value::Bytes(content)), expires_at_ms),
-            Edit::Put { kind, name, content } | Edit::Count { kind, name, content } => {
-                let mut collection = collection(value, kind);
-                collection.insert(name, content);
-                (Some(Value::Collection(collection)), expires_at_ms)
+        let mut changes = SmallVec::<[_; 2]>::new();
+        for edit in edits {
+            let (kind, change) = match edit {
+                Edit::Replace { string, expires_at_ms } => {
+                    expiry = if string.is_some() { expires_at_ms } else { default_expiry };
+                    value = string.map(Value::Bytes);
+                    changes.clear();
+                    continue;
+                }
+                Edit::Count { kind: Kind::String, content, .. } => {
+                    value = Some(Value::Bytes(content));
+                    continue;
+                }
+                Edit::Expire(expires_at_ms) => {
+                    expiry = expires_at_ms;
+                    continue;
+                }
+                Edit::Put { kind, name, content } | Edit::Count { kind, name, content } => {
+                    (kind, (name, Some(content)))
+                }
+                Edit::Remove { kind, name } => (kind, (name, None)),
+            };
+            if value.as_ref().map(Value::kind) != Some(kind) {
+                value = Some(Value::Collection(Collection::new(kind)));
             }
-            Edit::Remove { kind, name } => {
-                let mut collection = collection(value, kind);
-                collection.remove(&name);
-                ((!collection.is_empty()).then_some(Value::Collection(collection)), expires_at_ms)
+            changes.push(change);
+        }
+        if let Some(Value::Collection(collection)) = &mut value {
+            collection.change(&mut changes);
+            if collection.is_empty() {
+                return;
             }
-            Edit::Expire(expires_at_ms) => (value, expires_at_ms),
-        };
-        *entry = value.map(|value| Entry { value, revision, expires_at_ms });
+        }
+        *entry = value.map(|value| Entry { value, revision, expires_at_ms: expiry });
     }
 }
 
@@ -90,7 +117,9 @@ pub fn execute(
         _ => environment.next_revision,
     };
     let changed = (!edits.is_empty()).then_some(revision);
-    edits.into_iter().for_each(|edit| edit.perform(entry, revision, environment));
+    if changed.is_some() {
+        Edit::perform_all(edits, entry, revision, environment);
+    }
     entry.take_if(|entry| entry.is_expired(environment.now_ms));
     (reply, changed)
 }

@@ -10,6 +10,7 @@
 mod codec;
 mod propose;
 mod recent;
+mod value;
 
 pub(super) use codec::KIND;
 pub use propose::{Proposer, Request, Step, Verdict};
@@ -17,7 +18,7 @@ pub use recent::{RECENT_BYTES_MAX, RECENT_MAX, RECENT_MS};
 
 use super::KeyState;
 use crate::hlc::Hlc;
-use crate::operation::{Entry, Revision, Value};
+use crate::operation::{Collection, Entry, Revision, Value};
 use alloc::boxed::Box;
 use recent::RecentRequests;
 use serde::{Deserialize, Serialize};
@@ -161,12 +162,12 @@ impl Register {
         Some(expires_at_ms.max(self.newest().ms()))
     }
 
-    /// See [`KeyState::without_values`].
+    /// See [`KeyState::without_values`]. The value keeps its type.
     pub(super) fn clear_value(&mut self) {
-        if let Some(Proposal { entry: Some(Entry { value: Value::Bytes(bytes), .. }), .. }) =
-            &mut self.accepted
-        {
-            bytes.clear();
+        match self.accepted.as_mut().and_then(|proposal| proposal.entry.as_mut()).map(|it| &mut it.value) {
+            Some(Value::Bytes(bytes)) => bytes.clear(),
+            Some(Value::Collection(collection)) => *collection = Collection::new(collection.kind()),
+            None => {}
         }
     }
 

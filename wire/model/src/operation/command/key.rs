@@ -84,3 +84,23 @@ pub enum Comparison {
     /// The new number must be less (`LT`).
     Less,
 }
+
+impl Presence {
+    pub(in crate::operation) fn holds(self, exists: bool) -> bool {
+        match self {
+            Presence::Any => true,
+            Presence::Absent => !exists,
+            Presence::Present => exists,
+        }
+    }
+}
+
+impl Comparison {
+    pub(in crate::operation) fn holds<T: Ord>(self, new: T, current: T) -> bool {
+        match self {
+            Comparison::Any => true,
+            Comparison::Greater => new > current,
+            Comparison::Less => new < current,
+        }
+    }
+}

@@ -6,16 +6,17 @@
 //! ```text
 //! kind 3 | flags 1 | promised: time 8, owner 8
 //!        | if proposal: ballot 16 if unclean, seq, revision 8, recent requests,
-//!        |              if value: expires?, type 1, length, bytes
+//!        |              if value: expires?, value (see `value.rs`)
 //! ```
 //!
-//! Other flags and value types are refused. Flag 128 is reserved for the intents of multi-key transactions.
+//! Other flags are refused. Flag 128 is reserved for the intents of multi-key transactions.
 
 use super::recent::RecentRequests;
+use super::value::{put_value, read_value};
 use super::{Ballot, Proposal, ProposalId, Register};
-use crate::encoding::{ByteReader, put_length_prefixed, put_varint};
+use crate::encoding::{ByteReader, put_varint};
 use crate::hlc::Hlc;
-use crate::operation::{Entry, Revision, Value};
+use crate::operation::{Entry, Revision};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -25,7 +26,6 @@ const FLAG_PROPOSAL: u8 = 1;
 const FLAG_UNCLEAN: u8 = 2;
 const FLAG_VALUE: u8 = 4;
 const FLAG_EXPIRES: u8 = 8;
-const TYPE_BYTES: u8 = 0;
 /// Maximum size of everything but the value and the recent requests.
 const HEADER_BYTES_MAX: usize = 2 + 16 + 16 + 10 + 8 + 10 + 1 + 10;
 
@@ -45,12 +45,11 @@ impl Register {
             out.extend_from_slice(&proposal.revision.0.to_le_bytes());
             proposal.recent.encode_into(&mut out);
         }
-        if let Some(Entry { value: Value::Bytes(bytes), expires_at_ms, .. }) = self.entry() {
+        if let Some(Entry { value, expires_at_ms, .. }) = self.entry() {
             if let Some(expires_at_ms) = expires_at_ms {
                 put_varint(&mut out, *expires_at_ms);
             }
-            out.push(TYPE_BYTES);
-            put_length_prefixed(&mut out, bytes);
+            put_value(&mut out, value);
         }
         Bytes::from(out)
     }
@@ -76,10 +75,7 @@ impl Register {
             if flags & FLAG_VALUE != 0 {
                 let expires_at_ms =
                     if flags & FLAG_EXPIRES == 0 { None } else { Some(reader.canonical_varint()?) };
-                reader.byte().filter(|tag| *tag == TYPE_BYTES)?;
-                let length = reader.count(1)?;
-                entry =
-                    Some(Entry { value: Value::Bytes(keep(reader.take(length)?)), revision, expires_at_ms });
+                entry = Some(Entry { value: read_value(reader, keep)?, revision, expires_at_ms });
             }
             register.accepted = Some(Proposal { id, entry, revision, recent });
         }

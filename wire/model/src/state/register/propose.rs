@@ -140,8 +140,10 @@ impl Proposal {
 
     fn apply_all(&mut self, proposer: &Proposer, commands: &[Command]) -> Vec<Reply> {
         let (now_ms, default_ttl_ms) = (proposer.clock.ms(), proposer.default_ttl_ms);
-        let (writer, value_bytes_max) = (proposer.owner, proposer.value_bytes_max);
+        let (mut writer, value_bytes_max) = (proposer.owner, proposer.value_bytes_max);
         run_request(commands, |command| {
+            // Reads leave the revision unchanged, and would otherwise repeat their random choices.
+            writer = writer.wrapping_add(1);
             let next_revision = Revision(proposer.after(Hlc(self.revision.0)).0);
             let environment = Environment { next_revision, now_ms, default_ttl_ms, writer, value_bytes_max };
             let (reply, changed) = execute(command, &mut self.entry, &environment);

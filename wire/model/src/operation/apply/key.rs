@@ -1,0 +1,89 @@
+//! Commands on a key of any type, and the edits that replace, delete or expire a whole key.
+
+use super::{Environment, Outcome, integer, unchanged};
+use crate::operation::{
+    Edit, Edits, Entry, KeyCommand, Kind, MERGED_BYTES_MAX, Rejection, Reply, Value, position,
+};
+use smallvec::smallvec;
+
+pub(super) fn apply(command: &KeyCommand, current: Option<&Entry>, environment: &Environment) -> Outcome {
+    let revision = current.map(|entry| entry.revision);
+    let expires_at_ms = current.map(|entry| entry.expires_at_ms);
+    let time_since = |start_ms: u64| match expires_at_ms {
+        None => Reply::Integer(-2),
+        Some(None) => Reply::Integer(-1),
+        Some(Some(ms)) => integer(ms.saturating_sub(start_ms)),
+    };
+    let edit_if =
+        |condition: bool, edits| Ok((integer(condition), if condition { edits } else { Edits::new() }));
+    match command {
+        KeyCommand::Kind => unchanged(Reply::Kind(current.map(|entry| entry.value.kind()))),
+        KeyCommand::Read => unchanged(Reply::Value(current.cloned())),
+        KeyCommand::Write { value, expiry } => {
+            if let Value::Bytes(string) = value {
+                check_length(string.len(), environment)?;
+            }
+            Ok((Reply::Done, write(value, environment.expiry_time(*expiry), environment)?))
+        }
+        KeyCommand::Delete => edit_if(current.is_some(), delete()),
+        KeyCommand::Expire { expiry, presence, comparison } => {
+            let new = environment.expiry_time(*expiry);
+            let order = |time: Option<u64>| (time.is_none(), time);
+            let holds =
+                |old: Option<u64>| presence.holds(old.is_some()) && comparison.holds(order(new), order(old));
+            edit_if(expires_at_ms.is_some_and(holds), expire(new, environment))
+        }
+        KeyCommand::Persist => edit_if(expires_at_ms.flatten().is_some(), expire(None, environment)),
+        KeyCommand::TimeToLive => unchanged(time_since(environment.now_ms)),
+        KeyCommand::ExpiryTime => unchanged(time_since(0)),
+        KeyCommand::Observe => unchanged(Reply::Observed(revision)),
+        KeyCommand::Require(expected) if *expected == revision => unchanged(Reply::Done),
+        KeyCommand::Require(_) => unchanged(Reply::ConditionFailed { current: revision }),
+    }
+}
+
+pub(super) fn delete() -> Edits {
+    smallvec![Edit::Replace { string: None, expires_at_ms: None }]
+}
+
+/// Changes the expiry time of an existing key.
+pub(super) fn expire(expires_at_ms: Option<u64>, environment: &Environment) -> Edits {
+    if environment.has_passed(expires_at_ms) { delete() } else { smallvec![Edit::Expire(expires_at_ms)] }
+}
+
+/// Replaces the key's value, whatever its type.
+pub(super) fn write(
+    value: &Value,
+    expires_at_ms: Option<u64>,
+    environment: &Environment,
+) -> Result<Edits, Rejection> {
+    let collection = match value {
+        Value::Bytes(_) | Value::Collection(_) if environment.has_passed(expires_at_ms) => {
+            return Ok(delete());
+        }
+        Value::Bytes(string) => {
+            return Ok(smallvec![Edit::Replace { string: Some(string.clone()), expires_at_ms }]);
+        }
+        Value::Collection(collection) if collection.is_empty() => return Ok(delete()),
+        Value::Collection(collection) => collection,
+    };
+    if collection.payload_bytes() > MERGED_BYTES_MAX {
+        return Err(Rejection::CollectionTooLarge);
+    }
+    let (kind, tag, mut edits) = (collection.kind(), environment.tag(), delete());
+    edits.extend(collection.iter().zip(0..).map(|((name, content), index)| {
+        // A client's positions may be malformed, or equal to those of a concurrent write.
+        let name = if kind == Kind::List { position::top_level(index, tag) } else { name.clone() };
+        Edit::Put { kind, name, content: content.clone() }
+    }));
+    if expires_at_ms.is_some() || environment.default_ttl_ms.is_some() {
+        edits.push(Edit::Expire(expires_at_ms));
+    }
+    Ok(edits)
+}
+
+/// Checks the length of a string that is about to be written.
+pub(super) fn check_length(length: usize, environment: &Environment) -> Result<(), Rejection> {
+    let limit = environment.value_bytes_max;
+    if length > limit { Err(Rejection::ValueTooLarge { limit: limit as u64 }) } else { Ok(()) }
+}

@@ -1,0 +1,187 @@
+//! Commands on sorted sets.
+//!
+//! Members are stored in byte order. A query selects its members in linear time, and sorts only those.
+
+use super::{Environment, Outcome, elements, integer, size, unchanged};
+use crate::operation::{
+    Bound, Collection, Comparison, End, Entry, Kind, MemberRange, Presence, Rejection, Reply, Score,
+    SortedSetCommand,
+};
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::cmp::Ordering;
+use core::ops::Range;
+use elements::Writes;
+
+/// A score and its member, which compare in the order of the set.
+type Member<'a> = (Score, &'a Bytes);
+
+pub(super) fn apply(
+    command: &SortedSetCommand,
+    current: Option<&Entry>,
+    environment: &Environment,
+) -> Outcome {
+    if let (SortedSetCommand::Operand, Ok(set)) = (command, elements::of(current, Kind::Set)) {
+        return unchanged(scored(set.names().map(|member| (Score::ONE, member))));
+    }
+    let set = elements::of(current, Kind::SortedSet)?;
+    let score_of = |member: &Bytes| Score::from_bytes(set.get(member)?);
+    let removals =
+        |members: &[Member<'_>]| elements::removals(set, members.iter().map(|(_, member)| *member));
+    match command {
+        SortedSetCommand::Add { members, presence, comparison, counts_changed } => {
+            let (mut writes, mut counted) = (Writes::new(set), 0);
+            for (member, score) in members {
+                let old = writes.get(member).and_then(|content| Score::from_bytes(content));
+                if allows(*presence, *comparison, *score, old) {
+                    let is_new = writes.put(member.clone(), score.to_bytes())?;
+                    counted += usize::from(is_new || (*counts_changed && old != Some(*score)));
+                }
+            }
+            Ok((integer(counted), writes.into_edits()?))
+        }
+        SortedSetCommand::Increment { member, presence, .. }
+            if !presence.holds(set.get(member).is_some()) =>
+        {
+            unchanged(Reply::Nil)
+        }
+        SortedSetCommand::Increment { member, by, presence, comparison } => {
+            let old = score_of(member);
+            let sum = old
+                .map_or(Some(*by), |old| Score::new(old.get() + by.get()))
+                .ok_or(Rejection::ScoreNotANumber)?;
+            if !allows(*presence, *comparison, sum, old) {
+                return unchanged(Reply::Nil);
+            }
+            Ok((Reply::Score(sum), elements::count(set, member, sum.to_bytes())?))
+        }
+        SortedSetCommand::Remove(members) => elements::remove_named(set, members),
+        SortedSetCommand::RemoveRange(range) => {
+            let removed = select(set, range, End::Front, 0, usize::MAX);
+            Ok((integer(removed.len()), removals(&removed)))
+        }
+        SortedSetCommand::Scores(members) => {
+            unchanged(Reply::OptionalScores(members.iter().map(score_of).collect()))
+        }
+        SortedSetCommand::Length => unchanged(integer(set.len())),
+        SortedSetCommand::Count(MemberRange::Scores(lower, upper)) => {
+            unchanged(integer(set.scores().filter(|(score, _)| is_within(score, lower, upper)).count()))
+        }
+        SortedSetCommand::Count(range) => {
+            unchanged(integer(select(set, range, End::Front, 0, usize::MAX).len()))
+        }
+        SortedSetCommand::Rank { member, from } => unchanged(score_of(member).map_or(Reply::Nil, |score| {
+            let rank = set.scores().filter(|other| compare(*from, other, &(score, member)).is_lt()).count();
+            Reply::Rank(rank as u64, score)
+        })),
+        SortedSetCommand::Range { range, from, skip, limit } => {
+            unchanged(scored(select(set, range, *from, size(*skip), limit.map_or(usize::MAX, size))))
+        }
+        SortedSetCommand::Random(count) => {
+            let chosen = elements::choose(set, *count, environment)?.into_iter();
+            unchanged(scored(
+                chosen.filter_map(|(member, content)| Some((Score::from_bytes(content)?, member))),
+            ))
+        }
+        SortedSetCommand::Pop { from, count } => {
+            let popped = select(set, &MemberRange::Ranks(0, -1), *from, 0, size(*count));
+            let edits = removals(&popped);
+            Ok((scored(popped), edits))
+        }
+        SortedSetCommand::Operand => unchanged(Reply::Scored(set.scored())),
+    }
+}
+
+fn allows(presence: Presence, comparison: Comparison, new: Score, old: Option<Score>) -> bool {
+    presence.holds(old.is_some()) && old.is_none_or(|old| comparison.holds(new, old))
+}
+
+fn scored<'a>(members: impl IntoIterator<Item = Member<'a>>) -> Reply {
+    Reply::Scored(members.into_iter().map(|(score, member)| (member.clone(), score)).collect())
+}
+
+fn compare(from: End, left: &Member<'_>, right: &Member<'_>) -> Ordering {
+    if from == End::Front { left.cmp(right) } else { right.cmp(left) }
+}
+
+/// Up to `limit` members of a range, in order, after the first `skip`.
+fn select<'a>(
+    set: &'a Collection,
+    range: &MemberRange,
+    from: End,
+    skip: usize,
+    limit: usize,
+) -> Vec<Member<'a>> {
+    let page = |ranks: Range<usize>| {
+        let start = ranks.start.saturating_add(skip);
+        start..start.saturating_add(limit).min(ranks.end)
+    };
+    match range {
+        MemberRange::Ranks(first, last) => {
+            ranked(set.scores().collect(), page(elements::indices(*first, *last, set.len())), from)
+        }
+        MemberRange::Scores(lower, upper) => {
+            let members: Vec<_> = set.scores().filter(|(score, _)| is_within(score, lower, upper)).collect();
+            let ranks = page(0..members.len());
+            ranked(members, ranks, from)
+        }
+        MemberRange::Names(lower, upper) => {
+            // If the scores differ, the result is that of a small sorted set in Redis: one run of members.
+            let members = ranked(set.scores().collect(), 0..set.len(), from);
+            let is_reached = |(_, name): &Member<'_>| {
+                if from == End::Front { is_above(*name, lower) } else { is_below(*name, upper) }
+            };
+            let is_before_end = |(_, name): &Member<'_>| {
+                if from == End::Front { is_below(*name, upper) } else { is_above(*name, lower) }
+            };
+            let overlaps =
+                members.first().is_some_and(is_before_end) && members.last().is_some_and(is_reached);
+            let start = members
+                .iter()
+                .position(is_reached)
+                .filter(|start| overlaps && members.get(*start).is_some_and(is_before_end));
+            let run = members.iter().skip(start.unwrap_or(usize::MAX).saturating_add(skip));
+            run.copied().take_while(is_before_end).take(limit).collect()
+        }
+    }
+}
+
+/// The members with these ranks, in order.
+fn ranked(mut members: Vec<Member<'_>>, ranks: Range<usize>, from: End) -> Vec<Member<'_>> {
+    if ranks.is_empty() {
+        return Vec::new();
+    }
+    let order = |left: &Member<'_>, right: &Member<'_>| compare(from, left, right);
+    if ranks.end < members.len() {
+        members.select_nth_unstable_by(ranks.end, order);
+        members.truncate(ranks.end);
+    }
+    if (1..members.len()).contains(&ranks.start) {
+        members.select_nth_unstable_by(ranks.start, order);
+        members.drain(..ranks.start);
+    }
+    members.sort_unstable_by(order);
+    members
+}
+
+fn is_within(score: &Score, lower: &Bound<Score>, upper: &Bound<Score>) -> bool {
+    is_above(score, lower) && is_below(score, upper)
+}
+
+fn is_above<T: Ord>(value: &T, lower: &Bound<T>) -> bool {
+    match lower {
+        Bound::Lowest => true,
+        Bound::Included(lower) => value >= lower,
+        Bound::Excluded(lower) => value > lower,
+        Bound::Highest => false,
+    }
+}
+
+fn is_below<T: Ord>(value: &T, upper: &Bound<T>) -> bool {
+    match upper {
+        Bound::Lowest => false,
+        Bound::Included(upper) => value <= upper,
+        Bound::Excluded(upper) => value < upper,
+        Bound::Highest => true,
+    }
+}

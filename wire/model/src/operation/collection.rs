@@ -1,0 +1,212 @@
+//! Collections of named elements.
+//!
+//! Every collection is a sorted map from names to contents, so replication handles all types alike.
+//!
+//! | type | name | content |
+//! |---|---|---|
+//! | map | field | value |
+//! | sorted set | member | [`Score::to_bytes`] |
+//! | set | member | empty |
+//! | list | position | item |
+
+use super::{Kind, Score, position};
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::mem::take;
+use serde::{Deserialize, Serialize};
+
+/// Largest [size](Collection::payload_bytes) that a command may grow a collection to. Every update stores and
+/// replicates the whole collection.
+pub const COLLECTION_BYTES_MAX: usize = 1 << 20;
+/// Largest collection that may be written as a whole. Merging concurrent updates can exceed
+/// [`COLLECTION_BYTES_MAX`], and a backup of the result must be restorable.
+pub const MERGED_BYTES_MAX: usize = 4 * COLLECTION_BYTES_MAX;
+/// The bytes that each element counts towards [`COLLECTION_BYTES_MAX`], besides its name and content.
+pub const ELEMENT_OVERHEAD_BYTES: usize = 12;
+/// More changes than this rebuild the collection in one pass, since each may move half of its elements.
+const IN_PLACE_CHANGES_MAX: usize = 16;
+
+/// The elements of a map, sorted set, set or list.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Collection {
+    kind: Kind,
+    /// Names and contents, sorted by name. Lists grow at both ends.
+    elements: VecDeque<(Bytes, Bytes)>,
+    #[serde(skip)]
+    payload_bytes: usize,
+}
+
+impl Collection {
+    /// An empty collection. `kind` must not be [`Kind::String`].
+    pub const fn new(kind: Kind) -> Collection {
+        Collection { kind, elements: VecDeque::new(), payload_bytes: 0 }
+    }
+
+    /// A map. Of equal fields, the last counts.
+    pub fn map(pairs: impl IntoIterator<Item = (Bytes, Bytes)>) -> Collection {
+        let mut changes: Vec<_> = pairs.into_iter().map(|(name, content)| (name, Some(content))).collect();
+        let mut map = Collection::new(Kind::Map);
+        map.change(&mut changes);
+        map
+    }
+
+    /// A sorted set. Of equal members, the last counts.
+    pub fn sorted_set(members: impl IntoIterator<Item = (Bytes, Score)>) -> Collection {
+        let pairs = members.into_iter().map(|(member, score)| (member, score.to_bytes()));
+        Collection { kind: Kind::SortedSet, ..Collection::map(pairs) }
+    }
+
+    /// A set.
+    pub fn set(members: impl IntoIterator<Item = Bytes>) -> Collection {
+        Collection { kind: Kind::Set, ..Collection::map(members.into_iter().map(|it| (it, Bytes::new()))) }
+    }
+
+    /// A list. Its items get new positions when it is written.
+    pub fn list(items: impl IntoIterator<Item = Bytes>) -> Collection {
+        let positions = (0..).map(|index| position::top_level(index, 0));
+        Collection::from_valid(Kind::List, positions.zip(items).collect())
+    }
+
+    /// The names must be strictly ascending, and the contents [accepted](Collection::accepts).
+    pub(crate) fn from_valid(kind: Kind, elements: Vec<(Bytes, Bytes)>) -> Collection {
+        let payload_bytes = elements.iter().map(|(name, content)| element_bytes(name, content)).sum();
+        Collection { kind, elements: elements.into(), payload_bytes }
+    }
+
+    /// Whether an element of a collection of this type can have this content.
+    pub fn accepts(kind: Kind, content: &[u8]) -> bool {
+        match kind {
+            Kind::Map | Kind::List => true,
+            Kind::SortedSet => Score::from_bytes(content).is_some(),
+            Kind::Set => content.is_empty(),
+            Kind::String => false,
+        }
+    }
+
+    /// The type.
+    pub fn kind(&self) -> Kind {
+        self.kind
+    }
+
+    /// The number of elements.
+    pub fn len(&self) -> usize {
+        self.elements.len()
+    }
+
+    /// Whether there is no element.
+    pub fn is_empty(&self) -> bool {
+        self.elements.is_empty()
+    }
+
+    /// The size of all names and contents, plus [`ELEMENT_OVERHEAD_BYTES`] per element.
+    pub fn payload_bytes(&self) -> usize {
+        self.payload_bytes
+    }
+
+    /// The content of an element.
+    pub fn get(&self, name: &[u8]) -> Option<&Bytes> {
+        self.at(self.find(name).ok()?).map(|(_, content)| content)
+    }
+
+    /// The name and content of the element with this index in the order of names.
+    pub fn at(&self, index: usize) -> Option<&(Bytes, Bytes)> {
+        self.elements.get(index)
+    }
+
+    /// The names and contents, sorted by name. `nth` takes constant time.
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &(Bytes, Bytes)> + ExactSizeIterator + Clone {
+        self.elements.iter()
+    }
+
+    /// The names, in byte order: the fields of a map, or the members of a set or sorted set.
+    pub fn names(&self) -> impl DoubleEndedIterator<Item = &Bytes> + ExactSizeIterator + Clone {
+        self.elements.iter().map(|(name, _)| name)
+    }
+
+    /// The contents, in the order of their names: the values of a map, or the items of a list.
+    pub fn contents(&self) -> impl DoubleEndedIterator<Item = &Bytes> + ExactSizeIterator + Clone {
+        self.elements.iter().map(|(_, content)| content)
+    }
+
+    /// The members of a sorted set, ordered by score and then by their bytes.
+    pub fn scored(&self) -> Vec<(Bytes, Score)> {
+        let mut members: Vec<_> = self.scores().map(|(score, member)| (member.clone(), score)).collect();
+        members.sort_by_key(|(_, score)| *score);
+        members
+    }
+
+    /// The scores and members of a sorted set, in the order of the members.
+    pub(super) fn scores(&self) -> impl Iterator<Item = (Score, &Bytes)> {
+        self.elements.iter().map(|(member, content)| (Score::from_bytes(content).unwrap_or_default(), member))
+    }
+
+    /// Adds or replaces an element. Adding elements in order takes constant time for each.
+    pub fn insert(&mut self, name: Bytes, content: Bytes) {
+        self.payload_bytes += element_bytes(&name, &content);
+        let is_last = self.elements.back().is_none_or(|(last, _)| *last < name);
+        match if is_last { Err(self.elements.len()) } else { self.find(&name) } {
+            Err(at) => self.elements.insert(at, (name, content)),
+            Ok(at) => {
+                if let Some(element) = self.elements.get_mut(at) {
+                    self.payload_bytes -= element_bytes(&element.0, &element.1);
+                    element.1 = content;
+                }
+            }
+        }
+    }
+
+    /// Removes an element, if it exists.
+    pub fn remove(&mut self, name: &[u8]) {
+        if let Some((name, content)) = self.find(name).ok().and_then(|at| self.elements.remove(at)) {
+            self.payload_bytes -= element_bytes(&name, &content);
+        }
+    }
+
+    /// Writes each named element, or removes it if the content is `None`, and consumes the changes. Of changes
+    /// to one name, the last counts.
+    pub(super) fn change(&mut self, changes: &mut [(Bytes, Option<Bytes>)]) {
+        if changes.len() <= IN_PLACE_CHANGES_MAX {
+            return changes.iter_mut().map(take).for_each(|(name, content)| match content {
+                Some(content) => self.insert(name, content),
+                None => self.remove(&name),
+            });
+        }
+        changes.sort_by(|left, right| left.0.cmp(&right.0));
+        let mut merged = Vec::with_capacity(self.len() + changes.len());
+        let mut old = take(&mut self.elements).into_iter().peekable();
+        for (name, content) in changes.iter_mut().map(take) {
+            merged.extend(core::iter::from_fn(|| old.next_if(|(other, _)| *other <= name)));
+            merged.pop_if(|(other, _)| *other == name);
+            merged.extend(content.map(|content| (name, content)));
+        }
+        merged.extend(old);
+        *self = Collection::from_valid(self.kind, merged);
+    }
+
+    fn find(&self, name: &[u8]) -> Result<usize, usize> {
+        self.elements.binary_search_by(|(other, _)| other.as_ref().cmp(name))
+    }
+}
+
+impl<'de> Deserialize<'de> for Collection {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Collection, D::Error> {
+        #[derive(Deserialize)]
+        struct Unchecked {
+            kind: Kind,
+            elements: Vec<(Bytes, Bytes)>,
+        }
+        let Unchecked { kind, elements } = Unchecked::deserialize(deserializer)?;
+        let is_valid = kind != Kind::String
+            && elements.is_sorted_by(|left, right| left.0 < right.0)
+            && elements.iter().all(|(_, content)| Collection::accepts(kind, content));
+        if !is_valid {
+            return Err(serde::de::Error::custom("a collection is unsorted or has invalid elements"));
+        }
+        Ok(Collection::from_valid(kind, elements))
+    }
+}
+
+pub(super) fn element_bytes(name: &[u8], content: &[u8]) -> usize {
+    name.len() + content.len() + ELEMENT_OVERHEAD_BYTES
+}
