@@ -1,1 +1,9 @@
 //! The Redis gateway: connections, authentication, pipelines and transactions.
+
+pub mod auth;
+pub mod config;
+pub mod keyspace;
+pub mod metrics;
+pub mod store;
+pub mod tls;
+mod watched_files;

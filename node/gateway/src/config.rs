@@ -1,0 +1,86 @@
+//! The gateway's settings.
+//!
+//! Deliberately absent: parsing `node.toml`, which the node does.
+
+use anser_model::KeyspaceName;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+/// The number of databases that Redis has by default. A development cluster creates their keyspaces.
+pub const DATABASES: u32 = 16;
+
+/// The validated settings of a gateway.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Config {
+    /// The TCP listen address.
+    pub address: SocketAddr,
+    /// The keyspaces of the first `SELECT` indexes. A later index N means the keyspace `dbN`.
+    pub keyspaces: Vec<KeyspaceName>,
+    /// Whether the node belongs to a development cluster, where `SELECT` creates missing keyspaces.
+    pub is_development: bool,
+    /// How available keyspaces treat conditional commands.
+    pub conditional: Conditional,
+    /// Whether `FLUSHDB` and `FLUSHALL` are allowed.
+    pub flush: bool,
+    /// The file with the password hashes for `AUTH`.
+    pub password_file: Option<PathBuf>,
+    /// The files for TLS; `None` for plain TCP.
+    pub tls: Option<TlsFiles>,
+    /// Most open connections.
+    pub connections_max: usize,
+    /// The limit on the buffers of all connections together.
+    pub buffer_bytes_max: usize,
+    /// The size limit of a value.
+    pub value_bytes_max: usize,
+    /// Most requests of the gateway at the coordinator. Further requests wait.
+    pub requests_max: usize,
+}
+
+/// How available keyspaces treat commands that are exclusive only if one node executes them, such as `SETNX`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Conditional {
+    /// They fail.
+    Refuse,
+    /// They run. During a failover or a network partition, two callers can both succeed.
+    BestEffort,
+}
+
+/// The PEM files of a TLS listener.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TlsFiles {
+    /// The cluster's CA certificates, against which client certificates are verified.
+    pub ca: PathBuf,
+    /// The listener's certificate chain, from any CA.
+    pub cert: PathBuf,
+    /// The listener's private key.
+    pub key: PathBuf,
+}
+
+impl Config {
+    /// The defaults for a listen address.
+    pub fn new(address: SocketAddr) -> Config {
+        Config {
+            address,
+            keyspaces: vec![KeyspaceName::default()],
+            is_development: false,
+            conditional: Conditional::Refuse,
+            flush: false,
+            password_file: None,
+            tls: None,
+            connections_max: 10_000,
+            buffer_bytes_max: 96 << 20,
+            value_bytes_max: anser_model::key::VALUE_BYTES_MAX,
+            requests_max: 2048,
+        }
+    }
+
+    /// Whether only this machine can connect.
+    pub fn is_loopback(&self) -> bool {
+        self.address.ip().to_canonical().is_loopback()
+    }
+
+    /// Whether clients must present a certificate or a password.
+    pub fn requires_login(&self) -> bool {
+        !self.is_loopback() || self.tls.is_some() || self.password_file.is_some()
+    }
+}

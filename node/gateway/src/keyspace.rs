@@ -1,0 +1,177 @@
+//! The commands on all keys of a keyspace, built on the quorum scan.
+//!
+//! None of them is atomic: a key that is written or deleted meanwhile may or may not be seen. Each page has its
+//! own deadline.
+
+mod walk;
+
+use crate::auth::Caller;
+use crate::store::{Keyspace, Store, StoreError};
+use anser_model::operation::{Command, KeyCommand, Kind};
+use anser_model::ring::Permission;
+use anser_proto::scan::KeyContent;
+use anser_resp::{Frame, KeyspaceAction, Pattern, Scan};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use walk::Walk;
+
+/// `KEYS` fails beyond this number of matches, and `DBSIZE` estimates beyond this number of keys.
+const KEYS_MAX: usize = 10_000;
+/// `KEYS` fails, and `SCAN` returns early, beyond this size of the matches.
+const REPLY_BYTES_MAX: usize = 16 << 20;
+/// `SCAN` returns after this many pages. One call thus covers a small keyspace of 256 partitions, as in Redis.
+const SCAN_PAGES_MAX: usize = 512;
+/// Most concurrent deletes of a flush.
+const DELETES_MAX: usize = 256;
+
+/// Runs a command on the keyspace of a `SELECT` index. For `may_retry`, see [`StoreError::frame`].
+pub async fn run(
+    store: &Store,
+    caller: &Caller,
+    index: u32,
+    action: KeyspaceAction,
+    may_retry: bool,
+) -> Frame {
+    let result = async {
+        let scope = Scope { store, caller, keyspace: &store.keyspace(index)? };
+        match action {
+            KeyspaceAction::Scan(scan) => scope.scan(&scan).await,
+            KeyspaceAction::Keys(pattern) => scope.keys(&pattern).await,
+            KeyspaceAction::Size => scope.size().await,
+            KeyspaceAction::RandomKey => scope.random_key().await,
+            KeyspaceAction::Flush => flush(store, caller, std::slice::from_ref(scope.keyspace)).await,
+            KeyspaceAction::FlushAll => flush(store, caller, &store.keyspaces()?).await,
+        }
+    };
+    result.await.unwrap_or_else(|error| error.frame(may_retry))
+}
+
+/// Deletes every key of the keyspaces, if the caller may write to all of them.
+async fn flush(store: &Store, caller: &Caller, keyspaces: &[Keyspace]) -> Result<Frame, StoreError> {
+    keyspaces.iter().try_for_each(|keyspace| store.authorize(caller, &keyspace.name, Permission::Write))?;
+    if !store.config().flush {
+        let remedy = "FLUSHDB and FLUSHALL are disabled; allow them with `[redis] flush = true`";
+        return Err(StoreError::Refused(remedy.to_owned()));
+    }
+    let mut has_deleted = false;
+    for keyspace in keyspaces {
+        match (Scope { store, caller, keyspace }).delete_all(&mut has_deleted).await {
+            Ok(()) => {}
+            Err(error) if has_deleted && !error.is_unknown() => {
+                let why =
+                    format!("only some keys were deleted; run it again. The next request failed: {error}");
+                return Err(StoreError::Unknown(why));
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(Frame::OK)
+}
+
+/// One caller's access to one keyspace.
+struct Scope<'a> {
+    store: &'a Store,
+    caller: &'a Caller,
+    keyspace: &'a Keyspace,
+}
+
+impl Scope<'_> {
+    fn walk(&self, cursor: u64) -> Walk<'_> {
+        Walk::new(self.store, self.caller, self.keyspace, cursor)
+    }
+
+    /// Returns whole pages until `COUNT` keys were examined. Not exactly `COUNT` keys, since the next call would
+    /// read the rest of the page again.
+    async fn scan(&self, scan: &Scan) -> Result<Frame, StoreError> {
+        let mut walk = self.walk(scan.cursor).with_prefix(Bytes::new()).with_types(scan.type_name.is_some());
+        let count = usize::try_from(scan.count).unwrap_or(usize::MAX).min(KEYS_MAX);
+        let (mut found, mut examined, mut bytes) = (Vec::new(), 0, 0);
+        while let Some(entries) = walk.step().await? {
+            examined += entries.len();
+            for entry in entries {
+                // Without `TYPE`, the page has no types, and any one passes.
+                let kind = if let KeyContent::Kind(kind) = entry.content { kind } else { Kind::String };
+                if scan.accepts(entry.key.as_bytes(), kind) {
+                    bytes += entry.key.as_bytes().len();
+                    found.push(entry.key.as_bytes().clone());
+                }
+            }
+            let is_enough = examined >= count || bytes >= REPLY_BYTES_MAX || walk.pages() >= SCAN_PAGES_MAX;
+            // The cursor 0 would end the client's iteration.
+            if is_enough && walk.cursor() != Some(0) {
+                break;
+            }
+        }
+        Ok(Scan::frame(walk.cursor().unwrap_or(0), found))
+    }
+
+    async fn keys(&self, pattern: &Pattern) -> Result<Frame, StoreError> {
+        let mut walk = self.walk(0).with_prefix(Bytes::new());
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        while let Some(entries) = walk.step().await? {
+            for key in entries.iter().map(|entry| entry.key.as_bytes()).filter(|key| pattern.matches(key)) {
+                bytes += key.len();
+                found.push(Frame::Bulk(key.clone()));
+            }
+            if found.len() > KEYS_MAX || bytes > REPLY_BYTES_MAX {
+                return Err(StoreError::Refused(format!(
+                    "more than {KEYS_MAX} keys, or {} MiB of them, match the pattern; use SCAN",
+                    REPLY_BYTES_MAX >> 20
+                )));
+            }
+        }
+        Ok(Frame::Array(found))
+    }
+
+    /// Counts the keys. Hashes are uniform, so a part of the hash space is a fair sample.
+    async fn size(&self) -> Result<Frame, StoreError> {
+        let (mut walk, mut count) = (self.walk(0), 0);
+        while let Some(entries) = walk.step().await? {
+            count += entries.len();
+            if let Some(covered) = walk.cursor().filter(|_| count > KEYS_MAX) {
+                let estimate =
+                    count as u128 * u128::from(Walk::end(self.keyspace)) / u128::from(covered.max(1));
+                return Ok(Frame::count(estimate));
+            }
+        }
+        Ok(Frame::count(count))
+    }
+
+    /// Picks one of the first keys after a random position, wrapping around at the end.
+    async fn random_key(&self) -> Result<Frame, StoreError> {
+        let start = self.store.random() % Walk::end(self.keyspace).max(1);
+        for (from, until) in [(start, u64::MAX), (0, start)] {
+            let mut walk = self.walk(from);
+            while walk.cursor().is_some_and(|cursor| cursor < until) {
+                let entries = walk.step().await?.unwrap_or_default();
+                if let Some(entry) = entries.get(self.store.random() as usize % entries.len().max(1)) {
+                    return Ok(Frame::Bulk(entry.key.as_bytes().clone()));
+                }
+            }
+        }
+        Ok(Frame::Null)
+    }
+
+    /// Deletes every key. Sets `has_deleted` once any delete may have been applied.
+    async fn delete_all(&self, has_deleted: &mut bool) -> Result<(), StoreError> {
+        let (mut walk, mut keys) = (self.walk(0), Vec::<anser_model::Key>::new());
+        while let Some(entries) = walk.step().await? {
+            keys.extend(entries.into_iter().map(|entry| entry.key));
+            // The keys of a small keyspace are deleted together, so that they share one fsync.
+            if keys.len() < DELETES_MAX && walk.cursor().is_some() {
+                continue;
+            }
+            for keys in std::mem::take(&mut keys).chunks(DELETES_MAX) {
+                let deletes = keys.iter().map(|key| {
+                    let commands = vec![Command::Key(KeyCommand::Delete)];
+                    self.store.execute(self.caller, self.keyspace, key.clone(), commands)
+                });
+                let results = join_all(deletes).await;
+                *has_deleted |=
+                    results.iter().any(|result| result.as_ref().err().is_none_or(StoreError::is_unknown));
+                results.into_iter().try_for_each(|result| result.map(drop))?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,247 @@
+//! The gateway's client of its own node: runs commands and scans through the local coordinator, under the
+//! admission limits and the access list that apply to every client session.
+//!
+//! The store lives on the coordinator's thread, so a command crosses no thread on its way there or back.
+//!
+//! Invariant: every error except [`StoreError::Unknown`] means that nothing changed.
+
+mod access;
+mod catalogue;
+mod error;
+mod exchange;
+mod identities;
+mod mailbox;
+mod request;
+
+pub use catalogue::{Keyspace, KeyspaceInfo};
+pub use error::StoreError;
+pub use mailbox::{Mailbox, Node};
+
+use crate::auth::{Authenticator, Caller, Secrets};
+use crate::config::{Conditional, Config, DATABASES};
+use crate::metrics::Metrics;
+use anser_model::operation::{Command, Reply};
+use anser_model::ring::{Change, ChangeId, Permission, Properties};
+use anser_model::state::register::Request;
+use anser_model::{Key, KeyspaceName};
+use anser_proto::admin::AdminRequest;
+use anser_proto::client::{ClientRequest, Outcome};
+use anser_proto::register::ExecuteRequest;
+use anser_proto::scan::{KeySelection, ScanReply, ScanRequest};
+use anser_proto::{Body, Role};
+use anser_quic::LogLimiter;
+use catalogue::Catalogue;
+use exchange::Exchange;
+use identities::Identities;
+use request::Delivery;
+use std::cell::{RefCell, RefMut};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, Semaphore};
+
+/// Most scan pages in flight. A replica refuses more than about 40, from all nodes together.
+pub(crate) const PAGES_MAX: usize = 16;
+/// The time limit for creating a keyspace of a development cluster.
+const CREATION_MS_MAX: u64 = 5000;
+/// The pause between two attempts to create it.
+const CREATION_PAUSE: Duration = Duration::from_millis(50);
+
+/// A handle to the node. Cheap to clone.
+#[derive(Clone)]
+pub struct Store(Rc<Shared>);
+
+struct Shared {
+    config: Config,
+    metrics: Metrics,
+    authenticator: Authenticator,
+    exchange: Rc<Exchange>,
+    catalogue: RefCell<Catalogue>,
+    identities: Identities,
+    random: RefCell<fastrand::Rng>,
+    admission: Semaphore,
+    pages: Semaphore,
+    /// Held while a keyspace is being created.
+    creation: Mutex<()>,
+    /// Keyed by the reason and the client's name.
+    warnings: LogLimiter<(&'static str, String)>,
+}
+
+/// The results of one request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Executed {
+    /// One reply per command.
+    pub replies: Vec<Reply>,
+    /// The number of replicas of the key.
+    pub replicas: u8,
+    /// The number of replicas that had stored the result durably before the reply.
+    pub durable: u8,
+}
+
+impl Store {
+    /// Starts the store's tasks on the current `LocalSet`, which should be the coordinator's. `writer` must be
+    /// random, since it makes request IDs unique.
+    pub fn start(
+        config: Config,
+        secrets: Secrets,
+        node: Box<dyn Node>,
+        mailbox: Arc<Mailbox>,
+        writer: u128,
+    ) -> Store {
+        Store(Rc::new(Shared {
+            metrics: Metrics::register(),
+            authenticator: Authenticator::start(&config, secrets),
+            exchange: Exchange::start(node, mailbox),
+            catalogue: RefCell::new(Catalogue::new(config.keyspaces.clone())),
+            identities: Identities::new(writer),
+            random: RefCell::new(fastrand::Rng::with_seed(writer as u64)),
+            admission: Semaphore::new(config.requests_max),
+            pages: Semaphore::new(PAGES_MAX),
+            creation: Mutex::new(()),
+            warnings: LogLimiter::default(),
+            config,
+        }))
+    }
+
+    /// The gateway's settings.
+    pub fn config(&self) -> &Config {
+        &self.0.config
+    }
+
+    /// The gateway's metrics.
+    pub fn metrics(&self) -> &Metrics {
+        &self.0.metrics
+    }
+
+    /// The node's wall clock, as Unix time in milliseconds.
+    pub fn now_ms(&self) -> u64 {
+        self.0.exchange.node.wall_ms()
+    }
+
+    /// A random number that is not fit for secrets.
+    pub fn random(&self) -> u64 {
+        self.0.random.borrow_mut().u64(..)
+    }
+
+    /// The keyspace of a `SELECT` index. Cheap enough for every command.
+    pub fn keyspace(&self, index: u32) -> Result<Keyspace, StoreError> {
+        self.catalogue().find(index)
+    }
+
+    /// Every keyspace that some `SELECT` index stands for.
+    pub(crate) fn keyspaces(&self) -> Result<Vec<Keyspace>, StoreError> {
+        self.catalogue().all()
+    }
+
+    /// The keyspace for `SELECT`, which a development cluster creates if necessary. Selecting needs no grant.
+    pub async fn select(&self, caller: &Caller, index: u32) -> Result<Keyspace, StoreError> {
+        self.check_caller(caller)?;
+        match self.keyspace(index) {
+            Err(StoreError::Refused(_)) if self.0.config.is_development && index < DATABASES => {
+                let name = self.catalogue().name_of(index);
+                self.authorize(caller, &name, Permission::Write)?;
+                Box::pin(self.create(index, name)).await
+            }
+            found => found,
+        }
+    }
+
+    /// Proposes a keyspace until it exists. The replies are irrelevant: another node may create it first.
+    async fn create(&self, index: u32, name: KeyspaceName) -> Result<Keyspace, StoreError> {
+        let (exchange, id) = (&self.0.exchange, ChangeId(self.random()));
+        let deadline = exchange.node.tick().plus_ms(CREATION_MS_MAX);
+        let _alone = self.0.creation.lock().await;
+        while self.keyspace(index).is_err() && exchange.node.tick() < deadline {
+            let change = Change::CreateKeyspace { name: name.clone(), properties: Properties::default() };
+            let request = Body::Admin(AdminRequest::ChangeRing { id, change });
+            exchange.call(exchange.envelope(Role::Membership, deadline, request)).await;
+            if self.keyspace(index).is_err() {
+                tokio::time::sleep(CREATION_PAUSE).await;
+            }
+        }
+        self.keyspace(index)
+    }
+
+    /// Checks a command's grant, size and mode, so that a bad command can fail without the others of its
+    /// request.
+    pub fn check(&self, caller: &Caller, keyspace: &Keyspace, command: &Command) -> Result<(), StoreError> {
+        let needed = if command.is_read() { Permission::Read } else { Permission::Write };
+        self.authorize(caller, &keyspace.name, needed)?;
+        let limit = self.0.config.value_bytes_max;
+        if command.payload_bytes() > limit {
+            return Err(StoreError::too_large(limit as u64));
+        }
+        if command.is_conditional() { self.check_conditional(keyspace) } else { Ok(()) }
+    }
+
+    /// Checks that a keyspace allows conditional commands, `WATCH`, and scripts that write.
+    pub fn check_conditional(&self, keyspace: &Keyspace) -> Result<(), StoreError> {
+        match self.0.config.conditional {
+            Conditional::Refuse if !keyspace.is_linearizable => Err(StoreError::Refused(format!(
+                "conditional commands are not exclusive in the available keyspace {}; use a linearizable \
+                 keyspace, or set `[redis] conditional = \"best_effort\"`",
+                keyspace.name
+            ))),
+            Conditional::Refuse | Conditional::BestEffort => Ok(()),
+        }
+    }
+
+    /// Executes commands on a key, atomically and at most once. Dropping the future does not cancel them.
+    pub async fn execute(
+        &self,
+        caller: &Caller,
+        keyspace: &Keyspace,
+        key: Key,
+        commands: Vec<Command>,
+    ) -> Result<Executed, StoreError> {
+        let is_write = !commands.iter().all(Command::is_read);
+        let bytes = key.as_bytes().len() + commands.iter().map(Command::payload_bytes).sum::<usize>();
+        let request = |rid, issued, retry: bool| {
+            ClientRequest::Execute(Box::new(ExecuteRequest {
+                keyspace: keyspace.name.clone(),
+                key: key.clone(),
+                request: Request { rid, issued, retry: retry && is_write, commands: commands.clone() },
+                read_level: None,
+                write_level: None,
+            }))
+        };
+        match self.run(Delivery { caller, keyspace, is_write, bytes }, request).await? {
+            Outcome::Executed(done) if done.replies.len() == commands.len() => {
+                Ok(Executed { replies: done.replies, replicas: done.replicas, durable: done.durable })
+            }
+            _ => Err(StoreError::Unknown("the coordinator sent an unexpected reply".to_owned())),
+        }
+    }
+
+    /// Reads one page of a quorum scan.
+    pub(crate) async fn scan(
+        &self,
+        caller: &Caller,
+        keyspace: &Keyspace,
+        keys: KeySelection,
+        is_typed: bool,
+    ) -> Result<ScanReply, StoreError> {
+        let _turn = self.0.pages.acquire().await;
+        let request = |_, _, _| {
+            let (keyspace, keys) = (keyspace.name.clone(), keys.clone());
+            ClientRequest::Scan(Box::new(ScanRequest {
+                keyspace,
+                keys,
+                level: None,
+                all_reachable: false,
+                is_typed,
+            }))
+        };
+        match self.run(Delivery { caller, keyspace, is_write: false, bytes: 0 }, request).await? {
+            Outcome::Scan(page) => Ok(page),
+            _ => Err(StoreError::Refused("the coordinator sent an unexpected reply".to_owned())),
+        }
+    }
+
+    /// The catalogue, with the node's newest ring record.
+    fn catalogue(&self) -> RefMut<'_, Catalogue> {
+        let mut catalogue = self.0.catalogue.borrow_mut();
+        catalogue.refresh(&self.0.exchange.mailbox);
+        catalogue
+    }
+}

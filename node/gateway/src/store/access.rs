@@ -1,0 +1,100 @@
+//! Admits connections and logins, and applies the cluster's access list to their names.
+//!
+//! Invariant: a revocation, a changed grant or a removed password applies to the next command of every open
+//! connection.
+
+use super::{Store, StoreError};
+use crate::auth::{Caller, WRONG_PASSWORD};
+use crate::tls::Stream;
+use anser_model::KeyspaceName;
+use anser_model::ring::Permission;
+use anser_proto::access::Denial;
+use anser_resp::Frame;
+use std::io;
+use tokio::net::TcpStream;
+
+impl Store {
+    /// Performs the TLS handshake, if the listener has TLS. Returns the caller, unless it must send `AUTH`.
+    pub async fn accept(&self, socket: TcpStream) -> io::Result<(Stream, Option<Caller>)> {
+        let address = socket.peer_addr()?;
+        self.0.authenticator.accept(socket).await.inspect_err(|error| {
+            // Health checks connect and close without sending anything.
+            if error.kind() != io::ErrorKind::UnexpectedEof
+                && let Some(suppressed) = self.0.warnings.admit(("handshake", String::new()))
+            {
+                tracing::warn!(%address, suppressed, "a Redis client's TLS handshake failed: {error}");
+            }
+        })
+    }
+
+    /// Verifies the arguments of `AUTH`, on another thread. A connection must not run two at a time.
+    pub async fn authenticate(&self, name: Option<&[u8]>, password: &[u8]) -> Result<Caller, Frame> {
+        let caller = self.0.authenticator.log_in(name, password).await;
+        let caller =
+            caller.and_then(|caller| if self.is_revoked(&caller) { Err(WRONG_PASSWORD) } else { Ok(caller) });
+        self.0.metrics.login(caller.is_ok());
+        if caller.is_err()
+            && let Some(suppressed) = self.0.warnings.admit(("login", String::new()))
+        {
+            // The name is omitted, since users sometimes send their password in its place.
+            tracing::warn!(suppressed, "a Redis client failed to log in");
+        }
+        caller
+    }
+
+    /// Whether the caller's name is revoked, or its password or certificate is no longer valid.
+    pub fn is_revoked(&self, caller: &Caller) -> bool {
+        !self.0.authenticator.is_current(caller)
+            || self.catalogue().record().is_ok_and(|record| record.access.is_revoked(caller.name()))
+    }
+
+    /// Like [`Store::is_revoked`], with the error to reply.
+    pub fn check_caller(&self, caller: &Caller) -> Result<(), StoreError> {
+        self.check_login(caller)?;
+        if self.catalogue().record().is_ok_and(|record| record.access.is_revoked(caller.name())) {
+            return Err(self.deny(Denial::Revoked, caller, &KeyspaceName::default(), Permission::None));
+        }
+        Ok(())
+    }
+
+    /// Checks that the caller has a permission for a keyspace.
+    pub fn authorize(
+        &self,
+        caller: &Caller,
+        keyspace: &KeyspaceName,
+        needed: Permission,
+    ) -> Result<(), StoreError> {
+        self.check_caller(caller)?;
+        if self.catalogue().record()?.access.permission(caller.name(), keyspace) < needed {
+            return Err(self.deny(Denial::NoGrant, caller, keyspace, needed));
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_login(&self, caller: &Caller) -> Result<(), StoreError> {
+        if self.0.authenticator.is_current(caller) { Ok(()) } else { Err(StoreError::LoginExpired) }
+    }
+
+    /// Counts and logs a denial, and returns its error.
+    #[cold]
+    pub(super) fn deny(
+        &self,
+        denial: Denial,
+        caller: &Caller,
+        keyspace: &KeyspaceName,
+        needed: Permission,
+    ) -> StoreError {
+        let Some(reason) = denial.reason() else { return StoreError::NotReady };
+        let name = caller.name().to_owned();
+        metrics::counter!("anser_access_denied_total", "reason" => reason).increment(1);
+        let is_revoked = denial == Denial::Revoked;
+        if let Some(suppressed) = self.0.warnings.admit((reason, name.clone())) {
+            let keyspace = (!is_revoked).then_some(keyspace.as_str());
+            tracing::warn!(kind = "redis", name, keyspace, reason, suppressed, "access denied");
+        }
+        if is_revoked {
+            return StoreError::Revoked(name);
+        }
+        StoreError::NoGrant { name, keyspace: keyspace.clone(), needed }
+    }
+}

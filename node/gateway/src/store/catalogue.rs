@@ -1,0 +1,99 @@
+//! Maps `SELECT` indexes to the keyspaces of the newest ring record.
+
+use super::error::StoreError;
+use super::mailbox::Mailbox;
+use anser_model::ring::Record;
+use anser_model::{KeyspaceId, KeyspaceName};
+use foldhash::HashMap;
+use std::ops::Deref;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// A keyspace, as it was when it was looked up. Cheap to clone.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Keyspace(Rc<KeyspaceInfo>);
+
+/// The properties of a [`Keyspace`].
+#[derive(Debug, PartialEq, Eq)]
+pub struct KeyspaceInfo {
+    /// The ID, which differs after the keyspace was dropped and created again.
+    pub id: KeyspaceId,
+    /// The name.
+    pub name: KeyspaceName,
+    /// Whether its mode is `linearizable`.
+    pub is_linearizable: bool,
+    /// The TTL of writes that specify none.
+    pub ttl_ms: Option<u64>,
+    /// The number of partitions.
+    pub partitions: u16,
+}
+
+impl Deref for Keyspace {
+    type Target = KeyspaceInfo;
+
+    fn deref(&self) -> &KeyspaceInfo {
+        &self.0
+    }
+}
+
+/// The ring record, and the keyspaces that were looked up in it.
+pub(super) struct Catalogue {
+    /// The keyspaces of the first indexes.
+    listed: Vec<KeyspaceName>,
+    record: Option<Arc<Record>>,
+    records_seen: u64,
+    /// Has only indexes whose keyspace exists, which bounds it.
+    found: HashMap<u32, Keyspace>,
+}
+
+impl Catalogue {
+    pub(super) fn new(listed: Vec<KeyspaceName>) -> Catalogue {
+        Catalogue { listed, record: None, records_seen: 0, found: HashMap::default() }
+    }
+
+    /// Adopts the node's newest record.
+    pub(super) fn refresh(&mut self, mailbox: &Mailbox) {
+        if let Some(record) = mailbox.newer_record(&mut self.records_seen) {
+            self.record = Some(record);
+            self.found.clear();
+        }
+    }
+
+    pub(super) fn record(&self) -> Result<&Record, StoreError> {
+        self.record.as_deref().ok_or(StoreError::NotReady)
+    }
+
+    /// The name that an index stands for, whether or not that keyspace exists.
+    pub(super) fn name_of(&self, index: u32) -> KeyspaceName {
+        let listed = usize::try_from(index).ok().and_then(|index| self.listed.get(index));
+        listed.cloned().or_else(|| KeyspaceName::new(format!("db{index}")).ok()).unwrap_or_default()
+    }
+
+    pub(super) fn find(&mut self, index: u32) -> Result<Keyspace, StoreError> {
+        if let Some(keyspace) = self.found.get(&index) {
+            return Ok(keyspace.clone());
+        }
+        let (record, name) = (self.record()?, self.name_of(index));
+        let definition = record.keyspace(&name).ok_or_else(|| StoreError::no_keyspace(index, &name))?;
+        let keyspace = Keyspace(Rc::new(KeyspaceInfo {
+            id: definition.id,
+            name,
+            is_linearizable: record.linearizable.contains(&definition.id),
+            ttl_ms: definition.ttl_ms,
+            partitions: record.partitions,
+        }));
+        self.found.insert(index, keyspace.clone());
+        Ok(keyspace)
+    }
+
+    /// Every keyspace that some index selects, once.
+    pub(super) fn all(&mut self) -> Result<Vec<Keyspace>, StoreError> {
+        let names = self.record()?.keyspaces.iter().map(|keyspace| keyspace.name.as_str());
+        let numbered = names.filter_map(|name| name.strip_prefix("db")?.parse().ok());
+        let indexes: Vec<u32> = (0..).take(self.listed.len()).chain(numbered).collect();
+        let mut all: Vec<Keyspace> = indexes.into_iter().filter_map(|index| self.find(index).ok()).collect();
+        all.sort_by_key(|keyspace| keyspace.id);
+        all.dedup();
+        Ok(all)
+    }
+}

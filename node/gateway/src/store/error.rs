@@ -1,0 +1,138 @@
+//! The errors of the store, and their replies.
+//!
+//! Invariant: `NOREPLICAS`, `TRYAGAIN` and `LOADING`, on which client libraries retry, mean that nothing
+//! happened.
+
+use crate::config::DATABASES;
+use anser_model::KeyspaceName;
+use anser_model::ring::Permission;
+use anser_proto::client::Failure;
+use anser_proto::retry::{Cause, OpError};
+use anser_resp::Frame;
+
+/// Why a request did not succeed. Nothing changed, except after [`StoreError::Unknown`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum StoreError {
+    /// Too few replicas are up, or responded to a read.
+    #[error("{alive} of the {needed} required replicas are available; nothing was changed")]
+    Unavailable {
+        /// The number of replicas that the consistency level requires.
+        needed: u32,
+        /// The number of replicas that are up, or that responded.
+        alive: u32,
+    },
+    /// Queues stayed full until the deadline, or a read got no reply.
+    #[error("the cluster is overloaded; nothing was changed; retry later or reduce concurrency")]
+    Overloaded,
+    /// The node is not serving.
+    #[error("this node is starting, stopping or not in a cluster; nothing was changed")]
+    NotReady,
+    /// A write may have been applied, wholly or in part.
+    #[error("the command may or may not have been applied: {0}")]
+    Unknown(String),
+    /// The replicas' disks are nearly full.
+    #[error("the disks of the key's replicas are nearly full; nothing was changed; delete keys or add space")]
+    DiskFull,
+    /// The caller's password was changed or removed, or its certificate is no longer valid.
+    #[error("the password or certificate of this connection is no longer valid; authenticate again")]
+    LoginExpired,
+    /// The caller's name is revoked.
+    #[error("User {0} is revoked")]
+    Revoked(String),
+    /// The caller lacks a grant.
+    #[error(
+        "User {name} has no {0} permission for keyspace {keyspace}; see `anser access grant`",
+        .needed.name()
+    )]
+    NoGrant {
+        /// The caller's name.
+        name: String,
+        /// The keyspace.
+        keyspace: KeyspaceName,
+        /// The missing permission.
+        needed: Permission,
+    },
+    /// The request exceeds a limit or is not possible. The text has the reason and the remedy.
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl StoreError {
+    /// Whether the request may have had an effect.
+    pub fn is_unknown(&self) -> bool {
+        matches!(self, StoreError::Unknown(_))
+    }
+
+    /// The reply. Unless `may_retry`, it has no code on which a client library would send commands again.
+    pub fn frame(&self, may_retry: bool) -> Frame {
+        let code = match self {
+            StoreError::Unavailable { .. } if may_retry => "NOREPLICAS",
+            StoreError::Overloaded if may_retry => "TRYAGAIN",
+            StoreError::NotReady if may_retry => "LOADING",
+            StoreError::Unknown(_) => "UNKNOWN",
+            StoreError::DiskFull => "OOM",
+            StoreError::LoginExpired => "NOAUTH",
+            StoreError::Revoked(_) | StoreError::NoGrant { .. } => "NOPERM",
+            StoreError::Unavailable { .. }
+            | StoreError::Overloaded
+            | StoreError::NotReady
+            | StoreError::Refused(_) => "ERR",
+        };
+        Frame::error(format!("{code} {self}"))
+    }
+
+    /// The error of a `SELECT` index without a keyspace.
+    pub(super) fn no_keyspace(index: u32, name: &KeyspaceName) -> StoreError {
+        let remedy = format!(": there is no keyspace {name}; create it with `anser keyspace create {name}`");
+        StoreError::Refused(format!(
+            "DB index is out of range{}",
+            if index < DATABASES { &remedy } else { "" }
+        ))
+    }
+
+    pub(super) fn too_large(limit: u64) -> StoreError {
+        StoreError::Refused(format!("the command's data exceeds {limit} bytes (`[limits] max_value`)"))
+    }
+
+    /// The error of a request whose retries have ended. A read is never unknown.
+    pub(super) fn of(error: OpError, is_write: bool, keyspace: &KeyspaceName) -> StoreError {
+        let OpError { maybe_applied, acked, needed, cause } = error;
+        match cause {
+            cause if maybe_applied && is_write => StoreError::Unknown(cause.to_string()),
+            Cause::Unconfirmed(_) if needed > 0 => StoreError::Unavailable { needed, alive: acked },
+            Cause::Unconfirmed(_) | Cause::Overloaded => StoreError::Overloaded,
+            Cause::NotReady | Cause::Unreachable { .. } => StoreError::NotReady,
+            Cause::Unavailable { needed, alive } => StoreError::Unavailable { needed, alive },
+            Cause::Denied(failure) => StoreError::of_failure(failure, keyspace),
+        }
+    }
+
+    fn of_failure(failure: Failure, keyspace: &KeyspaceName) -> StoreError {
+        StoreError::Refused(match failure {
+            Failure::Overloaded => return StoreError::Overloaded,
+            Failure::NotReady => return StoreError::NotReady,
+            Failure::DiskFull => return StoreError::DiskFull,
+            Failure::Unavailable { needed, alive } => return StoreError::Unavailable { needed, alive },
+            Failure::Unknown { .. } => return StoreError::Unknown("too few replicas confirmed it".into()),
+            Failure::ValueTooLarge { limit } => return StoreError::too_large(limit),
+            Failure::UnknownKeyspace => format!("keyspace {keyspace} was dropped"),
+            Failure::UnmeetableLevel { asked, there } => format!(
+                "the consistency level of keyspace {keyspace} requires {asked} replicas, but there are {there}; \
+                 change it with `anser keyspace alter`"
+            ),
+            Failure::BadContext(why) => why,
+            Failure::ContextNeeded | Failure::SupersedeNeeded => format!(
+                "Redis commands can write only to keyspaces with `blind = supersede`; run `anser keyspace alter \
+                 {keyspace} --blind supersede`"
+            ),
+            Failure::TooManySiblings => "the key has too many siblings; resolve them with `anser put`".into(),
+            Failure::BadClock { .. } | Failure::TooOld => {
+                "the replicas rejected the write's timestamp; check the nodes' clocks".into()
+            }
+            Failure::NotAllowed => "the node refused the request".into(),
+            Failure::NotLinearizable => {
+                format!("the command needs a linearizable keyspace, unlike {keyspace}")
+            }
+        })
+    }
+}

@@ -1,0 +1,131 @@
+//! Sends the requests of all connections to the node in batches, and hands out the replies.
+//!
+//! One task does both. It runs on the coordinator's thread, after the connections that were ready with it, so
+//! their requests form one batch without a timer or a thread switch.
+//!
+//! Invariant: every call ends, with a reply or shortly after its deadline. Deliberately absent: a timer per
+//! call; one periodic sweep finds the lost ones.
+
+use super::mailbox::{Mailbox, Node};
+use anser_model::RingVersion;
+use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
+use foldhash::HashMap;
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Poll, Waker};
+use std::time::Duration;
+use tokio::time::MissedTickBehavior;
+
+/// The interval between searches for calls without a reply.
+const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
+/// How long past its deadline a call waits. Actors reply by the deadline, unless they are restarting.
+const GRACE_MS: u64 = 250;
+
+/// A request that awaits its reply.
+struct Call {
+    deadline: Tick,
+    /// Set when the call ends: the reply, or `None` if there was none.
+    result: Cell<Option<Option<Body>>>,
+    waker: Cell<Option<Waker>>,
+}
+
+impl Call {
+    fn end(&self, reply: Option<Body>) {
+        self.result.set(Some(reply));
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
+    }
+}
+
+/// The requests in flight.
+pub(super) struct Exchange {
+    pub(super) node: Box<dyn Node>,
+    pub(super) mailbox: Arc<Mailbox>,
+    address: Address,
+    next_seq: Cell<u64>,
+    unsent: RefCell<Vec<Envelope>>,
+    calls: RefCell<HashMap<u64, Rc<Call>>>,
+}
+
+impl Exchange {
+    /// Spawns the exchange's local task.
+    pub(super) fn start(node: Box<dyn Node>, mailbox: Arc<Mailbox>) -> Rc<Exchange> {
+        let address = node.address();
+        let (next_seq, unsent, calls) = Default::default();
+        let exchange = Rc::new(Exchange { node, mailbox, address, next_seq, unsent, calls });
+        tokio::task::spawn_local(Rc::clone(&exchange).run());
+        exchange
+    }
+
+    /// Addresses a request to one of this node's actors.
+    pub(super) fn envelope(&self, to: Role, deadline: Tick, body: Body) -> Envelope {
+        let seq = self.next_seq.replace(self.next_seq.get() + 1);
+        Envelope {
+            from: self.address,
+            to: Address { node: self.address.node, role: to, slot: 0 },
+            op: OpId { generation: 0, seq },
+            step: RingVersion::default(),
+            deadline,
+            body,
+        }
+    }
+
+    /// Sends a request, and returns its future reply; `None` if there is none by its deadline. Dropping the
+    /// future does not cancel the request.
+    pub(super) fn call(&self, request: Envelope) -> impl Future<Output = Option<Body>> + use<> {
+        let call =
+            Rc::new(Call { deadline: request.deadline, result: Cell::new(None), waker: Cell::new(None) });
+        self.calls.borrow_mut().insert(request.op.seq, Rc::clone(&call));
+        let mut unsent = self.unsent.borrow_mut();
+        if unsent.is_empty() {
+            self.mailbox.wake.notify_one();
+        }
+        unsent.push(request);
+        poll_fn(move |context| {
+            call.result.take().map_or_else(
+                || {
+                    call.waker.set(Some(context.waker().clone()));
+                    Poll::Pending
+                },
+                Poll::Ready,
+            )
+        })
+    }
+
+    async fn run(self: Rc<Exchange>) {
+        let mut sweeps = tokio::time::interval(SWEEP_INTERVAL);
+        sweeps.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut replies = Vec::new();
+        loop {
+            let has_calls = !self.calls.borrow().is_empty();
+            let is_sweep_due = tokio::select! {
+                biased;
+                _ = sweeps.tick(), if has_calls => true,
+                () = self.mailbox.wake.notified() => false,
+            };
+            self.send();
+            self.mailbox.take_replies(&mut replies);
+            let mut calls = self.calls.borrow_mut();
+            for reply in replies.drain(..) {
+                if let Some(call) = calls.remove(&reply.op.seq) {
+                    call.end(Some(reply.body));
+                }
+            }
+            if is_sweep_due {
+                let now = self.node.tick();
+                let lost = calls.extract_if(|_, call| call.deadline.plus_ms(GRACE_MS) <= now);
+                lost.for_each(|(_, call)| call.end(None));
+            }
+        }
+    }
+
+    fn send(&self) {
+        let count = self.unsent.borrow().len();
+        if count > 0 {
+            self.node.deliver(self.unsent.replace(Vec::with_capacity(count)));
+        }
+    }
+}

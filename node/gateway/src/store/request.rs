@@ -1,0 +1,167 @@
+//! Runs one request at the local coordinator: admission, authorization, attempts and retries.
+//!
+//! Invariant: every attempt is authorized by the rules of client sessions. A write that may have been applied
+//! is sent again only in a linearizable keyspace, where its request ID prevents a second effect.
+//!
+//! Each attempt gets all the remaining time, since the coordinator itself fails over between replicas.
+
+use super::{Keyspace, Store, StoreError};
+use crate::auth::Caller;
+use anser_model::ring::Permission;
+use anser_model::{Hlc, RequestId};
+use anser_proto::access::{self, Sender};
+use anser_proto::client::{ClientRequest, Failure, Outcome};
+use anser_proto::retry::{Attempt, RegisterRetries, Step, UpdateRetries};
+use anser_proto::{Body, Role, Tick};
+use std::time::Duration;
+use tokio::sync::SemaphorePermit;
+
+/// The time limit of a request, from its admission.
+const DEADLINE_MS: u64 = 2000;
+/// The additional time for each MiB of a request.
+const DEADLINE_MS_PER_MIB: u64 = 250;
+/// How long a request waits for admission.
+const ADMISSION_WAIT_MAX: Duration = Duration::from_secs(10);
+/// A request counts as one more for each multiple of this size, which bounds the bytes in flight.
+const BYTES_PER_PERMIT: usize = 8 << 10;
+
+/// The properties of a request that its attempts depend on.
+pub(super) struct Delivery<'a> {
+    pub caller: &'a Caller,
+    pub keyspace: &'a Keyspace,
+    pub is_write: bool,
+    pub bytes: usize,
+}
+
+impl Store {
+    /// Runs a request. `request` builds an attempt from the request ID, the timestamp and the `retry` flag.
+    pub(super) async fn run(
+        &self,
+        delivery: Delivery<'_>,
+        request: impl Fn(RequestId, Hlc, bool) -> ClientRequest,
+    ) -> Result<Outcome, StoreError> {
+        let Delivery { keyspace, is_write, bytes, .. } = delivery;
+        let _admitted = self.admit(bytes).await?;
+        let (node, identities) = (&self.0.exchange.node, &self.0.identities);
+        let mut now = node.tick();
+        let deadline = now.plus_ms(DEADLINE_MS + DEADLINE_MS_PER_MIB * (bytes >> 20) as u64);
+        let (mut rid, mut issued) = identities.issue(node.wall_ms());
+        let mut retries = Retries::new(&delivery);
+        loop {
+            let jitter = self.0.random.borrow_mut().f64();
+            match retries.next(Duration::from_micros(deadline.since_us(now)), jitter) {
+                Step::Try { retry, .. } => {
+                    let attempt = match self.attempt(&delivery, request(rid, issued, retry), deadline).await {
+                        Ok(attempt) => attempt,
+                        Err(error) if retry && is_write => {
+                            return Err(StoreError::Unknown(error.to_string()));
+                        }
+                        Err(error) => return Err(error),
+                    };
+                    if let Some(outcome) = retries.record(attempt) {
+                        return Ok(outcome);
+                    }
+                }
+                Step::Wait(wait) => Box::pin(tokio::time::sleep(wait)).await,
+                Step::Reissue { node_ms } => {
+                    (rid, issued) = identities.reissue(issued, node_ms, node.wall_ms())
+                }
+                Step::GiveUp(error) => return Err(StoreError::of(error, is_write, &keyspace.name)),
+            }
+            now = node.tick();
+        }
+    }
+
+    /// Waits, in order of arrival, until the gateway's share of the coordinator has room.
+    async fn admit(&self, bytes: usize) -> Result<SemaphorePermit<'_>, StoreError> {
+        let permits = (1 + bytes / BYTES_PER_PERMIT).min(self.0.config.requests_max);
+        let permits = u32::try_from(permits).unwrap_or(u32::MAX);
+        if let Ok(admitted) = self.0.admission.try_acquire_many(permits) {
+            return Ok(admitted);
+        }
+        let _waiting = Waiting::count(&self.0.metrics.requests_waiting);
+        let admitted =
+            Box::pin(tokio::time::timeout(ADMISSION_WAIT_MAX, self.0.admission.acquire_many(permits)));
+        admitted.await.ok().and_then(Result::ok).ok_or(StoreError::Overloaded)
+    }
+
+    /// Sends one attempt. Fails, without effect, if it is not authorized or its keyspace is gone.
+    async fn attempt(
+        &self,
+        delivery: &Delivery<'_>,
+        request: ClientRequest,
+        deadline: Tick,
+    ) -> Result<Attempt, StoreError> {
+        let Delivery { caller, keyspace, is_write, .. } = *delivery;
+        let reply = {
+            let envelope = self.0.exchange.envelope(Role::Coordinator, deadline, Body::Client(request));
+            self.check_login(caller)?;
+            let catalogue = self.catalogue();
+            let record = catalogue.record()?;
+            if let Err(denial) = access::authorize(Sender::Client(caller.name()), &envelope, Some(record)) {
+                let needed = if is_write { Permission::Write } else { Permission::Read };
+                return Err(self.deny(denial, caller, &keyspace.name, needed));
+            }
+            // A new keyspace of the same name may have the other mode, with other rules for retries.
+            if record.keyspace_by_id(keyspace.id).is_none() {
+                return Err(StoreError::Refused(format!("keyspace {} was dropped", keyspace.name)));
+            }
+            self.0.exchange.call(envelope)
+        };
+        let (attempt, clock) = reply.await.map_or((Attempt::TIMED_OUT, None), Attempt::of_reply);
+        if let Some(clock) = clock {
+            self.0.identities.follow(clock);
+        }
+        // The gateway learns of a new keyspace just before the coordinator does.
+        Ok(if matches!(attempt, Attempt::Denied(Failure::UnknownKeyspace)) {
+            Attempt::NotReady
+        } else {
+            attempt
+        })
+    }
+}
+
+/// The retry policy of a keyspace's mode, with the local coordinator as the only candidate.
+enum Retries {
+    Linearizable(RegisterRetries),
+    Available(UpdateRetries),
+}
+
+impl Retries {
+    fn new(delivery: &Delivery<'_>) -> Retries {
+        match delivery.keyspace.is_linearizable {
+            true => Retries::Linearizable(RegisterRetries::new(1, delivery.bytes, Duration::ZERO)),
+            false => Retries::Available(UpdateRetries::new(1, delivery.bytes, !delivery.is_write)),
+        }
+    }
+
+    fn next(&mut self, left: Duration, jitter: f64) -> Step {
+        match self {
+            Retries::Linearizable(retries) => retries.next(left, jitter),
+            Retries::Available(retries) => retries.next(left, jitter),
+        }
+    }
+
+    fn record(&mut self, attempt: Attempt) -> Option<Outcome> {
+        match self {
+            Retries::Linearizable(retries) => retries.record(attempt),
+            Retries::Available(retries) => retries.record(attempt),
+        }
+    }
+}
+
+/// Counts a request in a gauge until it is admitted or dropped.
+struct Waiting<'a>(&'a metrics::Gauge);
+
+impl Waiting<'_> {
+    fn count(gauge: &metrics::Gauge) -> Waiting<'_> {
+        gauge.increment(1);
+        Waiting(gauge)
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.decrement(1);
+    }
+}

@@ -1,0 +1,192 @@
+//! The TLS side of the listener: its certificates, handshakes, and the verification of client certificates.
+//!
+//! Invariant: a client certificate is accepted only if the cluster's CA issued it to a client or operator of
+//! this cluster. Only TLS 1.3 is used, without resumption, which would reuse an old certificate.
+
+mod stream;
+
+pub use stream::Stream;
+
+use crate::config::TlsFiles;
+use crate::watched_files::WatchedFiles;
+use anser_quic::{CertificateInfo, Kind};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{Acceptor, NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::{RootCertStore, ServerConfig};
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::time::Instant;
+use tokio_rustls::LazyConfigAcceptor;
+
+/// The time limit of a handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The mean time between two handshakes. Their signatures are computed on the network thread, which a flood of
+/// connections must not occupy. Not a limit on concurrent handshakes, since silent clients could exhaust that.
+const HANDSHAKE_INTERVAL: Duration = Duration::from_millis(2);
+/// The number of handshakes that may start together.
+const HANDSHAKE_BURST: u32 = 64;
+/// A handshake that would wait longer for its turn fails immediately.
+const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// The parsed contents of the [`TlsFiles`].
+pub(crate) struct Certificates {
+    config: Arc<ServerConfig>,
+    verifier: Arc<dyn ClientCertVerifier>,
+}
+
+impl Certificates {
+    /// Loads the files. Clients need no certificate if `has_passwords`.
+    pub(crate) fn load(
+        files: &TlsFiles,
+        has_passwords: bool,
+    ) -> Result<(WatchedFiles<Certificates, 3>, Certificates), String> {
+        let TlsFiles { ca, cert, key } = files.clone();
+        let paths = [("[tls] ca", ca), ("[redis] cert", cert), ("[redis] key", key)];
+        let names = paths.each_ref().map(|(setting, path)| format!("{setting}: {}", path.display()));
+        WatchedFiles::load(paths, Box::new(move |pems| Certificates::parse(pems, &names, has_passwords)))
+    }
+
+    fn parse(pems: [&[u8]; 3], names: &[String; 3], has_passwords: bool) -> Result<Certificates, String> {
+        let ([ca, cert, key], [ca_name, cert_name, key_name]) = (pems, names);
+        let mut roots = RootCertStore::empty();
+        for root in certificates(ca, ca_name)? {
+            roots.add(root).map_err(|error| format!("{ca_name} is not a CA certificate: {error}"))?;
+        }
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
+        let verifier = if has_passwords { verifier.allow_unauthenticated() } else { verifier };
+        let verifier = verifier.build().map_err(|error| format!("{ca_name}: {error}"))?;
+        let chain = certificates(cert, cert_name)?;
+        let key = PrivateKeyDer::from_pem_slice(key)
+            .map_err(|_| format!("{key_name} contains no unencrypted private key in PEM format"))?;
+        let mut config = ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&rustls::version::TLS13])
+            .and_then(|builder| {
+                builder.with_client_cert_verifier(Arc::clone(&verifier)).with_single_cert(chain, key)
+            })
+            .map_err(|error| format!("{key_name} is not a usable key for {cert_name} ({error})"))?;
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        Ok(Certificates { config: Arc::new(config), verifier })
+    }
+}
+
+fn certificates(pem: &[u8], name: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    let read = read.ok().filter(|read| !read.is_empty());
+    read.ok_or_else(|| format!("{name} contains no certificate in PEM format"))
+}
+
+/// The verified certificate of a connected client.
+pub(crate) struct ClientCertificate {
+    pub(crate) name: String,
+    chain: Vec<CertificateDer<'static>>,
+    expires_at_s: i64,
+    /// The [`Tls::renewals`] at the last verification.
+    verified_at: Cell<u64>,
+}
+
+/// Accepts TLS connections with the current certificates.
+pub(crate) struct Tls {
+    cluster: String,
+    certificates: RefCell<Certificates>,
+    renewals: Cell<u64>,
+    /// The time at which the handshakes so far would have ended at the mean rate.
+    paced_until: Cell<Instant>,
+}
+
+impl Tls {
+    pub(crate) fn new(cluster: String, certificates: Certificates) -> Tls {
+        let (certificates, paced_until) = (RefCell::new(certificates), Cell::new(Instant::now()));
+        Tls { cluster, certificates, renewals: Cell::new(0), paced_until }
+    }
+
+    /// Uses these certificates for new connections.
+    pub(crate) fn renew(&self, certificates: Certificates) {
+        self.certificates.replace(certificates);
+        self.renewals.set(self.renewals.get() + 1);
+    }
+
+    /// Performs the handshake. Returns the client's certificate, if it presented one.
+    pub(crate) async fn accept(&self, socket: TcpStream) -> io::Result<(Stream, Option<ClientCertificate>)> {
+        let handshake = async {
+            let hello = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
+            let wait = reserve_turn(&self.paced_until, Instant::now());
+            let wait = wait.ok_or_else(|| io::Error::other("too many handshakes are waiting"))?;
+            if !wait.is_zero() {
+                tokio::time::sleep(wait).await;
+            }
+            let (config, renewals) = (Arc::clone(&self.certificates.borrow().config), self.renewals.get());
+            let stream = hello.into_stream(config).await?;
+            let chain = stream.get_ref().1.peer_certificates();
+            let certificate = chain.map(|chain| self.identify(chain, renewals)).transpose()?;
+            Ok((Stream::Tls(Box::new(stream)), certificate))
+        };
+        tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await?
+    }
+
+    /// Checks the identity in a chain that the handshake has verified.
+    fn identify(&self, chain: &[CertificateDer<'static>], renewals: u64) -> io::Result<ClientCertificate> {
+        let leaf = chain.first().ok_or_else(|| io::Error::other("the certificate chain is empty"))?;
+        let CertificateInfo { identity, expires_at_s } =
+            CertificateInfo::of_certificate(leaf).map_err(io::Error::other)?;
+        if identity.cluster != self.cluster {
+            return Err(io::Error::other("the certificate belongs to another cluster"));
+        }
+        match identity.kind {
+            Kind::Node => Err(io::Error::other("a node's certificate cannot be used by a client")),
+            Kind::Client | Kind::Operator => Ok(ClientCertificate {
+                name: identity.name,
+                chain: chain.to_vec(),
+                expires_at_s,
+                verified_at: Cell::new(renewals),
+            }),
+        }
+    }
+
+    /// Whether a connection's certificate has not expired, and its CA is still trusted.
+    pub(crate) fn is_valid(&self, certificate: &ClientCertificate) -> bool {
+        let now = UnixTime::now();
+        if i128::from(now.as_secs()) > i128::from(certificate.expires_at_s) {
+            return false;
+        }
+        if certificate.verified_at.get() != self.renewals.get() {
+            let Some((leaf, intermediates)) = certificate.chain.split_first() else { return false };
+            if self.certificates.borrow().verifier.verify_client_cert(leaf, intermediates, now).is_err() {
+                return false;
+            }
+            certificate.verified_at.set(self.renewals.get());
+        }
+        true
+    }
+}
+
+/// Reserves the next turn for a handshake, and returns the time until then; `None` if that is too long.
+fn reserve_turn(paced_until: &Cell<Instant>, now: Instant) -> Option<Duration> {
+    let until = paced_until.get().max(now) + HANDSHAKE_INTERVAL;
+    let wait = (until - now).saturating_sub(HANDSHAKE_INTERVAL * HANDSHAKE_BURST);
+    (wait <= HANDSHAKE_WAIT_MAX).then(|| {
+        paced_until.set(until);
+        wait
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn handshakes_are_paced_after_a_burst_and_their_queue_is_bounded() {
+        let now = Instant::now();
+        let paced_until = Cell::new(now);
+        let waits: Vec<Duration> = (0..10_000).map_while(|_| reserve_turn(&paced_until, now)).collect();
+        assert_eq!(waits.iter().filter(|wait| wait.is_zero()).count(), HANDSHAKE_BURST as usize);
+        assert_eq!(waits.last(), Some(&HANDSHAKE_WAIT_MAX));
+        assert_eq!(reserve_turn(&paced_until, now + HANDSHAKE_TIMEOUT), Some(Duration::ZERO));
+    }
+}
