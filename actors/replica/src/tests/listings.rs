@@ -11,7 +11,7 @@ const COLLIDING: [&str; 2] = ["k167014", "k25015"];
 const IDLE: Tick = Tick(300_000);
 
 /// Asks for all states in the partition of a key.
-fn all_of(bench: &Bench, name: &str) -> ListKeys {
+pub fn all_of(bench: &Bench, name: &str) -> ListKeys {
     let keys = KeySelection {
         keyspace: KEYSPACE,
         partition: bench.place(&key(name)).partition,
@@ -29,7 +29,7 @@ fn ask(bench: &mut Bench, request: &ListKeys) -> Vec<Answer> {
     bench.ask(Header::default(), ReplicaRequest::ListKeys(Box::new(request.clone()))).1
 }
 
-fn list(bench: &mut Bench, request: &ListKeys) -> KeyListing {
+pub fn list(bench: &mut Bench, request: &ListKeys) -> KeyListing {
     match [ask(bench, request), bench.serve_disk(), bench.sync()].concat().as_slice() {
         [(_, Body::Replicated(ReplicaReply::Keys(listing)))] => listing.clone(),
         other => panic!("{other:?}"),

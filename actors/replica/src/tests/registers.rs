@@ -1,6 +1,7 @@
 //! Linearizable keyspaces: the shard as a proposer, as an acceptor, and during a rebuild.
 
 mod admission;
+mod listings;
 mod proposing;
 mod rebuild;
 mod tombstone_gc;

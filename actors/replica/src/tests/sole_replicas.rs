@@ -225,3 +225,16 @@ fn a_replacement_directory_reports_a_keyspace_missing_from_its_first_record_as_l
     let bench = adopt_before_the_fence(replacement_config(1), [ring(), current]);
     assert_eq!(bench.summary.gone, lost);
 }
+
+#[test]
+fn accepting_a_loss_discards_the_writer_id_only_of_lost_trees() {
+    let ring = ring_with(&[ONE]);
+    let mut bench = started(1, FakeDisk::default(), &ring);
+    let lost = own_trees(&ring);
+    (0..8).for_each(|at| bench.replica.shard.status.writers.keep(PartitionId(at), 7));
+    bench.replica.shard.status.accept_loss(&lost, bench.replica.shard.assignment.as_ref().unwrap());
+    for partition in (0..8).map(PartitionId) {
+        let is_lost = lost.iter().any(|tree| tree.partition == partition);
+        assert_eq!(bench.replica.shard.status.writers.get(partition).is_none(), is_lost);
+    }
+}

@@ -108,7 +108,10 @@ impl Bench {
     }
 
     fn state_of(&mut self, name: &str) -> KeyState {
-        match &[self.read(name, ReadMode::Full).1, self.serve_disk(), self.sync()].concat()[..] {
+        let (place, key) = (self.place(&key(name)), key(name));
+        let (_, immediate) =
+            self.ask(Header::default(), ReplicaRequest::ReadState { place, key, want: ReadMode::Full });
+        match &[immediate, self.serve_disk(), self.sync()].concat()[..] {
             [(_, Body::Replicated(ReplicaReply::State { state, .. }))] => decoded(state),
             other => panic!("{other:?}"),
         }

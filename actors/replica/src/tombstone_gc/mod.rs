@@ -261,8 +261,8 @@ fn is_collectable(shard: &Shard, now: Now, state: &Bytes, floor: Hlc) -> bool {
 /// The request that this node's coordinator must execute before a state that has been dead since `floor` can
 /// be erased.
 ///
-/// Cells need a purge. A register needs a read, if it is an expired value, a tombstone under a higher promise,
-/// or only a promise.
+/// Cells need a purge. A register needs a read, if it is an expired value, a tombstone under a higher
+/// promise, or only a promise.
 fn preparation(shard: &Shard, candidate: &Candidate, state: &Bytes, floor: Hlc) -> Option<Body> {
     let state = KeyState::decode_without_values(state).ok().filter(|state| is_dead(state, floor.ms()))?;
     let keyspace = shard.assignment.as_ref()?.keyspace_name(candidate.tree.keyspace)?.clone();

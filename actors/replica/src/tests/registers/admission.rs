@@ -1,6 +1,7 @@
 //! The requests that a replica of a linearizable keyspace refuses.
 
 use super::*;
+use anser_model::operation::{KeyCommand, SetCommand};
 use anser_model::ring::Move;
 
 /// One request of each kind: the two votes, then those of a proposer's own replica.
@@ -146,6 +147,24 @@ fn low_disk_space_admits_deletes_and_slow_reads_and_a_full_disk_only_reads() {
             assert_eq!(refusal(&bench.send(action.clone())), expected, "{level:?} {action:?}");
             assert!(expected.is_none() || bench.disk.is_idle());
         }
+    }
+}
+
+#[test]
+fn low_disk_space_admits_proposals_that_shrink_a_collection_or_change_its_expiry() {
+    let set = |command| request(2, Command::Set(command));
+    let stored = proposal(ballot(5), request(1, Command::Set(SetCommand::Add(vec!["a".into(), "b".into()]))));
+    let (presence, comparison) = Default::default();
+    let expire = KeyCommand::Expire { expiry: Expiry::AfterMs(1000), presence, comparison };
+    for (request, expected) in [
+        (set(SetCommand::Remove(vec!["a".into()])), None),
+        (request(2, Command::Key(expire)), None),
+        (set(SetCommand::Add(vec!["c".into()])), Some(Refusal::DiskFull)),
+    ] {
+        let mut bench = empty();
+        bench.vote(accept(&stored));
+        bench.step(Event::Fact(Fact::DiskSpaceChanged(DiskSpace { level: SpaceLevel::Low, free_bytes: 0 })));
+        assert_eq!(refusal(&bench.send(accept(&successor(stored.clone(), ballot(5), request)))), expected);
     }
 }
 

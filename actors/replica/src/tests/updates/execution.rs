@@ -159,10 +159,10 @@ fn batches_that_wait_for_a_block_run_in_order() {
     let mut bench = started(config, FakeDisk::default(), ring());
     bench.update("k", &[add(&["a"])]);
     let mut bench = bench.after_power_cut();
-    assert_eq!(bench.disk.tables(), 1);
     for command in [add(&["b"]), remove(&["a", "b"])] {
         assert_eq!(bench.submit(bench.batch("k", &[command])), []);
     }
+    assert!(matches!(bench.disk.asked.make_contiguous(), [DiskRequest::Fetch { .. }]));
     let answers = [bench.serve_disk(), bench.sync()].concat();
     let replies = [&answers[..1], &answers[1..]].map(|answer| applied(answer).replies.concat());
     assert_eq!(replies, [[Reply::Integer(1)], [Reply::Integer(2)]]);

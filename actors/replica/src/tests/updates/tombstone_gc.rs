@@ -79,7 +79,7 @@ fn absent_keys_are_erased_after_at_most_one_purge_and_live_keys_stay() {
             // After a restart, the log or the SSTables must reveal the key.
             let mut bench = bench.after_power_cut();
             bench.now.wall_ms += 1000;
-            bench.pass_ms(1000);
+            bench.pass_ms(500);
             let purges = collect(&mut bench);
             assert_eq!(purges, expected.unwrap_or(0), "{commands:?}");
             assert!(purges == 0 || bench.state_of("k").has_cells(), "a later run erases a purged key");
