@@ -3,6 +3,7 @@
 //! Starting a cluster takes longer than most checks, so a test runs many checks on one [`Gateways`].
 
 mod raw;
+mod redis_crate;
 
 pub use raw::{Connection, Reply, encode};
 
