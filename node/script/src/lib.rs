@@ -1,1 +1,82 @@
-//! Lua scripts on one key, in a sandbox.
+//! Lua 5.1 scripts on one key, in a sandbox.
+//!
+//! A run is a pure function: it executes the script's commands on a copy of the key's value, and returns the
+//! reply and the writes. The caller sends the writes on the condition that the key is unchanged. A run can
+//! therefore be stopped or repeated at any point.
+//!
+//! Invariant: every run ends within its [`Limits`], and leaves nothing that another run can observe.
+//! Deliberately absent: access to a second key, coroutines, and any way to load code.
+
+mod budget;
+mod cache;
+mod convert;
+mod invocation;
+mod library;
+mod pool;
+mod sandbox;
+mod session;
+
+pub use budget::Limits;
+pub use cache::{CACHED_BYTES_MAX, CACHED_MAX, SOURCE_BYTES_MAX, Script};
+pub use invocation::{Invocation, Outcome, WRITES_MAX, replayable};
+
+use anser_resp::Frame;
+use bytes::Bytes;
+use cache::Cache;
+use pool::{Pool, Task};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// A node's script cache and script threads. Clones share both, and the threads end with the last clone.
+#[derive(Clone)]
+pub struct Scripts {
+    cache: Arc<Mutex<Cache>>,
+    pool: Arc<Pool>,
+}
+
+impl Scripts {
+    /// Starts no thread until a script needs one.
+    pub fn new(limits: Limits) -> Scripts {
+        Scripts { cache: Arc::default(), pool: Arc::new(Pool::new(limits)) }
+    }
+
+    /// Compiles and caches a script, unless it is cached. The error is the reply for the client.
+    pub async fn load(&self, source: Bytes) -> Result<Script, Frame> {
+        let script = Script::new(&source)?;
+        if let Ok(cached) = self.get(&script.sha()) {
+            return Ok(cached);
+        }
+        let outcome = self.pool.execute(Task::Compile(script.clone())).await;
+        if outcome.reply.is_error() {
+            return Err(outcome.reply);
+        }
+        self.cache().insert(script.clone());
+        Ok(script)
+    }
+
+    /// The cached script with this SHA-1 name, in lower case. The error is `NOSCRIPT`.
+    pub fn get(&self, sha: &[u8]) -> Result<Script, Frame> {
+        self.cache().get(sha).ok_or(Frame::error("NOSCRIPT No matching script. Please use EVAL."))
+    }
+
+    /// Whether a script with this name is cached.
+    pub fn exists(&self, sha: &[u8]) -> bool {
+        self.get(sha).is_ok()
+    }
+
+    /// Empties the cache.
+    pub fn flush(&self) {
+        *self.cache() = Cache::default();
+    }
+
+    /// Runs a script on another thread. Dropping the future stops the run.
+    pub async fn run(&self, invocation: Invocation) -> Outcome {
+        self.pool.execute(Task::Run(invocation)).await
+    }
+
+    fn cache(&self) -> MutexGuard<'_, Cache> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,114 @@
+//! The limits of a run.
+//!
+//! Invariant: between two checks a script does at most [`HOOK_INSTRUCTIONS`] operations, each in time that
+//! its memory limit bounds. Once a run is stopped every check fails, so `pcall` cannot continue it.
+
+use mlua::Lua;
+use std::cell::{Cell, OnceCell};
+use std::time::{Duration, Instant};
+
+/// The number of Lua instructions between checks. It is small because one instruction can compare or
+/// concatenate megabytes.
+pub(crate) const HOOK_INSTRUCTIONS: u32 = 32;
+
+/// The resources that one run may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    /// The size of the Lua heap, and separately of the reply.
+    pub memory_bytes_max: usize,
+    /// The number of Lua instructions and pattern matching steps.
+    pub instructions_max: u64,
+    /// The running time.
+    pub time_max: Duration,
+    /// The running time after which a run counts as long. Only a few long runs execute at a time.
+    pub short_time_max: Duration,
+}
+
+impl Default for Limits {
+    fn default() -> Limits {
+        Limits {
+            memory_bytes_max: 32 << 20,
+            instructions_max: 50_000_000,
+            time_max: Duration::from_secs(1),
+            short_time_max: Duration::from_millis(10),
+        }
+    }
+}
+
+/// The reason why a run was stopped.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Stop {
+    #[error("the script ran for more than {} ms; do less work per call", .0.as_millis())]
+    Time(Duration),
+    #[error("the script executed more than {0} instructions; do less work per call")]
+    Instructions(u64),
+    #[error("the script needs more than {} MiB of memory; process less data per call", .0 >> 20)]
+    Memory(usize),
+    #[error(
+        "the script made more than {count} writes, or wrote more than {bytes} bytes; combine or split them"
+    )]
+    Writes { count: usize, bytes: usize },
+    #[error("a script may access only one key, which must be KEYS[1]; use one script per key")]
+    OtherKey,
+    /// The scheduler ended a long run, and decides whether to repeat it.
+    #[error("the script was interrupted")]
+    Interrupted,
+}
+
+/// The remaining resources of the current run.
+pub(crate) struct Budget {
+    limits: Limits,
+    started: Instant,
+    instructions: Cell<u64>,
+    stop: OnceCell<Stop>,
+    /// Asked at every check of a long run.
+    may_continue: Box<dyn Fn() -> bool>,
+}
+
+impl Budget {
+    pub(crate) fn new(limits: Limits, may_continue: Box<dyn Fn() -> bool>) -> Budget {
+        Budget {
+            limits,
+            started: Instant::now(),
+            instructions: Cell::new(0),
+            stop: OnceCell::new(),
+            may_continue,
+        }
+    }
+
+    pub(crate) fn into_stop(self) -> Option<Stop> {
+        self.stop.into_inner()
+    }
+
+    fn exceeded(&self) -> Option<Stop> {
+        let (limits, elapsed) = (&self.limits, self.started.elapsed());
+        if self.instructions.get() > limits.instructions_max {
+            Some(Stop::Instructions(limits.instructions_max))
+        } else if elapsed > limits.time_max {
+            Some(Stop::Time(limits.time_max))
+        } else {
+            (elapsed > limits.short_time_max && !(self.may_continue)()).then_some(Stop::Interrupted)
+        }
+    }
+}
+
+/// Accounts for work, and fails if the run must end.
+pub(crate) fn spend(lua: &Lua, instructions: u32) -> mlua::Result<()> {
+    let Some(budget) = lua.app_data_ref::<Budget>() else { return Ok(()) };
+    budget.instructions.set(budget.instructions.get() + u64::from(instructions));
+    budget.stop.get().cloned().or_else(|| budget.exceeded()).map_or(Ok(()), |reason| Err(stop(lua, reason)))
+}
+
+/// Fails if a buffer outside the Lua heap would be too large with this size.
+pub(crate) fn allow_bytes(lua: &Lua, bytes: usize) -> mlua::Result<()> {
+    let limit = lua.app_data_ref::<Budget>().map_or(usize::MAX, |budget| budget.limits.memory_bytes_max);
+    if bytes > limit { Err(stop(lua, Stop::Memory(limit))) } else { Ok(()) }
+}
+
+/// Ends the run. Returns the error to raise.
+pub(crate) fn stop(lua: &Lua, reason: Stop) -> mlua::Error {
+    if let Some(budget) = lua.app_data_ref::<Budget>() {
+        budget.stop.get_or_init(|| reason.clone());
+    }
+    mlua::Error::external(reason)
+}

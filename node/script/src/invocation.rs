@@ -1,0 +1,55 @@
+//! The input and the result of a run.
+
+use crate::cache::Script;
+use anser_model::Key;
+use anser_model::operation::{
+    COMMANDS_MAX, Command, Comparison, Entry, Environment, KeyCommand, Presence, Reply, SetCommand,
+};
+use anser_resp::Frame;
+use bytes::Bytes;
+
+/// Maximum number of writes of a run. Their request also holds the condition that the key is unchanged.
+pub const WRITES_MAX: usize = COMMANDS_MAX - 1;
+
+/// The input of a run.
+#[derive(Clone, Debug)]
+pub struct Invocation {
+    /// The script.
+    pub script: Script,
+    /// The script's `KEYS`. Commands may use only the first.
+    pub keys: Vec<Key>,
+    /// The script's `ARGV`.
+    pub arguments: Vec<Bytes>,
+    /// The content of the first key.
+    pub entry: Option<Entry>,
+    /// The time, which stands still during the run, the limits of values, and the seed of random choices.
+    pub environment: Environment,
+    /// Whether write commands are errors.
+    pub is_read_only: bool,
+}
+
+/// The result of a run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outcome {
+    /// The reply for the client, once the writes have been applied.
+    pub reply: Frame,
+    /// The commands that changed the key. As in Redis, they include those before a script's error. There are
+    /// none if the run exceeded a limit or used a second key.
+    pub writes: Vec<Command>,
+    /// The content of the first key after the writes.
+    pub entry: Option<Entry>,
+}
+
+/// Turns a command that changed a key into one that makes the same change to the same value at any replica and
+/// at a later time.
+pub fn replayable(command: Command, reply: &Reply) -> Command {
+    match (command, reply) {
+        (Command::Set(SetCommand::Pop(_)), Reply::Items(members)) => {
+            Command::Set(SetCommand::Remove(members.clone()))
+        }
+        (Command::Key(KeyCommand::Expire { expiry, .. }), Reply::Integer(1)) => {
+            Command::Key(KeyCommand::Expire { expiry, presence: Presence::Any, comparison: Comparison::Any })
+        }
+        (command, _) => command,
+    }
+}

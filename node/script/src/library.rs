@@ -1,0 +1,45 @@
+//! The functions that scripts get from Rust.
+//!
+//! Invariant: a function checks the run's limits in every loop whose length the heap's size does not bound.
+
+mod bit;
+mod json;
+mod pattern;
+mod redis;
+mod string;
+
+use crate::session::Session;
+use mlua::{AppDataRefMut, Error, Lua, Table};
+
+/// A table of libraries by name, which `sandbox.lua` completes.
+pub(crate) fn create(lua: &Lua) -> mlua::Result<Table> {
+    lua.create_table_from([
+        ("redis", redis::create(lua)?),
+        ("string", string::create(lua)?),
+        ("math", math(lua)?),
+        ("cjson", json::create(lua)?),
+        ("bit", bit::create(lua)?),
+    ])
+}
+
+/// Not the native random numbers, since the whole process shares their state.
+fn math(lua: &Lua) -> mlua::Result<Table> {
+    let random = lua.create_function(|lua, bounds: (Option<f64>, Option<f64>)| {
+        let (low, high) = match bounds {
+            (None, _) => return Ok(session(lua)?.random.f64()),
+            (Some(high), None) => (1, high as i64),
+            (Some(low), Some(high)) => (low as i64, high as i64),
+        };
+        if low > high {
+            return Err(Error::runtime("bad argument to 'random' (interval is empty)"));
+        }
+        Ok(session(lua)?.random.i64(low..=high) as f64)
+    })?;
+    let seed =
+        lua.create_function(|lua, seed: f64| session(lua).map(|mut it| it.random.seed(seed.to_bits())))?;
+    lua.create_table_from([("random", random), ("randomseed", seed)])
+}
+
+fn session(lua: &Lua) -> mlua::Result<AppDataRefMut<'_, Session>> {
+    lua.app_data_mut().ok_or_else(|| Error::runtime("no script is running"))
+}

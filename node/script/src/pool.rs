@@ -1,0 +1,195 @@
+//! The threads that run scripts.
+//!
+//! Invariant: long runs occupy at most [`LONG_RUNS_MAX`] of [`THREADS_MAX`] threads, so endless scripts do not
+//! hold up short ones. A run that turns out to be long while all those places are taken is interrupted, and
+//! starts again when one is free. Not time slices, since Lua 5.1 cannot suspend a run from a hook.
+
+use crate::budget::{Budget, Limits, Stop};
+use crate::cache::Script;
+use crate::invocation::{Invocation, Outcome};
+use crate::sandbox::Sandbox;
+use anser_model::operation::Entry;
+use anser_resp::Frame;
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::rc::Rc;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use tokio::sync::oneshot;
+
+const THREADS_MAX: usize = 8;
+const LONG_RUNS_MAX: usize = 2;
+/// Maximum number of runs that wait for their first start.
+const WAITING_MAX: usize = 16_384;
+/// Maximum number of interrupted runs that wait to start again.
+const WAITING_LONG_MAX: usize = 256;
+/// Lua nests at most 200 native calls, each of which may match a pattern. Unused pages cost no memory.
+const STACK_BYTES: usize = 16 << 20;
+
+pub(crate) enum Task {
+    /// The reply is `OK` or the compiler's error.
+    Compile(Script),
+    Run(Invocation),
+}
+
+impl Task {
+    fn entry(&self) -> Option<Entry> {
+        match self {
+            Task::Compile(_) => None,
+            Task::Run(invocation) => invocation.entry.clone(),
+        }
+    }
+
+    /// The outcome of a run that has no effect.
+    fn failed(&self, reason: impl std::fmt::Display) -> Outcome {
+        let reply = Frame::error(format!("ERR {reason} (the script wrote nothing)"));
+        Outcome { reply, writes: Vec::new(), entry: self.entry() }
+    }
+}
+
+struct Job {
+    task: Arc<Task>,
+    outcome: oneshot::Sender<Outcome>,
+}
+
+#[derive(Default)]
+struct Queues {
+    waiting: VecDeque<Job>,
+    waiting_long: VecDeque<Job>,
+    long_runs: usize,
+    threads: usize,
+    idle_threads: usize,
+    is_closed: bool,
+}
+
+impl Queues {
+    fn admit_long_run(&mut self) -> bool {
+        let is_admitted = self.long_runs < LONG_RUNS_MAX;
+        self.long_runs += usize::from(is_admitted);
+        is_admitted
+    }
+}
+
+struct Shared {
+    limits: Limits,
+    queues: Mutex<Queues>,
+    has_work: Condvar,
+}
+
+pub(crate) struct Pool(Arc<Shared>);
+
+impl Pool {
+    pub(crate) fn new(limits: Limits) -> Pool {
+        Pool(Arc::new(Shared { limits, queues: Mutex::default(), has_work: Condvar::new() }))
+    }
+
+    pub(crate) async fn execute(&self, task: Task) -> Outcome {
+        let (task, (outcome, receiver)) = (Arc::new(task), oneshot::channel());
+        self.submit(Job { task: task.clone(), outcome });
+        receiver
+            .await
+            .unwrap_or_else(|_| task.failed("too many scripts are running on this node; retry later"))
+    }
+
+    /// Drops the job if there is no capacity.
+    fn submit(&self, job: Job) {
+        let mut queues = self.0.queues();
+        if queues.waiting.len() >= queues.idle_threads && queues.threads < THREADS_MAX {
+            let (shared, builder) = (self.0.clone(), std::thread::Builder::new());
+            match builder.name("script".into()).stack_size(STACK_BYTES).spawn(move || shared.work()) {
+                Ok(_) => queues.threads += 1,
+                Err(error) => tracing::debug!(%error, "cannot start a script thread"),
+            }
+        }
+        if queues.threads > 0 && queues.waiting.len() < WAITING_MAX {
+            queues.waiting.push_back(job);
+            drop(queues);
+            self.0.has_work.notify_one();
+        }
+    }
+}
+
+impl Drop for Pool {
+    fn drop(&mut self) {
+        self.0.queues().is_closed = true;
+        self.0.has_work.notify_all();
+    }
+}
+
+/// A job on its thread.
+struct Running {
+    job: Job,
+    is_long: Cell<bool>,
+}
+
+impl Shared {
+    fn queues(&self) -> MutexGuard<'_, Queues> {
+        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn work(self: Arc<Self>) {
+        let mut sandbox = None;
+        while let Some(running) = self.next().map(Rc::new) {
+            let outcome =
+                if running.job.outcome.is_closed() { None } else { self.attempt(&running, &mut sandbox) };
+            let mut queues = self.queues();
+            queues.long_runs -= usize::from(running.is_long.get());
+            let Some(Running { job, .. }) = Rc::into_inner(running) else { continue };
+            if let Some(outcome) = outcome {
+                drop(queues);
+                // The client may have disconnected.
+                let _ = job.outcome.send(outcome);
+            } else {
+                queues.waiting_long.push_back(job);
+                queues.waiting_long.retain(|job| !job.outcome.is_closed());
+                queues.waiting_long.truncate(WAITING_LONG_MAX);
+            }
+        }
+    }
+
+    /// Waits for a job. `None` once the pool is closed.
+    fn next(&self) -> Option<Running> {
+        let mut queues = self.queues();
+        while !queues.is_closed {
+            let is_long = !queues.waiting_long.is_empty() && queues.admit_long_run();
+            if let Some(job) =
+                if is_long { queues.waiting_long.pop_front() } else { queues.waiting.pop_front() }
+            {
+                if is_long && !queues.waiting.is_empty() {
+                    // This thread may have been woken for a short job.
+                    self.has_work.notify_one();
+                }
+                return Some(Running { job, is_long: Cell::new(is_long) });
+            }
+            queues.idle_threads += 1;
+            queues = self.has_work.wait(queues).unwrap_or_else(PoisonError::into_inner);
+            queues.idle_threads -= 1;
+        }
+        None
+    }
+
+    /// `None` if the run was interrupted. `sandbox` keeps the interpreter between runs while it is reusable.
+    fn attempt(self: &Arc<Self>, running: &Rc<Running>, sandbox: &mut Option<Sandbox>) -> Option<Outcome> {
+        let (shared, this, task) = (self.clone(), running.clone(), &running.job.task);
+        let may_continue = Box::new(move || {
+            this.is_long.set(this.is_long.get() || shared.queues().admit_long_run());
+            this.is_long.get() && !this.job.outcome.is_closed()
+        });
+        let result = catch_unwind(AssertUnwindSafe(|| {
+            let mut current = sandbox.take().map_or_else(|| Sandbox::new(&self.limits), Ok)?;
+            let result = match &**task {
+                Task::Compile(script) => Ok(current.check(script)),
+                Task::Run(invocation) => current.run(invocation, Budget::new(self.limits, may_continue)),
+            };
+            *sandbox = Some(current).filter(Sandbox::is_reusable);
+            mlua::Result::Ok(result)
+        }));
+        match result {
+            Ok(Ok(Ok(outcome))) => Some(outcome),
+            Ok(Ok(Err(Stop::Interrupted))) => None,
+            Ok(Ok(Err(stop))) => Some(task.failed(stop)),
+            Ok(Err(error)) => Some(task.failed(format_args!("cannot start Lua: {error}"))),
+            Err(_) => Some(task.failed("the interpreter failed; please report this bug")),
+        }
+    }
+}

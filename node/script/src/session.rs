@@ -1,0 +1,123 @@
+//! The commands of one run: `redis.call` on a copy of the key's value.
+
+use crate::budget::Stop;
+use crate::invocation::{Invocation, Outcome, WRITES_MAX, replayable};
+use anser_model::Key;
+use anser_model::operation::{Command, Entry, Environment, MERGED_BYTES_MAX, Reply, Revision, execute};
+use anser_resp::{Action, Frame, Pop, Protocol};
+use bytes::Bytes;
+use std::hash::{BuildHasher, RandomState};
+
+const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
+const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
+
+/// The error reply of a command, with its code, as `redis.call` raises it.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", String::from_utf8_lossy(.0))]
+pub(crate) struct CommandError(pub(crate) Bytes);
+
+/// The state of a run outside the Lua heap.
+pub(crate) struct Session {
+    /// The form in which the script gets replies.
+    pub(crate) protocol: Protocol,
+    /// The source of `math.random`.
+    pub(crate) random: fastrand::Rng,
+    /// The number of `redis.log` calls so far.
+    pub(crate) logged: usize,
+    key: Option<Key>,
+    entry: Option<Entry>,
+    environment: Environment,
+    is_read_only: bool,
+    writes: Vec<Command>,
+    written_bytes: usize,
+}
+
+impl Session {
+    pub(crate) fn new(invocation: &Invocation) -> Session {
+        Session {
+            protocol: Protocol::Resp2,
+            random: fastrand::Rng::with_seed(RandomState::new().hash_one(invocation.environment.writer)),
+            logged: 0,
+            key: invocation.keys.first().cloned(),
+            entry: invocation.entry.clone(),
+            environment: invocation.environment,
+            is_read_only: invocation.is_read_only || invocation.script.is_read_only,
+            writes: Vec::new(),
+            written_bytes: 0,
+        }
+    }
+
+    pub(crate) fn finish(self, reply: Frame) -> Outcome {
+        Outcome { reply, writes: self.writes, entry: self.entry }
+    }
+
+    /// Executes a request. The script can handle an error reply, but not a [`Stop`].
+    pub(crate) fn call(&mut self, arguments: &[Bytes]) -> Result<Frame, Stop> {
+        match self.parse(arguments) {
+            Ok(Action::Reply(frame)) | Err(frame) => Ok(frame),
+            Ok(Action::Key { key, command, render }) => Ok(render.frame(self.execute(&key, command)?)),
+            Ok(Action::Keys { parts, combine }) => {
+                let replies = parts.into_iter().map(|(key, command)| self.execute(&key, command));
+                Ok(combine.frame(replies.collect::<Result<_, _>>()?))
+            }
+            Ok(Action::Pop(pop)) => {
+                for key in &pop.keys {
+                    if let Some(frame) = pop.frame(key, self.execute(key, pop.command.clone())?) {
+                        return Ok(frame);
+                    }
+                }
+                Ok(Pop::NOTHING)
+            }
+            Ok(Action::Keyspace(_)) => Err(Stop::OtherKey),
+            Ok(Action::Transaction(_) | Action::Script(_) | Action::Connection(_)) => {
+                Ok(Frame::error(NOT_ALLOWED))
+            }
+        }
+    }
+
+    fn parse(&self, arguments: &[Bytes]) -> Result<Action, Frame> {
+        let spec = anser_resp::lookup(arguments).map_err(reworded)?;
+        if self.is_read_only && spec.is_write() {
+            return Err(Frame::error(READ_ONLY));
+        }
+        match spec.parse(arguments, self.environment.now_ms) {
+            action @ Ok(Action::Keyspace(_)) => action,
+            action if spec.is_allowed_in_script() => action,
+            _ => Err(Frame::error(NOT_ALLOWED)),
+        }
+    }
+
+    fn execute(&mut self, key: &Key, command: Command) -> Result<Reply, Stop> {
+        if self.key.as_ref() != Some(key) {
+            return Err(Stop::OtherKey);
+        }
+        // Each command needs its own list positions and random choices.
+        self.environment.next_revision = Revision(self.environment.next_revision.0.wrapping_add(1));
+        let (reply, changed) = execute(&command, &mut self.entry, &self.environment);
+        if changed.is_some() {
+            let write = replayable(command, &reply);
+            self.written_bytes += write.payload_bytes();
+            let bytes_max = self.environment.value_bytes_max.max(MERGED_BYTES_MAX);
+            if self.writes.len() >= WRITES_MAX || self.written_bytes > bytes_max {
+                return Err(Stop::Writes { count: WRITES_MAX, bytes: bytes_max });
+            }
+            self.writes.push(write);
+        }
+        Ok(reply)
+    }
+}
+
+/// Redis words two errors differently for scripts.
+fn reworded(error: Frame) -> Frame {
+    match &error {
+        Frame::Error(text)
+            if text.starts_with(b"ERR unknown command") || text.starts_with(b"ERR unknown subcommand") =>
+        {
+            Frame::error("ERR Unknown Redis command called from script")
+        }
+        Frame::Error(text) if text.starts_with(b"ERR wrong number of arguments") => {
+            Frame::error("ERR Wrong number of args calling Redis command from script")
+        }
+        _ => error,
+    }
+}

@@ -1,0 +1,75 @@
+//! Tests of whole runs.
+
+use crate::{Invocation, Limits, Outcome, Scripts};
+use anser_model::Key;
+use anser_model::operation::{Entry, Environment, Revision, execute};
+use anser_resp::{Frame, Protocol};
+use bytes::{Bytes, BytesMut};
+use std::time::Duration;
+
+const ENVIRONMENT: Environment = Environment {
+    next_revision: Revision(1),
+    now_ms: 1_700_000_000_000,
+    default_ttl_ms: None,
+    writer: 1,
+    value_bytes_max: 1 << 20,
+};
+
+/// Limits that a busy machine does not reach by accident.
+fn patient() -> Limits {
+    Limits { time_max: Duration::from_secs(600), ..Limits::default() }
+}
+
+fn block_on<T>(future: impl Future<Output = T>) -> T {
+    tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(future)
+}
+
+/// The encoded frame, with spaces for line breaks.
+fn text(frame: &Frame, protocol: Protocol) -> String {
+    let mut out = BytesMut::new();
+    frame.encode(protocol, &mut out);
+    String::from_utf8_lossy(&out).replace("\r\n", " ").trim_end().into()
+}
+
+/// A store with the single key `k`.
+struct Client {
+    scripts: Scripts,
+    entry: Option<Entry>,
+    environment: Environment,
+}
+
+impl Client {
+    fn new(limits: Limits) -> Client {
+        Client { scripts: Scripts::new(limits), entry: None, environment: ENVIRONMENT }
+    }
+
+    fn invocation(&self, source: &str, arguments: &[&str]) -> Result<Invocation, Frame> {
+        Ok(Invocation {
+            script: block_on(self.scripts.load(Bytes::copy_from_slice(source.as_bytes())))?,
+            keys: vec![Key::new("k").unwrap()],
+            arguments: arguments.iter().map(|it| Bytes::copy_from_slice(it.as_bytes())).collect(),
+            entry: self.entry.clone(),
+            environment: self.environment,
+            is_read_only: false,
+        })
+    }
+
+    /// Runs a script, and checks that its writes have the same effect at another replica.
+    fn run(&mut self, source: &str, arguments: &[&str]) -> Outcome {
+        let outcome = match self.invocation(source, arguments) {
+            Ok(invocation) => block_on(self.scripts.run(invocation)),
+            Err(reply) => Outcome { reply, writes: Vec::new(), entry: self.entry.clone() },
+        };
+        for write in &outcome.writes {
+            self.environment.writer += 1;
+            execute(write, &mut self.entry, &self.environment);
+        }
+        let content = |entry: &Option<Entry>| entry.as_ref().map(|it| (it.value.render(), it.expires_at_ms));
+        assert_eq!(content(&self.entry), content(&outcome.entry), "{source}");
+        outcome
+    }
+
+    fn eval(&mut self, source: &str, arguments: &[&str]) -> String {
+        text(&self.run(source, arguments).reply, Protocol::Resp2)
+    }
+}
