@@ -190,7 +190,7 @@ impl KeyState {
             || self.register().is_some_and(|register| register.entry().is_some())
     }
 
-    /// The live versions, including tombstones, sorted by request ID. A counter or a collection may have none.
+    /// The live versions, including tombstones, sorted by request ID. A collection may have none.
     pub fn live(&self) -> &[(RequestId, Version)] {
         &self.live
     }

@@ -7,6 +7,7 @@
 //! base64url without padding of:
 //!   version 1 | context | rids: count, hash 8 * | MAC 16
 //!   version 2 | context | rids: count, hash 8 * | newest 8 | newest - watermark | MAC 16
+//!   version 4 | newest 8 | MAC 16
 //! MAC = first 16 bytes of keyed BLAKE3 over:
 //!   version | keyspace 4 | key length 4 | key | everything between version and MAC
 //! ```
@@ -15,8 +16,8 @@
 //! it has seen would supersede it. `watermark` supersedes all older versions, although the token does not
 //! list them. Protocol 1 nodes read and write version 1. Version 3 is a [`RevisionToken`].
 //!
-//! No token covers cells. A read of a counter or a collection returns version 4, which has no content and
-//! which every write refuses, so that no client writes the rendered value back as a string.
+//! No token covers cells. A read of a counter or a collection returns version 4, which is read-only, so that
+//! no client writes the rendered value back as a string.
 
 mod revision;
 
@@ -155,7 +156,8 @@ impl Token {
     /// Encodes the token as text (base64url without padding), authenticated with `mac_key`.
     pub fn seal(&self, mac_key: &[u8; 32], keyspace: KeyspaceId, key: &Key) -> String {
         if self.is_read_only {
-            return seal(alloc::vec![VERSION_READ_ONLY], mac_key, keyspace, key);
+            let newest = self.clocks.unwrap_or_default().newest.0.to_le_bytes();
+            return seal([&[VERSION_READ_ONLY][..], &newest].concat(), mac_key, keyspace, key);
         }
         let mut bytes = Vec::with_capacity(
             1 + 3 + 34 * self.context.len() + 3 + HASH_BYTES * self.rids.len() + 18 + MAC_BYTES,
@@ -181,7 +183,26 @@ impl Token {
         keyspace: KeyspaceId,
         key: &Key,
     ) -> Result<Token, BadToken> {
-        unseal(text, mac_keys, keyspace, key, read)
+        let token = unseal(text, mac_keys, keyspace, key, read)?;
+        if token.is_read_only { Err(BadToken::ReadOnly) } else { Ok(token) }
+    }
+
+    /// Like [`Token::open`], but returns only [`TokenClocks::newest`], and also accepts a read-only token.
+    /// For a blind write that must follow a read.
+    pub fn open_newest(
+        text: &str,
+        mac_keys: &[[u8; 32]],
+        keyspace: KeyspaceId,
+        key: &Key,
+    ) -> Result<Hlc, BadToken> {
+        Ok(unseal(text, mac_keys, keyspace, key, read)?.clocks.unwrap_or_default().newest)
+    }
+
+    /// Whether a token's text is that of a read-only token. Does not verify it.
+    pub fn is_read_only(text: &str) -> bool {
+        let mut buffer = [0; 3];
+        text.get(..4).is_some_and(|start| URL_SAFE_NO_PAD.decode_slice(start, &mut buffer).is_ok())
+            && matches!(buffer, [VERSION_READ_ONLY, ..])
     }
 
     /// The versions that a write with this token supersedes.
@@ -220,15 +241,17 @@ fn unseal<T>(
     if !mac_keys.iter().any(ours) {
         return Err(BadToken::Forged);
     }
-    if *version == VERSION_READ_ONLY {
-        return Err(BadToken::ReadOnly);
-    }
     read(*version, content).ok_or(BadToken::Malformed)
 }
 
 fn read(version: u8, content: &[u8]) -> Option<Token> {
     if version == revision::VERSION {
         return None;
+    }
+    if version == VERSION_READ_ONLY {
+        let newest = Hlc(u64::from_le_bytes(content.try_into().ok()?));
+        let clocks = Some(TokenClocks { newest, watermark: Hlc::default() });
+        return Some(Token { context: Context::default(), rids: Vec::new(), clocks, is_read_only: true });
     }
     let mut reader = ByteReader::new(content);
     let context = Context::read(&mut reader)?;

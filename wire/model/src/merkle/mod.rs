@@ -70,8 +70,8 @@ pub(crate) fn leaves_at(depth: u8) -> usize {
 pub struct Fingerprint(pub u128);
 
 impl Fingerprint {
-    /// The fingerprint of a key without live versions or cells, which counts as absent. Readers cannot tell the
-    /// two apart, and a replica that still has a version superseded by this key's context differs anyway.
+    /// The fingerprint of a key without live versions or cells, which counts as absent. Readers cannot tell
+    /// the two apart, and a replica that still has a version superseded by this key's context differs anyway.
     pub const NONE: Fingerprint = Fingerprint(0);
 
     /// xxh3-128 over the format version, the sorted live dots with their tombstone flags, and the stored key.

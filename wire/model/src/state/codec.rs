@@ -13,8 +13,8 @@
 //! ```
 //!
 //! A state without a [blind-write watermark](KeyState::watermark) uses kind 1, which protocol 1 nodes can
-//! read. Kind 3 is a register, and is defined in `register/codec.rs`. Kind 4 adds cells to kind 1 or 2, and is
-//! defined in `cells/codec.rs`.
+//! read. Kind 3 is a register, and is defined in `register/codec.rs`. Kind 4 adds cells to kind 1 or 2, and
+//! is defined in `cells/codec.rs`.
 
 use super::cells::{self, Cells};
 use super::register::{self, Register};
