@@ -7,7 +7,9 @@ use super::changes::{Changes, Target};
 use super::{CellDot, Cells, Total, number};
 use crate::hlc::Hlc;
 use crate::id::{Dot, DotAuthor, InstanceId, RequestId};
-use crate::operation::{Command, Edit, Entry, Environment, Kind, Reply, Revision, Value, apply, run_request};
+use crate::operation::{
+    Command, Edit, Entry, Environment, Expiry, Kind, Reply, Revision, Value, apply, run_request,
+};
 use crate::state::{Body, KeyState, Stamp, Version};
 use alloc::boxed::Box;
 use alloc::vec;
@@ -160,14 +162,15 @@ impl<'a> Update<'a> {
             value_bytes_max: self.executor.value_bytes_max,
         };
         let (reply, edits) = apply(command, self.entry.as_ref(), &environment);
-        for edit in edits {
-            self.record(&edit, &environment);
-            let is_removal = matches!(edit, Edit::Remove { .. });
-            edit.perform(&mut self.entry, Revision::default(), &environment);
-            // Removing the last element may uncover a type that was created concurrently.
-            if self.entry.as_ref().map_or(is_removal, |entry| entry.is_expired(environment.now_ms)) {
-                self.derived_at_ms = None;
-            }
+        if edits.is_empty() {
+            return reply;
+        }
+        let mut exists = self.entry.is_some();
+        edits.iter().for_each(|edit| self.record(edit, &mut exists, &environment));
+        Edit::perform_all(edits, &mut self.entry, Revision::default(), &environment);
+        // Removing the last element may uncover a type that was created concurrently.
+        if self.entry.as_ref().map_or(exists, |entry| entry.is_expired(environment.now_ms)) {
+            self.derived_at_ms = None;
         }
         reply
     }
@@ -180,7 +183,6 @@ impl<'a> Update<'a> {
         if self.derived_at_ms.replace(now_ms) != Some(now_ms) {
             self.flush();
             self.swept = self.state.swept_at(now_ms);
-            self.stamp = self.stamp.max(self.swept);
             (self.entry, self.has_revision) = (self.state.entry(self.swept), false);
         }
     }
@@ -192,17 +194,20 @@ impl<'a> Update<'a> {
         self.changes.get_or_insert_default()
     }
 
-    /// Records an edit of the current view.
-    fn record(&mut self, edit: &Edit, environment: &Environment) {
+    /// Records one of a command's edits. `exists` follows the edits that create or delete the whole key.
+    fn record(&mut self, edit: &Edit, exists: &mut bool, environment: &Environment) {
         let stamp = self.stamp;
-        if self.entry.is_none() && matches!(edit, Edit::Put { .. } | Edit::Count { .. }) {
+        if matches!(edit, Edit::Put { .. } | Edit::Count { .. }) && !mem::replace(exists, true) {
             self.edit().drop_deadlines();
-            if let Some(ttl_ms) = environment.default_ttl_ms {
-                self.expire(Some(environment.now_ms.saturating_add(ttl_ms)));
+            if let Some(at_ms) = environment.expiry_time(Expiry::KeyspaceDefault) {
+                self.expire(Some(at_ms));
             }
         }
         match edit {
-            Edit::Replace { string, expires_at_ms } => self.replace(string.clone(), *expires_at_ms),
+            Edit::Replace { string, expires_at_ms } => {
+                *exists = string.is_some();
+                self.replace(string.clone(), *expires_at_ms);
+            }
             Edit::Put { kind, name, content } => {
                 self.edit().overwrite(*kind, name.clone(), Some((stamp, content.clone())));
             }
@@ -219,6 +224,7 @@ impl<'a> Update<'a> {
     }
 
     /// Records an increment as a share if both the old and the new number allow it, and otherwise overwrites.
+    /// An increment is the only edit of its command, so the view still has the old number.
     fn count(&mut self, kind: Kind, name: &Bytes, content: &Bytes, environment: &Environment) {
         let stamp = self.stamp;
         let old = self.entry.as_ref().and_then(|entry| match &entry.value {
@@ -229,7 +235,7 @@ impl<'a> Update<'a> {
         match number::parse_exact(kind, content).filter(|_| is_number) {
             Some(units) => self.edit().count(kind, name.clone(), Total { stamp, units }),
             None if kind == Kind::String => {
-                let default_ms = environment.default_ttl_ms.map(|ms| environment.now_ms.saturating_add(ms));
+                let default_ms = environment.expiry_time(Expiry::KeyspaceDefault);
                 self.replace(
                     Some(content.clone()),
                     self.entry.as_ref().map_or(default_ms, |it| it.expires_at_ms),
