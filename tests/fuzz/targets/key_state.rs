@@ -1,5 +1,5 @@
-//! Fuzzes the decoders of key states, registers included: an accepted input is the canonical encoding of its
-//! state, and merging the state with itself changes nothing.
+//! Fuzzes the decoders of key states, registers and cells included: an accepted input is the canonical
+//! encoding of its state, merging the state with itself changes nothing, and cells can be read and merged.
 #![no_main]
 
 use anser_model::KeyState;
@@ -10,8 +10,17 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let Ok(state) = KeyState::decode(input) else { return };
     assert_eq!(state.encode(), input);
     assert_eq!(without_values.map(|state| state.digest()), Ok(state.digest()));
-    if state.register().is_some() {
+    if state.register().is_some() || state.has_cells() {
         assert_eq!(dead_from_ms, state.dead_from_ms());
     }
     assert!(!state.clone().merge(&state).changed);
+    if state.has_cells() {
+        let mut merged = KeyState::default();
+        merged.merge(&state);
+        assert!(merged.has_same_cells(&state));
+        for now_ms in [0, state.newest().ms(), u64::MAX] {
+            assert_eq!(state.view(now_ms).map(|entry| entry.value.kind()), state.kind(now_ms));
+            assert_eq!(state.shown(now_ms).is_empty(), !state.is_visible(now_ms));
+        }
+    }
 });
