@@ -9,3 +9,5 @@ pub mod duration;
 pub mod http;
 pub mod metrics;
 pub mod runtime;
+
+pub use anser_gateway::auth::{PASSWORD_BYTES_MAX, PasswordFile, PasswordHash};

@@ -1,8 +1,8 @@
 //! Authentication: gives each connection a client name, from a certificate or a password.
 //!
 //! Invariant: a [`Caller`] without either exists only on a loopback listener that has neither TLS nor a
-//! password file. Its name is [`DEFAULT_NAME`]. Deliberately absent: authorization, which the store applies to
-//! the name.
+//! password file. Its name is [`DEFAULT_NAME`]. Deliberately absent: authorization, which the store applies
+//! to the name.
 
 mod password_file;
 mod passwords;

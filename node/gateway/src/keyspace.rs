@@ -1,7 +1,7 @@
 //! The commands on all keys of a keyspace, built on the quorum scan.
 //!
-//! None of them is atomic: a key that is written or deleted meanwhile may or may not be seen. Each page has its
-//! own deadline.
+//! None of them is atomic: a key that is written or deleted meanwhile may or may not be seen. Each page has
+//! its own deadline.
 
 mod walk;
 
@@ -19,7 +19,8 @@ use walk::Walk;
 const KEYS_MAX: usize = 10_000;
 /// `KEYS` fails, and `SCAN` returns early, beyond this size of the matches.
 const REPLY_BYTES_MAX: usize = 16 << 20;
-/// `SCAN` returns after this many pages. One call thus covers a small keyspace of 256 partitions, as in Redis.
+/// `SCAN` returns after this many pages. One call thus covers a small keyspace of 256 partitions, as in
+/// Redis.
 const SCAN_PAGES_MAX: usize = 512;
 /// Most concurrent deletes of a flush.
 const DELETES_MAX: usize = 256;
@@ -80,8 +81,8 @@ impl Scope<'_> {
         Walk::new(self.store, self.caller, self.keyspace, cursor)
     }
 
-    /// Returns whole pages until `COUNT` keys were examined. Not exactly `COUNT` keys, since the next call would
-    /// read the rest of the page again.
+    /// Returns whole pages until `COUNT` keys were examined. Not exactly `COUNT` keys, since the next call
+    /// would read the rest of the page again.
     async fn scan(&self, scan: &Scan) -> Result<Frame, StoreError> {
         let mut walk = self.walk(scan.cursor).with_prefix(Bytes::new()).with_types(scan.type_name.is_some());
         let count = usize::try_from(scan.count).unwrap_or(usize::MAX).min(KEYS_MAX);

@@ -79,8 +79,8 @@ pub struct Executed {
 }
 
 impl Store {
-    /// Starts the store's tasks on the current `LocalSet`, which should be the coordinator's. `writer` must be
-    /// random, since it makes request IDs unique.
+    /// Starts the store's tasks on the current `LocalSet`, which should be the coordinator's. `writer` must
+    /// be random, since it makes request IDs unique.
     pub fn start(
         config: Config,
         secrets: Secrets,

@@ -25,8 +25,9 @@ use tokio_rustls::LazyConfigAcceptor;
 
 /// The time limit of a handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The mean time between two handshakes. Their signatures are computed on the network thread, which a flood of
-/// connections must not occupy. Not a limit on concurrent handshakes, since silent clients could exhaust that.
+/// The mean time between two handshakes. Their signatures are computed on the network thread, which a flood
+/// of connections must not occupy. Not a limit on concurrent handshakes, since silent clients could exhaust
+/// that.
 const HANDSHAKE_INTERVAL: Duration = Duration::from_millis(2);
 /// The number of handshakes that may start together.
 const HANDSHAKE_BURST: u32 = 64;

@@ -8,8 +8,10 @@ mod environment;
 mod memory;
 mod paths;
 mod raw;
+mod redis;
 mod size;
 
+pub use anser_gateway::config::{Conditional, Config as RedisConfig};
 pub use paths::{locate, locate_argument};
 pub use size::ByteSize;
 
@@ -82,6 +84,8 @@ pub struct Config {
     pub wan_bytes_per_second: Option<u64>,
     /// Where the commit log is written.
     pub commit_log: CommitLog,
+    /// The settings of the Redis gateway; `None` if it is off.
+    pub redis: Option<RedisConfig>,
     /// A log level, or a filter such as `info,anser_quic=debug`.
     pub log_level: String,
     /// The format of log lines.
@@ -139,7 +143,11 @@ impl Config {
             }
         }
         let directory = path.parent().unwrap_or(Path::new("."));
-        let config = Config::from_raw(raw, directory);
+        let (listener, section) = (raw.listen.redis.and_then(|at| at.0), std::mem::take(&mut raw.redis));
+        let config = Config::from_raw(raw, directory).and_then(|config| {
+            let redis = listener.map(|address| redis::validate(address, section, &config, directory));
+            Ok(Config { redis: redis.transpose()?, ..config })
+        });
         let config = config.map_err(|error| ConfigError(format!("{}: {error}", path.display())))?;
         Ok(Config { warnings, ..config })
     }
@@ -206,6 +214,7 @@ impl Config {
             scrub_within: raw.limits.scrub.map_or(Some(SCRUB_WITHIN_DEFAULT), |scrub| scrub.0),
             wan_bytes_per_second: raw.limits.wan_bandwidth.map(check_wan_bandwidth).transpose()?,
             commit_log: raw.storage.commit_log.unwrap_or_default(),
+            redis: None,
             log_level: raw.log.level.unwrap_or_else(|| "info".to_owned()),
             log_format: raw.log.format.unwrap_or(LogFormat::Text),
             warnings: Vec::new(),

@@ -1,8 +1,10 @@
 //! The unvalidated structure of `node.toml`. Every key is optional, and unknown keys are rejected.
 
+use super::redis::{Conditional, Listener};
 use super::{ByteSize, LogFormat};
 use crate::disk::CommitLog;
 use crate::duration::OrOff;
+use anser_model::KeyspaceName;
 use anser_model::ring::{DcName, NodeName, Weight, ZoneName};
 use anser_quic::HostPort;
 use serde::Deserialize;
@@ -30,7 +32,13 @@ macro_rules! section {
 }
 
 section!(Node { name: NodeName, dc: DcName, zone: ZoneName, weight: Weight, data_dir: PathBuf });
-section!(Listen { quic: SocketAddr, bulk: SocketAddr, http: SocketAddr, advertise: HostPort });
+section!(Listen {
+    quic: SocketAddr,
+    bulk: SocketAddr,
+    http: SocketAddr,
+    advertise: HostPort,
+    redis: Listener
+});
 section!(Cluster { seeds: Vec<HostPort>, replace_after: OrOff });
 section!(Tls { ca: PathBuf, cert: PathBuf, key: PathBuf });
 section!(Limits {
@@ -42,16 +50,27 @@ section!(Limits {
     wan_bandwidth: ByteSize
 });
 section!(Storage { commit_log: CommitLog });
+section!(Redis {
+    keyspaces: Vec<KeyspaceName>,
+    conditional: Conditional,
+    flush: bool,
+    password_file: PathBuf,
+    cert: PathBuf,
+    key: PathBuf,
+    max_connections: NonZeroUsize,
+    development: bool
+});
 section!(Log { level: String, format: LogFormat });
 
 /// The names of all sections and their keys.
-pub(super) const SETTINGS: [(&str, &[&str]); 7] = [
+pub(super) const SETTINGS: [(&str, &[&str]); 8] = [
     ("node", Node::KEYS),
     ("listen", Listen::KEYS),
     ("cluster", Cluster::KEYS),
     ("tls", Tls::KEYS),
     ("limits", Limits::KEYS),
     ("storage", Storage::KEYS),
+    ("redis", Redis::KEYS),
     ("log", Log::KEYS),
 ];
 
@@ -65,6 +84,7 @@ pub(super) struct Raw {
     pub(super) tls: Tls,
     pub(super) limits: Limits,
     pub(super) storage: Storage,
+    pub(super) redis: Redis,
     pub(super) log: Log,
 }
 
@@ -84,7 +104,7 @@ impl Raw {
     pub(super) fn override_with(&mut self, section: &str, key: &str, value: &str) -> Result<(), String> {
         // Lists are comma-separated. Other values are tried as a string first, then as a bare number.
         let list: Vec<&str> = value.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
-        let over = if key == "seeds" {
+        let over = if matches!(key, "seeds" | "keyspaces") {
             one_setting(section, key, &format!("{list:?}"))
         } else {
             one_setting(section, key, &toml::Value::from(value).to_string())
@@ -96,6 +116,7 @@ impl Raw {
         self.tls.overlay(over.tls);
         self.limits.overlay(over.limits);
         self.storage.overlay(over.storage);
+        self.redis.overlay(over.redis);
         self.log.overlay(over.log);
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Tests of configuration parsing, defaults and error messages.
 
-use super::{CommitLog, Config, LogFormat};
+use super::{CommitLog, Conditional, Config, LogFormat};
 use std::path::Path;
 use std::time::Duration;
 
@@ -99,4 +99,52 @@ fn every_error_is_one_line_that_names_the_setting() {
             assert!(error.contains(part), "{error:?} lacks {part:?}");
         }
     }
+}
+
+#[test]
+fn redis_gateway_is_off_and_strict_unless_configured() {
+    let listen = ("ANSER_LISTEN_REDIS", "127.0.0.1:6379");
+    assert_eq!(parse(GOOD, &[("ANSER_REDIS_FLUSH", "true")]).unwrap().redis, None);
+    let on = GOOD.replace("[listen]", "[listen]\nredis = \"[::1]:6379\"");
+    assert_eq!(parse(&on, &[("ANSER_LISTEN_REDIS", "off")]).unwrap().redis, None);
+    let usual = parse(&on, &[]).unwrap().redis.unwrap();
+    assert_eq!((usual.conditional, usual.flush, usual.is_development), (Conditional::Refuse, false, false));
+    assert!(!usual.requires_login());
+    let environment = [
+        listen,
+        ("ANSER_REDIS_KEYSPACES", "sessions, locks"),
+        ("ANSER_REDIS_CONDITIONAL", "best_effort"),
+        ("ANSER_REDIS_FLUSH", "true"),
+        ("ANSER_REDIS_PASSWORD_FILE", "passwords"),
+        ("ANSER_REDIS_MAX_CONNECTIONS", "7"),
+        ("ANSER_LIMITS_MAX_INFLIGHT", "1"),
+    ];
+    let redis = parse(GOOD, &environment).unwrap().redis.unwrap();
+    assert_eq!(redis.keyspaces.iter().map(|name| name.as_str()).collect::<Vec<_>>(), ["sessions", "locks"]);
+    assert_eq!((redis.conditional, redis.flush), (Conditional::BestEffort, true));
+    assert_eq!((redis.connections_max, redis.requests_max), (7, 1));
+    assert_eq!(redis.password_file.as_deref(), Some(Path::new("/etc/anser/passwords")));
+    assert!(redis.requires_login());
+}
+
+#[test]
+fn unsafe_or_invalid_redis_settings_are_rejected() {
+    const TLS: &str = "cert = \"c\"\nkey = \"k\"";
+    for (address, settings, parts) in [
+        ("0.0.0.0:6379", "", ["[listen] redis", "requires TLS"]),
+        ("[::]:6379", "password_file = \"p\"", ["[listen] redis", "requires TLS"]),
+        ("10.0.0.1:6379", &format!("{TLS}\ndevelopment = true"), ["[redis] development", "loopback"]),
+        ("10.0.0.1:6379", "cert = \"c\"", ["[redis] key", "missing"]),
+        ("localhost:6379", "", ["node.toml:8: redis", "127.0.0.1:6379"]),
+        ("127.0.0.1:6379", "keyspaces = []", ["[redis] keyspaces", "empty"]),
+        ("127.0.0.1:6379", "keyspaces = [\"A\"]", ["keyspaces", "a-z"]),
+        ("127.0.0.1:6379", "conditional = \"yes\"", ["conditional", "`refuse` or `best_effort`"]),
+        ("127.0.0.1:6379", "max_connections = 0", ["max_connections", "nonzero"]),
+    ] {
+        let text = GOOD.replace("[listen]", &format!("[listen]\nredis = \"{address}\""));
+        let error = parse(&format!("{text}[redis]\n{settings}"), &[]).unwrap_err();
+        assert!(parts.iter().all(|part| error.contains(part)), "{error}");
+    }
+    let public = parse(&format!("{GOOD}[redis]\n{TLS}"), &[("ANSER_LISTEN_REDIS", "0.0.0.0:6379")]);
+    assert!(public.unwrap().redis.unwrap().requires_login());
 }

@@ -56,6 +56,12 @@ const COUNTERS: &[(&str, &str)] = &[
     ),
     ("anser_access_denied_total", "Messages and connections that access control denied, by reason"),
     ("anser_wire_rejected_total", "Rejected connections, by reason"),
+    ("anser_redis_commands_total", "Commands received by the Redis gateway"),
+    ("anser_redis_errors_total", "Error replies of the Redis gateway, by error code"),
+    ("anser_redis_connections_closed_total", "Closed Redis connections, by reason"),
+    ("anser_redis_connections_rejected_total", "Redis connections rejected at the connection limit"),
+    ("anser_redis_logins_total", "Password logins at the Redis gateway, by outcome"),
+    ("anser_redis_script_retries_total", "Lua scripts that ran again because their key had changed"),
 ];
 
 const GAUGES: &[(&str, &str)] = &[
@@ -87,6 +93,12 @@ const GAUGES: &[(&str, &str)] = &[
     ("anser_sync_oldest_seconds", "Seconds since the last anti-entropy comparison, maximum over all peers"),
     ("anser_clock_ahead_seconds", "Offset of this node's clock from the majority's; 0 if within a second"),
     ("anser_certificate_expiry_seconds", "Expiry of this node's certificate, as a Unix timestamp"),
+    ("anser_redis_connections", "Open Redis connections"),
+    ("anser_redis_buffer_bytes", "Memory used by the buffers of Redis connections, in bytes"),
+    (
+        "anser_redis_requests_waiting",
+        "Requests of the Redis gateway that wait for admission to the coordinator",
+    ),
 ];
 
 const HISTOGRAMS: &[(&str, &str)] = &[

@@ -2,9 +2,9 @@
 //!
 //! | caller | trait | input | destination |
 //! |---|---|---|---|
-//! | actors | [`EffectSink`] | their machines' effects | actors, disk, network |
+//! | actors | [`EffectSink`] | their machines' effects | actors, disk, network, Redis gateway |
 //! | disk | [`FeedbackSink`] | replies | the requesting actor |
-//! | network | [`InboundSink`] | messages and connection events | actors |
+//! | network, Redis gateway | [`InboundSink`] | messages and connection events | actors |
 //!
 //! Invariant: after startup, no call blocks. Deliberately absent: protocol decisions based on a message's
 //! content.
@@ -15,6 +15,7 @@ use super::network::authorizer::{self, Authorizer};
 use super::network::peers::PeerTracker;
 use crate::disk::{DiskHandle, FeedbackSink};
 use crate::metrics::Meter;
+use anser_gateway::store::Mailbox;
 use anser_host::EffectSink;
 use anser_machine::{Count, DiskClient, DiskRequest, Fact, Feedback, Now};
 use anser_model::{Hlc, NodeId};
@@ -23,10 +24,10 @@ use anser_proto::admin::AdminRequest;
 use anser_proto::client::{ClientReply, ClientRequest, Outcome};
 use anser_proto::hello::Hello;
 use anser_proto::{Body, Envelope, Refusal, Role, Version};
-use anser_quic::{Identity, InboundSink, Source};
+use anser_quic::{Identity, InboundSink, LOCAL_SESSION, Source};
 use std::net::SocketAddr;
 use std::ptr;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// The router shared by all threads of a node.
@@ -38,12 +39,14 @@ pub(crate) struct Switchboard {
     peers: PeerTracker,
     authorizer: Authorizer,
     meter: Meter,
+    /// `None` if the Redis gateway is off.
+    gateway: Option<Arc<Mailbox>>,
 }
 
 impl Switchboard {
     /// Creates an unconnected switchboard. Calls that need the disk or the actors block until those are set
     /// during startup.
-    pub(crate) fn new(me: NodeId, clock: Clock) -> Switchboard {
+    pub(crate) fn new(me: NodeId, clock: Clock, gateway: Option<Arc<Mailbox>>) -> Switchboard {
         Switchboard {
             me,
             clock,
@@ -52,7 +55,12 @@ impl Switchboard {
             peers: PeerTracker::default(),
             authorizer: Authorizer::new(),
             meter: Meter::new(me),
+            gateway,
         }
+    }
+
+    pub(crate) fn clock(&self) -> &Clock {
+        &self.clock
     }
 
     pub(crate) fn meter(&self) -> &Meter {
@@ -128,6 +136,17 @@ impl Switchboard {
         }
     }
 
+    /// Moves the replies to the Redis gateway from `batch` into its mailbox.
+    fn deliver_to_gateway(&self, batch: &mut Vec<Envelope>) {
+        let Some(gateway) = &self.gateway else { return };
+        let is_reply = |Envelope { to, .. }: &Envelope| {
+            to.slot == LOCAL_SESSION && to.role == Role::Session && to.node == self.me
+        };
+        if batch.iter().any(is_reply) {
+            gateway.push(batch.extract_if(.., |envelope| is_reply(envelope)));
+        }
+    }
+
     /// Answers requests that no actor of this node will serve.
     fn refuse(&self, batch: Vec<Envelope>) {
         let requests = batch.iter().filter(|envelope| envelope.body.is_request());
@@ -140,6 +159,7 @@ impl Switchboard {
 
 impl EffectSink for Switchboard {
     fn send(&self, mut batch: Vec<Envelope>) {
+        self.deliver_to_gateway(&mut batch);
         let goes_out = |envelope: &Envelope| envelope.to.node != self.me || envelope.to.role == Role::Session;
         // Envelopes are large, so avoid moving them in the common case that all go the same way.
         let elsewhere = match batch.iter().filter(|envelope| goes_out(envelope)).count() {
@@ -174,6 +194,9 @@ impl EffectSink for Switchboard {
             self.clock.correct(clocks.correction_ms);
         }
         self.authorizer.on_fact(&fact);
+        if let (Some(gateway), Fact::RingAdopted(record)) = (&self.gateway, &fact) {
+            gateway.set_record(Arc::clone(record));
+        }
         self.meter.on_fact(&fact);
         self.peers.on_fact(&fact);
         for handle in self.actors.wait().all() {

@@ -59,6 +59,7 @@ pub use server::config::{BindError, Clock, Limits, NetworkConfig};
 pub use server::inbound_sink::{InboundSink, Source};
 pub use server::network::{NetworkHandle, NodeNetwork};
 pub use server::peer_bytes::{ByteCounts, PeerBytes};
+pub use server::session::table::LOCAL_SESSION;
 pub use server::stats::{Direction, Stats, Traffic};
 pub use tls::certificates::{
     CA_DAYS, CertificateError, LEAF_DAYS, PemPair, cluster_of_ca, create_ca, issue, renew, renew_until,

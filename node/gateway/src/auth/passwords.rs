@@ -1,7 +1,7 @@
 //! Verifies passwords against the current password file.
 //!
-//! Invariant: slow hashes run on other threads, a bounded number at a time. Every failure costs one slow hash,
-//! whether or not the name exists, so neither the reply nor its delay reveals names.
+//! Invariant: slow hashes run on other threads, a bounded number at a time. Every failure costs one slow
+//! hash, whether or not the name exists, so neither the reply nor its delay reveals names.
 //!
 //! A password that was verified once is then recognized by a fast keyed hash, which exists only in memory.
 //! Without that, a client that connects for each request could log in ten times per second.

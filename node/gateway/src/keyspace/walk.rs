@@ -1,7 +1,7 @@
 //! Reads a keyspace's keys in hash order, several partitions at a time where they are small.
 //!
-//! Invariant: consecutive steps cover the hash space without gap or overlap, so a key that exists throughout a
-//! walk is returned exactly once, also if the walk continues on another node.
+//! Invariant: consecutive steps cover the hash space without gap or overlap, so a key that exists throughout
+//! a walk is returned exactly once, also if the walk continues on another node.
 
 use crate::auth::Caller;
 use crate::store::{Keyspace, PAGES_MAX, Store, StoreError};

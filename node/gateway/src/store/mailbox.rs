@@ -1,5 +1,5 @@
-//! The boundary between the gateway and its node: requests leave through [`Node`], and replies and ring records
-//! arrive in the [`Mailbox`].
+//! The boundary between the gateway and its node: requests leave through [`Node`], and replies and ring
+//! records arrive in the [`Mailbox`].
 
 use anser_model::ring::Record;
 use anser_proto::{Address, Envelope, Tick};

@@ -30,12 +30,16 @@ impl Clock {
         Tick(u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX).saturating_add(1))
     }
 
-    /// Reads both clocks.
-    pub(crate) fn now(&self) -> Now {
+    /// The corrected wall clock, as Unix time in milliseconds.
+    pub(crate) fn wall_ms(&self) -> u64 {
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let own_ms = u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX);
-        let wall_ms = own_ms.saturating_add_signed(self.correction_ms.load(Ordering::Relaxed));
-        Now { tick: self.tick(), wall_ms }
+        own_ms.saturating_add_signed(self.correction_ms.load(Ordering::Relaxed))
+    }
+
+    /// Reads both clocks.
+    pub(crate) fn now(&self) -> Now {
+        Now { wall_ms: self.wall_ms(), tick: self.tick() }
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub(super) mod boot;
 mod data_directory;
+mod gateway;
 pub(super) mod node;
 mod restart;
 mod signals;

@@ -4,6 +4,7 @@
 //! it refuses new requests, answers those in flight, then syncs the disk.
 
 use super::data_directory;
+use super::gateway::{Bound, Gateway};
 use crate::config::Config;
 use crate::disk::{self, Disk};
 use crate::runtime::actors::clock::Clock;
@@ -39,6 +40,7 @@ pub(crate) struct Node {
     pub(crate) disk: Disk,
     arbiters: Arbiters,
     pub(crate) network: Arc<NodeNetwork>,
+    gateway: Option<Gateway>,
     watchdog: Watchdog,
     /// The background tasks that monitor disk space, peers, DNS and certificates.
     monitors: JoinSet<()>,
@@ -58,8 +60,9 @@ impl Node {
             .with_context(|| format!("cannot listen on {}/tcp (HTTP); is the port in use?", config.http))?;
         let own = Arc::new(Advertised::find(&config).await);
         let page = metrics::install()?;
-        let clock = Clock::new();
-        let switchboard = Arc::new(Switchboard::new(identity.node, clock.clone()));
+        let gateway = Bound::open(&config, &identity.cluster)?;
+        let (clock, mailbox) = (Clock::new(), gateway.as_ref().map(Bound::mailbox));
+        let switchboard = Arc::new(Switchboard::new(identity.node, clock.clone(), mailbox));
         let opened = data_directory::open(&config, identity.node, &switchboard)?;
         let (disk, member) = (opened.disk, Member { node: identity.node, folder: opened.directory });
         switchboard.meter().set_shards(opened.shards);
@@ -78,6 +81,10 @@ impl Node {
             &switchboard,
         ));
         let watchdog = stuck_actors::watch(&switchboard)?;
+        let gateway = match gateway {
+            Some(gateway) => Some(gateway.serve(switchboard.clone(), &arbiters).await?),
+            None => None,
+        };
         let view = Arc::new(NodeView {
             me: identity.node,
             name: identity.name.clone(),
@@ -107,7 +114,7 @@ impl Node {
         monitors.spawn_local(own.clone().follow(identity.node, switchboard.clone()));
         monitors.spawn_local(seeds::dial(config.seeds.clone(), own, switchboard.clone(), network.handle()));
         monitors.spawn_local(certificates::watch(Arc::new(config), certificates, network.handle()));
-        Ok(Node { switchboard, view, disk, arbiters, network, watchdog, monitors, samples, pages })
+        Ok(Node { switchboard, view, disk, arbiters, network, gateway, watchdog, monitors, samples, pages })
     }
 
     /// Drains requests, stops the actors and syncs the disk. HTTP stops last, so that it can report the
@@ -115,7 +122,7 @@ impl Node {
     pub(crate) async fn stop(mut self) -> Result<()> {
         self.view.draining.store(true, Ordering::Relaxed);
         self.monitors.abort_all();
-        drain(&self.switchboard).await;
+        drain(&self.switchboard, self.gateway).await;
         let closing = async {
             self.network.close().await;
             drop(self.watchdog);
@@ -183,7 +190,11 @@ async fn start_network(
 }
 
 /// Refuses new requests, and waits for those in flight to be answered.
-async fn drain(switchboard: &Switchboard) {
+async fn drain(switchboard: &Switchboard, gateway: Option<Gateway>) {
+    // First, since a running Redis command may need several requests.
+    if let Some(gateway) = gateway {
+        gateway.stop().await;
+    }
     let Some(actors) = switchboard.actors() else { return };
     actors.coordinator.refuse_requests();
     let answered = async {

@@ -21,6 +21,9 @@ const IDLE: Duration = Duration::from_millis(200);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const RETIRES_WITHIN: Duration = Duration::from_secs(60);
 
+/// The session number that no connection gets. The node uses it for a client within its own process.
+pub const LOCAL_SESSION: u32 = u32::MAX;
+
 /// A node's open sessions, by number.
 #[derive(Default)]
 pub(crate) struct Sessions {
@@ -57,8 +60,8 @@ impl Sessions {
             return None;
         }
         // Numbers wrap around after four billion sessions; those still in use are skipped.
-        let free = (0..=table.len()).map(|_| self.next.fetch_add(1, Ordering::Relaxed));
-        let number = free.into_iter().find(|number| !table.contains_key(number))?;
+        let free = (0..=table.len() + 1).map(|_| self.next.fetch_add(1, Ordering::Relaxed));
+        let number = free.into_iter().find(|number| *number != LOCAL_SESSION && !table.contains_key(number))?;
         let queue = || Queue::new(limits.lane_messages_max, limits.session_bytes_max);
         let session = Arc::new(Session {
             number,

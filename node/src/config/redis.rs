@@ -1,0 +1,86 @@
+//! The settings of the Redis gateway.
+//!
+//! Invariant: a listener beyond loopback has TLS, and therefore requires a login.
+
+use super::{Config, locate, raw};
+use anser_gateway::config::{self as gateway, TlsFiles};
+use serde::{Deserialize, Deserializer};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+/// The bounds on the buffers of all connections. The minimum lets one connection reach its own limit.
+const BUFFER_BYTES_MIN: u64 = 96 << 20;
+const BUFFER_BYTES_MAX: u64 = 4 << 30;
+
+/// The value of `[listen] redis`: an address, or `None` for "off".
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Listener(pub(super) Option<SocketAddr>);
+
+impl<'de> Deserialize<'de> for Listener {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Listener, D::Error> {
+        let expected =
+            || serde::de::Error::custom("expected an address such as \"127.0.0.1:6379\", or \"off\"");
+        match String::deserialize(deserializer).map_err(|_| expected())?.as_str() {
+            "off" => Ok(Listener(None)),
+            text => text.parse().map(|address| Listener(Some(address))).map_err(|_| expected()),
+        }
+    }
+}
+
+/// The value of `[redis] conditional`.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Conditional {
+    Refuse,
+    BestEffort,
+}
+
+/// Validates the settings of a gateway on `address`. Its limits follow from those of the `node`.
+pub(super) fn validate(
+    address: SocketAddr,
+    raw: raw::Redis,
+    node: &Config,
+    directory: &Path,
+) -> Result<gateway::Config, String> {
+    let located = |key: &str, path: Option<PathBuf>| {
+        path.map(|path| locate(directory, &path).map_err(|why| format!("[redis] {key}: {why}"))).transpose()
+    };
+    let tls = match (located("cert", raw.cert)?, located("key", raw.key)?) {
+        (Some(cert), Some(key)) => Some(TlsFiles { ca: node.ca.clone(), cert, key }),
+        (Some(_), None) => return Err("[redis] key is missing; TLS needs both cert and key".to_owned()),
+        (None, Some(_)) => return Err("[redis] cert is missing; TLS needs both cert and key".to_owned()),
+        (None, None) => None,
+    };
+    let usual = gateway::Config::new(address);
+    let buffer_bytes = (node.memory_bytes / 8).clamp(BUFFER_BYTES_MIN, BUFFER_BYTES_MAX);
+    let config = gateway::Config {
+        address,
+        keyspaces: raw.keyspaces.unwrap_or(usual.keyspaces),
+        is_development: raw.development.unwrap_or(usual.is_development),
+        conditional: raw.conditional.map_or(usual.conditional, |conditional| match conditional {
+            Conditional::Refuse => gateway::Conditional::Refuse,
+            Conditional::BestEffort => gateway::Conditional::BestEffort,
+        }),
+        flush: raw.flush.unwrap_or(usual.flush),
+        password_file: located("password_file", raw.password_file)?,
+        tls,
+        connections_max: raw.max_connections.map_or(usual.connections_max, |count| count.get()),
+        buffer_bytes_max: usize::try_from(buffer_bytes).unwrap_or(usize::MAX),
+        value_bytes_max: node.max_value_bytes,
+        // The other half stays free for native clients, and for requests that other nodes forward.
+        requests_max: (node.max_inflight / 2).clamp(1, usual.requests_max),
+    };
+    if config.keyspaces.is_empty() {
+        return Err("[redis] keyspaces: the list is empty; name the keyspace of index 0".to_owned());
+    }
+    if !config.is_loopback() && config.tls.is_none() {
+        return Err(format!(
+            "[listen] redis: other machines can reach {address}, so it requires TLS; set [redis] cert and key, \
+             or listen on 127.0.0.1"
+        ));
+    }
+    if !config.is_loopback() && config.is_development {
+        return Err(format!("[redis] development: allowed only on a loopback address, unlike {address}"));
+    }
+    Ok(config)
+}
