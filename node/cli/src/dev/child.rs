@@ -1,7 +1,9 @@
 //! The child process of one node: starting, restarting and stopping it, and reading its log.
 
 use super::layout::NodePlan;
+use super::redis;
 use crate::files::replace;
+use anser_node::config::RedisConfig;
 use anyhow::{Context, Result};
 use std::fs;
 use std::io::{Read as _, Seek as _, SeekFrom};
@@ -18,18 +20,6 @@ const BACKOFF_MAX_MS: u64 = 5000;
 const STABLE_AFTER: Duration = Duration::from_secs(10);
 /// A larger log is rotated to `log.1`.
 const LOG_BYTES_MAX: u64 = 8 << 20;
-/// Settings that are unique to a node. Several nodes must not inherit them from the environment, where they
-/// may point to the data directory of an unrelated node.
-const PER_NODE_SETTINGS: [&str; 8] = [
-    "ANSER_NODE_NAME",
-    "ANSER_NODE_DATA_DIR",
-    "ANSER_LISTEN_QUIC",
-    "ANSER_LISTEN_BULK",
-    "ANSER_LISTEN_HTTP",
-    "ANSER_LISTEN_ADVERTISE",
-    "ANSER_TLS_CERT",
-    "ANSER_TLS_KEY",
-];
 /// Bytes read from the end of a log. Error messages quote its `LAST_LINES` last lines.
 const LOG_TAIL_BYTES: u64 = 16 << 10;
 const LAST_LINES: usize = 3;
@@ -37,6 +27,7 @@ const LAST_LINES: usize = 3;
 /// A node's process, which may be running or down.
 pub struct NodeProcess {
     plan: NodePlan,
+    gateway: Option<RedisConfig>,
     running: Option<(Child, Instant)>,
     /// Restarts since the process was last stable.
     restarts: u32,
@@ -46,7 +37,8 @@ pub struct NodeProcess {
 impl NodeProcess {
     /// Starts the node.
     pub fn start(plan: NodePlan) -> Result<NodeProcess> {
-        let mut process = NodeProcess { plan, running: None, restarts: 0, restart_at: None };
+        let gateway = redis::gateway_of(&plan);
+        let mut process = NodeProcess { plan, gateway, running: None, restarts: 0, restart_at: None };
         process.spawn()?;
         Ok(process)
     }
@@ -54,6 +46,11 @@ impl NodeProcess {
     /// The node's name, directory and addresses.
     pub fn plan(&self) -> &NodePlan {
         &self.plan
+    }
+
+    /// The settings of the node's Redis gateway; `None` if it is off, or its port was taken.
+    pub fn gateway(&self) -> Option<&RedisConfig> {
+        self.gateway.as_ref()
     }
 
     /// The process ID, while the node is running.
@@ -67,7 +64,7 @@ impl NodeProcess {
         // stops the node.
         let binary = own_binary();
         let mut command = Command::new(&binary);
-        for name in PER_NODE_SETTINGS.iter().filter(|_| !self.plan.is_only_node) {
+        for (name, _) in std::env::vars_os().filter(|(name, value)| !self.plan.inherits(name, value)) {
             command.env_remove(name);
         }
         let child = command

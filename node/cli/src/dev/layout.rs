@@ -8,6 +8,7 @@ use super::removal::remove_gradually;
 use crate::files::{replace, write_pair};
 use anser_quic::{Kind, create_ca, issue};
 use anyhow::{Context, Result, bail};
+use std::ffi::OsStr;
 use std::fmt::Write as _;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -18,6 +19,22 @@ pub const CLUSTER_NAME: &str = "dev";
 /// Validity of development certificates.
 const CERTIFICATE_DAYS: u32 = 3650;
 
+/// The gateway's settings, which allow everything that a Redis with its default configuration does.
+const REDIS_SETTINGS: &str = "[redis]\ndevelopment = true\nconditional = \"best_effort\"\nflush = true\n";
+/// Settings that are unique to a node. Several nodes must not inherit them from the environment, where they
+/// may point to the data directory of an unrelated node.
+const PER_NODE_SETTINGS: [&str; 9] = [
+    "ANSER_NODE_NAME",
+    "ANSER_NODE_DATA_DIR",
+    "ANSER_LISTEN_QUIC",
+    "ANSER_LISTEN_BULK",
+    "ANSER_LISTEN_HTTP",
+    "ANSER_LISTEN_ADVERTISE",
+    "ANSER_LISTEN_REDIS",
+    "ANSER_TLS_CERT",
+    "ANSER_TLS_KEY",
+];
+
 /// The name, location and addresses of one node.
 #[derive(Clone, Debug)]
 pub struct NodePlan {
@@ -26,7 +43,7 @@ pub struct NodePlan {
     pub zone: String,
     /// Contains `node.toml`, the data directory, the log and the PID file.
     pub directory: PathBuf,
-    /// UDP address of the main QUIC endpoint.
+    /// UDP address of the main QUIC endpoint, and TCP address of the Redis gateway.
     pub quic: SocketAddr,
     /// UDP address of the bulk QUIC endpoint.
     pub bulk: SocketAddr,
@@ -157,10 +174,11 @@ impl Layout {
             writeln!(text, "data_dir = \"data\"\n")?;
             writeln!(
                 text,
-                "[listen]\nquic = \"{}\"\nbulk = \"{}\"\nhttp = \"{}\"\n",
-                node.quic, node.bulk, node.http
+                "[listen]\nquic = \"{}\"\nbulk = \"{}\"\nhttp = \"{}\"\nredis = \"{}\"\n",
+                node.quic, node.bulk, node.http, node.quic
             )?;
             writeln!(text, "[cluster]\nseeds = {addresses:?}\n")?;
+            writeln!(text, "{REDIS_SETTINGS}")?;
             let name = &node.name;
             writeln!(
                 text,
@@ -179,7 +197,15 @@ impl Layout {
 }
 
 impl NodePlan {
-    /// A node uses its port for QUIC, and the next one for bulk QUIC (UDP) and HTTP (TCP).
+    /// Whether the node gets this environment variable of `dev`.
+    pub(super) fn inherits(&self, name: &OsStr, value: &OsStr) -> bool {
+        self.is_only_node
+            || (name == "ANSER_LISTEN_REDIS" && value == "off")
+            || !PER_NODE_SETTINGS.iter().any(|setting| name == *setting)
+    }
+
+    /// A node uses its port for QUIC (UDP) and Redis (TCP), and the next one for bulk QUIC (UDP) and HTTP
+    /// (TCP).
     fn of(dir: &Path, entry: &NodeEntry, is_only_node: bool) -> NodePlan {
         let at = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         NodePlan {

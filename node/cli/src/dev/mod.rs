@@ -9,6 +9,7 @@ mod follow;
 mod layout;
 mod marker;
 mod ports;
+mod redis;
 mod removal;
 mod resize;
 mod startup;
@@ -60,7 +61,7 @@ pub struct DevArgs {
     /// Delete the existing cluster and its data first
     #[arg(long)]
     pub fresh: bool,
-    /// First port; node i (from 0) uses UDP BASE+2i (QUIC), UDP BASE+2i+1 (bulk) and TCP BASE+2i+1 (HTTP)
+    /// First port; node i (from 0) uses BASE+2i (UDP: QUIC; TCP: Redis) and BASE+2i+1 (UDP: bulk; TCP: HTTP)
     #[arg(long, value_name = "BASE", default_value_t = 7400)]
     pub port: u16,
     /// When resizing, allow too few nodes for the replication factor

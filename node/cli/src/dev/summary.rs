@@ -1,6 +1,6 @@
 //! The summary that `dev` prints once the cluster is ready: its nodes, and commands to try.
 
-use super::{Cluster, NodeProcess};
+use super::{Cluster, NodeProcess, redis};
 use crate::output;
 use anyhow::{Context, Result};
 use std::ffi::OsStr;
@@ -38,6 +38,9 @@ pub(super) fn print(cluster: &Cluster, json: bool) -> Result<()> {
             quoted(process.plan().directory.as_os_str())
         )?;
     }
+    if let Some(gateway) = cluster.processes.iter().find_map(NodeProcess::gateway) {
+        text += &redis::advice(gateway, &format!("{program} keyspace create{option}"));
+    }
     Ok(output::line(&text)?)
 }
 
@@ -45,6 +48,7 @@ fn row(process: &NodeProcess) -> serde_json::Value {
     let plan = process.plan();
     serde_json::json!({
         "node": plan.name, "dc": plan.dc, "pid": process.pid(), "quic": plan.quic, "http": plan.http,
+        "redis": process.gateway().map(redis::url),
     })
 }
 

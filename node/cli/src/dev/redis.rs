@@ -1,0 +1,53 @@
+//! The Redis gateways of a development cluster: their ports, and the advice that `dev` prints on them.
+
+use super::layout::NodePlan;
+use crate::output;
+use anser_node::config::{Conditional, Config, RedisConfig};
+use std::net::TcpListener;
+
+/// The gateway settings of a node, with the environment's overrides. `None` if its gateway is off.
+fn config_of(node: &NodePlan) -> Option<RedisConfig> {
+    let path = node.directory.join("node.toml");
+    let environment = std::env::vars_os().filter(|(name, value)| node.inherits(name, value));
+    Config::parse(&std::fs::read_to_string(&path).ok()?, &path, environment).ok()?.redis
+}
+
+/// The gateway of a node that is about to start. `None` if it is off or, with a warning, if its port is
+/// taken.
+pub(super) fn gateway_of(node: &NodePlan) -> Option<RedisConfig> {
+    let config = config_of(node)?;
+    let Err(error) = TcpListener::bind(config.address) else { return Some(config) };
+    output::note(&format!(
+        "warning: node {} runs without its Redis gateway, since it cannot listen on TCP port {} ({error}); \
+         choose other ports with --port",
+        node.name,
+        config.address.port()
+    ));
+    None
+}
+
+/// The URL of a gateway.
+pub(super) fn url(config: &RedisConfig) -> String {
+    format!("{}://{}", if config.tls.is_some() { "rediss" } else { "redis" }, config.address)
+}
+
+/// Explains how to connect to a gateway. `create` is the command line up to the name of a new keyspace.
+pub(super) fn advice(config: &RedisConfig, create: &str) -> String {
+    let host = config.address.ip().to_string();
+    let host = if host == "127.0.0.1" { String::new() } else { format!(" -h {host}") };
+    let mut text = format!(
+        "\nRedis clients connect to {}:\n  redis-cli{host} -p {}\n",
+        url(config),
+        config.address.port()
+    );
+    match config.conditional {
+        Conditional::BestEffort => text.push_str(
+            "conditional commands (SET NX, LPOP, WATCH, scripts) are best_effort here: while a node fails or the\n\
+             network is partitioned, two clients can both win. ",
+        ),
+        Conditional::Refuse => text.push_str("conditional commands (SET NX, LPOP, WATCH, scripts) are refused.\n"),
+    }
+    text + &format!(
+        "For locks and queues, run this before you SELECT 2:\n  {create} db2 --mode linearizable\n"
+    )
+}
