@@ -17,6 +17,7 @@ mod keyspace;
 mod node;
 mod output;
 mod parse;
+mod password;
 
 mod store;
 mod suggestions;
@@ -92,6 +93,9 @@ enum Cli {
     /// Revoke certificates and grant access to keyspaces
     #[command(subcommand)]
     Access(access::AccessCommand),
+    /// Manage the passwords of the Redis gateway
+    #[command(subcommand)]
+    Password(password::PasswordCommand),
     /// Run anti-entropy repair now and wait for it to finish
     Repair(repair::RepairArgs),
     /// Verify or inspect the data directory of a stopped node
@@ -128,6 +132,7 @@ impl Cli {
             Cli::Cluster(command) => on_one_thread(command.run()),
             Cli::Keyspace(command) => on_one_thread(command.run()),
             Cli::Access(command) => on_one_thread(command.run()),
+            Cli::Password(command) => Ok(password::run(command)?),
             Cli::Repair(args) => on_one_thread(args.run()),
             Cli::Store(command) => on_one_thread(command.run()),
             Cli::Completions { shell } => {
