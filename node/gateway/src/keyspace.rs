@@ -3,6 +3,8 @@
 //! None of them is atomic: a key that is written or deleted meanwhile may or may not be seen. Each page has
 //! its own deadline.
 
+#[cfg(test)]
+mod tests;
 mod walk;
 
 use crate::auth::Caller;
@@ -60,7 +62,7 @@ async fn flush(store: &Store, caller: &Caller, keyspaces: &[Keyspace]) -> Result
             Ok(()) => {}
             Err(error) if has_deleted && !error.is_unknown() => {
                 let why =
-                    format!("only some keys were deleted; run it again. The next request failed: {error}");
+                    format!("only some keys were deleted, so run it again (its last request: {error})");
                 return Err(StoreError::Unknown(why));
             }
             Err(error) => return Err(error),
@@ -155,7 +157,7 @@ impl Scope<'_> {
 
     /// Deletes every key. Sets `has_deleted` once any delete may have been applied.
     async fn delete_all(&self, has_deleted: &mut bool) -> Result<(), StoreError> {
-        let (mut walk, mut keys) = (self.walk(0), Vec::<anser_model::Key>::new());
+        let (mut walk, mut keys) = (self.walk(0), Vec::new());
         while let Some(entries) = walk.step().await? {
             keys.extend(entries.into_iter().map(|entry| entry.key));
             // The keys of a small keyspace are deleted together, so that they share one fsync.

@@ -9,9 +9,13 @@ mod access;
 mod catalogue;
 mod error;
 mod exchange;
+#[cfg(test)]
+pub(crate) mod fake;
 mod identities;
 mod mailbox;
 mod request;
+#[cfg(test)]
+mod tests;
 
 pub use catalogue::{Keyspace, KeyspaceInfo};
 pub use error::StoreError;

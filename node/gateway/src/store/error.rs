@@ -24,8 +24,8 @@ pub enum StoreError {
     /// Queues stayed full until the deadline, or a read got no reply.
     #[error("the cluster is overloaded; nothing was changed; retry later or reduce concurrency")]
     Overloaded,
-    /// The node is not serving.
-    #[error("this node is starting, stopping or not in a cluster; nothing was changed")]
+    /// The node is not serving, or the cluster protocol version lacks typed commands.
+    #[error("this node is not serving, or a member runs an older release; nothing was changed")]
     NotReady,
     /// A write may have been applied, wholly or in part.
     #[error("the command may or may not have been applied: {0}")]

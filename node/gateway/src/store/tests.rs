@@ -1,0 +1,122 @@
+//! Tests of batching, admission and retries, against a scripted coordinator.
+
+use super::fake::{self, Fake, WALL_MS, done, reply};
+use super::{Executed, Store, StoreError};
+use crate::auth::Caller;
+use anser_model::operation::{Command, StringCommand};
+use anser_model::state::register::Request;
+use anser_model::{Hlc, Key, KeyspaceId};
+use anser_proto::client::{ClientRequest, Failure, Outcome};
+use anser_proto::{Body, Refusal};
+use anser_resp::Frame;
+use futures_util::future::join_all;
+use std::sync::Arc;
+
+const READ: Command = Command::String(StringCommand::Get);
+const WRITE: Command = Command::String(StringCommand::Increment(1));
+
+fn failed(failure: Failure) -> Option<Body> {
+    reply(Outcome::Failed(failure))
+}
+
+async fn execute(store: &Store, caller: &Caller, command: Command) -> Result<Executed, StoreError> {
+    store.execute(caller, &store.keyspace(0)?, Key::new("k").unwrap(), vec![command]).await
+}
+
+fn attempts(fake: &Fake) -> Vec<Request> {
+    let request = |request: &ClientRequest| match request {
+        ClientRequest::Execute(execute) => execute.request.clone(),
+        other => panic!("{other:?}"),
+    };
+    fake.batches.borrow().iter().flatten().map(request).collect()
+}
+
+/// Runs a command against these replies, followed by success. Returns its error code and its attempts.
+fn outcome(is_linearizable: bool, command: Command, replies: Vec<Option<Body>>) -> (String, Vec<Request>) {
+    let (mut replies, mut result) = (replies.into_iter(), Default::default());
+    fake::run(
+        move |_| replies.next().unwrap_or_else(done),
+        async |store, caller, fake| {
+            let mut record = fake::record();
+            record.linearizable.extend(is_linearizable.then_some(KeyspaceId(1)));
+            fake.mailbox.set_record(Arc::new(record));
+            let code = match execute(store, caller, command).await.map_err(|error| error.frame(true)) {
+                Err(Frame::Error(text)) => String::from_utf8_lossy(&text).split(' ').next().unwrap().to_owned(),
+                _ => "OK".to_owned(),
+            };
+            result = (code, attempts(fake));
+        },
+    );
+    result
+}
+
+#[test]
+fn only_safe_requests_are_sent_again() {
+    let refused = |refusal| Some(Body::Refused(refusal));
+    let (crashed, busy) = (|| refused(Refusal::Crashed), || refused(Refusal::Busy));
+    let unavailable = || failed(Failure::Unavailable { needed: 2, alive: 1 });
+    for (is_linearizable, command, replies, code, count) in [
+        (false, WRITE, vec![busy(), failed(Failure::NotReady)], "OK", 3),
+        (false, WRITE, vec![crashed()], "UNKNOWN", 1),
+        (false, WRITE, vec![failed(Failure::Unknown { acked: 1, needed: 2 })], "UNKNOWN", 1),
+        (false, WRITE, vec![None], "UNKNOWN", 1),
+        (false, WRITE, vec![unavailable()], "NOREPLICAS", 1),
+        (false, WRITE, vec![failed(Failure::DiskFull)], "OOM", 1),
+        (false, READ, vec![crashed()], "OK", 2),
+        (false, READ, vec![crashed(), unavailable()], "NOREPLICAS", 2),
+        (false, READ, vec![None], "TRYAGAIN", 1),
+        (true, WRITE, vec![crashed()], "OK", 2),
+        (true, WRITE, vec![crashed(), unavailable()], "UNKNOWN", 2),
+        (true, WRITE, vec![crashed(), failed(Failure::TooOld)], "UNKNOWN", 2),
+    ] {
+        let case = format!("{is_linearizable} {command:?} {replies:?}");
+        let (found, attempts) = outcome(is_linearizable, command, replies);
+        assert_eq!((found.as_str(), attempts.len()), (code, count), "{case}");
+    }
+}
+
+#[test]
+fn linearizable_write_keeps_its_identity_once_it_may_have_applied() {
+    let replies = vec![failed(Failure::TooOld), Some(Body::Refused(Refusal::Crashed))];
+    let (_, attempts) = outcome(true, WRITE, replies);
+    let [refused, unknown, retry] = attempts.as_slice() else { panic!("{attempts:?}") };
+    assert!(unknown.rid != refused.rid && !unknown.retry);
+    assert!(unknown.issued > Hlc::from_ms(WALL_MS + 500), "the clock follows replies");
+    assert_eq!(*retry, Request { retry: true, ..unknown.clone() });
+}
+
+#[test]
+fn concurrent_requests_share_batches_and_wait_for_admission() {
+    fake::run(
+        |_| done(),
+        async |store, caller, fake| {
+            let results = join_all((0..10).map(|_| execute(store, caller, WRITE))).await;
+            assert!(results.iter().all(Result::is_ok), "{results:?}");
+            assert_eq!(fake.batches.borrow().iter().map(Vec::len).collect::<Vec<_>>(), [4, 4, 2]);
+        },
+    );
+}
+
+#[test]
+fn request_never_reaches_a_new_keyspace_of_the_same_name() {
+    fake::run(
+        |_| done(),
+        async |store, caller, fake| {
+            let old = store.keyspace(0).unwrap();
+            let mut record = fake::record();
+            record.keyspaces[0].id = KeyspaceId(2);
+            fake.mailbox.set_record(Arc::new(record));
+            let error = store.execute(caller, &old, Key::new("k").unwrap(), vec![WRITE]).await.unwrap_err();
+            assert_eq!((error.to_string().as_str(), attempts(fake).len()), ("keyspace default was dropped", 0));
+            assert_eq!(store.keyspace(0).unwrap().id, KeyspaceId(2));
+        },
+    );
+}
+
+#[test]
+fn codes_that_invite_a_retry_can_be_withheld() {
+    for error in [StoreError::Overloaded, StoreError::NotReady, StoreError::Unavailable { needed: 2, alive: 0 }] {
+        assert_eq!(error.frame(false), Frame::error(format!("ERR {error}")));
+        assert_ne!(error.frame(true), error.frame(false));
+    }
+}
