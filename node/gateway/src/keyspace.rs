@@ -9,6 +9,7 @@ mod walk;
 
 use crate::auth::Caller;
 use crate::store::{Keyspace, Store, StoreError};
+use anser_model::Key;
 use anser_model::operation::{Command, KeyCommand, Kind};
 use anser_model::ring::Permission;
 use anser_proto::scan::KeyContent;
@@ -61,8 +62,7 @@ async fn flush(store: &Store, caller: &Caller, keyspaces: &[Keyspace]) -> Result
         match (Scope { store, caller, keyspace }).delete_all(&mut has_deleted).await {
             Ok(()) => {}
             Err(error) if has_deleted && !error.is_unknown() => {
-                let why =
-                    format!("only some keys were deleted, so run it again (its last request: {error})");
+                let why = format!("only some keys were deleted, so run it again (its last request: {error})");
                 return Err(StoreError::Unknown(why));
             }
             Err(error) => return Err(error),
@@ -157,7 +157,7 @@ impl Scope<'_> {
 
     /// Deletes every key. Sets `has_deleted` once any delete may have been applied.
     async fn delete_all(&self, has_deleted: &mut bool) -> Result<(), StoreError> {
-        let (mut walk, mut keys) = (self.walk(0), Vec::new());
+        let (mut walk, mut keys) = (self.walk(0), Vec::<Key>::new());
         while let Some(entries) = walk.step().await? {
             keys.extend(entries.into_iter().map(|entry| entry.key));
             // The keys of a small keyspace are deleted together, so that they share one fsync.

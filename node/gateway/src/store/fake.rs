@@ -3,11 +3,11 @@
 use super::{Mailbox, Node, Store};
 use crate::auth::{Caller, Secrets};
 use crate::config::Config;
+use anser_model::operation::Reply;
 use anser_model::ring::{ClusterSpec, DcName, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
 use anser_model::{ClusterId, DirectoryId, Hlc, Member, NodeId, RingVersion};
-use anser_model::operation::Reply;
-use anser_proto::register::ExecuteReply;
 use anser_proto::client::{ClientReply, ClientRequest, Outcome};
+use anser_proto::register::ExecuteReply;
 use anser_proto::{Address, Body, Envelope, Role, Tick};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -66,7 +66,8 @@ pub(crate) fn record() -> Record {
         state: MemberState::Serving,
     };
     let (cluster, cluster_name, roster) = (ClusterId([2; 16]), "test".to_owned(), vec![entry]);
-    Record::genesis(ClusterSpec { cluster, cluster_name, roster, partitions: 8, seed: 0, mac_key: [3; 32] }).unwrap()
+    Record::genesis(ClusterSpec { cluster, cluster_name, roster, partitions: 8, seed: 0, mac_key: [3; 32] })
+        .unwrap()
 }
 
 /// A coordinator's reply, with a clock that is half a second ahead.

@@ -41,7 +41,9 @@ fn outcome(is_linearizable: bool, command: Command, replies: Vec<Option<Body>>) 
             record.linearizable.extend(is_linearizable.then_some(KeyspaceId(1)));
             fake.mailbox.set_record(Arc::new(record));
             let code = match execute(store, caller, command).await.map_err(|error| error.frame(true)) {
-                Err(Frame::Error(text)) => String::from_utf8_lossy(&text).split(' ').next().unwrap().to_owned(),
+                Err(Frame::Error(text)) => {
+                    String::from_utf8_lossy(&text).split(' ').next().unwrap().to_owned()
+                }
                 _ => "OK".to_owned(),
             };
             result = (code, attempts(fake));
@@ -107,7 +109,10 @@ fn request_never_reaches_a_new_keyspace_of_the_same_name() {
             record.keyspaces[0].id = KeyspaceId(2);
             fake.mailbox.set_record(Arc::new(record));
             let error = store.execute(caller, &old, Key::new("k").unwrap(), vec![WRITE]).await.unwrap_err();
-            assert_eq!((error.to_string().as_str(), attempts(fake).len()), ("keyspace default was dropped", 0));
+            assert_eq!(
+                (error.to_string().as_str(), attempts(fake).len()),
+                ("keyspace default was dropped", 0)
+            );
             assert_eq!(store.keyspace(0).unwrap().id, KeyspaceId(2));
         },
     );
@@ -115,7 +120,9 @@ fn request_never_reaches_a_new_keyspace_of_the_same_name() {
 
 #[test]
 fn codes_that_invite_a_retry_can_be_withheld() {
-    for error in [StoreError::Overloaded, StoreError::NotReady, StoreError::Unavailable { needed: 2, alive: 0 }] {
+    for error in
+        [StoreError::Overloaded, StoreError::NotReady, StoreError::Unavailable { needed: 2, alive: 0 }]
+    {
         assert_eq!(error.frame(false), Frame::error(format!("ERR {error}")));
         assert_ne!(error.frame(true), error.frame(false));
     }
