@@ -99,6 +99,12 @@ pub(crate) fn spend(lua: &Lua, instructions: u32) -> mlua::Result<()> {
     budget.stop.get().cloned().or_else(|| budget.exceeded()).map_or(Ok(()), |reason| Err(stop(lua, reason)))
 }
 
+/// Makes the run a long one before a step that cannot be interrupted, or fails.
+pub(crate) fn declare_long(lua: &Lua) -> mlua::Result<()> {
+    let may_continue = lua.app_data_ref::<Budget>().is_none_or(|budget| (budget.may_continue)());
+    if may_continue { Ok(()) } else { Err(stop(lua, Stop::Interrupted)) }
+}
+
 /// Fails if a buffer outside the Lua heap would be too large with this size.
 pub(crate) fn allow_bytes(lua: &Lua, bytes: usize) -> mlua::Result<()> {
     let limit = lua.app_data_ref::<Budget>().map_or(usize::MAX, |budget| budget.limits.memory_bytes_max);

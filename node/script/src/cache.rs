@@ -14,7 +14,8 @@ pub const CACHED_MAX: usize = 2048;
 /// Maximum size of all cached scripts.
 pub const CACHED_BYTES_MAX: usize = 16 << 20;
 
-/// The flags of Redis that a first line such as `#!lua flags=no-writes` may have. Only the first has an effect.
+/// The flags of Redis that a first line such as `#!lua flags=no-writes` may have. Only the first has an
+/// effect.
 const FLAGS: [&str; 5] = ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
 /// A script's text and name. Clones are cheap.

@@ -40,8 +40,8 @@ pub struct Outcome {
     pub entry: Option<Entry>,
 }
 
-/// Turns a command that changed a key into one that makes the same change to the same value at any replica and
-/// at a later time.
+/// Turns a command that changed a key into one that makes the same change to the same value at any replica
+/// and at a later time.
 pub fn replayable(command: Command, reply: &Reply) -> Command {
     match (command, reply) {
         (Command::Set(SetCommand::Pop(_)), Reply::Items(members)) => {

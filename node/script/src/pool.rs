@@ -1,8 +1,8 @@
 //! The threads that run scripts.
 //!
-//! Invariant: long runs occupy at most [`LONG_RUNS_MAX`] of [`THREADS_MAX`] threads, so endless scripts do not
-//! hold up short ones. A run that turns out to be long while all those places are taken is interrupted, and
-//! starts again when one is free. Not time slices, since Lua 5.1 cannot suspend a run from a hook.
+//! Invariant: long runs occupy at most [`LONG_RUNS_MAX`] of [`THREADS_MAX`] threads, so endless scripts do
+//! not hold up short ones. A run that turns out to be long while all those places are taken is interrupted,
+//! and starts again when one is free. Not time slices, since Lua 5.1 cannot suspend a run from a hook.
 
 use crate::budget::{Budget, Limits, Stop};
 use crate::cache::Script;
@@ -19,6 +19,9 @@ use tokio::sync::oneshot;
 
 const THREADS_MAX: usize = 8;
 const LONG_RUNS_MAX: usize = 2;
+/// A run is attempted this often before it waits among the long ones, since on a busy machine a short run can
+/// look long.
+const SHORT_ATTEMPTS_MAX: u32 = 3;
 /// Maximum number of runs that wait for their first start.
 const WAITING_MAX: usize = 16_384;
 /// Maximum number of interrupted runs that wait to start again.
@@ -50,6 +53,7 @@ impl Task {
 struct Job {
     task: Arc<Task>,
     outcome: oneshot::Sender<Outcome>,
+    interruptions: u32,
 }
 
 #[derive(Default)]
@@ -68,6 +72,17 @@ impl Queues {
         self.long_runs += usize::from(is_admitted);
         is_admitted
     }
+
+    /// Queues an interrupted job again, unless its client has left or too many wait.
+    fn repeat(&mut self, mut job: Job) {
+        job.interruptions += 1;
+        if job.interruptions < SHORT_ATTEMPTS_MAX {
+            return self.waiting.push_back(job);
+        }
+        self.waiting_long.push_back(job);
+        self.waiting_long.retain(|job| !job.outcome.is_closed());
+        self.waiting_long.truncate(WAITING_LONG_MAX);
+    }
 }
 
 struct Shared {
@@ -85,7 +100,7 @@ impl Pool {
 
     pub(crate) async fn execute(&self, task: Task) -> Outcome {
         let (task, (outcome, receiver)) = (Arc::new(task), oneshot::channel());
-        self.submit(Job { task: task.clone(), outcome });
+        self.submit(Job { task: task.clone(), outcome, interruptions: 0 });
         receiver
             .await
             .unwrap_or_else(|_| task.failed("too many scripts are running on this node; retry later"))
@@ -140,9 +155,7 @@ impl Shared {
                 // The client may have disconnected.
                 let _ = job.outcome.send(outcome);
             } else {
-                queues.waiting_long.push_back(job);
-                queues.waiting_long.retain(|job| !job.outcome.is_closed());
-                queues.waiting_long.truncate(WAITING_LONG_MAX);
+                queues.repeat(job);
             }
         }
     }
@@ -177,9 +190,10 @@ impl Shared {
         });
         let result = catch_unwind(AssertUnwindSafe(|| {
             let mut current = sandbox.take().map_or_else(|| Sandbox::new(&self.limits), Ok)?;
+            let budget = Budget::new(self.limits, may_continue);
             let result = match &**task {
-                Task::Compile(script) => Ok(current.check(script)),
-                Task::Run(invocation) => current.run(invocation, Budget::new(self.limits, may_continue)),
+                Task::Compile(script) => current.check(script, budget),
+                Task::Run(invocation) => current.run(invocation, budget),
             };
             *sandbox = Some(current).filter(Sandbox::is_reusable);
             mlua::Result::Ok(result)

@@ -84,7 +84,8 @@ function globals.collectgarbage() return 0 end
 
 local tables = pick(table, "concat foreach foreachi getn maxn", {})
 
--- A small sparse table can have a length of billions, and the native functions would shift that many elements.
+-- A small sparse table can have a length of billions, and the native functions would shift that many
+-- elements.
 function tables.insert(list, ...)
   check_table(list, "insert")
   check_writable(list)
@@ -120,6 +121,16 @@ function tables.sort(list, compare)
 end
 
 local strings = pick(string, "byte char format len lower reverse sub upper", native.string)
+local next_match = strings.gmatch
+
+function strings.gmatch(subject, pattern)
+  local start = 0
+  local function advance(next_start, ...)
+    start = next_start
+    return ...
+  end
+  return function() return advance(next_match(subject, pattern, start)) end
+end
 
 -- Methods of strings must not reach the native library.
 local string_metatable = getmetatable("")

@@ -19,6 +19,8 @@ use std::collections::HashMap;
 const REUSED_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of compiled scripts that an interpreter keeps.
 const COMPILED_MAX: usize = 256;
+/// A longer script may take longer to compile than a short run lasts.
+const SHORT_SOURCE_BYTES_MAX: usize = 8 << 10;
 /// The number of stack frames searched for the script's line of an error.
 const ERROR_FRAMES_MAX: usize = 8;
 const CHUNK_NAME: &str = "@user_script";
@@ -61,27 +63,35 @@ impl Sandbox {
     }
 
     /// Compiles a script. The reply is `OK` or the compiler's error.
-    pub(crate) fn check(&mut self, script: &Script) -> Outcome {
-        let reply = self.compile(script).map_or_else(
-            |error| Frame::error(format!("ERR Error compiling script (new function): {}", describe(&error))),
-            |_| Frame::OK,
-        );
-        Outcome { reply, writes: Vec::new(), entry: None }
+    pub(crate) fn check(&mut self, script: &Script, budget: Budget) -> Result<Outcome, Stop> {
+        let reply = self.within(budget, |sandbox| {
+            let failed = |error| format!("ERR Error compiling script (new function): {}", describe(&error));
+            Ok(sandbox.compile(script).map_or_else(|error| Frame::error(failed(error)), |_| Frame::OK))
+        })?;
+        Ok(Outcome { reply, writes: Vec::new(), entry: None })
     }
 
     pub(crate) fn run(&mut self, invocation: &Invocation, budget: Budget) -> Result<Outcome, Stop> {
-        self.lua.set_app_data(budget);
         self.lua.set_app_data(Session::new(invocation));
-        let reply = self.call(invocation).unwrap_or_else(|error| {
-            if is_out_of_memory(&error) {
-                budget::stop(&self.lua, Stop::Memory(self.limits.memory_bytes_max));
-            }
-            Frame::error(format!("ERR {}", describe(&error)))
-        });
-        let (session, stop) =
-            (self.lua.remove_app_data::<Session>(), self.lua.remove_app_data().and_then(Budget::into_stop));
+        let reply = self.within(budget, |sandbox| sandbox.call(invocation));
         self.lua.remove_app_data::<ErrorLine>();
-        stop.map_or_else(|| session.map(|session| session.finish(reply)).ok_or(Stop::Interrupted), Err)
+        let session = self.lua.remove_app_data::<Session>().unwrap_or_else(|| Session::new(invocation));
+        Ok(session.finish(reply?))
+    }
+
+    fn within(
+        &mut self,
+        budget: Budget,
+        work: impl FnOnce(&mut Sandbox) -> mlua::Result<Frame>,
+    ) -> Result<Frame, Stop> {
+        self.lua.set_app_data(budget);
+        let result = work(self);
+        match (self.lua.remove_app_data().and_then(Budget::into_stop), result) {
+            (Some(stop), _) => Err(stop),
+            (None, Err(error)) if is_out_of_memory(&error) => Err(Stop::Memory(self.limits.memory_bytes_max)),
+            (None, Err(error)) => Ok(Frame::error(format!("ERR {}", describe(&error)))),
+            (None, Ok(reply)) => Ok(reply),
+        }
     }
 
     fn call(&mut self, invocation: &Invocation) -> mlua::Result<Frame> {
@@ -111,6 +121,9 @@ impl Sandbox {
     fn compile(&mut self, script: &Script) -> mlua::Result<Function> {
         if let Some(function) = self.compiled.get(&script.sha()) {
             return Ok(function.clone());
+        }
+        if script.body.len() > SHORT_SOURCE_BYTES_MAX {
+            budget::declare_long(&self.lua)?;
         }
         if self.compiled.len() >= COMPILED_MAX {
             self.compiled.clear();

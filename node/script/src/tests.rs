@@ -1,5 +1,9 @@
 //! Tests of whole runs.
 
+mod clients;
+mod limits;
+mod transcript;
+
 use crate::{Invocation, Limits, Outcome, Scripts};
 use anser_model::Key;
 use anser_model::operation::{Entry, Environment, Revision, execute};

@@ -2,14 +2,14 @@
 
 use super::pattern::{Capture, Matcher};
 use crate::budget;
-use mlua::{Error, Function, IntoLuaMulti, Lua, LuaString, MultiValue, Result, Table, Value};
+use mlua::{Error, IntoLuaMulti, Lua, LuaString, MultiValue, Result, Table, Value};
 use std::ops::Range;
 
 pub(super) fn create(lua: &Lua) -> Result<Table> {
     lua.create_table_from([
         ("find", lua.create_function(find)?),
         ("match", lua.create_function(first_match)?),
-        ("gmatch", lua.create_function(all_matches)?),
+        ("gmatch", lua.create_function(next_match)?),
         ("gsub", lua.create_function(substitute)?),
         ("rep", lua.create_function(repeat)?),
     ])
@@ -50,19 +50,14 @@ fn first_match(
     }
 }
 
-/// The iterator keeps its strings in Lua upvalues, where they count towards the heap.
-fn all_matches(lua: &Lua, (subject, pattern): (LuaString, LuaString)) -> Result<Function> {
-    let mut start = 0;
-    let next = lua.create_function_mut(move |lua, (subject, pattern): (LuaString, LuaString)| {
-        let subject = subject.as_bytes();
-        let mut matcher = Matcher::new(lua, &subject);
-        let Some(found) = matcher.search(&pattern.as_bytes(), start, false)? else {
-            return Ok(MultiValue::new());
-        };
-        start = found.end + usize::from(found.is_empty());
-        values(lua, &subject, &matcher, found)
-    })?;
-    next.bind((subject, pattern))
+/// One step of `gmatch`: the offset of the next step, and the captures.
+fn next_match(lua: &Lua, (subject, pattern, start): (LuaString, LuaString, usize)) -> Result<MultiValue> {
+    let subject = subject.as_bytes();
+    let mut matcher = Matcher::new(lua, &subject);
+    let Some(found) = matcher.search(&pattern.as_bytes(), start, false)? else {
+        return start.into_lua_multi(lua);
+    };
+    (found.end + usize::from(found.is_empty()), values(lua, &subject, &matcher, found)?).into_lua_multi(lua)
 }
 
 fn substitute(

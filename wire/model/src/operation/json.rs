@@ -18,8 +18,10 @@ impl Collection {
     /// The collection as a JSON object.
     ///
     /// ```text
-    /// {"type":"list","items":["b","a"]}             {"type":"map","items":[["field","value"]]}
-    /// {"type":"set","items":["a",{"base64":"/w=="}]}    {"type":"sorted_set","items":[["a",1.5],["b","inf"]]}
+    /// {"type":"list","items":["b","a"]}
+    /// {"type":"map","items":[["field","value"]]}
+    /// {"type":"set","items":["a",{"base64":"/w=="}]}
+    /// {"type":"sorted_set","items":[["a",1.5],["b","inf"]]}
     /// ```
     ///
     /// Bytes that are not UTF-8 become a `base64` object, and infinite scores become strings.

@@ -1,0 +1,169 @@
+//! The sandbox: endless and greedy scripts end, and no script affects another.
+
+use super::*;
+use crate::budget::Budget;
+use crate::cache::Script;
+use crate::sandbox::Sandbox;
+use std::task::{Context, Waker};
+
+const SPIN: &str = "local function spin() while true do end end ";
+
+#[test]
+fn endless_scripts_end_whatever_they_catch_or_call() {
+    let sparse = "local t = {1, 2, 3, 4, [5] = 1";
+    let sparse =
+        (0..28).fold(sparse.to_string(), |text, power| format!("{text}, [{}] = 1", 5_u64 << power)) + "} ";
+    let scripts = [
+        "spin()",
+        "while true do pcall(spin) end",
+        "while true do xpcall(spin, spin) end",
+        "while true do xpcall(error, spin) end",
+        "local function f() pcall(f) pcall(f) end f()",
+        "return tostring(setmetatable({}, {__tostring = spin}))",
+        "table.sort({1, 2, 3}, spin)",
+        "while true do pcall(string.gsub, 'x', '.', spin) end",
+        "return ('a'):rep(40):find(('a*'):rep(40) .. 'b')",
+        "return string.match(('a'):rep(40), ('a-'):rep(40) .. 'b')",
+        "for _ in ('a'):rep(40):gmatch(('a?'):rep(40) .. ('a'):rep(41)) do end",
+        "return ('('):rep(1e6):gsub('%b()', '')",
+        "return ('a'):rep(1e6):find(('a'):rep(5e5) .. 'b', 1, true)",
+        "table.insert({}, -2e9, 1)",
+        &format!("{sparse} table.remove(t, 1)"),
+        "while true do redis.call('ping') end",
+        "local t = {} for i = 1, 60 do t = {t, t} end return t",
+        "local t = {} for i = 1, 60 do t = {t, t} end return cjson.encode(t)",
+    ];
+    let mut client = Client::new(Limits { instructions_max: 20_000, ..patient() });
+    for script in scripts {
+        let reply = client.eval(&format!("{SPIN} redis.call('set', KEYS[1], 1) {script}"), &[]);
+        assert!(
+            reply.contains("more than 20000 instructions") && client.entry.is_none(),
+            "{script}: {reply}"
+        );
+    }
+}
+
+#[test]
+fn slow_operations_end_at_the_time_limit() {
+    let time_max = Duration::from_millis(30);
+    let mut client = Client::new(Limits { time_max, instructions_max: u64::MAX, ..patient() });
+    for script in [
+        "while true do local _ = big:upper() end",
+        "while true do local _ = big .. big end",
+        "local t = {} for i = 1, 1e4 do t[i] = big end table.sort(t)",
+    ] {
+        let reply = client.eval(&format!("local big = ('x'):rep(1e6) {script}"), &[]);
+        assert!(reply.contains("more than 30 ms"), "{script}: {reply}");
+    }
+}
+
+#[test]
+fn greedy_scripts_end_at_the_memory_limit() {
+    let mut client = Client::new(Limits { memory_bytes_max: 2 << 20, ..patient() });
+    for script in [
+        "return ('x'):rep(1e15)",
+        "while true do big = big .. big end",
+        "while true do pcall(function() big = big .. big end) end",
+        "local t = {} while true do t = {t} end",
+        "return big:gsub('.', big)",
+        "local function f() return (big .. '!'):gsub('!', f) end f()",
+        "local function f() return big:gsub('$', f) end f()",
+        "local t = {} for i = 1, 100 do t[i] = big end return t",
+        "local t = {} for i = 1, 100 do t[i] = big end return cjson.encode(t)",
+        "local t = {} for i = 1, 100 do t[i] = big end return redis.call('del', unpack(t))",
+    ] {
+        let reply = client.eval(&format!("local big = ('x'):rep(4e4) {script}"), &[]);
+        assert!(reply.contains("more than 2 MiB"), "{script}: {reply:.200}");
+        assert_eq!(client.eval("return #(''):rep(1e18)", &[]), ":0");
+    }
+}
+
+#[test]
+fn deep_recursion_and_extreme_arguments_are_errors() {
+    let mut client = Client::new(patient());
+    for (script, error) in [
+        ("local function f() return 1 + f() end f()", "stack overflow"),
+        ("local function f() ('x'):gsub('.', f) end f()", "stack overflow"),
+        ("return ('a'):rep(1e5):find(('a?'):rep(1e5))", "too complex"),
+        ("return unpack({}, -2e9, 2e9)", "too many results"),
+        ("return unpack({}, 0, 2 ^ 31 - 1)", "bad argument"),
+        ("local t = {} t[1] = t return t", "stack limit"),
+        ("local t = {} t[1] = t return cjson.encode(t)", "nesting"),
+        ("return cjson.decode(('['):rep(1e4))", "recursion"),
+        (&format!("return {}1", "(".repeat(10_000)), "too many syntax levels"),
+        ("\x1bLuaQ\0\x01\x04\x08\x04\x08\0", "Error compiling"),
+    ] {
+        let reply = client.eval(script, &[]);
+        assert!(reply.contains(error), "{script:.80}: {reply}");
+    }
+}
+
+#[test]
+fn scripts_leave_nothing_behind_in_their_interpreter() {
+    let mut sandbox = Sandbox::new(&patient()).unwrap();
+    let template = Client::new(patient()).invocation("", &[]).unwrap();
+    let mut eval = |source: &str| {
+        let invocation = Invocation { script: Script::new(source.as_bytes()).unwrap(), ..template.clone() };
+        let outcome = sandbox.run(&invocation, Budget::new(patient(), Box::new(|| true)));
+        text(&outcome.unwrap().reply, Protocol::Resp2)
+    };
+    let absent = "os io debug package require module dofile loadfile load loadstring setfenv getfenv newproxy
+        coroutine print gcinfo string.dump string.gfind table.setn ('').dump ('').gfind";
+    for name in absent.split_whitespace() {
+        assert_eq!(
+            eval(&format!("return select(2, pcall(function() return {name} end))")).contains("nonexistent"),
+            !name.contains('.')
+        );
+        assert!(!eval(&format!("return type({name})")).starts_with("$8 function"), "{name}");
+    }
+    for target in ["_G", "_G._G", "redis", "string", "table", "math", "cjson", "bit"] {
+        for change in [
+            "t.x = 1",
+            "rawset(t, 'x', 1)",
+            "table.insert(t, 1)",
+            "setmetatable(t, nil)",
+            "getmetatable(t).x = 1",
+        ] {
+            assert!(eval(&format!("local t = {target} {change}")).starts_with("-ERR"), "{target}: {change}");
+        }
+    }
+    assert!(eval("x = 1").contains("readonly") && eval("getmetatable('').__index = {}").starts_with("-ERR"));
+    let leak = "local seen = {ARGV.x, redis.call('get', KEYS[1]) == false} ARGV.x = 1 redis.setresp(3)
+        return tostring(seen[1]) .. tostring(seen[2])";
+    assert_eq!([eval(leak), eval(leak)], ["$7 niltrue"; 2]);
+    let mut after_seed =
+        || (eval("math.randomseed(1) return math.random(1e15)"), eval("return math.random(1e15)"));
+    let (first, second) = (after_seed(), after_seed());
+    assert!(first.0 == second.0 && first.1 != second.1);
+}
+
+#[test]
+fn endless_scripts_delay_no_short_script_and_end_with_their_clients() {
+    let short_time_max = Duration::from_millis(50);
+    let mut client = Client::new(Limits { instructions_max: u64::MAX, short_time_max, ..patient() });
+    let (scripts, endless) = (client.scripts.clone(), client.invocation("while true do end", &[]).unwrap());
+    let mut runs: Vec<_> = (0..12).map(|_| Box::pin(scripts.run(endless.clone()))).collect();
+    let mut are_running =
+        || runs.iter_mut().all(|run| run.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    assert!(are_running());
+    assert_eq!(client.eval("return 1", &[]), ":1");
+    assert!(are_running());
+    drop(runs);
+    let needs_a_long_place = format!("return 2{}", " ".repeat(10_000));
+    assert_eq!(client.eval(&needs_a_long_place, &[]), ":2");
+}
+
+#[test]
+fn interrupted_runs_start_again_and_write_once() {
+    let client = Client::new(Limits { short_time_max: Duration::ZERO, ..patient() });
+    let source = "local count = redis.call('incr', KEYS[1]) for i = 1, 1e5 do end return count";
+    let invocation = client.invocation(source, &[]).unwrap();
+    std::thread::scope(|scope| {
+        for _ in 0..12 {
+            scope.spawn(|| {
+                let outcome = block_on(client.scripts.run(invocation.clone()));
+                assert_eq!((outcome.reply, outcome.writes.len()), (Frame::Integer(1), 1));
+            });
+        }
+    });
+}
