@@ -21,7 +21,7 @@ pub use command::{
     BitRange, Bound, Comparison, End, KeyCommand, ListCommand, MapCommand, MemberRange, Presence, SetCommand,
     SortedSetCommand, StringCommand,
 };
-pub use edit::{Edit, Edits, execute, run_request};
+pub use edit::{Edit, Edits, REQUEST_REPLY_BYTES_MAX, execute, run_request};
 pub use score::Score;
 pub use value::{Kind, Value};
 
@@ -297,7 +297,10 @@ pub enum Rejection {
         /// The limit, in bytes.
         limit: u64,
     },
-    /// The reply would exceed [`REPLY_BYTES_MAX`].
+    /// The reply would exceed [`REPLY_BYTES_MAX`], or earlier ones exceed [`REQUEST_REPLY_BYTES_MAX`].
     #[error("the reply would be too large; request fewer elements")]
     ReplyTooLarge,
 }
+
+#[cfg(test)]
+mod tests;

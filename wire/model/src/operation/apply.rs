@@ -1,7 +1,7 @@
 //! The semantics of every command, independent of replication. Typed commands behave as in Redis 7.2.
 //!
-//! Invariant: a rejected command has no edits. A write has its edits even if the content is unchanged, so that
-//! it prevails over a concurrent removal.
+//! Invariant: a rejected command has no edits. A write has its edits even if the content is unchanged, so
+//! that it prevails over a concurrent removal.
 
 mod bits;
 mod elements;
@@ -30,8 +30,8 @@ pub struct Environment {
     pub now_ms: u64,
     /// The keyspace's TTL.
     pub default_ttl_ms: Option<u64>,
-    /// Identifies the executing replica. With `next_revision`, it makes list positions unique and seeds random
-    /// choices.
+    /// Identifies the executing replica. With `next_revision`, it makes list positions unique and seeds
+    /// random choices.
     pub writer: u64,
     /// The largest size that a command may grow a string to.
     pub value_bytes_max: usize,

@@ -163,8 +163,8 @@ impl Collection {
         }
     }
 
-    /// Writes each named element, or removes it if the content is `None`, and consumes the changes. Of changes
-    /// to one name, the last counts.
+    /// Writes each named element, or removes it if the content is `None`, and consumes the changes. Of
+    /// changes to one name, the last counts.
     pub(super) fn change(&mut self, changes: &mut [(Bytes, Option<Bytes>)]) {
         if changes.len() <= IN_PLACE_CHANGES_MAX {
             return changes.iter_mut().map(take).for_each(|(name, content)| match content {

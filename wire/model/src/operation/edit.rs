@@ -1,9 +1,16 @@
 //! The changes that a command makes, and their effect on a value that is not replicated by merging.
 
-use super::{Collection, Command, Entry, Environment, Expiry, Kind, Reply, Revision, Value, apply};
+use super::{
+    Collection, Command, Entry, Environment, Expiry, KeyCommand, Kind, Rejection, Reply, Revision,
+    StringCommand, Value, apply,
+};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use smallvec::SmallVec;
+
+/// Once the replies of a request exceed this size, its further reads are rejected, so that the replies fit
+/// into one message.
+pub const REQUEST_REPLY_BYTES_MAX: usize = 16 << 20;
 
 /// The edits of one command, in order. Empty if the key is unchanged. They name each element at most
 /// once, and never both write and remove elements.
@@ -49,7 +56,8 @@ pub enum Edit {
 }
 
 impl Edit {
-    /// Applies the edit to a plain value, which gets `revision`. For several edits, use [`Edit::perform_all`].
+    /// Applies the edit to a plain value, which gets `revision`. For several edits, use
+    /// [`Edit::perform_all`].
     pub fn perform(self, entry: &mut Option<Entry>, revision: Revision, environment: &Environment) {
         Edit::perform_all([self], entry, revision, environment);
     }
@@ -125,19 +133,31 @@ pub fn execute(
 }
 
 /// Runs the commands of one request in order, and skips those after a failed
-/// [`Require`](super::KeyCommand::Require).
+/// [`Require`](KeyCommand::Require). See also [`REQUEST_REPLY_BYTES_MAX`].
 pub fn run_request(commands: &[Command], mut run: impl FnMut(&Command) -> Reply) -> Vec<Reply> {
-    let mut is_aborted = false;
+    let (mut is_aborted, mut reply_bytes) = (false, 0);
     let run_one = |command| {
         if is_aborted {
             return Reply::Skipped;
         }
+        if reply_bytes > REQUEST_REPLY_BYTES_MAX && is_refusable(command) {
+            return Reply::Rejected(Rejection::ReplyTooLarge);
+        }
         let reply = run(command);
+        reply_bytes += reply.payload_bytes();
         is_aborted = matches!(
             (command, &reply),
-            (Command::Key(super::KeyCommand::Require(_)), Reply::ConditionFailed { .. })
+            (Command::Key(KeyCommand::Require(_)), Reply::ConditionFailed { .. })
         );
         reply
     };
     commands.iter().map(run_one).collect()
+}
+
+/// Reads, and writes that return a whole string. Pops return only as much as was stored. Never a `Require`,
+/// since the commands after it would run unchecked.
+fn is_refusable(command: &Command) -> bool {
+    use StringCommand::{GetAndDelete, GetAndExpire, Set};
+    matches!(command, Command::String(GetAndDelete | GetAndExpire(_) | Set { returns_old: true, .. }))
+        || (command.is_read() && !matches!(command, Command::Key(KeyCommand::Require(_))))
 }

@@ -41,7 +41,8 @@ impl Collection {
         out + "]}"
     }
 
-    /// The inverse of [`Collection::to_json`], for any whitespace and order of members. `None` for other text.
+    /// The inverse of [`Collection::to_json`], for any whitespace and order of members. `None` for other
+    /// text.
     pub fn from_json(text: &str) -> Option<Collection> {
         let mut parser = Parser(text);
         let document = parser.value(DEPTH_MAX).filter(|_| parser.0.trim_ascii().is_empty())?;

@@ -8,8 +8,8 @@
 //! ```
 //!
 //! A push takes one step. A run of insertions on one side of an item adds at most one more. Only insertions
-//! that keep splitting the newest gap lengthen the path, by one step in 25, up to the collection's size limit.
-//! Items are not renumbered, since that would restore an item that was removed concurrently.
+//! that keep splitting the newest gap lengthen the path, by one step in 25, up to the collection's size
+//! limit. Items are not renumbered, since that would restore an item that was removed concurrently.
 
 use crate::encoding::ByteReader;
 use alloc::vec::Vec;

@@ -27,8 +27,8 @@ impl Score {
         self.0
     }
 
-    /// The content of a member with this score: its IEEE 754 bits, big-endian. -0 is stored as 0, as in a small
-    /// sorted set of Redis.
+    /// The content of a member with this score: its IEEE 754 bits, big-endian. -0 is stored as 0, as in a
+    /// small sorted set of Redis.
     pub fn to_bytes(self) -> Bytes {
         Bytes::copy_from_slice(&(self.0 + 0.0).to_be_bytes())
     }

@@ -3,7 +3,8 @@
 use super::*;
 use crate::RequestId;
 use crate::merkle::Fingerprint;
-use crate::operation::{Command, Condition, Expiry, Reply};
+use crate::operation::{Command, Condition, Expiry, ListCommand, Reply, Score};
+use bytes::Bytes;
 
 const NOW_MS: u64 = 1_000_000;
 const INCREMENT: Command = Command::Increment { by: 1 };
@@ -66,6 +67,46 @@ fn samples() -> [Register; 5] {
         next(&|it| drop(it.propose(&second, None, &[]))),
         next(&|it| drop(run(it, &second, request(3, Command::Delete { condition: Condition::None })))),
     ]
+}
+
+/// A register for each type of collection.
+fn collections() -> [Register; 4] {
+    let names = || ["", "b"].map(Bytes::from).into_iter();
+    [
+        Collection::map(names().zip(names().rev())),
+        Collection::sorted_set(names().map(|name| (name, Score::ONE))),
+        Collection::set(names()),
+        Collection::list(names()),
+    ]
+    .map(|collection| {
+        let (mut register, value) = (Register::default(), Value::Collection(collection));
+        let put = Command::Put { value, expiry: Expiry::AfterMs(500), condition: Condition::None };
+        run(&mut register, &proposer(1, NOW_MS), request(1, put));
+        register
+    })
+}
+
+#[test]
+fn retried_pop_returns_its_item_and_pops_no_other() {
+    let ([.., mut list], proposer) = (collections(), proposer(1, NOW_MS));
+    let pop = Command::List(ListCommand::Pop { from: crate::operation::End::Back, count: 1 });
+    for attempt in [request(2, pop.clone()), retry(2, pop)] {
+        assert_eq!(
+            run(&mut list, &proposer, attempt),
+            Verdict::Replied(vec![Reply::Items(vec!["b".into()])])
+        );
+    }
+    assert!(list.entry().is_some());
+}
+
+#[test]
+fn collections_with_long_elements_round_trip() {
+    let items = [127, 128, 16_383, 16_384].map(|length| Bytes::from(vec![1; length]));
+    let (mut register, value) = (Register::default(), Value::Collection(Collection::set(items)));
+    let put = Command::Put { value, expiry: Expiry::Never, condition: Condition::None };
+    run(&mut register, &proposer(1, NOW_MS), request(1, put));
+    let state = KeyState::from(register);
+    assert!(KeyState::decode(&state.encode()) == Ok(state));
 }
 
 #[test]
@@ -211,7 +252,7 @@ fn registers_have_their_golden_bytes_and_digests() {
         let hex: String = state.encode().iter().map(|byte| format!("{byte:02x}")).collect();
         format!("{:016x} {:032x} {hex}\n", state.digest(), Fingerprint::of(b"k", &state).0)
     };
-    let text = samples().map(KeyState::from).map(line).concat();
+    let text: String = samples().into_iter().chain(collections()).map(KeyState::from).map(line).collect();
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/state/register/golden.txt");
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(path, &text).unwrap();
@@ -222,7 +263,7 @@ fn registers_have_their_golden_bytes_and_digests() {
 
 #[test]
 fn decoder_accepts_only_canonical_encodings() {
-    for state in samples().map(KeyState::from) {
+    for state in samples().into_iter().chain(collections()).map(KeyState::from) {
         let bytes = state.encode();
         assert_eq!(KeyState::decode_shared(&bytes).as_ref(), Ok(&state));
         assert_eq!(KeyState::decode_without_values(&bytes), Ok(state.without_values()));
