@@ -1,18 +1,32 @@
-//! The Redis gateway: connections, authentication, pipelines and transactions.
+//! The Redis gateway: serves RESP2 and RESP3 clients through the node's own coordinator.
+//!
+//! | module | part |
+//! |---|---|
+//! | `listener`, `clients` | accepting connections; their number and memory |
+//! | `connection` | reading, pipelining and writing |
+//! | `session` | a connection's state, and the commands on it |
+//! | `transaction`, `script`, `pop`, [`keyspace`] | the commands that take several requests |
+//! | [`store`] | requests to the coordinator |
+//! | [`auth`], [`tls`] | identifying clients |
+//!
+//! Everything runs on the coordinator's thread, one task per connection, so a command crosses no thread. Only
+//! scripts and password hashes run elsewhere. Deliberately absent: the protocol's syntax and command table,
+//! which are in `anser_resp`.
 
 pub mod auth;
+mod clients;
 pub mod config;
+mod connection;
 pub mod keyspace;
+mod listener;
 pub mod metrics;
+mod outcome;
+mod pop;
+mod script;
+mod session;
 pub mod store;
 pub mod tls;
+mod transaction;
 mod watched_files;
 
-/// Serves the listener until `shutdown` completes.
-pub async fn serve(
-    _listener: std::net::TcpListener,
-    _store: store::Store,
-    shutdown: impl Future<Output = ()>,
-) {
-    shutdown.await;
-}
+pub use listener::serve;

@@ -1,0 +1,117 @@
+//! Decides which waiting commands of a key share a request, and which run again after it.
+//!
+//! Invariant: a command gets the result that it would get in a request of its own, at the same position.
+
+use crate::store::StoreError;
+use anser_model::operation::{COLLECTION_BYTES_MAX, COMMANDS_MAX, Command, Rejection, Reply, StringCommand};
+
+/// Replicas reject the reads of a request whose earlier replies exceed at least this size.
+const REPLIES_BYTES_MAX: usize = 16 << 20;
+
+/// The sizes of a request that is being formed.
+pub(super) struct Group {
+    commands: usize,
+    commands_max: usize,
+    payload_bytes: usize,
+    value_bytes_max: usize,
+    /// An upper bound on the size of the replies so far.
+    replies_bytes: usize,
+    /// Whether a read may be rejected for the size of the replies before it. It then has to run again, which it
+    /// cannot do after a later write.
+    may_repeat_a_read: bool,
+}
+
+impl Group {
+    pub(super) fn new(commands_max: usize, value_bytes_max: usize) -> Group {
+        Group {
+            commands: 0,
+            commands_max: commands_max.min(COMMANDS_MAX),
+            payload_bytes: 0,
+            value_bytes_max,
+            replies_bytes: 0,
+            may_repeat_a_read: false,
+        }
+    }
+
+    /// Adds the command, unless it must wait for the next request. The first command is always added.
+    pub(super) fn admit(&mut self, command: &Command) -> bool {
+        let (is_read, payload_bytes) = (command.is_read(), self.payload_bytes + command.payload_bytes());
+        let fits = self.commands < self.commands_max && payload_bytes <= self.value_bytes_max;
+        if self.commands > 0 && !(fits && (is_read || !self.may_repeat_a_read)) {
+            return false;
+        }
+        self.commands += 1;
+        self.payload_bytes = payload_bytes;
+        self.may_repeat_a_read |= is_read && self.replies_bytes > REPLIES_BYTES_MAX;
+        self.replies_bytes += self.reply_bytes_max(command);
+        true
+    }
+
+    fn reply_bytes_max(&self, command: &Command) -> usize {
+        use StringCommand::{Get, GetAndDelete, GetAndExpire, Range, Set};
+        match command {
+            Command::String(
+                Get | GetAndDelete | GetAndExpire(_) | Range { .. } | Set { returns_old: true, .. },
+            ) => self.value_bytes_max,
+            Command::Map(_) | Command::Set(_) | Command::SortedSet(_) | Command::List(_)
+                if command.is_read() =>
+            {
+                COLLECTION_BYTES_MAX
+            }
+            // The other replies are small, or are elements that a pop has removed.
+            _ => 0,
+        }
+    }
+}
+
+/// Whether the failure of a request with several commands may be due to only some of them.
+pub(super) fn may_spare_some(error: &StoreError) -> bool {
+    match error {
+        StoreError::DiskFull | StoreError::NoGrant { .. } | StoreError::Refused(_) => true,
+        StoreError::Unavailable { .. }
+        | StoreError::Overloaded
+        | StoreError::NotReady
+        | StoreError::Unknown(_)
+        | StoreError::LoginExpired
+        | StoreError::Revoked(_) => false,
+    }
+}
+
+/// The number of replies that are final. The remaining commands are reads, of which the first was rejected for
+/// the size of the replies before it.
+pub(super) fn final_replies(replies: &[Reply], trailing_reads: usize) -> usize {
+    let repeatable = replies.iter().enumerate().skip(replies.len().saturating_sub(trailing_reads).max(1));
+    let mut rejected =
+        repeatable.filter(|(_, reply)| matches!(reply, Reply::Rejected(Rejection::ReplyTooLarge)));
+    rejected.next().map_or(replies.len(), |(index, _)| index)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Command, Group, Rejection, Reply, StringCommand, final_replies};
+
+    const GET: Command = Command::String(StringCommand::Get);
+    const INCR: Command = Command::String(StringCommand::Increment(1));
+
+    fn admitted(window: usize, commands: &[Command]) -> usize {
+        let mut group = Group::new(window, 16 << 20);
+        commands.iter().take_while(|command| group.admit(command)).count()
+    }
+
+    #[test]
+    fn group_ends_at_each_limit() {
+        let append = Command::String(StringCommand::Append(vec![0; 9 << 20].into()));
+        assert_eq!(admitted(1024, &[INCR; 300]), 256);
+        assert_eq!(admitted(7, &[GET; 300]), 7);
+        assert_eq!(admitted(1024, &[append.clone(), INCR, append]), 2);
+        assert_eq!(admitted(1024, &[GET, INCR, GET, INCR, GET, GET, INCR]), 6);
+    }
+
+    #[test]
+    fn only_reads_after_the_last_write_and_the_first_command_run_again() {
+        const LARGE: Reply = Reply::Rejected(Rejection::ReplyTooLarge);
+        assert_eq!(final_replies(&[Reply::Nil, Reply::Nil, LARGE, LARGE], 4), 2);
+        assert_eq!(final_replies(&[LARGE, Reply::Nil], 2), 2);
+        assert_eq!(final_replies(&[Reply::Nil, LARGE, Reply::Done, Reply::Nil], 1), 4);
+    }
+}

@@ -1,0 +1,102 @@
+//! The order of one connection's commands: a queue for each key.
+//!
+//! Invariant: a key has at most one running request, so its commands never overtake each other.
+
+use anser_model::Key;
+use foldhash::HashMap;
+use std::collections::VecDeque;
+use std::collections::hash_map::Entry;
+
+/// The number of keys for which an idle connection keeps memory allocated.
+const IDLE_KEYS_MAX: usize = 64;
+
+/// Waiting work by key. A key is *ready* if it has waiting work and no running request.
+pub(super) struct Lanes<T> {
+    /// Has an entry for every key that is ready or running.
+    queues: HashMap<Key, VecDeque<T>>,
+    ready: VecDeque<Key>,
+}
+
+impl<T> Lanes<T> {
+    pub(super) fn new() -> Lanes<T> {
+        Lanes { queues: HashMap::default(), ready: VecDeque::new() }
+    }
+
+    /// Whether no work is waiting or running.
+    pub(super) fn is_idle(&self) -> bool {
+        self.queues.is_empty()
+    }
+
+    pub(super) fn has_ready(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    pub(super) fn push(&mut self, key: Key, work: T) {
+        match self.queues.entry(key) {
+            Entry::Occupied(mut queue) => queue.get_mut().push_back(work),
+            Entry::Vacant(vacant) => {
+                self.ready.push_back(vacant.key().clone());
+                vacant.insert(VecDeque::from([work]));
+            }
+        }
+    }
+
+    /// Marks the key that has been ready longest as running. The caller takes a request from its queue.
+    pub(super) fn start(&mut self) -> Option<(Key, &mut VecDeque<T>)> {
+        let key = self.ready.pop_front()?;
+        let queue = self.queues.get_mut(&key)?;
+        Some((key, queue))
+    }
+
+    /// Returns work of a running key to the front of its queue.
+    pub(super) fn put_back(&mut self, key: &Key, work: impl DoubleEndedIterator<Item = T>) {
+        if let Some(queue) = self.queues.get_mut(key) {
+            work.rev().for_each(|work| queue.push_front(work));
+        }
+    }
+
+    /// Ends a key's running request.
+    pub(super) fn finish(&mut self, key: Key) {
+        let Entry::Occupied(queue) = self.queues.entry(key) else { return };
+        if queue.get().is_empty() {
+            queue.remove();
+        } else {
+            self.ready.push_back(queue.key().clone());
+        }
+        if self.queues.is_empty() {
+            self.queues.shrink_to(IDLE_KEYS_MAX);
+            self.ready.shrink_to(IDLE_KEYS_MAX);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Key, Lanes};
+
+    fn key(name: &'static str) -> Key {
+        Key::new(name).unwrap()
+    }
+
+    fn start(lanes: &mut Lanes<u8>) -> Option<Vec<u8>> {
+        lanes.start().map(|(_, queue)| queue.drain(..).collect())
+    }
+
+    #[test]
+    fn a_key_waits_for_its_running_request_and_other_keys_do_not() {
+        let mut lanes = Lanes::new();
+        [("a", 1), ("b", 2), ("a", 3)].into_iter().for_each(|(name, work)| lanes.push(key(name), work));
+        assert_eq!(start(&mut lanes), Some(vec![1, 3]));
+        lanes.push(key("a"), 4);
+        assert_eq!(start(&mut lanes), Some(vec![2]));
+        assert_eq!(start(&mut lanes), None);
+
+        lanes.put_back(&key("a"), [1, 3].into_iter());
+        lanes.finish(key("a"));
+        lanes.finish(key("b"));
+        assert_eq!(start(&mut lanes), Some(vec![1, 3, 4]));
+        assert!(!lanes.is_idle());
+        lanes.finish(key("a"));
+        assert!(lanes.is_idle());
+    }
+}

@@ -1,0 +1,285 @@
+//! Runs a connection's commands concurrently, and collects their replies in order.
+//!
+//! Invariants: commands on one key run in the order of their arrival. A command without a single place in that
+//! order, such as `SELECT` or `EXEC`, is a *barrier*, which runs only while nothing else does.
+
+use super::group::{self, Group};
+use super::lanes::Lanes;
+use super::replies::{Replies, Ticket};
+use super::tasks::Tasks;
+use super::window::{RUNNING_MAX, Window};
+use crate::outcome;
+use crate::script::{self, Call};
+use crate::session::{Session, unexpected_reply};
+use crate::store::StoreError;
+use anser_model::Key;
+use anser_model::operation::{COMMANDS_MAX, Command, Reply};
+use anser_resp::{Combine, Frame, Render};
+use std::rc::Rc;
+use std::task::Context;
+
+/// No command is accepted while the unfinished ones exceed this size.
+const COMMAND_BYTES_MAX: usize = 16 << 20;
+/// No request starts while others run and the replies that wait for them exceed this size.
+const HELD_BYTES_MAX: usize = 16 << 20;
+/// The greatest number of keys in one command.
+const PARTS_MAX: usize = 100_000;
+/// The memory of an unfinished command, besides its key and data.
+const WORK_OVERHEAD_BYTES: usize = 384;
+/// A script counts as this many commands in flight, since it holds the whole value of its key.
+const SCRIPT_WEIGHT: usize = 16;
+
+/// Work that waits for its key.
+enum Work {
+    Command(Command, Origin),
+    Script(Box<Call>, Ticket),
+}
+
+/// The destination and properties of a command's reply.
+struct Origin {
+    ticket: Ticket,
+    form: Form,
+    is_write: bool,
+    /// Whether the command needs a request of its own, because a shared one has failed.
+    is_alone: bool,
+    bytes: usize,
+}
+
+enum Form {
+    Whole(Render),
+    /// The index of this part of a multi-key command.
+    Part(usize),
+}
+
+enum Finished {
+    /// Has copies of the commands only if there are several.
+    Request {
+        key: Key,
+        origins: Vec<Origin>,
+        copies: Vec<Command>,
+        result: Result<Vec<Reply>, StoreError>,
+    },
+    Script {
+        key: Key,
+        ticket: Ticket,
+        bytes: usize,
+        frame: Frame,
+    },
+    Barrier {
+        ticket: Ticket,
+        bytes: usize,
+        frame: Frame,
+    },
+}
+
+pub(super) struct Pipeline {
+    session: Rc<Session>,
+    pub(super) replies: Replies,
+    lanes: Lanes<Work>,
+    window: Window,
+    tasks: Tasks<Finished>,
+    is_at_barrier: bool,
+    /// The memory of the unfinished commands.
+    command_bytes: usize,
+}
+
+impl Pipeline {
+    pub(super) fn new(session: Rc<Session>) -> Pipeline {
+        Pipeline {
+            session,
+            replies: Replies::default(),
+            lanes: Lanes::new(),
+            window: Window::new(),
+            tasks: Tasks::new(),
+            is_at_barrier: false,
+            command_bytes: 0,
+        }
+    }
+
+    /// Whether no command is waiting or running, so that a barrier may start.
+    pub(super) fn is_idle(&self) -> bool {
+        self.lanes.is_idle() && !self.is_at_barrier
+    }
+
+    /// Whether another command may be added.
+    pub(super) fn has_room(&self) -> bool {
+        !self.is_at_barrier && self.replies.len() < RUNNING_MAX && self.command_bytes < COMMAND_BYTES_MAX
+    }
+
+    /// The memory of the unanswered commands and their replies.
+    pub(super) fn bytes(&self) -> usize {
+        self.command_bytes + self.replies.bytes()
+    }
+
+    /// Adds a command whose reply is already known.
+    pub(super) fn reply(&mut self, frame: Frame) {
+        let ticket = self.replies.reserve();
+        self.replies.fill(ticket, frame, self.session.protocol());
+    }
+
+    pub(super) fn add_command(&mut self, key: Key, command: Command, render: Render) {
+        if let Err(error) = self.session.check(&command) {
+            return self.reply(error.frame(true));
+        }
+        let ticket = self.replies.reserve();
+        self.enqueue(key, command, ticket, Form::Whole(render));
+    }
+
+    /// Adds a multi-key command, unless one of its parts is refused.
+    pub(super) fn add_parts(&mut self, parts: Vec<(Key, Command)>, combine: Combine) {
+        if parts.len() > PARTS_MAX {
+            return self.reply(Frame::error(format!("ERR a command has at most {PARTS_MAX} keys; split it")));
+        }
+        if let Err(error) = parts.iter().try_for_each(|(_, command)| self.session.check(command)) {
+            return self.reply(error.frame(true));
+        }
+        let ticket = self.replies.reserve_parts(parts.len(), combine);
+        for (index, (key, command)) in parts.into_iter().enumerate() {
+            self.enqueue(key, command, ticket, Form::Part(index));
+        }
+    }
+
+    fn enqueue(&mut self, key: Key, command: Command, ticket: Ticket, form: Form) {
+        let bytes = WORK_OVERHEAD_BYTES + key.as_bytes().len() + command.payload_bytes();
+        self.command_bytes += bytes;
+        let origin = Origin { ticket, form, is_write: !command.is_read(), is_alone: false, bytes };
+        self.lanes.push(key, Work::Command(command, origin));
+    }
+
+    pub(super) fn add_script(&mut self, key: Key, call: Call) {
+        self.command_bytes += WORK_OVERHEAD_BYTES + call.bytes();
+        self.lanes.push(key, Work::Script(Box::new(call), self.replies.reserve()));
+    }
+
+    /// Starts a barrier that holds `bytes` of memory. The pipeline must be idle.
+    pub(super) fn add_barrier(&mut self, bytes: usize, run: impl Future<Output = Frame> + 'static) {
+        let ticket = self.replies.reserve();
+        self.is_at_barrier = true;
+        self.command_bytes += bytes;
+        self.tasks.push(async move { Finished::Barrier { ticket, bytes, frame: run.await } });
+    }
+
+    /// Starts a request for each key that has none, as far as the limits allow. Returns whether it started any.
+    pub(super) fn start_requests(&mut self) -> bool {
+        let mut has_started = false;
+        while self.lanes.has_ready()
+            && self.window.available() > 0
+            && (self.replies.bytes() < HELD_BYTES_MAX || self.tasks.is_empty())
+        {
+            self.start_request();
+            has_started = true;
+        }
+        has_started
+    }
+
+    fn start_request(&mut self) {
+        let Some((key, queue)) = self.lanes.start() else { return };
+        let session = self.session.clone();
+        if let Some(Work::Script(call, ticket)) = queue.pop_front_if(|work| matches!(work, Work::Script(..)))
+        {
+            let bytes = WORK_OVERHEAD_BYTES + call.bytes();
+            self.window.start(SCRIPT_WEIGHT);
+            return self.tasks.push(async move {
+                Finished::Script { frame: script::run(&session, *call).await, key, ticket, bytes }
+            });
+        }
+        let mut group = Group::new(self.window.available(), session.store().config().value_bytes_max);
+        let capacity = queue.len().min(self.window.available()).min(COMMANDS_MAX);
+        let (mut commands, mut origins) =
+            (Vec::with_capacity(capacity), Vec::<Origin>::with_capacity(capacity));
+        while let Some(Work::Command(command, origin)) = queue.pop_front_if(|work| match work {
+            Work::Command(command, _) => {
+                !origins.last().is_some_and(|last| last.is_alone) && group.admit(command)
+            }
+            Work::Script(..) => false,
+        }) {
+            // The remaining reads of a failed command are useless. Its writes are still attempted.
+            if let (Form::Part(part), false) = (&origin.form, origin.is_write)
+                && self.replies.has_failed(origin.ticket)
+            {
+                self.command_bytes -= origin.bytes;
+                self.replies.fill_part((origin.ticket, *part), false, Ok(Reply::Skipped), session.protocol());
+                continue;
+            }
+            commands.push(command);
+            origins.push(origin);
+        }
+        if commands.is_empty() {
+            return self.lanes.finish(key);
+        }
+        self.window.start(commands.len());
+        let copies = if commands.len() > 1 { commands.clone() } else { Vec::new() };
+        self.tasks.push(async move {
+            Finished::Request { result: session.execute(key.clone(), commands).await, key, origins, copies }
+        });
+    }
+
+    /// Records the results of finished work. Returns whether there was any.
+    pub(super) fn collect(&mut self, cx: &mut Context<'_>) -> bool {
+        let mut has_finished = false;
+        while let Some(finished) = self.tasks.poll(cx) {
+            has_finished = true;
+            let (ticket, bytes, frame) = match finished {
+                Finished::Request { key, origins, copies, result } => {
+                    self.finish_request(key, origins, copies, result);
+                    continue;
+                }
+                Finished::Script { key, ticket, bytes, frame } => {
+                    self.window.finish(SCRIPT_WEIGHT);
+                    self.window.observe(outcome::frame_bytes(&frame));
+                    self.lanes.finish(key);
+                    (ticket, bytes, frame)
+                }
+                Finished::Barrier { ticket, bytes, frame } => {
+                    self.is_at_barrier = false;
+                    (ticket, bytes, frame)
+                }
+            };
+            self.command_bytes -= bytes;
+            self.replies.fill(ticket, frame, self.session.protocol());
+        }
+        has_finished
+    }
+
+    fn finish_request(
+        &mut self,
+        key: Key,
+        mut origins: Vec<Origin>,
+        copies: Vec<Command>,
+        result: Result<Vec<Reply>, StoreError>,
+    ) {
+        self.window.finish(origins.len());
+        let finished = match &result {
+            Ok(replies) => group::final_replies(
+                replies,
+                origins.iter().rev().take_while(|origin| !origin.is_write).count(),
+            ),
+            Err(error) if origins.len() > 1 && group::may_spare_some(error) => {
+                origins.iter_mut().for_each(|origin| origin.is_alone = true);
+                0
+            }
+            Err(_) => origins.len(),
+        };
+        if finished < origins.len() {
+            let repeated = copies.into_iter().skip(finished).zip(origins.drain(finished..));
+            self.lanes.put_back(&key, repeated.map(|(command, origin)| Work::Command(command, origin)));
+        }
+        self.lanes.finish(key);
+        let (mut replies, protocol) = (result.map(Vec::into_iter), self.session.protocol());
+        for Origin { ticket, form, is_write, bytes, .. } in origins {
+            let result = match &mut replies {
+                Ok(replies) => replies.next().ok_or_else(unexpected_reply),
+                Err(error) => Err(error.clone()),
+            };
+            self.window.observe(result.as_ref().map_or(0, Reply::payload_bytes));
+            self.command_bytes -= bytes;
+            match form {
+                Form::Whole(render) => {
+                    let frame = result.map_or_else(|error| error.frame(true), |reply| render.frame(reply));
+                    self.replies.fill(ticket, frame, protocol);
+                }
+                Form::Part(part) => self.replies.fill_part((ticket, part), is_write, result, protocol),
+            }
+        }
+    }
+}

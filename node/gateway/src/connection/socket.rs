@@ -1,0 +1,120 @@
+//! A connection's stream with its input and output buffers.
+//!
+//! Buffers grow with the traffic and are released when empty, so that idle connections use little memory.
+
+use bytes::{Buf, BufMut, BytesMut};
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+/// The size of a read. It doubles when a read fills it, and halves when a read uses little of it.
+const READ_BYTES_MIN: usize = 1 << 10;
+const READ_BYTES_MAX: usize = 64 << 10;
+/// An empty buffer is released if it has held more than this.
+const IDLE_BUFFER_BYTES_MAX: usize = 16 << 10;
+/// How long a closing connection discards input. Closing with unread input resets the connection, which can
+/// destroy the last replies.
+const LINGER: Duration = Duration::from_secs(1);
+
+pub(super) struct Socket<S> {
+    stream: S,
+    pub(super) input: BytesMut,
+    pub(super) output: BytesMut,
+    read_bytes: usize,
+    /// The greatest length of each buffer since its release. `capacity` omits the consumed part.
+    input_peak_bytes: usize,
+    output_peak_bytes: usize,
+    has_ended: bool,
+    is_broken: bool,
+    is_unflushed: bool,
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
+    pub(super) fn new(stream: S) -> Socket<S> {
+        Socket {
+            stream,
+            input: BytesMut::new(),
+            output: BytesMut::new(),
+            read_bytes: READ_BYTES_MIN,
+            input_peak_bytes: 0,
+            output_peak_bytes: 0,
+            has_ended: false,
+            is_broken: false,
+            is_unflushed: false,
+        }
+    }
+
+    /// Whether the client has sent its last byte. It may still read.
+    pub(super) fn has_ended(&self) -> bool {
+        self.has_ended
+    }
+
+    /// Whether all output has reached the kernel.
+    pub(super) fn is_flushed(&self) -> bool {
+        self.output.is_empty() && !self.is_unflushed
+    }
+
+    /// The memory of both buffers.
+    pub(super) fn bytes(&self) -> usize {
+        self.input_peak_bytes + self.output_peak_bytes.max(self.output.len())
+    }
+
+    /// Reads once. Returns whether input, or its end, has arrived.
+    pub(super) fn read(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.has_ended {
+            return false;
+        }
+        if self.input.is_empty() && self.input_peak_bytes > IDLE_BUFFER_BYTES_MAX {
+            (self.input, self.input_peak_bytes) = (BytesMut::new(), 0);
+        }
+        if self.input.capacity() - self.input.len() < self.read_bytes / 2 {
+            self.input.reserve(self.read_bytes);
+        }
+        let mut spare = (&mut self.input).limit(READ_BYTES_MAX);
+        let polled = pin!(self.stream.read_buf(&mut spare)).poll(cx);
+        match polled {
+            Poll::Pending => return false,
+            Poll::Ready(Ok(0) | Err(_)) => self.has_ended = true,
+            Poll::Ready(Ok(bytes)) => {
+                self.read_bytes = (bytes * 2).max(self.read_bytes / 2).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
+                self.input_peak_bytes = self.input_peak_bytes.max(self.input.len());
+            }
+        }
+        true
+    }
+
+    /// Writes as much output as the stream accepts. Returns whether it accepted any.
+    ///
+    /// After an error, output is discarded, so that commands which have arrived still run, as in Redis.
+    pub(super) fn write(&mut self, cx: &mut Context<'_>) -> bool {
+        let before = self.output.len();
+        self.output_peak_bytes = self.output_peak_bytes.max(before);
+        while !self.output.is_empty() && !self.is_broken {
+            match Pin::new(&mut self.stream).poll_write(cx, &self.output) {
+                Poll::Pending => return self.output.len() < before,
+                Poll::Ready(Ok(0) | Err(_)) => self.is_broken = true,
+                Poll::Ready(Ok(bytes)) => self.output.advance(bytes),
+            }
+        }
+        // TLS has a buffer of its own.
+        self.is_unflushed = !self.is_broken && Pin::new(&mut self.stream).poll_flush(cx).is_pending();
+        self.output.clear();
+        if self.output_peak_bytes > IDLE_BUFFER_BYTES_MAX {
+            (self.output, self.output_peak_bytes) = (BytesMut::new(), 0);
+        }
+        before > 0
+    }
+
+    /// Ends the output. If it `lingers`, it waits briefly for the client to close its side.
+    pub(super) async fn close(self, lingers: bool) {
+        let Socket { mut stream, input, output, .. } = self;
+        drop((input, output));
+        let closing = async {
+            stream.shutdown().await?;
+            if lingers { tokio::io::copy(&mut stream, &mut tokio::io::sink()).await } else { Ok(0) }
+        };
+        // The connection is closed in any case.
+        let _ = tokio::time::timeout(LINGER, closing).await;
+    }
+}

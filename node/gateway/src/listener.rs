@@ -1,0 +1,106 @@
+//! Accepts connections, up to their limit, and gives each a task.
+//!
+//! Invariant: every accepted connection counts towards the limit until its socket is closed, also during its
+//! TLS handshake.
+
+use crate::clients::Client;
+use crate::connection::{Connection, LOGIN_TIMEOUT};
+use crate::metrics::CloseReason;
+use crate::session::{Service, Session};
+use crate::store::Store;
+use socket2::{SockRef, TcpKeepalive};
+use std::io;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+/// The time for running commands to be answered at shutdown.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(2500);
+/// The pause after a failed `accept`, which usually means that the process has no free file descriptor.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// The idle time after which TCP checks that the client's machine still exists.
+const KEEPALIVE: Duration = Duration::from_secs(60);
+const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
+
+/// Serves connections on the current `LocalSet` until `shutdown` completes. It then starts no further command,
+/// and returns when the running ones are answered, or after 2.5 s.
+pub async fn serve(listener: std::net::TcpListener, store: Store, shutdown: impl Future<Output = ()>) {
+    let listener = match listener.set_nonblocking(true).and_then(|()| TcpListener::from_std(listener)) {
+        Ok(listener) => listener,
+        Err(error) => return tracing::error!("cannot serve Redis clients: {error}"),
+    };
+    let service = Rc::new(Service::new(store));
+    let (mut tasks, mut shutdown) = (JoinSet::new(), pin!(shutdown));
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            Some(_) = tasks.join_next() => continue,
+            () = &mut shutdown => break,
+        };
+        let limit = service.store.config().connections_max;
+        match accepted {
+            Ok((socket, address)) if service.clients.count() < limit => {
+                tasks.spawn_local(run(Registration::new(&service, service.clients.add(address)), socket));
+            }
+            Ok((socket, _)) => {
+                service.store.metrics().connection_rejected();
+                if let Some(suppressed) = service.warnings.admit("limit") {
+                    tracing::warn!(limit, suppressed, "rejected a Redis client: too many connections");
+                }
+                // A new socket has room for the error. If it has failed, nobody needs the error.
+                let _ = SockRef::from(&socket).send(TOO_MANY_CLIENTS);
+            }
+            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
+            Err(error) => {
+                if let Some(suppressed) = service.warnings.admit("accept") {
+                    tracing::warn!(suppressed, "cannot accept a Redis client: {error}");
+                }
+                sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+    drop(listener);
+    service.clients.stop();
+    if timeout(DRAIN_TIMEOUT, async { while tasks.join_next().await.is_some() {} }).await.is_err() {
+        tracing::warn!(connections = tasks.len(), "closing Redis connections with unanswered commands");
+    }
+}
+
+async fn run(mut registration: Registration, socket: TcpStream) {
+    let (service, client) = (registration.service.clone(), registration.client.clone());
+    // If these fail, so does the first read.
+    let _ = socket.set_nodelay(true);
+    let _ = SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE));
+    registration.reason = match timeout(LOGIN_TIMEOUT, service.store.accept(socket)).await {
+        Ok(Ok((stream, caller))) => {
+            Connection::new(Session::new(service, client, caller), stream).run().await
+        }
+        Ok(Err(_)) | Err(_) => CloseReason::Handshake,
+    };
+}
+
+/// Removes a connection from the list of clients however its task ends.
+struct Registration {
+    service: Rc<Service>,
+    client: Rc<Client>,
+    reason: CloseReason,
+}
+
+impl Registration {
+    fn new(service: &Rc<Service>, client: Rc<Client>) -> Registration {
+        service.store.metrics().connection_opened();
+        Registration { service: service.clone(), client, reason: CloseReason::Shutdown }
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        let Service { store, clients, .. } = &*self.service;
+        clients.remove(&self.client);
+        store.metrics().connection_closed(self.reason);
+        store.metrics().buffer_bytes(clients.bytes());
+    }
+}

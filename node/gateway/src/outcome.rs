@@ -1,0 +1,118 @@
+//! The errors and sizes of replies.
+//!
+//! Invariant: client libraries send a command again after `NOREPLICAS`, `TRYAGAIN` and `LOADING`, so these
+//! codes are used only if no part of the command happened.
+
+use crate::store::StoreError;
+use anser_resp::Frame;
+
+/// The size limit of one reply.
+pub(crate) const REPLY_BYTES_MAX: usize = 64 << 20;
+/// The error codes on which client libraries retry.
+const RETRIED_CODES: [&str; 3] = ["NOREPLICAS ", "TRYAGAIN ", "LOADING "];
+
+/// The joint result of a command or transaction that takes several requests.
+#[derive(Debug, Default)]
+pub(crate) struct Parts {
+    has_written: bool,
+    error: Option<StoreError>,
+}
+
+impl Parts {
+    /// Records the result of a request, and returns its value.
+    pub(crate) fn record<T>(&mut self, is_write: bool, result: Result<T, StoreError>) -> Option<T> {
+        self.has_written |= is_write && result.is_ok();
+        let keep = |error: StoreError| {
+            if self.error.is_none() || error.is_unknown() {
+                self.error = Some(error);
+            }
+        };
+        result.map_err(keep).ok()
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.error.is_some()
+    }
+
+    /// The error of the whole, if a part failed.
+    pub(crate) fn error(&self) -> Option<Frame> {
+        let error = self.error.as_ref()?;
+        Some(if self.has_written && !error.is_unknown() {
+            Frame::error(format!("UNKNOWN only some keys were written; for another key: {error}"))
+        } else {
+            error.frame(true)
+        })
+    }
+}
+
+/// The error of a command or transaction that stops because its parts have returned [`REPLY_BYTES_MAX`].
+pub(crate) fn replies_too_large() -> StoreError {
+    let limit = REPLY_BYTES_MAX >> 20;
+    StoreError::Refused(format!("the reply exceeds the limit of {limit} MiB; read fewer values at a time"))
+}
+
+/// The error that replaces a reply beyond [`REPLY_BYTES_MAX`], after its command has run.
+pub(crate) fn reply_too_large() -> Frame {
+    let limit = REPLY_BYTES_MAX >> 20;
+    Frame::error(format!("UNKNOWN the command ran, but its reply exceeds the limit of {limit} MiB"))
+}
+
+/// Replaces an error code on which a library would send its whole pipeline again.
+pub(crate) fn without_retry(frame: Frame) -> Frame {
+    let Frame::Error(text) = &frame else { return frame };
+    match RETRIED_CODES.iter().find_map(|code| text.strip_prefix(code.as_bytes())) {
+        Some(reason) => Frame::error([b"ERR ", reason].concat()),
+        None => frame,
+    }
+}
+
+/// The memory of a frame, which is also about the size of its encoding or more.
+pub(crate) fn frame_bytes(frame: &Frame) -> usize {
+    let content = match frame {
+        Frame::Simple(bytes) | Frame::Error(bytes) | Frame::Bulk(bytes) | Frame::Verbatim(bytes) => {
+            bytes.len()
+        }
+        Frame::Integer(_) | Frame::Double(_) | Frame::Null | Frame::NullArray => 0,
+        Frame::Array(items) | Frame::Set(items) => items.iter().map(frame_bytes).sum(),
+        Frame::Map(pairs) | Frame::Pairs(pairs) => {
+            pairs.iter().map(|(first, second)| frame_bytes(first) + frame_bytes(second)).sum()
+        }
+    };
+    size_of::<Frame>() + content
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Frame, Parts, StoreError, without_retry};
+
+    #[test]
+    fn whole_invites_a_retry_only_if_no_part_may_have_written() {
+        let (failed, unknown) = (Err(StoreError::Overloaded), Err(StoreError::Unknown(String::new())));
+        let cases = [
+            ([(true, Ok(())), (true, Ok(()))], None),
+            ([(false, Ok(())), (true, failed.clone())], Some("TRYAGAIN")),
+            ([(true, Ok(())), (false, failed.clone())], Some("UNKNOWN")),
+            ([(true, failed.clone()), (true, Ok(()))], Some("UNKNOWN")),
+            ([(true, failed.clone()), (true, unknown.clone())], Some("UNKNOWN")),
+            ([(true, unknown), (true, failed)], Some("UNKNOWN")),
+        ];
+        for (results, code) in cases {
+            let mut parts = Parts::default();
+            results.into_iter().for_each(|(is_write, result)| _ = parts.record(is_write, result));
+            match (parts.error(), code) {
+                (Some(Frame::Error(text)), Some(code)) => {
+                    assert!(text.starts_with(code.as_bytes()), "{parts:?}")
+                }
+                (error, code) => assert_eq!((error, code), (None, None)),
+            }
+        }
+    }
+
+    #[test]
+    fn only_retried_codes_are_replaced() {
+        assert_eq!(without_retry(Frame::error("LOADING wait")), Frame::error("ERR wait"));
+        for frame in [Frame::error("UNKNOWN LOADING x"), Frame::bulk("LOADING wait")] {
+            assert_eq!(without_retry(frame.clone()), frame);
+        }
+    }
+}

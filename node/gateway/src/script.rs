@@ -1,0 +1,267 @@
+//! Runs scripts optimistically: read the key, run on the copy, and write if the key is unchanged.
+//!
+//! Invariant: a script runs again only after a write that definitely had no effect. A transaction uses the same
+//! loop for a key whose commands cannot be sent as they are.
+
+use crate::outcome::{REPLY_BYTES_MAX, frame_bytes, replies_too_large};
+use crate::session::{Session, unexpected_reply};
+use crate::store::StoreError;
+use anser_model::Key;
+use anser_model::backoff;
+use anser_model::operation::{self, Command, Entry, Environment, Expiry, KeyCommand, Reply, Revision};
+use anser_resp::{Frame, ScriptAction, ScriptSource};
+use anser_script::{Invocation, Script, WRITES_MAX};
+use bytes::Bytes;
+use futures_util::FutureExt;
+use std::pin::pin;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+/// No attempt starts after this time.
+const DEADLINE: Duration = Duration::from_secs(2);
+/// The additional time for the last attempt's run, which may have to wait for a thread.
+const RUN_GRACE: Duration = Duration::from_millis(1500);
+/// The range of the random pause after a conflict.
+const BACKOFF_US_FIRST: u64 = 1000;
+const BACKOFF_US_MAX: u64 = 50_000;
+/// A script that runs longer gives up its key's lock, so that it delays no other script.
+const LOCKED_RUN_MAX: Duration = Duration::from_millis(20);
+/// The task yields after running this many commands on a copy.
+const COMMANDS_PER_TURN: usize = 32;
+
+/// A script with its arguments.
+pub(crate) struct Call {
+    script: Script,
+    keys: Vec<Key>,
+    arguments: Vec<Bytes>,
+    is_read_only: bool,
+}
+
+impl Call {
+    /// The only key that the script may use.
+    pub(crate) fn key(&self) -> Option<&Key> {
+        self.keys.first()
+    }
+
+    /// The memory of the arguments.
+    pub(crate) fn bytes(&self) -> usize {
+        let all = self.keys.iter().map(Key::as_bytes).chain(&self.arguments);
+        all.map(|bytes| size_of::<Bytes>() + bytes.len()).sum()
+    }
+
+    async fn invoke(
+        &self,
+        session: &Session,
+        entry: Option<Entry>,
+        environment: Environment,
+    ) -> anser_script::Outcome {
+        let _turn = session.script_turn.lock().await;
+        let (script, keys, arguments) = (self.script.clone(), self.keys.clone(), self.arguments.clone());
+        let invocation =
+            Invocation { script, keys, arguments, entry, environment, is_read_only: self.is_read_only };
+        session.service.scripts.run(invocation).await
+    }
+}
+
+/// One of the operations that run atomically on a key.
+pub(crate) enum Step {
+    Command(Command),
+    Script(Call),
+}
+
+/// The result of a [`Step`] of the same kind.
+pub(crate) enum Answer {
+    Command(Reply),
+    Script(Frame),
+}
+
+impl Answer {
+    /// The approximate memory of the reply.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Answer::Command(reply) => reply.payload_bytes(),
+            Answer::Script(frame) => frame_bytes(frame),
+        }
+    }
+}
+
+/// The results of the steps on one key.
+pub(crate) struct Answers {
+    /// One per step; `None` if the watched key has changed, so that no step had an effect.
+    pub(crate) each: Option<Vec<Answer>>,
+    pub(crate) has_written: bool,
+}
+
+/// The call and its key, if the action runs a cached script on a key. Otherwise returns the action.
+pub(crate) fn cached_call(session: &Session, action: ScriptAction) -> Result<(Key, Call), ScriptAction> {
+    let ScriptAction::Eval { source, keys, .. } = &action else { return Err(action) };
+    let found = keys.first().and_then(|key| Some((key.clone(), find(session, source).now_or_never()?.ok()?)));
+    match (found, action) {
+        (Some((key, script)), ScriptAction::Eval { keys, arguments, is_read_only, .. }) => {
+            Ok((key, Call { script, keys, arguments, is_read_only }))
+        }
+        (_, action) => Err(action),
+    }
+}
+
+async fn find(session: &Session, source: &ScriptSource) -> Result<Script, Frame> {
+    match source {
+        ScriptSource::Text(text) => session.service.scripts.load(text.clone()).await,
+        ScriptSource::Sha(sha) => session.service.scripts.get(sha),
+    }
+}
+
+/// Performs the part of an action that concerns the cache. Returns the call that remains, or else the reply.
+pub(crate) async fn prepare(session: &Session, action: ScriptAction) -> Result<Call, Frame> {
+    let scripts = &session.service.scripts;
+    match action {
+        ScriptAction::Eval { source, keys, arguments, is_read_only } => {
+            Ok(Call { script: find(session, &source).await?, keys, arguments, is_read_only })
+        }
+        ScriptAction::Load(text) => Err(Frame::Bulk(scripts.load(text).await?.sha())),
+        ScriptAction::Exists(names) => {
+            Err(Frame::Array(names.iter().map(|name| Frame::Integer(scripts.exists(name).into())).collect()))
+        }
+        ScriptAction::Flush => {
+            scripts.flush();
+            Err(Frame::OK)
+        }
+    }
+}
+
+/// Runs a script, and returns its reply.
+pub(crate) async fn run(session: &Session, call: Call) -> Frame {
+    let Some(key) = call.key().cloned() else {
+        let outcome =
+            timeout(DEADLINE + RUN_GRACE, call.invoke(session, None, environment(session, None))).await;
+        return outcome.map_or_else(|_| StoreError::Overloaded.frame(true), |outcome| outcome.reply);
+    };
+    match run_steps(session, &key, &[Step::Script(call)], None).await {
+        Ok(answers) => match answers.each.and_then(|mut each| each.pop()) {
+            Some(Answer::Script(frame)) => frame,
+            Some(Answer::Command(_)) | None => unexpected_reply().frame(true),
+        },
+        Err(error) => error.frame(true),
+    }
+}
+
+/// Runs steps atomically on a key. `watched` is the revision, or absence, that `WATCH` observed.
+pub(crate) async fn run_steps(
+    session: &Session,
+    key: &Key,
+    steps: &[Step],
+    watched: Option<Option<Revision>>,
+) -> Result<Answers, StoreError> {
+    let (keyspace, deadline) = (session.keyspace()?, Instant::now() + DEADLINE);
+    let read = Command::Key(KeyCommand::Read);
+    session.check(&read)?;
+    let lock = session.service.key_locks.find(keyspace.id, key);
+    let needs_lock = !steps.iter().all(|step| matches!(step, Step::Script(call) if call.is_read_only));
+    let (mut held, mut conflicts) = (None, 0);
+    while Instant::now() < deadline {
+        if needs_lock && held.is_none() {
+            held = Some(timeout_at(deadline, lock.acquire()).await.map_err(|_| StoreError::Overloaded)?);
+        }
+        let Reply::Value(entry) = session.execute_one(key, read.clone()).await? else {
+            return Err(unexpected_reply());
+        };
+        let revision = entry.as_ref().map(|entry| entry.revision);
+        if watched.is_some_and(|watched| watched != revision) {
+            return Ok(Answers { each: None, has_written: false });
+        }
+        let mut running = pin!(evaluate(session, steps, entry, environment(session, keyspace.ttl_ms)));
+        let (answers, writes) = match timeout(LOCKED_RUN_MAX, &mut running).await {
+            Ok(evaluated) => evaluated?,
+            Err(_) => {
+                held = None;
+                timeout_at(deadline + RUN_GRACE, running).await.map_err(|_| StoreError::Overloaded)??
+            }
+        };
+        let has_written = !writes.is_empty();
+        if !has_written || write_if_unchanged(session, key, revision, writes).await? {
+            return Ok(Answers { each: Some(answers), has_written });
+        }
+        session.store().metrics().script_retry();
+        let pause_us = session.store().random() % backoff(BACKOFF_US_FIRST, BACKOFF_US_MAX, conflicts);
+        sleep(Duration::from_micros(pause_us)).await;
+        conflicts += 1;
+    }
+    Err(StoreError::Overloaded)
+}
+
+fn environment(session: &Session, default_ttl_ms: Option<u64>) -> Environment {
+    let store = session.store();
+    Environment {
+        next_revision: Revision(1),
+        now_ms: store.now_ms(),
+        default_ttl_ms,
+        writer: store.random(),
+        value_bytes_max: store.config().value_bytes_max,
+    }
+}
+
+/// Runs steps on a copy of the key. Returns their answers, and the commands that make the same change.
+async fn evaluate(
+    session: &Session,
+    steps: &[Step],
+    mut entry: Option<Entry>,
+    mut environment: Environment,
+) -> Result<(Vec<Answer>, Vec<Command>), StoreError> {
+    let (mut answers, mut writes, mut replies_bytes) = (Vec::with_capacity(steps.len()), Vec::new(), 0);
+    for step in steps {
+        // Each step needs its own list positions and random choices.
+        environment.writer = session.store().random();
+        match step {
+            Step::Command(command) => {
+                // A command may copy a whole collection, and there may be thousands.
+                if answers.len() % COMMANDS_PER_TURN == COMMANDS_PER_TURN - 1 {
+                    tokio::task::yield_now().await;
+                }
+                let (reply, changed) = operation::execute(command, &mut entry, &environment);
+                writes.extend(changed.map(|_| anser_script::replayable(command.clone(), &reply)));
+                answers.push(Answer::Command(reply));
+            }
+            Step::Script(call) => {
+                let outcome = call.invoke(session, entry.clone(), environment).await;
+                if !outcome.writes.is_empty() {
+                    entry = outcome.entry;
+                    writes.extend(outcome.writes);
+                }
+                answers.push(Answer::Script(outcome.reply));
+            }
+        }
+        replies_bytes += answers.last().map_or(0, Answer::bytes);
+        if replies_bytes > REPLY_BYTES_MAX {
+            return Err(replies_too_large());
+        }
+    }
+    let bytes: usize = writes.iter().map(Command::payload_bytes).sum();
+    if writes.len() > WRITES_MAX || bytes > environment.value_bytes_max {
+        writes = vec![Command::Key(entry.map_or(KeyCommand::Delete, |entry| KeyCommand::Write {
+            value: entry.value,
+            expiry: entry.expires_at_ms.map_or(Expiry::Never, Expiry::AtMs),
+        }))];
+    }
+    Ok((answers, writes))
+}
+
+/// Returns whether the key still had the revision. If not, nothing was written.
+async fn write_if_unchanged(
+    session: &Session,
+    key: &Key,
+    revision: Option<Revision>,
+    mut writes: Vec<Command>,
+) -> Result<bool, StoreError> {
+    writes.insert(0, Command::Key(KeyCommand::Require(revision)));
+    writes.iter().try_for_each(|command| session.check(command))?;
+    for reply in session.execute(key.clone(), writes).await? {
+        if let Reply::ConditionFailed { .. } = reply {
+            return Ok(false);
+        }
+        // The replica may have lower limits than this node.
+        if let Reply::Rejected(why) = reply {
+            return Err(StoreError::Unknown(format!("a replica rejected one of its writes: {why}")));
+        }
+    }
+    Ok(true)
+}
