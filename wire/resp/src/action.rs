@@ -117,7 +117,7 @@ impl Scan {
 
     /// The reply: the next cursor, which is 0 at the end, and the keys.
     pub fn frame(cursor: u64, keys: impl IntoIterator<Item = Bytes>) -> Frame {
-        crate::render::page(cursor, keys)
+        crate::render::page(cursor, keys.into_iter().map(Frame::Bulk))
     }
 }
 

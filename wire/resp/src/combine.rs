@@ -1,15 +1,170 @@
 //! Combines the replies of a request that was split by key.
 
 use crate::frame::Frame;
-use anser_model::operation::Reply;
+use crate::render::{Render, Shape, plain, unexpected};
+use anser_model::operation::{Rejection, Reply, Score};
+use bytes::Bytes;
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 /// Turns the replies of a request's parts into the request's reply.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Combine(());
+pub struct Combine(pub(crate) Combination);
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Combination {
+    /// The strings, with null for other types.
+    Strings,
+    /// `OK`.
+    Ok,
+    /// The number of keys that exist, or that were deleted.
+    Count,
+    Algebra(Box<Algebra>),
+    /// A bad argument, which Redis reports only if all keys have the right type.
+    Error(Frame),
+}
+
+/// An operation on sets or sorted sets.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Algebra {
+    pub operator: Operator,
+    /// The factor of each operand's scores; empty if all are 1.
+    pub weights: Vec<f64>,
+    pub aggregate: Aggregate,
+    pub output: Output,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Operator {
+    Union,
+    Intersection,
+    Difference,
+}
+
+/// The score of a member of several operands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Aggregate {
+    Sum,
+    Min,
+    Max,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Output {
+    Set,
+    /// The members in the order of their scores.
+    Members,
+    MembersWithScores,
+    /// The number of members, up to a limit.
+    Count(u64),
+}
 
 impl Combine {
     /// The request's reply, given one reply per part, in order.
     pub fn frame(&self, replies: Vec<Reply>) -> Frame {
-        Frame::count(replies.len())
+        let rejection = replies.iter().find(|reply| matches!(reply, Reply::Rejected(_)));
+        match (&self.0, rejection) {
+            (Combination::Strings, _) => {
+                let is_other_type = |reply: &Reply| *reply == Reply::Rejected(Rejection::WrongType);
+                let string = |reply| if is_other_type(&reply) { Frame::Null } else { plain(reply) };
+                Frame::Array(replies.into_iter().map(string).collect())
+            }
+            // Other keys were written, so the error must not suggest that nothing changed.
+            (Combination::Ok, Some(Reply::Rejected(rejection))) if replies.contains(&Reply::Done) => {
+                Frame::error(format!("UNKNOWN only some of the keys were written: {rejection}"))
+            }
+            (_, Some(rejection)) => plain(rejection.clone()),
+            (Combination::Ok, None) => Frame::OK,
+            (Combination::Count, None) => Frame::count(
+                replies
+                    .iter()
+                    .filter(|reply| matches!(reply, Reply::Integer(1) | Reply::Kind(Some(_))))
+                    .count(),
+            ),
+            (Combination::Algebra(algebra), None) => algebra.frame(replies).unwrap_or_else(unexpected),
+            (Combination::Error(error), None) => error.clone(),
+        }
     }
+}
+
+/// Members with their scores, and their weight.
+type Operand = (Vec<(Bytes, Score)>, f64);
+
+impl Algebra {
+    pub fn new(operator: Operator, output: Output) -> Algebra {
+        Algebra { operator, weights: Vec::new(), aggregate: Aggregate::Sum, output }
+    }
+
+    fn frame(&self, replies: Vec<Reply>) -> Option<Frame> {
+        let one = Score::new(1.0)?;
+        let members = |reply| match reply {
+            Reply::Scored(members) => Some(members),
+            Reply::Items(members) => Some(members.into_iter().map(|member| (member, one)).collect()),
+            _ => None,
+        };
+        let weights = self.weights.iter().copied().chain(std::iter::repeat(1.0));
+        let operands =
+            replies.into_iter().zip(weights).map(|(reply, weight)| Some((members(reply)?, weight)));
+        let result = self.evaluate(operands.collect::<Option<_>>()?);
+        let shape = match self.output {
+            Output::Count(limit) => return Some(Frame::count(limit.min(result.len() as u64))),
+            Output::Set => return Some(Frame::Set(result.into_keys().map(Frame::Bulk).collect())),
+            Output::Members => Shape::Names,
+            Output::MembersWithScores => Shape::Plain,
+        };
+        let scored = result.into_iter().map(|(member, score)| Some((member, Score::new(score)?)));
+        let mut scored: Vec<_> = scored.collect::<Option<_>>()?;
+        // The sort is stable, so members with equal scores stay in byte order.
+        scored.sort_by(|(_, a), (_, b)| a.get().partial_cmp(&b.get()).unwrap_or(Ordering::Equal));
+        Some(Render(shape).frame(Reply::Scored(scored)))
+    }
+
+    fn evaluate(&self, mut operands: Vec<Operand>) -> BTreeMap<Bytes, f64> {
+        if self.operator != Operator::Difference {
+            // Redis adds scores in this order, which determines the rounding.
+            operands.sort_by_key(|(members, _)| members.len());
+        }
+        let mut result = BTreeMap::new();
+        for (index, (members, weight)) in operands.into_iter().enumerate() {
+            let weighted = members.into_iter().map(|(member, score)| (member, score.get() * weight));
+            match self.operator {
+                Operator::Difference if index > 0 => {
+                    weighted.for_each(|(member, _)| _ = result.remove(&member))
+                }
+                Operator::Intersection if index > 0 => {
+                    let shared = |(member, score)| {
+                        let score = self.aggregate.of(*result.get(&member)?, score);
+                        Some((member, score))
+                    };
+                    result = weighted.filter_map(shared).collect();
+                }
+                Operator::Union | Operator::Intersection | Operator::Difference => {
+                    weighted.for_each(|(member, score)| match result.entry(member) {
+                        Entry::Vacant(entry) => _ = entry.insert(or_zero(score)),
+                        Entry::Occupied(mut entry) => {
+                            entry.insert(self.aggregate.of(*entry.get(), or_zero(score)));
+                        }
+                    });
+                }
+            }
+        }
+        result
+    }
+}
+
+impl Aggregate {
+    fn of(self, current: f64, score: f64) -> f64 {
+        match self {
+            Aggregate::Sum => or_zero(current + score),
+            Aggregate::Min if score < current => score,
+            Aggregate::Max if score > current => score,
+            Aggregate::Min | Aggregate::Max => current,
+        }
+    }
+}
+
+/// Redis takes the sum of opposite infinities, and infinity with the weight 0, as 0.
+fn or_zero(score: f64) -> f64 {
+    if score.is_nan() { 0.0 } else { score }
 }

@@ -31,8 +31,8 @@ impl Limits {
     /// The limits for a client that has not authenticated.
     pub const BEFORE_LOGIN: Limits =
         Limits { frame_bytes_max: 16 * 1024, arguments_max: 64, line_bytes_max: 16 * 1024 };
-    /// The limits for other clients. A value of up to twice the largest size gets an ordinary error, instead of
-    /// closing the connection.
+    /// The limits for other clients. A value of up to twice the largest size gets an ordinary error,
+    /// instead of closing the connection.
     pub const AFTER_LOGIN: Limits =
         Limits { frame_bytes_max: 2 * VALUE_BYTES_MAX, arguments_max: 256 * 1024, line_bytes_max: 64 * 1024 };
 }

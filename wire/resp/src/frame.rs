@@ -83,7 +83,7 @@ impl Frame {
     pub fn into_resp2(self) -> Frame {
         match self {
             Frame::Verbatim(text) => Frame::Bulk(text),
-            Frame::Double(score) => Frame::bulk(score_text(score)),
+            Frame::Double(score) => Frame::bulk(score.to_string()),
             Frame::Array(items) | Frame::Set(items) => {
                 Frame::Array(items.into_iter().map(Frame::into_resp2).collect())
             }
@@ -108,8 +108,8 @@ impl Frame {
             Frame::Integer(number) => header(b':', *number < 0, number.unsigned_abs(), out),
             Frame::Verbatim(text) if is_resp3 => string(b'=', b"txt:", text, out),
             Frame::Bulk(bytes) | Frame::Verbatim(bytes) => string(b'$', b"", bytes, out),
-            Frame::Double(score) if is_resp3 => line(b',', score_text(*score).as_bytes(), out),
-            Frame::Double(score) => string(b'$', b"", score_text(*score).as_bytes(), out),
+            Frame::Double(score) if is_resp3 => line(b',', score.to_string().as_bytes(), out),
+            Frame::Double(score) => string(b'$', b"", score.to_string().as_bytes(), out),
             Frame::Null | Frame::NullArray if is_resp3 => out.put_slice(b"_\r\n"),
             Frame::Null => out.put_slice(b"$-1\r\n"),
             Frame::NullArray => out.put_slice(b"*-1\r\n"),
@@ -132,10 +132,6 @@ impl Frame {
             }
         }
     }
-}
-
-pub(crate) fn score_text(score: Score) -> String {
-    score.get().to_string()
 }
 
 fn line(marker: u8, text: &[u8], out: &mut BytesMut) {

@@ -13,11 +13,15 @@
 mod action;
 mod combine;
 mod decoder;
+mod errors;
 mod frame;
 mod number;
+mod parse;
 mod pattern;
 mod render;
 mod table;
+#[cfg(test)]
+mod tests;
 
 pub use action::{
     Action, Blocking, ClientAction, ConnectionAction, Credentials, KeyspaceAction, Pop, Scan, ScriptAction,

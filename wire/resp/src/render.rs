@@ -1,18 +1,91 @@
 //! Turns the reply of a command into a frame.
+//!
+//! Every [`Reply`] has a plain frame. Several Redis commands share one [`Command`], and differ in the `Shape`
+//! that they then give to that frame.
+//!
+//! [`Command`]: anser_model::operation::Command
 
+use crate::errors::error;
 use crate::frame::Frame;
+use crate::pattern::Pattern;
 use anser_model::Key;
-use anser_model::operation::{Kind, Reply};
+use anser_model::operation::{Kind, Rejection, Reply, Score};
 use bytes::Bytes;
 
 /// Turns the reply of a command, which may be a rejection, into the request's reply.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Render(());
+pub struct Render(pub(crate) Shape);
+
+/// The difference between a request's reply and the plain frame.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Shape {
+    Plain,
+    /// `OK`.
+    Ok,
+    /// 0 for `Nil`, and otherwise 1.
+    Flag,
+    /// Milliseconds rounded to seconds. Negative numbers are codes.
+    Seconds,
+    /// The first element or name, or null.
+    First,
+    /// Whether the first element exists.
+    FirstExists,
+    /// The length of the first element.
+    FirstLength,
+    /// An array, which may be null.
+    NullableArray,
+    Set,
+    Map,
+    /// Pairs without their values or scores.
+    Names,
+    /// Pairs as a flat array in both protocols.
+    Flat,
+    /// The only page of a scan, with the names that match.
+    Page(Option<Box<Pattern>>),
+    /// The error of a bad argument, given the key's `Kind`.
+    Deferred(Box<Deferred>),
+}
+
+/// A bad argument that Redis only reports for an existing key of the right type.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Deferred {
+    pub kind: Kind,
+    pub if_absent: Frame,
+    pub error: Frame,
+}
 
 impl Render {
     /// The request's reply.
-    pub fn frame(&self, _reply: Reply) -> Frame {
-        Frame::OK
+    pub fn frame(&self, reply: Reply) -> Frame {
+        if let (Shape::Deferred(deferred), Reply::Kind(kind)) = (&self.0, &reply) {
+            return match kind {
+                None => deferred.if_absent.clone(),
+                Some(kind) if *kind == deferred.kind => deferred.error.clone(),
+                Some(_) => Rejection::WrongType.into(),
+            };
+        }
+        match (&self.0, plain(reply)) {
+            (Shape::Plain, frame) | (_, frame @ Frame::Error(_)) => frame,
+            (Shape::Ok, _) => Frame::OK,
+            (Shape::Flag, frame) => Frame::count(frame != Frame::Null),
+            (Shape::Seconds, Frame::Integer(ms @ 0..)) => Frame::Integer(ms.saturating_add(500) / 1000),
+            (Shape::First, frame) => first(frame),
+            (Shape::FirstExists, frame) => Frame::count(first(frame) != Frame::Null),
+            (Shape::FirstLength, frame) => {
+                Frame::count(if let Frame::Bulk(bytes) = first(frame) { bytes.len() } else { 0 })
+            }
+            (Shape::NullableArray, Frame::Null) => Frame::NullArray,
+            (Shape::Set, Frame::Array(members)) => Frame::Set(members),
+            (Shape::Map, Frame::Pairs(pairs)) => Frame::Map(pairs),
+            (Shape::Names, Frame::Pairs(pairs)) => {
+                Frame::Array(pairs.into_iter().map(|pair| pair.0).collect())
+            }
+            (Shape::Flat, Frame::Pairs(pairs)) => {
+                Frame::Array(pairs.into_iter().flat_map(<[Frame; 2]>::from).collect())
+            }
+            (Shape::Page(pattern), frame) => only_page(frame, pattern.as_deref()),
+            (_, frame) => frame,
+        }
     }
 }
 
@@ -27,13 +100,85 @@ pub fn type_name(kind: Kind) -> &'static str {
     }
 }
 
-pub(crate) fn popped(_key: &Key, _reply: Reply, _is_nested: bool) -> Option<Frame> {
-    None
+pub(crate) fn plain(reply: Reply) -> Frame {
+    fn array<T>(items: Vec<T>, frame: impl Fn(T) -> Frame) -> Frame {
+        Frame::Array(items.into_iter().map(frame).collect())
+    }
+    match reply {
+        Reply::Done => Frame::OK,
+        Reply::Nil => Frame::Null,
+        Reply::Rejected(rejection) => rejection.into(),
+        Reply::Integer(number) => Frame::Integer(number),
+        Reply::Bytes(bytes) => Frame::Bulk(bytes),
+        Reply::Score(score) => Frame::Double(score),
+        Reply::Rank(rank, score) => Frame::Array(vec![Frame::count(rank), Frame::Double(score)]),
+        Reply::Integers(numbers) => array(numbers, Frame::Integer),
+        Reply::Items(items) => array(items, Frame::Bulk),
+        Reply::OptionalItems(items) => array(items, |item| item.map_or(Frame::Null, Frame::Bulk)),
+        Reply::OptionalScores(scores) => array(scores, |score| score.map_or(Frame::Null, Frame::Double)),
+        Reply::Pairs(pairs) => Frame::Pairs(
+            pairs.into_iter().map(|(field, value)| (Frame::Bulk(field), Frame::Bulk(value))).collect(),
+        ),
+        Reply::Scored(members) => Frame::Pairs(members.into_iter().map(scored).collect()),
+        Reply::Kind(kind) => Frame::status(kind.map_or("none", type_name)),
+        Reply::Value(_)
+        | Reply::Written { .. }
+        | Reply::Deleted { .. }
+        | Reply::ConditionFailed { .. }
+        | Reply::Number { .. }
+        | Reply::Skipped
+        | Reply::Observed(_) => unexpected(),
+    }
 }
 
-pub(crate) fn page(cursor: u64, items: impl IntoIterator<Item = Bytes>) -> Frame {
-    Frame::Array(vec![
-        Frame::bulk(cursor.to_string()),
-        Frame::Array(items.into_iter().map(Frame::Bulk).collect()),
-    ])
+/// The frame of a reply that the command cannot have.
+pub(crate) fn unexpected() -> Frame {
+    error("the reply does not match the command; check that all nodes run the same version")
+}
+
+fn scored((member, score): (Bytes, Score)) -> (Frame, Frame) {
+    (Frame::Bulk(member), Frame::Double(score))
+}
+
+fn first(frame: Frame) -> Frame {
+    match frame {
+        Frame::Array(items) => items.into_iter().next().unwrap_or(Frame::Null),
+        Frame::Pairs(pairs) => pairs.into_iter().next().map_or(Frame::Null, |(name, _)| name),
+        other => other,
+    }
+}
+
+/// The reply of a pop over several keys; `None` if it removed nothing.
+pub(crate) fn popped(key: &Key, reply: Reply, is_nested: bool) -> Option<Frame> {
+    let elements: Vec<Frame> = match plain(reply) {
+        Frame::Null => return None,
+        Frame::Array(items) => items,
+        Frame::Pairs(pairs) if is_nested => {
+            pairs.into_iter().map(|(a, b)| Frame::Array(vec![a, b])).collect()
+        }
+        Frame::Pairs(pairs) => pairs.into_iter().flat_map(<[Frame; 2]>::from).collect(),
+        error => return Some(error),
+    };
+    if elements.is_empty() {
+        return None;
+    }
+    let elements = if is_nested { vec![Frame::Array(elements)] } else { elements };
+    Some(Frame::Array([Frame::Bulk(key.as_bytes().clone())].into_iter().chain(elements).collect()))
+}
+
+pub(crate) fn page(cursor: u64, items: impl IntoIterator<Item = Frame>) -> Frame {
+    Frame::Array(vec![Frame::bulk(cursor.to_string()), Frame::Array(items.into_iter().collect())])
+}
+
+fn only_page(frame: Frame, pattern: Option<&Pattern>) -> Frame {
+    let matches = |name: &Frame| matches!(name, Frame::Bulk(name) if pattern.is_none_or(|p| p.matches(name)));
+    match frame {
+        Frame::Array(members) => page(0, members.into_iter().filter(matches)),
+        // Scans return scores as strings, even in RESP3.
+        Frame::Pairs(pairs) => page(
+            0,
+            pairs.into_iter().filter(|(name, _)| matches(name)).flat_map(|(a, b)| [a, b.into_resp2()]),
+        ),
+        other => other,
+    }
 }

@@ -1,43 +1,97 @@
-//! The command table.
+//! The command table, and dispatch.
+//!
+//! Invariant: dispatch, the replies of `COMMAND` and the manual's list of commands all derive from the same
+//! rows, so they cannot disagree.
+
+mod commands;
+mod introspection;
+#[cfg(test)]
+mod manual;
+mod refusals;
+mod spec;
+
+pub use spec::Spec;
 
 use crate::action::Action;
+use crate::errors::{self, EXCERPT_BYTES_MAX, error, excerpt};
 use crate::frame::Frame;
 use bytes::Bytes;
+use commands::GROUPS;
+use refusals::{REFUSALS, Refusal};
+use std::collections::HashMap;
+use std::sync::LazyLock;
 
-/// A supported command or subcommand.
-#[derive(Debug)]
-pub struct Spec(());
+/// No name in the table is longer, even with its subcommand.
+const NAME_BYTES_MAX: usize = 32;
 
-impl Spec {
-    /// The name in lower case, such as `get` or `client|id`.
-    pub fn name(&self) -> &'static str {
-        ""
+#[derive(Clone, Copy, Default)]
+struct Row {
+    spec: Option<&'static Spec>,
+    refusal: Option<&'static Refusal>,
+    has_subcommands: bool,
+}
+
+static INDEX: LazyLock<HashMap<&[u8], Row>> = LazyLock::new(|| {
+    let mut index = HashMap::<&[u8], Row>::new();
+    for spec in specs() {
+        index.entry(spec.name.as_bytes()).or_default().spec = Some(spec);
+        if let Some(container) = spec.container() {
+            index.entry(container.as_bytes()).or_default().has_subcommands = true;
+        }
     }
-
-    /// Whether the command may change data. Scripts do not count.
-    pub fn is_write(&self) -> bool {
-        false
+    for refusal in REFUSALS {
+        refusal.names().for_each(|name| index.entry(name.as_bytes()).or_default().refusal = Some(refusal));
     }
+    index
+});
 
-    /// Whether a client may send the command before it has authenticated.
-    pub fn is_allowed_before_login(&self) -> bool {
-        false
+/// All supported commands and subcommands.
+pub(crate) fn specs() -> impl Iterator<Item = &'static Spec> {
+    GROUPS.iter().flat_map(|group| group.specs)
+}
+
+/// Finds the row whose name is the concatenation of `parts`, in any case, without allocating.
+fn row(parts: &[&[u8]]) -> Option<Row> {
+    let mut name = [0; NAME_BYTES_MAX];
+    let mut length = 0;
+    for byte in parts.iter().copied().flatten() {
+        *name.get_mut(length)? = byte.to_ascii_lowercase();
+        length += 1;
     }
+    INDEX.get(name.get(..length)?).copied()
+}
 
-    /// Whether a script may call the command.
-    pub fn is_allowed_in_script(&self) -> bool {
-        false
+/// Finds a request's command, whatever its arity.
+fn find(arguments: &[Bytes]) -> Result<&'static Spec, Frame> {
+    let (name, rest) = arguments.split_first().ok_or_else(|| unknown(b"", &[]))?;
+    let mut found = row(&[name]).filter(|_| !name.contains(&b'|')).ok_or_else(|| unknown(name, rest))?;
+    let subcommand = rest.first().filter(|_| found.has_subcommands);
+    if let Some(subcommand) = subcommand {
+        found = row(&[name, b"|", subcommand]).ok_or_else(|| {
+            let (name, subcommand) = (excerpt(name).to_ascii_uppercase(), excerpt(subcommand));
+            error(format_args!("unknown subcommand '{subcommand}'. Try {name} HELP."))
+        })?;
     }
-
-    /// Parses the arguments that [`lookup`] accepted. In a transaction, an error is the command's reply.
-    pub fn parse(&self, _arguments: &[Bytes], _now_ms: u64) -> Result<Action, Frame> {
-        Err(Frame::error("ERR unknown command"))
+    match (found.spec, found.refusal) {
+        (Some(spec), _) => Ok(spec),
+        (None, Some(refusal)) => Err(refusal.frame(name, subcommand)),
+        (None, None) => Err(errors::arity(&excerpt(name).to_ascii_lowercase())),
     }
 }
 
+fn unknown(name: &[u8], arguments: &[Bytes]) -> Frame {
+    let mut quoted = String::new();
+    for argument in arguments {
+        let Some(free @ 1..) = EXCERPT_BYTES_MAX.checked_sub(quoted.len()) else { break };
+        quoted += &format!("'{}' ", excerpt(argument.get(..free).unwrap_or(argument)));
+    }
+    error(format_args!("unknown command '{}', with args beginning with: {quoted}", excerpt(name)))
+}
+
 /// Finds a request's command. An unknown or refused command, or a wrong arity, also aborts a transaction.
-pub fn lookup(_arguments: &[Bytes]) -> Result<&'static Spec, Frame> {
-    Ok(&Spec(()))
+pub fn lookup(arguments: &[Bytes]) -> Result<&'static Spec, Frame> {
+    let spec = find(arguments)?;
+    if spec.accepts(arguments.len()) { Ok(spec) } else { Err(errors::arity(spec.name)) }
 }
 
 /// [`lookup`], then [`Spec::parse`].

@@ -1,0 +1,49 @@
+//! Error replies. Where Redis 7.2 has the same error, the text is the same, since clients compare it.
+
+use crate::frame::Frame;
+use anser_model::operation::Rejection;
+use std::fmt::Display;
+
+/// The most bytes of a client's input that an error repeats.
+pub(crate) const EXCERPT_BYTES_MAX: usize = 128;
+
+/// An error with the code `ERR`.
+pub(crate) fn error(text: impl Display) -> Frame {
+    Frame::error(format!("ERR {text}"))
+}
+
+pub(crate) fn syntax() -> Frame {
+    error("syntax error")
+}
+
+pub(crate) fn arity(name: &str) -> Frame {
+    error(format_args!("wrong number of arguments for '{name}' command"))
+}
+
+/// A client's input as part of an error: shortened, valid UTF-8, and on one line.
+pub(crate) fn excerpt(input: &[u8]) -> String {
+    String::from_utf8_lossy(input.get(..EXCERPT_BYTES_MAX).unwrap_or(input)).replace(['\r', '\n'], " ")
+}
+
+impl From<Rejection> for Frame {
+    fn from(rejection: Rejection) -> Frame {
+        match rejection {
+            Rejection::WrongType => {
+                Frame::error("WRONGTYPE Operation against a key holding the wrong kind of value")
+            }
+            Rejection::NotAnInteger => error("value is not an integer or out of range"),
+            Rejection::Overflow => error("increment or decrement would overflow"),
+            Rejection::NotADecimal => error("value is not a valid float"),
+            Rejection::FieldNotAnInteger => error("hash value is not an integer"),
+            Rejection::FieldNotADecimal => error("hash value is not a float"),
+            Rejection::DecimalOverflow => error("increment would produce NaN or Infinity"),
+            Rejection::ScoreNotANumber => error("resulting score is not a number (NaN)"),
+            Rejection::NoSuchKey => error("no such key"),
+            Rejection::IndexOutOfRange => error("index out of range"),
+            Rejection::RevisionTooLarge
+            | Rejection::CollectionTooLarge
+            | Rejection::ValueTooLarge { .. }
+            | Rejection::ReplyTooLarge => error(rejection),
+        }
+    }
+}

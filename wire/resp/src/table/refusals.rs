@@ -1,0 +1,123 @@
+//! The Redis commands that the gateway refuses, each with the reason and a remedy.
+
+use crate::errors::{error, excerpt};
+use crate::frame::Frame;
+use bytes::Bytes;
+
+/// Commands that are refused for one reason.
+pub(super) struct Refusal {
+    /// The names, separated by spaces.
+    names: &'static str,
+    pub reason: &'static str,
+    pub remedy: &'static str,
+}
+
+impl Refusal {
+    pub fn names(&self) -> impl Iterator<Item = &'static str> {
+        self.names.split(' ')
+    }
+
+    pub fn frame(&self, name: &[u8], subcommand: Option<&Bytes>) -> Frame {
+        // Clients compare this text to detect a standalone server.
+        if self.names == CLUSTER {
+            return error("This instance has cluster support disabled");
+        }
+        let subcommand = subcommand.map(|name| format!(" {}", excerpt(name))).unwrap_or_default();
+        let name = (excerpt(name) + &subcommand).to_ascii_uppercase();
+        error(format_args!("{name} is not supported: {}; {}", self.reason, self.remedy))
+    }
+}
+
+const CLUSTER: &str = "cluster asking readonly readwrite";
+
+pub(super) static REFUSALS: &[Refusal] = &[
+    Refusal {
+        names: "rename renamenx copy move msetnx smove lmove blmove rpoplpush brpoplpush",
+        reason: "Anser cannot change several keys atomically",
+        remedy: "use one command per key",
+    },
+    Refusal {
+        names: "sinterstore sunionstore sdiffstore zinterstore zunionstore zdiffstore zrangestore",
+        reason: "Anser cannot read and write several keys atomically",
+        remedy: "use the command without STORE, and write its result",
+    },
+    Refusal {
+        names: "sort sort_ro lcs bitop bitfield bitfield_ro",
+        reason: "the gateway does not compute this result",
+        remedy: "read the values, and compute it in the client",
+    },
+    Refusal {
+        names: "subscribe unsubscribe psubscribe punsubscribe ssubscribe sunsubscribe publish spublish pubsub",
+        reason: "Anser has no pub/sub",
+        remedy: "use a message broker, or a list in a linearizable keyspace",
+    },
+    Refusal {
+        names: "xadd xack xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup \
+                xrevrange xsetid xtrim",
+        reason: "Anser has no streams",
+        remedy: "use a list or a sorted set",
+    },
+    Refusal {
+        names: "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember \
+                georadiusbymember_ro geosearch geosearchstore",
+        reason: "Anser has no geospatial indexes",
+        remedy: "store geohashes as the scores of a sorted set",
+    },
+    Refusal {
+        names: "pfadd pfcount pfmerge pfdebug pfselftest",
+        reason: "Anser has no HyperLogLog",
+        remedy: "use a set or a counter",
+    },
+    Refusal {
+        names: "hexpire hpexpire hexpireat hpexpireat hexpiretime hpexpiretime httl hpttl hpersist hgetex hsetex",
+        reason: "only whole keys expire",
+        remedy: "use EXPIRE, with one key per field",
+    },
+    Refusal {
+        names: "function fcall fcall_ro",
+        reason: "Anser stores no functions",
+        remedy: "use EVAL with one key",
+    },
+    Refusal {
+        names: "script|kill script|debug",
+        reason: "scripts cannot be interrupted",
+        remedy: "wait for the script's time limit",
+    },
+    Refusal {
+        names: "dump restore restore-asking migrate save bgsave bgrewriteaof lastsave",
+        reason: "Anser does not use the file formats of Redis",
+        remedy: "use `anser backup` and `anser restore`",
+    },
+    Refusal {
+        names: "client|tracking client|trackinginfo client|caching client|getredir",
+        reason: "the gateway sends no invalidation messages",
+        remedy: "turn off client-side caching",
+    },
+    Refusal {
+        names: "client|kill client|pause client|unpause client|unblock client|reply client|no-evict \
+                client|no-touch",
+        reason: "the gateway has no such control over connections",
+        remedy: "omit the command, or close the connection in the client",
+    },
+    Refusal {
+        names: "config|set config|rewrite config|resetstat",
+        reason: "settings cannot be changed through the gateway",
+        remedy: "edit the node's configuration file",
+    },
+    Refusal { names: "acl", reason: "Anser has its own access control", remedy: "use `anser access`" },
+    Refusal {
+        names: "monitor slowlog latency memory object debug lolwut",
+        reason: "it inspects the internals of Redis",
+        remedy: "use `anser status` and the node's metrics",
+    },
+    Refusal {
+        names: "replicaof slaveof replconf sync psync role failover waitaof shutdown swapdb module",
+        reason: "it administers a Redis server",
+        remedy: "use the `anser` command line",
+    },
+    Refusal {
+        names: CLUSTER,
+        reason: "every node serves every key",
+        remedy: "connect with a standalone client",
+    },
+];

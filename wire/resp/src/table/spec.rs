@@ -1,0 +1,176 @@
+//! One row of the command table.
+
+use crate::action::Action;
+use crate::frame::Frame;
+use crate::number;
+use crate::parse::{Parsed, Request};
+use bytes::Bytes;
+
+type Parser = fn(&Request) -> Parsed;
+
+/// A supported command or subcommand.
+#[derive(Debug)]
+pub struct Spec {
+    pub(crate) name: &'static str,
+    /// The number of arguments, including the name. A negative number is a minimum.
+    pub(crate) arity: i8,
+    pub(super) access: Access,
+    pub(crate) class: Class,
+    pub(super) keys: Keys,
+    pub(super) is_blocking: bool,
+    is_allowed_before_login: bool,
+    is_allowed_in_script: bool,
+    parser: Parser,
+}
+
+/// The commands of one data type or purpose.
+pub(super) struct Group {
+    /// The group's name in `COMMAND DOCS`.
+    pub name: &'static str,
+    /// The group's ACL category in `COMMAND INFO`.
+    pub category: &'static str,
+    pub specs: &'static [Spec],
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Access {
+    None,
+    Read,
+    Write,
+}
+
+/// Whether a command needs a single executor per key, which an available keyspace cannot guarantee.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Class {
+    Merged,
+    Conditional,
+    /// Conditional in the given case, and otherwise merged.
+    ConditionalIf(&'static str),
+}
+
+/// The positions of a command's keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Keys {
+    None,
+    /// From position 1 on. A negative `last` counts from the end.
+    Range {
+        last: i8,
+        step: u8,
+    },
+    /// After their number, which is at this position.
+    Counted(u8),
+}
+
+impl Keys {
+    pub const ONE: Keys = Keys::Range { last: 1, step: 1 };
+    pub const ALL: Keys = Keys::Range { last: -1, step: 1 };
+    pub const ALL_BUT_LAST: Keys = Keys::Range { last: -2, step: 1 };
+
+    /// The keys of a request; `None` if their number is invalid.
+    pub fn of(self, arguments: &[Bytes]) -> Option<Vec<Bytes>> {
+        match self {
+            Keys::None => Some(Vec::new()),
+            Keys::Range { last, step } => {
+                let last = usize::try_from(last).ok().or(arguments.len().checked_add_signed(last.into()))?;
+                Some(arguments.get(1..=last)?.iter().step_by(step.into()).cloned().collect())
+            }
+            Keys::Counted(position) => {
+                let (count, rest) = arguments.get(position.into()..)?.split_first()?;
+                Some(rest.get(..usize::try_from(number::integer(count)?).ok()?)?.to_vec())
+            }
+        }
+    }
+}
+
+/// A command that reads the key at position 1.
+pub(super) const fn read(name: &'static str, arity: i8, parser: Parser) -> Spec {
+    Spec { access: Access::Read, keys: Keys::ONE, is_allowed_in_script: true, ..control(name, arity, parser) }
+}
+
+/// A command that may write the key at position 1.
+pub(super) const fn write(name: &'static str, arity: i8, parser: Parser) -> Spec {
+    Spec { access: Access::Write, ..read(name, arity, parser) }
+}
+
+/// A command that accesses no data itself, and that scripts cannot call.
+pub(super) const fn control(name: &'static str, arity: i8, parser: Parser) -> Spec {
+    Spec {
+        name,
+        arity,
+        access: Access::None,
+        class: Class::Merged,
+        keys: Keys::None,
+        is_blocking: false,
+        is_allowed_before_login: false,
+        is_allowed_in_script: false,
+        parser,
+    }
+}
+
+impl Spec {
+    pub(super) const fn keys(self, keys: Keys) -> Spec {
+        Spec { keys, ..self }
+    }
+
+    pub(super) const fn conditional(self) -> Spec {
+        Spec { class: Class::Conditional, ..self }
+    }
+
+    pub(super) const fn conditional_if(self, case: &'static str) -> Spec {
+        Spec { class: Class::ConditionalIf(case), ..self }
+    }
+
+    /// A blocking pop.
+    pub(super) const fn blocking(self, keys: Keys) -> Spec {
+        Spec { is_blocking: true, keys, ..self.conditional() }
+    }
+
+    /// A command on all keys, which a script on one key cannot call.
+    pub(super) const fn on_keyspace(self) -> Spec {
+        Spec { keys: Keys::None, is_allowed_in_script: false, ..self }
+    }
+
+    pub(super) const fn before_login(self) -> Spec {
+        Spec { is_allowed_before_login: true, ..self }
+    }
+
+    pub(super) const fn in_script(self) -> Spec {
+        Spec { is_allowed_in_script: true, ..self }
+    }
+
+    /// The command that this is a subcommand of.
+    pub(super) fn container(&self) -> Option<&'static str> {
+        self.name.split_once('|').map(|(container, _)| container)
+    }
+
+    pub(super) fn accepts(&self, argument_count: usize) -> bool {
+        let arity = usize::from(self.arity.unsigned_abs());
+        argument_count == arity || (self.arity < 0 && argument_count > arity)
+    }
+
+    /// The name in lower case, such as `get` or `client|id`.
+    pub fn name(&self) -> &'static str {
+        self.name
+    }
+
+    /// Whether the command may change data. Scripts do not count.
+    pub fn is_write(&self) -> bool {
+        self.access == Access::Write
+    }
+
+    /// Whether a client may send the command before it has authenticated.
+    pub fn is_allowed_before_login(&self) -> bool {
+        self.is_allowed_before_login
+    }
+
+    /// Whether a script may call the command.
+    pub fn is_allowed_in_script(&self) -> bool {
+        self.is_allowed_in_script
+    }
+
+    /// Parses the arguments that [`lookup`](super::lookup) accepted. In a transaction, an error is the
+    /// command's reply.
+    pub fn parse(&self, arguments: &[Bytes], now_ms: u64) -> Result<Action, Frame> {
+        (self.parser)(&Request { name: self.name, arguments, now_ms })
+    }
+}
