@@ -60,6 +60,12 @@ const COUNTERS: &[(&str, Labels)] = &[
     ("anser_linearizable_conditions_failed_total", &[]),
     ("anser_linearizable_forwards_total", &[]),
     ("anser_linearizable_failovers_total", &[]),
+    ("anser_update_blind_sets_total", &[]),
+    ("anser_update_forwards_total", &[]),
+    ("anser_update_probes_total", &[]),
+    ("anser_update_failovers_total", &[]),
+    ("anser_update_fallbacks_total", &[]),
+    ("anser_update_purges_total", &[]),
     ("anser_sync_rounds_total", &[]),
     ("anser_sync_keys_repaired_total", &[]),
     ("anser_sync_bytes_total", &[]),
@@ -108,6 +114,7 @@ const HISTOGRAMS: &[(&str, Labels)] = &[
     ("anser_commit_seconds", &[]),
     ("anser_commit_batch", &[]),
     ("anser_linearizable_batch", &[]),
+    ("anser_update_batch", &[]),
 ];
 /// More series than this would mean a label that grows without bound.
 const SERIES_MAX: usize = 600;

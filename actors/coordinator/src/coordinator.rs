@@ -4,17 +4,20 @@
 //! Invariant: every request is answered once, shortly before its deadline at the latest. The number of
 //! operations is bounded.
 
+use crate::commands::{Receipt, executed, kind};
 use crate::config::Config;
 use crate::get::Get;
-use crate::operation::{Cx, Operation, Progress};
+use crate::operation::{Cx, Input, Operation, Progress};
 use crate::put::{Minters, Put, ValidatedPut};
+use crate::read::{QuorumRead, Scope};
 use crate::register::Registers;
-use crate::register::request::{Validated, kind};
+use crate::register::request::Validated;
 use crate::relay::Relayed;
 use crate::requester::Requester;
 use crate::route::{KeyspaceInfo, Ring};
 use crate::scan::{PAGES_MAX, ScanPage};
 use crate::timers::{OpNumber, Timers, earlier};
+use crate::update::{Update, Updates};
 use crate::validate::{expiry, validate_get, validate_put, validate_scan};
 use crate::view::{Attempt, View, answer_by, split_seq};
 use alloc::boxed::Box;
@@ -23,6 +26,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{Count, DirectoryTrust, Event, Fact, Machine, Now, Op, Outbox, Peers, ReplicaSummary};
 use anser_model::KeyspaceName;
+use anser_model::operation::Command;
 use anser_model::ring::Record;
 use anser_model::state::Body as ValueBody;
 use anser_proto::client::{ClientRequest, Failure, GetRequest, Outcome, PutRequest};
@@ -31,13 +35,14 @@ use anser_proto::replicate::ReplicaReply;
 use anser_proto::scan::ScanRequest;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 
-/// Runs puts, gets, deletes and scans against a quorum of replicas.
+/// Runs puts, gets, deletes, updates and scans against a quorum of replicas.
 #[derive(Debug)]
 pub struct Coordinator {
     view: View,
     operations: BTreeMap<OpNumber, InFlight>,
     timers: Timers,
     registers: Registers,
+    updates: Updates,
     /// The scan pages that may still be in flight.
     pages: Vec<OpNumber>,
     /// The state of the local replicas, by shard.
@@ -89,19 +94,22 @@ impl Machine for Coordinator {
     }
 
     fn next_timeout(&self) -> Option<(Tick, &'static str)> {
-        earlier(self.timers.next(), self.registers.next_timeout()).map(|at| (at, "operation"))
+        let commands = earlier(self.registers.next_timeout(), self.updates.next_timeout());
+        earlier(self.timers.next(), commands).map(|at| (at, "operation"))
     }
 
     fn handle_timeout(&mut self, now: Now, out: &mut Outbox) {
         self.view.advance_clock(now.wall_ms);
         while let Some(op) = self.timers.pop_due(now.tick) {
             let Some(operation) = self.operations.get_mut(&op) else { continue };
-            let progress = operation.work.on_timeout(&mut Cx { view: &mut self.view, now, out });
+            let progress = operation.work.on(Input::Timeout, &mut Cx { view: &mut self.view, now, out });
             operation.wakes_at = operation.wakes_after(now);
             self.timers.add(operation.wakes_at, op);
             self.apply(op, progress, now, out);
         }
-        self.registers.on_timeout(&mut Cx { view: &mut self.view, now, out });
+        let mut cx = Cx { view: &mut self.view, now, out };
+        self.registers.on_timeout(&mut cx);
+        self.updates.on_timeout(&mut cx);
     }
 }
 
@@ -113,6 +121,7 @@ impl Coordinator {
             operations: BTreeMap::new(),
             timers: Timers::default(),
             registers: Registers::default(),
+            updates: Updates::default(),
             pages: Vec::new(),
             summaries: BTreeMap::new(),
         }
@@ -120,7 +129,7 @@ impl Coordinator {
 
     /// The number of operations in flight.
     pub fn inflight(&self) -> usize {
-        self.operations.len() + self.registers.inflight()
+        self.operations.len() + self.registers.inflight() + self.updates.inflight()
     }
 
     fn on_message(&mut self, now: Now, envelope: Envelope, out: &mut Outbox) {
@@ -136,6 +145,12 @@ impl Coordinator {
             }
             (Role::Session, Body::Client(ClientRequest::Scan(request))) => {
                 self.scan(Requester { kind: Op::Scan, ..requester }, *request, now, out);
+            }
+            (Role::Session, Body::Client(ClientRequest::Execute(probe)))
+            | (Role::Coordinator, Body::ForwardExecute(probe))
+                if probe.is_probe() =>
+            {
+                self.answer_probe(requester, out);
             }
             (Role::Session, Body::Client(ClientRequest::Execute(request))) => {
                 self.execute(requester, *request, now, out);
@@ -197,9 +212,12 @@ impl Coordinator {
         }
         let mut cx = Cx { view: &mut self.view, now, out };
         let Some(operation) = self.operations.get_mut(&number) else {
-            return self.registers.on_answer(from, number, attempt, body, &mut cx);
+            return match self.updates.awaits(number, attempt) {
+                true => self.updates.on_answer(from, number, attempt, body, &mut cx),
+                false => self.registers.on_answer(from, number, attempt, body, &mut cx),
+            };
         };
-        let progress = operation.work.on_answer(from, attempt, body, &mut cx);
+        let progress = operation.work.on(Input::Answer(from, attempt, body), &mut cx);
         self.apply(number, progress, now, out);
     }
 
@@ -212,7 +230,7 @@ impl Coordinator {
         let config = &self.view.config;
         let dc = record.entry(&config.me).map_or(&config.dc, |entry| &entry.dc).clone();
         self.view.ring = Some(Ring::new(record, dc));
-        self.for_each_operation(now, out, |work, cx| work.on_ring(cx));
+        self.broadcast(&Input::Ring, now, out);
         self.registers.on_cluster_change(&mut Cx { view: &mut self.view, now, out });
     }
 
@@ -223,7 +241,7 @@ impl Coordinator {
             self.view.is_dead(node) && was.is_none_or(|was| was != anser_proto::gossip::PeerState::Dead)
         };
         if self.view.peers.iter().any(died) {
-            self.for_each_operation(now, out, |work, cx| work.on_deaths(cx));
+            self.broadcast(&Input::Deaths, now, out);
             self.registers.on_cluster_change(&mut Cx { view: &mut self.view, now, out });
         }
     }
@@ -231,23 +249,19 @@ impl Coordinator {
     fn on_summary(&mut self, now: Now, shard: u32, summary: Arc<ReplicaSummary>, out: &mut Outbox) {
         let before = self.summaries.insert(shard, summary.clone());
         if before.map_or(!summary.losses.is_empty(), |before| before.losses != summary.losses) {
-            self.for_each_operation(now, out, |work, cx| work.on_loss(&summary.joining, cx));
+            self.broadcast(&Input::Loss(&summary.joining), now, out);
         }
     }
 
-    /// Applies `act` to every operation. Only rare events need this full scan.
-    fn for_each_operation(
-        &mut self,
-        now: Now,
-        out: &mut Outbox,
-        act: impl Fn(&mut dyn Operation, &mut Cx<'_>) -> Progress,
-    ) {
+    /// Passes `input` to every operation and update. Only rare events need this full scan.
+    fn broadcast(&mut self, input: &Input<'_>, now: Now, out: &mut Outbox) {
         let operations: Vec<OpNumber> = self.operations.keys().copied().collect();
         for op in operations {
             let Some(operation) = self.operations.get_mut(&op) else { continue };
-            let progress = act(&mut *operation.work, &mut Cx { view: &mut self.view, now, out });
+            let progress = operation.work.on(input.clone(), &mut Cx { view: &mut self.view, now, out });
             self.apply(op, progress, now, out);
         }
+        self.updates.on_change(input, &mut Cx { view: &mut self.view, now, out });
     }
 
     fn put(
@@ -286,28 +300,71 @@ impl Coordinator {
         self.add(op, requester, Box::new(put), progress, now, out);
     }
 
-    fn get(&mut self, mut requester: Requester, request: GetRequest, now: Now, out: &mut Outbox) {
+    fn get(&mut self, requester: Requester, request: GetRequest, now: Now, out: &mut Outbox) {
         let Some((answer_by, served)) = self.admit_to(&request.keyspace, requester, now, out) else { return };
         if served.is_linearizable {
             let validated = Validated::get(&mut self.view, &served, request.key);
             return self.start_call(requester, answer_by, validated, now, out);
         }
-        let plan = match validate_get(&mut self.view, &served, &request) {
+        self.read(requester, (answer_by, served), request, None, now, out);
+    }
+
+    /// Begins a read of an available keyspace.
+    fn read(
+        &mut self,
+        mut requester: Requester,
+        (answer_by, served): (Tick, KeyspaceInfo),
+        request: GetRequest,
+        commands: Option<Vec<Command>>,
+        now: Now,
+        out: &mut Outbox,
+    ) {
+        let plan = match validate_get(&mut self.view, &served, &request, commands.as_deref()) {
             Ok(plan) => plan,
             Err(failure) => return self.answer(requester, Outcome::Failed(failure), now, out),
         };
         requester.keyspace = Some(served.id);
         let op = self.view.next_number();
-        let mut get = Box::new(Get::new(op, answer_by, served, request, plan, now.tick));
-        let progress = get.begin(&mut Cx { view: &mut self.view, now, out });
-        self.add(op, requester, get, progress, now, out);
+        let mut read = QuorumRead::new((op, answer_by), (served, plan), request.key, Scope::State, now.tick);
+        if commands.iter().flatten().any(Command::is_conditional) {
+            read = read.without_fallbacks();
+        }
+        let (get, progress) = Get::start(read, commands, &mut Cx { view: &mut self.view, now, out });
+        self.add(op, requester, Box::new(get), progress, now, out);
     }
 
     fn execute(&mut self, requester: Requester, request: ExecuteRequest, now: Now, out: &mut Outbox) {
         let requester = Requester { kind: kind(&request.request), ..requester };
         let Some((answer_by, served)) = self.admit_to(&request.keyspace, requester, now, out) else { return };
-        let validated = Validated::execute(&mut self.view, &served, request, requester.address.role);
-        self.start_call(requester, answer_by, validated, now, out);
+        let from = requester.address;
+        if served.is_linearizable {
+            let validated = Validated::execute(&mut self.view, &served, request, from.role);
+            return self.start_call(requester, answer_by, validated, now, out);
+        }
+        if request.request.commands.iter().any(Command::needs_register) {
+            return self.answer(requester, Outcome::Failed(Failure::NotLinearizable), now, out);
+        }
+        let is_purge = from.role == Role::Replica && from.node == self.view.config.me;
+        if request.request.is_read() && !is_purge {
+            let ExecuteRequest { keyspace, key, request, read_level: level, .. } = request;
+            let get = GetRequest { keyspace, key, level };
+            return self.read(requester, (answer_by, served), get, Some(request.commands), now, out);
+        }
+        let mut cx = Cx { view: &mut self.view, now, out };
+        match Update::new(cx.view, served, request, is_purge) {
+            Ok(update) => self.updates.start(requester, answer_by, update, &mut cx),
+            Err(failure) => requester.answer(Outcome::Failed(failure), &mut cx),
+        }
+    }
+
+    /// Shows that this coordinator is running. A probe takes no capacity, and is not counted as a request.
+    fn answer_probe(&self, requester: Requester, out: &mut Outbox) {
+        let receipt = Receipt { replicas: 0, durable: 0, fallbacks: 0, step: self.view.step() };
+        requester.reply(
+            executed(Vec::new(), receipt).map_or_else(Outcome::Failed, Outcome::Executed),
+            &self.view,
+            out,
+        );
     }
 
     /// Begins a request to a linearizable keyspace, if it is valid.
@@ -341,7 +398,7 @@ impl Coordinator {
         let op = self.view.next_number();
         self.pages.push(op);
         let mut page = Box::new(ScanPage::new(op, (now.tick, answer_by), request, route));
-        let progress = page.on_timeout(&mut Cx { view: &mut self.view, now, out });
+        let progress = page.on(Input::Timeout, &mut Cx { view: &mut self.view, now, out });
         self.add(op, requester, page, progress, now, out);
     }
 
@@ -376,20 +433,20 @@ impl Coordinator {
         now: Now,
         out: &mut Outbox,
     ) {
-        match progress {
-            Progress::Wait => {
+        match progress.into_outcome() {
+            None => {
                 let wakes_at = work.wakes_at();
                 self.timers.add(wakes_at, op);
                 self.operations.insert(op, InFlight { requester, wakes_at, work });
             }
-            Progress::Done(outcome) => self.answer(requester, outcome, now, out),
+            Some(outcome) => self.answer(requester, outcome, now, out),
         }
     }
 
     /// Applies the result of an operation's step: replies and removes it, or advances its timer.
     fn apply(&mut self, op: OpNumber, progress: Progress, now: Now, out: &mut Outbox) {
-        match progress {
-            Progress::Wait => {
+        match progress.into_outcome() {
+            None => {
                 let Some(operation) = self.operations.get_mut(&op) else { return };
                 let wakes_at = operation.wakes_after(now);
                 // Postponing a timer costs more than one spurious wake-up.
@@ -399,7 +456,7 @@ impl Coordinator {
                     operation.wakes_at = wakes_at;
                 }
             }
-            Progress::Done(outcome) => {
+            Some(outcome) => {
                 let Some(operation) = self.operations.remove(&op) else { return };
                 self.timers.remove(operation.wakes_at, op);
                 self.answer(operation.requester, outcome, now, out);

@@ -9,7 +9,8 @@ use anser_model::level::UnsatisfiableLevel;
 use anser_proto::Refusal;
 use anser_proto::client::{Failure, Outcome};
 
-/// The meaning of a negative reply from a minter, or from a proposer, for which minting means proposing.
+/// The meaning of a negative reply from a minter, a proposer or an executor, for which minting means
+/// proposing or executing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Setback {
     /// Nothing was minted, and another minter may succeed. The failure is reported if none does.

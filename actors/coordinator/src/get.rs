@@ -1,423 +1,77 @@
-//! The state machine of one quorum read.
-//!
-//! A slow replica triggers a hedged read, and one that refuses is replaced. If too few replicas remain, a
-//! sloppy quorum asks fallback nodes ([`sloppy`]).
-//!
-//! Invariant: [`Answers`] ensures I-8, and the receipt counts only replicas that answered (I-11).
+//! A get, or a request of read commands: a [`QuorumRead`], and the reply that its state gives.
 
-mod answers;
-mod finish;
-mod repair;
-mod requests;
-pub(crate) mod selection;
-mod sloppy;
-
-use crate::config::{HEDGE_FREE_PARTS, HEDGE_US_MIN, RESTARTS_MAX, retry_delay_us};
-use crate::failure::{ReplicaRefusal, classify_refusal, count_u32, unmeetable};
-use crate::fallbacks::Fallbacks;
-use crate::operation::{Cx, Operation, Progress};
-use crate::route::{KeyspaceInfo, Plan};
-use crate::timers::{OpNumber, earlier, take_due};
-use crate::view::{Attempt, RequestHeader, View};
-use alloc::collections::BTreeSet;
+use crate::commands::executed;
+use crate::failure::count_u32;
+use crate::operation::{Cx, Input, Operation, Progress};
+use crate::read::{QuorumRead, Read};
 use alloc::vec::Vec;
 use anser_machine::Count;
-use anser_model::{NodeId, PartitionId, Requirement};
-use anser_proto::client::{Failure, GetRequest};
-use anser_proto::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
-use anser_proto::{Address, Body, Refusal, Role, Tick};
-use answers::{Answers, ReadChoice};
-pub(crate) use finish::shown;
-use repair::Repair;
-use requests::Requests;
-use selection::{arrange, candidates, probe_target};
+use anser_model::operation::Command;
+use anser_model::{KeyState, Token};
+use anser_proto::Tick;
+use anser_proto::client::{Failure, GetReceipt, GetReply, Outcome, ShownVersion};
 
 /// A get in flight.
 #[derive(Debug)]
 pub(crate) struct Get {
-    op: OpNumber,
-    answer_by: Tick,
-    attempt: Attempt,
-    served: KeyspaceInfo,
-    request: GetRequest,
-    plan: Plan,
-    candidates: Vec<NodeId>,
-    /// Index of the next candidate to ask.
-    next: usize,
-    requests: Requests,
-    answers: Answers,
-    hedge_at: Option<Tick>,
-    /// From this time on, hedged reads ignore the budget.
-    hedge_free_at: Tick,
-    /// When fallback nodes are asked in place of silent replicas.
-    fallback_at: Option<Tick>,
-    fallbacks: Fallbacks,
-    restart_at: Option<Tick>,
-    restarts: u8,
-    /// The blocking read repair of a strict read.
-    repair: Option<Repair>,
+    read: QuorumRead,
+    /// The commands to evaluate on the state; `None` to return its versions.
+    commands: Option<Vec<Command>>,
 }
 
 impl Get {
-    pub fn new(
-        op: OpNumber,
-        answer_by: Tick,
-        served: KeyspaceInfo,
-        request: GetRequest,
-        plan: Plan,
-        now: Tick,
-    ) -> Get {
-        Get {
-            op,
-            answer_by,
-            attempt: Attempt::default(),
-            served,
-            request,
-            plan,
-            candidates: Vec::new(),
-            next: 0,
-            requests: Requests::default(),
-            answers: Answers::default(),
-            hedge_at: None,
-            hedge_free_at: now.plus_us(answer_by.since_us(now) / HEDGE_FREE_PARTS),
-            fallback_at: None,
-            fallbacks: Fallbacks::default(),
-            restart_at: None,
-            restarts: 0,
-            repair: None,
-        }
+    /// Sends the first requests.
+    pub fn start(mut read: QuorumRead, commands: Option<Vec<Command>>, cx: &mut Cx<'_>) -> (Get, Progress) {
+        let progress = read.begin(cx);
+        let get = Get { read, commands };
+        let progress = progress.and_then(|read| get.reply(read, cx));
+        (get, progress)
     }
 
-    /// Sends the first requests: as many as the consistency level needs.
-    pub fn begin(&mut self, cx: &mut Cx<'_>) -> Progress {
-        cx.view.hedges.earn();
-        self.ask_first(cx)
+    fn reply(&self, Read { state, receipt, .. }: Read, cx: &mut Cx<'_>) -> Progress {
+        let now_ms = cx.now.wall_ms;
+        // Fallback nodes hold only recent writes. They cannot prove that the key does not exist, and have only
+        // a part of a counter or collection.
+        if receipt.answered == 0 && (state.has_cells() || !state.is_visible(now_ms)) {
+            return Progress::Failed(cx.view.unavailable(self.read.plan()));
+        }
+        cx.view.learn_stamp(state.newest());
+        let Some(commands) = &self.commands else { return self.versions(&state, receipt, cx) };
+        let replies = state.read(commands, now_ms, cx.view.random.below(u64::MAX));
+        executed(replies, receipt.into())
+            .map_or_else(Progress::Failed, |it| Progress::Done(Outcome::Executed(it)))
+    }
+
+    fn versions(&self, state: &KeyState, receipt: GetReceipt, cx: &mut Cx<'_>) -> Progress {
+        let mac_key = cx.view.ring.as_ref().and_then(|ring| ring.record().mac_keys.first());
+        let Some(mac_key) = mac_key else { return Progress::Failed(Failure::NotReady) };
+        let versions = shown(state, cx.now.wall_ms);
+        if !versions.is_empty() {
+            cx.out.count(Count::Siblings(count_u32(versions.len())));
+        }
+        let token = cx.view.token(Token::of_read(state, cx.now.wall_ms), state);
+        let context = token.seal(mac_key, self.read.keyspace(), self.read.key());
+        Progress::Done(Outcome::Get(GetReply { versions, context, receipt }))
     }
 }
 
 impl Operation for Get {
     fn wakes_at(&self) -> Tick {
-        let repair = self.repair.as_ref().and_then(|repair| repair.replication.wakes_at());
-        let asked = earlier(earlier(self.requests.wakes_at(), self.hedge_at), self.fallback_at);
-        let at = earlier(earlier(asked, repair), self.restart_at);
-        at.map_or(self.answer_by, |at| at.min(self.answer_by))
+        self.read.wakes_at()
     }
 
-    /// Handles a reply. Replies to requests from before a restart are ignored.
-    fn on_answer(&mut self, from: Address, attempt: Attempt, body: Body, cx: &mut Cx<'_>) -> Progress {
-        if attempt != self.attempt || from.role != Role::Replica {
-            return Progress::Wait;
-        }
-        match body {
-            Body::Replicated(reply) => self.on_reply(from.node, reply, cx),
-            Body::Refused(refusal) => self.on_refused(from.node, refusal, cx),
-            Body::Gossip(_)
-            | Body::Replicate(_)
-            | Body::ForwardPut(_)
-            | Body::ForwardExecute(_)
-            | Body::Relay(_)
-            | Body::ForwardPutReply(_)
-            | Body::Client(_)
-            | Body::ClientReply(_)
-            | Body::Admin(_)
-            | Body::AdminReply(_)
-            | Body::Sync(_)
-            | Body::Synced(_) => Progress::Wait,
-        }
-    }
-
-    fn on_timeout(&mut self, cx: &mut Cx<'_>) -> Progress {
-        let now = cx.now.tick;
-        if now >= self.answer_by {
-            return Progress::failed(self.failure(cx.view));
-        }
-        if take_due(&mut self.restart_at, now) {
-            return self.restart(cx);
-        }
-        self.store_again(cx);
-        for (node, want) in self.requests.due(now) {
-            self.ask(node, want, cx);
-        }
-        if take_due(&mut self.hedge_at, now) {
-            self.hedge(cx);
-        }
-        if take_due(&mut self.fallback_at, now) {
-            self.replace_silent(cx);
-        }
-        Progress::Wait
-    }
-
-    /// Immediately replaces the replicas that are now considered dead.
-    fn on_deaths(&mut self, cx: &mut Cx<'_>) -> Progress {
-        if self.repair.is_some() {
-            return self.judge_repair(cx);
-        }
-        for node in self.requests.give_up_dead(|node| cx.view.is_dead(node)) {
-            self.answers.remove(&node);
-            self.replace(cx);
-        }
-        self.judge(cx)
-    }
-
-    /// Restarts the read if the new ring record changed the key's epoch.
-    fn on_ring(&mut self, cx: &mut Cx<'_>) -> Progress {
-        let epoch = self.served.epoch(&self.plan);
-        match self.route(cx.view) {
-            Some((served, plan)) if served.epoch(&plan) == epoch => Progress::Wait,
-            Some(_) | None => self.restart(cx),
-        }
-    }
-
-    /// Restarts the read if the local replica lost its data: the state that it returned may exist nowhere
-    /// else.
-    fn on_loss(&mut self, lost: &BTreeSet<PartitionId>, cx: &mut Cx<'_>) -> Progress {
-        if lost.contains(&self.plan.partition) { self.restart(cx) } else { Progress::Wait }
+    fn on(&mut self, input: Input<'_>, cx: &mut Cx<'_>) -> Progress {
+        self.read.on(input, cx).and_then(|read| self.reply(read, cx))
     }
 }
 
-impl Get {
-    /// The key's current route, or `None` if its keyspace was dropped.
-    fn route(&self, view: &mut View) -> Option<(KeyspaceInfo, Plan)> {
-        let ring = view.ring.as_mut()?;
-        let served = ring.keyspace(&self.request.keyspace).filter(|served| served.id == self.served.id)?;
-        Some((served, ring.plan(&served, &self.request.key, self.plan.level)))
-    }
-
-    fn ask_first(&mut self, cx: &mut Cx<'_>) -> Progress {
-        let plan = self.plan.clone();
-        let need = match &plan.need {
-            Ok(need) => need,
-            Err(why) => return Progress::failed(unmeetable(*why)),
-        };
-        self.candidates = candidates(cx.view, &plan);
-        if !need.met_by(&self.candidates) && !self.add_fallbacks(need, cx.view) {
-            return Progress::failed(cx.view.unavailable(&self.plan));
-        }
-        let mut count = arrange(need, &self.fallbacks, &mut self.candidates);
-        if self.is_strict() {
-            // A strict read needs these replicas in any case, so asking them now saves a round trip.
-            count = count.max(plan.durable.as_ref().map_or(0, Requirement::total)).min(self.candidates.len());
-        }
-        self.next = count;
-        for at in 0..count {
-            let Some(node) = self.candidates.get(at) else { break };
-            self.ask(*node, if at == 0 { ReadMode::Full } else { ReadMode::Digest }, cx);
-        }
-        if let Some(node) = probe_target(count, &self.candidates, cx.now.tick, cx.view) {
-            let place = cx.view.place(self.served.id, &self.plan);
-            cx.view.probe(node, self.header(), place, &self.request.key, cx.now.tick, cx.out);
-        }
-        self.expect(cx);
-        self.fallback_at = self.is_sloppy(cx.view).then(|| self.fallback_time(cx.now.tick));
-        Progress::Wait
-    }
-
-    fn restart(&mut self, cx: &mut Cx<'_>) -> Progress {
-        let Some(route) = self.route(cx.view) else { return Progress::failed(Failure::UnknownKeyspace) };
-        if self.restarts >= RESTARTS_MAX {
-            return Progress::failed(self.failure(cx.view));
-        }
-        (self.served, self.plan) = route;
-        self.restarts += 1;
-        self.attempt = self.attempt.next();
-        self.requests = Requests::default();
-        self.answers = Answers::default();
-        self.fallbacks = Fallbacks::default();
-        (self.hedge_at, self.restart_at, self.repair) = (None, None, None);
-        self.ask_first(cx)
-    }
-
-    fn ask(&mut self, node: NodeId, want: ReadMode, cx: &mut Cx<'_>) {
-        self.requests.asked(node, want, cx.now.tick);
-        let place = cx.view.place(self.served.id, &self.plan);
-        let request = ReplicaRequest::ReadState { place, key: self.request.key.clone(), want };
-        cx.view.ask(node, self.header(), request, cx.out);
-    }
-
-    fn on_reply(&mut self, node: NodeId, reply: ReplicaReply, cx: &mut Cx<'_>) -> Progress {
-        let now = cx.now.tick;
-        let (want, gc_generation) = match &reply {
-            ReplicaReply::State { gc_generation, .. } => (ReadMode::Full, *gc_generation),
-            ReplicaReply::Digest { gc_generation, .. } => (ReadMode::Digest, *gc_generation),
-            ReplicaReply::Durable => return self.on_durable(node, cx),
-            // Only strict keyspaces await read repair, and they never acknowledge from memory.
-            ReplicaReply::InMemory
-            | ReplicaReply::DurableAll { .. }
-            | ReplicaReply::Minted { .. }
-            | ReplicaReply::Page { .. }
-            | ReplicaReply::Nodes { .. }
-            | ReplicaReply::Keys(_)
-            | ReplicaReply::Applied(_)
-            | ReplicaReply::Stamp { .. }
-            | ReplicaReply::Register(_)
-            | ReplicaReply::Range { .. } => {
-                return Progress::Wait;
-            }
-        };
-        cx.view.learn_gc_generation(gc_generation);
-        let Some(sent) = self.requests.answered(node, want) else { return Progress::Wait };
-        cx.view.latency.sample(node, now.since_us(sent));
-        match reply {
-            ReplicaReply::State { state, .. } => {
-                if self.answers.add_full(node, &state, gc_generation).is_err() {
-                    self.requests.give_up(node);
-                    self.answers.remove(&node);
-                    self.replace(cx);
-                    return self.judge(cx);
-                }
-            }
-            ReplicaReply::Digest { digest, .. } => self.answers.add_digest(node, digest, gc_generation),
-            ReplicaReply::Durable
-            | ReplicaReply::DurableAll { .. }
-            | ReplicaReply::InMemory
-            | ReplicaReply::Minted { .. }
-            | ReplicaReply::Page { .. }
-            | ReplicaReply::Nodes { .. }
-            | ReplicaReply::Keys(_)
-            | ReplicaReply::Applied(_)
-            | ReplicaReply::Stamp { .. }
-            | ReplicaReply::Register(_)
-            | ReplicaReply::Range { .. } => {}
-        }
-        self.decide(cx)
-    }
-
-    fn decide(&mut self, cx: &mut Cx<'_>) -> Progress {
-        if self.repair.is_some() {
-            return Progress::Wait;
-        }
-        let plan = self.plan.clone();
-        let Ok(need) = &plan.need else { return Progress::Wait };
-        match self.answers.choose(need, &self.fallbacks) {
-            ReadChoice::Wait => Progress::Wait,
-            ReadChoice::FetchFull(mut nodes) => {
-                nodes.retain(|node| !self.requests.wants_full(node));
-                for node in &nodes {
-                    self.ask(*node, ReadMode::Full, cx);
-                }
-                if !nodes.is_empty() {
-                    self.expect(cx);
-                }
-                Progress::Wait
-            }
-            ReadChoice::Finish => self.finish(cx),
-        }
-    }
-
-    fn on_refused(&mut self, node: NodeId, refusal: Refusal, cx: &mut Cx<'_>) -> Progress {
-        let now = cx.now.tick;
-        match classify_refusal(refusal) {
-            ReplicaRefusal::RingVersion => {
-                // A restart needs the newer ring record, which gossip should deliver soon.
-                let pause = now.plus_us(retry_delay_us(self.restarts));
-                self.restart_at = earlier(self.restart_at, Some(pause));
-                return Progress::Wait;
-            }
-            ReplicaRefusal::GcGeneration(gc_generation) => {
-                cx.view.learn_gc_generation(gc_generation);
-                if let Some(want) = self.requests.retry_of(node).filter(|_| self.repair.is_none()) {
-                    self.ask(node, want, cx);
-                    return Progress::Wait;
-                }
-            }
-            ReplicaRefusal::Later | ReplicaRefusal::Never => {}
-        }
-        if self.repair.is_some() {
-            return self.on_store_refused(node, refusal, cx);
-        }
-        // Ask another replica. If there is none, `judge` schedules a retry.
-        if !self.requests.refused(node, refusal) {
-            return Progress::Wait;
-        }
-        self.answers.remove(&node);
-        self.replace(cx);
-        self.judge(cx)
-    }
-
-    /// Asks the next live candidate, if any.
-    fn replace(&mut self, cx: &mut Cx<'_>) {
-        let rest = self.candidates.get(self.next..).unwrap_or(&[]);
-        let Some(at) = rest.iter().position(|node| !cx.view.is_dead(node)) else {
-            self.next = self.candidates.len();
-            return;
-        };
-        let Some(node) = rest.get(at).copied() else { return };
-        self.next += at + 1;
-        let now = cx.now.tick;
-        // A replica that is late with the full state may never send it.
-        let late =
-            |node: &NodeId, sent: Tick| now.since_us(sent) >= cx.view.latency.p95_us(node).max(HEDGE_US_MIN);
-        let full = self.answers.has_full() || self.requests.expects_full(late);
-        self.ask(node, if full { ReadMode::Digest } else { ReadMode::Full }, cx);
-        self.expect(cx);
-    }
-
-    /// Sends a hedged read, if the budget allows it or the deadline is near.
-    fn hedge(&mut self, cx: &mut Cx<'_>) {
-        let now = cx.now.tick;
-        if self.next >= self.candidates.len() || self.repair.is_some() {
-            return;
-        }
-        if now < self.hedge_free_at && !cx.view.hedges.spend() {
-            self.hedge_at = Some(self.hedge_free_at);
-            return;
-        }
-        let silent: Vec<(NodeId, Tick)> = self.requests.waiting().collect();
-        self.replace(cx);
-        cx.out.count(Count::ExtraRequest { hedge: true });
-        for (node, sent) in silent {
-            cx.view.latency.sample(node, now.since_us(sent));
-        }
-    }
-
-    /// Schedules the hedged read for the pending replicas' p95 latency, or `hedge_free_at` if that is
-    /// earlier.
-    fn expect(&mut self, cx: &Cx<'_>) {
-        let now = cx.now.tick;
-        let more = self.next < self.candidates.len();
-        let wait_us = self.requests.p95_us(&cx.view.latency).max(HEDGE_US_MIN);
-        let latest = self.hedge_free_at.max(now.plus_us(HEDGE_US_MIN));
-        self.hedge_at = more.then(|| now.plus_us(wait_us).min(latest));
-    }
-
-    /// Fails the get if the consistency level cannot be met, even with retries and fallback nodes.
-    fn judge(&mut self, cx: &mut Cx<'_>) -> Progress {
-        if self.is_possible(cx.view) {
-            return Progress::Wait;
-        }
-        self.requests.schedule_retries(cx.now.tick);
-        if self.is_possible(cx.view) || self.replace_lost(cx) {
-            Progress::Wait
-        } else {
-            Progress::failed(self.failure(cx.view))
-        }
-    }
-
-    fn is_possible(&self, view: &View) -> bool {
-        let unasked = self.candidates.get(self.next..).unwrap_or(&[]);
-        let expected = |node: &NodeId| {
-            let asked = self.requests.expects(node);
-            asked.unwrap_or_else(|| unasked.contains(node) && !view.is_dead(node))
-        };
-        self.plan.need.as_ref().is_ok_and(|need| self.fallbacks.meet(need, expected))
-    }
-
-    fn failure(&self, view: &View) -> Failure {
-        if self.answers.len() == 0 && self.requests.reached_none() {
-            return view.unavailable(&self.plan);
-        }
-        let counted = (self.answers.len(), self.plan.needed());
-        // For a strict read that awaits read repair, report the progress of the repair.
-        let (acked, needed) = self.repair.as_ref().map_or(counted, Repair::progress);
-        Failure::Unknown { acked: count_u32(acked), needed }
-    }
-
-    fn is_strict(&self) -> bool {
-        !self.served.is_sloppy()
-    }
-
-    fn header(&self) -> RequestHeader {
-        let epoch = self.served.epoch(&self.plan);
-        RequestHeader { op: self.op, attempt: self.attempt, epoch, deadline: self.answer_by }
-    }
+/// The versions that a get or a scan returns for a state. Counters and collections are rendered.
+pub(crate) fn shown(state: &KeyState, now_ms: u64) -> Vec<ShownVersion> {
+    let version = |shown: anser_model::state::Shown| ShownVersion {
+        value: shown.value,
+        dot: shown.dot,
+        written_at_ms: shown.written_at_ms,
+        expires_at_ms: shown.expires_at_ms,
+    };
+    state.shown(now_ms).into_iter().map(version).collect()
 }

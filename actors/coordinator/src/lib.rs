@@ -1,4 +1,4 @@
-//! The coordinator: runs puts, gets, deletes and scans against a quorum of replicas.
+//! The coordinator: runs puts, gets, deletes, updates and scans against a quorum of replicas.
 //!
 //! [`Coordinator`] is a sans-I/O state machine. Any node's coordinator accepts any request. It implements
 //! consistency levels, sloppy quorums, hedged reads, read repair and the relay between data centres. In
@@ -12,6 +12,7 @@
 //! - I-11: a receipt counts only replicas that acknowledged.
 //! - I-33: a request to a linearizable keyspace takes effect at most once, and never if it *failed*.
 //! - I-35: every quorum of a register is durable, of one epoch, and includes the proposer's replica.
+//! - I-43: an update in an available keyspace is executed at most once, and never if it *failed*.
 //!
 //! Minting and storage belong to the replica actor, failure detection to membership, and hinted handoff to
 //! the hint store.
@@ -19,6 +20,7 @@
 
 extern crate alloc;
 
+mod commands;
 mod config;
 mod coordinator;
 mod failure;
@@ -28,15 +30,19 @@ mod latency;
 mod operation;
 mod probes;
 mod put;
+mod read;
 mod register;
 mod relay;
 mod replication;
 mod requester;
 mod route;
 mod scan;
+mod table;
 mod timers;
+mod update;
 mod validate;
 mod view;
+mod write;
 
 pub use config::Config;
 pub use coordinator::Coordinator;

@@ -1,4 +1,4 @@
-//! The interface between the coordinator and its operations in flight: puts, gets and scan pages.
+//! The interface between the coordinator and its operations in flight, and between those and their parts.
 
 use crate::view::{Attempt, View};
 use alloc::collections::BTreeSet;
@@ -7,25 +7,27 @@ use anser_model::PartitionId;
 use anser_proto::client::{Failure, Outcome};
 use anser_proto::{Address, Body, Tick};
 
-/// A request in flight. Each method is one step, and must not assume that it is called only when needed.
-pub(crate) trait Operation: core::fmt::Debug + Send {
-    /// The next time at which `on_timeout` has work to do.
+/// A state machine that ends with a `T` or a failure.
+pub(crate) trait Operation<T = Outcome>: core::fmt::Debug + Send {
+    /// The next time at which [`Input::Timeout`] has work to do.
     fn wakes_at(&self) -> Tick;
+    /// Takes one step. It must not assume that it is called only when needed.
+    fn on(&mut self, input: Input<'_>, cx: &mut Cx<'_>) -> Progress<T>;
+}
 
-    /// Handles a reply to one of the operation's requests.
-    fn on_answer(&mut self, from: Address, attempt: Attempt, body: Body, cx: &mut Cx<'_>) -> Progress;
-
-    /// Acts on the timers that are due.
-    fn on_timeout(&mut self, cx: &mut Cx<'_>) -> Progress;
-
+/// The cause of one step of an operation.
+#[derive(Clone, Debug)]
+pub(crate) enum Input<'a> {
+    /// A reply to one of the operation's requests.
+    Answer(Address, Attempt, Body),
+    /// A timer may be due.
+    Timeout,
     /// Gossip has declared more peers dead.
-    fn on_deaths(&mut self, cx: &mut Cx<'_>) -> Progress;
-
-    /// The local replicas of the `lost` partitions have lost their data.
-    fn on_loss(&mut self, lost: &BTreeSet<PartitionId>, cx: &mut Cx<'_>) -> Progress;
-
+    Deaths,
+    /// The local replicas of these partitions have lost their data.
+    Loss(&'a BTreeSet<PartitionId>),
     /// The node has adopted a newer ring record.
-    fn on_ring(&mut self, cx: &mut Cx<'_>) -> Progress;
+    Ring,
 }
 
 /// The context of one step of an operation.
@@ -37,14 +39,31 @@ pub(crate) struct Cx<'a> {
 
 /// The result of one step of an operation.
 #[derive(Debug)]
-pub(crate) enum Progress {
+pub(crate) enum Progress<T = Outcome> {
     /// The operation awaits replies or a timer.
     Wait,
-    Done(Outcome),
+    Done(T),
+    Failed(Failure),
+}
+
+impl<T> Progress<T> {
+    /// Continues with `next` if the operation has succeeded.
+    pub fn and_then<U>(self, next: impl FnOnce(T) -> Progress<U>) -> Progress<U> {
+        match self {
+            Progress::Wait => Progress::Wait,
+            Progress::Done(result) => next(result),
+            Progress::Failed(failure) => Progress::Failed(failure),
+        }
+    }
 }
 
 impl Progress {
-    pub fn failed(failure: Failure) -> Progress {
-        Progress::Done(Outcome::Failed(failure))
+    /// The outcome to report, if the operation has ended.
+    pub fn into_outcome(self) -> Option<Outcome> {
+        match self {
+            Progress::Wait => None,
+            Progress::Done(outcome) => Some(outcome),
+            Progress::Failed(failure) => Some(Outcome::Failed(failure)),
+        }
     }
 }

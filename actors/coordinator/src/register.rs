@@ -15,11 +15,11 @@ mod proposer;
 mod read;
 pub(crate) mod request;
 mod round;
-mod table;
 mod target;
 
 use crate::operation::Cx;
 use crate::requester::Requester;
+use crate::table::{NEVER, Table};
 use crate::timers::{OpNumber, earlier};
 use crate::view::Attempt;
 use alloc::boxed::Box;
@@ -33,7 +33,6 @@ use call::{Call, Next};
 use preference::Preference;
 use proposer::Proposer;
 use request::Validated;
-use table::Table;
 
 /// The requests in flight in linearizable keyspaces.
 #[derive(Debug, Default)]
@@ -162,7 +161,7 @@ impl Registers {
             Next::Propose => {
                 let op = *self.by_key.entry(call.target.id()).or_insert_with(|| {
                     let op = cx.view.next_number();
-                    self.proposers.insert(op, table::NEVER, Box::new(Proposer::new(op, call.target.clone())));
+                    self.proposers.insert(op, NEVER, Box::new(Proposer::new(op, call.target.clone())));
                     op
                 });
                 self.step_proposer(op, cx, |proposer, cx| proposer.enqueue(call, cx));

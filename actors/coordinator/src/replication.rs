@@ -117,21 +117,11 @@ pub(crate) struct Replication {
     retries: Vec<Retry>,
     reload: Reload,
     reloads: u8,
-    /// After an epoch change, the local replica must acknowledge the state before it is sent to the other
-    /// replicas.
-    awaits_local_ack: bool,
 }
 
 impl Replication {
     pub fn new(state: Bytes, gc_generation: GcGeneration) -> Replication {
-        Replication {
-            state,
-            gc_generation,
-            retries: Vec::new(),
-            reload: Reload::No,
-            reloads: 0,
-            awaits_local_ack: false,
-        }
+        Replication { state, gc_generation, retries: Vec::new(), reload: Reload::No, reloads: 0 }
     }
 
     /// The encoded key state.
@@ -214,20 +204,9 @@ impl Replication {
         self.retries.clear();
     }
 
-    /// Resets all retries after an epoch change, and requires a local acknowledgement first.
-    pub fn rerouted(&mut self) {
+    /// Resets all retries after an epoch change.
+    pub fn reset_retries(&mut self) {
         self.retries.clear();
-        self.awaits_local_ack = true;
-    }
-
-    /// Whether the local replica has yet to acknowledge the state in the current epoch.
-    pub fn awaits_local_ack(&self) -> bool {
-        self.awaits_local_ack
-    }
-
-    /// Records the local acknowledgement. Returns whether it was awaited.
-    pub fn take_local_ack(&mut self) -> bool {
-        core::mem::take(&mut self.awaits_local_ack)
     }
 
     pub fn reload_is_due(&self, now: Tick) -> bool {

@@ -34,11 +34,16 @@ impl Requester {
             let outcome = outcome_kind(&outcome);
             cx.out.count(Count::Request { op: self.kind, keyspace: self.keyspace, outcome, us });
         }
-        let reply = ClientReply { clock: cx.view.clock(), outcome };
+        self.reply(outcome, cx.view, cx.out);
+    }
+
+    /// Sends the reply without counting the request.
+    pub fn reply(self, outcome: Outcome, view: &View, out: &mut Outbox) {
+        let reply = ClientReply { clock: view.clock(), outcome };
         self.send(
             if self.is_client() { Body::ClientReply(reply) } else { Body::ForwardPutReply(reply) },
-            cx.view,
-            cx.out,
+            view,
+            out,
         );
     }
 

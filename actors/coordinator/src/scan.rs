@@ -13,14 +13,15 @@
 //! repair, which would turn a scan of a stale replica into an unthrottled transfer.
 
 mod anchor;
+mod form;
 mod registers;
 mod states;
 
 use crate::config::{RESTARTS_MAX, retry_delay_us};
 use crate::failure::{ReplicaRefusal, classify_refusal, count_u32};
 use crate::fallbacks::Fallbacks;
-use crate::get::selection::{arrange, candidates};
-use crate::operation::{Cx, Operation, Progress};
+use crate::operation::{Cx, Input, Operation, Progress};
+use crate::read::selection::{arrange, candidates};
 use crate::route::{KeyspaceInfo, Plan};
 use crate::timers::{OpNumber, take_due};
 use crate::validate::validate_scan;
@@ -34,6 +35,7 @@ use anser_proto::client::{Failure, Outcome};
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::scan::{KeyListing, ListKeys, ScanReply, ScanRequest, WantedStates};
 use anser_proto::{Address, Body, Refusal, Role, Tick};
+use form::Form;
 use states::{Listing, States};
 
 /// Most pages in flight.
@@ -89,7 +91,7 @@ enum Status {
 }
 
 impl ScanPage {
-    /// Creates a page whose first attempt starts at `starts_at`, in [`Operation::on_timeout`].
+    /// Creates a page whose first attempt starts at `starts_at`, on [`Input::Timeout`].
     pub fn new(
         op: OpNumber,
         (starts_at, answer_by): (Tick, Tick),
@@ -134,6 +136,18 @@ impl Operation for ScanPage {
             .fold(self.answer_by, Tick::min)
     }
 
+    fn on(&mut self, input: Input<'_>, cx: &mut Cx<'_>) -> Progress {
+        match input {
+            Input::Answer(from, attempt, body) => self.on_answer(from, attempt, body, cx),
+            Input::Timeout => self.on_timeout(cx),
+            Input::Deaths => self.on_deaths(cx),
+            Input::Loss(lost) => self.on_loss(lost, cx),
+            Input::Ring => self.on_ring(cx),
+        }
+    }
+}
+
+impl ScanPage {
     fn on_answer(&mut self, from: Address, attempt: Attempt, body: Body, cx: &mut Cx<'_>) -> Progress {
         let is_awaited =
             |source: &Source| source.node == from.node && matches!(source.status, Status::Asked { .. });
@@ -160,7 +174,7 @@ impl Operation for ScanPage {
     fn on_timeout(&mut self, cx: &mut Cx<'_>) -> Progress {
         let now = cx.now.tick;
         if now >= self.answer_by {
-            return Progress::failed(self.timed_out());
+            return Progress::Failed(self.timed_out());
         }
         take_due(&mut self.awaits_all_until, now);
         let is_unconfirmed = matches!(self.phase, Phase::Confirming { late_at, .. } if late_at <= now);
@@ -204,27 +218,25 @@ impl Operation for ScanPage {
             Ok(_) | Err(_) => self.start(cx),
         }
     }
-}
 
-impl ScanPage {
     /// Starts an attempt with the current ring record and GC generation, and discards all earlier answers.
     fn start(&mut self, cx: &mut Cx<'_>) -> Progress {
         if matches!(self.phase, Phase::Reading(_)) {
             return Progress::Wait;
         }
         if self.attempt > Attempt(RESTARTS_MAX) {
-            return Progress::failed(self.timed_out());
+            return Progress::Failed(self.timed_out());
         }
         (self.served, self.plan) = match validate_scan(cx.view, &self.request) {
             Ok(route) => route,
-            Err(failure) => return Progress::failed(failure),
+            Err(failure) => return Progress::Failed(failure),
         };
         let mut nodes = candidates(cx.view, &self.plan);
         if let Ok(need) = &self.plan.need {
             arrange(need, &Fallbacks::default(), &mut nodes);
         }
         if !self.plan.need.as_ref().is_ok_and(|need| need.met_by(&nodes)) {
-            return Progress::failed(cx.view.unavailable(&self.plan));
+            return Progress::Failed(cx.view.unavailable(&self.plan));
         }
         self.sources =
             nodes.into_iter().map(|node| Source { node, status: Status::Unasked, retries: 0 }).collect();
@@ -291,7 +303,7 @@ impl ScanPage {
         }
         if !self.meets_level(Source::is_usable) {
             let alive = count_u32(self.sources.iter().filter(|source| source.is_usable()).count());
-            return Progress::failed(Failure::Unavailable { needed: self.plan.needed(), alive });
+            return Progress::Failed(Failure::Unavailable { needed: self.plan.needed(), alive });
         }
         while let Some(at) = self.next_to_ask(next) {
             self.ask(at, cx);
@@ -339,8 +351,7 @@ impl ScanPage {
         };
         let is_reported = |node: &NodeId| self.request.all_reachable && !is_read(node);
         let unread = self.plan.current_replicas().copied().filter(is_reported).collect();
-        let entries =
-            core::mem::take(&mut self.states).merge(next, self.request.keys.has_values, cx.now.wall_ms);
+        let entries = core::mem::take(&mut self.states).merge(next, Form::of(&self.request), cx.now.wall_ms);
         Progress::Done(Outcome::Scan(ScanReply { entries, next, unread }))
     }
 

@@ -1,12 +1,15 @@
 //! Validates a request's keyspace, value size, consistency level and context before any replica is asked.
 
+use crate::commands::check_limits;
 use crate::failure::{behind, too_large, unmeetable};
 use crate::route::{KeyspaceInfo, Plan, Ring};
 use crate::view::View;
 use alloc::string::ToString;
 use anser_model::Body;
+use anser_model::operation::Command;
 use anser_model::ring::{Blind, Conflicts};
 use anser_model::state::Supersedes;
+use anser_model::token::BadToken;
 use anser_model::{Level, Token};
 use anser_proto::client::{ContextArg, Failure, GetRequest, PutRequest, body_bytes};
 use anser_proto::scan::ScanRequest;
@@ -38,7 +41,11 @@ pub(crate) fn validate_put(
         Some("") => Supersedes::Present,
         // The token only forces a timestamp after its versions. The watermark then supersedes those, and also
         // the older ones that the read has missed.
-        Some(text) => open_token(ring, served, request, text).map(|_| Supersedes::Present)?,
+        Some(text) => match Token::open_newest(text, &ring.record().mac_keys, served.id, &request.key) {
+            Ok(newest) if request.issued <= newest => return Err(behind(newest)),
+            Ok(_) => Supersedes::Present,
+            Err(why) => return Err(Failure::BadContext(why.to_string())),
+        },
     };
     Ok((plan, seen))
 }
@@ -54,12 +61,14 @@ pub(crate) fn expiry(served: &KeyspaceInfo, request: &PutRequest) -> Option<u64>
     }
 }
 
-/// Validates a get, and returns its route.
+/// Validates a get or a request of read commands, and returns its route.
 pub(crate) fn validate_get(
     view: &mut View,
     served: &KeyspaceInfo,
     request: &GetRequest,
+    commands: Option<&[Command]>,
 ) -> Result<Plan, Failure> {
+    check_limits(commands.unwrap_or_default(), view.config.value_bytes_max)?;
     let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
     let plan = ring.plan(served, &request.key, request.level.unwrap_or(served.read));
     match &plan.need {
@@ -94,6 +103,12 @@ pub(crate) fn validate_scan(view: &mut View, request: &ScanRequest) -> Result<(K
 /// The versions that a write supersedes, from its context or the keyspace's rule for blind writes.
 fn seen(ring: &Ring, served: &KeyspaceInfo, request: &PutRequest) -> Result<Supersedes, Failure> {
     match &request.context {
+        // The value is probably the rendering of a counter or collection, which must not be written back.
+        ContextArg::Token(text)
+            if served.conflicts == Conflicts::LastWriteWins && Token::is_read_only(text) =>
+        {
+            Err(Failure::BadContext(BadToken::ReadOnly.to_string()))
+        }
         // The context is irrelevant: the later write wins.
         _ if served.conflicts == Conflicts::LastWriteWins => Ok(Supersedes::Present),
         ContextArg::Sibling => Ok(Supersedes::Nothing),

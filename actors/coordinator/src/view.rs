@@ -8,7 +8,9 @@ use crate::route::{KeyspaceInfo, Plan, Ring};
 use crate::timers::OpNumber;
 use alloc::sync::Arc;
 use anser_machine::{Count, Outbox, Peers, Random};
-use anser_model::{GcGeneration, Hlc, Key, KeyState, KeyspaceId, KeyspaceName, NodeId, RingVersion, Token};
+use anser_model::{
+    GcGeneration, Hlc, Key, KeyState, KeyspaceId, KeyspaceName, Level, NodeId, RingVersion, Token,
+};
 use anser_proto::client::Failure;
 use anser_proto::gossip::PeerState;
 use anser_proto::replicate::{KeyLocation, ReadMode, ReplicaRequest};
@@ -76,6 +78,13 @@ impl View {
         self.ring.as_ref().ok_or(Failure::NotReady)?.keyspace(name).ok_or(Failure::UnknownKeyspace)
     }
 
+    /// A key's current route, or `None` if its keyspace was dropped.
+    pub fn route(&mut self, keyspace: KeyspaceId, key: &Key, level: Level) -> Option<(KeyspaceInfo, Plan)> {
+        let ring = self.ring.as_mut()?;
+        let served = ring.keyspace(&ring.record().keyspace_by_id(keyspace)?.name)?;
+        Some((served, ring.plan(&served, key, level)))
+    }
+
     /// The adopted ring version, or 0 without a record.
     pub fn step(&self) -> RingVersion {
         self.ring.as_ref().map_or(RingVersion(0), |ring| ring.record().step)
@@ -139,6 +148,13 @@ impl View {
         if stamp.ms() <= self.latest_ms() {
             self.clock = self.clock.max(stamp);
         }
+    }
+
+    /// Issues a timestamp after `stamp` and after all earlier ones. `None` if `stamp` is too far ahead.
+    pub fn stamp_after(&mut self, stamp: Hlc) -> Option<Hlc> {
+        self.learn_stamp(stamp);
+        self.clock = self.clock.tick(self.wall_ms);
+        (self.clock > stamp).then_some(self.clock)
     }
 
     /// Records that a client was asked to reissue a write at this time.
@@ -246,6 +262,8 @@ impl Attempt {
     pub const PROBE: Attempt = Attempt(u8::MAX);
     /// Marks the asynchronous writes that this node relays.
     pub const RELAYED: Attempt = Attempt(u8::MAX - 1);
+    /// Marks the probes that precede updates.
+    pub const PRESENCE: Attempt = Attempt(u8::MAX - 2);
 
     /// Never saturates in practice, since mint attempts, retries and restarts are bounded.
     pub fn next(self) -> Attempt {

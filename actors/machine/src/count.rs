@@ -80,6 +80,25 @@ pub enum RegisterCount {
     Failover,
 }
 
+/// An event in the coordination of updates: typed commands that write to an available keyspace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UpdateCount {
+    /// The local replica executed a batch of this many requests.
+    Batch(u32),
+    /// A lone unconditional `Set` was written as a blind put.
+    BlindSet,
+    /// An update was forwarded to another node's executor.
+    Forward,
+    /// A node was probed, to find out whether it can get updates.
+    Probe,
+    /// An update skipped a node that did not answer its probe.
+    Failover,
+    /// This node executed an update as a fallback node.
+    Fallback,
+    /// A purge for tombstone GC was executed.
+    Purge,
+}
+
 /// A counted event, or the new value of a gauge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Count {
@@ -105,12 +124,14 @@ pub enum Count {
     },
     /// The merged state was sent to a stale replica.
     ReadRepair,
-    /// A put sent its state directly to remote replicas, because their relay failed or was silent.
+    /// A write sent its state directly to remote replicas, because their relay failed or was silent.
     RelayBypassed,
     /// A local replica refused an asynchronous write that this node relayed.
     RelayRefused,
     /// An event in a linearizable keyspace.
     Register(RegisterCount),
+    /// An event in an update.
+    Update(UpdateCount),
     /// A retried write had already been minted.
     RetryKnown,
     /// Two writes with one request ID had different bodies, which indicates a client bug.

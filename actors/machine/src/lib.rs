@@ -18,7 +18,7 @@ mod random;
 mod table;
 
 pub use byte_budget::charged_bytes;
-pub use count::{Count, Op, OutcomeKind, RegisterCount};
+pub use count::{Count, Op, OutcomeKind, RegisterCount, UpdateCount};
 pub use disk::{DiskClient, DiskRequest, FETCH_BYTES_MAX, Feedback, LogRecord, Lsn, SlotName, Ticket};
 pub use event::{
     AcceptedLoss, ClockOffsets, DirectoryTrust, DiskSpace, Event, Fact, HintedTrees, IncomingTransfers,

@@ -2,6 +2,7 @@
 //! request.
 
 use super::registers::RegisterMeter;
+use super::updates::UpdateMeter;
 use super::replication_lag::ReplicationLag;
 use super::wan::{self, WanTraffic};
 use anser_machine::{Count, Fact, Op, OutcomeKind, Peers};
@@ -30,6 +31,7 @@ pub struct Meter {
     relay_bypasses: Counter,
     relay_refusals: Counter,
     registers: RegisterMeter,
+    updates: UpdateMeter,
     retries_known: Counter,
     body_clashes: Counter,
     bloom: [Counter; 2],
@@ -80,6 +82,7 @@ impl Meter {
             relay_bypasses: counter!("anser_relay_bypasses_total"),
             read_repairs: counter!("anser_read_repairs_total"),
             registers: RegisterMeter::new(),
+            updates: UpdateMeter::new(),
             retries_known: counter!("anser_retries_known_total"),
             body_clashes: counter!("anser_body_clashes_total"),
             bloom: ["maybe", "ruled_out"].map(|result| counter!("anser_bloom_total", "result" => result)),
@@ -156,6 +159,7 @@ impl Meter {
             Count::RelayRefused => self.relay_refusals.increment(1),
             Count::ReadRepair => self.read_repairs.increment(1),
             Count::Register(count) => self.registers.count(count),
+            Count::Update(count) => self.updates.count(count),
             Count::RetryKnown => self.retries_known.increment(1),
             Count::BodyClash => self.body_clashes.increment(1),
             Count::Bloom { ruled_out } => pick(&self.bloom, ruled_out).increment(1),

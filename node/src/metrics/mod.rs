@@ -8,6 +8,7 @@ mod registers;
 mod replication_lag;
 #[cfg(test)]
 mod tests;
+mod updates;
 mod wan;
 
 pub use meter::Meter;
@@ -45,6 +46,7 @@ pub fn install() -> Result<PrometheusHandle> {
         .set_buckets_for_metric(full("anser_commit_batch"), &COUNTS)?
         .set_buckets_for_metric(full("anser_siblings"), &COUNTS)?
         .set_buckets_for_metric(full("anser_linearizable_batch"), &COUNTS)?
+        .set_buckets_for_metric(full("anser_update_batch"), &COUNTS)?
         .build_recorder();
     let handle = recorder.handle();
     metrics::set_global_recorder(recorder).context("a metrics recorder is already installed")?;

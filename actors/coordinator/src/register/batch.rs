@@ -1,8 +1,8 @@
 //! The calls of one key at its proposer: the batch that is being decided, and a bounded queue behind it.
 
 use super::call::Call;
-use super::table::NEVER;
 use crate::failure::Setback;
+use crate::table::NEVER;
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;

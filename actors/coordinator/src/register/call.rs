@@ -18,7 +18,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_machine::{Count, RegisterCount};
 use anser_model::NodeId;
-use anser_model::operation::Reply;
+use anser_model::operation::{Command, Environment, Reply, Revision, apply, run_request};
 use anser_model::state::register::Request;
 use anser_proto::client::{ClientReply, Failure, Outcome};
 use anser_proto::register::ExecuteRequest;
@@ -238,9 +238,18 @@ impl Call {
     fn after_read(&mut self, step: ReadStep, preference: &Preference, cx: &mut Cx<'_>) -> Next {
         match step {
             ReadStep::Wait => Next::Wait,
-            ReadStep::Decided(entry) => {
+            ReadStep::Decided(register) => {
                 cx.out.count(Count::Register(RegisterCount::FastRead));
-                Next::Done(Ok(alloc::vec![Reply::Value(entry); self.request.commands.len()]))
+                // Read commands use the revision and the writer only to seed their random choices.
+                let environment = Environment {
+                    next_revision: Revision::default(),
+                    now_ms: cx.now.wall_ms,
+                    default_ttl_ms: None,
+                    writer: cx.view.random.below(u64::MAX),
+                    value_bytes_max: cx.view.config.value_bytes_max,
+                };
+                let read = |command: &Command| apply(command, register.entry(), &environment).0;
+                Next::Done(Ok(run_request(&self.request.commands, read)))
             }
             ReadStep::Restart => self.read(preference, cx),
             ReadStep::Slow => self.route(preference, cx),

@@ -15,12 +15,12 @@
 use super::answer::Answer;
 use super::batch::{Batches, Returned};
 use super::call::Call;
-use super::request::stores_value;
 use super::round::{RESEND_US_MIN, Round};
-use super::table::NEVER;
 use super::target::Target;
+use crate::commands::stores_value;
 use crate::failure::{Setback, behind, count_u32};
 use crate::operation::Cx;
+use crate::table::NEVER;
 use crate::timers::OpNumber;
 use crate::view::{Attempt, RequestHeader};
 use alloc::boxed::Box;

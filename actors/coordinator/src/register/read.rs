@@ -7,12 +7,13 @@
 use super::answer::Answer;
 use super::target::Target;
 use crate::config::{HEDGE_FREE_PARTS, HEDGE_US_MIN};
-use crate::get::selection::{candidates, probe_target};
 use crate::operation::Cx;
+use crate::read::selection::{candidates, probe_target};
 use crate::view::RequestHeader;
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_machine::Count;
-use anser_model::operation::Entry;
+use anser_model::state::register::Register;
 use anser_model::{GcGeneration, KeyState, NodeId};
 use anser_proto::register::{RegisterAction, RegisterReply};
 use anser_proto::replicate::{ReadMode, ReplicaRequest};
@@ -23,8 +24,8 @@ use bytes::Bytes;
 #[derive(Debug)]
 pub(super) enum ReadStep {
     Wait,
-    /// The key's decided content.
-    Decided(Option<Entry>),
+    /// The key's decided state.
+    Decided(Box<Register>),
     /// The GC generation or the local replica has changed, so the read must start again.
     Restart,
     /// The read needs a proposal.
@@ -34,7 +35,7 @@ pub(super) enum ReadStep {
 /// The local replica's state.
 #[derive(Debug)]
 struct Local {
-    entry: Option<Entry>,
+    register: Box<Register>,
     digest: u64,
     owner: u64,
     gc_generation: GcGeneration,
@@ -111,7 +112,7 @@ impl FastRead {
                 step
             }
             Answer::Register(RegisterReply::Confirmed) if is_local && self.is_confirming => {
-                self.local.take().map_or(ReadStep::Wait, |local| ReadStep::Decided(local.entry))
+                self.local.take().map_or(ReadStep::Wait, |local| ReadStep::Decided(local.register))
             }
             Answer::Refused(Refusal::StaleGcGeneration(_))
             | Answer::Register(RegisterReply::OwnerChanged) => ReadStep::Restart,
@@ -167,7 +168,7 @@ impl FastRead {
         if !register.allows_fast_read(cx.now.wall_ms) {
             return ReadStep::Slow;
         }
-        self.local = Some(Local { entry: register.entry().cloned(), digest, owner, gc_generation });
+        self.local = Some(Local { register: Box::new(register), digest, owner, gc_generation });
         let ranked = candidates(cx.view, &target.plan);
         let others = ranked.iter().filter(|node| **node != cx.view.config.me);
         self.others = others.map(|node| (*node, Status::Unasked)).collect();

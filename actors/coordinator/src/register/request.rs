@@ -5,15 +5,16 @@
 
 use super::call::Call;
 use super::target::Target;
-use crate::failure::{count_u8, too_large};
+use crate::commands::{Receipt, check_limits, executed};
+use crate::failure::count_u8;
 use crate::operation::Cx;
 use crate::route::{KeyspaceInfo, Ring};
 use crate::view::View;
 use alloc::string::{String, ToString};
 use alloc::vec;
 use alloc::vec::Vec;
-use anser_machine::{Count, Op, RegisterCount};
-use anser_model::operation::{COMMANDS_MAX, Command, Condition, Expiry, Reply, Revision, Value};
+use anser_machine::{Count, RegisterCount};
+use anser_model::operation::{Command, Condition, Expiry, Reply, Revision, Value};
 use anser_model::state::register::Request;
 use anser_model::token::RevisionToken;
 use anser_model::{Body, Hlc, Key, KeyspaceId, Level, RequestId};
@@ -21,13 +22,9 @@ use anser_proto::Role;
 use anser_proto::client::{
     ContextArg, Failure, GetReceipt, GetReply, Outcome, PutReceipt, PutReply, PutRequest, ShownVersion,
 };
-use anser_proto::frame::FRAME_BYTES_MAX;
 use anser_proto::mismatch::Mismatch;
-use anser_proto::register::{ExecuteReply, ExecuteRequest};
+use anser_proto::register::ExecuteRequest;
 use anser_proto::replace::{self, EXPIRES_NEVER};
-
-/// Most bytes of values in the replies to one request, which must fit a frame.
-const REPLY_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
 
 /// The message that a request came in, which determines its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,13 +80,7 @@ impl Validated {
     }
 
     fn within_limits(self, view: &mut View) -> Result<Validated, Failure> {
-        let (commands, limit) = (&self.request.commands, view.config.value_bytes_max);
-        if commands.len() > COMMANDS_MAX {
-            return Err(Failure::BadContext(alloc::format!("a request has at most {COMMANDS_MAX} commands")));
-        }
-        if commands.iter().map(Command::payload_bytes).sum::<usize>() > limit {
-            return Err(too_large(limit));
-        }
+        check_limits(&self.request.commands, view.config.value_bytes_max)?;
         // The proposer would refuse it only after a round, when the client may have sent a retry and can no
         // longer reissue the write. A retry is passed on, since its result may be recorded.
         if !self.request.retry && !self.request.is_read() {
@@ -98,22 +89,6 @@ impl Validated {
         view.learn_stamp(self.request.issued);
         Ok(self)
     }
-}
-
-/// The label under which a request is counted.
-pub(crate) fn kind(request: &Request) -> Op {
-    if request.is_read() {
-        Op::Get
-    } else if stores_value(request) {
-        Op::Put
-    } else {
-        Op::Delete
-    }
-}
-
-/// Whether the request may store a value, and so needs disk space.
-pub(super) fn stores_value(request: &Request) -> bool {
-    request.commands.iter().any(|command| !matches!(command, Command::Get | Command::Delete { .. }))
 }
 
 /// A read is never recorded, so it needs no ID or timestamp.
@@ -163,18 +138,11 @@ pub(super) fn answer(call: Call, result: Result<Vec<Reply>, Failure>, cx: &mut C
 
 fn outcome(call: &Call, mut replies: Vec<Reply>, view: &View) -> Result<Outcome, Failure> {
     match (call.form, replies.as_mut_slice()) {
-        (Form::Execute, all) if all.iter().map(Reply::payload_bytes).sum::<usize>() > REPLY_BYTES_MAX => {
-            Err(if call.request.is_read() { too_large(REPLY_BYTES_MAX) } else { call.unknown() })
-        }
         (Form::Execute | Form::GcRead, _) => {
             let (replicas, durable) = participants(&call.target);
-            Ok(Outcome::Executed(ExecuteReply {
-                replies,
-                replicas,
-                durable,
-                fallbacks: 0,
-                step: call.target.plan.step,
-            }))
+            let receipt = Receipt { replicas, durable, fallbacks: 0, step: call.target.plan.step };
+            let failure = |too_large| if call.request.is_read() { too_large } else { call.unknown() };
+            executed(replies, receipt).map(Outcome::Executed).map_err(failure)
         }
         (Form::Get, [Reply::Value(entry)]) => {
             let context = token(call, entry.as_ref().map(|entry| entry.revision), view)?;

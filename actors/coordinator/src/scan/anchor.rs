@@ -6,6 +6,7 @@
 //! peer just before that peer accepts and lists it; no quorum would ever have held the proposal. If a replica
 //! other than the anchor is lost, its rebuild reads the anchor.
 
+use super::form::Form;
 use super::registers::RegisterPage;
 use super::states::Listing;
 use super::{ScanPage, Source, Status};
@@ -77,7 +78,7 @@ impl ScanPage {
             .filter_map(Source::listing)
             .filter(|listing| states.cover(listing, next))
             .collect();
-        let page = RegisterPage::new(states, &listings, next, self.request.keys.has_values, cx.now.wall_ms);
+        let page = RegisterPage::new(states, &listings, next, Form::of(&self.request), cx.now.wall_ms);
         self.phase = Phase::Confirming { anchor, late_at: cx.now.tick.plus_us(self.late_after_us), page };
         let place = cx.view.place(self.served.id, &self.plan);
         let request = RegisterRequest { place, key, action: RegisterAction::Confirm { owner } };

@@ -3,19 +3,19 @@
 //! Invariant: a key is returned or omitted only on the evidence that a get needs. Either every listing of the
 //! page has the same state, which allows a fast read, or the key is read on its own through consensus.
 
+use super::form::Form;
 use super::states::{Listing, States};
 use crate::operation::{Cx, Progress};
 use crate::register::request::read;
 use crate::view::{Attempt, RequestHeader};
 use alloc::boxed::Box;
-use alloc::vec;
 use alloc::vec::Vec;
 use anser_model::operation::{Entry, Reply};
 use anser_model::{Key, KeyState, KeyspaceName};
 use anser_proto::Body;
 use anser_proto::client::{Failure, Outcome};
 use anser_proto::register::ExecuteRequest;
-use anser_proto::scan::{KeyContent, LARGE_STATE_BYTES, ScanReply, ScannedKey};
+use anser_proto::scan::{LARGE_STATE_BYTES, ScanReply, ScannedKey};
 
 /// Most keys of a page that are read on their own. The page ends before the next such key.
 const READS_MAX: usize = 64;
@@ -25,7 +25,7 @@ const FIRST_READ: u8 = 128;
 /// A page whose listings are complete.
 #[derive(Debug)]
 pub(super) struct RegisterPage {
-    has_values: bool,
+    form: Form,
     /// The keys that are known to exist, in any order.
     entries: Vec<ScannedKey>,
     /// The position and key of each read, until it is answered.
@@ -39,10 +39,10 @@ impl RegisterPage {
         states: States,
         listings: &[&Listing],
         next: Option<u32>,
-        has_values: bool,
+        form: Form,
         now_ms: u64,
     ) -> RegisterPage {
-        let mut page = RegisterPage { has_values, entries: Vec::new(), reads: Vec::new(), next };
+        let mut page = RegisterPage { form, entries: Vec::new(), reads: Vec::new(), next };
         for (position, key, state) in states.unanimous(listings, next) {
             match state.map(KeyState::into_register).filter(|register| register.allows_fast_read(now_ms)) {
                 Some(register) => page.add(position, key, register.entry().cloned()),
@@ -81,14 +81,14 @@ impl RegisterPage {
     pub fn on_answer(&mut self, attempt: Attempt, body: Body) -> Progress {
         let read = attempt.0.checked_sub(FIRST_READ).and_then(|at| self.reads.get_mut(usize::from(at)));
         let Some((position, key)) = read.and_then(Option::take) else { return Progress::Wait };
-        let Body::ForwardPutReply(reply) = body else { return Progress::failed(Failure::Overloaded) };
+        let Body::ForwardPutReply(reply) = body else { return Progress::Failed(Failure::Overloaded) };
         if let Outcome::Executed(executed) = &reply.outcome
             && let [Reply::Value(entry)] = executed.replies.as_slice()
         {
             self.add(position, key, entry.clone());
             return self.progress();
         }
-        Progress::failed(if let Outcome::Failed(failure) = reply.outcome {
+        Progress::Failed(if let Outcome::Failed(failure) = reply.outcome {
             failure
         } else {
             Failure::NotReady
@@ -96,11 +96,8 @@ impl RegisterPage {
     }
 
     fn add(&mut self, position: u32, key: Key, entry: Option<Entry>) {
-        let content = |entry: Entry| match self.has_values {
-            true => KeyContent::Values(vec![entry.into()]),
-            false => KeyContent::Omitted,
-        };
-        self.entries.extend(entry.map(content).map(|content| ScannedKey { position, key, content }));
+        let content = entry.map(|entry| self.form.of_entry(entry));
+        self.entries.extend(content.map(|content| ScannedKey { position, key, content }));
     }
 
     fn end_before(&mut self, position: u32) {

@@ -1,12 +1,12 @@
 //! Collects the key states of a page from its replicas, and merges them.
 
-use crate::get::shown;
+use super::form::Form;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_model::state::BadState;
 use anser_model::{Key, KeyState};
 use anser_proto::replicate::FINGERPRINTS_MAX;
-use anser_proto::scan::{KeyContent, KeyFingerprint, KeyListing, ListedKey, ScannedKey};
+use anser_proto::scan::{KeyFingerprint, KeyListing, ListedKey, ScannedKey};
 
 /// The fingerprints that one replica has listed.
 #[derive(Debug)]
@@ -68,7 +68,7 @@ impl States {
     }
 
     /// Merges the states of each key before `next`, and returns the keys that have a value at `now_ms`.
-    pub fn merge(self, next: Option<u32>, has_values: bool, now_ms: u64) -> Vec<ScannedKey> {
+    pub fn merge(self, next: Option<u32>, form: Form, now_ms: u64) -> Vec<ScannedKey> {
         let in_page = self.0.into_iter().take_while(|(listed, _)| is_before(listed.position, next));
         let mut states: Vec<_> =
             in_page.map(|(listed, (key, state))| ((listed.position, key), state)).collect();
@@ -81,13 +81,7 @@ impl States {
             is_same_key
         });
         let scanned = |((position, key), state): ((u32, Key), KeyState)| {
-            let mut visible = state.visible(now_ms).peekable();
-            visible.peek()?;
-            let content = match has_values {
-                true => KeyContent::Values(visible.filter_map(|(_, version)| shown(version)).collect()),
-                false => KeyContent::Omitted,
-            };
-            Some(ScannedKey { position, key, content })
+            Some(ScannedKey { position, key, content: form.of_state(&state, now_ms)? })
         };
         states.into_iter().filter_map(scanned).collect()
     }

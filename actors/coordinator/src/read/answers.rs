@@ -85,6 +85,17 @@ impl Answers {
         self.0.iter().map(|answer| answer.node)
     }
 
+    pub fn has(&self, node: &NodeId) -> bool {
+        self.0.iter().any(|answer| answer.node == *node)
+    }
+
+    /// The digest that all answers share, with the lowest GC generation in which it was read.
+    pub fn unanimous(&self) -> Option<(u64, GcGeneration)> {
+        let digest = self.0.first()?.digest;
+        let gc_generation = self.0.iter().map(|answer| answer.gc_generation).min()?;
+        self.0.iter().all(|answer| answer.digest == digest).then_some((digest, gc_generation))
+    }
+
     /// Decides whether the answers meet `need`, counting fallback nodes for their replicas.
     pub fn choose(&self, need: &Requirement, fallbacks: &Fallbacks) -> ReadChoice {
         let known =

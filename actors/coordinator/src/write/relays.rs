@@ -1,11 +1,11 @@
-//! Replicates a put to other data centres, through one relay in each.
+//! Replicates a write to other data centres, through one relay in each.
 //!
 //! If the local replicas meet the consistency level, the write is relayed asynchronously: it joins the
 //! transport's backlog, and no acknowledgement returns. Congestion looks like a silent relay, so direct sends
-//! replace a relay only for replicas whose acknowledgements the put still needs. Anti-entropy covers the
+//! replace a relay only for replicas whose acknowledgements the write still needs. Anti-entropy covers the
 //! rest.
 
-use super::Put;
+use super::{QuorumWrite, Source};
 use crate::operation::Cx;
 use crate::replication::Replication;
 use crate::view::View;
@@ -22,7 +22,7 @@ use anser_proto::{Address, Body, Role, Tick};
 /// so an earlier attempt has usually relayed it, and anti-entropy delivers it otherwise.
 const RETRY_STATE_BYTES_MAX: usize = 256 * 1024;
 
-/// The relays of one put.
+/// The relays of one write.
 #[derive(Debug, Default)]
 pub(super) struct Relays {
     /// The data centres whose replicas have not been contacted directly.
@@ -61,7 +61,7 @@ impl RemoteDc {
     }
 }
 
-impl Put {
+impl QuorumWrite {
     /// Sends the state to every remote data centre in which a live replica lacks it.
     pub(super) fn relay(&mut self, cx: &mut Cx<'_>) {
         let view = &*cx.view;
@@ -74,8 +74,9 @@ impl Put {
         for alone in dcs.extract_if(.., |dc| is_awaited && dc.peers.is_empty()) {
             self.store(alone.relay, cx);
         }
+        let is_retry = matches!(self.source, Source::Put { is_retry: true, .. });
         let is_large = |replication: &Replication| replication.state().len() > RETRY_STATE_BYTES_MAX;
-        if is_awaited || !(self.request.retry && self.replication.as_ref().is_some_and(is_large)) {
+        if is_awaited || !(is_retry && self.replication.as_ref().is_some_and(is_large)) {
             dcs.iter().for_each(|dc| self.send_relay(dc, is_awaited, cx));
         }
         // Remote replicas never count for a local level.
@@ -104,11 +105,8 @@ impl Put {
             header.deadline = cx.now.tick.plus_ms(BACKLOG_MS_MAX);
         }
         let relay = Relay {
-            place: KeyLocation {
-                gc_generation: replication.gc_generation(),
-                ..cx.view.place(self.keyspace, &self.plan)
-            },
-            key: self.request.key.clone(),
+            place: KeyLocation { gc_generation: replication.gc_generation(), ..self.place(cx.view) },
+            key: self.key.clone(),
             state: replication.state().clone(),
             peers: dc.peers.clone(),
             origin: is_awaited.then(|| Origin { node: cx.view.config.me, op: cx.view.op_id(header) }),
@@ -129,7 +127,7 @@ impl Put {
         self.bypass_relays(|view, relay| is_short || view.is_dead(relay), cx);
     }
 
-    /// Sends the state directly to the replicas behind the `failed` relays, if the put needs their
+    /// Sends the state directly to the replicas behind the `failed` relays, if the write needs their
     /// acknowledgements.
     pub(super) fn bypass_relays(&mut self, failed: impl Fn(&View, &NodeId) -> bool, cx: &mut Cx<'_>) {
         let dcs: Vec<RemoteDc> = self.relays.dcs.extract_if(.., |dc| failed(cx.view, &dc.relay)).collect();

@@ -77,7 +77,7 @@ pub(crate) fn arrange(need: &Requirement, fallbacks: &Fallbacks, candidates: &mu
 mod tests {
     use super::*;
     use crate::config::Config;
-    use crate::get::answers::tests::{need, node, sites};
+    use crate::read::answers::tests::{need, node, sites};
     use crate::route::Replica;
     use anser_machine::PeerView;
     use anser_model::Level;

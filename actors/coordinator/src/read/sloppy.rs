@@ -3,7 +3,7 @@
 //! Dead replicas are replaced immediately. A silent replica is awaited for half of the timeout first, because
 //! a fallback node holds only the writes that it took during the outage.
 
-use super::Get;
+use super::QuorumRead;
 use crate::operation::Cx;
 use crate::view::View;
 use alloc::vec::Vec;
@@ -14,9 +14,9 @@ use anser_proto::replicate::ReadMode;
 /// Fallback nodes replace silent replicas after the remaining time divided by this number.
 const PATIENCE_PARTS: u64 = 2;
 
-impl Get {
+impl QuorumRead {
     pub(super) fn is_sloppy(&self, view: &View) -> bool {
-        self.served.is_sloppy() && view.supports_hints()
+        self.allows_fallbacks && self.served.is_sloppy() && view.supports_hints()
     }
 
     pub(super) fn fallback_time(&self, now: Tick) -> Tick {

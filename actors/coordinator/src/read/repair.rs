@@ -7,12 +7,12 @@ use super::answers::Merged;
 use crate::failure::count_u32;
 use crate::replication::Replication;
 use alloc::vec::Vec;
-use anser_model::{KeyState, NodeId, Requirement};
+use anser_model::{NodeId, Requirement};
 
 /// A merged state that is being written back.
 #[derive(Debug)]
 pub(crate) struct Repair {
-    pub state: KeyState,
+    pub merged: Merged,
     pub replication: Replication,
     holders: Vec<NodeId>,
     /// The replicas on which the state must be durable.
@@ -23,7 +23,7 @@ impl Repair {
     /// `holders` are the replicas that already store the merged state.
     pub fn new(merged: Merged, holders: Vec<NodeId>, need: Requirement) -> Repair {
         let replication = Replication::new(merged.state.encode(), merged.gc_generation);
-        Repair { state: merged.state, replication, holders, need }
+        Repair { merged, replication, holders, need }
     }
 
     pub fn is_durable(&self) -> bool {
@@ -58,8 +58,8 @@ impl Repair {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::get::answers::tests::{node, sites};
-    use anser_model::GcGeneration;
+    use crate::read::answers::tests::{node, sites};
+    use anser_model::{GcGeneration, KeyState};
     use anser_proto::{Refusal, Tick};
 
     #[test]

@@ -7,10 +7,10 @@ use alloc::vec::Vec;
 use anser_proto::Tick;
 
 /// The wake-up time of an entry without a timer.
-pub(super) const NEVER: Tick = Tick(u64::MAX);
+pub(crate) const NEVER: Tick = Tick(u64::MAX);
 
 #[derive(Debug)]
-pub(super) struct Table<T> {
+pub(crate) struct Table<T> {
     /// Each entry with the time under which it is registered in `timers`.
     entries: BTreeMap<OpNumber, (Tick, Box<T>)>,
     timers: Timers,

@@ -1,0 +1,71 @@
+//! The limits, the metric label and the reply of a request of commands, in both modes.
+
+use crate::failure::too_large;
+use alloc::vec::Vec;
+use anser_machine::Op;
+use anser_model::RingVersion;
+use anser_model::operation::{COMMANDS_MAX, Command, Reply};
+use anser_model::state::register::Request;
+use anser_proto::client::{Failure, GetReceipt, PutReceipt};
+use anser_proto::frame::FRAME_BYTES_MAX;
+use anser_proto::register::ExecuteReply;
+
+/// Most bytes of values in the replies to one request, which must fit a frame.
+const REPLY_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
+
+/// The nodes that took part in a request, as an [`ExecuteReply`] reports them.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Receipt {
+    pub replicas: u8,
+    pub durable: u8,
+    pub fallbacks: u8,
+    pub step: RingVersion,
+}
+
+impl From<GetReceipt> for Receipt {
+    fn from(GetReceipt { replicas, answered, fallbacks, step, .. }: GetReceipt) -> Receipt {
+        Receipt { replicas, durable: answered, fallbacks, step }
+    }
+}
+
+impl From<PutReceipt> for Receipt {
+    fn from(PutReceipt { replicas, durable, fallbacks, step, .. }: PutReceipt) -> Receipt {
+        Receipt { replicas, durable, fallbacks, step }
+    }
+}
+
+/// Refuses too many commands, and more than `value_bytes_max` bytes in all of them together.
+pub(crate) fn check_limits(commands: &[Command], value_bytes_max: usize) -> Result<(), Failure> {
+    if commands.len() > COMMANDS_MAX {
+        return Err(Failure::BadContext(alloc::format!("a request has at most {COMMANDS_MAX} commands")));
+    }
+    if commands.iter().map(Command::payload_bytes).sum::<usize>() > value_bytes_max {
+        return Err(too_large(value_bytes_max));
+    }
+    Ok(())
+}
+
+/// The reply to a request. It fails if the replies are too large, which leaves a write *unknown*.
+pub(crate) fn executed(replies: Vec<Reply>, receipt: Receipt) -> Result<ExecuteReply, Failure> {
+    if replies.iter().map(Reply::payload_bytes).sum::<usize>() > REPLY_BYTES_MAX {
+        return Err(too_large(REPLY_BYTES_MAX));
+    }
+    let Receipt { replicas, durable, fallbacks, step } = receipt;
+    Ok(ExecuteReply { replies, replicas, durable, fallbacks, step })
+}
+
+/// The label under which a request is counted.
+pub(crate) fn kind(request: &Request) -> Op {
+    if request.is_read() {
+        Op::Get
+    } else if stores_value(request) {
+        Op::Put
+    } else {
+        Op::Delete
+    }
+}
+
+/// Whether the request may store data, and so needs disk space.
+pub(crate) fn stores_value(request: &Request) -> bool {
+    request.commands.iter().any(Command::stores_data)
+}

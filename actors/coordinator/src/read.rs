@@ -1,0 +1,476 @@
+//! The state machine of one quorum read, which gets and updates share.
+//!
+//! A slow replica triggers a hedged read, and one that refuses is replaced. If too few replicas remain, a
+//! sloppy quorum asks fallback nodes ([`sloppy`]).
+//!
+//! Invariant: [`Answers`] ensures I-8, and the receipt counts only replicas that answered (I-11).
+
+mod answers;
+mod finish;
+mod repair;
+mod requests;
+pub(crate) mod selection;
+mod sloppy;
+
+use crate::config::{HEDGE_FREE_PARTS, HEDGE_US_MIN, RESTARTS_MAX, retry_delay_us};
+use crate::failure::{ReplicaRefusal, classify_refusal, count_u32, unmeetable};
+use crate::fallbacks::Fallbacks;
+use crate::operation::{Cx, Input, Operation, Progress};
+use crate::route::{KeyspaceInfo, Plan};
+use crate::timers::{OpNumber, earlier, take_due};
+use crate::view::{Attempt, RequestHeader, View};
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use anser_machine::Count;
+use anser_model::{Key, KeyspaceId, NodeId, PartitionId, Requirement};
+use anser_proto::client::Failure;
+use anser_proto::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
+use anser_proto::{Address, Body, Refusal, Role, Tick};
+use answers::{Answers, ReadChoice};
+pub(crate) use finish::Read;
+use finish::Stamps;
+use repair::Repair;
+use requests::Requests;
+use selection::{arrange, candidates, probe_target};
+
+/// The information that a read must obtain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scope {
+    /// The merged state.
+    State,
+    /// The merged state, unless all replicas that answer have the same one as the local replica.
+    Difference,
+    /// Only the [`Stamps`]. Nothing is repaired.
+    Stamp,
+}
+
+/// A quorum read in flight.
+#[derive(Debug)]
+pub(crate) struct QuorumRead {
+    op: OpNumber,
+    answer_by: Tick,
+    attempt: Attempt,
+    served: KeyspaceInfo,
+    key: Key,
+    plan: Plan,
+    scope: Scope,
+    allows_fallbacks: bool,
+    stamps: Stamps,
+    candidates: Vec<NodeId>,
+    /// Index of the next candidate to ask.
+    next: usize,
+    requests: Requests,
+    answers: Answers,
+    hedge_at: Option<Tick>,
+    /// From this time on, hedged reads ignore the budget.
+    hedge_free_at: Tick,
+    /// When fallback nodes are asked in place of silent replicas.
+    fallback_at: Option<Tick>,
+    fallbacks: Fallbacks,
+    restart_at: Option<Tick>,
+    restarts: u8,
+    /// The blocking read repair of a strict read.
+    repair: Option<Repair>,
+}
+
+impl QuorumRead {
+    pub fn new(
+        (op, answer_by): (OpNumber, Tick),
+        (served, plan): (KeyspaceInfo, Plan),
+        key: Key,
+        scope: Scope,
+        now: Tick,
+    ) -> QuorumRead {
+        QuorumRead {
+            op,
+            answer_by,
+            attempt: Attempt::default(),
+            served,
+            key,
+            plan,
+            scope,
+            allows_fallbacks: true,
+            stamps: Stamps::default(),
+            candidates: Vec::new(),
+            next: 0,
+            requests: Requests::default(),
+            answers: Answers::default(),
+            hedge_at: None,
+            hedge_free_at: now.plus_us(answer_by.since_us(now) / HEDGE_FREE_PARTS),
+            fallback_at: None,
+            fallbacks: Fallbacks::default(),
+            restart_at: None,
+            restarts: 0,
+            repair: None,
+        }
+    }
+
+    /// Counts only replicas, even in a sloppy quorum.
+    pub fn without_fallbacks(self) -> QuorumRead {
+        QuorumRead { allows_fallbacks: false, ..self }
+    }
+
+    pub fn keyspace(&self) -> KeyspaceId {
+        self.served.id
+    }
+
+    pub fn key(&self) -> &Key {
+        &self.key
+    }
+
+    pub fn plan(&self) -> &Plan {
+        &self.plan
+    }
+
+    /// Sends the first requests: as many as the consistency level needs.
+    pub fn begin(&mut self, cx: &mut Cx<'_>) -> Progress<Read> {
+        cx.view.hedges.earn();
+        self.ask_first(cx)
+    }
+}
+
+impl Operation<Read> for QuorumRead {
+    fn wakes_at(&self) -> Tick {
+        let repair = self.repair.as_ref().and_then(|repair| repair.replication.wakes_at());
+        let asked = earlier(earlier(self.requests.wakes_at(), self.hedge_at), self.fallback_at);
+        let at = earlier(earlier(asked, repair), self.restart_at);
+        at.map_or(self.answer_by, |at| at.min(self.answer_by))
+    }
+
+    fn on(&mut self, input: Input<'_>, cx: &mut Cx<'_>) -> Progress<Read> {
+        match input {
+            Input::Answer(from, attempt, body) => self.on_answer(from, attempt, body, cx),
+            Input::Timeout => self.on_timeout(cx),
+            Input::Deaths => self.on_deaths(cx),
+            Input::Loss(lost) => self.on_loss(lost, cx),
+            Input::Ring => self.on_ring(cx),
+        }
+    }
+}
+
+impl QuorumRead {
+    /// Handles a reply. Replies to requests from before a restart are ignored.
+    fn on_answer(&mut self, from: Address, attempt: Attempt, body: Body, cx: &mut Cx<'_>) -> Progress<Read> {
+        if attempt != self.attempt || from.role != Role::Replica {
+            return Progress::Wait;
+        }
+        match body {
+            Body::Replicated(reply) => self.on_reply(from.node, reply, cx),
+            Body::Refused(refusal) => self.on_refused(from.node, refusal, cx),
+            Body::Gossip(_)
+            | Body::Replicate(_)
+            | Body::ForwardPut(_)
+            | Body::ForwardExecute(_)
+            | Body::Relay(_)
+            | Body::ForwardPutReply(_)
+            | Body::Client(_)
+            | Body::ClientReply(_)
+            | Body::Admin(_)
+            | Body::AdminReply(_)
+            | Body::Sync(_)
+            | Body::Synced(_) => Progress::Wait,
+        }
+    }
+
+    fn on_timeout(&mut self, cx: &mut Cx<'_>) -> Progress<Read> {
+        let now = cx.now.tick;
+        if now >= self.answer_by {
+            return Progress::Failed(self.failure(cx.view));
+        }
+        if take_due(&mut self.restart_at, now) {
+            return self.restart(cx);
+        }
+        self.store_again(cx);
+        for (node, want) in self.requests.due(now) {
+            self.ask(node, want, cx);
+        }
+        if take_due(&mut self.hedge_at, now) {
+            self.hedge(cx);
+        }
+        if take_due(&mut self.fallback_at, now) {
+            self.replace_silent(cx);
+        }
+        Progress::Wait
+    }
+
+    /// Immediately replaces the replicas that are now considered dead.
+    fn on_deaths(&mut self, cx: &mut Cx<'_>) -> Progress<Read> {
+        if self.repair.is_some() {
+            return self.judge_repair(cx);
+        }
+        for node in self.requests.give_up_dead(|node| cx.view.is_dead(node)) {
+            self.answers.remove(&node);
+            self.replace(cx);
+        }
+        self.judge(cx)
+    }
+
+    /// Restarts the read if the new ring record changed the key's epoch.
+    fn on_ring(&mut self, cx: &mut Cx<'_>) -> Progress<Read> {
+        let epoch = self.served.epoch(&self.plan);
+        match self.route(cx.view) {
+            Some((served, plan)) if served.epoch(&plan) == epoch => Progress::Wait,
+            Some(_) | None => self.restart(cx),
+        }
+    }
+
+    /// Restarts the read if the local replica lost its data: the state that it returned may exist nowhere
+    /// else.
+    fn on_loss(&mut self, lost: &BTreeSet<PartitionId>, cx: &mut Cx<'_>) -> Progress<Read> {
+        if lost.contains(&self.plan.partition) { self.restart(cx) } else { Progress::Wait }
+    }
+
+    fn route(&self, view: &mut View) -> Option<(KeyspaceInfo, Plan)> {
+        view.route(self.served.id, &self.key, self.plan.level)
+    }
+
+    fn ask_first(&mut self, cx: &mut Cx<'_>) -> Progress<Read> {
+        let plan = self.plan.clone();
+        let need = match &plan.need {
+            Ok(need) => need,
+            Err(why) => return Progress::Failed(unmeetable(*why)),
+        };
+        self.candidates = candidates(cx.view, &plan);
+        if !need.met_by(&self.candidates) && !self.add_fallbacks(need, cx.view) {
+            return Progress::Failed(cx.view.unavailable(&self.plan));
+        }
+        let mut count = arrange(need, &self.fallbacks, &mut self.candidates);
+        if self.is_strict() && self.scope != Scope::Stamp {
+            // A strict read needs these replicas in any case, so asking them now saves a round trip.
+            count = count.max(plan.durable.as_ref().map_or(0, Requirement::total)).min(self.candidates.len());
+        }
+        self.next = count;
+        for at in 0..count {
+            let Some(node) = self.candidates.get(at) else { break };
+            let is_full = at == 0 && self.scope == Scope::State;
+            self.ask(*node, if is_full { ReadMode::Full } else { ReadMode::Digest }, cx);
+        }
+        if let Some(node) = probe_target(count, &self.candidates, cx.now.tick, cx.view) {
+            let place = cx.view.place(self.served.id, &self.plan);
+            cx.view.probe(node, self.header(), place, &self.key, cx.now.tick, cx.out);
+        }
+        self.expect(cx);
+        self.fallback_at = self.is_sloppy(cx.view).then(|| self.fallback_time(cx.now.tick));
+        Progress::Wait
+    }
+
+    fn restart(&mut self, cx: &mut Cx<'_>) -> Progress<Read> {
+        let Some(route) = self.route(cx.view) else { return Progress::Failed(Failure::UnknownKeyspace) };
+        if self.restarts >= RESTARTS_MAX {
+            return Progress::Failed(self.failure(cx.view));
+        }
+        (self.served, self.plan) = route;
+        self.restarts += 1;
+        self.attempt = self.attempt.next();
+        self.requests = Requests::default();
+        self.answers = Answers::default();
+        self.fallbacks = Fallbacks::default();
+        (self.hedge_at, self.restart_at, self.repair) = (None, None, None);
+        self.ask_first(cx)
+    }
+
+    fn ask(&mut self, node: NodeId, want: ReadMode, cx: &mut Cx<'_>) {
+        let want = if self.scope == Scope::Stamp { ReadMode::Stamp } else { want };
+        self.requests.asked(node, want, cx.now.tick);
+        let place = cx.view.place(self.served.id, &self.plan);
+        let request = ReplicaRequest::ReadState { place, key: self.key.clone(), want };
+        cx.view.ask(node, self.header(), request, cx.out);
+    }
+
+    fn on_reply(&mut self, node: NodeId, reply: ReplicaReply, cx: &mut Cx<'_>) -> Progress<Read> {
+        let now = cx.now.tick;
+        let (want, gc_generation) = match &reply {
+            ReplicaReply::State { gc_generation, .. } => (ReadMode::Full, *gc_generation),
+            ReplicaReply::Digest { gc_generation, .. } => (ReadMode::Digest, *gc_generation),
+            ReplicaReply::Stamp { gc_generation, .. } => (ReadMode::Stamp, *gc_generation),
+            ReplicaReply::Durable => return self.on_durable(node, cx),
+            // Only strict keyspaces await read repair, and they never acknowledge from memory.
+            ReplicaReply::InMemory
+            | ReplicaReply::DurableAll { .. }
+            | ReplicaReply::Minted { .. }
+            | ReplicaReply::Page { .. }
+            | ReplicaReply::Nodes { .. }
+            | ReplicaReply::Keys(_)
+            | ReplicaReply::Applied(_)
+            | ReplicaReply::Register(_)
+            | ReplicaReply::Range { .. } => {
+                return Progress::Wait;
+            }
+        };
+        cx.view.learn_gc_generation(gc_generation);
+        let Some(sent) = self.requests.answered(node, want) else { return Progress::Wait };
+        cx.view.latency.sample(node, now.since_us(sent));
+        match reply {
+            ReplicaReply::State { state, .. } => {
+                if self.answers.add_full(node, &state, gc_generation).is_err() {
+                    self.requests.give_up(node);
+                    self.answers.remove(&node);
+                    self.replace(cx);
+                    return self.judge(cx);
+                }
+            }
+            ReplicaReply::Digest { digest, .. } => self.answers.add_digest(node, digest, gc_generation),
+            ReplicaReply::Stamp { newest, has_cells, .. } => {
+                self.stamps.add(newest, has_cells);
+                self.answers.add_digest(node, 0, gc_generation);
+            }
+            ReplicaReply::Durable
+            | ReplicaReply::DurableAll { .. }
+            | ReplicaReply::InMemory
+            | ReplicaReply::Minted { .. }
+            | ReplicaReply::Page { .. }
+            | ReplicaReply::Nodes { .. }
+            | ReplicaReply::Keys(_)
+            | ReplicaReply::Applied(_)
+            | ReplicaReply::Register(_)
+            | ReplicaReply::Range { .. } => {}
+        }
+        self.decide(cx)
+    }
+
+    fn decide(&mut self, cx: &mut Cx<'_>) -> Progress<Read> {
+        if self.repair.is_some() {
+            return Progress::Wait;
+        }
+        let plan = self.plan.clone();
+        let Ok(need) = &plan.need else { return Progress::Wait };
+        if let Some(read) = self.finish_without_states(need, cx.view) {
+            return Progress::Done(read);
+        }
+        if self.scope == Scope::Stamp {
+            return Progress::Wait;
+        }
+        match self.answers.choose(need, &self.fallbacks) {
+            ReadChoice::Wait => Progress::Wait,
+            ReadChoice::FetchFull(mut nodes) => {
+                nodes.retain(|node| !self.requests.wants_full(node));
+                for node in &nodes {
+                    self.ask(*node, ReadMode::Full, cx);
+                }
+                if !nodes.is_empty() {
+                    self.expect(cx);
+                }
+                Progress::Wait
+            }
+            ReadChoice::Finish => self.finish(cx),
+        }
+    }
+
+    fn on_refused(&mut self, node: NodeId, refusal: Refusal, cx: &mut Cx<'_>) -> Progress<Read> {
+        let now = cx.now.tick;
+        match classify_refusal(refusal) {
+            ReplicaRefusal::RingVersion => {
+                // A restart needs the newer ring record, which gossip should deliver soon.
+                let pause = now.plus_us(retry_delay_us(self.restarts));
+                self.restart_at = earlier(self.restart_at, Some(pause));
+                return Progress::Wait;
+            }
+            ReplicaRefusal::GcGeneration(gc_generation) => {
+                cx.view.learn_gc_generation(gc_generation);
+                if let Some(want) = self.requests.retry_of(node).filter(|_| self.repair.is_none()) {
+                    self.ask(node, want, cx);
+                    return Progress::Wait;
+                }
+            }
+            ReplicaRefusal::Later | ReplicaRefusal::Never => {}
+        }
+        if self.repair.is_some() {
+            return self.on_store_refused(node, refusal, cx);
+        }
+        // Ask another replica. If there is none, `judge` schedules a retry.
+        if !self.requests.refused(node, refusal) {
+            return Progress::Wait;
+        }
+        self.answers.remove(&node);
+        self.replace(cx);
+        self.judge(cx)
+    }
+
+    /// Asks the next live candidate, if any.
+    fn replace(&mut self, cx: &mut Cx<'_>) {
+        let rest = self.candidates.get(self.next..).unwrap_or(&[]);
+        let Some(at) = rest.iter().position(|node| !cx.view.is_dead(node)) else {
+            self.next = self.candidates.len();
+            return;
+        };
+        let Some(node) = rest.get(at).copied() else { return };
+        self.next += at + 1;
+        let now = cx.now.tick;
+        // A replica that is late with the full state may never send it.
+        let late =
+            |node: &NodeId, sent: Tick| now.since_us(sent) >= cx.view.latency.p95_us(node).max(HEDGE_US_MIN);
+        let full = self.answers.has_full() || self.requests.expects_full(late);
+        self.ask(node, if full { ReadMode::Digest } else { ReadMode::Full }, cx);
+        self.expect(cx);
+    }
+
+    /// Sends a hedged read, if the budget allows it or the deadline is near.
+    fn hedge(&mut self, cx: &mut Cx<'_>) {
+        let now = cx.now.tick;
+        if self.next >= self.candidates.len() || self.repair.is_some() {
+            return;
+        }
+        if now < self.hedge_free_at && !cx.view.hedges.spend() {
+            self.hedge_at = Some(self.hedge_free_at);
+            return;
+        }
+        let silent: Vec<(NodeId, Tick)> = self.requests.waiting().collect();
+        self.replace(cx);
+        cx.out.count(Count::ExtraRequest { hedge: true });
+        for (node, sent) in silent {
+            cx.view.latency.sample(node, now.since_us(sent));
+        }
+    }
+
+    /// Schedules the hedged read for the pending replicas' p95 latency, or `hedge_free_at` if that is
+    /// earlier.
+    fn expect(&mut self, cx: &Cx<'_>) {
+        let now = cx.now.tick;
+        let more = self.next < self.candidates.len();
+        let wait_us = self.requests.p95_us(&cx.view.latency).max(HEDGE_US_MIN);
+        let latest = self.hedge_free_at.max(now.plus_us(HEDGE_US_MIN));
+        self.hedge_at = more.then(|| now.plus_us(wait_us).min(latest));
+    }
+
+    /// Fails the read if the consistency level cannot be met, even with retries and fallback nodes.
+    fn judge(&mut self, cx: &mut Cx<'_>) -> Progress<Read> {
+        if self.is_possible(cx.view) {
+            return Progress::Wait;
+        }
+        self.requests.schedule_retries(cx.now.tick);
+        if self.is_possible(cx.view) || self.replace_lost(cx) {
+            Progress::Wait
+        } else {
+            Progress::Failed(self.failure(cx.view))
+        }
+    }
+
+    fn is_possible(&self, view: &View) -> bool {
+        let unasked = self.candidates.get(self.next..).unwrap_or(&[]);
+        let expected = |node: &NodeId| {
+            let asked = self.requests.expects(node);
+            asked.unwrap_or_else(|| unasked.contains(node) && !view.is_dead(node))
+        };
+        self.plan.need.as_ref().is_ok_and(|need| self.fallbacks.meet(need, expected))
+    }
+
+    /// The failure to report if the read ends now.
+    pub fn failure(&self, view: &View) -> Failure {
+        if self.answers.len() == 0 && self.requests.reached_none() {
+            return view.unavailable(&self.plan);
+        }
+        let counted = (self.answers.len(), self.plan.needed());
+        // For a strict read that awaits read repair, report the progress of the repair.
+        let (acked, needed) = self.repair.as_ref().map_or(counted, Repair::progress);
+        Failure::Unknown { acked: count_u32(acked), needed }
+    }
+
+    fn is_strict(&self) -> bool {
+        !self.served.is_sloppy()
+    }
+
+    fn header(&self) -> RequestHeader {
+        let epoch = self.served.epoch(&self.plan);
+        RequestHeader { op: self.op, attempt: self.attempt, epoch, deadline: self.answer_by }
+    }
+}

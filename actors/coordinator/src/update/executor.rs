@@ -1,0 +1,316 @@
+//! The executor of one key: runs one batch of calls at a time.
+//!
+//! ```text
+//! quorum read -> ApplyCommands -> Applied -> quorum write -> results
+//!                                        \--- no edits ----/
+//! ```
+//!
+//! Invariant (I-43): a batch goes to the local replica again only if the replica refused it without effect.
+//! Between `ApplyCommands` and that refusal, every failure is *unknown*. The state leaves this node only after
+//! `Applied`, so it is durable here first (I-45).
+
+use super::batch::{Batches, Returned};
+use super::call::Call;
+use super::request::unexecuted;
+use crate::commands::{Receipt, stores_value};
+use crate::config::{RESTARTS_MAX, retry_delay_us};
+use crate::failure::{Setback, count_u32};
+use crate::operation::{Cx, Input, Operation, Progress};
+use crate::read::{QuorumRead, Read, Scope};
+use crate::table::NEVER;
+use crate::timers::OpNumber;
+use crate::view::{Attempt, View};
+use crate::write::{QuorumWrite, Source};
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use anser_machine::{Count, UpdateCount};
+use anser_model::operation::Reply;
+use anser_model::{Key, KeyState, KeyspaceId};
+use anser_proto::client::Failure;
+use anser_proto::replicate::{KeyLocation, ReplicaReply, ReplicaRequest};
+use anser_proto::update::{Applied, ApplyCommands, Batch};
+use anser_proto::{Body, Refusal, Tick};
+
+#[derive(Debug)]
+enum Stage {
+    /// There is no batch.
+    Idle,
+    Reading(Box<QuorumRead>),
+    /// `ApplyCommands` is unanswered, so the batch may have been executed.
+    Applying(Box<QuorumWrite>, Basis),
+    Writing {
+        write: Box<QuorumWrite>,
+        replies: Vec<Vec<Reply>>,
+        is_edited: bool,
+    },
+    /// The replica refused the batch, which is read again at this time.
+    BackingOff(Tick),
+}
+
+/// The read on which a batch is executed.
+#[derive(Clone, Copy, Debug)]
+struct Basis {
+    receipt: Receipt,
+    /// In a strict keyspace, the digest of the state that the read has found durable.
+    durable_digest: Option<u64>,
+    /// Whether only fallback nodes were read. They hold only recent writes.
+    is_partial: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Executor {
+    /// Each read and each write has its own, so that an acknowledged read repair never counts for the write.
+    op: OpNumber,
+    id: (KeyspaceId, Key),
+    batches: Batches,
+    stage: Stage,
+    /// The number of backoffs since the replica last executed a batch.
+    setbacks: u8,
+}
+
+impl Executor {
+    pub fn new(op: OpNumber, id: (KeyspaceId, Key)) -> Executor {
+        Executor { op, id, batches: Batches::new(), stage: Stage::Idle, setbacks: 0 }
+    }
+
+    /// The operation number of the awaited answers. Any step may change it.
+    pub fn number(&self) -> OpNumber {
+        self.op
+    }
+
+    pub fn id(&self) -> &(KeyspaceId, Key) {
+        &self.id
+    }
+
+    /// Whether it has no calls.
+    pub fn is_idle(&self) -> bool {
+        matches!(self.stage, Stage::Idle)
+    }
+
+    /// Moves the calls that have left this executor to `returned`.
+    pub fn take_returned(&mut self, returned: &mut Vec<Returned>) {
+        returned.append(&mut self.batches.returned);
+    }
+
+    pub fn wakes_at(&self) -> Tick {
+        let stage = match &self.stage {
+            Stage::Idle => NEVER,
+            Stage::Reading(read) => read.wakes_at(),
+            Stage::Applying(write, _) | Stage::Writing { write, .. } => write.wakes_at(),
+            Stage::BackingOff(until) => *until,
+        };
+        stage.min(self.batches.expires_at())
+    }
+
+    pub fn enqueue(&mut self, call: Box<Call>, cx: &mut Cx<'_>) {
+        self.batches.enqueue(call);
+        self.resume(cx);
+    }
+
+    pub fn on(&mut self, input: Input<'_>, cx: &mut Cx<'_>) {
+        let (me, now) = (cx.view.config.me, cx.now.tick);
+        if self.batches.expires_at() <= now {
+            self.expire(cx);
+        }
+        match (&mut self.stage, input) {
+            (Stage::Reading(read), input) => {
+                let progress = read.on(input, cx);
+                self.after_read(progress, cx);
+            }
+            (Stage::Applying(..), Input::Answer(from, attempt, body)) if from.node == me => {
+                if let Body::Replicated(ReplicaReply::Applied(applied)) = body {
+                    self.on_applied(attempt, *applied, cx);
+                } else if let Body::Refused(refusal) = body {
+                    self.on_refused(refusal, cx);
+                }
+            }
+            (Stage::Applying(write, _) | Stage::Writing { write, .. }, input) => {
+                let progress = write.on(input, cx);
+                self.after_write(progress, cx);
+            }
+            (Stage::BackingOff(until), _) if *until <= now => self.stage = Stage::Idle,
+            (Stage::Idle | Stage::BackingOff(_), _) => {}
+        }
+        self.resume(cx);
+    }
+
+    /// Starts the next batch if none is running. This ends, because a batch that does not start loses a call.
+    fn resume(&mut self, cx: &mut Cx<'_>) {
+        let me = cx.view.config.me;
+        while self.is_idle() {
+            let Some(leader) = self.batches.leader() else { return };
+            if let Err(failure) = leader.update.refresh(cx.view) {
+                self.give_up(&Setback::Final(failure));
+                continue;
+            }
+            if !leader.update.may_execute(&me) {
+                self.give_up(&Setback::Elsewhere(Failure::NotReady));
+                continue;
+            }
+            // A fallback node must know of each request whether it made edits.
+            if leader.update.write.is_current_replica(&me) {
+                self.batches.fill();
+            }
+            let (Some(leader), Some(answer_by)) = (self.batches.batched().next(), self.batches.answer_by())
+            else {
+                return;
+            };
+            self.op = cx.view.next_number();
+            let mut read =
+                Box::new(leader.update.quorum_read((self.op, answer_by), Scope::Difference, cx.now.tick));
+            let progress = read.begin(cx);
+            self.stage = Stage::Reading(read);
+            self.after_read(progress, cx);
+        }
+    }
+
+    fn after_read(&mut self, progress: Progress<Read>, cx: &mut Cx<'_>) {
+        let result = match progress {
+            Progress::Wait => Ok(()),
+            Progress::Done(read) => self.apply(&read, cx),
+            Progress::Failed(failure) => Err(unexecuted(failure)),
+        };
+        if let Err(failure) = result {
+            self.give_up(&Setback::Elsewhere(failure));
+        }
+    }
+
+    /// Sends the batch to the local replica, in the epoch and the lowest GC generation of its read.
+    fn apply(&mut self, read: &Read, cx: &mut Cx<'_>) -> Result<(), Failure> {
+        let (me, answer_by) = (cx.view.config.me, self.batches.answer_by().ok_or(Failure::NotReady)?);
+        let update = &mut self.batches.leader().ok_or(Failure::NotReady)?.update;
+        update.refresh(cx.view)?;
+        let (served, class, is_replica) = (update.served, update.class, update.write.is_current_replica(&me));
+        self.op = cx.view.next_number();
+        let source = Source::Update { read: class.read, allows_fallbacks: class.allows_fallbacks };
+        let route = (served, update.write.clone());
+        let mut write =
+            Box::new(QuorumWrite::new((self.op, answer_by), source, route, update.key.clone(), cx.view));
+        if !write.can_begin(cx.view) {
+            return Err(cx.view.unavailable(write.plan()));
+        }
+        if !update.may_execute(&me) || (!is_replica && self.batches.batched().count() > 1) {
+            return Err(Failure::NotReady);
+        }
+        let request = ApplyCommands {
+            place: KeyLocation { gc_generation: read.gc_generation, ..write.place(cx.view) },
+            key: self.id.1.clone(),
+            learned: (!read.is_held_locally).then(|| read.state.encode()),
+            clock: cx.view.clock(),
+            default_ttl_ms: served.ttl_ms,
+            value_bytes_max: u64::try_from(cx.view.config.value_bytes_max).unwrap_or(u64::MAX),
+            batch: if class.is_purge { Batch::Purge } else { Batch::Requests(self.batches.commands()) },
+        };
+        cx.view.ask(me, write.next_header(), ReplicaRequest::ApplyCommands(Box::new(request)), cx.out);
+        let basis = Basis {
+            receipt: read.receipt.into(),
+            durable_digest: (!served.is_sloppy()).then_some(read.digest),
+            is_partial: !is_replica && read.receipt.answered == 0,
+        };
+        self.stage = Stage::Applying(write, basis);
+        Ok(())
+    }
+
+    fn on_applied(&mut self, attempt: Attempt, applied: Applied, cx: &mut Cx<'_>) {
+        let Stage::Applying(mut write, basis) = core::mem::replace(&mut self.stage, Stage::Idle) else {
+            return;
+        };
+        let Applied { state, is_edited, replies, newest, gc_generation } = applied;
+        self.setbacks = 0;
+        cx.view.learn_stamp(newest);
+        cx.out.count(Count::Update(match self.batches.batched().any(|call| call.update.class.is_purge) {
+            true => UpdateCount::Purge,
+            false => UpdateCount::Batch(count_u32(replies.len())),
+        }));
+        if !write.plan().is_replica(&cx.view.config.me) {
+            cx.out.count(Count::Update(UpdateCount::Fallback));
+        }
+        if !is_edited && basis.is_partial {
+            return self.give_up(&Setback::Final(cx.view.unavailable(write.plan())));
+        }
+        // The replica may have received a write since the read. A strict read must not reveal that write
+        // before it is durable on enough replicas.
+        let is_read = |digest| KeyState::decode_shared(&state).is_ok_and(|state| state.digest() == digest);
+        if !is_edited && basis.durable_digest.is_none_or(is_read) {
+            return self.batches.finish(replies, basis.receipt);
+        }
+        let progress = write.begin_durable(attempt, state, gc_generation, cx);
+        self.stage = Stage::Writing { write, replies, is_edited };
+        self.after_write(progress, cx);
+    }
+
+    fn after_write(&mut self, progress: Progress<()>, cx: &mut Cx<'_>) {
+        match (progress, &mut self.stage) {
+            (Progress::Done(()), Stage::Writing { write, replies, .. }) => {
+                self.batches.finish(core::mem::take(replies), write.receipt().into());
+                self.stage = Stage::Idle;
+            }
+            (Progress::Done(()) | Progress::Failed(_), _) => {
+                self.give_up(&Setback::Final(self.failure(cx.view)))
+            }
+            (Progress::Wait, _) => {}
+        }
+    }
+
+    /// Handles the local replica's refusal of `ApplyCommands`.
+    fn on_refused(&mut self, refusal: Refusal, cx: &mut Cx<'_>) {
+        if let Refusal::StaleGcGeneration(gc_generation) = refusal {
+            cx.view.learn_gc_generation(gc_generation);
+        }
+        let stores = |call: &Call| stores_value(&call.update.request);
+        match refusal {
+            Refusal::Crashed | Refusal::DiskFailed => self.give_up(&Setback::Open),
+            Refusal::Busy
+            | Refusal::StaleStep(_)
+            | Refusal::FutureStep(_)
+            | Refusal::StaleGcGeneration(_)
+                if self.setbacks < RESTARTS_MAX =>
+            {
+                self.stage = Stage::BackingOff(cx.now.tick.plus_us(retry_delay_us(self.setbacks)));
+                self.setbacks += 1;
+            }
+            Refusal::Busy => self.give_up(&Setback::Final(Failure::Overloaded)),
+            // Removals may still be accepted without the other calls.
+            Refusal::DiskFull if self.batches.batched().any(stores) => {
+                self.batches.give_up(&Setback::Elsewhere(Failure::DiskFull), stores);
+                self.stage = Stage::Idle;
+            }
+            Refusal::DiskFull => self.give_up(&Setback::Elsewhere(Failure::DiskFull)),
+            Refusal::StaleStep(_)
+            | Refusal::FutureStep(_)
+            | Refusal::StaleGcGeneration(_)
+            | Refusal::NotServing
+            | Refusal::Lost
+            | Refusal::NotAllowed
+            | Refusal::NotSent
+            | Refusal::TooOld
+            | Refusal::BadClock
+            | Refusal::ClockBehind(_)
+            | Refusal::TooManySiblings => self.give_up(&Setback::Elsewhere(Failure::NotReady)),
+        }
+    }
+
+    /// Returns the calls whose time has ended, and abandons a batch that has lost all of them.
+    fn expire(&mut self, cx: &Cx<'_>) {
+        self.batches.expire(cx.now.tick, self.failure(cx.view));
+        if self.batches.batched().next().is_none() {
+            self.stage = Stage::Idle;
+        }
+    }
+
+    /// The failure of a call that leaves the batch now. It is *unknown* if the batch may have made edits.
+    fn failure(&self, view: &View) -> Failure {
+        match &self.stage {
+            Stage::Idle | Stage::BackingOff(_) => Failure::Overloaded,
+            Stage::Reading(read) => unexecuted(read.failure(view)),
+            Stage::Applying(write, _) | Stage::Writing { write, is_edited: true, .. } => write.unknown(),
+            Stage::Writing { write, is_edited: false, .. } => unexecuted(write.unknown()),
+        }
+    }
+
+    /// Returns all calls of the batch.
+    fn give_up(&mut self, setback: &Setback) {
+        self.batches.give_up(setback, |_| true);
+        self.stage = Stage::Idle;
+    }
+}

@@ -1,0 +1,136 @@
+//! Validates an update, and keeps its route current.
+
+use crate::commands::check_limits;
+use crate::failure::unmeetable;
+use crate::read::{QuorumRead, Scope};
+use crate::route::{KeyspaceInfo, Plan};
+use crate::timers::OpNumber;
+use crate::view::View;
+use anser_model::operation::Command;
+use anser_model::ring::{Blind, Conflicts};
+use anser_model::state::register::Request;
+use anser_model::{Key, KeyspaceName, Level, NodeId};
+use anser_proto::client::Failure;
+use anser_proto::register::ExecuteRequest;
+use anser_proto::{Capability, Tick};
+
+/// A valid update with its route.
+#[derive(Debug)]
+pub(crate) struct Update {
+    pub(super) keyspace: KeyspaceName,
+    pub(super) served: KeyspaceInfo,
+    pub(super) key: Key,
+    pub(super) request: Request,
+    pub(super) class: Class,
+    pub(super) read: Plan,
+    pub(super) write: Plan,
+}
+
+/// The properties that all updates of a batch share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Class {
+    pub read: Level,
+    pub write: Level,
+    /// False for conditional commands, since a fallback node's answer says nothing about the condition.
+    pub allows_fallbacks: bool,
+    pub is_purge: bool,
+}
+
+impl Update {
+    /// `is_purge` is true for the request of a local replica, which tombstone GC sends.
+    pub fn new(
+        view: &mut View,
+        served: KeyspaceInfo,
+        execute: ExecuteRequest,
+        is_purge: bool,
+    ) -> Result<Update, Failure> {
+        let ExecuteRequest { keyspace, key, request, read_level, write_level } = execute;
+        // The sender of a retry takes the keyspace for linearizable, and relies on it to detect duplicates.
+        if request.retry {
+            return Err(Failure::NotLinearizable);
+        }
+        if !view.supports(Capability::Types) {
+            return Err(Failure::NotReady);
+        }
+        check_limits(&request.commands, view.config.value_bytes_max)?;
+        let supersedes = served.blind == Blind::Supersede || served.conflicts == Conflicts::LastWriteWins;
+        if !supersedes && !is_purge {
+            return Err(Failure::SupersedeNeeded);
+        }
+        let class = match is_purge {
+            true => Class { read: Level::All, write: Level::All, allows_fallbacks: false, is_purge },
+            false => Class {
+                read: read_level.unwrap_or(served.read),
+                write: write_level.unwrap_or(served.write),
+                allows_fallbacks: !request.commands.iter().any(Command::is_conditional),
+                is_purge,
+            },
+        };
+        let (read, write) = plans(view, &served, &key, class)?;
+        view.learn_stamp(request.issued);
+        Ok(Update { keyspace, served, key, request, class, read, write })
+    }
+
+    /// Follows the adopted ring record.
+    pub(super) fn refresh(&mut self, view: &mut View) -> Result<(), Failure> {
+        if self.write.step != view.step() {
+            let served = view.keyspace(&self.keyspace)?;
+            if served.id != self.served.id {
+                return Err(Failure::UnknownKeyspace);
+            }
+            (self.read, self.write) = plans(view, &served, &self.key, self.class)?;
+            self.served = served;
+        }
+        Ok(())
+    }
+
+    /// Whether a fallback node may execute the update.
+    pub(super) fn allows_fallbacks(&self) -> bool {
+        self.class.allows_fallbacks && self.served.is_sloppy()
+    }
+
+    /// Whether a node may execute the update.
+    pub(super) fn may_execute(&self, node: &NodeId) -> bool {
+        self.write.is_current_replica(node) || (self.allows_fallbacks() && self.write.is_fallback(node))
+    }
+
+    /// A read of the key at the update's read level.
+    pub(super) fn quorum_read(&self, timing: (OpNumber, Tick), scope: Scope, now: Tick) -> QuorumRead {
+        let read = QuorumRead::new(timing, (self.served, self.read.clone()), self.key.clone(), scope, now);
+        if self.class.allows_fallbacks { read } else { read.without_fallbacks() }
+    }
+
+    /// The request for another node's executor. The levels are explicit, so that it cannot apply different
+    /// defaults.
+    pub(super) fn forwarded(&self) -> ExecuteRequest {
+        ExecuteRequest {
+            keyspace: self.keyspace.clone(),
+            key: self.key.clone(),
+            request: self.request.clone(),
+            read_level: Some(self.class.read),
+            write_level: Some(self.class.write),
+        }
+    }
+
+    /// The failure of an update that may have been executed.
+    pub(super) fn unknown(&self) -> Failure {
+        Failure::Unknown { acked: 0, needed: self.write.needed() }
+    }
+}
+
+/// The failure of an update whose read has failed. No command was executed, so it is never *unknown*.
+pub(super) fn unexecuted(failure: Failure) -> Failure {
+    if let Failure::Unknown { acked, needed } = failure {
+        Failure::Unavailable { needed, alive: acked }
+    } else {
+        failure
+    }
+}
+
+fn plans(view: &mut View, served: &KeyspaceInfo, key: &Key, class: Class) -> Result<(Plan, Plan), Failure> {
+    let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
+    let read = ring.plan(served, key, class.read);
+    let write = ring.partition_plan(served, read.partition, class.write);
+    read.need.as_ref().and(write.need.as_ref()).map_err(|why| unmeetable(*why))?;
+    Ok((read, write))
+}
