@@ -247,10 +247,6 @@ impl<'a> Update<'a> {
 
     /// Mints a blind put or delete, which sweeps everything else.
     fn replace(&mut self, string: Option<Bytes>, expires: Option<u64>) {
-        if self.edited == Some(self.stamp) {
-            // The sweep must pass the earlier edits of this command too.
-            self.stamp = self.stamp.tick(0);
-        }
         *self.edit() = Changes::default();
         let (dot, issued) = (self.next_dot(), self.stamp);
         // The dot makes the request ID unique, and the writer lets `covers` recognize it.

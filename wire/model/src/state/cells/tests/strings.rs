@@ -2,9 +2,9 @@
 
 use super::{MAC_KEY, bytes, heal, items, key, replicas};
 use crate::operation::Reply;
-use crate::state::Supersedes;
+use crate::state::{Body, SIBLING_BYTES_MAX, Supersedes, Write};
 use crate::token::BadToken;
-use crate::{Hlc, KeyspaceId, Token};
+use crate::{Hlc, KeyspaceId, RequestId, Token};
 
 #[test]
 fn string_commands_leave_a_plain_state() {
@@ -106,4 +106,26 @@ fn token_carries_the_expiry_that_its_read_saw_but_covers_no_cell() {
     let context = a.context(30).unwrap();
     b.put(Hlc::from_ms(30), Some("w"), None, context);
     assert_eq!((b.read(30, "SMEMBERS"), b.state.shown(30).len()), (items("concurrent"), 2));
+}
+
+#[test]
+fn cells_count_towards_the_size_limit_of_siblings() {
+    let [mut a] = replicas();
+    a.run(10, "SADD x");
+    let body = Body::Value(vec![0; SIBLING_BYTES_MAX].into());
+    for (seen, is_accepted) in [(Supersedes::Nothing, false), (Supersedes::Older, true)] {
+        let (rid, issued) = (RequestId { writer: 9, seq: 1 }, Hlc::from_ms(20));
+        let write = Write { rid, issued, expires: None, body: body.clone(), seen, retry: false };
+        assert_eq!(a.state.mint(a.executor.author, 1, &write).is_ok(), is_accepted);
+    }
+}
+
+#[test]
+fn sweep_that_removes_no_cell_still_changes_the_digest() {
+    let [mut a, mut b] = replicas();
+    a.run(30, "SADD x");
+    a.put(Hlc::from_ms(25), None, None, Supersedes::Nothing);
+    b.merge(&a.state);
+    b.state.raise_watermark_to(Hlc::from_ms(20));
+    assert!(a.state.digest() != b.state.digest() && !a.state.has_same_cells(&b.state));
 }

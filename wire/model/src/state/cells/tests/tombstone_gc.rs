@@ -39,7 +39,7 @@ fn purge_changes_only_absent_keys_with_leftovers() {
         let before = a.state.clone();
         assert_eq!((a.state.has_value(), a.purge(40)), (has_value, is_purged), "{script}");
         assert_eq!((a.state != before, !a.state.has_same_cells(&before)), (is_purged, is_purged), "{script}");
-        assert!(!a.state.is_empty() && !(is_purged && a.state.needs_purge()), "{script}");
+        assert!(!(a.state.is_empty() || (is_purged && a.state.needs_purge())), "{script}");
     }
 }
 
