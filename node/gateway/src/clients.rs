@@ -46,8 +46,8 @@ impl Client {
     }
 
     /// Sets the waker for an eviction or a shutdown.
-    pub(crate) fn set_waker(&self, waker: &Waker) {
-        self.waker.replace(Some(waker.clone()));
+    pub(crate) fn set_waker(&self, waker: Waker) {
+        self.waker.replace(Some(waker));
     }
 
     fn wake(&self) {

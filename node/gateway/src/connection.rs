@@ -102,7 +102,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
     /// Serves the client until the connection is closed.
     pub(crate) async fn run(mut self) -> CloseReason {
-        poll_fn(|cx| Poll::Ready(self.session.client.set_waker(cx.waker()))).await;
+        self.session.client.set_waker(poll_fn(|cx| Poll::Ready(cx.waker().clone())).await);
         let reason = loop {
             match poll_fn(|cx| self.turn(cx)).await {
                 // Unlike an immediate wakeup, this lets the runtime poll the other sockets first.

@@ -3,10 +3,9 @@
 //! Invariant: a command gets the result that it would get in a request of its own, at the same position.
 
 use crate::store::StoreError;
-use anser_model::operation::{COLLECTION_BYTES_MAX, COMMANDS_MAX, Command, Rejection, Reply, StringCommand};
-
-/// Replicas reject the reads of a request whose earlier replies exceed at least this size.
-const REPLIES_BYTES_MAX: usize = 16 << 20;
+use anser_model::operation::{
+    COLLECTION_BYTES_MAX, COMMANDS_MAX, Command, REQUEST_REPLY_BYTES_MAX, Rejection, Reply, StringCommand,
+};
 
 /// The sizes of a request that is being formed.
 pub(super) struct Group {
@@ -37,13 +36,15 @@ impl Group {
     pub(super) fn admit(&mut self, command: &Command) -> bool {
         let (is_read, payload_bytes) = (command.is_read(), self.payload_bytes + command.payload_bytes());
         let fits = self.commands < self.commands_max && payload_bytes <= self.value_bytes_max;
-        if self.commands > 0 && !(fits && (is_read || !self.may_repeat_a_read)) {
+        let reply_bytes = self.reply_bytes_max(command);
+        let may_be_rejected = self.replies_bytes > REQUEST_REPLY_BYTES_MAX && (is_read || reply_bytes > 0);
+        if self.commands > 0 && !(fits && (is_read || !(self.may_repeat_a_read || may_be_rejected))) {
             return false;
         }
         self.commands += 1;
         self.payload_bytes = payload_bytes;
-        self.may_repeat_a_read |= is_read && self.replies_bytes > REPLIES_BYTES_MAX;
-        self.replies_bytes += self.reply_bytes_max(command);
+        self.may_repeat_a_read |= may_be_rejected;
+        self.replies_bytes += reply_bytes;
         true
     }
 
@@ -105,6 +106,7 @@ mod tests {
         assert_eq!(admitted(7, &[GET; 300]), 7);
         assert_eq!(admitted(1024, &[append.clone(), INCR, append]), 2);
         assert_eq!(admitted(1024, &[GET, INCR, GET, INCR, GET, GET, INCR]), 6);
+        assert_eq!(admitted(1024, &[GET, GET, Command::String(StringCommand::GetAndDelete)]), 2);
     }
 
     #[test]
