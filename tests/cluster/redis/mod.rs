@@ -2,8 +2,13 @@
 //!
 //! Starting a cluster takes longer than most checks, so a test runs many checks on one [`Gateways`].
 
+mod limits;
+mod pipelines;
+mod protocol;
 mod raw;
 mod redis_crate;
+mod scripts;
+mod transactions;
 
 pub use raw::{Connection, Reply, encode};
 

@@ -1,0 +1,103 @@
+//! Pipelines keep the order of replies, and of the commands on each key. Blocking pops wait for elements.
+
+use super::{AVAILABLE, Connection, Gateways, LINEARIZABLE, Reply, encode};
+use crate::harness::{SOON, Setup, wait_for};
+use std::net::Shutdown;
+use std::time::{Duration, Instant};
+
+#[test]
+fn pipelines_keep_their_order_and_only_lone_failures_invite_a_retry() {
+    let gateways = Gateways::start_as(Setup { words: &["--no-restart"], ..Setup::default() });
+    for database in [AVAILABLE, LINEARIZABLE] {
+        let connection = &mut gateways.connect(0, database);
+        commands_on_one_key_never_overtake(connection);
+        multi_key_commands_keep_their_place(connection);
+        oversized_command_does_not_affect_its_neighbours(connection);
+        pops_take_from_the_first_key_that_exists(connection);
+        blocking_pop_waits_for_a_push(&gateways, database);
+    }
+    select_and_keyspace_commands_are_barriers(&mut gateways.connect(1, AVAILABLE));
+    disconnected_client_pops_nothing(&gateways);
+    only_the_last_command_gets_a_retryable_error(&gateways);
+}
+
+fn commands_on_one_key_never_overtake(connection: &mut Connection) {
+    // Exceeds both the commands of a request and the running commands of a connection.
+    let lines: Vec<_> = (0..3000).map(|index| format!("INCR count:{}", index % 3)).collect();
+    let sums: Vec<_> = (0..3000).map(|index| Reply::Integer(index / 3 + 1)).collect();
+    assert_eq!(connection.pipeline(&lines), sums);
+}
+
+fn multi_key_commands_keep_their_place(connection: &mut Connection) {
+    let lines = ["SET a 1", "MSET b 2 a 3 b 4", "INCR a", "MGET a b a", "DEL a a b c", "GET b", "PING"];
+    let replies = Reply::Array(connection.pipeline(&lines));
+    assert_eq!(replies, r#"[OK, OK, 4, ["4", "4", "4"], 2, nil, PONG]"#);
+    let keys: Vec<_> = (0..1500).map(|index| format!("wide:{index}")).collect();
+    connection.expect("SET wide:1499 1", "OK");
+    connection.expect(&format!("EXISTS {}", keys.join(" ")), "1");
+}
+
+fn oversized_command_does_not_affect_its_neighbours(connection: &mut Connection) {
+    let large = "x".repeat((16 << 20) + 1);
+    let commands: [&[&str]; 5] = [
+        &["INCR", "n"],
+        &["SET", "n", &large],
+        &["LPUSH", "n", "x"],
+        &["MSET", "n", "7", "m", &large],
+        &["INCR", "n"],
+    ];
+    connection.write(&commands.map(encode).concat());
+    assert_eq!(connection.reply(), "1");
+    connection.reply().is_error("ERR", "limit");
+    connection.reply().is_error("WRONGTYPE", "");
+    connection.reply().is_error("ERR", "limit");
+    assert_eq!(connection.reply(), "2");
+}
+
+fn pops_take_from_the_first_key_that_exists(connection: &mut Connection) {
+    let lines = ["RPUSH second a b", "RPUSH third c", "LMPOP 3 first second third LEFT", "LLEN second"];
+    assert_eq!(Reply::Array(connection.pipeline(&lines)), r#"[2, 1, ["second", ["a"]], 1]"#);
+    connection.expect("LMPOP 1 first LEFT", "nil");
+    connection.run("BZPOPMIN first third 0").is_error("WRONGTYPE", "");
+    let started = Instant::now();
+    connection.expect("BLPOP first 0.2", "nil");
+    assert!(started.elapsed() >= Duration::from_millis(200));
+}
+
+fn blocking_pop_waits_for_a_push(gateways: &Gateways, database: u32) {
+    let mut consumer = gateways.connect(0, database);
+    consumer.send(&["PING", "BLPOP urgent jobs 0", "LLEN jobs"]);
+    assert_eq!(consumer.reply(), "PONG", "earlier replies do not wait for the pop");
+    gateways.connect(1, database).expect("RPUSH jobs a b", "2");
+    assert_eq!(consumer.reply(), r#"["jobs", "a"]"#);
+    assert_eq!(consumer.reply(), "1");
+}
+
+fn select_and_keyspace_commands_are_barriers(connection: &mut Connection) {
+    let lines = ["SET bar 0", "SELECT 2", "GET bar", "SET bar 2", "KEYS ba?", "SELECT 0", "GET bar"];
+    assert_eq!(Reply::Array(connection.pipeline(&lines)), r#"[OK, OK, nil, OK, ["bar"], OK, "0"]"#);
+}
+
+fn disconnected_client_pops_nothing(gateways: &Gateways) {
+    let mut consumer = gateways.connect(0, LINEARIZABLE);
+    consumer.send(&["BLPOP abandoned 0", "BLPOP kept 0"]);
+    let mut producer = gateways.connect(1, LINEARIZABLE);
+    producer.expect("RPUSH kept a", "1");
+    consumer.stream().shutdown(Shutdown::Write).unwrap();
+    assert_eq!(consumer.reply(), "nil");
+    assert_eq!(consumer.try_reply(), None);
+    producer.expect("LLEN kept", "1");
+}
+
+fn only_the_last_command_gets_a_retryable_error(gateways: &Gateways) {
+    let mut connection = gateways.connect(0, LINEARIZABLE);
+    gateways.cluster.nodes[1..].iter().for_each(|node| _ = node.kill());
+    wait_for("the node reports the lost quorum", SOON, || {
+        connection.run("INCR down").to_string().starts_with("-NOREPLICAS")
+    });
+    let replies = connection.pipeline(&["INCR one", "INCR two"]);
+    replies[0].is_error("ERR", "");
+    replies[1].is_error("NOREPLICAS", "");
+    connection.run("MSET one 1 two 2").is_error("NOREPLICAS", "");
+    connection.pipeline(&["MULTI", "INCR one", "INCR two", "EXEC"])[3].is_error("NOREPLICAS", "");
+}

@@ -1,0 +1,99 @@
+//! Scripts are atomic on their key, and an endless one delays no other client.
+
+use super::{AVAILABLE, Connection, Gateways, LINEARIZABLE, Reply};
+use std::time::Instant;
+
+/// Loses updates unless it is atomic.
+const INCREMENT: &str =
+    "local n = (redis.call('GET', KEYS[1]) or 0) + 1; redis.call('SET', KEYS[1], n); return n";
+
+#[test]
+fn scripts_are_atomic_and_an_endless_one_delays_no_other_client() {
+    let gateways = Gateways::start();
+    cache_holds_scripts_until_flush(&mut gateways.connect(0, AVAILABLE));
+    for database in [AVAILABLE, LINEARIZABLE] {
+        let connection = &mut gateways.connect(0, database);
+        scripts_keep_their_place_in_pipelines_and_transactions(connection);
+        refused_script_writes_nothing(connection);
+        concurrent_scripts_lose_no_update(&gateways, database);
+    }
+    endless_script_delays_no_other_client(&gateways);
+}
+
+fn load(connection: &mut Connection, script: &str) -> String {
+    connection.call(&["SCRIPT", "LOAD", script]).to_string().replace('"', "")
+}
+
+fn cache_holds_scripts_until_flush(connection: &mut Connection) {
+    let sha = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
+    connection.run(&format!("EVALSHA {sha} 0")).is_error("NOSCRIPT", "");
+    assert_eq!(connection.call(&["EVAL", "return 1", "0"]), "1");
+    assert_eq!(load(connection, "return 1"), sha);
+    let (run, exists) = (format!("EVALSHA {sha} 0"), format!("SCRIPT EXISTS {sha} other"));
+    let replies = connection.pipeline(&[run.as_str(), &exists, "SCRIPT FLUSH", &exists]);
+    assert_eq!(Reply::Array(replies), "[1, [1, 0], OK, [0, 0]]");
+    connection.call(&["SCRIPT", "LOAD", "return ("]).is_error("ERR", "compil");
+}
+
+fn scripts_keep_their_place_in_pipelines_and_transactions(connection: &mut Connection) {
+    let script = format!("EVALSHA {} 1 n", load(connection, INCREMENT));
+    let replies = connection.pipeline(&["SET n 1", &script, "INCR n", &script, "GET n"]);
+    assert_eq!(Reply::Array(replies), r#"[OK, 2, 3, 4, "4"]"#);
+    let lines = ["MULTI", "INCR n", &script, "INCR m", "EVAL return(7) 0", &script, "EXPIRE n 99", "EXEC"];
+    assert_eq!(connection.pipeline(&lines)[7], "[5, 6, 1, 7, 7, 1]");
+    assert_eq!(connection.pipeline(&["WATCH n", "INCR n", "MULTI", &script, "EXEC"])[4], "nil");
+    assert_eq!(connection.pipeline(&["WATCH n", "MULTI", &script, "EXEC"])[3], "[9]");
+    assert!(matches!(connection.pipeline(&["MULTI", "EVALSHA 0 1 n", "INCR n", "EXEC"]).remove(3),
+        Reply::Array(replies) if replies[0].to_string().starts_with("-NOSCRIPT") && replies[1] == "10"));
+
+    // The member that the script saw is the one that is removed.
+    connection.expect("SADD set a b c d e f g h", "8");
+    let popped = connection.run("EVAL return(redis.call('SPOP',KEYS[1])) 1 set").to_string().replace('"', "");
+    assert_eq!(connection.pipeline(&[&format!("SISMEMBER set {popped}"), "SCARD set"]), ["0", "7"]);
+}
+
+fn refused_script_writes_nothing(connection: &mut Connection) {
+    let two_keys = "redis.call('SET', KEYS[1], 1); redis.call('SET', KEYS[2], 1)";
+    connection.call(&["EVAL", two_keys, "2", "x", "y"]).is_error("ERR", "key");
+    connection.call(&["EVAL_RO", INCREMENT, "1", "x"]).is_error("ERR", "");
+    connection.expect("EXISTS x y", "0");
+}
+
+fn concurrent_scripts_lose_no_update(gateways: &Gateways, database: u32) {
+    let increment = |node| {
+        let mut connection = gateways.connect(node, database);
+        let mut sums = Vec::new();
+        while sums.len() < 10 {
+            match connection.call(&["EVAL", INCREMENT, "1", "shared"]) {
+                Reply::Integer(sum) => sums.push(sum),
+                other => other.is_error("TRYAGAIN", ""),
+            }
+        }
+        sums
+    };
+    let mut sums: Vec<i64> = std::thread::scope(|scope| {
+        let threads = [0, 0, 1, 2].map(|node| scope.spawn(move || increment(node)));
+        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+    });
+    sums.sort_unstable();
+    assert_eq!(sums, (1..=40).collect::<Vec<_>>());
+}
+
+fn endless_script_delays_no_other_client(gateways: &Gateways) {
+    let (mut looping, mut other) = (gateways.connect(0, AVAILABLE), gateways.connect(0, AVAILABLE));
+    let endless = "redis.call('SET', KEYS[1], 1); while true do end";
+    let mut longest_wait = std::time::Duration::ZERO;
+    let started = Instant::now();
+    std::thread::scope(|scope| {
+        let script = scope.spawn(|| looping.call(&["EVAL", endless, "1", "endless"]));
+        while !script.is_finished() {
+            let sent = Instant::now();
+            other.expect("GET endless", "nil");
+            other.expect("EVAL return(redis.call('EXISTS',KEYS[1])) 1 unrelated", "0");
+            longest_wait = longest_wait.max(sent.elapsed());
+        }
+        script.join().unwrap().is_error("ERR", "limit");
+    });
+    assert!(longest_wait < started.elapsed() / 2, "waited {longest_wait:?} of {:?}", started.elapsed());
+    looping.expect("EXISTS endless", "0");
+}
