@@ -25,8 +25,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const KEEPALIVE: Duration = Duration::from_secs(60);
 const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 
-/// Serves connections on the current `LocalSet` until `shutdown` completes. It then starts no further command,
-/// and returns when the running ones are answered, or after 2.5 s.
+/// Serves connections on the current `LocalSet` until `shutdown` completes. It then starts no further
+/// command, and returns when the running ones are answered, or after 2.5 s.
 pub async fn serve(listener: std::net::TcpListener, store: Store, shutdown: impl Future<Output = ()>) {
     let listener = match listener.set_nonblocking(true).and_then(|()| TcpListener::from_std(listener)) {
         Ok(listener) => listener,

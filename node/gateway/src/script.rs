@@ -1,7 +1,7 @@
 //! Runs scripts optimistically: read the key, run on the copy, and write if the key is unchanged.
 //!
-//! Invariant: a script runs again only after a write that definitely had no effect. A transaction uses the same
-//! loop for a key whose commands cannot be sent as they are.
+//! Invariant: a script runs again only after a write that definitely had no effect. A transaction uses the
+//! same loop for a key whose commands cannot be sent as they are.
 
 use crate::outcome::{REPLY_BYTES_MAX, frame_bytes, replies_too_large};
 use crate::session::{Session, unexpected_reply};

@@ -15,8 +15,8 @@ pub(super) struct Group {
     value_bytes_max: usize,
     /// An upper bound on the size of the replies so far.
     replies_bytes: usize,
-    /// Whether a read may be rejected for the size of the replies before it. It then has to run again, which it
-    /// cannot do after a later write.
+    /// Whether a read may be rejected for the size of the replies before it. It then has to run again, which
+    /// it cannot do after a later write.
     may_repeat_a_read: bool,
 }
 
@@ -78,8 +78,8 @@ pub(super) fn may_spare_some(error: &StoreError) -> bool {
     }
 }
 
-/// The number of replies that are final. The remaining commands are reads, of which the first was rejected for
-/// the size of the replies before it.
+/// The number of replies that are final. The remaining commands are reads, of which the first was rejected
+/// for the size of the replies before it.
 pub(super) fn final_replies(replies: &[Reply], trailing_reads: usize) -> usize {
     let repeatable = replies.iter().enumerate().skip(replies.len().saturating_sub(trailing_reads).max(1));
     let mut rejected =

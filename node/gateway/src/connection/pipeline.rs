@@ -1,7 +1,7 @@
 //! Runs a connection's commands concurrently, and collects their replies in order.
 //!
-//! Invariants: commands on one key run in the order of their arrival. A command without a single place in that
-//! order, such as `SELECT` or `EXEC`, is a *barrier*, which runs only while nothing else does.
+//! Invariants: commands on one key run in the order of their arrival. A command without a single place in
+//! that order, such as `SELECT` or `EXEC`, is a *barrier*, which runs only while nothing else does.
 
 use super::group::{self, Group};
 use super::lanes::Lanes;
@@ -159,7 +159,8 @@ impl Pipeline {
         self.tasks.push(async move { Finished::Barrier { ticket, bytes, frame: run.await } });
     }
 
-    /// Starts a request for each key that has none, as far as the limits allow. Returns whether it started any.
+    /// Starts a request for each key that has none, as far as the limits allow. Returns whether it started
+    /// any.
     pub(super) fn start_requests(&mut self) -> bool {
         let mut has_started = false;
         while self.lanes.has_ready()

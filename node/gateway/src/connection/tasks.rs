@@ -7,8 +7,8 @@ use std::task::{Context, Poll};
 
 /// A set of futures.
 pub(super) struct Tasks<T> {
-    /// Polled directly. `FuturesUnordered` allocates for each future, and wakes its task a second time whenever
-    /// it has polled all of them, which a client without a pipeline would pay for every command.
+    /// Polled directly. `FuturesUnordered` allocates for each future, and wakes its task a second time
+    /// whenever it has polled all of them, which a client without a pipeline would pay for every command.
     first: Option<LocalBoxFuture<'static, T>>,
     others: FuturesUnordered<LocalBoxFuture<'static, T>>,
 }

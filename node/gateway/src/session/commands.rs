@@ -85,8 +85,8 @@ impl Session {
         Ok(Frame::OK)
     }
 
-    /// The replicas, besides the first, that confirmed every write since the last `WAIT`. It never waits, since
-    /// confirmations that arrive after a reply are not reported to the gateway.
+    /// The replicas, besides the first, that confirmed every write since the last `WAIT`. It never waits,
+    /// since confirmations that arrive after a reply are not reported to the gateway.
     fn wait(&self) -> Frame {
         if let Some(durable) = self.durable.take() {
             self.confirmed.set(durable.saturating_sub(1));

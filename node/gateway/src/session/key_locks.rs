@@ -1,7 +1,7 @@
 //! Runs the scripts of one key in sequence, so that the connections of one node do not compete.
 //!
-//! Correctness does not depend on these locks: a script's write is conditional anyway. Invariant: a key has an
-//! entry only while a script holds or awaits its lock.
+//! Correctness does not depend on these locks: a script's write is conditional anyway. Invariant: a key has
+//! an entry only while a script holds or awaits its lock.
 
 use anser_model::{Key, KeyspaceId};
 use foldhash::HashMap;

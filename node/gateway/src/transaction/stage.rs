@@ -160,7 +160,8 @@ async fn request_all(
     }
 }
 
-/// Sends the commands of a key as one request. Scripts, and commands too many for that, run on a copy instead.
+/// Sends the commands of a key as one request. Scripts, and commands too many for that, run on a copy
+/// instead.
 async fn request(
     session: &Session,
     key: Key,
