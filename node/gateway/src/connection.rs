@@ -175,7 +175,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                     break;
                 }
                 Err(error) => {
-                    tracing::debug!(address = %self.session.client.address, "malformed Redis request: {error}");
+                    let address = self.session.client.address;
+                    tracing::debug!(%address, "malformed Redis request: {error}");
                     error.frame().into_iter().for_each(|frame| self.pipeline.reply(frame));
                     self.closing = Some(CloseReason::Protocol);
                 }

@@ -150,7 +150,7 @@ impl Transaction {
         let usage = self.keys.entry(key.clone()).or_insert(first);
         if usage.stage != self.stage {
             return refuse(
-                "a transaction cannot use a key both before and after a command on the whole keyspace; split it",
+                "a transaction cannot use a key both before and after a keyspace command; split it",
             );
         }
         usage.commands += 1;
@@ -160,8 +160,8 @@ impl Transaction {
             && session.check_conditional().is_err()
         {
             return refuse(format!(
-                "a transaction has at most {COMMANDS_MAX} commands and {bytes_max} bytes per key, unless conditional \
-                 commands are allowed; split it, or use a pipeline without MULTI"
+                "a transaction has at most {COMMANDS_MAX} commands and {bytes_max} bytes per key, unless \
+                 conditional commands are allowed; split it, or use a pipeline without MULTI"
             ));
         }
         Ok(())

@@ -10,9 +10,9 @@ use std::rc::Rc;
 
 /// The size limit of a connection's name, and of its library's name and version.
 const NAME_BYTES_MAX: usize = 1024;
-const HELLO_BEFORE_LOGIN: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise \
-    the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP \
-    protocol version at the same time";
+const HELLO_BEFORE_LOGIN: &str = "NOAUTH HELLO must be called with the client already authenticated, \
+    otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select \
+    the RESP protocol version at the same time";
 
 impl Session {
     /// Runs a command on the connection. No other command of the connection may be running.
