@@ -60,4 +60,5 @@ mod stale_metrics;
 mod standalone;
 mod store_check;
 mod tombstone_gc;
+mod types;
 mod udp_garbage;

@@ -1,0 +1,176 @@
+//! Counters and collections keep every acknowledged update through anti-entropy, a rebuild, a join, hinted
+//! handoff and tombstone GC.
+
+use crate::harness::{ANSER, SOON, Setup, TestCluster, block_on, run, wait_for};
+use crate::ledger::{keyspace, name};
+use crate::redis::{AVAILABLE, Connection, Gateways, Reply};
+use anser_client::{GetOptions, Level};
+use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+/// The number of keys of each type. Enough that some lose all their replicas when three of five nodes are
+/// down.
+const KEYS: usize = 40;
+const TYPES: [&str; 5] = ["counter", "map", "set", "scores", "list"];
+
+fn start(words: &'static [&'static str]) -> Gateways {
+    Gateways::start_as(Setup { words, ..Setup::default() })
+}
+
+fn restart(gateways: &mut Gateways, meanwhile: impl FnOnce(&TestCluster)) {
+    gateways.cluster.stop();
+    meanwhile(&gateways.cluster);
+    gateways.cluster.run_dev();
+    gateways.cluster.wait_healthy();
+}
+
+/// Kills these nodes, and waits until every other node reports them as dead.
+fn kill(cluster: &TestCluster, victims: &[usize]) {
+    victims.iter().for_each(|victim| _ = cluster.nodes[*victim].kill());
+    for (_, node) in cluster.nodes.iter().enumerate().filter(|(at, _)| !victims.contains(at)) {
+        wait_for("the killed nodes are reported as dead", SOON, || {
+            victims.iter().all(|victim| node.state_of(&cluster.nodes[*victim].name) == "dead")
+        });
+    }
+}
+
+/// Runs commands for every number of a key, which replaces `#`. None may fail.
+fn run_all(connection: &mut Connection, commands: &[impl AsRef<str>]) -> Vec<Reply> {
+    let of_key = |key: usize| commands.iter().map(move |line| line.as_ref().replace('#', &key.to_string()));
+    let lines: Vec<String> = (0..KEYS).flat_map(of_key).collect();
+    let replies = connection.pipeline(&lines);
+    for (line, reply) in lines.iter().zip(&replies) {
+        assert!(!matches!(reply, Reply::Error(_)), "{line}: {reply}");
+    }
+    replies
+}
+
+/// Adds to every key.
+fn grow(gateways: &Gateways, round: usize) {
+    let commands = [
+        "INCR counter#".to_owned(),
+        "HINCRBY map# n 1".to_owned(),
+        format!("SADD set# {round}"),
+        "ZINCRBY scores# 1 m".to_owned(),
+        format!("RPUSH list# {round}"),
+    ];
+    run_all(&mut gateways.connect(0, AVAILABLE), &commands);
+}
+
+/// Asserts that every key reflects each round exactly once.
+fn assert_rounds(gateways: &Gateways, rounds: usize) {
+    let reads = ["GET counter#", "HGET map# n", "ZSCORE scores# m", "SCARD set#", "LLEN list#"];
+    for (at, reply) in run_all(&mut gateways.connect(0, AVAILABLE), &reads).iter().enumerate() {
+        let (read, key) = (reads[at % reads.len()], at / reads.len());
+        assert_eq!(reply.to_string().trim_matches('"'), rounds.to_string(), "{read}, key {key}");
+    }
+}
+
+/// Every key, as a plain get returns it.
+fn rendered(cluster: &TestCluster, level: Level) -> Vec<String> {
+    block_on(async {
+        let (client, mut values) = (cluster.client().await, Vec::new());
+        for key in (0..KEYS).flat_map(|key| TYPES.map(|kind| format!("{kind}{key}"))) {
+            let options = GetOptions { level: Some(level), timeout: SOON };
+            let found = client.get(&keyspace(), &name(&key), options).await.unwrap();
+            values.push(format!("{key}: {}", String::from_utf8_lossy(found.value().unwrap())));
+        }
+        values
+    })
+}
+
+/// Kills the other two nodes, and asserts that this one alone returns `expected`.
+fn assert_holds_alone(cluster: &TestCluster, node: usize, expected: &[String]) {
+    (0..3).filter(|other| *other != node).for_each(|other| _ = cluster.nodes[other].kill());
+    assert_eq!(rendered(cluster, Level::Count(1)), expected);
+}
+
+#[test]
+fn collections_survive_repair_a_rebuild_and_a_join() {
+    let mut gateways = start(&["--no-restart"]);
+    grow(&gateways, 0);
+    run_all(&mut gateways.connect(0, AVAILABLE), &["SADD set# removed"]);
+    kill(&gateways.cluster, &[1]);
+    grow(&gateways, 1);
+    run_all(&mut gateways.connect(0, AVAILABLE), &["SREM set# removed"]);
+    assert_rounds(&gateways, 2);
+    let expected = rendered(&gateways.cluster, Level::Quorum);
+
+    restart(&mut gateways, |cluster| {
+        let directory = cluster.nodes[1].directory.join("data");
+        cluster.anser(&["store", "check", directory.to_str().unwrap()]).exits(0);
+        cluster.anser(&["store", "stat", directory.to_str().unwrap()]).exits(0);
+    });
+    gateways.cluster.anser(&["repair"]).exits(0);
+    assert_eq!(gateways.cluster.anser(&["repair", "--json"]).exits(0).json()["repaired"], 0);
+    assert_holds_alone(&gateways.cluster, 1, &expected);
+
+    restart(&mut gateways, |cluster| {
+        std::fs::remove_dir_all(cluster.nodes[2].directory.join("data")).unwrap()
+    });
+    assert_holds_alone(&gateways.cluster, 2, &expected);
+
+    restart(&mut gateways, |_| ());
+    grow(&gateways, 2);
+    let mut join = Command::new(ANSER);
+    join.args(["dev", "--json", "--nodes", "4", "--dir"]).arg(&gateways.cluster.dir);
+    run(join, b"").exits(0);
+    grow(&gateways, 3);
+    kill(&gateways.cluster, &[1]);
+    assert_rounds(&gateways, 4);
+}
+
+#[test]
+fn updates_at_fallback_nodes_add_up_over_several_handoffs() {
+    let mut gateways = start(&["--nodes", "5", "--no-restart"]);
+    let hints = |cluster: &TestCluster| -> f64 {
+        cluster.nodes.iter().step_by(4).map(|node| node.metric("anser_hints_pending", &[])).sum()
+    };
+    grow(&gateways, 0);
+    // In the second outage, a reused writer ID would remove the updates of the first.
+    for round in 1..=2 {
+        kill(&gateways.cluster, &[1, 2, 3]);
+        grow(&gateways, round);
+        wait_for("the fallback nodes store hints", SOON, || hints(&gateways.cluster) > 0.0);
+        restart(&mut gateways, |_| ());
+        wait_for("the updates reach the replicas", SOON, || {
+            let rounds = format!(": {}", round + 1);
+            let values = rendered(&gateways.cluster, Level::All);
+            values.iter().step_by(TYPES.len()).all(|counter| counter.ends_with(&rounds))
+        });
+        wait_for("all hints are dropped", SOON, || hints(&gateways.cluster) == 0.0);
+    }
+    gateways.cluster.anser(&["repair"]).exits(0);
+    assert_rounds(&gateways, 3);
+}
+
+/// An expired collection waits twice: until GC purges it, and until the purge is old enough.
+const COLLECTED_WITHIN: Duration = Duration::from_secs(1_200);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+#[test]
+#[ignore = "takes a quarter of an hour: tombstones are kept while clients may still retry"]
+fn absent_collections_are_collected_and_never_return() {
+    let mut gateways = start(&["--no-restart"]);
+    grow(&gateways, 0);
+    let writes = ["SADD emptied# old", "SADD expired# old", "HINCRBY deleted# old 5", "INCRBY limiter# 5"];
+    run_all(&mut gateways.connect(0, AVAILABLE), &writes);
+    kill(&gateways.cluster, &[2]);
+    let removals = ["SREM emptied# old", "PEXPIRE expired# 50", "DEL deleted#", "PEXPIRE limiter# 50"];
+    run_all(&mut gateways.connect(0, AVAILABLE), &removals);
+    restart(&mut gateways, |_| ());
+
+    let left = || gateways.cluster.nodes.iter().map(|node| node.metric("anser_tombstones", &[])).sum::<f64>();
+    wait_for("every replica tracks the absent keys", SOON, || left() >= (3 * removals.len() * KEYS) as f64);
+    let begun = Instant::now();
+    while left() > 0.0 {
+        assert!(begun.elapsed() < COLLECTED_WITHIN, "{} tombstones are left", left());
+        sleep(POLL_INTERVAL);
+    }
+    assert_rounds(&gateways, 1);
+    let mut connection = gateways.connect(2, AVAILABLE);
+    run_all(&mut connection, &["SADD emptied# new", "SADD expired# new"]);
+    let ones = ["SCARD emptied#", "SCARD expired#", "HINCRBY deleted# old 1", "INCR limiter#"];
+    assert!(run_all(&mut connection, &ones).iter().all(|reply| *reply == "1"));
+}

@@ -1,0 +1,3 @@
+//! Counters and collections in available keyspaces.
+
+mod healing;
