@@ -10,6 +10,8 @@ mod manual;
 mod refusals;
 mod spec;
 
+#[cfg(test)]
+pub(crate) use spec::Class;
 pub use spec::Spec;
 
 use crate::action::Action;

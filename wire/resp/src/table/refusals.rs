@@ -108,7 +108,7 @@ pub(super) static REFUSALS: &[Refusal] = &[
     Refusal {
         names: "monitor slowlog latency memory object debug lolwut",
         reason: "it inspects the internals of Redis",
-        remedy: "use `anser status` and the node's metrics",
+        remedy: "use `anser cluster status` and the node's metrics",
     },
     Refusal {
         names: "replicaof slaveof replconf sync psync role failover waitaof shutdown swapdb module",
