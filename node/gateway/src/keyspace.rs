@@ -14,7 +14,6 @@ use anser_model::operation::{Command, KeyCommand, Kind};
 use anser_model::ring::Permission;
 use anser_proto::scan::KeyContent;
 use anser_resp::{Frame, KeyspaceAction, Pattern, Scan};
-use bytes::Bytes;
 use futures_util::future::join_all;
 use walk::Walk;
 
@@ -86,7 +85,8 @@ impl Scope<'_> {
     /// Returns whole pages until `COUNT` keys were examined. Not exactly `COUNT` keys, since the next call
     /// would read the rest of the page again.
     async fn scan(&self, scan: &Scan) -> Result<Frame, StoreError> {
-        let mut walk = self.walk(scan.cursor).with_prefix(Bytes::new()).with_types(scan.type_name.is_some());
+        let prefix = scan.pattern.as_ref().map(Pattern::prefix).unwrap_or_default();
+        let mut walk = self.walk(scan.cursor).with_prefix(prefix).with_types(scan.type_name.is_some());
         let count = usize::try_from(scan.count).unwrap_or(usize::MAX).min(KEYS_MAX);
         let (mut found, mut examined, mut bytes) = (Vec::new(), 0, 0);
         while let Some(entries) = walk.step().await? {
@@ -109,7 +109,7 @@ impl Scope<'_> {
     }
 
     async fn keys(&self, pattern: &Pattern) -> Result<Frame, StoreError> {
-        let mut walk = self.walk(0).with_prefix(Bytes::new());
+        let mut walk = self.walk(0).with_prefix(pattern.prefix());
         let (mut found, mut bytes) = (Vec::new(), 0);
         while let Some(entries) = walk.step().await? {
             for key in entries.iter().map(|entry| entry.key.as_bytes()).filter(|key| pattern.matches(key)) {

@@ -2,12 +2,14 @@
 //!
 //! Starting a cluster takes longer than most checks, so a test runs many checks on one [`Gateways`].
 
+mod keyspaces;
 mod limits;
 mod pipelines;
 mod protocol;
 mod raw;
 mod redis_crate;
 mod scripts;
+mod security;
 mod transactions;
 
 pub use raw::{Connection, Reply, encode};
