@@ -9,8 +9,14 @@ use rcgen::{
     KeyUsagePurpose, PKCS_ED25519, SanType,
 };
 use rustls_pki_types::{CertificateDer, pem::PemObject};
+use std::ops::Range;
 use std::time::{Duration, SystemTime};
 use x509_parser::prelude::{FromDer, X509Certificate};
+
+/// The bytes that precede the seed in version 1 of the PKCS#8 encoding of an Ed25519 key.
+const PKCS8_HEAD: [u8; 16] = [48, 46, 2, 1, 0, 48, 5, 6, 3, 43, 101, 112, 4, 34, 4, 32];
+/// The place of the seed, in both versions of that encoding.
+const PKCS8_SEED: Range<usize> = 16..48;
 
 /// Validity of a CA certificate, in days.
 pub const CA_DAYS: u32 = 3650;
@@ -78,7 +84,7 @@ pub fn issue(
 ) -> Result<PemPair, CertificateError> {
     let issuer = issuer(ca_certificate, ca_key)?;
     let params = leaf_params(cluster, kind, holder, days)?;
-    let key = KeyPair::generate_for(&PKCS_ED25519).map_err(generation_failed)?;
+    let key = portable_key().map_err(generation_failed)?;
     let certificate = params.signed_by(&key, &issuer).map_err(generation_failed)?;
     Ok(PemPair { certificate: certificate.pem(), key: key.serialize_pem() })
 }
@@ -183,13 +189,28 @@ pub(crate) fn issue_expired(ca: &PemPair, cluster: &str, kind: Kind, holder: &st
 /// Issues a leaf certificate whose key is derived from `seed`, so that every run has the same identity.
 #[cfg(test)]
 pub(crate) fn issue_seeded(ca: &PemPair, cluster: &str, kind: Kind, holder: &str, seed: [u8; 32]) -> PemPair {
-    /// The bytes that precede the seed in the PKCS#8 encoding of an Ed25519 key.
-    const PKCS8_HEAD: [u8; 16] = [48, 46, 2, 1, 0, 48, 5, 6, 3, 43, 101, 112, 4, 34, 4, 32];
-    let der = rustls_pki_types::PrivatePkcs8KeyDer::from([&PKCS8_HEAD[..], &seed].concat());
-    let key = KeyPair::from_pkcs8_der_and_sign_algo(&der, &PKCS_ED25519).unwrap();
+    let key = key_of_seed(&seed).unwrap();
     let issuer = issuer(&ca.certificate, &ca.key).unwrap();
     let leaf = leaf_params(cluster, kind, holder, LEAF_DAYS).unwrap().signed_by(&key, &issuer).unwrap();
     PemPair { certificate: leaf.pem(), key: key.serialize_pem() }
+}
+
+/// Generates a key in version 1 of PKCS#8. Not version 2, which `ring` writes, since OpenSSL 3.0 cannot read
+/// it, and most Redis clients use OpenSSL.
+fn portable_key() -> Result<KeyPair, rcgen::Error> {
+    let generated = KeyPair::generate_for(&PKCS_ED25519)?;
+    let key = key_of_seed(generated.serialized_der().get(PKCS8_SEED).unwrap_or_default())?;
+    // Equal public keys prove that those bytes were the seed.
+    if key.public_key_raw() == generated.public_key_raw() {
+        Ok(key)
+    } else {
+        Err(rcgen::Error::CouldNotParseKeyPair)
+    }
+}
+
+fn key_of_seed(seed: &[u8]) -> Result<KeyPair, rcgen::Error> {
+    let der = rustls_pki_types::PrivatePkcs8KeyDer::from([PKCS8_HEAD.as_slice(), seed].concat());
+    KeyPair::from_pkcs8_der_and_sign_algo(&der, &PKCS_ED25519)
 }
 
 fn name(text: &str) -> Result<&str, CertificateError> {
@@ -217,6 +238,15 @@ mod tests {
     use super::*;
     use crate::tls::identity::CertificateInfo;
     use rustls_pki_types::{CertificateDer, pem::PemObject};
+
+    #[test]
+    fn leaf_key_has_the_encoding_that_openssl_reads() {
+        let ca = create_ca("prod").unwrap();
+        let leaf = issue(&ca.certificate, &ca.key, "prod", Kind::Client, "web", 10).unwrap();
+        let der = rustls_pki_types::PrivatePkcs8KeyDer::from_pem_slice(leaf.key.as_bytes()).unwrap();
+        let der = der.secret_pkcs8_der();
+        assert!(der.starts_with(&PKCS8_HEAD) && der.len() == PKCS8_SEED.end);
+    }
 
     #[test]
     fn leaf_certificate_carries_holder_and_key() {

@@ -61,7 +61,8 @@ impl Sessions {
         }
         // Numbers wrap around after four billion sessions; those still in use are skipped.
         let free = (0..=table.len() + 1).map(|_| self.next.fetch_add(1, Ordering::Relaxed));
-        let number = free.into_iter().find(|number| *number != LOCAL_SESSION && !table.contains_key(number))?;
+        let number =
+            free.into_iter().find(|number| *number != LOCAL_SESSION && !table.contains_key(number))?;
         let queue = || Queue::new(limits.lane_messages_max, limits.session_bytes_max);
         let session = Arc::new(Session {
             number,
