@@ -35,8 +35,9 @@ pub(super) fn url(config: &RedisConfig) -> String {
 pub(super) fn advice(config: &RedisConfig, create: &str) -> String {
     let host = config.address.ip().to_string();
     let host = if host == "127.0.0.1" { String::new() } else { format!(" -h {host}") };
+    let login = if config.requires_login() { "   # and the options for TLS or the password" } else { "" };
     let mut text = format!(
-        "\nRedis clients connect to {}:\n  redis-cli{host} -p {}\n",
+        "\nRedis clients connect to {}:\n  redis-cli{host} -p {}{login}\n",
         url(config),
         config.address.port()
     );

@@ -6,6 +6,7 @@
 use crate::auth::Caller;
 use crate::store::{Keyspace, PAGES_MAX, Store, StoreError};
 use anser_model::PartitionId;
+use anser_model::key::KEY_BYTES_MAX;
 use anser_proto::scan::{KeySelection, ScannedKey};
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -36,7 +37,9 @@ impl<'a> Walk<'a> {
     }
 
     /// Selects only the keys with a prefix.
-    pub(super) fn with_prefix(self, prefix: Bytes) -> Walk<'a> {
+    pub(super) fn with_prefix(self, mut prefix: Bytes) -> Walk<'a> {
+        // A pattern may be far longer than any key, and every page would carry it to the replicas.
+        prefix.truncate(KEY_BYTES_MAX);
         Walk { prefix, ..self }
     }
 
