@@ -9,3 +9,4 @@ mod relay;
 mod round_trip;
 mod samples;
 mod scan_samples;
+mod update;

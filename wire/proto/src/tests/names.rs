@@ -9,6 +9,7 @@ use crate::scan::WantedStates;
 use crate::sync::{KeyRange, SyncReply, SyncRequest};
 use crate::update::Batch;
 use crate::{Body, Refusal};
+use anser_model::operation::Command;
 use anser_model::ring::{AccessAction, Change, ChangeError};
 use anser_model::state::Supersedes;
 
@@ -64,6 +65,7 @@ pub(super) fn name(body: &Body) -> String {
         Body::Relay(relay) if relay.origin.is_some() => "relay awaited".into(),
         Body::Relay(_) => "relay asynchronous".into(),
         Body::ForwardPut(_) => "forward put".into(),
+        Body::ForwardExecute(execute) if execute.is_probe() => "forward execute probe".into(),
         Body::ForwardExecute(_) => "forward execute".into(),
         Body::ForwardPutReply(_) => "forward put reply".into(),
         Body::Client(request) => client_name(request),
@@ -94,6 +96,9 @@ fn client_name(request: &ClientRequest) -> String {
             ContextArg::Token(_) => "client put token".into(),
         },
         ClientRequest::Get(_) => "client get".into(),
+        ClientRequest::Execute(execute) if !execute.request.commands.iter().any(Command::needs_register) => {
+            format!("client execute typed {}", if execute.request.is_read() { "read" } else { "write" })
+        }
         ClientRequest::Execute(execute) if execute.request.is_read() => "client execute read".into(),
         ClientRequest::Execute(_) => "client execute write".into(),
         ClientRequest::DescribeModes => "client describe modes".into(),

@@ -494,6 +494,7 @@ pub(super) fn bodies() -> Vec<Body> {
         super::scan_samples::scan(),
         super::relay::samples(),
         super::register::samples(),
+        super::update::samples(),
     ]
     .concat()
 }

@@ -8,6 +8,7 @@ use crate::scan::{
     KeyContent, KeyFingerprint, KeyListing, KeySelection, ListKeys, ListedKey, ScanReply, ScanRequest,
     ScannedKey, WantedStates,
 };
+use anser_model::operation::{Collection, Entry, Kind, Revision, Value};
 use anser_model::{
     Dot, DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyspaceId, KeyspaceName, Level, PartitionId,
 };
@@ -29,7 +30,7 @@ pub(super) fn scan() -> Vec<Body> {
         keys: keys.clone(),
         level: Some(Level::Quorum),
         all_reachable: true,
-        is_typed: false,
+        is_typed: true,
     };
     let version = ShownVersion {
         value: Bytes::from_static(b"value"),
@@ -37,11 +38,11 @@ pub(super) fn scan() -> Vec<Body> {
         written_at_ms: 6,
         expires_at_ms: Some(7),
     };
-    let entries = [KeyContent::Omitted, KeyContent::Values(vec![version])].map(|content| ScannedKey {
-        position: 6,
-        key: key.clone(),
-        content,
-    });
+    let value = Value::Collection(Collection::set([Bytes::from_static(b"member")]));
+    let collection = KeyContent::Collection(Entry { value, revision: Revision(8), expires_at_ms: Some(7) });
+    let contents =
+        [KeyContent::Omitted, KeyContent::Values(vec![version]), KeyContent::Kind(Kind::List), collection];
+    let entries = contents.map(|content| ScannedKey { position: 6, key: key.clone(), content });
     let reply = ScanReply { entries: entries.into(), next: Some(7), unread: vec![node(2)] };
     let fingerprint = KeyFingerprint { position: 6, hash: u64::MAX };
     let list = |states| {

@@ -1,0 +1,48 @@
+//! Samples of the messages of updates.
+
+use super::samples::{key, place};
+use crate::Body;
+use crate::client::{ClientReply, ClientRequest, Failure, Outcome};
+use crate::register::ExecuteRequest;
+use crate::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
+use crate::update::{Applied, ApplyCommands, Batch};
+use anser_model::operation::{Command, Reply, SetCommand, StringCommand};
+use anser_model::{GcGeneration, Hlc, KeyspaceName};
+use bytes::Bytes;
+
+const STATE: Bytes = Bytes::from_static(b"state");
+
+pub(super) fn samples() -> Vec<Body> {
+    let add = Command::Set(SetCommand::Add(vec![Bytes::from_static(b"member")]));
+    let members = Command::Set(SetCommand::Members);
+    let probe = || Box::new(ExecuteRequest::probe(KeyspaceName::default(), key()));
+    let execute = |commands| {
+        let mut execute = probe();
+        execute.request.commands = commands;
+        Body::Client(ClientRequest::Execute(execute))
+    };
+    let apply = |batch| {
+        Body::Replicate(ReplicaRequest::ApplyCommands(Box::new(ApplyCommands {
+            place: place(),
+            key: key(),
+            learned: Some(STATE),
+            clock: Hlc(5),
+            default_ttl_ms: Some(6),
+            value_bytes_max: 7,
+            batch,
+        })))
+    };
+    let (newest, gc_generation, replies) = (Hlc(8), GcGeneration(2), vec![vec![Reply::Integer(-1)], vec![]]);
+    let applied = Applied { state: STATE, is_edited: true, replies, newest, gc_generation };
+    vec![
+        execute(vec![members.clone()]),
+        execute(vec![members, add.clone()]),
+        Body::ForwardExecute(probe()),
+        apply(Batch::Requests(vec![vec![add], vec![Command::String(StringCommand::Increment(-2))]])),
+        apply(Batch::Purge),
+        Body::Replicated(ReplicaReply::Applied(Box::new(applied))),
+        Body::Replicate(ReplicaRequest::ReadState { place: place(), key: key(), want: ReadMode::Stamp }),
+        Body::Replicated(ReplicaReply::Stamp { newest, has_cells: true, gc_generation }),
+        Body::ClientReply(ClientReply { clock: Hlc(9), outcome: Outcome::Failed(Failure::SupersedeNeeded) }),
+    ]
+}
