@@ -14,9 +14,9 @@ use alloc::string::{String, ToString};
 use alloc::vec;
 use alloc::vec::Vec;
 use anser_machine::{Count, RegisterCount};
-use anser_model::operation::{Command, Condition, Expiry, Reply, Revision, Value};
+use anser_model::operation::{Command, Condition, Expiry, Kind, Reply, Revision, Value};
 use anser_model::state::register::Request;
-use anser_model::token::RevisionToken;
+use anser_model::token::{BadToken, RevisionToken};
 use anser_model::{Body, Hlc, Key, KeyspaceId, Level, RequestId};
 use anser_proto::Role;
 use anser_proto::client::{
@@ -103,20 +103,21 @@ pub(crate) fn read() -> Request {
 
 /// The condition that a put's context stands for.
 fn condition(ring: &Ring, keyspace: KeyspaceId, put: &PutRequest) -> Result<Condition, Failure> {
-    let open = |text| {
-        RevisionToken::open(text, &ring.record().mac_keys, keyspace, &put.key)
-            .map_err(|why| Failure::BadContext(why.to_string()))
-    };
+    let open = |text| RevisionToken::open(text, &ring.record().mac_keys, keyspace, &put.key);
+    let refusal = |why: BadToken| Failure::BadContext(why.to_string());
     match &put.context {
         ContextArg::Blind => Ok(Condition::None),
         ContextArg::Sibling => {
             Err(Failure::BadContext("a linearizable keyspace has no siblings; omit the context".to_string()))
         }
         ContextArg::Token(text) => match replace::read_token(text) {
-            None => open(text).map(RevisionToken::condition),
+            None => open(text).map(RevisionToken::condition).map_err(refusal),
             Some("") => Ok(Condition::None),
             // The token only orders the put after its read, which consensus does anyway.
-            Some(read) => open(read).map(|_| Condition::None),
+            Some(read) => match open(read) {
+                Ok(_) | Err(BadToken::ReadOnly) => Ok(Condition::None),
+                Err(why) => Err(refusal(why)),
+            },
         },
     }
 }
@@ -145,7 +146,8 @@ fn outcome(call: &Call, mut replies: Vec<Reply>, view: &View) -> Result<Outcome,
             executed(replies, receipt).map(Outcome::Executed).map_err(failure)
         }
         (Form::Get, [Reply::Value(entry)]) => {
-            let context = token(call, entry.as_ref().map(|entry| entry.revision), view)?;
+            let is_rendered = entry.as_ref().is_some_and(|entry| entry.value.kind() != Kind::String);
+            let context = token(call, entry.as_ref().map(|entry| entry.revision), is_rendered, view)?;
             let (replicas, answered) = participants(&call.target);
             let receipt = GetReceipt {
                 replicas,
@@ -174,7 +176,7 @@ fn written(call: &Call, revision: Option<Revision>, view: &View) -> Result<Outco
     let (replicas, durable) = participants(&call.target);
     let receipt =
         PutReceipt { replicas, durable, fallbacks: 0, step: call.target.plan.step, level: Level::Quorum };
-    Ok(Outcome::Put(PutReply { context: token(call, revision, view)?, receipt }))
+    Ok(Outcome::Put(PutReply { context: token(call, revision, false, view)?, receipt }))
 }
 
 /// The size of the replica set, and of the majority that is known to have taken part.
@@ -183,11 +185,16 @@ fn participants(target: &Target) -> (u8, u8) {
     (count_u8(replicas), count_u8(replicas / 2 + 1))
 }
 
-fn token(call: &Call, revision: Option<Revision>, view: &View) -> Result<String, Failure> {
+fn token(
+    call: &Call,
+    revision: Option<Revision>,
+    is_read_only: bool,
+    view: &View,
+) -> Result<String, Failure> {
     let mac_key = view.ring.as_ref().and_then(|ring| ring.record().mac_keys.first());
-    Ok(RevisionToken(revision).seal(
-        mac_key.ok_or_else(|| call.unknown())?,
-        call.target.keyspace,
-        &call.target.key,
-    ))
+    let (mac_key, Target { keyspace, key, .. }) = (mac_key.ok_or_else(|| call.unknown())?, &call.target);
+    Ok(match revision.filter(|_| is_read_only) {
+        Some(revision) => RevisionToken::seal_read_only(revision, mac_key, *keyspace, key),
+        None => RevisionToken(revision).seal(mac_key, *keyspace, key),
+    })
 }

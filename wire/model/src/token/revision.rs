@@ -2,7 +2,7 @@
 //! client has read.
 //!
 //! ```text
-//! version 3 | revision 8, unless the key was absent | MAC 16
+//! version 3 | revision 8, unless the key was absent | 1, if the token is read-only | MAC 16
 //! ```
 
 use super::{BadToken, MAC_BYTES, seal, unseal};
@@ -15,6 +15,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 pub(super) const VERSION: u8 = 3;
+const READ_ONLY: u8 = 1;
 
 /// The revision that a client has seen; `None` if the key was absent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +29,11 @@ impl RevisionToken {
         seal(bytes, mac_key, keyspace, key)
     }
 
+    /// The token of a read that returned the rendering of a collection. [`RevisionToken::open`] refuses it.
+    pub fn seal_read_only(revision: Revision, mac_key: &[u8; 32], keyspace: KeyspaceId, key: &Key) -> String {
+        seal([&[VERSION][..], &revision.0.to_le_bytes(), &[READ_ONLY]].concat(), mac_key, keyspace, key)
+    }
+
     /// Verifies and decodes a token that was sealed with any of `mac_keys`.
     pub fn open(
         text: &str,
@@ -35,15 +41,16 @@ impl RevisionToken {
         keyspace: KeyspaceId,
         key: &Key,
     ) -> Result<RevisionToken, BadToken> {
-        unseal(text, mac_keys, keyspace, key, read)
+        let (token, is_read_only) = unseal(text, mac_keys, keyspace, key, read)?;
+        if is_read_only { Err(BadToken::ReadOnly) } else { Ok(token) }
     }
 
     /// Decodes a token without verifying it, as a client does. `None` for any other kind of token.
     pub fn peek(text: &str) -> Option<RevisionToken> {
-        let mut buffer = [0; 1 + size_of::<Revision>() + MAC_BYTES];
+        let mut buffer = [0; 2 + size_of::<Revision>() + MAC_BYTES];
         let length = URL_SAFE_NO_PAD.decode_slice(text, &mut buffer).ok()?;
         let (version, content) = buffer.get(..length.checked_sub(MAC_BYTES)?)?.split_first()?;
-        read(*version, content)
+        read(*version, content).map(|(token, _)| token)
     }
 
     /// The condition of a write with this token.
@@ -52,10 +59,13 @@ impl RevisionToken {
     }
 }
 
-fn read(version: u8, content: &[u8]) -> Option<RevisionToken> {
-    match (version, content) {
-        (VERSION, []) => Some(RevisionToken(None)),
-        (VERSION, _) => Some(RevisionToken(Some(Revision(u64::from_le_bytes(content.try_into().ok()?))))),
+/// Decodes a token, and whether it is read-only.
+fn read(version: u8, content: &[u8]) -> Option<(RevisionToken, bool)> {
+    let token = |revision: &[u8; 8]| RevisionToken(Some(Revision(u64::from_le_bytes(*revision))));
+    match (version, content.split_first_chunk()) {
+        (VERSION, None) if content.is_empty() => Some((RevisionToken(None), false)),
+        (VERSION, Some((revision, []))) => Some((token(revision), false)),
+        (VERSION, Some((revision, [READ_ONLY]))) => Some((token(revision), true)),
         _ => None,
     }
 }
@@ -82,6 +92,10 @@ mod tests {
             assert_eq!(Token::open(&text, &[SECRET], KeyspaceId(2), &key), Err(BadToken::Forged));
             assert_eq!(Token::open(&text, &[SECRET], keyspace, &key), Err(BadToken::Malformed));
         }
+        let read_only = RevisionToken::seal_read_only(Revision(1 << 60), &SECRET, keyspace, &key);
+        assert!(read_only.starts_with("AwAAAAAAAAAQA"), "{read_only}");
+        assert_eq!(open(&read_only, keyspace, &key), Err(BadToken::ReadOnly));
+        assert_eq!(RevisionToken::peek(&read_only), Some(tokens[1]));
         let causal = Token::of(&KeyState::default()).seal(&SECRET, keyspace, &key);
         assert_eq!([&causal, "", "Aw"].map(RevisionToken::peek), [None; 3]);
         assert_eq!(open(&causal, keyspace, &key), Err(BadToken::Malformed));
