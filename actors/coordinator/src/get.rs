@@ -30,8 +30,8 @@ impl Get {
 
     fn reply(&self, Read { state, receipt, .. }: Read, cx: &mut Cx<'_>) -> Progress {
         let now_ms = cx.now.wall_ms;
-        // Fallback nodes hold only recent writes. They cannot prove that the key does not exist, and have only
-        // a part of a counter or collection.
+        // Fallback nodes hold only recent writes. They cannot prove that the key does not exist, and have
+        // only a part of a counter or collection.
         if receipt.answered == 0 && (state.has_cells() || !state.is_visible(now_ms)) {
             return Progress::Failed(cx.view.unavailable(self.read.plan()));
         }

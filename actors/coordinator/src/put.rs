@@ -28,8 +28,8 @@ use mint::{Minting, Next, seen_now};
 pub(crate) enum Minters {
     /// Any replica, for a client's request.
     Any,
-    /// Any replica, and this node first, for a put that stands for a command. No client retries such a put, or
-    /// needs a context for it.
+    /// Any replica, and this node first, for a put that stands for a command. No client retries such a put,
+    /// or needs a context for it.
     OwnFirst,
     /// Only this node, for a put that another coordinator forwarded.
     Own,

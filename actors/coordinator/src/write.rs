@@ -63,7 +63,7 @@ pub(crate) struct QuorumWrite {
     /// Whether fallback nodes may substitute for replicas.
     is_sloppy: bool,
     fallbacks: Fallbacks,
-    /// When silent replicas start to count as unreachable. `None` before the write begins and after that time.
+    /// When silent replicas start to count as unreachable. `None` before the write begins, and later.
     fallback_at: Option<Tick>,
     awaits_silent: bool,
 }

@@ -52,8 +52,8 @@ impl Batches {
         self.batch.first_mut()?.as_deref_mut()
     }
 
-    /// Adds the waiting calls of the leader's class, in order. Must precede the batch's read, which has to see
-    /// every write that was acknowledged before a call arrived.
+    /// Adds the waiting calls of the leader's class, in order. Must precede the batch's read, which has to
+    /// see every write that was acknowledged before a call arrived.
     pub fn fill(&mut self) {
         let Some(class) = self.batched().next().map(|call| call.update.class) else { return };
         let mut commands: usize = self.batched().map(|call| call.update.request.commands.len()).sum();

@@ -6,8 +6,8 @@
 //! ```
 //!
 //! Invariant (I-43): a batch goes to the local replica again only if the replica refused it without effect.
-//! Between `ApplyCommands` and that refusal, every failure is *unknown*. The state leaves this node only after
-//! `Applied`, so it is durable here first (I-45).
+//! Between `ApplyCommands` and that refusal, every failure is *unknown*. The state leaves this node only
+//! after `Applied`, so it is durable here first (I-45).
 
 use super::batch::{Batches, Returned};
 use super::call::Call;

@@ -11,3 +11,4 @@ mod registers;
 mod relays;
 mod rig;
 mod scans;
+mod updates;

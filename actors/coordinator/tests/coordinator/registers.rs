@@ -4,6 +4,7 @@ mod forwarding;
 mod proposing;
 mod reading;
 mod released;
+mod typed;
 
 use crate::rig::*;
 use anser_coordinator::{Config, Coordinator};
