@@ -197,7 +197,9 @@ async fn run(session: &Session, actions: Vec<Action>, mut watched: Option<(Key, 
     let mut actions = actions.into_iter();
     loop {
         let (mut stage, mut next) = (Stage::new(watched.take()), None);
-        while let (None, Some(action)) = (&next, actions.next()) {
+        while next.is_none()
+            && let Some(action) = actions.next()
+        {
             next = stage.add(session, action).await;
         }
         match stage.run(session, &mut parts).await {
