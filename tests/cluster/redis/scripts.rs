@@ -1,7 +1,7 @@
 //! Scripts are atomic on their key, and an endless one delays no other client.
 
 use super::{AVAILABLE, Connection, Gateways, LINEARIZABLE, Reply};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Loses updates unless it is atomic.
 const INCREMENT: &str =
@@ -82,7 +82,7 @@ fn concurrent_scripts_lose_no_update(gateways: &Gateways, database: u32) {
 fn endless_script_delays_no_other_client(gateways: &Gateways) {
     let (mut looping, mut other) = (gateways.connect(0, AVAILABLE), gateways.connect(0, AVAILABLE));
     let endless = "redis.call('SET', KEYS[1], 1); while true do end";
-    let mut longest_wait = std::time::Duration::ZERO;
+    let mut longest_wait = Duration::ZERO;
     let started = Instant::now();
     std::thread::scope(|scope| {
         let script = scope.spawn(|| looping.call(&["EVAL", endless, "1", "endless"]));
@@ -92,7 +92,7 @@ fn endless_script_delays_no_other_client(gateways: &Gateways) {
             other.expect("EVAL return(redis.call('EXISTS',KEYS[1])) 1 unrelated", "0");
             longest_wait = longest_wait.max(sent.elapsed());
         }
-        script.join().unwrap().is_error("ERR", "limit");
+        script.join().unwrap().is_error("ERR", "wrote nothing");
     });
     assert!(longest_wait < started.elapsed() / 2, "waited {longest_wait:?} of {:?}", started.elapsed());
     looping.expect("EXISTS endless", "0");
