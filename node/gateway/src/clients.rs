@@ -45,7 +45,7 @@ impl Client {
         self.is_evicted.get()
     }
 
-    /// Sets the waker for an eviction or a shutdown.
+    /// Sets the waker of the connection's task.
     pub(crate) fn set_waker(&self, waker: Waker) {
         self.waker.replace(Some(waker));
     }
@@ -131,6 +131,11 @@ impl Clients {
     /// Asks every connection to answer its running commands and close.
     pub(crate) fn stop(&self) {
         self.is_stopping.set(true);
+        self.wake_all();
+    }
+
+    /// Makes every connection check its login and limits, even if it is idle.
+    pub(crate) fn wake_all(&self) {
         self.open.borrow().values().for_each(|client| client.wake());
     }
 

@@ -30,7 +30,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, Sleep};
 
-/// The time limit for the TLS handshake, and then for the login.
+/// The time limit for the TLS handshake, and for a connection without a valid login.
 pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The connection closes if its client has stopped reading and the unread replies exceed this size.
 const UNREAD_BYTES_MAX: usize = 64 << 20;
@@ -118,6 +118,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 
     fn turn(&mut self, cx: &mut Context<'_>) -> Poll<Turn> {
+        self.session.check_login();
         let mut arguments = 0;
         for _ in 0..TURN_PASSES_MAX {
             if self.session.client.is_evicted() {
@@ -139,8 +140,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
     /// Advances every stage once. Returns whether another pass may advance further.
     fn pass(&mut self, cx: &mut Context<'_>, arguments: &mut usize) -> bool {
-        let wants_input = self.closing.is_none() && (self.needs_input || self.dispatcher.is_blocking());
-        let mut has_advanced = wants_input && self.socket.read(cx);
+        // An empty input is refilled even behind a barrier, whose error depends on whether commands follow.
+        let wants_input = self.needs_input || self.socket.input.is_empty() || self.dispatcher.is_blocking();
+        let mut has_advanced = wants_input && self.closing.is_none() && self.socket.read(cx);
         if self.session.service.clients.is_stopping() {
             self.closing.get_or_insert(CloseReason::Shutdown);
         }

@@ -15,7 +15,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 /// The time for running commands to be answered at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(2500);
@@ -23,6 +23,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(2500);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// The idle time after which TCP checks that the client's machine still exists.
 const KEEPALIVE: Duration = Duration::from_secs(60);
+/// The interval at which idle connections check that their login is still valid.
+const LOGIN_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// Serves connections on the current `LocalSet` until `shutdown` completes. It then starts no further
@@ -34,10 +36,16 @@ pub async fn serve(listener: std::net::TcpListener, store: Store, shutdown: impl
     };
     let service = Rc::new(Service::new(store));
     let (mut tasks, mut shutdown) = (JoinSet::new(), pin!(shutdown));
+    let mut login_checks = interval(LOGIN_CHECK_INTERVAL);
+    login_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
             Some(_) = tasks.join_next() => continue,
+            _ = login_checks.tick() => {
+                service.clients.wake_all();
+                continue;
+            }
             () = &mut shutdown => break,
         };
         let limit = service.store.config().connections_max;

@@ -66,6 +66,8 @@ pub(crate) struct Session {
     pub(crate) client: Rc<Client>,
     /// `None` until the client has logged in.
     caller: RefCell<Option<Caller>>,
+    /// Whether `caller` was valid at its last check.
+    is_logged_in: Cell<bool>,
     /// The caller at the time of connecting, to which `RESET` returns.
     first_caller: Option<Caller>,
     pub(crate) watch: RefCell<Watch>,
@@ -89,6 +91,7 @@ impl Session {
             service,
             client,
             caller: RefCell::new(None),
+            is_logged_in: Cell::new(false),
             first_caller: caller.clone(),
             watch: RefCell::default(),
             durable: Cell::new(None),
@@ -105,6 +108,13 @@ impl Session {
     fn set_caller(&self, caller: Option<Caller>) {
         self.client.details.borrow_mut().user = caller.as_ref().map_or("", Caller::name).to_owned();
         self.caller.replace(caller);
+        self.check_login();
+    }
+
+    /// Ends the login if its name has been revoked, or its password or certificate is no longer valid.
+    pub(crate) fn check_login(&self) {
+        self.is_logged_in
+            .set(self.caller.borrow().as_ref().is_some_and(|caller| !self.store().is_revoked(caller)));
     }
 
     pub(crate) fn store(&self) -> &Store {
@@ -112,7 +122,7 @@ impl Session {
     }
 
     pub(crate) fn is_logged_in(&self) -> bool {
-        self.caller.borrow().is_some()
+        self.is_logged_in.get()
     }
 
     pub(crate) fn caller(&self) -> Result<Caller, StoreError> {
