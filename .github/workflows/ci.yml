@@ -31,4 +31,6 @@ jobs:
           # The rolling upgrade builds the previous release from the history.
           fetch-depth: 0
       - run: rustup toolchain install 1.95 && rustup default 1.95
+      # For Redis 7.2.
+      - uses: mamba-org/setup-micromamba@v2
       - run: .ci/nightly
