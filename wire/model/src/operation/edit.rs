@@ -133,17 +133,21 @@ pub fn execute(
 }
 
 /// Runs the commands of one request in order, and skips those after a failed
-/// [`Require`](KeyCommand::Require). See also [`REQUEST_REPLY_BYTES_MAX`].
+/// [`Require`](KeyCommand::Require) or [`RequireSuccess`](KeyCommand::RequireSuccess). See also
+/// [`REQUEST_REPLY_BYTES_MAX`].
 pub fn run_request(commands: &[Command], mut run: impl FnMut(&Command) -> Reply) -> Vec<Reply> {
-    let (mut is_aborted, mut reply_bytes) = (false, 0);
-    let run_one = |command| {
+    let (mut is_aborted, mut has_rejection, mut reply_bytes) = (false, false, 0);
+    let run_one = |command: &Command| {
+        is_aborted |= has_rejection && matches!(command, Command::Key(KeyCommand::RequireSuccess));
         if is_aborted {
             return Reply::Skipped;
         }
         if reply_bytes > REQUEST_REPLY_BYTES_MAX && is_refusable(command) {
+            has_rejection = true;
             return Reply::Rejected(Rejection::ReplyTooLarge);
         }
         let reply = run(command);
+        has_rejection |= matches!(reply, Reply::Rejected(_));
         reply_bytes += reply.payload_bytes();
         is_aborted = matches!(
             (command, &reply),
@@ -159,5 +163,6 @@ pub fn run_request(commands: &[Command], mut run: impl FnMut(&Command) -> Reply)
 fn is_refusable(command: &Command) -> bool {
     use StringCommand::{GetAndDelete, GetAndExpire, Set};
     matches!(command, Command::String(GetAndDelete | GetAndExpire(_) | Set { returns_old: true, .. }))
-        || (command.is_read() && !matches!(command, Command::Key(KeyCommand::Require(_))))
+        || (command.is_read()
+            && !matches!(command, Command::Key(KeyCommand::Require(_) | KeyCommand::RequireSuccess)))
 }

@@ -37,6 +37,7 @@ pub(super) fn apply(command: &KeyCommand, current: Option<&Entry>, environment: 
         KeyCommand::TimeToLive => unchanged(time_since(environment.now_ms)),
         KeyCommand::ExpiryTime => unchanged(time_since(0)),
         KeyCommand::Observe => unchanged(Reply::Observed(revision)),
+        KeyCommand::RequireSuccess => unchanged(Reply::Done),
         KeyCommand::Require(expected) if *expected == revision => unchanged(Reply::Done),
         KeyCommand::Require(_) => unchanged(Reply::ConditionFailed { current: revision }),
     }

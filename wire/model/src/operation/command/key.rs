@@ -40,6 +40,9 @@ pub enum KeyCommand {
     /// Checks that the key is unchanged since `Observe` or `Read`. Reply: `Done`, or `ConditionFailed`, after
     /// which the remaining commands of the request are `Skipped`.
     Require(Option<Revision>),
+    /// Checks that no earlier command of the request was rejected. Reply: `Done`; otherwise this and the
+    /// remaining commands are `Skipped`.
+    RequireSuccess,
 }
 
 impl KeyCommand {
@@ -50,7 +53,8 @@ impl KeyCommand {
             | Self::TimeToLive
             | Self::ExpiryTime
             | Self::Observe
-            | Self::Require(_) => Effect::Reads,
+            | Self::Require(_)
+            | Self::RequireSuccess => Effect::Reads,
             Self::Delete | Self::Expire { .. } | Self::Persist => Effect::Removes,
             Self::Write { .. } => Effect::Stores,
         }

@@ -125,6 +125,17 @@ fn failed_requirement_skips_the_rest_of_the_request() {
 }
 
 #[test]
+fn commands_after_a_required_success_are_skipped_if_one_was_rejected() {
+    let current = entry(Value::Bytes("1".into()), 5, None);
+    let request = |first| {
+        let commands = [first, Command::Key(KeyCommand::RequireSuccess), Command::Key(KeyCommand::Delete)];
+        run_request(&commands, |command| run(command.clone(), &current).0)
+    };
+    assert_eq!(request(Command::String(StringCommand::Length))[1..], [Reply::Done, Reply::Integer(1)]);
+    assert_eq!(request(Command::Set(SetCommand::Length))[1..], [Reply::Skipped, Reply::Skipped]);
+}
+
+#[test]
 fn momentarily_empty_collection_keeps_its_expiry_time() {
     let set = |members| Value::Collection(Collection::set(words(members)));
     let (kind, mut key) = (Kind::Set, entry(set("a"), 5, Some(2_000)));
