@@ -6,7 +6,7 @@
 
 use crate::client::ShownVersion;
 use alloc::vec::Vec;
-use anser_model::operation::{Entry, Kind};
+use anser_model::operation::{Collection, Entry, Kind};
 use anser_model::{GcGeneration, Key, KeyspaceId, KeyspaceName, Level, NodeId, PartitionId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -87,6 +87,15 @@ pub enum KeyContent {
     /// A map, set, sorted set or list as commands see it, for a typed request with values. Strings and
     /// counters are `Values`.
     Collection(Entry),
+    /// Like `Collection`, for a key that was created concurrently with several types.
+    Clash {
+        /// The collection that commands see.
+        entry: Entry,
+        /// The collections that it hides.
+        collections: Vec<Collection>,
+        /// The strings that it hides.
+        strings: Vec<ShownVersion>,
+    },
 }
 
 /// A coordinator's request for one replica's part of a page.
@@ -152,12 +161,18 @@ impl ScannedKey {
         let content_bytes = match &self.content {
             KeyContent::Omitted | KeyContent::Kind(_) => 0,
             KeyContent::Collection(entry) => entry.value.payload_bytes(),
-            KeyContent::Values(versions) => {
-                versions.iter().map(|version| size_of::<ShownVersion>() + version.value.len()).sum()
+            KeyContent::Values(versions) => versions_bytes(versions),
+            KeyContent::Clash { entry, collections, strings } => {
+                let hidden_bytes: usize = collections.iter().map(Collection::payload_bytes).sum();
+                entry.value.payload_bytes() + hidden_bytes + versions_bytes(strings)
             }
         };
         size_of::<u32>() + self.key.as_bytes().len() + content_bytes
     }
+}
+
+fn versions_bytes(versions: &[ShownVersion]) -> usize {
+    versions.iter().map(|version| size_of::<ShownVersion>() + version.value.len()).sum()
 }
 
 impl ListKeys {

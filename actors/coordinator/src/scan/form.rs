@@ -23,7 +23,12 @@ impl Form {
             (false, false) => state.is_visible(now_ms).then_some(KeyContent::Omitted),
             (false, true) => state.kind(now_ms).map(KeyContent::Kind),
             (true, true) if state.kind(now_ms)? != Kind::String => {
-                state.view(now_ms).map(KeyContent::Collection)
+                let entry = state.view(now_ms)?;
+                let Some(collections) = state.hidden(now_ms) else {
+                    return Some(KeyContent::Collection(entry));
+                };
+                let strings = shown(state, now_ms).into_iter().skip(1 + collections.len()).collect();
+                Some(KeyContent::Clash { entry, collections, strings })
             }
             (true, _) => Some(shown(state, now_ms)).filter(|it| !it.is_empty()).map(KeyContent::Values),
         }

@@ -104,6 +104,15 @@ impl KeyState {
         self.kinds(self.swept_at(now_ms)).next()
     }
 
+    /// The collections of concurrently created types that [`KeyState::view`] hides; `None` unless the key has
+    /// several types. In [`KeyState::shown`] they follow the visible one, and precede the strings.
+    pub fn hidden(&self, now_ms: u64) -> Option<Vec<Collection>> {
+        let (cells, swept) = (self.cells.as_ref()?, self.swept_at(now_ms));
+        let mut kinds = self.kinds(swept).peekable();
+        kinds.next().filter(|kind| *kind != Kind::String && kinds.peek().is_some())?;
+        Some(kinds.filter(|kind| *kind != Kind::String).map(|kind| cells.collection(kind, swept)).collect())
+    }
+
     /// Evaluates a request whose commands are all [reads](Command::is_read). `seed` decides random choices.
     pub fn read(&self, commands: &[Command], now_ms: u64, seed: u64) -> Vec<Reply> {
         let uses_revision = commands.iter().any(Command::uses_revision);
