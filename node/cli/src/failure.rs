@@ -168,6 +168,7 @@ impl HasKind for anser_client::Error {
             | ErrorKind::InvalidInput
             | ErrorKind::UnknownKeyspace
             | ErrorKind::NotLinearizable
+            | ErrorKind::WrongType
             | ErrorKind::Encode
             | ErrorKind::Decode => FailureKind::Usage,
             ErrorKind::Unavailable | ErrorKind::Overloaded | ErrorKind::DiskFull => FailureKind::Unavailable,

@@ -7,6 +7,7 @@
 mod convert;
 mod general;
 mod linearizable;
+mod typed;
 
 pub(crate) use convert::path;
 pub use general::{Error, ErrorKind, Result, Shortfall};

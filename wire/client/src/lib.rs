@@ -28,7 +28,8 @@
 //! | choose a value type | [`KeyspaceHandle::text`], [`KeyspaceHandle::json`] |
 //! | read and write a key | [`KeyspaceHandle::get`], [`KeyspaceHandle::put`], [`KeyspaceHandle::delete`] |
 //! | change a value | [`KeyspaceHandle::update`] with [`KeyspaceHandle::resolve`] |
-//! | write conditionally, count, or take a lock | [`linearizable`] |
+//! | use counters, maps, sets, sorted sets and lists | [`types`] |
+//! | write conditionally, or take a lock | [`linearizable`] |
 //! | see siblings, times and contexts | [`KeyspaceHandle::entry`] |
 //! | read and write many keys | [`KeyspaceHandle::get_many`], [`KeyspaceHandle::put_many`] |
 //! | list keys and values | [`KeyspaceHandle::scan`] |
@@ -98,6 +99,8 @@ mod routing;
 pub mod scan;
 mod shared;
 mod trace;
+mod typed;
+pub mod types;
 
 pub use admin::changes::RingError;
 pub use admin::data_centres::{DataCentre, WanLink};

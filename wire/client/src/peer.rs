@@ -4,7 +4,7 @@ use anser_model::NodeId;
 use anser_proto::{Body, Refusal, Role, Version};
 use anser_quic::{CallError, ClientConnection, ClientEndpoint, ConnectError, Credentials, Rejection};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
@@ -22,8 +22,9 @@ pub(crate) struct Peer {
     link: RwLock<Option<ClientConnection>>,
     dialling: Arc<tokio::sync::Mutex<()>>,
     latency_us: [AtomicU64; 2],
-    /// When the node last completed a request in a linearizable keyspace.
+    /// When the node last completed a typed command, or a request in a linearizable keyspace.
     progressed: RwLock<Option<Instant>>,
+    updates: AtomicUsize,
     failures: AtomicU32,
     is_overdue: AtomicBool,
     /// The reason, if the node refused the latest dial.
@@ -40,6 +41,15 @@ pub(crate) enum OpKind {
     Write,
 }
 
+/// Counts an update as unanswered until it is dropped.
+pub(crate) struct PendingUpdate<'a>(&'a AtomicUsize);
+
+impl Drop for PendingUpdate<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
 impl Peer {
     pub fn new(node: NodeId, address: SocketAddr) -> Peer {
         Peer {
@@ -49,6 +59,7 @@ impl Peer {
             dialling: Arc::default(),
             latency_us: Default::default(),
             progressed: RwLock::new(None),
+            updates: AtomicUsize::new(0),
             failures: AtomicU32::new(0),
             is_overdue: AtomicBool::new(false),
             rejection: RwLock::new(None),
@@ -113,7 +124,18 @@ impl Peer {
         self.cell(kind).store(next, Ordering::Relaxed);
     }
 
-    /// Records that the node has completed a request in a linearizable keyspace.
+    /// The number of unanswered updates.
+    pub fn updates(&self) -> usize {
+        self.updates.load(Ordering::Relaxed)
+    }
+
+    /// Counts an update that is about to be sent.
+    pub fn track_update(&self) -> PendingUpdate<'_> {
+        self.updates.fetch_add(1, Ordering::Relaxed);
+        PendingUpdate(&self.updates)
+    }
+
+    /// Records that the node has completed a typed command, or a request in a linearizable keyspace.
     pub fn note_progress(&self) {
         *self.progressed.write().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }

@@ -9,7 +9,7 @@ use crate::entry::Version;
 use crate::error::{Error, ErrorKind, Result};
 use crate::handle::{KeyspaceHandle, Target};
 use crate::options::{Expiry, Options};
-use anser_model::{Body, Key, Level};
+use anser_model::{Body, Key, Level, Token};
 use anser_proto::client::ContextArg;
 use anser_proto::replace::{self, EXPIRES_NEVER};
 use bytes::Bytes;
@@ -81,22 +81,35 @@ async fn run(target: &Target, key: &Key, versions: &[StoredValue], reads: bool) 
             "there is no version to write; delete the key instead",
         ));
     }
-    let mut read = None;
-    if reads {
+    let read_token = || async {
         let level = options.level.or(Some(Level::Quorum));
         let found = shared.read(name, key, level, options.timeout, |last| Error::of_read(last, name));
-        read = Some(found.await?.context);
+        found.await.map(|found| found.context)
+    };
+    let mut read = if reads { Some(read_token().await?) } else { None };
+    let mut replaced = 0;
+    if let ([first, _, ..], true) = (versions, read.as_deref().is_some_and(Token::is_read_only)) {
+        // A sibling cannot use the token of a counter or collection, so the key first becomes a string.
+        write(target, key, first, &replace::context(read.as_deref())).await?;
+        replaced = 1;
+        read = Some(read_token().await.map_err(|error| error.after_versions(replaced, versions.len()))?);
     }
     let first = replace::context(read.as_deref());
     // The read's token does not cover the first write. It moves a sibling's timestamp as far ahead as that
     // write's, so the sibling cannot fall below the new watermark.
-    let sibling = read.map_or(ContextArg::Sibling, ContextArg::Token);
+    let sibling =
+        read.filter(|token| !Token::is_read_only(token)).map_or(ContextArg::Sibling, ContextArg::Token);
     for (stored, version) in versions.iter().enumerate() {
-        let expiry = version.expires_at_ms.map(Expiry::AtMs).or(options.expiry);
-        let options = Options { expiry: expiry.or(Some(Expiry::AtMs(EXPIRES_NEVER))), ..options };
-        let context = if stored == 0 { &first } else { &sibling };
-        let written = shared.write(name, key, Body::Value(version.value.clone()), context, options).await;
-        written.map_err(|error| Error::of_write(error, name).after_versions(stored, versions.len()))?;
+        let written = write(target, key, version, if stored == 0 { &first } else { &sibling }).await;
+        written.map_err(|error| error.after_versions(stored.max(replaced), versions.len()))?;
     }
     Ok(())
+}
+
+async fn write(target: &Target, key: &Key, version: &StoredValue, context: &ContextArg) -> Result<()> {
+    let (name, value) = (target.name()?, Body::Value(version.value.clone()));
+    let expiry = version.expires_at_ms.map(Expiry::AtMs).or(target.options.expiry);
+    let options = Options { expiry: expiry.or(Some(Expiry::AtMs(EXPIRES_NEVER))), ..target.options };
+    let written = target.client.shared.write(name, key, value, context, options).await;
+    written.map(drop).map_err(|error| Error::of_write(error, name))
 }

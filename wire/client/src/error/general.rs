@@ -64,6 +64,8 @@ pub enum ErrorKind {
     Encode,
     /// The stored value does not have the handle's type.
     Decode,
+    /// The key holds another [data type](crate::types) than the call is for.
+    WrongType,
     /// The key has siblings, and the handle has no resolver. See [`Error::siblings`].
     Conflict,
     /// The condition of a write did not hold. See [`Error::current_revision`].
@@ -126,8 +128,8 @@ impl Error {
         self.0.certainty == Certainty::Unknown
     }
 
-    /// Whether a write was refused for the size of its value or for the key's sibling limits. Writes of other
-    /// keys can still succeed.
+    /// Whether a write was refused for the size of its value or collection, or for the key's sibling limits.
+    /// Writes of other keys can still succeed.
     pub fn exceeds_limit(&self) -> bool {
         self.0.exceeds_limit
     }

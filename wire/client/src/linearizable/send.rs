@@ -160,7 +160,7 @@ impl Shared {
     }
 
     /// Connects to a node, and checks that it can decode the request.
-    async fn check_node(&self, peer: &Arc<Peer>, wait_max: Duration) -> Result<(), Attempt> {
+    pub async fn check_node(&self, peer: &Arc<Peer>, wait_max: Duration) -> Result<(), Attempt> {
         match peer.version_within(&self.endpoint, wait_max).await {
             Some(version) if version.supports(Capability::Linearizable) => Ok(()),
             // No keyspace is linearizable while a member runs an older release.
@@ -173,7 +173,7 @@ impl Shared {
     }
 
     /// Sends one attempt, and updates the clock and the node's latency from its reply.
-    async fn call(
+    pub async fn call(
         &self,
         peer: &Arc<Peer>,
         request: ClientRequest,

@@ -1,12 +1,18 @@
 //! Reads of one key.
 
+use super::operation::kind_of;
 use super::parse_key;
 use crate::codec::{Codec, IntoBytes};
 use crate::entry::Entry;
 use crate::error::{Error, Result};
 use crate::handle::{KeyspaceHandle, Target};
 use crate::options::{Found, Options};
-use anser_model::Key;
+use anser_model::operation::{Collection, Kind};
+use anser_model::token::RevisionToken;
+use anser_model::{Key, Token};
+
+/// The start of every collection that is rendered as JSON.
+const RENDERING_START: &[u8] = br#"{"type":""#;
 
 /// A read of one key, which returns a `T`. Created by [`KeyspaceHandle::get`] and [`KeyspaceHandle::entry`].
 #[must_use = "a request does nothing until it is awaited"]
@@ -14,6 +20,7 @@ pub struct Get<C: Codec, T> {
     keyspace: KeyspaceHandle<C>,
     key: Result<Key>,
     options: Options,
+    refuses_collections: bool,
     finish: fn(&KeyspaceHandle<C>, &Key, Found) -> Result<T>,
 }
 
@@ -32,11 +39,13 @@ impl<C: Codec> KeyspaceHandle<C> {
     /// # Errors
     /// [`Conflict`](crate::ErrorKind::Conflict) if the key has siblings and the handle has no
     /// [resolver](Self::resolve). [`Decode`](crate::ErrorKind::Decode) if a value has another type.
+    /// [`WrongType`](crate::ErrorKind::WrongType) if the key holds a [collection](crate::types).
     pub fn get(&self, key: impl IntoBytes) -> Get<C, Option<C::Value>> {
         Get::value(self, parse_key(key), self.target.options)
     }
 
     /// Reads all versions of a key, with their times and the causal context. The resolver is not applied.
+    /// A [collection](crate::types) appears as JSON, which is for display and must not be written back.
     ///
     /// ```no_run
     /// # async fn example(db: anser_client::Client) -> anser_client::Result<()> {
@@ -54,6 +63,7 @@ impl<C: Codec> KeyspaceHandle<C> {
             keyspace: self.clone(),
             key: parse_key(key),
             options: self.target.options,
+            refuses_collections: false,
             finish: |keyspace, key, Found { versions, context, receipt }| {
                 Ok(Entry { versions: keyspace.decode(key, versions)?, context, receipt })
             },
@@ -68,6 +78,7 @@ impl<C: Codec> Get<C, Option<C::Value>> {
             keyspace: keyspace.clone(),
             key,
             options,
+            refuses_collections: true,
             finish: |keyspace, key, found| keyspace.merge(key, found.versions, Some(found.context)),
         }
     }
@@ -80,11 +91,37 @@ impl<C: Codec, T> Get<C, T> {
     pub async fn send(self) -> Result<T> {
         let key = self.key?;
         let found = read(&self.keyspace.target, &key, self.options).await?;
+        if self.refuses_collections {
+            refuse_collection(&self.keyspace.target, &key, &found, self.options).await?;
+        }
         (self.finish)(&self.keyspace, &key, found)
     }
 }
 
 awaitable!([C: Codec, T: 'static] Get<C, T>, 'static, Result<T>, keyspace.target);
+
+/// Fails if a read has returned a collection as JSON. Only a value that looks like one costs any work.
+pub(super) async fn refuse_collection(
+    target: &Target,
+    key: &Key,
+    found: &Found,
+    options: Options,
+) -> Result<()> {
+    let Some(first) = found.versions.first().filter(|first| first.value.starts_with(RENDERING_START)) else {
+        return Ok(());
+    };
+    let rendered = || Some(Collection::from_json(std::str::from_utf8(&first.value).ok()?)?.kind());
+    let kind = if Token::is_read_only(&found.context) {
+        rendered()
+    } else if RevisionToken::peek(&found.context).is_some() && rendered().is_some() {
+        // A register's context does not tell a collection from a string with the same text.
+        Box::pin(kind_of(target, key, options)).await?.filter(|kind| *kind != Kind::String)
+    } else {
+        None
+    };
+    let name = target.name()?;
+    kind.map_or(Ok(()), |kind| Err(Error::wrong_type(name, key, kind)))
+}
 
 /// Reads the stored versions of a key.
 pub(super) async fn read(target: &Target, key: &Key, options: Options) -> Result<Found> {

@@ -78,11 +78,13 @@ macro_rules! awaitable {
 
 mod get;
 mod many;
+pub(crate) mod operation;
 mod update;
 mod write;
 
 pub use get::Get;
 pub use many::{CONCURRENCY_DEFAULT, CONCURRENCY_MAX, GetMany, PutMany, PutResults};
+pub use operation::Operation;
 pub use update::Update;
 pub use write::{Delete, Put};
 

@@ -7,7 +7,7 @@
 //! repeated only after a failed condition, and never after an unknown outcome. The read's context tells the
 //! mode, so no cached mode can be wrong.
 
-use super::get::read;
+use super::get::{read, refuse_collection};
 use super::parse_key;
 use super::write::{Basis, write};
 use crate::codec::{Codec, IntoBytes};
@@ -17,7 +17,7 @@ use crate::monitor;
 use crate::options::{Expiry, Found, Options};
 use anser_model::ring::Conflicts;
 use anser_model::token::RevisionToken;
-use anser_model::{Body, Key, backoff};
+use anser_model::{Body, Key, Token, backoff};
 use anser_proto::client::{ContextArg, ShownVersion};
 use bytes::Bytes;
 use std::time::{Duration, Instant};
@@ -74,6 +74,7 @@ impl<C: Codec> KeyspaceHandle<C> {
     /// [`ErrorKind::Encode`] if the changed value could not be read back. [`ErrorKind::InvalidInput`] if the
     /// handle has a resolver, and the client knows the keyspace as last-write-wins.
     /// [`ErrorKind::Contended`] if an atomic update kept losing to other writers.
+    /// [`ErrorKind::WrongType`] for a collection, and for a counter in an available keyspace.
     pub fn update<'a>(
         &self,
         key: impl IntoBytes,
@@ -194,10 +195,15 @@ impl<'a, C: Codec, T> Update<'a, C, T> {
 
     async fn try_once(&mut self, key: &Key) -> Result<T> {
         let target = &self.keyspace.target;
-        let Found { versions, context, .. } = read(target, key, self.options).await?;
+        let found = read(target, key, self.options).await?;
+        refuse_collection(target, key, &found, self.options).await?;
+        let Found { versions, context, .. } = found;
         let basis = match RevisionToken::peek(&context) {
             Some(token) => Basis::Condition(token.condition()),
             None if self.must_be_atomic => return Err(Error::not_linearizable(target.name()?)),
+            None if Token::is_read_only(&context) => {
+                return Err(Error::counter_not_updatable(target.name()?, key));
+            }
             None => Basis::Context(ContextArg::Token(context.clone())),
         };
         let (exists, kept) = (!versions.is_empty(), latest_expiry(&versions));

@@ -1,5 +1,6 @@
 //! Listing the keys of a keyspace, with their values. See [`KeyspaceHandle::scan`].
 
+mod content;
 mod cursor;
 mod reader;
 mod source;
@@ -10,10 +11,10 @@ use crate::entry::Version;
 use crate::error::{Error, ErrorKind, Result};
 use crate::handle::KeyspaceHandle;
 use crate::linearizable::Revision;
+use crate::types::StoredCollection;
 use anser_model::{Key, Level, NodeId};
-use anser_proto::client::ShownVersion;
-use anser_proto::scan::KeyContent;
 use bytes::Bytes;
+use content::StoredKey;
 pub use cursor::Cursor;
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
@@ -27,9 +28,6 @@ use std::time::Duration;
 /// The default of [`Scan::timeout`].
 const PAGE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 
-/// A key with its undecoded versions.
-type StoredKey = (Key, Vec<ShownVersion>);
-
 /// A key that a [`Scan`] has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -37,14 +35,18 @@ pub struct ScanEntry<V = Bytes> {
     /// The key.
     pub key: Key,
     /// The key's value, or several siblings if concurrent writes conflict. Empty only with
-    /// [`Scan::keys_only`].
+    /// [`Scan::keys_only`], and for a collection of a [typed](Scan::typed) scan.
     pub versions: Vec<Version<V>>,
+    /// The key's collection, in a [typed](Scan::typed) scan. If types were created concurrently, the first is
+    /// the one that commands see, and it hides the others and the `versions`.
+    pub collections: Vec<StoredCollection>,
+    revision: Option<Revision>,
 }
 
 impl<V> ScanEntry<V> {
     /// The key's revision. `None` in an available keyspace, and with [`Scan::keys_only`].
     pub fn revision(&self) -> Option<Revision> {
-        self.versions.first()?.revision()
+        self.revision
     }
 }
 
@@ -68,9 +70,9 @@ pub struct UnreadReplica {
 /// may or may not be returned. In a linearizable keyspace, each key is read as by a get: only decided values
 /// are returned, and [`level`](Scan::level) and [`all_reachable`](Scan::all_reachable) have no effect.
 ///
-/// An [`ErrorKind::Decode`] or [`ErrorKind::Conflict`] concerns one key, and the scan continues. Any other
-/// error ends it; resume with [`after`](Scan::after) and the [`cursor`](Scan::cursor). Reading is
-/// cancel-safe.
+/// An [`ErrorKind::Decode`], [`ErrorKind::WrongType`] or [`ErrorKind::Conflict`] concerns one key, and the
+/// scan continues. Any other error ends it; resume with [`after`](Scan::after) and the
+/// [`cursor`](Scan::cursor). Reading is cancel-safe.
 ///
 /// The scan prefetches up to 16 MiB in background tasks, which end when it is dropped.
 #[must_use = "a scan does nothing until it is read"]
@@ -101,6 +103,7 @@ impl<C: Codec> KeyspaceHandle<C> {
         let options = PageOptions {
             prefix: Bytes::new(),
             has_values: true,
+            is_typed: false,
             level: self.target.options.level,
             all_reachable: false,
             timeout: PAGE_TIMEOUT_DEFAULT,
@@ -161,6 +164,14 @@ impl<C: Codec> Scan<C> {
         self
     }
 
+    /// Returns maps, sets, sorted sets and lists as [`ScanEntry::collections`], instead of as versions that
+    /// hold JSON. Use it to copy data, or to skip collections. For [`next_value`](Scan::next_value), a
+    /// collection is then an [`ErrorKind::WrongType`].
+    pub fn typed(mut self) -> Self {
+        self.options.is_typed = true;
+        self
+    }
+
     /// Sets the consistency level. `None` uses the keyspace's level for reads.
     pub fn level(mut self, level: impl Into<Option<Level>>) -> Self {
         self.options.level = level.into();
@@ -191,7 +202,14 @@ impl<C: Codec> Scan<C> {
     pub async fn next_value(&mut self) -> Option<Result<(Key, C::Value)>> {
         let stored = poll_fn(|cx| self.poll_stored(cx)).await?;
         self.has_ended |= !self.options.has_values;
-        Some(stored.and_then(|(key, versions)| {
+        Some(stored.and_then(|StoredKey { key, versions, collections, .. }| {
+            if let Some(collection) = collections.first() {
+                return Err(Error::wrong_type(
+                    self.keyspace.target.name()?,
+                    &key,
+                    collection.elements().kind(),
+                ));
+            }
             let no_values = || Error::new(ErrorKind::InvalidInput, "a scan with `keys_only` has no values");
             let value = self.keyspace.merge(&key, versions, None)?.ok_or_else(no_values)?;
             Ok((key, value))
@@ -238,13 +256,8 @@ impl<C: Codec> Scan<C> {
             self.has_ended = true;
             self.reader.iter_mut().for_each(Reader::stop);
         }
-        Poll::Ready(next.map(|entry| {
-            entry.map(|entry| match entry.content {
-                KeyContent::Omitted | KeyContent::Kind(_) => (entry.key, Vec::new()),
-                KeyContent::Collection(collection) => (entry.key, vec![collection.into()]),
-                KeyContent::Values(versions) => (entry.key, versions),
-            })
-        }))
+        let is_linearizable = self.reader.as_ref().is_some_and(Reader::is_linearizable);
+        Poll::Ready(next.map(|entry| entry.map(|entry| StoredKey::new(entry, is_linearizable))))
     }
 
     /// Opens the scan on first use.
@@ -275,7 +288,9 @@ impl<C: Codec> Stream for Scan<C> {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let stored = ready!(self.poll_stored(cx));
-        let decode = |(key, versions)| Ok(ScanEntry { versions: self.keyspace.decode(&key, versions)?, key });
+        let decode = |StoredKey { key, versions, collections, revision }| {
+            Ok(ScanEntry { versions: self.keyspace.decode(&key, versions)?, key, collections, revision })
+        };
         Poll::Ready(stored.map(|stored| stored.and_then(decode)))
     }
 }

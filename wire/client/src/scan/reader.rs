@@ -75,6 +75,10 @@ impl Reader {
         self.source.space.cursor(self.offset())
     }
 
+    pub fn is_linearizable(&self) -> bool {
+        self.source.is_linearizable()
+    }
+
     pub fn is_complete(&self) -> bool {
         self.offset() == self.part.end
     }

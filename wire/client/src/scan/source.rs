@@ -30,6 +30,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct PageOptions {
     pub prefix: Bytes,
     pub has_values: bool,
+    pub is_typed: bool,
     pub level: Option<Level>,
     pub all_reachable: bool,
     pub timeout: Duration,
@@ -73,6 +74,11 @@ impl Source {
         Ok(Source { space: HashSpace::new(&record, keyspace.id), client, name, options, record })
     }
 
+    /// Whether the keyspace is linearizable.
+    pub fn is_linearizable(&self) -> bool {
+        self.record.is_linearizable(self.space.keyspace)
+    }
+
     /// The name of a current member, or of one at the scan's start.
     pub fn name_of(&self, node: &NodeId) -> String {
         let view = self.client.shared.view();
@@ -111,11 +117,11 @@ impl Source {
     }
 
     fn request(&self, fetch: &Fetch) -> ScanRequest {
-        let PageOptions { prefix, has_values, level, all_reachable, .. } = self.options.clone();
+        let PageOptions { prefix, has_values, is_typed, level, all_reachable, .. } = self.options.clone();
         let ((partition, first), (_, last)) = (locate(fetch.offsets.start), locate(fetch.offsets.end - 1));
         let (keyspace, defers_large) = (self.space.keyspace, fetch.is_prefetch);
         let keys = KeySelection { keyspace, partition, first, last, prefix, has_values, defers_large };
-        ScanRequest { keyspace: self.name.clone(), keys, level, all_reachable, is_typed: false }
+        ScanRequest { keyspace: self.name.clone(), keys, level, all_reachable, is_typed }
     }
 }
 
