@@ -30,7 +30,7 @@ use cluster::{init, members, repair};
 pub use data::backup_file::fuzzing::read_backup;
 #[cfg(feature = "fuzzing")]
 pub use data::load::fuzzing::read_csv_values;
-use data::{bench, keys, load, scan};
+use data::{bench, keys, load, scan, types};
 use failure::{Failure, exit_code};
 
 use std::process::ExitCode;
@@ -72,6 +72,21 @@ enum Cli {
     Get(keys::GetArgs),
     /// Delete a key
     Del(keys::DelArgs),
+    /// Add to a counter, or read it
+    #[command(subcommand)]
+    Counter(types::CounterCommand),
+    /// Update or read a map of fields (a hash in Redis)
+    #[command(subcommand)]
+    Map(types::MapCommand),
+    /// Update or read a set
+    #[command(subcommand, after_help = "To write a plain value, use `anser put KEY VALUE`.")]
+    Set(types::SetCommand),
+    /// Update or read a set that is ordered by scores
+    #[command(subcommand)]
+    SortedSet(types::SortedSetCommand),
+    /// Update or read a list
+    #[command(subcommand, after_help = "To list the keys of a keyspace, use `anser scan`.")]
+    List(types::ListCommand),
     /// List or count the keys of a keyspace
     Scan(scan::ScanArgs),
     /// Import JSON, CSV or TSV
@@ -123,6 +138,11 @@ impl Cli {
             Cli::Put(args) => on_one_thread(args.run()),
             Cli::Get(args) => on_one_thread(args.run()),
             Cli::Del(args) => on_one_thread(args.run()),
+            Cli::Counter(command) => on_one_thread(command.run()),
+            Cli::Map(command) => on_one_thread(command.run()),
+            Cli::Set(command) => on_one_thread(command.run()),
+            Cli::SortedSet(command) => on_one_thread(command.run()),
+            Cli::List(command) => on_one_thread(command.run()),
             Cli::Scan(args) => on_one_thread(args.run()),
             Cli::Load(args) => on_one_thread(args.run()),
             Cli::Export(args) => on_one_thread(args.run()),
@@ -196,8 +216,11 @@ fn usage_error(error: &clap::Error) -> String {
     {
         return format!("unknown command {word:?}; use `{suggestion}`, or see `anser help`");
     }
+    let advice = suggestions::for_misused_command(&message)
+        .filter(|_| error.get(ContextKind::InvalidSubcommand).is_some())
+        .map(str::to_owned);
     let paragraphs = message.trim_start_matches("error: ").split("\n\n").map(Failure::usage);
-    paragraphs.map(|paragraph| paragraph.line).collect::<Vec<_>>().join("; ")
+    paragraphs.map(|paragraph| paragraph.line).chain(advice).collect::<Vec<_>>().join("; ")
 }
 
 #[cfg(test)]

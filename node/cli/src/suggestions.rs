@@ -1,11 +1,16 @@
 //! Suggests the Anser equivalent of a command name known from other stores and tools.
 
 /// Foreign command names, and the command to suggest for them.
-const SYNONYMS: [(&[&str], &str); 13] = [
-    (&["set", "write", "insert", "add", "update", "upsert", "save", "create"], "anser put KEY VALUE"),
+const SYNONYMS: [(&[&str], &str); 18] = [
+    (&["write", "insert", "add", "update", "upsert", "save", "create"], "anser put KEY VALUE"),
     (&["read", "fetch", "show", "cat", "query", "select", "find"], "anser get KEY"),
     (&["delete", "remove", "rm", "unset", "erase", "drop"], "anser del KEY"),
-    (&["keys", "ls", "list", "count"], "anser scan"),
+    (&["keys", "ls", "count"], "anser scan"),
+    (&["incr", "incrby", "decr", "increment"], "anser counter add KEY N"),
+    (&["hash", "hset", "hget", "hgetall"], "anser map"),
+    (&["sadd", "srem", "smembers"], "anser set"),
+    (&["zset", "zadd", "zrange", "sorted_set"], "anser sorted-set"),
+    (&["lpush", "rpush", "lrange", "queue"], "anser list"),
     (&["status", "stat", "info", "health", "members", "nodes", "ring", "ping"], "anser cluster status"),
     (&["start", "run", "up"], "anser dev"),
     (&["serve", "server", "daemon"], "anser node --config FILE"),
@@ -21,6 +26,16 @@ const SYNONYMS: [(&[&str], &str); 13] = [
 pub(super) fn for_unknown_command(word: &str) -> Option<&'static str> {
     let word = word.to_ascii_lowercase();
     SYNONYMS.iter().find(|(words, _)| words.contains(&word.as_str())).map(|(_, command)| *command)
+}
+
+/// The advice for a usage error in a command whose name means something else in other stores.
+pub(super) fn for_misused_command(error: &str) -> Option<&'static str> {
+    let usage = error.lines().find_map(|line| line.strip_prefix("Usage: "))?;
+    match usage.split(' ').nth(1)? {
+        "set" => Some("to write a plain value, use `anser put KEY VALUE`"),
+        "list" => Some("to list the keys of a keyspace, use `anser scan`"),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

@@ -86,7 +86,7 @@ impl<'a> FullScan<'a> {
         mut each: impl AsyncFnMut(SavedKey) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let FullScanArgs { consistency, part, timeout, .. } = *self.args;
-        let scan = self.client.keyspace(keyspace.as_str()).scan().all_reachable().level(consistency);
+        let scan = self.client.keyspace(keyspace.as_str()).scan().typed().all_reachable().level(consistency);
         let mut scan = scan.timeout(timeout).part(u32::from(part.number) - 1, u32::from(part.count));
         let (bar, mut keys) = (self.shows_progress.then(|| progress::Share::new(keyspace.to_string())), 0);
         while let Some(entry) = scan.next().await {

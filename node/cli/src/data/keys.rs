@@ -113,7 +113,9 @@ Examples:
 
 Prints the value unchanged, adding a newline only on a terminal. Exits with status 1 if the key does
 not exist, and with 5 if it has siblings (conflicting versions). To resolve siblings, write the key
-with the context from `get --json`. In a linearizable keyspace, --json includes the key's revision.")]
+with the context from `get --json`. In a linearizable keyspace, --json includes the key's revision.
+
+A map, set, sorted set or list is printed as JSON.")]
 pub struct GetArgs {
     /// Key to read, as KEY or KEYSPACE/KEY
     key: OsString,
@@ -330,7 +332,11 @@ impl GetArgs {
 }
 
 /// Converts the error of a read or write, adding advice where there is any.
-async fn with_advice<T>(result: Result<T, Error>, client: &Client, key: &KeyArg) -> Result<T, Failure> {
+pub(super) async fn with_advice<T>(
+    result: Result<T, Error>,
+    client: &Client,
+    key: &KeyArg,
+) -> Result<T, Failure> {
     let error = match result {
         Ok(done) => return Ok(done),
         Err(error) => error,

@@ -3,6 +3,7 @@
 pub mod backup;
 pub mod backup_file;
 pub mod bench;
+mod collections;
 pub mod export;
 mod full_scan;
 mod interruption;
@@ -15,3 +16,4 @@ mod saved;
 pub mod scan;
 mod siblings;
 mod sink;
+pub mod types;

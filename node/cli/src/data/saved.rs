@@ -1,22 +1,32 @@
 //! A key as backups and exports save it.
 
 use anser_client::scan::ScanEntry;
+use anser_client::types::StoredCollection;
 use anser_client::{Key, Revision, StoredValue};
 
 /// A key with everything that a copy of it needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SavedKey {
     pub key: Key,
-    /// Oldest first; never empty.
+    /// The strings, oldest first. Empty only if there is a collection.
     pub versions: Vec<StoredValue>,
-    /// The revision of a key from a linearizable keyspace, which has one version.
+    /// The first is the key's value. It hides the others and the strings, which were created concurrently.
+    pub collections: Vec<StoredCollection>,
+    /// The revision of a key from a linearizable keyspace, which has one value.
     pub revision: Option<Revision>,
 }
 
 impl SavedKey {
     /// The size of the key and its values.
     pub fn bytes(&self) -> usize {
-        self.key.as_bytes().len() + self.versions.iter().map(|version| version.value.len()).sum::<usize>()
+        let strings = self.versions.iter().map(|version| version.value.len());
+        let collections = self.collections.iter().map(|collection| collection.elements().payload_bytes());
+        self.key.as_bytes().len() + strings.chain(collections).sum::<usize>()
+    }
+
+    /// The number of values that the key's collection hides.
+    pub fn hidden(&self) -> usize {
+        self.collections.len().checked_sub(1).map_or(0, |others| others + self.versions.len())
     }
 }
 
@@ -24,6 +34,7 @@ impl From<ScanEntry> for SavedKey {
     fn from(entry: ScanEntry) -> SavedKey {
         let (revision, key, mut versions) = (entry.revision(), entry.key, entry.versions);
         versions.sort_by_key(|version| version.written_at_ms);
-        SavedKey { key, versions: versions.into_iter().map(StoredValue::from).collect(), revision }
+        let versions = versions.into_iter().map(StoredValue::from).collect();
+        SavedKey { key, versions, collections: entry.collections, revision }
     }
 }

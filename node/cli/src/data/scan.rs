@@ -1,14 +1,16 @@
 //! `anser scan`: lists or counts the keys of a keyspace.
 
+use super::collections::CollectionJson;
 use crate::failure::Failure;
 use crate::output::json::VersionJson;
-use crate::output::progress;
+use crate::output::{progress, write_escaped};
 use crate::parse::{self, KEYSPACE_DEFAULT};
 use crate::{ClientArgs, output};
 use anser_client::scan::{Cursor, Scan, ScanEntry};
 use anser_client::{Client, ErrorKind, KeyspaceName, Level};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use indicatif::ProgressBar;
 use serde::Serialize;
 use std::ffi::{OsStr, OsString};
@@ -33,7 +35,8 @@ Examples:
 
 Prints one key per line, in hash order. A prefix is a filter, so the nodes still read the whole keyspace.
 Control characters are escaped on a terminal. In scripts, use --json if keys or values may contain
-line breaks or tabs.
+line breaks or tabs. --values prints a map, set, sorted set or list as JSON; with --json it is in
+`collections` instead of `versions`.
 
 In a linearizable keyspace, each key is read as by `anser get`, whatever the consistency level, and
 --values --json prints its revision.")]
@@ -76,6 +79,8 @@ struct EntryJson<'a> {
     key_base64: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     versions: Vec<VersionJson>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    collections: Vec<CollectionJson>,
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<String>,
 }
@@ -104,7 +109,7 @@ impl ScanArgs {
             let scan = client.keyspace(keyspace.as_str()).scan().prefix(prefix).timeout(self.timeout);
             let scan = scan.level(self.consistency.or(self.r)).after(self.cursor.unwrap_or(Cursor::START));
             let scan = scan.limit(self.limit.unwrap_or(u64::MAX));
-            let mut scan = if self.values { scan } else { scan.keys_only() };
+            let mut scan = if self.values { scan.typed() } else { scan.keys_only() };
             let listed = self.list(&mut scan).await;
             self.finish(&scan, listed, keys)
         };
@@ -203,33 +208,25 @@ fn write_entry(out: &mut impl Write, entry: &ScanEntry, format: Format) -> io::R
             let text = std::str::from_utf8(key).ok();
             let key_base64 = text.is_none().then(|| STANDARD.encode(key));
             let versions = entry.versions.iter().map(VersionJson::from).collect();
+            let collections = entry.collections.iter().map(CollectionJson::new).collect::<Result<_, _>>()?;
             let revision = entry.revision().map(|revision| revision.to_string());
-            serde_json::to_writer(&mut *out, &EntryJson { key: text, key_base64, versions, revision })?;
+            serde_json::to_writer(
+                &mut *out,
+                &EntryJson { key: text, key_base64, versions, collections, revision },
+            )?;
             return out.write_all(b"\n");
         }
     };
-    if entry.versions.is_empty() {
+    if entry.versions.is_empty() && entry.collections.is_empty() {
         write_bytes(out, key)?;
         out.write_all(b"\n")?;
     }
-    for version in &entry.versions {
+    let collections = entry.collections.iter().map(|collection| Bytes::from(collection.to_json()));
+    for value in collections.chain(entry.versions.iter().map(|version| version.value.clone())) {
         write_bytes(out, key)?;
         out.write_all(b"\t")?;
-        write_bytes(out, &version.value)?;
+        write_bytes(out, &value)?;
         out.write_all(b"\n")?;
-    }
-    Ok(())
-}
-
-/// Writes text with its unprintable characters and invalid bytes escaped.
-fn write_escaped(out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
-    for chunk in bytes.utf8_chunks() {
-        // Escaping quotes would make JSON values hard to read.
-        for piece in chunk.valid().split_inclusive(['"', '\'']) {
-            let text = piece.trim_end_matches(['"', '\'']);
-            write!(out, "{}{}", text.escape_debug(), piece.get(text.len()..).unwrap_or_default())?;
-        }
-        write!(out, "{}", chunk.invalid().escape_ascii())?;
     }
     Ok(())
 }
@@ -246,13 +243,5 @@ mod tests {
             assert_eq!(split(keys.as_bytes()), Ok((KeyspaceName::new(keyspace).unwrap(), prefix.as_bytes())));
         }
         assert!(split(b"user:").unwrap_err().line.ends_with("write default/PREFIX"));
-    }
-
-    #[test]
-    fn control_characters_and_invalid_bytes_are_escaped_for_a_terminal() {
-        let mut shown = Vec::new();
-        write_escaped(&mut shown, &["é{\"a\"}\x1b[2J\n\t\\\u{9b}\u{202e}".as_bytes(), b"\xff"].concat())
-            .unwrap();
-        assert_eq!(String::from_utf8(shown).unwrap(), r#"é{"a"}\u{1b}[2J\n\t\\\u{9b}\u{202e}\xff"#);
     }
 }

@@ -8,11 +8,11 @@ pub mod warnings;
 
 use crate::failure::Failure;
 use serde::Serialize;
-use std::io::{ErrorKind, IsTerminal, Write};
+use std::io::{self, ErrorKind, IsTerminal, Write};
 
 /// Writes raw bytes to stdout.
 pub fn bytes(bytes: &[u8]) -> Result<(), Failure> {
-    let mut out = std::io::stdout().lock();
+    let mut out = io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
         Ok(()) => Ok(()),
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
@@ -33,7 +33,7 @@ pub fn json(document: &impl Serialize) -> Result<(), Failure> {
 
 /// Writes a diagnostic line to stderr, ignoring errors.
 pub fn note(line: &str) {
-    let _ignored = writeln!(std::io::stderr().lock(), "{line}");
+    let _ignored = writeln!(io::stderr().lock(), "{line}");
 }
 
 /// A key for a message: shortened, and with its control characters escaped.
@@ -45,9 +45,22 @@ pub fn key(key: &anser_client::Key) -> String {
     text.chars().take(SHOWN_CHARS_MAX).map(escaped).chain(more).collect()
 }
 
+/// Writes text with its unprintable characters and invalid bytes escaped.
+pub fn write_escaped(out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
+    for chunk in bytes.utf8_chunks() {
+        // Escaping quotes would make JSON values hard to read.
+        for piece in chunk.valid().split_inclusive(['"', '\'']) {
+            let text = piece.trim_end_matches(['"', '\'']);
+            write!(out, "{}{}", text.escape_debug(), piece.get(text.len()..).unwrap_or_default())?;
+        }
+        write!(out, "{}", chunk.invalid().escape_ascii())?;
+    }
+    Ok(())
+}
+
 /// Whether stdout is a terminal.
 pub fn to_terminal() -> bool {
-    std::io::stdout().is_terminal()
+    io::stdout().is_terminal()
 }
 
 /// Formats a table with left-aligned columns.
@@ -72,5 +85,13 @@ mod tests {
     fn columns_are_aligned() {
         let rows = [["1", "a"], ["100", "b"]].map(|row| row.map(str::to_owned));
         assert_eq!(table(&["N", "NAME"], rows.into_iter()), "N    NAME\n1    a\n100  b");
+    }
+
+    #[test]
+    fn control_characters_and_invalid_bytes_are_escaped_for_a_terminal() {
+        let mut shown = Vec::new();
+        write_escaped(&mut shown, &["é{\"a\"}\x1b[2J\n\t\\\u{9b}\u{202e}".as_bytes(), b"\xff"].concat())
+            .unwrap();
+        assert_eq!(String::from_utf8(shown).unwrap(), r#"é{"a"}\u{1b}[2J\n\t\\\u{9b}\u{202e}\xff"#);
     }
 }

@@ -28,12 +28,14 @@ pub struct Contents {
 pub struct KeyCounts {
     pub all: u64,
     pub with_siblings: u64,
+    pub with_collections: u64,
 }
 
 impl KeyCounts {
     pub(super) fn add(&mut self, saved: &SavedKey) {
         self.all += 1;
-        self.with_siblings += u64::from(saved.versions.len() > 1);
+        self.with_siblings += u64::from(saved.versions.len() > 1 && saved.collections.is_empty());
+        self.with_collections += u64::from(!saved.collections.is_empty());
     }
 }
 
@@ -87,7 +89,7 @@ impl Contents {
     pub(super) fn json(&self, took: Duration) -> Value {
         let keyspaces = self.header.keyspaces.iter().zip(&self.keys);
         let keyspaces =
-            keyspaces.map(|(keyspace, keys)| json!({ "name": keyspace.name.as_str(), "mode": keyspace.mode().to_string(), "keys": keys.all }));
+            keyspaces.map(|(keyspace, keys)| json!({ "name": keyspace.name.as_str(), "mode": keyspace.mode().to_string(), "keys": keys.all, "collections": keys.with_collections }));
         json!({
             "cluster": self.header.cluster_name,
             "cluster_id": self.header.cluster_id,

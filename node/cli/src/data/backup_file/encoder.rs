@@ -4,6 +4,8 @@ use super::blocks::{BLOCK_BYTES, BlockEncoder};
 use super::records::{Header, Record, Summary};
 use crate::data::saved::SavedKey;
 use anser_client::{Revision, StoredValue};
+use anser_model::operation::Kind;
+use bytes::Bytes;
 use std::mem;
 
 /// Encodes one backup. Its methods return the next bytes of the file, which are often none.
@@ -31,18 +33,28 @@ impl Encoder {
 
     /// Adds a key. It must have a revision exactly if its keyspace is linearizable.
     #[must_use]
-    pub fn key(&mut self, SavedKey { key, versions, revision }: SavedKey) -> Vec<u8> {
-        let (mut key, mut bytes) = (Some(key), Vec::new());
+    pub fn key(&mut self, SavedKey { key, versions, collections, revision }: SavedKey) -> Vec<u8> {
+        let (mut key, mut bytes, revision) = (Some(key), Vec::new(), revision.map(Revision::get));
+        self.keys += 1;
+        for collection in collections {
+            let (kind, expires_at_ms) = (collection.elements().kind(), collection.expires_at_ms);
+            self.append(&match key.take() {
+                Some(key) => Record::Collection { key, kind, expires_at_ms, revision },
+                None => Record::HiddenCollection { kind, expires_at_ms },
+            });
+            for (name, content) in collection.elements().iter().cloned() {
+                let name = if kind == Kind::List { Bytes::new() } else { name };
+                self.append(&Record::Element { name, content });
+                self.close_full_block(&mut bytes);
+            }
+        }
         for StoredValue { value, expires_at_ms, .. } in versions {
-            self.keys += u64::from(key.is_some());
-            self.append(&match (key.take(), revision.map(Revision::get)) {
+            self.append(&match (key.take(), revision) {
                 (Some(key), None) => Record::Key { key, value, expires_at_ms },
                 (Some(key), Some(revision)) => Record::Register { key, value, expires_at_ms, revision },
                 (None, _) => Record::Sibling { value, expires_at_ms },
             });
-            if self.content.len() >= BLOCK_BYTES {
-                bytes.append(&mut self.close_block());
-            }
+            self.close_full_block(&mut bytes);
         }
         bytes
     }
@@ -63,6 +75,12 @@ impl Encoder {
         match postcard::to_extend(record, mem::take(&mut self.content)) {
             Ok(content) => self.content = content,
             Err(error) => unreachable!("postcard encodes every record into a vector: {error}"),
+        }
+    }
+
+    fn close_full_block(&mut self, out: &mut Vec<u8>) {
+        if self.content.len() >= BLOCK_BYTES {
+            out.append(&mut self.close_block());
         }
     }
 

@@ -5,12 +5,18 @@
 use super::blocks::{BadBackup, BlockReader};
 use super::records::{Header, Record, Summary};
 use crate::data::saved::SavedKey;
+use anser_client::types::StoredCollection;
 use anser_client::{Key, Revision, StoredValue};
+use anser_model::operation::{Collection, Kind, Score};
 use anser_proto::frame::MERGED_FRAME_BYTES_MAX;
+use bytes::Bytes;
 use std::io::Read;
 
 /// Maximum number of versions of a key: 64 from each of 1,024 nodes that minted in isolation.
 const VERSIONS_MAX: usize = 65_536;
+
+/// The bytes that an element counts besides its name and content: less than it takes in any key state.
+const ELEMENT_BYTES_MIN: usize = 4;
 
 /// A key of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,13 +26,43 @@ pub struct Entry {
     pub saved: SavedKey,
 }
 
+/// A collection whose elements are being read.
+struct OpenCollection {
+    kind: Kind,
+    expires_at_ms: Option<u64>,
+    elements: Vec<(Bytes, Bytes)>,
+}
+
+impl OpenCollection {
+    /// `None` if it is empty, or its elements do not fit its type.
+    fn finish(self) -> Option<StoredCollection> {
+        let OpenCollection { kind, expires_at_ms, elements } = self;
+        let is_valid = |(name, content): &(Bytes, Bytes)| {
+            Collection::accepts(kind, content) && (kind != Kind::List || name.is_empty())
+        };
+        let count = elements.len();
+        let elements = elements.into_iter().take_while(is_valid);
+        let collection = match kind {
+            Kind::Map => Collection::map(elements),
+            Kind::Set => Collection::set(elements.map(|(member, _)| member)),
+            Kind::List => Collection::list(elements.map(|(_, item)| item)),
+            Kind::SortedSet => Collection::sorted_set(
+                elements.filter_map(|(member, score)| Some((member, Score::from_bytes(&score)?))),
+            ),
+            Kind::String => return None,
+        };
+        (count > 0 && collection.len() == count).then(|| StoredCollection::new(collection, expires_at_ms))
+    }
+}
+
 /// A backup file that is being read.
 pub struct Reader<R> {
     records: Records<R>,
     header: Header,
     keyspace: Option<usize>,
-    /// The latest key. It is complete once a record other than a sibling follows.
+    /// The latest key. It is complete once another key, a keyspace or the end follows.
     open: Option<Entry>,
+    open_collection: Option<OpenCollection>,
     open_bytes: usize,
     keys: u64,
     summary: Option<Summary>,
@@ -38,7 +74,16 @@ impl<R: Read> Reader<R> {
         let mut records = Records { blocks: BlockReader::open(source)?, content: Vec::new(), position: 0 };
         let header = Header::from_record(records.next()?);
         let header = header.ok_or_else(|| records.blocks.corrupt("it has no valid header"))?;
-        Ok(Reader { records, header, keyspace: None, open: None, open_bytes: 0, keys: 0, summary: None })
+        Ok(Reader {
+            records,
+            header,
+            keyspace: None,
+            open: None,
+            open_collection: None,
+            open_bytes: 0,
+            keys: 0,
+            summary: None,
+        })
     }
 
     pub fn header(&self) -> &Header {
@@ -53,7 +98,11 @@ impl<R: Read> Reader<R> {
     /// The next key. `None` means that the file is complete and intact.
     pub fn next(&mut self) -> Result<Option<Entry>, BadBackup> {
         while self.summary.is_none() {
-            let complete = match self.records.next()? {
+            let record = self.records.next()?;
+            if !matches!(record, Record::Element { .. }) {
+                self.close_collection()?;
+            }
+            let complete = match record {
                 Record::Header(_) | Record::HeaderWithModes { .. } => {
                     return Err(self.corrupt("it has a second header"));
                 }
@@ -63,10 +112,22 @@ impl<R: Read> Reader<R> {
                 }
                 Record::Keyspace(_) => return Err(self.corrupt("a keyspace is not in the header")),
                 Record::Key { key, value, expires_at_ms } => {
-                    self.open_key(key, StoredValue::new(value, expires_at_ms), None)?
+                    self.open_key(key, Some(StoredValue::new(value, expires_at_ms)), None)?
                 }
                 Record::Register { key, value, expires_at_ms, revision } => {
-                    self.open_key(key, StoredValue::new(value, expires_at_ms), Some(Revision::new(revision)))?
+                    self.open_key(key, Some(StoredValue::new(value, expires_at_ms)), Some(revision))?
+                }
+                Record::Collection { key, kind, expires_at_ms, revision } => {
+                    self.open_collection = Some(OpenCollection { kind, expires_at_ms, elements: Vec::new() });
+                    self.open_key(key, None, revision)?
+                }
+                Record::HiddenCollection { kind, expires_at_ms } => {
+                    self.open_hidden(OpenCollection { kind, expires_at_ms, elements: Vec::new() })?;
+                    None
+                }
+                Record::Element { name, content } => {
+                    self.add_element(name, content)?;
+                    None
                 }
                 Record::Sibling { value, expires_at_ms } => {
                     self.add_sibling(StoredValue::new(value, expires_at_ms))?;
@@ -92,16 +153,50 @@ impl<R: Read> Reader<R> {
     fn open_key(
         &mut self,
         key: Key,
-        version: StoredValue,
-        revision: Option<Revision>,
+        version: Option<StoredValue>,
+        revision: Option<u64>,
     ) -> Result<Option<Entry>, BadBackup> {
         let keyspace = self.keyspace.ok_or_else(|| self.corrupt("a key has no keyspace"))?;
         if self.header.keyspaces.get(keyspace).is_none_or(|known| known.is_linearizable != revision.is_some())
         {
             return Err(self.corrupt("a key does not fit the mode of its keyspace"));
         }
-        (self.keys, self.open_bytes) = (self.keys + 1, version.value.len());
-        Ok(self.open.replace(Entry { keyspace, saved: SavedKey { key, versions: vec![version], revision } }))
+        (self.keys, self.open_bytes) = (self.keys + 1, version.as_ref().map_or(0, |first| first.value.len()));
+        let (versions, revision) = (Vec::from_iter(version), revision.map(Revision::new));
+        let saved = SavedKey { key, versions, collections: Vec::new(), revision };
+        Ok(self.open.replace(Entry { keyspace, saved }))
+    }
+
+    /// Commands see the first type in the order of [`Kind`], so hidden ones follow in that order.
+    fn open_hidden(&mut self, hidden: OpenCollection) -> Result<(), BadBackup> {
+        let saved = self.open.as_ref().map(|entry| &entry.saved).filter(|saved| saved.revision.is_none());
+        let last = saved.and_then(|saved| saved.collections.last());
+        if last.is_none_or(|last| last.elements().kind() >= hidden.kind) {
+            return Err(self.corrupt("a hidden collection is out of place"));
+        }
+        self.open_collection = Some(hidden);
+        Ok(())
+    }
+
+    fn add_element(&mut self, name: Bytes, content: Bytes) -> Result<(), BadBackup> {
+        self.open_bytes += name.len() + content.len() + ELEMENT_BYTES_MIN;
+        match &mut self.open_collection {
+            None => Err(self.corrupt("an element has no collection")),
+            Some(open) if self.open_bytes <= MERGED_FRAME_BYTES_MAX => {
+                open.elements.push((name, content));
+                Ok(())
+            }
+            Some(_) => Err(self.corrupt("a key is larger than any cluster can hold")),
+        }
+    }
+
+    fn close_collection(&mut self) -> Result<(), BadBackup> {
+        let Some(open) = self.open_collection.take() else { return Ok(()) };
+        let collection = open.finish().ok_or_else(|| self.corrupt("a collection has invalid elements"))?;
+        if let Some(entry) = &mut self.open {
+            entry.saved.collections.push(collection);
+        }
+        Ok(())
     }
 
     fn add_sibling(&mut self, version: StoredValue) -> Result<(), BadBackup> {

@@ -1,11 +1,12 @@
 //! The upper layer of a backup file: its records, encoded with postcard. No record spans blocks.
 //!
-//! postcard is positional, so fields never change. New content, such as a typed value or a new keyspace
-//! property, is an appended variant of [`Record`], which older releases refuse instead of dropping it.
+//! postcard is positional, so fields never change. New content, such as a new keyspace property,
+//! is an appended variant of [`Record`], which older releases refuse instead of dropping it.
 
 use anser_client::keyspaces::{Keyspace, Properties};
 use anser_client::linearizable::Mode;
 use anser_client::{Key, KeyspaceName};
+use anser_model::operation::Kind;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -28,6 +29,13 @@ pub(super) enum Record {
     HeaderWithModes { header: Header, linearizable: Vec<usize> },
     /// A key of a linearizable keyspace.
     Register { key: Key, value: Bytes, expires_at_ms: Option<u64>, revision: u64 },
+    /// A key that holds a map, set, sorted set or list, with a revision in a linearizable keyspace. Its
+    /// elements follow, each in a record of its own, since merges can grow a collection beyond a block.
+    Collection { key: Key, kind: Kind, expires_at_ms: Option<u64>, revision: Option<u64> },
+    /// A collection of another type that the preceding key's collection hides. Hidden strings are siblings.
+    HiddenCollection { kind: Kind, expires_at_ms: Option<u64> },
+    /// An element of the preceding collection. The items of a list have empty names.
+    Element { name: Bytes, content: Bytes },
 }
 
 /// The origin and scope of a backup.
@@ -92,7 +100,10 @@ impl Header {
             | Record::Key { .. }
             | Record::Sibling { .. }
             | Record::End(_)
-            | Record::Register { .. } => return None,
+            | Record::Register { .. }
+            | Record::Collection { .. }
+            | Record::HiddenCollection { .. }
+            | Record::Element { .. } => return None,
         };
         for index in linearizable {
             header.keyspaces.get_mut(index)?.is_linearizable = true;

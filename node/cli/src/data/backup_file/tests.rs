@@ -7,14 +7,18 @@ use super::*;
 use crate::data::saved::SavedKey;
 use anser_client::keyspaces::{Blind, DcName, Keyspace, Replicas};
 use anser_client::linearizable::Mode;
+use anser_client::types::StoredCollection;
 use anser_client::{Key, KeyspaceName, Revision, StoredValue};
 use anser_model::key::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use anser_model::operation::{Collection, Kind};
 use bytes::Bytes;
 
 /// A backup of [`sample`] in format 1. Every release must read it.
 const GOLDEN: &str = include_str!("golden.txt");
 /// A backup of [`linearizable_sample`] in format 1. Every release must read it.
 const GOLDEN_LINEARIZABLE: &str = include_str!("golden_linearizable.txt");
+/// The records of [`typed_sample`]. Every release must read them.
+const GOLDEN_TYPED: &str = include_str!("golden_typed.txt");
 
 fn header() -> Header {
     let carts = Keyspace {
@@ -39,7 +43,7 @@ fn header() -> Header {
 fn entry(keyspace: usize, key: &[u8], versions: &[(&[u8], Option<u64>)]) -> Entry {
     let version = |(value, expires): &(&[u8], _)| StoredValue::new(Bytes::copy_from_slice(value), *expires);
     let (key, versions) = (Key::new(key.to_vec()).unwrap(), versions.iter().map(version).collect());
-    Entry { keyspace, saved: SavedKey { key, versions, revision: None } }
+    Entry { keyspace, saved: SavedKey { key, versions, collections: Vec::new(), revision: None } }
 }
 
 fn content(entries: Vec<Entry>) -> Content {
@@ -71,6 +75,27 @@ fn linearizable_sample() -> Content {
     (header, entries, summary)
 }
 
+/// A backup with every type, a key with several, and a collection in a linearizable keyspace.
+fn typed_sample() -> Content {
+    let typed = |keyspace, key, texts: &[&str], strings: &[(&[u8], Option<u64>)]| {
+        let mut entry = entry(keyspace, key, strings);
+        entry.saved.collections =
+            texts.iter().map(|text| StoredCollection::from_json(text).unwrap()).collect();
+        entry
+    };
+    let (map, set) =
+        (r#"{"type":"map","items":[["f","v"]]}"#, r#"{"type":"set","items":[{"base64":"/w=="}]}"#);
+    let (mut header, mut entries, summary) = content(vec![
+        typed(0, b"z", &[r#"{"type":"sorted_set","items":[["a",1.5],["b","-inf"]]}"#], &[]),
+        typed(0, b"c", &[map, set], &[(b"7", None)]),
+        typed(1, b"l", &[r#"{"type":"list","items":["b","a"]}"#], &[]),
+    ]);
+    header.keyspaces[1].is_linearizable = true;
+    entries[2].saved.revision = Some(Revision::new(7));
+    entries[2].saved.collections[0].expires_at_ms = Some(5);
+    (header, entries, summary)
+}
+
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
@@ -96,6 +121,45 @@ fn samples_encode_to_their_golden_bytes_and_back() {
     for (sample, golden) in [(sample(), GOLDEN), (linearizable_sample(), GOLDEN_LINEARIZABLE)] {
         assert_eq!(blocks(&encode(&sample)), blocks(&from_hex(golden)));
         assert_eq!(decode(&from_hex(golden)).unwrap(), sample);
+    }
+}
+
+#[test]
+fn collections_encode_to_their_golden_bytes_and_back() {
+    let file = encode(&typed_sample());
+    let mut reader = BlockReader::open(file.as_slice()).unwrap();
+    let records: Vec<u8> = std::iter::from_fn(|| reader.next().ok()).flatten().collect();
+    assert_eq!(hex(&records), hex(&from_hex(GOLDEN_TYPED)));
+    assert_eq!(decode(&BlockEncoder::default().encode(&records)).unwrap(), typed_sample());
+}
+
+#[test]
+fn collection_may_be_larger_than_a_block() {
+    let mut large = entry(0, b"a", &[]);
+    let items = std::iter::repeat_n(Bytes::from(vec![7; 1 << 20]), 18);
+    large.saved.collections.push(StoredCollection::new(Collection::list(items), None));
+    let content = content(vec![large]);
+    assert!(decode(&encode(&content)).unwrap() == content);
+}
+
+#[test]
+fn invalid_collections_are_refused() {
+    let key = || Key::new("k").unwrap();
+    let open = |kind| Record::Collection { key: key(), kind, expires_at_ms: None, revision: None };
+    let hidden = |kind| Record::HiddenCollection { kind, expires_at_ms: None };
+    let element = |content| Record::Element { name: Bytes::from("a"), content: Bytes::from_static(content) };
+    for (records, expected) in [
+        (vec![element(b"")], "no collection"),
+        (vec![open(Kind::Set)], "invalid elements"),
+        (vec![open(Kind::String), element(b"")], "invalid elements"),
+        (vec![open(Kind::SortedSet), element(b"short")], "invalid elements"),
+        (vec![open(Kind::Set), element(b""), element(b"")], "invalid elements"),
+        (vec![hidden(Kind::Set)], "out of place"),
+        (vec![open(Kind::Set), element(b""), hidden(Kind::Set)], "out of place"),
+    ] {
+        let start = [Record::Header(header()), Record::Keyspace(0)].into_iter();
+        let refusal = refusal(&Vec::from_iter(start.chain(records).chain([Record::Keyspace(0)])));
+        assert!(refusal.contains(expected), "{expected}: {refusal}");
     }
 }
 
@@ -230,7 +294,7 @@ fn records_out_of_order_are_refused() {
 #[test]
 fn record_of_a_later_release_is_refused_not_skipped() {
     let mut content = postcard::to_allocvec(&Record::Header(header())).unwrap();
-    content.push(7);
+    content.push(10);
     let error = decode(&BlockEncoder::default().encode(&content)).unwrap_err();
     assert!(error.to_string().contains("use a newer anser"), "{error}");
 }

@@ -30,10 +30,13 @@ Examples:
 Each line is one key, in hash order:
   {\"key\":\"ada\",\"value\":{\"name\":\"Ada\"},\"content_type\":\"text/plain\"}
   {\"key\":\"cart\",\"versions\":[{\"value\":\"milk\",\"expires_at_ms\":1900000000000,…},{\"value\":\"eggs\",…}]}
+  {\"key\":\"tags\",\"versions\":[{\"type\":\"set\",\"items\":[\"new\",{\"base64\":\"/w==\"}]}]}
 
 The second form is used for siblings, for expiry, and for every key of a keyspace that has a TTL or
 does not let blind writes supersede. Keys of a linearizable keyspace have that form too, and their
 revision as a string. Binary data is given as key_base64 and value_base64.
+
+The third form is a map, set, sorted set or list. A counter is its decimal text.
 
 An export reads the cluster like `anser backup`, but has no checksums: check the exit status.")]
 pub struct ExportArgs {
@@ -63,9 +66,11 @@ impl ExportArgs {
         scan.shows_progress = !output::to_terminal();
         let (mut lines, mut keys) = (Vec::new(), 0_u64);
         let (mut oversized, mut listed) = (0_u64, Vec::new());
+        let mut clashes = 0_u64;
         let read = scan.read(&definition, async |saved: SavedKey| {
             row::append(&mut lines, &saved, allows_plain).map_err(Failure::bug)?;
             keys += 1;
+            clashes += u64::from(saved.hidden() > 0);
             // Only such a key can also exceed the line limit of `load`.
             if siblings::excess(&saved.versions) > 0 {
                 oversized += 1;
@@ -84,6 +89,12 @@ impl ExportArgs {
                  siblings and export again; they include {}",
                 siblings::limits(),
                 listed.join(", ")
+            ));
+        }
+        if clashes > 0 {
+            output::note(&format!(
+                "warning: {clashes} keys were created concurrently with several types; all are exported, but \
+                 `anser load` stores only the first"
             ));
         }
         let seconds = started.elapsed().as_secs_f64();

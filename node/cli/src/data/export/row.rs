@@ -1,8 +1,9 @@
 //! Formats a key as the JSON line from which `anser load` restores it.
 //!
 //! `load` has always ignored unknown fields next to `key` and `value`, and must continue to. Expiry,
-//! siblings and revisions therefore use a row without `value`, which no earlier release accepts.
+//! siblings, collections and revisions therefore use a row without `value`, which no earlier release accepts.
 
+use crate::data::collections::CollectionJson;
 use crate::data::saved::SavedKey;
 use crate::output::json::content_type;
 use anser_client::StoredValue;
@@ -31,11 +32,18 @@ enum RowKey<'a> {
 enum Content<'a> {
     Plain(Version<'a>),
     Exact {
-        versions: Vec<Version<'a>>,
+        versions: Vec<AnyVersion<'a>>,
         /// A string, since revisions exceed the integers that JavaScript and jq hold exactly.
         #[serde(skip_serializing_if = "Option::is_none")]
         revision: Option<String>,
     },
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum AnyVersion<'a> {
+    Collection(CollectionJson),
+    String(Version<'a>),
 }
 
 #[derive(Serialize)]
@@ -61,21 +69,24 @@ enum Value<'a> {
 /// the key and adds no expiry; only then does a row with `value` reproduce it.
 pub(in crate::data) fn append(
     out: &mut Vec<u8>,
-    SavedKey { key, versions, revision }: &SavedKey,
+    SavedKey { key, versions, collections, revision }: &SavedKey,
     allows_plain: bool,
 ) -> serde_json::Result<()> {
     let key = text_of(key.as_bytes())
         .map_or_else(|| RowKey::KeyBase64(STANDARD.encode(key.as_bytes())), RowKey::Key);
     // Alone in a file, a row without `key` whose value is an array would be read as a wrapper of rows.
     let is_ambiguous = |value: &[u8]| matches!(key, RowKey::KeyBase64(_)) && value.starts_with(b"[");
-    let content = match (versions.as_slice(), revision) {
-        ([only], None) if allows_plain && only.expires_at_ms.is_none() && !is_ambiguous(&only.value) => {
+    let content = match (collections.as_slice(), versions.as_slice(), revision) {
+        ([], [only], None) if allows_plain && only.expires_at_ms.is_none() && !is_ambiguous(&only.value) => {
             Content::Plain(version(only))
         }
-        _ => Content::Exact {
-            versions: versions.iter().map(version).collect(),
-            revision: revision.map(|revision| revision.to_string()),
-        },
+        _ => {
+            let collections =
+                collections.iter().map(|one| CollectionJson::new(one).map(AnyVersion::Collection));
+            let strings = versions.iter().map(|one| Ok(AnyVersion::String(version(one))));
+            let versions = collections.chain(strings).collect::<Result<_, _>>()?;
+            Content::Exact { versions, revision: revision.map(|revision| revision.to_string()) }
+        }
     };
     serde_json::to_writer(&mut *out, &Row { key, content })?;
     out.push(b'\n');
@@ -111,7 +122,10 @@ mod tests {
 
     fn line(key: &'static [u8], versions: &[(&'static [u8], Option<u64>)], allows_plain: bool) -> String {
         let versions: Vec<_> = versions.iter().map(|(value, at)| StoredValue::new(*value, *at)).collect();
-        text(&SavedKey { key: Key::new(key).unwrap(), versions, revision: None }, allows_plain)
+        text(
+            &SavedKey { key: Key::new(key).unwrap(), versions, collections: Vec::new(), revision: None },
+            allows_plain,
+        )
     }
 
     fn text(saved: &SavedKey, allows_plain: bool) -> String {
@@ -147,7 +161,10 @@ mod tests {
         );
         let (versions, revision) = (vec![StoredValue::new("1", None)], Some(Revision::new((1 << 56) + 1)));
         assert_eq!(
-            text(&SavedKey { key: Key::new("a").unwrap(), versions, revision }, true),
+            text(
+                &SavedKey { key: Key::new("a").unwrap(), versions, collections: Vec::new(), revision },
+                true
+            ),
             r#"{"key":"a","versions":[{"value":"1","content_type":"text/plain"}],"revision":"72057594037927937"}"#
         );
     }

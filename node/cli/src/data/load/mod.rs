@@ -57,8 +57,8 @@ JSON:
   and the whole object is the value. The input may be JSON Lines, an array of rows, or an object
   that contains one such array.
   Rows from `anser export` may have key_base64 instead of key, and versions instead of value. A row
-  with versions replaces the key's whole value, and keeps siblings and expiry times. In a
-  linearizable keyspace, the key's new revision exceeds the row's, and rows with siblings fail.
+  with versions replaces the key's whole value, and keeps siblings, collections and expiry times.
+  In a linearizable keyspace, the key's new revision exceeds the row's, and rows with siblings fail.
 
 CSV and TSV:
   A header row is required. The key is the --key-field column (in any case) or else the first column,

@@ -1,6 +1,7 @@
 //! Converts a JSON object or a table row into a key and a value. JSON values are stored exactly as written.
 
 use super::versions;
+use anser_client::types::StoredCollection;
 use anser_client::{Key, Revision, StoredValue};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -78,6 +79,8 @@ pub(super) enum Content {
     Value(Bytes),
     /// The versions that replace the key's whole value, and the revision that its new one must exceed.
     Versions(Vec<StoredValue>, Option<Revision>),
+    /// Like `Versions`, for a collection. `hidden` counts the row's further values, which cannot be stored.
+    Collection { collection: StoredCollection, hidden: usize, revision: Option<Revision> },
 }
 
 #[cfg(any(test, feature = "fuzzing"))]
@@ -87,6 +90,7 @@ impl Content {
         match self {
             Content::Value(value) => vec![value],
             Content::Versions(versions, _) => versions.iter().map(|version| &version.value).collect(),
+            Content::Collection { .. } => Vec::new(),
         }
     }
 }
@@ -113,10 +117,7 @@ pub(super) fn of_json(text: &str, key_field: Option<&str>) -> Result<Row, String
     };
     let content = match value_of(&object)? {
         Some(value) => Content::Value(value),
-        None => Content::Versions(
-            versions::parse(object.get("versions")?.ok_or(NO_VALUE)?)?,
-            versions::revision(&object)?,
-        ),
+        None => versions::parse(object.get("versions")?.ok_or(NO_VALUE)?, versions::revision(&object))?,
     };
     Ok(Row { key, content })
 }

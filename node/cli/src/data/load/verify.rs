@@ -1,18 +1,50 @@
 //! `load --verify`: compares a stored key with its row, byte for byte.
 
 use super::row::Content;
+use crate::data::backup::contents::now_ms;
 use crate::failure::{Failure, FailureKind};
-use anser_client::{StoredValue, Version};
+use anser_client::types::StoredCollection;
+use anser_client::{ErrorKind, Key, KeyspaceHandle, StoredValue, Version};
 use bytes::Bytes;
+
+/// Reads a key, and compares it with its row. A collection never equals a string that holds its JSON.
+pub(super) async fn check(keyspace: &KeyspaceHandle, key: &Key, row: &Content) -> Result<(), Failure> {
+    let Content::Collection { collection: expected, .. } = row else {
+        let found = keyspace.entry(key).await?.versions;
+        compare(row, &found, now_ms())?;
+        let is_rendering = |text| StoredCollection::from_json(text).is_some();
+        if found.first().is_some_and(|first| std::str::from_utf8(&first.value).is_ok_and(is_rendering)) {
+            return match keyspace.collection(key).await {
+                Ok(Some(found)) => differs(format!("the key holds a {}", found.type_name())),
+                Err(error) if error.kind() != ErrorKind::WrongType => Err(error.into()),
+                Ok(None) | Err(_) => Ok(()),
+            };
+        }
+        return Ok(());
+    };
+    match keyspace.collection(key).await {
+        Ok(Some(found)) if found == *expected => Ok(()),
+        Ok(Some(_)) => differs("the key has a different collection or expiry time".to_owned()),
+        Ok(None) if expected.expires_at_ms.is_some_and(|at| at <= now_ms()) => Ok(()),
+        Ok(None) => Err(Failure::new(FailureKind::Missing, "the key does not exist")),
+        Err(error) if error.kind() == ErrorKind::WrongType => differs("the key holds a string".to_owned()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn differs(reason: String) -> Result<(), Failure> {
+    Err(Failure::new(FailureKind::Conflict, reason))
+}
 
 /// Checks that the key has exactly the row's value or, for a row with `versions`, exactly those of them that
 /// have not expired at `now_ms`, with their expiry times. Revisions are not compared: a copy has its own.
-pub(super) fn compare(row: &Content, found: &[Version<Bytes>], now_ms: u64) -> Result<(), Failure> {
-    let differs = |reason: String| Err(Failure::new(FailureKind::Conflict, reason));
+fn compare(row: &Content, found: &[Version<Bytes>], now_ms: u64) -> Result<(), Failure> {
     match (row, found) {
         (Content::Versions(versions, _), _) if are_same(versions, found, now_ms) => Ok(()),
         (_, []) => Err(Failure::new(FailureKind::Missing, "the key does not exist")),
-        (Content::Versions(..), _) => differs("the key has different versions or expiry times".to_owned()),
+        (Content::Versions(..) | Content::Collection { .. }, _) => {
+            differs("the key has different versions or expiry times".to_owned())
+        }
         (Content::Value(value), [version]) if version.value == value => Ok(()),
         (Content::Value(_), [version]) => {
             differs(format!("the key has a different value ({} bytes)", version.value.len()))

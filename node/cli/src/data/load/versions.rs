@@ -1,31 +1,72 @@
-//! Parses the field `versions`, in which `anser export` lists a key's siblings and their expiry times, and
-//! the field `revision` next to it.
+//! Parses the field `versions`, in which `anser export` lists a key's siblings or its collection, with
+//! their expiry times, and the field `revision` next to it.
 //!
-//! Unlike in a row, an unknown field of a version is an error. It may be a typed value from a later release,
+//! Unlike in a row, an unknown field of a version is an error. It may be an addition of a later release,
 //! or a misspelled expiry, and ignoring either would lose data.
 
-use super::row::{Object, value_of};
+use super::row::{Content, Object, value_of};
+use anser_client::types::StoredCollection;
 use anser_client::{Revision, StoredValue};
+use anser_model::operation::Kind;
 use anser_model::state::SIBLINGS_MAX;
 use serde_json::value::RawValue;
 
 const FIELDS: [&str; 4] = ["value", "value_base64", "content_type", "expires_at_ms"];
+const COLLECTION_FIELDS: [&str; 3] = ["type", "items", "expires_at_ms"];
 /// The content types that a read reports. They follow from the bytes, so no other can be stored.
 const CONTENT_TYPES: [&str; 2] = ["text/plain", "application/octet-stream"];
 /// Earlier expiry times (before March 1973) are taken to be in seconds, or to be durations.
 const EXPIRY_MS_MIN: u64 = 100_000_000_000;
 
-/// Parses an array of versions.
-pub(super) fn parse(array: &RawValue) -> Result<Vec<StoredValue>, String> {
+/// Parses an array of versions. Its errors take precedence over that of the row's revision.
+pub(super) fn parse(array: &RawValue, revision: Result<Option<Revision>, String>) -> Result<Content, String> {
     let objects: Vec<Object<'_>> =
         serde_json::from_str(array.get()).map_err(|_| "versions must be an array of objects")?;
     if !(1..=SIBLINGS_MAX).contains(&objects.len()) {
         return Err(format!("a key must have 1 to {SIBLINGS_MAX} versions, not {}", objects.len()));
     }
-    let numbered = objects.iter().zip(1..);
-    numbered
-        .map(|(object, number)| version(object).map_err(|reason| format!("version {number}: {reason}")))
-        .collect()
+    let (mut strings, mut collections) = (Vec::new(), Vec::new());
+    for (object, number) in objects.iter().zip(1..) {
+        let parsed = match object.has("type") || object.has("items") {
+            true => collection(object).map(|collection| collections.push(collection)),
+            false => version(object).map(|version| strings.push(version)),
+        };
+        parsed.map_err(|reason| format!("version {number}: {reason}"))?;
+    }
+    Ok(match collections.into_iter().next() {
+        Some(collection) => {
+            Content::Collection { collection, hidden: objects.len() - 1, revision: revision? }
+        }
+        None => Content::Versions(strings, revision?),
+    })
+}
+
+fn collection(object: &Object<'_>) -> Result<StoredCollection, String> {
+    if let Some(name) = object.names().find(|name| !COLLECTION_FIELDS.contains(name)) {
+        return Err(format!("unknown field {name:?}; a collection has {}", COLLECTION_FIELDS.join(", ")));
+    }
+    let name = object.get("type")?.and_then(|raw| serde_json::from_str::<String>(raw.get()).ok());
+    let name = name.unwrap_or_default();
+    let shape = match Kind::from_name(&name) {
+        Some(Kind::Set | Kind::List) => "strings",
+        Some(Kind::Map) => "[field, value] pairs of strings",
+        Some(Kind::SortedSet) => "[member, score] pairs of a string and a number",
+        Some(Kind::String) | None => return Err("type must be map, set, sorted_set or list".to_owned()),
+    };
+    let items = object.get("items")?.ok_or("missing field \"items\"")?;
+    let mut collection = StoredCollection::from_json(&format!(r#"{{"type":"{name}","items":{items}}}"#))
+        .ok_or_else(|| {
+            format!(r#"the items of a {name} must be an array of {shape}; write bytes as {{"base64":…}}"#)
+        })?;
+    if collection.elements().is_empty() {
+        return Err(format!("a {name} must have at least one item"));
+    }
+    collection.expires_at_ms = expiry_of(object)?;
+    Ok(collection)
+}
+
+fn expiry_of(object: &Object<'_>) -> Result<Option<u64>, String> {
+    Ok(object.get("expires_at_ms")?.filter(|raw| raw.get() != "null").map(expiry).transpose()?)
 }
 
 /// Parses the revision of a row with `versions`. A number is refused, since many tools round it.
@@ -48,8 +89,7 @@ fn version(object: &Object<'_>) -> Result<StoredValue, String> {
     if !object.get("content_type")?.is_none_or(is_known) {
         return Err(format!("content_type must be {}", CONTENT_TYPES.join(" or ")));
     }
-    let expires_at_ms =
-        object.get("expires_at_ms")?.filter(|raw| raw.get() != "null").map(expiry).transpose()?;
+    let expires_at_ms = expiry_of(object)?;
     let value = value_of(object)?.ok_or("missing field \"value\"")?;
     Ok(StoredValue::new(value, expires_at_ms))
 }
@@ -63,7 +103,7 @@ fn expiry(raw: &RawValue) -> Result<u64, &'static str> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::row::{self, Content, Row};
+    use super::super::row::{self, Row};
     use super::super::source::{self, ParseOptions, Record};
     use super::*;
     use crate::data::export;
@@ -82,8 +122,10 @@ mod tests {
     }
 
     fn exported(key: &Key, versions: &[StoredValue], revision: Option<Revision>) -> Vec<Result<Row, String>> {
-        let (saved, mut line) =
-            (SavedKey { key: key.clone(), versions: versions.to_vec(), revision }, Vec::new());
+        let (saved, mut line) = (
+            SavedKey { key: key.clone(), versions: versions.to_vec(), collections: Vec::new(), revision },
+            Vec::new(),
+        );
         export::row::append(&mut line, &saved, true).unwrap();
         rows(&line)
     }
@@ -129,6 +171,35 @@ mod tests {
     }
 
     #[test]
+    fn exported_collections_are_read_back_exactly() {
+        let [set, map, scores, list] = [
+            r#"{"type":"set","items":["","\u001b\u009b",{"base64":"/w=="}]}"#,
+            r#"{"type":"map","items":[["key",{"base64":"/w=="}]]}"#,
+            r#"{"type":"sorted_set","items":[["a","-inf"],["b",5e-324],["c",0.30000000000000004],["d","inf"]]}"#,
+            r#"{"type":"list","items":["b","a","b"]}"#,
+        ]
+        .map(|text| StoredCollection::from_json(text).unwrap());
+        let mut expiring = list.clone();
+        expiring.expires_at_ms = Some(1_900_000_000_000);
+        for (collections, versions, revision) in [
+            (vec![set.clone()], vec![], None),
+            (vec![scores], vec![], Some(Revision::new(7))),
+            (vec![expiring], vec![], None),
+            (vec![map, set, list], vec![StoredValue::new("7", None)], None),
+        ] {
+            let saved = SavedKey { key: Key::new(&b"\xff"[..]).unwrap(), versions, collections, revision };
+            let mut line = Vec::new();
+            export::row::append(&mut line, &saved, true).unwrap();
+            assert!(!String::from_utf8_lossy(line.trim_ascii_end()).contains(char::is_control));
+            let (collection, hidden) = (saved.collections[0].clone(), saved.hidden());
+            let content = Content::Collection { collection, hidden, revision };
+            assert_eq!(rows(&line), [Ok(Row { key: saved.key, content })]);
+        }
+        let text = r#"{"type":"set","items":["a"]}"#;
+        assert_eq!(rows(format!(r#"{{"key":"k","value":{text}}}"#).as_bytes()), [plain("k", text)]);
+    }
+
+    #[test]
     fn exported_array_under_a_binary_key_is_not_taken_for_rows() {
         let key = Key::new(&b"\xff"[..]).unwrap();
         for value in ["[]", r#"[{"key":"a","value":1}]"#] {
@@ -170,7 +241,12 @@ mod tests {
             ("7", "array of objects"),
             (&many, "1 to 64 versions, not 65"),
             (r#"[{"value":1},{}]"#, "version 2: missing field"),
-            (r#"[{"type":"set","value":1}]"#, "unknown field \"type\""),
+            (r#"[{"type":"set","value":1}]"#, "unknown field \"value\""),
+            (r#"[{"type":"hash","items":[]}]"#, "type must be map"),
+            (r#"[{"type":"set"}]"#, "missing field \"items\""),
+            (r#"[{"type":"set","items":[]}]"#, "at least one item"),
+            (r#"[{"type":"list","items":[1]}]"#, "array of strings"),
+            (r#"[{"type":"sorted_set","items":[["a","nan"]]}]"#, "[member, score]"),
             (r#"[{"value":1,"content_type":"image/png"}]"#, "text/plain or"),
             (r#"[{"value":1,"expires_at_ms":"1900000000000"}]"#, "integer"),
             (r#"[{"value":1,"expires_at_ms":1900000000}]"#, "milliseconds"),

@@ -5,7 +5,7 @@ use super::row::{Content, Row};
 use super::source::Position;
 use super::tally::Tally;
 use super::verify;
-use crate::data::backup::contents::now_ms;
+use crate::data::collections;
 use crate::data::preflight::{definitions, require_current_release};
 use crate::data::siblings::{self, KeyModel};
 use crate::failure::{Failure, FailureKind};
@@ -152,10 +152,14 @@ impl Import {
                     }
                 }
             }
-            (Task::Verify, content) => {
-                let found = self.keyspace.entry(&row.key).send().await?;
-                verify::compare(content, &found.versions, now_ms())?;
+            (Task::Store, Content::Collection { collection, hidden, revision }) => {
+                let model = self.prepare_for_versions().await?;
+                collections::replace(&self.keyspace, model, &row.key, collection, *revision).await?;
+                if *hidden > 0 {
+                    return Err(collections::hidden_left_out(*hidden));
+                }
             }
+            (Task::Verify, content) => verify::check(&self.keyspace, &row.key, content).await?,
         }
         Ok(())
     }

@@ -36,8 +36,9 @@ Examples:
   ssh vault cat nightly.anser | anser restore -
 
 Missing keyspaces are created, which needs an operator's certificate. Their replication is adapted to
-this cluster's data centres and size. Modes, siblings and expiry times are kept. In a linearizable
+this cluster's data centres and size. Modes, types, siblings and expiry times are kept. In a linearizable
 keyspace, each key gets a revision above the saved one; a backup with siblings is refused there.
+Maps, sets, sorted sets and lists need a keyspace where blind writes supersede.
 
 A keyspace that holds keys is refused (exit status 5) unless --overwrite is given. That replaces the
 whole value of each key in the backup, and leaves other keys alone. Use it to repeat an interrupted
@@ -116,6 +117,7 @@ impl RestoreArgs {
         let keys = self.verify(&mut sources).await?;
         require_current_release(client).await?;
         let siblings = self.saved_siblings(&sources);
+        targets::require_supersede(client, definitions, &self.with_collections(&sources)).await?;
         let targets =
             targets::prepare(client, definitions, &siblings, self.overwrite, self.consistency).await?;
         missing_parts(sources.iter().map(Source::header)).iter().for_each(|line| output::note(line));
@@ -174,6 +176,13 @@ impl RestoreArgs {
             }
         }
         all
+    }
+
+    /// The target keyspaces that will receive collections. For a pipe, the first such write shows it.
+    fn with_collections<'a>(&'a self, sources: &'a [Source]) -> BTreeSet<&'a KeyspaceName> {
+        let counted = |source: &'a Source| source.header().keyspaces.iter().zip(source.keys.iter().flatten());
+        let keyspaces = sources.iter().flat_map(counted).filter(|(_, keys)| keys.with_collections > 0);
+        keyspaces.filter_map(|(definition, _)| self.target_name(definition)).collect()
     }
 
     /// Writes the selected keys of one backup. They are all acknowledged before a later file can replace

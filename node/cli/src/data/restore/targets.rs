@@ -8,10 +8,10 @@ use crate::data::preflight;
 use crate::data::siblings::KeyModel;
 use crate::failure::{Failure, FailureKind};
 use crate::{keyspace, output};
-use anser_client::keyspaces::{ChangeError, Keyspace, Properties, Replicas};
+use anser_client::keyspaces::{Blind, ChangeError, Keyspace, Properties, Replicas};
 use anser_client::linearizable::Mode;
 use anser_client::{Client, ErrorKind, KeyspaceName, Level, RingError};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Most attempts to create a keyspace. Each adapts one data centre or level.
 const CREATE_ATTEMPTS_MAX: usize = 64;
@@ -61,6 +61,27 @@ impl SavedSiblings {
             "keyspace {name} is linearizable and holds one value per key, but {cause}; nothing changed; {remedy}"
         ))
     }
+}
+
+/// Fails if one of the `typed` keyspaces, as it exists or would be created, cannot store collections.
+pub(super) async fn require_supersede(
+    client: &Client,
+    definitions: &[Definition],
+    typed: &BTreeSet<&KeyspaceName>,
+) -> Result<(), Failure> {
+    let existing = if typed.is_empty() { Vec::new() } else { preflight::definitions(client).await? };
+    for saved in definitions.iter().filter(|saved| typed.contains(&saved.name)) {
+        let (name, found) = (&saved.name, existing.iter().find(|known| known.name == saved.name));
+        let target = found.unwrap_or(saved);
+        if KeyModel::of(target) == KeyModel::Siblings && target.keyspace().blind != Blind::Supersede {
+            let verb = if found.is_some() { "alter" } else { "create" };
+            return Err(Failure::usage(format!(
+                "keyspace {name} would receive collections, which need blind writes that supersede; nothing \
+                 changed; run `anser keyspace {verb} {name} --blind supersede`, and alter it after the restore"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Prepares a keyspace for each definition, and reports the properties that differ from it.

@@ -3,6 +3,7 @@
 
 use super::targets::Target;
 use crate::data::backup::contents::now_ms;
+use crate::data::collections;
 use crate::data::saved::SavedKey;
 use crate::data::siblings::{self, KeyModel};
 use crate::failure::{Failure, FailureKind};
@@ -49,6 +50,8 @@ struct Outcome {
     is_expired: bool,
     /// The number of siblings that were not written, because of the sibling limits.
     left_out: usize,
+    /// The number of values that were not written, because a collection hides them.
+    hidden: usize,
     result: Result<(), Error>,
 }
 
@@ -69,6 +72,11 @@ impl<'a> Writers<'a> {
 
     /// Starts to write a key, once there is capacity. Fails if an earlier write has failed.
     pub async fn write(&mut self, target: &Target, mut entry: SavedKey) -> Result<(), Failure> {
+        let hidden = entry.hidden();
+        if hidden > 0 {
+            entry.collections.truncate(1);
+            entry.versions.clear();
+        }
         if target.model == KeyModel::Register && entry.versions.len() > 1 {
             let failure = siblings::in_register(entry.versions.len());
             return Err(failure.at(format_args!("{}/{}", target.name, output::key(&entry.key))));
@@ -87,9 +95,11 @@ impl<'a> Writers<'a> {
         let (client, target, options) = (self.client.clone(), target.clone(), self.options);
         self.tasks.spawn(async move {
             let result = replace(&client, &target, &entry, options).await;
-            let is_expired =
-                entry.versions.iter().all(|version| version.expires_at_ms.is_some_and(|at| at <= now_ms()));
-            Outcome { keyspace: target.name, key: entry.key, bytes, is_expired, left_out, result }
+            let strings = entry.versions.iter().map(|version| version.expires_at_ms);
+            let mut times =
+                strings.chain(entry.collections.iter().map(|collection| collection.expires_at_ms));
+            let is_expired = times.all(|time| time.is_some_and(|at| at <= now_ms()));
+            Outcome { keyspace: target.name, key: entry.key, bytes, is_expired, left_out, hidden, result }
         });
         Ok(())
     }
@@ -105,12 +115,13 @@ impl<'a> Writers<'a> {
     /// Counts an outcome. A key that exceeds a limit is reported; any other failure ends the restore.
     fn count(
         &mut self,
-        Outcome { keyspace, key, bytes, is_expired, left_out, result }: Outcome,
+        Outcome { keyspace, key, bytes, is_expired, left_out, hidden, result }: Outcome,
     ) -> Result<(), Failure> {
         self.bytes -= bytes;
         self.bar.inc(1);
         let at = |failure: Failure| failure.at(format_args!("{keyspace}/{}", output::key(&key)));
         let failure = match result {
+            Ok(()) if hidden > 0 => at(collections::hidden_left_out(hidden)),
             Ok(()) if left_out == 0 => {
                 self.counts.restored += 1;
                 self.counts.expired += u64::from(is_expired);
@@ -144,8 +155,11 @@ async fn replace(
     let mut attempts = 0;
     loop {
         attempts += 1;
-        let result = match entry.versions.as_slice() {
-            [only] if target.model == KeyModel::Register => {
+        let result = match (entry.collections.first(), entry.versions.as_slice()) {
+            (Some(first), _) => {
+                collections::replace(&keyspace, target.model, &entry.key, first, entry.revision).await
+            }
+            (None, [only]) if target.model == KeyModel::Register => {
                 keyspace.restore(&entry.key, only, entry.revision.unwrap_or(Revision::new(0))).await.map(drop)
             }
             _ if target.may_hold_keys => keyspace.replace(&entry.key, &entry.versions).await,
