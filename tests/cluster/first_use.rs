@@ -58,7 +58,7 @@ fn printed_commands_can_be_pasted_whatever_the_directory_is_called() {
     let trial = Trial::start(&here, "the; (first)\ttry", &[]);
     let commands: Vec<&str> =
         trial.printed.iter().filter(|line| line.starts_with("  ")).map(|line| line.trim()).collect();
-    assert_eq!(commands.len(), 4, "{:?}", trial.printed);
+    assert_eq!(commands.len(), 6, "{:?}", trial.printed);
     let paste = |line: &str| {
         let mut shell = Command::new("bash");
         shell.args(["-c", line]).current_dir(&here);
@@ -68,6 +68,8 @@ fn printed_commands_can_be_pasted_whatever_the_directory_is_called() {
     assert_eq!(paste(commands[1]).out, b"hello");
     let pid = paste(&commands[3].replace("kill -9", "echo")).text();
     assert!(pid.trim().parse::<u32>().is_ok(), "{pid}");
+    assert!(commands[4].starts_with("redis-cli -p "), "{}", commands[4]);
+    paste(commands[5]);
     trial.stop();
 }
 

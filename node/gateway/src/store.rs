@@ -163,7 +163,9 @@ impl Store {
                 tokio::time::sleep(CREATION_PAUSE).await;
             }
         }
-        self.keyspace(index)
+        self.keyspace(index).map_err(|_| {
+            StoreError::Refused(format!("creating keyspace {name} timed out; see `anser cluster status`"))
+        })
     }
 
     /// Checks a command's grant, size and mode, so that a bad command can fail without the others of its

@@ -1,4 +1,4 @@
-//! Anser's transport: QUIC with mutual TLS, for nodes and clients. No other crate uses quinn or rustls.
+//! Anser's transport: QUIC with mutual TLS, for nodes and clients. No other crate uses quinn.
 //!
 //! A node owns a [`NodeNetwork`] with two endpoints: the main one for control, data and session connections,
 //! and one for bulk and backlog connections on its own thread. Two nodes keep at most one active connection
