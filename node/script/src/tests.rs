@@ -2,6 +2,7 @@
 
 mod clients;
 mod limits;
+mod patterns;
 mod transcript;
 
 use crate::{Invocation, Limits, Outcome, Scripts};
