@@ -40,7 +40,8 @@ pub(super) fn apply(command: &StringCommand, current: Option<&Entry>, environmen
         StringCommand::Length => unchanged(integer(bytes.len())),
         StringCommand::Range { start, end } => {
             let range = bits::substring(*start, *end, bytes.len());
-            unchanged(Reply::Bytes(string.map(|string| string.slice(range)).unwrap_or_default()))
+            // A copy: a slice would keep the whole string allocated, unseen by the limits on replies.
+            unchanged(Reply::Bytes(Bytes::copy_from_slice(bytes.get(range).unwrap_or_default())))
         }
         StringCommand::Append(part) => overwrite(bytes.len(), part),
         StringCommand::SetRange { value, .. } if value.is_empty() => unchanged(integer(bytes.len())),

@@ -95,3 +95,11 @@ fn increments_are_counts() {
         );
     }
 }
+
+#[test]
+fn substring_does_not_keep_the_whole_string_allocated() {
+    let whole = "substring";
+    let (reply, _) = run(Command::String(S::Range { start: 0, end: 2 }), &entry(string(whole), 5, None));
+    assert_eq!(reply, Reply::Bytes("sub".into()));
+    assert!(matches!(reply, Reply::Bytes(part) if part.as_ptr() != whole.as_ptr()));
+}
