@@ -134,6 +134,9 @@ mod manual {
     #[doc = include_str!("../../../node/docs/scan.md")]
     struct Scans;
 
+    #[doc = include_str!("../../../node/docs/types.md")]
+    struct Types;
+
     #[cfg(feature = "blocking")]
     #[doc = include_str!("../../../node/docs/sdk.md")]
     struct Sdk;

@@ -1,8 +1,8 @@
 //! Sends typed commands to a keyspace of either mode.
 //!
 //! Invariant (I-43): an update of an available keyspace is executed at most once. Unless the client knows the
-//! keyspace as linearizable, it follows [`UpdateRetries`], which is safe in both modes. If it wrongly takes the
-//! keyspace for linearizable, its resends are marked as retries, and the nodes refuse them. The transport
+//! keyspace as linearizable, it follows [`UpdateRetries`], which is safe in both modes. If it wrongly takes
+//! the keyspace for linearizable, its resends are marked as retries, and the nodes refuse them. The transport
 //! never resends a request.
 
 use crate::admin::differences::old_members;

@@ -9,8 +9,8 @@ use crate::request::Operation;
 use crate::request::operation::Unfit;
 use anser_model::operation::{Command, Rejection, Reply, StringCommand};
 
-/// A number whose concurrent increments add up. It is a decimal string, which a plain get can read and a plain
-/// put can set.
+/// A number whose concurrent increments add up. It is a decimal string, which a plain get can read and a
+/// plain put can set.
 ///
 /// ```no_run
 /// use std::time::Duration;

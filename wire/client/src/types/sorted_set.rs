@@ -101,8 +101,8 @@ impl<C: Codec> SortedSet<C> {
         self.rank_from(End::Back, member)
     }
 
-    /// The members from the rank `first` to `last`, inclusive, with their scores. Negative ranks count from the
-    /// highest score, so `range(0, -1)` is the whole set.
+    /// The members from the rank `first` to `last`, inclusive, with their scores. Negative ranks count from
+    /// the highest score, so `range(0, -1)` is the whole set.
     pub fn range(&self, first: i64, last: i64) -> Operation<Vec<(C::Value, f64)>> {
         self.read(Ok(MemberRange::Ranks(first, last)), End::Front, None)
     }
