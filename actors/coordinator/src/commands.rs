@@ -4,7 +4,10 @@ use crate::failure::too_large;
 use alloc::vec::Vec;
 use anser_machine::Op;
 use anser_model::RingVersion;
-use anser_model::operation::{COMMANDS_MAX, Command, Reply};
+use anser_model::operation::{
+    COMMANDS_MAX, Command, KeyCommand, ListCommand, MapCommand, Reply, SetCommand, SortedSetCommand,
+    StringCommand,
+};
 use anser_model::state::register::Request;
 use anser_proto::client::{Failure, GetReceipt, PutReceipt};
 use anser_proto::frame::FRAME_BYTES_MAX;
@@ -12,6 +15,10 @@ use anser_proto::register::ExecuteReply;
 
 /// Most bytes of values in the replies to one request, which must fit a frame.
 const REPLY_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
+
+/// Most [costly](is_costly) requests in a batch. A replica executes a batch in one step, and all its replies
+/// are held until it is replicated.
+pub(crate) const COSTLY_PER_BATCH_MAX: usize = 8;
 
 /// The nodes that took part in a request, as an [`ExecuteReply`] reports them.
 #[derive(Clone, Copy, Debug)]
@@ -52,6 +59,31 @@ pub(crate) fn executed(replies: Vec<Reply>, receipt: Receipt) -> Result<ExecuteR
     }
     let Receipt { replicas, durable, fallbacks, step } = receipt;
     Ok(ExecuteReply { replies, replicas, durable, fallbacks, step })
+}
+
+/// Whether a request can need memory in proportion to the key's value, however small it is itself: it lists
+/// a collection, or copies a string. Other replies are small, hold removed elements, or share their bytes.
+pub(crate) fn is_costly(request: &Request) -> bool {
+    let is_costly = |command: &Command| {
+        matches!(
+            command,
+            Command::Key(KeyCommand::Read)
+                | Command::String(
+                    StringCommand::Append(_) | StringCommand::SetRange { .. } | StringCommand::SetBit { .. }
+                )
+                | Command::Map(
+                    MapCommand::All | MapCommand::Fields | MapCommand::Values | MapCommand::Random(_)
+                )
+                | Command::Set(SetCommand::Members | SetCommand::Random(_))
+                | Command::SortedSet(
+                    SortedSetCommand::Range { .. } | SortedSetCommand::Random(_) | SortedSetCommand::Operand
+                )
+                | Command::List(ListCommand::Range(..) | ListCommand::Find { .. })
+        )
+    };
+    // A lone `Get` is a plain get. Its one reply is bounded by the limit on collections.
+    let commands = &request.commands;
+    commands.iter().any(is_costly) || (commands.len() > 1 && commands.contains(&Command::Get))
 }
 
 /// The label under which a request is counted.

@@ -1,6 +1,7 @@
 //! The calls of one key at its proposer: the batch that is being decided, and a bounded queue behind it.
 
 use super::call::Call;
+use crate::commands::{COSTLY_PER_BATCH_MAX, is_costly};
 use crate::failure::Setback;
 use crate::table::NEVER;
 use alloc::boxed::Box;
@@ -48,9 +49,11 @@ impl Batches {
     pub fn fill(&mut self) -> Vec<Request> {
         self.batch.retain(Option::is_some);
         let mut bytes: usize = self.batched().map(|call| call.request.payload_bytes()).sum();
-        while self.batch.len() < BATCH_MAX && bytes < BATCH_BYTES_MAX {
+        let mut costly = self.batched().filter(|call| is_costly(&call.request)).count();
+        while self.batch.len() < BATCH_MAX && bytes < BATCH_BYTES_MAX && costly < COSTLY_PER_BATCH_MAX {
             let Some(call) = self.queue.pop_front() else { break };
             bytes += call.request.payload_bytes();
+            costly += usize::from(is_costly(&call.request));
             self.batch.push(Some(call));
         }
         self.batched().map(Call::next_attempt).collect()

@@ -1,7 +1,7 @@
 //! The calls of one key at its executor: the batch that is running, and a bounded queue behind it.
 
 use super::call::Call;
-use crate::commands::{Receipt, executed};
+use crate::commands::{COSTLY_PER_BATCH_MAX, Receipt, executed, is_costly};
 use crate::failure::Setback;
 use crate::table::NEVER;
 use alloc::boxed::Box;
@@ -58,6 +58,7 @@ impl Batches {
         let Some(class) = self.batched().next().map(|call| call.update.class) else { return };
         let mut commands: usize = self.batched().map(|call| call.update.request.commands.len()).sum();
         let mut bytes: usize = self.batched().map(|call| call.update.request.payload_bytes()).sum();
+        let mut costly = self.batched().filter(|call| is_costly(&call.update.request)).count();
         let mut passed = Vec::new();
         while let Some(call) = self.queue.pop_front() {
             if call.update.class != class {
@@ -65,7 +66,8 @@ impl Batches {
                 continue;
             }
             commands += call.update.request.commands.len();
-            if commands > COMMANDS_MAX || bytes >= BATCH_BYTES_MAX {
+            costly += usize::from(is_costly(&call.update.request));
+            if commands > COMMANDS_MAX || costly > COSTLY_PER_BATCH_MAX || bytes >= BATCH_BYTES_MAX {
                 passed.push(call);
                 break;
             }

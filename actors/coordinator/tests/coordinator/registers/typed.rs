@@ -42,6 +42,17 @@ fn commands_are_counted_and_limited_by_their_effect_and_size() {
 }
 
 #[test]
+fn proposal_takes_few_requests_whose_replies_may_be_large() {
+    let mut bank = Bank::new();
+    let first = bank.start(add("x"));
+    for _ in 0..11 {
+        bank.start(Command::Set(SetCommand::Members));
+    }
+    assert_eq!(bank.finish(first).len(), 12);
+    assert_eq!([9, 3].map(|size| bank.counted(RegisterCount::Batch(size))), [1; 2]);
+}
+
+#[test]
 fn crash_of_the_proposer_between_commands_does_not_make_the_next_one_unknown() {
     let mut bank = Bank::with_proposers(3, [2, 1, 3]);
     assert_eq!(labels(&bank.start(add("x"))), [(2, "forward_execute")]);

@@ -59,6 +59,18 @@ fn late_arrivals_wait_and_are_batched_by_level_up_to_the_limit() {
 }
 
 #[test]
+fn batch_takes_few_requests_whose_replies_may_be_large() {
+    let mut store = Store::new();
+    let first = store.start(add("x"));
+    for _ in 0..11 {
+        let request = store.request(vec![add("x"), Command::Set(SetCommand::Members)]);
+        store.send(request);
+    }
+    assert_eq!(store.finish(first).len(), 12);
+    assert_eq!([1, 8, 3].map(|size| store.counted(UpdateCount::Batch(size))), [1; 3]);
+}
+
+#[test]
 fn queue_of_a_key_is_bounded_and_a_waiting_call_never_ends_unknown() {
     let mut store = Store::new();
     store.start_until(INCREMENT, "apply");
