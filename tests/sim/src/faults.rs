@@ -7,6 +7,7 @@ mod kind;
 mod relays;
 mod rounds;
 mod sites;
+mod updates;
 
 use crate::coverage::{Injected, Situation};
 use crate::disk::{FIRST_SHARD, FreeSpace};
@@ -66,6 +67,8 @@ pub(crate) struct Faults {
     relay_failure: Option<SimRng>,
     /// The pending fault of a consensus round.
     round: Option<RoundFailure>,
+    /// The generator of the pending fault of an update.
+    update_failure: Option<SimRng>,
 }
 
 impl Faults {
@@ -170,6 +173,7 @@ impl World {
             Kind::LinkCut | Kind::LinkOverload | Kind::SiteCrash => self.inject_site_fault(kind, n, rng),
             Kind::RelayFailure => self.target_next_relay(rng),
             Kind::RoundFailure => self.target_next_round(rng),
+            Kind::UpdateFailure => self.faults.update_failure = Some(rng.clone()),
             Kind::Swizzle => self.swizzle(rng),
             Kind::Upgrade => self.upgrade(rng),
             Kind::LossAtWrite => self.target_next_write(n, rng),

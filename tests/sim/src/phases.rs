@@ -6,7 +6,7 @@ use crate::clients::{ContextKind, Intent, OpKind};
 use crate::coverage::Situation;
 use crate::invariants::{
     acked_write_survives, hints_are_delivered, no_leaked_requests, removed_nodes_stay_out, replicas_agree,
-    stale_directories_are_detected, tombstones_are_collected, views_agree,
+    stale_directories_are_detected, tombstones_are_collected, updates_survive, views_agree,
 };
 use crate::oracle::DirectoryState;
 use crate::profile::Profile;
@@ -97,6 +97,9 @@ impl World {
         if self.profile.has_registers {
             self.create_linearizable(&KEYSPACES);
         }
+        if self.profile.has_types {
+            self.create_typed_keyspaces();
+        }
         (self.network.loss, self.network.late) = (loss, late);
     }
 
@@ -160,6 +163,7 @@ impl World {
                 collected.map_err(|late| format!("{late}: {:?}", self.tombstones_are_collected()));
             self.verify(Invariant::TombstonesAreCollected, collected);
             self.await_registers_collected();
+            self.await_typed_keys_collected();
         }
     }
 
@@ -275,7 +279,7 @@ impl World {
     /// Reads every key at level all, which repairs its replicas, and checks that they agree. Then writes
     /// every key, retrying as if the first reply were lost, and reads it again.
     fn check_availability(&mut self) {
-        let slots = 0..self.oracle.register_slots().start;
+        let slots = self.oracle.plain_slots();
         let gets: Vec<Intent> = slots.map(|slot| self.get_of_all(slot)).collect();
         let put = |get: Intent| Intent {
             kind: OpKind::Put(ContextKind::Token),
@@ -287,6 +291,7 @@ impl World {
         self.check_replicas();
         self.do_all(gets.into_iter().flat_map(|get| [put(get), get]).collect());
         self.check_registers_available();
+        self.check_types_available();
     }
 
     pub(crate) fn get_of_all(&self, slot: usize) -> Intent {
@@ -327,8 +332,16 @@ impl World {
     fn check_final_state(&mut self) {
         self.check_history();
         for slot in 0..self.oracle.slots.len() {
-            let result = acked_write_survives::check(&self.oracle, slot, &self.oracle.merged(slot));
-            self.verify(Invariant::AckedWriteSurvives, result);
+            let (oracle, merged) = (&self.oracle, self.oracle.merged(slot));
+            match oracle.slots[slot].is_typed {
+                true => {
+                    self.verify(Invariant::UpdatesSurvive, updates_survive::check_end(oracle, slot, &merged))
+                }
+                false => self.verify(
+                    Invariant::AckedWriteSurvives,
+                    acked_write_survives::check(oracle, slot, &merged),
+                ),
+            }
         }
         self.check_replicas();
         // Anti-entropy keeps sending requests. Only a leaked one outlasts this wait.

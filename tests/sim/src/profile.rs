@@ -1,5 +1,7 @@
 //! Fault profiles: the cluster size, workload and faults with which a seed runs.
 
+mod mixes;
+
 use crate::Options;
 use crate::faults::Kind;
 
@@ -40,270 +42,11 @@ pub struct Profile {
     pub(crate) has_scanner: bool,
     /// Whether the cluster has linearizable keyspaces, on which all clients but the first work.
     pub(crate) has_registers: bool,
+    /// Whether the cluster has keyspaces for typed commands, on which all clients but the first work.
+    pub(crate) has_types: bool,
     /// Each kind of fault, with its mean interval in milliseconds.
     pub(crate) faults: &'static [(Kind, u64)],
 }
-
-const ALL: &[(Kind, u64)] = &[
-    (Kind::Crash, 4_000),
-    (Kind::LongCrash, 150_000),
-    (Kind::PowerLoss, 20_000),
-    (Kind::Partition, 6_000),
-    (Kind::OneWay, 6_000),
-    (Kind::ClientCut, 4_000),
-    (Kind::Grey, 8_000),
-    (Kind::Pause, 6_000),
-    (Kind::Panic, 1_500),
-    (Kind::Poison, 2_500),
-    (Kind::Misrouted, 1_000),
-    (Kind::SlowDisk, 6_000),
-    (Kind::DiskFailure, 15_000),
-    (Kind::UnreadableBlocks, 6_000),
-    (Kind::CorruptTable, 4_000),
-    (Kind::ClockJump, 6_000),
-    (Kind::LossBurst, 6_000),
-    (Kind::LostDirectory, 60_000),
-    (Kind::FlippedBits, 60_000),
-    (Kind::FullDisk, 12_000),
-    (Kind::Swizzle, 15_000),
-];
-const DISKS: &[(Kind, u64)] = &[
-    (Kind::Crash, 1_500),
-    (Kind::PowerLoss, 5_000),
-    (Kind::SlowDisk, 2_000),
-    (Kind::DiskFailure, 4_000),
-    (Kind::UnreadableBlocks, 2_500),
-    (Kind::CorruptTable, 1_000),
-    (Kind::Panic, 3_000),
-    (Kind::FullDisk, 4_000),
-    (Kind::LostDirectory, 20_000),
-    (Kind::FlippedBits, 10_000),
-    (Kind::Misrouted, 200),
-    (Kind::LowDiskSpace, 2_500),
-];
-const PARTITIONS: &[(Kind, u64)] = &[
-    (Kind::Partition, 2_000),
-    (Kind::OneWay, 2_000),
-    (Kind::ClientCut, 2_000),
-    (Kind::LossBurst, 3_000),
-    (Kind::Crash, 8_000),
-    (Kind::LongPartition, 60_000),
-    (Kind::Poison, 3_000),
-    (Kind::Misrouted, 1_000),
-];
-const CHURN: &[(Kind, u64)] = &[
-    (Kind::Crash, 1_000),
-    (Kind::PowerLoss, 10_000),
-    (Kind::Pause, 2_500),
-    (Kind::Panic, 400),
-    (Kind::Poison, 2_000),
-    (Kind::Grey, 4_000),
-    (Kind::ClockJump, 4_000),
-    (Kind::Swizzle, 5_000),
-    (Kind::Upgrade, 2_000),
-];
-const LONG: &[(Kind, u64)] = &[
-    (Kind::Crash, 4_000),
-    (Kind::LongCrash, 120_000),
-    (Kind::PowerLoss, 40_000),
-    (Kind::Partition, 8_000),
-    (Kind::LongPartition, 60_000),
-    (Kind::OneWay, 6_000),
-    (Kind::ClientCut, 4_000),
-    (Kind::Grey, 8_000),
-    (Kind::Pause, 6_000),
-    (Kind::Panic, 2_500),
-    (Kind::Poison, 10_000),
-    (Kind::Misrouted, 10_000),
-    (Kind::SlowDisk, 6_000),
-    (Kind::DiskFailure, 30_000),
-    (Kind::UnreadableBlocks, 8_000),
-    (Kind::CorruptTable, 5_000),
-    (Kind::ClockJump, 6_000),
-    (Kind::LossBurst, 6_000),
-    (Kind::LostDirectory, 200_000),
-    (Kind::FlippedBits, 200_000),
-    (Kind::FullDisk, 30_000),
-    (Kind::Swizzle, 20_000),
-    (Kind::LowDiskSpace, 15_000),
-];
-/// One key per keyspace, written fast enough to overflow its request ID history, with lost replies.
-const HOT: &[(Kind, u64)] = &[
-    (Kind::ClientCut, 300),
-    (Kind::Crash, 3_000),
-    (Kind::Panic, 1_500),
-    (Kind::Poison, 1_000),
-    (Kind::OneWay, 2_000),
-    (Kind::ClockJump, 3_000),
-];
-/// One hot key after another, with replicas lost during the writes.
-const TURNS: &[(Kind, u64)] = &[
-    (Kind::ClientCut, 300),
-    (Kind::Crash, 3_000),
-    (Kind::Panic, 1_500),
-    (Kind::Poison, 700),
-    (Kind::Partition, 1_000),
-    (Kind::OneWay, 2_000),
-    (Kind::LossBurst, 2_000),
-    (Kind::SlowDisk, 1_500),
-    (Kind::UnreadableBlocks, 400),
-    (Kind::CorruptTable, 200),
-];
-/// Replicas lost during writes that count on them.
-const LOSSES: &[(Kind, u64)] = &[(Kind::LossAtWrite, 150), (Kind::LossBurst, 4_000), (Kind::Panic, 4_000)];
-/// A single node, so no data has a second replica.
-const ALONE: &[(Kind, u64)] = &[
-    (Kind::Crash, 1_500),
-    (Kind::Panic, 2_000),
-    (Kind::SlowDisk, 2_000),
-    (Kind::DiskFailure, 4_000),
-    (Kind::UnreadableBlocks, 2_000),
-    (Kind::CorruptTable, 5_000),
-    (Kind::FullDisk, 4_000),
-    (Kind::ClientCut, 2_000),
-    (Kind::LowDiskSpace, 3_000),
-];
-/// Faults during tombstone GC.
-const DELETES: &[(Kind, u64)] = &[
-    (Kind::Crash, 3_000),
-    (Kind::PowerLoss, 12_000),
-    (Kind::Partition, 5_000),
-    (Kind::OneWay, 5_000),
-    (Kind::ClientCut, 3_000),
-    (Kind::Pause, 4_000),
-    (Kind::Panic, 2_000),
-    (Kind::LossBurst, 3_000),
-    (Kind::Grey, 5_000),
-    (Kind::SlowDisk, 5_000),
-    (Kind::CorruptTable, 5_000),
-    (Kind::LostDirectory, 12_000),
-];
-/// Fallback nodes substitute for most or all replicas of a key.
-const FALLBACKS: &[(Kind, u64)] = &[
-    (Kind::ReplicasDown, 4_000),
-    (Kind::Crash, 5_000),
-    (Kind::PowerLoss, 20_000),
-    (Kind::Partition, 6_000),
-    (Kind::OneWay, 6_000),
-    (Kind::ClientCut, 5_000),
-    (Kind::Pause, 5_000),
-    (Kind::Panic, 2_500),
-    (Kind::LossBurst, 6_000),
-    (Kind::SlowDisk, 6_000),
-    (Kind::CorruptTable, 8_000),
-    (Kind::LostDirectory, 20_000),
-];
-/// Continuous keyspace and access changes.
-const STEPS: &[(Kind, u64)] = &[
-    (Kind::ChangeRing, 400),
-    (Kind::Crash, 2_000),
-    (Kind::PowerLoss, 10_000),
-    (Kind::Partition, 3_000),
-    (Kind::OneWay, 4_000),
-    (Kind::Pause, 4_000),
-    (Kind::Panic, 1_000),
-    (Kind::LossBurst, 4_000),
-    (Kind::SlowDisk, 4_000),
-    (Kind::UnreadableBlocks, 4_000),
-    (Kind::CorruptTable, 1_000),
-    (Kind::LostDirectory, 12_000),
-    (Kind::Upgrade, 2_000),
-    (Kind::ChangeAccess, 600),
-];
-/// Continuous membership changes and rebalancing.
-const RING: &[(Kind, u64)] = &[
-    (Kind::ChangeMembers, 1_500),
-    (Kind::ChangeRing, 3_000),
-    (Kind::Crash, 2_500),
-    (Kind::LongCrash, 60_000),
-    (Kind::PowerLoss, 15_000),
-    (Kind::Partition, 5_000),
-    (Kind::OneWay, 5_000),
-    (Kind::ClientCut, 5_000),
-    (Kind::Pause, 5_000),
-    (Kind::Panic, 1_500),
-    (Kind::LossBurst, 5_000),
-    (Kind::SlowDisk, 5_000),
-    (Kind::CorruptTable, 4_000),
-    (Kind::LostDirectory, 15_000),
-    (Kind::UnreadableBlocks, 6_000),
-    (Kind::FlippedBits, 30_000),
-    (Kind::FullDisk, 12_000),
-    (Kind::LowDiskSpace, 8_000),
-    (Kind::StaleDirectory, 30_000),
-    (Kind::Upgrade, 1_000),
-    (Kind::ChangeAccess, 2_000),
-];
-/// Continuous changes of replication factors, during membership changes and the other faults.
-const REPLICATION: &[(Kind, u64)] = &[
-    (Kind::ChangeReplication, 900),
-    (Kind::ChangeMembers, 4_000),
-    (Kind::ChangeRing, 2_000),
-    (Kind::Crash, 3_000),
-    (Kind::PowerLoss, 20_000),
-    (Kind::Partition, 7_000),
-    (Kind::OneWay, 6_000),
-    (Kind::ClientCut, 5_000),
-    (Kind::Pause, 6_000),
-    (Kind::Panic, 2_000),
-    (Kind::LossBurst, 6_000),
-    (Kind::SlowDisk, 5_000),
-    (Kind::CorruptTable, 4_000),
-    (Kind::LostDirectory, 12_000),
-    (Kind::UnreadableBlocks, 8_000),
-    (Kind::FlippedBits, 40_000),
-    (Kind::FullDisk, 15_000),
-    (Kind::StaleDirectory, 30_000),
-    (Kind::Upgrade, 300),
-];
-/// Repairs, rebuilds and tombstone GC over a slow link.
-const SLOW_LINK: &[(Kind, u64)] = &[
-    (Kind::SlowLink, 2_000),
-    (Kind::Crash, 4_000),
-    (Kind::Partition, 6_000),
-    (Kind::Panic, 3_000),
-    (Kind::CorruptTable, 5_000),
-    (Kind::LostDirectory, 12_000),
-];
-/// Faults of data centres and their links.
-const WAN: &[(Kind, u64)] = &[
-    (Kind::LinkCut, 7_000),
-    (Kind::LinkOverload, 4_000),
-    (Kind::SiteCrash, 15_000),
-    (Kind::RelayFailure, 2_000),
-    (Kind::ChangeReplication, 3_000),
-    (Kind::Crash, 6_000),
-    (Kind::OneWay, 6_000),
-    (Kind::Pause, 8_000),
-    (Kind::Panic, 2_500),
-    (Kind::SlowDisk, 6_000),
-    (Kind::CorruptTable, 6_000),
-    (Kind::LostDirectory, 30_000),
-    (Kind::ChangeRing, 3_000),
-    (Kind::Upgrade, 500),
-];
-/// Faults of linearizable keyspaces.
-const LINEARIZABLE: &[(Kind, u64)] = &[
-    (Kind::RoundFailure, 500),
-    (Kind::ChangeMembers, 5_000),
-    (Kind::ChangeRegisterReplicas, 4_000),
-    (Kind::Crash, 6_000),
-    (Kind::PowerLoss, 25_000),
-    (Kind::Partition, 7_000),
-    (Kind::OneWay, 2_500),
-    (Kind::ClientCut, 3_000),
-    (Kind::Pause, 7_000),
-    (Kind::Grey, 8_000),
-    (Kind::Panic, 1_500),
-    (Kind::LossBurst, 5_000),
-    (Kind::SlowDisk, 5_000),
-    (Kind::ClockJump, 3_000),
-    (Kind::CorruptTable, 6_000),
-    (Kind::LostDirectory, 15_000),
-    (Kind::FullDisk, 25_000),
-];
-const STALE_DIRECTORIES: &[(Kind, u64)] =
-    &[(Kind::Crash, 2_000), (Kind::PowerLoss, 10_000), (Kind::StaleDirectory, 4_000)];
 
 const FAULTS: Profile = Profile {
     name: "faults",
@@ -324,7 +67,8 @@ const FAULTS: Profile = Profile {
     has_gc: false,
     has_scanner: false,
     has_registers: false,
-    faults: ALL,
+    has_types: false,
+    faults: mixes::ALL,
 };
 const REGISTERS: Profile = Profile {
     name: "linearizable",
@@ -336,7 +80,21 @@ const REGISTERS: Profile = Profile {
     has_gc: true,
     has_scanner: true,
     has_registers: true,
-    faults: LINEARIZABLE,
+    faults: mixes::LINEARIZABLE,
+    ..FAULTS
+};
+const TYPED: Profile = Profile {
+    name: "types",
+    nodes_per_dc: (3, 6),
+    spares: 1,
+    partitions: 8,
+    clients: 8,
+    keys: 3,
+    think_ms: 18,
+    faults_ms: 8_000,
+    has_gc: true,
+    has_types: true,
+    faults: mixes::TYPES,
     ..FAULTS
 };
 
@@ -359,12 +117,12 @@ impl Profile {
 }
 
 /// All fault profiles.
-pub const PROFILES: [Profile; 23] = [
+pub const PROFILES: [Profile; 25] = [
     Profile { name: "calm", faults_ms: 5_000, loss: 0, late: 1_000, faults: &[], ..FAULTS },
     FAULTS,
-    Profile { name: "disks", faults: DISKS, ..FAULTS },
-    Profile { name: "partitions", loss: 20_000, late: 20_000, faults: PARTITIONS, ..FAULTS },
-    Profile { name: "churn", faults: CHURN, ..FAULTS },
+    Profile { name: "disks", faults: mixes::DISKS, ..FAULTS },
+    Profile { name: "partitions", loss: 20_000, late: 20_000, faults: mixes::PARTITIONS, ..FAULTS },
+    Profile { name: "churn", faults: mixes::CHURN, ..FAULTS },
     Profile { name: "two_dcs", dcs: 2, nodes_per_dc: (2, 4), clients: 6, ..FAULTS },
     Profile {
         name: "hot",
@@ -373,7 +131,7 @@ pub const PROFILES: [Profile; 23] = [
         think_ms: 4,
         faults_ms: 4_000,
         loss: 40_000,
-        faults: HOT,
+        faults: mixes::HOT,
         ..FAULTS
     },
     // Many concurrent writes, but few per key, so that no request ID history overflows.
@@ -387,7 +145,7 @@ pub const PROFILES: [Profile; 23] = [
         hot_key_ms: 70,
         faults_ms: 4_000,
         loss: 40_000,
-        faults: TURNS,
+        faults: mixes::TURNS,
         ..FAULTS
     },
     Profile {
@@ -398,14 +156,14 @@ pub const PROFILES: [Profile; 23] = [
         keys: 2,
         think_ms: 4,
         faults_ms: 6_000,
-        faults: LOSSES,
+        faults: mixes::LOSSES,
         ..FAULTS
     },
-    Profile { name: "alone", nodes_per_dc: (1, 1), faults_ms: 8_000, faults: ALONE, ..FAULTS },
-    Profile { name: "old_copies", faults: STALE_DIRECTORIES, ..FAULTS },
-    Profile { name: "deletes", has_gc: true, faults: DELETES, ..FAULTS },
-    Profile { name: "steps", faults: STEPS, ..FAULTS },
-    Profile { name: "ring", nodes_per_dc: (3, 5), spares: 3, has_gc: true, faults: RING, ..FAULTS },
+    Profile { name: "alone", nodes_per_dc: (1, 1), faults_ms: 8_000, faults: mixes::ALONE, ..FAULTS },
+    Profile { name: "old_copies", faults: mixes::STALE_DIRECTORIES, ..FAULTS },
+    Profile { name: "deletes", has_gc: true, faults: mixes::DELETES, ..FAULTS },
+    Profile { name: "steps", faults: mixes::STEPS, ..FAULTS },
+    Profile { name: "ring", nodes_per_dc: (3, 5), spares: 3, has_gc: true, faults: mixes::RING, ..FAULTS },
     Profile {
         name: "replication",
         extra_dcs: 1,
@@ -413,7 +171,7 @@ pub const PROFILES: [Profile; 23] = [
         spares: 1,
         keys: 3,
         has_gc: true,
-        faults: REPLICATION,
+        faults: mixes::REPLICATION,
         ..FAULTS
     },
     // Few partitions, so that each has several keys and pages.
@@ -424,16 +182,16 @@ pub const PROFILES: [Profile; 23] = [
         keys: 10,
         has_gc: true,
         has_scanner: true,
-        faults: RING,
+        faults: mixes::RING,
         ..FAULTS
     },
-    Profile { name: "fallbacks", nodes_per_dc: (5, 6), keys: 3, faults: FALLBACKS, ..FAULTS },
+    Profile { name: "fallbacks", nodes_per_dc: (5, 6), keys: 3, faults: mixes::FALLBACKS, ..FAULTS },
     Profile {
         name: "fallback_deletes",
         nodes_per_dc: (5, 6),
         keys: 3,
         has_gc: true,
-        faults: FALLBACKS,
+        faults: mixes::FALLBACKS,
         ..FAULTS
     },
     Profile {
@@ -442,7 +200,7 @@ pub const PROFILES: [Profile; 23] = [
         nodes_per_dc: (2, 4),
         think_ms: 100,
         has_gc: true,
-        faults: SLOW_LINK,
+        faults: mixes::SLOW_LINK,
         ..FAULTS
     },
     Profile {
@@ -455,13 +213,23 @@ pub const PROFILES: [Profile; 23] = [
         keys: 3,
         local_levels: 500_000,
         has_gc: true,
-        faults: WAN,
+        faults: mixes::WAN,
         ..FAULTS
     },
     REGISTERS,
     // Rounds last long enough to overlap with each other, and with faults.
     Profile { name: "linearizable_dcs", dcs: 2, nodes_per_dc: (2, 3), ..REGISTERS },
-    Profile { name: "long", nodes_per_dc: (3, 7), faults_ms: 180_000, keys: 8, faults: LONG, ..FAULTS },
+    TYPED,
+    // Each data centre executes its own updates at the local levels.
+    Profile { name: "types_dcs", dcs: 2, nodes_per_dc: (2, 4), local_levels: 750_000, ..TYPED },
+    Profile {
+        name: "long",
+        nodes_per_dc: (3, 7),
+        faults_ms: 180_000,
+        keys: 8,
+        faults: mixes::LONG,
+        ..FAULTS
+    },
 ];
 
 /// Looks up a profile by name.

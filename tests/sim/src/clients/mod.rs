@@ -3,6 +3,7 @@
 
 mod answer;
 mod registers;
+mod types;
 mod workload;
 
 use crate::invariants::ReadStart;
@@ -12,8 +13,11 @@ use anser_model::{Context, Hlc, Level};
 use anser_proto::OpId;
 use anser_proto::client::ClientRequest;
 pub(crate) use answer::{Answer, answer};
-pub(crate) use registers::{RegisterClient, RegisterIntent, RegisterOperation, Seen, put, unique_value};
+pub(crate) use registers::{
+    RegisterClient, RegisterIntent, RegisterOperation, Seen, put, typed_form, unique_value,
+};
 use std::collections::{BTreeMap, VecDeque};
+pub(crate) use types::{TypedClient, TypedIntent, TypedOperation, availability_probe};
 pub(crate) use workload::{FILL, owner};
 
 /// The context that a write carries.
@@ -125,6 +129,8 @@ pub(crate) struct Client {
     pub generation: u64,
     /// Set if the client works on linearizable keyspaces instead of available ones.
     pub registers: Option<RegisterClient>,
+    /// Set if the client works on typed keys. Its plain operations are then only scripted blind writes.
+    pub typed: Option<TypedClient>,
 }
 
 impl Client {
@@ -149,12 +155,22 @@ impl Client {
             stopping: false,
             generation: 0,
             registers: None,
+            typed: None,
         }
     }
 
     /// Whether no operation is running or scripted.
     pub fn is_idle(&self) -> bool {
         let is_idle = |client: &RegisterClient| client.current.is_none() && client.script.is_empty();
-        self.current.is_none() && self.script.is_empty() && self.registers.as_ref().is_none_or(is_idle)
+        let has_no_request = |client: &TypedClient| client.current.is_none() && client.script.is_empty();
+        self.current.is_none()
+            && self.script.is_empty()
+            && self.registers.as_ref().is_none_or(is_idle)
+            && self.typed.as_ref().is_none_or(has_no_request)
+    }
+
+    /// Whether a request on a typed key is in flight.
+    pub fn has_typed_request(&self) -> bool {
+        self.typed.as_ref().is_some_and(|typed| typed.current.is_some())
     }
 }

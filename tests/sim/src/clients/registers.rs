@@ -5,7 +5,9 @@
 
 use super::Client;
 use crate::schedule::MS;
-use anser_model::operation::{Command, Condition, Expiry, Revision, Value};
+use anser_model::operation::{
+    Command, Condition, Expiry, KeyCommand, Presence, Revision, StringCommand, Value,
+};
 use anser_model::{Hlc, RequestId};
 use anser_proto::retry::RegisterRetries;
 use std::collections::{BTreeMap, VecDeque};
@@ -107,6 +109,26 @@ impl RegisterIntent {
 /// A put of a number.
 pub(crate) fn put(number: i64, expiry: Expiry, condition: Condition) -> Command {
     Command::Put { value: Value::Bytes(number.to_string().into()), expiry, condition }
+}
+
+/// The typed commands with the same effect and an equivalent result, as the Redis gateway sends them. Commands
+/// without such a form stay as they are.
+pub(crate) fn typed_form(command: Command) -> Vec<Command> {
+    let observe = Command::Key(KeyCommand::Observe);
+    let set_if = |revision, value, expiry| {
+        let set =
+            StringCommand::Set { value, expiry: Some(expiry), presence: Presence::Any, returns_old: false };
+        vec![Command::Key(KeyCommand::Require(revision)), Command::String(set), observe.clone()]
+    };
+    match command {
+        Command::Get => vec![Command::Key(KeyCommand::Read)],
+        Command::Increment { by } => vec![Command::String(StringCommand::Increment(by)), observe],
+        Command::Put { value, expiry, condition: Condition::Absent } => set_if(None, value.render(), expiry),
+        Command::Put { value, expiry, condition: Condition::Revision(revision) } => {
+            set_if(Some(revision), value.render(), expiry)
+        }
+        other => vec![other],
+    }
 }
 
 /// A value for the operation with this index in the history, which no other operation writes.

@@ -56,7 +56,7 @@ impl Client {
         })
     }
 
-    fn level(&mut self, dcs: usize) -> Option<Level> {
+    pub(super) fn level(&mut self, dcs: usize) -> Option<Level> {
         if self.rng.chance(self.local_levels) {
             return Some(if self.rng.below(4) == 0 { Level::LocalOne } else { Level::LocalQuorum });
         }
@@ -73,8 +73,12 @@ impl Client {
         }
     }
 
-    /// Generates a value: the write number, followed by padding of random length.
-    pub fn value(&mut self, number: usize) -> Vec<u8> {
+    /// Generates a value: the write number, followed by padding of random length. For a typed key it is a
+    /// decimal number that no typed command writes.
+    pub fn value(&mut self, number: usize, is_typed: bool) -> Vec<u8> {
+        if is_typed {
+            return format!("{}001", number + 1).into_bytes();
+        }
         let more =
             if self.rng.below(600) == 0 { self.rng.between(60_000, 150_000) } else { self.rng.below(120) };
         let mut value = vec![FILL; 8 + usize::try_from(more).unwrap_or(0)];

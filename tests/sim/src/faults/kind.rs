@@ -54,6 +54,8 @@ pub(crate) enum Kind {
     RelayFailure,
     /// The messages of a consensus round are delayed, and a participant crashes or loses its data meanwhile.
     RoundFailure,
+    /// The executor of a batch of updates crashes, loses its data, is isolated or changes its epoch.
+    UpdateFailure,
     /// A node restarts with an empty data directory, and is rebuilt.
     LostDirectory,
     /// A data directory is restored from an earlier snapshot.
@@ -98,6 +100,7 @@ impl Kind {
             | Kind::LinkOverload
             | Kind::RelayFailure
             | Kind::RoundFailure
+            | Kind::UpdateFailure
             | Kind::LossBurst => true,
             Kind::Crash
             | Kind::ReplicasDown
@@ -138,6 +141,7 @@ impl Kind {
             | Kind::SiteCrash
             | Kind::RelayFailure
             | Kind::RoundFailure
+            | Kind::UpdateFailure
             | Kind::PowerLoss
             | Kind::Panic
             | Kind::Poison

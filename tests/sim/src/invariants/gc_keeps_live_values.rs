@@ -7,7 +7,7 @@
 use super::short_id;
 use anser_model::{Body, KeyState, Version};
 
-/// Checks the state that a replica replaces with the empty state, at the true time `wall_ms`.
+/// Checks the state that a replica replaces with the empty state, when no clock is past `wall_ms`.
 pub(crate) fn check(node: usize, erased: &KeyState, wall_ms: u64) -> Result<(), String> {
     let is_readable = |version: &Version| {
         version.body != Body::Tombstone && version.expires.is_none_or(|expires_ms| wall_ms < expires_ms)

@@ -35,7 +35,8 @@ impl Oracle {
                 continue;
             }
             let held = self.stores[node].memory(slot).live().iter().map(|(rid, _)| *rid);
-            for write in held.filter_map(|rid| self.write_of(&rid)).collect::<Vec<_>>() {
+            let batches = self.batches_in(self.stores[node].memory(slot), slot);
+            for write in held.filter_map(|rid| self.write_of(&rid)).chain(batches).collect::<Vec<_>>() {
                 let mut replicas = self.slots[slot].nodes.iter().copied();
                 if let Some(replica) = replicas.find(|replica| self.serves_without(*replica, write)) {
                     lacking = Some(format!(

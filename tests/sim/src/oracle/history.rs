@@ -1,5 +1,6 @@
 //! The oracle's records of individual writes and keys.
 
+use super::Mark;
 use anser_model::level::ReplicaSite;
 use anser_model::merkle::TreeId;
 use anser_model::state::Stamp;
@@ -39,6 +40,8 @@ pub(crate) struct WriteHistory {
     pub pending_set: Option<(Vec<NodeId>, usize)>,
     /// The dots with which it was minted.
     pub dots: Vec<Dot>,
+    /// Set if it is a batch of typed commands, which has no dots. `issued` is then its last timestamp.
+    pub batch: Option<Mark>,
     /// The writes whose contexts cover this one.
     pub seen_by: Vec<usize>,
     /// The mints that removed this write from their replica.
@@ -82,6 +85,8 @@ pub(crate) struct KeyHistory {
     pub moved_before: RingVersion,
     /// Whether the keyspace is linearizable.
     pub is_register: bool,
+    /// Whether clients send typed commands for the key.
+    pub is_typed: bool,
     pub strict: bool,
     /// Whether the keyspace has durability `interval`.
     pub interval: bool,

@@ -16,6 +16,7 @@ mod supersession;
 #[cfg(test)]
 mod tests;
 mod tokens;
+mod types;
 
 use anser_machine::Lsn;
 use anser_model::level::ReplicaSite;
@@ -35,6 +36,10 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 pub(crate) use store::{Backup, NodeStore, Stored};
+pub(crate) use types::{
+    Change, Execution, Expected, Fate, Likelihood, Mark, Replay, Step, TYPED_KEYSPACE, TypedHistory,
+    TypedRequest, Types, WriterHistory, comparable, comparable_replies,
+};
 
 /// The size of a replica set with the default replication factor and one data centre.
 const REPLICAS_DEFAULT: usize = 3;
@@ -67,6 +72,8 @@ pub(crate) struct Oracle {
     pub writes: Vec<WriteHistory>,
     /// The history of the linearizable keyspaces, whose operations are not among `writes`.
     pub registers: Registers,
+    /// The history of the typed keys. Their batches are also among `writes`.
+    pub types: Types,
     /// The first write after all nodes began to supersede by timestamp; `None` until they have.
     pub by_timestamp_from: Option<usize>,
     /// Whether clock skew has always stayed within the nodes' tolerance.
@@ -130,6 +137,7 @@ impl Oracle {
                     moved_before: record.step,
                     sites,
                     is_register: record.is_linearizable(keyspace.id),
+                    is_typed: keyspace.name.as_str().starts_with(TYPED_KEYSPACE),
                     strict: keyspace.quorum == QuorumKind::Strict,
                     interval: keyspace.durability == Durability::Interval,
                     supersedes: keyspace.blind == Blind::Supersede,
@@ -158,6 +166,7 @@ impl Oracle {
             slots,
             writes: Vec::new(),
             registers: Registers::default(),
+            types: Types::default(),
             by_timestamp_from: None,
             clocks_agree: true,
             may_have_sole_replicas: false,
@@ -174,6 +183,11 @@ impl Oracle {
         let fresh = Oracle::new(Arc::clone(&self.newest), keys, self.ids.clone());
         let rings = std::mem::take(&mut self.rings);
         *self = Oracle { rings, by_timestamp_from: self.by_timestamp_from, ..fresh };
+    }
+
+    /// The slots whose keys hold only strings, which precede all others.
+    pub fn plain_slots(&self) -> Range<usize> {
+        0..self.slots.partition_point(|slot| !slot.is_register && !slot.is_typed)
     }
 
     /// The slots of the linearizable keyspaces, which follow all others.
@@ -285,6 +299,7 @@ impl Oracle {
             outcome: WriteOutcome::Open,
             pending_set: None,
             dots: Vec::new(),
+            batch: None,
             seen_by: Vec::new(),
             superseded_by: Vec::new(),
             superseded_by_context: false,
@@ -420,6 +435,9 @@ impl Oracle {
     /// Whether a write is live or superseded in a state.
     pub fn covers(&self, state: &KeyState, write: usize) -> bool {
         let written = &self.writes[write];
+        if let Some(mark) = written.batch {
+            return mark.is_covered_by(state, written.issued);
+        }
         written.dots.iter().any(|dot| state.context().contains(dot))
             || state.has_seen(&written.rid, written.issued)
     }

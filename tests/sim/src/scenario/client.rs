@@ -2,6 +2,7 @@
 //! automatically.
 
 use super::{Category, Scenario};
+use crate::oracle::TYPED_KEYSPACE;
 use crate::schedule::MS;
 use crate::world::Job;
 use crate::world::node::true_wall_ms;
@@ -57,12 +58,14 @@ pub(super) struct Location {
 }
 
 impl Scenario {
-    /// Locates a key in the named keyspace, or by default in the linearizable one, or else in the first.
+    /// Locates a key in the named keyspace, or by default in the linearizable or typed one, or else in the first.
     pub(super) fn locate(&self, keyspace: Option<&str>, key: &Key) -> Result<Location, String> {
         let record = &self.world.oracle.newest;
         let known = match keyspace {
             Some(name) => record.keyspaces.iter().find(|known| known.name.as_str() == name),
-            None => record.keyspaces.iter().min_by_key(|known| !record.is_linearizable(known.id)),
+            None => record.keyspaces.iter().min_by_key(|known| {
+                !record.is_linearizable(known.id) && known.name.as_str() != TYPED_KEYSPACE
+            }),
         };
         let known = known.ok_or("no such keyspace")?;
         let partition = record.partition_of(known.id, key);
@@ -151,7 +154,9 @@ impl Scenario {
         let now = self.world.now();
         let client = &mut self.clients[c];
         client.requests_sent += 1;
-        if let ClientRequest::Execute(execute) = &request {
+        if let ClientRequest::Execute(execute) = &request
+            && !self.world.profile.has_types
+        {
             client.executed.insert(client.requests_sent, execute.request.rid);
         }
         let (end, id) = (self.world.nodes.len() + c, self.world.nodes[n].id());

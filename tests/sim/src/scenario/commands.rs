@@ -4,12 +4,12 @@
 //!
 //! - `cluster nodes=3 [dcs=1] [memtable=BYTES]` creates a cluster with `nodes` nodes per data centre.
 //!   `linearizable=3` adds a [register](super::registers) with three replicas, and `gc=on` starts
-//!   tombstone GC.
+//!   tombstone GC. `types=on` adds a [typed key](super::types).
 //! - `trace [clients] [nodes] [disks] [facts] [gossip] [Kind…]` selects the traced categories and message
 //!   kinds. Without arguments it selects all categories except gossip.
 //! - `advance 500ms` advances virtual time.
 //! - `replicas KEY` prints a key's replica set, and `show KEY [keyspace=quick]` each replica's state.
-//! - `proposers` prints the register's replicas, in their order of preference as proposers.
+//! - `proposers` prints the replicas of the register or the typed key, in their order of preference.
 //! - `membership` prints each node's view of its peers.
 //! - `ring KEYSPACE…` prints the number of replicas per node, and the pending moves.
 //!
@@ -21,6 +21,7 @@
 //! - `execute c1 get`, `execute c1 put 7`, `execute c1 delete` and `execute c1 increment` send a command for
 //!   the register. Further options: `if=absent`, `if=present` or `if=r1`, `ttl=500ms`, `times=200`, and
 //!   `behind=1s` for a client with a slow clock.
+//! - `update c1 sadd x, expire 500ms` sends one request for the typed key, with the options of `put`.
 //! - `retry c1 [at=n2]` repeats the client's last write.
 //!
 //! Network, where FILTER is `[n1 -> n2] [Kind]`, and `*` matches any endpoint:
@@ -42,7 +43,7 @@
 //! - `start n1`, `pause n1` and `resume n1` start, suspend and continue a process.
 //! - `panic n1.coordinator`, `panic n1.membership` and `panic n1.replica KEY` make the actor's next step
 //!   panic.
-//! - `corrupt n1` reports the SSTables that hold the register as corrupt.
+//! - `corrupt n1` reports the SSTables that hold the register or the typed key as corrupt.
 //! - `clock n1 ahead 500ms` and `clock n1 behind 500ms` set the error of a wall clock.
 //!
 //! Operator requests, sent to the first node named:
@@ -85,8 +86,7 @@ pub(super) fn run(scenario: &mut Option<Scenario>, command: &str) -> String {
 }
 
 fn cluster(named: &[&str]) -> Result<Scenario, String> {
-    let mut options =
-        ClusterOptions { dcs: 1, nodes_per_dc: 3, memtable_bytes: None, linearizable: None, has_gc: false };
+    let mut options = ClusterOptions { dcs: 1, nodes_per_dc: 3, ..ClusterOptions::default() };
     for word in named {
         match word.split_once('=') {
             Some(("dcs", count)) => options.dcs = number(count)?,
@@ -94,6 +94,7 @@ fn cluster(named: &[&str]) -> Result<Scenario, String> {
             Some(("memtable", bytes)) => options.memtable_bytes = Some(number(bytes)?),
             Some(("linearizable", replicas)) => options.linearizable = Some(number(replicas)?),
             Some(("gc", "on")) => options.has_gc = true,
+            Some(("types", "on")) => options.has_types = true,
             _ => return Err(format!("unknown argument {word}")),
         }
     }
@@ -104,7 +105,7 @@ fn number(text: &str) -> Result<usize, String> {
     text.parse().map_err(|_| format!("invalid number {text}"))
 }
 
-fn ms(text: &str) -> Result<u64, String> {
+pub(super) fn ms(text: &str) -> Result<u64, String> {
     let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
     let count: u64 = digits.parse().map_err(|_| format!("invalid duration {text}"))?;
     match unit {
@@ -144,6 +145,7 @@ impl Scenario {
             }
             ("get", [c, key_text]) => self.get(client(c)?, key(key_text)?, &self.options(named)?)?,
             ("execute", [c, words @ ..]) => self.execute(client(c)?, words, &self.options(named)?)?,
+            ("update", [c, words @ ..]) => self.update(client(c)?, words, &self.options(named)?)?,
             ("retry", [c]) => self.retry(client(c)?, &self.options(named)?)?,
             ("hold", [a, "<->", b]) => {
                 for link in [[*a, "->", *b], [*b, "->", *a]] {

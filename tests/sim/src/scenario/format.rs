@@ -2,6 +2,7 @@
 
 use super::names::{Names, text, value};
 use super::registers::{action_kind, reply_kind};
+use super::types::format_request;
 use crate::disk::FIRST_SHARD;
 use crate::world::node::{COMPACTOR, COORDINATOR, HINTS, MEMBERSHIP, SYNCER};
 use anser_machine::{CompactionInputs, DirectoryTrust, DiskRequest, Fact, Feedback, SlotName};
@@ -9,6 +10,7 @@ use anser_proto::client::{ClientReply, ClientRequest, ContextArg, Failure, GetRe
 use anser_proto::gossip::{Gossip, Rumour};
 use anser_proto::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
 use anser_proto::sync::{SyncReply, SyncRequest};
+use anser_proto::update::Batch;
 use anser_proto::{Address, Body, Role};
 use anser_storage::record;
 
@@ -256,8 +258,15 @@ impl Names {
             },
             ReplicaRequest::ListKeys(request) => format!("of partition {}", request.keys.partition.0),
             ReplicaRequest::Register(request) => self.action(&request.action),
-            ReplicaRequest::ApplyCommands(_) => String::new(),
-            ReplicaRequest::ReadState { want: ReadMode::Stamp, .. } => "stamp".into(),
+            ReplicaRequest::ApplyCommands(apply) => match &apply.batch {
+                Batch::Requests(requests) => {
+                    requests.iter().map(|commands| format_request(commands)).collect::<Vec<_>>().join(" | ")
+                }
+                Batch::Purge => "(purge)".into(),
+            },
+            ReplicaRequest::ReadState { key, want: ReadMode::Stamp, .. } => {
+                format!("{key} (newest timestamp)")
+            }
             ReplicaRequest::ReadNodes { partition, nodes, .. } => {
                 format!("below {} nodes of partition {}", nodes.len(), partition.0)
             }

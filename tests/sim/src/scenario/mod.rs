@@ -13,19 +13,21 @@ mod registers;
 mod script;
 mod topology;
 mod trace;
+mod types;
 
 pub use script::{CommandRun, rewritten, run_script};
 pub(crate) use trace::TraceEvent;
 
 use crate::Options;
 use crate::disk::{DiskTask, FIRST_SHARD, Health, shard_of};
-use crate::oracle::NodeStore;
+use crate::oracle::{NodeStore, TYPED_KEYSPACE};
 use crate::profile::Profile;
 use crate::schedule::MS;
 use crate::world::node::replica_actor;
 use crate::world::route::OPERATOR;
 use crate::world::{Job, World};
 use anser_machine::{DiskRequest, Fact, Feedback, Peers};
+use anser_model::ring::Properties;
 use anser_model::{KeyState, RequestId};
 use anser_proto::{Body, Envelope, Role};
 use anser_replica::{EngineLimits, Limits};
@@ -63,7 +65,7 @@ enum Category {
 }
 
 /// The arguments of the `cluster` command.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct ClusterOptions {
     dcs: usize,
     nodes_per_dc: usize,
@@ -71,6 +73,8 @@ struct ClusterOptions {
     /// The number of replicas in the linearizable keyspace, if there is one.
     linearizable: Option<usize>,
     has_gc: bool,
+    /// Whether there is a keyspace for typed commands.
+    has_types: bool,
 }
 
 /// A running scenario: the simulated cluster, and the state of the script that controls it.
@@ -100,7 +104,7 @@ struct Scenario {
 impl Scenario {
     /// Creates an initialized cluster whose nodes have discovered each other.
     fn new(options: &ClusterOptions) -> Scenario {
-        let ClusterOptions { dcs, nodes_per_dc, memtable_bytes, linearizable, has_gc } = *options;
+        let ClusterOptions { dcs, nodes_per_dc, memtable_bytes, linearizable, has_gc, has_types } = *options;
         let nodes = nodes_per_dc as u64;
         let profile = Profile {
             extra_dcs: 0,
@@ -121,6 +125,7 @@ impl Scenario {
             has_gc,
             has_scanner: false,
             has_registers: false,
+            has_types: false,
             faults: &[],
         };
         let mut world = World::new(SEED, profile, Options::default());
@@ -138,6 +143,10 @@ impl Scenario {
         world.init_cluster();
         if let Some(replicas) = linearizable {
             world.create_linearizable(&[("bank", replicas as u64)]);
+        }
+        if has_types {
+            world.create_available(vec![(TYPED_KEYSPACE, Properties::default())]);
+            world.profile.has_types = true;
         }
         let names = Names::of(&world);
         let nodes = world.nodes.iter().enumerate();

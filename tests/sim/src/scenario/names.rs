@@ -6,7 +6,7 @@
 use crate::world::World;
 use anser_model::operation::Revision;
 use anser_model::state::register::Ballot;
-use anser_model::{Body as Value, Context, Dot, InstanceId, KeyState, NodeId, RequestId};
+use anser_model::{Body as Value, Context, Dot, Hlc, InstanceId, KeyState, NodeId, RequestId};
 use std::collections::BTreeMap;
 
 /// Longer values are shown by their length.
@@ -25,6 +25,10 @@ pub(super) struct Names {
     digests: BTreeMap<u64, String>,
     pub ballots: Vec<Ballot>,
     pub revisions: Vec<Revision>,
+    /// Whether commands are for a typed key, instead of a register.
+    pub has_types: bool,
+    pub writers: Vec<u64>,
+    pub stamps: Vec<Hlc>,
 }
 
 impl Names {
@@ -34,7 +38,7 @@ impl Names {
         order.sort_by_key(|n| (world.nodes[*n].entry.dc.clone(), *n));
         let ids = world.nodes.iter().map(|node| node.id()).collect();
         let digests = [(KeyState::default().digest(), "nothing".to_owned())].into();
-        Names { order, ids, digests, ..Names::default() }
+        Names { order, ids, digests, has_types: world.profile.has_types, ..Names::default() }
     }
 
     /// All node indices, in name order.
@@ -112,6 +116,11 @@ impl Names {
         if let Some(register) = state.register() {
             let text = self.register_state(register);
             self.digests.insert(state.digest(), text.clone());
+            return text;
+        }
+        if state.has_cells() {
+            let (text, context) = (self.typed_state(state), self.cells_context(state));
+            self.digests.insert(state.digest(), context);
             return text;
         }
         let mut implied = Context::default();

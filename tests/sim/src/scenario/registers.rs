@@ -7,6 +7,7 @@
 use super::Scenario;
 use super::client::RequestOptions;
 use super::names::{Names, ordinal, text};
+use super::types::{format_replies, format_request};
 use crate::clients::put;
 use crate::schedule::MS;
 use crate::world::node::{SHARDS, true_wall_ms};
@@ -23,8 +24,12 @@ use anser_storage::group_of;
 const REPETITION_US: u64 = 2 * MS;
 
 impl Scenario {
-    fn register_slot(&self) -> Result<usize, String> {
-        self.world.oracle.register_slots().next().ok_or("the cluster has no linearizable keyspace".into())
+    /// The slot of the register, or of the typed key.
+    pub(super) fn special_slot(&self) -> Result<usize, String> {
+        let slot = self.world.oracle.plain_slots().end;
+        (slot < self.world.oracle.slots.len())
+            .then_some(slot)
+            .ok_or("the cluster has no such keyspace".into())
     }
 
     /// Sends a command from client `c`. Of several repetitions, only the last is traced.
@@ -45,7 +50,7 @@ impl Scenario {
             }
             _ => return Err("expected one of: get, increment, delete, put NUMBER".into()),
         };
-        let slot = self.register_slot()?;
+        let slot = self.special_slot()?;
         for _ in 1..options.times.unwrap_or(1) {
             self.execute_once(c, slot, command.clone(), options);
             self.advance(REPETITION_US);
@@ -96,7 +101,7 @@ impl Scenario {
     /// Prints the register's replicas, in their order of preference as proposers.
     pub(super) fn print_proposers(&mut self) -> Result<(), String> {
         let oracle = &self.world.oracle;
-        let known = &oracle.slots[self.register_slot()?];
+        let known = &oracle.slots[self.special_slot()?];
         let (mut replicas, rank) = (known.nodes.clone(), proposer_rank(&known.key));
         replicas.sort_by_key(|n| rank(&oracle.ids[*n]));
         let names: Vec<String> = replicas.into_iter().map(|n| self.names.node(n)).collect();
@@ -106,7 +111,7 @@ impl Scenario {
 
     /// Reports the SSTables that hold the register on node `n` as corrupt.
     pub(super) fn corrupt_register(&mut self, n: usize) -> Result<(), String> {
-        let partition = self.world.oracle.slots[self.register_slot()?].partition();
+        let partition = self.world.oracle.slots[self.special_slot()?].partition();
         self.world.report_corrupt_group(n, u32::from(partition.0) % SHARDS, group_of(partition));
         Ok(())
     }
@@ -179,6 +184,9 @@ impl Names {
 
     /// Formats a client's request.
     pub(super) fn commands(&mut self, request: &Request) -> String {
+        if self.has_types {
+            return format_request(&request.commands);
+        }
         let commands: Vec<String> = request.commands.iter().map(|command| self.command(command)).collect();
         match (request.is_read(), request.retry) {
             (true, _) => commands.join(", "),
@@ -208,6 +216,9 @@ impl Names {
 
     /// Formats the results of a request.
     pub(super) fn results(&mut self, replies: &[Reply]) -> String {
+        if self.has_types {
+            return format_replies(replies);
+        }
         let result = |reply: &Reply| match reply {
             Reply::Value(None) => "not found".into(),
             Reply::Value(Some(entry)) => self.entry(entry),

@@ -30,6 +30,7 @@ impl World {
     /// rebuilt.
     pub fn lose_directory(&mut self, n: usize) {
         self.oracle.lose_directory(n);
+        self.lose_writers(n);
         self.oracle.directories[n] = DirectoryState::Intact;
         let seed = self.nodes[n].rng.u64();
         let node = &mut self.nodes[n];

@@ -4,6 +4,7 @@
 //! and executes their effects.
 
 mod access;
+mod acks;
 mod clocks;
 pub(crate) mod host;
 mod losses;
@@ -23,6 +24,7 @@ mod scanner;
 pub(crate) mod stale_directories;
 mod steps;
 pub(crate) mod targeted_loss;
+mod types;
 mod unflushed;
 mod upgrades;
 pub(crate) mod wan;
@@ -51,6 +53,7 @@ use node::Node;
 use registers::Consensus;
 use scanner::Scanner;
 use stale_directories::StaleDirectory;
+use types::ReplicaRequests;
 use wan::{LinkId, Wan};
 
 /// Mean duration of a sync on a healthy disk.
@@ -123,6 +126,7 @@ pub(crate) struct World {
     pub trace: Option<Vec<TraceEvent>>,
     mints: Mints,
     consensus: Consensus,
+    replica_requests: ReplicaRequests,
     /// Whether the next `StoreState` message is a read repair.
     repairing: bool,
     /// The sizes of the largest appended state and log entry, in bytes.
@@ -204,6 +208,7 @@ impl World {
             scanner: Scanner::new(seed),
             mints: Mints::default(),
             consensus: Consensus::default(),
+            replica_requests: ReplicaRequests::default(),
             repairing: false,
             largest_state: 0,
             largest_entry: 0,

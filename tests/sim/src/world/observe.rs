@@ -19,7 +19,7 @@ use crate::invariants::{
 };
 use crate::oracle::{Appended, Mint};
 use crate::scenario::TraceEvent;
-use anser_machine::{Count, DiskRequest, Fact, Feedback, Lsn, RegisterCount, SlotName};
+use anser_machine::{Count, DiskRequest, Fact, Feedback, Lsn, RegisterCount, SlotName, UpdateCount};
 use anser_model::merkle::TreeId;
 use anser_model::ring::{MemberState, Record, RosterEntry};
 use anser_model::{Key, KeyState, KeyspaceId};
@@ -44,7 +44,9 @@ impl World {
         if let DiskRequest::DropTrees { trees, .. } = request {
             self.observe_dropped(n, actor - FIRST_SHARD, trees);
         }
-        let DiskRequest::Append(log_record) = request else { return };
+        let DiskRequest::Append(log_record) = request else {
+            return self.observe_drop_request(n, actor, request);
+        };
         let record = record::decode(&log_record.bytes).expect("a shard appends records");
         let shard = actor - FIRST_SHARD;
         self.observe_log(n, shard, log_record.lsn, record.key.as_bytes().len() + record.state.len());
@@ -60,6 +62,9 @@ impl World {
             oracle.append(n, number, log_record.lsn, slot, &record.state, &mine);
         if self.oracle.slots[slot].is_register {
             return self.observe_register(n, slot, &before, &after);
+        }
+        if self.oracle.slots[slot].is_typed {
+            self.observe_typed_append(n, slot, log_record.lsn, &before, &after);
         }
         if *after == KeyState::default() && *before != *after {
             self.observe_gc(n, slot, &before);
@@ -125,7 +130,9 @@ impl World {
 
     /// Observes tombstone GC erasing a key whose last state was `dead`.
     fn observe_gc(&mut self, n: usize, slot: usize, dead: &KeyState) {
-        let result = gc_keeps_live_values::check(n, dead, true_wall_ms(self.now()));
+        let true_ms = true_wall_ms(self.now());
+        // Only typed keys have expiry times, which a clock that is ahead reaches early.
+        let result = gc_keeps_live_values::check(n, dead, self.oracle.types.clocks.latest_until(true_ms));
         self.verify(Invariant::GcKeepsLiveValues, result);
         let superseded = self.oracle.collect_key(n, slot, dead);
         self.verify(Invariant::GcNeverResurrects, gc_never_resurrects::check_all(&self.oracle, slot));
@@ -146,6 +153,7 @@ impl World {
     /// Observes a disk completion.
     pub(super) fn observe_feedback(&mut self, n: usize, actor: usize, feedback: &Feedback) {
         self.trace(|| TraceEvent::DiskCompleted { node: n, actor, feedback: feedback.clone() });
+        self.observe_typed_feedback(n, actor, feedback);
         match feedback {
             Feedback::Durable { through } => {
                 self.oracle.stores[n].synced(shard_of(actor), *through);
@@ -267,6 +275,7 @@ impl World {
     /// Observes a published fact.
     pub(super) fn observe_fact(&mut self, n: usize, fact: &Fact) {
         self.trace(|| TraceEvent::Published { node: n, fact: fact.clone() });
+        self.observe_loss_report(n, fact);
         match fact {
             Fact::PeersChanged(peers) => {
                 if peers.values().any(|peer| peer.state == PeerState::Dead) {
@@ -355,6 +364,9 @@ impl World {
         if !self.oracle.initial.linearizable.is_empty() {
             self.observe_consensus(n, envelope);
         }
+        if self.profile.has_types {
+            self.observe_typed_message(n, envelope);
+        }
         if actor == COORDINATOR {
             self.observe_coordinator(n, envelope);
         }
@@ -429,6 +441,7 @@ impl World {
                 self.coverage.sometimes(Situation::BallotRejected)
             }
             Count::Register(RegisterCount::Failover) => self.coverage.sometimes(Situation::ProposerFailover),
+            Count::Update(UpdateCount::Failover) => self.coverage.sometimes(Situation::ExecutorSkipped),
             Count::ReadRepair => {
                 self.coverage.sometimes(Situation::ReadRepair);
                 self.repairing = true;

@@ -5,7 +5,7 @@
 
 mod consensus;
 pub(crate) mod history;
-mod requests;
+pub(super) mod requests;
 #[cfg(test)]
 mod tests;
 
@@ -37,26 +37,32 @@ const COLLECTION_US: u64 = 60 * SECOND;
 impl World {
     /// Creates linearizable keyspaces in a new cluster, and puts their keys under test.
     pub(crate) fn create_linearizable(&mut self, keyspaces: &[(&str, u64)]) {
-        let upgraded = self.wait_for(CREATION_US, World::all_are_upgraded);
-        self.verify(Invariant::UpgradesComplete, upgraded);
+        self.await_upgrade();
         for (name, replicas) in keyspaces {
             let name = KeyspaceName::new(*name).expect("a valid name");
             let properties = self.spread(*replicas);
-            self.request_change(
-                0,
-                TIMEOUT_MS.1,
-                Change::CreateLinearizable { name: name.clone(), properties },
-            );
-            let created = self.wait_for(CREATION_US, |world| {
-                world.oracle.newest.keyspace(&name).is_some() && world.ring_versions_agree()
-            });
-            self.verify(Invariant::HealedClusterIsAvailable, created);
+            self.create_keyspace(&name, Change::CreateLinearizable { name: name.clone(), properties });
         }
         self.oracle.test_new_keyspaces(self.profile.keys);
     }
 
+    /// Waits until a new cluster has adopted the newest protocol version.
+    pub(super) fn await_upgrade(&mut self) {
+        let upgraded = self.wait_for(CREATION_US, World::all_are_upgraded);
+        self.verify(Invariant::UpgradesComplete, upgraded);
+    }
+
+    /// Requests a change that creates a keyspace, and waits until all nodes have it.
+    pub(super) fn create_keyspace(&mut self, name: &KeyspaceName, change: Change) {
+        self.request_change(0, TIMEOUT_MS.1, change);
+        let created = self.wait_for(CREATION_US, |world| {
+            world.oracle.newest.keyspace(name).is_some() && world.ring_versions_agree()
+        });
+        self.verify(Invariant::HealedClusterIsAvailable, created);
+    }
+
     /// The properties of a keyspace with up to `replicas` replicas, spread evenly over the data centres.
-    fn spread(&self, replicas: u64) -> Properties {
+    pub(super) fn spread(&self, replicas: u64) -> Properties {
         let serving = self.serving_nodes();
         let mut counts: BTreeMap<DcName, u8> = BTreeMap::new();
         let places = (0..replicas).flat_map(|turn| serving.iter().filter(move |(_, nodes)| turn < **nodes));

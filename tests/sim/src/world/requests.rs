@@ -8,8 +8,7 @@ use crate::checks::Invariant;
 use crate::clients::{Answer, ContextKind, Intent, OpKind, Operation, Session, Token, answer};
 use crate::coverage::Situation;
 use crate::invariants::{
-    Read, ReadStart, acks_are_durable, acks_survive_replica_loss, failed_writes_are_absent,
-    no_phantom_values, receipts_are_accurate, short_id,
+    Read, ReadStart, failed_writes_are_absent, no_phantom_values, receipts_are_accurate, short_id,
 };
 use crate::oracle::{WriteOutcome, min_required};
 use crate::schedule::MS;
@@ -37,14 +36,19 @@ impl World {
         if self.clients[c].registers.is_some() {
             return self.begin_on_register(c);
         }
-        let slots = self.oracle.register_slots().start;
+        if self.clients[c].typed.is_some()
+            && (self.begin_on_typed_key(c) || self.clients[c].script.is_empty())
+        {
+            return;
+        }
+        let (slots, available) = (self.oracle.plain_slots().end, self.oracle.register_slots().start);
         let period = (self.now() / MS).checked_div(self.profile.hot_key_ms);
         let clients = self.clients.len();
         let client = &mut self.clients[c];
         if let Some(period) = period {
             client.hot = usize::try_from(period).ok().map(|period| period % slots);
         }
-        client.sessions.resize(slots, Session::default());
+        client.sessions.resize(available, Session::default());
         client.generation += 1;
         let Some(intent) = client.next_intent(c, clients, slots, self.profile.dcs) else { return };
         let slot = &self.oracle.slots[intent.slot];
@@ -115,7 +119,10 @@ impl World {
             None => Vec::new(),
         };
         let number = self.oracle.begin(rid, intent.slot, issued, is_delete, seen);
-        let body = if is_delete { Value::Tombstone } else { Value::Value(client.value(number).into()) };
+        let body = match is_delete {
+            true => Value::Tombstone,
+            false => Value::Value(client.value(number, self.oracle.slots[intent.slot].is_typed).into()),
+        };
         if let Value::Value(value) = &body {
             self.oracle.writes[number].length = value.len();
         }
@@ -201,6 +208,9 @@ impl World {
         if self.clients[c].registers.is_some() {
             return self.register_client_wakes(c);
         }
+        if self.clients[c].has_typed_request() {
+            return self.typed_client_wakes(c);
+        }
         match &mut self.clients[c].current {
             None => self.begin(c),
             Some(operation) => {
@@ -220,6 +230,7 @@ impl World {
         match self.clients[c].registers {
             _ if self.clients[c].generation != generation => {}
             Some(_) => self.end_attempt(c, Attempt::NotSent),
+            None if self.clients[c].has_typed_request() => self.end_typed_attempt(c, Attempt::NotSent),
             None => self.after_answer(c, Answer::Retryable(Failure::NotReady)),
         }
     }
@@ -229,7 +240,10 @@ impl World {
         for c in 0..self.clients.len() {
             let client = &mut self.clients[c];
             let asked = client.current.as_ref().and_then(|operation| operation.asked);
-            if asked.is_some_and(|(node, _)| node == n) && client.rng.chance(500_000) {
+            let typed = client.typed.as_ref().and_then(|typed| typed.current.as_ref()?.asked);
+            if asked.map(|asked| asked.0).or(typed.map(|asked| asked.0)) == Some(n)
+                && client.rng.chance(500_000)
+            {
                 let generation = client.generation;
                 self.schedule.after(MS, Job::Client { client: c, generation });
             }
@@ -250,6 +264,9 @@ impl World {
         });
         if self.clients[c].registers.is_some() {
             return self.register_client_receives(c, from, envelope);
+        }
+        if self.clients[c].has_typed_request() {
+            return self.typed_client_receives(c, from, envelope);
         }
         if asked != Some((from, envelope.op)) {
             return;
@@ -359,25 +376,12 @@ impl World {
     fn put_done(&mut self, c: usize, reply: &PutReply) {
         let Some(operation) = self.clients[c].current.take() else { return };
         let (Some(write), at, level) = (operation.write, self.now(), operation.level) else { return };
-        let (slot, receipt) = (operation.intent.slot, &reply.receipt);
-        let held_by = self.oracle.acknowledgers(slot, write);
-        let fallbacks = usize::from(receipt.fallbacks);
-        if fallbacks > 0 {
-            self.coverage.sometimes(Situation::FallbackWrite);
-        }
-        self.verify(Invariant::AcksAreDurable, acks_are_durable::check(&self.oracle, write, receipt));
-        let result = receipts_are_accurate::check_put(&self.oracle, write, level, receipt);
-        self.verify(Invariant::ReceiptsAreAccurate, result);
-        let guarantee = self.oracle.guarantee(slot, level, receipt.step, fallbacks, held_by.len());
+        let slot = operation.intent.slot;
         if operation.intent.drop_first_ack {
+            self.verify_receipt(write, level, &reply.receipt);
             return self.drop_ack(c, operation);
         }
-        let result = acks_survive_replica_loss::check(&self.oracle, write, guarantee.needed);
-        self.verify(Invariant::AcksSurviveReplicaLoss, result);
-        self.oracle.acknowledge(write, guarantee, at, held_by);
-        if fallbacks > 0 {
-            self.oracle.record_hints(write);
-        }
+        self.acknowledge(write, level, &reply.receipt);
         self.note_applied(c, write);
         if self.oracle.writes[write].dots.is_empty() {
             self.coverage.sometimes(Situation::Overtaken);

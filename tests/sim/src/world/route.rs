@@ -40,7 +40,9 @@ fn actor_of(role: Role, slot: u32) -> Option<usize> {
 fn may_duplicate(body: &Body) -> bool {
     match body {
         Body::Gossip(_) | Body::Replicated(_) | Body::Synced(_) => true,
-        Body::Replicate(request) => !matches!(request, ReplicaRequest::MintVersion { .. }),
+        Body::Replicate(request) => {
+            !matches!(request, ReplicaRequest::MintVersion { .. } | ReplicaRequest::ApplyCommands(_))
+        }
         Body::ForwardPut(_)
         | Body::Relay(_)
         | Body::ForwardExecute(_)

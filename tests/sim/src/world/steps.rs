@@ -1,7 +1,7 @@
 //! Steps the machines and executes their effects, as the real host does, but in virtual time.
 
 use super::host::{Actor, Mail};
-use super::node::{COORDINATOR, SHARDS};
+use super::node::{COORDINATOR, SHARDS, true_wall_ms};
 use super::{Job, World};
 use crate::checks::Invariant;
 use crate::coverage::{Injected, Situation};
@@ -50,6 +50,9 @@ impl World {
                     if !matches!(envelope.body, Body::Relay(_)) {
                         host.note(&envelope);
                     }
+                }
+                if self.profile.has_types {
+                    self.observe_typed_request(n, &envelope);
                 }
                 Event::Message(*envelope)
             }
@@ -114,6 +117,7 @@ impl World {
     fn step(&mut self, n: usize, actor: usize, event: Option<Event>) {
         let at = self.schedule.now();
         let now = self.nodes[n].now(at);
+        self.oracle.types.clocks.note(true_wall_ms(at), now.wall_ms);
         let mut out = std::mem::take(&mut self.out);
         let host = &mut self.nodes[n].hosts[actor];
         let Some(hosted) = &mut host.actor else { return };

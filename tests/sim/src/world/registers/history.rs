@@ -41,9 +41,18 @@ fn command_of(command: &operation::Command) -> Command {
     }
 }
 
-/// The result of a request with one command; `None` if no client of the simulator can get it.
+/// The result of a request with one command, or with its [typed form](crate::clients::typed_form). `None` if
+/// no client of the simulator can get it.
 pub(crate) fn reply_of(replies: &[operation::Reply]) -> Option<Reply> {
-    let [reply] = replies else { return None };
+    use operation::Reply::{Done, Integer, Observed, Skipped};
+    let reply = match replies {
+        [Integer(value), Observed(Some(revision))] => {
+            return Some(Reply::Value { value: *value, revision: revision.0 });
+        }
+        [Done, Done, Observed(Some(revision))] => return Some(Reply::Written { revision: revision.0 }),
+        [reply] | [reply, Skipped, Skipped] => reply,
+        _ => return None,
+    };
     Some(match reply {
         operation::Reply::Value(None) => Reply::Absent,
         operation::Reply::Value(Some(entry)) => {

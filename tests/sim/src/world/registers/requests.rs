@@ -3,7 +3,7 @@
 
 use super::history::is_result;
 use crate::checks::Invariant;
-use crate::clients::{RegisterClient, RegisterIntent, RegisterOperation, Seen};
+use crate::clients::{RegisterClient, RegisterIntent, RegisterOperation, Seen, typed_form};
 use crate::coverage::Situation;
 use crate::invariants::{registers_make_progress, short_id};
 use crate::linearizability::{Command as Invoked, Outcome as Ended, Reply};
@@ -22,12 +22,12 @@ use std::time::Duration;
 /// Probability, per million, that a client tries the nodes in random order, as with an outdated ring.
 const RANDOM_ORDER: u64 = 200_000;
 /// Probability, per million, that a client learns that an attempt was not sent.
-const NOTIFIED: u64 = 700_000;
+pub(in crate::world) const NOTIFIED: u64 = 700_000;
 
 /// Clients think this many times longer once the faults are over, when a full load would test little.
 const HEALED_SLOWDOWN: u64 = 5;
 
-fn micros(duration: Duration) -> u64 {
+pub(in crate::world) fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
@@ -69,7 +69,7 @@ impl World {
     }
 
     /// Draws a client's next request ID and timestamp.
-    fn stamp(&mut self, c: usize) -> (RequestId, Hlc) {
+    pub(in crate::world) fn stamp(&mut self, c: usize) -> (RequestId, Hlc) {
         let wall_ms = true_wall_ms(self.now());
         let client = &mut self.clients[c];
         client.writes += 1;
@@ -132,7 +132,8 @@ impl World {
     /// The request of the current operation's next attempt.
     fn register_request(&self, c: usize, retry: bool) -> ClientRequest {
         let client = self.clients[c].registers.as_ref().expect("a client of registers");
-        let RegisterOperation { intent, rid, issued, .. } = client.current.as_ref().expect("an operation");
+        let RegisterOperation { intent, event, rid, issued, .. } =
+            client.current.as_ref().expect("an operation");
         let (known, rid, issued) = (&self.oracle.slots[intent.slot], *rid, *issued);
         let (keyspace, key) = (known.keyspace_name.clone(), known.key.clone());
         let (body, expiry, condition) = match intent.command.clone() {
@@ -146,7 +147,8 @@ impl World {
                 (anser_model::Body::Tombstone, Expiry::KeyspaceDefault, condition)
             }
             command => {
-                let request = Request { rid, issued, retry, commands: vec![command] };
+                let commands = if event.is_multiple_of(2) { typed_form(command) } else { vec![command] };
+                let request = Request { rid, issued, retry, commands };
                 return ClientRequest::Execute(Box::new(ExecuteRequest {
                     keyspace,
                     key,

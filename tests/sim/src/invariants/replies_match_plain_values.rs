@@ -1,0 +1,106 @@
+//! I-41: a client that awaits each reply, with intersecting quorums, gets the replies of a plain value. Clocks
+//! affect only the moment of expiry.
+//!
+//! Every batch is also checked on its own, whatever ran concurrently: it follows the updates that it must have
+//! read, and its replies and its result are those of a plain value.
+
+use crate::oracle::{Oracle, Replay, TypedRequest, comparable, comparable_replies};
+use anser_model::operation::{Command, Entry, Expiry, KeyCommand, Reply, StringCommand};
+use anser_model::{Hlc, KeyState};
+
+/// The absolute expiry time that a command sets.
+fn deadline_of(command: &Command) -> Option<u64> {
+    match command {
+        Command::Key(KeyCommand::Expire { expiry: Expiry::AtMs(at_ms), .. })
+        | Command::String(StringCommand::Set { expiry: Some(Expiry::AtMs(at_ms)), .. }) => Some(*at_ms),
+        _ => None,
+    }
+}
+
+/// Checks a request of a key's only client, which ran between two times on one of the values `before`.
+/// Returns the values that the key may hold now.
+pub(crate) fn check_sequential(
+    before: &[Option<Entry>],
+    commands: &[Command],
+    replies: &[Reply],
+    (earliest_ms, latest_ms): (u64, u64),
+) -> Result<Vec<Option<Entry>>, String> {
+    let (mut after, got) = (Vec::new(), comparable_replies(replies));
+    for entry in before {
+        let deadlines =
+            commands.iter().filter_map(deadline_of).chain(entry.as_ref().and_then(|it| it.expires_at_ms));
+        let times = deadlines.filter(|at_ms| (earliest_ms..=latest_ms).contains(at_ms)).chain([earliest_ms]);
+        for now_ms in times {
+            let mut replay = Replay::of_value(entry.clone(), Hlc::from_ms(now_ms), None);
+            let is_known = |entry: &Option<Entry>| {
+                after.iter().cloned().map(comparable).any(|it| it == comparable(entry.clone()))
+            };
+            if comparable_replies(&replay.run(commands)) == got && !is_known(&replay.entry) {
+                after.push(replay.entry);
+            }
+        }
+    }
+    if after.is_empty() {
+        let window = format!("between {earliest_ms} and {latest_ms} ms");
+        return Err(format!("{commands:?} got {replies:?} {window}, but the key held one of {before:?}"));
+    }
+    Ok(after)
+}
+
+/// Checks the replies to a request against those of the plain value on which its batch ran.
+pub(crate) fn check_replies(commands: &[Command], replies: &[Reply], plain: &[Reply]) -> Result<(), String> {
+    if comparable_replies(replies) == comparable_replies(plain) {
+        return Ok(());
+    }
+    Err(format!("{commands:?} got {replies:?}, but a plain value gives {plain:?}"))
+}
+
+/// Checks the state that a batch has left, at the batch's time.
+pub(crate) fn check_result(after: &KeyState, replay: &Replay<'_>, now_ms: u64) -> Result<(), String> {
+    let (view, plain) = (comparable(after.view(now_ms)), comparable(replay.visible().cloned()));
+    if view == plain {
+        return Ok(());
+    }
+    Err(format!("{:?} left {view:?} at {now_ms} ms, but a plain value is {plain:?}", replay.steps))
+}
+
+/// Checks that a batch's last timestamp exceeds each of the named bounds.
+pub(crate) fn check_stamp(stamp: Hlc, bounds: &[(&str, Hlc)]) -> Result<(), String> {
+    match bounds.iter().find(|(_, bound)| stamp <= *bound) {
+        None => Ok(()),
+        Some((name, bound)) => Err(format!("a batch has the timestamp {stamp:?}, but {name} is {bound:?}")),
+    }
+}
+
+/// Checks that the state on which a request ran had the writes that its quorum must return.
+pub(crate) fn check_read_first(oracle: &Oracle, before: &KeyState, writes: &[usize]) -> Result<(), String> {
+    match writes.iter().find(|write| !oracle.knows(before, **write)) {
+        None => Ok(()),
+        Some(write) => {
+            Err(format!("a request ran without write {write}, which was acknowledged before it began"))
+        }
+    }
+}
+
+/// Checks that the coordinator of a node, which has sent `reads` reads of the key, sent one of them after a
+/// request of its batch arrived. An earlier read may lack a write that the request's client knew of.
+pub(crate) fn check_read_began(request: &TypedRequest, node: usize, reads: u64) -> Result<(), String> {
+    if request.arrivals.iter().any(|arrival| arrival.0 == node && arrival.1 < reads) {
+        return Ok(());
+    }
+    Err(format!("{:?} joined a batch of node {node} after its read", request.commands))
+}
+
+/// Checks that a `Set` which was minted as the blind write `set` supersedes the writes that its quorum must
+/// return.
+pub(crate) fn check_blind_set(oracle: &Oracle, set: usize, writes: &[usize]) -> Result<(), String> {
+    let is_later = |write: &&usize| {
+        !oracle.writes[**write].collected && oracle.writes[**write].issued >= oracle.writes[set].issued
+    };
+    match writes.iter().find(is_later) {
+        None => Ok(()),
+        Some(write) => {
+            Err(format!("the set {set} is older than write {write}, which was acknowledged before"))
+        }
+    }
+}

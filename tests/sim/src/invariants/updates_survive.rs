@@ -1,0 +1,68 @@
+//! I-42: an entry or increment stays until a command that saw it removes it, or a later replacement, blind
+//! write or expiry does. Of concurrent entries, the newest is returned.
+
+use crate::oracle::{Expected, Likelihood, Oracle, TypedHistory, WriteOutcome, WriterHistory};
+use anser_model::operation::Value;
+use anser_model::{Hlc, KeyState};
+
+/// Checks the value of a state or of a read. It may hide the types that come after its own.
+pub(crate) fn check(
+    history: &TypedHistory,
+    expected: &Expected,
+    value: Option<&Value>,
+) -> Result<(), String> {
+    let elements = value.map(|value| history.elements_of(value)).unwrap_or_default();
+    for (element, content) in &elements {
+        if let Some(allowed) = expected.elements.get(element).filter(|it| !it.allows(element.0, content)) {
+            return Err(format!("element {element:?} is {content:?}, but should be {allowed:?}"));
+        }
+    }
+    let missing = expected.elements.iter().find(|(element, allowed)| {
+        allowed.likelihood == Likelihood::Certain
+            && value.is_none_or(|value| element.0 <= value.kind())
+            && elements.iter().all(|(present, _)| present != *element)
+    });
+    match missing {
+        None => Ok(()),
+        Some((element, allowed)) => Err(format!("{value:?} lacks element {element:?}: {allowed:?}")),
+    }
+}
+
+/// Checks the watermark that a change has stored, given the bounds that its commands and expiry allow.
+pub(crate) fn check_sweep(swept: Hlc, (low, high): (Hlc, Hlc)) -> Result<(), String> {
+    if (low..=high).contains(&swept) {
+        return Ok(());
+    }
+    Err(format!("a batch stored the watermark {swept:?}, instead of one from {low:?} to {high:?}"))
+}
+
+/// Checks a writer that makes a change. With fewer data than it has sent out, it would remove the rest.
+pub(crate) fn check_writer(id: u64, writer: &WriterHistory) -> Result<(), String> {
+    if writer.has_lost_data {
+        return Err(format!("node {} still writes as {id:x} after it has dropped data", writer.node));
+    }
+    Ok(())
+}
+
+/// Checks that tombstone GC erases no element that is certain.
+pub(crate) fn check_erased(node: usize, expected: &Expected) -> Result<(), String> {
+    match expected.elements.iter().find(|(_, allowed)| allowed.likelihood == Likelihood::Certain) {
+        None => Ok(()),
+        Some((element, _)) => Err(format!("node {node} erases a key that has element {element:?}")),
+    }
+}
+
+/// Checks that the merged states of a key's replicas cover its acknowledged updates, except for those whose
+/// holders have all lost their data.
+pub(crate) fn check_end(oracle: &Oracle, slot: usize, merged: &KeyState) -> Result<(), String> {
+    let is_lost = |write: &&usize| {
+        let written = &oracle.writes[**write];
+        matches!(written.outcome, WriteOutcome::Acked { .. })
+            && !(written.kept_by.is_empty() && written.hinted_at.is_empty())
+            && !oracle.knows(merged, **write)
+    };
+    match oracle.slots[slot].writes.iter().find(is_lost) {
+        None => Ok(()),
+        Some(write) => Err(format!("write {write} to key {slot} is lost: {:?}", oracle.writes[*write])),
+    }
+}

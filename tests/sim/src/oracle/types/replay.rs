@@ -1,0 +1,177 @@
+//! Runs requests on a plain value, and translates their edits into the oracle's terms.
+
+use anser_model::operation::{
+    Collection, Command, Edit, Entry, Environment, Kind, Reply, Revision, Score, Value, apply, run_request,
+};
+use anser_model::state::Executor;
+use anser_model::{DotAuthor, Hlc, InstanceId, KeyState, NodeId};
+use bytes::Bytes;
+
+/// One edit. An item of a list is named by its content, since its position depends on timestamps.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Step {
+    Replace {
+        string: Option<Bytes>,
+        expires_at_ms: Option<u64>,
+    },
+    Put {
+        kind: Kind,
+        name: Bytes,
+        content: Bytes,
+    },
+    Remove {
+        kind: Kind,
+        name: Bytes,
+    },
+    Add {
+        kind: Kind,
+        name: Bytes,
+        amount: f64,
+    },
+    /// A key is created or purged.
+    DropDeadlines,
+    Expire(Option<u64>),
+}
+
+/// A plain value, and the edits that it has received.
+#[derive(Debug)]
+pub(crate) struct Replay<'a> {
+    /// The value, which may have expired.
+    pub entry: Option<Entry>,
+    pub steps: Vec<Step>,
+    environment: Environment,
+    /// The state behind the value if it has several types, and the commands so far.
+    clash: Option<(&'a KeyState, Vec<Command>)>,
+}
+
+/// The number in an element. Clients use only numbers whose sums are exact.
+pub(crate) fn number_in(kind: Kind, content: &[u8]) -> Option<f64> {
+    match kind {
+        Kind::SortedSet => Score::from_bytes(content).map(Score::get),
+        Kind::Map | Kind::String => std::str::from_utf8(content).ok()?.parse().ok(),
+        Kind::Set | Kind::List => None,
+    }
+}
+
+/// A value without its revision, and with indices as the positions of a list.
+pub(crate) fn comparable(entry: Option<Entry>) -> Option<Entry> {
+    let mut entry = Entry { revision: Revision(0), ..entry? };
+    if let Value::Collection(list) = &mut entry.value
+        && list.kind() == Kind::List
+    {
+        let mut indexed = Collection::new(Kind::List);
+        for (index, (_, item)) in (0_u32..).zip(list.iter()) {
+            indexed.insert(Bytes::copy_from_slice(&index.to_be_bytes()), item.clone());
+        }
+        *list = indexed;
+    }
+    Some(entry)
+}
+
+/// Replies with [`comparable`] values, and without revisions.
+pub(crate) fn comparable_replies(replies: &[Reply]) -> Vec<Reply> {
+    let hidden = |revision: &Option<Revision>| revision.map(|_| Revision(0));
+    let convert = |reply: &Reply| match reply {
+        Reply::Value(entry) => Reply::Value(comparable(entry.clone())),
+        Reply::Observed(revision) => Reply::Observed(hidden(revision)),
+        Reply::ConditionFailed { current } => Reply::ConditionFailed { current: hidden(current) },
+        other => other.clone(),
+    };
+    replies.iter().map(convert).collect()
+}
+
+impl<'a> Replay<'a> {
+    /// Starts from a plain value. `stamp` gives the time, and must follow all earlier replays of the value.
+    pub fn of_value(entry: Option<Entry>, stamp: Hlc, default_ttl_ms: Option<u64>) -> Replay<'a> {
+        let environment = Environment {
+            next_revision: Revision(stamp.0),
+            now_ms: stamp.ms(),
+            default_ttl_ms,
+            writer: 0,
+            value_bytes_max: usize::MAX,
+        };
+        Replay { entry, steps: Vec::new(), environment, clash: None }
+    }
+
+    /// Starts from the view of a state.
+    pub fn of_state(state: &'a KeyState, stamp: Hlc, default_ttl_ms: Option<u64>) -> Replay<'a> {
+        let clash = (state.shown(stamp.ms()).len() > 1).then_some((state, Vec::new()));
+        Replay { clash, ..Replay::of_value(state.view(stamp.ms()), stamp, default_ttl_ms) }
+    }
+
+    /// The value, unless it has expired.
+    pub fn visible(&self) -> Option<&Entry> {
+        self.entry.as_ref().filter(|entry| !entry.is_expired(self.environment.now_ms))
+    }
+
+    /// Runs one request.
+    pub fn run(&mut self, commands: &[Command]) -> Vec<Reply> {
+        run_request(commands, |command| self.execute(command))
+    }
+
+    fn execute(&mut self, command: &Command) -> Reply {
+        self.environment.next_revision.0 += 1;
+        let (reply, edits) = apply(command, self.visible(), &self.environment);
+        let removes = matches!(edits.last(), Some(Edit::Remove { .. }));
+        if !edits.is_empty() {
+            let Environment { now_ms, default_ttl_ms, next_revision, .. } = self.environment;
+            self.entry.take_if(|entry| entry.is_expired(now_ms));
+            if self.entry.is_none() && matches!(edits.first(), Some(Edit::Put { .. } | Edit::Count { .. })) {
+                self.steps.push(Step::DropDeadlines);
+                self.steps.extend(default_ttl_ms.map(|ms| Step::Expire(Some(now_ms + ms))));
+            }
+            edits.iter().for_each(|edit| self.record(edit));
+            Edit::perform_all(edits, &mut self.entry, next_revision, &self.environment);
+        }
+        if let Some((_, commands)) = &mut self.clash {
+            commands.push(command.clone());
+        }
+        if removes && self.entry.is_none() {
+            self.entry = self.uncovered();
+        }
+        reply
+    }
+
+    fn record(&mut self, edit: &Edit) {
+        let current = |name: &Bytes| match &self.entry.as_ref()?.value {
+            Value::Bytes(string) => Some(string.clone()),
+            Value::Collection(collection) => collection.get(name).cloned(),
+        };
+        self.steps.push(match edit.clone() {
+            Edit::Replace { string, expires_at_ms } => Step::Replace { string, expires_at_ms },
+            Edit::Put { kind: Kind::List, name, content } => {
+                Step::Put { kind: Kind::List, name: current(&name).unwrap_or(content.clone()), content }
+            }
+            Edit::Remove { kind: Kind::List, name } => {
+                Step::Remove { kind: Kind::List, name: current(&name).expect("a removed item exists") }
+            }
+            Edit::Put { kind, name, content } => Step::Put { kind, name, content },
+            Edit::Remove { kind, name } => Step::Remove { kind, name },
+            Edit::Count { kind, name, content } => {
+                let number = |content: Bytes| number_in(kind, &content).expect("only numbers are counted");
+                Step::Add { amount: number(content) - current(&name).map_or(0.0, number), kind, name }
+            }
+            Edit::Expire(at_ms) => Step::Expire(at_ms),
+        });
+    }
+
+    /// The type that removing the last element of another has uncovered. A plain value cannot know it, so
+    /// the product is asked; the expectation of the resulting state checks its answer.
+    fn uncovered(&self) -> Option<Entry> {
+        let (state, commands) = self.clash.as_ref()?;
+        let Environment { now_ms, default_ttl_ms, value_bytes_max, .. } = self.environment;
+        let executor = Executor {
+            writer: 0,
+            author: DotAuthor { node: NodeId::default(), life: InstanceId(1) },
+            counter: 0,
+            now_ms,
+            clock: Hlc::default(),
+            floor: Hlc::default(),
+            default_ttl_ms,
+            value_bytes_max,
+        };
+        let mut state = (*state).clone();
+        state.update(&executor, commands.chunks(1));
+        state.view(now_ms)
+    }
+}
