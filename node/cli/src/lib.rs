@@ -216,11 +216,13 @@ fn usage_error(error: &clap::Error) -> String {
     {
         return format!("unknown command {word:?}; use `{suggestion}`, or see `anser help`");
     }
-    let advice = suggestions::for_misused_command(&message)
-        .filter(|_| error.get(ContextKind::InvalidSubcommand).is_some())
-        .map(str::to_owned);
+    if let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand)
+        && let Some(advice) = suggestions::for_misused_command(&message)
+    {
+        return format!("unknown subcommand {word:?}; {advice}");
+    }
     let paragraphs = message.trim_start_matches("error: ").split("\n\n").map(Failure::usage);
-    paragraphs.map(|paragraph| paragraph.line).chain(advice).collect::<Vec<_>>().join("; ")
+    paragraphs.map(|paragraph| paragraph.line).collect::<Vec<_>>().join("; ")
 }
 
 #[cfg(test)]

@@ -32,8 +32,8 @@ pub(super) fn for_unknown_command(word: &str) -> Option<&'static str> {
 pub(super) fn for_misused_command(error: &str) -> Option<&'static str> {
     let usage = error.lines().find_map(|line| line.strip_prefix("Usage: "))?;
     match usage.split(' ').nth(1)? {
-        "set" => Some("to write a plain value, use `anser put KEY VALUE`"),
-        "list" => Some("to list the keys of a keyspace, use `anser scan`"),
+        "set" => Some("see `anser set --help`, or write a plain value with `anser put KEY VALUE`"),
+        "list" => Some("see `anser list --help`, or list the keys of a keyspace with `anser scan`"),
         _ => None,
     }
 }
