@@ -19,6 +19,7 @@ mod interface;
 mod registers;
 mod sdk;
 mod settings;
+mod types;
 
 use cluster::harness;
 use std::fs;

@@ -1,0 +1,60 @@
+#!/usr/bin/env bash
+# save_types.sh ANSER RELEASE: has a release's binary write a data directory with counters and collections.
+#
+# Creates types.tar.gz in this directory's RELEASE, which types.rs checks. Listens on 127.0.0.1, on ports PORT
+# (default 17400) and PORT + 1.
+set -eu
+anser=$(realpath "$1")
+saved=$(realpath "$(dirname "$0")")/$2/types.tar.gz
+port=${PORT:-17400}
+mkdir -p "$(dirname "$saved")"
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+cd "$work"
+
+export ANSER_PROFILE=$work/cluster/client.toml
+export ANSER_LIMITS_MEMORY=128MiB # The minimum, so that a few megabytes fill a memtable.
+"$anser" dev --dir cluster --nodes 1 --port "$port" --no-restart > ready 2> log &
+dev=$!
+trap 'kill "$dev" 2> /dev/null || true; wait; rm -rf "$work"' EXIT
+for _ in {1..600}; do grep -qx ready ready && break; sleep 0.1; done
+for _ in {1..30}; do "$anser" keyspace create bank --mode linearizable && break; sleep 1; done
+
+run() { "$anser" "$@" --timeout 30s > /dev/null; }
+# Writes every type in both modes, with increments, removals and expiry times.
+types() {
+    for key in "default/$1" "bank/$1"; do
+        run put "$key-counter" 10
+        run counter add "$key-counter" -3
+        run map set "$key-map" name ada visits 1 gone x
+        run map increment "$key-map" visits 2
+        run map remove "$key-map" gone
+        run set add "$key-set" a b $'\xff' --ttl 36500d
+        run set remove "$key-set" b
+        run sorted-set add "$key-scores" a 1 b inf
+        run sorted-set increment "$key-scores" a 0.5
+        run list push "$key-list" b c
+        run list push "$key-list" a --front
+        run set add "$key-emptied" a
+        run set remove "$key-emptied" a
+        run counter add "$key-brief" 1 --ttl 1s
+    done
+}
+
+types table
+head -c 12000000 /dev/zero | run put filler
+run del filler
+for _ in {1..600}; do
+    curl -sf "http://127.0.0.1:$((port + 1))/metrics" | grep -q '^anser_sstables{shard="0"} [1-9]' && break
+    sleep 0.1
+done
+types log
+while "$anser" get bank/log-brief > /dev/null 2>&1; do sleep 0.1; done
+for keyspace in default bank; do "$anser" export "$keyspace" > "cluster/$keyspace.jsonl"; done
+
+kill "$dev"
+wait "$dev"
+"$anser" store check cluster/n1/data
+rm cluster/n1/{log,pid}
+tar -C cluster --sparse --sort=name --owner=0 --group=0 -cf - . | gzip -9n > "$saved"
+ls -l "$saved"
