@@ -1,3 +1,4 @@
-//! Counters and collections in available keyspaces.
+//! Counters and collections on real nodes.
 
+mod clients;
 mod healing;

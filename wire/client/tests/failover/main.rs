@@ -8,6 +8,7 @@ mod handles;
 mod linearizable;
 mod nodes;
 mod scans;
+mod updates;
 
 use anser_client::{
     Certainty, Client, ConnectError, Key, KeyspaceName, PutError, PutOptions, RepairError, Written,

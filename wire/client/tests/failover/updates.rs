@@ -1,0 +1,63 @@
+//! Typed commands against nodes that lose replies, refuse requests or run an older release.
+
+use crate::SHORT;
+use crate::nodes::Nodes;
+use anser_client::ErrorKind;
+use anser_client::types::Counter;
+use anser_model::RingVersion;
+use anser_model::operation::Reply;
+use anser_proto::Version;
+use anser_proto::client::{ClientRequest, Failure, Outcome};
+use anser_proto::register::ExecuteReply;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+fn executed(replies: Vec<Reply>) -> Option<Outcome> {
+    let step = RingVersion(1);
+    Some(Outcome::Executed(ExecuteReply { replies, replicas: 3, durable: 2, fallbacks: 0, step }))
+}
+
+/// Starts three nodes that answer probes. They give the first other request the reply `first`, and later
+/// ones `rest`. Also returns the number of those requests.
+async fn start(first: Option<Outcome>, rest: Reply) -> (Nodes, Counter, Arc<AtomicUsize>) {
+    let (nodes, count) = (Nodes::start(3), Arc::new(AtomicUsize::new(0)));
+    let requests = Arc::clone(&count);
+    nodes.script_others(move |request| match request {
+        ClientRequest::Execute(probe) if probe.is_probe() => executed(Vec::new()),
+        ClientRequest::Execute(_) if requests.fetch_add(1, Ordering::SeqCst) == 0 => first.clone(),
+        ClientRequest::Execute(_) => executed(vec![rest.clone()]),
+        _ => None,
+    });
+    let counter = nodes.client("client").await.unwrap().counter("default", "k").with_timeout(SHORT);
+    (nodes, counter, count)
+}
+
+#[tokio::test]
+async fn update_that_may_have_been_delivered_is_never_resent() {
+    for first in [None, Some(Outcome::Failed(Failure::Unknown { acked: 1, needed: 2 }))] {
+        let (_nodes, counter, requests) = start(first, Reply::Integer(1)).await;
+        let error = counter.add(1).timeout(Duration::from_secs(2)).await.unwrap_err();
+        assert!(error.is_unknown() && !error.is_retryable(), "{error}");
+        assert_eq!(requests.load(Ordering::SeqCst), 1);
+    }
+}
+
+#[tokio::test]
+async fn refused_update_and_unanswered_read_are_resent() {
+    for refusal in [Failure::NotReady, Failure::Overloaded, Failure::TooOld] {
+        let (_nodes, counter, _) = start(Some(Outcome::Failed(refusal)), Reply::Integer(7)).await;
+        assert_eq!(counter.add(1).await.unwrap(), 7);
+    }
+    let (_nodes, counter, _) = start(None, Reply::Bytes("7".into())).await;
+    assert_eq!(counter.get().await.unwrap(), Some(7));
+}
+
+#[tokio::test]
+async fn older_nodes_get_no_typed_command() {
+    let nodes = Nodes::start_as(3, &[Version::TWO, Version::ONE], |_| {});
+    let counter = nodes.client("client").await.unwrap().counter("default", "k").with_timeout(SHORT);
+    let error = counter.add(1).await.unwrap_err();
+    assert_eq!((error.kind(), error.is_unknown()), (ErrorKind::InvalidInput, false));
+    assert!(error.to_string().contains("release 0.3.0"), "{error}");
+}
