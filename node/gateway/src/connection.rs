@@ -13,6 +13,8 @@ mod pipeline;
 mod replies;
 mod socket;
 mod tasks;
+#[cfg(test)]
+mod tests;
 mod window;
 
 use crate::metrics::CloseReason;
