@@ -49,8 +49,8 @@ const BATCH_BYTES_MAX: usize = 64 << 10;
 const BATCH_AGE_MAX: Duration = Duration::from_millis(50);
 /// The input that may wait behind a blocking pop. It has to be read, since a disconnection arrives after it.
 const BLOCKED_INPUT_BYTES_MAX: usize = 64 << 20;
-/// The task yields after it has dispatched this many arguments, or made this many passes.
-const TURN_ARGUMENTS_MAX: usize = 512;
+/// The task yields after it has dispatched commands of this size, or made this many passes.
+const TURN_BYTES_MAX: usize = 32 << 10;
 const TURN_PASSES_MAX: usize = 16;
 
 /// How a turn of the task ends, unless it waits.
@@ -121,16 +121,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
     fn turn(&mut self, cx: &mut Context<'_>) -> Poll<Turn> {
         self.session.check_login();
-        let mut arguments = 0;
+        let mut turn_bytes = 0;
         for _ in 0..TURN_PASSES_MAX {
             if self.session.client.is_evicted() {
                 return Poll::Ready(self.overflow("the buffers of all connections exceed their limit"));
             }
-            let has_advanced = self.pass(cx, &mut arguments);
+            let has_advanced = self.pass(cx, &mut turn_bytes);
             if let Some(end) = self.check_limits() {
                 return Poll::Ready(end);
             }
-            if arguments >= TURN_ARGUMENTS_MAX {
+            if turn_bytes >= TURN_BYTES_MAX {
                 break;
             }
             if !has_advanced && !self.is_timer_due(cx) {
@@ -141,7 +141,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 
     /// Advances every stage once. Returns whether another pass may advance further.
-    fn pass(&mut self, cx: &mut Context<'_>, arguments: &mut usize) -> bool {
+    fn pass(&mut self, cx: &mut Context<'_>, turn_bytes: &mut usize) -> bool {
         // An empty input is refilled even behind a barrier, whose error depends on whether commands follow.
         let wants_input = self.needs_input || self.socket.input.is_empty() || self.dispatcher.is_blocking();
         let mut has_advanced = wants_input && self.closing.is_none() && self.socket.read(cx);
@@ -153,7 +153,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         if self.is_paused {
             self.needs_input = false;
         } else {
-            has_advanced |= self.dispatch(arguments);
+            has_advanced |= self.dispatch(turn_bytes);
             has_advanced |= self.pipeline.start_requests();
         }
         has_advanced |= self.pipeline.collect(cx);
@@ -161,16 +161,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         has_advanced | self.write(cx)
     }
 
-    fn dispatch(&mut self, arguments: &mut usize) -> bool {
-        let before = (*arguments, self.needs_input, self.closing);
-        while self.closing.is_none() && *arguments < TURN_ARGUMENTS_MAX {
+    fn dispatch(&mut self, turn_bytes: &mut usize) -> bool {
+        let before = (*turn_bytes, self.needs_input, self.closing);
+        while self.closing.is_none() && *turn_bytes < TURN_BYTES_MAX {
             self.needs_input = false;
             if self.session.has_quit.get() {
                 self.closing = Some(CloseReason::Client);
                 break;
             }
             match self.dispatcher.next(&mut self.socket.input, &mut self.pipeline) {
-                Ok(Dispatched::Command(count)) => *arguments += count,
+                Ok(Dispatched::Command(bytes)) => *turn_bytes += bytes,
                 Ok(Dispatched::Waiting) => break,
                 Ok(Dispatched::NeedsInput) => {
                     self.needs_input = true;
@@ -186,7 +186,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 }
             }
         }
-        before != (*arguments, self.needs_input, self.closing)
+        before != (*turn_bytes, self.needs_input, self.closing)
     }
 
     /// Whether the client has sent anything after the commands in the pipeline.
@@ -215,9 +215,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         if self.socket.is_flushed() {
             return false;
         }
+        let has_next_command = self.closing.is_none() && !self.needs_input && self.has_further_commands();
         self.is_output_due = self.is_output_due
-            || (self.pipeline.replies.is_empty() && (self.needs_input || !self.has_further_commands()))
-            || self.closing.is_some()
+            || (self.pipeline.replies.is_empty() && !has_next_command)
             || self.dispatcher.is_blocking()
             || self.socket.output.len() >= BATCH_BYTES_MAX
             || self.batch_started.get_or_insert_with(Instant::now).elapsed() >= BATCH_AGE_MAX;

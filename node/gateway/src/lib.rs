@@ -25,6 +25,7 @@ mod pop;
 mod script;
 mod session;
 pub mod store;
+mod time_slice;
 pub mod tls;
 mod transaction;
 mod watched_files;

@@ -6,6 +6,7 @@
 use crate::outcome::{REPLY_BYTES_MAX, frame_bytes, replies_too_large};
 use crate::session::{Session, unexpected_reply};
 use crate::store::StoreError;
+use crate::time_slice::TimeSlice;
 use anser_model::Key;
 use anser_model::backoff;
 use anser_model::operation::{self, Command, Entry, Environment, Expiry, KeyCommand, Reply, Revision};
@@ -26,8 +27,6 @@ const BACKOFF_US_FIRST: u64 = 1000;
 const BACKOFF_US_MAX: u64 = 50_000;
 /// A script that runs longer gives up its key's lock, so that it delays no other script.
 const LOCKED_RUN_MAX: Duration = Duration::from_millis(20);
-/// The task yields after running this many commands on a copy.
-const COMMANDS_PER_TURN: usize = 32;
 
 /// A script with its arguments.
 pub(crate) struct Call {
@@ -208,15 +207,14 @@ async fn evaluate(
     mut environment: Environment,
 ) -> Result<(Vec<Answer>, Vec<Command>), StoreError> {
     let (mut answers, mut writes, mut replies_bytes) = (Vec::with_capacity(steps.len()), Vec::new(), 0);
+    let mut slice = TimeSlice::start();
     for step in steps {
         // Each step needs its own list positions and random choices.
         environment.writer = session.store().random();
         match step {
             Step::Command(command) => {
-                // A command may copy a whole collection, and there may be thousands.
-                if answers.len() % COMMANDS_PER_TURN == COMMANDS_PER_TURN - 1 {
-                    tokio::task::yield_now().await;
-                }
+                // A command may copy the whole value, and there may be thousands.
+                slice.yield_if_spent().await;
                 let (reply, changed) = operation::execute(command, &mut entry, &environment);
                 writes.extend(changed.map(|_| anser_script::replayable(command.clone(), &reply)));
                 answers.push(Answer::Command(reply));

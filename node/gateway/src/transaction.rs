@@ -12,6 +12,7 @@ use crate::session::{Session, Watch, unexpected_reply};
 use crate::store::StoreError;
 use anser_model::Key;
 use anser_model::operation::{COMMANDS_MAX, Command, KeyCommand, Reply, Revision};
+use anser_model::ring::Permission;
 use anser_resp::{Action, ConnectionAction, Frame, KeyspaceAction, ScriptAction, TransactionAction};
 use foldhash::HashMap;
 use stage::Stage;
@@ -133,9 +134,9 @@ impl Transaction {
                 .first()
                 .map_or(Ok(()), |key| self.admit_command(session, key, &Command::Key(KeyCommand::Read))),
             Action::Keyspace(_) if *session.watch.borrow() != Watch::Nothing => refuse(ONE_WATCHED_KEY),
-            Action::Keyspace(_) => {
+            Action::Keyspace(action) => {
                 self.stage += 1;
-                Ok(())
+                check_keyspace_command(session, action)
             }
             Action::Connection(
                 ConnectionAction::Select(_) | ConnectionAction::Auth(_) | ConnectionAction::Hello { .. },
@@ -185,6 +186,24 @@ impl Transaction {
         session.transaction_bytes.set(0);
         frame
     }
+}
+
+/// Finds the refusals that the command would meet only after the commands before it had run.
+fn check_keyspace_command(session: &Session, action: &KeyspaceAction) -> Result<(), StoreError> {
+    let (store, caller) = (session.store(), session.caller()?);
+    let (keyspaces, needed) = match action {
+        KeyspaceAction::Flush => (vec![session.keyspace()?], Permission::Write),
+        KeyspaceAction::FlushAll => (store.keyspaces()?, Permission::Write),
+        KeyspaceAction::Scan(_)
+        | KeyspaceAction::Keys(_)
+        | KeyspaceAction::Size
+        | KeyspaceAction::RandomKey => (vec![session.keyspace()?], Permission::Read),
+    };
+    keyspaces.iter().try_for_each(|keyspace| store.authorize(&caller, &keyspace.name, needed))?;
+    if needed == Permission::Write && !store.config().flush {
+        return refuse("FLUSHDB and FLUSHALL are disabled; allow them with `[redis] flush = true`");
+    }
+    Ok(())
 }
 
 fn refuse(why: impl Into<String>) -> Result<(), StoreError> {

@@ -19,7 +19,7 @@ fn transactions_are_atomic_per_key() {
 
 #[test]
 fn available_keyspace_refuses_conditional_commands_unless_configured() {
-    let settings = &[("ANSER_REDIS_CONDITIONAL", "refuse")];
+    let settings = &[("ANSER_REDIS_CONDITIONAL", "refuse"), ("ANSER_REDIS_FLUSH", "false")];
     let gateways = Gateways::start_as(Setup { words: &["--nodes", "1"], settings, ..Setup::default() });
     let script = "EVAL return(redis.call('incr',KEYS[1])) 1 n";
     let conditional = ["SET k v NX", "LPOP list", "BLPOP list 0.01", "WATCH k", script];
@@ -34,6 +34,7 @@ fn available_keyspace_refuses_conditional_commands_unless_configured() {
     available.expect("EVAL return(redis.call('get',KEYS[1])) 1 k", "\"2\"");
     exec(&mut available, &["INCR k", "SETNX other 1"]).is_error("EXECABORT", "");
     exec(&mut available, &["INCR k"; 257]).is_error("EXECABORT", "256");
+    exec(&mut available, &["INCR k", "FLUSHDB"]).is_error("EXECABORT", "flush = true");
     available.expect("MGET k n", "[\"2\", nil]");
 }
 

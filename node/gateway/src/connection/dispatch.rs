@@ -5,7 +5,7 @@
 use super::pipeline::Pipeline;
 use crate::session::Session;
 use crate::transaction::{self, Transaction};
-use crate::{keyspace, pop, script};
+use crate::{keyspace, outcome, pop, script};
 use anser_resp::{
     Action, Blocking, ConnectionAction, DecodeError, Decoder, Frame, Limits, ScriptAction, TransactionAction,
 };
@@ -14,11 +14,15 @@ use std::rc::Rc;
 
 /// The memory of a parsed argument, besides its content.
 const ARGUMENT_OVERHEAD_BYTES: usize = 64;
+/// The greatest number of keys in one command, and in a pop, which polls each of them.
+const KEYS_MAX: usize = 100_000;
+const POP_KEYS_MAX: usize = 1024;
+const EXEC_REJECTED: &str = "EXECABORT Transaction discarded because of: ";
 
 /// The result of one attempt to dispatch a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dispatched {
-    /// A command with this many arguments was taken.
+    /// A command was taken. Its memory in bytes is also a measure of the work that this took.
     Command(usize),
     /// The next command must wait for running ones.
     Waiting,
@@ -67,7 +71,7 @@ impl Dispatcher {
     ) -> Result<Dispatched, DecodeError> {
         if let Some((action, bytes)) = self.held.take_if(|_| pipeline.is_idle()) {
             self.start_barrier(action, bytes, pipeline);
-            return Ok(Dispatched::Command(1));
+            return Ok(Dispatched::Command(ARGUMENT_OVERHEAD_BYTES));
         }
         if self.held.is_some() || !pipeline.has_room() {
             return Ok(Dispatched::Waiting);
@@ -77,18 +81,31 @@ impl Dispatcher {
         self.decoder.set_limits(if is_logged_in { Limits::AFTER_LOGIN } else { Limits::BEFORE_LOGIN });
         let Some(arguments) = self.decoder.decode(input)? else { return Ok(Dispatched::NeedsInput) };
         self.session.store().metrics().commands(1);
-        let bytes = arguments.iter().map(|argument| ARGUMENT_OVERHEAD_BYTES + argument.len()).sum();
-        match (self.parse(&arguments), &mut self.transaction) {
+        let parsed = self.parse(&arguments);
+        let mut bytes: usize =
+            arguments.iter().map(|argument| ARGUMENT_OVERHEAD_BYTES + argument.len()).sum();
+        // The reply of `COMMAND` is far larger than its arguments.
+        if let Ok(Action::Reply(frame)) = &parsed {
+            bytes += outcome::frame_bytes(frame);
+        }
+        match (parsed, &mut self.transaction) {
             (Ok(action), Some(transaction)) if transaction::is_queued(&action) => {
                 pipeline.reply(transaction.queue(&self.session, action, bytes));
             }
             (Ok(action), _) => self.dispatch(action, bytes, pipeline),
+            (Err(Frame::Error(text)), transaction) if is_exec(&arguments) => {
+                // As in Redis, even a rejected `EXEC` ends the transaction.
+                *transaction = None;
+                self.session.watch.take();
+                let why = text.strip_prefix(b"ERR ").unwrap_or(&text[..]);
+                pipeline.reply(Frame::error([EXEC_REJECTED.as_bytes(), why].concat()));
+            }
             (Err(error), transaction) => {
                 transaction.iter_mut().for_each(Transaction::abort);
                 pipeline.reply(error);
             }
         }
-        Ok(Dispatched::Command(arguments.len()))
+        Ok(Dispatched::Command(bytes))
     }
 
     /// Fails with the errors that abort a transaction. Any other error is the action's reply.
@@ -102,6 +119,19 @@ impl Dispatcher {
         // Commands on keys get this check together with that of their grant.
         if !matches!(action, Action::Key { .. } | Action::Keys { .. }) {
             store.check_caller(&caller).map_err(|error| error.frame(true))?;
+        }
+        let (keys, keys_max) = match &action {
+            Action::Keys { parts, .. } => (parts.len(), KEYS_MAX),
+            Action::Pop(pop) => (pop.keys.len(), POP_KEYS_MAX),
+            Action::Reply(_)
+            | Action::Key { .. }
+            | Action::Keyspace(_)
+            | Action::Transaction(_)
+            | Action::Script(_)
+            | Action::Connection(_) => return Ok(action),
+        };
+        if keys > keys_max {
+            return Err(Frame::error(format!("ERR this command takes at most {keys_max} keys; split it")));
         }
         Ok(action)
     }
@@ -180,6 +210,10 @@ impl Dispatcher {
         };
         pipeline.reply(frame);
     }
+}
+
+fn is_exec(arguments: &[Bytes]) -> bool {
+    arguments.first().is_some_and(|name| name.eq_ignore_ascii_case(b"exec"))
 }
 
 async fn run_script(session: Rc<Session>, action: ScriptAction) -> Frame {

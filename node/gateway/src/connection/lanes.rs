@@ -4,8 +4,9 @@
 
 use anser_model::Key;
 use foldhash::HashMap;
-use std::collections::VecDeque;
+use std::cmp::Reverse;
 use std::collections::hash_map::Entry;
+use std::collections::{BinaryHeap, VecDeque};
 
 /// The number of keys for which an idle connection keeps memory allocated.
 const IDLE_KEYS_MAX: usize = 64;
@@ -14,12 +15,15 @@ const IDLE_KEYS_MAX: usize = 64;
 pub(super) struct Lanes<T> {
     /// Has an entry for every key that is ready or running.
     queues: HashMap<Key, VecDeque<T>>,
-    ready: VecDeque<Key>,
+    /// Ordered by the position of each key's first work. Replies leave in that order, so starting later work
+    /// first would only accumulate them.
+    ready: BinaryHeap<Reverse<(u64, Key)>>,
+    position: fn(&T) -> u64,
 }
 
 impl<T> Lanes<T> {
-    pub(super) fn new() -> Lanes<T> {
-        Lanes { queues: HashMap::default(), ready: VecDeque::new() }
+    pub(super) fn new(position: fn(&T) -> u64) -> Lanes<T> {
+        Lanes { queues: HashMap::default(), ready: BinaryHeap::new(), position }
     }
 
     /// Whether no work is waiting or running.
@@ -35,15 +39,15 @@ impl<T> Lanes<T> {
         match self.queues.entry(key) {
             Entry::Occupied(mut queue) => queue.get_mut().push_back(work),
             Entry::Vacant(vacant) => {
-                self.ready.push_back(vacant.key().clone());
+                self.ready.push(Reverse(((self.position)(&work), vacant.key().clone())));
                 vacant.insert(VecDeque::from([work]));
             }
         }
     }
 
-    /// Marks the key that has been ready longest as running. The caller takes a request from its queue.
+    /// Marks the ready key with the oldest work as running. The caller takes a request from its queue.
     pub(super) fn start(&mut self) -> Option<(Key, &mut VecDeque<T>)> {
-        let key = self.ready.pop_front()?;
+        let Reverse((_, key)) = self.ready.pop()?;
         let queue = self.queues.get_mut(&key)?;
         Some((key, queue))
     }
@@ -58,10 +62,9 @@ impl<T> Lanes<T> {
     /// Ends a key's running request.
     pub(super) fn finish(&mut self, key: Key) {
         let Entry::Occupied(queue) = self.queues.entry(key) else { return };
-        if queue.get().is_empty() {
-            queue.remove();
-        } else {
-            self.ready.push_back(queue.key().clone());
+        match queue.get().front().map(self.position) {
+            Some(position) => self.ready.push(Reverse((position, queue.key().clone()))),
+            None => _ = queue.remove(),
         }
         if self.queues.is_empty() {
             self.queues.shrink_to(IDLE_KEYS_MAX);
@@ -84,17 +87,20 @@ mod tests {
 
     #[test]
     fn a_key_waits_for_its_running_request_and_other_keys_do_not() {
-        let mut lanes = Lanes::new();
+        let mut lanes = Lanes::new(|work: &u8| u64::from(*work));
         [("a", 1), ("b", 2), ("a", 3)].into_iter().for_each(|(name, work)| lanes.push(key(name), work));
         assert_eq!(start(&mut lanes), Some(vec![1, 3]));
         lanes.push(key("a"), 4);
         assert_eq!(start(&mut lanes), Some(vec![2]));
         assert_eq!(start(&mut lanes), None);
 
+        lanes.push(key("c"), 5);
         lanes.put_back(&key("a"), [1, 3].into_iter());
         lanes.finish(key("a"));
         lanes.finish(key("b"));
-        assert_eq!(start(&mut lanes), Some(vec![1, 3, 4]));
+        assert_eq!(start(&mut lanes), Some(vec![1, 3, 4]), "older work goes first");
+        assert_eq!(start(&mut lanes), Some(vec![5]));
+        lanes.finish(key("c"));
         assert!(!lanes.is_idle());
         lanes.finish(key("a"));
         assert!(lanes.is_idle());

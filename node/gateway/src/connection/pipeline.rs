@@ -22,8 +22,6 @@ use std::task::Context;
 const COMMAND_BYTES_MAX: usize = 16 << 20;
 /// No request starts while others run and the replies that wait for them exceed this size.
 const HELD_BYTES_MAX: usize = 16 << 20;
-/// The greatest number of keys in one command.
-const PARTS_MAX: usize = 100_000;
 /// The memory of an unfinished command, besides its key and data.
 const WORK_OVERHEAD_BYTES: usize = 384;
 /// A script counts as this many commands in flight, since it holds the whole value of its key.
@@ -33,6 +31,14 @@ const SCRIPT_WEIGHT: usize = 16;
 enum Work {
     Command(Command, Origin),
     Script(Box<Call>, Ticket),
+}
+
+impl Work {
+    fn position(&self) -> u64 {
+        match self {
+            Work::Command(_, Origin { ticket, .. }) | Work::Script(_, ticket) => ticket.0,
+        }
+    }
 }
 
 /// The destination and properties of a command's reply.
@@ -88,7 +94,7 @@ impl Pipeline {
         Pipeline {
             session,
             replies: Replies::default(),
-            lanes: Lanes::new(),
+            lanes: Lanes::new(Work::position),
             window: Window::new(),
             tasks: Tasks::new(),
             is_at_barrier: false,
@@ -127,9 +133,6 @@ impl Pipeline {
 
     /// Adds a multi-key command, unless one of its parts is refused.
     pub(super) fn add_parts(&mut self, parts: Vec<(Key, Command)>, combine: Combine) {
-        if parts.len() > PARTS_MAX {
-            return self.reply(Frame::error(format!("ERR a command has at most {PARTS_MAX} keys; split it")));
-        }
         if let Err(error) = parts.iter().try_for_each(|(_, command)| self.session.check(command)) {
             return self.reply(error.frame(true));
         }

@@ -14,7 +14,7 @@ const IDLE_SLOTS_MAX: usize = 64;
 
 /// The position of a command on its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Ticket(u64);
+pub(super) struct Ticket(pub(super) u64);
 
 /// A reply that is next in order.
 pub(super) struct Due {

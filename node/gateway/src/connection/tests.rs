@@ -1,6 +1,6 @@
 //! Tests of whole connections, with a stream in memory and a scripted coordinator.
 
-use super::{CloseReason, Connection};
+use super::{BATCH_AGE_MAX, CloseReason, Connection};
 use crate::session::{Service, Session};
 use crate::store::fake::{self, reply};
 use anser_model::RingVersion;
@@ -92,8 +92,10 @@ fn serve(is_logged_in: bool, input: &str, fault: fn(&[u8], &[Command]) -> Option
 
 #[test]
 fn batch_takes_one_request_per_key_and_one_write() {
+    let started = Instant::now();
     let served = serve(true, "INCR a\nINCR b\nMGET a b\nINCR a\nPING\nINCR a\n", |_, _| None);
-    assert_eq!(served.writes, [":1\r\n:1\r\n*2\r\n$1\r\n1\r\n$1\r\n1\r\n:2\r\n+PONG\r\n:3\r\n"]);
+    assert_eq!(served.words(), ":1 :1 *2 $1 1 $1 1 :2 +PONG :3");
+    assert!(served.writes.len() == 1 || started.elapsed() >= BATCH_AGE_MAX, "{:?}", served.writes);
     let mut requests = served.requests;
     requests[..2].sort();
     assert_eq!(requests, ["a3", "b2", "a1"]);
@@ -103,6 +105,24 @@ fn batch_takes_one_request_per_key_and_one_write() {
 fn transaction_runs_the_commands_after_a_keyspace_command() {
     let served = serve(true, "MULTI\nINCR a\nFLUSHDB\nINCR b\nEXEC\n", |_, _| None);
     assert_eq!(served.words(), "+OK +QUEUED +QUEUED +QUEUED *3 :1 -ERR :1");
+}
+
+#[test]
+fn rejected_exec_ends_the_transaction() {
+    let served = serve(true, "MULTI\nINCR a\nEXEC now\nGET a\n", |_, _| None);
+    assert_eq!(served.words(), "+OK +QUEUED -EXECABORT $-1");
+}
+
+#[test]
+fn transaction_limit_counts_the_replies_that_it_holds() {
+    let served = serve(true, &format!("MULTI\n{}EXEC\n", "COMMAND\n".repeat(600)), |_, _| None);
+    assert!(served.words().ends_with("-EXECABORT"));
+}
+
+#[test]
+fn pop_from_too_many_keys_is_refused() {
+    let served = serve(true, &format!("BLPOP{} 0\n", " a".repeat(1025)), |_, _| None);
+    assert_eq!((served.words().as_str(), served.requests.len()), ("-ERR", 0));
 }
 
 #[test]

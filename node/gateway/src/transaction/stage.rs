@@ -4,6 +4,7 @@ use crate::outcome::{Parts, REPLY_BYTES_MAX, frame_bytes, replies_too_large, rep
 use crate::script::{self, Answer, Answers, Call, Step};
 use crate::session::{Session, unexpected_reply};
 use crate::store::StoreError;
+use crate::time_slice::TimeSlice;
 use anser_model::Key;
 use anser_model::operation::{COMMANDS_MAX, Command, KeyCommand, Reply, Revision};
 use anser_resp::{Action, Combine, ConnectionAction, Frame, KeyspaceAction, Pop, Render};
@@ -94,8 +95,9 @@ impl Stage {
         let Stage { sources, steps, watched, .. } = self;
         let mut answers = request_all(session, steps, watched, parts).await?;
         let mut frames = Vec::with_capacity(sources.len());
+        let mut slice = TimeSlice::start();
         for source in sources {
-            tokio::task::coop::consume_budget().await;
+            slice.yield_if_spent().await;
             let frame = match source {
                 Source::KeylessScript(call) => Some(count(session, script::run(session, call).await)?),
                 Source::Connection(action) => Some(count(session, session.run(action).await)?),
