@@ -1,7 +1,8 @@
 //! The clients of typed keys, and their random workload.
 //!
-//! Every written value is unique, and increments are large random numbers, so that a sum identifies its parts.
-//! Names come from a small pool, so that updates meet. Deliberately absent: commands with random results.
+//! Every written value is unique, and increments are large random numbers, so that a sum identifies its
+//! parts. Names come from a small pool, so that updates meet. Deliberately absent: commands with random
+//! results.
 
 use super::{Client, ContextKind, Intent, OpKind};
 use crate::rng::SimRng;
@@ -99,6 +100,8 @@ pub(crate) struct TypedOperation {
 pub(crate) struct TypedClient {
     slots: Vec<usize>,
     is_sequential: bool,
+    /// The index of a key that gets all requests until a time.
+    pinned: Option<(usize, u64)>,
     /// The last revision that the client has read, and the last type, by slot.
     watched: BTreeMap<usize, Option<Revision>>,
     kinds: BTreeMap<usize, Option<Kind>>,
@@ -142,6 +145,11 @@ impl TypedClient {
     /// A client that shares these keys.
     pub fn concurrent(slots: Vec<usize>) -> TypedClient {
         TypedClient { slots, ..TypedClient::default() }
+    }
+
+    /// Sends all requests to one key until a time, if the client shares that key.
+    pub fn stay_on(&mut self, slot: usize, until: u64) {
+        self.pinned = self.slots.iter().position(|known| *known == slot).map(|index| (index, until));
     }
 
     /// Keeps the parts of a result that later commands refer to.
@@ -188,6 +196,7 @@ impl Client {
             (2..35, Some(hot)) => hot,
             _ => usize::try_from(now / FOCUS_US).unwrap_or(0),
         } % typed.slots.len();
+        let index = typed.pinned.filter(|(_, until)| now < *until).map_or(index, |(index, _)| index);
         let (slot, is_sequential) = (typed.slots[index], typed.is_sequential);
         let timeout_us = rng.between(TIMEOUT_MS.0, TIMEOUT_MS.1) * MS;
         let used_for = if is_sequential { Use::Anything } else { USES[index % USES.len()] };

@@ -15,6 +15,8 @@ use anser_model::ring::{Change, Properties, QuorumKind};
 
 /// The mean time for which an executor is isolated, or its disk slow.
 const LASTS_US: u64 = 400 * MS;
+/// The time for which all replicas of a key are isolated.
+const FALLBACK_US: u64 = 2500 * MS;
 
 impl World {
     /// Strikes node `n`, which has just appended a batch for a key, if a fault is pending.
@@ -26,10 +28,8 @@ impl World {
         let (us, seed) = (rng.below(3 * SYNC_US), rng.u64());
         let kind = match choice {
             0..3 => return self.schedule.after(us, Job::Stop { node: n, us: 10 * MS + rng.wait(100 * MS) }),
-            3..7 => return self.isolate(&[n], &mut rng),
-            13 | 14 if !self.oracle.slots[slot].strict => {
-                return self.isolate(&self.oracle.slots[slot].nodes.clone(), &mut rng);
-            }
+            3..7 => return self.isolate(&[n], rng.wait(LASTS_US)),
+            13 | 14 if self.has_fallbacks(slot) => return self.isolate_replicas(slot),
             7 | 8 => return self.change_epoch(n, &mut rng),
             9 => Kind::Panic,
             10 => Kind::CorruptTable,
@@ -41,16 +41,32 @@ impl World {
     }
 
     /// Cuts some nodes off from the others, which choose another executor while clients reach both sides.
-    fn isolate(&mut self, nodes: &[usize], rng: &mut SimRng) {
+    fn isolate(&mut self, nodes: &[usize], us: u64) {
         let others = (0..self.nodes.len()).filter(|other| !nodes.contains(other));
         let pairs = others.flat_map(|other| nodes.iter().map(move |n| (*n, other)));
         let cuts: Vec<(usize, usize)> = pairs.flat_map(|(n, other)| [(n, other), (other, n)]).collect();
         cuts.iter().for_each(|(from, to)| self.network.cut(*from, *to, true));
-        self.undo_after(rng.wait(LASTS_US), Undo::Cuts(cuts));
+        self.undo_after(us, Undo::Cuts(cuts));
     }
 
-    /// Switches the quorum mode of the sloppy keyspace, which changes the epoch of its keys, while the disk of
-    /// node `n` is slow.
+    /// Whether enough nodes could substitute for a key's replicas to form a quorum.
+    fn has_fallbacks(&self, slot: usize) -> bool {
+        let known = &self.oracle.slots[slot];
+        !known.strict && self.members().len() > known.nodes.len() + 1
+    }
+
+    /// Isolates all replicas of a key, and keeps the clients on it, so that fallback nodes execute.
+    fn isolate_replicas(&mut self, slot: usize) {
+        self.isolate(&self.oracle.slots[slot].nodes.clone(), FALLBACK_US);
+        let until = self.now() + FALLBACK_US;
+        self.clients
+            .iter_mut()
+            .flat_map(|client| &mut client.typed)
+            .for_each(|typed| typed.stay_on(slot, until));
+    }
+
+    /// Switches the quorum mode of the sloppy keyspace, which changes the epoch of its keys, while the disk
+    /// of node `n` is slow.
     fn change_epoch(&mut self, n: usize, rng: &mut SimRng) {
         let name = KeyspaceName::new(TYPED_KEYSPACE).expect("a valid name");
         let is_strict = self.oracle.newest.keyspace(&name).is_some_and(|it| it.quorum == QuorumKind::Strict);

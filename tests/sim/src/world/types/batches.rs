@@ -351,10 +351,7 @@ impl World {
             (Situation::UpdateLearned, before != append.before),
             (Situation::ConcurrentUpdates, is_missed && !is_collected),
             (Situation::TypedKeyRecreated, is_collected),
-            (
-                Situation::FallbackExecuted,
-                !self.oracle.holds(append.node, self.oracle.slots[append.slot].partition()),
-            ),
+            (Situation::FallbackExecuted, !self.oracle.slots[append.slot].nodes.contains(&append.node)),
         ] {
             if occurs {
                 self.coverage.sometimes(situation);
