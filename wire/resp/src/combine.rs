@@ -1,5 +1,6 @@
 //! Combines the replies of a request that was split by key.
 
+use crate::errors::error;
 use crate::frame::Frame;
 use crate::render::{Render, Shape, plain, unexpected};
 use anser_model::operation::{Rejection, Reply, Score};
@@ -7,6 +8,9 @@ use bytes::Bytes;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+
+/// The most members in all operands of a set operation, which cannot pause to let other clients run.
+const MEMBERS_MAX: usize = 256 * 1024;
 
 /// Turns the replies of a request's parts into the request's reply.
 #[derive(Clone, Debug, PartialEq)]
@@ -82,10 +86,22 @@ impl Combine {
                     .filter(|reply| matches!(reply, Reply::Integer(1) | Reply::Kind(Some(_))))
                     .count(),
             ),
+            (Combination::Algebra(_), None) if count_members(&replies) > MEMBERS_MAX => error(format_args!(
+                "the keys of a set operation may have at most {MEMBERS_MAX} members in all; use fewer keys"
+            )),
             (Combination::Algebra(algebra), None) => algebra.frame(replies).unwrap_or_else(unexpected),
             (Combination::Error(error), None) => error.clone(),
         }
     }
+}
+
+fn count_members(operands: &[Reply]) -> usize {
+    let count = |reply: &Reply| match reply {
+        Reply::Scored(members) => members.len(),
+        Reply::Items(members) => members.len(),
+        _ => 0,
+    };
+    operands.iter().map(count).sum()
 }
 
 /// Members with their scores, and their weight.

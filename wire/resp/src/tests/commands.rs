@@ -3,6 +3,7 @@
 use super::{NOW_MS, Server, encode, shown, words};
 use crate::table::{Class, specs};
 use crate::{Action, Blocking, Frame, Protocol, lookup, parse};
+use anser_model::operation::{Reply, Score};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -51,6 +52,20 @@ fn limits_give_errors() {
     }
     let unknown = lookup(&words(&format!("{0} {0} {0}", "x".repeat(1000)))).unwrap_err();
     assert!(encode(&unknown, Protocol::Resp2).len() < 350);
+}
+
+#[test]
+fn set_operations_limit_the_members_of_all_their_keys() {
+    let Ok(Action::Keys { combine, .. }) = parse(&words("zintercard 2 a b"), NOW_MS) else { panic!() };
+    let reply = |count| {
+        let scored = vec![(Bytes::from("m"), Score::new(1.0).unwrap())];
+        shown(
+            &combine.frame(vec![Reply::Scored(scored), Reply::Items(vec![Bytes::new(); count])]),
+            Protocol::Resp2,
+        )
+    };
+    assert_eq!(reply(262_143), ":0");
+    assert!(reply(262_144).contains("at most 262144 members"));
 }
 
 #[test]
