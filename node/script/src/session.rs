@@ -8,6 +8,8 @@ use anser_resp::{Action, Frame, Pop, Protocol};
 use bytes::Bytes;
 use std::hash::{BuildHasher, RandomState};
 
+/// Maximum size of the replies to the parts of one command, which may name the script's key many times.
+const PARTS_BYTES_MAX: usize = 32 << 20;
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
 
@@ -57,7 +59,12 @@ impl Session {
             Ok(Action::Reply(frame)) | Err(frame) => Ok(frame),
             Ok(Action::Key { key, command, render }) => Ok(render.frame(self.execute(&key, command)?)),
             Ok(Action::Keys { parts, combine }) => {
-                let replies = parts.into_iter().map(|(key, command)| self.execute(&key, command));
+                let mut bytes = 0;
+                let replies = parts.into_iter().map(|(key, command)| {
+                    let reply = self.execute(&key, command)?;
+                    bytes += reply.payload_bytes();
+                    if bytes > PARTS_BYTES_MAX { Err(Stop::Memory(PARTS_BYTES_MAX)) } else { Ok(reply) }
+                });
                 Ok(combine.frame(replies.collect::<Result<_, _>>()?))
             }
             Ok(Action::Pop(pop)) => {

@@ -78,6 +78,15 @@ fn greedy_scripts_end_at_the_memory_limit() {
 }
 
 #[test]
+fn command_that_repeats_the_key_ends_at_the_memory_limit() {
+    let mut client = Client::new(patient());
+    let script = "redis.call('sadd', KEYS[1], ('x'):rep(1e6))
+        local keys = {} for i = 1, ARGV[1] do keys[i] = KEYS[1] end return #redis.call('sunion', unpack(keys))";
+    assert!(client.eval(script, &["40"]).contains("more than 32 MiB") && client.entry.is_none());
+    assert_eq!(client.eval(script, &["30"]), ":1");
+}
+
+#[test]
 fn deep_recursion_and_extreme_arguments_are_errors() {
     let mut client = Client::new(patient());
     for (script, error) in [
