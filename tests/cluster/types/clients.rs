@@ -20,7 +20,7 @@ const KEYSPACES: [&str; 2] = ["default", "strict"];
 fn anser(cluster: &TestCluster, line: &str) -> CommandOutput {
     let mut words: Vec<&str> = line.split(' ').collect();
     let options = words.iter().position(|word| *word == "--").unwrap_or(words.len());
-    words.insert(options, "--timeout=30s");
+    words.splice(options..options, ["--timeout", "30s"]);
     cluster.anser(&words)
 }
 
