@@ -79,6 +79,7 @@ fn check_text_output(cluster: &TestCluster) {
         assert!(seen.iter().any(|line| words.iter().all(|word| line.contains(word))), "{words:?}: {text}");
     }
     assert!(text.contains("anser get") && text.contains("anser put"), "{text}");
+    assert!(seen.contains(&format!("console: http://{}/", cluster.nodes[0].http)), "{text}");
     cluster.anser(&["get", "k"]).refused(1, &["does not exist"]);
     signal(child.id(), Signal::INT);
     assert!(child.wait().unwrap().success());

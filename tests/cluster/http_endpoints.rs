@@ -1,5 +1,6 @@
 //! The HTTP endpoints: health checks, and the metric names and labels that dashboards rely on.
 
+use crate::console;
 use crate::harness::{Sample, TestCluster, http, http_get};
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -135,6 +136,8 @@ fn endpoints_export_the_metrics_that_dashboards_use() {
     check_sets(&node.samples());
     check_values(&cluster);
     api(&cluster);
+    console::check_files(node);
+    console::check_healthy(&cluster);
     promtool(&http_get(node.http, "/metrics").unwrap().1);
 }
 

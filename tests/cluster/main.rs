@@ -16,6 +16,7 @@ mod certificates;
 mod command_line;
 mod conditional_writes;
 mod config_drift;
+mod console;
 mod data_centres;
 mod demo;
 mod dev;

@@ -1,9 +1,10 @@
-//! The HTTP endpoints for operators: metrics, liveness, readiness, and cluster and actor status.
+//! The HTTP endpoints for operators: the console, metrics, liveness, readiness, and cluster and actor status.
 //!
 //! They listen on 127.0.0.1 by default. Deliberately absent: requests that change the node, except with the
 //! `faults` feature.
 
 mod connections;
+mod console;
 mod probe;
 
 pub use probe::{get, status_of};
@@ -32,6 +33,8 @@ pub trait View: Send + Sync + 'static {
     fn cluster(&self) -> Value;
     /// The status of every actor.
     fn actors(&self) -> Value;
+    /// The node's and the cluster's state for the console. It may take long on a large ring.
+    fn console(&self) -> Value;
     /// Makes an actor panic at its next step. Returns whether the actor exists.
     #[cfg(feature = "faults")]
     fn inject_panic(&self, actor: &str, slot: u32) -> bool;
@@ -63,7 +66,8 @@ pub async fn serve(listener: TcpListener, view: Arc<dyn View>, metrics: Promethe
     let router = router
         .route("/faults/panic/{actor}/{slot}", axum::routing::post(panic_page))
         .route("/faults/slow-disk/{delay_ms}", axum::routing::post(slow_disk_page));
-    let router = router.with_state(Pages { view, metrics });
+    let console = console::router(Arc::clone(&view), metrics.clone());
+    let router = router.with_state(Pages { view, metrics }).merge(console);
     connections::accept(listener, router).await;
 }
 

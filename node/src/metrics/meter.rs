@@ -1,9 +1,10 @@
 //! Turns the machines' counts and facts into Prometheus series. Metric handles are looked up once, not per
 //! request.
 
+use super::rebalancing::{Progress, Rebalancing};
 use super::registers::RegisterMeter;
-use super::updates::UpdateMeter;
 use super::replication_lag::ReplicationLag;
+use super::updates::UpdateMeter;
 use super::wan::{self, WanTraffic};
 use anser_machine::{Count, Fact, Op, OutcomeKind, Peers};
 use anser_model::ring::{Move, Record};
@@ -15,7 +16,7 @@ use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Counters of one keyspace's requests, by operation and outcome.
 type Requests = [[AtomicU64; 4]; Op::ALL.len()];
@@ -65,6 +66,15 @@ struct ClusterState {
     peers: Arc<Peers>,
     /// The time of the last anti-entropy comparison with each peer; initially, the time it was first seen.
     compared: BTreeMap<NodeId, Instant>,
+    rebalancing: Rebalancing,
+}
+
+/// The state of hinted handoff and anti-entropy between this node and one peer.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct PeerRepair {
+    pub(crate) hints: u64,
+    pub(crate) lag_seconds: f64,
+    pub(crate) since_comparison: Option<Duration>,
 }
 
 impl Meter {
@@ -220,6 +230,40 @@ impl Meter {
         self.record_wan_links(record);
     }
 
+    /// The state of repair with each member.
+    pub(crate) fn peer_repairs(&self) -> BTreeMap<NodeId, PeerRepair> {
+        let cluster = self.cluster().clone();
+        let repair = |node: NodeId| PeerRepair {
+            hints: cluster.hints_pending.get(&node).copied().unwrap_or(0),
+            lag_seconds: cluster.lags.get(&node).map_or(0.0, ReplicationLag::seconds),
+            since_comparison: cluster.compared.get(&node).map(Instant::elapsed),
+        };
+        let roster = cluster.record.iter().flat_map(|record| &record.roster);
+        roster.map(|entry| (entry.member.node, repair(entry.member.node))).collect()
+    }
+
+    /// `None` unless replicas are left to move.
+    pub(crate) fn rebalancing(&self) -> Option<Progress> {
+        self.cluster().rebalancing.progress(Instant::now())
+    }
+
+    /// The number of requests to one keyspace.
+    pub(crate) fn requests_to(&self, keyspace: KeyspaceId) -> u64 {
+        let requests = self.requests.read().unwrap_or_else(PoisonError::into_inner);
+        let counts = requests.get(&Some(keyspace)).into_iter().flatten().flatten();
+        counts.map(|count| count.load(Ordering::Relaxed)).sum()
+    }
+
+    /// The number of requests with each outcome. It falls when a keyspace is dropped.
+    pub(crate) fn requests_by_outcome(&self) -> BTreeMap<&'static str, u64> {
+        let requests = self.requests.read().unwrap_or_else(PoisonError::into_inner);
+        let total = |outcome: OutcomeKind| -> u64 {
+            let counts = requests.values().flatten().filter_map(|counts| counts.get(outcome as usize));
+            counts.map(|count| count.load(Ordering::Relaxed)).sum()
+        };
+        OutcomeKind::ALL.map(|outcome| (outcome.name(), total(outcome))).into()
+    }
+
     /// Samples the network's byte counts per peer.
     pub fn sample_traffic(&self, peers: &BTreeMap<NodeId, ByteCounts>) {
         let Some(record) = self.cluster().record.clone() else { return };
@@ -281,7 +325,9 @@ impl Meter {
         match fact {
             Fact::RingAdopted(record) => {
                 gauge!("anser_ring_step").set(record.step.0 as f64);
-                gauge!("anser_ring_moves").set(record.moves_left() as f64);
+                let moves_left = record.moves_left();
+                gauge!("anser_ring_moves").set(moves_left as f64);
+                cluster.rebalancing.observe(Instant::now(), moves_left);
                 if let Some(before) = &cluster.record {
                     self.count_moves(before, record);
                 }

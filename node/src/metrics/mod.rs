@@ -4,6 +4,7 @@
 
 mod meter;
 mod names;
+mod rebalancing;
 mod registers;
 mod replication_lag;
 #[cfg(test)]
@@ -12,6 +13,8 @@ mod updates;
 mod wan;
 
 pub use meter::Meter;
+pub(crate) use meter::PeerRepair;
+pub(crate) use rebalancing::Progress;
 pub use wan::SAMPLE_INTERVAL as WAN_SAMPLE_INTERVAL;
 
 use anyhow::{Context, Result};

@@ -1,6 +1,7 @@
 //! Topology changes while nodes are down or permanently lost.
 
 use super::{check_ring, kill, ring, start_new_node, start_node};
+use crate::console;
 use crate::harness::{SOON, Setup, TestCluster, wait_for};
 use serde_json::json;
 
@@ -20,6 +21,7 @@ fn dead_node_with_sole_replicas_blocks_only_their_keyspace() {
     for part in ["have not been re-replicated", "`anser cluster remove n4 --dead`", "counts all keyspaces"] {
         assert!(text.contains(part), "{text}");
     }
+    console::check_blocked(&cluster.nodes[0], left.as_u64().unwrap());
 
     let plan = cluster.anser(&["cluster", "plan", "remove-dead=n4", "--json"]).exits(0).json();
     assert_eq!(
@@ -43,6 +45,7 @@ fn cluster_recovers_from_losing_the_only_data_centre_of_a_keyspace() {
     kill(&cluster, &[0, 1]);
     let status = cluster.anser(&["cluster", "status"]).exits(0).text();
     assert!(status.contains(&format!("accept-loss --without {first} {second}")), "{status}");
+    console::check_sites_down(&cluster.nodes[2]);
 
     let preview = cluster.anser(&["cluster", "accept-loss", "--without", first, second]).exits(0).text();
     let accepted = cluster.anser(&["cluster", "accept-loss", "--yes", "--without", first, second]).exits(0);

@@ -19,6 +19,9 @@ pub(super) fn print(cluster: &Cluster, json: bool) -> Result<()> {
         [plan.name.clone(), plan.dc.clone(), pid, plan.quic.to_string(), format!("http://{}", plan.http)]
     });
     let mut text = output::table(&["NODE", "DC", "PID", "QUIC", "HTTP"], rows) + "\n";
+    if let Some(process) = cluster.processes.first() {
+        writeln!(text, "\nconsole: {}", console_url(process))?;
+    }
     let is_found = std::env::current_dir()?.join("anser-dev/client.toml") == profile;
     let another = std::env::var_os("ANSER_PROFILE").is_some_and(|named| !named.is_empty());
     let option = if is_found && !another {
@@ -48,8 +51,12 @@ fn row(process: &NodeProcess) -> serde_json::Value {
     let plan = process.plan();
     serde_json::json!({
         "node": plan.name, "dc": plan.dc, "pid": process.pid(), "quic": plan.quic, "http": plan.http,
-        "redis": process.gateway().map(redis::url),
+        "redis": process.gateway().map(redis::url), "console": console_url(process),
     })
+}
+
+fn console_url(process: &NodeProcess) -> String {
+    format!("http://{}/", process.plan().http)
 }
 
 /// The shell word that runs this executable: `anser` if `PATH` finds it, and otherwise its path.

@@ -15,6 +15,7 @@ use crate::runtime::monitors::{
 };
 use crate::runtime::network::advertised::Advertised;
 use crate::runtime::network::{certificates, seeds, udp_buffers};
+use crate::runtime::status::console::ClusterOverview;
 use crate::runtime::status::view::NodeView;
 use crate::runtime::switchboard::Switchboard;
 use crate::{http, metrics};
@@ -92,6 +93,7 @@ impl Node {
             switchboard: switchboard.clone(),
             draining: AtomicBool::new(false),
             quarantined: disk::quarantined_directories(&config.data_dir),
+            overview: ClusterOverview::default(),
         });
         let samples = tokio::spawn(metrics::run_upkeep(page.clone(), metrics::UPKEEP_INTERVAL));
         let pages = tokio::spawn(http::serve(listener, view.clone(), page));

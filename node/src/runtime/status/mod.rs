@@ -1,5 +1,6 @@
 //! The state that a node shows to operators: health checks, status documents, gauges and log messages.
 
+pub(super) mod console;
 pub(super) mod facts;
 mod gauges;
 pub(super) mod messages;

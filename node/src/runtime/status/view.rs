@@ -1,5 +1,6 @@
 //! The health checks and status documents behind the HTTP endpoints.
 
+use super::console::ClusterOverview;
 use super::readiness::{check_replicas, unknown_cluster};
 use super::{gauges, messages};
 use crate::http::View;
@@ -26,6 +27,7 @@ pub(crate) struct NodeView {
     pub(crate) draining: AtomicBool,
     /// The data directories quarantined at this or an earlier start.
     pub(crate) quarantined: Vec<PathBuf>,
+    pub(crate) overview: ClusterOverview,
 }
 
 impl View for NodeView {
@@ -159,6 +161,16 @@ impl View for NodeView {
             })
             .collect();
         json!(actors)
+    }
+
+    fn console(&self) -> Value {
+        let meter = self.switchboard.meter();
+        json!({
+            "node": self.name, "requests": meter.requests_by_outcome(),
+            "rebuilding": self.switchboard.peers().facts().copies().1,
+            "wan_links": meter.wan_links().iter().map(wan_link).collect::<Vec<_>>(),
+            "cluster": self.overview.document(&self.switchboard, self.address.now()),
+        })
     }
 
     #[cfg(feature = "faults")]

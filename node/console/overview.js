@@ -1,0 +1,171 @@
+// The summary of conditions that need attention, and the progress of rebalancing.
+
+/** @import { Cluster, State } from "./state.d.ts" */
+/** @import { Child } from "./dom.js" */
+import { badge, figures, html } from "./dom.js";
+import { duration, names, NONE, number, plural, sum } from "./format.js";
+
+/** @typedef {{tone: "bad" | "warn" | "busy", title: string, detail: string}} Finding */
+
+/** The thresholds of the node's lag warning, and of the stall report of `anser cluster`. */
+const LAG_SECONDS_MAX = 60, STALL_SECONDS = 20;
+const CERTIFICATE_SECONDS_MIN = 14 * 86400;
+/** The most blockers and clock skews that are listed. */
+const LINES_MAX = 5;
+
+/**
+ * Shows the parts between backticks as commands.
+ * @type {(text: string) => Child[]}
+ */
+const withCommands = (text) =>
+  text.split("`").map((part, index) => index % 2 ? html("code", {}, part) : part);
+
+/** @type {(lines: string[]) => string[]} */
+const firstLines = (lines) =>
+  lines.length > LINES_MAX
+    ? [...lines.slice(0, LINES_MAX), `${lines.length - LINES_MAX} more; see \`anser cluster status\``]
+    : lines;
+
+/** @type {(condition: unknown, tone: Finding["tone"], title: string, detail: string) => Finding[]} */
+const when = (condition, tone, title, detail) => condition ? [{ tone, title, detail }] : [];
+
+/**
+ * @param {Cluster} cluster
+ * @returns {Finding[]}
+ */
+function clusterFindings({ members, dcs, health, moves, blockers, clock_skews, gc_waits_for }) {
+  const dead = members.filter((member) => member.state === "dead");
+  const suspect = members.filter((member) => member.state === "suspect").map((member) => member.name);
+  const downDcs = dcs.map((dc) => dc.name)
+    .filter((dc) => members.every((member) => member.dc !== dc || member.state === "dead"));
+  const cutOff = 2 * dead.length >= members.length ? " This node may instead be cut off from them." : "";
+  const up = `Members up: ${number(members.length - dead.length)} of ${number(members.length)}`;
+  const { o = 0, q = 0, u = 0 } = health;
+  return [
+    ...downDcs.flatMap((dc) =>
+      when(true, "bad", `Data centre ${dc} is down`, "None of its members responds to this node.")
+    ),
+    ...when(o, "bad", `${plural(o, "partition")} with no replica up`, "Their stored data cannot be read."),
+    ...when(
+      q,
+      "bad",
+      `${plural(q, "partition")} without a quorum`,
+      "No majority of their replicas is up. Requests succeed only at lower or local levels, or through fallback nodes.",
+    ),
+    ...when(
+      dead.length,
+      "warn",
+      dead.length === 1 ? `${dead[0]?.name} is down` : `${number(dead.length)} members are down`,
+      `${dead.length > 1 ? `${names(dead.map((member) => member.name))}. ` : ""}${up}.${cutOff}`,
+    ),
+    ...when(
+      u,
+      "warn",
+      `${plural(u, "partition")} under-replicated`,
+      "They have fewer replicas up than planned.",
+    ),
+    ...when(suspect.length, "warn", `${plural(suspect.length, "member")} suspect`, `${names(suspect)}.`),
+    ...firstLines(blockers).flatMap((line) => when(true, "warn", "Blocked", line)),
+    ...firstLines(clock_skews).flatMap((line) => when(true, "warn", "Clock skew", line)),
+    ...when(moves, "busy", "Rebalancing", `${plural(moves?.left ?? 0, "replica")} left to move.`),
+    ...when(gc_waits_for.length, "busy", "Tombstone GC is waiting", `It needs ${names(gc_waits_for)}.`),
+  ];
+}
+
+/**
+ * @param {State} state
+ * @returns {Finding[]}
+ */
+function nodeFindings({ not_ready, serves, actors, totals, view }) {
+  const members = view.cluster?.members ?? [];
+  const lagging = members.filter((member) =>
+    member.state !== "dead" && member.lag_seconds >= LAG_SECONDS_MAX
+  );
+  const hints = sum(members.map((member) => member.hints));
+  const panicked = [
+    ...new Set(actors.filter((actor) => actor.last_panic !== null).map((actor) => actor.actor)),
+  ];
+  const validity = (totals.certificate_expiry_seconds ?? Infinity) - Date.now() / 1000;
+  return [
+    ...when(
+      not_ready,
+      serves ? "warn" : "bad",
+      serves ? "This node is not ready" : "This node is not serving",
+      not_ready ?? "",
+    ),
+    ...when(
+      lagging.length,
+      "warn",
+      "Replication lag is high",
+      `This node may lack writes of ${names(lagging.map((member) => member.name))}.`,
+    ),
+    ...when(panicked.length, "warn", "An actor has panicked", `${names(panicked)}; see Actors below.`),
+    ...when(
+      validity > 0 && validity < CERTIFICATE_SECONDS_MIN,
+      "warn",
+      "This node's certificate expires soon",
+      `Renew it within ${duration(validity)}.`,
+    ),
+    ...when(hints, "busy", "Hinted handoff is pending", `This node holds ${plural(hints, "hint")}.`),
+  ];
+}
+
+/**
+ * @param {State} state
+ * @returns {{headline: string, element: Element}}
+ */
+export function summary(state) {
+  const { cluster } = state.view;
+  const all = [...(cluster ? clusterFindings(cluster) : []), ...nodeFindings(state)];
+  const findings = ["bad", "warn", "busy"].flatMap((tone) => all.filter((finding) => finding.tone === tone));
+  const { tone, title, detail } = findings[0] ?? {
+    tone: "good",
+    title: "Healthy",
+    detail: "Every member is up, no replica has to move, and this node is ready.",
+  };
+  const others = findings.slice(1).map(({ tone, title, detail }) =>
+    html("li", {}, badge(tone, title), " ", html("span", {}, ...withCommands(detail)))
+  );
+  const element = html(
+    "section",
+    { class: `card summary ${tone}` },
+    html("p", {}, html("strong", {}, title), " ", html("span", {}, ...withCommands(detail))),
+    others.length > 0 && html("ul", {}, ...others),
+  );
+  return { headline: title, element };
+}
+
+/**
+ * @param {Cluster} cluster
+ * @returns {Child}
+ */
+export function rebalancing({ moves, members, blockers }) {
+  if (!moves) return false;
+  const isStalled = moves.idle_seconds >= STALL_SECONDS;
+  const isBlocked = blockers.length > 0;
+  const estimate = moves.seconds_left === null
+    ? "not yet known"
+    : `about ${duration(Math.ceil(moves.seconds_left))}`;
+  /** @type {(direction: "incoming" | "outgoing") => string} */
+  const involved = (direction) =>
+    names(members.filter((member) => member[direction] > 0).map((member) => member.name)) || NONE;
+  return html(
+    "section",
+    { class: `card moves ${isBlocked ? "warn" : "busy"}` },
+    html("h3", {}, "Rebalancing ", html("small", {}, "progress since this node saw it begin")),
+    html("progress", { max: moves.total, value: moves.total - moves.left, "aria-label": "Replicas moved" }),
+    figures([
+      ["Replicas moved", `${number(moves.total - moves.left)} of ${number(moves.total)}`],
+      ["In flight", number(moves.in_flight)],
+      ["Time left", isBlocked ? badge("warn", "blocked, see above") : estimate],
+      ["From", involved("outgoing")],
+      ["To", involved("incoming")],
+    ]),
+    isStalled && !isBlocked && html(
+      "p",
+      { class: "note" },
+      `No move has finished for ${duration(moves.idle_seconds)}. Large replicas take time; `,
+      ...withCommands("`anser cluster status` also checks the other members for full disks."),
+    ),
+  );
+}

@@ -1,0 +1,103 @@
+// The document at `/console/state`, which `node/src/http/console` and `node/src/runtime/status/console` build.
+
+/** Absent, replicated, moving, under-replicated, without a quorum, or offline. */
+export type Health = "-" | "r" | "m" | "u" | "q" | "o";
+export type HealthCounts = Partial<Record<Health, number>>;
+
+/** Ascending upper bounds in seconds, with cumulative counts. `null` is infinity. */
+export type Histogram = [number | null, number][];
+
+export interface State {
+  version: string;
+  uptime_seconds: number;
+  /** The reason that `/ready` gives. */
+  not_ready: string | null;
+  serves: boolean;
+  /** Metrics of this node, without the prefix `anser_`. */
+  totals: Record<string, number>;
+  /** By operation. */
+  latency: Record<string, Histogram>;
+  actors: Actor[];
+  view: {
+    node: string;
+    requests: Record<"ok" | "invalid" | "refused" | "unknown", number>;
+    rebuilding: number;
+    wan_links: WanLink[];
+    cluster: Cluster | null;
+  };
+}
+
+export interface Actor {
+  actor: string;
+  slot: number;
+  state: "up" | "down" | "stuck";
+  mailbox_depth: number;
+  restarts: number;
+  last_panic: string | null;
+}
+
+export interface WanLink {
+  dc: string;
+  lag_seconds: number;
+  sent_bytes_per_second: number;
+  received_bytes_per_second: number;
+}
+
+export interface Cluster {
+  name: string;
+  ring_version: number;
+  partitions: number;
+  health: HealthCounts;
+  /** One `Health` letter per arc of the ring. */
+  arcs: string;
+  dcs: { name: string; arcs: string }[];
+  members: Member[];
+  keyspaces: Keyspace[];
+  moves: Moves | null;
+  blockers: string[];
+  clock_skews: string[];
+  gc_waits_for: string[];
+}
+
+export interface Member {
+  name: string;
+  dc: string;
+  zone: string;
+  address: string | null;
+  weight: number;
+  is_self: boolean;
+  is_voter: boolean;
+  state: "alive" | "suspect" | "dead";
+  role: "serving" | "drained" | "leaving" | "replaced";
+  replicas: number;
+  incoming: number;
+  outgoing: number;
+  /** Hexadecimal bytes with one bit per arc, lowest bit first. */
+  arcs: string;
+  hints: number;
+  lag_seconds: number;
+  compared_seconds: number | null;
+  rtt_seconds: number | null;
+}
+
+export interface Keyspace {
+  name: string;
+  is_linearizable: boolean;
+  replicas: string;
+  read: string;
+  write: string;
+  quorum: string;
+  conflicts: string;
+  durability: string;
+  ttl_ms: number | null;
+  health: HealthCounts | null;
+  requests: number;
+}
+
+export interface Moves {
+  left: number;
+  total: number;
+  in_flight: number;
+  idle_seconds: number;
+  seconds_left: number | null;
+}

@@ -1,0 +1,167 @@
+// The tables of members, keyspaces and actors.
+
+/** @import { Actor, Cluster, Keyspace, Member } from "./state.d.ts" */
+/** @import { Child } from "./dom.js" */
+import { badge, html } from "./dom.js";
+import { byName, duration, HEALTHS, memberStatus, NONE, number } from "./format.js";
+
+/**
+ * A heading, the function that gives a row's cell, and the cells' class.
+ * @template Row
+ * @typedef {[string, (row: Row) => Child, string?]} Column
+ */
+
+/** @typedef {{filter: string, isExpanded: boolean}} Options */
+
+/** The rows shown until a table is expanded. */
+const ROWS_MAX = 20;
+/** Longer panic messages are cut. */
+const PANIC_CHARACTERS_MAX = 2000;
+
+/**
+ * @template Row
+ * @param {string} id
+ * @param {[string, Column<Row>[]][]} groups Columns under a heading that names the scope of their figures.
+ * @param {Row[]} rows
+ * @param {boolean} isExpanded
+ * @returns {Child[]}
+ */
+function table(id, groups, rows, isExpanded) {
+  const columns = groups.flatMap(([, columns], group) =>
+    columns.map(([heading, cell, style = ""], index) => {
+      return { heading, cell, style: group > 0 && index === 0 ? `${style} divided` : style };
+    })
+  );
+  const scopes = groups.map(([scope, columns], group) =>
+    html("th", { colspan: columns.length, class: group > 0 && "divided" }, scope)
+  );
+  const head = html(
+    "thead",
+    {},
+    groups.length > 1 && html("tr", { class: "scopes" }, ...scopes),
+    html("tr", {}, ...columns.map(({ heading, style }) => html("th", { class: style }, heading))),
+  );
+  const body = (isExpanded ? rows : rows.slice(0, ROWS_MAX)).map((row) =>
+    html("tr", {}, ...columns.map(({ cell, style }) => html("td", { class: style }, cell(row))))
+  );
+  const toggle = isExpanded ? `Show only the first ${ROWS_MAX}` : `Show all ${number(rows.length)}`;
+  return [
+    html("div", { class: "scroll", tabindex: 0 }, html("table", {}, head, html("tbody", {}, ...body))),
+    rows.length === 0 && html("p", { class: "note" }, "Nothing matches."),
+    rows.length > ROWS_MAX && html("button", { class: "more", "data-expand": id }, toggle),
+  ];
+}
+
+/** @type {(filter: string, fields: string[]) => boolean} */
+const matches = (filter, fields) =>
+  filter.toLowerCase().split(/\s+/).every((word) => fields.some((field) => field.includes(word)));
+
+/**
+ * Lists the members that need attention first.
+ * @param {Cluster} cluster
+ * @param {Options} options
+ * @returns {Child[]}
+ */
+export function members(cluster, { filter, isExpanded }) {
+  /** @type {(member: Member) => number} */
+  const rank = (member) => ["bad", "warn", "busy", "good"].indexOf(memberStatus(member).tone);
+  const rows = cluster.members
+    .filter((one) =>
+      matches(filter, [one.name, one.dc, one.zone, one.address ?? "", one.state, memberStatus(one).label])
+    )
+    .sort((a, b) => rank(a) - rank(b) || byName(a, b));
+  /** @type {(member: Member) => string} */
+  const moving = ({ incoming, outgoing }) =>
+    [incoming && `+${number(incoming)}`, outgoing && `−${number(outgoing)}`].filter(Boolean).join(" ") ||
+    NONE;
+  /** @type {(cell: (member: Member) => string) => (member: Member) => string} */
+  const ofPeer = (cell) => (member) => member.is_self ? NONE : cell(member);
+  /** @type {Column<Member>[]} */
+  const ring = [
+    ["Node", (one) => html("b", {}, one.name, one.is_self && html("small", {}, " this node"))],
+    ["State", (one) => badge(memberStatus(one).tone, memberStatus(one).label)],
+    ["Data centre", (one) => one.dc],
+    ["Zone", (one) => one.zone],
+    ["Address", (one) => one.address ?? NONE],
+    ["Voter", (one) => one.is_voter ? "yes" : NONE],
+    ["Weight", (one) => number(one.weight), "number"],
+    ["Replicas", (one) => number(one.replicas), "number"],
+    ["To move", moving, "number"],
+  ];
+  /** @type {Column<Member>[]} */
+  const own = [
+    ["Round trip", ofPeer((one) => one.state === "dead" ? NONE : duration(one.rtt_seconds)), "number"],
+    ["Hints", ofPeer((one) => number(one.hints)), "number"],
+    ["Lag", ofPeer((one) => duration(one.lag_seconds)), "number"],
+    [
+      "Compared",
+      ofPeer((one) => one.compared_seconds === null ? NONE : `${duration(one.compared_seconds)} ago`),
+      "number",
+    ],
+  ];
+  return table("members", [["Cluster", ring], ["Between this node and the member", own]], rows, isExpanded);
+}
+
+/**
+ * Lists the keyspaces that need attention first.
+ * @param {Cluster} cluster
+ * @param {Map<string, number> | undefined} rates
+ * @param {Options} options
+ * @returns {Child[]}
+ */
+export function keyspaces(cluster, rates, { filter, isExpanded }) {
+  /** @type {(keyspace: Keyspace) => string} */
+  const mode = (keyspace) => keyspace.is_linearizable ? "linearizable" : "available";
+  /** @type {(keyspace: Keyspace) => number} */
+  const worst = (keyspace) =>
+    Math.max(...HEALTHS.map(({ letter }, rank) => keyspace.health?.[letter] ? rank : -1));
+  /** @type {(keyspace: Keyspace) => Child} */
+  const health = (keyspace) => {
+    const state = HEALTHS[worst(keyspace)];
+    return state ? badge(state.tone, `${state.label}: ${number(keyspace.health?.[state.letter])}`) : NONE;
+  };
+  const rows = cluster.keyspaces
+    .filter((one) => matches(filter, [one.name, mode(one)]))
+    .sort((a, b) => worst(b) - worst(a) || byName(a, b));
+  /** @type {Column<Keyspace>[]} */
+  const ring = [
+    ["Keyspace", (one) => html("b", {}, one.name)],
+    ["Partitions", health],
+    ["Mode", mode],
+    ["Replicas", (one) => one.replicas],
+    ["Read", (one) => one.read],
+    ["Write", (one) => one.write],
+    ["Quorum", (one) => one.quorum],
+    ["Conflicts", (one) => one.is_linearizable ? NONE : one.conflicts],
+    ["Durability", (one) => one.durability],
+    ["TTL", (one) => one.ttl_ms === null ? NONE : duration(one.ttl_ms / 1000), "number"],
+  ];
+  /** @type {Column<Keyspace>[]} */
+  const own = [["Requests/s", (one) => number(rates?.get(one.name)), "number"]];
+  return table("keyspaces", [["Cluster", ring], ["This node", own]], rows, isExpanded);
+}
+
+/**
+ * Lists the actors that need attention first.
+ * @param {Actor[]} all
+ * @param {boolean} isExpanded
+ * @returns {Child[]}
+ */
+export function actors(all, isExpanded) {
+  /** @type {(actor: Actor) => number} */
+  const rank = (actor) => actor.state !== "up" ? 0 : actor.restarts > 0 ? 1 : 2;
+  /** @type {Column<Actor>[]} */
+  const columns = [
+    ["Actor", (one) => html("b", {}, one.actor, html("small", {}, ` ${one.slot}`))],
+    ["State", (one) => badge(one.state === "up" ? "good" : "bad", one.state)],
+    ["Mailbox", (one) => number(one.mailbox_depth), "number"],
+    ["Restarts", (one) => one.restarts > 0 ? badge("warn", number(one.restarts)) : "0", "number"],
+    [
+      "Last panic",
+      (one) =>
+        one.last_panic === null ? NONE : html("samp", {}, one.last_panic.slice(0, PANIC_CHARACTERS_MAX)),
+      "wide",
+    ],
+  ];
+  return table("actors", [["", columns]], [...all].sort((a, b) => rank(a) - rank(b)), isExpanded);
+}

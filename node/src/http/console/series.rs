@@ -1,0 +1,76 @@
+//! Extracts the console's figures from the recorder's Prometheus text, which is the only way to read them.
+//! Separate counters for the console would add work to every request.
+
+use std::collections::BTreeMap;
+
+/// The metrics that the console shows, without the prefix `anser_`.
+const TOTALS: [&str; 9] = [
+    "certificate_expiry_seconds",
+    "disk_bytes",
+    "disk_free_bytes",
+    "hints_delivered_total",
+    "read_repairs_total",
+    "sync_bytes_total",
+    "sync_keys_repaired_total",
+    "sync_rounds_total",
+    "tombstones",
+];
+
+/// The name, labels and value of each sample.
+fn samples(page: &str) -> impl Iterator<Item = (&str, &str, f64)> {
+    page.lines().filter_map(|line| {
+        let (series, value) = line.strip_prefix("anser_")?.rsplit_once(' ')?;
+        let (name, labels) = series.split_once('{').unwrap_or((series, ""));
+        Some((name, labels, value.parse().ok()?))
+    })
+}
+
+fn label<'a>(labels: &'a str, name: &str) -> Option<&'a str> {
+    labels.split(',').find_map(|pair| pair.strip_prefix(name)?.strip_prefix("=\"")?.split('"').next())
+}
+
+/// Each of [`TOTALS`] that has been recorded, summed over its labels.
+pub(super) fn totals(page: &str) -> BTreeMap<&str, f64> {
+    let mut totals = BTreeMap::new();
+    for (name, _, value) in samples(page).filter(|(name, ..)| TOTALS.contains(name)) {
+        *totals.entry(name).or_default() += value;
+    }
+    totals
+}
+
+/// The latency histogram of each operation: ascending upper bounds in seconds, with cumulative counts. The
+/// last bound is `None`, for infinity.
+pub(super) fn latency(page: &str) -> BTreeMap<&str, Vec<(Option<f64>, f64)>> {
+    let mut histograms: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+    for (_, labels, count) in samples(page).filter(|(name, ..)| *name == "request_seconds_bucket") {
+        if let Some((op, bound)) = label(labels, "op").zip(label(labels, "le")) {
+            let bound = bound.parse::<f64>().ok().filter(|bound| bound.is_finite());
+            histograms.entry(op).or_default().push((bound, count));
+        }
+    }
+    histograms
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PAGE: &str = "# TYPE anser_tombstones gauge\n\
+        anser_tombstones{shard=\"0\"} 2\n\
+        anser_tombstones{shard=\"1\"} 3\n\
+        anser_disk_bytes 7\n\
+        anser_ring_step 1\n\
+        anser_request_seconds_bucket{op=\"get\",le=\"0.5\"} 4\n\
+        anser_request_seconds_bucket{op=\"get\",le=\"+Inf\"} 6\n\
+        anser_request_seconds_count{op=\"get\"} 6\n";
+
+    #[test]
+    fn totals_are_summed_over_labels() {
+        assert_eq!(totals(PAGE), BTreeMap::from([("disk_bytes", 7.0), ("tombstones", 5.0)]));
+    }
+
+    #[test]
+    fn last_latency_bucket_has_no_bound() {
+        assert_eq!(latency(PAGE), BTreeMap::from([("get", vec![(Some(0.5), 4.0), (None, 6.0)])]));
+    }
+}

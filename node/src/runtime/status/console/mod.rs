@@ -1,0 +1,161 @@
+//! The cluster as the console shows it. `node/console/state.d.ts` describes the document.
+//!
+//! Invariant: it contains no keys, values or secrets, and its size depends only on the numbers of members and
+//! keyspaces.
+
+mod health;
+mod survey;
+
+use super::facts::Facts;
+use super::messages::{MAJORITY_CLOCK, describe_clock_skew};
+use crate::metrics::{Meter, PeerRepair, Progress};
+use crate::runtime::switchboard::Switchboard;
+use anser_machine::DirectoryTrust;
+use anser_model::NodeId;
+use anser_model::ring::{
+    Blocker, Conflicts, Durability, Keyspace, MemberState, QuorumKind, Record, Replicas, RosterEntry,
+};
+use anser_proto::gossip::PeerState;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use survey::{Survey, letters};
+
+/// Builds the cluster's part of the console's document.
+#[derive(Default)]
+pub(crate) struct ClusterOverview {
+    /// Reused until the ring changes, or a member dies or returns.
+    survey: Mutex<Option<Arc<Survey>>>,
+}
+
+impl ClusterOverview {
+    /// `None` if this node is not a member of a cluster. `address` is its advertised address.
+    pub(super) fn document(&self, switchboard: &Switchboard, address: SocketAddr) -> Option<Value> {
+        let (me, meter, facts) = (switchboard.me(), switchboard.meter(), switchboard.peers().facts());
+        let record = facts.record.as_ref().filter(|_| facts.directory != Some(DirectoryTrust::Removed))?;
+        let nodes = record.roster.iter().map(|entry| entry.member.node);
+        let down = nodes.filter(|node| liveness(&facts, me, node) == PeerState::Dead).collect();
+        let survey = self.survey(record, down);
+        let members = Members {
+            me,
+            address,
+            facts: &facts,
+            record,
+            survey: &survey,
+            repairs: meter.peer_repairs(),
+            rtts: switchboard.peers().network().into_iter().flat_map(|network| network.rtts()).collect(),
+        };
+        let own_disk = record.entry(&me).filter(|_| facts.is_low_on_space);
+        let own_disk = own_disk.map(|entry| Blocker::DiskFull { node: entry.name.clone() });
+        let reference = if facts.clocks.agreed { MAJORITY_CLOCK } else { "this node's" };
+        let skews = facts.clocks.ahead_ms.iter();
+        let skews = skews.map(|(node, ms)| describe_clock_skew(&facts.name_of(node), *ms, reference));
+        let dcs = survey.arcs_by_dc.iter();
+        let dcs = dcs.map(|(dc, arcs)| json!({ "name": dc.as_str(), "arcs": letters(arcs) }));
+        let keyspaces = record.keyspaces.iter().map(|one| keyspace(one, record, &survey, meter));
+        Some(json!({
+            "name": record.cluster_name,
+            "ring_version": record.step.0,
+            "partitions": record.partitions,
+            "health": survey.partitions,
+            "arcs": letters(&survey.arcs),
+            "dcs": dcs.collect::<Vec<_>>(),
+            "members": record.roster.iter().map(|entry| members.describe(entry)).collect::<Vec<_>>(),
+            "keyspaces": keyspaces.collect::<Vec<_>>(),
+            "moves": meter.rebalancing().map(|progress| moves(progress, record)),
+            "blockers": survey.blockers.iter().chain(&own_disk).map(Blocker::to_string).collect::<Vec<_>>(),
+            "clock_skews": skews.collect::<Vec<_>>(),
+            "gc_waits_for": facts.gc_waits_for.iter().map(|node| facts.name_of(node)).collect::<Vec<_>>(),
+        }))
+    }
+
+    fn survey(&self, record: &Arc<Record>, down: BTreeSet<NodeId>) -> Arc<Survey> {
+        let mut latest = self.survey.lock().unwrap_or_else(PoisonError::into_inner);
+        latest.take_if(|survey| !survey.is_of(record, &down));
+        Arc::clone(latest.get_or_insert_with(|| Arc::new(Survey::new(Arc::clone(record), down))))
+    }
+}
+
+/// A member that has never been in contact counts as dead.
+fn liveness(facts: &Facts, me: NodeId, node: &NodeId) -> PeerState {
+    match facts.peers.get(node) {
+        _ if *node == me => PeerState::Alive,
+        Some(peer) => peer.state,
+        None => PeerState::Dead,
+    }
+}
+
+/// The sources of the members' rows.
+struct Members<'a> {
+    me: NodeId,
+    address: SocketAddr,
+    facts: &'a Facts,
+    record: &'a Record,
+    survey: &'a Survey,
+    repairs: BTreeMap<NodeId, PeerRepair>,
+    rtts: BTreeMap<NodeId, Duration>,
+}
+
+impl Members<'_> {
+    fn describe(&self, entry: &RosterEntry) -> Value {
+        let node = entry.member.node;
+        let peer_address = self.facts.peers.get(&node).map(|peer| peer.address);
+        let address = if node == self.me { Some(self.address) } else { peer_address };
+        let role = match entry.state {
+            MemberState::Serving => "serving",
+            MemberState::Drained => "drained",
+            MemberState::Leaving => "leaving",
+            MemberState::Replaced => "replaced",
+        };
+        let share = self.survey.shares.get(&node).cloned().unwrap_or_default();
+        let repair = self.repairs.get(&node).copied().unwrap_or_default();
+        json!({
+            "name": entry.name.as_str(), "dc": entry.dc.as_str(), "zone": entry.zone.as_str(),
+            "address": address, "weight": entry.weight.get(), "is_self": node == self.me,
+            "state": liveness(self.facts, self.me, &node).name(), "role": role,
+            "is_voter": self.record.voters.iter().any(|voter| voter.node == node),
+            "replicas": share.held, "incoming": share.incoming, "outgoing": share.outgoing,
+            "arcs": share.arcs(),
+            "hints": repair.hints, "lag_seconds": repair.lag_seconds,
+            "compared_seconds": repair.since_comparison.as_ref().map(Duration::as_secs),
+            "rtt_seconds": self.rtts.get(&node).map(Duration::as_secs_f64),
+        })
+    }
+}
+
+fn keyspace(keyspace: &Keyspace, record: &Record, survey: &Survey, meter: &Meter) -> Value {
+    let replicas = match keyspace.replicas.setting() {
+        Replicas::PerDc(count) => format!("{count} per data centre"),
+        Replicas::Table(counts) => {
+            counts.iter().map(|(dc, count)| format!("{count} in {dc}")).collect::<Vec<_>>().join(", ")
+        }
+    };
+    let quorum = match keyspace.quorum {
+        QuorumKind::Sloppy => "sloppy",
+        QuorumKind::Strict => "strict",
+    };
+    let conflicts = match keyspace.conflicts {
+        Conflicts::Siblings => "siblings",
+        Conflicts::LastWriteWins => "last write wins",
+    };
+    let durability = match keyspace.durability {
+        Durability::Fsync => "fsync",
+        Durability::Interval => "interval",
+    };
+    json!({
+        "name": keyspace.name.as_str(), "is_linearizable": record.is_linearizable(keyspace.id),
+        "replicas": replicas, "read": keyspace.read.to_string(), "write": keyspace.write.to_string(),
+        "quorum": quorum, "conflicts": conflicts, "durability": durability, "ttl_ms": keyspace.ttl_ms,
+        "health": survey.profiles.get(&keyspace.replicas), "requests": meter.requests_to(keyspace.id),
+    })
+}
+
+fn moves(progress: Progress, record: &Record) -> Value {
+    json!({
+        "left": progress.left, "total": progress.total, "in_flight": record.moves.len(),
+        "idle_seconds": progress.idle.as_secs(),
+        "seconds_left": progress.time_left.as_ref().map(Duration::as_secs_f64),
+    })
+}

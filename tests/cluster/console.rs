@@ -1,0 +1,117 @@
+//! The operator's console. These checks run within other tests, on the clusters that those have set up.
+
+use crate::harness::{SOON, TestCluster, TestNode, http, http_get, wait_for};
+use serde_json::{Value, json};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::Path;
+
+const STATE: &str = "/console/state";
+
+/// Waits for a document that meets `condition`, since the node reuses each for a second.
+fn state_when(node: &TestNode, what: &str, condition: impl Fn(&Value) -> bool) -> Value {
+    let mut state = Value::Null;
+    wait_for(what, SOON, || {
+        state = node.page(STATE);
+        condition(&state)
+    });
+    state
+}
+
+fn named<'a>(list: &'a Value, name: &str) -> &'a Value {
+    list.as_array().unwrap().iter().find(|item| item["name"] == name).unwrap()
+}
+
+/// Checks that each file of the console is served as it is, with its media type and the security policy.
+pub fn check_files(node: &TestNode) {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("node/console");
+    let mut served = 0;
+    for file in directory.read_dir().unwrap().map(|entry| entry.unwrap().path()) {
+        let path = format!("/console/{}", file.file_name().unwrap().display());
+        let (path, media_type) = match file.extension().and_then(|extension| extension.to_str()) {
+            Some("html") => ("/", "text/html"),
+            Some("js") => (path.as_str(), "text/javascript"),
+            Some("css") => (path.as_str(), "text/css"),
+            Some("svg") => (path.as_str(), "image/svg+xml"),
+            _ => continue,
+        };
+        let (mut stream, mut response) = (TcpStream::connect(node.http).unwrap(), String::new());
+        write!(stream, "GET {path} HTTP/1.0\r\n\r\n").unwrap();
+        stream.read_to_string(&mut response).unwrap();
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
+        assert_eq!(body, std::fs::read_to_string(&file).unwrap(), "{path}");
+        for part in [media_type, "nosniff", "default-src 'none'", "require-trusted-types-for 'script'"] {
+            assert!(head.contains(part) && !head.contains("unsafe"), "{path}: {head}");
+        }
+        served += 1;
+    }
+    assert!(served > 3, "the files were not found");
+    assert_eq!(http_get(node.http, "/console/deno.json").unwrap().0, 404);
+    assert_eq!(http(node.http, "POST", STATE).unwrap().0, 405);
+}
+
+/// Checks the state of three healthy nodes.
+pub fn check_healthy(cluster: &TestCluster) {
+    cluster.anser(&["put", "secret-key", "secret-value"]).exits(0);
+    let has_puts = |state: &Value| state["latency"]["put"][17][1].as_f64().unwrap() > 0.0;
+    let mut state = Value::Null;
+    wait_for("a node's console counts the put", SOON, || {
+        state = cluster.nodes.iter().map(|node| node.page(STATE)).find(has_puts).unwrap_or_default();
+        !state.is_null()
+    });
+    assert!(!state.to_string().contains("secret"), "{state}");
+    assert_eq!((&state["not_ready"], &state["actors"][0]["state"]), (&Value::Null, &json!("up")), "{state}");
+    assert!(state["totals"]["disk_free_bytes"].as_f64().unwrap() > 0.0, "{state}");
+    assert!(state["view"]["requests"]["ok"].as_u64().unwrap() > 0, "{state}");
+
+    let ring = &state["view"]["cluster"];
+    assert_eq!((&ring["health"], &ring["arcs"]), (&json!({ "r": 256 }), &json!("r".repeat(256))));
+    assert_eq!((&ring["moves"], &ring["blockers"]), (&Value::Null, &json!([])));
+    assert!(named(&ring["keyspaces"], "default")["requests"].as_u64().unwrap() > 0, "{ring}");
+    for node in &cluster.nodes {
+        let member = named(&ring["members"], &node.name);
+        assert_eq!((&member["replicas"], &member["arcs"]), (&json!(256), &json!("ff".repeat(32))));
+        assert_eq!(member["is_self"], state["view"]["node"] == node.name.as_str());
+    }
+
+    // A slow machine may take longer than a document's lifetime for two requests, but not every time.
+    let uptime = || cluster.nodes[0].page(STATE)["uptime_seconds"].clone();
+    wait_for("successive requests share a document", SOON, || {
+        let first = uptime();
+        first == uptime()
+    });
+}
+
+/// Checks the state while the dead `n4` holds the only replica of `stranded` partitions of keyspace `cache`,
+/// and keyspace `default` has been re-replicated.
+pub fn check_blocked(node: &TestNode, stranded: u64) {
+    let is_settled = |state: &Value| state["view"]["cluster"]["moves"]["left"] == stranded;
+    let state = state_when(node, "the console shows the blocked moves", is_settled);
+    let ring = &state["view"]["cluster"];
+    let health = json!({ "o": stranded, "r": 256 - stranded });
+    assert_eq!((&ring["health"], &named(&ring["keyspaces"], "cache")["health"]), (&health, &health));
+    assert_eq!(named(&ring["keyspaces"], "default")["health"], json!({ "r": 256 }));
+    assert!(ring["moves"]["total"].as_u64().unwrap() > stranded, "{ring}");
+    assert!(ring["blockers"][0].as_str().unwrap().contains("cannot move while n4 is down"), "{ring}");
+
+    let dead = named(&ring["members"], "n4");
+    assert_eq!([&dead["state"], &dead["role"]], ["dead", "replaced"]);
+    assert_eq!([&dead["replicas"], &dead["outgoing"]], [&json!(stranded); 2]);
+    let bits = dead["arcs"].as_str().unwrap();
+    for (arc, letter) in ring["arcs"].as_str().unwrap().chars().enumerate() {
+        let byte = u8::from_str_radix(&bits[arc / 8 * 2..][..2], 16).unwrap();
+        assert_eq!(byte & (1 << (arc % 8)) != 0, letter == 'o', "arc {arc}: {ring}");
+    }
+}
+
+/// Checks the state while only the last of three data centres, with one node each, is up.
+pub fn check_sites_down(node: &TestNode) {
+    let is_down = |state: &Value, dc: usize| state["view"]["cluster"]["dcs"][dc]["arcs"] == "o".repeat(256);
+    let state =
+        state_when(node, "the console shows both sites down", |state| is_down(state, 0) && is_down(state, 1));
+    let ring = &state["view"]["cluster"];
+    assert_eq!(ring["dcs"][2]["arcs"], "r".repeat(256));
+    assert_eq!(named(&ring["keyspaces"], "default")["health"], json!({ "q": 256 }));
+    assert!(ring["blockers"][0].as_str().unwrap().contains("no voting majority"), "{ring}");
+    assert_eq!(state["view"]["wan_links"].as_array().unwrap().len(), 2, "{state}");
+}
