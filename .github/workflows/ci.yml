@@ -19,6 +19,8 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install 1.95 --component clippy,rustfmt && rustup default 1.95
+      # For Deno, which checks the console.
+      - uses: mamba-org/setup-micromamba@v2
       - run: .ci/run
 
   nightly:
