@@ -76,7 +76,7 @@ export function duration(seconds) {
  * @returns {{tone: string, label: string}}
  */
 export function memberStatus(member) {
-  const joins = member.incoming > 0 ? "receiving" : "";
+  const joins = member.incoming > 0 && member.state !== "dead" ? "receiving" : "";
   const drains = member.replicas > 0 ? "draining" : "drained";
   const change = { serving: joins, drained: drains, leaving: "leaving", replaced: "replaced" }[member.role];
   if (member.state === "alive" && change) return { tone: "busy", label: change };

@@ -110,7 +110,8 @@ export function ring(cluster, selected) {
       { class: "note" },
       perArc > 1 ? `Each arc shows the worst of ${perArc} partitions. ` : "",
       "Partitions run clockwise, and count with their worst keyspace. ",
-      dcs.length > 0 && "Inner tracks count only one data centre's replicas. ",
+      dcs.length > 0 &&
+        "The counts are for the outer track; an inner one has only its data centre's replicas. ",
       "A rebuild shows only in the console of the rebuilding node.",
     ),
   ];
