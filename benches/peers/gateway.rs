@@ -75,7 +75,9 @@ impl Benchmark {
                 self.turn(&stores[0], 0, 1, &command).await;
             }
             let (write, read) = (["HSET", &key, "__rand_int__", "87654321"], ["HGET", &key, "__rand_int__"]);
-            for (command, clients, requests) in [(&write[..], "1", 300), (&write, "64", 6_000), (&read, "1", 1_000)] {
+            for (command, clients, requests) in
+                [(&write[..], "1", 300), (&write, "64", 6_000), (&read, "1", 1_000)]
+            {
                 let options = [&["-c", clients, "-r", &range], command].concat();
                 let rows = self.medians(&stores, requests, &options).await;
                 table::print(&format!("{} on {elements} elements, -c {clients}", command[0]), &rows);
@@ -91,7 +93,11 @@ impl Benchmark {
                 turns.push(self.turn(store, round, requests / self.divisor, options).await);
             }
         }
-        stores.iter().zip(turns).map(|(store, turns)| (store.name(), Measurement::medians(&turns[1..]))).collect()
+        stores
+            .iter()
+            .zip(turns)
+            .map(|(store, turns)| (store.name(), Measurement::medians(&turns[1..])))
+            .collect()
     }
 
     async fn turn(&self, store: &Store, round: usize, requests: u64, options: &[&str]) -> Measurement {

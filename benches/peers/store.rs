@@ -82,7 +82,9 @@ impl Store {
             Store::Anser(_, servers) => servers.redis_port(node),
             Store::Redis(redis) => redis.port,
             Store::Dynomite(dynomite) => dynomite.port(node),
-            Store::Linearizable(_) | Store::Etcd(_) => panic!("only available keyspaces are compared over RESP"),
+            Store::Linearizable(_) | Store::Etcd(_) => {
+                panic!("only available keyspaces are compared over RESP")
+            }
         }
     }
 
