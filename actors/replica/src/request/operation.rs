@@ -105,10 +105,8 @@ impl Operation {
                     Minted::Known => out.count(Count::RetryKnown),
                 }
                 let minted = ReplicaReply::Minted { state: encoded(shard, stored), gc_generation };
-                if stored.has_cells() {
-                    for reply in [minted, ReplicaReply::Durable] {
-                        shard.log.reply_when_synced(&self.requester, reply, stored.lsn, out);
-                    }
+                if stored.has_cells() && !shard.log.is_durable(stored.lsn) {
+                    shard.log.reply_when_synced(&self.requester, minted, stored.lsn, out);
                     return Ok(());
                 }
                 // Sent before the sync, so that replication runs in parallel with it.

@@ -104,14 +104,19 @@ impl LogTail {
     }
 
     /// Sends the replies that the last sync covers. Acknowledgements to coordinators are batched if every
-    /// member supports that.
+    /// member supports that. A waiting `Minted` also stands for the `Durable` that follows it, so that a
+    /// request takes one place in the budget.
     pub fn release(&mut self, now: Now, cluster_version: Version, out: &mut Outbox) {
         let Some(through) = self.durable else { return };
         let mut acks = AckBatch::default();
-        while let Some(PendingReply { requester, reply }) = self.pending.pop_synced(through, &mut self.budget)
+        while let Some(PendingReply { requester, mut reply }) =
+            self.pending.pop_synced(through, &mut self.budget)
         {
             if requester.has_expired(now) {
                 continue;
+            }
+            if matches!(reply, ReplicaReply::Minted { .. }) {
+                requester.reply(core::mem::replace(&mut reply, ReplicaReply::Durable), out);
             }
             let may_batch = cluster_version >= Version::TWO && requester.from.role == Role::Coordinator;
             if may_batch && reply == ReplicaReply::Durable {

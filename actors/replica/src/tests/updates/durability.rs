@@ -78,6 +78,7 @@ fn a_put_on_a_key_with_cells_is_replicated_only_after_the_sync() {
         for _attempt in 0..2 {
             assert_eq!(bench.mint("k", put.clone()).1, []);
         }
+        assert_eq!(bench.replica.waiting(), 3, "each request takes one place");
         let answers = bench.sync();
         assert_eq!(values(&minted_state(&answers[1..])), ["v"]);
         assert!(matches!(answers.last(), Some((_, Body::Replicated(ReplicaReply::DurableAll { .. })))));
