@@ -196,8 +196,12 @@ impl TypedHistory {
         match step {
             Step::Replace { string, expires_at_ms } => {
                 // A string that had expired at once is already swept, by a watermark without a request ID.
-                let own = horizon.watermark.filter(|watermark| watermark.rid.writer != 0);
-                self.strings.extend(own.zip(string.clone().map(|string| (string, *expires_at_ms))));
+                let Some(own) = horizon.watermark.filter(|watermark| watermark.rid.writer != 0) else {
+                    return;
+                };
+                // A batch that a crash has undone may have set the same watermark.
+                self.strings.remove(&own);
+                self.strings.extend(string.clone().map(|string| (own, (string, *expires_at_ms))));
             }
             Step::Put { kind, name, content } => {
                 let name = self.name_of(*kind, name);
