@@ -1,7 +1,7 @@
-//! Runs the same `redis-benchmark` commands on the Redis gateway and on the other stores, and measures how the
-//! cost of an update grows with the size of its collection.
+//! Runs the same `redis-benchmark` commands on the Redis gateway and on the other stores, and measures how
+//! the cost of an update grows with the size of its collection.
 //!
-//! `redis-benchmark` connects to one node, so each round uses the next one. It exits at the first error reply.
+//! `redis-benchmark` connects to one node, so each round uses the next one. It exits at an error reply.
 
 use crate::cpu::{self, Cpu};
 use crate::program;
@@ -108,7 +108,7 @@ impl Benchmark {
         let errors = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "redis-benchmark failed on {}: {errors}", store.name());
         cpu::settle(|| store.cpu()).await;
-        // The columns end with: requests per second, then the mean, least, p50, p95, p99 and greatest latency.
+        // The columns end with: requests per second, then the mean, min, p50, p95, p99 and max latency.
         let text = String::from_utf8(output.stdout).unwrap();
         let figure = |column: &str| column.trim_matches('"').parse().unwrap();
         let figures: Vec<f64> = text.trim_end().rsplit(',').take(7).map(figure).collect();

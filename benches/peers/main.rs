@@ -1,10 +1,11 @@
 //! Compares Anser with other stores by running the same workloads on each in turn, on this machine: an
 //! available keyspace with Redis and Dynomite, and a linearizable keyspace with etcd.
 //!
-//! Run with `cargo bench --bench peers`, optionally with the filter `available`, `linearizable`, `throughput`,
-//! `failover`, `gateway`, `strings` or `collections`. Each store has three servers that sync their logs before
-//! replying, and acknowledges a put once two servers have it. Compare only ratios within one run; targets are
-//! printed but not enforced. `benches/README.md` lists the differences between the stores.
+//! Run with `cargo bench --bench peers`, optionally with the filter `available`, `linearizable`,
+//! `throughput`, `failover`, `gateway`, `strings` or `collections`. Each store has three servers that sync
+//! their logs before replying, and acknowledges a put once two servers have it. Compare only ratios within
+//! one run; targets are printed but not enforced. `benches/README.md` lists the differences between the
+//! stores.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "benchmarks may panic, like tests")]
 
 #[expect(dead_code, reason = "only the loopback benchmark counts attempts")]

@@ -1,4 +1,5 @@
-//! The unmodified `redis` crate, in both protocol versions. `tests/redis` covers the clients in other languages.
+//! The unmodified `redis` crate, in both protocol versions. `tests/redis` covers the clients in other
+//! languages.
 
 use super::{AVAILABLE, Gateways, LINEARIZABLE};
 use ::redis::{Client, Commands, Connection, RedisResult, Script};

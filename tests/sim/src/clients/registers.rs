@@ -111,8 +111,8 @@ pub(crate) fn put(number: i64, expiry: Expiry, condition: Condition) -> Command 
     Command::Put { value: Value::Bytes(number.to_string().into()), expiry, condition }
 }
 
-/// The typed commands with the same effect and an equivalent result, as the Redis gateway sends them. Commands
-/// without such a form stay as they are.
+/// The typed commands with the same effect and an equivalent result, as the Redis gateway sends them.
+/// Commands without such a form stay as they are.
 pub(crate) fn typed_form(command: Command) -> Vec<Command> {
     let observe = Command::Key(KeyCommand::Observe);
     let set_if = |revision, value, expiry| {

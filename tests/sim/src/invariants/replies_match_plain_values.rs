@@ -1,8 +1,8 @@
-//! I-41: a client that awaits each reply, with intersecting quorums, gets the replies of a plain value. Clocks
-//! affect only the moment of expiry.
+//! I-41: a client that awaits each reply, with intersecting quorums, gets the replies of a plain value.
+//! Clocks affect only the moment of expiry.
 //!
-//! Every batch is also checked on its own, whatever ran concurrently: it follows the updates that it must have
-//! read, and its replies and its result are those of a plain value.
+//! Every batch is also checked on its own, whatever ran concurrently: it follows the updates that it must
+//! have read, and its replies and its result are those of a plain value.
 
 use crate::oracle::{Oracle, Replay, TypedRequest, comparable, comparable_replies};
 use anser_model::operation::{Command, Entry, Expiry, KeyCommand, Reply, StringCommand};

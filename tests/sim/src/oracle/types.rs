@@ -171,7 +171,8 @@ impl Oracle {
             .find(|slot| self.slots[*slot].keyspace == keyspace && self.slots[*slot].key == *key)
     }
 
-    /// Records a batch as a write, so that the invariants of acknowledgements, rebuilds and moves apply to it.
+    /// Records a batch as a write, so that the invariants of acknowledgements, rebuilds and moves apply to
+    /// it.
     pub fn begin_batch(&mut self, slot: usize, mark: Mark, last: Hlc) -> usize {
         let rid = RequestId { writer: u128::MAX, seq: self.writes.len() as u64 };
         let write = self.begin(rid, slot, last, false, Vec::new());

@@ -58,7 +58,8 @@ pub(super) struct Location {
 }
 
 impl Scenario {
-    /// Locates a key in the named keyspace, or by default in the linearizable or typed one, or else in the first.
+    /// Locates a key in the named keyspace, or by default in the linearizable or typed one, or else in the
+    /// first.
     pub(super) fn locate(&self, keyspace: Option<&str>, key: &Key) -> Result<Location, String> {
         let record = &self.world.oracle.newest;
         let known = match keyspace {

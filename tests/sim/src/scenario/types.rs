@@ -1,9 +1,9 @@
 //! The commands and the notation for the typed key of a scenario: the key `key-0` in the available keyspace
 //! `typed`, on whose states the simulator checks its invariants.
 //!
-//! The state `{Set x@w1:t1, counter 3-1@w2, deadline@w1:t2; seen w1:t2 w2:t3}` holds a member that writer `w1`
-//! added at the timestamp `t1`, a share of `w2` that has added 3 of which 1 was reset, and a deadline. Writers
-//! and timestamps are numbered in order of appearance.
+//! The state `{Set x@w1:t1, counter 3-1@w2, deadline@w1:t2; seen w1:t2 w2:t3}` holds a member that writer
+//! `w1` added at the timestamp `t1`, a share of `w2` that has added 3 of which 1 was reset, and a deadline.
+//! Writers and timestamps are numbered in order of appearance.
 
 use super::Scenario;
 use super::client::RequestOptions;

@@ -1,7 +1,7 @@
 //! Typed keys in available keyspaces: the creation of their keyspaces, and their checks on a healed cluster.
 //!
-//! [`requests`] drives the clients, [`batches`] observes the replicas that execute commands, [`states`] checks
-//! every state that is stored or sent, and [`writers`] follows syncs and writer IDs.
+//! [`requests`] drives the clients, [`batches`] observes the replicas that execute commands, [`states`]
+//! checks every state that is stored or sent, and [`writers`] follows syncs and writer IDs.
 
 mod batches;
 mod requests;

@@ -1,7 +1,7 @@
 //! The changes of one typed key, their effects, and the changes that removed each effect.
 //!
-//! A *change* is a batch that edited the key, a purge, or the mint of a blind write. An *effect* is one entry,
-//! increment or deadline. A change removes exactly the effects that its replica had received.
+//! A *change* is a batch that edited the key, a purge, or the mint of a blind write. An *effect* is one
+//! entry, increment or deadline. A change removes exactly the effects that its replica had received.
 
 use super::{Likelihood, Step};
 use anser_machine::Lsn;
