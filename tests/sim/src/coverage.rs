@@ -185,7 +185,7 @@ names! {
         ExecutorProbed = "a silent executor was probed",
         ExecutorSkipped = "an executor that missed its probe was skipped",
         FallbackExecuted = "a fallback node executed a batch",
-        UpdateLearned = "a batch ran on a state that its read had brought",
+        UpdateLearned = "the read of a batch found its executor's replica behind",
         ConcurrentUpdates = "a batch ran without an earlier change of its key",
         StateResent = "a batch was acknowledged in a later epoch than it ran in",
         BatchLost = "a crash undid a batch",

@@ -15,7 +15,7 @@ use anser_model::ring::{Change, Properties, QuorumKind};
 
 /// The mean time for which an executor is isolated, or its disk slow.
 const LASTS_US: u64 = 400 * MS;
-/// The time for which all replicas of a key are isolated.
+/// The time for which all replicas of a key are unreachable.
 const FALLBACK_US: u64 = 2500 * MS;
 
 impl World {
@@ -29,7 +29,7 @@ impl World {
         let kind = match choice {
             0..3 => return self.schedule.after(us, Job::Stop { node: n, us: 10 * MS + rng.wait(100 * MS) }),
             3..7 => return self.isolate(&[n], rng.wait(LASTS_US)),
-            13 | 14 if self.has_fallbacks(slot) => return self.isolate_replicas(slot),
+            13..16 if self.has_fallbacks(slot) => return self.remove_replicas(slot, choice == 13),
             7 | 8 => return self.change_epoch(n, &mut rng),
             9 => Kind::Panic,
             10 => Kind::CorruptTable,
@@ -55,9 +55,14 @@ impl World {
         !known.strict && self.members().len() > known.nodes.len() + 1
     }
 
-    /// Isolates all replicas of a key, and keeps the clients on it, so that fallback nodes execute.
-    fn isolate_replicas(&mut self, slot: usize) {
-        self.isolate(&self.oracle.slots[slot].nodes.clone(), FALLBACK_US);
+    /// Isolates or stops all replicas of a key, and keeps the clients on it, so that fallback nodes execute.
+    fn remove_replicas(&mut self, slot: usize, stays_up: bool) {
+        let replicas = self.oracle.slots[slot].nodes.clone();
+        if stays_up {
+            self.isolate(&replicas, FALLBACK_US);
+        } else {
+            replicas.into_iter().for_each(|node| self.schedule.after(1, Job::Stop { node, us: FALLBACK_US }));
+        }
         let until = self.now() + FALLBACK_US;
         self.clients
             .iter_mut()

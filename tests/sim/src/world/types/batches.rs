@@ -348,7 +348,7 @@ impl World {
         for (situation, occurs) in [
             (Situation::UpdatesBatched, editors > 1),
             (Situation::Purged, batch.request.batch == Batch::Purge),
-            (Situation::UpdateLearned, before != append.before),
+            (Situation::UpdateLearned, batch.request.learned.is_some()),
             (Situation::ConcurrentUpdates, is_missed && !is_collected),
             (Situation::TypedKeyRecreated, is_collected),
             (Situation::FallbackExecuted, !self.oracle.slots[append.slot].nodes.contains(&append.node)),
