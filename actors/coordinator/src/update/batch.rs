@@ -16,19 +16,6 @@ use anser_proto::register::ExecuteReply;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 /// Most requests that wait for one key's next batches. The host's admission control bounds their bytes.
 const QUEUE_MAX: usize = 4096;
-/// The size from which a batch is followed by a [`Gathering`].
-const GATHERING_CALLS_MIN: usize = 8;
-/// Longest [`Gathering`]. It also never lasts longer than the batch before it.
-const GATHERING_US_MAX: u64 = 3_000;
-
-/// A pause between the batches of a busy key. Clients that wait for their replies send again just after the
-/// next batch would start. Without the pause they form two groups, and each waits for the other's syncs.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Gathering {
-    pub until: Tick,
-    /// The number of waiting calls that ends the pause.
-    calls: usize,
-}
 
 /// A call that has left its executor, with its result or the reason why it has none.
 pub(super) type Returned = (Box<Call>, Result<ExecuteReply, Setback>);
@@ -40,15 +27,12 @@ pub(super) struct Batches {
     queue: VecDeque<Box<Call>>,
     /// No call's time ends before this.
     expires_at: Tick,
-    /// When the batch was filled; `None` if it could not take every waiting call.
-    filled_at: Option<Tick>,
     pub returned: Vec<Returned>,
 }
 
 impl Batches {
     pub fn new() -> Batches {
-        let (batch, queue, returned) = Default::default();
-        Batches { batch, queue, expires_at: NEVER, filled_at: None, returned }
+        Batches { batch: Vec::new(), queue: VecDeque::new(), expires_at: NEVER, returned: Vec::new() }
     }
 
     pub fn enqueue(&mut self, call: Box<Call>) {
@@ -70,7 +54,7 @@ impl Batches {
 
     /// Adds the waiting calls of the leader's class, in order. Must precede the batch's read, which has to
     /// see every write that was acknowledged before a call arrived.
-    pub fn fill(&mut self, now: Tick) {
+    pub fn fill(&mut self) {
         let Some(class) = self.batched().next().map(|call| call.update.class) else { return };
         let mut commands: usize = self.batched().map(|call| call.update.request.commands.len()).sum();
         let mut bytes: usize = self.batched().map(|call| call.update.request.payload_bytes()).sum();
@@ -90,22 +74,7 @@ impl Batches {
             bytes += call.update.request.payload_bytes();
             self.batch.push(Some(call));
         }
-        self.filled_at = passed.is_empty().then_some(now);
         passed.into_iter().rev().for_each(|call| self.queue.push_front(call));
-    }
-
-    /// The pause that follows the batch if it finishes now. There is none if its calls and the waiting ones
-    /// would not fit one batch.
-    pub fn gathering(&self, now: Tick) -> Option<Gathering> {
-        let calls = || self.batched().chain(self.queue.iter().map(|call| &**call));
-        let commands = || calls().map(|call| call.update.request.commands.len()).sum::<usize>();
-        let is_useful = self.batched().count() >= GATHERING_CALLS_MIN && commands() <= COMMANDS_MAX;
-        let pause_us = now.since_us(self.filled_at.filter(|_| is_useful)?).min(GATHERING_US_MAX);
-        (pause_us > 0).then(|| Gathering { until: now.plus_us(pause_us), calls: calls().count() })
-    }
-
-    pub fn has_gathered(&self, gathering: &Gathering) -> bool {
-        self.queue.len() >= gathering.calls
     }
 
     /// The calls of the batch.

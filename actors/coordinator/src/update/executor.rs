@@ -9,7 +9,7 @@
 //! Between `ApplyCommands` and that refusal, every failure is *unknown*. The state leaves this node only
 //! after `Applied`, so it is durable here first (I-45).
 
-use super::batch::{Batches, Gathering, Returned};
+use super::batch::{Batches, Returned};
 use super::call::Call;
 use super::request::unexecuted;
 use crate::commands::{Receipt, stores_value};
@@ -45,8 +45,6 @@ enum Stage {
     },
     /// The replica refused the batch, which is read again at this time.
     BackingOff(Tick),
-    /// A large batch has finished, and the next one waits for its clients to return.
-    Gathering(Gathering),
 }
 
 /// The read on which a batch is executed.
@@ -99,16 +97,13 @@ impl Executor {
             Stage::Idle => NEVER,
             Stage::Reading(read) => read.wakes_at(),
             Stage::Applying(write, _) | Stage::Writing { write, .. } => write.wakes_at(),
-            Stage::BackingOff(until) | Stage::Gathering(Gathering { until, .. }) => *until,
+            Stage::BackingOff(until) => *until,
         };
         stage.min(self.batches.expires_at())
     }
 
     pub fn enqueue(&mut self, call: Box<Call>, cx: &mut Cx<'_>) {
         self.batches.enqueue(call);
-        if matches!(&self.stage, Stage::Gathering(gathering) if self.batches.has_gathered(gathering)) {
-            self.stage = Stage::Idle;
-        }
         self.resume(cx);
     }
 
@@ -133,10 +128,8 @@ impl Executor {
                 let progress = write.on(input, cx);
                 self.after_write(progress, cx);
             }
-            (Stage::BackingOff(until) | Stage::Gathering(Gathering { until, .. }), _) if *until <= now => {
-                self.stage = Stage::Idle;
-            }
-            (Stage::Idle | Stage::BackingOff(_) | Stage::Gathering(_), _) => {}
+            (Stage::BackingOff(until), _) if *until <= now => self.stage = Stage::Idle,
+            (Stage::Idle | Stage::BackingOff(_), _) => {}
         }
         self.resume(cx);
     }
@@ -156,7 +149,7 @@ impl Executor {
             }
             // A fallback node must know of each request whether it made edits.
             if leader.update.write.is_current_replica(&me) {
-                self.batches.fill(cx.now.tick);
+                self.batches.fill();
             }
             let (Some(leader), Some(answer_by)) = (self.batches.batched().next(), self.batches.answer_by())
             else {
@@ -249,9 +242,8 @@ impl Executor {
     fn after_write(&mut self, progress: Progress<()>, cx: &mut Cx<'_>) {
         match (progress, &mut self.stage) {
             (Progress::Done(()), Stage::Writing { write, replies, .. }) => {
-                let gathering = self.batches.gathering(cx.now.tick);
                 self.batches.finish(core::mem::take(replies), write.receipt().into());
-                self.stage = gathering.map_or(Stage::Idle, Stage::Gathering);
+                self.stage = Stage::Idle;
             }
             (Progress::Done(()) | Progress::Failed(_), _) => {
                 self.give_up(&Setback::Final(self.failure(cx.view)))
@@ -309,7 +301,7 @@ impl Executor {
     /// The failure of a call that leaves the batch now. It is *unknown* if the batch may have made edits.
     fn failure(&self, view: &View) -> Failure {
         match &self.stage {
-            Stage::Idle | Stage::BackingOff(_) | Stage::Gathering(_) => Failure::Overloaded,
+            Stage::Idle | Stage::BackingOff(_) => Failure::Overloaded,
             Stage::Reading(read) => unexecuted(read.failure(view)),
             Stage::Applying(write, _) | Stage::Writing { write, is_edited: true, .. } => write.unknown(),
             Stage::Writing { write, is_edited: false, .. } => unexecuted(write.unknown()),

@@ -59,33 +59,6 @@ fn late_arrivals_wait_and_are_batched_by_level_up_to_the_limit() {
 }
 
 #[test]
-fn batch_after_a_large_one_waits_briefly_for_its_clients() {
-    for returning in [8, 3, 0] {
-        let mut store = Store::new();
-        let first = store.start(INCREMENT);
-        (0..8).for_each(|_| assert_eq!(store.start(INCREMENT), []));
-        let applies = store.run(first, |(_, kind)| kind == "apply");
-        let mut sent = store.run(applies, |(_, kind)| kind == "digest");
-        assert_eq!(
-            reply(&[sent.remove(sent.iter().position(|it| label(it).1 != "digest").unwrap())]),
-            Reply::Integer(1)
-        );
-        let stores = store.run(sent, |(_, kind)| kind == "store");
-        assert_eq!(store.rig.pass(1_000), []);
-        assert_eq!(store.finish(stores).len(), 8);
-
-        let mut sent: Vec<Envelope> = (0..returning).flat_map(|_| store.start(INCREMENT)).collect();
-        assert_eq!(sent.is_empty(), returning < 8);
-        if sent.is_empty() {
-            assert_eq!(store.rig.pass(999), []);
-            sent = store.rig.pass(1);
-        }
-        assert_eq!(store.finish(sent).len(), returning);
-        assert_eq!(store.applies(), 2 + returning.min(1));
-    }
-}
-
-#[test]
 fn batch_takes_few_requests_whose_replies_may_be_large() {
     let mut store = Store::new();
     let first = store.start(add("x"));
