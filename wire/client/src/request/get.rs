@@ -1,13 +1,12 @@
 //! Reads of one key.
 
-use super::operation::kind_of;
 use super::parse_key;
 use crate::codec::{Codec, IntoBytes};
 use crate::entry::Entry;
 use crate::error::{Error, Result};
 use crate::handle::{KeyspaceHandle, Target};
 use crate::options::{Found, Options};
-use anser_model::operation::{Collection, Kind};
+use anser_model::operation::Collection;
 use anser_model::token::RevisionToken;
 use anser_model::{Key, Token};
 
@@ -92,7 +91,7 @@ impl<C: Codec, T> Get<C, T> {
         let key = self.key?;
         let found = read(&self.keyspace.target, &key, self.options).await?;
         if self.refuses_collections {
-            refuse_collection(&self.keyspace.target, &key, &found, self.options).await?;
+            refuse_collection(&self.keyspace.target, &key, &found)?;
         }
         (self.finish)(&self.keyspace, &key, found)
     }
@@ -101,26 +100,18 @@ impl<C: Codec, T> Get<C, T> {
 awaitable!([C: Codec, T: 'static] Get<C, T>, 'static, Result<T>, keyspace.target);
 
 /// Fails if a read has returned a collection as JSON. Only a value that looks like one costs any work.
-pub(super) async fn refuse_collection(
-    target: &Target,
-    key: &Key,
-    found: &Found,
-    options: Options,
-) -> Result<()> {
+pub(super) fn refuse_collection(target: &Target, key: &Key, found: &Found) -> Result<()> {
     let Some(first) = found.versions.first().filter(|first| first.value.starts_with(RENDERING_START)) else {
         return Ok(());
     };
-    let rendered = || Some(Collection::from_json(std::str::from_utf8(&first.value).ok()?)?.kind());
-    let kind = if Token::is_read_only(&found.context) {
-        rendered()
-    } else if RevisionToken::peek(&found.context).is_some() && rendered().is_some() {
-        // A register's context does not tell a collection from a string with the same text.
-        Box::pin(kind_of(target, key, options)).await?.filter(|kind| *kind != Kind::String)
-    } else {
-        None
-    };
-    let name = target.name()?;
-    kind.map_or(Ok(()), |kind| Err(Error::wrong_type(name, key, kind)))
+    // Only the context tells a collection from a string with the same text.
+    if !Token::is_read_only(&found.context) && !RevisionToken::is_read_only(&found.context) {
+        return Ok(());
+    }
+    match std::str::from_utf8(&first.value).ok().and_then(Collection::from_json) {
+        Some(collection) => Err(Error::wrong_type(target.name()?, key, collection.kind())),
+        None => Ok(()),
+    }
 }
 
 /// Reads the stored versions of a key.

@@ -95,7 +95,7 @@ impl<T> Operation<T> {
 awaitable!([T: Send + 'static] Operation<T>, 'static, Result<T>, target);
 
 /// The type of a key; `None` if it does not exist.
-pub(super) async fn kind_of(target: &Target, key: &Key, options: Options) -> Result<Option<Kind>> {
+async fn kind_of(target: &Target, key: &Key, options: Options) -> Result<Option<Kind>> {
     let commands = [Command::Key(KeyCommand::Kind)];
     match target.client.shared.run_typed(target.name()?, key, &commands, options).await?.as_slice() {
         [Reply::Kind(kind)] => Ok(*kind),

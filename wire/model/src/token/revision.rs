@@ -47,16 +47,25 @@ impl RevisionToken {
 
     /// Decodes a token without verifying it, as a client does. `None` for any other kind of token.
     pub fn peek(text: &str) -> Option<RevisionToken> {
-        let mut buffer = [0; 2 + size_of::<Revision>() + MAC_BYTES];
-        let length = URL_SAFE_NO_PAD.decode_slice(text, &mut buffer).ok()?;
-        let (version, content) = buffer.get(..length.checked_sub(MAC_BYTES)?)?.split_first()?;
-        read(*version, content).map(|(token, _)| token)
+        peek(text).map(|(token, _)| token)
+    }
+
+    /// Whether the text is from [`RevisionToken::seal_read_only`]. Does not verify it.
+    pub fn is_read_only(text: &str) -> bool {
+        peek(text).is_some_and(|(_, is_read_only)| is_read_only)
     }
 
     /// The condition of a write with this token.
     pub fn condition(self) -> Condition {
         self.0.map_or(Condition::Absent, Condition::Revision)
     }
+}
+
+fn peek(text: &str) -> Option<(RevisionToken, bool)> {
+    let mut buffer = [0; 2 + size_of::<Revision>() + MAC_BYTES];
+    let length = URL_SAFE_NO_PAD.decode_slice(text, &mut buffer).ok()?;
+    let (version, content) = buffer.get(..length.checked_sub(MAC_BYTES)?)?.split_first()?;
+    read(*version, content)
 }
 
 /// Decodes a token, and whether it is read-only.
@@ -96,6 +105,8 @@ mod tests {
         assert!(read_only.starts_with("AwAAAAAAAAAQA"), "{read_only}");
         assert_eq!(open(&read_only, keyspace, &key), Err(BadToken::ReadOnly));
         assert_eq!(RevisionToken::peek(&read_only), Some(tokens[1]));
+        assert!(RevisionToken::is_read_only(&read_only));
+        assert!(!RevisionToken::is_read_only(&tokens[1].seal(&SECRET, keyspace, &key)));
         let causal = Token::of(&KeyState::default()).seal(&SECRET, keyspace, &key);
         assert_eq!([&causal, "", "Aw"].map(RevisionToken::peek), [None; 3]);
         assert_eq!(open(&causal, keyspace, &key), Err(BadToken::Malformed));
