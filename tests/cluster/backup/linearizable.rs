@@ -89,7 +89,8 @@ fn copies_hold_the_decided_values_and_get_greater_revisions() {
     assert_eq!(anser(&source, "scan bank --count").exits(0).text().trim(), saved.len().to_string());
     fs::write(&export, anser(&source, "export bank").exits(0).out).unwrap();
     let report = anser(&source, &format!("backup {backup} --keyspace bank --json")).exits(0).json();
-    assert_eq!(report["keyspaces"], json!([{ "name": "bank", "mode": "linearizable", "keys": saved.len() }]));
+    let bank = json!({ "name": "bank", "mode": "linearizable", "keys": saved.len(), "collections": 0 });
+    assert_eq!(report["keyspaces"], json!([bank]));
     assert_eq!(report["unread_nodes"], json!([]));
     source.nodes[2].kill();
     wait_for("n2 and n3 are reported as dead", SOON, || {
