@@ -3,8 +3,9 @@
 
 One of three nodes at a time is killed with SIGKILL between two commands, and restarts while the commands
 continue. The connection changes its node and its protocol version at each kill. Replies must be identical,
-including error texts, except for the order of unordered replies, random choices, remaining TTLs and the
-rounding of decimal sums.
+including error texts, except for the order of unordered replies, random choices, remaining TTLs and three
+documented differences, which are counted: the rounding of decimal sums, increments of hexadecimal numbers,
+and a script's result of 2^63.
 """
 
 import math
@@ -36,6 +37,7 @@ WHOLE_VALUE = {
     b"list": ["LRANGE", "0", "-1"],
 }
 SCRIPT = "return {redis.pcall(unpack(ARGV)), redis.call('TYPE', KEYS[1]), redis.call('EXISTS', KEYS[1])}"
+GREATEST, LEAST = Reply(":", b"%d" % (2**63 - 1)), Reply(":", b"%d" % -(2**63))
 MISMATCHES_MAX = 25
 
 
@@ -104,6 +106,12 @@ class Comparison:
                     self.redis.call("HSET", command[1], command[2], ours.text)
                 self.counts["rounded differently"] += 1
                 theirs = ours
+        if command[0] == "INCRBYFLOAT" and ours.is_error and not theirs.is_error:
+            unchanged = self.anser.call("GET", command[1]).text
+            if unchanged.lstrip(b"+-").startswith(b"0x"):
+                self.redis.call("SET", command[1], unchanged, "KEEPTTL")
+                self.counts["hexadecimal"] += 1
+                theirs = ours
         self.record(command, ours, theirs, is_same(command[0], ours, theirs))
 
     def random_choice(self, command: list[str]) -> None:
@@ -126,6 +134,9 @@ class Comparison:
     def batch(self, commands: list[list[str]]) -> None:
         replies = zip(commands, self.anser.pipeline(commands), self.redis.pipeline(commands), strict=True)
         for command, ours, theirs in replies:
+            if command[0] == "EVAL" and (ours.items[:1], theirs.items[:1]) == ((GREATEST,), (LEAST,)):
+                self.counts["script overflows"] += 1
+                theirs = theirs._replace(items=(GREATEST, *theirs.items[1:]))
             self.record(command, ours, theirs, is_same(command[0], ours, theirs))
 
     def transaction(self, commands: list[list[str]]) -> None:
