@@ -100,7 +100,16 @@ const RESERVED: [(&str, &[&str]); 11] = [
     ("anyhow", &["anser-node", "anser-cli", "anser"]),
     (
         "tokio",
-        &["anser-quic", "anser-client", "anser-host", "anser-gateway", "anser-node", "anser-cli", "anser"],
+        &[
+            "anser-quic",
+            "anser-client",
+            "anser-host",
+            "anser-script",
+            "anser-gateway",
+            "anser-node",
+            "anser-cli",
+            "anser",
+        ],
     ),
 ];
 

@@ -5,7 +5,7 @@ use anser_model::merkle::TreeId;
 use anser_storage::record;
 use anser_storage::table::{self, block, chunk};
 use bytes::Bytes;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 /// An SSTable's metadata and chunks.
 #[derive(Clone)]
@@ -122,14 +122,8 @@ impl FakeDisk {
             DiskRequest::Load { slot: SlotName::ReplicaStatus } => {
                 Feedback::Loaded { slot: SlotName::ReplicaStatus, bytes: self.status_slot.clone() }
             }
-            // Only for trees that were never flushed.
             DiskRequest::DropTrees { trees, through, .. } => {
-                self.synced.retain(|logged| {
-                    let (partition, keyspace, _) =
-                        record::decode(&logged.bytes).unwrap().key.parts().unwrap();
-                    logged.lsn > through || !trees.contains(&TreeId { partition, keyspace })
-                });
-                self.dropped = self.dropped.max(Some(through));
+                self.drop_from_log(&trees, through);
                 Feedback::TreesDropped { trees }
             }
             DiskRequest::Wipe { group } => {
@@ -151,6 +145,15 @@ impl FakeDisk {
             }
             other => panic!("{other:?}"),
         })
+    }
+
+    /// Drops trees that were never flushed.
+    fn drop_from_log(&mut self, trees: &BTreeSet<TreeId>, through: Lsn) {
+        self.synced.retain(|logged| {
+            let (partition, keyspace, _) = record::decode(&logged.bytes).unwrap().key.parts().unwrap();
+            logged.lsn > through || !trees.contains(&TreeId { partition, keyspace })
+        });
+        self.dropped = self.dropped.max(Some(through));
     }
 
     /// Simulates a power cut.

@@ -74,17 +74,7 @@ pub(super) fn name(body: &Body) -> String {
         Body::AdminReply(reply) => admin_reply_name(reply).into(),
         Body::Refused(refusal) => format!("refused {}", refusal_name(refusal)),
         Body::Sync(request) => format!("sync {}", sync_name(request)),
-        Body::Synced(SyncReply::DifferingTrees { .. }) => "synced differ".into(),
-        Body::Synced(SyncReply::TreeRepaired { .. }) => "synced caught up".into(),
-        Body::Synced(SyncReply::Fenced { .. }) => "synced fenced".into(),
-        Body::Synced(SyncReply::TombstonesReplicated { .. }) => "synced held".into(),
-        Body::Synced(SyncReply::TombstonesPurged { .. }) => "synced forgotten".into(),
-        Body::Synced(SyncReply::Dropped) => "synced dropped".into(),
-        Body::Synced(SyncReply::PageInTransit) => "synced page in transit".into(),
-        Body::Synced(SyncReply::PageCancelled) => "synced page cancelled".into(),
-        Body::Synced(SyncReply::FetchingTree { .. }) => "synced fetching tree".into(),
-        Body::Synced(SyncReply::TreeFetched { .. }) => "synced tree fetched".into(),
-        Body::Synced(SyncReply::BacklogArriving) => "synced backlog arriving".into(),
+        Body::Synced(reply) => format!("synced {}", sync_reply_name(reply)),
     }
 }
 
@@ -190,6 +180,22 @@ fn sync_name(request: &SyncRequest) -> &'static str {
         SyncRequest::DropHints { .. } => "drop hinted",
         SyncRequest::CompareRoots { .. } => "compare roots",
         SyncRequest::RepairTree { .. } => "catch up",
+    }
+}
+
+fn sync_reply_name(reply: &SyncReply) -> &'static str {
+    match reply {
+        SyncReply::DifferingTrees { .. } => "differ",
+        SyncReply::TreeRepaired { .. } => "caught up",
+        SyncReply::Fenced { .. } => "fenced",
+        SyncReply::TombstonesReplicated { .. } => "held",
+        SyncReply::TombstonesPurged { .. } => "forgotten",
+        SyncReply::Dropped => "dropped",
+        SyncReply::PageInTransit => "page in transit",
+        SyncReply::PageCancelled => "page cancelled",
+        SyncReply::FetchingTree { .. } => "fetching tree",
+        SyncReply::TreeFetched { .. } => "tree fetched",
+        SyncReply::BacklogArriving => "backlog arriving",
     }
 }
 

@@ -40,20 +40,8 @@ pub(super) fn apply(
             }
             Ok((integer(counted), writes.into_edits()?))
         }
-        SortedSetCommand::Increment { member, presence, .. }
-            if !presence.holds(set.get(member).is_some()) =>
-        {
-            unchanged(Reply::Nil)
-        }
         SortedSetCommand::Increment { member, by, presence, comparison } => {
-            let old = score_of(member);
-            let sum = old
-                .map_or(Some(*by), |old| Score::new(old.get() + by.get()))
-                .ok_or(Rejection::ScoreNotANumber)?;
-            if !allows(*presence, *comparison, sum, old) {
-                return unchanged(Reply::Nil);
-            }
-            Ok((Reply::Score(sum), elements::count(set, member, sum.to_bytes())?))
+            increment(set, member, *by, *presence, *comparison)
         }
         SortedSetCommand::Remove(members) => elements::remove_named(set, members),
         SortedSetCommand::RemoveRange(range) => {
@@ -90,6 +78,25 @@ pub(super) fn apply(
         }
         SortedSetCommand::Operand => unchanged(Reply::Scored(set.scored())),
     }
+}
+
+fn increment(
+    set: &Collection,
+    member: &Bytes,
+    by: Score,
+    presence: Presence,
+    comparison: Comparison,
+) -> Outcome {
+    if !presence.holds(set.get(member).is_some()) {
+        return unchanged(Reply::Nil);
+    }
+    let old = set.get(member).and_then(|content| Score::from_bytes(content));
+    let sum =
+        old.map_or(Some(by), |old| Score::new(old.get() + by.get())).ok_or(Rejection::ScoreNotANumber)?;
+    if !allows(presence, comparison, sum, old) {
+        return unchanged(Reply::Nil);
+    }
+    Ok((Reply::Score(sum), elements::count(set, member, sum.to_bytes())?))
 }
 
 fn allows(presence: Presence, comparison: Comparison, new: Score, old: Option<Score>) -> bool {
