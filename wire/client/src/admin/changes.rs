@@ -18,8 +18,11 @@ use std::time::{Duration, Instant};
 /// The timeouts of a change: over all attempts, and per attempt.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
+/// The time that a node may need after its start to learn which members are up, and their protocol versions.
+/// A refusal that rests on either is repeated for this long before it is believed.
+pub(crate) const MEMBERS_KNOWN_WITHIN: Duration = Duration::from_secs(3);
 /// The pause between two passes over the nodes.
-const PAUSE: Duration = Duration::from_millis(100);
+pub(super) const PAUSE: Duration = Duration::from_millis(100);
 
 /// The error of an administrative call that reads or changes the ring: keyspaces, members or access rights.
 ///
@@ -98,6 +101,11 @@ pub(crate) async fn commit(shared: &Shared, change: Change) -> Result<RingVersio
             let answer = peer.call(&shared.endpoint, Role::Membership, Body::Admin(request), left).await;
             match classify(answer) {
                 ChangeAttempt::Done(step) => return Ok(step),
+                ChangeAttempt::Refused(
+                    error @ (RingError::OldMembers(_) | RingError::Unavailable { .. }),
+                ) if started.elapsed() < MEMBERS_KNOWN_WITHIN => {
+                    last = error;
+                }
                 ChangeAttempt::Refused(error) if !is_pending => return Err(error),
                 // An earlier attempt may have been applied, and another change may have followed it.
                 ChangeAttempt::Refused(_) => return Err(RingError::Unknown),
@@ -124,7 +132,7 @@ pub(crate) async fn older_than(shared: &Shared, required: Version) -> Vec<NodeId
 /// The result of one attempt at a change.
 enum ChangeAttempt {
     Done(RingVersion),
-    /// Refused; other nodes would refuse it too.
+    /// Refused; other nodes that know the members' states would refuse it too.
     Refused(RingError),
     /// The change may still be applied.
     Pending,

@@ -1,13 +1,13 @@
 //! The report of protocol version and clock differences between members.
 
-use super::changes::{RingError, older_than, order};
+use super::changes::{MEMBERS_KNOWN_WITHIN, PAUSE, RingError, older_than, order};
 use crate::client::Client;
 use crate::shared::Shared;
 use anser_model::NodeId;
 use anser_proto::client::{ClientRequest, DifferencesReply, Failure, Outcome};
 use anser_proto::retry::Attempt;
 use anser_proto::{Capability, Role};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Time for a connected node to report its members' protocol versions.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -37,11 +37,27 @@ impl From<DifferencesReply> for Differences {
 impl Client {
     /// The members that are not known to support [`KeyspaceHandle::replace`](crate::KeyspaceHandle::replace).
     /// [`Differences::old`] cannot decide that, since an older node does not count its own release as old.
+    /// It takes a few seconds to confirm a list that is not empty.
     ///
     /// # Errors
     /// [`RingError::Unreachable`] or [`RingError::NotAllowed`].
     pub async fn members_without_replace(&self) -> Result<Vec<NodeId>, RingError> {
-        old_members(&self.shared, Capability::Replace).await
+        confirmed_old_members(&self.shared, Capability::Replace).await
+    }
+}
+
+/// Like [`old_members`], but gives nodes that have just started the time to learn the members' versions.
+pub(crate) async fn confirmed_old_members(
+    shared: &Shared,
+    needed: Capability,
+) -> Result<Vec<NodeId>, RingError> {
+    let started = Instant::now();
+    loop {
+        let old = old_members(shared, needed).await?;
+        if old.is_empty() || started.elapsed() >= MEMBERS_KNOWN_WITHIN {
+            return Ok(old);
+        }
+        tokio::time::sleep(PAUSE).await;
     }
 }
 

@@ -3,7 +3,7 @@
 use super::cursor::{HashSpace, locate};
 use super::window::Fetch;
 use crate::admin::changes::RingError;
-use crate::admin::differences::old_members;
+use crate::admin::differences::confirmed_old_members;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, Result};
 use crate::monitor;
@@ -17,8 +17,6 @@ use anser_proto::{Body, Capability, Role};
 use bytes::Bytes;
 use std::time::{Duration, Instant};
 
-/// How long a scan waits for the members of a starting cluster to learn each other's protocol versions.
-const VERSIONS_WITHIN: Duration = Duration::from_secs(2);
 /// The last attempts of a page get its timeout divided by this number, however late they start. The program
 /// may have blocked the runtime meanwhile, as in `anser scan | less`.
 const RESERVED_PARTS: u32 = 4;
@@ -52,11 +50,14 @@ impl Source {
         let started = Instant::now();
         let record = loop {
             let survey = async {
-                Ok((client.ring().await?.record, old_members(&client.shared, Capability::Scan).await?))
+                Ok((
+                    client.ring().await?.record,
+                    confirmed_old_members(&client.shared, Capability::Scan).await?,
+                ))
             };
             match survey.await {
                 Ok((record, old)) if old.is_empty() => break record,
-                Ok((record, old)) if started.elapsed() >= VERSIONS_WITHIN => {
+                Ok((record, old)) => {
                     let names: Vec<String> = old.iter().map(|node| name_in(&record, node)).collect();
                     let message = format!(
                         "scans need release 0.3.0 or later on every member; upgrade or start {}",
@@ -66,7 +67,6 @@ impl Source {
                 }
                 Err(RingError::Unreachable) if started.elapsed() < options.timeout => {}
                 Err(error) => return Err(of_ring(error, &name)),
-                Ok(_) => {}
             }
             tokio::time::sleep(PAUSE).await;
         };

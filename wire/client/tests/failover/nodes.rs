@@ -3,6 +3,7 @@
 use anser_client::{Client, ConnectError, Profile};
 use anser_model::ring::{ClusterSpec, DcName, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
 use anser_model::{ClusterId, DirectoryId, Hlc, Level, Member, NodeId, RingVersion};
+use anser_proto::admin::AdminReply;
 use anser_proto::client::{
     ClientReply, ClientRequest, Failure, Outcome, PutReceipt, PutReply, PutRequest, RingReply,
 };
@@ -26,6 +27,9 @@ pub type Script = dyn Fn(&PutRequest) -> Option<Outcome> + Send + Sync;
 /// A node's reply to a request for which it has no fixed one.
 type OthersScript = dyn Fn(&ClientRequest) -> Option<Outcome> + Send + Sync;
 
+/// A node's reply to an operator's request.
+type AdminScript = dyn Fn() -> AdminReply + Send + Sync;
+
 /// One mock node's script, and the writes that it received.
 #[derive(Default)]
 struct MockNode {
@@ -35,6 +39,7 @@ struct MockNode {
     ring: OnceLock<RingReply>,
     script: Mutex<Option<Box<Script>>>,
     others: OnceLock<Box<OthersScript>>,
+    admin: OnceLock<Box<AdminScript>>,
 }
 
 /// The mock nodes, and a directory with client credentials.
@@ -69,6 +74,7 @@ impl Nodes {
         let directory = tempfile::tempdir().unwrap();
         write_pair(directory.path(), "ca", &ca);
         write_pair(directory.path(), "client", &leaf(&ca, Kind::Client, "client"));
+        write_pair(directory.path(), "operator", &leaf(&ca, Kind::Operator, "operator"));
         let stranger = leaf(&create_ca(CLUSTER).unwrap(), Kind::Client, "client");
         write_pair(directory.path(), "stranger", &stranger);
         let mut nodes = Nodes { mocks: vec![], ids: vec![], networks: vec![], directory };
@@ -162,6 +168,13 @@ impl Nodes {
         }
     }
 
+    /// Sets all nodes' replies to an operator's requests, which are otherwise left unanswered.
+    pub fn script_admin(&self, script: impl Fn() -> AdminReply + Clone + Send + Sync + 'static) {
+        for mock in &self.mocks {
+            assert!(mock.admin.set(Box::new(script.clone())).is_ok());
+        }
+    }
+
     /// Offers the requests that are unanswered so far to `script`, once.
     pub fn reply_late(&self, script: impl Fn(&ClientRequest) -> Option<Outcome>) {
         for mock in &self.mocks {
@@ -189,7 +202,7 @@ impl Nodes {
         drop(self.networks.remove(at));
     }
 
-    /// Connects with the credentials `client` (from this cluster's CA) or `stranger` (from another CA).
+    /// Connects with the credentials `client` or `operator`, or `stranger`, which is from another CA.
     pub async fn client(&self, name: &str) -> Result<Client, ConnectError> {
         Client::connect(self.profile(name, self.addresses())).await
     }
@@ -217,7 +230,10 @@ fn write_pair(directory: &Path, name: &str, pair: &PemPair) {
 
 impl MockNode {
     fn reply(&self, request: Envelope, outcome: Outcome) {
-        let body = Body::ClientReply(ClientReply { clock: Hlc::default(), outcome });
+        self.send_back(request, Body::ClientReply(ClientReply { clock: Hlc::default(), outcome }));
+    }
+
+    fn send_back(&self, request: Envelope, body: Body) {
         let reply = Envelope { from: request.to, to: request.from, body, ..request };
         self.handle.get().unwrap().send(vec![reply]);
     }
@@ -250,6 +266,10 @@ impl MockNode {
 impl InboundSink for MockNode {
     fn deliver(&self, _from: Source, batch: Vec<Envelope>) {
         for envelope in batch {
+            if let (Body::Admin(_), Some(script)) = (&envelope.body, self.admin.get()) {
+                self.send_back(envelope, Body::AdminReply(script()));
+                continue;
+            }
             let Body::Client(request) = &envelope.body else { continue };
             match self.answer(request) {
                 Some(outcome) => self.reply(envelope, outcome),
