@@ -28,9 +28,13 @@ impl Cpu {
         parse(&fs::read_to_string(format!("/proc/{pid}/stat")).unwrap(), OWN)
     }
 
-    /// The total CPU time of several processes. Panics if one has exited.
+    /// The total CPU time of several servers, and of their exited children: Redis forks to rewrite its log.
+    /// Panics if a server has exited.
     pub fn of_all(pids: &[u32]) -> Cpu {
-        pids.iter().map(|pid| Cpu::of(*pid)).fold(Cpu::default(), |sum, one| sum.plus(&one))
+        let stats = pids.iter().map(|pid| fs::read_to_string(format!("/proc/{pid}/stat")).unwrap());
+        stats.fold(Cpu::default(), |sum, stat| {
+            sum.plus(&parse(&stat, OWN)).plus(&parse(&stat, EXITED_CHILDREN))
+        })
     }
 
     pub fn of_this_process() -> Cpu {

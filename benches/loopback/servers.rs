@@ -6,7 +6,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 use tempfile::TempDir;
@@ -42,10 +42,14 @@ pub struct Commits {
 impl Servers {
     /// Starts three nodes and waits until they are ready.
     pub fn start() -> Servers {
+        Servers::start_with(binary())
+    }
+
+    /// The same with another binary or environment.
+    pub fn start_with(mut command: Command) -> Servers {
         // The system's temporary directory may be in memory.
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let port = free_ports(2 * NODES).to_string();
-        let mut command = binary();
         // A restart would hide a node crash.
         command.args(["dev", "--json", "--no-restart", "--port", &port, "--dir"]).arg(dir.path());
         let mut dev = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
@@ -75,14 +79,18 @@ impl Servers {
 
     /// Connects a client that is configured with every node's address.
     pub async fn client(&self) -> Client {
+        Client::connect(self.profile()).await.unwrap()
+    }
+
+    /// The addresses and credentials of a client.
+    pub fn profile(&self) -> Profile {
         let certs = |name: &str| -> PathBuf { self.dir.path().join("certs").join(name) };
-        let profile = Profile {
+        Profile {
             addresses: self.addresses.clone(),
             ca: certs("ca.pem"),
             cert: certs("client.pem"),
             key: certs("client.key"),
-        };
-        Client::connect(profile).await.unwrap()
+        }
     }
 
     /// The command line under benchmark, with this cluster's profile.
@@ -110,15 +118,32 @@ impl Servers {
         Cpu::of_all(&self.pids)
     }
 
+    /// The IDs of the node processes.
+    #[allow(dead_code, reason = "only the comparison with other stores measures memory")]
+    pub fn pids(&self) -> &[u32] {
+        &self.pids
+    }
+
+    /// The directory that holds the files of all nodes.
+    #[allow(dead_code, reason = "only the comparison with other stores evicts files from the page cache")]
+    pub fn directory(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// The sum of each series over all nodes, or `None` if the binary lacks that series.
+    pub fn metrics<const N: usize>(&self, series: [&str; N]) -> [Option<f64>; N] {
+        let pages: Vec<String> = self.pages.iter().map(|node| page(*node, "/metrics")).collect();
+        series.map(|name| {
+            let lines = pages.iter().flat_map(|page| page.lines());
+            let values = lines.filter_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+            values.map(|value| value.parse::<f64>().unwrap()).reduce(|sum, value| sum + value)
+        })
+    }
+
     /// The number of commit groups and records since startup.
     pub fn commits(&self) -> Commits {
-        let pages: Vec<String> = self.pages.iter().map(|node| page(*node, "/metrics")).collect();
-        let sum = |name: &str| {
-            let values =
-                pages.iter().flat_map(|page| page.lines()).filter_map(|line| line.strip_prefix(name));
-            values.map(|value| value.trim().parse::<f64>().unwrap()).sum()
-        };
-        Commits { groups: sum("anser_commit_batch_count "), records: sum("anser_commit_batch_sum ") }
+        let [groups, records] = self.metrics(["anser_commit_batch_count", "anser_commit_batch_sum"]);
+        Commits { groups: groups.unwrap_or(0.0), records: records.unwrap_or(0.0) }
     }
 
     /// Waits until all nodes are idle. Returns the time waited.
@@ -167,7 +192,8 @@ fn pid_of(pid: u32) -> Pid {
     Pid::from_raw(i32::try_from(pid).unwrap()).unwrap()
 }
 
-fn binary() -> Command {
+/// A command that runs the binary under benchmark.
+pub fn binary() -> Command {
     Command::new(std::env::var(ANSER_VARIABLE).as_deref().unwrap_or(ANSER))
 }
 

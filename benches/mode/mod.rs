@@ -12,13 +12,21 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// Parses the process arguments for the benchmark called `name`.
+    /// Parses the process arguments for the benchmark called `name`, and prints a note if it is skipped.
     pub fn from_args(name: &str) -> Mode {
+        let mode = Mode::of(name);
+        if mode == Mode::Skip {
+            println!("{name}: skipped by the filter");
+        }
+        mode
+    }
+
+    /// The same without the note.
+    pub fn of(name: &str) -> Mode {
         let args: Vec<String> = std::env::args().skip(1).collect();
         let has = |flag: &str| args.iter().any(|word| word == flag);
         let mut filters = args.iter().filter(|word| !word.starts_with('-')).peekable();
         if filters.peek().is_some() && !filters.any(|word| name.contains(word.as_str())) {
-            println!("{name}: skipped by the filter");
             Mode::Skip
         } else if has("--bench") && !has("--test") {
             Mode::Measure

@@ -3,10 +3,10 @@
 //! With `DC_SAFE_QUORUM`, a put succeeds once two of the three Redis servers have it, and a get once two
 //! agree. This matches Anser's consistency level 2. Traffic between the nodes is not encrypted.
 
-use crate::load::{key, value};
+use crate::load::key;
 use crate::program::{self, ChildProcess};
-use crate::redis::{compare, connect, server, stored, until};
-use crate::resp::Connection;
+use crate::redis::{connect, server, stored, until};
+use crate::resp::{Connection, Reply};
 use crate::servers::free_ports;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
@@ -17,12 +17,21 @@ const PORTS_EACH: u16 = 4;
 /// All nodes use the same token, because each rack holds the whole ring.
 const TOKEN: u32 = 1_383_429_731;
 
-/// Three Dynomite nodes, their Redis servers, and one connection per node.
+/// Three Dynomite nodes and their Redis servers.
 pub struct Dynomite {
     servers: Vec<ChildProcess>,
-    connections: Vec<Connection>,
+    /// A connection to each Redis server, for `INFO`.
+    pub monitors: Vec<Connection>,
     first_port: u16,
     _directory: TempDir,
+}
+
+/// A client with one pipelined connection to each node.
+///
+/// All requests for a key go to the same node. Dynomite has no versions, so concurrent writes through
+/// different nodes would leave the racks with different values, and later reads without a quorum.
+pub struct DynomiteClient {
+    connections: Vec<Connection>,
 }
 
 impl Dynomite {
@@ -39,9 +48,10 @@ impl Dynomite {
         for node in 0..NODES {
             servers.push(server(redis, directory.path(), port + node * PORTS_EACH, &[]));
         }
+        let mut monitors = Vec::new();
         for node in 0..NODES {
             // Wait for Redis first: a Dynomite node that cannot reach it backs off for a while.
-            connect(port + node * PORTS_EACH).await;
+            monitors.push(connect(port + node * PORTS_EACH).await);
         }
         for node in 0..NODES {
             let home = directory.path().join(format!("rack{node}"));
@@ -49,16 +59,14 @@ impl Dynomite {
             std::fs::write(home.join("dynomite.yml"), settings(port, node)).unwrap();
             servers.push(ChildProcess::start(program, &["--conf-file", "dynomite.yml"], &home));
         }
-        let mut connections = Vec::new();
         for node in 0..NODES {
             let connection = connect(port + node * PORTS_EACH + 2).await;
             until("a Dynomite node reaches a quorum", async || {
                 connection.ask(&[b"SET", b"ready", b"yes"]).await.is_ok()
             })
             .await;
-            connections.push(connection);
         }
-        Dynomite { servers, connections, first_port: port, _directory: directory }
+        Dynomite { servers, monitors, first_port: port, _directory: directory }
     }
 
     /// The IDs of the Dynomite and Redis processes.
@@ -71,17 +79,26 @@ impl Dynomite {
         self.first_port + u16::try_from(node).unwrap() % NODES * PORTS_EACH + 2
     }
 
-    /// Writes key `n`.
-    pub async fn put(&self, n: u64) -> Result<(), String> {
-        stored(self.any(n).ask(&[b"SET", key(n).as_bytes(), &value(n)]).await)
+    /// Connects a new client.
+    pub async fn client(&self) -> DynomiteClient {
+        let mut connections = Vec::new();
+        for node in 0..usize::from(NODES) {
+            connections.push(connect(self.port(node)).await);
+        }
+        DynomiteClient { connections }
+    }
+}
+
+impl DynomiteClient {
+    pub async fn put(&self, n: u64, value: &[u8]) -> Result<(), String> {
+        stored(self.connection_for(n).ask(&[b"SET", key(n).as_bytes(), value]).await)
     }
 
-    /// Reads key `n` and verifies its value.
-    pub async fn get(&self, n: u64) -> Result<(), String> {
-        compare(n, self.any(n).ask(&[b"GET", key(n).as_bytes()]).await)
+    pub async fn get(&self, n: u64) -> Reply {
+        self.connection_for(n).ask(&[b"GET", key(n).as_bytes()]).await
     }
 
-    fn any(&self, n: u64) -> &Connection {
+    fn connection_for(&self, n: u64) -> &Connection {
         &self.connections[usize::try_from(n).unwrap() % self.connections.len()]
     }
 }
@@ -104,6 +121,7 @@ fn settings(first: u16, node: u16) -> String {
 {seeds}  listen: 127.0.0.1:{}
   stats_listen: 127.0.0.1:{}
   data_store: 0
+  timeout: {}
   read_consistency: DC_SAFE_QUORUM
   write_consistency: DC_SAFE_QUORUM
   secure_server_option: none
@@ -112,5 +130,6 @@ fn settings(first: u16, node: u16) -> String {
         port(node, 1),
         port(node, 2),
         port(node, 3),
+        crate::REQUEST_TIMEOUT.as_millis(),
     )
 }

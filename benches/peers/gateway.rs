@@ -3,9 +3,10 @@
 //!
 //! `redis-benchmark` connects to one node, so each round uses the next one. It exits at an error reply.
 
+use crate::cluster::Cluster;
 use crate::cpu::{self, Cpu};
 use crate::program;
-use crate::store::Store;
+use crate::servers::Servers;
 use crate::table::{self, Measurement};
 use std::path::PathBuf;
 use std::process::Command;
@@ -46,7 +47,7 @@ impl Benchmark {
 
     /// Compares the stores on strings and counters.
     pub async fn compare(&self) {
-        let stores = Store::available(1).await;
+        let stores = Cluster::all().await;
         println!("redis-benchmark -c 64 -d 100; medians of {} turns", self.rounds);
         table::print_head();
         for depth in PIPELINE_DEPTHS {
@@ -62,7 +63,7 @@ impl Benchmark {
 
     /// Overwrites and reads random fields of hashes whose elements have 20 bytes.
     pub async fn collections(&self) {
-        let stores = [Store::anser().await];
+        let stores = [Cluster::Anser(Servers::start())];
         table::print_head();
         for elements in ELEMENTS {
             let (key, range) = (format!("hash:{elements}"), elements.to_string());
@@ -86,7 +87,7 @@ impl Benchmark {
     }
 
     /// Runs a workload on the stores in turn.
-    async fn medians(&self, stores: &[Store], requests: u64, options: &[&str]) -> Vec<(&str, Measurement)> {
+    async fn medians(&self, stores: &[Cluster], requests: u64, options: &[&str]) -> Vec<(&str, Measurement)> {
         let mut turns = vec![Vec::new(); stores.len()];
         for round in 0..=self.rounds {
             for (store, turns) in stores.iter().zip(&mut turns) {
@@ -100,7 +101,7 @@ impl Benchmark {
             .collect()
     }
 
-    async fn turn(&self, store: &Store, round: usize, requests: u64, options: &[&str]) -> Measurement {
+    async fn turn(&self, store: &Cluster, round: usize, requests: u64, options: &[&str]) -> Measurement {
         let (before, client_before) = (store.cpu(), Cpu::of_exited_children());
         let (port, count) = (store.redis_port(round).to_string(), requests.to_string());
         let mut command = Command::new(&self.program);

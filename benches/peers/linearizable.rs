@@ -20,7 +20,7 @@ impl Linearizable {
             servers.command().args(["keyspace", "create", KEYSPACE, "--mode", "linearizable"]).output();
         let created = created.unwrap();
         assert!(created.status.success(), "{}", String::from_utf8_lossy(&created.stderr));
-        let keyspace = servers.client().await.keyspace(KEYSPACE).with_timeout(crate::anser::REPLY_TIMEOUT);
+        let keyspace = servers.client().await.keyspace(KEYSPACE).with_timeout(crate::REQUEST_TIMEOUT);
         Linearizable { keyspace, servers }
     }
 

@@ -1,16 +1,15 @@
 //! Compares Anser with other stores by running the same workloads on each in turn, on this machine: an
 //! available keyspace with Redis and Dynomite, and a linearizable keyspace with etcd.
 //!
-//! Run with `cargo bench --bench peers`, optionally with the filter `available`, `linearizable`,
-//! `throughput`, `failover`, `gateway`, `strings` or `collections`. Each store has three servers that sync
-//! their logs before replying, and acknowledges a put once two servers have it. Compare only ratios within
-//! one run; targets are printed but not enforced. `benches/README.md` lists the differences between the
-//! stores.
+//! Run with `cargo bench --bench peers`, optionally with the filter `available` or the name of one of its
+//! rows, `linearizable`, `throughput`, `failover`, `gateway`, `strings`, `collections` or `overload`. Each
+//! store has three servers that sync their logs before replying, and acknowledges a put once two servers have
+//! it. Compare only ratios within one run; targets are printed but not enforced. `benches/README.md` lists
+//! the differences between the stores.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "benchmarks may panic, like tests")]
 
-#[expect(dead_code, reason = "only the loopback benchmark counts attempts")]
-#[path = "../loopback/anser.rs"]
-mod anser;
+mod available;
+mod cluster;
 #[path = "../loopback/cpu.rs"]
 mod cpu;
 mod dynomite;
@@ -18,11 +17,15 @@ mod etcd;
 mod failover;
 mod gateway;
 mod grpc;
+mod ledger;
 mod linearizable;
 #[path = "../loopback/load.rs"]
 mod load;
+mod memory;
+#[expect(dead_code, reason = "a note for each skipped comparison would clutter the tables")]
 #[path = "../mode/mod.rs"]
 mod mode;
+mod overload;
 mod program;
 mod redis;
 mod resp;
@@ -31,6 +34,8 @@ mod resp;
 mod servers;
 mod store;
 mod table;
+#[path = "../../node/cli/src/data/bench/zipfian.rs"]
+mod zipfian;
 
 use cpu::Cpu;
 use failover::Schedule;
@@ -41,13 +46,13 @@ use std::time::{Duration, Instant};
 use store::Store;
 use table::Measurement;
 
-/// The concurrency levels for an available keyspace.
-const OUTSTANDING: [u64; 3] = [1, 64, 256];
 /// The concurrency level and the operations for a linearizable keyspace.
 const LINEARIZABLE_OUTSTANDING: u64 = 64;
 const LINEARIZABLE_OPERATIONS: [Operation; 4] =
     [Operation::Put, Operation::Overwrite, Operation::HotKey, Operation::Get];
-/// Timeout of a turn. Requests to the other stores have no timeout of their own.
+/// Timeout of a request to Anser or Dynomite. Generous, so that none fails on a busy machine.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout of a turn. Requests to Redis and etcd have no timeout of their own.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,12 +95,7 @@ struct Subject {
 fn main() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     tokio::task::LocalSet::new().block_on(&runtime, async {
-        if let Some(sizes) = Sizes::of("peers/available", Duration::from_millis(700)) {
-            let workloads =
-                [Operation::Put, Operation::Get].map(|operation| OUTSTANDING.map(|n| (operation, n)));
-            let stores = Store::available(OUTSTANDING.into_iter().max().unwrap()).await;
-            compare(stores, workloads.as_flattened(), &sizes).await;
-        }
+        available::compare().await;
         // A turn spans many of etcd's backend commits, which are 100 ms apart.
         if let Some(sizes) = Sizes::of("peers/linearizable/throughput", Duration::from_millis(1_500)) {
             let workloads = LINEARIZABLE_OPERATIONS.map(|operation| (operation, LINEARIZABLE_OUTSTANDING));
@@ -108,24 +108,29 @@ fn main() {
         if let Some(benchmark) = gateway_benchmark("peers/gateway/collections") {
             benchmark.collections().await;
         }
-        match Mode::from_args("peers/linearizable/failover") {
+        match Mode::of("peers/linearizable/failover") {
             Mode::Skip => {}
             Mode::Measure => failover::compare(Schedule::FULL).await,
             Mode::Test => failover::compare(Schedule::TEST).await,
+        }
+        match Mode::of("peers/overload") {
+            Mode::Skip => {}
+            Mode::Measure => overload::run(overload::Plan::FULL).await,
+            Mode::Test => overload::run(overload::Plan::TEST).await,
         }
     });
 }
 
 /// The benchmark called `name`, or `None` if the filter excludes it or its client is missing.
 fn gateway_benchmark(name: &str) -> Option<gateway::Benchmark> {
-    let mode = Mode::from_args(name);
+    let mode = Mode::of(name);
     (mode != Mode::Skip).then(|| gateway::Benchmark::find(mode == Mode::Test))?
 }
 
 impl Sizes {
     /// The sizes of the comparison called `name`, or `None` if the filter excludes it.
     fn of(name: &str, turn: Duration) -> Option<Sizes> {
-        match Mode::from_args(name) {
+        match Mode::of(name) {
             Mode::Skip => None,
             Mode::Measure => Some(Sizes { rounds: 5, turn, operations_max: u64::MAX }),
             Mode::Test => Some(Sizes { rounds: 1, turn, operations_max: 300 }),

@@ -1,33 +1,47 @@
 //! Runs Redis with a primary and two replicas, each of which syncs its append-only file before replying.
 //!
-//! A put is a `SET` on the primary and a `WAIT` for one replica. `WAIT` does not guarantee that the replica
-//! has synced the write; that needs `WAITAOF` (Redis 7.2). The replica's sync starts after the primary's,
-//! whereas the other stores sync on all replicas in parallel. Gets read only the primary.
+//! A client pipelines its waiting puts as `SET`s on the primary, followed by one `WAIT` for one replica.
+//! `WAIT` does not guarantee that the replica has synced the writes; that needs `WAITAOF` (Redis 7.2). The
+//! replica's sync starts after the primary's, whereas the other stores sync on all replicas in parallel. Gets
+//! read only the primary.
 
-use crate::load::{key, value};
 use crate::program::{self, ChildProcess};
 use crate::resp::{Connection, Reply};
 use crate::servers::free_ports;
+use bytes::Bytes;
 use std::cell::RefCell;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
+use tokio::sync::{mpsc, oneshot};
 
 /// Timeout for servers to accept connections and to connect to each other.
 const READY_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The most puts that share a `WAIT`.
+const BATCH_MAX: usize = 1_024;
 
-/// Three servers, and connections to the primary.
+/// Three servers.
 pub struct Redis {
     servers: Vec<ChildProcess>,
-    /// One connection per concurrent put, because `WAIT` blocks later commands on its connection.
-    idle: RefCell<Vec<Connection>>,
-    /// All gets share this connection, as Anser's gets share one client.
-    shared: Connection,
+    /// A connection to each server, for `INFO`.
+    pub monitors: Vec<Connection>,
     /// The port of the primary.
     pub port: u16,
     _directory: TempDir,
+}
+
+/// A client of the primary. Puts have their own connection, since `WAIT` blocks later commands.
+pub struct RedisClient {
+    gets: Connection,
+    puts: mpsc::UnboundedSender<Put>,
+}
+
+struct Put {
+    key: String,
+    value: Bytes,
+    answer: oneshot::Sender<Result<(), String>>,
 }
 
 impl Redis {
@@ -37,7 +51,7 @@ impl Redis {
     }
 
     /// Starts the servers and waits until both replicas are online.
-    pub async fn start(program: &Path, outstanding_max: u64) -> Redis {
+    pub async fn start(program: &Path) -> Redis {
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let port = free_ports(3);
         let primary = format!("127.0.0.1 {port}");
@@ -46,17 +60,13 @@ impl Redis {
             server(program, directory.path(), port + 1, &["--replicaof", &primary]),
             server(program, directory.path(), port + 2, &["--replicaof", &primary]),
         ];
-        let shared = connect(port).await;
+        let monitors = vec![connect(port).await, connect(port + 1).await, connect(port + 2).await];
         until("both replicas are online", async || {
-            let output = shared.ask(&[b"INFO", b"replication"]).await.unwrap().unwrap();
+            let output = monitors[0].ask(&[b"INFO", b"replication"]).await.unwrap().unwrap();
             String::from_utf8_lossy(&output).matches("state=online").count() == 2
         })
         .await;
-        let mut idle = Vec::new();
-        for _ in 0..outstanding_max {
-            idle.push(connect(port).await);
-        }
-        Redis { servers, idle: RefCell::new(idle), shared, port, _directory: directory }
+        Redis { servers, monitors, port, _directory: directory }
     }
 
     /// The IDs of the server processes.
@@ -64,24 +74,59 @@ impl Redis {
         self.servers.iter().map(ChildProcess::pid).collect()
     }
 
-    /// Writes key `n` and waits for one replica.
-    pub async fn put(&self, n: u64) -> Result<(), String> {
-        let connection = self.idle.borrow_mut().pop().unwrap();
-        let put = connection.ask(&[b"SET", key(n).as_bytes(), &value(n)]);
-        let followed = connection.ask(&[b"WAIT", b"1", b"0"]);
-        let answers = (put.await, followed.await);
-        self.idle.borrow_mut().push(connection);
-        stored(answers.0)?;
-        match answers.1? {
-            Some(replicas) if *replicas != *b"0" => Ok(()),
-            other => Err(format!("unexpected reply to WAIT: {other:?}")),
-        }
+    /// Connects a new client.
+    pub async fn client(&self) -> RedisClient {
+        let (puts, waiting) = mpsc::unbounded_channel();
+        tokio::task::spawn_local(write_batches(connect(self.port).await, waiting));
+        RedisClient { gets: connect(self.port).await, puts }
+    }
+}
+
+impl RedisClient {
+    /// Writes a key, and waits until one replica has it.
+    pub async fn put(&self, key: String, value: Bytes) -> Result<(), String> {
+        let (answer, answered) = oneshot::channel();
+        self.puts.send(Put { key, value, answer }).unwrap();
+        answered.await.unwrap()
     }
 
-    /// Reads key `n` and verifies its value.
-    pub async fn get(&self, n: u64) -> Result<(), String> {
-        compare(n, self.shared.ask(&[b"GET", key(n).as_bytes()]).await)
+    pub async fn get(&self, key: &str) -> Reply {
+        self.gets.ask(&[b"GET", key.as_bytes()]).await
     }
+}
+
+/// Sends all waiting puts and one `WAIT` as a pipeline, until the client is dropped.
+async fn write_batches(connection: Connection, mut waiting: mpsc::UnboundedReceiver<Put>) {
+    let mut batch = Vec::new();
+    while waiting.recv_many(&mut batch, BATCH_MAX).await > 0 {
+        let set = |put: &Put| connection.ask(&[b"SET", put.key.as_bytes(), &put.value]);
+        let replies: Vec<_> = batch.iter().map(set).collect();
+        let replicated = match connection.ask(&[b"WAIT", b"1", b"0"]).await {
+            Ok(Some(replicas)) if *replicas != *b"0" => Ok(()),
+            other => Err(format!("unexpected reply to WAIT: {other:?}")),
+        };
+        // Tokio would otherwise interrupt this loop, and split the next batch.
+        tokio::task::unconstrained(async {
+            for (put, reply) in batch.drain(..).zip(replies) {
+                // The caller may have dropped the future.
+                let _ = put.answer.send(stored(reply.await).and(replicated.clone()));
+            }
+        })
+        .await;
+    }
+}
+
+/// The sum of a field of `INFO persistence` over several servers, or `None` if their version lacks it.
+pub async fn persistence(monitors: &[Connection], field: &str) -> Option<f64> {
+    let mut sum = 0.0;
+    for monitor in monitors {
+        let output = monitor.ask(&[b"INFO", b"persistence"]).await.unwrap().unwrap();
+        let output = String::from_utf8_lossy(&output);
+        sum += output
+            .lines()
+            .find_map(|line| line.strip_prefix(field)?.strip_prefix(':')?.parse::<f64>().ok())?;
+    }
+    Some(sum)
 }
 
 /// Starts a Redis server that syncs every write to its append-only file.
@@ -121,13 +166,5 @@ pub fn stored(reply: Reply) -> Result<(), String> {
     match reply? {
         Some(text) if *text == *b"OK" => Ok(()),
         other => Err(format!("unexpected reply to SET: {other:?}")),
-    }
-}
-
-/// Checks that the reply to a `GET` is the value of key `n`.
-pub fn compare(n: u64, reply: Reply) -> Result<(), String> {
-    match reply? {
-        Some(found) if found == value(n) => Ok(()),
-        other => Err(format!("key {n} was read as {other:?}")),
     }
 }

@@ -4,7 +4,7 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 use std::collections::VecDeque;
-use std::io;
+use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -12,6 +12,8 @@ use tokio::sync::{mpsc, oneshot};
 
 /// Maximum number of requests per write.
 const BATCH: usize = 256;
+/// The least free space for a read. A full buffer is replaced by one with four times as much.
+const READ_BYTES_MIN: usize = 16 << 10;
 
 /// A server reply: a string, integer or value as bytes, `None` for nil, or an error message.
 pub type Reply = Result<Option<Bytes>, String>;
@@ -51,6 +53,9 @@ async fn serve(mut stream: TcpStream, mut requests: mpsc::UnboundedReceiver<Requ
     let (mut batch, mut output, mut input) = (Vec::new(), Vec::new(), BytesMut::new());
     let mut waiting = VecDeque::new();
     loop {
+        if input.capacity() - input.len() < READ_BYTES_MIN {
+            input.reserve(4 * READ_BYTES_MIN);
+        }
         tokio::select! {
             count = requests.recv_many(&mut batch, BATCH) => {
                 if count == 0 {
@@ -78,9 +83,11 @@ async fn serve(mut stream: TcpStream, mut requests: mpsc::UnboundedReceiver<Requ
 }
 
 fn encode(args: &[&[u8]]) -> Vec<u8> {
-    let mut bytes = format!("*{}\r\n", args.len()).into_bytes();
+    const HEADER_BYTES: usize = 16;
+    let mut bytes = Vec::with_capacity(args.iter().map(|word| word.len() + HEADER_BYTES).sum());
+    write!(bytes, "*{}\r\n", args.len()).unwrap();
     for word in args {
-        bytes.extend(format!("${}\r\n", word.len()).bytes());
+        write!(bytes, "${}\r\n", word.len()).unwrap();
         bytes.extend(*word);
         bytes.extend(b"\r\n");
     }
@@ -99,6 +106,7 @@ fn decode(input: &mut BytesMut) -> Option<Reply> {
         ("$", length) => {
             let (begin, length) = (line_bytes + 2, length.parse::<usize>().unwrap());
             if input.len() < begin + length + 2 {
+                input.reserve(begin + length + READ_BYTES_MIN + 2 - input.len());
                 return None;
             }
             input.advance(begin);

@@ -1,0 +1,146 @@
+//! Compares an available keyspace with Redis and Dynomite: all stores hold the same data, and take turns at
+//! each row. Tables go to stdout, and progress to stderr.
+//!
+//! An error or a wrong value fails the run, but only after the tables are complete.
+
+mod report;
+mod rows;
+mod settings;
+mod subject;
+
+use crate::cluster::Cluster;
+use crate::mode::Mode;
+use crate::servers::{NODES, Servers};
+use crate::{ledger, memory};
+use report::Line;
+use rows::{DATA_SETS, DataSet, Row};
+use settings::Settings;
+use std::time::Duration;
+use subject::{Clients, Length, Subject};
+
+/// The unmeasured start of a row, which opens the connections.
+const WARM_UP: Duration = Duration::from_millis(300);
+/// From this size, a Redis without pipelines can be the faster one, since it overlaps transfers and syncs.
+const LARGE_VALUE_BYTES: usize = 64 << 10;
+/// A replica takes up to this multiple of its values on disk, during a compaction or a rewrite.
+const DISK_FACTOR: u64 = 2;
+/// The keys, the requests per turn, and the requests in flight under `cargo test`.
+const TEST_SIZE: u64 = 4;
+
+/// Runs the rows that the filters select.
+pub async fn compare() {
+    let mode_of = |row: &Row| Mode::of(&format!("peers/available/{}", row.name));
+    let mut modes = DATA_SETS.iter().flat_map(|data| data.rows).map(mode_of);
+    let Some(mode) = modes.find(|mode| *mode != Mode::Skip) else { return };
+    let settings = Settings::from_environment(mode == Mode::Test);
+    if settings.is_test {
+        ledger::test();
+    }
+    report::print_head();
+    let mut results = Vec::new();
+    for data in &DATA_SETS {
+        let rows: Vec<Row> = data.rows.iter().filter(|row| mode_of(row) != Mode::Skip).copied().collect();
+        if rows.is_empty() {
+            continue;
+        }
+        let subjects = load(data, rows.iter().any(|row| !row.is_evicted), &settings).await;
+        for row in rows {
+            let lines = measure(data, &row, &subjects, &settings).await;
+            report::print(&row, &lines);
+            results.push((row, lines));
+        }
+    }
+    report::print_ratios(&results);
+    let failures: Vec<String> =
+        results.iter().flat_map(|(row, lines)| lines.iter().filter_map(|line| line.failures(row))).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+/// Starts a cluster for each store, and loads the data into one after the other.
+async fn load(data: &DataSet, with_peers: bool, settings: &Settings) -> Vec<Subject> {
+    let mut clusters = Vec::new();
+    for variant in &settings.variants {
+        let servers = Servers::start_with(variant.command(data.memory_bytes));
+        clusters.push((variant.name.as_str(), Cluster::Anser(servers)));
+    }
+    if with_peers && settings.has_redis {
+        clusters.extend(Cluster::redis().await.map(|cluster| (cluster.name(), cluster)));
+    }
+    if with_peers && settings.has_dynomite {
+        clusters.extend(Cluster::dynomite().await.map(|cluster| (cluster.name(), cluster)));
+    }
+    let keys = if settings.is_test { TEST_SIZE } else { data.keys };
+    let cluster_bytes = keys * data.value_bytes as u64 * u64::from(NODES);
+    check_space(cluster_bytes, clusters.len() as u64, (clusters.len() - settings.variants.len()) as u64);
+    let mut subjects = Vec::new();
+    for (name, cluster) in clusters {
+        subjects.push(Subject::load(name, cluster, keys, data.value_bytes, data.load_in_flight).await);
+    }
+    for subject in subjects.iter().filter(|_| !settings.is_test) {
+        subject.settle().await;
+    }
+    subjects
+}
+
+/// Panics unless the data of all stores fits on the disk, and that of the peers in memory.
+fn check_space(cluster_bytes: u64, stores: u64, peers: u64) {
+    let disk = rustix::fs::statvfs(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    for (resource, needed, free) in [
+        ("disk space", cluster_bytes * stores * DISK_FACTOR, disk.f_bavail * disk.f_frsize),
+        ("memory", cluster_bytes * peers * 5 / 4, memory::available_bytes()),
+    ] {
+        assert!(
+            needed <= free,
+            "the next rows need {} MB of {resource}, and {} MB are free; select other rows, or fewer stores \
+             with BENCH_STORES",
+            needed / 1_000_000,
+            free / 1_000_000
+        );
+    }
+}
+
+/// The client strategies of a store: a suffix for its name, and whether all requests share one client.
+fn strategies(cluster: &Cluster, data: &DataSet, row: &Row) -> &'static [(&'static str, bool)] {
+    const BOTH: &[(&str, bool)] = &[(", pipelined", true), ("", false)];
+    match cluster {
+        Cluster::Redis(_) | Cluster::Dynomite(_) if row.is_evicted => &[],
+        _ if row.has_many_clients || row.in_flight == 1 => &[("", false)],
+        Cluster::Anser(_) => &[("", true)],
+        Cluster::Redis(_) if data.value_bytes < LARGE_VALUE_BYTES => &BOTH[..1],
+        Cluster::Redis(_) | Cluster::Dynomite(_) => BOTH,
+    }
+}
+
+/// Runs the turns of one row.
+async fn measure(data: &DataSet, row: &Row, subjects: &[Subject], settings: &Settings) -> Vec<Line> {
+    let time = settings.turn.unwrap_or(Duration::from_secs_f64(row.seconds));
+    let length = Length { time, requests: if settings.is_test { TEST_SIZE } else { u64::MAX } };
+    let in_flight = row.in_flight.min(length.requests);
+    let mut contenders = Vec::new();
+    for subject in subjects {
+        for (suffix, is_shared) in strategies(&subject.cluster, data, row) {
+            let clients = Clients::connect(&subject.cluster, in_flight, *is_shared).await;
+            if !settings.is_test {
+                subject.run_mix(&clients, Length { time: WARM_UP, ..length }, row.mix).await;
+                subject.settle().await;
+            }
+            let (name, store) = (format!("{}{suffix}", subject.name), subject.cluster.name());
+            let line = Line { name, store, is_unpipelined: !is_shared, turns: Vec::new() };
+            contenders.push((subject, clients, line));
+        }
+    }
+    for round in 1..=settings.turns {
+        for (subject, clients, line) in &mut contenders {
+            let turn = subject.turn(clients, length, row, !settings.is_test).await;
+            let (name, turns) = (&line.name, settings.turns);
+            eprintln!("{}, turn {round} of {turns}, {name}: {:.0} operations/s", row.name, turn.per_second());
+            line.turns.push(turn);
+        }
+    }
+    let mut lines = Vec::new();
+    for (_, clients, line) in contenders {
+        clients.close().await;
+        lines.push(line);
+    }
+    lines
+}

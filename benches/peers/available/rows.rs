@@ -1,0 +1,132 @@
+//! The workloads of the comparison of available stores, and the data that they run on.
+
+use crate::ledger::mix;
+use crate::zipfian::{Zipfian, scramble};
+
+/// The smallest memory limit that a node accepts.
+const MEMORY_BYTES_MIN: u64 = 128 << 20;
+const YCSB_VALUE_BYTES: usize = 1_000;
+
+/// Rows that share one cluster per store. Gets precede puts, so that every store serves them from equal data.
+pub struct DataSet {
+    pub value_bytes: usize,
+    /// The keys that are written before the first row, and that gets and overwrites choose from.
+    pub keys: u64,
+    /// Anser's memory limit per node, unless it is the default.
+    pub memory_bytes: Option<u64>,
+    /// The requests in flight while the keys are written.
+    pub load_in_flight: u64,
+    pub rows: &'static [Row],
+}
+
+/// One workload.
+#[derive(Clone, Copy)]
+pub struct Row {
+    /// The name for filters and in the table.
+    pub name: &'static str,
+    pub mix: Mix,
+    pub in_flight: u64,
+    /// Whether each request in flight has its own client.
+    pub has_many_clients: bool,
+    /// Whether the files are evicted from the page cache before each turn. Only Anser runs such a row.
+    pub is_evicted: bool,
+    /// The default duration of a turn.
+    pub seconds: f64,
+    /// Anser's target throughput, relative to Dynomite with one connection per request in flight.
+    pub target: Option<f64>,
+}
+
+/// The operations of a row.
+#[derive(Clone, Copy)]
+pub enum Mix {
+    /// Gets of uniformly random keys.
+    Get,
+    /// Puts of new keys.
+    Insert,
+    /// Puts of the existing keys in turn, which bounds the memory of Redis.
+    Overwrite,
+    /// Gets and overwrites of Zipfian keys.
+    Ycsb { get_percent: u64 },
+}
+
+/// One operation.
+pub enum Request {
+    Get(u64),
+    Put(u64),
+    Insert,
+}
+
+pub const DATA_SETS: [DataSet; 4] = [
+    DataSet {
+        value_bytes: 100,
+        keys: 100_000,
+        memory_bytes: None,
+        load_in_flight: 512,
+        rows: &[
+            Row::new("one_client/get", Mix::Get, 64, 1.0).target(1.6),
+            Row::new("many_clients/get", Mix::Get, 64, 1.0).many_clients().target(1.0),
+            Row::new("lone/get", Mix::Get, 1, 1.0).target(1.0),
+            Row::new("one_client/put", Mix::Insert, 64, 2.0).target(1.2),
+            Row::new("many_clients/put", Mix::Insert, 64, 2.0).many_clients().target(1.0),
+            Row::new("lone/put", Mix::Insert, 1, 1.0).target(0.75),
+        ],
+    },
+    DataSet {
+        value_bytes: 100,
+        keys: 100_000,
+        memory_bytes: Some(MEMORY_BYTES_MIN),
+        load_in_flight: 512,
+        rows: &[Row::new("flushing/put", Mix::Insert, 64, 3.0)],
+    },
+    DataSet {
+        value_bytes: 1_000_000,
+        keys: 512,
+        memory_bytes: None,
+        load_in_flight: 16,
+        rows: &[
+            Row::new("large/get", Mix::Get, 16, 1.0),
+            Row::new("large/put", Mix::Overwrite, 16, 2.0).target(1.0),
+        ],
+    },
+    DataSet {
+        value_bytes: YCSB_VALUE_BYTES,
+        keys: (10 * MEMORY_BYTES_MIN).div_ceil(YCSB_VALUE_BYTES as u64),
+        memory_bytes: Some(MEMORY_BYTES_MIN),
+        load_in_flight: 512,
+        rows: &[
+            Row::new("ycsb/a", Mix::Ycsb { get_percent: 50 }, 64, 2.0),
+            Row::new("ycsb/b", Mix::Ycsb { get_percent: 95 }, 64, 2.0),
+            Row { is_evicted: true, ..Row::new("ycsb/evicted", Mix::Ycsb { get_percent: 95 }, 64, 2.0) },
+        ],
+    },
+];
+
+impl Row {
+    const fn new(name: &'static str, mix: Mix, in_flight: u64, seconds: f64) -> Row {
+        Row { name, mix, in_flight, has_many_clients: false, is_evicted: false, seconds, target: None }
+    }
+
+    const fn many_clients(self) -> Row {
+        Row { has_many_clients: true, ..self }
+    }
+
+    const fn target(self, ratio: f64) -> Row {
+        Row { target: Some(ratio), ..self }
+    }
+}
+
+impl Mix {
+    /// The sequence of requests for a store with `keys` loaded keys. It is the same for every store.
+    pub fn requests(self, keys: u64) -> impl Fn(u64) -> Request + Copy {
+        let zipfian = Zipfian::new(keys);
+        move |n| match self {
+            Mix::Get => Request::Get(mix(n) % keys),
+            Mix::Insert => Request::Insert,
+            Mix::Overwrite => Request::Put(n % keys),
+            Mix::Ycsb { get_percent } => {
+                let key = scramble(zipfian.rank(mix(n) as f64 / u64::MAX as f64)) % keys;
+                if mix(!n) % 100 < get_percent { Request::Get(key) } else { Request::Put(key) }
+            }
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! A store under comparison: its servers and its data, and the measurement of one turn.
+//!
+//! Invariant: every get is checked against the ledger, and every turn's last writes are read back.
+
+use super::report::{Background, Turn};
+use super::rows::{Mix, Request, Row};
+use crate::cluster::{Client, Cluster};
+use crate::cpu::Cpu;
+use crate::ledger::Ledger;
+use crate::load::{self, Run};
+use crate::{REPLY_TIMEOUT, memory, redis};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+use tokio::task::JoinSet;
+
+/// Servers count as idle when they use at most two ticks of CPU time per [`POLL_INTERVAL`].
+const QUIET_US: f64 = 20_000.0;
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The longest wait for background work.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// After a turn, its last writes and an even sample of the rest are read back, each this many per request in
+/// flight.
+const READ_BACK_EACH: usize = 2;
+/// Half of the time without writes after which a shard starts its idle compaction.
+const TRICKLE_INTERVAL: Duration = Duration::from_secs(5);
+/// Enough keys to reach every shard, far above those of the ledger.
+const TRICKLE_KEYS: std::ops::Range<u64> = 90_000_000_000..90_000_000_064;
+
+/// A running store.
+pub struct Subject {
+    pub name: String,
+    pub cluster: Cluster,
+    ledger: Rc<Ledger>,
+    /// The number of loaded keys.
+    keys: u64,
+    /// The position in the sequence of requests, so that a turn does not repeat the previous one.
+    position: Cell<u64>,
+    _trickle: JoinSet<()>,
+}
+
+/// The end of a turn, whichever comes first.
+#[derive(Clone, Copy)]
+pub struct Length {
+    pub time: Duration,
+    pub requests: u64,
+}
+
+/// The clients of a row, with one entry for each request in flight.
+#[derive(Clone)]
+pub struct Clients {
+    idle: Rc<RefCell<Vec<Rc<Client>>>>,
+    in_flight: u64,
+}
+
+impl Clients {
+    /// Connects one client, or one for each request in flight.
+    pub async fn connect(cluster: &Cluster, in_flight: u64, is_shared: bool) -> Clients {
+        let mut idle = vec![Rc::new(cluster.client().await)];
+        for _ in 1..in_flight {
+            idle.push(if is_shared { idle[0].clone() } else { Rc::new(cluster.client().await) });
+        }
+        Clients { idle: Rc::new(RefCell::new(idle)), in_flight }
+    }
+
+    pub async fn close(&self) {
+        join_all(self.idle.take().iter().map(|client| client.close())).await;
+    }
+}
+
+impl Subject {
+    /// Writes `keys` keys to a new cluster.
+    pub async fn load(
+        name: &str,
+        cluster: Cluster,
+        keys: u64,
+        value_bytes: usize,
+        in_flight: u64,
+    ) -> Subject {
+        eprintln!("{name} (processes {:?}): loading {keys} values of {value_bytes} bytes", cluster.pids());
+        let mut tasks = JoinSet::new();
+        if matches!(cluster, Cluster::Anser(_)) {
+            tasks.spawn_local(trickle(cluster.client().await));
+        }
+        let ledger = Rc::new(Ledger::new(value_bytes));
+        let subject =
+            Subject { name: name.into(), cluster, ledger, keys, position: Cell::new(0), _trickle: tasks };
+        let clients = Clients::connect(&subject.cluster, in_flight, true).await;
+        while subject.ledger.keys() < keys {
+            let length = Length { time: Duration::from_secs(10), requests: keys - subject.ledger.keys() };
+            let (run, _) = subject.run(&clients, length, |_| Request::Insert).await;
+            assert_eq!(run.failed, 0, "{name}: loading failed: {:?}", run.failure);
+            let (loaded, per_second) =
+                (subject.ledger.keys(), run.latency_us.len() as f64 / run.elapsed.as_secs_f64());
+            eprintln!("{name}: loaded {} %, at {per_second:.0} keys/s", 100 * loaded / keys);
+        }
+        clients.close().await;
+        subject
+    }
+
+    /// Runs the next requests of a mix. Returns the written keys too.
+    pub async fn run_mix(&self, clients: &Clients, length: Length, mix: Mix) -> (Run, Vec<u64>) {
+        let (first, requests) = (self.position.get(), mix.requests(self.keys));
+        let (run, written) = self.run(clients, length, move |n| requests(first + n)).await;
+        self.position.set(first + run.latency_us.len());
+        (run, written)
+    }
+
+    /// Measures one turn. With `settles`, its CPU time includes the background work after the last reply.
+    pub async fn turn(&self, clients: &Clients, length: Length, row: &Row, settles: bool) -> Turn {
+        if let (true, Cluster::Anser(servers)) = (row.is_evicted, &self.cluster) {
+            memory::evict(servers.directory());
+        }
+        let pids = self.cluster.pids();
+        pids.iter().copied().for_each(memory::reset_peak);
+        let background = self.background().await;
+        let (before, client_before) = (self.cluster.cpu(), Cpu::of_this_process());
+        let (run, written) = self.run_mix(clients, length, row.mix).await;
+        let client = Cpu::of_this_process().since(&client_before);
+        if settles {
+            self.settle().await;
+        }
+        let servers = self.cluster.cpu().since(&before);
+        let background = self.background().await.since(&background);
+        let peak_bytes = pids.into_iter().map(memory::peak_bytes).sum();
+        let read_back = self.read_back(clients, written).await;
+        Turn {
+            succeeded: run.latency_us.len() - run.failed,
+            elapsed: run.elapsed,
+            p99_us: run.latency_us.value_at_quantile(0.99),
+            servers,
+            client,
+            peak_bytes,
+            background,
+            failed: run.failed + read_back.failed,
+            failure: run.failure.or(read_back.failure),
+        }
+    }
+
+    /// Waits until the servers have finished their background work.
+    pub async fn settle(&self) {
+        let started = Instant::now();
+        while started.elapsed() < SETTLE_TIMEOUT {
+            let before = self.cluster.cpu();
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if !self.cluster.is_rewriting().await && self.cluster.cpu().since(&before).total_us() <= QUIET_US
+            {
+                return;
+            }
+        }
+        eprintln!("{}: still busy after {SETTLE_TIMEOUT:?}, which disturbs the next turn", self.name);
+    }
+
+    async fn read_back(&self, clients: &Clients, written: Vec<u64>) -> Run {
+        let count = READ_BACK_EACH * clients.in_flight as usize;
+        let sample = written.iter().step_by(written.len() / count + 1);
+        let keys: Rc<[u64]> = sample.chain(written.iter().rev().take(count)).copied().collect();
+        let length = Length { time: REPLY_TIMEOUT, requests: keys.len() as u64 };
+        self.run(clients, length, move |n| Request::Get(keys[n as usize])).await.0
+    }
+
+    async fn run(
+        &self,
+        clients: &Clients,
+        length: Length,
+        request: impl Fn(u64) -> Request + Clone + 'static,
+    ) -> (Run, Vec<u64>) {
+        let (started, written) = (Instant::now(), Rc::new(RefCell::new(Vec::new())));
+        let more = move |n| n < length.requests && (n == 0 || started.elapsed() < length.time);
+        let (idle, ledger, keys) = (clients.idle.clone(), self.ledger.clone(), written.clone());
+        let load = load::run(clients.in_flight, more, async move |n| {
+            let client = idle.borrow_mut().pop().unwrap();
+            let result = execute(&client, &ledger, request(n)).await;
+            idle.borrow_mut().push(client);
+            result.map(|key| keys.borrow_mut().extend(key))
+        });
+        let run = tokio::time::timeout(length.time + REPLY_TIMEOUT, load).await;
+        (run.unwrap_or_else(|_| panic!("{} stopped responding", self.name)), written.take())
+    }
+
+    /// The counters of background work since the servers started.
+    async fn background(&self) -> Background {
+        let [flushes, compactions] = match &self.cluster {
+            Cluster::Anser(servers) => servers.metrics(["anser_flushes_total", "anser_compactions_total"]),
+            Cluster::Redis(_) | Cluster::Dynomite(_) => {
+                [None, redis::persistence(self.cluster.monitors(), "aof_rewrites").await]
+            }
+        };
+        let read_bytes: Option<u64> = self.cluster.pids().into_iter().map(memory::device_read_bytes).sum();
+        Background { flushes, compactions, read_bytes: read_bytes.map(|bytes| bytes as f64) }
+    }
+}
+
+/// Executes and verifies a request. Returns the key, if it was written.
+async fn execute(client: &Client, ledger: &Ledger, request: Request) -> Result<Option<u64>, String> {
+    let key = match request {
+        Request::Get(key) => {
+            let read = ledger.read(key);
+            return ledger.check(read, client.get(key).await?.as_deref()).map(|()| None);
+        }
+        Request::Put(key) => key,
+        Request::Insert => ledger.keys(),
+    };
+    let (write, value) = ledger.write(key);
+    client.put(key, value).await?;
+    ledger.acknowledged(write);
+    Ok(Some(key))
+}
+
+/// Keeps Anser from compacting for idleness between its turns, which a cluster under constant load never
+/// does. That work would slow the other stores' turns, and speed up Anser's reads at no cost.
+async fn trickle(client: Client) {
+    loop {
+        tokio::time::sleep(TRICKLE_INTERVAL).await;
+        // The turns report a cluster that fails.
+        join_all(TRICKLE_KEYS.map(|key| client.put(key, Bytes::new()))).await;
+    }
+}

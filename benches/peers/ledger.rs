@@ -1,0 +1,138 @@
+//! Generates incompressible values, and knows which of them a read of each key may return.
+//!
+//! Invariant: a read passes only if it returns, byte for byte, a value that was written to its key and was
+//! not overwritten before the read began. Concurrent writes of a key may take effect in any order.
+
+use bytes::Bytes;
+use std::cell::RefCell;
+
+/// A value starts with its key's number and its version.
+const HEADER_BYTES: usize = 12;
+/// The rest is a slice of a random pool, which starts at one of this many offsets.
+const OFFSETS: usize = 8 << 20;
+
+/// The writes to the keys of one store, which are numbered from 0.
+pub struct Ledger {
+    value_bytes: usize,
+    pool: Vec<u8>,
+    keys: RefCell<Vec<History>>,
+}
+
+/// The writes to one key. Versions count from 1; version 0 is the absent key.
+#[derive(Clone, Copy, Default)]
+struct History {
+    newest: u32,
+    /// Writes that have begun and are not acknowledged. One that failed may still take effect.
+    unacknowledged: u32,
+    /// The first of the latest series of overlapping writes.
+    series: u32,
+    /// The oldest version that may still be read.
+    floor: u32,
+}
+
+/// A write that has begun.
+pub struct Write {
+    key: usize,
+}
+
+/// A read that has begun.
+pub struct Read {
+    key: u64,
+    floor: u32,
+}
+
+impl Ledger {
+    pub fn new(value_bytes: usize) -> Ledger {
+        let mut pool = vec![0; OFFSETS + value_bytes];
+        getrandom::fill(&mut pool).unwrap();
+        Ledger { value_bytes, pool, keys: RefCell::default() }
+    }
+
+    /// The number of keys, which is also the next unused key.
+    pub fn keys(&self) -> u64 {
+        self.keys.borrow().len() as u64
+    }
+
+    /// Begins a write, and returns its value.
+    pub fn write(&self, key: u64) -> (Write, Bytes) {
+        let (mut keys, at) = (self.keys.borrow_mut(), key as usize);
+        if keys.len() <= at {
+            keys.resize(at + 1, History::default());
+        }
+        let history = &mut keys[at];
+        history.newest += 1;
+        if history.unacknowledged == 0 {
+            history.series = history.newest;
+        }
+        history.unacknowledged += 1;
+        (Write { key: at }, self.parts(key, history.newest, |header, body| [header, body].concat().into()))
+    }
+
+    /// Records that the store has acknowledged a write.
+    pub fn acknowledged(&self, write: Write) {
+        let history = &mut self.keys.borrow_mut()[write.key];
+        history.unacknowledged -= 1;
+        history.floor = history.series;
+    }
+
+    /// Begins a read.
+    pub fn read(&self, key: u64) -> Read {
+        Read { key, floor: self.keys.borrow()[key as usize].floor }
+    }
+
+    /// Checks the result of a read.
+    pub fn check(&self, Read { key, floor }: Read, found: Option<&[u8]>) -> Result<(), String> {
+        let version = match found {
+            None => 0,
+            Some(value) => {
+                self.version_of(key, value).ok_or_else(|| format!("key {key} has a wrong value"))?
+            }
+        };
+        let newest = self.keys.borrow()[key as usize].newest;
+        match (floor..=newest).contains(&version) {
+            true => Ok(()),
+            false => Err(format!("key {key} has version {version} instead of {floor} to {newest}")),
+        }
+    }
+
+    /// The version of a value, if it is intact and belongs to the key.
+    fn version_of(&self, key: u64, value: &[u8]) -> Option<u32> {
+        let found = value.split_at_checked(HEADER_BYTES)?;
+        let version = u32::from_le_bytes(*found.0.last_chunk()?);
+        self.parts(key, version, |header, body| found == (header, body)).then_some(version)
+    }
+
+    /// Calls `with` with the header and the body of a value.
+    fn parts<T>(&self, key: u64, version: u32, with: impl FnOnce(&[u8], &[u8]) -> T) -> T {
+        let mut header = [0; HEADER_BYTES];
+        header[..8].copy_from_slice(&key.to_le_bytes());
+        header[8..].copy_from_slice(&version.to_le_bytes());
+        let offset = mix(mix(key) ^ u64::from(version)) as usize % OFFSETS;
+        with(&header, &self.pool[offset..offset + self.value_bytes - HEADER_BYTES])
+    }
+}
+
+/// Maps consecutive numbers to uniformly random ones (SplitMix64).
+pub fn mix(n: u64) -> u64 {
+    let z = n.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    z ^ (z >> 31)
+}
+
+/// Panics unless the ledger rejects lost, stale, foreign and damaged values. A benchmark has no unit tests.
+pub fn test() {
+    let ledger = Ledger::new(100);
+    let passes = |value: Option<&[u8]>| ledger.check(ledger.read(0), value).is_ok();
+    let ((first, old), (second, concurrent)) = (ledger.write(0), ledger.write(0));
+    assert!(passes(None));
+    ledger.acknowledged(second);
+    ledger.acknowledged(first);
+    assert!(passes(Some(&old)) && passes(Some(&concurrent)) && !passes(None));
+    let (third, new) = ledger.write(0);
+    ledger.acknowledged(third);
+    assert!(passes(Some(&new)) && !passes(Some(&old)) && !passes(Some(&concurrent)));
+    let mut damaged = new.to_vec();
+    damaged[99] ^= 1;
+    assert!(!passes(Some(&damaged)) && !passes(Some(&new[..99])) && !passes(Some(&ledger.write(1).1)));
+}

@@ -1,0 +1,46 @@
+//! Reads the memory use and disk reads of processes from `/proc`, and evicts files from the page cache.
+
+use rustix::fs::{Advice, fadvise};
+use std::fs::{self, File};
+use std::path::Path;
+
+/// The command for `/proc/PID/clear_refs` that resets the peak resident size to the current one.
+const RESET_PEAK: &str = "5";
+
+/// Starts a new interval for [`peak_bytes`].
+pub fn reset_peak(pid: u32) {
+    fs::write(format!("/proc/{pid}/clear_refs"), RESET_PEAK).unwrap();
+}
+
+/// The peak resident size of a process. Panics if it has exited.
+pub fn peak_bytes(pid: u32) -> u64 {
+    field(&format!("/proc/{pid}/status"), "VmHWM:").expect("a server has exited") << 10
+}
+
+/// The memory that the machine can provide without swapping.
+pub fn available_bytes() -> u64 {
+    field("/proc/meminfo", "MemAvailable:").unwrap() << 10
+}
+
+/// The bytes that a process has read from the device, as opposed to the page cache. `None` if the kernel does
+/// not count them.
+pub fn device_read_bytes(pid: u32) -> Option<u64> {
+    field(&format!("/proc/{pid}/io"), "read_bytes:")
+}
+
+/// Drops the clean pages of all files under `path` from the page cache. Needs no privileges.
+pub fn evict(path: &Path) {
+    // A running server may delete a file at any time.
+    if let Ok(entries) = fs::read_dir(path) {
+        entries.flatten().for_each(|entry| evict(&entry.path()));
+    } else if path.is_file()
+        && let Ok(file) = File::open(path)
+    {
+        fadvise(&file, 0, None, Advice::DontNeed).unwrap();
+    }
+}
+
+fn field(path: &str, name: &str) -> Option<u64> {
+    let text = fs::read_to_string(path).ok()?;
+    text.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()?.parse().ok()
+}

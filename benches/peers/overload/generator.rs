@@ -1,0 +1,115 @@
+//! Puts new keys through many SDK clients with their default timeout and retries, and records every outcome.
+
+use super::phase::{Outcome, Sample};
+use crate::ledger::{Ledger, mix};
+use crate::load::{self, key};
+use crate::servers::Servers;
+use anser_client::{Client, KeyspaceHandle};
+use futures_util::future::join_all;
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+use tokio::task::JoinSet;
+
+const VALUE_BYTES: usize = 1_000;
+/// The clients that connect concurrently.
+const CONNECTING_MAX: usize = 16;
+/// The requests in flight of the final check.
+const VERIFYING_MAX: u64 = 128;
+/// The most puts that are started before the replies get their turn, if the generator is late.
+const BURST_MAX: u32 = 256;
+
+/// Clients that share no connection or socket, and the record of their puts.
+pub struct Generator {
+    clients: Vec<(Client, KeyspaceHandle)>,
+    ledger: Ledger,
+    pub samples: RefCell<Vec<Sample>>,
+}
+
+impl Generator {
+    /// Connects the clients. Each has a connection to every node once it has used that node.
+    pub async fn connect(servers: &Servers, count: usize) -> Rc<Generator> {
+        let mut clients = Vec::new();
+        while clients.len() < count {
+            let batch = (0..CONNECTING_MAX.min(count - clients.len())).map(|_| servers.client());
+            for client in join_all(batch).await {
+                let keyspace = client.keyspace("default");
+                clients.push((client, keyspace));
+            }
+        }
+        Rc::new(Generator { clients, ledger: Ledger::new(VALUE_BYTES), samples: RefCell::default() })
+    }
+
+    /// Keeps `in_flight` puts in flight for `time`, on random clients.
+    pub async fn closed_loop(self: &Rc<Self>, in_flight: u64, time: Duration) {
+        let (generator, end) = (self.clone(), Instant::now() + time);
+        let put = async move |_: u64| {
+            generator.put(Instant::now()).await;
+            Ok::<(), String>(())
+        };
+        load::run(in_flight, move |_| Instant::now() < end, put).await;
+    }
+
+    /// Starts puts at a fixed rate for `time`, on random clients, however many are in flight. The SDK's
+    /// timeout bounds their number. A generator that is late omits the puts that it has not started by then.
+    pub async fn open_loop(self: &Rc<Self>, per_second: f64, time: Duration, puts: &mut JoinSet<()>) {
+        let started = Instant::now();
+        for n in 0_u32.. {
+            let due = started + Duration::from_secs_f64(f64::from(n) / per_second).min(time);
+            if due > Instant::now() {
+                tokio::time::sleep_until(due.into()).await;
+            } else if n.is_multiple_of(BURST_MAX) {
+                tokio::task::yield_now().await;
+            }
+            if started.elapsed() >= time {
+                return;
+            }
+            let generator = self.clone();
+            puts.spawn_local(async move { generator.put(due).await });
+            while let Some(finished) = puts.try_join_next() {
+                finished.unwrap();
+            }
+        }
+    }
+
+    async fn put(&self, due: Instant) {
+        let (n, sent) = (self.ledger.keys(), Instant::now());
+        let (write, value) = self.ledger.write(n);
+        let (_, keyspace) = &self.clients[mix(n) as usize % self.clients.len()];
+        let outcome = match keyspace.put(key(n), value).send().await {
+            Ok(_) => {
+                self.ledger.acknowledged(write);
+                Outcome::Acknowledged
+            }
+            Err(error) if error.is_unknown() => Outcome::Unknown,
+            Err(error) => Outcome::Failed(error.kind()),
+        };
+        self.samples.borrow_mut().push(Sample { key: n, due, sent, finished: Instant::now(), outcome });
+    }
+
+    /// The attempts of all clients, and the number of them that nodes refused.
+    pub fn attempts(&self) -> (u64, u64) {
+        let counts = self.clients.iter().map(|(client, _)| client.counts());
+        counts.fold((0, 0), |(attempts, refused), counts| {
+            (attempts + counts.attempts, refused + counts.refused)
+        })
+    }
+
+    /// Reads every key. Panics unless each acknowledged put is there, and no failed one.
+    pub async fn verify(self: &Rc<Self>) {
+        let (generator, count) = (self.clone(), self.samples.borrow().len() as u64);
+        let check = async move |at: u64| {
+            let Sample { key: n, outcome, .. } = generator.samples.borrow()[at as usize];
+            let read = generator.ledger.read(n);
+            let get = generator.clients[0].1.get(key(n)).timeout(crate::REQUEST_TIMEOUT);
+            match (outcome, get.send().await.map_err(|error| error.to_string())?) {
+                (Outcome::Failed(kind), Some(_)) => {
+                    Err(format!("key {n} exists, but its put failed as {kind:?}"))
+                }
+                (_, found) => generator.ledger.check(read, found.as_deref()),
+            }
+        };
+        let run = load::run(VERIFYING_MAX, move |at| at < count, check).await;
+        assert_eq!(run.failed, 0, "the check of {count} keys failed: {:?}", run.failure);
+    }
+}
