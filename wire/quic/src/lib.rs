@@ -62,7 +62,8 @@ pub use server::peer_bytes::{ByteCounts, PeerBytes};
 pub use server::session::table::LOCAL_SESSION;
 pub use server::stats::{Direction, Stats, Traffic};
 pub use tls::certificates::{
-    CA_DAYS, CertificateError, LEAF_DAYS, PemPair, cluster_of_ca, create_ca, issue, renew, renew_until,
+    CA_DAYS, CertificateError, LEAF_DAYS, PemPair, certify, cluster_of_ca, create_ca, identity_of, issue,
+    renew, renew_until, share_a_certificate,
 };
 pub use tls::credential_files::CredentialFiles;
 pub use tls::credentials::{Credentials, CredentialsError};

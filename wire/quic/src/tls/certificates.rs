@@ -89,6 +89,20 @@ pub fn issue(
     Ok(PemPair { certificate: certificate.pem(), key: key.serialize_pem() })
 }
 
+/// Like [`issue`], for an existing key, and the cluster of the CA.
+pub fn certify(
+    ca: &PemPair,
+    kind: Kind,
+    holder: &str,
+    key: &str,
+    days: u32,
+) -> Result<String, CertificateError> {
+    let issuer = issuer(&ca.certificate, &ca.key)?;
+    let params = leaf_params(&cluster_of_ca(&ca.certificate)?, kind, holder, days)?;
+    let key = KeyPair::from_pem(key).map_err(|error| unusable("key", error))?;
+    Ok(params.signed_by(&key, &issuer).map_err(generation_failed)?.pem())
+}
+
 /// Issues a new certificate for the holder and key of `leaf`, so that its identity is unchanged. The old
 /// certificate may have expired.
 pub fn renew(
@@ -123,16 +137,34 @@ pub fn renew_until(
     }
 }
 
+/// During a rotation, `ca_certificate` holds several CAs. The issuer is the one that has `ca_key`.
 fn issuer(ca_certificate: &str, ca_key: &str) -> Result<Issuer<'static, KeyPair>, CertificateError> {
     let ca_key = KeyPair::from_pem(ca_key).map_err(|error| unusable("CA's key", error))?;
-    Issuer::from_ca_cert_pem(ca_certificate, ca_key).map_err(|error| unusable("CA's certificate", error))
+    let has_key = |der: &CertificateDer<'_>| {
+        X509Certificate::from_der(der)
+            .is_ok_and(|(_, ca)| *ca.public_key().subject_public_key.data == *ca_key.public_key_raw())
+    };
+    let mut all = certificates_in(ca_certificate).peekable();
+    all.peek().ok_or_else(|| unusable("CA's certificate", "not in PEM format"))?;
+    let ca = all.find(has_key).ok_or_else(|| unusable("CA's key", "it does not match the certificate"))?;
+    Issuer::from_ca_cert_der(&ca, ca_key).map_err(|error| unusable("CA's certificate", error))
+}
+
+fn certificates_in(pem: &str) -> impl Iterator<Item = CertificateDer<'static>> {
+    CertificateDer::pem_slice_iter(pem.as_bytes()).map_while(Result::ok)
+}
+
+/// Whether two PEM texts have a certificate in common.
+pub fn share_a_certificate(one: &str, other: &str) -> bool {
+    certificates_in(one).any(|der| certificates_in(other).any(|candidate| candidate == der))
 }
 
 fn unusable(input: &'static str, why: impl ToString) -> CertificateError {
     CertificateError::Unusable { input, why: why.to_string() }
 }
 
-fn identity_of(certificate: &str) -> Result<Identity, String> {
+/// Reads the identity from a leaf certificate, without verifying it.
+pub fn identity_of(certificate: &str) -> Result<Identity, String> {
     let der =
         CertificateDer::from_pem_slice(certificate.as_bytes()).map_err(|_| "not in PEM format".to_owned())?;
     Identity::of_certificate(&der).map_err(|error| error.to_string())
@@ -282,6 +314,17 @@ mod tests {
         assert!(refusal(&create_ca("test").unwrap(), &old).contains("cluster prod"));
         let broken = PemPair { certificate: "nonsense".to_owned(), ..old };
         assert!(refusal(&ca, &broken).contains("not in PEM format"));
+    }
+
+    #[test]
+    fn key_of_another_ca_issues_nothing() {
+        let (old, new) = (create_ca("prod").unwrap(), create_ca("prod").unwrap());
+        let error = issue(&old.certificate, &new.key, "prod", Kind::Node, "n1", 1).err().unwrap();
+        assert!(error.to_string().contains("does not match"), "{error}");
+        let both = old.certificate.clone() + &new.certificate;
+        assert!(issue(&both, &new.key, "prod", Kind::Node, "n1", 1).is_ok());
+        assert!(share_a_certificate(&both, &new.certificate));
+        assert!(!share_a_certificate(&old.certificate, &new.certificate));
     }
 
     #[test]
