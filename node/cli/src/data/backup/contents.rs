@@ -86,11 +86,12 @@ impl Contents {
     }
 
     /// The output of `--json`.
-    pub(super) fn json(&self, took: Duration) -> Value {
+    pub(super) fn json(&self, file: &Path, took: Duration) -> Value {
         let keyspaces = self.header.keyspaces.iter().zip(&self.keys);
         let keyspaces =
             keyspaces.map(|(keyspace, keys)| json!({ "name": keyspace.name.as_str(), "mode": keyspace.mode().to_string(), "keys": keys.all, "collections": keys.with_collections }));
         json!({
+            "file": file.to_string_lossy(),
             "cluster": self.header.cluster_name,
             "cluster_id": self.header.cluster_id,
             "started_at_ms": self.header.started_at_ms,

@@ -74,7 +74,7 @@ fn beside(path: PathBuf) -> Result<(Destination, File), Failure> {
     Ok((Destination::File { partial, path }, file))
 }
 
-fn directory_of(path: &Path) -> &Path {
+pub(super) fn directory_of(path: &Path) -> &Path {
     path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 

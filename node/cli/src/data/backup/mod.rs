@@ -5,6 +5,7 @@
 
 pub(super) mod contents;
 mod destination;
+mod series;
 
 use super::backup_file::{Definition, Encoder, Header, Summary};
 use super::full_scan::{FullScan, FullScanArgs};
@@ -17,8 +18,10 @@ use crate::{ClientArgs, output, parse};
 use anser_client::{Client, KeyspaceName};
 use contents::{Contents, KeyCounts};
 use destination::Destination;
-use std::path::PathBuf;
-use std::time::Instant;
+use series::Series;
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+use std::time::{Instant, SystemTime};
 
 /// Arguments of `anser backup`.
 #[derive(Debug, clap::Args)]
@@ -28,6 +31,7 @@ Examples:
   anser backup users.anser --keyspace users sessions
   anser backup - | ssh vault 'cat > nightly.anser'
   anser backup part1.anser --part 1/2
+  anser backup '/backups/shop-{time}.anser' --keep 7
   anser backup --verify nightly.anser
 
 The cluster keeps serving. The backup holds every write that was acknowledged before it started and
@@ -36,7 +40,8 @@ Nodes that could not be read and undelivered hints are reported, and recorded in
 
 An existing FILE is replaced only by a complete backup. The file is compressed, but not encrypted.")]
 pub struct BackupArgs {
-    /// File to write, or - for stdout; with --verify, file to read, or - for stdin
+    /// File to write, or - for stdout; with --verify, file to read, or - for stdin. In the name of a file to
+    /// write, {time} stands for the current UTC time
     #[arg(value_parser = parse::path())]
     file: PathBuf,
     /// Keyspaces to back up [default: all]
@@ -45,8 +50,11 @@ pub struct BackupArgs {
     // The further names in `--keyspace A B`. An option with several values would consume a FILE after it.
     #[arg(hide = true, value_name = "NAME", value_parser = parse::keyspace, requires = "keyspace")]
     more_keyspaces: Vec<KeyspaceName>,
+    /// After a complete backup, delete all but the newest N files whose names match FILE and its {time}
+    #[arg(long, value_name = "N")]
+    keep: Option<NonZeroUsize>,
     /// Instead of writing, check that FILE is complete and intact; needs no cluster
-    #[arg(long, conflicts_with_all = ["keyspace", "part", "consistency", "hint_wait"])]
+    #[arg(long, conflicts_with_all = ["keyspace", "part", "consistency", "hint_wait", "keep"])]
     verify: bool,
     #[command(flatten)]
     scan: FullScanArgs,
@@ -58,28 +66,40 @@ impl BackupArgs {
     pub async fn run(self) -> Result<(), Failure> {
         let started = Instant::now();
         let writes_to_stdout = !self.verify && destination::is_stdout(&self.file);
+        let series = Series::of(&self.file).filter(|_| !self.verify);
+        let file = series.as_ref().map_or_else(|| self.file.clone(), |series| series.at(SystemTime::now()));
+        let failed = |failure: Failure| failure.at(format_args!("backup {}", file.display()));
+        if self.keep.is_some() && series.is_none() {
+            return Err(failed(Failure::usage(
+                "--keep needs {time} in the file name, as in shop-{time}.anser",
+            )));
+        }
         let contents = match self.verify {
-            true => contents::open(&self.file).and_then(|file| Contents::verify(&file)),
-            false => self.back_up().await,
+            true => contents::open(&file).and_then(|file| Contents::verify(&file)),
+            false => self.back_up(&file).await,
         };
-        let contents =
-            contents.map_err(|failure| failure.at(format_args!("backup {}", self.file.display())))?;
+        let contents = contents.map_err(failed)?;
         Contents::omissions(&contents.summary).warn();
         let (took, totals, keyspaces) = (started.elapsed(), contents.totals(), contents.keyspace_lines());
         let report = match (self.client.json, self.verify) {
-            (true, _) => contents.json(took).to_string(),
+            (true, _) => contents.json(&file, took).to_string(),
             (false, true) => format!("intact: {totals} from {}{keyspaces}", contents.origin()),
-            (false, false) => format!("backed up {totals} in {:.2} s{keyspaces}", took.as_secs_f64()),
+            (false, false) => {
+                let to = series.as_ref().map(|_| format!(" to {}", file.display())).unwrap_or_default();
+                format!("backed up {totals}{to} in {:.2} s{keyspaces}", took.as_secs_f64())
+            }
         };
         if writes_to_stdout {
             output::note(&report);
             return Ok(());
         }
-        output::line(&report)
+        output::line(&report)?;
+        let Some((series, keep)) = series.zip(self.keep) else { return Ok(()) };
+        series.delete_old(&file, keep).map_err(|failure| failed(failure.and("the new backup is complete")))
     }
 
-    async fn back_up(&self) -> Result<Contents, Failure> {
-        let (destination, file) = Destination::open(&self.file)?;
+    async fn back_up(&self, path: &Path) -> Result<Contents, Failure> {
+        let (destination, file) = Destination::open(path)?;
         let write = async |client: &Client| self.write(client, Sink::start(file)).await;
         match (interruptible(self.client.run(write)).await, destination) {
             (Ok(contents), destination) => destination.commit().map(|()| contents),
