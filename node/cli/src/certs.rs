@@ -1,4 +1,9 @@
-//! `anser certs`: creates the cluster's certificate ca (CA), and issues and renews certificates.
+//! `anser certs`: creates the cluster's certificate authority (CA), and issues and renews certificates.
+
+mod authority;
+mod cluster;
+mod secrets;
+mod volumes;
 
 use crate::files::{replace, write_pair};
 use crate::{output, parse};
@@ -40,6 +45,8 @@ Example:
 A node's identity is its key, so renewal preserves it. A running node loads the new certificate
 within seconds.")]
     Renew(LeafArgs),
+    /// Create or renew the CA, certificates and profiles of a whole cluster
+    Cluster(Box<cluster::ClusterArgs>),
 }
 
 /// Arguments for issuing or renewing a leaf certificate.
@@ -71,6 +78,7 @@ pub fn run(command: CertsCommand) -> Result<()> {
         CertsCommand::Client(leaf) => run_leaf(Kind::Client, &leaf),
         CertsCommand::Operator(leaf) => run_leaf(Kind::Operator, &leaf),
         CertsCommand::Renew(leaf) => run_renewal(&leaf),
+        CertsCommand::Cluster(args) => args.run(),
     }
 }
 

@@ -38,16 +38,21 @@ impl ClientArgs {
         result
     }
 
-    /// Like [`Self::run`], but if the profile is a `client.toml` with an `operator.toml` next to it, uses the
-    /// latter. `action` also receives the profile.
+    /// Reads the profile or, if that is a `client.toml` with an `operator.toml` next to it, the latter.
+    pub fn operator_profile(&self) -> Result<HostProfile, Failure> {
+        let path = self.profile_path()?;
+        let operator = path.with_file_name("operator.toml");
+        let has_both = path.ends_with("client.toml") && operator.exists();
+        Ok(HostProfile::from_file(if has_both { operator } else { path })?)
+    }
+
+    /// Like [`Self::run`], with the [operator's profile](Self::operator_profile), which `action` also
+    /// receives.
     pub async fn run_as_operator<T>(
         &self,
         action: impl AsyncFnOnce(&Client, &HostProfile) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let path = self.profile_path()?;
-        let operator = path.with_file_name("operator.toml");
-        let has_both = path.ends_with("client.toml") && operator.exists();
-        let profile = HostProfile::from_file(if has_both { operator } else { path })?;
+        let profile = self.operator_profile()?;
         let client = ClientBuilder::from(profile.clone()).connect().await?;
         let result = action(&client, &profile).await;
         client.close().await;

@@ -13,6 +13,7 @@ mod demo;
 mod dev;
 mod failure;
 mod files;
+mod health;
 mod keyspace;
 mod node;
 mod output;
@@ -59,6 +60,8 @@ enum Cli {
     Demo(demo::DemoArgs),
     /// Run one node in the foreground
     Node(node::NodeArgs),
+    /// Check that a node is ready or live, for container health checks
+    Health(health::HealthArgs),
     /// Initialize a new cluster from running nodes
     Init(init::InitArgs),
     /// Add a running node to the cluster
@@ -132,6 +135,7 @@ impl Cli {
             Cli::Dev(args) => on_one_thread(async { Ok(dev::run(args).await?) }),
             Cli::Demo(args) => on_one_thread(async { Ok(demo::run(args).await?) }),
             Cli::Node(args) => Ok(args.run()?),
+            Cli::Health(args) => on_one_thread(args.run()),
             Cli::Init(args) => on_one_thread(async { Ok(init::run(args).await?) }),
             Cli::Join(args) => on_one_thread(args.run()),
             Cli::Certs(command) => Ok(certs::run(command)?),

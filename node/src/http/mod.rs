@@ -7,7 +7,7 @@ mod connections;
 mod console;
 mod probe;
 
-pub use probe::{get, status_of};
+pub use probe::{get, get_within, status_of};
 
 use axum::extract::State;
 use axum::http::{StatusCode, header};

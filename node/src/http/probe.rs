@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// The timeout for a whole request.
+/// The default timeout for a whole request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longer responses are truncated.
 const RESPONSE_BYTES_MAX: u64 = 16 << 20;
@@ -18,7 +18,12 @@ pub async fn status_of(address: SocketAddr, path: &str) -> Result<u16> {
 
 /// Requests `path` and returns the status code and body.
 pub async fn get(address: SocketAddr, path: &str) -> Result<(u16, String)> {
-    tokio::time::timeout(REQUEST_TIMEOUT, request(address, path))
+    get_within(address, path, REQUEST_TIMEOUT).await
+}
+
+/// Like [`get`], with another timeout.
+pub async fn get_within(address: SocketAddr, path: &str, timeout: Duration) -> Result<(u16, String)> {
+    tokio::time::timeout(timeout, request(address, path))
         .await
         .map_err(|_| Error::from(ErrorKind::TimedOut))?
 }

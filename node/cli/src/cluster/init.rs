@@ -59,12 +59,22 @@ pub struct InitArgs {
     pub json: bool,
 }
 
-fn parse_member(text: &str) -> Result<(String, HostPort), String> {
+/// Parses `NODE=HOST:PORT`.
+pub fn parse_member(text: &str) -> Result<(String, HostPort), String> {
     let (name, address) = text.split_once('=').ok_or("expected NODE=HOST:PORT")?;
     NodeName::new(name).map_err(|error| error.to_string())?;
     let address =
         address.parse().map_err(|error: BadHostPort| format!("{error}; expected NODE=HOST:PORT"))?;
     Ok((name.to_owned(), address))
+}
+
+/// Refuses a list of members that has a name twice.
+pub fn check_distinct(members: &[(String, HostPort)]) -> Result<()> {
+    let mut names = BTreeSet::new();
+    if let Some((name, _)) = members.iter().find(|(name, _)| !names.insert(name)) {
+        bail!("node {name} is listed twice; list each member once");
+    }
+    Ok(())
 }
 
 pub async fn run(args: InitArgs) -> Result<()> {
@@ -111,11 +121,16 @@ pub async fn initialize(
     members: Vec<(String, HostPort)>,
     partitions: Option<u16>,
 ) -> Result<Record> {
-    let mut names = BTreeSet::new();
-    if let Some((name, _)) = members.iter().find(|(name, _)| !names.insert(name)) {
-        bail!("node {name} is listed twice; list each member once");
-    }
-    let profile = HostProfile::from_file(profile).map_err(Failure::from)?;
+    check_distinct(&members)?;
+    initialize_with(&HostProfile::from_file(profile).map_err(Failure::from)?, members, partitions).await
+}
+
+/// Like [`initialize`], with a loaded profile and distinct members.
+pub(super) async fn initialize_with(
+    profile: &HostProfile,
+    members: Vec<(String, HostPort)>,
+    partitions: Option<u16>,
+) -> Result<Record> {
     let credentials = Credentials::load(&profile.ca, &profile.cert, &profile.key)?;
     check_operator(credentials.identity())?;
     let cluster_name = credentials.identity().cluster.clone();
@@ -205,7 +220,7 @@ pub(crate) async fn describe(
 
 /// Dials all addresses of a host concurrently and returns the first connection. If all fail, a refusal is
 /// reported in preference to a timeout.
-async fn connect(endpoint: &ClientEndpoint, host: &HostPort) -> Result<ClientConnection, Failure> {
+pub(super) async fn connect(endpoint: &ClientEndpoint, host: &HostPort) -> Result<ClientConnection, Failure> {
     let found = host.resolve(REQUEST_TIMEOUT).await;
     let mut dials = JoinSet::new();
     for address in found.map_err(|error| Failure::new(FailureKind::Unreachable, error))? {

@@ -10,6 +10,7 @@ pub mod members;
 mod new_node;
 pub mod plan;
 pub mod rebalance;
+mod reconcile;
 pub mod repair;
 mod ring;
 mod status;
@@ -28,6 +29,8 @@ pub enum ClusterCommand {
     Ring(ring::RingArgs),
     #[command(flatten)]
     Topology(members::TopologyCommand),
+    /// Make the members equal a list: initialize, join and decommission as needed
+    Reconcile(reconcile::ReconcileArgs),
     /// Preview how much data topology changes would move
     Plan(plan::PlanArgs),
     /// Resume service after losing too many replicas or voters
@@ -40,6 +43,7 @@ impl ClusterCommand {
             ClusterCommand::Status(args) => args.run().await,
             ClusterCommand::Ring(args) => args.run().await,
             ClusterCommand::Topology(command) => command.run().await,
+            ClusterCommand::Reconcile(args) => args.run().await,
             ClusterCommand::Plan(args) => args.run().await,
             ClusterCommand::AcceptLoss(args) => args.run().await,
         }

@@ -54,17 +54,27 @@ impl PlanArgs {
 
     async fn plan(&self) -> Result<(Planned, Vec<Warning>), Failure> {
         let plan = async |client: &Client, profile: &HostProfile| {
-            let (changes, _) = change::resolve(profile, &client.cluster().await?, &self.changes).await?;
-            let planned = async {
-                let (ring, stored) = (client.ring().await?, client.stored().await?);
-                let warnings = ring.warnings(&changes, self.fewer_replicas).map_err(RingError::Refused)?;
-                let planned = ring.plan(changes, self.fewer_replicas, &stored).map_err(RingError::Refused)?;
-                Ok((planned, warnings))
-            };
-            explain(client, planned.await).await
+            preview(client, profile, &self.changes, self.fewer_replicas).await
         };
         self.client.run_as_operator(plan).await
     }
+}
+
+/// The transfers that the requests would cause, and their warnings.
+pub(super) async fn preview(
+    client: &Client,
+    profile: &HostProfile,
+    requests: &[ChangeRequest],
+    fewer_replicas: bool,
+) -> Result<(Planned, Vec<Warning>), Failure> {
+    let (changes, _) = change::resolve(profile, &client.cluster().await?, requests).await?;
+    let planned = async {
+        let (ring, stored) = (client.ring().await?, client.stored().await?);
+        let warnings = ring.warnings(&changes, fewer_replicas).map_err(RingError::Refused)?;
+        let planned = ring.plan(changes, fewer_replicas, &stored).map_err(RingError::Refused)?;
+        Ok((planned, warnings))
+    };
+    explain(client, planned.await).await
 }
 
 pub fn document(planned: &Planned, warnings: &[Warning]) -> Value {

@@ -46,7 +46,10 @@ pub struct RebalanceJson {
     /// Time since the change was submitted.
     pub seconds: f64,
     /// The warnings that preceded the change.
-    warnings: Vec<Explained<Warning>>,
+    pub warnings: Vec<Explained<Warning>>,
+    /// A ring version that includes the change.
+    #[serde(skip)]
+    pub step: u64,
 }
 
 impl RebalanceArgs {
@@ -126,7 +129,7 @@ pub async fn change(
         wider_client.close().await;
     }
     let seconds = started.elapsed().as_secs_f64();
-    Ok(RebalanceJson { moved: total - left, left, seconds, warnings: Explained::all(&warnings) })
+    Ok(RebalanceJson { moved: total - left, left, seconds, warnings: Explained::all(&warnings), step })
 }
 
 /// Fetches a ring of at least version `step` from any node, retrying while no such node is reachable.

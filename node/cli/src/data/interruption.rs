@@ -4,7 +4,7 @@ use crate::failure::{Failure, FailureKind};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Runs `work`, and drops it if a signal arrives first.
-pub(super) async fn interruptible<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+pub async fn interruptible<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let listen = |kind| signal(kind).map_err(|error| Failure::bug(format!("cannot handle signals: {error}")));
     let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
     tokio::select! {

@@ -6,7 +6,7 @@ pub mod bench;
 mod collections;
 pub mod export;
 mod full_scan;
-mod interruption;
+pub mod interruption;
 pub mod keys;
 pub mod load;
 mod preflight;

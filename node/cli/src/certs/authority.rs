@@ -1,0 +1,249 @@
+//! The state of `anser certs cluster`: the CA, and the key and certificate of every holder, as the files
+//! `ca.pem`, `ca.key`, `NAME.pem` and `NAME.key`.
+//!
+//! Invariant: a usable key is never replaced, and a CA is created only where no certificate exists. A key is
+//! saved before its certificate and deleted before it, so a run can be interrupted at any point.
+
+use crate::files::replace_private;
+use anser_quic::{
+    CertificateError, HostPort, Kind, PemPair, certify, cluster_of_ca, create_ca, identity_of, is_name,
+    issue, renew, share_a_certificate,
+};
+use anyhow::{Context, Result, bail, ensure};
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+/// The contents of files, by file name.
+pub(super) type Files = BTreeMap<String, String>;
+
+/// Reads the certificates and keys in a directory. Follows symbolic links, as in a mounted Secret.
+pub(super) fn read(directory: &Path) -> Result<Files> {
+    let unreadable = |path: &Path| format!("cannot read {}", path.display());
+    let mut files = Files::new();
+    for entry in fs::read_dir(directory).with_context(|| unreadable(directory))? {
+        let path = entry.with_context(|| unreadable(directory))?.path();
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        if name.strip_suffix(".pem").or(name.strip_suffix(".key")).is_some_and(is_name) {
+            files.insert(name.into_owned(), fs::read_to_string(&path).with_context(|| unreadable(&path))?);
+        }
+    }
+    Ok(files)
+}
+
+/// Writes files that only their owner can read. The order of names puts a key before its certificate.
+pub(super) fn write(directory: &Path, files: &Files, owner: Option<(u32, u32)>) -> Result<()> {
+    files.iter().try_for_each(|(name, text)| replace_private(&directory.join(name), text.as_bytes(), owner))
+}
+
+/// The CA and the leaf certificates of one cluster.
+pub(super) struct Authority {
+    cluster: String,
+    ca: PemPair,
+    /// Whether this run has created the CA.
+    pub is_new: bool,
+    /// The leaves' files.
+    leaves: Files,
+}
+
+impl Authority {
+    /// Takes over the files of earlier runs, or creates a CA if there were none.
+    pub fn open(cluster: &str, mut files: Files) -> Result<Authority> {
+        let (ca, is_new) = match (files.remove("ca.pem"), files.remove("ca.key")) {
+            (Some(certificate), Some(key)) => (PemPair { certificate, key }, false),
+            (Some(_), None) => bail!("ca.key is missing; restore it"),
+            // A CA key alone is from an interrupted first run, and has signed nothing.
+            (None, _) if files.is_empty() => (create_ca(cluster)?, true),
+            (None, _) => bail!("ca.pem is missing, but other certificates or keys exist; restore it"),
+        };
+        let actual = cluster_of_ca(&ca.certificate)?;
+        ensure!(actual == cluster, "the CA belongs to cluster {actual}, not {cluster}; check --cluster");
+        Ok(Authority { cluster: actual, ca, is_new, leaves: files })
+    }
+
+    /// Checks that the files of a running cluster came from this state, so that replacing them changes
+    /// neither the CA nor the identity of one of the `nodes`.
+    pub fn check_in_use(&self, files: &Files, nodes: &[&str]) -> Result<()> {
+        ensure!(
+            files.get("ca.pem").is_none_or(|ca| share_a_certificate(ca, &self.ca.certificate)),
+            "its certificates are from a CA that the state (--dir or --from) lacks; restore the state, or \
+             delete the old cluster's certificates and data"
+        );
+        let holders = files.values().filter_map(|text| identity_of(text).ok());
+        for used in holders.filter(|used| used.kind == Kind::Node && nodes.contains(&used.name.as_str())) {
+            let key = self.leaves.get(&format!("{}.key", used.name));
+            let certificate = key.and_then(|key| certify(&self.ca, Kind::Node, &used.name, key, 1).ok());
+            ensure!(
+                certificate.is_some_and(|certificate| identity_of(&certificate).as_ref() == Ok(&used)),
+                "node {} has a key that the state (--dir or --from) lacks; restore the state or, if the node \
+                 was removed from the cluster, delete its old certificate and data",
+                used.name
+            );
+        }
+        Ok(())
+    }
+
+    /// Issues a fresh certificate for a holder, with its existing key if it has one. Returns whether the key
+    /// is new.
+    pub fn issue(&mut self, kind: Kind, name: &str, days: u32) -> Result<bool> {
+        let (certificate_file, key_file) = (format!("{name}.pem"), format!("{name}.key"));
+        let (ca, old_key) = (&self.ca, self.leaves.get(&key_file).cloned());
+        let with_new_key = || issue(&ca.certificate, &ca.key, &self.cluster, kind, name, days);
+        let pair = match (self.leaves.get(&certificate_file).cloned(), old_key.clone()) {
+            (Some(certificate), Some(key)) => {
+                let old = PemPair { certificate, key };
+                let certificate = renew(&ca.certificate, &ca.key, &old, days)?;
+                let holder = identity_of(&certificate).map_err(anyhow::Error::msg)?;
+                ensure!(
+                    holder.kind == kind && holder.name == name,
+                    "{certificate_file} is the certificate of {} {}; choose another name",
+                    holder.kind,
+                    holder.name
+                );
+                PemPair { certificate, ..old }
+            }
+            (Some(_), None) => bail!(
+                "{key_file} is missing; restore it, or delete {certificate_file} to create a new identity"
+            ),
+            (None, Some(key)) => match certify(ca, kind, name, &key, days) {
+                Ok(certificate) => PemPair { certificate, key },
+                // `anser certs node` was interrupted before it had written the key.
+                Err(CertificateError::Unusable { .. }) if key.is_empty() => with_new_key()?,
+                Err(error) => return Err(error.into()),
+            },
+            (None, None) => with_new_key()?,
+        };
+        let is_new = old_key.as_ref() != Some(&pair.key);
+        self.leaves.extend([(certificate_file, pair.certificate), (key_file, pair.key)]);
+        Ok(is_new)
+    }
+
+    /// The names of the nodes that have a certificate.
+    pub fn nodes(&self) -> Vec<String> {
+        let holders = self.leaves.iter().filter_map(|(file, text)| {
+            identity_of(text).ok().filter(|holder| file.strip_suffix(".pem") == Some(&holder.name))
+        });
+        let nodes = holders.filter(|holder| holder.kind == Kind::Node && holder.cluster == self.cluster);
+        nodes.map(|holder| holder.name).collect()
+    }
+
+    /// Drops a holder's key and certificate.
+    pub fn forget(&mut self, name: &str) {
+        self.leaves.remove(&format!("{name}.key"));
+        self.leaves.remove(&format!("{name}.pem"));
+    }
+
+    /// The whole state.
+    pub fn files(&self) -> Files {
+        self.leaves.clone().into_iter().chain(self.ca_files()).collect()
+    }
+
+    fn ca_files(&self) -> Files {
+        [("ca.key".to_owned(), self.ca.key.clone()), self.ca_certificate()].into()
+    }
+
+    /// The file `ca.pem`.
+    pub fn ca_certificate(&self) -> (String, String) {
+        ("ca.pem".to_owned(), self.ca.certificate.clone())
+    }
+
+    /// A holder's certificate and key under the file name `stem`, and `ca.pem`.
+    pub fn credentials(&self, name: &str, stem: &str) -> Files {
+        let file = |extension| {
+            let text = self.leaves.get(&format!("{name}.{extension}"))?;
+            Some((format!("{stem}.{extension}"), text.clone()))
+        };
+        ["key", "pem"].into_iter().filter_map(file).chain([self.ca_certificate()]).collect()
+    }
+
+    /// Like [`Self::credentials`], with a profile for these addresses.
+    pub fn with_profile(&self, name: &str, stem: &str, addresses: &[HostPort]) -> Files {
+        let mut files = self.credentials(name, stem);
+        files.extend([profile(stem, addresses)]);
+        files
+    }
+
+    /// Saves the state in the directory from which `before` was read.
+    pub fn save(&self, directory: &Path, before: &Files) -> Result<()> {
+        for mut files in [self.ca_files(), self.leaves.clone()] {
+            files.retain(|name, text| before.get(name) != Some(text));
+            write(directory, &files, None)?;
+        }
+        let after = self.files();
+        for path in before.keys().filter(|name| !after.contains_key(*name)).map(|name| directory.join(name)) {
+            fs::remove_file(&path).with_context(|| format!("cannot delete {}", path.display()))?;
+        }
+        Ok(())
+    }
+}
+
+/// The file `STEM.toml`: a profile for the files `STEM.pem` and `STEM.key`.
+pub(super) fn profile(stem: &str, addresses: &[HostPort]) -> (String, String) {
+    let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
+    let tls = format!("ca = \"ca.pem\"\ncert = \"{stem}.pem\"\nkey = \"{stem}.key\"\n");
+    (format!("{stem}.toml"), format!("[cluster]\naddresses = {addresses:?}\n\n[tls]\n{tls}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The files after a run for the node n1.
+    fn run(files: Files) -> Result<Files> {
+        let mut authority = Authority::open("shop", files)?;
+        authority.issue(Kind::Node, "n1", 1)?;
+        Ok(authority.files())
+    }
+
+    fn without(files: &Files, names: &[&str]) -> Files {
+        files.clone().into_iter().filter(|(name, _)| !names.contains(&name.as_str())).collect()
+    }
+
+    #[test]
+    fn run_that_was_interrupted_after_any_file_is_completed() {
+        let (first, order) = (run(Files::new()).unwrap(), ["ca.key", "ca.pem", "n1.key", "n1.pem"]);
+        for written in 1..=order.len() {
+            let second = run(without(&first, &order[written..])).unwrap();
+            assert_eq!(second.keys().collect::<Vec<_>>(), order);
+            assert_eq!(second["ca.key"] == first["ca.key"], written >= 2);
+            assert_eq!(second["n1.key"] == first["n1.key"], written >= 3);
+        }
+        let mut empty_key = without(&first, &["n1.pem"]);
+        empty_key.insert("n1.key".to_owned(), String::new());
+        assert!(run(empty_key).unwrap()["n1.key"].contains("PRIVATE KEY"));
+    }
+
+    #[test]
+    fn lost_or_mixed_files_are_never_replaced() {
+        let (files, other) = (run(Files::new()).unwrap(), run(Files::new()).unwrap());
+        let mixed = |name: &str| files.clone().into_iter().chain([(name.to_owned(), other[name].clone())]);
+        for (files, expected) in [
+            (without(&files, &["ca.key"]), "ca.key is missing"),
+            (without(&files, &["ca.pem"]), "ca.pem is missing"),
+            (without(&files, &["ca.pem", "ca.key"]), "ca.pem is missing"),
+            (without(&files, &["n1.key"]), "n1.key is missing"),
+            (mixed("ca.key").collect(), "does not match"),
+            (mixed("n1.key").collect(), "does not match"),
+        ] {
+            let error = run(files).unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+        assert!(Authority::open("test", files.clone()).err().unwrap().to_string().contains("cluster shop"));
+        let error = Authority::open("shop", files).unwrap().issue(Kind::Operator, "n1", 1).unwrap_err();
+        assert!(error.to_string().contains("certificate of node n1"), "{error}");
+    }
+
+    #[test]
+    fn files_in_use_must_come_from_the_state() {
+        let files = run(Files::new()).unwrap();
+        let in_use = without(&files, &["ca.key", "n1.key"]);
+        let check = |state, nodes| Authority::open("shop", state).unwrap().check_in_use(&in_use, nodes);
+        assert!(check(files.clone(), &["n1", "n2"]).is_ok());
+        assert!(check(Files::new(), &[]).unwrap_err().to_string().contains("from a CA"));
+        let pruned = without(&files, &["n1.key", "n1.pem"]);
+        assert!(check(pruned.clone(), &["n2"]).is_ok());
+        for state in [pruned.clone(), run(pruned).unwrap()] {
+            assert!(check(state, &["n1"]).unwrap_err().to_string().contains("node n1 has a key"));
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! `anser certs cluster`: creates or renews the CA, certificates and profiles of a whole cluster.
+//!
+//! Invariant: nothing is written until every check has passed, and the state is saved before any copy of it.
+
+use super::authority::{self, Authority, Files};
+use super::secrets::SecretArgs;
+use super::volumes::VolumeArgs;
+use crate::cluster::init::{check_distinct, parse_member};
+use crate::{output, parse};
+use anser_quic::{HostPort, Kind, LEAF_DAYS};
+use anyhow::{Context, Result, bail};
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::fs::{DirBuilder, File, TryLockError};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+/// The name of the operator's certificate.
+pub(super) const OPERATOR: &str = "operator";
+/// The name of the default client's certificate.
+pub(super) const CLIENT: &str = "client";
+
+/// Arguments of `anser certs cluster`.
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("state").required(true).args(["dir", "from"]))]
+#[command(after_help = "\
+Issues certificates for the members, for `operator` and for `client`. Running it again keeps the CA
+and every key, renews the certificates, and adds those of new members.
+
+Examples:
+  anser certs cluster --cluster shop --dir certs \\
+    --member n1=10.0.0.1:7400 --member n2=10.0.0.2:7400 --member n3=10.0.0.3:7400
+  anser certs cluster --cluster shop --from /mounted/shop-authority --secrets secrets.json \\
+    --member shop-0=shop-0.shop:7400
+
+The state holds the CA key and all other private keys. Back it up, and keep it off the nodes.")]
+pub struct ClusterArgs {
+    /// Cluster name; included in every certificate
+    #[arg(long, value_name = "NAME", value_parser = name)]
+    cluster: String,
+    /// Name and QUIC address of a node, as NODE=HOST:PORT; repeat for each node
+    #[arg(long = "member", value_name = "NODE=ADDRESS", required = true, value_parser = parse_member)]
+    members: Vec<(String, HostPort)>,
+    /// Name of a further client; repeatable
+    #[arg(long = "client", value_name = "NAME", value_parser = name)]
+    clients: Vec<String>,
+    /// Address for the profiles, as HOST:PORT; repeatable [default: the members' addresses]
+    #[arg(long = "address", value_name = "ADDRESS")]
+    addresses: Vec<HostPort>,
+    /// Directory of the state: the CA, and all keys, certificates and profiles
+    #[arg(long, value_parser = parse::path())]
+    dir: Option<PathBuf>,
+    /// Instead of --dir, read the state from this directory, such as a mount of the Secret PREFIX-authority
+    #[arg(long, value_name = "DIR", requires = "secrets", value_parser = parse::path())]
+    from: Option<PathBuf>,
+    /// Directory with certificates that are in use; fail if the state lacks their CA or a member's key
+    #[arg(long, value_name = "DIR", value_parser = parse::path())]
+    in_use: Vec<PathBuf>,
+    /// Delete the keys of nodes that are not listed; use it only once they have left the cluster
+    #[arg(long)]
+    prune: bool,
+    /// Validity period in days
+    #[arg(long, default_value_t = LEAF_DAYS)]
+    days: u32,
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    volumes: VolumeArgs,
+    #[command(flatten)]
+    secrets: SecretArgs,
+}
+
+fn name(text: &str) -> Result<String, String> {
+    crate::cluster::change::node(text).map(String::from)
+}
+
+/// The result of a run, as printed with `--json`.
+#[derive(Debug, Default, Serialize)]
+struct Report {
+    ca_created: bool,
+    /// The holders with a new key.
+    created: Vec<String>,
+    /// The holders with a new certificate for their existing key.
+    renewed: Vec<String>,
+    /// The nodes that are not listed, and whose keys were kept.
+    unlisted: Vec<String>,
+    /// The nodes whose keys were deleted.
+    pruned: Vec<String>,
+}
+
+impl ClusterArgs {
+    pub(super) fn run(&self) -> Result<()> {
+        let report = self.update().context("certs cluster")?;
+        if self.json {
+            return Ok(output::json(&report)?);
+        }
+        let verb = if report.ca_created { "created" } else { "kept" };
+        output::line(&format!("{verb} the CA of cluster {}", self.cluster))?;
+        for (action, names) in [
+            ("created keys and certificates", report.created),
+            ("renewed certificates", report.renewed),
+            ("kept the keys of unlisted nodes (--prune deletes them)", report.unlisted),
+            ("deleted the keys of unlisted nodes", report.pruned),
+        ] {
+            if !names.is_empty() {
+                output::line(&format!("{action}: {}", names.join(", ")))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn update(&self) -> Result<Report> {
+        self.check_names()?;
+        let _lock = self.dir.as_deref().map(lock).transpose()?;
+        let state = self.dir.as_ref().or(self.from.as_ref()).context("give --dir or --from")?;
+        let before = authority::read(state)?;
+        let mut authority =
+            Authority::open(&self.cluster, before.clone()).with_context(|| state.display().to_string())?;
+        let nodes: Vec<&str> = self.members.iter().map(|(name, _)| name.as_str()).collect();
+        for directory in self.in_use.iter().chain(&self.volumes.in_use(&nodes)) {
+            let files = authority::read(directory)?;
+            authority.check_in_use(&files, &nodes).with_context(|| directory.display().to_string())?;
+        }
+        let report = self.issue(&mut authority, &nodes)?;
+
+        let of_members = self.members.iter().map(|(_, address)| address.clone());
+        let addresses = if self.addresses.is_empty() { of_members.collect() } else { self.addresses.clone() };
+        if let Some(directory) = &self.dir {
+            authority.save(directory, &before)?;
+            let profiles: Files =
+                self.users().map(|(_, name)| authority::profile(name, &addresses)).collect();
+            authority::write(directory, &profiles, None)?;
+        }
+        self.volumes.write(&authority, &self.members, &addresses)?;
+        self.secrets.write(&self.cluster, &authority, &self.clients, &addresses)?;
+        Ok(report)
+    }
+
+    /// The holders that get a profile.
+    fn users(&self) -> impl Iterator<Item = (Kind, &str)> {
+        let clients = self.clients.iter().map(|name| (Kind::Client, name.as_str()));
+        [(Kind::Operator, OPERATOR), (Kind::Client, CLIENT)].into_iter().chain(clients)
+    }
+
+    fn check_names(&self) -> Result<()> {
+        check_distinct(&self.members)?;
+        let mut taken = BTreeSet::from(["ca", OPERATOR, CLIENT]);
+        let mut names = self.members.iter().map(|(name, _)| name).chain(&self.clients);
+        if let Some(name) = names.find(|name| !taken.insert(name)) {
+            bail!("the name {name} is reserved or given twice; give each node and client its own name");
+        }
+        Ok(())
+    }
+
+    /// Updates the state in memory.
+    fn issue(&self, authority: &mut Authority, nodes: &[&str]) -> Result<Report> {
+        let mut report = Report { ca_created: authority.is_new, ..Report::default() };
+        let mut unlisted = authority.nodes();
+        unlisted.retain(|node| !nodes.contains(&node.as_str()));
+        if self.prune {
+            unlisted.iter().for_each(|node| authority.forget(node));
+            report.pruned = std::mem::take(&mut unlisted);
+        }
+        // An unlisted node may still be handing over its data.
+        let nodes = nodes.iter().copied().chain(unlisted.iter().map(String::as_str));
+        for (kind, name) in self.users().chain(nodes.map(|name| (Kind::Node, name))) {
+            let is_new = authority.issue(kind, name, self.days).with_context(|| format!("{kind} {name}"))?;
+            let names = if is_new { &mut report.created } else { &mut report.renewed };
+            names.push(name.to_owned());
+        }
+        Ok(Report { unlisted, ..report })
+    }
+}
+
+/// Creates the state directory, and keeps other runs out of it until the result is dropped.
+fn lock(directory: &Path) -> Result<File> {
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
+    let lock = created.and_then(|()| File::open(directory));
+    let lock = lock.with_context(|| format!("cannot open {}", directory.display()))?;
+    // Some network file systems cannot lock a directory, which is no reason to fail.
+    if let Err(TryLockError::WouldBlock) = lock.try_lock() {
+        bail!("another run is using {}; try again when it has finished", directory.display());
+    }
+    Ok(lock)
+}

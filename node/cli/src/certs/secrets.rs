@@ -1,0 +1,77 @@
+//! Writes credentials as a manifest of Kubernetes Secrets.
+//!
+//! Invariant: the Secret with the whole state comes first, so that an interrupted `kubectl apply` never
+//! distributes a key that the next run lacks. Deliberately absent: a client for the Kubernetes API.
+
+use super::authority::{Authority, Files};
+use super::cluster::{CLIENT, OPERATOR};
+use crate::files::replace_private;
+use crate::parse;
+use anser_quic::HostPort;
+use anyhow::Result;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use serde_json::{Value, json};
+use std::path::PathBuf;
+
+/// The label that distinguishes the kinds of Secret.
+const COMPONENT: &str = "app.kubernetes.io/component";
+
+/// The options of `anser certs cluster` for Kubernetes.
+#[derive(Debug, clap::Args)]
+#[command(next_help_heading = "Kubernetes")]
+pub(super) struct SecretArgs {
+    /// Write the Secrets PREFIX-authority, -operator, -client, -node-keys and -node-certs to this manifest
+    #[arg(long, value_name = "FILE", value_parser = parse::path())]
+    secrets: Option<PathBuf>,
+    /// Prefix of the Secrets' names [default: the cluster's name]
+    #[arg(long, value_name = "PREFIX", requires = "secrets")]
+    secret_prefix: Option<String>,
+    /// Label for every Secret; repeatable
+    #[arg(long = "label", value_name = "KEY=VALUE", requires = "secrets", value_parser = label)]
+    labels: Vec<(String, String)>,
+}
+
+fn label(text: &str) -> Result<(String, String), &'static str> {
+    let (key, value) = text.split_once('=').filter(|(key, _)| !key.is_empty()).ok_or("expected KEY=VALUE")?;
+    Ok((key.to_owned(), value.to_owned()))
+}
+
+impl SecretArgs {
+    /// Writes the manifest, if one was requested. `clients` are the clients other than the default one.
+    pub fn write(
+        &self,
+        cluster: &str,
+        authority: &Authority,
+        clients: &[String],
+        addresses: &[HostPort],
+    ) -> Result<()> {
+        let Some(path) = &self.secrets else { return Ok(()) };
+        let nodes = authority.nodes().into_iter().flat_map(|node| authority.credentials(&node, &node));
+        let (keys, certificates): (Files, Files) = nodes.partition(|(file, _)| file.ends_with(".key"));
+        let prefix = self.secret_prefix.as_deref().unwrap_or(cluster);
+        let secret = |component, files| self.secret(&format!("{prefix}-{component}"), component, files);
+        let mut items = vec![
+            secret("authority", authority.files()),
+            secret(OPERATOR, authority.with_profile(OPERATOR, OPERATOR, addresses)),
+            secret(CLIENT, authority.with_profile(CLIENT, CLIENT, addresses)),
+            secret("node-keys", keys),
+            secret("node-certs", certificates),
+        ];
+        items.extend(clients.iter().map(|name| {
+            let files = authority.with_profile(name, CLIENT, addresses);
+            self.secret(&format!("{prefix}-{CLIENT}-{name}"), CLIENT, files)
+        }));
+        let manifest = json!({ "apiVersion": "v1", "kind": "List", "items": items });
+        replace_private(path, format!("{manifest:#}\n").as_bytes(), None)
+    }
+
+    fn secret(&self, name: &str, component: &str, files: Files) -> Value {
+        let labels = self.labels.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+        let labels: Value = labels.chain([(COMPONENT, component)]).collect();
+        // Not `stringData`, since applying that never deletes an entry.
+        let data: Value =
+            files.into_iter().map(|(file, text)| (file, BASE64_STANDARD.encode(text))).collect();
+        let metadata = json!({ "name": name, "labels": labels });
+        json!({ "apiVersion": "v1", "kind": "Secret", "type": "Opaque", "metadata": metadata, "data": data })
+    }
+}

@@ -1,0 +1,168 @@
+//! `anser certs cluster`, `cluster reconcile` and `health` take a cluster through its life without any other
+//! command, and refuse what a mistake in the list would cause.
+
+use crate::harness::{ClusterPermit, CommandOutput, READY_WITHIN, Signal, wait_for};
+use crate::standalone::{Site, StandaloneNode};
+use serde_json::{Value, json};
+use std::fs;
+
+/// The nodes of a [`Site`], with the certificates that `anser certs cluster` writes to `volumes`.
+struct Deployment {
+    site: Site,
+    _permit: ClusterPermit,
+}
+
+impl Deployment {
+    fn new(nodes: u16) -> Deployment {
+        Deployment { _permit: ClusterPermit::take(false), site: Site::new(nodes) }
+    }
+
+    /// Runs a command with these nodes as `--member` options.
+    fn anser(&self, command: &str, nodes: &[u16]) -> CommandOutput {
+        let members: Vec<_> =
+            nodes.iter().map(|n| format!("--member=n{n}={}", self.site.address(*n))).collect();
+        let words: Vec<&str> = command.split_whitespace().chain(members.iter().map(String::as_str)).collect();
+        self.site.anser(&words)
+    }
+
+    fn certs(&self, options: &str, nodes: &[u16]) -> Value {
+        let command = "certs cluster --json --cluster shop --dir state --node-volumes volumes";
+        self.anser(&format!("{command} {options}"), nodes).exits(0).json()
+    }
+
+    fn reconcile(&self, options: &str, nodes: &[u16]) -> CommandOutput {
+        self.anser(&format!("cluster reconcile --json --profile state/operator.toml {options}"), nodes)
+    }
+
+    fn start(&self, node: u16) -> StandaloneNode {
+        let mut command = self.site.node_command(node);
+        for (setting, path) in [
+            ("TLS_CA", "tls/ca.pem"),
+            ("TLS_CERT", "tls/node.pem"),
+            ("TLS_KEY", "tls/node.key"),
+            ("NODE_DATA_DIR", "data"),
+        ] {
+            command.env(format!("ANSER_{setting}"), format!("volumes/n{node}/{path}"));
+        }
+        self.site.start(node, command)
+    }
+
+    /// Starts these nodes, and initializes a cluster of them.
+    fn initialize(&self, nodes: &[u16]) -> Vec<StandaloneNode> {
+        self.certs("", nodes);
+        let started = nodes.iter().map(|node| self.start(*node)).collect();
+        assert_eq!(self.reconcile("--partitions 16", nodes).exits(0).json()["initialized"], true);
+        started
+    }
+
+    fn members(&self) -> String {
+        let ring = self.anser("cluster ring --json --profile state/client.toml", &[]).exits(0).json();
+        ring["members"].as_object().unwrap().keys().cloned().collect::<Vec<_>>().join(" ")
+    }
+}
+
+/// Asserts a failure whose last line has these words. Earlier lines report progress.
+#[track_caller]
+fn fails(output: CommandOutput, code: i32, words: &str) {
+    let output = output.exits(code);
+    assert!(output.err.lines().last().unwrap().contains(words), "{}", output.err);
+}
+
+#[test]
+fn cluster_grows_shrinks_and_takes_a_removed_name_back() {
+    let cluster = Deployment::new(2);
+    let _first = cluster.initialize(&[1]);
+    cluster.anser("put k v --timeout 30s --profile volumes/n1/tls/client.toml", &[]).exits(0);
+    assert_eq!(cluster.certs("", &[1, 2])["created"], json!(["n2"]));
+    assert_eq!(cluster.reconcile("--only remove", &[1, 2]).exits(0).json()["joined"], json!([]));
+
+    let (joined, second) = std::thread::scope(|scope| {
+        let joined = scope.spawn(|| cluster.reconcile("", &[1, 2]));
+        let second = cluster.start(2);
+        (joined.join().unwrap().exits(0).json(), second)
+    });
+    assert_eq!((&joined["initialized"], &joined["joined"]), (&json!(false), &json!(["n2"])));
+    assert_eq!(cluster.reconcile("", &[1, 2]).exits(0).json()["joined"], json!([]));
+
+    fails(cluster.reconcile("", &[1]), 2, "not listed: n2");
+    fails(cluster.reconcile("--allow-remove", &[1]), 2, "--fewer-replicas");
+    let shrink = "--allow-remove --fewer-replicas";
+    let mistyped = format!("{shrink} --member m2={}", cluster.site.address(2));
+    fails(cluster.reconcile(&mistyped, &[1]), 2, "is node n2, not m2");
+    assert_eq!(cluster.reconcile("--only add", &[1]).exits(0).json()["unlisted"], json!(["n2"]));
+    assert_eq!(
+        cluster.reconcile(&format!("{shrink} --dry-run"), &[1]).exits(0).json()["removed"],
+        json!(["n2"])
+    );
+    assert_eq!(
+        cluster.reconcile("--dry-run", &[1, 2]).exits(0).json()["kept"],
+        json!([]),
+        "n2 is not leaving"
+    );
+
+    assert_eq!(cluster.certs("", &[1])["unlisted"], json!(["n2"]));
+    let remove = format!("{shrink} --only remove --if-unlisted-keys state");
+    assert_eq!(cluster.reconcile(&remove, &[1]).exits(0).json()["removed"], json!(["n2"]));
+    assert_eq!(cluster.members(), "n1");
+    fails(cluster.reconcile("", &[1, 2]), 2, "a new key and an empty data directory");
+
+    drop(second);
+    assert_eq!(cluster.certs("--prune", &[1])["pruned"], json!(["n2"]));
+    fs::remove_dir_all(cluster.site.path().join("volumes/n2")).unwrap();
+    assert_eq!(cluster.certs("", &[1, 2])["created"], json!(["n2"]));
+    let _second = cluster.start(2);
+    cluster.reconcile("", &[1, 2]).exits(0);
+    let read =
+        cluster.anser("get k --consistency all --timeout 30s --profile volumes/n2/tls/client.toml", &[]);
+    assert_eq!(read.exits(0).text().trim(), "v");
+}
+
+#[test]
+fn member_that_is_down_is_not_removed_and_a_removal_can_be_reverted() {
+    let cluster = Deployment::new(3);
+    let nodes = cluster.initialize(&[1, 2, 3]);
+    // A first change needs every member. The drain must also outlast the runs below.
+    wait_for("n2 is drained", READY_WITHIN, || {
+        cluster.anser("cluster drain n2 --fewer-replicas --profile state/operator.toml", &[]).code == 0
+    });
+    nodes[2].signal(Signal::KILL);
+    let shrink = "--allow-remove --fewer-replicas --dry-run";
+    fails(cluster.reconcile(shrink, &[1, 2]), 3, "anser cluster remove n3 --dead");
+
+    // The command line refuses to decommission a dead node, but a node can die while it is leaving.
+    crate::harness::block_on(async {
+        use anser_client::ring::{MemberChange, NodeName};
+        let profile = anser_client::HostProfile::from_file(cluster.site.path().join("state/operator.toml"));
+        let client = anser_client::Client::connect_to_hosts(profile.unwrap()).await.unwrap();
+        let removal = vec![(NodeName::new("n3").unwrap(), MemberChange::Remove)];
+        client.change_members(&client.ring().await.unwrap(), removal, true).await.unwrap();
+    });
+    assert_eq!(cluster.reconcile("--no-wait", &[1, 2]).exits(0).json()["removed"], json!(["n3"]));
+    assert_eq!(cluster.reconcile("--no-wait", &[1, 2, 3]).exits(0).json()["kept"], json!(["n3"]));
+    let _third = cluster.start(3);
+    cluster.reconcile("", &[1, 2, 3]).exits(0);
+    assert_eq!(cluster.members(), "n1 n2 n3");
+    let ring = cluster.anser("cluster ring --json --profile state/client.toml", &[]).exits(0).json();
+    assert_eq!(ring["members"]["n2"]["copies"], 0);
+}
+
+#[test]
+fn empty_node_is_not_initialized_beside_a_cluster_that_is_down() {
+    let cluster = Deployment::new(2);
+    drop(cluster.initialize(&[1]));
+    cluster.certs("", &[1, 2]);
+    let second = cluster.start(2);
+    // Only the profile still names n1. A dry run fails where a real one would wait.
+    fails(cluster.reconcile("--dry-run", &[2]), 7, "of the profile");
+    fails(cluster.reconcile("--timeout 1s", &[1, 2]), 7, "timed out after 1s");
+
+    let health = |options: &str| cluster.anser(&format!("health --timeout 30s {options}"), &[]);
+    health("--config n2.toml").refused(3, &["not ready", "has not joined a cluster"]);
+    assert_eq!(health(&format!("--live {}", second.http)).exits(0).text(), "live\n");
+    health("--config n1.toml").refused(7, &["no node answered"]);
+    health("--config none.toml").refused(2, &["none.toml"]);
+    second.signal(Signal::STOP);
+    cluster.anser("health --live --config n2.toml --timeout 100ms", &[]).refused(7, &["timed out"]);
+    let _first = cluster.start(1);
+    wait_for("n1 is ready", READY_WITHIN, || health("--config n1.toml").text() == "ready\n");
+}
