@@ -7,7 +7,7 @@
 # so use this for evaluation, for tests, or as a template.
 
 x-node: &node
-  # Built by the `founding` service alone: concurrent builds of one tag conflict.
+  # Built by the `certificates` service alone: concurrent builds of one tag conflict.
   image: &image ${ANSER_IMAGE:-anser}
   pull_policy: never
   depends_on:
@@ -21,7 +21,7 @@ x-node: &node
   # The node's memory target defaults to a quarter of this limit.
   mem_limit: 512m
   healthcheck:
-    test: ["CMD", "anser", "cluster", "status"]
+    test: ["CMD", "anser", "health"]
     interval: 10s
     timeout: 5s
     start_period: 60s
@@ -34,19 +34,43 @@ x-node: &node
 x-environment: &environment
   ANSER_CLUSTER_SEEDS: n1:7400,n2:7400,n3:7400,n4:7400,n5:7400,n6:7400
 
+# The nodes that get certificates and form the cluster.
+x-members: &members
+  - --member=n1=n1:7400
+  - --member=n2=n2:7400
+  - --member=n3=n3:7400
+  - --member=n4=n4:7400
+  - --member=n5=n5:7400
+  - --member=n6=n6:7400
+
 services:
   # Creates the certificates before the nodes start, and renews them at each later `up`.
   certificates:
-    image: ${ANSER_TOOLS_IMAGE:-anser-tools}
+    image: *image
     build:
       context: ../..
       dockerfile: deploy/image/Dockerfile
-      target: tools
-    command: [/certificates.sh, two-datacenters, n1, n2, n3, n4, n5, n6]
+      target: anser
+    entrypoint:
+      - anser
+      - certs
+      - cluster
+      - --cluster=two-datacenters
+      - --dir=/authority
+      - --node-volumes=/nodes
+      - --operator-volume=/operator
+      - --owner=7400:7400
+    command: *members
+    # Root, to give the volumes to the nodes' user.
+    user: "0:0"
+    cap_drop: [ALL]
+    cap_add: [CHOWN, DAC_OVERRIDE]
+    network_mode: none
+    # A member without a volume below is then an error.
+    read_only: true
     # Masks the image's data volume, which is unused here and would be left behind by each `down`.
     tmpfs: [/var/lib/anser]
     volumes:
-      - ./certificates.sh:/certificates.sh:ro
       - authority:/authority
       - operator:/operator
       - n1:/nodes/n1
@@ -56,26 +80,18 @@ services:
       - n5:/nodes/n5
       - n6:/nodes/n6
 
-  # Initializes the cluster once every node responds. An existing cluster is left unchanged.
+  # Initializes the cluster once every node responds. At a later `up`, joins the nodes that were added.
   founding:
     image: *image
-    build:
-      context: ../..
-      dockerfile: deploy/image/Dockerfile
-      target: anser
-    command:
-      - init
-      - --profile=/operator/operator.toml
-      - --member=n1=n1:7400
-      - --member=n2=n2:7400
-      - --member=n3=n3:7400
-      - --member=n4=n4:7400
-      - --member=n5=n5:7400
-      - --member=n6=n6:7400
+    pull_policy: never
+    entrypoint: [anser, cluster, reconcile, --profile=/operator/operator.toml, --only=add]
+    command: *members
     depends_on:
       certificates:
         condition: service_completed_successfully
-    restart: on-failure
+    restart: on-failure:3
+    read_only: true
+    cap_drop: [ALL]
     tmpfs: [/var/lib/anser]
     volumes: ["operator:/operator:ro"]
 

@@ -1,22 +1,20 @@
-# Builds two images: `anser` runs nodes and commands and has no shell; `tools` adds one. From the repository root:
+# Builds the image that runs nodes and commands. It has no shell. From the repository root:
 #
-#   docker build -f deploy/image/Dockerfile --target anser -t anser .
+#   docker build -f deploy/image/Dockerfile -t anser .
 #
-# build.sh builds both from an existing binary, without any base image.
+# build.sh builds it from an existing binary, without any base image.
 
 FROM rust:1.95-bookworm AS build
-RUN apt-get update && apt-get install -y --no-install-recommends busybox-static && rm -rf /var/lib/apt/lists/*
 WORKDIR /source
 COPY . .
 # For `anser --version`: --build-arg ANSER_COMMIT=$(git rev-parse --short=12 HEAD)
 ARG ANSER_COMMIT=unknown
 RUN cargo build --profile shipped --locked -p anser
 RUN deploy/image/files.sh target/shipped/anser /anser \
-    && install -D /bin/busybox /tools/bin/busybox \
     && install -D -m 0644 deploy/image/node.toml /anser/etc/anser/node.toml \
     && mkdir /data
 
-# What follows is build.sh's, too: that script finds this line and reuses the stages below it.
+# What follows is build.sh's, too: that script finds this line and reuses the stage below it.
 FROM scratch AS anser
 COPY --from=build /anser/ /
 COPY --from=build --chown=7400:7400 /data/ /var/lib/anser/
@@ -27,10 +25,3 @@ EXPOSE 7400/udp 7401/udp 7401/tcp
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["/bin/anser"]
 CMD ["node", "--config", "/etc/anser/node.toml"]
-
-FROM anser AS tools
-COPY --from=build /tools/ /
-USER 0:0
-RUN ["/bin/busybox", "--install", "/bin"]
-ENTRYPOINT ["/bin/sh"]
-CMD []

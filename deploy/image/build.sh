@@ -1,7 +1,7 @@
 #!/bin/sh
-# Makes the images `anser` and `anser-tools` of a binary that is there, where no other image can be had: build.sh [BINARY]
+# Builds the image from an existing binary, without any base image: build.sh [BINARY [TAG]]
 #
-# The binary must fit this machine, whose C library it gets. Debian's package busybox-static has the shell.
+# The binary must run on this machine, whose C library is copied into the image.
 set -eu
 
 here=$(dirname "$0")
@@ -11,13 +11,11 @@ trap 'rm -rf "$work"' EXIT
 
 "$here/files.sh" "$binary" "$work/build/anser"
 install -D -m 0644 "$here/node.toml" "$work/build/anser/etc/anser/node.toml"
-install -D /bin/busybox "$work/build/tools/bin/busybox"
 mkdir "$work/build/data"
 
-# The Dockerfile's own stages, after one that has the same files as its first.
+# The Dockerfile's last stage, after one that has the same files as its first.
 {
     printf 'FROM scratch AS build\nCOPY build/ /\n'
     sed "1,/^# What follows is build.sh's/d" "$here/Dockerfile"
 } > "$work/Dockerfile"
-docker build --quiet --target anser --tag anser "$work"
-docker build --quiet --target tools --tag anser-tools "$work"
+docker build --quiet --tag "${2:-anser}" "$work"
