@@ -8,6 +8,7 @@ packages redis-tools and ruby-redis. The Rust client is tested by `cargo test --
 import subprocess
 import sys
 import time
+import urllib.request
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -142,6 +143,33 @@ def ruby(urls: list[str]) -> None:
 Check = Callable[[list[str]], None]
 PYTHON: list[Check] = [redis_py, redis_py_lock, django_cache, rate_limits]
 PROGRAMS: list[Check] = [redis_cli, redis_benchmark, ruby]
+FAILOVERS = b"anser_update_failovers_total "
+LOCK_ROUNDS_MAX = 5
+
+
+def failovers(cluster: servers.Cluster) -> float:
+    """How often a node has chosen another executor, because the usual one was slow to answer a probe."""
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    total = 0.0
+    for port in cluster.ports:
+        with opener.open(f"http://127.0.0.1:{port + 1}/metrics", timeout=30) as page:
+            total += sum(float(row.split()[1]) for row in page if row.startswith(FAILOVERS))
+    return total
+
+
+def run(check: Check, cluster: servers.Cluster, mode: str) -> None:
+    """In an available keyspace, a lock is not exclusive during a failover, so such a round is repeated."""
+    urls = [f"redis://127.0.0.1:{port}/{servers.DATABASES[mode]}" for port in cluster.ports]
+    is_best_effort = check is redis_py_lock and mode == "available"
+    for rounds_left in reversed(range(LOCK_ROUNDS_MAX)):
+        before = failovers(cluster)
+        redis.Redis.from_url(urls[0]).flushdb()
+        try:
+            return check(urls)
+        except (AssertionError, redis.exceptions.LockError) as error:
+            if not (is_best_effort and rounds_left and failovers(cluster) > before):
+                raise
+            print(f"{mode}: repeating {check.__name__} after a failover: {error}", flush=True)
 
 
 def main() -> int:
@@ -150,11 +178,9 @@ def main() -> int:
     options = parser.parse_args()
     django.conf.settings.configure()
     with servers.anser(options.anser) as cluster:
-        for mode, database in servers.DATABASES.items():
-            urls = [f"redis://127.0.0.1:{port}/{database}" for port in cluster.ports]
+        for mode in servers.DATABASES:
             for check in PYTHON if options.python_only else PYTHON + PROGRAMS:
-                redis.Redis.from_url(urls[0]).flushdb()
-                check(urls)
+                run(check, cluster, mode)
                 print(f"{mode}: {check.__name__} passed", flush=True)
     return 0
 

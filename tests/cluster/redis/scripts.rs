@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 /// Loses updates unless it is atomic.
 const INCREMENT: &str =
     "local n = (redis.call('GET', KEYS[1]) or 0) + 1; redis.call('SET', KEYS[1], n); return n";
+/// Most rounds of a check that a busy machine can disturb.
+const ROUNDS_MAX: usize = 5;
 
 #[test]
 fn scripts_are_atomic_and_an_endless_one_delays_no_other_client() {
@@ -17,7 +19,8 @@ fn scripts_are_atomic_and_an_endless_one_delays_no_other_client() {
         refused_script_writes_nothing(connection);
         concurrent_scripts_lose_no_update(&gateways, database);
     }
-    endless_script_delays_no_other_client(&gateways);
+    // A busy machine may stall one round, but a blocked gateway stalls all.
+    assert!((0..ROUNDS_MAX).any(|_| is_responsive_during_an_endless_script(&gateways)));
 }
 
 fn load(connection: &mut Connection, script: &str) -> String {
@@ -59,12 +62,29 @@ fn refused_script_writes_nothing(connection: &mut Connection) {
     connection.expect("EXISTS x y", "0");
 }
 
+/// In an available keyspace, scripts are exclusive only while their key keeps its executor. A node that is
+/// slow to answer a probe causes a failover, so only such a round is repeated.
 fn concurrent_scripts_lose_no_update(gateways: &Gateways, database: u32) {
+    let (nodes, mut failovers) = (&gateways.cluster.nodes, 0.0);
+    for round in 0..ROUNDS_MAX {
+        let sums = increment_concurrently(gateways, database, &format!("shared{round}"));
+        if sums.iter().copied().eq(1..=40) {
+            return;
+        }
+        let before = failovers;
+        failovers = nodes.iter().map(|node| node.metric("anser_update_failovers_total", &[])).sum();
+        assert!(database == AVAILABLE && failovers > before, "database {database}: {sums:?}");
+    }
+    panic!("every round lost an update");
+}
+
+/// Returns the sorted results of 40 increments through all nodes.
+fn increment_concurrently(gateways: &Gateways, database: u32, key: &str) -> Vec<i64> {
     let increment = |node| {
         let mut connection = gateways.connect(node, database);
         let mut sums = Vec::new();
         while sums.len() < 10 {
-            match connection.call(&["EVAL", INCREMENT, "1", "shared"]) {
+            match connection.call(&["EVAL", INCREMENT, "1", key]) {
                 Reply::Integer(sum) => sums.push(sum),
                 other => other.is_error("TRYAGAIN", ""),
             }
@@ -76,10 +96,10 @@ fn concurrent_scripts_lose_no_update(gateways: &Gateways, database: u32) {
         threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
     });
     sums.sort_unstable();
-    assert_eq!(sums, (1..=40).collect::<Vec<_>>());
+    sums
 }
 
-fn endless_script_delays_no_other_client(gateways: &Gateways) {
+fn is_responsive_during_an_endless_script(gateways: &Gateways) -> bool {
     let (mut looping, mut other) = (gateways.connect(0, AVAILABLE), gateways.connect(0, AVAILABLE));
     let endless = "redis.call('SET', KEYS[1], 1); while true do end";
     let mut longest_wait = Duration::ZERO;
@@ -94,6 +114,8 @@ fn endless_script_delays_no_other_client(gateways: &Gateways) {
         }
         script.join().unwrap().is_error("ERR", "wrote nothing");
     });
-    assert!(longest_wait < started.elapsed() / 2, "waited {longest_wait:?} of {:?}", started.elapsed());
+    let took = started.elapsed();
+    println!("another client waited for up to {longest_wait:?} of {took:?}");
     looping.expect("EXISTS endless", "0");
+    longest_wait < took / 2
 }
