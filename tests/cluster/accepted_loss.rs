@@ -4,11 +4,14 @@
 use crate::harness::{SOON, Setup, TestCluster, block_on, wait_for};
 use crate::ledger::{keyspace, name};
 use anser_client::{Client, GetOptions, KeyspaceName, Level, PutOptions};
+use futures_util::future::join_all;
 use serde_json::json;
 use std::fs;
 use std::time::Duration;
 
 const KEYS: usize = 500;
+/// The timeout of reads of which some must fail. Long enough for those that can succeed.
+const REFUSED_AFTER: Duration = Duration::from_secs(5);
 
 #[test]
 fn cluster_recovers_from_one_of_three_data_directories() {
@@ -61,11 +64,12 @@ fn lost_sole_replicas_do_not_block_other_keyspaces() {
     let mut cluster = TestCluster::start();
     cluster.anser(&["keyspace", "create", "one", "--replicas", "1"]).exits(0);
     let only = KeyspaceName::new("one").unwrap();
-    let read_all = async |client: &Client, keyspace: &KeyspaceName| {
-        let options = || GetOptions { level: Some(Level::All), timeout: Duration::from_millis(500) };
+    let read_all = async |client: &Client, keyspace: &KeyspaceName, timeout| {
+        let keys: Vec<_> = (0..KEYS / 5).map(|key| name(&format!("key-{key}"))).collect();
+        let options = || GetOptions { level: Some(Level::All), timeout };
         let mut found = [0, 0, 0];
-        for key in 0..KEYS / 5 {
-            match client.get(keyspace, &name(&format!("key-{key}")), options()).await {
+        for result in join_all(keys.iter().map(|key| client.get(keyspace, key, options()))).await {
+            match result {
                 Ok(read) if read.versions.is_empty() => found[1] += 1,
                 Ok(_) => found[0] += 1,
                 Err(_) => found[2] += 1,
@@ -99,14 +103,14 @@ fn lost_sole_replicas_do_not_block_other_keyspaces() {
     block_on(async {
         let client = cluster.client().await;
         let all = KEYS / 5;
-        assert_eq!(read_all(&client, &keyspace()).await, [all, 0, 0]);
-        assert_eq!(read_all(&client, &KeyspaceName::new("later").unwrap()).await, [0, all, 0]);
-        let [found, empty, refused] = read_all(&client, &only).await;
+        assert_eq!(read_all(&client, &keyspace(), SOON).await, [all, 0, 0]);
+        assert_eq!(read_all(&client, &KeyspaceName::new("later").unwrap(), SOON).await, [0, all, 0]);
+        let [found, empty, refused] = read_all(&client, &only, REFUSED_AFTER).await;
         assert!(found > 0 && refused > 0 && empty == 0, "{found} {empty} {refused}");
 
         assert_eq!(losses(&["--yes"])["accepted"], true);
         wait_for("no loss is reported", SOON, || losses(&[])["gone"] == json!([]));
-        assert_eq!(read_all(&client, &only).await, [found, refused, 0]);
+        assert_eq!(read_all(&client, &only, SOON).await, [found, refused, 0]);
     });
     cluster.wait_healthy();
 }
@@ -123,6 +127,7 @@ fn cluster_recovers_once_a_lost_majority_is_abandoned() {
     wait_for("the voters have no majority", SOON, || {
         cluster.anser(&["cluster", "remove", "n2", "--dead"]).code == 3
     });
+    cluster.wait_dead(&[1, 2]);
     cluster.anser(&["get", "k", "--timeout", "1s"]).exits(3);
 
     let lost = cluster.anser(&["cluster", "accept-loss", "--without", "n2", "n3", "--json"]).exits(0).json();

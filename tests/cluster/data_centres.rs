@@ -36,6 +36,7 @@ fn status_shows_the_traffic_and_the_lag_behind_a_failed_site() {
     cluster.nodes[1].kill();
     let lag = || cluster.nodes[0].metric("anser_wan_lag_seconds", &[("local_dc", "dc1"), ("dc", "dc2")]);
     wait_for("the lag grows", READY_WITHIN, || lag() > 4.0);
+    cluster.wait_dead(&[1]);
     assert!(sent() >= sent_before, "closed connections still count");
     cluster.anser(&["put", "key", "value"]).exits(0);
     let link = cluster.nodes[0].page("/api/v1/cluster")["wan_links"][0].clone();

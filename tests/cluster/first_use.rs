@@ -121,19 +121,27 @@ fn lost_data_centre_error_suggests_local_quorum() {
     cluster.anser(&["put", "k", "w", "--consistency", "local_quorum"]).exits(0);
     assert_eq!(cluster.anser(&["get", "k", "--consistency", "local_quorum"]).exits(0).out, b"w");
 
-    // The write is visible in the local data centre while the other still lacks it. The first address in a
-    // profile determines the client's data centre.
+    // The first address in a profile determines the client's data centre.
     cluster.stop();
     cluster.run_dev();
+    cluster.wait_healthy();
     let here = fs::read_to_string(cluster.profile_path()).unwrap();
     let [first, second] =
         [0, 1].map(|node| cluster.table["nodes"][node]["quic"].as_str().unwrap().to_owned());
     let there = here.replace(&first, "other").replace(&second, &first).replace("other", &second);
     let away = cluster.profile_path().with_file_name("away.toml");
     fs::write(&away, there).unwrap();
-    for (profile, found) in [(cluster.profile_path(), b"w"), (away, b"v")] {
+    let gets = || [0, 1].map(|node| cluster.nodes[node].metric("anser_requests_total", &[("op", "get")]));
+    // The other data centre has the old value until anti-entropy repairs it, which may happen at any time.
+    for (profile, values, coordinated) in
+        [(cluster.profile_path(), &["w"][..], [5.0, 0.0]), (away, &["v", "w"], [5.0, 5.0])]
+    {
         let get = ["get", "k", "--consistency", "local_quorum", "--profile", profile.to_str().unwrap()];
-        (0..5).for_each(|_| assert_eq!(&cluster.anser(&get).exits(0).out, found));
+        for _ in 0..5 {
+            let found = cluster.anser(&get).exits(0).text();
+            assert!(values.contains(&found.as_str()), "{found}");
+        }
+        assert_eq!(gets(), coordinated);
     }
 }
 

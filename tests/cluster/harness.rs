@@ -13,10 +13,11 @@ pub use confined::spawn_confined;
 pub use http_client::{Sample, http, http_get, samples};
 pub use permit::ClusterPermit;
 pub use ports::free_port;
-pub use process::{is_alive, proc_entries, resident_bytes, signal};
+pub use process::{descriptors, is_alive, proc_entries, resident_bytes, signal};
 pub use rustix::process::Signal;
 
 use anser_client::{Client, Profile};
+use anser_node::disk::FORMAT;
 use serde_json::Value;
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -88,7 +89,8 @@ impl TestCluster {
         TestCluster::start_as(Setup::default())
     }
 
-    /// Starts a cluster with these options.
+    /// Starts a cluster with these options, and waits until its nodes have agreed on the newest protocol
+    /// version. If a test killed a node before that, the others could never agree.
     pub fn start_as(setup: Setup) -> TestCluster {
         let turn = ClusterPermit::take(setup.alone);
         let root = TempDir::new().expect("a temporary directory");
@@ -96,6 +98,9 @@ impl TestCluster {
         let (nodes, table) = (Vec::new(), Value::Null);
         let mut cluster = TestCluster { dir, nodes, table, port, dev: None, setup, root, _permit: turn };
         cluster.run_dev();
+        wait_for("every node uses the newest protocol version", READY_WITHIN, || {
+            cluster.nodes.iter().all(TestNode::has_newest_format)
+        });
         cluster
     }
 
@@ -213,6 +218,22 @@ impl TestCluster {
         });
     }
 
+    /// Waits until all other nodes report these nodes as dead. A command may ask any of them.
+    pub fn wait_dead(&self, victims: &[usize]) {
+        for (_, node) in self.nodes.iter().enumerate().filter(|(at, _)| !victims.contains(at)) {
+            wait_for(&format!("{} reports the stopped nodes as dead", node.name), SOON, || {
+                victims.iter().all(|victim| node.state_of(&self.nodes[*victim].name) == "dead")
+            });
+        }
+    }
+
+    /// Waits until every running member has the newest ring version that any has now. No node may be paused.
+    pub fn wait_ring_known(&self) {
+        let versions = || self.nodes.iter().filter_map(|node| node.page("/api/v1/cluster")["step"].as_u64());
+        let newest = versions().max().unwrap_or_default();
+        wait_for("every node has the newest ring", SOON, || versions().all(|version| version >= newest));
+    }
+
     /// Kills `anser dev` with SIGKILL.
     pub fn kill_dev(&mut self) {
         let mut dev = self.dev.take().expect("anser dev runs");
@@ -280,6 +301,12 @@ impl TestNode {
         signal(pid, Signal::KILL);
         wait_for("the killed node is gone", SOON, || !is_alive(pid));
         pid
+    }
+
+    /// Whether the data directory has been upgraded, as it is once the node knows every member's version.
+    fn has_newest_format(&self) -> bool {
+        let identity = fs::read_to_string(self.directory.join("data/identity"));
+        identity.is_ok_and(|text| text.contains(&format!("\nformat {FORMAT}\n")))
     }
 
     /// Whether `/ready` returns 200.

@@ -97,6 +97,7 @@ fn fallback_nodes_accept_writes_and_hand_them_off() {
     // Hints are durable, so they survive a restart.
     cluster.stop();
     cluster.run_dev();
+    cluster.wait_healthy();
     wait_for("all hints are delivered", SOON, || {
         cluster.nodes.iter().all(|node| node.is_ready() && pending_hints(node) == 0.0)
     });

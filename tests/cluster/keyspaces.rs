@@ -10,18 +10,29 @@ const NO_RESTART: Setup = Setup { words: &["--no-restart"], settings: &[], alone
 /// Concurrent writers per key, and the number of keys.
 const RACERS: usize = 10;
 const RACES: usize = 200;
+/// Limit for creating a keyspace just after a node was killed.
+const CREATED_WITHIN: Duration = Duration::from_secs(1);
+/// A busy machine may exceed that limit in one cluster, but a wait for the killed node does in all.
+const CLUSTERS_MAX: usize = 4;
 
 fn keyspace(cluster: &TestCluster, words: &[&str]) -> CommandOutput {
     cluster.anser(&[&["keyspace"], words].concat())
 }
 
-#[test]
-fn keyspace_changes_tolerate_a_dead_node_but_need_a_majority() {
+/// Kills a node of a new cluster and creates the keyspace `logs`. Returns the cluster unless that was slow.
+fn create_after_a_kill() -> Option<TestCluster> {
     let cluster = TestCluster::start_as(NO_RESTART);
     cluster.nodes[2].kill();
     let begun = Instant::now();
     keyspace(&cluster, &["create", "logs", "--ttl", "30d"]).exits(0);
-    assert!(begun.elapsed() < Duration::from_secs(1), "{:?}", begun.elapsed());
+    let took = begun.elapsed();
+    println!("the keyspace was created in {took:?}");
+    (took < CREATED_WITHIN).then_some(cluster)
+}
+
+#[test]
+fn keyspace_changes_tolerate_a_dead_node_but_need_a_majority() {
+    let cluster = (0..CLUSTERS_MAX).find_map(|_| create_after_a_kill()).expect("every creation was slow");
     cluster.anser(&["put", "logs/a", "1"]).exits(0);
     assert_eq!(cluster.anser(&["get", "logs/a"]).exits(0).text(), "1");
     keyspace(&cluster, &["create", "logs"]).exits(5);

@@ -3,7 +3,7 @@
 mod outages;
 mod terminal;
 
-use crate::harness::{ANSER, READY_WITHIN, SOON, Setup, TestCluster, block_on, http_get, run, wait_for};
+use crate::harness::{ANSER, READY_WITHIN, Setup, TestCluster, block_on, http_get, run, wait_for};
 use anser_client::ring::{MemberChange, NodeName, Weight};
 use anser_client::{Client, Profile, RingError};
 use anser_model::ring::ChangeError;
@@ -13,7 +13,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 /// A benchmark that verifies its reads while the topology changes.
-const BENCH: [&str; 12] = [
+const BENCH: [&str; 13] = [
     "bench",
     "--load",
     "--keys",
@@ -26,6 +26,7 @@ const BENCH: [&str; 12] = [
     "15",
     "--json",
     "--workload=a",
+    "--timeout=30s",
 ];
 
 /// A process that is killed on drop.
@@ -68,14 +69,12 @@ fn kill(cluster: &TestCluster, victims: &[usize]) {
     for victim in victims {
         cluster.nodes[*victim].kill();
     }
-    for (_, node) in cluster.nodes.iter().enumerate().filter(|(at, _)| !victims.contains(at)) {
-        wait_for("the killed nodes are reported as dead", SOON, || {
-            victims.iter().all(|victim| node.state_of(&cluster.nodes[*victim].name) == "dead")
-        });
-    }
+    cluster.wait_dead(victims);
 }
 
+/// The ring, at least as new as any node has it now.
 fn ring(cluster: &TestCluster) -> Value {
+    cluster.wait_ring_known();
     cluster.anser(&["cluster", "ring", "--json"]).exits(0).json()
 }
 
@@ -92,7 +91,7 @@ fn cluster_grows_and_shrinks_under_load() {
     let cluster = TestCluster::start();
     let mut bench = Command::new(ANSER);
     bench.args(BENCH).env("ANSER_PROFILE", cluster.profile_path());
-    let bench = bench.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    let bench = bench.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let reshape = |nodes: &str| {
         let mut command = Command::new(ANSER);
         command.args(["dev", "--json", "--nodes", nodes, "--dir"]).arg(&cluster.dir);
@@ -110,8 +109,9 @@ fn cluster_grows_and_shrinks_under_load() {
     cluster.anser(&["cluster", "keep", "n1"]).exits(0);
     check_ring(&cluster, 4);
     let output = bench.wait_with_output().unwrap();
+    let failure = String::from_utf8_lossy(&output.stderr);
     let output: Value = serde_json::from_slice(&output.stdout).unwrap();
-    assert_eq!((&output["errors"], &output["missing"]), (&0.into(), &0.into()), "{output}");
+    assert_eq!((&output["errors"], &output["missing"]), (&0.into(), &0.into()), "{failure}{output}");
 }
 
 #[test]
@@ -120,10 +120,8 @@ fn dead_node_is_removed_and_cannot_rejoin() {
     let cluster = TestCluster::start_as(Setup { words, ..Setup::default() });
     cluster.anser(&["put", "k", "kept"]).exits(0);
     cluster.anser(&["cluster", "remove", "n2", "--dead"]).refused(2, &["does not appear to be dead"]);
-    cluster.nodes[1].kill();
-    wait_for("the node is reported as dead", SOON, || {
-        cluster.anser(&["cluster", "status"]).text().contains("dead")
-    });
+    kill(&cluster, &[1]);
+    assert!(cluster.anser(&["cluster", "status"]).exits(0).text().contains("dead"));
     cluster.anser(&["cluster", "remove", "n2"]).refused(2, &["start it first"]);
     cluster.anser(&["cluster", "remove", "n2", "--dead"]).exits(0);
     check_ring(&cluster, 3);

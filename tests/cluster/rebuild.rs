@@ -151,7 +151,7 @@ fn stale_directory_is_detected_quarantined_and_rebuilt() {
     cluster.wait_healthy();
     block_on(async { write_all(&cluster.client().await, 2).await });
     // Give the peers time to record the directory's progress.
-    std::thread::park_timeout(RECORDED_WITHIN);
+    std::thread::sleep(RECORDED_WITHIN);
     cluster.stop();
     fs::remove_dir_all(&directory).unwrap();
     copy_dir(&copy, &directory);

@@ -18,6 +18,7 @@ fn setting(cluster: &TestCluster) -> Value {
 
 /// The number of replicas that a request counts.
 fn replicas(cluster: &TestCluster) -> Value {
+    cluster.wait_ring_known();
     let put = cluster.anser(&["put", "probe", "1", "--timeout", "30s", "--json"]);
     put.exits(0).json()["receipt"]["replicas"].clone()
 }

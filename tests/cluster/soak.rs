@@ -2,7 +2,7 @@
 //!
 //! `ANSER_SOAK_REQUESTS=1000000 cargo test --test cluster soak` runs a million requests.
 
-use crate::harness::{Setup, TestCluster, block_on, proc_entries, resident_bytes};
+use crate::harness::{Setup, TestCluster, block_on, descriptors, proc_entries, resident_bytes};
 use crate::ledger::{keyspace, name, scatter};
 use anser_client::{Client, GetOptions, PutOptions};
 use std::time::Duration;
@@ -22,9 +22,6 @@ const VALUE_BYTES: usize = 1_500;
 /// Memory limit of each node.
 const MEMORY: &str = "256MiB";
 const MEMORY_BYTES: u64 = 256 << 20;
-/// Samples per count of open file descriptors.
-const SAMPLES: usize = 10;
-const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 /// Allowed memory growth in the second half, as memtables and the commit log fill and are truncated.
 const GROWTH_BYTES_MAX: u64 = 64 << 20;
 
@@ -34,15 +31,6 @@ struct ResourceUsage {
     descriptors: usize,
     threads: usize,
     resident: u64,
-}
-
-/// Counts open descriptors. Takes the minimum of several samples, to ignore files that are open only briefly.
-fn descriptors(pid: u32) -> usize {
-    let looks = (0..SAMPLES).map(|_| {
-        std::thread::sleep(SAMPLE_INTERVAL);
-        proc_entries(pid, "fd")
-    });
-    looks.min().expect("at least one sample")
 }
 
 fn resource_usage(cluster: &TestCluster) -> Vec<ResourceUsage> {

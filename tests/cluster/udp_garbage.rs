@@ -1,6 +1,6 @@
 //! Nodes ignore garbage on their UDP ports: random bytes, and truncated or modified QUIC packets.
 
-use crate::harness::{SOON, Setup, TestCluster, block_on, proc_entries, wait_for};
+use crate::harness::{SOON, Setup, TestCluster, block_on, descriptors, proc_entries, wait_for};
 use crate::ledger::{Load, Plan, scatter};
 use anser_client::{Client, Profile};
 use std::net::{SocketAddr, UdpSocket};
@@ -71,7 +71,7 @@ fn datagram(i: u64, real: &[Vec<u8>]) -> Vec<u8> {
 }
 
 fn counts(cluster: &TestCluster) -> Vec<(usize, usize)> {
-    let of = |pid| (proc_entries(pid, "fd"), proc_entries(pid, "task"));
+    let of = |pid| (descriptors(pid), proc_entries(pid, "task"));
     cluster.nodes.iter().map(|node| of(node.pid())).collect()
 }
 

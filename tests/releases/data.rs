@@ -37,6 +37,7 @@ pub fn start_saved(saved: &Path, setup: Setup) -> TestCluster {
         let own = &node.page("/api/v1/cluster")["this_node"];
         assert_eq!(own["set_aside"], serde_json::json!([]), "{} quarantined its data directory", node.name);
     }
+    cluster.wait_healthy();
     cluster
 }
 

@@ -39,7 +39,8 @@ fn released_interfaces_still_exist() {
 /// Generates the current build's interface list.
 fn offered() -> Lines {
     let mut lines = help::lines();
-    let mut cluster = TestCluster::start_as(Setup::default());
+    // Runs alone: the demo uses the client's default timeouts, and none of its operations may fail.
+    let mut cluster = TestCluster::start_as(Setup { alone: true, ..Setup::default() });
     cluster.wait_healthy();
     lines.extend(documents::lines(&cluster));
     lines.extend(metrics::lines(&cluster.nodes[0]));

@@ -3,9 +3,9 @@
 use std::net::{TcpListener, UdpSocket};
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// The search range lies below the kernel's ephemeral ports.
+/// The search range lies below the ports of `anser demo` and the kernel's ephemeral ports.
 const FIRST: u16 = 10_000;
-const SEARCH_RANGE: u16 = 20_000;
+const SEARCH_RANGE: u16 = 10_000;
 
 /// Returns the first of `count` consecutive free ports. The search starts at an offset derived from the
 /// process ID, to avoid other test processes.

@@ -4,6 +4,11 @@ use super::Signal;
 use rustix::process::{Pid, kill_process};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// Samples per count of open file descriptors.
+const SAMPLES: usize = 10;
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Sends a signal to a process that the test started.
 pub fn signal(pid: u32, signal: Signal) {
@@ -33,4 +38,13 @@ pub fn resident_bytes(pid: u32) -> u64 {
 /// Counts the entries of a directory under `/proc/PID`: `fd` for descriptors, `task` for threads.
 pub fn proc_entries(pid: u32, what: &str) -> usize {
     fs::read_dir(directory(pid).join(what)).expect("a directory under /proc").count()
+}
+
+/// Counts open descriptors. Takes the minimum of several samples, to ignore files that are open only briefly.
+pub fn descriptors(pid: u32) -> usize {
+    let looks = (0..SAMPLES).map(|_| {
+        std::thread::sleep(SAMPLE_INTERVAL);
+        proc_entries(pid, "fd")
+    });
+    looks.min().expect("at least one sample")
 }

@@ -68,7 +68,7 @@ fn former_owner_without_a_majority_answers_no_request() {
         // A pause keeps the node's belief that it owns its keys, unless the new proposers' messages wait in
         // its socket. Nobody sends to a dead node.
         nodes.signal(1, Signal::STOP);
-        nodes.wait_dead(1);
+        nodes.wait_state(1, "dead");
         history.merge(on_every_key(&connect(Interface::Execute).await, put(2, Condition::None)).await);
         nodes.kill(2);
         nodes.kill(3);
@@ -85,6 +85,9 @@ fn former_owner_without_a_majority_answers_no_request() {
         history.merge(refused);
 
         nodes.run(2);
+        // A client gives up early if the nodes still report too few replicas.
+        nodes.wait_node_ready(2);
+        (1..=2).for_each(|node| nodes.wait_state(node, "alive"));
         history.merge(on_every_key(&client, Command::Get).await);
         history.assert_linearizable();
     });

@@ -115,15 +115,15 @@ impl Nodes {
         samples.filter(|sample| sample.name == name).map(|sample| sample.value).sum()
     }
 
-    /// Waits until every other running node reports a node as dead.
-    pub fn wait_dead(&self, node: u16) {
+    /// Waits until every other running node reports a node in this state.
+    pub fn wait_state(&self, node: u16, state: &str) {
         let name = format!("n{node}");
         for (_, observer) in self.running.iter().filter(|(other, _)| **other != node) {
-            wait_for(&format!("{name} is reported as dead"), SOON, || {
+            wait_for(&format!("{name} is reported as {state}"), SOON, || {
                 let (_, page) = http_get(observer.http, "/api/v1/cluster").unwrap();
                 let page: Value = serde_json::from_str(&page).unwrap();
                 let members = page["members"].as_array().unwrap();
-                members.iter().any(|member| member["node"] == name && member["state"] == "dead")
+                members.iter().any(|member| member["node"] == name && member["state"] == state)
             });
         }
     }

@@ -12,6 +12,7 @@ fn dead_node_with_sole_replicas_blocks_only_their_keyspace() {
     cluster.anser(&["keyspace", "create", "cache", "--replicas", "1"]).exits(0);
     kill(&cluster, &[3]);
     wait_for("keyspace default is re-replicated", SOON, || ring(&cluster)["members"]["n4"]["copies"] == 0);
+    cluster.wait_ring_known();
 
     let status = cluster.anser(&["cluster", "status", "--json"]).exits(0).json();
     let (blocker, left) = (&status["blockers"][0], &status["members"][3]["replicas"]);

@@ -92,6 +92,8 @@ fn disconnected_client_pops_nothing(gateways: &Gateways) {
 fn only_the_last_command_gets_a_retryable_error(gateways: &Gateways) {
     let mut connection = gateways.connect(0, LINEARIZABLE);
     gateways.cluster.nodes[1..].iter().for_each(|node| _ = node.kill());
+    // Until then, a command that is forwarded to a killed node has an unknown outcome.
+    gateways.cluster.wait_dead(&[1, 2]);
     wait_for("the node reports the lost quorum", SOON, || {
         connection.run("INCR down").to_string().starts_with("-NOREPLICAS")
     });

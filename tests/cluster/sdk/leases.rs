@@ -38,7 +38,8 @@ pub async fn expired_holder_cannot_disturb_its_successor(locks: &KeyspaceHandle)
 }
 
 pub async fn hold_renews_until_the_lease_is_removed(locks: &KeyspaceHandle) {
-    let mut lease = locks.lease("held", Duration::from_secs(3)).acquire(SOON).await.unwrap();
+    // The first renewal is due after 1.6 s, and may then take 3.2 s.
+    let mut lease = locks.lease("held", Duration::from_secs(6)).acquire(SOON).await.unwrap();
     let token = lease.token();
     let work = async {
         while locks.entry("held").await.unwrap().revision() == Some(token) {

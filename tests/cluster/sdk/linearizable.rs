@@ -1,6 +1,6 @@
 //! Checks of linearizable keyspaces: conditions, revisions, atomic updates, counters and modes.
 
-use crate::harness::{SOON, TestCluster, wait_for};
+use crate::harness::TestCluster;
 use anser_client::keyspaces::Properties;
 use anser_client::linearizable::{Command, Mode, Reply};
 use anser_client::{Client, Error, ErrorKind, KeyspaceHandle, KeyspaceName, Revision, StoredValue};
@@ -17,11 +17,7 @@ pub async fn create(cluster: &TestCluster, db: &Client, name: &str, mode: Mode) 
         Mode::Linearizable => db.create_linearizable_keyspace(&name, Properties::default()).await.unwrap(),
         _ => db.create_keyspace(&name, Properties::default()).await.unwrap(),
     }
-    let agreed = || {
-        let versions = cluster.nodes.iter().map(|node| node.metric("anser_ring_step", &[]) as u64);
-        versions.collect::<BTreeSet<_>>().len() == 1
-    };
-    wait_for("every node has the same ring", SOON, agreed);
+    cluster.wait_ring_known();
     db.keyspace(name.as_str())
 }
 

@@ -9,9 +9,8 @@ mod handles;
 #[path = "../../../wire/client/examples/leaderboard.rs"]
 mod leaderboard;
 
-use crate::harness::{CommandOutput, SOON, Setup, TestCluster, block_on, wait_for};
+use crate::harness::{CommandOutput, SOON, Setup, TestCluster, block_on};
 use anser_client::Client;
-use std::collections::BTreeSet;
 
 /// An available keyspace and a linearizable one.
 const KEYSPACES: [&str; 2] = ["default", "strict"];
@@ -31,10 +30,7 @@ fn create(cluster: &TestCluster, keyspaces: &[&str]) {
             .anser(&Vec::from_iter(["keyspace", "create"].into_iter().chain(keyspace.split(' '))))
             .exits(0);
     }
-    wait_for("every node has the same ring", SOON, || {
-        let versions = cluster.nodes.iter().map(|node| node.metric("anser_ring_step", &[]) as u64);
-        versions.collect::<BTreeSet<_>>().len() == 1
-    });
+    cluster.wait_ring_known();
 }
 
 async fn connect(cluster: &TestCluster) -> Client {

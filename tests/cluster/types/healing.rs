@@ -28,11 +28,7 @@ fn restart(gateways: &mut Gateways, meanwhile: impl FnOnce(&TestCluster)) {
 /// Kills these nodes, and waits until every other node reports them as dead.
 fn kill(cluster: &TestCluster, victims: &[usize]) {
     victims.iter().for_each(|victim| _ = cluster.nodes[*victim].kill());
-    for (_, node) in cluster.nodes.iter().enumerate().filter(|(at, _)| !victims.contains(at)) {
-        wait_for("the killed nodes are reported as dead", SOON, || {
-            victims.iter().all(|victim| node.state_of(&cluster.nodes[*victim].name) == "dead")
-        });
-    }
+    cluster.wait_dead(victims);
 }
 
 /// Runs commands for every number of a key, which replaces `#`. None may fail.
