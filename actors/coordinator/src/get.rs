@@ -33,7 +33,7 @@ impl Get {
         // Fallback nodes hold only recent writes. They cannot prove that the key does not exist, and have
         // only a part of a counter or collection.
         if receipt.answered == 0 && (state.has_cells() || !state.is_visible(now_ms)) {
-            return Progress::Failed(cx.view.unavailable(self.read.plan()));
+            return Progress::Failed(self.read.failure_without_replica(cx.view));
         }
         cx.view.learn_stamp(state.newest());
         let Some(commands) = &self.commands else { return self.versions(&state, receipt, cx) };

@@ -118,10 +118,6 @@ impl QuorumRead {
         &self.key
     }
 
-    pub fn plan(&self) -> &Plan {
-        &self.plan
-    }
-
     /// Sends the first requests: as many as the consistency level needs.
     pub fn begin(&mut self, cx: &mut Cx<'_>) -> Progress<Read> {
         cx.view.hedges.earn();

@@ -9,6 +9,7 @@ use crate::view::View;
 use alloc::vec::Vec;
 use anser_model::{NodeId, Requirement};
 use anser_proto::Tick;
+use anser_proto::client::Failure;
 use anser_proto::replicate::ReadMode;
 
 /// Fallback nodes replace silent replicas after the remaining time divided by this number.
@@ -21,6 +22,18 @@ impl QuorumRead {
 
     pub(super) fn fallback_time(&self, now: Tick) -> Tick {
         now.plus_us(self.answer_by.since_us(now) / PATIENCE_PARTS)
+    }
+
+    /// The failure of a read that only fallback nodes have answered, and that needs a replica. If a replica is
+    /// merely slow, the read has timed out: clients then retry with more time, whereas they give up on
+    /// *unavailable*.
+    pub fn failure_without_replica(&self, view: &View) -> Failure {
+        let is_slow = |node: &NodeId| self.requests.expects(node) == Some(true) && !view.is_dead(node);
+        if self.plan.current_replicas().any(is_slow) {
+            Failure::Unknown { acked: 0, needed: self.plan.needed() }
+        } else {
+            view.unavailable(&self.plan)
+        }
     }
 
     /// Adds the fallback nodes that `need` requires to the candidates. Returns whether they suffice.

@@ -355,3 +355,24 @@ fn get_is_unknown_if_the_newer_ring_never_arrives() {
     assert!((2..=9).contains(&rounds), "{rounds}");
     assert_eq!(outcome(&sent), Outcome::Failed(Failure::Unknown { acked: 0, needed: 2 }));
 }
+
+#[test]
+fn empty_fallbacks_make_a_get_unavailable_only_if_no_replica_may_still_answer() {
+    for replicas_are_slow in [true, false] {
+        let mut rig = Rig::with_fallbacks();
+        let mut to_replicas = rig.get(get());
+        to_replicas.extend(rig.pass(ANSWER_US / 2 - 1));
+        let to_fallbacks = rig.pass(1);
+        assert_eq!((to_replicas.len(), to_fallbacks.len()), (3, 2));
+        if !replicas_are_slow {
+            to_replicas.iter().for_each(|request| drop(rig.refuse(request, Refusal::NotAllowed)));
+        }
+        rig.full(&to_fallbacks[0], &KeyState::default());
+        let expected = if replicas_are_slow {
+            Failure::Unknown { acked: 0, needed: 2 }
+        } else {
+            Failure::Unavailable { needed: 2, alive: 3 }
+        };
+        assert_eq!(outcome(&rig.full(&to_fallbacks[1], &KeyState::default())), Outcome::Failed(expected));
+    }
+}

@@ -168,6 +168,13 @@ impl Rig {
         rig
     }
 
+    /// Node 1 of a data centre with six nodes, so that every key has three fallback nodes.
+    pub fn with_fallbacks() -> Rig {
+        let mut rig = Rig { record: Arc::new(record(6)), ..Rig::without_ring() }.introduced(Version::TWO);
+        rig.peers(&[4, 5, 6].map(|n| (n, PeerState::Alive)));
+        rig
+    }
+
     /// A coordinator that sends a latency probe with every get.
     pub fn probing() -> Rig {
         Rig::exploring(1).introduced(Version::TWO)
