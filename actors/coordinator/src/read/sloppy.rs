@@ -24,8 +24,8 @@ impl QuorumRead {
         now.plus_us(self.answer_by.since_us(now) / PATIENCE_PARTS)
     }
 
-    /// The failure of a read that only fallback nodes have answered, and that needs a replica. If a replica is
-    /// merely slow, the read has timed out: clients then retry with more time, whereas they give up on
+    /// The failure of a read that only fallback nodes have answered, and that needs a replica. If a replica
+    /// is merely slow, the read has timed out: clients then retry with more time, whereas they give up on
     /// *unavailable*.
     pub fn failure_without_replica(&self, view: &View) -> Failure {
         let is_slow = |node: &NodeId| self.requests.expects(node) == Some(true) && !view.is_dead(node);
