@@ -1,0 +1,7 @@
+apiVersion: v2
+name: anser
+description: A leaderless key-value store for one or several data centres
+type: application
+version: 0.3.0
+appVersion: 0.3.0
+kubeVersion: ">=1.30.0-0"

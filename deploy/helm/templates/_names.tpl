@@ -1,0 +1,71 @@
+{{/* Names, labels and addresses. Every template takes the root context unless it says otherwise. */}}
+
+{{/* The prefix of all object names, and the cluster's name. It is never truncated, since two releases could then collide. */}}
+{{- define "anser.fullname" -}}
+{{- contains "anser" .Release.Name | ternary .Release.Name (printf "%s-anser" .Release.Name) -}}
+{{- end }}
+
+{{- define "anser.selector" -}}
+app.kubernetes.io/name: anser
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{/* Takes (list ROOT COMPONENT). */}}
+{{- define "anser.labels" -}}
+{{- $root := first . -}}
+{{ include "anser.selector" $root }}
+app.kubernetes.io/component: {{ last . }}
+app.kubernetes.io/version: {{ $root.Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ $root.Release.Service }}
+{{- end }}
+
+{{/* Takes (list ROOT COMPONENT). The object is named FULLNAME-COMPONENT. */}}
+{{- define "anser.metadata" -}}
+name: {{ include "anser.fullname" (first .) }}-{{ last . }}
+namespace: {{ (first .).Release.Namespace | quote }}
+labels:
+  {{- include "anser.labels" . | nindent 2 }}
+{{- end }}
+
+{{/* A YAML map from each data centre's name to its values, with the defaults filled in. */}}
+{{- define "anser.dataCenters" -}}
+{{- range $name, $overrides := .Values.dataCenters | default (dict "dc1" dict) }}
+{{- $dc := pick $.Values "nodes" "resources" "nodeSelector" "tolerations" "affinity" }}
+{{- range $key, $value := $overrides }}
+{{- $_ := set $dc $key $value }}
+{{- end }}
+{{- $_ := set $dc "persistence" (merge dict ($dc.persistence | default dict) $.Values.persistence) }}
+{{ $name | quote }}: {{ toJson $dc }}
+{{- end }}
+{{- end }}
+
+{{/* The names of all nodes, which are those of their pods, as a YAML list. */}}
+{{- define "anser.nodes" -}}
+{{- range $name, $dc := include "anser.dataCenters" . | fromYaml }}
+{{- range until (int $dc.nodes) }}
+- {{ include "anser.fullname" $ }}-{{ $name }}-{{ . }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Takes (list ROOT NODE). */}}
+{{- define "anser.address" -}}
+{{- $root := first . -}}
+{{ last . }}.{{ include "anser.fullname" $root }}-nodes.{{ $root.Release.Namespace }}.svc.{{ $root.Values.clusterDomain }}:7400
+{{- end }}
+
+{{/* The addresses of the first three nodes of each data centre, as a YAML list. */}}
+{{- define "anser.seeds" -}}
+{{- range include "anser.nodes" . | fromYamlArray }}
+{{- if regexMatch "-[012]$" . }}
+- {{ include "anser.address" (list $ .) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The arguments that list all nodes. */}}
+{{- define "anser.members" -}}
+{{- range include "anser.nodes" . | fromYamlArray }}
+- --member={{ . }}={{ include "anser.address" (list $ .) }}
+{{- end }}
+{{- end }}

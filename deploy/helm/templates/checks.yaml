@@ -1,0 +1,33 @@
+{{- /* Refuses values and situations that values.schema.json cannot express. Renders nothing. */}}
+{{- $fullname := include "anser.fullname" . }}
+
+{{- if not (regexMatch "^[a-z][a-z0-9-]{0,43}$" $fullname) }}
+{{- fail (printf "the name %s must start with a letter, have no dots and at most 44 characters; choose another release name" $fullname) }}
+{{- end }}
+
+{{- /* Kubernetes accepts a longer StatefulSet name, but then cannot create its pods. */}}
+{{- range $name, $_ := include "anser.dataCenters" . | fromYaml }}
+{{- if gt (len (printf "%s-%s" $fullname $name)) 52 }}
+{{- fail (printf "the name %s-%s has more than 52 characters; shorten the name of the release or the data centre" $fullname $name) }}
+{{- end }}
+{{- end }}
+
+{{- if and .Values.prometheusRule.enabled (not .Values.serviceMonitor.enabled) }}
+{{- fail "prometheusRule.enabled needs serviceMonitor.enabled, whose labels the rules select" }}
+{{- end }}
+
+{{- /* Kept volumes need their keys. An unlisted one may belong to a member, and the next upgrade would delete it. */}}
+{{- if .Release.IsInstall }}
+{{- $nodes := include "anser.nodes" . | fromYamlArray }}
+{{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items }}
+{{- $labels := .metadata.labels | default dict }}
+{{- if and (hasKey $labels "anser/dc") (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) }}
+{{- if not (has (trimPrefix "data-" .metadata.name) $nodes) }}
+{{- fail (printf "the volume claim %s of an earlier installation belongs to no node in these values; install with the earlier data centres and node counts, or delete the claim" .metadata.name) }}
+{{- end }}
+{{- if not (lookup "v1" "Secret" $.Release.Namespace (printf "%s-authority" $fullname)) }}
+{{- fail (printf "the volume claim %s of an earlier installation is useless without its key; restore the Secret %s-authority, or delete the claims" .metadata.name $fullname) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,87 @@
+{{- /*
+The work that must precede a change of the StatefulSets. A failure stops the release with all pods untouched.
+Installation has its own Job because a rollback reuses stored manifests, in which .Release.IsInstall is stale.
+*/}}
+{{- $fullname := include "anser.fullname" . }}
+{{- $cleanup := "before-hook-creation,hook-succeeded" }}
+{{- $rules := list }}
+{{- if .Values.decommission.deleteVolumes }}
+{{- $rules = list (dict "apiGroups" (list "") "resources" (list "persistentvolumeclaims") "verbs" (list "list" "delete")) }}
+{{- end }}
+{{- $annotations := dict "helm.sh/hook" "pre-install,pre-upgrade,pre-rollback" "helm.sh/hook-weight" "-1" "helm.sh/hook-delete-policy" $cleanup }}
+{{ include "anser.account" (dict "root" . "name" "hooks" "secrets" (list "authority" "node-keys") "verbs" (list "get" "create" "patch") "rules" $rules "annotations" $annotations) }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  {{- include "anser.metadata" (list . "install") | nindent 2 }}
+  annotations:
+    helm.sh/hook: pre-install
+    helm.sh/hook-delete-policy: {{ $cleanup }}
+spec:
+  backoffLimit: 1
+  template:
+    {{- include "anser.jobPod" (list . "install") | nindent 4 }}
+      serviceAccountName: {{ $fullname }}-hooks
+      initContainers:
+        {{- include "anser.issue" . | nindent 8 }}
+      containers:
+        {{- include "anser.store" . | nindent 8 }}
+      volumes:
+        {{- include "anser.issueVolumes" (list . (list "authority" "node-certs")) | nindent 8 }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  {{- include "anser.metadata" (list . "upgrade") | nindent 2 }}
+  annotations:
+    helm.sh/hook: pre-upgrade,pre-rollback
+    helm.sh/hook-delete-policy: {{ $cleanup }}
+spec:
+  backoffLimit: 1
+  template:
+    {{- include "anser.jobPod" (list . "upgrade") | nindent 4 }}
+      serviceAccountName: {{ $fullname }}-hooks
+      # Each step starts only if the previous one succeeded. The keys go last: while the key of an unlisted
+      # node exists, the next upgrade repeats every step.
+      initContainers:
+        - name: decommission
+          {{- include "anser.command" . | nindent 10 }}
+          volumeMounts:
+            - {name: operator, mountPath: /operator, readOnly: true}
+            - {name: node-keys, mountPath: /node-keys, readOnly: true}
+          args:
+            - cluster
+            - reconcile
+            - --profile=/operator/operator.toml
+            - --only=remove
+            - --allow-remove
+            # Other upgrades need no running cluster, so they can repair one that does not start.
+            - --if-unlisted-keys=/node-keys
+            - --timeout={{ .Values.rebalanceTimeout }}
+            {{- if .Values.decommission.fewerReplicas }}
+            - --fewer-replicas
+            {{- end }}
+            {{- include "anser.members" . | trim | nindent 12 }}
+        {{- include "anser.issue" . | nindent 8 }}
+            - --prune
+        {{- if .Values.decommission.deleteVolumes }}
+        {{- $unlisted := list }}
+        {{- range include "anser.nodes" . | fromYamlArray }}
+        {{- $unlisted = append $unlisted (printf "metadata.name!=data-%s" .) }}
+        {{- end }}
+        # Not `whenScaled: Delete` on the StatefulSet, since `kubectl scale` would then destroy data.
+        # Kubernetes keeps each claim until its pod has gone.
+        - name: delete-volumes
+          {{- include "anser.kubectl" . | nindent 10 }}
+          args:
+            - delete
+            - persistentvolumeclaims
+            - --selector=app.kubernetes.io/name=anser,app.kubernetes.io/instance={{ .Release.Name }},anser/dc
+            - --field-selector={{ join "," $unlisted }}
+            - --wait=false
+        {{- end }}
+      containers:
+        {{- include "anser.store" . | nindent 8 }}
+      volumes:
+        {{- include "anser.issueVolumes" (list . (list "authority" "node-certs" "node-keys" "operator")) | nindent 8 }}

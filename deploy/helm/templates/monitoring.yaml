@@ -1,0 +1,38 @@
+{{- if .Values.serviceMonitor.enabled }}
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  {{- $metadata := include "anser.metadata" (list . "metrics") | fromYaml }}
+  {{- merge $metadata (dict "labels" .Values.serviceMonitor.labels) | toYaml | nindent 2 }}
+spec:
+  selector:
+    matchLabels:
+      {{- include "anser.selector" . | nindent 6 }}
+      app.kubernetes.io/component: nodes
+  endpoints:
+    - port: http
+      interval: {{ .Values.serviceMonitor.interval }}
+      # The alerts and dashboards expect this job name, and show the instance as the node's name.
+      relabelings:
+        - {action: replace, targetLabel: job, replacement: anser}
+        - {action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
+{{- end }}
+{{- if .Values.prometheusRule.enabled }}
+{{- /* The file is a symbolic link to deploy/prometheus/anser-alerts.yml. Its rules are narrowed to this release. */}}
+{{- $scope := printf `job="anser", namespace="%s", service="%s-nodes"` .Release.Namespace (include "anser.fullname" .) }}
+{{- $alerts := .Files.Get "files/anser-alerts.yml" | replace `job="anser"` $scope | fromYaml }}
+{{- range required "files/anser-alerts.yml is not the alert file; check out the repository with symbolic links" $alerts.groups }}
+{{- range .rules }}
+{{- /* Aggregation drops these labels, and Alertmanager routes by them. */}}
+{{- $_ := merge .labels (dict "namespace" $.Release.Namespace "service" (printf "%s-nodes" (include "anser.fullname" $))) }}
+{{- end }}
+{{- end }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  {{- $metadata := include "anser.metadata" (list . "alerts") | fromYaml }}
+  {{- merge $metadata (dict "labels" .Values.prometheusRule.labels) | toYaml | nindent 2 }}
+spec:
+  {{- toYaml $alerts | nindent 2 }}
+{{- end }}

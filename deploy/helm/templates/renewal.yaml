@@ -1,0 +1,25 @@
+{{- /* Renews the certificates. It cannot write the CA or the node keys, so a race with an upgrade loses neither. */}}
+{{ include "anser.account" (dict "root" . "name" "renewal" "secrets" list "verbs" (list "get" "patch")) }}
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  {{- include "anser.metadata" (list . "renewal") | nindent 2 }}
+spec:
+  schedule: {{ .Values.certificates.renewalSchedule | quote }}
+  concurrencyPolicy: Forbid
+  successfulJobsHistoryLimit: 1
+  jobTemplate:
+    spec:
+      # A stuck run would prevent all later ones.
+      activeDeadlineSeconds: 3600
+      template:
+        {{- include "anser.jobPod" (list . "renewal") | nindent 8 }}
+          serviceAccountName: {{ include "anser.fullname" . }}-renewal
+          initContainers:
+            {{- include "anser.issue" . | nindent 12 }}
+          containers:
+            {{- include "anser.store" . | nindent 12 }}
+                - --selector=app.kubernetes.io/component in (node-certs,operator,client)
+          volumes:
+            {{- include "anser.issueVolumes" (list . (list "authority" "node-certs")) | nindent 12 }}

@@ -1,0 +1,119 @@
+# Every value of the chart, with its default. The manual is deploy/docs/kubernetes.md.
+
+image:
+  # Required. No image is published: build deploy/image/Dockerfile and push it to your own registry.
+  repository: ""
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+# Stores the certificates in Secrets and deletes the volumes of decommissioned nodes. Keep it within one minor version of Kubernetes.
+kubectlImage: registry.k8s.io/kubectl:v1.34.3
+# For example [{name: registry-login}].
+imagePullSecrets: []
+
+# Nodes per data centre. Change it with `helm upgrade`, never with `kubectl scale`.
+nodes: 3
+# Each data centre gets a StatefulSet. Empty means one data centre named dc1. An entry may override nodes, resources, nodeSelector,
+# tolerations and affinity, and single keys of persistence:
+#   east: {nodeSelector: {topology.kubernetes.io/region: us-east-1}}
+#   west: {nodeSelector: {topology.kubernetes.io/region: us-west-2}, nodes: 5}
+dataCenters: {}
+# The partition count, fixed when the cluster is initialized. Default: that of `anser init`.
+partitions: null
+
+decommission:
+  # Allows a removal that lowers a keyspace's replica count or empties a data centre. Set it for one upgrade only.
+  fewerReplicas: false
+  # Deletes the volume claims of decommissioned nodes. If false, delete them yourself before you raise the node count again.
+  deleteVolumes: true
+# How long a Job waits for the nodes and for rebalancing.
+rebalanceTimeout: 24h
+
+# Settings of deploy/node.toml, by section. A change restarts the nodes one at a time. For example:
+#   limits: {memory: 1GiB}
+#   log: {format: json}
+settings: {}
+
+# A node's memory target defaults to a quarter of the memory limit, which should be at least 512Mi.
+resources:
+  requests: {cpu: 500m, memory: 2Gi}
+  limits: {memory: 2Gi}
+
+# Kubernetes does not let an upgrade change these.
+persistence:
+  size: 20Gi
+  # Default: the cluster's default class. Prefer one with volumeBindingMode WaitForFirstConsumer.
+  storageClass: ""
+
+zones:
+  # The machine label over whose values the pods of a data centre are spread.
+  topologyKey: topology.kubernetes.io/zone
+  # DoNotSchedule enforces an even spread, and needs that label on the machines.
+  whenUnsatisfiable: ScheduleAnyway
+  # The pod label from which a node learns its zone. Kubernetes 1.35 and later copy this one from the machine.
+  podLabel: topology.kubernetes.io/zone
+
+nodeSelector: {}
+tolerations: []
+# Replaces the default, which prefers a separate machine for each node.
+affinity: {}
+priorityClassName: ""
+podAnnotations: {}
+podLabels: {}
+# Applies to all pods. Set the three IDs to null where the platform assigns them.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 7400
+  runAsGroup: 7400
+  fsGroup: 7400
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+clusterDomain: cluster.local
+
+certificates:
+  # Validity of node, client and operator certificates.
+  days: 365
+  # When a CronJob renews them. Keep the interval well below the validity.
+  renewalSchedule: "17 3 * * 0"
+  # Application names. Each gets its own certificate and profile, in the Secret FULLNAME-client-NAME.
+  clients: []
+
+redis:
+  # Serves the Redis protocol over TLS, through the Service FULLNAME-redis.
+  enabled: false
+  # A kubernetes.io/tls Secret for the Service's host name. Default: each node's own certificate, which does not name the Service.
+  tlsSecret: ""
+  # A Secret whose key `passwords` is a file from `anser password add`. Without it, every client needs a certificate.
+  passwordSecret: ""
+  service:
+    type: ClusterIP
+    annotations: {}
+
+# These two need the Prometheus Operator. Set the labels that your Prometheus selects.
+serviceMonitor:
+  enabled: false
+  interval: 15s
+  labels: {}
+prometheusRule:
+  enabled: false
+  labels: {}
+
+backup:
+  enabled: false
+  # Required: an existing PersistentVolumeClaim with space for `keep` + 1 backups.
+  claim: ""
+  schedule: "43 2 * * *"
+  # After a successful backup, all but this many are deleted.
+  keep: 7
+  # Further options of `anser backup`, such as [--keyspace, orders].
+  extraArgs: []
+
+# The pods of all Jobs and CronJobs.
+jobs:
+  resources:
+    requests: {cpu: 100m, memory: 128Mi}
+    limits: {memory: 512Mi}
+  nodeSelector: {}
+  tolerations: []
+  # For example, to turn off a service mesh's sidecar.
+  podAnnotations: {}
