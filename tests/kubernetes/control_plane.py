@@ -1,0 +1,180 @@
+"""Runs a real Kubernetes control plane on loopback, in a temporary directory."""
+
+import argparse
+import json
+import os
+import secrets
+import signal
+import socket
+import ssl
+import subprocess
+import tempfile
+import time
+import urllib.request
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Any
+
+ROOT = Path(__file__).resolve().parents[2]
+CHART = str(ROOT / "deploy/helm")
+NAMESPACE = "shop"
+CORE = f"/api/v1/namespaces/{NAMESPACE}"
+DEADLINE_S = 300
+
+Object = dict[str, Any]
+
+
+def arguments(description: str | None) -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--tools", type=Path, help="the directory with helm, kubectl, etcd and kube-*")
+    return parser
+
+
+class CommandFailed(Exception):
+    """A command exited with a failure status. The message has its output."""
+
+
+def run(*command: str | Path, stdin: str = "") -> str:
+    done = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=2 * DEADLINE_S)
+    if done.returncode != 0:
+        words = " ".join(map(str, command))
+        raise CommandFailed(f"status {done.returncode} from {words}\n{done.stdout}{done.stderr}")
+    return done.stdout
+
+
+@contextmanager
+def refused(reason: str) -> Iterator[None]:
+    """Expects a command to fail with `reason` in its output."""
+    try:
+        yield
+    except CommandFailed as failure:
+        assert reason in str(failure).partition("\n")[2], f"expected {reason!r}, got {failure}"
+    else:
+        raise AssertionError(f"a command succeeded that should have failed with {reason!r}")
+
+
+def wait_for(what: str, condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + DEADLINE_S
+    error = None
+    while time.monotonic() < deadline:
+        try:
+            if condition():
+                return
+        except (OSError, CommandFailed) as failure:
+            error = failure
+        time.sleep(0.5)
+    raise TimeoutError(f"timed out waiting until {what}") from error
+
+
+def free_ports(count: int) -> list[int]:
+    with ExitStack() as stack:
+        servers = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
+        return [server.getsockname()[1] for server in servers]
+
+
+class ControlPlane:
+    """etcd and an API server, with a namespace that enforces the restricted Pod Security Standard."""
+
+    def __init__(self, directory: Path, stack: ExitStack) -> None:
+        self.directory, self.stack = directory, stack
+        self.port, self.etcd_port, self.peer_port = free_ports(3)
+        self.url, self.token = f"https://127.0.0.1:{self.port}", secrets.token_hex()
+        self.cert, self.key = directory / "server.pem", directory / "server.key"
+        self.config = directory / "kubeconfig"
+        run(
+            *"openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=test".split(),
+            *("-addext", "subjectAltName=IP:127.0.0.1", "-out", self.cert, "-keyout", self.key),
+        )
+        self.tls = ssl.create_default_context(cafile=self.cert)
+        cluster = {"server": self.url, "certificate-authority": str(self.cert)}
+        context = {"cluster": "test", "user": "test", "namespace": NAMESPACE}
+        config = {
+            "clusters": [{"name": "test", "cluster": cluster}],
+            "users": [{"name": "test", "user": {"token": self.token}}],
+            "contexts": [{"name": "test", "context": context}],
+            "current-context": "test",
+        }
+        self.config.touch(0o600)
+        self.config.write_text(json.dumps(config))
+        # These keep the tools away from the user's own clusters and caches.
+        os.environ.update(KUBECONFIG=str(self.config), KUBECACHEDIR=str(directory / "cache"))
+        for name in [name for name in os.environ if name.startswith("HELM_")]:
+            del os.environ[name]
+
+    def spawn(self, program: str, *options: str) -> None:
+        with open(self.directory / f"{program}.log", "w") as log:
+            process = subprocess.Popen([program, *options], stdout=log, stderr=log)
+        self.stack.callback(process.wait)
+        self.stack.callback(process.kill)
+
+    def start(self) -> None:
+        etcd, peer = (f"http://127.0.0.1:{port}" for port in (self.etcd_port, self.peer_port))
+        self.spawn(
+            "etcd",
+            f"--data-dir={self.directory}/etcd",
+            f"--listen-client-urls={etcd}",
+            f"--advertise-client-urls={etcd}",
+            f"--listen-peer-urls={peer}",
+        )
+        (self.directory / "tokens").write_text(f"{self.token},test,test,system:masters\n")
+        self.spawn(
+            "kube-apiserver",
+            f"--etcd-servers={etcd}",
+            "--bind-address=127.0.0.1",
+            "--advertise-address=127.0.0.1",
+            "--endpoint-reconciler-type=none",
+            f"--secure-port={self.port}",
+            f"--tls-cert-file={self.cert}",
+            f"--tls-private-key-file={self.key}",
+            f"--token-auth-file={self.directory}/tokens",
+            "--authorization-mode=RBAC",
+            f"--service-account-issuer={self.url}",
+            f"--service-account-key-file={self.cert}",
+            f"--service-account-signing-key-file={self.key}",
+            "--service-cluster-ip-range=10.96.0.0/24",
+            "--disable-admission-plugins=TaintNodesByCondition",
+            # Copies a machine's zone to its pods. It is on by default from Kubernetes 1.35.
+            "--feature-gates=PodTopologyLabelsAdmission=true",
+        )
+        wait_for("the API server is ready", lambda: run("kubectl", "get", "--raw=/readyz"))
+        labels = {f"pod-security.kubernetes.io/{mode}": "restricted" for mode in ("enforce", "warn")}
+        self.request("POST", "/api/v1/namespaces", {"metadata": {"name": NAMESPACE, "labels": labels}})
+
+    def start_controllers(self) -> None:
+        shared = (f"--kubeconfig={self.config}", "--secure-port=0", "--leader-elect=false")
+        # The machines send no heartbeats, so their lifecycle controller would evict every pod.
+        controllers = "--controllers=*,-node-lifecycle-controller"
+        self.spawn("kube-controller-manager", *shared, controllers, f"--root-ca-file={self.cert}")
+        self.spawn("kube-scheduler", *shared)
+
+    def request(self, method: str, path: str, body: Object | None = None) -> Object:
+        kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
+        headers = {"Authorization": f"Bearer {self.token}", "Content-Type": kind}
+        data = None if body is None else json.dumps(body).encode()
+        request = urllib.request.Request(self.url + path, data, headers, method=method)
+        with urllib.request.urlopen(request, timeout=DEADLINE_S, context=self.tls) as response:
+            answer: Object = json.load(response)
+            return answer
+
+    def objects(self, resource: str) -> dict[str, Object]:
+        """The namespace's objects of a core resource, by name."""
+        return {item["metadata"]["name"]: item for item in self.request("GET", f"{CORE}/{resource}")["items"]}
+
+
+@contextmanager
+def control_plane(tools: Path | None) -> Iterator[ControlPlane]:
+    if tools:
+        os.environ["PATH"] = f"{tools.resolve()}{os.pathsep}{os.environ['PATH']}"
+    # Unwinds on SIGTERM too, so that no process or container is left behind.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    os.environ["no_proxy"] = os.environ["NO_PROXY"] = "*"
+    with tempfile.TemporaryDirectory(prefix="anser-kubernetes-") as directory, ExitStack() as stack:
+        plane = ControlPlane(Path(directory), stack)
+        try:
+            plane.start()
+        except TimeoutError:
+            for log in plane.directory.glob("*.log"):
+                print(f"--- {log.name}\n{log.read_text()[-2000:]}")
+            raise
+        yield plane

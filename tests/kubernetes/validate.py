@@ -1,0 +1,149 @@
+"""Checks the Helm chart without running a pod.
+
+Lints it, and submits it to a real API server with strict field validation, under the restricted Pod Security
+Standard. Then checks which pods get which keys, and that bad values are refused. The definitions of
+ServiceMonitor and PrometheusRule are placeholders that accept any field.
+"""
+
+import json
+import re
+from pathlib import Path
+
+from control_plane import (
+    CHART,
+    CORE,
+    ROOT,
+    ControlPlane,
+    Object,
+    arguments,
+    control_plane,
+    refused,
+    run,
+    wait_for,
+)
+
+DEFAULTS = ("--set=image.repository=anser",)
+ALL_OPTIONS = (f"--values={Path(__file__).with_name('all_options.yaml')}",)
+# With "-anser", the longest release name that the chart accepts.
+LONGEST_NAME = "r" * 38
+
+
+def define_monitoring_resources(plane: ControlPlane) -> None:
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    for kind in ("ServiceMonitor", "PrometheusRule"):
+        plural, group = f"{kind.lower()}s", "monitoring.coreos.com"
+        versions = [{"name": "v1", "served": True, "storage": True, "schema": schema}]
+        names = {"kind": kind, "plural": plural}
+        spec = {"group": group, "scope": "Namespaced", "names": names, "versions": versions}
+        definition = {"metadata": {"name": f"{plural}.{group}"}, "spec": spec}
+        plane.request("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition)
+    listing = ("kubectl", "get", "servicemonitors,prometheusrules", "--output=json")
+    wait_for("the definitions are served", lambda: run(*listing))
+
+
+def submit(release: str, *values: str) -> list[Object]:
+    """The chart's objects, hooks included, as the API server would store them."""
+    manifests = run("helm", "template", release, CHART, *values)
+    options = ("--server-side", "--dry-run=server", "--validate=strict", "--warnings-as-errors")
+    stored = run("kubectl", "apply", *options, "--output=json", "--filename=-", stdin=manifests)
+    items: list[Object] = json.loads(stored)["items"]
+    return items
+
+
+def pod_templates(objects: list[Object]) -> dict[str, Object]:
+    specs = {item["metadata"]["name"]: item.get("spec", {}) for item in objects}
+    specs = {name: spec.get("jobTemplate", {}).get("spec", spec) for name, spec in specs.items()}
+    return {name: spec["template"] for name, spec in specs.items() if "template" in spec}
+
+
+def check_key_exposure(objects: list[Object]) -> None:
+    expected = {
+        "node": {"node-keys", "node-certs", "client"},
+        "install": {"authority", "node-certs"},
+        "upgrade": {"authority", "node-certs", "node-keys", "operator"},
+        "renewal": {"authority", "node-certs"},
+        "join": {"operator"},
+        "backup": {"client"},
+    }
+    seen = set()
+    for name, template in pod_templates(objects).items():
+        component, spec = template["metadata"]["labels"]["app.kubernetes.io/component"], template["spec"]
+        seen.add(component)
+        secrets = {volume["secret"]["secretName"] for volume in spec["volumes"] if "secret" in volume}
+        own = {secret.removeprefix("anser-") for secret in secrets if secret.startswith("anser-")}
+        assert own == expected[component], f"{name} mounts {own}"
+        assert spec["automountServiceAccountToken"] is False, name
+        for container in spec.get("initContainers", []) + spec["containers"]:
+            mounts = {mount["name"]: mount for mount in container["volumeMounts"]}
+            assert ("token" in mounts) == (container.get("command") == ["kubectl"]), name
+            if component == "node":
+                assert mounts["node-keys"]["subPathExpr"] == "$(POD_NAME).key"
+    assert seen == set(expected), seen
+
+
+def check_options(objects: list[Object]) -> None:
+    specs = {(item["kind"], item["metadata"]["name"]): item.get("spec", {}) for item in objects}
+    for name, nodes, size in (("east", 4, "20Gi"), ("west", 5, "100Gi")):
+        spec = specs["StatefulSet", f"anser-{name}"]
+        claim = spec["volumeClaimTemplates"][0]["spec"]
+        assert (spec["replicas"], claim["resources"]["requests"]["storage"]) == (nodes, size)
+        assert claim["storageClassName"] == "fast"
+        assert specs["PodDisruptionBudget", f"anser-{name}"]["selector"] == spec["selector"]
+        env = {item["name"]: item.get("value") for item in spec["template"]["spec"]["containers"][0]["env"]}
+        settings = ("LIMITS_MEMORY", "LIMITS_MAX_INFLIGHT", "REDIS_KEYSPACES", "REDIS_FLUSH")
+        assert [env[f"ANSER_{key}"] for key in settings] == ["1GiB", "1000000", "default,locks", "true"]
+    rules = specs["PrometheusRule", "anser-alerts"]["groups"][0]["rules"]
+    source = (ROOT / "deploy/prometheus/anser-alerts.yml").read_text()
+    assert [rule["alert"] for rule in rules] == re.findall(r"- alert: (\w+)", source)
+    assert all('namespace="shop", service="anser-nodes"' in rule["expr"] for rule in rules)
+
+
+def check_refusals(plane: ControlPlane) -> None:
+    for release, values, reason in (
+        ("anser", "image.repository=", "set image.repository"),
+        ("anser", "nodes=0", "nodes"),
+        ("anser", "replicas=5", "replicas"),
+        ("anser", "dataCenters.East.nodes=3", "East"),
+        ("anser", "settings.tls.key=/other.key", "tls"),
+        ("anser", "backup.enabled=true", "set backup.claim"),
+        ("anser", "prometheusRule.enabled=true", "needs serviceMonitor.enabled"),
+        (LONGEST_NAME + "r", "nodes=3", "at most 44 characters"),
+        (LONGEST_NAME, "dataCenters.12345678.nodes=3", "more than 52 characters"),
+    ):
+        with refused(reason):
+            run("helm", "template", release, CHART, *DEFAULTS, f"--set={values}")
+    # Shows that the Pod Security Standard is in force.
+    with refused("PodSecurity"):
+        submit("anser", *DEFAULTS, "--set=podSecurityContext.runAsNonRoot=false")
+
+    install = ("helm", "install", "anser", CHART, *DEFAULTS, "--dry-run=server")
+    labels = {"anser/dc": "dc1", "app.kubernetes.io/instance": "anser"}
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    claim = {"metadata": {"name": "data-anser-dc1-3", "labels": labels}, "spec": spec}
+    plane.request("POST", f"{CORE}/persistentvolumeclaims", claim)
+    with refused("belongs to no node"):
+        run(*install)
+    with refused("restore the Secret anser-authority"):
+        run(*install, "--set=nodes=4")
+
+
+def main() -> None:
+    with control_plane(arguments(__doc__).parse_args().tools) as plane:
+        for values in (DEFAULTS, ALL_OPTIONS):
+            run("helm", "lint", "--strict", CHART, *values)
+        print("helm lint passes with the default values and with all options")
+        define_monitoring_resources(plane)
+        small, full = submit("anser", *DEFAULTS), submit("anser", *ALL_OPTIONS)
+        submit(LONGEST_NAME, *ALL_OPTIONS, "--set=dataCenters.1234567.nodes=3")
+        print(f"the API server accepts {len(small)} objects by default, and {len(full)} with all options")
+        check_key_exposure(full)
+        check_options(full)
+        large = submit("anser", *DEFAULTS, "--set=nodes=5,dataCenters.dc1.nodes=1,dataCenters.dc2.nodes=3")
+        assert pod_templates(small)["anser-dc1"] == pod_templates(large)["anser-dc1"], "scaling restarts pods"
+        print("keys and tokens reach only the pods that need them, and scaling restarts no pod")
+        check_refusals(plane)
+        print("bad values, and kept volumes that do not match them, are refused")
+
+
+if __name__ == "__main__":
+    main()
