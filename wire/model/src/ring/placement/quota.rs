@@ -50,12 +50,10 @@ pub(super) fn quotas(
     }
     let given: u32 = quotas.iter().sum();
     let mut missing = (partitions * replicas).saturating_sub(given);
-    // Largest remainder first. Ties go to members that already hold more than their quota.
     let mut order: Vec<usize> = (0..candidates.len()).collect();
     order.sort_by_key(|at| {
-        let remainder = shares.get(*at).map_or(0, |share| (share & 0xffff) >> SHARE_NOISE_BITS);
-        let holds_more = candidates.get(*at).zip(quotas.get(*at)).is_some_and(|(c, quota)| c.held > *quota);
-        (core::cmp::Reverse((remainder, holds_more)), *at)
+        let claim = candidates.get(*at).zip(shares.get(*at)).map(|(one, share)| claim(one.held, *share));
+        (core::cmp::Reverse(claim), *at)
     });
     let mut progress = true;
     while missing > 0 && progress {
@@ -69,6 +67,26 @@ pub(super) fn quotas(
         }
     }
     quotas
+}
+
+/// The claim of a member to have its share rounded up; the greatest claims win.
+///
+/// Not the largest remainder alone: a join changes the order of the remainders, and would move replicas
+/// between members that it does not concern (the Alabama paradox of apportionment).
+fn claim(held: u32, share: u64) -> (u8, u64) {
+    const REMAINDER_MAX: u64 = (1 << (SHARE_BITS - SHARE_NOISE_BITS)) - 1;
+    let (rounded_down, remainder) = (share >> SHARE_BITS, share >> SHARE_NOISE_BITS & REMAINDER_MAX);
+    let rank = match remainder {
+        // The share is a whole number, up to the precision of the arithmetic.
+        REMAINDER_MAX => 4,
+        0 => 0,
+        // Rounding up saves a move.
+        _ if u64::from(held) > rounded_down => 3,
+        // The member receives replicas in any case.
+        _ if held == 0 || u64::from(held) < rounded_down => 2,
+        _ => 1,
+    };
+    (rank, remainder)
 }
 
 /// Each candidate's fixed-point share, proportional to its weight as far as the limits allow.
@@ -137,6 +155,18 @@ mod tests {
             let candidates = [0, 1, 2].map(|at| candidate(if at == most { 3 } else { 2 }));
             let shares = quotas(7, 1, &candidates, &[3]);
             assert_eq!(shares, [0, 1, 2].map(|at| if at == most { 3 } else { 2 }));
+        }
+    }
+
+    #[test]
+    fn join_raises_the_quota_of_no_other_member() {
+        let mut candidates: Vec<Candidate> = Vec::new();
+        for (size, weight) in (1..=120).zip([50, 100, 200, 100].into_iter().cycle()) {
+            candidates.push(Candidate { weight, zone: 0, held: 0 });
+            for (candidate, quota) in quotas(1024, 1, &candidates, &[size]).into_iter().enumerate() {
+                let held = core::mem::replace(&mut candidates[candidate].held, quota);
+                assert!(held == 0 || quota <= held, "{held} became {quota} at {size} members");
+            }
         }
     }
 
