@@ -19,6 +19,7 @@ pub mod envelope;
 pub mod frame;
 pub mod gossip;
 pub mod hello;
+pub mod keep_alive;
 pub mod mismatch;
 pub mod register;
 pub mod relay;

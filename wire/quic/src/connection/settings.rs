@@ -2,7 +2,7 @@
 //!
 //! - an initial round-trip time of 20 ms, since with the default the first lost packet costs a third of a
 //!   second;
-//! - idle timeouts, with keep-alives from the dialler;
+//! - idle timeouts, with keep-alives from the dialler, both of which grow with the cluster;
 //! - explicit stream limits, since the default of 100 blocks silently;
 //! - large socket buffers, and path MTU discovery;
 //! - a stateless reset key that survives restarts, so that peers detect a restart immediately.
@@ -11,6 +11,7 @@
 
 use crate::connection::resets::{ConnectionIds, ResetKey};
 use crate::tls::credentials::Credentials;
+use anser_proto::keep_alive::{KEEP_ALIVE_MS_MIN, keep_alive_ms};
 use quinn::{EndpointConfig, IdleTimeout, MtuDiscoveryConfig, TokioRuntime, TransportConfig, VarInt};
 use std::io;
 use std::net::SocketAddr;
@@ -18,11 +19,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Idle timeout of control and data connections.
-const NODE_IDLE_MS: u32 = 3000;
+pub(crate) const NODE_IDLE_MS: u32 = 3000;
 /// Idle timeout of bulk connections. They detect no failures, and losing one restarts the message in flight.
-const BULK_IDLE_MS: u32 = 10_000;
-/// Keep-alive interval between nodes.
-const NODE_KEEP_ALIVE_MS: u64 = 500;
+pub(crate) const BULK_IDLE_MS: u32 = 10_000;
 /// The acceptor's idle timeout. QUIC applies the lower of both sides' values, which is the dialler's.
 const ACCEPTED_IDLE_MS: u32 = 30_000;
 /// Idle timeout of a client's connection.
@@ -32,6 +31,9 @@ const CLIENT_KEEP_ALIVE_MS: u64 = 1000;
 const INITIAL_RTT_MS: u64 = 20;
 /// The upper bound of path MTU discovery.
 const UDP_PAYLOAD_MAX: u16 = 6500;
+/// The interval between searches for a larger path MTU. Each takes dozens of packets, on every connection of
+/// the cluster. A path MTU that has shrunk is noticed regardless.
+const MTU_DISCOVERY_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// The send and receive buffer size requested for each UDP socket.
 pub const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 const DATAGRAM_BUFFER_BYTES: usize = 1024 * 1024;
@@ -57,14 +59,21 @@ pub(crate) enum Side {
 
 /// The transport settings for one role.
 pub(crate) fn transport(side: Side) -> Arc<TransportConfig> {
+    transport_among(side, 0)
+}
+
+/// Like [`transport`], for a node with this number of peers.
+pub(crate) fn transport_among(side: Side, peers: usize) -> Arc<TransportConfig> {
+    let node_keep_alive_ms = keep_alive_ms(peers);
+    let stretch_ms = u32::try_from(node_keep_alive_ms - KEEP_ALIVE_MS_MIN).unwrap_or(0);
     let (idle_ms, keep_alive_ms) = match side {
-        Side::NodeDials => (NODE_IDLE_MS, Some(NODE_KEEP_ALIVE_MS)),
-        Side::NodeDialsBulk => (BULK_IDLE_MS, Some(NODE_KEEP_ALIVE_MS)),
+        Side::NodeDials => (NODE_IDLE_MS + stretch_ms, Some(node_keep_alive_ms)),
+        Side::NodeDialsBulk => (BULK_IDLE_MS + stretch_ms, Some(node_keep_alive_ms)),
         Side::ClientDials => (CLIENT_IDLE_MS, Some(CLIENT_KEEP_ALIVE_MS)),
         Side::Accepts => (ACCEPTED_IDLE_MS, None),
     };
     let mut mtu = MtuDiscoveryConfig::default();
-    mtu.upper_bound(UDP_PAYLOAD_MAX);
+    mtu.upper_bound(UDP_PAYLOAD_MAX).interval(MTU_DISCOVERY_INTERVAL);
     let mut config = TransportConfig::default();
     config
         .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(idle_ms))))

@@ -8,7 +8,7 @@ use crate::rejection::CLOSE_SHUTDOWN;
 use crate::server::accept::accept;
 use crate::server::config::{BindError, NetworkConfig};
 use crate::server::inbound_sink::InboundSink;
-use crate::server::peer::dialler;
+use crate::server::peer::{dialler, stalls};
 use crate::server::security::revalidation;
 use crate::server::security::tls_context::TlsContext;
 use crate::server::shared::{BoundEndpoint, Shared};
@@ -93,6 +93,7 @@ pub(crate) fn run(
     tokio::spawn(accept(Arc::clone(&shared), false));
     shared.bulk.runtime.spawn(accept(Arc::clone(&shared), true));
     tokio::spawn(revalidation::run(Arc::clone(&shared)));
+    tokio::spawn(stalls::run(Arc::clone(&shared)));
     tokio::spawn(sweep(Arc::clone(&shared)));
     shared
 }

@@ -125,6 +125,10 @@ impl Shared {
         self.peers.read().unwrap_or_else(PoisonError::into_inner).get(&node).cloned()
     }
 
+    pub fn peer_count(&self) -> usize {
+        self.peers.read().unwrap_or_else(PoisonError::into_inner).len()
+    }
+
     pub fn all_peers(&self) -> Vec<Arc<Peer>> {
         self.peers.read().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
     }

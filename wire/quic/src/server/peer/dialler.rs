@@ -118,9 +118,9 @@ async fn dial_node(
     let target = Target { address, expected, timeout: Duration::from_millis(DIAL_MS) };
     let endpoint = &shared.endpoint_for(purpose).endpoint;
     let mut config = shared.tls().dialler.clone();
-    if matches!(purpose, Purpose::Bulk | Purpose::Backlog) {
-        config.transport_config(settings::transport(Side::NodeDialsBulk));
-    }
+    let is_bulk = matches!(purpose, Purpose::Bulk | Purpose::Backlog);
+    let side = if is_bulk { Side::NodeDialsBulk } else { Side::NodeDials };
+    config.transport_config(settings::transport_among(side, shared.peer_count()));
     let dialled = dial(endpoint, config, target, &shared.hello(purpose), shared.validator()).await;
     if let Err(ConnectError::RefusedByPeer { why: Rejection::DuplicateNode, .. }) = dialled {
         duplicates::on_refused(shared, address);

@@ -49,8 +49,8 @@ pub(crate) async fn admit(
     Err(why)
 }
 
-/// The address of another live process of the same node. Keep-alives make a live process send a packet twice
-/// a second.
+/// The address of another live process of the same node. A live process acknowledges an empty datagram,
+/// which it otherwise ignores. Its keep-alives may be too rare to wait for.
 async fn running_original(
     shared: &Shared,
     address: SocketAddr,
@@ -68,8 +68,13 @@ async fn running_original(
         }
         let frames = original.stats().frame_rx;
         let received = (frames.acks, frames.ping);
-        if started.elapsed() >= IN_FLIGHT && *baseline.get_or_insert(received) != received {
+        if baseline.is_some_and(|baseline| baseline != received) {
             return Some(original.remote_address());
+        }
+        if baseline.is_none() && started.elapsed() >= IN_FLIGHT {
+            baseline = Some(received);
+            // It fails only if the connection is closed, which the next iteration notices.
+            let _ = original.send_datagram(bytes::Bytes::new());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

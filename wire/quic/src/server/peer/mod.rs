@@ -6,4 +6,5 @@ pub(crate) mod fence;
 pub(crate) mod handler;
 pub(crate) mod install;
 pub(crate) mod link;
+pub(crate) mod stalls;
 pub(crate) mod state;

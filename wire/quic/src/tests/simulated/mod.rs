@@ -6,6 +6,7 @@
 //! change the bytes of a datagram, but not its size or timing.
 
 mod backlog;
+mod large_clusters;
 mod loss;
 mod network;
 mod not_sent;
