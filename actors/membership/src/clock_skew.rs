@@ -30,6 +30,10 @@ const SAMPLE_TTL_MS: u64 = 30 * 60 * 1000;
 const JUMP_MS: i64 = 250;
 /// The delay before a missing majority is published: after a start, the samples take time to arrive.
 const NO_MAJORITY_DELAY_MS: u64 = 5000;
+/// An assessment visits every sample. While no clock is skewed, it is repeated only after [`ASSESS_STEP_MS`]
+/// for each full number of these members.
+const MEMBERS_PER_ASSESS_STEP: usize = 32;
+const ASSESS_STEP_MS: u64 = 500;
 
 #[derive(Clone, Copy, Debug)]
 struct Sample {
@@ -61,6 +65,7 @@ pub(crate) struct ClockSkew {
     is_correction_pending: bool,
     /// Since when the clocks have differed without a majority.
     no_majority_since: Option<Tick>,
+    assess_not_before: Tick,
 }
 
 impl ClockSkew {
@@ -92,7 +97,13 @@ impl ClockSkew {
 
     /// Records a peer's clock, and publishes a new assessment if the result has changed. If the local clock
     /// has jumped, discards all samples and polls `peers` again.
-    pub fn on_reply(&mut self, cx: &mut Context, from: Sender, wall_ms: u64, peers: Vec<NodeId>) {
+    pub fn on_reply(
+        &mut self,
+        cx: &mut Context,
+        from: Sender,
+        wall_ms: u64,
+        peers: impl FnOnce(&Context) -> Vec<NodeId>,
+    ) {
         if !cx.is_current(from.op) {
             return;
         }
@@ -101,10 +112,20 @@ impl ClockSkew {
         let base_ms = offset_ms(own_ms, cx.now);
         if self.base_ms.replace(base_ms).is_some_and(|old| (old - base_ms).abs() > JUMP_MS) {
             self.samples.clear();
+            let peers = peers(cx);
             self.poll(cx, peers);
             return self.publish(cx, ClockOffsets { correction_ms: 0, ..self.current().clone() });
         }
         let Some(record) = cx.record() else { return };
+        let is_skewed = |sample: &Sample| sample.base_ms.abs_diff(base_ms) > SKEW_MS.unsigned_abs();
+        let is_calm = self.current.ahead_ms.is_empty()
+            && self.no_majority_since.is_none()
+            && !self.samples.get(&from.node()).is_some_and(is_skewed);
+        if is_calm && cx.now < self.assess_not_before {
+            return;
+        }
+        let steps = record.roster.len() / MEMBERS_PER_ASSESS_STEP;
+        self.assess_not_before = cx.now.plus_ms(steps as u64 * ASSESS_STEP_MS);
         let clocks = assess(cx.me(), &self.offsets(cx, base_ms), record.roster.len(), &self.current);
         let lacks_majority = !clocks.agreed && !clocks.ahead_ms.is_empty();
         self.no_majority_since = lacks_majority.then(|| self.no_majority_since.unwrap_or(cx.now));

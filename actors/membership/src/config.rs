@@ -47,7 +47,7 @@ pub struct Probing {
     pub probe_interval_ms: u64,
     /// The timeout of a direct probe, after which other peers are asked to probe.
     pub direct_timeout_ms: u64,
-    /// The timeout of the indirect probes, after which the peer is suspected.
+    /// The time for all rounds of indirect probes, after which the peer is suspected.
     pub indirect_timeout_ms: u64,
     /// The time in which a suspect must refute the suspicion.
     pub suspicion_ms: u64,
@@ -55,7 +55,8 @@ pub struct Probing {
     pub gossip_interval_ms: u64,
     /// The interval between probes of dead peers, which never stop; never 0.
     pub dead_probe_interval_ms: u64,
-    /// The interval between full state exchanges with a random peer; never 0.
+    /// The interval between full state exchanges with a random peer, in a cluster of up to 128 members;
+    /// never 0.
     pub push_pull_interval_ms: u64,
 }
 

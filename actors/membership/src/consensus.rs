@@ -5,6 +5,7 @@
 //! | `proposer`, `election` | Run ballots for requested changes, moves and the election of voters |
 //! | `acceptor` | Promises and accepts |
 //! | `learner` | Exchanges decided records with other nodes, and handles this node's removal |
+//! | `distribution` | Chooses the members to which a decided record is pushed |
 //! | `store` | Persists records and votes |
 //! | `genesis`, `first_record` | Obtain the first record, of a new cluster or of an empty data directory |
 //! | `propagation` | Delays the reply to an operator until the live members have the record |
@@ -12,6 +13,7 @@
 //! Source: Lamport, "Paxos Made Simple" (2001).
 
 mod acceptor;
+mod distribution;
 mod election;
 mod first_record;
 mod genesis;
@@ -91,7 +93,7 @@ impl Consensus {
     /// Performs the action that waited for the oldest write of the ring slot.
     pub fn on_saved(&mut self, cx: &mut Context) -> Option<Adoption> {
         match self.store.on_saved()? {
-            AfterSave::Adopt { record, source } => {
+            AfterSave::Adopt { record, source, .. } => {
                 let is_first = cx.record().is_none();
                 cx.adopt(Arc::clone(&record));
                 self.propagation.on_adopted(cx, self.proposals.on_adopted(cx.now, &record));
@@ -132,5 +134,6 @@ impl Consensus {
 /// Access to internals for the crate's tests.
 #[cfg(test)]
 pub(crate) mod inspect {
+    pub(crate) use super::distribution::recipients;
     pub(crate) use super::learner::{Verdict, check_record};
 }

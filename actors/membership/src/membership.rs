@@ -7,6 +7,7 @@
 
 mod gossip;
 mod requests;
+mod throttle;
 
 use crate::clock_skew::ClockSkew;
 use crate::config::Config;
@@ -25,6 +26,7 @@ use anser_model::{DirectoryId, NodeId};
 use anser_proto::{Body, Envelope, Refusal, Tick, Version};
 use bytes::Bytes;
 use core::net::SocketAddr;
+use throttle::{Need, Throttle};
 
 const SLOTS: [SlotName; 3] = [SlotName::Ring, SlotName::Incarnation, SlotName::Peers];
 
@@ -48,6 +50,7 @@ struct Components {
     peer_store: PeerStore,
     versions: ProtocolVersions,
     clock_skew: ClockSkew,
+    throttle: Throttle,
     /// The members' addresses from cluster initialization, held until the genesis record is adopted.
     genesis_addresses: Vec<(NodeId, SocketAddr)>,
 }
@@ -77,6 +80,7 @@ impl Membership {
             peer_store: PeerStore::default(),
             versions: ProtocolVersions::new(config.cluster_version),
             clock_skew: ClockSkew::default(),
+            throttle: Throttle::default(),
             genesis_addresses: Vec::new(),
         };
         Membership { local: LocalNode::new(config), components }
@@ -281,7 +285,16 @@ impl Components {
             Adoption { is_first: true, .. } => self.swim.announce(cx.now),
             // The ping carries the new ring version, and so acknowledges the record.
             Adoption { source: Some(source), .. } => self.swim.ping(cx, source),
-            Adoption { source: None, .. } => self.consensus.broadcast_record(cx, self.swim.peers()),
+            Adoption { source: None, .. } => {}
+        }
+        // A first record is not news: it comes from an operator who sends it to all, or was pulled.
+        if self.is_active() && !adoption.is_first {
+            self.consensus.broadcast_record(
+                cx,
+                self.swim.peers(),
+                adoption.source.is_none(),
+                self.versions.cluster(),
+            );
         }
         self.proposer().propose(cx);
     }
@@ -308,6 +321,7 @@ impl Components {
             self.versions.next_timer(),
             self.consensus.next_timer(),
             self.topology.next_timer(),
+            self.throttle.next_timer(),
         ];
         timers.into_iter().flatten().min_by_key(|(at, _)| *at).filter(|_| self.is_active())
     }
@@ -331,6 +345,19 @@ impl Components {
         self.peer_store.on_timeout(cx, &mut self.swim, &mut self.peer_directories);
     }
 
+    /// The need for the parts of [`Self::reconcile`] that visit every member.
+    fn need_to_review(&self, cx: &Context) -> Need {
+        let peers = self.swim.peers();
+        let may_upgrade = self.versions.cluster() < cx.local.config.protocol;
+        if peers.has_unpublished_addresses() || self.own_directory.is_urgent(cx.now) {
+            Need::Now
+        } else if peers.has_changed() || self.own_directory.needs_evaluation() || may_upgrade {
+            Need::Soon
+        } else {
+            Need::Nothing
+        }
+    }
+
     /// Starts the saves, proposals and reports that the current state requires, and publishes changes.
     fn reconcile(&mut self, cx: &mut Context) {
         if self.startup != Startup::Loaded || self.consensus.is_removed() {
@@ -341,13 +368,16 @@ impl Components {
         {
             cx.save(SlotName::Incarnation, slots::encode(&incarnation));
         }
-        self.own_directory.update(cx, self.swim.peers());
-        self.versions.try_upgrade(cx);
+        let may_review = self.throttle.admit(cx.now, self.swim.peers().len(), self.need_to_review(cx));
+        self.own_directory.update(cx, self.swim.peers(), may_review);
+        if may_review {
+            self.versions.try_upgrade(cx);
+        }
         if self.own_directory.is_complete() {
             self.proposer().rejoin(cx);
         }
         self.consensus.confirm_changes(cx, self.swim.peers());
-        let snapshot = self.swim.take_snapshot();
+        let snapshot = may_review.then(|| self.swim.take_snapshot()).flatten();
         if snapshot.is_some() {
             self.topology.on_peers_changed(cx.now, self.swim.peers());
         }

@@ -25,7 +25,7 @@ use anser_model::NodeId;
 use anser_proto::Tick;
 use anser_proto::gossip::PeerState;
 use core::net::SocketAddr;
-use detector::Detector;
+use detector::{Detector, Round};
 use incarnation::Incarnation;
 use rumours::RumourQueue;
 
@@ -48,6 +48,8 @@ pub(crate) struct Swim {
     peers: PeerTable,
     rumours: RumourQueue,
     detector: Detector,
+    round: Round,
+    dead_round: Round,
     /// Senders of rumours that this node is refuting. They are the first to receive the refutation.
     accusers: BTreeSet<NodeId>,
     /// Peers that the current announcement has not reached yet.
@@ -80,7 +82,8 @@ impl Swim {
         let probing = cx.local.config.probing;
         self.probe_at = cx.now.plus_ms(cx.local.random.below(probing.probe_interval_ms));
         self.dead_probe_at = cx.now.plus_ms(cx.local.random.below(probing.dead_probe_interval_ms));
-        self.push_pull_at = cx.now.plus_ms(cx.local.random.below(probing.push_pull_interval_ms));
+        let push_pull_interval_ms = self.push_pull_interval_ms(cx);
+        self.push_pull_at = cx.now.plus_ms(cx.local.random.below(push_pull_interval_ms));
         self.peers.extend_suspicions(self.suspicion_deadline(cx, 0));
         self.announce(cx.now);
     }
@@ -172,7 +175,7 @@ impl Swim {
 
     /// Keeps the gossip timer set for as long as there are rumours and a peer to send them to.
     pub fn schedule_gossip(&mut self, now: Tick) {
-        let is_needed = !self.rumours.is_empty() && self.peers.select(is_up).next().is_some();
+        let is_needed = !self.rumours.is_empty() && self.peers.dead().len() < self.peers.len();
         self.gossip_at = is_needed.then(|| self.gossip_at.unwrap_or(now.max(self.gossip_not_before)));
     }
 
@@ -204,15 +207,16 @@ impl Swim {
             self.probe_dead(cx);
         }
         if now >= self.push_pull_at {
-            self.push_pull_at = now.plus_ms(probing.push_pull_interval_ms);
-            for node in sample(cx, 1, self.peers.select(is_alive)) {
+            self.push_pull_at = now.plus_ms(self.push_pull_interval_ms(cx));
+            for node in self.peers.sample(&mut cx.local.random, 1, |node| self.peers.is_alive(node)) {
                 self.push_pull(cx, node);
             }
         }
         self.schedule_gossip(now);
         if self.gossip_at.take_if(|at| now >= *at).is_some() {
             self.gossip_not_before = now.plus_ms(probing.gossip_interval_ms);
-            for node in sample(cx, GOSSIP_FANOUT, self.peers.select(is_up)) {
+            for node in self.peers.sample(&mut cx.local.random, GOSSIP_FANOUT, |node| self.peers.is_up(node))
+            {
                 self.ping(cx, node);
             }
         }
@@ -243,14 +247,6 @@ pub(crate) fn is_up(state: PeerState) -> bool {
 
 pub(crate) fn is_dead(state: PeerState) -> bool {
     state == PeerState::Dead
-}
-
-/// Chooses up to `count` of the nodes at random.
-fn sample(cx: &mut Context, count: usize, nodes: impl Iterator<Item = NodeId>) -> Vec<NodeId> {
-    let mut nodes: Vec<NodeId> = nodes.collect();
-    cx.local.random.shuffle(&mut nodes);
-    nodes.truncate(count);
-    nodes
 }
 
 /// Access to internals for the crate's tests.

@@ -6,6 +6,7 @@ mod clock_skew;
 mod clusters;
 mod elections;
 mod harness;
+mod large_clusters;
 mod linearizable;
 mod protocol_version;
 mod ring_changes;

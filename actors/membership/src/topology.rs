@@ -33,10 +33,22 @@ const PROPOSAL_GAP_MS: u64 = 100;
 /// The same with several data centres. Each record crosses the WAN once per remote member, and a report is
 /// obsolete if the next record overtakes it, so the gap must be well above the round-trip time.
 const WAN_PROPOSAL_GAP_MS: u64 = 600;
+/// The gap grows with the cluster, because every member must decode and save each record, whose size also
+/// grows.
+const PROPOSAL_GAP_MS_PER_MEMBER: u64 = 2;
+
+/// The member states that occur in one record. Cached, because they are needed for every event.
+#[derive(Clone, Copy, Debug, Default)]
+struct RosterStates {
+    version: RingVersion,
+    has_leaving: bool,
+    has_replaced: bool,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Topology {
     downtime: Downtime,
+    states: RosterStates,
     /// This node's last report, and the driver that it went to.
     last_report: Option<(MoveReport, NodeId)>,
     report_at: Option<Tick>,
@@ -76,7 +88,8 @@ impl Topology {
         moves_allowed: bool,
     ) -> bool {
         let Some(record) = cx.record().filter(|record| self.is_changing(cx, peers, record)) else {
-            *self = Topology { downtime: core::mem::take(&mut self.downtime), ..Topology::default() };
+            let downtime = core::mem::take(&mut self.downtime);
+            *self = Topology { downtime, states: self.states, ..Topology::default() };
             return false;
         };
         let Some(driver) = first_live_voter(&record, peers) else {
@@ -115,7 +128,9 @@ impl Topology {
     pub fn defer_proposal(&mut self, cx: &Context) {
         let spans_dcs = |record: &Record| record.roster.iter().any(|entry| entry.dc != cx.local.config.dc);
         let is_wan = cx.record().is_some_and(|record| spans_dcs(&record));
-        self.propose_at = Some(cx.now.plus_ms(if is_wan { WAN_PROPOSAL_GAP_MS } else { PROPOSAL_GAP_MS }));
+        let members = cx.record().map_or(0, |record| record.roster.len() as u64);
+        let gap_ms = if is_wan { WAN_PROPOSAL_GAP_MS } else { PROPOSAL_GAP_MS };
+        self.propose_at = Some(cx.now.plus_ms(gap_ms.max(members * PROPOSAL_GAP_MS_PER_MEMBER)));
     }
 
     /// The record that follows `base`, if a member's state changes, a move starts or ends, or a drained
@@ -156,10 +171,16 @@ impl Topology {
         earliest([(self.report_at, "report transfers"), (self.propose_at, "propose moves")])
     }
 
-    fn is_changing(&self, cx: &Context, peers: &PeerTable, record: &Record) -> bool {
+    fn is_changing(&mut self, cx: &Context, peers: &PeerTable, record: &Record) -> bool {
+        if self.states.version != record.step {
+            let has = |state| record.roster.iter().any(|entry| entry.state == state);
+            let (has_leaving, has_replaced) = (has(MemberState::Leaving), has(MemberState::Replaced));
+            self.states = RosterStates { version: record.step, has_leaving, has_replaced };
+        }
+        let may_change_states = self.states.has_replaced || self.downtime.is_any_overdue(cx);
         record.target.is_some()
-            || record.roster.iter().any(|entry| entry.state == MemberState::Leaving)
-            || !self.downtime.state_changes(cx, peers, record).is_empty()
+            || self.states.has_leaving
+            || may_change_states && !self.downtime.state_changes(cx, peers, record).is_empty()
     }
 
     /// The progress of one of the record's moves, according to the members' reports.

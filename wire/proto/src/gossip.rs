@@ -5,6 +5,7 @@
 
 use crate::Version;
 use alloc::vec::Vec;
+use anser_model::ring::RecordDelta;
 use anser_model::{DirectoryId, NodeId, RingVersion};
 use bytes::Bytes;
 use core::net::SocketAddr;
@@ -131,6 +132,14 @@ pub enum Gossip {
         /// See `Record::removal_proof`.
         proof: [u8; 32],
     },
+    /// Like `PushRing`, for a receiver that is expected to have an earlier record. Needs
+    /// [`crate::Capability::RingDeltas`].
+    PushRingDelta {
+        /// The version of the earlier record. A receiver with another one pulls the complete record.
+        base: RingVersion,
+        /// Turns the encoding of the earlier record into that of the sender's.
+        delta: RecordDelta,
+    },
 }
 
 /// A Paxos ballot: one attempt to decide a ring record. The higher ballot wins.
@@ -231,6 +240,7 @@ impl Gossip {
             | Gossip::PushPullReply { .. }
             | Gossip::PullRing { .. }
             | Gossip::PushRing { .. }
+            | Gossip::PushRingDelta { .. }
             | Gossip::Prepare { .. }
             | Gossip::Promised { .. }
             | Gossip::Accept { .. }
@@ -247,6 +257,7 @@ impl Gossip {
     pub fn record_bytes(&self) -> usize {
         match self {
             Gossip::PushRing { records } => records.iter().map(Bytes::len).sum(),
+            Gossip::PushRingDelta { delta, .. } => delta.size_bytes(),
             Gossip::Accept { record, .. } | Gossip::Promised { accepted: Some((_, record)), .. } => {
                 record.len()
             }

@@ -64,6 +64,8 @@ pub enum Capability {
     Linearizable,
     /// Key states with cells, and the [updates](crate::update) that write them.
     Types,
+    /// Large ring records are sent as deltas, and members forward records along a tree.
+    RingDeltas,
 }
 
 impl Capability {
@@ -77,6 +79,7 @@ impl Capability {
             | Capability::HintStatus
             | Capability::Linearizable
             | Capability::Types
+            | Capability::RingDeltas
             | Capability::TransferProgress
             | Capability::ReplicationChanges
             | Capability::Scan

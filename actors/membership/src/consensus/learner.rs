@@ -10,6 +10,7 @@
 //! - A removed node persists its removal and takes no further part in the cluster (I-17).
 
 use super::Consensus;
+use super::distribution::{DIRECT_MEMBERS_MAX, recipients};
 use crate::context::{Context, Sender};
 use crate::swim::PeerTable;
 use alloc::vec;
@@ -90,12 +91,49 @@ impl Consensus {
         cx.reply(to, Gossip::PushRing { records });
     }
 
-    /// Sends the adopted record to all peers.
-    pub fn broadcast_record(&self, cx: &mut Context, peers: &PeerTable) {
-        let Some(bytes) = self.store.adopted() else { return };
-        for node in peers.nodes() {
-            cx.send(node, Gossip::PushRing { records: vec![bytes.clone()] });
+    /// Answers a pull with a delta if there is one for the sender's record, and else with the adopted record.
+    pub fn on_pull(&self, cx: &mut Context, from: Sender, have: RingVersion, cluster: Version) {
+        let is_possible = cluster.supports(Capability::RingDeltas) && cx.is_member(&from.node());
+        match self
+            .store
+            .delta_base()
+            .filter(|base| is_possible && *base == have)
+            .and_then(|_| self.store.delta())
+        {
+            Some(delta) => cx.reply(from, delta),
+            None => self.push_record(cx, from, have),
         }
+    }
+
+    /// Passes on the record that was just adopted. `is_proposer` if this node has decided it.
+    pub fn broadcast_record(&self, cx: &mut Context, peers: &PeerTable, is_proposer: bool, cluster: Version) {
+        let (Some(record), Some(bytes)) = (cx.record(), self.store.adopted()) else { return };
+        // Older members neither forward records nor read deltas.
+        let is_supported = cluster.supports(Capability::RingDeltas);
+        let mut nodes = Vec::new();
+        if is_supported && record.roster.len() > DIRECT_MEMBERS_MAX {
+            nodes = recipients(&record, cx.me(), is_proposer, |node| peers.is_alive(node));
+            nodes
+                .retain(|node| peers.get(node).is_some() && !self.propagation.has_reached(node, record.step));
+        } else if is_proposer {
+            nodes.extend(peers.nodes());
+        }
+        for node in nodes {
+            let delta = is_supported.then(|| self.store.delta()).flatten();
+            cx.send(node, delta.unwrap_or_else(|| Gossip::PushRing { records: vec![bytes.clone()] }));
+        }
+    }
+
+    /// Turns a delta for this node's newest record into a push of the complete record, which is then checked
+    /// like any other. Returns all other messages unchanged.
+    pub fn expand_delta(&self, gossip: Gossip) -> Gossip {
+        if let Gossip::PushRingDelta { base, delta } = &gossip
+            && self.store.latest().is_some_and(|latest| latest.step == *base)
+            && let Some(bytes) = self.store.slot().newest.as_ref().and_then(|newest| delta.apply(newest))
+        {
+            return Gossip::PushRing { records: vec![bytes] };
+        }
+        gossip
     }
 
     /// Saves the first of the pushed records that is newer than this node's. Peers push only decided records.
@@ -107,6 +145,9 @@ impl Consensus {
             return self.first_record.on_answer(cx, &mut self.store, from, None);
         }
         for bytes in records.into_iter().take(RECORDS_PER_PUSH_MAX) {
+            if self.store.slot().newest.as_ref() == Some(&bytes) {
+                continue;
+            }
             let Ok(record) = Record::decode(&bytes) else { return };
             let own = self.store.latest().map(|own| &**own);
             match check_record(own, &record, &cx.me(), &cx.local.config.cluster_name) {

@@ -32,6 +32,11 @@ impl Propagation {
         self.versions.insert(from.node(), from.ring_version);
     }
 
+    /// Whether a peer is known to have this ring version or a later one.
+    pub fn has_reached(&self, node: &NodeId, version: RingVersion) -> bool {
+        self.versions.get(node).is_some_and(|known| *known >= version)
+    }
+
     /// Starts the wait for the `operators` whose changes are in the record that was just adopted.
     pub fn on_adopted(&mut self, cx: &Context, operators: Vec<Sender>) {
         self.versions.retain(|node, _| cx.is_member(node));

@@ -8,18 +8,21 @@ use crate::slots::{BadSlot, RingSlot};
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use anser_machine::SlotName;
-use anser_model::ring::Record;
+use anser_model::ring::{Record, RecordDelta};
 use anser_model::{NodeId, RingVersion};
 use anser_proto::gossip::{Ballot, Gossip};
 use bytes::Bytes;
+use core::cell::OnceCell;
 
 /// The most writes in flight. A message that would need another is treated as lost.
 const SAVES_MAX: usize = 32;
+/// Smaller records are always sent complete, since a member that misses a delta needs a further round trip.
+const DELTA_RECORD_BYTES_MIN: usize = 16 * 1024;
 
 /// The action that follows a write of the slot.
 #[derive(Debug)]
 pub(super) enum AfterSave {
-    Adopt { record: Arc<Record>, source: Option<NodeId> },
+    Adopt { record: Arc<Record>, bytes: Bytes, source: Option<NodeId> },
     Vote { to: Sender, vote: Gossip },
     Leave,
 }
@@ -30,8 +33,12 @@ pub(super) struct RingStore {
     slot: RingSlot,
     /// The decoded form of `slot.newest`.
     latest: Option<Arc<Record>>,
-    /// The encoded form of the adopted record.
-    adopted: Option<Bytes>,
+    /// The version and encoding of the adopted record.
+    adopted: Option<(RingVersion, Bytes)>,
+    /// The same for the record that was adopted before it, if it is large.
+    previous: Option<(RingVersion, Bytes)>,
+    /// The delta between the two, computed when first needed; `None` if it saves less than half of the bytes.
+    delta: OnceCell<Option<RecordDelta>>,
     /// One action per write in flight, oldest first.
     saves: VecDeque<AfterSave>,
 }
@@ -41,10 +48,10 @@ impl RingStore {
         let slot = slot.map(RingSlot::decode).transpose()?.unwrap_or_default();
         let latest = slot.newest.as_deref().map(Record::decode).transpose().map_err(|_| BadSlot)?;
         Ok(RingStore {
+            adopted: latest.as_ref().map(|record| record.step).zip(slot.newest.clone()),
             latest: latest.map(Arc::new),
-            adopted: slot.newest.clone(),
             slot,
-            saves: VecDeque::new(),
+            ..RingStore::default()
         })
     }
 
@@ -59,7 +66,20 @@ impl RingStore {
 
     /// The encoded form of the adopted record.
     pub fn adopted(&self) -> Option<&Bytes> {
-        self.adopted.as_ref()
+        self.adopted.as_ref().map(|(_, bytes)| bytes)
+    }
+
+    /// The version that a receiver of [`Self::delta`] must have.
+    pub fn delta_base(&self) -> Option<RingVersion> {
+        self.previous.as_ref().map(|(version, _)| *version)
+    }
+
+    /// A push of the adopted record as a delta, if that is worthwhile.
+    pub fn delta(&self) -> Option<Gossip> {
+        let ((base, old), new) = (self.previous.as_ref()?, self.adopted()?);
+        let compute =
+            || Some(RecordDelta::between(old, new)).filter(|delta| delta.size_bytes() < new.len() / 2);
+        Some(Gossip::PushRingDelta { base: *base, delta: self.delta.get_or_init(compute).clone()? })
     }
 
     pub fn is_saving(&self) -> bool {
@@ -74,10 +94,10 @@ impl RingStore {
         if record.step == RingVersion(1) {
             self.slot.genesis.get_or_insert(bytes.clone());
         }
-        (self.slot.newest, self.slot.promised, self.slot.accepted) = (Some(bytes), None, None);
+        (self.slot.newest, self.slot.promised, self.slot.accepted) = (Some(bytes.clone()), None, None);
         let record = Arc::new(record);
         self.latest = Some(Arc::clone(&record));
-        self.save(cx, AfterSave::Adopt { record, source });
+        self.save(cx, AfterSave::Adopt { record, bytes, source });
     }
 
     /// Saves a promise to reject lower ballots, and sends it with the proposal that was accepted last.
@@ -101,8 +121,10 @@ impl RingStore {
     /// Returns the action of the oldest write, which is now durable.
     pub fn on_saved(&mut self) -> Option<AfterSave> {
         let action = self.saves.pop_front()?;
-        if let AfterSave::Adopt { record, .. } = &action {
-            self.adopted = Some(record.encode());
+        if let AfterSave::Adopt { record, bytes, .. } = &action {
+            let previous = self.adopted.replace((record.step, bytes.clone()));
+            self.previous = previous.filter(|(_, bytes)| bytes.len() >= DELTA_RECORD_BYTES_MIN);
+            self.delta.take();
         }
         Some(action)
     }

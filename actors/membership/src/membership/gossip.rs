@@ -11,6 +11,7 @@ impl Components {
         if from.address.role != Role::Membership {
             return;
         }
+        let gossip = self.consensus.expand_delta(gossip);
         // A proposer sends Paxos messages to its own acceptor as well.
         if from.node() != cx.me() {
             if !self.swim.peers().admits(cx, &from.node()) {
@@ -19,8 +20,9 @@ impl Components {
             self.swim.on_contact(cx);
             self.consensus.on_contact(from);
         }
-        self.consensus.pull_if_behind(cx, from);
         self.route(cx, from, gossip);
+        // Only now, because the message may have brought the newer record.
+        self.consensus.pull_if_behind(cx, from);
         self.swim.sync_if_new(cx, from.node());
     }
 
@@ -47,7 +49,9 @@ impl Components {
             Gossip::PullRing { have: RingVersion(0) } if self.proposer().has_unresolved_vote(cx) => {
                 self.proposer().force_ballot(cx);
             }
-            Gossip::PullRing { have } => self.consensus.push_record(cx, from, have),
+            Gossip::PullRing { have } => self.consensus.on_pull(cx, from, have, self.versions.cluster()),
+            // The delta is not for this node's record.
+            Gossip::PushRingDelta { .. } => {}
             Gossip::PushRing { records } => self.consensus.on_records(cx, node, records),
             Gossip::Prepare { step, ballot } => self.consensus.on_prepare(cx, from, step, ballot, trusted),
             Gossip::Accept { ballot, record } => self.consensus.on_accept(cx, from, ballot, record, trusted),
@@ -62,7 +66,8 @@ impl Components {
             Gossip::QueryClock => self.clock_skew.on_poll(cx, from, self.versions.cluster()),
             Gossip::QueryClockReply { wall_ms, cluster } => {
                 self.versions.on_report(cx, node, cluster);
-                self.clock_skew.on_reply(cx, from, wall_ms, self.versions.poll_burst(cx, self.swim.peers()));
+                let peers = |cx: &Context| self.versions.poll_burst(cx, self.swim.peers());
+                self.clock_skew.on_reply(cx, from, wall_ms, peers);
             }
         }
     }

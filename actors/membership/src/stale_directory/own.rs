@@ -49,6 +49,8 @@ pub(crate) struct OwnDirectory {
     query_at: Option<Tick>,
     /// Whether a report that may change the verdict has arrived.
     has_news: bool,
+    /// Whether such a report contradicts this directory.
+    has_contradiction: bool,
     published: Option<DirectoryTrust>,
 }
 
@@ -109,15 +111,17 @@ impl OwnDirectory {
             DirectoryCheck::Verified => false,
         };
         self.has_news |= is_relevant || contradicts;
+        self.has_contradiction |= contradicts;
         self.was_confirmed |= contradicts && witness.has_confirmed;
         witness.has_confirmed |= confirms;
         witness.trust = trust;
         witness.remembered = remembered.or(witness.remembered);
     }
 
-    /// Publishes the verdict if it has changed, and schedules the next query while the check is running.
-    pub fn update(&mut self, cx: &mut Context, peers: &PeerTable) {
-        if self.needs_evaluation() {
+    /// Publishes the verdict if it has changed, and schedules the next query while the check is running. The
+    /// verdict depends on every member, and is left as it is unless `may_evaluate`.
+    pub fn update(&mut self, cx: &mut Context, peers: &PeerTable, may_evaluate: bool) {
+        if may_evaluate && self.needs_evaluation() {
             let other = |node| OtherMember {
                 node,
                 is_dead: peers.get(&node).is_some_and(|peer| is_dead(peer.state)),
@@ -143,7 +147,12 @@ impl OwnDirectory {
         self.query_at.take_if(|at| *at <= now).is_some()
     }
 
-    pub(super) fn needs_evaluation(&self) -> bool {
+    /// Whether the evaluation must not be delayed: the directory may be stale, or the check has timed out.
+    pub fn is_urgent(&self, now: Tick) -> bool {
+        self.has_contradiction || self.deadline().is_some_and(|deadline| deadline <= now)
+    }
+
+    pub fn needs_evaluation(&self) -> bool {
         self.has_news || self.trust == DirectoryCheck::Checking
     }
 
@@ -158,7 +167,7 @@ impl OwnDirectory {
 
     /// Returns the verdict if it differs from the last one. `others` is `None` without a ring record.
     pub(super) fn evaluate(&mut self, now: Tick, others: Option<&[OtherMember]>) -> Option<DirectoryTrust> {
-        self.has_news = false;
+        (self.has_news, self.has_contradiction) = (false, false);
         // A directory that has never been in a ring has acknowledged nothing.
         let verdict = others.map_or(Some(DirectoryTrust::Current), |others| self.verdict(now, others))?;
         let all_answered = others.into_iter().flatten().all(|other| self.has_answered(&other.node));

@@ -23,6 +23,8 @@ struct Report {
 #[derive(Debug, Default)]
 pub(crate) struct PeerDirectories {
     histories: Histories,
+    /// Whether the histories have changed since the last write began.
+    has_changed: bool,
     /// The histories as they are on disk.
     saved: Histories,
     /// The histories that are being written.
@@ -43,6 +45,11 @@ impl PeerDirectories {
         let remembered = self.recall(&node, directory);
         let first = DirectoryHistory { directory, records, replaced: Vec::new() };
         let history = self.histories.entry(node).or_insert(first);
+        self.has_changed |= match remembered {
+            RememberedMark::Nothing => true,
+            RememberedMark::Records(known) => records > known,
+            RememberedMark::Replaced => false,
+        };
         if directory == history.directory {
             history.records = history.records.max(records);
         } else if !history.replaced.contains(&directory) {
@@ -83,17 +90,18 @@ impl PeerDirectories {
     }
 
     pub fn retain(&mut self, keep: impl Fn(&NodeId) -> bool) {
-        self.histories.retain(|node, _| keep(node));
+        self.has_changed |= self.histories.extract_if(.., |node, _| !keep(node)).count() > 0;
         self.reports.retain(|node, _| keep(node));
     }
 
     /// Whether there are changes to save, and no save is in flight.
     pub fn is_unsaved(&self) -> bool {
-        self.saving.is_none() && self.histories != self.saved
+        self.saving.is_none() && self.has_changed
     }
 
     /// Returns the histories for the caller to write.
     pub fn begin_save(&mut self) -> Vec<(NodeId, DirectoryHistory)> {
+        self.has_changed = false;
         self.saving = Some(self.histories.clone());
         self.histories.clone().into_iter().collect()
     }

@@ -34,8 +34,8 @@ pub(super) struct Probe {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Stage {
     Direct,
-    /// Other peers have been asked to probe the target.
-    Indirect,
+    /// Other peers have been asked to probe the target, in this number of rounds.
+    Indirect(u64),
     /// This node probes on behalf of another.
     Relayed(Sender),
 }
@@ -43,9 +43,6 @@ pub(super) enum Stage {
 #[derive(Debug, Default)]
 pub(super) struct Detector {
     probes: BTreeMap<OpId, Probe>,
-    /// The peers that remain in the current round of probes.
-    round: Vec<NodeId>,
-    dead_round: Vec<NodeId>,
     /// 0 is healthy.
     health_score: u64,
     last_contact: Tick,
@@ -110,26 +107,38 @@ impl Detector {
         }
         Some(deadline)
     }
-
-    /// The next peer to probe. Each of the sorted `candidates` is probed once per round, in random order.
-    pub fn next_target(&mut self, random: &mut Random, candidates: Vec<NodeId>) -> Option<NodeId> {
-        next_in_round(&mut self.round, random, candidates)
-    }
-
-    /// Like [`Self::next_target`], for the separate round of dead peers.
-    pub fn next_dead_target(&mut self, random: &mut Random, candidates: Vec<NodeId>) -> Option<NodeId> {
-        next_in_round(&mut self.dead_round, random, candidates)
-    }
 }
 
-/// Pops the next node that is still a candidate, and starts a new round when none is left.
-fn next_in_round(round: &mut Vec<NodeId>, random: &mut Random, candidates: Vec<NodeId>) -> Option<NodeId> {
-    while let Some(node) = round.pop() {
-        if candidates.binary_search(&node).is_ok() {
-            return Some(node);
+/// The peers that remain in a round of probes, which visits each candidate once, in random order.
+#[derive(Debug, Default)]
+pub(super) struct Round {
+    remaining: Vec<NodeId>,
+}
+
+impl Round {
+    /// The next peer that is still a candidate. Starts a new round when none is left.
+    pub fn next(
+        &mut self,
+        random: &mut Random,
+        peers: impl Iterator<Item = NodeId>,
+        is_candidate: impl Fn(&NodeId) -> bool,
+    ) -> Option<NodeId> {
+        while let Some(node) = self.remaining.pop() {
+            if is_candidate(&node) {
+                return Some(node);
+            }
+        }
+        self.remaining = peers.filter(is_candidate).collect();
+        random.shuffle(&mut self.remaining);
+        self.remaining.pop()
+    }
+
+    /// Adds a peer that has joined or returned, at a random position. The next round may be minutes away, on
+    /// all members alike if they started together, and until then its failure would go unnoticed.
+    pub fn add(&mut self, random: &mut Random, node: NodeId) {
+        if !self.remaining.is_empty() && !self.remaining.contains(&node) {
+            let at = random.below(self.remaining.len() as u64 + 1);
+            self.remaining.insert(at as usize, node);
         }
     }
-    *round = candidates;
-    random.shuffle(round);
-    round.pop()
 }

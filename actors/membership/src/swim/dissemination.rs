@@ -7,8 +7,9 @@
 //! A peer counts as alive only if messages flow in both directions: it needs a new incarnation to recover,
 //! and increments its incarnation only after it has received the rumour of its failure.
 
+use super::peers::Peer;
 use super::rumours::INCARNATION_MAX;
-use super::{Swim, sample};
+use super::{Swim, is_up};
 use crate::context::{Context, Sender};
 use alloc::vec::Vec;
 use anser_model::NodeId;
@@ -24,6 +25,15 @@ const NOTIFIERS_PER_SUSPECT: u64 = 16;
 const ACCUSERS_MAX: usize = 16;
 /// The minimum interval between push-pull exchanges with new peers.
 const SYNC_GAP_MS: u64 = 100;
+/// The expected number of peers with which a node exchanges its state because they are new to it. A few
+/// exchanges carry all there is to know, and one for each pair of members would grow with the cube of the
+/// cluster's size.
+const SYNCS_PER_NODE: u64 = 16;
+/// Larger exchanges than this are proportionally less frequent, so that their traffic stops growing.
+const RUMOURS_PER_PUSH_PULL_INTERVAL: usize = 128;
+/// While this many rumours are queued, a node does not pass on that it has first heard of a live peer. It has
+/// just started, and the peers are new only to itself.
+const QUEUED_INTRODUCTIONS_MAX: usize = 32;
 
 impl Swim {
     /// Merges the sender's complete state, and replies with this node's.
@@ -38,12 +48,15 @@ impl Swim {
         self.peers.mark_synced(&from);
     }
 
-    /// Starts a push-pull exchange on first contact with a peer, or on first contact since it was dead.
+    /// Starts a push-pull exchange on first contact with a peer, or on first contact since it was dead. In a
+    /// large cluster, it does so only for a sample of the peers.
     pub fn sync_if_new(&mut self, cx: &mut Context, node: NodeId) {
         if self.peers.get(&node).is_some_and(|peer| !peer.is_synced) && cx.now >= self.sync_not_before {
-            self.sync_not_before = cx.now.plus_ms(SYNC_GAP_MS);
             self.peers.mark_synced(&node);
-            self.push_pull(cx, node);
+            if cx.local.random.below(self.peers.len() as u64) < SYNCS_PER_NODE {
+                self.sync_not_before = cx.now.plus_ms(SYNC_GAP_MS);
+                self.push_pull(cx, node);
+            }
         }
     }
 
@@ -52,6 +65,12 @@ impl Swim {
         for accuser in core::mem::take(&mut self.accusers) {
             self.ping(cx, accuser);
         }
+    }
+
+    pub(super) fn push_pull_interval_ms(&self, cx: &Context) -> u64 {
+        let rumours = (self.peers.len() + 1).clamp(RUMOURS_PER_PUSH_PULL_INTERVAL, RUMOURS_PER_PUSH_PULL_MAX);
+        let interval_ms = cx.local.config.probing.push_pull_interval_ms;
+        interval_ms.saturating_mul(rumours as u64) / RUMOURS_PER_PUSH_PULL_INTERVAL as u64
     }
 
     pub(super) fn push_pull(&mut self, cx: &mut Context, node: NodeId) {
@@ -77,13 +96,23 @@ impl Swim {
                 self.on_rumour_about_self(cx, from, rumour);
                 continue;
             }
+            let known = self.peers.get(&rumour.node).map(Peer::status);
+            if known >= Some((rumour.incarnation, rumour.state)) {
+                continue;
+            }
             let is_reachable = rumour.address.port() != 0 && !rumour.address.ip().is_unspecified();
             if !is_reachable || !self.peers.admits(cx, &rumour.node) {
                 continue;
             }
             let deadline = self.suspicion_deadline(cx, rumour.incarnation);
             let Some(state) = self.peers.merge(rumour, deadline) else { continue };
-            self.rumours.add(rumour.node);
+            let known = known.filter(|(incarnation, _)| *incarnation > 0);
+            if known.is_some() || state != PeerState::Alive || self.rumours.len() < QUEUED_INTRODUCTIONS_MAX {
+                self.rumours.add(rumour.node);
+            }
+            if is_up(state) && !known.is_some_and(|(_, state)| is_up(state)) {
+                self.round.add(&mut cx.local.random, rumour.node);
+            }
             // Several nodes notify a suspect, so that a false suspicion is refuted in time.
             let is_notifier = cx.local.random.below(self.peers.len() as u64) < NOTIFIERS_PER_SUSPECT;
             let is_uninformed = state == PeerState::Suspect && rumour.node != from;
@@ -117,7 +146,7 @@ impl Swim {
     fn all_rumours(&self, cx: &mut Context) -> Vec<Rumour> {
         let nodes = match self.peers.len() < RUMOURS_PER_PUSH_PULL_MAX {
             true => self.peers.nodes().collect(),
-            false => sample(cx, RUMOURS_PER_PUSH_PULL_MAX - 1, self.peers.nodes()),
+            false => self.peers.sample(&mut cx.local.random, RUMOURS_PER_PUSH_PULL_MAX - 1, |_| true),
         };
         let rumours = nodes.iter().filter_map(|node| self.peers.rumour(node));
         core::iter::once(self.own_rumour(cx)).chain(rumours).collect()

@@ -2,13 +2,15 @@
 //!
 //! Invariant: once a ring record is adopted, only its members have entries. Before that, the table holds at
 //! most [`UNLISTED_PEERS_MAX`] peers. The local node never has an entry.
+//!
+//! The queries that run for every event or probe use indexes, and do not visit all peers.
 
 use super::rumours::{Status, merge_status};
 use super::{is_alive, is_up};
 use crate::context::Context;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use anser_machine::{PeerView, Peers};
+use anser_machine::{PeerView, Peers, Random};
 use anser_model::NodeId;
 use anser_proto::Tick;
 use anser_proto::gossip::{PeerState, Rumour};
@@ -16,6 +18,8 @@ use core::net::SocketAddr;
 
 /// The size limit of the table while there is no ring record.
 pub(super) const UNLISTED_PEERS_MAX: usize = 256;
+/// The random draws per wanted peer, after which a sample is taken from a list of all candidates.
+const DRAWS_PER_PEER: usize = 4;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Peer {
@@ -40,8 +44,14 @@ impl Peer {
 pub(crate) struct PeerTable {
     me: NodeId,
     peers: BTreeMap<NodeId, Peer>,
+    /// The keys of `peers`, for random draws.
+    nodes: Vec<NodeId>,
+    /// The suspects, by the time at which they are declared dead.
+    suspects: BTreeSet<(Tick, NodeId)>,
+    dead: BTreeSet<NodeId>,
     /// Whether the table has changed since the last snapshot.
     changed: bool,
+    addresses_unpublished: bool,
     addresses_unsaved: bool,
 }
 
@@ -60,12 +70,39 @@ impl PeerTable {
 
     /// All peers, sorted.
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.peers.keys().copied()
+        self.nodes.iter().copied()
     }
 
     /// The peers whose state passes `filter`, sorted.
     pub fn select(&self, filter: fn(PeerState) -> bool) -> impl Iterator<Item = NodeId> {
         self.peers.iter().filter(move |(_, peer)| filter(peer.state)).map(|(node, _)| *node)
+    }
+
+    /// The dead peers, sorted.
+    pub fn dead(&self) -> impl ExactSizeIterator<Item = NodeId> {
+        self.dead.iter().copied()
+    }
+
+    pub fn count_alive(&self) -> usize {
+        self.len() - self.suspects.len() - self.dead.len()
+    }
+
+    /// Chooses up to `count` of the peers that pass `filter`, at random.
+    pub fn sample(&self, random: &mut Random, count: usize, filter: impl Fn(&NodeId) -> bool) -> Vec<NodeId> {
+        let mut chosen = Vec::with_capacity(count);
+        // Draws are faster than a list only if they rarely hit a peer twice.
+        let draws = Some(count * DRAWS_PER_PEER).filter(|draws| *draws < self.len()).unwrap_or(0);
+        for _ in 0..draws {
+            let drawn = self.nodes.get(random.below(self.len() as u64) as usize);
+            chosen.extend(drawn.filter(|node| !chosen.contains(*node) && filter(node)));
+            if chosen.len() == count {
+                return chosen;
+            }
+        }
+        let mut candidates: Vec<NodeId> = self.nodes().filter(filter).collect();
+        random.shuffle(&mut candidates);
+        candidates.truncate(count);
+        candidates
     }
 
     /// Whether `node` is this node, or a peer that is alive or suspect.
@@ -90,6 +127,16 @@ impl PeerTable {
 
     pub fn has_unsaved_addresses(&self) -> bool {
         self.addresses_unsaved
+    }
+
+    /// Whether the table differs from the last snapshot.
+    pub fn has_changed(&self) -> bool {
+        self.changed
+    }
+
+    /// Whether the last snapshot lacks an address. The network cannot reach that peer until the next one.
+    pub fn has_unpublished_addresses(&self) -> bool {
+        self.addresses_unpublished
     }
 
     /// A peer's entry, in the form that is gossiped.
@@ -141,28 +188,32 @@ impl PeerTable {
     }
 
     pub(super) fn expired_suspects(&self, now: Tick) -> Vec<NodeId> {
-        self.suspects().filter(|(_, deadline)| *deadline <= now).map(|(node, _)| node).collect()
+        self.suspects.iter().take_while(|(deadline, _)| *deadline <= now).map(|(_, node)| *node).collect()
     }
 
     pub(super) fn next_suspicion_deadline(&self) -> Option<Tick> {
-        self.suspects().map(|(_, deadline)| deadline).min()
+        self.suspects.first().map(|(deadline, _)| *deadline)
     }
 
     /// Ensures that no suspect is declared dead before `deadline`.
     pub(super) fn extend_suspicions(&mut self, deadline: Tick) {
-        for peer in self.peers.values_mut() {
-            peer.suspect_until = peer.suspect_until.max(deadline);
+        for node in self.expired_suspects(deadline) {
+            self.set_state(node, PeerState::Suspect, deadline);
         }
     }
 
     pub(super) fn retain(&mut self, keep: impl Fn(&NodeId) -> bool) {
         if self.peers.extract_if(.., |node, _| !keep(node)).count() > 0 {
             (self.changed, self.addresses_unsaved) = (true, true);
+            self.nodes.retain(&keep);
+            self.suspects.retain(|(_, node)| keep(node));
+            self.dead.retain(&keep);
         }
     }
 
     pub(super) fn take_snapshot(&mut self) -> Option<Peers> {
         let view = |&Peer { address, state, incarnation, .. }| PeerView { address, state, incarnation };
+        self.addresses_unpublished = false;
         core::mem::take(&mut self.changed)
             .then(|| self.peers.iter().map(|(node, peer)| (*node, view(peer))).collect())
     }
@@ -172,14 +223,20 @@ impl PeerTable {
         self.addresses()
     }
 
-    fn suspects(&self) -> impl Iterator<Item = (NodeId, Tick)> {
-        let suspects = self.peers.iter().filter(|(_, peer)| peer.state == PeerState::Suspect);
-        suspects.map(|(node, peer)| (*node, peer.suspect_until))
-    }
-
     fn insert(&mut self, node: NodeId, peer: Peer) {
         let old = self.peers.insert(node, peer);
-        self.addresses_unsaved |= old.is_none_or(|old| old.address != peer.address);
+        match old {
+            Some(old) => _ = (self.suspects.remove(&(old.suspect_until, node)), self.dead.remove(&node)),
+            None => self.nodes.insert(self.nodes.partition_point(|known| *known < node), node),
+        }
+        match peer.state {
+            PeerState::Alive => {}
+            PeerState::Suspect => _ = self.suspects.insert((peer.suspect_until, node)),
+            PeerState::Dead => _ = self.dead.insert(node),
+        }
+        let is_new_address = old.is_none_or(|old| old.address != peer.address);
+        self.addresses_unsaved |= is_new_address;
+        self.addresses_unpublished |= is_new_address;
         self.changed |= old.is_none_or(|old| (old.address, old.status()) != (peer.address, peer.status()));
     }
 }

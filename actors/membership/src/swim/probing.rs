@@ -3,15 +3,18 @@
 //! Invariant: every peer is probed indefinitely. Dead peers are probed at a lower rate.
 
 use super::detector::{Probe, Stage};
-use super::{Swim, is_alive, is_dead, is_up, sample};
+use super::{Swim, is_dead};
 use crate::context::{Context, Sender};
-use alloc::vec::Vec;
 use anser_model::NodeId;
 use anser_proto::OpId;
 use anser_proto::gossip::{Gossip, PeerState, RememberedMark, Rumour};
 
 /// The number of peers that are asked to probe a silent target.
 const INDIRECT_PROBES: usize = 3;
+/// The rounds of indirect probes, which share their timeout. Every member gossips about every suspicion, so
+/// false ones must be rare: at 10 % packet loss, one probe in 700 fails with one round, and one in ten
+/// million with three. More relays in one round would cost traffic even when the first one succeeds.
+const INDIRECT_ROUNDS: u64 = 3;
 /// Each round probes one in this many dead peers.
 const DEAD_PEERS_PER_PROBE: usize = 16;
 
@@ -47,7 +50,7 @@ impl Swim {
             return;
         }
         match self.detector.complete(from.op, &target) {
-            Some(Stage::Direct | Stage::Indirect) => self.detector.improve_health(),
+            Some(Stage::Direct | Stage::Indirect(_)) => self.detector.improve_health(),
             Some(Stage::Relayed(origin)) => {
                 let rumours = self.piggyback(cx, &origin.node());
                 cx.reply(origin, Gossip::IndirectProbeAck { target, rumours });
@@ -63,17 +66,18 @@ impl Swim {
     }
 
     pub(super) fn probe_next(&mut self, cx: &mut Context) {
-        let candidates = self.peers.select(is_up).collect();
-        if let Some(target) = self.detector.next_target(&mut cx.local.random, candidates) {
+        let is_up = |node: &NodeId| self.peers.is_up(node);
+        if let Some(target) = self.round.next(&mut cx.local.random, self.peers.nodes(), is_up) {
             let timeout_ms = self.detector.scaled_ms(cx.local.config.probing.direct_timeout_ms);
             self.start_probe(cx, target, Stage::Direct, timeout_ms);
         }
     }
 
     pub(super) fn probe_dead(&mut self, cx: &mut Context) {
-        let dead: Vec<NodeId> = self.peers.select(is_dead).collect();
-        for _ in 0..dead.len().div_ceil(DEAD_PEERS_PER_PROBE) {
-            if let Some(node) = self.detector.next_dead_target(&mut cx.local.random, dead.clone()) {
+        let probes = self.peers.dead().len().div_ceil(DEAD_PEERS_PER_PROBE);
+        for _ in 0..probes {
+            let is_dead = |node: &NodeId| self.peers.get(node).is_some_and(|peer| is_dead(peer.state));
+            if let Some(node) = self.dead_round.next(&mut cx.local.random, self.peers.dead(), is_dead) {
                 self.ping(cx, node);
             }
         }
@@ -82,8 +86,9 @@ impl Swim {
     pub(super) fn expire_probes(&mut self, cx: &mut Context) {
         for (op, probe) in self.detector.take_expired(cx.now) {
             match probe.stage {
-                Stage::Direct => self.probe_indirectly(cx, op, probe),
-                Stage::Indirect => self.suspect(cx, &probe),
+                Stage::Direct => self.probe_indirectly(cx, op, probe, 1),
+                Stage::Indirect(INDIRECT_ROUNDS..) => self.suspect(cx, &probe),
+                Stage::Indirect(round) => self.probe_indirectly(cx, op, probe, round + 1),
                 Stage::Relayed(_) => {}
             }
         }
@@ -98,13 +103,15 @@ impl Swim {
     }
 
     /// Asks other peers to probe a silent target, and repeats the direct probe.
-    fn probe_indirectly(&mut self, cx: &mut Context, op: OpId, probe: Probe) {
+    fn probe_indirectly(&mut self, cx: &mut Context, op: OpId, probe: Probe, round: u64) {
         let target = probe.target;
-        let deadline = cx.now.plus_ms(self.detector.scaled_ms(cx.local.config.probing.indirect_timeout_ms));
-        if !self.detector.track(op, Probe { stage: Stage::Indirect, deadline, ..probe }) {
+        let timeout_ms = self.detector.scaled_ms(cx.local.config.probing.indirect_timeout_ms);
+        let deadline = cx.now.plus_ms(timeout_ms.div_ceil(INDIRECT_ROUNDS));
+        if !self.detector.track(op, Probe { stage: Stage::Indirect(round), deadline, ..probe }) {
             return;
         }
-        for relay in sample(cx, INDIRECT_PROBES, self.peers.select(is_alive).filter(|node| *node != target)) {
+        let can_relay = |node: &NodeId| *node != target && self.peers.is_alive(node);
+        for relay in self.peers.sample(&mut cx.local.random, INDIRECT_PROBES, can_relay) {
             let rumours = self.piggyback(cx, &relay);
             cx.send_op(relay, op, Gossip::IndirectProbe { target, rumours });
         }
@@ -113,7 +120,7 @@ impl Swim {
 
     /// Suspects the target of a failed probe, unless its state or incarnation has changed meanwhile.
     fn suspect(&mut self, cx: &mut Context, probe: &Probe) {
-        if self.peers.select(is_alive).count() > 1 && !self.detector.had_contact_since(probe.sent) {
+        if self.peers.count_alive() > 1 && !self.detector.had_contact_since(probe.sent) {
             self.detector.worsen_health();
         }
         let probed = (probe.incarnation, PeerState::Alive);

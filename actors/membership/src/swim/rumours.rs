@@ -42,6 +42,10 @@ impl RumourQueue {
         self.sends.insert(node, 0);
     }
 
+    pub fn len(&self) -> usize {
+        self.sends.len()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.sends.is_empty()
     }
@@ -53,8 +57,11 @@ impl RumourQueue {
     /// Picks up to `count` nodes with the fewest transmissions, and counts one more for each.
     pub fn pick(&mut self, count: usize, peers: usize) -> Vec<NodeId> {
         let mut picked: Vec<(u32, NodeId)> = self.sends.iter().map(|(node, sends)| (*sends, *node)).collect();
+        if count < picked.len() {
+            picked.select_nth_unstable(count);
+            picked.truncate(count);
+        }
         picked.sort_unstable();
-        picked.truncate(count);
         for (sends, node) in &picked {
             match sends + 1 < sends_max(peers) {
                 true => self.sends.insert(*node, sends + 1),

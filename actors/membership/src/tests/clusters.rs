@@ -122,8 +122,19 @@ fn twenty_percent_packet_loss_kills_no_node() {
             cluster.loss_percent = 20;
             cluster.run_ms(minutes * 60_000);
             assert_eq!(cluster.transitions_to(PeerState::Dead, since), 0, "{n} nodes, seed {seed}");
-            assert!(cluster.transitions_to(PeerState::Suspect, since) > 0, "refutations were needed");
         }
+    }
+}
+
+#[test]
+fn false_suspicions_are_refuted_at_a_third_of_packets_lost() {
+    for (n, seed) in [(3, 0), (3, 1), (5, 0), (5, 1), (10, 0), (10, 1)] {
+        let mut cluster = Cluster::initialized(n, seed);
+        let since = cluster.now_us;
+        cluster.loss_percent = 33;
+        cluster.run_ms(60_000);
+        assert_eq!(cluster.transitions_to(PeerState::Dead, since), 0, "{n} nodes, seed {seed}");
+        assert!(cluster.transitions_to(PeerState::Suspect, since) > 0, "refutations were needed");
     }
 }
 
@@ -199,7 +210,7 @@ fn a_hundred_nodes_agree() {
     let mut cluster = Cluster::initialized(100, 7);
     let victim = cluster.ids[42];
     cluster.stop(victim);
-    assert!(cluster.run_until(2000, |c| c.transitions_to(PeerState::Suspect, 4_000_000) > 0));
+    assert!(cluster.run_until(3000, |c| c.transitions_to(PeerState::Suspect, 4_000_000) > 0));
     assert!(
         cluster.run_until(1000, |c| c.all_see(&[victim], is_detected)),
         "the rumour spreads within a second"

@@ -4,7 +4,7 @@ use super::harness::{ack, genesis, member, probe};
 use super::single_node::{SingleNode, rumour, sent_gossip};
 use anser_machine::{Effect, Event, Fact, Feedback, SlotName};
 use anser_model::RingVersion;
-use anser_model::ring::{Change, ChangeId, ClusterSpec, Record};
+use anser_model::ring::{Change, ChangeId, ClusterSpec, Record, RecordDelta};
 use anser_proto::admin::{AdminReply, AdminRequest};
 use anser_proto::client::{ClientReply, ClientRequest, Failure, Outcome};
 use anser_proto::gossip::{Ballot, Gossip, PeerState};
@@ -31,7 +31,11 @@ fn record(step: u64, members: &[usize], removed: &[usize]) -> Record {
 
 /// Node 0 of three members at ring version 5, of which `alive` are alive.
 fn node(alive: usize) -> SingleNode {
-    SingleNode::fresh().join(alive, Some(&record(5, &[0, 1, 2], &[REMOVED])))
+    SingleNode::fresh().join(alive, Some(&own_record()))
+}
+
+fn own_record() -> Record {
+    record(5, &[0, 1, 2], &[REMOVED])
 }
 
 /// The record after both other members were replaced.
@@ -79,7 +83,11 @@ fn every_kind(record: &Record) -> Vec<Gossip> {
                 let removal = Record { removed: vec![member(0).node], ..record.clone() };
                 Gossip::RemovedWithProof { proof: removal.removal_proof(&member(0).node).unwrap() }
             }
-            Gossip::RemovedWithProof { .. } => return None,
+            Gossip::RemovedWithProof { .. } => {
+                let delta = RecordDelta::between(&own_record().encode(), &record.encode());
+                Gossip::PushRingDelta { base: own_record().step, delta }
+            }
+            Gossip::PushRingDelta { .. } => return None,
         })
     };
     std::iter::successors(Some(probe(rumours())), next).collect()

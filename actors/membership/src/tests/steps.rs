@@ -156,7 +156,11 @@ fn silent_peer_is_probed_indirectly_then_suspected_then_declared_dead() {
     }
     assert!(!asked_for.is_empty() && notified == 1);
     for op in asked_for {
-        assert_eq!(probed.iter().filter(|probe| **probe == op).count(), 2, "the direct probe is repeated");
+        assert_eq!(
+            probed.iter().filter(|probe| **probe == op).count(),
+            4,
+            "the direct probe is repeated in each round"
+        );
     }
     history.iter_mut().for_each(|states| states.sort());
     let history: Vec<_> = history.iter().map(|states| states[1]).collect();

@@ -1,7 +1,7 @@
 //! Tracks how long members have been dead. After `replace_after`, a member is replaced until it returns.
 
 use crate::context::Context;
-use crate::swim::{PeerTable, is_dead};
+use crate::swim::PeerTable;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_model::NodeId;
@@ -17,7 +17,12 @@ pub(super) struct Downtime {
 impl Downtime {
     pub fn update(&mut self, now: Tick, peers: &PeerTable) {
         let since = |node| self.dead_since.get(&node).copied().unwrap_or(now);
-        self.dead_since = peers.select(is_dead).map(|node| (node, since(node))).collect();
+        self.dead_since = peers.dead().map(|node| (node, since(node))).collect();
+    }
+
+    /// Whether any peer has been dead for `replace_after`.
+    pub fn is_any_overdue(&self, cx: &Context) -> bool {
+        self.dead_since.values().any(|since| is_overdue(cx, *since))
     }
 
     /// The members to replace or to reinstate, with their new states.
@@ -27,17 +32,17 @@ impl Downtime {
         peers: &PeerTable,
         record: &Record,
     ) -> Vec<(NodeId, MemberState)> {
-        let Some(after_ms) = cx.local.config.replace_after_ms else { return Vec::new() };
-        if self.dead_since.is_empty()
-            && record.roster.iter().all(|entry| entry.state != MemberState::Replaced)
-        {
+        if cx.local.config.replace_after_ms.is_none() {
             return Vec::new();
         }
-        let is_overdue = |since: &Tick| cx.now.since_us(*since) / 1000 >= after_ms;
         // After a start no peer is marked dead yet, so only a peer that is known to be alive has returned.
         record.due_transitions(
-            |node| self.dead_since.get(node).is_some_and(is_overdue),
+            |node| self.dead_since.get(node).is_some_and(|since| is_overdue(cx, *since)),
             |node| !peers.is_alive(node),
         )
     }
+}
+
+fn is_overdue(cx: &Context, dead_since: Tick) -> bool {
+    cx.local.config.replace_after_ms.is_some_and(|after_ms| cx.now.since_us(dead_since) / 1000 >= after_ms)
 }

@@ -33,7 +33,7 @@ fn since(body: &Body) -> Version {
         Body::Replicate(ReplicaRequest::ListKeys(_)) | Body::Replicated(ReplicaReply::Keys(_)) => {
             Version::THREE
         }
-        Body::Gossip(Gossip::RemovedWithProof { .. })
+        Body::Gossip(Gossip::RemovedWithProof { .. } | Gossip::PushRingDelta { .. })
         | Body::Relay(_)
         | Body::ForwardExecute(_)
         | Body::Replicate(ReplicaRequest::Register(_))

@@ -36,6 +36,7 @@ fn gossip_kind(gossip: &Gossip) -> &'static str {
         Gossip::PushPullReply { .. } => "PushPullReply",
         Gossip::PullRing { .. } => "PullRing",
         Gossip::PushRing { .. } => "PushRing",
+        Gossip::PushRingDelta { .. } => "PushRingDelta",
         Gossip::QueryClock => "QueryClock",
         Gossip::QueryClockReply { .. } => "QueryClockReply",
         Gossip::Prepare { .. } => "Prepare",
@@ -285,7 +286,9 @@ impl Names {
             Gossip::IndirectProbe { target, rumours } | Gossip::IndirectProbeAck { target, rumours } => {
                 format!("{} {}", self.id(target), self.rumours(rumours))
             }
-            Gossip::PullRing { have } => format!("after ring version {}", have.0),
+            Gossip::PullRing { have } | Gossip::PushRingDelta { base: have, .. } => {
+                format!("after ring version {}", have.0)
+            }
             Gossip::PushRing { records } => format!("{} records", records.len()),
             Gossip::QueryClock | Gossip::Removed | Gossip::RemovedWithProof { .. } => String::new(),
             Gossip::ReadyToLeave { step } => format!("at ring version {}", step.0),

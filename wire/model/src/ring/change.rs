@@ -25,6 +25,7 @@ use alloc::vec::Vec;
 pub use members::{MemberChange, MemberChanges};
 pub use replication::ReplicationChange;
 use serde::{Deserialize, Serialize};
+pub(super) use voters::initial_voters;
 pub use voters::{Electorate, VoteStatus};
 
 /// Identifies a change. The requester generates it randomly and keeps it across retries.

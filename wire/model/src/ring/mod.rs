@@ -7,6 +7,7 @@ mod access;
 mod blocker;
 mod catalogue;
 mod change;
+mod delta;
 mod hash;
 mod linearizable;
 mod names;
@@ -25,6 +26,7 @@ pub use change::{
     Change, ChangeError, ChangeId, Electorate, MemberChange, MemberChanges, Properties, ReplicationChange,
     VoteStatus,
 };
+pub use delta::RecordDelta;
 pub use hash::{KeyPosition, position_of};
 pub use placement::{Placement, PlacementError};
 pub use record::{BadRecord, ClusterSpec, Move, MoveProgress, Record};

@@ -107,7 +107,7 @@ pub struct ClusterSpec {
 
 impl Record {
     /// The first record of a cluster. It has the keyspace `default` (ID 1, 3 replicas per data centre) with
-    /// its placement, and all initial members are voters.
+    /// its placement. All initial members are voters, unless there are more than 32.
     pub fn genesis(spec: ClusterSpec) -> Result<Record, BadRecord> {
         let mut roster = spec.roster;
         roster.sort_by_key(|entry| entry.member);
@@ -119,7 +119,7 @@ impl Record {
             step: RingVersion(1),
             prev: [0; 32],
             since: RingVersion(1),
-            voters: roster.iter().map(|entry| entry.member).collect(),
+            voters: super::change::initial_voters(&roster),
             removed: Vec::new(),
             partitions: spec.partitions,
             seed: spec.seed,

@@ -155,6 +155,7 @@ fn gossip_senders(gossip: &Gossip) -> &'static [Identity] {
         | Gossip::MoveReport { .. }
         | Gossip::ReadyToLeave { .. }
         | Gossip::Removed
+        | Gossip::PushRingDelta { .. }
         | Gossip::RemovedWithProof { .. } => GOSSIPERS,
     }
 }

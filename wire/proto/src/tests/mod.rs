@@ -2,6 +2,7 @@
 
 mod access;
 mod golden;
+mod gossip_samples;
 mod malformed;
 mod names;
 mod register;

@@ -225,6 +225,7 @@ fn gossip_name(gossip: &Gossip) -> &'static str {
         Gossip::ReadyToLeave { .. } => "holds nothing",
         Gossip::Removed => "removed",
         Gossip::RemovedWithProof { .. } => "removed with proof",
+        Gossip::PushRingDelta { .. } => "push ring delta",
     }
 }
 

@@ -9,10 +9,10 @@ use crate::client::{
     GetRequest, MemberView, Outcome, PutReceipt, PutReply, PutRequest, RepairReply, RingReply, ShownVersion,
     WanLinkReport,
 };
-use crate::gossip::{Ballot, DirectoryCheck, DirectoryMark, Gossip, PeerState, RememberedMark, Rumour};
+use crate::gossip::{PeerState, Rumour};
 use crate::replicate::{KeyLocation, PageEntry, PageKey, ReadMode, ReplicaReply, ReplicaRequest};
 use crate::sync::{KeyRange, SyncReply, SyncRequest, TreeName};
-use crate::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
+use crate::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 use anser_model::ring::{
     AccessAction, AccessError, Blind, Change, ChangeError, ChangeId, Compression, Conflicts, DcName,
     Durability, Keyspace, MemberChange, MemberChanges, NodeName, Permission, Properties, QuorumKind,
@@ -70,7 +70,7 @@ fn value() -> anser_model::Body {
     anser_model::Body::Value(Bytes::from_static(b"value"))
 }
 
-fn rumours() -> Vec<Rumour> {
+pub(super) fn rumours() -> Vec<Rumour> {
     let states = [PeerState::Alive, PeerState::Suspect, PeerState::Dead];
     let rumour = |(state, id)| Rumour {
         node: node(id),
@@ -97,40 +97,6 @@ fn put(body: anser_model::Body, context: ContextArg) -> PutRequest {
         level: Some(Level::Count(2)),
         retry: true,
     }
-}
-
-fn mark() -> DirectoryMark {
-    DirectoryMark { directory: DirectoryId([9; 16]), records: 300, trust: DirectoryCheck::Verified }
-}
-
-fn gossip() -> Vec<Body> {
-    let all = [
-        Gossip::Probe { rumours: rumours(), mark: DirectoryMark::default() },
-        Gossip::ProbeAck { rumours: Vec::new(), mark: mark(), remembered: RememberedMark::Records(300) },
-        Gossip::IndirectProbe { target: node(5), rumours: rumours() },
-        Gossip::IndirectProbeAck { target: node(5), rumours: Vec::new() },
-        Gossip::PushPull { rumours: rumours() },
-        Gossip::PushPullReply { rumours: Vec::new() },
-        Gossip::PullRing { have: RingVersion(1) },
-        Gossip::PushRing { records: vec![Bytes::from_static(b"record"), Bytes::new()] },
-        Gossip::QueryClock,
-        Gossip::QueryClockReply { wall_ms: 1_700_000_000_000, cluster: Version::TWO },
-        Gossip::Prepare { step: RingVersion(2), ballot: ballot() },
-        Gossip::Promised { ballot: ballot(), accepted: None },
-        Gossip::Promised { ballot: ballot(), accepted: Some((ballot(), Bytes::from_static(b"record"))) },
-        Gossip::Accept { ballot: ballot(), record: Bytes::from_static(b"record") },
-        Gossip::Accepted { ballot: ballot() },
-        Gossip::BallotRejected { by: ballot() },
-        Gossip::MoveReport { step: RingVersion(3), complete_moves: vec![0, 300], failed_moves: vec![1] },
-        Gossip::ReadyToLeave { step: RingVersion(300) },
-        Gossip::Removed,
-        Gossip::RemovedWithProof { proof: [9; 32] },
-    ];
-    all.into_iter().map(Body::Gossip).collect()
-}
-
-fn ballot() -> Ballot {
-    Ballot { number: 300, proposer: node(3), draw: u64::MAX }
 }
 
 fn page_place() -> PageKey {
@@ -483,7 +449,7 @@ fn refusals() -> Vec<Body> {
 /// A sample of every variant that a body can hold.
 pub(super) fn bodies() -> Vec<Body> {
     [
-        gossip(),
+        super::gossip_samples::gossip(),
         replicate(),
         client_requests(),
         client_replies(),

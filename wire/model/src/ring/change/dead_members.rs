@@ -4,14 +4,23 @@
 //! down, which suggests a network or site failure, or if too few nodes would remain for the replication
 //! factor.
 
-use super::members::serving;
 use crate::id::NodeId;
+use crate::ring::catalogue::Keyspace;
 use crate::ring::record::Record;
-use crate::ring::roster::{MemberState, RosterEntry};
+use crate::ring::roster::{DcName, MemberState, RosterEntry};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 /// At most one in this number of members, rounded up, is replaced at a time.
 const MEMBERS_PER_REPLACEMENT: usize = 10;
+
+/// The number of members in a data centre.
+#[derive(Default)]
+struct Census {
+    members: usize,
+    serving: usize,
+    dead: usize,
+}
 
 impl Record {
     /// The state transitions that are due: replaced members that are no longer dead return to service, and at
@@ -24,14 +33,21 @@ impl Record {
         let is_away = |entry: &&RosterEntry| entry.state == MemberState::Replaced;
         let back = self.roster.iter().filter(is_away).filter(|entry| !is_dead(&entry.member.node));
         let mut turns: Vec<_> = back.map(|entry| (entry.member.node, MemberState::Serving)).collect();
+        let mut dcs: BTreeMap<&DcName, Census> = BTreeMap::new();
+        for entry in &self.roster {
+            let census = dcs.entry(&entry.dc).or_default();
+            census.members += 1;
+            census.serving += usize::from(entry.state == MemberState::Serving);
+            census.dead += usize::from(is_dead(&entry.member.node));
+        }
+        dcs.retain(|dc, census| {
+            let fits = |keyspace: &Keyspace| usize::from(keyspace.replicas.in_dc(dc)) < census.serving;
+            2 * census.dead < census.members && self.keyspaces.iter().all(fits)
+        });
         let may_replace = |entry: &&RosterEntry| {
-            let of_dc = || self.roster.iter().filter(|other| other.dc == entry.dc);
-            let left = serving(&self.roster).get(&entry.dc).copied().unwrap_or(0).saturating_sub(1);
-            let replicas = |replicas: &crate::ring::Replicas| usize::from(replicas.in_dc(&entry.dc));
             entry.state == MemberState::Serving
                 && is_long_dead(&entry.member.node)
-                && 2 * of_dc().filter(|other| is_dead(&other.member.node)).count() < of_dc().count()
-                && self.keyspaces.iter().all(|keyspace| replicas(&keyspace.replicas) <= left)
+                && dcs.contains_key(&entry.dc)
         };
         let slots = self.roster.len().div_ceil(MEMBERS_PER_REPLACEMENT);
         let slots = slots.saturating_sub(self.roster.iter().filter(is_away).count());
@@ -43,6 +59,9 @@ impl Record {
     /// The next record, with these state transitions applied. `None` if nothing changes or no placement is
     /// possible.
     pub fn with_transitions(&self, turns: &[(NodeId, MemberState)]) -> Option<Record> {
+        if turns.is_empty() {
+            return None;
+        }
         let step = self.step.next();
         let mut next = Record { step, prev: self.hash(), since: step, ..self.clone() };
         for entry in &mut next.roster {

@@ -14,6 +14,9 @@ use alloc::vec::Vec;
 
 /// Maximum number of voters.
 const VOTERS_MAX: usize = 5;
+/// The most initial members that all vote on the second record. The proposer must send a complete record to
+/// a majority of the voters within a second.
+const INITIAL_VOTERS_MAX: usize = 32;
 
 /// The number of keyspace IDs that recovery skips, since lost records may have assigned some.
 const SKIPPED_KEYSPACE_IDS: u32 = 1 << 16;
@@ -103,6 +106,12 @@ impl Record {
             ..self.clone()
         })
     }
+}
+
+/// The voters of a genesis record.
+pub(in crate::ring) fn initial_voters(roster: &[RosterEntry]) -> Vec<Member> {
+    let all = roster.iter().map(|entry| entry.member);
+    if roster.len() <= INITIAL_VOTERS_MAX { all.collect() } else { elect(&[], roster) }
 }
 
 /// Elects voters on the assumption that every member can vote, preferring the voters in `before`.

@@ -139,7 +139,7 @@ impl Record {
     ) -> Option<Record> {
         let target = self.target.as_ref()?;
         let step = self.step.next();
-        let mut next = Record { step, prev: self.hash(), moves: Vec::new(), ..self.clone() };
+        let mut next = Record { step, moves: Vec::new(), ..self.clone() };
         let mut ended: BTreeSet<ReplicaSetId> = BTreeSet::new();
         for one in &self.moves {
             let wanted: Vec<Member> = target.replicas(&one.profile, one.partition).collect();
@@ -162,7 +162,8 @@ impl Record {
         }
         let has_started = next.start_moves(target, &ended, takes, is_up);
         next.adopt_target_if_reached();
-        (has_started || !ended.is_empty() || next.target.is_none()).then_some(next)
+        let has_changed = has_started || !ended.is_empty() || next.target.is_none();
+        has_changed.then(|| Record { prev: self.hash(), ..next })
     }
 
     /// Starts as many moves as the limits allow. Returns whether any started.
@@ -237,16 +238,16 @@ impl Record {
 
     /// The replica sets that differ from the target placement.
     pub(in crate::ring) fn pending_rows(&self, target: &Placement) -> Vec<ReplicaSetId> {
-        let mut pending_rows = Vec::new();
+        let (mut pending_rows, mut current) = (Vec::new(), Vec::new());
         for profile in self.placement.profiles() {
             for partition in (0..self.partitions).map(PartitionId) {
-                let nodes = |placement: &Placement| {
-                    let mut nodes: Vec<_> =
-                        placement.replicas(profile, partition).map(|one| one.node).collect();
-                    nodes.sort_unstable();
-                    nodes
-                };
-                if nodes(&self.placement) != nodes(target) {
+                current.clear();
+                current.extend(self.placement.replicas(profile, partition));
+                // The nodes of a replica set are distinct.
+                let kept = target
+                    .replicas(profile, partition)
+                    .try_fold(0, |kept, member| has_node(&current, &member).then_some(kept + 1));
+                if kept != Some(current.len()) {
                     pending_rows.push((partition, profile.clone()));
                 }
             }
