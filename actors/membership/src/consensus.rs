@@ -30,6 +30,7 @@ use crate::slots::BadSlot;
 use crate::stale_directory::PeerDirectories;
 use crate::swim::PeerTable;
 use crate::topology::Topology;
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{DirectoryTrust, Fact};
@@ -106,13 +107,13 @@ impl Consensus {
     }
 
     /// Records the ring version in a peer's message.
-    pub fn on_contact(&mut self, from: Sender) {
-        self.propagation.on_contact(from);
+    pub fn on_contact(&mut self, cx: &Context, from: Sender) {
+        self.propagation.on_contact(cx.now, from);
     }
 
-    /// Replies to the operators whose changes have reached the live members.
-    pub fn confirm_changes(&mut self, cx: &mut Context, peers: &PeerTable) {
-        self.propagation.confirm(cx, peers);
+    /// Replies to the operators whose changes have reached the live members. Returns the peers to ping.
+    pub fn confirm_changes(&mut self, cx: &mut Context, peers: &PeerTable) -> BTreeSet<NodeId> {
+        self.propagation.confirm(cx, peers)
     }
 
     pub fn next_timer(&self) -> Option<Timer> {

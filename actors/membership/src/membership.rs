@@ -376,7 +376,9 @@ impl Components {
         if self.own_directory.is_complete() {
             self.proposer().rejoin(cx);
         }
-        self.consensus.confirm_changes(cx, self.swim.peers());
+        for node in self.consensus.confirm_changes(cx, self.swim.peers()) {
+            self.swim.ping(cx, node);
+        }
         let snapshot = may_review.then(|| self.swim.take_snapshot()).flatten();
         if snapshot.is_some() {
             self.topology.on_peers_changed(cx.now, self.swim.peers());

@@ -18,7 +18,7 @@ impl Components {
                 return self.consensus.on_non_member(cx, self.swim.peers(), from, gossip);
             }
             self.swim.on_contact(cx);
-            self.consensus.on_contact(from);
+            self.consensus.on_contact(cx, from);
         }
         self.route(cx, from, gossip);
         // Only now, because the message may have brought the newer record.

@@ -123,6 +123,8 @@ pub struct Host {
     /// The error of the node's wall clock.
     pub clock_ms: i64,
     pub clocks: Arc<ClockOffsets>,
+    /// The duration of a disk request.
+    pub disk_us: u64,
     /// Every change of a peer's state, as published.
     pub transitions: Vec<(u64, NodeId, PeerState)>,
     due: Option<u64>,
@@ -181,6 +183,7 @@ impl Cluster {
                 trust: None,
                 protocol: Version::ONE,
                 clock_ms: 0,
+                disk_us: DISK_US,
                 clocks: Arc::default(),
                 transitions: Vec::new(),
                 due: Some(0),
@@ -369,7 +372,7 @@ impl Cluster {
                     }
                     other => panic!("unexpected disk request: {other:?}"),
                 };
-                self.enqueue(self.now_us + DISK_US, Delivery::Feedback(node, feedback));
+                self.enqueue(self.now_us + self.hosts[&node].disk_us, Delivery::Feedback(node, feedback));
             }
             Effect::Publish(Fact::PeersChanged(peers)) => {
                 self.news = true;

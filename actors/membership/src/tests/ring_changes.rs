@@ -94,6 +94,24 @@ fn change_reaches_all_nodes_and_is_confirmed_within_250_ms() {
 }
 
 #[test]
+fn confirmation_waits_for_a_slow_disk_but_not_for_a_silent_member() {
+    // The time that one member takes to save the record, and the range in which the reply comes.
+    for (disk_ms, reply_ms) in [(Some(800), 800..900), (Some(60_000), 2000..2100), (None, 250..350)] {
+        let mut cluster = cluster(3, 1);
+        let (slow, started_us) = (cluster.ids[2], cluster.now_us);
+        match disk_ms {
+            Some(ms) => cluster.hosts.get_mut(&slow).unwrap().disk_us = ms * 1000,
+            None => cluster.stop(slow),
+        }
+        cluster.request_change(0, 7, create("logs"));
+        (0..3000).find(|_| cluster.run_until(1, |cluster| cluster.answer(7).is_some()));
+        let took_ms = (cluster.now_us - started_us) / 1000;
+        assert!(reply_ms.contains(&took_ms), "{took_ms} ms with a disk of {disk_ms:?} ms");
+        assert_eq!(cluster.answer(7).cloned(), changed(2));
+    }
+}
+
+#[test]
 fn change_needs_two_of_three_voters() {
     let mut cluster = cluster(3, 1);
     let (one, two) = (cluster.ids[1], cluster.ids[2]);
