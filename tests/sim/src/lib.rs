@@ -20,6 +20,7 @@ mod phases;
 mod profile;
 mod rng;
 pub mod runner;
+pub mod scale;
 pub mod scenario;
 mod schedule;
 mod setup;

@@ -1,0 +1,136 @@
+//! `cargo scale`: measures the real membership machine and placement in clusters of up to thousands of
+//! members, and compares the results with their targets. `deploy/docs/sizing.md` describes the method.
+//!
+//! Every figure except CPU time is a pure function of the options. Deliberately absent: storage and client
+//! requests, which the main simulator covers at small sizes.
+
+mod cluster;
+mod failures;
+mod layout;
+mod movement;
+mod network;
+mod ring_changes;
+mod statistics;
+mod table;
+#[cfg(test)]
+mod tests;
+mod views;
+mod wire;
+
+use clap::Parser;
+use clap::builder::RangedU64ValueParser;
+use cluster::Cluster;
+use failures::{Detection, Provoked, Steady};
+use movement::Movement;
+use ring_changes::Cost;
+use statistics::ThreadTime;
+use std::process::ExitCode;
+
+/// The packet loss in the experiments on failure detection.
+const LOSS_PER_MILLION: u64 = 100_000;
+/// The time from initialization in which the traffic of the start is counted.
+const START_MS: u64 = 20_000;
+/// Long enough for every node to start a push-pull exchange.
+const IDLE_S: u64 = 40;
+
+/// Simulates the membership of large clusters, and prints the scale table. Fails if a target is missed.
+#[derive(Clone, Debug, Parser)]
+#[command(bin_name = "cargo scale")]
+pub struct Command {
+    /// The cluster sizes.
+    #[arg(long, value_name = "N,…", value_delimiter = ',', default_value = "10,100,1000")]
+    #[arg(value_parser = RangedU64ValueParser::<usize>::new().range(5..=4000))]
+    members: Vec<usize>,
+    /// The seed of all random choices.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    seed: u64,
+    /// The node-hours to simulate at 10 % packet loss without a failure.
+    #[arg(long, value_name = "N", default_value_t = 240, value_parser = clap::value_parser!(u32).range(1..))]
+    node_hours: u32,
+    /// The false suspicions to provoke.
+    #[arg(long, value_name = "N", default_value_t = 250)]
+    suspicions: usize,
+    /// The crashes to detect.
+    #[arg(long, value_name = "N", default_value_t = 300, value_parser = clap::value_parser!(u32).range(1..))]
+    crashes: u32,
+    /// The mean round-trip time between nodes. Each trip varies by half.
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=300))]
+    round_trip_ms: u64,
+}
+
+/// The results for one cluster size.
+#[derive(Debug)]
+struct Measurements {
+    members: usize,
+    partitions: u16,
+    record_bytes: usize,
+    /// The bytes that a node sends in the first [`START_MS`] of a new cluster.
+    start_bytes: u64,
+    idle: Steady,
+    lossy: Steady,
+    provoked: Provoked,
+    detection: Detection,
+    zone_detection_s: f64,
+    keyspace: Cost,
+    join: Cost,
+    movement: Movement,
+}
+
+/// Runs the experiments and prints the table, with progress on standard error.
+pub fn run(command: &Command) -> ExitCode {
+    let started = ThreadTime::now();
+    let measure = |members: &usize| {
+        measure(command, *members, |stage| {
+            let used = started.elapsed_us().map(|us| format!(" ({:.0} s of CPU so far)", us / 1e6));
+            eprintln!("{members} members: {stage}{}", used.unwrap_or_default());
+        })
+    };
+    let columns: Vec<Measurements> = command.members.iter().map(measure).collect();
+    print!("{}", table::format(&columns));
+    let misses: Vec<String> = columns.iter().flat_map(table::misses).collect();
+    misses.iter().for_each(|miss| println!("missed: {miss}"));
+    if misses.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Runs all experiments, in turn on one cluster.
+fn measure(command: &Command, members: usize, on_stage: impl Fn(&str)) -> Measurements {
+    on_stage("placement");
+    let movement = movement::measure(command.seed, members);
+    on_stage("start");
+    let genesis = layout::genesis(command.seed, members);
+    let cluster = &mut Cluster::start(command.seed, &genesis, command.round_trip_ms * 1000);
+    cluster.run_ms(START_MS.saturating_sub(cluster.now_us / 1000));
+    let start_bytes = cluster.network.sent_bytes.iter().sum::<u64>() / members as u64;
+    on_stage("idle");
+    // At least ten node-hours' worth, if the options allow, so that the CPU time is measurable.
+    let idle_s = u64::from(command.node_hours.min(10)) * 3600 / members as u64;
+    let idle = failures::steady(cluster, idle_s.max(IDLE_S));
+    on_stage("packet loss");
+    cluster.network.loss_per_million = LOSS_PER_MILLION;
+    let lossy = failures::steady(cluster, (u64::from(command.node_hours) * 3600).div_ceil(members as u64));
+    on_stage("false suspicions");
+    let provoked = failures::provoke(cluster, command.suspicions);
+    on_stage("crashes");
+    let detection = failures::crash_members(cluster, command.crashes as usize);
+    on_stage("ring changes");
+    cluster.network.loss_per_million = 0;
+    let keyspace = ring_changes::create_keyspace(cluster);
+    let join = ring_changes::join(cluster);
+    on_stage("zone failure");
+    cluster.run_ms(START_MS);
+    let zone_detection_s = failures::crash_zone(cluster);
+    Measurements {
+        members,
+        partitions: genesis.partitions,
+        record_bytes: genesis.encode().len(),
+        start_bytes,
+        idle,
+        lossy,
+        provoked,
+        detection,
+        zone_detection_s,
+        keyspace,
+        join,
+        movement,
+    }
+}
