@@ -78,6 +78,7 @@ impl Machine for Coordinator {
                 Fact::ShardChanged { .. }
                 | Fact::TablesChanged { .. }
                 | Fact::RootsChanged { .. }
+                | Fact::ConditionsChanged(_)
                 | Fact::HintsChanged { .. }
                 | Fact::TombstoneGcBlocked(_)
                 | Fact::BacklogArriving(_)

@@ -8,6 +8,7 @@ use anser_model::merkle::TreeId;
 use anser_model::ring::{MoveProgress, Record, Replicas};
 use anser_model::{NodeId, PartitionId, RingVersion};
 use anser_proto::gossip::PeerState;
+use anser_proto::sync::Condition;
 use anser_proto::{Envelope, Version};
 use core::net::SocketAddr;
 
@@ -65,8 +66,9 @@ pub enum Fact {
         shard: u32,
         /// The roots of the serving replicas.
         roots: Arc<TreeRoots>,
-        /// The number of known tombstones and expired values.
-        tombstones: u64,
+        /// The earliest Unix time, in milliseconds, at which a candidate for tombstone GC was deleted or
+        /// expires. `None` without candidates.
+        dead_from_ms: Option<u64>,
     },
     /// The hints that a shard stores changed. Changes are coalesced.
     HintsChanged {
@@ -82,6 +84,8 @@ pub enum Fact {
     /// Whether replicated writes from another data centre reach this node late, so that more are probably in
     /// transit.
     BacklogArriving(bool),
+    /// The members that report problems, including this node.
+    ConditionsChanged(Arc<BTreeMap<NodeId, Arc<Condition>>>),
     /// The node's free disk space changed.
     DiskSpaceChanged(DiskSpace),
     /// The number of records that a shard has durably logged since its data directory was created. Changes

@@ -33,6 +33,7 @@ enum Topic {
     Log(u32),
     TombstoneGc,
     Backlog,
+    Conditions,
     /// Follows `Replicas`, because it applies to the replicas that are lost by then.
     AcceptedLoss,
     Address(SocketAddr),
@@ -56,6 +57,7 @@ impl Topic {
             Fact::LogGrown { shard, .. } => Topic::Log(shard),
             Fact::TombstoneGcBlocked(_) => Topic::TombstoneGc,
             Fact::BacklogArriving(_) => Topic::Backlog,
+            Fact::ConditionsChanged(_) => Topic::Conditions,
             Fact::LossAccepted(_) => Topic::AcceptedLoss,
             Fact::PeerSeen { address, .. } => Topic::Address(address),
         }

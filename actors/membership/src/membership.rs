@@ -186,6 +186,7 @@ impl Components {
             | Fact::PeersChanged(_)
             | Fact::ShardChanged { .. }
             | Fact::RootsChanged { .. }
+            | Fact::ConditionsChanged(_)
             | Fact::TombstoneGcBlocked(_)
             | Fact::BacklogArriving(_)
             | Fact::LossAccepted(_)

@@ -192,6 +192,7 @@ impl Replica {
             | Fact::LogGrown { .. }
             | Fact::TablesChanged { .. }
             | Fact::RootsChanged { .. }
+            | Fact::ConditionsChanged(_)
             | Fact::HintsChanged { .. }
             | Fact::TombstoneGcBlocked(_) => {}
         }

@@ -1,5 +1,5 @@
-//! Anti-entropy: compares Merkle roots with each peer, and has the local replicas repair the trees that
-//! differ.
+//! Anti-entropy: compares Merkle roots with each [partner](sharing), and has the local replicas repair the
+//! trees that differ.
 //!
 //! Repair is pull-based, so two replicas converge once each has repaired from the other. A tree is repaired
 //! only after it has differed in two comparisons, because writes in flight cause transient differences.
@@ -14,8 +14,11 @@
 
 mod lag;
 mod peer;
+mod sharing;
 mod wan;
 mod window;
+
+pub use sharing::partners;
 
 use crate::context::{Context, Sender, syncer_of};
 use alloc::collections::BTreeMap;
@@ -23,7 +26,6 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{Count, Outbox, Peers, TreeRoots};
 use anser_model::merkle::TreeId;
-use anser_model::ring::Record;
 use anser_model::{KeyspaceId, KeyspaceName, NodeId, PartitionId};
 use anser_proto::client::{Failure, Outcome, RepairReply};
 use anser_proto::gossip::PeerState;
@@ -70,6 +72,11 @@ struct Totals {
 pub(crate) struct AntiEntropy {
     /// The Merkle roots of each shard's serving replicas, truncated to 64 bits.
     roots: BTreeMap<u32, Arc<TreeRoots>>,
+    /// The liveness of all other members.
+    members: Arc<Peers>,
+    /// The trees that this node shares with each partner, sorted.
+    shared: BTreeMap<NodeId, Vec<TreeId>>,
+    /// The partners whose liveness is known.
     peers: BTreeMap<NodeId, Peer>,
     /// Keyed by the sequence number of the request.
     repairs: BTreeMap<u64, Repair>,
@@ -85,24 +92,33 @@ impl AntiEntropy {
         !self.roots.is_empty()
     }
 
-    pub fn on_peers(&mut self, now: Tick, peers: &Peers) {
-        for (node, view) in peers {
+    pub fn on_ring(&mut self, cx: &Context) {
+        let Some(record) = &cx.local.record else { return };
+        self.shared = sharing::shared_trees(record, cx.local.id);
+        self.on_peers(cx, Arc::clone(&self.members));
+    }
+
+    pub fn on_peers(&mut self, cx: &Context, members: Arc<Peers>) {
+        let now = cx.now;
+        for (node, view) in self.shared.keys().filter_map(|node| members.get_key_value(node)) {
             let peer = self.peers.entry(*node).or_insert_with(|| Peer::new(now));
             peer.set_alive(now, view.state == PeerState::Alive);
         }
-        self.peers.retain(|node, _| peers.contains_key(node));
+        self.peers.retain(|node, _| members.contains_key(node) && self.shared.contains_key(node));
         // Frees the slots of repairs whose source is down. A saturated link can make a remote source suspect
         // while its page is still in transit.
-        let is_down = |repair: &Repair| match peers.get(&repair.source).map(|view| view.state) {
+        let is_down = |repair: &Repair| match members.get(&repair.source).map(|view| view.state) {
             Some(PeerState::Alive) => false,
             Some(PeerState::Suspect) => !repair.is_remote,
             Some(PeerState::Dead) | None => true,
         };
         self.abort_repairs(now, is_down);
+        self.members = members;
+        self.locate_peers(cx);
     }
 
-    /// Determines which peers are in other data centres. Called when the peers or the ring change.
-    pub fn locate_peers(&mut self, cx: &Context) {
+    /// Determines which peers are in other data centres.
+    fn locate_peers(&mut self, cx: &Context) {
         let Some(record) = &cx.local.record else { return };
         let Some(me) = record.entry(&cx.local.id) else { return };
         for (node, peer) in &mut self.peers {
@@ -165,8 +181,8 @@ impl AntiEntropy {
         if !cx.is_member(&from.address.node) {
             return cx.respond(from, Body::Refused(Refusal::NotServing));
         }
-        let own_root = |tree| self.roots.values().find_map(|roots| roots.get(&id_of(tree)));
-        let differs = |(tree, root): &(TreeName, u64)| own_root(*tree).is_some_and(|own| own != root);
+        let own_root = |tree| root_of(&self.roots, &id_of(tree));
+        let differs = |(tree, root): &(TreeName, u64)| own_root(*tree).is_some_and(|own| own != *root);
         let trees = roots.into_iter().filter(differs).map(|(tree, _)| tree).collect();
         cx.respond(from, Body::Synced(SyncReply::DifferingTrees { trees }));
     }
@@ -263,15 +279,14 @@ impl AntiEntropy {
             found => found.flatten().map(|keyspace| keyspace.id),
         };
         let is_selected = |keyspace: KeyspaceId| only.is_none_or(|only| only == keyspace);
-        let mut reply =
-            RepairReply { left: Vec::new(), away: Vec::new(), compared: 0, keys: 0, bytes: 0, is_full };
+        let down = self.members.iter().filter(|(_, view)| view.state != PeerState::Alive);
+        let away = down.map(|(node, _)| *node).collect();
+        let mut reply = RepairReply { left: Vec::new(), away, compared: 0, keys: 0, bytes: 0, is_full };
         for (node, peer) in &mut self.peers {
             if begin {
                 peer.start_manual_repair(cx.now);
             }
-            if !peer.is_alive() {
-                reply.away.push(*node);
-            } else if !peer.is_repaired(is_selected) {
+            if peer.is_alive() && !peer.is_repaired(is_selected) {
                 reply.left.push(*node);
             }
         }
@@ -287,10 +302,8 @@ impl AntiEntropy {
     pub fn start_comparisons(&mut self, cx: &mut Context) {
         let now = cx.now;
         for (node, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.is_due(now)) {
-            let Some(record) = &cx.local.record else { return };
-            let trees = self.roots.values().flat_map(|roots| roots.iter());
-            let shared = trees.filter(|(tree, _)| is_replica(record, node, tree));
-            let roots = peer.next_batch(now, shared.map(|(tree, root)| (*tree, *root)).collect());
+            let shared = self.shared.get(node).map(Vec::as_slice).unwrap_or_default();
+            let roots = peer.next_batch(now, shared, |tree| root_of(&self.roots, tree));
             if !roots.is_empty() {
                 let deadline = peer.reply_deadline(now);
                 let seq = cx.request(syncer_of(*node), deadline, SyncRequest::CompareRoots { roots });
@@ -400,11 +413,9 @@ fn is_alive(peers: &BTreeMap<NodeId, Peer>) -> impl Fn(&NodeId) -> bool {
     |node| peers.get(node).is_some_and(Peer::is_alive)
 }
 
-/// Whether `node` is in the replica set of `tree`.
-fn is_replica(record: &Record, node: &NodeId, tree: &TreeId) -> bool {
-    record.keyspace_by_id(tree.keyspace).is_some_and(|keyspace| {
-        record.placement.replicas(&keyspace.replicas, tree.partition).any(|member| member.node == *node)
-    })
+/// `None` unless a local replica serves the tree.
+fn root_of(shards: &BTreeMap<u32, Arc<TreeRoots>>, tree: &TreeId) -> Option<u64> {
+    shards.values().find_map(|roots| roots.get(tree)).copied()
 }
 
 pub(crate) fn name_of(tree: TreeId) -> TreeName {

@@ -45,6 +45,11 @@ impl<'a> Context<'a> {
         self.local.record.as_ref().is_some_and(|record| record.entry(node).is_some())
     }
 
+    /// The number of members, including this node.
+    pub fn members(&self) -> u64 {
+        self.local.record.as_ref().map_or(0, |record| record.roster.len() as u64)
+    }
+
     /// The local replica actor for a partition. Shard `n` serves partition `n`, so a shard number works too.
     pub fn local_replica(&self, partition: u32) -> Address {
         Address { node: self.local.id, role: Role::Replica, slot: partition }

@@ -1,9 +1,10 @@
-//! The syncer machine: routes each event to anti-entropy or to tombstone GC.
+//! The syncer machine: routes each event to the components that need it.
 
 use crate::anti_entropy::AntiEntropy;
+use crate::conditions::Conditions;
 use crate::context::{Context, LocalNode, Sender};
 use crate::tombstone_gc::{GcSchedule, TombstoneGc};
-use anser_machine::{Event, Fact, Machine, Now, Outbox, SpaceLevel};
+use anser_machine::{Event, Fact, Machine, Now, Outbox};
 use anser_model::{Hlc, NodeId};
 use anser_proto::client::{ClientReply, ClientRequest, Failure, Outcome};
 use anser_proto::sync::{SyncReply, SyncRequest};
@@ -26,10 +27,9 @@ pub struct Syncer {
     local: LocalNode,
     anti_entropy: AntiEntropy,
     gc: TombstoneGc,
+    conditions: Conditions,
     /// Whether every member supports anti-entropy and tombstone GC.
     is_supported: bool,
-    /// Whether the disk has too little space for writes.
-    is_disk_full: bool,
 }
 
 impl Syncer {
@@ -39,8 +39,8 @@ impl Syncer {
             local: LocalNode { id: config.me, last_op: OpId { generation, seq: 0 }, record: None },
             anti_entropy: AntiEntropy::default(),
             gc: TombstoneGc::new(config.shards.max(1), config.gc_schedule),
+            conditions: Conditions::default(),
             is_supported: false,
-            is_disk_full: false,
         }
     }
 
@@ -59,6 +59,9 @@ impl Syncer {
                 | SyncReply::TreeFetched { .. }
                 | SyncReply::BacklogArriving),
             ) => self.anti_entropy.on_notice(cx, address.node, &notice),
+            Body::Synced(SyncReply::Condition(condition)) => {
+                self.conditions.on_notice(cx, address.node, *condition);
+            }
             Body::Synced(reply) if is_current && self.gc.awaits(from) => {
                 self.gc.on_reply(cx, from, Some(&reply));
             }
@@ -71,7 +74,12 @@ impl Syncer {
             Body::Sync(SyncRequest::CompareRoots { roots }) => self.anti_entropy.on_compare(cx, from, roots),
             Body::Client(ClientRequest::Repair { begin, keyspace }) => {
                 let outcome = match self.is_supported {
-                    true => self.anti_entropy.on_repair_request(cx, begin, keyspace, self.is_disk_full),
+                    true => self.anti_entropy.on_repair_request(
+                        cx,
+                        begin,
+                        keyspace,
+                        self.conditions.is_disk_full(),
+                    ),
                     false => Outcome::Failed(Failure::NotReady),
                 };
                 let clock = Hlc::from_ms(now.wall_ms);
@@ -109,20 +117,20 @@ impl Syncer {
 impl Machine for Syncer {
     fn handle(&mut self, now: Now, event: Event, out: &mut Outbox) {
         let cx = &mut Context::new(now, &mut self.local, out);
+        self.conditions.on_event(cx, &event);
         match event {
             Event::Message(envelope) => self.on_message(now, envelope, out),
             Event::Fact(Fact::RingAdopted(record)) => {
                 cx.local.record = Some(record);
-                self.anti_entropy.locate_peers(cx);
+                self.anti_entropy.on_ring(cx);
             }
             Event::Fact(Fact::PeersChanged(peers)) => {
-                self.anti_entropy.on_peers(now.tick, &peers);
-                self.anti_entropy.locate_peers(cx);
+                self.anti_entropy.on_peers(cx, peers.clone());
                 self.gc.on_peers(peers);
             }
-            Event::Fact(Fact::RootsChanged { shard, roots, tombstones }) => {
+            Event::Fact(Fact::RootsChanged { shard, roots, dead_from_ms }) => {
                 self.anti_entropy.on_roots(now.tick, shard, roots);
-                self.gc.on_tombstones(shard, tombstones);
+                self.gc.on_tombstones(shard, dead_from_ms);
             }
             Event::Fact(Fact::ReplicasChanged { shard, copies }) => {
                 self.gc.on_shard(cx, shard, copies.is_unfenced);
@@ -135,9 +143,6 @@ impl Machine for Syncer {
             Event::Fact(Fact::BacklogArriving(is_arriving)) => {
                 self.anti_entropy.on_backlog_arriving(now.tick, is_arriving);
             }
-            Event::Fact(Fact::DiskSpaceChanged(space)) => {
-                self.is_disk_full = space.level != SpaceLevel::Enough
-            }
             // The syncer makes no disk requests, and needs no other facts.
             Event::Fact(_) | Event::Own(_) => {}
         }
@@ -148,6 +153,7 @@ impl Machine for Syncer {
             (self.local.record.as_ref().and(self.gc.next_fence_query()), "restore fence"),
             (self.gc.next_deadline().filter(|_| self.is_ready()), "tombstone GC"),
             (self.is_ready().then(|| self.anti_entropy.next_deadline()), "anti-entropy"),
+            (self.conditions.next_deadline(), "conditions"),
         ];
         timers.into_iter().filter_map(|(at, label)| Some((at?, label))).min()
     }
@@ -161,7 +167,9 @@ impl Machine for Syncer {
         if self.is_ready() {
             self.anti_entropy.report_lag(now.tick, out);
         }
-        self.gc.restore_fence(&mut Context::new(now, &mut self.local, out));
+        let cx = &mut Context::new(now, &mut self.local, out);
+        self.conditions.on_timeout(cx);
+        self.gc.restore_fence(cx);
         self.start_due_work(now, out);
     }
 }

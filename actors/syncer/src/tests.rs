@@ -1,5 +1,7 @@
 //! Tests of anti-entropy, one event at a time.
 
+mod conditions;
+mod large_clusters;
 mod slow_links;
 mod tombstone_gc;
 mod wan;
@@ -81,7 +83,7 @@ fn peers(state: PeerState) -> Event {
 
 fn roots(of: &[(u16, u64)]) -> Event {
     let roots = of.iter().map(|(partition, root)| (tree(*partition), *root)).collect();
-    Event::Fact(Fact::RootsChanged { shard: 0, roots: Arc::new(roots), tombstones: 0 })
+    Event::Fact(Fact::RootsChanged { shard: 0, roots: Arc::new(roots), dead_from_ms: None })
 }
 
 /// A syncer that shares two trees with a live peer, and the comparison that it has just sent.

@@ -62,8 +62,8 @@ pub(crate) struct TombstoneGc {
     peers: Arc<Peers>,
     /// The protocol version of each peer's last handshake.
     versions: BTreeMap<NodeId, Version>,
-    /// The number of tombstones in each shard.
-    tombstones: BTreeMap<u32, u64>,
+    /// For each shard, the earliest time at which one of its keys was deleted or expires.
+    dead_from_ms: BTreeMap<u32, Option<u64>>,
     /// Shards that have lost their fence.
     unfenced: BTreeSet<u32>,
     fence_query_at: Tick,
@@ -79,8 +79,8 @@ impl TombstoneGc {
         self.peers = peers;
     }
 
-    pub fn on_tombstones(&mut self, shard: u32, count: u64) {
-        self.tombstones.insert(shard, count);
+    pub fn on_tombstones(&mut self, shard: u32, dead_from_ms: Option<u64>) {
+        self.dead_from_ms.insert(shard, dead_from_ms);
     }
 
     pub fn on_shard(&mut self, cx: &mut Context, shard: u32, is_unfenced: bool) {
@@ -104,20 +104,26 @@ impl TombstoneGc {
         (!self.unfenced.is_empty()).then_some(self.fence_query_at)
     }
 
-    /// Starts a run if one is due, there are tombstones, and all members are alive.
+    /// Starts a run if one is due, a tombstone is old enough, and all members are alive.
     pub fn start_run(&mut self, cx: &mut Context) {
-        self.pending.retain(|_, request| request.deadline > cx.now);
-        self.collector.expire_stage(cx.now);
-        if let Some(record) = cx.local.record.clone().filter(|_| self.collector.is_due(cx.now)) {
+        // All requests have the same timeout, so they expire in order.
+        while let Some(oldest) = self.pending.first_entry().filter(|oldest| oldest.get().deadline <= cx.now) {
+            oldest.remove();
+        }
+        self.collector.expire_stage(cx);
+        if let Some(record) = cx.local.record.clone()
+            && let Some(floor) = self.collector.due_floor(cx)
+        {
             let others = other_members(cx);
             let down: BTreeSet<NodeId> = others.iter().copied().filter(|node| !self.is_alive(node)).collect();
-            if self.tombstones.values().all(|count| *count == 0) {
-                self.collector.postpone(cx.now, BTreeSet::new());
-            } else if down.is_empty() {
-                let requests = self.collector.start(cx, record.step, others);
-                self.send_all(cx, requests);
-            } else {
-                self.collector.postpone(cx.now, down);
+            match self.dead_from_ms.values().flatten().min() {
+                Some(_) if !down.is_empty() => self.collector.postpone(cx, down),
+                // A run costs every member a disk write, so none starts for values that have yet to expire.
+                Some(earliest) if *earliest <= floor.ms() => {
+                    let requests = self.collector.start(cx, record.step, floor, others);
+                    self.send_all(cx, requests);
+                }
+                Some(_) | None => self.collector.postpone(cx, BTreeSet::new()),
             }
         }
         self.publish_blockers(cx);
@@ -149,7 +155,7 @@ impl TombstoneGc {
                 let requests = self.collector.on_reply(cx, target, reply, self.shards);
                 self.send_all(cx, requests);
             }
-            (Purpose::Collect(target), None) => self.collector.on_refusal(cx.now, target),
+            (Purpose::Collect(target), None) => self.collector.on_refusal(cx, target),
             (Purpose::Fence { id, shard }, Some(reply)) => self.fence_requests.on_reply(cx, id, shard, reply),
             (Purpose::Fence { id, .. }, None) => self.fence_requests.on_refusal(cx, id),
             (Purpose::QueryFence, Some(SyncReply::Fenced { gc_generation, floor, .. })) => {

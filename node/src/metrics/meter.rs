@@ -64,7 +64,7 @@ struct ClusterState {
     hints_pending: BTreeMap<NodeId, u64>,
     record: Option<Arc<Record>>,
     peers: Arc<Peers>,
-    /// The time of the last anti-entropy comparison with each peer; initially, the time it was first seen.
+    /// The time of the last anti-entropy comparison with each partner; initially, the time it became one.
     compared: BTreeMap<NodeId, Instant>,
     rebalancing: Rebalancing,
 }
@@ -188,7 +188,7 @@ impl Meter {
             }
             Count::ReplicasCompared { with } => {
                 self.sync_rounds.increment(1);
-                self.cluster().compared.insert(with, Instant::now());
+                self.cluster().compared.entry(with).and_modify(|at| *at = Instant::now());
             }
             Count::ReplicaRepaired { keys, bytes } => {
                 self.sync_keys.increment(keys);
@@ -205,8 +205,9 @@ impl Meter {
     }
 
     fn report_lag(&self, peer: NodeId, ms: u64) {
-        let ClusterState { record, lags, .. } = &mut *self.cluster();
-        if let Some(entry) = record.as_ref().and_then(|record| record.entry(&peer)) {
+        let ClusterState { record, lags, compared, .. } = &mut *self.cluster();
+        let entry = record.as_ref().and_then(|record| record.entry(&peer));
+        if let Some(entry) = entry.filter(|_| compared.contains_key(&peer)) {
             lags.entry(peer).or_default().report(entry.name.as_str(), ms);
         }
     }
@@ -332,20 +333,18 @@ impl Meter {
                     self.count_moves(before, record);
                 }
                 self.track_keyspaces(record);
-                cluster.lags.retain(|node, _| record.entry(node).is_some());
+                let partners = anser_syncer::partners(record, self.me);
+                cluster.lags.retain(|node, _| partners.contains(node));
+                let since = |node| (node, cluster.compared.get(&node).copied().unwrap_or_else(Instant::now));
+                cluster.compared = partners.into_iter().map(since).collect();
                 cluster.hints_pending.retain(|node, _| record.entry(node).is_some());
                 cluster.record = Some(record.clone());
             }
-            Fact::PeersChanged(peers) => {
-                cluster.peers = peers.clone();
-                cluster.compared.retain(|node, _| peers.contains_key(node));
-                for node in peers.keys() {
-                    cluster.compared.entry(*node).or_insert_with(Instant::now);
-                }
-            }
+            Fact::PeersChanged(peers) => cluster.peers = peers.clone(),
             Fact::ShardChanged { .. }
             | Fact::TablesChanged { .. }
             | Fact::RootsChanged { .. }
+            | Fact::ConditionsChanged(_)
             | Fact::HintsChanged { .. }
             | Fact::TombstoneGcBlocked(_)
             | Fact::BacklogArriving(_)

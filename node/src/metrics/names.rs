@@ -96,7 +96,10 @@ const GAUGES: &[(&str, &str)] = &[
         "Age of the oldest unfinished anti-entropy comparison with the peer, or repair from it",
     ),
     ("anser_wan_lag_seconds", "Replication lag behind another data centre"),
-    ("anser_sync_oldest_seconds", "Seconds since the last anti-entropy comparison, maximum over all peers"),
+    (
+        "anser_sync_oldest_seconds",
+        "Seconds since the last anti-entropy comparison, maximum over the peers that share a partition",
+    ),
     ("anser_clock_ahead_seconds", "Offset of this node's clock from the majority's; 0 if within a second"),
     ("anser_certificate_expiry_seconds", "Expiry of this node's certificate, as a Unix timestamp"),
     ("anser_redis_connections", "Open Redis connections"),

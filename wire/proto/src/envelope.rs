@@ -163,6 +163,8 @@ impl Body {
             Body::Synced(sync::SyncReply::PageInTransit | sync::SyncReply::PageCancelled) => {
                 TrafficClass::Control
             }
+            // Goes to every member, and only the control connection is open to all of them.
+            Body::Synced(sync::SyncReply::Condition(_)) => TrafficClass::Control,
             Body::Relay(relay) if relay.origin.is_none() => TrafficClass::Backlog,
             Body::Replicate(_)
             | Body::Relay(_)

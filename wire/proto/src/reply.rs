@@ -35,7 +35,8 @@ impl Body {
                 | SyncReply::PageCancelled
                 | SyncReply::FetchingTree { .. }
                 | SyncReply::TreeFetched { .. }
-                | SyncReply::BacklogArriving,
+                | SyncReply::BacklogArriving
+                | SyncReply::Condition(_),
             ) => false,
             Body::Replicated(
                 ReplicaReply::Durable

@@ -5,6 +5,7 @@
 //!
 //! Invariant: syncers see only hashes. Key states travel from replica to replica ([`crate::replicate`]).
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_model::{GcGeneration, Hlc, Key, KeyspaceId, NodeId, PartitionId, RingVersion};
 use serde::{Deserialize, Serialize};
@@ -13,6 +14,8 @@ use serde::{Deserialize, Serialize};
 pub const ROOTS_MAX: usize = 4096;
 /// Maximum number of trees dropped in one request, since the shard serves nothing else meanwhile.
 pub const DROPS_MAX: usize = 512;
+/// Maximum number of partitions listed in a [`Condition`], which keeps it small enough for the control lane.
+pub const LISTED_PARTITIONS_MAX: usize = 4096;
 /// Minimum interval between two [`SyncReply::PageInTransit`] notices for one page.
 pub const PAGE_NOTICE_INTERVAL_MS: u64 = 500;
 
@@ -142,6 +145,25 @@ pub enum SyncReply {
     },
     /// Replicated writes from another data centre reach the sender late. Repeated while that lasts.
     BacklogArriving,
+    /// The sender's problems, repeated while it has any and sent once more when they end. Goes to every
+    /// member's syncer, with [`crate::Capability::Conditions`].
+    Condition(Box<Condition>),
+}
+
+/// The problems of a running member, which failure detection does not reveal. The default has none. Only
+/// operators use it: no protocol decision depends on it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Condition {
+    /// Whether it refuses writes for lack of disk space.
+    pub is_disk_full: bool,
+    /// Whether a shard is starting or has failed, or the data directory is stale.
+    pub is_not_serving: bool,
+    /// The number of partitions that it is rebuilding.
+    pub rebuilding: u32,
+    /// The first [`LISTED_PARTITIONS_MAX`] of them, in ascending order.
+    pub rebuilding_partitions: Vec<PartitionId>,
+    /// The number of partitions in which it has lost a keyspace's only replica.
+    pub lost: u32,
 }
 
 /// A range of one keyspace's keys in a partition, by key position.

@@ -66,6 +66,8 @@ pub enum Capability {
     Types,
     /// Large ring records are sent as deltas, and members forward records along a tree.
     RingDeltas,
+    /// Members report rebuilds and full disks to each other, for the console.
+    Conditions,
 }
 
 impl Capability {
@@ -80,6 +82,7 @@ impl Capability {
             | Capability::Linearizable
             | Capability::Types
             | Capability::RingDeltas
+            | Capability::Conditions
             | Capability::TransferProgress
             | Capability::ReplicationChanges
             | Capability::Scan

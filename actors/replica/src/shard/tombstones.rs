@@ -99,6 +99,16 @@ impl TombstoneIndex {
         self.entries.len()
     }
 
+    /// The earliest time from which an indexed key is dead.
+    pub fn earliest_dead_ms(&self) -> Option<u64> {
+        self.entries.values().map(|entry| entry.dead_from_ms).min()
+    }
+
+    /// Changes whenever a key is added or removed.
+    pub fn version(&self) -> (u64, usize) {
+        (self.next_revision, self.entries.len())
+    }
+
     fn remove(&mut self, key: &StoreKey) {
         if let Some(entry) = self.entries.remove(key.as_bytes()) {
             let bytes = entry_bytes(key);
@@ -180,6 +190,7 @@ mod tests {
             index.update(&at(name), from_ms, name == "b");
         }
         assert_eq!((index.len(), index.expiring_bytes), (4, entry_bytes(&at("b"))));
+        assert_eq!(index.earliest_dead_ms(), Some(5));
         assert_eq!(Vec::from_iter(index.dead_keys(10)), [at("a"), at("c"), at("e")]);
         index.set_cursor(&at("c"));
         assert_eq!(Vec::from_iter(index.dead_keys(10)), [at("e"), at("a"), at("c")]);

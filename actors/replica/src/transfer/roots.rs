@@ -15,6 +15,8 @@ pub(crate) struct RootsReport {
     sent_at: Tick,
     /// The length of the log at the last report. `None` if the set of serving replicas has changed since.
     log_records: Option<u64>,
+    /// The version of the tombstone index, which a scan changes without writing to the log.
+    tombstones: (u64, usize),
 }
 
 impl RootsReport {
@@ -24,20 +26,23 @@ impl RootsReport {
     }
 
     pub fn due_at(&self, shard: &Shard) -> Option<Tick> {
-        let is_stale = self.log_records != Some(shard.log.synced_records());
+        let is_stale = self.log_records != Some(shard.log.synced_records())
+            || self.tombstones != shard.tombstones.version();
         (is_stale && shard.cluster_supports_sync() && shard.assignment.is_some())
             .then(|| self.sent_at.plus_ms(INTERVAL_MS))
     }
 
-    /// Reports the roots of all serving replicas, and the number of indexed tombstones.
+    /// Reports the roots of all serving replicas, and the age of the oldest candidate for tombstone GC.
     pub fn send_if_due(&mut self, shard: &Shard, now: Now, out: &mut Outbox) {
         let is_due = self.due_at(shard).is_some_and(|at| at <= now.tick);
         let Some(ring) = shard.assignment.as_ref().filter(|_| is_due) else { return };
         (self.sent_at, self.log_records) = (now.tick, Some(shard.log.synced_records()));
         let root = |tree| (tree, shard.merkle_tree(tree).map_or(0, |tree| short(tree.root().hash)));
         let roots = Arc::new(ring.trees().filter(|tree| shard.status.serves_tree(*tree)).map(root).collect());
+        self.tombstones = shard.tombstones.version();
+        let dead_from_ms = shard.tombstones.earliest_dead_ms();
         let (shard, keys) = (shard.config.shard, shard.tombstones.len() as u64);
         out.count(Count::Tombstones { shard, keys });
-        out.publish(Fact::RootsChanged { shard, roots, tombstones: keys });
+        out.publish(Fact::RootsChanged { shard, roots, dead_from_ms });
     }
 }

@@ -186,27 +186,32 @@ impl Peer {
         self.in_flight.map(|(_, deadline)| deadline).or(self.is_alive.then_some(self.compare_at))
     }
 
-    /// Selects the next batch from the roots of the `shared` trees. An empty batch ends the round.
-    pub fn next_batch(&mut self, now: Tick, mut shared: Vec<(TreeId, u64)>) -> Vec<(TreeName, u64)> {
+    /// Selects the next batch from the sorted `shared` trees that have a `root`. An empty one ends the round.
+    pub fn next_batch(
+        &mut self,
+        now: Tick,
+        shared: &[TreeId],
+        root: impl Fn(&TreeId) -> Option<u64>,
+    ) -> Vec<(TreeName, u64)> {
         if self.cursor.is_none() {
             self.is_round_counted = self.rounds_from <= now;
             // Trees that are no longer shared must not hold up a manual repair.
-            let trees: BTreeSet<TreeId> = shared.iter().map(|(tree, _)| *tree).collect();
-            self.differing.retain(|tree| trees.contains(tree));
-            self.failed.retain(|tree| trees.contains(tree));
-            self.owed.retain(|tree| trees.contains(tree));
-            self.lag.retain(|tree| trees.contains(tree));
+            let is_shared = |tree: &TreeId| shared.binary_search(tree).is_ok() && root(tree).is_some();
+            self.differing.retain(is_shared);
+            self.failed.retain(is_shared);
+            self.owed.retain(is_shared);
+            self.lag.retain(is_shared);
         }
-        shared.retain(|(tree, _)| Some(*tree) > self.cursor);
-        shared.sort_unstable();
-        self.has_more_batches = shared.len() > ROOTS_MAX;
-        shared.truncate(ROOTS_MAX);
-        self.batch = shared.iter().map(|(tree, _)| *tree).collect();
+        let compared = shared.partition_point(|tree| Some(*tree) <= self.cursor);
+        let mut rest = shared.iter().skip(compared).filter_map(|tree| Some((*tree, root(tree)?)));
+        let roots: Vec<(TreeId, u64)> = rest.by_ref().take(ROOTS_MAX).collect();
+        self.has_more_batches = rest.next().is_some();
+        self.batch = roots.iter().map(|(tree, _)| *tree).collect();
         self.lag.comparison_pending(now);
-        if shared.is_empty() {
+        if roots.is_empty() {
             self.finish_round(now);
         }
-        shared.into_iter().map(|(tree, root)| (name_of(tree), root)).collect()
+        roots.into_iter().map(|(tree, root)| (name_of(tree), root)).collect()
     }
 
     pub fn on_sent(&mut self, seq: u64, deadline: Tick) {

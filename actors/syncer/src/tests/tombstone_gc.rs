@@ -25,7 +25,7 @@ fn fenced(request: &Envelope, gc_generation: u64, generation: u64) -> Option<Eve
 fn late_reply_to_an_earlier_fence_does_not_confirm_the_raise() {
     const HIGH: u64 = 1 << 32;
     let mut syncer = syncer(1);
-    let tombstones = Fact::RootsChanged { shard: 0, roots: Arc::default(), tombstones: 1 };
+    let tombstones = Fact::RootsChanged { shard: 0, roots: Arc::default(), dead_from_ms: Some(0) };
     step(&mut syncer, 0, Some(Event::Fact(tombstones)));
     let first = step(&mut syncer, 0, Some(Event::Fact(Fact::ClusterProtocol(Version::TWO))));
     let mut deliver = |event| {
@@ -75,4 +75,50 @@ fn fence_reply_is_independent_of_the_order_of_the_shards_replies() {
     let in_order = fence([0, 1, 2], [5, 6, 7]);
     assert_eq!(fence([2, 0, 1], [5, 6, 7]), in_order);
     assert_ne!(fence([0, 1, 2], [5, 9, 7]), in_order, "a shard has restarted");
+}
+
+fn dead_from(ms: u64) -> Option<Event> {
+    Some(Event::Fact(Fact::RootsChanged { shard: 0, roots: Arc::default(), dead_from_ms: Some(ms) }))
+}
+
+/// Lets the runs that are due at `ms` proceed, of which the first `fruitful` find tombstones. Returns the
+/// floor of each run, in milliseconds.
+fn run(syncer: &mut Syncer, ms: u64, mut fruitful: u64) -> Vec<u64> {
+    let (mut requests, mut floors, mut ms) = (step(syncer, ms, None), Vec::new(), ms);
+    while let Some(request) = requests.pop() {
+        let reply = match request.body {
+            Body::Sync(SyncRequest::Fence { gc_generation, floor }) => {
+                SyncReply::Fenced { gc_generation, floor, instance: 7, since: RingVersion(1) }
+            }
+            Body::Sync(SyncRequest::ReplicateTombstones { floor }) => {
+                floors.push(floor.ms());
+                let keys = fruitful;
+                fruitful = fruitful.saturating_sub(1);
+                SyncReply::TombstonesReplicated { keys, gc_generation: GcGeneration(0) }
+            }
+            Body::Sync(SyncRequest::PurgeTombstones { .. }) => SyncReply::TombstonesPurged { keys: 1 },
+            ref other => panic!("{other:?}"),
+        };
+        ms += 1;
+        requests.extend(step(syncer, ms, answer(&request, Body::Synced(reply))));
+    }
+    floors
+}
+
+#[test]
+fn values_that_have_not_expired_start_no_run() {
+    let mut syncer = syncer(1);
+    step(&mut syncer, 0, dead_from(5_000));
+    assert_eq!(step(&mut syncer, 0, Some(Event::Fact(Fact::ClusterProtocol(Version::TWO)))), []);
+    assert_eq!(run(&mut syncer, 4_000, 0), []);
+    assert_eq!(run(&mut syncer, 5_000, 0), [5_000]);
+}
+
+#[test]
+fn consecutive_runs_keep_their_floor_so_that_steady_deletes_let_them_end() {
+    let mut syncer = syncer(1);
+    step(&mut syncer, 0, dead_from(500));
+    step(&mut syncer, 0, Some(Event::Fact(Fact::ClusterProtocol(Version::TWO))));
+    assert_eq!(run(&mut syncer, 1_000, 2), [1_000; 3]);
+    assert_eq!(run(&mut syncer, 3_000, 0), [3_000]);
 }

@@ -20,11 +20,14 @@ const STAGE_TIMEOUT_MS: u64 = 20_000;
 pub(super) const LOST_DIRECTORY_JUMP: u64 = 1 << 32;
 /// GC generations this far apart show that a node has made that jump.
 const GENERATION_SPREAD_MAX: u64 = 1 << 31;
+/// Each run involves every member. Beyond this many members, the interval between a node's runs grows in
+/// proportion, so that the runs of all nodes together are no more frequent.
+const MEMBERS_PER_INTERVAL: u64 = 60;
 
 /// The schedule of tombstone GC.
 #[derive(Clone, Copy, Debug)]
 pub struct GcSchedule {
-    /// The interval between runs, in milliseconds.
+    /// The interval between a node's runs, in milliseconds. It is longer in a cluster of over 60 members.
     pub every_ms: u64,
     /// The minimum age of a collected tombstone, in milliseconds: the clients' retry window plus a margin.
     pub after_ms: u64,
@@ -135,6 +138,10 @@ pub(super) struct Collector {
     /// `None` disables GC.
     schedule: Option<GcSchedule>,
     next_run: Tick,
+    /// Whether the first run has been scheduled.
+    is_staggered: bool,
+    /// The floor of the last run, if the next one continues its work.
+    unfinished: Option<Hlc>,
     run: Option<Run>,
     /// The members that prevented the last run.
     blockers: BTreeSet<NodeId>,
@@ -153,17 +160,33 @@ impl Collector {
         &self.blockers
     }
 
-    pub fn is_due(&self, now: Tick) -> bool {
-        self.schedule.is_some() && self.run.is_none() && self.next_run <= now
+    /// The floor of the next run, if that is due.
+    pub fn due_floor(&mut self, cx: &Context) -> Option<Hlc> {
+        let schedule = self.schedule?;
+        if !core::mem::replace(&mut self.is_staggered, true) {
+            // Members that start together must not all run together.
+            let roster = cx.local.record.iter().flat_map(|record| &record.roster);
+            let rank = roster.take_while(|entry| entry.member.node != cx.local.id).count() as u64;
+            let delay_ms = (self.interval_ms(cx) - schedule.every_ms) * rank / cx.members().max(1);
+            self.next_run = cx.now.plus_ms(delay_ms);
+        }
+        let floor = Hlc::from_ms(cx.wall_ms.saturating_sub(schedule.after_ms));
+        (self.run.is_none() && self.next_run <= cx.now)
+            .then(|| self.unfinished.map_or(floor, |unfinished| unfinished.min(floor)))
     }
 
     /// Starts a run with the `others`, which are all members except this node.
-    pub fn start(&mut self, cx: &Context, ring_version: RingVersion, others: Vec<NodeId>) -> Requests {
-        let Some(schedule) = self.schedule else { return Vec::new() };
+    pub fn start(
+        &mut self,
+        cx: &Context,
+        ring_version: RingVersion,
+        floor: Hlc,
+        others: Vec<NodeId>,
+    ) -> Requests {
         let run = self.run.insert(Run {
             stage: Stage::FenceOthers,
             ring_version,
-            floor: Hlc::from_ms(cx.wall_ms.saturating_sub(schedule.after_ms)),
+            floor,
             lowest: GcGeneration(u64::MAX),
             highest: GcGeneration(0),
             instances: BTreeMap::new(),
@@ -185,7 +208,7 @@ impl Collector {
         };
         run.awaited.remove(&from);
         if !run.accept(from, reply) {
-            self.end_run(cx.now);
+            self.end_run(cx);
             return Vec::new();
         }
         if !run.awaited.is_empty() {
@@ -205,37 +228,46 @@ impl Collector {
                 return members.into_iter().map(|member| (member, request.clone())).collect();
             }
             Stage::FenceSelf => return run.enter(cx, Stage::Replicate, shards),
-            Stage::Replicate if run.replicated == 0 => self.end_run(cx.now),
+            Stage::Replicate if run.replicated == 0 => self.end_run(cx),
             Stage::Replicate => return run.enter(cx, Stage::Raise, members),
             Stage::Raise => return run.enter(cx, Stage::Remove, shards),
-            // There may be more tombstones, so the next run starts immediately.
-            Stage::Remove => (self.run, self.next_run) = (None, cx.now),
+            // There may be more tombstones, so the next run starts immediately. It keeps the floor: under
+            // steady deletes, a newer one would find a few more each time, and the runs would never pause.
+            Stage::Remove => {
+                self.unfinished = Some(run.floor);
+                (self.run, self.next_run) = (None, cx.now);
+            }
         }
         Vec::new()
     }
 
-    pub fn on_refusal(&mut self, now: Tick, from: Target) {
+    pub fn on_refusal(&mut self, cx: &Context, from: Target) {
         if self.run.as_ref().is_some_and(|run| run.awaited.contains(&from)) {
-            self.postpone(now, members_among([from]));
+            self.postpone(cx, members_among([from]));
         }
     }
 
     /// Aborts the run if its stage has timed out.
-    pub fn expire_stage(&mut self, now: Tick) {
-        if let Some(run) = self.run.take_if(|run| run.deadline <= now) {
-            self.postpone(now, members_among(run.awaited));
+    pub fn expire_stage(&mut self, cx: &Context) {
+        if let Some(run) = self.run.take_if(|run| run.deadline <= cx.now) {
+            self.postpone(cx, members_among(run.awaited));
         }
     }
 
     /// Aborts or skips a run, and records the members that are responsible.
-    pub fn postpone(&mut self, now: Tick, blockers: BTreeSet<NodeId>) {
+    pub fn postpone(&mut self, cx: &Context, blockers: BTreeSet<NodeId>) {
         self.blockers = blockers;
-        self.end_run(now);
+        self.end_run(cx);
     }
 
-    fn end_run(&mut self, now: Tick) {
-        self.run = None;
-        self.next_run = now.plus_ms(self.schedule.map_or(0, |schedule| schedule.every_ms));
+    fn end_run(&mut self, cx: &Context) {
+        (self.run, self.unfinished) = (None, None);
+        self.next_run = cx.now.plus_ms(self.interval_ms(cx));
+    }
+
+    fn interval_ms(&self, cx: &Context) -> u64 {
+        let every_ms = self.schedule.map_or(0, |schedule| schedule.every_ms);
+        every_ms * cx.members().max(MEMBERS_PER_INTERVAL) / MEMBERS_PER_INTERVAL
     }
 }
 

@@ -89,6 +89,7 @@ impl PeerTracker {
                 facts.clocks = clocks.clone();
             }
             Fact::TombstoneGcBlocked(nodes) => facts.gc_waits_for = nodes.clone(),
+            Fact::ConditionsChanged(conditions) => facts.conditions = conditions.clone(),
             Fact::PeerProtocol { node, version } => {
                 facts.peer_versions.insert(*node, *version);
             }

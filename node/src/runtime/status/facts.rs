@@ -4,6 +4,7 @@ use anser_machine::{ClockOffsets, DirectoryTrust, Peers, ReplicaSummary};
 use anser_model::ring::Record;
 use anser_model::{KeyspaceId, NodeId, PartitionId};
 use anser_proto::Version;
+use anser_proto::sync::Condition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
@@ -28,6 +29,8 @@ pub(crate) struct Facts {
     pub(crate) clocks: Arc<ClockOffsets>,
     /// The members for which tombstone GC is waiting.
     pub(crate) gc_waits_for: Arc<BTreeSet<NodeId>>,
+    /// The members that report problems, including this node.
+    pub(crate) conditions: Arc<BTreeMap<NodeId, Arc<Condition>>>,
     /// The cluster protocol version, and the version of each peer.
     pub(crate) cluster_version: Option<Version>,
     pub(crate) peer_versions: BTreeMap<NodeId, Version>,

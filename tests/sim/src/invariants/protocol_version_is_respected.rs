@@ -15,7 +15,8 @@ fn since(body: &Body) -> Version {
             | SyncReply::PageCancelled
             | SyncReply::FetchingTree { .. }
             | SyncReply::TreeFetched { .. }
-            | SyncReply::BacklogArriving,
+            | SyncReply::BacklogArriving
+            | SyncReply::Condition(_),
         ) => Version::THREE,
         Body::Gossip(Gossip::QueryClock | Gossip::QueryClockReply { .. })
         | Body::Replicated(

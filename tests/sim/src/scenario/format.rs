@@ -79,6 +79,7 @@ pub(super) fn kind(body: &Body) -> &'static str {
         Body::Synced(SyncReply::FetchingTree { .. }) => "FetchingTree",
         Body::Synced(SyncReply::TreeFetched { .. }) => "TreeFetched",
         Body::Synced(SyncReply::BacklogArriving) => "BacklogArriving",
+        Body::Synced(SyncReply::Condition(_)) => "Condition",
         Body::Synced(SyncReply::Fenced { .. }) => "Fenced",
         Body::Synced(SyncReply::TombstonesReplicated { .. }) => "TombstonesReplicated",
         Body::Synced(SyncReply::TombstonesPurged { .. }) => "TombstonesPurged",
@@ -360,6 +361,7 @@ fn format_synced(reply: &SyncReply) -> String {
         | SyncReply::PageCancelled
         | SyncReply::FetchingTree { .. }
         | SyncReply::TreeFetched { .. }
+        | SyncReply::Condition(_)
         | SyncReply::BacklogArriving => String::new(),
     }
 }
@@ -446,6 +448,7 @@ pub(super) fn fact(fact: &Fact) -> Option<String> {
         | Fact::PeerProtocol { .. }
         | Fact::TablesChanged { .. }
         | Fact::RootsChanged { .. }
+        | Fact::ConditionsChanged(_)
         | Fact::HintsChanged { .. }
         | Fact::TombstoneGcBlocked(_)
         | Fact::BacklogArriving(_)

@@ -326,6 +326,7 @@ impl World {
             Fact::PeerProtocol { .. }
             | Fact::TablesChanged { .. }
             | Fact::RootsChanged { .. }
+            | Fact::ConditionsChanged(_)
             | Fact::HintsChanged { .. }
             | Fact::TombstoneGcBlocked(_)
             | Fact::BacklogArriving(_)

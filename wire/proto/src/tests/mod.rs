@@ -5,6 +5,7 @@ mod golden;
 mod gossip_samples;
 mod malformed;
 mod names;
+mod notices;
 mod register;
 mod relay;
 mod round_trip;

@@ -196,6 +196,7 @@ fn sync_reply_name(reply: &SyncReply) -> &'static str {
         SyncReply::FetchingTree { .. } => "fetching tree",
         SyncReply::TreeFetched { .. } => "tree fetched",
         SyncReply::BacklogArriving => "backlog arriving",
+        SyncReply::Condition(_) => "condition",
     }
 }
 

@@ -145,7 +145,6 @@ fn sync() -> Vec<Body> {
         Body::Synced(SyncReply::PageCancelled),
         Body::Synced(SyncReply::FetchingTree { tree }),
         Body::Synced(SyncReply::TreeFetched { tree, by: NodeId([7; 16]) }),
-        Body::Synced(SyncReply::BacklogArriving),
     ]
 }
 
@@ -461,6 +460,7 @@ pub(super) fn bodies() -> Vec<Body> {
         super::relay::samples(),
         super::register::samples(),
         super::update::samples(),
+        super::notices::samples(),
     ]
     .concat()
 }
