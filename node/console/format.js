@@ -71,7 +71,7 @@ export function duration(seconds) {
 }
 
 /**
- * A member's liveness, and its part in a topology change.
+ * A member's liveness, its worst problem, and its part in a topology change.
  * @param {Member} member
  * @returns {{tone: string, label: string}}
  */
@@ -79,6 +79,15 @@ export function memberStatus(member) {
   const joins = member.incoming > 0 && member.state !== "dead" ? "receiving" : "";
   const drains = member.replicas > 0 ? "draining" : "drained";
   const change = { serving: joins, drained: drains, leaving: "leaving", replaced: "replaced" }[member.role];
+  const { lost, is_not_serving, is_disk_full, rebuilding } = member.condition ?? {};
+  const problem = lost && "lost data" || is_not_serving && "not serving" || is_disk_full && "disk full" ||
+    rebuilding && "rebuilding";
+  if (problem) {
+    return {
+      tone: "warn",
+      label: [member.state === "suspect" && "suspect", problem, change].filter(Boolean).join(", "),
+    };
+  }
   if (member.state === "alive" && change) return { tone: "busy", label: change };
   return { tone: STATE_TONES[member.state], label: change ? `${member.state}, ${change}` : member.state };
 }

@@ -1,6 +1,6 @@
 // The summary of conditions that need attention, and the progress of rebalancing.
 
-/** @import { Cluster, State } from "./state.d.ts" */
+/** @import { Cluster, Condition, Member, State } from "./state.d.ts" */
 /** @import { Child } from "./dom.js" */
 import { badge, figures, html } from "./dom.js";
 import { duration, names, NONE, number, plural, sum } from "./format.js";
@@ -12,6 +12,8 @@ const LAG_SECONDS_MAX = 60, STALL_SECONDS = 20;
 const CERTIFICATE_SECONDS_MIN = 14 * 86400;
 /** The most blockers and clock skews that are listed. */
 const LINES_MAX = 5;
+/** A longer line names too many members to be read. */
+const LINE_CHARACTERS_MAX = 600;
 
 /**
  * Shows the parts between backticks as commands.
@@ -19,6 +21,15 @@ const LINES_MAX = 5;
  */
 const withCommands = (text) =>
   text.split("`").map((part, index) => index % 2 ? html("code", {}, part) : part);
+
+/**
+ * Cuts a long line before its commands, since part of one would do something else.
+ * @type {(line: string) => string}
+ */
+const shortened = (line) =>
+  line.length > LINE_CHARACTERS_MAX
+    ? `${line.slice(0, LINE_CHARACTERS_MAX / 3).split("`")[0]}…; see \`anser cluster status\``
+    : line;
 
 /** @type {(lines: string[]) => string[]} */
 const firstLines = (lines) =>
@@ -28,6 +39,52 @@ const firstLines = (lines) =>
 
 /** @type {(condition: unknown, tone: Finding["tone"], title: string, detail: string) => Finding[]} */
 const when = (condition, tone, title, detail) => condition ? [{ tone, title, detail }] : [];
+
+/**
+ * The problems that running members report.
+ * @param {Member[]} members
+ * @returns {Finding[]}
+ */
+function memberFindings(members) {
+  /** @type {(key: keyof Condition, tone: Finding["tone"], one: string, many: string, detail: string) => Finding[]} */
+  const having = (key, tone, one, many, detail) => {
+    const all = members.filter((member) => member.condition?.[key]).map((member) => member.name);
+    return all.length === 1
+      ? [{ tone, title: `${all[0]} ${one}`, detail }]
+      : when(all.length, tone, `${number(all.length)} members ${many}`, `${names(all)}. ${detail}`);
+  };
+  const rebuilding = sum(members.map((member) => member.condition?.rebuilding ?? 0));
+  return [
+    ...having(
+      "lost",
+      "bad",
+      "has lost data",
+      "have lost data",
+      "No other replica exists; see `anser cluster accept-loss`.",
+    ),
+    ...having(
+      "is_not_serving",
+      "warn",
+      "is not serving",
+      "are not serving",
+      "A shard is starting or has failed, or the data directory is stale. The member's `/ready` gives the reason.",
+    ),
+    ...having(
+      "is_disk_full",
+      "warn",
+      "has a full disk",
+      "have full disks",
+      "A full or read-only disk accepts no writes and no replicas. Free space, or lower the member's share with `anser cluster weight`.",
+    ),
+    ...having(
+      "rebuilding",
+      "warn",
+      "is rebuilding",
+      "are rebuilding",
+      `${plural(rebuilding, "replica")} left to read from other members.`,
+    ),
+  ];
+}
 
 /**
  * @param {Cluster} cluster
@@ -58,6 +115,7 @@ function clusterFindings({ members, dcs, health, moves, blockers, clock_skews, g
       dead.length === 1 ? `${dead[0]?.name} is down` : `${number(dead.length)} members are down`,
       `${dead.length > 1 ? `${names(dead.map((member) => member.name))}. ` : ""}${up}.${cutOff}`,
     ),
+    ...memberFindings(members),
     ...when(
       u,
       "warn",
@@ -65,7 +123,7 @@ function clusterFindings({ members, dcs, health, moves, blockers, clock_skews, g
       "They have fewer replicas up than planned.",
     ),
     ...when(suspect.length, "warn", `${plural(suspect.length, "member")} suspect`, `${names(suspect)}.`),
-    ...firstLines(blockers).flatMap((line) => when(true, "warn", "Blocked", line)),
+    ...firstLines(blockers).flatMap((line) => when(true, "warn", "Blocked", shortened(line))),
     ...firstLines(clock_skews).flatMap((line) => when(true, "warn", "Clock skew", line)),
     ...when(moves, "busy", "Rebalancing", `${plural(moves?.left ?? 0, "replica")} left to move.`),
     ...when(gc_waits_for.length, "busy", "Tombstone GC is waiting", `It needs ${names(gc_waits_for)}.`),
@@ -142,7 +200,8 @@ export function summary(state) {
 export function rebalancing({ moves, members, blockers }) {
   if (!moves) return false;
   const isStalled = moves.idle_seconds >= STALL_SECONDS;
-  const isBlocked = blockers.length > 0;
+  const isBlocked = blockers.length > 0 ||
+    members.some((member) => member.incoming > 0 && member.condition?.is_disk_full);
   const estimate = moves.seconds_left === null
     ? "not yet known"
     : `about ${duration(Math.ceil(moves.seconds_left))}`;
@@ -164,8 +223,7 @@ export function rebalancing({ moves, members, blockers }) {
     isStalled && !isBlocked && html(
       "p",
       { class: "note" },
-      `No move has finished for ${duration(moves.idle_seconds)}. Large replicas take time; `,
-      ...withCommands("`anser cluster status` also checks the other members for full disks."),
+      `No move has finished for ${duration(moves.idle_seconds)}. Large replicas take time.`,
     ),
   );
 }

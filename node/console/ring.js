@@ -112,7 +112,9 @@ export function ring(cluster, selected) {
       "Partitions run clockwise, and count with their worst keyspace. ",
       dcs.length > 0 &&
         "The counts are for the outer track; an inner one has only its data centre's replicas. ",
-      "A rebuild shows only in the console of the rebuilding node.",
+      cluster.has_conditions
+        ? "A replica that is being rebuilt is not up."
+        : "Until every member runs this release, other members' rebuilds and full disks do not show.",
     ),
   ];
 }
@@ -125,7 +127,7 @@ export function ring(cluster, selected) {
  */
 function tile(member, isSelected, isSmall) {
   const { tone, label } = memberStatus(member);
-  const title = `${member.name}: ${label}, ${plural(member.replicas, "replica")}`;
+  const title = `${member.name}, zone ${member.zone}: ${label}, ${plural(member.replicas, "replica")}`;
   const attributes = {
     class: `tile ${tone}`,
     "data-member": member.name,
@@ -152,6 +154,8 @@ export function dataCentres(cluster, links, selected) {
   const isSmall = cluster.members.length > TILES_MAX;
   const boxes = cluster.dcs.map(({ name }) => {
     const members = cluster.members.filter((member) => member.dc === name).sort(byName);
+    // Squares have no names. Grouped by zone, they show a zone's failure as a block.
+    if (isSmall) members.sort((a, b) => byName({ name: a.zone }, { name: b.zone }));
     const up = members.filter((member) => member.state !== "dead").length;
     const voters = members.filter((member) => member.is_voter).length;
     const link = links.find((link) => link.dc === name);

@@ -55,6 +55,8 @@ export interface Cluster {
   keyspaces: Keyspace[];
   moves: Moves | null;
   blockers: string[];
+  /** Whether every member runs a release that reports its condition. */
+  has_conditions: boolean;
   clock_skews: string[];
   gc_waits_for: string[];
 }
@@ -69,6 +71,8 @@ export interface Member {
   is_voter: boolean;
   state: "alive" | "suspect" | "dead";
   role: "serving" | "drained" | "leaving" | "replaced";
+  /** `null` unless the member is up and reports a problem. */
+  condition: Condition | null;
   replicas: number;
   incoming: number;
   outgoing: number;
@@ -76,8 +80,17 @@ export interface Member {
   arcs: string;
   hints: number;
   lag_seconds: number;
+  /** `null` if the member shares no partition with this node. */
   compared_seconds: number | null;
   rtt_seconds: number | null;
+}
+
+export interface Condition {
+  is_disk_full: boolean;
+  is_not_serving: boolean;
+  /** Numbers of partitions. */
+  rebuilding: number;
+  lost: number;
 }
 
 export interface Keyspace {

@@ -54,7 +54,9 @@ function table(id, groups, rows, isExpanded) {
 
 /** @type {(filter: string, fields: string[]) => boolean} */
 const matches = (filter, fields) =>
-  filter.toLowerCase().split(/\s+/).every((word) => fields.some((field) => field.includes(word)));
+  filter.toLowerCase().split(/\s+/).every((word) =>
+    fields.some((field) => field.toLowerCase().includes(word))
+  );
 
 /**
  * Lists the members that need attention first.
@@ -92,7 +94,7 @@ export function members(cluster, { filter, isExpanded }) {
   const own = [
     ["Round trip", ofPeer((one) => one.state === "dead" ? NONE : duration(one.rtt_seconds)), "number"],
     ["Hints", ofPeer((one) => number(one.hints)), "number"],
-    ["Lag", ofPeer((one) => duration(one.lag_seconds)), "number"],
+    ["Lag", ofPeer((one) => one.compared_seconds === null ? NONE : duration(one.lag_seconds)), "number"],
     [
       "Compared",
       ofPeer((one) => one.compared_seconds === null ? NONE : `${duration(one.compared_seconds)} ago`),

@@ -104,6 +104,14 @@ pub fn check_blocked(node: &TestNode, stranded: u64) {
     }
 }
 
+/// Checks that `node` shows whether another member's disk is full.
+pub fn check_full_disk(node: &TestNode, member: &str, is_full: bool) {
+    state_when(node, "the console shows the state of the other member's disk", |state| {
+        let condition = &named(&state["view"]["cluster"]["members"], member)["condition"];
+        if is_full { condition["is_disk_full"] == true } else { condition.is_null() }
+    });
+}
+
 /// Checks the state while only the last of three data centres, with one node each, is up.
 pub fn check_sites_down(node: &TestNode) {
     let is_down = |state: &Value, dc: usize| state["view"]["cluster"]["dcs"][dc]["arcs"] == "o".repeat(256);

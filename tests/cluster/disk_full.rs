@@ -1,6 +1,7 @@
 //! Full disks: writes are refused early with a clear error, reads and deletes continue, and the node recovers
 //! once space is freed.
 
+use crate::console;
 use crate::harness::commit_log::{CommitLog, FILES, SLED};
 use crate::harness::{READY_WITHIN, Setup, TestCluster, TestNode, block_on, wait_for};
 use crate::ledger::{Load, Plan};
@@ -115,11 +116,13 @@ fn moves_to_a_full_disk_are_reported_and_finish_once_it_has_space() {
     let status = cluster.anser(&["cluster", "status", "--json"]).exits(0).json();
     assert_eq!(status["blockers"][0]["kind"], "disk_full", "{status}");
     assert!(!is_settled());
+    console::check_full_disk(&cluster.nodes[0], "n4", true);
 
     fs::write(&path, settings).unwrap();
     restart(node);
     wait_for("the replicas have moved", PATIENCE, is_settled);
     assert!(!reports("status"));
+    console::check_full_disk(&cluster.nodes[0], "n4", false);
 }
 
 #[test]

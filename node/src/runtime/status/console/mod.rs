@@ -15,18 +15,19 @@ use anser_model::NodeId;
 use anser_model::ring::{
     Blocker, Conflicts, Durability, Keyspace, MemberState, QuorumKind, Record, Replicas, RosterEntry,
 };
+use anser_proto::Capability;
 use anser_proto::gossip::PeerState;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use survey::{Survey, letters};
+use survey::{Conditions, Survey, letters};
 
 /// Builds the cluster's part of the console's document.
 #[derive(Default)]
 pub(crate) struct ClusterOverview {
-    /// Reused until the ring changes, or a member dies or returns.
+    /// Reused until the ring changes, or a member's liveness or condition does.
     survey: Mutex<Option<Arc<Survey>>>,
 }
 
@@ -37,7 +38,7 @@ impl ClusterOverview {
         let record = facts.record.as_ref().filter(|_| facts.directory != Some(DirectoryTrust::Removed))?;
         let nodes = record.roster.iter().map(|entry| entry.member.node);
         let down = nodes.filter(|node| liveness(&facts, me, node) == PeerState::Dead).collect();
-        let survey = self.survey(record, down);
+        let survey = self.survey(record, down, &facts.conditions);
         let members = Members {
             me,
             address,
@@ -47,8 +48,6 @@ impl ClusterOverview {
             repairs: meter.peer_repairs(),
             rtts: switchboard.peers().network().into_iter().flat_map(|network| network.rtts()).collect(),
         };
-        let own_disk = record.entry(&me).filter(|_| facts.is_low_on_space);
-        let own_disk = own_disk.map(|entry| Blocker::DiskFull { node: entry.name.clone() });
         let reference = if facts.clocks.agreed { MAJORITY_CLOCK } else { "this node's" };
         let skews = facts.clocks.ahead_ms.iter();
         let skews = skews.map(|(node, ms)| describe_clock_skew(&facts.name_of(node), *ms, reference));
@@ -65,16 +64,21 @@ impl ClusterOverview {
             "members": record.roster.iter().map(|entry| members.describe(entry)).collect::<Vec<_>>(),
             "keyspaces": keyspaces.collect::<Vec<_>>(),
             "moves": meter.rebalancing().map(|progress| moves(progress, record)),
-            "blockers": survey.blockers.iter().chain(&own_disk).map(Blocker::to_string).collect::<Vec<_>>(),
+            "blockers": survey.blockers.iter().map(Blocker::to_string).collect::<Vec<_>>(),
+            "has_conditions": facts.cluster_version.is_some_and(|version| version.supports(Capability::Conditions)),
             "clock_skews": skews.collect::<Vec<_>>(),
             "gc_waits_for": facts.gc_waits_for.iter().map(|node| facts.name_of(node)).collect::<Vec<_>>(),
         }))
     }
 
-    fn survey(&self, record: &Arc<Record>, down: BTreeSet<NodeId>) -> Arc<Survey> {
+    fn survey(&self, record: &Arc<Record>, down: BTreeSet<NodeId>, conditions: &Conditions) -> Arc<Survey> {
         let mut latest = self.survey.lock().unwrap_or_else(PoisonError::into_inner);
-        latest.take_if(|survey| !survey.is_of(record, &down));
-        Arc::clone(latest.get_or_insert_with(|| Arc::new(Survey::new(Arc::clone(record), down))))
+        latest.take_if(|survey| !survey.is_of(record, &down, conditions));
+        Arc::clone(
+            latest.get_or_insert_with(|| {
+                Arc::new(Survey::new(Arc::clone(record), down, Arc::clone(conditions)))
+            }),
+        )
     }
 }
 
@@ -111,10 +115,17 @@ impl Members<'_> {
         };
         let share = self.survey.shares.get(&node).cloned().unwrap_or_default();
         let repair = self.repairs.get(&node).copied().unwrap_or_default();
+        let state = liveness(self.facts, self.me, &node);
+        let condition = self.facts.conditions.get(&node).filter(|_| state != PeerState::Dead).map(|one| {
+            json!({
+                "is_disk_full": one.is_disk_full, "is_not_serving": one.is_not_serving,
+                "rebuilding": one.rebuilding, "lost": one.lost,
+            })
+        });
         json!({
             "name": entry.name.as_str(), "dc": entry.dc.as_str(), "zone": entry.zone.as_str(),
             "address": address, "weight": entry.weight.get(), "is_self": node == self.me,
-            "state": liveness(self.facts, self.me, &node).name(), "role": role,
+            "state": state.name(), "role": role, "condition": condition,
             "is_voter": self.record.voters.iter().any(|voter| voter.node == node),
             "replicas": share.held, "incoming": share.incoming, "outgoing": share.outgoing,
             "arcs": share.arcs(),

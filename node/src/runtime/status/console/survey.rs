@@ -1,11 +1,11 @@
 //! A pass over all replica sets, which finds the health of each partition and the share of each member.
 //!
-//! Invariant: the result's size does not depend on the number of partitions. Deliberately absent: replicas
-//! that a live member is rebuilding, which only that member knows.
+//! Invariant: the result's size does not depend on the number of partitions.
 
 use super::health::{Health, ReplicaCounts};
 use anser_model::ring::{Blocker, DcName, Record, Replicas};
 use anser_model::{NodeId, PartitionId};
+use anser_proto::sync::Condition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -14,6 +14,9 @@ const ARCS_MAX: usize = 256;
 
 /// The health of each arc.
 type Arcs = Vec<Health>;
+
+/// The members' problems, as they report them.
+pub(super) type Conditions = Arc<BTreeMap<NodeId, Arc<Condition>>>;
 
 /// One member's replicas.
 #[derive(Clone, Debug, Default)]
@@ -32,10 +35,12 @@ impl Share {
     }
 }
 
-/// The state of the ring while the members in `down` are down.
+/// The state of the ring while the members in `down` are down. A replica that is being rebuilt counts as
+/// down too.
 pub(super) struct Survey {
     record: Arc<Record>,
     down: BTreeSet<NodeId>,
+    conditions: Conditions,
     /// The worst health of each partition over all keyspaces, counted by letter.
     pub(super) partitions: BTreeMap<char, usize>,
     /// The same for each replication setting.
@@ -48,7 +53,7 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    pub(super) fn new(record: Arc<Record>, down: BTreeSet<NodeId>) -> Survey {
+    pub(super) fn new(record: Arc<Record>, down: BTreeSet<NodeId>, conditions: Conditions) -> Survey {
         let arcs = vec![Health::Absent; usize::from(record.partitions).min(ARCS_MAX)];
         let mut survey = Survey {
             partitions: BTreeMap::new(),
@@ -59,6 +64,7 @@ impl Survey {
             blockers: record.blockers(|node| !down.contains(node)),
             record: Arc::clone(&record),
             down,
+            conditions,
         };
         let mut worst = vec![Health::Absent; usize::from(record.partitions)];
         for profile in record.placement.profiles() {
@@ -77,8 +83,21 @@ impl Survey {
     }
 
     /// Whether [`Survey::new`] would return the same survey.
-    pub(super) fn is_of(&self, record: &Arc<Record>, down: &BTreeSet<NodeId>) -> bool {
-        Arc::ptr_eq(&self.record, record) && self.down == *down
+    pub(super) fn is_of(
+        &self,
+        record: &Arc<Record>,
+        down: &BTreeSet<NodeId>,
+        conditions: &Conditions,
+    ) -> bool {
+        Arc::ptr_eq(&self.record, record) && self.down == *down && self.conditions == *conditions
+    }
+
+    fn is_up(&self, node: &NodeId, partition: PartitionId) -> bool {
+        let rebuilds =
+            |condition: &Arc<Condition>| condition.rebuilding_partitions.binary_search(&partition).is_ok();
+        !self.down.contains(node)
+            && self.record.entry(node).is_some()
+            && !self.conditions.get(node).is_some_and(rebuilds)
     }
 
     fn add_replica_set(&mut self, record: &Record, profile: &Replicas, partition: PartitionId) -> Health {
@@ -90,7 +109,7 @@ impl Survey {
         let mut by_dc: BTreeMap<&DcName, ReplicaCounts> = BTreeMap::new();
         for site in held.iter().chain(wanted.iter().filter(|site| !held.contains(site))) {
             let (is_held, is_wanted) = (held.contains(site), wanted.contains(site));
-            let is_up = !self.down.contains(&site.node) && record.entry(&site.node).is_some();
+            let is_up = self.is_up(&site.node, partition);
             for counts in [&mut all, by_dc.entry(&site.dc).or_default()] {
                 counts.held += usize::from(is_held);
                 counts.up += usize::from(is_held && is_up);
@@ -124,4 +143,56 @@ fn worsen(arcs: &mut [Health], arc: usize, health: Health) {
 /// One letter per arc.
 pub(super) fn letters(arcs: &[Health]) -> String {
     arcs.iter().map(|health| health.letter()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use anser_model::ring::{ClusterSpec, MemberState, NodeName, RosterEntry, Weight, ZoneName};
+    use anser_model::{ClusterId, DirectoryId, Member};
+
+    fn node(number: u128) -> NodeId {
+        NodeId(number.to_be_bytes())
+    }
+
+    fn record(members: u128, partitions: u16) -> Arc<Record> {
+        let entry = |number| RosterEntry {
+            member: Member { node: node(number), folder: DirectoryId(node(number).0) },
+            name: NodeName::new(format!("n{number}")).unwrap(),
+            dc: DcName::new("dc1").unwrap(),
+            zone: ZoneName::new(format!("z{}", number % 3)).unwrap(),
+            weight: Weight::default(),
+            state: MemberState::Serving,
+        };
+        let (cluster, roster) = (ClusterId([7; 16]), (0..members).map(entry).collect());
+        let spec = ClusterSpec {
+            cluster,
+            cluster_name: "test".into(),
+            roster,
+            partitions,
+            seed: 1,
+            mac_key: [0; 32],
+        };
+        Arc::new(Record::genesis(spec).unwrap())
+    }
+
+    #[test]
+    fn replica_that_is_being_rebuilt_is_not_up() {
+        let rebuilding_partitions = vec![PartitionId(1), PartitionId(2)];
+        let condition = Arc::new(Condition { rebuilding: 2, rebuilding_partitions, ..Condition::default() });
+        let (record, conditions) = (record(3, 4), Arc::new(BTreeMap::from([(node(0), condition)])));
+        let survey =
+            |down: &[NodeId]| Survey::new(record.clone(), down.iter().copied().collect(), conditions.clone());
+        assert_eq!(letters(&survey(&[]).arcs), "ruur");
+        assert_eq!(letters(&survey(&[node(1)]).arcs), "uqqu");
+        assert!(!survey(&[]).is_of(&record, &BTreeSet::new(), &Arc::default()));
+    }
+
+    #[test]
+    fn large_ring_is_counted_exactly_and_drawn_with_few_arcs() {
+        let survey = Survey::new(record(1000, 8192), [node(0)].into(), Arc::default());
+        let held = survey.shares[&node(0)].held;
+        assert_eq!(survey.partitions, [('r', 8192 - held), ('u', held)].into());
+        assert_eq!((survey.arcs.len(), survey.shares.len()), (ARCS_MAX, 1000));
+    }
 }
