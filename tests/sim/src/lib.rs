@@ -13,6 +13,7 @@ mod coverage;
 mod disk;
 mod event_log;
 mod faults;
+pub mod idle_sync;
 mod invariants;
 pub mod linearizability;
 mod oracle;
