@@ -41,8 +41,9 @@ pub const STOP_WITHIN: Duration = Duration::from_secs(10);
 const ANSWERED_WITHIN: &str = "30s";
 /// The commands that take `--timeout`.
 const TIMEOUT_COMMANDS: [&str; 5] = ["put", "get", "del", "load", "bench"];
-/// Ports reserved per cluster.
+/// Ports reserved per cluster, and for one that runs alone and may be large.
 const PORTS: u16 = 16;
+const PORTS_ALONE: u16 = 48;
 /// Lines printed from the end of each log when a test fails.
 const LOG_LINES_SHOWN: usize = 12;
 
@@ -94,7 +95,8 @@ impl TestCluster {
     pub fn start_as(setup: Setup) -> TestCluster {
         let turn = ClusterPermit::take(setup.alone);
         let root = TempDir::new().expect("a temporary directory");
-        let (dir, port) = (root.path().join("cluster"), free_port(PORTS));
+        let port = free_port(if setup.alone { PORTS_ALONE } else { PORTS });
+        let dir = root.path().join("cluster");
         let (nodes, table) = (Vec::new(), Value::Null);
         let mut cluster = TestCluster { dir, nodes, table, port, dev: None, setup, root, _permit: turn };
         cluster.run_dev();

@@ -33,11 +33,13 @@ pub struct Plan {
     pub writers: usize,
     /// Timeout of an operation, including retries.
     pub timeout: Duration,
+    /// A writer's pause after each two writes and one read. Without one, it saturates the cluster.
+    pub pause: Duration,
 }
 
 impl Default for Plan {
     fn default() -> Plan {
-        Plan { writers: 8, timeout: ANSWERED_WITHIN }
+        Plan { writers: 8, timeout: ANSWERED_WITHIN, pause: Duration::ZERO }
     }
 }
 
@@ -148,6 +150,9 @@ impl Writer {
             self.count_up().await;
             self.read_back(iteration).await;
             iteration += 1;
+            if !self.plan.pause.is_zero() {
+                tokio::time::sleep(self.plan.pause).await;
+            }
         }
         self.ledger
     }

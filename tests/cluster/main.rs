@@ -63,5 +63,6 @@ mod stale_metrics;
 mod standalone;
 mod store_check;
 mod tombstone_gc;
+mod twenty_nodes;
 mod types;
 mod udp_garbage;

@@ -164,7 +164,11 @@ fn slow_disk_delays_only_requests_that_need_it() {
         });
         write(&client, "warm", WARM, 100).await;
     });
-    let load = Load::start(cluster.profile(), "meanwhile", Plan { writers: 4, timeout: PATIENCE });
+    let load = Load::start(
+        cluster.profile(),
+        "meanwhile",
+        Plan { writers: 4, timeout: PATIENCE, ..Plan::default() },
+    );
     load.await_writes(WRITES);
     let ended = AtomicBool::new(false);
     let seen = std::thread::scope(|scope| {
