@@ -108,7 +108,8 @@ impl Handle {
         let mut pending_facts = self.inner.shared.pending_facts();
         let first = pending_facts.is_empty();
         pending_facts.learn(fact);
-        drop(pending_facts);
+        // Under the lock: another publisher must not return, and send a message that relies on its fact,
+        // before this is in the mailbox.
         if first {
             self.push(1, Delivery::Facts);
         }
