@@ -6,7 +6,7 @@
 //!
 //! There is no future or timer per request, since actix would poll each of them at every wake-up.
 
-use crate::admission::Freed;
+use crate::admission::{Admission, Freed};
 use crate::batch::{Batch, Delivery};
 use crate::config::HostConfig;
 use crate::effect_sink::EffectSink;
@@ -69,9 +69,22 @@ pub fn spawn(
     factory: Factory,
     node: Arc<dyn EffectSink>,
 ) -> Handle {
+    let admission = Arc::new(Admission::new(config.requests_max, config.request_bytes_max));
+    start(arbiter, Shared::new(config, node, admission), factory)
+}
+
+/// Starts another actor with the settings of `first`, in another slot. Both draw on the same capacity, so the
+/// admission limits, [`Handle::requests`] and [`Handle::refuse_requests`] apply to them together.
+pub fn spawn_sibling(arbiter: &ArbiterHandle, first: &Handle, slot: u32, factory: Factory) -> Handle {
+    let Shared { config, node, admission, .. } = first.shared();
+    let config = HostConfig { slot, ..config.clone() };
+    start(arbiter, Shared::new(config, Arc::clone(node), Arc::clone(admission)), factory)
+}
+
+fn start(arbiter: &ArbiterHandle, shared: Shared, factory: Factory) -> Handle {
     install_hook();
-    let meter = Meter::new(&config.name);
-    let shared = Arc::new(Shared::new(config, node));
+    let meter = Meter::new(&shared.config.name);
+    let shared = Arc::new(shared);
     let host = Host {
         factory,
         machine: None,

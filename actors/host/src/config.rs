@@ -18,7 +18,7 @@ pub struct HostConfig {
     pub role: Role,
     /// Its name in logs and metrics. Actors that share a name share their counters, and their gauges add up.
     pub name: String,
-    /// The shard number of a replica actor, otherwise 0.
+    /// The number of a shard or coordinator, otherwise 0.
     pub slot: u32,
     /// The first actor generation. Nodes choose it at random, so that late replies to a previous process are
     /// recognized too.

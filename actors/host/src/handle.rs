@@ -43,12 +43,16 @@ impl Handle {
         Handle { inner: Arc::new(Inner { shared, addr }) }
     }
 
+    pub(crate) fn shared(&self) -> &Shared {
+        &self.inner.shared
+    }
+
     /// The actor's responsibility.
     pub fn role(&self) -> Role {
         self.inner.shared.config.role
     }
 
-    /// The shard number of a replica actor, otherwise 0.
+    /// The number of a shard or coordinator, otherwise 0.
     pub fn slot(&self) -> u32 {
         self.inner.shared.config.slot
     }

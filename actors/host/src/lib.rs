@@ -25,7 +25,7 @@ mod tests;
 mod unwind;
 mod watchdog;
 
-pub use actor::{Factory, spawn};
+pub use actor::{Factory, spawn, spawn_sibling};
 pub use config::{HostConfig, RestartPolicy};
 pub use effect_sink::EffectSink;
 pub use handle::{ActorStatus, Handle};

@@ -13,7 +13,8 @@ use tokio::sync::Notify;
 pub(crate) struct Shared {
     pub(crate) config: HostConfig,
     pub(crate) node: Arc<dyn EffectSink>,
-    pub(crate) admission: Admission,
+    /// Shared with the actor's siblings.
+    pub(crate) admission: Arc<Admission>,
     /// Events in the mailbox.
     pub(crate) depth: AtomicU64,
     /// The actor generation, which grows with each restart.
@@ -36,9 +37,9 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub(crate) fn new(config: HostConfig, node: Arc<dyn EffectSink>) -> Shared {
+    pub(crate) fn new(config: HostConfig, node: Arc<dyn EffectSink>, admission: Arc<Admission>) -> Shared {
         Shared {
-            admission: Admission::new(config.requests_max, config.request_bytes_max),
+            admission,
             depth: AtomicU64::new(0),
             generation: AtomicU32::new(config.first_generation),
             restarts: AtomicU64::new(0),

@@ -264,12 +264,16 @@ impl Fixture {
         every_ms: Option<u64>,
         faulty: fn(u32) -> bool,
     ) -> Handle {
+        let factory = Fixture::toy_factory(log, every_ms, faulty);
+        spawn(&Arbiter::current(), config, factory, Arc::clone(recorder) as Arc<dyn EffectSink>)
+    }
+
+    fn toy_factory(log: &Arc<EventLog>, every_ms: Option<u64>, faulty: fn(u32) -> bool) -> Factory {
         let log = Arc::clone(log);
-        let factory: Factory = Arc::new(move |generation| {
+        Arc::new(move |generation| {
             let log = Arc::clone(&log);
             Box::new(Toy { generation, log, timeout: Some(Tick(0)), every_ms, faulty: faulty(generation) })
-        });
-        spawn(&Arbiter::current(), config, factory, Arc::clone(recorder) as Arc<dyn EffectSink>)
+        })
     }
 
     /// Waits until at least `count` messages have been sent.

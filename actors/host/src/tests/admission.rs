@@ -149,3 +149,20 @@ fn relay_frees_its_capacity_without_a_reply() {
         assert_eq!(fixture.actor.requests_inside(), (0, 0));
     });
 }
+
+#[test]
+fn siblings_share_their_capacity_and_close_together() {
+    in_virtual_time(async {
+        let fixture = Fixture::new(HostConfig { requests_max: 2, ..config() });
+        let factory = Fixture::toy_factory(&fixture.log, None, |_| false);
+        let sibling = crate::spawn_sibling(&Arbiter::current(), &fixture.actor, 1, factory);
+        fixture.actor.deliver(vec![ask(1, "hold")]);
+        sibling.deliver(vec![ask(2, "a"), ask(3, "a")]);
+        assert_eq!((fixture.actor.requests(), sibling.slot()), (2, 1));
+        fixture.sent(2).await;
+        fixture.actor.refuse_requests();
+        sibling.deliver(vec![ask(4, "a")]);
+        assert_eq!(fixture.recorder.answers(), answers(&[(2, "ok"), (3, "Busy"), (4, "NotServing")]));
+        assert_eq!(sibling.requests(), 1);
+    });
+}
