@@ -2,7 +2,8 @@
 //!
 //! [`Coordinator`] is a sans-I/O state machine. Any node's coordinator accepts any request. It implements
 //! consistency levels, sloppy quorums, hedged reads, read repair and the relay between data centres. In
-//! linearizable keyspaces it is the proposer of each key's consensus register.
+//! linearizable keyspaces it is the proposer of each key's consensus register. A node may run a [`Group`] of
+//! coordinators, which divide the keys among them.
 //!
 //! Invariants:
 //!
@@ -26,6 +27,7 @@ mod coordinator;
 mod failure;
 mod fallbacks;
 mod get;
+mod group;
 mod latency;
 mod operation;
 mod probes;
@@ -46,3 +48,4 @@ mod write;
 
 pub use config::Config;
 pub use coordinator::Coordinator;
+pub use group::Group;
