@@ -35,6 +35,14 @@ fn every_profile_passes_and_is_deterministic() {
 }
 
 #[test]
+fn nodes_with_several_coordinators_keep_every_invariant() {
+    let options = Options { coordinators: anser_coordinator::Group::new(3), ..Options::default() };
+    for name in ["faults", "linearizable", "types"] {
+        passes(&run(3000, &profile(name).expect("a known profile").lasting_ms(FAULTS_MS / 2), &options));
+    }
+}
+
+#[test]
 fn logging_does_not_change_a_run() {
     let profile = profile("faults").expect("a known profile").lasting_ms(1_000);
     let silent = run(7, &profile, &Options::default());

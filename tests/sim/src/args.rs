@@ -2,6 +2,7 @@
 
 use crate::Options;
 use crate::profile::{PROFILES, Profile};
+use anser_coordinator::Group;
 use clap::Parser;
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use std::collections::BTreeSet;
@@ -75,6 +76,11 @@ fn profile_names() -> PossibleValuesParser {
 fn parse_range(text: &str) -> Result<Range<u64>, &'static str> {
     let range = text.split_once("..").and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
     range.filter(|range: &Range<u64>| !range.is_empty()).ok_or("expected a non-empty range such as 0..100")
+}
+
+pub(crate) fn parse_coordinators(text: &str) -> Result<Group, String> {
+    let group = text.parse().ok().and_then(Group::new);
+    group.ok_or_else(|| format!("expected a number from 1 to {}", Group::SIZE_MAX))
 }
 
 /// Parses a comma-separated list of numbers, which may be empty.

@@ -53,6 +53,9 @@ pub struct Options {
     /// Check on a twin of each machine that early and repeated timeout calls have no effect.
     #[arg(long)]
     pub eager_timers: bool,
+    /// Run N coordinators in each node, instead of one.
+    #[arg(long, value_name = "N", value_parser = args::parse_coordinators)]
+    pub coordinators: Option<anser_coordinator::Group>,
     /// Override the profile's number of clients.
     #[arg(long, value_name = "N")]
     pub clients: Option<usize>,
@@ -67,6 +70,9 @@ pub struct Options {
 impl std::fmt::Display for Options {
     /// Formats the options as command-line flags for a replay, omitting `--log`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        if let Some(coordinators) = self.coordinators {
+            write!(f, " --coordinators {}", coordinators.size())?;
+        }
         if let Some(clients) = self.clients {
             write!(f, " --clients {clients}")?;
         }

@@ -1,7 +1,7 @@
 //! Tracks coordinators' mint requests, and those whose outcome is in doubt.
 
 use super::World;
-use super::node::COORDINATOR;
+use super::node::is_coordinator;
 use crate::checks::Invariant;
 use crate::invariants::in_doubt_mints_are_unknown;
 use anser_model::RequestId;
@@ -53,7 +53,7 @@ impl World {
     /// Observes a message to an actor: a crash or disk failure puts a requested mint in doubt.
     pub(super) fn observe_answered(&mut self, n: usize, actor: usize, answer: &Envelope) {
         let in_doubt = matches!(answer.body, Body::Refused(Refusal::Crashed | Refusal::DiskFailed));
-        if actor == COORDINATOR && in_doubt {
+        if is_coordinator(actor) && in_doubt {
             let asked = (answer.op, answer.from);
             let mut known = self.mints.asked.iter();
             if let Some((key, _)) = known.find(|((node, _), all)| *node == n && all.contains(&asked)) {

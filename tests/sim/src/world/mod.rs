@@ -180,7 +180,10 @@ impl World {
             if options.lying_disks {
                 disk.lie();
             }
-            Node::new(number, entry.clone(), bounds, SimRng::new(seed, &format!("node-{number}")), disk)
+            let mut node =
+                Node::new(number, entry.clone(), bounds, SimRng::new(seed, &format!("node-{number}")), disk);
+            node.coordinators = options.coordinators.unwrap_or(node.coordinators);
+            node
         };
         let mut nodes: Vec<Node> = roster.iter().enumerate().map(node).collect();
         if profile.faults.iter().any(|(kind, _)| *kind == Kind::Upgrade) {

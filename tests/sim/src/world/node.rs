@@ -7,7 +7,7 @@ use crate::disk::{Disk, FIRST_SHARD};
 use crate::invariants::incarnations_grow::Announcement;
 use crate::rng::SimRng;
 use anser_compactor::Compactor;
-use anser_coordinator::Coordinator;
+use anser_coordinator::{Coordinator, Group};
 use anser_hints::HintStore;
 use anser_machine::{Now, Peers, ReplicaSummary};
 use anser_membership::{Membership, Probing};
@@ -30,7 +30,8 @@ pub(crate) const COORDINATOR: usize = 1;
 pub(crate) const COMPACTOR: usize = FIRST_SHARD + SHARDS as usize;
 pub(crate) const SYNCER: usize = COMPACTOR + 1;
 pub(crate) const HINTS: usize = SYNCER + 1;
-const ACTORS: usize = HINTS + 1;
+/// Any coordinators after the first follow all other actors.
+pub(crate) const SECOND_COORDINATOR: usize = HINTS + 1;
 /// The period within which a node rewrites all its SSTables.
 const SCRUB_WITHIN_MS: u64 = 20_000;
 /// The wall clock at the start of a run.
@@ -91,6 +92,7 @@ pub(crate) struct Node {
     pub entry: RosterEntry,
     pub address: SocketAddr,
     pub bounds: Bounds,
+    pub coordinators: Group,
     pub rng: SimRng,
     /// A fixed seed for the machines, instead of one drawn from `rng`.
     pub machine_seed: Option<u64>,
@@ -149,6 +151,7 @@ impl Node {
             entry,
             address: SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
             bounds,
+            coordinators: Group::ONE,
             machine_seed: None,
             boot: 0,
             up: false,
@@ -205,7 +208,8 @@ impl Node {
         self.unflushed = vec![UnflushedLog::default(); SHARDS as usize];
         self.last_local = at;
         self.instances = vec![InstanceId(0); SHARDS as usize];
-        self.hosts = (0..ACTORS).map(|_| ActorHost::default()).collect();
+        let actors = SECOND_COORDINATOR + self.coordinators.size() as usize - 1;
+        self.hosts = (0..actors).map(|_| ActorHost::default()).collect();
         for host in &mut self.hosts {
             host.generation = self.rng.u64() as u32;
         }
@@ -256,11 +260,12 @@ impl Node {
                 protocol: self.protocol,
                 cluster_version: self.disk.min_version(),
             }))),
-            COORDINATOR => {
+            COORDINATOR | SECOND_COORDINATOR.. => {
+                let number = actor.checked_sub(HINTS).map_or(0, |number| number as u32);
                 let usual = anser_coordinator::Config::new(
                     member.node,
                     self.entry.dc.clone(),
-                    generation,
+                    self.coordinators.generation(number, generation),
                     self.draw_seed(),
                 );
                 let config = anser_coordinator::Config { inflight_max: self.bounds.inflight, ..usual };
@@ -292,6 +297,16 @@ impl Node {
     pub fn minted(&self, shard: usize, dot: &Dot) -> bool {
         dot.actor == DotAuthor { node: self.id(), life: self.instances[shard] }
     }
+}
+
+/// The index of the coordinator with this number.
+pub(crate) fn coordinator_actor(number: u32) -> usize {
+    if number == 0 { COORDINATOR } else { HINTS + number as usize }
+}
+
+/// Whether an actor is a coordinator.
+pub(crate) fn is_coordinator(actor: usize) -> bool {
+    matches!(actor, COORDINATOR | SECOND_COORDINATOR..)
 }
 
 /// The index of the replica actor that serves a partition.

@@ -3,7 +3,7 @@
 use super::World;
 use super::host::Actor;
 use super::misrouting::MISROUTED_GENERATION;
-use super::node::{COORDINATOR, MAILBOX_MAX, MEMBERSHIP, SHARDS, true_wall_ms};
+use super::node::{MAILBOX_MAX, MEMBERSHIP, SHARDS, is_coordinator, true_wall_ms};
 use super::unflushed::UnflushedLog;
 use crate::checks::Invariant;
 use crate::clients::Client;
@@ -368,7 +368,7 @@ impl World {
         if self.profile.has_types {
             self.observe_typed_message(n, envelope);
         }
-        if actor == COORDINATOR {
+        if is_coordinator(actor) {
             self.observe_coordinator(n, envelope);
         }
         if envelope.op.generation == MISROUTED_GENERATION {

@@ -3,7 +3,7 @@
 
 use super::host::Mail;
 use super::network::Delivery;
-use super::node::{COORDINATOR, HINTS, MEMBERSHIP, SYNCER, replica_actor};
+use super::node::{HINTS, MEMBERSHIP, Node, SYNCER, coordinator_actor, replica_actor};
 use super::{Job, World};
 use crate::coverage::{Injected, Situation};
 use crate::scenario::TraceEvent;
@@ -23,12 +23,12 @@ const FRAMES_BYTES: usize = 16 * 1024;
 /// The session slot of the simulated operator.
 pub(crate) const OPERATOR: u32 = u32::MAX;
 
-/// The index of the actor that serves an address.
-fn actor_of(role: Role, slot: u32) -> Option<usize> {
-    match role {
+/// The index of the actor that receives a message.
+fn actor_of(node: &Node, envelope: &Envelope) -> Option<usize> {
+    match envelope.to.role {
         Role::Membership => Some(MEMBERSHIP),
-        Role::Coordinator => Some(COORDINATOR),
-        Role::Replica => u16::try_from(slot).ok().map(replica_actor),
+        Role::Coordinator => Some(coordinator_actor(node.coordinators.receiver(envelope))),
+        Role::Replica => u16::try_from(envelope.to.slot).ok().map(replica_actor),
         Role::Syncer => Some(SYNCER),
         Role::Hints => Some(HINTS),
         Role::Compactor | Role::Session => None,
@@ -88,7 +88,7 @@ impl World {
             self.coverage.inject(Injected::NotSent);
             let us = self.nodes[n].rng.below(SECOND / 2);
             let refused = envelope.refusal(Refusal::NotSent);
-            if let Some(actor) = actor_of(refused.to.role, refused.to.slot) {
+            if let Some(actor) = actor_of(&self.nodes[n], &refused) {
                 let at = self.schedule.now() + us;
                 self.post_at(n, actor, at, Mail::Message(Box::new(refused)));
             }
@@ -97,7 +97,7 @@ impl World {
 
     /// Posts a local message to its actor's mailbox, or refuses it if there is no such actor.
     pub(super) fn deliver(&mut self, n: usize, envelope: Envelope) {
-        match actor_of(envelope.to.role, envelope.to.slot) {
+        match actor_of(&self.nodes[n], &envelope) {
             Some(actor) => self.post(n, actor, Mail::Message(Box::new(envelope))),
             None if envelope.body.is_request() => self.send(n, envelope.refusal(Refusal::NotServing)),
             None => {}

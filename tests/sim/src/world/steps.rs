@@ -1,7 +1,7 @@
 //! Steps the machines and executes their effects, as the real host does, but in virtual time.
 
 use super::host::{Actor, Mail};
-use super::node::{COORDINATOR, SHARDS, true_wall_ms};
+use super::node::{SHARDS, is_coordinator, true_wall_ms};
 use super::{Job, World};
 use crate::checks::Invariant;
 use crate::coverage::{Injected, Situation};
@@ -199,7 +199,7 @@ impl World {
         host.panicked += 1;
         let pause_us = anser_model::backoff(BACKOFF_US, BACKOFF_US_MAX, host.panicked);
         let answers = host.crash();
-        if actor == COORDINATOR {
+        if is_coordinator(actor) {
             self.forget_mints(n);
         }
         if !answers.is_empty() {
