@@ -13,14 +13,15 @@ use crate::server::peer::install;
 use crate::server::security::authorization::Remote;
 use crate::server::session;
 use crate::server::shared::Shared;
+use crate::server::workers::Assignment;
 use crate::tls::identity::{Identity, Kind};
 use crate::tls::verify::{identity_of, version_of};
 use anser_proto::hello::{Hello, Purpose};
-use quinn::{Connection, Incoming};
+use quinn::{Connecting, Connection, Incoming};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Most concurrent handshakes at one endpoint.
 const HANDSHAKES_MAX: usize = 256;
@@ -47,18 +48,37 @@ pub(crate) async fn accept(shared: Arc<Shared>, bulk: bool) {
             incoming.refuse();
             continue;
         };
-        let shared = Arc::clone(&shared);
-        tokio::spawn(async move {
-            let address = incoming.remote_address();
-            let admitted = admit(&shared, incoming, bulk);
-            match tokio::time::timeout(Duration::from_millis(HANDSHAKE_MS), admitted).await {
-                Ok(Ok(())) => {}
-                Ok(Err(why)) => report_rejection(&shared, address, why),
-                Err(_) => report_rejection(&shared, address, "handshake failed"),
-            }
-            drop(slot);
-        });
+        let (shared, assignment) = (Arc::clone(&shared), bound.workers.assign(&bound.runtime));
+        tokio::spawn(async move { begin_handshake(shared, incoming, assignment, slot, bulk) });
     }
+}
+
+/// Creates a connection and its tasks on the assigned runtime. Runs on the endpoint's thread, because it
+/// takes a lock that a busy endpoint holds nearly all the time.
+fn begin_handshake(
+    shared: Arc<Shared>,
+    incoming: Incoming,
+    assignment: Assignment,
+    slot: OwnedSemaphorePermit,
+    bulk: bool,
+) {
+    let (address, runtime) = (incoming.remote_address(), assignment.runtime());
+    let _inside = runtime.enter();
+    let connecting = match incoming.accept() {
+        Ok(connecting) => connecting,
+        Err(error) => return report_rejection(&shared, address, reason_of(&error)),
+    };
+    runtime.spawn(async move {
+        let admitted = admit(&shared, connecting, bulk);
+        match tokio::time::timeout(Duration::from_millis(HANDSHAKE_MS), admitted).await {
+            Ok(Ok((connection, Purpose::Session | Purpose::Data))) => assignment.keep_while_open(connection),
+            // These are no load on a worker.
+            Ok(Ok((_, Purpose::Control | Purpose::Bulk | Purpose::Backlog))) => {}
+            Ok(Err(why)) => report_rejection(&shared, address, why),
+            Err(_) => report_rejection(&shared, address, "handshake failed"),
+        }
+        drop(slot);
+    });
 }
 
 fn report_rejection(shared: &Shared, address: SocketAddr, why: &'static str) {
@@ -72,8 +92,11 @@ fn report_rejection(shared: &Shared, address: SocketAddr, why: &'static str) {
 }
 
 /// Takes one connection through its handshake and installs it. The error is the reason for logs and metrics.
-async fn admit(shared: &Arc<Shared>, incoming: Incoming, bulk: bool) -> Result<(), &'static str> {
-    let connecting = incoming.accept().map_err(|error| reason_of(&error))?;
+async fn admit(
+    shared: &Arc<Shared>,
+    connecting: Connecting,
+    bulk: bool,
+) -> Result<(Connection, Purpose), &'static str> {
     let connection = connecting.await.map_err(|error| reason_of(&error))?;
     let refuse = |why: Rejection| {
         handshake::refuse(&connection, why);
@@ -101,7 +124,8 @@ async fn admit(shared: &Arc<Shared>, incoming: Incoming, bulk: bool) -> Result<(
             session::handler::open(shared, &connection, streams, identity).await
         }
         (Kind::Node | Kind::Client | Kind::Operator, _) => Err(refuse(Rejection::BadHello)),
-    }
+    }?;
+    Ok((connection, hello.purpose))
 }
 
 /// Checks that the node is no duplicate, sends this node's hello, and installs the connection.

@@ -13,6 +13,7 @@ use crate::server::security::revalidation;
 use crate::server::security::tls_context::TlsContext;
 use crate::server::shared::{BoundEndpoint, Shared};
 use crate::server::stats::Stats;
+use crate::server::workers::Workers;
 use crate::stream::reader::PERMIT_BYTES;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
@@ -30,7 +31,11 @@ const CLOSE_STAGE_MS: u64 = 1000;
 const REASON: &[u8] = b"the node is stopping";
 
 /// Binds both endpoints, and starts their tasks and the bulk thread.
-pub(crate) fn start(config: NetworkConfig, inbound: Arc<dyn InboundSink>) -> Result<Arc<Shared>, BindError> {
+pub(crate) fn start(
+    config: NetworkConfig,
+    inbound: Arc<dyn InboundSink>,
+    workers: Workers,
+) -> Result<Arc<Shared>, BindError> {
     let tls = TlsContext::new(config.credentials.clone(), config.member.node)?;
     let bulk_error = |address, why| BindError::Socket { address, purpose: "bulk", why };
     let bulk_runtime =
@@ -45,7 +50,7 @@ pub(crate) fn start(config: NetworkConfig, inbound: Arc<dyn InboundSink>) -> Res
             return Err(error);
         }
     };
-    let shared = run(config, inbound, tls, main, bulk);
+    let shared = run(config, inbound, tls, BoundEndpoint { workers, ..main }, bulk);
     let stop = shared.stop_bulk.clone();
     let thread = std::thread::Builder::new().name("bulk".to_owned());
     thread
@@ -111,7 +116,8 @@ fn bind(
     let _inside = runtime.enter();
     let endpoint =
         settings::open_endpoint(address, &config.credentials, config.boot, Some(server)).map_err(socket)?;
-    Ok(BoundEndpoint { address: endpoint.local_addr().map_err(socket)?, endpoint, runtime: runtime.clone() })
+    let address = endpoint.local_addr().map_err(socket)?;
+    Ok(BoundEndpoint { address, endpoint, runtime: runtime.clone(), workers: Workers::default() })
 }
 
 async fn sweep(shared: Arc<Shared>) {

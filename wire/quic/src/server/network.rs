@@ -12,12 +12,14 @@ use crate::server::config::{BindError, NetworkConfig};
 use crate::server::inbound_sink::InboundSink;
 use crate::server::shared::Shared;
 use crate::server::stats::Stats;
+use crate::server::workers::Workers;
 use crate::tls::credentials::Credentials;
 use anser_model::NodeId;
 use anser_proto::Envelope;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 
 /// Owns a node's two endpoints. Dropping it closes them without sending the queued messages.
 pub struct NodeNetwork(Arc<Shared>);
@@ -30,7 +32,17 @@ impl NodeNetwork {
     /// Binds both endpoints and starts their tasks. Call it inside the runtime or arbiter that should drive
     /// the main endpoint.
     pub fn start(config: NetworkConfig, inbound: Arc<dyn InboundSink>) -> Result<NodeNetwork, BindError> {
-        crate::server::lifecycle::start(config, inbound).map(NodeNetwork)
+        NodeNetwork::start_with_workers(config, inbound, Vec::new())
+    }
+
+    /// Like [`NodeNetwork::start`], but spreads the main endpoint's connections over these runtimes. The
+    /// caller's runtime still receives all their packets.
+    pub fn start_with_workers(
+        config: NetworkConfig,
+        inbound: Arc<dyn InboundSink>,
+        workers: Vec<Handle>,
+    ) -> Result<NodeNetwork, BindError> {
+        crate::server::lifecycle::start(config, inbound, Workers::new(workers)).map(NodeNetwork)
     }
 
     /// Starts on endpoints that are already open. The current runtime drives both.
@@ -45,11 +57,13 @@ impl NodeNetwork {
             config.credentials.clone(),
             config.member.node,
         )?;
-        let runtime = tokio::runtime::Handle::current;
-        let main =
-            crate::server::shared::BoundEndpoint { endpoint: main, address: config.quic, runtime: runtime() };
-        let bulk =
-            crate::server::shared::BoundEndpoint { endpoint: bulk, address: config.bulk, runtime: runtime() };
+        let bound = |endpoint, address| crate::server::shared::BoundEndpoint {
+            endpoint,
+            address,
+            runtime: Handle::current(),
+            workers: Workers::default(),
+        };
+        let (main, bulk) = (bound(main, config.quic), bound(bulk, config.bulk));
         Ok(NodeNetwork(crate::server::lifecycle::run(config, inbound, tls, main, bulk)))
     }
 
@@ -125,15 +139,19 @@ impl NetworkHandle {
     }
 
     /// Whether an endpoint has stopped responding without being closed: its task has ended, or it does not
-    /// read its socket.
+    /// read its socket. Also whether a worker has stopped running tasks.
     pub fn is_unresponsive(&self) -> bool {
         self.0.watchdog.is_unresponsive() && !self.0.is_closing()
     }
 
-    /// Probes the endpoints, and completes when one has failed so that only a restart helps, or when the
-    /// network is closed. Must not run on the network's threads.
+    /// Probes the endpoints and workers, and completes when one has failed so that only a restart helps, or
+    /// when the network is closed. Must not run on the network's threads.
     pub async fn failed(&self) {
-        self.0.watchdog.failed([self.0.main.address, self.0.bulk.address]).await;
+        let Shared { watchdog, main, bulk, .. } = &*self.0;
+        tokio::select! {
+            () = watchdog.failed([main.address, bulk.address]) => {}
+            () = watchdog.worker_failed(&main.workers) => {}
+        }
     }
 
     /// The number of open sessions.

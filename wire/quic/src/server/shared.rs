@@ -15,6 +15,7 @@ use crate::server::security::tls_context::TlsContext;
 use crate::server::session::table::Sessions;
 use crate::server::stats::Stats;
 use crate::server::watchdog::Watchdog;
+use crate::server::workers::Workers;
 use anser_model::{Member, NodeId};
 use anser_proto::Tick;
 use anser_proto::hello::{Hello, Purpose};
@@ -28,11 +29,12 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// An endpoint, its bound address, and the runtime that drives it.
+/// An endpoint, its bound address, the runtime that drives it, and those that serve its connections.
 pub(crate) struct BoundEndpoint {
     pub endpoint: Endpoint,
     pub address: SocketAddr,
     pub runtime: Handle,
+    pub workers: Workers,
 }
 
 /// The state of a node's network.

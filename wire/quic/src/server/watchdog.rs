@@ -1,12 +1,13 @@
-//! Detects that one of the node's own endpoints has stopped responding.
+//! Detects that one of the node's own endpoints or workers has stopped responding.
 //!
 //! A separate socket sends each endpoint a packet that triggers QUIC version negotiation. The reply costs
-//! almost nothing, but needs the endpoint's socket, task and thread.
+//! almost nothing, but needs the endpoint's socket, task and thread. A worker is probed with an empty task.
 //!
 //! Invariant: a failure that only a restart can fix is reported to the caller, which can end the process. An
 //! endpoint that has never replied is not considered failed, since a firewall may block the probes. Missed
 //! probes are counted instead of seconds, since the whole process may have been paused.
 
+use crate::server::workers::Workers;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -26,17 +27,17 @@ const PROBE_BYTES: usize = 1200;
 /// A long header (RFC 9000, section 17.2) with a reserved version and empty connection IDs.
 const PROBE_HEADER: [u8; 7] = [0xc0, 0x1a, 0x2a, 0x3a, 0x4a, 0, 0];
 
-/// The health of a node's two endpoints.
+/// The health of a node's two endpoints and its workers.
 #[derive(Default)]
 pub(crate) struct Watchdog {
     /// Cancelled when an endpoint stops accepting connections: it was closed, or its driver task ended.
     pub ended: CancellationToken,
-    /// Consecutive missed probes of the main and the bulk endpoint.
-    unanswered: [AtomicU32; 2],
+    /// Consecutive missed probes of the main endpoint, the bulk endpoint and the workers.
+    unanswered: [AtomicU32; 3],
 }
 
 impl Watchdog {
-    /// Whether either endpoint has ended or is missing probes.
+    /// Whether an endpoint has ended, or probes are being missed.
     pub fn is_unresponsive(&self) -> bool {
         let is_silent = |count: &AtomicU32| count.load(Ordering::Relaxed) >= UNRESPONSIVE_PROBES;
         self.ended.is_cancelled() || self.unanswered.iter().any(is_silent)
@@ -44,21 +45,27 @@ impl Watchdog {
 
     /// Probes the endpoints at these addresses until one has failed. Must not run on their threads.
     pub async fn failed(&self, [main, bulk]: [SocketAddr; 2]) {
-        let [of_main, of_bulk] = &self.unanswered;
+        let [of_main, of_bulk, _] = &self.unanswered;
         tokio::select! {
-            () = watch(main, of_main) => {}
-            () = watch(bulk, of_bulk) => {}
+            () = watch(|| probe(main), of_main) => {}
+            () = watch(|| probe(bulk), of_bulk) => {}
             () = self.ended.cancelled() => {}
         }
     }
+
+    /// Probes the workers until one has failed. Must not run on their threads.
+    pub async fn worker_failed(&self, workers: &Workers) {
+        let [_, _, of_workers] = &self.unanswered;
+        watch(|| probe_workers(workers), of_workers).await;
+    }
 }
 
-/// Probes one endpoint until it has failed.
-async fn watch(endpoint: SocketAddr, unanswered: &AtomicU32) {
+/// Repeats a probe until its target has failed.
+async fn watch<F: Future<Output = io::Result<()>>>(probe: impl Fn() -> F, unanswered: &AtomicU32) {
     let mut ever_answered = false;
     while unanswered.load(Ordering::Relaxed) < FAILED_PROBES {
         let started = tokio::time::Instant::now();
-        match timeout(PROBE_INTERVAL, probe(endpoint)).await {
+        match timeout(PROBE_INTERVAL, probe()).await {
             Ok(Ok(())) => {
                 ever_answered = true;
                 unanswered.store(0, Ordering::Relaxed);
@@ -70,6 +77,14 @@ async fn watch(endpoint: SocketAddr, unanswered: &AtomicU32) {
         }
         tokio::time::sleep_until(started + PROBE_INTERVAL).await;
     }
+}
+
+async fn probe_workers(workers: &Workers) -> io::Result<()> {
+    let tasks: Vec<_> = workers.runtimes().map(|runtime| runtime.spawn(async {})).collect();
+    for task in tasks {
+        task.await?;
+    }
+    Ok(())
 }
 
 async fn probe(endpoint: SocketAddr) -> io::Result<()> {

@@ -114,6 +114,8 @@ pub(super) struct Events {
     /// The [`mark`] of each received request.
     pub taken: Vec<u64>,
     pub batches: usize,
+    /// The thread that delivered the last batch.
+    pub last_thread: Option<std::thread::ThreadId>,
     pub gossip: usize,
     pub up: Vec<NodeId>,
     pub down: Vec<NodeId>,
@@ -171,6 +173,7 @@ impl InboundSink for RecordingSink {
         {
             let mut events = self.state.lock().unwrap();
             events.batches += 1;
+            events.last_thread = Some(std::thread::current().id());
             for envelope in batch {
                 match &envelope.body {
                     Body::Gossip(_) => events.gossip += 1,

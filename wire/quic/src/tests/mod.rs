@@ -16,3 +16,4 @@ mod simulated;
 mod undeliverable;
 mod versions;
 mod watchdog;
+mod workers;

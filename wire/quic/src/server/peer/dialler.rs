@@ -18,14 +18,33 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tokio::task::JoinHandle;
 
 /// Timeout of one dial between nodes, including the hello.
 const DIAL_MS: u64 = 1500;
 
 /// Spawns the dial task of a link. The caller has set `link.dialling`.
 pub(crate) fn connect(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
-    let task = keep_dialling(Arc::clone(shared), Arc::clone(peer), Arc::clone(link));
-    shared.endpoint_for(link.purpose).runtime.spawn(task);
+    spawn_dial(shared, link, keep_dialling(Arc::clone(shared), Arc::clone(peer), Arc::clone(link)));
+}
+
+/// Runs a dial on the runtime that is to serve its connection: a worker, if the link carries requests.
+fn spawn_dial(
+    shared: &Shared,
+    link: &Arc<Link>,
+    dial: impl Future<Output = ()> + Send + 'static,
+) -> JoinHandle<()> {
+    let bound = shared.endpoint_for(link.purpose);
+    if link.purpose != Purpose::Data {
+        return bound.runtime.spawn(dial);
+    }
+    let (assignment, link, me) = (bound.workers.assign(&bound.runtime), Arc::clone(link), shared.me);
+    assignment.runtime().spawn(async move {
+        dial.await;
+        if let Some(active) = link.active().filter(|active| active.dialled_by == me) {
+            assignment.keep_while_open(active.connection);
+        }
+    })
 }
 
 async fn keep_dialling(shared: Arc<Shared>, peer: Arc<Peer>, link: Arc<Link>) {
@@ -80,11 +99,10 @@ async fn dial_link(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
 /// Replaces a link's connection with a new one. The old connection stays if the dial fails.
 pub(crate) async fn replace(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
     let Some(address) = peer.address(link.purpose) else { return };
-    let (shared, node, purpose) = (Arc::clone(shared), peer.node, link.purpose);
-    let runtime = shared.endpoint_for(purpose).runtime.clone();
-    let dialled = runtime.spawn(async move {
-        let dialled = dial_node(&shared, purpose, address, Some(node)).await;
-        finish(&shared, purpose, address, dialled);
+    let (network, node, purpose) = (Arc::clone(shared), peer.node, link.purpose);
+    let dialled = spawn_dial(shared, link, async move {
+        let dialled = dial_node(&network, purpose, address, Some(node)).await;
+        finish(&network, purpose, address, dialled);
     });
     let _ended = dialled.await;
 }
