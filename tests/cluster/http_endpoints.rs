@@ -226,7 +226,7 @@ fn check_values(cluster: &TestCluster) {
         assert_eq!(node.metric("anser_ring_step", &[]), 1.0);
         assert_eq!(node.metric("anser_partitions", &[("state", "serving")]), 256.0);
         let up = |actor| node.metric("anser_actor_up", &[("actor", actor)]);
-        assert!(up("membership") == 1.0 && up("coordinator") == 1.0 && up("replica") >= 1.0);
+        assert!(up("membership") == 1.0 && up("coordinator") >= 1.0 && up("replica") >= 1.0);
         let page = http_get(node.http, "/metrics").unwrap().1;
         assert!(
             !page.contains("secret") && !page.contains("nowhere"),

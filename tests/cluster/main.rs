@@ -52,6 +52,7 @@ mod refused_nodes;
 mod refused_requests;
 mod replication_factor;
 mod replication_lag;
+mod request_threads;
 mod sample_data;
 mod scan;
 mod scrub;

@@ -10,12 +10,14 @@ mod paths;
 mod raw;
 mod redis;
 mod size;
+mod threads;
 
 pub use anser_gateway::config::{Conditional, Config as RedisConfig};
 pub use paths::{locate, locate_argument};
 pub use size::ByteSize;
 
 use crate::disk::CommitLog;
+use anser_coordinator::Group;
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::ring::{DcName, NodeName, Weight, ZoneName};
 use anser_quic::HostPort;
@@ -76,6 +78,8 @@ pub struct Config {
     pub max_value_bytes: usize,
     /// The maximum number of concurrent client requests.
     pub max_inflight: usize,
+    /// The number of threads that serve connections, each with one coordinator.
+    pub request_threads: Group,
     /// Writes are refused when less disk space than this is free.
     pub disk_reserve_bytes: u64,
     /// The period within which every SSTable is verified and rewritten. `None` disables scrubbing.
@@ -210,6 +214,7 @@ impl Config {
             memory_bytes,
             max_value_bytes,
             max_inflight: raw.limits.max_inflight.map_or(INFLIGHT_DEFAULT, |count| count.get()),
+            request_threads: threads::request_threads(raw.limits.request_threads)?,
             disk_reserve_bytes: raw.limits.disk_reserve.map_or(256 << 20, |size| size.0),
             scrub_within: raw.limits.scrub.map_or(Some(SCRUB_WITHIN_DEFAULT), |scrub| scrub.0),
             wan_bytes_per_second: raw.limits.wan_bandwidth.map(check_wan_bandwidth).transpose()?,

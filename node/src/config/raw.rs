@@ -45,6 +45,7 @@ section!(Limits {
     memory: ByteSize,
     max_value: ByteSize,
     max_inflight: NonZeroUsize,
+    request_threads: u32,
     disk_reserve: ByteSize,
     scrub: OrOff,
     wan_bandwidth: ByteSize

@@ -6,6 +6,10 @@ const COUNTERS: &[(&str, &str)] = &[
     ("anser_actor_messages_total", "Messages handled by an actor, by message kind"),
     ("anser_actor_restarts_total", "Restarts of an actor's state machine, by cause"),
     ("anser_requests_total", "Client requests answered by this node, by operation, keyspace and outcome"),
+    (
+        "anser_thread_requests_total",
+        "Client requests by request thread, if there are several: received on its connections, or coordinated by it",
+    ),
     ("anser_quorum_shortfalls_total", "Client requests whose consistency level was not met in time"),
     (
         "anser_extra_requests_total",

@@ -119,6 +119,7 @@ impl Switchboard {
             let others = batch.extract_if(.., is_other).collect();
             match handle {
                 Some(handle) if has_remote && handle.role() == Role::Replica => handle.deliver_later(batch),
+                Some(handle) if handle.role() == Role::Coordinator => actors.coordinators.deliver(batch),
                 Some(handle) => handle.deliver(batch),
                 None => self.refuse(batch),
             }

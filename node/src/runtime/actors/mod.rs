@@ -2,6 +2,7 @@
 
 pub(super) mod budget;
 pub(super) mod clock;
+pub(super) mod coordinators;
 pub(super) mod registry;
 pub(super) mod spawn;
 pub(super) mod threads;

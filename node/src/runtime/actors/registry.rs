@@ -1,5 +1,6 @@
 //! Maps a role and slot to one of this node's actors.
 
+use super::coordinators::Coordinators;
 use anser_host::Handle;
 use anser_model::PartitionId;
 use anser_proto::Role;
@@ -7,7 +8,7 @@ use anser_proto::Role;
 /// Handles to all actors of this node.
 pub(crate) struct ActorRegistry {
     pub(crate) membership: Handle,
-    pub(crate) coordinator: Handle,
+    pub(crate) coordinators: Coordinators,
     pub(crate) compactor: Handle,
     pub(crate) syncer: Handle,
     pub(crate) hints: Handle,
@@ -16,15 +17,19 @@ pub(crate) struct ActorRegistry {
 
 impl ActorRegistry {
     pub(crate) fn all(&self) -> impl Iterator<Item = &Handle> {
-        let alone = [&self.membership, &self.coordinator, &self.compactor, &self.syncer, &self.hints];
-        alone.into_iter().chain(&self.replicas)
+        let background = [&self.compactor, &self.syncer, &self.hints];
+        std::iter::once(&self.membership)
+            .chain(self.coordinators.all())
+            .chain(background)
+            .chain(&self.replicas)
     }
 
-    /// The actor that receives messages for `role` and `slot`. For replicas, the slot is a partition.
+    /// The actor that receives messages for `role` and `slot`. For replicas, the slot is a partition. The
+    /// first coordinator stands for all of them.
     pub(crate) fn find(&self, role: Role, slot: u32) -> Option<&Handle> {
         match role {
             Role::Membership => Some(&self.membership),
-            Role::Coordinator => Some(&self.coordinator),
+            Role::Coordinator => Some(self.coordinators.first()),
             Role::Replica => {
                 let shards = u32::try_from(self.replicas.len()).ok()?;
                 // A slot outside the partition range has no actor.

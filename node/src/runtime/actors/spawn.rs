@@ -1,6 +1,7 @@
 //! Spawns the node's actors, choosing the machine, thread and mailbox limits of each.
 
 use super::budget::Budget;
+use super::coordinators::Coordinators;
 use super::registry::ActorRegistry;
 use super::threads::Arbiters;
 use crate::config::Config;
@@ -10,7 +11,7 @@ use anser_compactor::Compactor;
 use anser_coordinator::Coordinator;
 use anser_hints::HintStore;
 use anser_host::runtime::Arbiter;
-use anser_host::{EffectSink, Factory, HostConfig, spawn};
+use anser_host::{EffectSink, Factory, HostConfig, spawn, spawn_sibling};
 use anser_membership::{Membership, Probing};
 use anser_model::{InstanceId, Member};
 use anser_proto::{Role, Version};
@@ -49,7 +50,7 @@ pub(crate) fn start(
             HostConfig { first_generation: random_u64() as u32, requests_max, request_bytes_max, ..usual };
         spawn(&arbiter.handle(), config, factory, sink.clone())
     };
-    let Arbiters { control, network, .. } = arbiters;
+    let control = &arbiters.control;
     let membership = membership(config, cluster_name, member, own, shards, cluster_version);
     let scrub_within_ms = config.scrub_within.map(millis);
     let compactor: Factory = Arc::new(move |_| Box::new(Compactor::new(scrub_within_ms)));
@@ -69,9 +70,20 @@ pub(crate) fn start(
             replica(config, member, shard, shards, budget),
         )
     });
+    let first = host(
+        arbiters.first_request(),
+        Role::Coordinator,
+        0,
+        config.max_inflight,
+        coordinator(config, member, 0),
+    );
+    let others = arbiters.requests.iter().zip(0..).skip(1).map(|(arbiter, number)| {
+        spawn_sibling(&arbiter.handle(), &first, number, coordinator(config, member, number))
+    });
+    let others = others.collect();
     ActorRegistry {
         membership: host(control, Role::Membership, 0, 1024, membership),
-        coordinator: host(network, Role::Coordinator, 0, config.max_inflight, coordinator(config, member)),
+        coordinators: Coordinators::new(config.request_threads, first, others),
         compactor: host(control, Role::Compactor, 0, COMPACTOR_REQUESTS_MAX, compactor),
         syncer: host(control, Role::Syncer, 0, SYNCER_REQUESTS_MAX, syncer),
         hints: host(control, Role::Hints, 0, HINTS_REQUESTS_MAX, hints),
@@ -108,10 +120,11 @@ fn membership(
     })
 }
 
-fn coordinator(config: &Config, member: Member) -> Factory {
-    let (dc, value_bytes_max, inflight_max) =
-        (config.dc.clone(), config.max_value_bytes, config.max_inflight);
+fn coordinator(config: &Config, member: Member, number: u32) -> Factory {
+    let (dc, value_bytes_max, inflight_max, group) =
+        (config.dc.clone(), config.max_value_bytes, config.max_inflight, config.request_threads);
     Arc::new(move |generation| {
+        let generation = group.generation(number, generation);
         let usual = anser_coordinator::Config::new(member.node, dc.clone(), generation, random_u64());
         Box::new(Coordinator::new(anser_coordinator::Config { value_bytes_max, inflight_max, ..usual }))
     })

@@ -1,10 +1,13 @@
 //! The actor threads. Each is an arbiter with its own current-thread runtime, because tokio's multi-thread
 //! runtime takes two to five times the CPU for QUIC.
 
+use super::coordinators;
+use anser_coordinator::Group;
 use anser_host::runtime::Arbiter;
 use anyhow::{Result, anyhow};
 use std::future::Future;
 use std::num::NonZeroUsize;
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 /// The node's arbiters.
@@ -12,9 +15,11 @@ pub(crate) struct Arbiters {
     /// Runs membership and the background actors. Nothing slow may run here, since it would delay failure
     /// detection.
     pub(crate) control: Arbiter,
-    /// Runs QUIC, client sessions and the coordinator, which interact on every request; sometimes also the
-    /// only shard.
+    /// Runs the main QUIC endpoint and the Redis gateway. Without request threads it also runs the
+    /// connections and the coordinator, which interact on every request, and sometimes the only shard.
     pub(crate) network: Arbiter,
+    /// Each runs a share of the connections, and a coordinator. Empty if one thread is to do that.
+    pub(crate) requests: Vec<Arbiter>,
     /// One per shard; empty if the only shard runs on the network thread.
     shard_threads: Vec<Arbiter>,
 }
@@ -23,14 +28,35 @@ impl Arbiters {
     /// Starts the threads. With at most two CPUs a single shard shares the network thread, because a thread
     /// switch costs a put more than the replica's step. With more CPUs the network thread is the bottleneck,
     /// so shards get their own.
-    pub(crate) fn start(shards: u32) -> Arbiters {
+    pub(crate) fn start(shards: u32, request_threads: Group) -> Arbiters {
         let processors = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-        let shard_threads = if shards > 1 || processors > 2 { shards } else { 0 };
+        let requests = if request_threads == Group::ONE { 0 } else { request_threads.size() };
+        let shard_threads = if shards > 1 || processors > 2 || requests > 0 { shards } else { 0 };
+        let request_thread = |number| {
+            let arbiter = named(format!("request-{number}"));
+            arbiter.spawn_fn(move || coordinators::count_received_as(number));
+            arbiter
+        };
         Arbiters {
-            control: Arbiter::new(),
-            network: Arbiter::new(),
-            shard_threads: (0..shard_threads).map(|_| Arbiter::new()).collect(),
+            control: named("control".to_owned()),
+            network: named("network".to_owned()),
+            requests: (0..requests).map(request_thread).collect(),
+            shard_threads: (0..shard_threads).map(|shard| named(format!("shard-{shard}"))).collect(),
         }
+    }
+
+    /// The arbiter of the first coordinator.
+    pub(crate) fn first_request(&self) -> &Arbiter {
+        self.requests.first().unwrap_or(&self.network)
+    }
+
+    /// The runtimes of the request threads.
+    pub(crate) async fn request_runtimes(&self) -> Result<Vec<Handle>> {
+        let mut runtimes = Vec::new();
+        for arbiter in &self.requests {
+            runtimes.push(run_on(arbiter, async { Handle::current() }).await?);
+        }
+        Ok(runtimes)
     }
 
     /// The arbiter of each shard, in order.
@@ -44,17 +70,38 @@ impl Arbiters {
         &self,
         work: impl Future<Output = R> + Send + 'static,
     ) -> Result<R> {
-        let (done, result) = oneshot::channel();
-        self.network.spawn(async move {
-            // Without a receiver, the caller was cancelled.
-            let _ = done.send(work.await);
-        });
-        result.await.map_err(|_| anyhow!("the network thread has exited"))
+        run_on(&self.network, work).await
     }
 
     pub(crate) fn stop(self) {
-        for arbiter in [self.control, self.network].into_iter().chain(self.shard_threads) {
+        for arbiter in [self.control, self.network].into_iter().chain(self.requests).chain(self.shard_threads)
+        {
             arbiter.stop();
         }
     }
+}
+
+/// Starts an arbiter whose thread has this name in `top -H` and profiles.
+fn named(name: String) -> Arbiter {
+    let arbiter = Arbiter::new();
+    #[cfg(target_os = "linux")]
+    arbiter.spawn_fn(move || {
+        // Best effort: only diagnostics use the name.
+        let _ = std::ffi::CString::new(name).map(|name| rustix::thread::set_name(&name));
+    });
+    #[cfg(not(target_os = "linux"))]
+    drop(name);
+    arbiter
+}
+
+async fn run_on<R: Send + 'static>(
+    arbiter: &Arbiter,
+    work: impl Future<Output = R> + Send + 'static,
+) -> Result<R> {
+    let (done, result) = oneshot::channel();
+    arbiter.spawn(async move {
+        // Without a receiver, the caller was cancelled.
+        let _ = done.send(work.await);
+    });
+    result.await.map_err(|_| anyhow!("a thread of the node has exited during startup"))
 }

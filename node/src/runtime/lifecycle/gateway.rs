@@ -1,6 +1,6 @@
 //! Starts and stops the Redis gateway, and connects it to the switchboard as one client session.
 //!
-//! The gateway runs on the network thread, next to the coordinator.
+//! The gateway runs on the network thread, next to the coordinator unless there are several request threads.
 
 use crate::config::Config;
 use crate::runtime::actors::spawn::random_u64;

@@ -69,7 +69,7 @@ impl Node {
         switchboard.meter().set_shards(opened.shards);
         switchboard.set_disk(disk.handle());
         disk_hang::watch(disk.handle()).context("cannot start the disk watchdog thread")?;
-        let arbiters = Arbiters::start(opened.shards);
+        let arbiters = Arbiters::start(opened.shards, config.request_threads);
         let network = start_network(&config, &credentials, member, clock, &switchboard, &arbiters).await?;
         switchboard.peers().set_network(network.handle());
         switchboard.set_actors(spawn::start(
@@ -99,7 +99,7 @@ impl Node {
         let pages = tokio::spawn(http::serve(listener, view.clone(), page));
         tracing::info!(
             node = identity.name, id = %identity.node, directory = %member.folder, quic = %config.quic,
-            http = %config.http, "node started"
+            http = %config.http, request_threads = config.request_threads.size(), "node started"
         );
         udp_buffers::warn_if_capped();
         let reserve = data_directory::reserve(&config, opened.shards);
@@ -163,7 +163,7 @@ pub(crate) fn check_name(config: &Config, identity: &Identity) -> Result<()> {
     )
 }
 
-/// Starts QUIC on the network thread, where its tasks must run.
+/// Starts QUIC on the network thread, with its connections on the request threads.
 async fn start_network(
     config: &Config,
     credentials: &Credentials,
@@ -186,8 +186,9 @@ async fn start_network(
             ..Limits::default()
         },
     };
-    let inbound = switchboard.clone();
-    let started = arbiters.on_network(async move { NodeNetwork::start(wanted, inbound) }).await?;
+    let (inbound, workers) = (switchboard.clone(), arbiters.request_runtimes().await?);
+    let started =
+        arbiters.on_network(async move { NodeNetwork::start_with_workers(wanted, inbound, workers) }).await?;
     Ok(Arc::new(started?))
 }
 
@@ -198,13 +199,15 @@ async fn drain(switchboard: &Switchboard, gateway: Option<Gateway>) {
         gateway.stop().await;
     }
     let Some(actors) = switchboard.actors() else { return };
-    actors.coordinator.refuse_requests();
+    // The coordinators share their admission control, so one handle closes and counts for all.
+    let coordinators = actors.coordinators.first();
+    coordinators.refuse_requests();
     let answered = async {
-        while actors.coordinator.requests() > 0 {
+        while coordinators.requests() > 0 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
     if tokio::time::timeout(DRAIN_TIMEOUT, answered).await.is_err() {
-        tracing::warn!(requests = actors.coordinator.requests(), "shutting down with unanswered requests");
+        tracing::warn!(requests = coordinators.requests(), "shutting down with unanswered requests");
     }
 }

@@ -1,0 +1,76 @@
+//! The node's coordinators, one per request thread, and the distribution of messages among them.
+//!
+//! Invariant: a batch for a sole coordinator is passed on untouched.
+
+use anser_coordinator::Group;
+use anser_host::Handle;
+use anser_proto::{Envelope, Role};
+use metrics::Counter;
+use std::cell::OnceCell;
+
+thread_local! {
+    /// Set on the request threads, if there are several.
+    static RECEIVED: OnceCell<Counter> = const { OnceCell::new() };
+}
+
+/// Handles to all coordinators. They share one limit on requests.
+pub(crate) struct Coordinators {
+    group: Group,
+    first: Handle,
+    others: Vec<Handle>,
+    coordinated: Vec<Counter>,
+}
+
+impl Coordinators {
+    /// `others` must complete the group, in the order of their numbers.
+    pub(crate) fn new(group: Group, first: Handle, others: Vec<Handle>) -> Coordinators {
+        let threads = if others.is_empty() { 0 } else { group.size() };
+        let coordinated = (0..threads).map(|thread| requests(thread, "coordinated")).collect();
+        Coordinators { group, first, others, coordinated }
+    }
+
+    /// The coordinator that stands for all in routing, and in the count of requests.
+    pub(crate) fn first(&self) -> &Handle {
+        &self.first
+    }
+
+    /// All coordinators, by number. [`Group::receiver`] relies on facts being published in this order.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Handle> {
+        std::iter::once(&self.first).chain(&self.others)
+    }
+
+    /// Delivers messages in order, in one batch per coordinator.
+    pub(crate) fn deliver(&self, batch: Vec<Envelope>) {
+        if self.others.is_empty() { self.first.deliver(batch) } else { self.distribute(batch) }
+    }
+
+    fn distribute(&self, batch: Vec<Envelope>) {
+        let mut shares: [Vec<Envelope>; Group::SIZE_MAX as usize] = Default::default();
+        for envelope in batch {
+            if let Some(share) = shares.get_mut(self.group.receiver(&envelope) as usize) {
+                share.push(envelope);
+            }
+        }
+        let mut received = 0;
+        for ((share, coordinator), coordinated) in shares.into_iter().zip(self.all()).zip(&self.coordinated) {
+            if !share.is_empty() {
+                let requests = share.iter().filter(|envelope| envelope.from.role == Role::Session).count();
+                coordinated.increment(requests as u64);
+                received += requests as u64;
+                coordinator.deliver(share);
+            }
+        }
+        RECEIVED.with(|counter| counter.get().into_iter().for_each(|counter| counter.increment(received)));
+    }
+}
+
+/// Counts the requests that arrive on the calling thread as those of request thread `thread`.
+pub(super) fn count_received_as(thread: u32) {
+    RECEIVED.with(|counter| {
+        counter.get_or_init(|| requests(thread, "received"));
+    });
+}
+
+fn requests(thread: u32, stage: &'static str) -> Counter {
+    metrics::counter!("anser_thread_requests_total", "thread" => thread.to_string(), "stage" => stage)
+}
