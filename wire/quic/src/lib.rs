@@ -26,7 +26,7 @@
 //! |---|---|
 //! | basics | `host_port`, `log_limiter`, `rejection` |
 //! | TLS | `tls::{identity, certificates, credentials, credential_files, verify}` |
-//! | connections | `connection::{handshake, resets, settings, dial}` |
+//! | connections | `connection::{handshake, resets, socket, settings, dial}` |
 //! | streams | `stream::{queue, writer, outbox, reader}` |
 //! | client | `client::{calls, endpoint}` |
 //! | server state | `server::{backlog, cluster_cell, config, inbound_sink, peer_bytes, stats, watchdog}` |

@@ -4,3 +4,4 @@ pub(crate) mod dial;
 pub(crate) mod handshake;
 pub(crate) mod resets;
 pub(crate) mod settings;
+mod socket;

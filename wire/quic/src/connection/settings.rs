@@ -10,6 +10,7 @@
 //! Deliberately absent: migration, resumption, 0-RTT, and BBR (Cubic performed better).
 
 use crate::connection::resets::{ConnectionIds, ResetKey};
+use crate::connection::socket::Socket;
 use crate::tls::credentials::Credentials;
 use anser_proto::keep_alive::{KEEP_ALIVE_MS_MIN, keep_alive_ms};
 use quinn::{EndpointConfig, IdleTimeout, MtuDiscoveryConfig, TokioRuntime, TransportConfig, VarInt};
@@ -99,7 +100,8 @@ pub(crate) fn open_endpoint(
     accepts: Option<quinn::ServerConfig>,
 ) -> io::Result<quinn::Endpoint> {
     let config = endpoint_config(credentials, boot)?;
-    quinn::Endpoint::new(config, accepts, open_socket(address)?, Arc::new(TokioRuntime))
+    let socket = Arc::new(Socket::new(open_socket(address)?)?);
+    quinn::Endpoint::new_with_abstract_socket(config, accepts, socket, Arc::new(TokioRuntime))
 }
 
 /// The endpoint settings that do not depend on the socket.

@@ -1,0 +1,140 @@
+//! The UDP socket of an endpoint. It differs from quinn's in one respect: a receive that does not fill its
+//! buffers has emptied the socket, so it is not followed by a second one that could only fail.
+
+use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
+use quinn::{AsyncUdpSocket, UdpPoller};
+use std::fmt;
+use std::io::{self, IoSliceMut};
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use tokio::io::Interest;
+
+/// A socket that the runtime in which it was created polls. Any thread can send on it.
+#[derive(Debug)]
+pub(super) struct Socket {
+    io: tokio::net::UdpSocket,
+    state: UdpSocketState,
+}
+
+impl Socket {
+    pub fn new(socket: std::net::UdpSocket) -> io::Result<Socket> {
+        let state = UdpSocketState::new((&socket).into())?;
+        Ok(Socket { io: tokio::net::UdpSocket::from_std(socket)?, state })
+    }
+}
+
+impl AsyncUdpSocket for Socket {
+    fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
+        Box::pin(SendPoller { socket: self, waiting: None })
+    }
+
+    fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        self.io.try_io(Interest::WRITABLE, || self.state.send((&self.io).into(), transmit))
+    }
+
+    fn poll_recv(
+        &self,
+        cx: &mut Context<'_>,
+        buffers: &mut [IoSliceMut<'_>],
+        meta: &mut [RecvMeta],
+    ) -> Poll<io::Result<usize>> {
+        let mut count = 0;
+        while count == 0 {
+            ready!(self.io.poll_recv_ready(cx))?;
+            // `WouldBlock` clears the readiness, unless a packet has arrived meanwhile. Other errors concern
+            // earlier packets, and quinn's socket ignores them too.
+            let _ = self.io.try_io(Interest::READABLE, || {
+                count = self.state.recv((&self.io).into(), buffers, meta)?;
+                if count < buffers.len() { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
+            });
+        }
+        Poll::Ready(Ok(count))
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.io.local_addr()
+    }
+
+    fn may_fragment(&self) -> bool {
+        self.state.may_fragment()
+    }
+
+    fn max_transmit_segments(&self) -> usize {
+        self.state.max_gso_segments()
+    }
+
+    fn max_receive_segments(&self) -> usize {
+        self.state.gro_segments()
+    }
+}
+
+/// Lets one connection wait for room in the send buffer. `poll_send_ready` would wake only one of several.
+struct SendPoller {
+    socket: Arc<Socket>,
+    waiting: Option<Pin<Box<dyn Future<Output = io::Result<()>> + Send + Sync>>>,
+}
+
+impl UdpPoller for SendPoller {
+    fn poll_writable(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let SendPoller { socket, waiting } = &mut *self;
+        if waiting.is_none() && socket.io.try_io(Interest::WRITABLE, || Ok(())).is_ok() {
+            return Poll::Ready(Ok(()));
+        }
+        let writable = waiting.get_or_insert_with(|| {
+            let socket = Arc::clone(socket);
+            Box::pin(async move { socket.io.writable().await })
+        });
+        let result = ready!(writable.as_mut().poll(cx));
+        *waiting = None;
+        Poll::Ready(result)
+    }
+}
+
+impl fmt::Debug for SendPoller {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SendPoller")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quinn::udp::BATCH_SIZE;
+    use std::future::poll_fn;
+    use std::net::UdpSocket;
+    use std::time::Duration;
+
+    #[tokio::test]
+    async fn no_packet_is_left_behind_after_a_full_or_partial_batch() {
+        let bind = || UdpSocket::bind("127.0.0.1:0").unwrap();
+        let (sender, socket) = (bind(), Socket::new(bind()).unwrap());
+        let (mut storage, mut meta) = ([[0; 16]; BATCH_SIZE], [RecvMeta::default(); BATCH_SIZE]);
+        let mut buffers = storage.each_mut().map(|buffer| IoSliceMut::new(buffer));
+        for packets in [1, BATCH_SIZE, 1, BATCH_SIZE + 1, 2 * BATCH_SIZE, 2] {
+            for _ in 0..packets {
+                sender.send_to(b"packet", socket.local_addr().unwrap()).unwrap();
+            }
+            let mut received = 0;
+            while received < packets {
+                let batch = poll_fn(|cx| socket.poll_recv(cx, &mut buffers, &mut meta));
+                received += tokio::time::timeout(Duration::from_secs(30), batch).await.unwrap().unwrap();
+            }
+            assert_eq!(received, packets);
+        }
+    }
+
+    #[tokio::test]
+    async fn every_waiting_sender_is_woken() {
+        // A new socket is not known to be writable until the runtime has polled it.
+        let socket = Arc::new(Socket::new(UdpSocket::bind("127.0.0.1:0").unwrap()).unwrap());
+        let mut senders = tokio::task::JoinSet::new();
+        for _ in 0..3 {
+            let mut poller = Arc::clone(&socket).create_io_poller();
+            senders.spawn(poll_fn(move |cx| poller.as_mut().poll_writable(cx)));
+        }
+        let woken = tokio::time::timeout(Duration::from_secs(30), senders.join_all()).await.unwrap();
+        assert!(woken.iter().all(Result::is_ok));
+    }
+}
