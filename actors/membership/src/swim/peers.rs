@@ -16,8 +16,9 @@ use anser_proto::Tick;
 use anser_proto::gossip::{PeerState, Rumour};
 use core::net::SocketAddr;
 
-/// The size limit of the table while there is no ring record.
-pub(super) const UNLISTED_PEERS_MAX: usize = 256;
+/// The size limit of the table while there is no ring record. It also limits the size of a cluster that a
+/// node can join, since the node must reach the voters to get its first record.
+pub(super) const UNLISTED_PEERS_MAX: usize = 4096;
 /// The random draws per wanted peer, after which a sample is taken from a list of all candidates.
 const DRAWS_PER_PEER: usize = 4;
 
