@@ -29,9 +29,11 @@ pub(super) struct Throttle {
 impl Throttle {
     /// Whether to do the work now. If it is needed but must wait, the timer is set.
     pub fn admit(&mut self, now: Tick, peers: usize, need: Need) -> bool {
-        let is_admitted = need == Need::Now || need == Need::Soon && now >= self.not_before;
+        let gap_ms = (peers / PEERS_PER_STEP) as u64 * STEP_MS;
+        let is_due = gap_ms == 0 || now >= self.not_before;
+        let is_admitted = need == Need::Now || need == Need::Soon && is_due;
         if is_admitted {
-            self.not_before = now.plus_ms((peers / PEERS_PER_STEP) as u64 * STEP_MS);
+            self.not_before = now.plus_ms(gap_ms);
         }
         self.is_deferred = need == Need::Soon && !is_admitted;
         is_admitted
