@@ -37,6 +37,7 @@ pub struct Meter {
     body_clashes: Counter,
     bloom: [Counter; 2],
     cache: [Counter; 2],
+    compactions: Counter,
     compaction_bytes: Counter,
     sync_rounds: Counter,
     sync_keys: Counter,
@@ -97,6 +98,7 @@ impl Meter {
             body_clashes: counter!("anser_body_clashes_total"),
             bloom: ["maybe", "ruled_out"].map(|result| counter!("anser_bloom_total", "result" => result)),
             cache: ["miss", "hit"].map(|result| counter!("anser_cache_total", "result" => result)),
+            compactions: counter!("anser_compactions_total"),
             compaction_bytes: counter!("anser_compaction_bytes_total"),
             sync_rounds: counter!("anser_sync_rounds_total"),
             sync_keys: counter!("anser_sync_keys_repaired_total"),
@@ -108,6 +110,7 @@ impl Meter {
             me,
         };
         gauge!("anser_ring_step").set(0.0);
+        counter!("anser_flushes_total").absolute(0);
         for reason in Rejection::ALL.map(Rejection::words).into_iter().chain(["handshake failed"]) {
             counter!("anser_wire_rejected_total", "reason" => reason).absolute(0);
         }
@@ -199,7 +202,10 @@ impl Meter {
             }
             Count::ReplicationLag { peer, ms } => self.report_lag(peer, ms),
             Count::HintsDelivered { keys } => self.hints_delivered.increment(keys),
-            Count::Compacted { bytes } => self.compaction_bytes.increment(bytes),
+            Count::Compacted { bytes } => {
+                self.compactions.increment(1);
+                self.compaction_bytes.increment(bytes);
+            }
             Count::Tables { shard, tables } => self.set_shard_gauge(shard, |shards| &shards.tables, tables),
         }
     }

@@ -47,6 +47,8 @@ const COUNTERS: &[(&str, &str)] = &[
     ("anser_body_clashes_total", "Writes that reused a request ID with a different body (a client bug)"),
     ("anser_bloom_total", "Bloom filter lookups, by whether they ruled out the SSTable"),
     ("anser_cache_total", "Block cache lookups, by result"),
+    ("anser_flushes_total", "Memtables written to SSTables"),
+    ("anser_compactions_total", "Completed compactions"),
     ("anser_compaction_bytes_total", "Bytes written by compaction"),
     ("anser_sync_rounds_total", "Completed anti-entropy comparisons of all replicas shared with a peer"),
     ("anser_sync_keys_repaired_total", "Missing or stale keys that anti-entropy fetched from other replicas"),

@@ -146,6 +146,7 @@ fn flush(
     let (entries, tables) = listed(written);
     store.update_and_drop_segments(|manifest| manifest.install(shard, entries, through))?;
     store.tables_added(&tables);
+    metrics::counter!("anser_flushes_total").increment(1);
     store.port.feed(origin, vec![Feedback::Flushed { tables, through }]);
     Ok(())
 }
