@@ -69,7 +69,7 @@ async fn load(data: &DataSet, with_peers: bool, settings: &Settings) -> Vec<Subj
     if with_peers && settings.has_dynomite {
         clusters.extend(Cluster::dynomite().await.map(|cluster| (cluster.name(), cluster)));
     }
-    let keys = if settings.is_test { TEST_SIZE } else { data.keys };
+    let keys = if settings.is_test { TEST_SIZE } else { data.keys.min(settings.keys_max) };
     let cluster_bytes = keys * data.value_bytes as u64 * u64::from(NODES);
     check_space(cluster_bytes, clusters.len() as u64, (clusters.len() - settings.variants.len()) as u64);
     let mut subjects = Vec::new();

@@ -6,15 +6,17 @@ use std::process::Command;
 use std::time::Duration;
 
 const STORES: [&str; 3] = ["anser", "redis", "dynomite"];
-const TURNS_DEFAULT: usize = 5;
+const TURNS_DEFAULT: u64 = 5;
 
 /// The size and the participants of a run.
 pub struct Settings {
     /// Whether this is `cargo test`, which runs every row at a minimal size.
     pub is_test: bool,
-    pub turns: usize,
+    pub turns: u64,
     /// Overrides the duration of every row's turns.
     pub turn: Option<Duration>,
+    /// Limits the loaded keys of every row.
+    pub keys_max: u64,
     /// Anser's builds and configurations, starting with the default.
     pub variants: Vec<Variant>,
     pub has_redis: bool,
@@ -39,9 +41,10 @@ impl Settings {
             stores.contains(&"anser") && stores.iter().all(|store| STORES.contains(store)),
             "BENCH_STORES must list anser, and may add redis and dynomite, separated by commas"
         );
-        let turns = variable("BENCH_TURNS").map(|text| {
-            text.parse().ok().filter(|turns| *turns > 0).expect("BENCH_TURNS must be a positive integer")
-        });
+        let count = |name: &str| {
+            let count = variable(name)?.parse::<u64>().ok().filter(|count| *count > 0);
+            Some(count.unwrap_or_else(|| panic!("{name} must be a positive integer")))
+        };
         let turn = variable("BENCH_SECONDS").map(|text| {
             let turn = text.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
             turn.filter(|turn| !turn.is_zero()).expect("BENCH_SECONDS must be a positive number")
@@ -51,7 +54,8 @@ impl Settings {
         variants.extend(listed.split(';').filter(|text| !text.trim().is_empty()).map(Variant::parse));
         Settings {
             is_test,
-            turns: turns.unwrap_or(if is_test { 1 } else { TURNS_DEFAULT }),
+            keys_max: count("BENCH_KEYS").unwrap_or(u64::MAX),
+            turns: count("BENCH_TURNS").unwrap_or(if is_test { 1 } else { TURNS_DEFAULT }),
             turn,
             variants,
             has_redis: stores.contains(&"redis"),

@@ -11,9 +11,14 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-const VALUE_BYTES: usize = 1_000;
+/// With 1 kB, a put costs the generator 40 % as much CPU time as the nodes, too much to overload them.
+const VALUE_BYTES: usize = 10_000;
+/// A put that cannot start within this time is omitted, or the generator's own backlog would prolong the
+/// overload.
+const LATE_MAX: Duration = Duration::from_millis(250);
 /// The clients that connect concurrently.
-const CONNECTING_MAX: usize = 16;
+const CONNECTING_MAX: usize = 8;
+const CONNECT_ATTEMPTS_MAX: usize = 5;
 /// The requests in flight of the final check.
 const VERIFYING_MAX: u64 = 128;
 /// The most puts that are started before the replies get their turn, if the generator is late.
@@ -24,20 +29,27 @@ pub struct Generator {
     clients: Vec<(Client, KeyspaceHandle)>,
     ledger: Ledger,
     pub samples: RefCell<Vec<Sample>>,
+    /// The scheduled times of the puts for which the generator was too late.
+    pub omitted: RefCell<Vec<Instant>>,
 }
 
 impl Generator {
-    /// Connects the clients. Each has a connection to every node once it has used that node.
+    /// Connects each client to every node.
     pub async fn connect(servers: &Servers, count: usize) -> Rc<Generator> {
         let mut clients = Vec::new();
         while clients.len() < count {
-            let batch = (0..CONNECTING_MAX.min(count - clients.len())).map(|_| servers.client());
+            let batch = (0..CONNECTING_MAX.min(count - clients.len())).map(|_| connect_fully(servers));
             for client in join_all(batch).await {
                 let keyspace = client.keyspace("default");
                 clients.push((client, keyspace));
             }
         }
-        Rc::new(Generator { clients, ledger: Ledger::new(VALUE_BYTES), samples: RefCell::default() })
+        Rc::new(Generator {
+            clients,
+            ledger: Ledger::new(VALUE_BYTES),
+            samples: RefCell::default(),
+            omitted: RefCell::default(),
+        })
     }
 
     /// Keeps `in_flight` puts in flight for `time`, on random clients.
@@ -51,17 +63,18 @@ impl Generator {
     }
 
     /// Starts puts at a fixed rate for `time`, on random clients, however many are in flight. The SDK's
-    /// timeout bounds their number. A generator that is late omits the puts that it has not started by then.
+    /// timeout bounds their number.
     pub async fn open_loop(self: &Rc<Self>, per_second: f64, time: Duration, puts: &mut JoinSet<()>) {
         let started = Instant::now();
         for n in 0_u32.. {
-            let due = started + Duration::from_secs_f64(f64::from(n) / per_second).min(time);
+            let offset = Duration::from_secs_f64(f64::from(n) / per_second).min(time);
+            let due = started + offset;
             if due > Instant::now() {
                 tokio::time::sleep_until(due.into()).await;
             } else if n.is_multiple_of(BURST_MAX) {
                 tokio::task::yield_now().await;
             }
-            if started.elapsed() >= time {
+            if offset == time {
                 return;
             }
             let generator = self.clone();
@@ -74,6 +87,9 @@ impl Generator {
 
     async fn put(&self, due: Instant) {
         let (n, sent) = (self.ledger.keys(), Instant::now());
+        if sent - due > LATE_MAX {
+            return self.omitted.borrow_mut().push(due);
+        }
         let (write, value) = self.ledger.write(n);
         let (_, keyspace) = &self.clients[mix(n) as usize % self.clients.len()];
         let outcome = match keyspace.put(key(n), value).send().await {
@@ -112,4 +128,15 @@ impl Generator {
         let run = load::run(VERIFYING_MAX, move |at| at < count, check).await;
         assert_eq!(run.failed, 0, "the check of {count} keys failed: {:?}", run.failure);
     }
+}
+
+/// Connects a client. The SDK dials a node only when it needs it, so this sends a request to every node.
+async fn connect_fully(servers: &Servers) -> Client {
+    let client = servers.client().await;
+    for _ in 0..CONNECT_ATTEMPTS_MAX {
+        if client.undelivered_hints(&[]).await.silent.is_empty() {
+            return client;
+        }
+    }
+    panic!("a client cannot connect to every node");
 }

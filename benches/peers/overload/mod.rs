@@ -1,4 +1,4 @@
-//! Offers Anser twice its capacity through 2,000 clients, and measures its memory, refusals and recovery.
+//! Offers Anser twice its capacity on 2,000 connections, and measures its memory, refusals and recovery.
 //!
 //! The nodes and the generator run on separate CPUs. Otherwise the generator would take the nodes' CPU time
 //! as its rate grows, and requests would wait in the generator instead of the nodes. A lost write or a node
@@ -27,10 +27,11 @@ const SPARE_FILES: u64 = 256;
 
 /// The size of a run.
 pub struct Plan {
-    clients: usize,
+    /// Each client has one to every node.
+    connections: usize,
     /// The requests in flight while the capacity is measured.
     in_flight: u64,
-    /// The duration of the warm-up, of the capacity's measurement, and of the normal load.
+    /// The duration of each phase before the overload.
     short: Duration,
     /// The duration of the overload, and of the recovery.
     long: Duration,
@@ -38,27 +39,39 @@ pub struct Plan {
 
 impl Plan {
     pub const FULL: Plan = Plan {
-        clients: 2_000,
-        in_flight: 1_000,
+        connections: 2_000,
+        in_flight: 512,
         short: Duration::from_secs(5),
         long: Duration::from_secs(15),
     };
-    pub const TEST: Plan =
-        Plan { clients: 4, in_flight: 4, short: Duration::from_millis(50), long: Duration::from_millis(50) };
+    pub const TEST: Plan = Plan {
+        connections: 6,
+        in_flight: 4,
+        short: Duration::from_millis(50),
+        long: Duration::from_millis(50),
+    };
 }
 
 /// Runs the scenario, and prints its table.
 pub async fn run(plan: Plan) {
-    allow_files(plan.clients as u64 + SPARE_FILES);
+    let connections = std::env::var("BENCH_CONNECTIONS").map_or(plan.connections, |text| {
+        text.parse().ok().filter(|count| *count > 0).expect("BENCH_CONNECTIONS must be a positive integer")
+    });
+    let clients = connections.div_ceil(usize::from(NODES));
+    allow_files(clients as u64 + SPARE_FILES);
     let cpus = sched_getaffinity(None).unwrap();
     let servers = start_apart(&cpus);
-    eprintln!("overload (processes {:?}): connecting {} clients", servers.pids(), plan.clients);
-    let generator = Generator::connect(&servers, plan.clients).await;
+    eprintln!("overload (processes {:?}): connecting {clients} clients", servers.pids());
+    let generator = Generator::connect(&servers, clients).await;
     let closed = || generator.closed_loop(plan.in_flight, plan.short);
-    let mut phases =
-        vec![watch("warm-up", &servers, closed()).await, watch("capacity", &servers, closed()).await];
-    let capacity = phases[1].goodput(&generator.samples.borrow());
-    assert!(capacity > 0.0, "no put succeeded while the capacity was measured");
+    let idle = watch("idle", &servers, tokio::time::sleep(plan.short)).await;
+    let warm_up = watch("warm-up", &servers, closed()).await;
+    let mut phases = vec![idle, warm_up, watch("capacity", &servers, closed()).await];
+    let capacity = phases[2].goodput(&generator.samples.borrow());
+    if capacity == 0.0 {
+        Phase::print_table(&phases, &generator.samples.borrow());
+        panic!("no put succeeded while the capacity was measured");
+    }
     let mut puts = JoinSet::new();
     for (name, factor, time) in
         [("normal", NORMAL, plan.short), ("overload", OVERLOAD, plan.long), ("recovery", NORMAL, plan.long)]
@@ -70,11 +83,16 @@ pub async fn run(plan: Plan) {
 
     let [limits] = servers.metrics(["anser_memory_target_bytes"]);
     let limit_mib = limits.unwrap() as u64 / u64::from(NODES) / (1 << 20);
-    println!("{} clients, a capacity of {capacity:.0} puts/s, and {limit_mib} MiB per node\n", plan.clients);
-    Phase::print_head();
-    phases.iter().for_each(|phase| phase.print(&generator.samples.borrow()));
+    println!("{clients} clients, a capacity of {capacity:.0} puts/s, and {limit_mib} MiB per node\n");
+    Phase::print_table(&phases, &generator.samples.borrow());
     let ((attempts, refused), count) = (generator.attempts(), generator.samples.borrow().len());
     println!("\n{count} puts took {attempts} attempts, of which nodes refused {refused}");
+    for phase in &phases {
+        let omitted = generator.omitted.borrow().iter().filter(|due| phase.contains(**due)).count();
+        if omitted > 0 {
+            println!("{}: the generator was short of CPU time, and omitted {omitted} puts", phase.name);
+        }
+    }
     match phases.last().unwrap().recovery(&generator.samples.borrow()) {
         Some(time) => println!("recovered {:.1} s after the overload", time.as_secs_f64()),
         None => println!("not recovered within {:?}", plan.long),
@@ -112,13 +130,14 @@ fn allow_files(count: u64) {
 async fn watch(name: &'static str, servers: &Servers, load: impl Future<Output = ()>) -> Phase {
     eprintln!("phase: {name}");
     servers.pids().iter().copied().for_each(memory::reset_peak);
-    let (started, before) = (Instant::now(), Cpu::of_this_process());
+    let (started, nodes, before) = (Instant::now(), servers.cpu(), Cpu::of_this_process());
     load.await;
     Phase {
         name,
         started,
         ended: Instant::now(),
         peak_bytes: servers.pids().iter().copied().map(memory::peak_bytes).max().unwrap(),
+        nodes_us: servers.cpu().since(&nodes).total_us(),
         client_us: Cpu::of_this_process().since(&before).total_us(),
     }
 }

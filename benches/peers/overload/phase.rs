@@ -36,7 +36,8 @@ pub struct Phase {
     pub ended: Instant,
     /// The peak resident size of the largest node.
     pub peak_bytes: u64,
-    /// The CPU time of the generator.
+    /// The CPU time of all nodes, and of the generator.
+    pub nodes_us: f64,
     pub client_us: f64,
 }
 
@@ -47,7 +48,7 @@ impl Sample {
 }
 
 impl Phase {
-    fn contains(&self, time: Instant) -> bool {
+    pub fn contains(&self, time: Instant) -> bool {
         (self.started..self.ended).contains(&time)
     }
 
@@ -80,15 +81,16 @@ impl Phase {
         None
     }
 
-    pub fn print_head() {
+    pub fn print_table(phases: &[Phase], samples: &[Sample]) {
         println!(
             "| phase | sent/s | goodput/s | outcomes | median, p99 of acknowledged, ms | largest node, MiB | \
-             generator's CPU |\n|---|---|---|---|---|---|---|"
+             nodes' CPU | generator's CPU |\n|---|---|---|---|---|---|---|---|"
         );
+        phases.iter().for_each(|phase| phase.print(samples));
     }
 
     /// Prints a line of the table. Outcomes and latencies are those of the puts that were due in this phase.
-    pub fn print(&self, samples: &[Sample]) {
+    fn print(&self, samples: &[Sample]) {
         let (mut outcomes, mut latencies) = (BTreeMap::<String, u64>::new(), Vec::new());
         for sample in samples.iter().filter(|sample| self.contains(sample.due)) {
             let name = match sample.outcome {
@@ -108,7 +110,7 @@ impl Phase {
         let share =
             |(name, count): (&String, &u64)| format!("{:.1} % {name}", 100.0 * *count as f64 / total as f64);
         println!(
-            "| {} | {:.0} | {:.0} | {} | {}, {} | {} | {:.0} % |",
+            "| {} | {:.0} | {:.0} | {} | {}, {} | {} | {:.0} % | {:.0} % |",
             self.name,
             samples.iter().filter(|sample| self.contains(sample.sent)).count() as f64 / self.seconds(),
             self.goodput(samples),
@@ -116,6 +118,7 @@ impl Phase {
             percentile(50),
             percentile(99),
             self.peak_bytes >> 20,
+            self.nodes_us / 1e4 / self.seconds(),
             self.client_us / 1e4 / self.seconds(),
         );
     }
