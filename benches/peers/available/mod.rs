@@ -1,7 +1,7 @@
 //! Compares an available keyspace with Redis and Dynomite: all stores hold the same data, and take turns at
 //! each row. Tables go to stdout, and progress to stderr.
 //!
-//! An error or a wrong value fails the run, but only after the tables are complete.
+//! An error or a wrong value in a turn fails the run, but only after the tables are complete.
 
 mod report;
 mod rows;
@@ -121,7 +121,8 @@ async fn measure(data: &DataSet, row: &Row, subjects: &[Subject], settings: &Set
         for (suffix, is_shared) in strategies(&subject.cluster, data, row) {
             let clients = Clients::connect(&subject.cluster, in_flight, *is_shared).await;
             if !settings.is_test {
-                subject.run_mix(&clients, Length { time: WARM_UP, ..length }, row.mix).await;
+                let (run, _) = subject.run_mix(&clients, Length { time: WARM_UP, ..length }, row.mix).await;
+                assert_eq!(run.failed, 0, "{}: the warm-up failed: {:?}", subject.name, run.failure);
                 subject.settle().await;
             }
             let (name, store) = (format!("{}{suffix}", subject.name), subject.cluster.name());

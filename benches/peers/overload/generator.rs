@@ -59,7 +59,7 @@ impl Generator {
             generator.put(Instant::now()).await;
             Ok::<(), String>(())
         };
-        load::run(in_flight, move |_| Instant::now() < end, put).await;
+        load::run(in_flight, move |n| n < in_flight || Instant::now() < end, put).await;
     }
 
     /// Starts puts at a fixed rate for `time`, on random clients, however many are in flight. The SDK's
