@@ -1,5 +1,5 @@
 //! The address that this node advertises to its peers. A host name is resolved again every minute, since it
-//! may change.
+//! may change, and every second after startup, when DNS may still have the previous process's address.
 //!
 //! Invariant: gossip carries IP addresses, so known peers stay reachable without DNS.
 
@@ -11,11 +11,14 @@ use anser_model::NodeId;
 use anser_quic::{HostPort, LogLimiter};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The interval between DNS lookups.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
-/// The interval while the name does not resolve.
+/// How long after startup DNS may still return the addresses of restarted nodes' predecessors. Kubernetes
+/// caches records for 30 s, and a cache on the host can double that.
+pub(super) const DNS_LAG_MAX: Duration = Duration::from_secs(120);
+/// The interval during that time, and while the name does not resolve.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Lookup timeouts: during startup, which waits for the result, and afterwards.
 const STARTUP_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -71,9 +74,10 @@ impl Advertised {
             return;
         }
         let (warnings, mut failed) = (LogLimiter::default(), false);
+        let started = Instant::now();
         loop {
             let missing = failed || self.now().ip().is_unspecified();
-            tokio::time::sleep(if missing { RETRY_INTERVAL } else { POLL_INTERVAL }).await;
+            tokio::time::sleep(lookup_interval(started.elapsed(), missing)).await;
             let found = self.look_up(LOOKUP_TIMEOUT).await;
             failed = found.is_err();
             match found {
@@ -95,6 +99,10 @@ impl Advertised {
     }
 }
 
+fn lookup_interval(uptime: Duration, is_missing: bool) -> Duration {
+    if is_missing || uptime < DNS_LAG_MAX { RETRY_INTERVAL } else { POLL_INTERVAL }
+}
+
 /// Chooses which of the resolved addresses to advertise, preferring the current one. Loopback addresses come
 /// last: many systems resolve their own name to one, which other machines cannot reach.
 fn choose(found: &[SocketAddr], quic: SocketAddr, now: SocketAddr) -> Option<SocketAddr> {
@@ -110,6 +118,13 @@ fn choose(found: &[SocketAddr], quic: SocketAddr, now: SocketAddr) -> Option<Soc
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn stale_address_from_startup_is_not_kept_for_a_minute() {
+        assert_eq!(lookup_interval(Duration::from_secs(30), false), RETRY_INTERVAL);
+        assert_eq!(lookup_interval(DNS_LAG_MAX, false), POLL_INTERVAL);
+        assert_eq!(lookup_interval(DNS_LAG_MAX, true), RETRY_INTERVAL);
+    }
 
     #[test]
     fn chooses_an_address_that_peers_can_reach() {
