@@ -1,8 +1,14 @@
 //! `anser certs cluster`, `cluster reconcile` and `health` take a cluster through its life without any other
 //! command, and refuse what a mistake in the list would cause.
 
-use crate::harness::{ClusterPermit, CommandOutput, READY_WITHIN, Signal, wait_for};
+use crate::harness::{ClusterPermit, CommandOutput, READY_WITHIN, SOON, Signal, block_on, wait_for};
 use crate::standalone::{Site, StandaloneNode};
+use anser_client::keyspaces::ChangeError;
+use anser_client::ring::{MemberChange, NodeName};
+use anser_client::{Client, HostProfile, RingError};
+use anser_proto::admin::{AdminReply, AdminRequest, NodeDescription};
+use anser_proto::{Body, Role};
+use anser_quic::{ClientEndpoint, Credentials};
 use serde_json::{Value, json};
 use std::fs;
 
@@ -53,6 +59,30 @@ impl Deployment {
         let started = nodes.iter().map(|node| self.start(*node)).collect();
         assert_eq!(self.reconcile("--partitions 16", nodes).exits(0).json()["initialized"], true);
         started
+    }
+
+    /// Waits until the cluster accepts ring changes, which first requires every member to be up.
+    fn await_protocol(&self) {
+        let alter = "keyspace alter default --ttl 1h --profile state/operator.toml";
+        wait_for("a ring change succeeds", READY_WITHIN, || self.anser(alter, &[]).code == 0);
+    }
+
+    fn profile(&self) -> HostProfile {
+        HostProfile::from_file(self.site.path().join("state/operator.toml")).unwrap()
+    }
+
+    /// Commits a change, without the command line's checks and further steps.
+    fn commit(&self, node: &str, change: MemberChange) {
+        let changes = vec![(NodeName::new(node).unwrap(), change)];
+        wait_for("the change is committed", READY_WITHIN, || {
+            block_on(async {
+                let client = Client::connect_to_hosts(self.profile()).await.ok()?;
+                let result = client.change_members(&client.ring().await.ok()?, changes.clone(), true).await;
+                let is_repeated = matches!(result, Err(RingError::Refused(ChangeError::NodeExists(_))));
+                (result.is_ok() || is_repeated).then_some(())
+            })
+            .is_some()
+        });
     }
 
     fn members(&self) -> String {
@@ -120,30 +150,40 @@ fn cluster_grows_shrinks_and_takes_a_removed_name_back() {
 #[test]
 fn member_that_is_down_is_not_removed_and_a_removal_can_be_reverted() {
     let cluster = Deployment::new(3);
-    let nodes = cluster.initialize(&[1, 2, 3]);
-    // A first change needs every member. The drain must also outlast the runs below.
-    wait_for("n2 is drained", READY_WITHIN, || {
-        cluster.anser("cluster drain n2 --fewer-replicas --profile state/operator.toml", &[]).code == 0
-    });
-    nodes[2].signal(Signal::KILL);
+    let mut nodes = cluster.initialize(&[1, 2, 3]);
+    cluster.await_protocol();
+    drop(nodes.pop());
     let shrink = "--allow-remove --fewer-replicas --dry-run";
     fails(cluster.reconcile(shrink, &[1, 2]), 3, "anser cluster remove n3 --dead");
 
     // The command line refuses to decommission a dead node, but a node can die while it is leaving.
-    crate::harness::block_on(async {
-        use anser_client::ring::{MemberChange, NodeName};
-        let profile = anser_client::HostProfile::from_file(cluster.site.path().join("state/operator.toml"));
-        let client = anser_client::Client::connect_to_hosts(profile.unwrap()).await.unwrap();
-        let removal = vec![(NodeName::new("n3").unwrap(), MemberChange::Remove)];
-        client.change_members(&client.ring().await.unwrap(), removal, true).await.unwrap();
-    });
+    cluster.commit("n3", MemberChange::Remove);
     assert_eq!(cluster.reconcile("--no-wait", &[1, 2]).exits(0).json()["removed"], json!(["n3"]));
     assert_eq!(cluster.reconcile("--no-wait", &[1, 2, 3]).exits(0).json()["kept"], json!(["n3"]));
     let _third = cluster.start(3);
     cluster.reconcile("", &[1, 2, 3]).exits(0);
     assert_eq!(cluster.members(), "n1 n2 n3");
-    let ring = cluster.anser("cluster ring --json --profile state/client.toml", &[]).exits(0).json();
-    assert_eq!(ring["members"]["n2"]["copies"], 0);
+}
+
+#[test]
+fn join_that_was_interrupted_after_its_commit_is_completed() {
+    let cluster = Deployment::new(2);
+    let _first = cluster.initialize(&[1]);
+    cluster.certs("", &[1, 2]);
+    let second = cluster.start(2);
+    cluster.await_protocol();
+    let HostProfile { ca, cert, key, .. } = cluster.profile();
+    let reply = block_on(async {
+        let endpoint = ClientEndpoint::new(Credentials::load(&ca, &cert, &key).unwrap());
+        let connection = endpoint.connect(cluster.site.address(2).parse().unwrap(), SOON).await.unwrap();
+        connection.call(Role::Membership, Body::Admin(AdminRequest::DescribeNode), SOON).await.unwrap()
+    });
+    let Body::AdminReply(AdminReply::Node(node)) = reply else { panic!("{reply:?}") };
+    let NodeDescription { member, dc, zone, weight, .. } = *node;
+    // The nodes have no seeds, so neither knows the other's address.
+    cluster.commit("n2", MemberChange::Join { member, dc, zone, weight });
+    cluster.reconcile("", &[1, 2]).exits(0);
+    wait_for("n2 is ready", READY_WITHIN, || second.answers("/ready"));
 }
 
 #[test]

@@ -166,22 +166,18 @@ impl<'a> Run<'a> {
             let silent = require(nodes, &answers).err();
             return Err(silent.map_or(unreachable, |failure| failure.at("no cluster found yet")).into());
         }
+        require(self.listed.iter().map(|(name, host)| (Some(name), host)), &answers)?;
         if !self.args.dry_run {
             let members = self.listed.iter().map(|(name, host)| (name.to_string(), host.clone())).collect();
             let was_uncertain = std::mem::replace(&mut self.is_uncertain, true);
-            let record = match init::initialize_with(&self.profile, members, self.args.partitions).await {
-                Ok(record) => record,
-                Err(error) if error.is::<CallError>() => {
-                    return Err(Stop::Retry(Failure::new(FailureKind::Unknown, format!("{error:#}"))));
-                }
-                Err(error) => {
-                    self.is_uncertain = was_uncertain;
-                    return Err(Failure::from(error).into());
-                }
-            };
+            let result = init::initialize_with(&self.profile, members, self.args.partitions).await;
+            let is_unanswered = result.as_ref().is_err_and(|error| error.is::<CallError>());
+            self.is_uncertain = was_uncertain || is_unanswered;
+            let record = result.map_err(Failure::from).map_err(|failure| match is_unanswered {
+                true => Stop::Retry(failure),
+                false => failure.into(),
+            })?;
             failover_advice::print_for_new_cluster(record.roster.iter().map(|entry| &entry.dc));
-        } else {
-            require(self.listed.iter().map(|(name, host)| (Some(name), host)), &answers)?;
         }
         self.report.initialized = true;
         Ok(())
@@ -253,6 +249,8 @@ impl<'a> Run<'a> {
                 list(&difference.remove)
             ))));
         }
+        // Someone else may have cancelled a removal that this run was only waiting for.
+        self.report.removed.retain(|name| !difference.unlisted.contains(name));
         self.report.unlisted.clone_from(&difference.unlisted);
         Ok((cluster, difference))
     }
@@ -327,10 +325,10 @@ impl<'a> Run<'a> {
     }
 }
 
-/// The address of a member that gossip reports as alive.
+/// The address of a member, unless gossip reports it as dead.
 fn live_address(cluster: &ClusterReply, name: &NodeName) -> Option<HostPort> {
     let member = cluster.members.iter().find(|member| member.name == *name)?;
-    member.address.filter(|_| member.state == PeerState::Alive).map(HostPort::from)
+    member.address.filter(|_| member.state != PeerState::Dead).map(HostPort::from)
 }
 
 /// Checks that a node has answered at each address, with the expected name if there is one.
