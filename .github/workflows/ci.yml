@@ -19,7 +19,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install 1.95 --component clippy,rustfmt && rustup default 1.95
-      # For Deno, which checks the console.
+      # For Deno, which checks the console, and the tools that check the Helm chart.
       - uses: mamba-org/setup-micromamba@v2
       - run: .ci/run
 
@@ -33,6 +33,6 @@ jobs:
           # The rolling upgrade builds the previous release from the history.
           fetch-depth: 0
       - run: rustup toolchain install 1.95 && rustup default 1.95
-      # For Redis 7.2.
+      # For Redis 7.2, Helm and the Kubernetes control plane.
       - uses: mamba-org/setup-micromamba@v2
       - run: .ci/nightly
