@@ -15,7 +15,8 @@ const SETUP: Setup = Setup {
     alone: true,
     confined: false,
 };
-/// The first nodes are killed. They share partitions, of which their data centre then has one replica left.
+/// One node is killed in each data centre, and they share partitions. Not two in one, since a replica moves
+/// by itself only while a majority of its data centre's replicas is up.
 const KILLED: usize = 2;
 /// Writes that must succeed in each phase.
 const WRITES: u64 = 100;
@@ -121,10 +122,14 @@ fn print_idle_resources(nodes: &[TestNode]) {
 #[ignore = "runs twenty nodes for several minutes"]
 fn twenty_nodes_in_two_data_centres_heal_after_two_are_killed() {
     let start = Instant::now();
-    let cluster = TestCluster::start_as(SETUP);
+    let mut cluster = TestCluster::start_as(SETUP);
+    // The nodes to be killed come first.
+    cluster.nodes.swap(1, 10);
     let (all, (killed, survivors)) = (&cluster.nodes, cluster.nodes.split_at(KILLED));
     assert_eq!(all.len(), 20);
     await_step(start, "twenty nodes are ready", || is_replicated_on(all));
+    // The connections and rumours of the start take a while to settle.
+    await_comparisons(start, all);
     print_idle_resources(all);
     let rows = cluster.anser(&["cluster", "ring", "--json"]).exits(0).json()["rows"].take();
     let has_both =
