@@ -17,6 +17,7 @@ mod tests;
 mod views;
 mod wire;
 
+use crate::idle_sync::{self, IdleSync};
 use clap::Parser;
 use clap::builder::RangedU64ValueParser;
 use cluster::Cluster;
@@ -25,6 +26,7 @@ use movement::Movement;
 use ring_changes::Cost;
 use statistics::ThreadTime;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 /// The packet loss in the experiments on failure detection.
 const LOSS_PER_MILLION: u64 = 100_000;
@@ -74,6 +76,7 @@ struct Measurements {
     keyspace: Cost,
     join: Cost,
     movement: Movement,
+    sync: IdleSync,
 }
 
 /// Runs the experiments and prints the table, with progress on standard error.
@@ -96,8 +99,10 @@ pub fn run(command: &Command) -> ExitCode {
 fn measure(command: &Command, members: usize, on_stage: impl Fn(&str)) -> Measurements {
     on_stage("placement");
     let movement = movement::measure(command.seed, members);
+    on_stage("anti-entropy");
+    let genesis = Arc::new(layout::genesis(command.seed, members));
+    let sync = idle_sync::measure(&genesis, wire::stream_bytes);
     on_stage("start");
-    let genesis = layout::genesis(command.seed, members);
     let cluster = &mut Cluster::start(command.seed, &genesis, command.round_trip_ms * 1000);
     cluster.run_ms(START_MS.saturating_sub(cluster.now_us / 1000));
     let start_bytes = cluster.network.sent_bytes.iter().sum::<u64>() / members as u64;
@@ -132,5 +137,6 @@ fn measure(command: &Command, members: usize, on_stage: impl Fn(&str)) -> Measur
         keyspace,
         join,
         movement,
+        sync,
     }
 }

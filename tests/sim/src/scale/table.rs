@@ -39,6 +39,10 @@ const ROWS: &[Row] = &[
     ("**the same at 10 % loss**", |m| rate(lossy_bytes_per_s(m))),
     ("gossip per node in a new cluster's first 20 s", |m| bytes(m.start_bytes as f64)),
     ("CPU per node, idle", |m| m.idle.cpu_us_per_s.map_or("unknown".into(), |us| format!("{us:.0} µs/s"))),
+    ("idle anti-entropy per node", |m| {
+        format!("{} to {:.0} peers", rate(m.sync.anti_entropy.bytes), m.sync.partners)
+    }),
+    ("tombstone GC per node, while all delete", |m| rate(m.sync.gc.bytes)),
     ("**join: replicas moved / minimum, worst (target: 1.05)**", |m| {
         format!("{:.3} of {} joins", m.movement.worst_ratio, m.movement.joins)
     }),

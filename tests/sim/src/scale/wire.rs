@@ -32,6 +32,12 @@ pub fn stream_ack_bytes(packets: u64) -> u64 {
     packets.div_ceil(2) * ACK_BYTES
 }
 
+/// All bytes of a frame on a stream without loss, in both directions.
+pub fn stream_bytes(frame_bytes: usize) -> u64 {
+    let (packets, packet_bytes) = stream_packets(frame_bytes as u64);
+    packets * packet_bytes + stream_ack_bytes(packets)
+}
+
 /// The keep-alives, or their acknowledgements, that one node sends if all its connections are otherwise idle.
 pub fn keep_alive_bytes_per_s(members: usize) -> f64 {
     let peers = members - 1;
