@@ -67,15 +67,22 @@ pub fn provoke(cluster: &mut Cluster, suspicions: usize) -> Provoked {
     Provoked { suspicions, deaths }
 }
 
+/// The upper bound of the false suspicions per node and day. The periods may come from clusters of different
+/// sizes: in all of them a node probes equally often, and a probe fails only if the same packets are lost.
+pub fn suspicion_bound(periods: &[&Steady]) -> f64 {
+    let suspicions: usize = periods.iter().map(|period| period.false_suspicions).sum();
+    let node_days: f64 = periods.iter().map(|period| period.node_days).sum();
+    poisson_upper_bound(suspicions, RISK) / node_days
+}
+
 /// The upper 95 % confidence bound of the false deaths per node and day.
 ///
 /// Showing a rate below 0.01 directly would take 300 node-days. But every death follows a suspicion, so the
 /// rate is that of false suspicions times the share of them that end in a death, and both are measured.
-pub fn false_death_bound(steady: &Steady, provoked: &Provoked) -> f64 {
-    let suspicions = poisson_upper_bound(steady.false_suspicions, RISK) / steady.node_days;
+pub fn false_death_bound(suspicion_bound: f64, steady: &Steady, provoked: &Provoked) -> f64 {
     let trials = provoked.suspicions + steady.false_suspicions;
     let share = poisson_upper_bound(provoked.deaths + steady.false_deaths, RISK) / trials as f64;
-    suspicions * share.min(1.0)
+    suspicion_bound * share.min(1.0)
 }
 
 /// The seconds from each crash until the first, and until the last, running member counts the node as dead.

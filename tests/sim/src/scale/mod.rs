@@ -34,6 +34,8 @@ const LOSS_PER_MILLION: u64 = 100_000;
 const START_MS: u64 = 20_000;
 /// Long enough for every node to start a push-pull exchange.
 const IDLE_S: u64 = 40;
+/// Larger clusters get fewer samples, because each costs far more.
+const FULL_SAMPLE_MEMBERS_MAX: usize = 100;
 
 /// Simulates the membership of large clusters, and prints the scale table. Fails if a target is missed.
 #[derive(Clone, Debug, Parser)]
@@ -46,13 +48,13 @@ pub struct Command {
     /// The seed of all random choices.
     #[arg(long, value_name = "N", default_value_t = 0)]
     seed: u64,
-    /// The node-hours to simulate at 10 % packet loss without a failure.
+    /// The node-hours to simulate at 10 % packet loss without a failure; a tenth of them above 100 members.
     #[arg(long, value_name = "N", default_value_t = 240, value_parser = clap::value_parser!(u32).range(1..))]
     node_hours: u32,
     /// The false suspicions to provoke.
-    #[arg(long, value_name = "N", default_value_t = 250)]
+    #[arg(long, value_name = "N", default_value_t = 100)]
     suspicions: usize,
-    /// The crashes to detect.
+    /// The crashes to detect; a third of them above 100 members.
     #[arg(long, value_name = "N", default_value_t = 300, value_parser = clap::value_parser!(u32).range(1..))]
     crashes: u32,
     /// The mean round-trip time between nodes. Each trip varies by half.
@@ -70,6 +72,8 @@ struct Measurements {
     start_bytes: u64,
     idle: Steady,
     lossy: Steady,
+    /// The upper bound of the false suspicions per node and day, from all sizes of the table.
+    suspicion_bound: f64,
     provoked: Provoked,
     detection: Detection,
     zone_detection_s: f64,
@@ -79,16 +83,24 @@ struct Measurements {
     sync: IdleSync,
 }
 
-/// Runs the experiments and prints the table, with progress on standard error.
+/// Runs the experiments, a thread per size, and prints the table. Progress goes to standard error.
 pub fn run(command: &Command) -> ExitCode {
-    let started = ThreadTime::now();
-    let measure = |members: &usize| {
-        measure(command, *members, |stage| {
+    let column = |members: usize| {
+        let started = ThreadTime::now();
+        measure(command, members, |stage| {
             let used = started.elapsed_us().map(|us| format!(" ({:.0} s of CPU so far)", us / 1e6));
             eprintln!("{members} members: {stage}{}", used.unwrap_or_default());
         })
     };
-    let columns: Vec<Measurements> = command.members.iter().map(measure).collect();
+    let mut columns: Vec<Measurements> = std::thread::scope(|scope| {
+        let column = &column;
+        let threads: Vec<_> =
+            command.members.iter().map(|members| scope.spawn(move || column(*members))).collect();
+        threads.into_iter().map(|thread| thread.join().unwrap()).collect()
+    });
+    let periods: Vec<&Steady> = columns.iter().map(|one| &one.lossy).collect();
+    let suspicion_bound = failures::suspicion_bound(&periods);
+    columns.iter_mut().for_each(|one| one.suspicion_bound = suspicion_bound);
     print!("{}", table::format(&columns));
     let misses: Vec<String> = columns.iter().flat_map(table::misses).collect();
     misses.iter().for_each(|miss| println!("missed: {miss}"));
@@ -112,11 +124,15 @@ fn measure(command: &Command, members: usize, on_stage: impl Fn(&str)) -> Measur
     let idle = failures::steady(cluster, idle_s.max(IDLE_S));
     on_stage("packet loss");
     cluster.network.loss_per_million = LOSS_PER_MILLION;
-    let lossy = failures::steady(cluster, (u64::from(command.node_hours) * 3600).div_ceil(members as u64));
+    let (node_seconds, crashes) = (u64::from(command.node_hours) * 3600, command.crashes as usize);
+    let is_large = members > FULL_SAMPLE_MEMBERS_MAX;
+    let (node_seconds, crashes) =
+        if is_large { (node_seconds / 10, crashes.div_ceil(3)) } else { (node_seconds, crashes) };
+    let lossy = failures::steady(cluster, node_seconds.div_ceil(members as u64));
     on_stage("false suspicions");
     let provoked = failures::provoke(cluster, command.suspicions);
     on_stage("crashes");
-    let detection = failures::crash_members(cluster, command.crashes as usize);
+    let detection = failures::crash_members(cluster, crashes);
     on_stage("ring changes");
     cluster.network.loss_per_million = 0;
     let keyspace = ring_changes::create_keyspace(cluster);
@@ -130,6 +146,7 @@ fn measure(command: &Command, members: usize, on_stage: impl Fn(&str)) -> Measur
         record_bytes: genesis.encode().len(),
         start_bytes,
         idle,
+        suspicion_bound: failures::suspicion_bound(&[&lossy]),
         lossy,
         provoked,
         detection,

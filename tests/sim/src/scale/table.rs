@@ -31,7 +31,7 @@ const ROWS: &[Row] = &[
         format!("{} of {}", m.provoked.deaths, m.provoked.suspicions)
     }),
     ("**false deaths per node and day, 95 % bound (target: 0.01)**", |m| {
-        format!("{:.4}", false_death_bound(&m.lossy, &m.provoked))
+        format!("{:.4}", false_death_bound(m.suspicion_bound, &m.lossy, &m.provoked))
     }),
     ("gossip per node: messages", |m| rate(m.idle.bytes_per_s)),
     ("gossip per node: keep-alives", |m| rate(wire::keep_alive_bytes_per_s(m.members))),
@@ -69,7 +69,10 @@ pub fn format(columns: &[Measurements]) -> String {
 pub fn misses(m: &Measurements) -> Vec<String> {
     let targets = [
         (m.detection.last_p99_s() < DETECTION_S_MAX, "failure detection"),
-        (false_death_bound(&m.lossy, &m.provoked) <= FALSE_DEATHS_MAX, "false deaths (or too few samples)"),
+        (
+            false_death_bound(m.suspicion_bound, &m.lossy, &m.provoked) <= FALSE_DEATHS_MAX,
+            "false deaths (or too few samples)",
+        ),
         (idle_bytes_per_s(m).max(lossy_bytes_per_s(m)) < GOSSIP_BYTES_PER_S_MAX, "gossip traffic"),
         (m.movement.worst_ratio <= MOVEMENT_MAX, "replicas moved by a join"),
     ];
