@@ -29,11 +29,11 @@
 //! | connections | `connection::{handshake, resets, socket, settings, dial}` |
 //! | streams | `stream::{queue, writer, outbox, reader}` |
 //! | client | `client::{calls, endpoint}` |
-//! | server state | `server::{backlog, cluster_cell, config, inbound_sink, peer_bytes, stats, watchdog}` |
+//! | server state | `server::{backlog, cluster_cell, config, inbound_sink, peer_bytes, stats, workers, watchdog}` |
 //! | | `server::peer::{fence, link, state}`, `server::session::{in_flight, table}` |
 //! | | `server::{security::tls_context, shared}` |
 //! | server tasks | `server::{route, security::authorization}` |
-//! | | `server::peer::{handler, duplicates, install, dialler}`, `server::session::handler` |
+//! | | `server::peer::{handler, duplicates, install, dialler, stalls}`, `server::session::handler` |
 //! | | `server::{accept, security::revalidation, security::renewal, lifecycle, network}` |
 
 mod client;
