@@ -9,7 +9,7 @@
 //! | [`store`] | requests to the coordinator |
 //! | [`auth`], [`tls`] | identifying clients |
 //!
-//! Everything runs on the coordinator's thread, one task per connection, so a command crosses no thread. Only
+//! Everything runs on the network thread, one task per connection, so the gateway adds no thread switch. Only
 //! scripts and password hashes run elsewhere. Deliberately absent: the protocol's syntax and command table,
 //! which are in `anser_resp`.
 

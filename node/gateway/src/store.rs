@@ -1,7 +1,7 @@
 //! The gateway's client of its own node: runs commands and scans through the local coordinator, under the
 //! admission limits and the access list that apply to every client session.
 //!
-//! The store lives on the coordinator's thread, so a command crosses no thread on its way there or back.
+//! The store lives on the network thread, like the connections and a sole coordinator.
 //!
 //! Invariant: every error except [`StoreError::Unknown`] means that nothing changed.
 

@@ -29,7 +29,8 @@
 //! | connections | `connection::{handshake, resets, socket, settings, dial}` |
 //! | streams | `stream::{queue, writer, outbox, reader}` |
 //! | client | `client::{calls, endpoint}` |
-//! | server state | `server::{backlog, cluster_cell, config, inbound_sink, peer_bytes, stats, workers, watchdog}` |
+//! | server state | `server::{backlog, cluster_cell, config, inbound_sink, peer_bytes, stats}` |
+//! | | `server::{workers, watchdog}` |
 //! | | `server::peer::{fence, link, state}`, `server::session::{in_flight, table}` |
 //! | | `server::{security::tls_context, shared}` |
 //! | server tasks | `server::{route, security::authorization}` |

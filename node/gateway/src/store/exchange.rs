@@ -1,6 +1,6 @@
 //! Sends the requests of all connections to the node in batches, and hands out the replies.
 //!
-//! One task does both. It runs on the coordinator's thread, after the connections that were ready with it, so
+//! One task does both. It runs on the network thread, after the connections that were ready with it, so
 //! their requests form one batch without a timer or a thread switch.
 //!
 //! Invariant: every call ends, with a reply or shortly after its deadline. Deliberately absent: a timer per
