@@ -35,6 +35,8 @@ struct Waiter {
     /// The ring version that contains the change.
     version: RingVersion,
     adopted_at: Tick,
+    /// The end of the wait for silent members; `None` once it has passed.
+    silent_until: Option<Tick>,
     ping_at: Option<Tick>,
     deadline: Tick,
 }
@@ -65,6 +67,7 @@ impl Propagation {
             operator,
             version: cx.local.ring_version(),
             adopted_at: cx.now,
+            silent_until: Some(cx.now.plus_ms(SILENT_WAIT_MS)),
             ping_at: is_small.then(|| cx.now.plus_ms(PING_INTERVAL_MS)),
             deadline: cx.now.plus_ms(wait_ms).min(reply_deadline(operator)),
         }));
@@ -74,11 +77,12 @@ impl Propagation {
     pub fn confirm(&mut self, cx: &mut Context, peers: &PeerTable) -> BTreeSet<NodeId> {
         let mut to_ping = BTreeSet::new();
         for mut waiter in core::mem::take(&mut self.waiting) {
-            let (now, Waiter { version, adopted_at, .. }) = (cx.now, &waiter);
+            let now = cx.now;
+            waiter.silent_until.take_if(|at| *at <= now);
+            let Waiter { version, adopted_at, silent_until, .. } = &waiter;
             let is_awaited = |node: &NodeId| {
                 let has_answered = self.contacts.get(node).is_some_and(|(_, at)| at > adopted_at);
-                !self.has_reached(node, *version)
-                    && (has_answered || now < adopted_at.plus_ms(SILENT_WAIT_MS))
+                !self.has_reached(node, *version) && (has_answered || silent_until.is_some())
             };
             if waiter.deadline <= now || !peers.select(is_alive).any(|node| is_awaited(&node)) {
                 cx.respond_admin(waiter.operator, AdminReply::Changed { step: cx.local.ring_version() });
@@ -93,8 +97,11 @@ impl Propagation {
         to_ping
     }
 
-    /// The second ping is due when the wait for silent members ends, so that needs no timer of its own.
     pub fn next_deadline(&self) -> Option<Tick> {
-        self.waiting.iter().flat_map(|waiter| waiter.ping_at.into_iter().chain([waiter.deadline])).min()
+        self.waiting
+            .iter()
+            .flat_map(|waiter| [waiter.ping_at, waiter.silent_until, Some(waiter.deadline)])
+            .flatten()
+            .min()
     }
 }
