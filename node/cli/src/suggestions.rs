@@ -11,7 +11,7 @@ const SYNONYMS: [(&[&str], &str); 18] = [
     (&["sadd", "srem", "smembers"], "anser set"),
     (&["zset", "zadd", "zrange", "sorted_set"], "anser sorted-set"),
     (&["lpush", "rpush", "lrange", "queue"], "anser list"),
-    (&["status", "stat", "info", "health", "members", "nodes", "ring", "ping"], "anser cluster status"),
+    (&["status", "stat", "info", "members", "nodes", "ring", "ping"], "anser cluster status"),
     (&["start", "run", "up"], "anser dev"),
     (&["serve", "server", "daemon"], "anser node --config FILE"),
     (&["import", "mset"], "anser load FILE"),
