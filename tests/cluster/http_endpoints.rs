@@ -42,6 +42,8 @@ const REASONS: &[&str] = &[
     "handshake failed",
 ];
 const COUNTERS: &[(&str, Labels)] = &[
+    ("anser_flushes_total", &[]),
+    ("anser_compactions_total", &[]),
     ("anser_actor_messages_total", &[("actor", ACTORS), ("message", MESSAGES)]),
     ("anser_actor_restarts_total", &[("actor", ACTORS), ("cause", &["panic", "build", "effects"])]),
     (
