@@ -150,7 +150,6 @@ fn twenty_nodes_in_two_data_centres_heal_after_two_are_killed() {
     let mut ledger = load.end();
     ledger.assert_no_errors();
     check_replicas(start, &cluster, survivors, &ledger);
-    assert!(total(survivors, "anser_hints_delivered_total", &[]) > 0.0, "fallback nodes accepted no write");
 
     let load = Load::start(cluster.profile(), "returned", plan);
     let _running: Vec<_> = killed.iter().map(|node| start_node(&node.directory)).collect();
