@@ -146,9 +146,9 @@ impl Handler<Delivery> for Host {
 
     fn handle(&mut self, delivery: Delivery, ctx: &mut Self::Context) {
         match delivery {
-            Delivery::Envelopes(batch) => self.batch = batch.take(),
+            Delivery::Envelopes(batch) => self.batch = Batch::Envelopes(batch.into_iter()),
             Delivery::Later(batch) => {
-                self.batch = batch.take();
+                self.batch = Batch::Envelopes(batch.into_iter());
                 return Host::yield_now(ctx);
             }
             Delivery::Feedback { generation, batch } if generation == self.generation => {
