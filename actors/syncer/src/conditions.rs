@@ -80,6 +80,7 @@ impl Conditions {
             return;
         }
         condition.rebuilding_partitions.truncate(LISTED_PARTITIONS_MAX);
+        condition.rebuilding_partitions.shrink_to_fit();
         let known = self.reports.remove(&from).map(|(known, _)| known).unwrap_or_default();
         let is_changed = *known != condition;
         if condition != Condition::default() {

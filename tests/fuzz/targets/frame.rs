@@ -1,11 +1,13 @@
 //! Fuzzes the decoders of network frames, handshakes and ring records: any input is
-//! rejected or survives a round trip. Compressed batches are checked only for panics.
+//! rejected or survives a round trip. Compressed batches and the application of ring deltas are checked only
+//! for panics.
 #![no_main]
 
 use anser_model::NodeId;
 use anser_model::ring::Record;
+use anser_proto::gossip::Gossip;
 use anser_proto::hello::Hello;
-use anser_proto::{Tick, batch, frame};
+use anser_proto::{Body, Tick, batch, frame};
 use bytes::BytesMut;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
@@ -13,6 +15,9 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let op = frame::peek_op(input);
     if let Ok(envelope) = decode(input) {
         assert_eq!(op, Some(envelope.op));
+        if let Body::Gossip(Gossip::PushRingDelta { delta, .. }) = &envelope.body {
+            let _ = delta.apply(input);
+        }
         let mut encoded = BytesMut::new();
         frame::encode(&envelope, Tick(0), &mut encoded).unwrap();
         assert_eq!(decode(&encoded[frame::LENGTH_BYTES..]), Ok(envelope));
