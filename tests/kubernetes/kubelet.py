@@ -67,6 +67,16 @@ class Kubelet:
         for runner in self.runners.values():
             runner.join()
 
+    @contextmanager
+    def paused(self, pod: str) -> Iterator[None]:
+        """Meanwhile, the pod's processes are frozen."""
+        container = self.runners[self.plane.objects("pods")[pod]["metadata"]["uid"]].container
+        run("docker", "pause", container)
+        try:
+            yield
+        finally:
+            run("docker", "unpause", container)
+
     def log(self, prefix: str) -> str:
         """The output of the ended containers of the newest pod whose name starts with `prefix`."""
         runners = reversed(list(self.runners.values()))
@@ -80,6 +90,7 @@ class PodRunner(threading.Thread):
         self.uid, self.path = pod["metadata"]["uid"], f"{CORE}/pods/{self.name}"
         self.volumes = Volumes(self.plane, pod)
         self.log, self.phase, self.is_ready = "", "Pending", False
+        self.container = ""
         with kubelet.lock:
             self.ip = next(kubelet.addresses)
 
@@ -111,7 +122,7 @@ class PodRunner(threading.Thread):
         """Runs a container until it exits or the pod is deleted. Returns whether it succeeded."""
         if not self.is_wanted():
             return False
-        name = run("docker", "run", "--detach", *self.options(container)).strip()
+        name = self.container = run("docker", "run", "--detach", *self.options(container)).strip()
         with subprocess.Popen(["docker", "wait", name], stdout=subprocess.PIPE, text=True) as status:
             try:
                 while self.is_wanted() and status.poll() is None:

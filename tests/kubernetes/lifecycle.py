@@ -136,6 +136,8 @@ def mistakes(release: Release) -> None:
     release.helm("install", "--set=nodes=4", "--wait")
     with release.load():
         members = release.settle(dc1=4)
+    check_cancelled_decommission(release)
+    check_lost_secrets(release)
     check_refused(release, "--set=nodes=2", reason="--fewer-replicas")
     check_refused(release, "--set=dataCenters.typo.nodes=4", reason="no node would be left")
     release.passed("too few nodes, and a misspelled data centre: refused")
@@ -161,10 +163,62 @@ def mistakes(release: Release) -> None:
     release.passed("an invalid setting stops one node; helm rollback repairs it")
 
     release.admin("cluster", "remove", "anser-dc1-3")
-    release.helm("upgrade", "--set=nodes=3", "--wait")
+    # `kubectl scale` shares the ownership of the count until Helm changes it.
+    release.helm("upgrade", "--set=nodes=3", "--wait", "--force-conflicts")
     release.settle(dc1=3)
     release.passed("an upgrade completes a removal that was made without it")
+    check_reverted_growth(release)
     release.verify_rows()
+
+
+def check_cancelled_decommission(release: Release) -> None:
+    def is_leaving() -> bool:
+        return ", leaving" in run(*release.client("cluster", "ring"))
+
+    # The fourth node cannot hand over its replicas to a frozen one.
+    with release.kubelet.paused("anser-dc1-2"):
+        with refused("pre-upgrade"):
+            release.helm("upgrade", "--set=nodes=3", "--timeout=30s")
+        wait_for("the decommission has begun", is_leaving)
+        release.helm("rollback")
+        wait_for("the decommission is cancelled", lambda: not is_leaving())
+    release.settle(dc1=4)
+    release.passed("helm rollback after a timeout cancels the decommission")
+
+
+def check_lost_secrets(release: Release) -> None:
+    keys = release.secret("node-keys")
+    run("kubectl", "delete", "secret", "anser-node-keys", "anser-node-certs", "anser-operator")
+    with refused("anser-node-keys is missing"):
+        release.helm("upgrade", "--set=nodes=3")
+    # The previous revision is the failed one with three nodes.
+    with refused("anser-upgrade"):
+        release.helm("rollback")
+    assert '"anser-node-keys" not found' in release.kubelet.log("anser-upgrade")
+    with refused("another operation"):
+        release.helm("upgrade", "--set=nodes=4")
+    run("kubectl", "delete", "secret", "--selector=owner=helm,name=anser,status=pending-rollback")
+    release.helm("upgrade", "--set=nodes=4")
+    release.settle(dc1=4)
+    assert release.secret("node-keys") == keys
+    release.passed("lost Secrets: fewer nodes are refused; an upgrade with the same nodes recreates them")
+
+
+def check_reverted_growth(release: Release) -> None:
+    volumes = json.loads(run("kubectl", "get", "persistentvolumes", "--output=json"))["items"]
+    free = [volume["metadata"]["name"] for volume in volumes if volume["status"]["phase"] == "Available"]
+    run("kubectl", "delete", "persistentvolumes", *free)
+    release.helm("upgrade", "--set=nodes=5")
+    running = ("pods", "--selector=app.kubernetes.io/component=join", "--field-selector=status.phase=Running")
+    wait_for("the join Job runs", lambda: run("kubectl", "get", *running, "--output=name"))
+    release.helm("upgrade", "--set=nodes=3")
+    log = release.kubelet.log("anser-upgrade")
+    assert 'job.batch "anser-join-' in log, log
+    # Kubernetes may recreate the deleted claim of a pending pod. The next upgrade deletes it.
+    wait_for("the pending pods are gone", lambda: len(release.node_pods()) == 3)
+    release.helm("upgrade", "--set=nodes=3")
+    release.settle(dc1=3)
+    release.passed("reverting an upgrade whose pods await volumes: the hook deletes the running join Job")
 
 
 def check_refused(release: Release, values: str, reason: str) -> None:

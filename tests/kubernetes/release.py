@@ -57,7 +57,7 @@ class Release:
 
     def helm(self, verb: str, *options: str) -> None:
         chart = (CHART, *VALUES) if verb in ("install", "upgrade") else ()
-        run("helm", verb, "anser", *chart, *options, f"--timeout={DEADLINE_S}s")
+        run("helm", verb, "anser", *chart, f"--timeout={DEADLINE_S}s", *options)
 
     def secret(self, name: str) -> dict[str, bytes]:
         return secret_files(self.plane.objects("secrets")[f"anser-{name}"])

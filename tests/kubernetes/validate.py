@@ -125,6 +125,8 @@ def check_refusals(plane: ControlPlane) -> None:
         run(*install)
     with refused("restore the Secret anser-authority"):
         run(*install, "--set=nodes=4")
+    with refused("anser-node-keys is missing"):
+        run("helm", "template", "anser", CHART, *DEFAULTS, "--is-upgrade", "--dry-run=server")
 
 
 def main() -> None:

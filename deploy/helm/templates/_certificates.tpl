@@ -3,6 +3,13 @@ Parts of the Jobs that issue certificates. `anser certs cluster` reads the exist
 writes new ones to /out, and `kubectl` stores them. Helm never sees a key, so no release record holds one.
 */}}
 
+{{/* Not empty in an upgrade that finds no Secret FULLNAME-node-keys. */}}
+{{- define "anser.lacksNodeKeys" -}}
+{{- if and .Release.IsUpgrade (not (lookup "v1" "Secret" .Release.Namespace (printf "%s-node-keys" (include "anser.fullname" .)))) -}}
+true
+{{- end }}
+{{- end }}
+
 {{/* The container that writes /out/secrets.json. It ends inside `args`. */}}
 {{- define "anser.issue" -}}
 - name: issue

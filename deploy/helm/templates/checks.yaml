@@ -17,16 +17,19 @@
 {{- end }}
 
 {{- /* Kept volumes need their keys. An unlisted one may belong to a member, and the next upgrade would delete it. */}}
-{{- if .Release.IsInstall }}
+{{- if or .Release.IsInstall (include "anser.lacksNodeKeys" .) }}
 {{- $nodes := include "anser.nodes" . | fromYamlArray }}
 {{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items }}
 {{- $labels := .metadata.labels | default dict }}
 {{- if and (hasKey $labels "anser/dc") (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) }}
 {{- if not (has (trimPrefix "data-" .metadata.name) $nodes) }}
+{{- if $.Release.IsUpgrade }}
+{{- fail (printf "the Secret %s-node-keys is missing, and the volume claim %s belongs to no node in these values; first upgrade with the current data centres and node counts, which recreates the Secret" $fullname .metadata.name) }}
+{{- end }}
 {{- fail (printf "the volume claim %s of an earlier installation belongs to no node in these values; install with the earlier data centres and node counts, or delete the claim" .metadata.name) }}
 {{- end }}
 {{- if not (lookup "v1" "Secret" $.Release.Namespace (printf "%s-authority" $fullname)) }}
-{{- fail (printf "the volume claim %s of an earlier installation is useless without its key; restore the Secret %s-authority, or delete the claims" .metadata.name $fullname) }}
+{{- fail (printf "the volume claim %s is useless without its key; restore the Secret %s-authority, or delete the claims" .metadata.name $fullname) }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -4,9 +4,10 @@ Installation has its own Job because a rollback reuses stored manifests, in whic
 */}}
 {{- $fullname := include "anser.fullname" . }}
 {{- $cleanup := "before-hook-creation,hook-succeeded" }}
-{{- $rules := list }}
+{{- /* Without `get` and `watch`, `kubectl delete` would not wait for the join Job's pod. */}}
+{{- $rules := list (dict "apiGroups" (list "batch") "resources" (list "jobs") "verbs" (list "get" "list" "watch" "delete")) }}
 {{- if .Values.decommission.deleteVolumes }}
-{{- $rules = list (dict "apiGroups" (list "") "resources" (list "persistentvolumeclaims") "verbs" (list "list" "delete")) }}
+{{- $rules = append $rules (dict "apiGroups" (list "") "resources" (list "persistentvolumeclaims") "verbs" (list "list" "delete")) }}
 {{- end }}
 {{- $annotations := dict "helm.sh/hook" "pre-install,pre-upgrade,pre-rollback" "helm.sh/hook-weight" "-1" "helm.sh/hook-delete-policy" $cleanup }}
 {{ include "anser.account" (dict "root" . "name" "hooks" "secrets" (list "authority" "node-keys") "verbs" (list "get" "create" "patch") "rules" $rules "annotations" $annotations) }}
@@ -16,7 +17,8 @@ kind: Job
 metadata:
   {{- include "anser.metadata" (list . "install") | nindent 2 }}
   annotations:
-    helm.sh/hook: pre-install
+    # It deletes nothing, so it can also recreate lost Secrets from the authority before an upgrade.
+    helm.sh/hook: pre-install{{ if include "anser.lacksNodeKeys" . }},pre-upgrade{{ end }}
     helm.sh/hook-delete-policy: {{ $cleanup }}
 spec:
   backoffLimit: 1
@@ -36,6 +38,7 @@ metadata:
   {{- include "anser.metadata" (list . "upgrade") | nindent 2 }}
   annotations:
     helm.sh/hook: pre-upgrade,pre-rollback
+    helm.sh/hook-weight: "1"
     helm.sh/hook-delete-policy: {{ $cleanup }}
 spec:
   backoffLimit: 1
@@ -45,6 +48,20 @@ spec:
       # Each step starts only if the previous one succeeded. The keys go last: while the key of an unlisted
       # node exists, the next upgrade repeats every step.
       initContainers:
+        # A missing Secret is an empty volume, in which the decommission step would find no node to remove.
+        - name: require-node-keys
+          {{- include "anser.kubectl" . | nindent 10 }}
+          args: [get, secret, {{ $fullname }}-node-keys, --output=name]
+        # A running join Job could add a node whose key and volume are about to be deleted. Helm also creates
+        # a deleted one again in a rollback, which cancels the decommission of a failed upgrade.
+        - name: stop-joining
+          {{- include "anser.kubectl" . | nindent 10 }}
+          args:
+            - delete
+            - jobs
+            - --selector=app.kubernetes.io/name=anser,app.kubernetes.io/instance={{ .Release.Name }},app.kubernetes.io/component=join
+            - --cascade=foreground
+            - --timeout=2m
         - name: decommission
           {{- include "anser.command" . | nindent 10 }}
           volumeMounts:

@@ -1,5 +1,5 @@
 {{- /*
-Initializes the cluster, or joins the new nodes. It never removes one.
+Initializes the cluster, or joins the new nodes and cancels the decommission of listed ones. It never removes one.
 Not a post-install hook, since `helm --wait` runs those once the pods are ready, and a node is ready once it has joined.
 */}}
 {{- define "anser.joinPod" -}}

@@ -22,9 +22,11 @@ metadata:
 spec:
   replicas: {{ int $dc.nodes }}
   serviceName: {{ $fullname }}-nodes
-  # No node is ready before all have started and the cluster is initialized. Updates still restart one at a time.
+  # No node is ready before all have started and the cluster is initialized. Updates still restart one at a time,
+  # but may stop a pod while one that they have not reached is down.
   podManagementPolicy: Parallel
-  # Lets the other members see a restarted node as alive before the next one stops.
+  # Lets the other members see a restarted node as alive before the next one stops. Some Kubernetes versions
+  # ignore it under this policy, so the readiness probe adds a pause too.
   minReadySeconds: 10
   selector:
     matchLabels: {{ toJson $selector }}
@@ -119,6 +121,7 @@ spec:
             httpGet: {path: /ready, port: http}
             periodSeconds: 5
             timeoutSeconds: 5
+            successThreshold: 3
           volumeMounts:
             - {name: data, mountPath: /var/lib/anser}
             - {name: tmp, mountPath: /tmp}
