@@ -162,7 +162,7 @@ impl ClusterArgs {
             unlisted.iter().for_each(|node| authority.forget(node));
             report.pruned = std::mem::take(&mut unlisted);
         }
-        // An unlisted node may still be handing over its data.
+        // An unlisted node may still be decommissioning.
         let nodes = nodes.iter().copied().chain(unlisted.iter().map(String::as_str));
         for (kind, name) in self.users().chain(nodes.map(|name| (Kind::Node, name))) {
             let is_new = authority.issue(kind, name, self.days).with_context(|| format!("{kind} {name}"))?;

@@ -345,7 +345,7 @@ impl Cluster {
         }
     }
 
-    /// Stands in for the replica actor: reports the node's incoming transfers as complete, after a while.
+    /// Simulates the replica actor: reports the node's incoming transfers as complete after a delay.
     fn transfer_replicas(&mut self, node: usize, record: &Record) {
         let mut summary = ReplicaSummary::default();
         for one in record.moves.iter().filter(|one| one.joins == Some(self.entry(node).member)) {

@@ -133,8 +133,8 @@ pub fn crash_members(cluster: &mut Cluster, crashes: usize) -> Detection {
     detection
 }
 
-/// Crashes all members of one zone for good. Returns the seconds until every other member counts them all as
-/// dead.
+/// Permanently crashes all members of one zone. Returns the seconds until every other member has marked them
+/// all as dead.
 pub fn crash_zone(cluster: &mut Cluster) -> f64 {
     let victims: Vec<usize> = cluster.running().into_iter().filter(|node| node % ZONES == 0).collect();
     let mut detection = Detection::default();
