@@ -146,9 +146,9 @@ impl Handler<Delivery> for Host {
 
     fn handle(&mut self, delivery: Delivery, ctx: &mut Self::Context) {
         match delivery {
-            Delivery::Envelopes(batch) => self.batch = Batch::Envelopes(batch.into_iter()),
+            Delivery::Envelopes(batch) => self.batch = batch.take(),
             Delivery::Later(batch) => {
-                self.batch = Batch::Envelopes(batch.into_iter());
+                self.batch = batch.take();
                 return Host::yield_now(ctx);
             }
             Delivery::Feedback { generation, batch } if generation == self.generation => {

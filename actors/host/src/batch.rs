@@ -3,13 +3,14 @@
 use actix::Message;
 use anser_machine::{Event, Fact, Feedback};
 use anser_proto::Envelope;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// One actix message.
 pub(crate) enum Delivery {
     /// Admitted messages.
-    Envelopes(Vec<Envelope>),
+    Envelopes(OpenBatch),
     /// Admitted messages to handle after the thread's other tasks have run.
-    Later(Vec<Envelope>),
+    Later(OpenBatch),
     /// Disk completions.
     Feedback {
         /// The actor generation that made the requests.
@@ -27,6 +28,37 @@ pub(crate) enum Delivery {
 
 impl Message for Delivery {
     type Result = ();
+}
+
+/// Messages in the mailbox, which later messages can join until the actor takes them. Requests that arrive
+/// together on different connections thus share one drain.
+#[derive(Clone)]
+pub(crate) struct OpenBatch(Arc<Mutex<Vec<Envelope>>>);
+
+impl OpenBatch {
+    /// Opens a batch. `first` must not be empty, since that marks a batch as taken.
+    pub(crate) fn new(first: Vec<Envelope>) -> OpenBatch {
+        OpenBatch(Arc::new(Mutex::new(first)))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<Envelope>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Moves `more` into the batch, unless it was taken or would exceed `len_max`. Returns whether it did.
+    pub(crate) fn join(&self, more: &mut Vec<Envelope>, len_max: usize) -> bool {
+        let mut batch = self.lock();
+        let joins = !batch.is_empty() && batch.len() + more.len() <= len_max;
+        if joins {
+            batch.append(more);
+        }
+        joins
+    }
+
+    /// Takes the messages, which closes the batch.
+    pub(crate) fn take(&self) -> Batch {
+        Batch::Envelopes(std::mem::take(&mut *self.lock()).into_iter())
+    }
 }
 
 /// The unhandled events of the current delivery. The mailbox is not polled until it is empty.

@@ -4,13 +4,13 @@
 
 use crate::actor::Host;
 use crate::admission::Decision;
-use crate::batch::Delivery;
+use crate::batch::{Delivery, OpenBatch};
 use crate::shared::Shared;
 use actix::Addr;
 use anser_machine::{Fact, Feedback};
 use anser_proto::{Envelope, Refusal, Role};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// A handle to one actor. Cheap to clone, and usable from any thread.
 #[derive(Clone)]
@@ -21,6 +21,8 @@ pub struct Handle {
 struct Inner {
     shared: Arc<Shared>,
     addr: Addr<Host>,
+    /// The last delivery, if it consists of messages. Locked while sending, so that events keep their order.
+    last: Mutex<Option<OpenBatch>>,
 }
 
 /// The health of an actor.
@@ -40,7 +42,7 @@ pub struct ActorStatus {
 
 impl Handle {
     pub(crate) fn new(shared: Arc<Shared>, addr: Addr<Host>) -> Handle {
-        Handle { inner: Arc::new(Inner { shared, addr }) }
+        Handle { inner: Arc::new(Inner { shared, addr, last: Mutex::default() }) }
     }
 
     pub(crate) fn shared(&self) -> &Shared {
@@ -73,7 +75,7 @@ impl Handle {
         self.admit(batch, Delivery::Later);
     }
 
-    fn admit(&self, mut batch: Vec<Envelope>, delivery: fn(Vec<Envelope>) -> Delivery) {
+    fn admit(&self, mut batch: Vec<Envelope>, delivery: fn(OpenBatch) -> Delivery) {
         let shared = &*self.inner.shared;
         let open = self.is_open();
         let mut refused: Vec<Envelope> = Vec::new();
@@ -93,7 +95,7 @@ impl Handle {
             }
         }
         if !batch.is_empty() {
-            self.push(batch.len(), delivery(batch));
+            self.push_messages(batch, delivery);
         }
         if !refused.is_empty() {
             shared.node.send(refused);
@@ -177,6 +179,22 @@ impl Handle {
     /// Queues one actix message. `do_send` bypasses actix's bound, which admission control replaces.
     fn push(&self, events: usize, delivery: Delivery) {
         self.inner.shared.depth.fetch_add(events as u64, Relaxed);
+        let mut last = self.last();
+        *last = None;
         self.inner.addr.do_send(delivery);
+    }
+
+    /// Adds messages to the last delivery if possible, and otherwise queues a new one.
+    fn push_messages(&self, mut batch: Vec<Envelope>, delivery: fn(OpenBatch) -> Delivery) {
+        let Inner { shared, addr, .. } = &*self.inner;
+        shared.depth.fetch_add(batch.len() as u64, Relaxed);
+        let mut last = self.last();
+        if !last.as_ref().is_some_and(|last| last.join(&mut batch, shared.config.yield_every as usize)) {
+            addr.do_send(delivery(last.insert(OpenBatch::new(batch)).clone()));
+        }
+    }
+
+    fn last(&self) -> MutexGuard<'_, Option<OpenBatch>> {
+        self.inner.last.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

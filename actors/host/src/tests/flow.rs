@@ -49,6 +49,38 @@ fn batches_that_fit_the_budget_are_not_split() {
 }
 
 #[test]
+fn queued_deliveries_share_a_drain_up_to_the_budget() {
+    in_virtual_time(async {
+        let fixture = Fixture::new(HostConfig { yield_every: 10, ..config() });
+        (0..30).for_each(|seq| fixture.actor.deliver_later(vec![ask(seq, "a")]));
+        fixture.sent(30).await;
+        assert_eq!(fixture.recorder.send_calls.load(SeqCst), 3);
+        for seq in 30..32 {
+            fixture.actor.deliver(vec![ask(seq, "a")]);
+            fixture.sent(seq as usize + 1).await;
+        }
+        assert_eq!(fixture.actor.status().mailbox_depth, 0);
+    });
+}
+
+#[test]
+fn message_overtakes_neither_feedback_nor_a_fact() {
+    in_virtual_time(async {
+        let fixture = Fixture::new(config());
+        let fact = Fact::ShardChanged { shard: 0, serving: true };
+        fixture.actor.deliver(vec![ask(1, "a")]);
+        fixture.actor.feed(0, vec![Feedback::DiskFailed]);
+        fixture.actor.deliver(vec![ask(2, "b")]);
+        fixture.actor.publish_fact(fact.clone());
+        fixture.actor.deliver(vec![ask(3, "c")]);
+        fixture.sent(3).await;
+        let mut events = fixture.log.of_generation(0);
+        events.retain(|event| event != "timeout");
+        assert_eq!(events, ["a", "feedback", "b", &format!("{fact:?}"), "c"]);
+    });
+}
+
+#[test]
 fn deliver_later_yields_to_other_tasks_and_preserves_order() {
     in_virtual_time(async {
         let fixture = Fixture::new(config());

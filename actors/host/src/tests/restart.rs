@@ -176,6 +176,7 @@ fn actor_survives_a_panic_in_its_effect_sink() {
         until(|| fixture.actor.status().up).await;
         fixture.recorder.panic_next_send.store(true, SeqCst);
         fixture.actor.deliver(vec![ask(1, "a"), ask(2, "hold")]);
+        fixture.sent(1).await;
         fixture.actor.deliver(vec![ask(3, "a")]);
         fixture.sent(2).await;
         // The sink's panic lost the reply to request 1, as a network might. The requester would time out.

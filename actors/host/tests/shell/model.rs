@@ -1,5 +1,6 @@
 //! A reference model of the host for one machine, without actors, threads or timers.
 //!
+//! - Envelopes join the last mailbox message if it holds envelopes, and all fit into one step budget.
 //! - Each mailbox message starts a *drain*: the machine handles its timeout if due, then events up to the
 //!   step budget, then its timeout again if due.
 //! - A step that panics has no effects. Every request that the machine received but did not answer is refused
@@ -77,7 +78,14 @@ impl ModelActor {
 
     pub fn hand(&mut self, entry: Input) {
         match entry {
-            Input::Deliver(batch) => self.mailbox.push_back(Mail::Envelopes(batch)),
+            Input::Deliver(batch) => match self.mailbox.back_mut() {
+                Some(Mail::Envelopes(last))
+                    if last.len() + batch.len() <= self.config.yield_every as usize =>
+                {
+                    last.extend(batch);
+                }
+                _ => self.mailbox.push_back(Mail::Envelopes(batch)),
+            },
             Input::Feed(generation, batch) if generation == self.generation => {
                 self.mailbox.push_back(Mail::Feedback(generation, batch));
             }
