@@ -55,22 +55,20 @@ pub fn put_entry(content: &mut Vec<u8>, shard: u32, lsn: Lsn, record: &[u8]) {
     put_length_prefixed(content, record);
 }
 
-/// Splits a group's content into pieces, numbered from `first`.
-pub(super) fn pieces(segment: u64, first: u64, content: &[u8]) -> Vec<Vec<u8>> {
+/// Splits a group's content into pieces, numbered from `first`. One at a time, so that each reuses the memory
+/// of the previous one.
+pub(super) fn pieces(segment: u64, first: u64, content: &[u8]) -> impl ExactSizeIterator<Item = Vec<u8>> {
     let last = content.len().div_ceil(PIECE_BYTES).saturating_sub(1);
-    let cut = content.chunks(PIECE_BYTES).enumerate();
-    cut.zip(first..)
-        .map(|((index, part), sequence)| {
-            let mut out = Vec::with_capacity(part.len() + 14);
-            out.push(VERSION);
-            out.push(if index == last { LAST } else { 0 });
-            out.extend_from_slice(&first.to_le_bytes());
-            out.extend_from_slice(part);
-            let checksum = checksum(segment, sequence, &out);
-            out.extend_from_slice(&checksum.to_le_bytes());
-            out
-        })
-        .collect()
+    content.chunks(PIECE_BYTES).enumerate().map(move |(index, part)| {
+        let mut out = Vec::with_capacity(part.len() + 14);
+        out.push(VERSION);
+        out.push(if index == last { LAST } else { 0 });
+        out.extend_from_slice(&first.to_le_bytes());
+        out.extend_from_slice(part);
+        let checksum = checksum(segment, first + index as u64, &out);
+        out.extend_from_slice(&checksum.to_le_bytes());
+        out
+    })
 }
 
 fn checksum(segment: u64, sequence: u64, body: &[u8]) -> u32 {

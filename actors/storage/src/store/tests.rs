@@ -309,7 +309,7 @@ fn recovery_returns_each_shards_unflushed_records() {
         for (shard, lsn) in entries {
             log::put_entry(&mut group, *shard, Lsn(*lsn), &lsn.to_le_bytes());
         }
-        let piece = &log::pieces(segment, 0, &group)[0];
+        let piece = &log::pieces(segment, 0, &group).next().unwrap();
         trees.put(TreeName::Log(segment), &0_u64.to_be_bytes(), piece).unwrap();
     };
     put(1, &[(0, 1), (0, 2), (1, 1), (0, 3)]);
@@ -361,7 +361,9 @@ fn shard_recovers_while_other_shards_write() {
     let put = |segment: u64, at: u64, lsn: u64| {
         let mut group = Vec::new();
         log::put_entry(&mut group, 0, Lsn(lsn), b"record");
-        trees.put(TreeName::Log(segment), &at.to_be_bytes(), &log::pieces(segment, at, &group)[0]).unwrap();
+        trees
+            .put(TreeName::Log(segment), &at.to_be_bytes(), &log::pieces(segment, at, &group).next().unwrap())
+            .unwrap();
     };
     (1..=3).for_each(|segment| log::begin(&trees, segment).unwrap());
     put(1, 0, 1);

@@ -14,6 +14,8 @@ use std::time::{Duration, Instant};
 
 /// Maximum number of jobs in a group.
 const GROUP_JOBS_MAX: usize = 16_384;
+/// The largest buffer that is kept for the next group.
+const BUFFER_KEPT_BYTES_MAX: usize = 2 * GROUP_BYTES;
 /// A smaller segment is not worth sealing early to reclaim its space.
 const RECLAIMED_SEGMENT_BYTES_MIN: u64 = 1 << 20;
 
@@ -50,7 +52,7 @@ struct Group {
 
 /// Runs until the queue is closed and empty, or writes stop.
 pub(super) fn run(store: &Store) {
-    let mut open = None;
+    let (mut open, mut buffer) = (None, Vec::new());
     let (mut pause, mut enough) = (Duration::ZERO, BATCH_JOBS);
     loop {
         let backlog = backlog_pause(store.port.tables.len());
@@ -67,7 +69,7 @@ pub(super) fn run(store: &Store) {
             if !store.port.accepts_writes() {
                 return;
             }
-            match commit(store, &mut open, &mut jobs) {
+            match commit(store, &mut open, &mut jobs, &mut buffer) {
                 Ok(bytes) => load.bytes += bytes,
                 Err(error) => {
                     store.write_failed(&error);
@@ -80,15 +82,17 @@ pub(super) fn run(store: &Store) {
     }
 }
 
-/// Commits one group from the front of `jobs`, and returns its size in bytes.
+/// Commits one group from the front of `jobs`, and returns its size in bytes. `buffer` is reused for each
+/// group's content: growing a new one would copy a large group again, and fault in its pages.
 fn commit(
     store: &Store,
     open: &mut Option<OpenSegment>,
     jobs: &mut std::vec::IntoIter<CommitJob>,
+    buffer: &mut Vec<u8>,
 ) -> Result<usize, StoreError> {
     let _call = store.port.probes.begin();
     let began = Instant::now();
-    let mut group = Group::default();
+    let mut group = Group { content: std::mem::take(buffer), ..Group::default() };
     while group.content.len() < GROUP_BYTES
         && let Some(job) = jobs.next()
     {
@@ -111,6 +115,10 @@ fn commit(
         seal_early(store, open)?;
     }
     let bytes = group.content.len();
+    if group.content.capacity() <= BUFFER_KEPT_BYTES_MAX {
+        *buffer = std::mem::take(&mut group.content);
+        buffer.clear();
+    }
     group.answer(store)?;
     Ok(bytes)
 }

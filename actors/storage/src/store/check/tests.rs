@@ -393,7 +393,7 @@ fn wrong_previous_fingerprint_in_a_record_is_reported() {
         let bytes = record::encode(key, &state(1, 10), Superseded { fingerprint, bytes: 7 }).bytes;
         let mut content = Vec::new();
         log::put_entry(&mut content, 0, Lsn(9), &bytes);
-        let pieces = log::pieces(9, 0, &content);
+        let pieces: Vec<_> = log::pieces(9, 0, &content).collect();
         trees.put(TreeName::Log(9), &0_u64.to_be_bytes(), &pieces[0]).unwrap();
         let mut manifest = manifest.clone();
         manifest.segments.push(9);

@@ -8,7 +8,7 @@ fn write(trees: &Memory, segment: u64, first: u64, entries: &[(u32, u64, Vec<u8>
     for (shard, lsn, record) in entries {
         put_entry(&mut content, *shard, Lsn(*lsn), record);
     }
-    let cut = pieces(segment, first, &content);
+    let cut: Vec<_> = pieces(segment, first, &content).collect();
     for (sequence, piece) in (first..).zip(&cut) {
         trees.put(TreeName::Log(segment), &sequence.to_be_bytes(), piece).unwrap();
     }
@@ -31,7 +31,7 @@ fn piece_matches_golden_bytes() {
     let mut content = Vec::new();
     put_entry(&mut content, 3, Lsn(300), b"record");
     assert_eq!(content, b"\x03\xac\x02\x06record");
-    let piece = &pieces(1, 2, &content)[0];
+    let piece = &pieces(1, 2, &content).next().unwrap();
     assert_eq!(
         piece.as_slice(),
         b"\x01\x01\x02\0\0\0\0\0\0\0\x03\xac\x02\x06record\x45\x1c\x70\xa3",
@@ -106,8 +106,8 @@ fn corruption_is_an_error() {
     moved.put(tree, &key(0), &piece).unwrap();
     assert!(is_damaged(&moved), "valid piece at the wrong position");
     let unfinished = trees();
-    let group = pieces(1, 1, &[0; 100_000]);
-    unfinished.put(tree, &key(2), &pieces(1, 2, &[0; 10])[0]).unwrap();
+    let group: Vec<_> = pieces(1, 1, &[0; 100_000]).collect();
+    unfinished.put(tree, &key(2), &pieces(1, 2, &[0; 10]).next().unwrap()).unwrap();
     unfinished.put(tree, &key(1), &group[0]).unwrap();
     assert!(is_damaged(&unfinished), "incomplete group before another");
 }
