@@ -73,7 +73,7 @@ pub fn keyspace(text: &str) -> Result<KeyspaceName, String> {
 /// Parses the name of a consistency level.
 pub fn level(text: &str) -> Result<Level, String> {
     if text.starts_with(|first: char| first.is_ascii_digit()) {
-        return Err("use --w or --r to give a number of replicas".to_owned());
+        return Err("expected a level such as quorum; for a number of replicas, use --w or --r if the command has them".to_owned());
     }
     Level::from_str(text).map_err(|error| error.to_string())
 }

@@ -292,7 +292,7 @@ pub enum GetError {
     NotAllowed,
     /// Too few replicas are up to meet the consistency level, so the read was not attempted.
     #[error(
-        "unavailable: the consistency level needs {needed} replicas and {alive} are up; try again later, or use a lower level"
+        "unavailable: the consistency level needs {needed} replicas and {alive} are up; try again later or, in an available keyspace, use a lower level"
     )]
     Unavailable {
         /// The number of replicas that the level needs.

@@ -142,7 +142,7 @@ pub(super) fn check_removals(
     for (name, change) in changes {
         if *change == MemberChange::Remove && is_dead(cluster, name) {
             return Err(Failure::usage(format!(
-                "node {name} appears to be dead and cannot hand over its replicas; start it first or, if it \
+                "node {name} appears to be dead and cannot transfer its replicas; start it first or, if it \
                  is permanently lost, remove it as dead (`--dead`, or remove-dead={name}), which \
                  re-replicates from the other nodes"
             )));
@@ -150,7 +150,7 @@ pub(super) fn check_removals(
         if *change == MemberChange::RemoveDead && !is_dead(cluster, name) && is_member(cluster, name) {
             return Err(Failure::usage(format!(
                 "node {name} does not appear to be dead; stop it first, or remove it normally so that it \
-                 hands over its replicas"
+                 transfers its replicas"
             )));
         }
     }

@@ -44,7 +44,7 @@ Example:
     },
     /// Move all data off a node, keeping it as a member
     #[command(after_help = "\
-The node hands over all its replicas but remains a member. It can then be stopped indefinitely.
+The node transfers all its replicas to other nodes but remains a member. It can then be stopped indefinitely.
 Draining is not needed before a restart.
 
 Example:
@@ -74,7 +74,7 @@ Example:
     },
     /// Decommission a node, or remove a dead one
     #[command(after_help = "\
-The node hands over its replicas and then leaves the cluster. It cannot rejoin with the same key.
+The node transfers its replicas and then leaves the cluster. It cannot rejoin with the same key.
 
 Examples:
   anser cluster remove n3           decommission n3; stop it when the command has finished

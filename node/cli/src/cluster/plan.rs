@@ -104,13 +104,13 @@ pub fn text(planned: &Planned, sizes: Sizes) -> String {
         let name = name.as_str();
         let PlannedMember { takes, gives, bytes, .. } = member;
         match (takes, gives) {
-            (0, gives) => format!("{name:width$}  hands over {gives} partition replicas"),
+            (0, gives) => format!("{name:width$}  gives up {gives} partition replicas"),
             (takes, 0) => {
                 format!("{name:width$}  receives {takes} partition replicas ({about} {})", ByteSize(*bytes))
             }
             (takes, gives) => {
                 format!(
-                    "{name:width$}  receives {takes} partition replicas ({about} {}) and hands over {gives}",
+                    "{name:width$}  receives {takes} partition replicas ({about} {}) and gives up {gives}",
                     ByteSize(*bytes)
                 )
             }

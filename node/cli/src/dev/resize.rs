@@ -3,7 +3,7 @@
 //! This process updates `dev.json` and changes the membership. The running `dev` starts and stops the
 //! processes.
 //!
-//! Invariant: a node is stopped only after it has handed over all its data. An interrupted resize is
+//! Invariant: a node is stopped only after it has transferred all its data. An interrupted resize is
 //! completed by the next resize or the next start.
 
 use super::layout::Layout;

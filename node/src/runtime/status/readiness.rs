@@ -52,8 +52,8 @@ pub(super) fn unknown_cluster(quarantined: &[PathBuf], clustered_peer: Option<&s
     if let Some(peer) = clustered_peer {
         // A member would have received the ring record immediately.
         format!(
-            "this node is not a member of the cluster of {peer}; members are identified by key, so if it was a member, start it \
-             with its original key"
+            "this node is not a member of the cluster of {peer}; if it is new, add it with `anser join`; \
+             members are identified by key, so if it was a member, start it with its original key"
         )
     } else if quarantined.is_empty() {
         format!(

@@ -279,7 +279,7 @@ impl<'a> Run<'a> {
             return Err(Failure::new(
                 FailureKind::Unavailable,
                 format!(
-                    "node {name} is down and cannot hand over its replicas; start it or, if it is permanently \
+                    "node {name} is down and cannot transfer its replicas; start it or, if it is permanently \
                      lost, run `anser cluster remove {name} --dead`"
                 ),
             ));
