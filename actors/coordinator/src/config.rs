@@ -44,6 +44,8 @@ pub struct Config {
     pub value_bytes_max: usize,
     /// Most concurrent operations. The host's admission control bounds their bytes.
     pub inflight_max: usize,
+    /// Load shedding always admits this many small requests of a class. So few are not the cause of their own delay.
+    pub shedding_limit_min: u32,
     /// Hedged reads allowed per thousand gets.
     pub hedge_per_mille: u32,
     /// At most one get in this many probes the latency of a replica outside its quorum; 0 disables probes.
@@ -63,6 +65,7 @@ impl Config {
             generation,
             value_bytes_max: VALUE_BYTES_MAX,
             inflight_max: 16 * 1024,
+            shedding_limit_min: 32,
             hedge_per_mille: 20,
             explore_one_in: 64,
             max_drift_ms: 1_000,

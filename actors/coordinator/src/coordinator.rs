@@ -4,6 +4,8 @@
 //! Invariant: every request is answered once, shortly before its deadline at the latest. The number of
 //! operations is bounded.
 
+mod admission;
+
 use crate::commands::{Receipt, executed, kind};
 use crate::config::Config;
 use crate::get::Get;
@@ -19,13 +21,13 @@ use crate::scan::{PAGES_MAX, ScanPage};
 use crate::timers::{OpNumber, Timers, earlier};
 use crate::update::{Update, Updates};
 use crate::validate::{expiry, validate_get, validate_put, validate_scan};
-use crate::view::{Attempt, View, answer_by, split_seq};
+use crate::view::{Attempt, View, split_seq};
+use admission::Demand;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{Count, DirectoryTrust, Event, Fact, Machine, Now, Op, Outbox, Peers, ReplicaSummary};
-use anser_model::KeyspaceName;
 use anser_model::operation::Command;
 use anser_model::ring::Record;
 use anser_model::state::Body as ValueBody;
@@ -135,8 +137,15 @@ impl Coordinator {
 
     fn on_message(&mut self, now: Now, envelope: Envelope, out: &mut Outbox) {
         let Envelope { from, op, step, deadline, body, .. } = envelope;
-        let requester =
-            Requester { address: from, op, deadline, since: now.tick, kind: Op::Get, keyspace: None };
+        let requester = Requester {
+            address: from,
+            op,
+            deadline,
+            since: now.tick,
+            kind: Op::Get,
+            keyspace: None,
+            permit: None,
+        };
         match (from.role, body) {
             (Role::Session, Body::Client(ClientRequest::Put(request))) => {
                 self.put(requester, Minters::Any, *request, now, out);
@@ -279,7 +288,9 @@ impl Coordinator {
         };
         let mut requester = Requester { kind, ..requester };
         self.view.learn_stamp(request.issued);
-        let Some((answer_by, served)) = self.admit_to(&request.keyspace, requester, now, out) else { return };
+        let demand =
+            Demand { keyspace: &request.keyspace, level: request.level, bytes: request.payload_bytes() };
+        let Some((answer_by, served)) = self.admit_to(&demand, &mut requester, now, out) else { return };
         if served.is_linearizable {
             let validated = Validated::put(&mut self.view, &served, request);
             return self.start_call(requester, answer_by, validated, now, out);
@@ -301,8 +312,9 @@ impl Coordinator {
         self.add(op, requester, Box::new(put), progress, now, out);
     }
 
-    fn get(&mut self, requester: Requester, request: GetRequest, now: Now, out: &mut Outbox) {
-        let Some((answer_by, served)) = self.admit_to(&request.keyspace, requester, now, out) else { return };
+    fn get(&mut self, mut requester: Requester, request: GetRequest, now: Now, out: &mut Outbox) {
+        let demand = Demand { keyspace: &request.keyspace, level: request.level, bytes: 0 };
+        let Some((answer_by, served)) = self.admit_to(&demand, &mut requester, now, out) else { return };
         if served.is_linearizable {
             let validated = Validated::get(&mut self.view, &served, request.key);
             return self.start_call(requester, answer_by, validated, now, out);
@@ -335,8 +347,10 @@ impl Coordinator {
     }
 
     fn execute(&mut self, requester: Requester, request: ExecuteRequest, now: Now, out: &mut Outbox) {
-        let requester = Requester { kind: kind(&request.request), ..requester };
-        let Some((answer_by, served)) = self.admit_to(&request.keyspace, requester, now, out) else { return };
+        let mut requester = Requester { kind: kind(&request.request), ..requester };
+        let level = if requester.kind == Op::Get { request.read_level } else { request.write_level };
+        let demand = Demand { keyspace: &request.keyspace, level, bytes: request.payload_bytes() };
+        let Some((answer_by, served)) = self.admit_to(&demand, &mut requester, now, out) else { return };
         let from = requester.address;
         if served.is_linearizable {
             let validated = Validated::execute(&mut self.view, &served, request, from.role);
@@ -401,28 +415,6 @@ impl Coordinator {
         let mut page = Box::new(ScanPage::new(op, (now.tick, answer_by), request, route));
         let progress = page.on(Input::Timeout, &mut Cx { view: &mut self.view, now, out });
         self.add(op, requester, page, progress, now, out);
-    }
-
-    /// Checks that there is capacity and time for another operation, and returns the time by which to reply.
-    fn admit(&self, requester: &Requester, now: Now) -> Result<Tick, Failure> {
-        if self.view.ring.is_none() {
-            return Err(Failure::NotReady);
-        }
-        let answer_by = answer_by(now.tick, requester.deadline);
-        let has_capacity = self.inflight() < self.view.config.inflight_max;
-        if has_capacity && answer_by > now.tick { Ok(answer_by) } else { Err(Failure::Overloaded) }
-    }
-
-    /// Admits a request to a keyspace, or else answers it.
-    fn admit_to(
-        &mut self,
-        keyspace: &KeyspaceName,
-        requester: Requester,
-        now: Now,
-        out: &mut Outbox,
-    ) -> Option<(Tick, KeyspaceInfo)> {
-        let admitted = self.admit(&requester, now).and_then(|by| Ok((by, self.view.keyspace(keyspace)?)));
-        admitted.map_err(|failure| self.answer(requester, Outcome::Failed(failure), now, out)).ok()
     }
 
     fn add(

@@ -39,6 +39,7 @@ mod replication;
 mod requester;
 mod route;
 mod scan;
+mod shedding;
 mod table;
 mod timers;
 mod update;

@@ -2,7 +2,8 @@
 
 use crate::failure::outcome_kind;
 use crate::operation::Cx;
-use crate::view::View;
+use crate::shedding::Permit;
+use crate::view::{View, answer_by};
 use anser_machine::{Count, Op, Outbox};
 use anser_model::KeyspaceId;
 use anser_proto::client::{ClientReply, Failure, Outcome};
@@ -17,6 +18,8 @@ pub(crate) struct Requester {
     pub since: Tick,
     pub kind: Op,
     pub keyspace: Option<KeyspaceId>,
+    /// Set for an admitted client request, which must end with [`Requester::answer`].
+    pub permit: Option<Permit>,
 }
 
 impl Requester {
@@ -26,6 +29,9 @@ impl Requester {
 
     /// Sends the reply. A forwarded request is counted only by the coordinator that the client contacted.
     pub fn answer(self, outcome: Outcome, cx: &mut Cx<'_>) {
+        if let Some(permit) = self.permit {
+            cx.view.shedder.finish(permit, (self.since, answer_by(self.since, self.deadline)), cx.now.tick);
+        }
         if self.is_client() {
             if let Outcome::Failed(Failure::Unknown { .. } | Failure::Unavailable { .. }) = &outcome {
                 cx.out.count(Count::QuorumShortfall(self.kind));

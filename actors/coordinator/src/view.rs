@@ -5,6 +5,7 @@ use crate::failure::count_u32;
 use crate::latency::{HedgeBudget, Latency};
 use crate::probes::Probes;
 use crate::route::{KeyspaceInfo, Plan, Ring};
+use crate::shedding::Shedder;
 use crate::timers::OpNumber;
 use alloc::sync::Arc;
 use anser_machine::{Count, Outbox, Peers, Random};
@@ -32,6 +33,7 @@ pub(crate) struct View {
     pub latency: Latency,
     pub hedges: HedgeBudget,
     pub probes: Probes,
+    pub shedder: Shedder,
     pub random: Random,
     /// The highest GC generation that a replica has reported.
     gc_generation: GcGeneration,
@@ -53,6 +55,7 @@ impl View {
             latency: Latency::default(),
             hedges: HedgeBudget::new(config.hedge_per_mille),
             probes: Probes::default(),
+            shedder: Shedder::new(config.shedding_limit_min),
             random: Random::new(config.seed),
             gc_generation: GcGeneration(0),
             clock: Hlc::default(),

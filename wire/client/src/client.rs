@@ -48,7 +48,8 @@ impl fmt::Debug for Client {
 pub struct Counts {
     /// Attempts of reads, writes and cluster status requests. Without failures there is one per operation.
     pub attempts: u64,
-    /// Attempts that were refused because a node was overloaded or not ready.
+    /// Attempts that were refused because a node was overloaded or not ready, or that the client held back
+    /// from an overloaded node.
     pub refused: u64,
 }
 

@@ -98,6 +98,7 @@ pub mod ring;
 mod routing;
 pub mod scan;
 mod shared;
+mod throttle;
 mod trace;
 mod typed;
 pub mod types;

@@ -64,8 +64,9 @@ pub(crate) fn refresh_soon(shared: &Shared) {
 async fn tick(shared: &Weak<Shared>, refreshed: &mut Instant) -> Option<Duration> {
     let shared = shared.upgrade()?;
     let view = shared.view();
-    let failing: Vec<Arc<Peer>> =
-        view.peers.iter().filter(|peer| peer.needs_probe()).take(PROBES_MAX).cloned().collect();
+    // Probes and refreshes would add to the load of a node that is only overloaded.
+    let is_failing = |peer: &&Arc<Peer>| peer.needs_probe() && !peer.is_paused();
+    let failing: Vec<Arc<Peer>> = view.peers.iter().filter(is_failing).take(PROBES_MAX).cloned().collect();
     let is_outdated = shared.outdated.load(Ordering::Relaxed);
     let every = match (is_outdated, failing.is_empty()) {
         (true, _) => REFRESH_OUTDATED_INTERVAL,
@@ -95,9 +96,10 @@ async fn probe(shared: Arc<Shared>, peer: Arc<Peer>) {
     shared.send(&peer, Role::Membership, ClientRequest::DescribeCluster, REQUEST_TIMEOUT).await;
 }
 
-/// Requests the ring from the members or, if none replies, from the profile's hosts, which are resolved
+/// Requests the ring from the members or, if none is reachable, from the profile's hosts, which are resolved
 /// again.
 async fn refresh(shared: &Shared, view: &View) {
+    let mut is_any_slow = false;
     for peer in route::any_order(view, &mut shared.random()) {
         let body = Body::Client(ClientRequest::DescribeRing);
         let (answer, clock) =
@@ -105,11 +107,16 @@ async fn refresh(shared: &Shared, view: &View) {
         if let Some(clock) = clock {
             shared.clock.follow(clock);
         }
+        is_any_slow |= answer == Attempt::TIMED_OUT && peer.is_connected();
         if let Attempt::Done(Outcome::Ring(ring)) = answer {
             update(shared, view, ring);
             learn_modes(shared, &peer).await;
             return;
         }
+    }
+    // More handshakes would make an overloaded node slower still. A dead node's connection soon times out.
+    if is_any_slow {
+        return;
     }
     for host in &shared.hosts {
         for address in host.resolve(bootstrap::ADDRESS_TIMEOUT).await.unwrap_or_default() {

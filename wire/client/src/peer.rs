@@ -1,5 +1,6 @@
 //! The client's state for one node: its address, its connection, its recent latency and its failures.
 
+use crate::throttle::Throttle;
 use anser_model::NodeId;
 use anser_proto::{Body, Refusal, Role, Version};
 use anser_quic::{CallError, ClientConnection, ClientEndpoint, ConnectError, Credentials, Rejection};
@@ -22,6 +23,7 @@ pub(crate) struct Peer {
     link: RwLock<Option<ClientConnection>>,
     dialling: Arc<tokio::sync::Mutex<()>>,
     latency_us: [AtomicU64; 2],
+    throttles: [Throttle; 2],
     /// When the node last completed a typed command, or a request in a linearizable keyspace.
     progressed: RwLock<Option<Instant>>,
     updates: AtomicUsize,
@@ -58,6 +60,7 @@ impl Peer {
             link: RwLock::new(None),
             dialling: Arc::default(),
             latency_us: Default::default(),
+            throttles: [Throttle::new(), Throttle::new()],
             progressed: RwLock::new(None),
             updates: AtomicUsize::new(0),
             failures: AtomicU32::new(0),
@@ -90,6 +93,17 @@ impl Peer {
             OpKind::Read | OpKind::Trial => reads,
             OpKind::Write => writes,
         }
+    }
+
+    /// Reads and writes are throttled separately, as nodes shed them.
+    pub fn throttle(&self, kind: OpKind) -> &Throttle {
+        let [reads, writes] = &self.throttles;
+        if kind == OpKind::Write { writes } else { reads }
+    }
+
+    /// Whether the node is so overloaded that it gets no reads or no writes at present.
+    pub fn is_paused(&self) -> bool {
+        self.throttles.iter().any(Throttle::is_paused)
     }
 
     /// Whether there is an open connection.

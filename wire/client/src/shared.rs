@@ -15,7 +15,7 @@ use anser_model::RequestId;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::retry::{Attempt, Cause, Decision, OpError, RetryPolicy};
 use anser_proto::{Body, Role};
-use anser_quic::{ClientEndpoint, HostPort};
+use anser_quic::{CallError, ClientEndpoint, HostPort};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
@@ -153,9 +153,39 @@ impl Shared {
         error
     }
 
+    /// Sends an attempt once the node's throttle allows it, in an operation that had `left` at `started`.
+    /// Returns its result, and when it was sent.
+    async fn call_throttled(
+        &self,
+        peer: &Arc<Peer>,
+        (to, body): (Role, Body),
+        measure: Option<OpKind>,
+        slice: Duration,
+        (started, left): (Instant, Duration),
+    ) -> (Result<Body, CallError>, Instant) {
+        let (mut slot, mut sent) = (None, started);
+        if let Some(throttle) = measure.map(|kind| peer.throttle(kind)) {
+            let may_wait = throttle.is_active();
+            slot = throttle.enter(slice, left).await;
+            if slot.is_none() {
+                return (Err(CallError::Busy), started);
+            } else if may_wait {
+                sent = Instant::now();
+            }
+        }
+        let left = left.saturating_sub(sent - started);
+        let pending = PendingAttempt { shared: self, peer, started: sent, measure };
+        let result = peer.call_while_progressing(&self.endpoint, to, body, slice.min(left), left).await;
+        std::mem::forget(pending);
+        if let (Some(slot), Ok(reply)) = (slot, &result) {
+            slot.finish(reply);
+        }
+        (result, sent)
+    }
+
     /// Runs one operation: tries the peers in `order` as the retry policy decides. `body` builds the request,
     /// given whether an earlier attempt may have been applied. `measure` selects the latency estimate to use
-    /// and update.
+    /// and update; only requests that have one are throttled.
     pub async fn execute(
         &self,
         order: &[Arc<Peer>],
@@ -168,7 +198,9 @@ impl Shared {
         let _in_flight = self.rotation.track();
         let timeout = timeout.min(TIMEOUT_MAX);
         let started = Instant::now();
-        let latency = measure.zip(order.first()).map(|(kind, peer)| peer.latency(kind)).unwrap_or_default();
+        // An overloaded node is slower than its history suggests, and a premature retry would add to its load.
+        let measured = measure.zip(order.first()).filter(|(kind, peer)| !peer.throttle(*kind).is_active());
+        let latency = measured.map(|(kind, peer)| peer.latency(kind)).unwrap_or_default();
         let first = body(false);
         let mut policy = RetryPolicy::new(order.len(), attempt::expected_bytes(&first)).with_latency(latency);
         let mut first = Some(first);
@@ -190,9 +222,8 @@ impl Shared {
             let Some(peer) = order.get(candidate) else { continue };
             self.attempts.fetch_add(1, Ordering::Relaxed);
             let body = prebuilt.unwrap_or_else(|| body(retry));
-            let pending = PendingAttempt { shared: self, peer, started: attempt_started, measure };
-            let result = peer.call_while_progressing(&self.endpoint, to, body, slice, left).await;
-            std::mem::forget(pending);
+            let (result, sent) =
+                self.call_throttled(peer, (to, body), measure, slice, (attempt_started, left)).await;
             let (answer, clock) = attempt::classify(result);
             trace::attempt(peer, &answer);
             if let Some(clock) = clock {
@@ -201,7 +232,7 @@ impl Shared {
             if let Some(outcome) = policy.record(answer) {
                 self.note_ring_version(&outcome);
                 if let Some(kind) = measure.filter(|kind| *kind != OpKind::Trial || candidate == 0) {
-                    peer.note_latency(kind, attempt_started.elapsed());
+                    peer.note_latency(kind, sent.elapsed());
                 }
                 if policy.refused() > 0 {
                     self.refused.fetch_add(policy.refused(), Ordering::Relaxed);

@@ -121,16 +121,16 @@ impl Shared {
             };
             let Some(peer) = peer else { continue };
             self.attempts.fetch_add(1, Ordering::Relaxed);
-            let mut checked = self.check_node(peer, slice).await;
+            let mut checked = self.prepare(peer, kind, slice, left()).await;
             if is_write && checked.is_ok() && needs_probe(peer.updates(), peer.silence()) {
-                checked = self.probe(peer, request, &mut patience, left()).await;
+                checked = self.probe(peer, request, &mut patience, left()).await.and(checked);
             }
             let answer = match checked {
                 Err(answer) => answer,
-                Ok(()) => {
+                Ok(slot) => {
                     let _update = is_write.then(|| peer.track_update());
                     let attempt = request.request(rid, issued, false);
-                    self.call(peer, attempt, issued, kind, slice.min(left()), left()).await
+                    self.call((peer, slot), attempt, issued, kind, slice.min(left()), left()).await
                 }
             };
             trace::attempt(peer, &answer);

@@ -11,4 +11,5 @@ mod registers;
 mod relays;
 mod rig;
 mod scans;
+mod shedding;
 mod updates;

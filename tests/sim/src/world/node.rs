@@ -268,7 +268,12 @@ impl Node {
                     self.coordinators.generation(number, generation),
                     self.draw_seed(),
                 );
-                let config = anser_coordinator::Config { inflight_max: self.bounds.inflight, ..usual };
+                // The few simulated clients would never reach the default limit of load shedding.
+                let config = anser_coordinator::Config {
+                    inflight_max: self.bounds.inflight,
+                    shedding_limit_min: 1,
+                    ..usual
+                };
                 Actor::Coordinator(Box::new(Coordinator::new(config)))
             }
             COMPACTOR => Actor::Compactor(Box::new(Compactor::new(Some(SCRUB_WITHIN_MS)))),

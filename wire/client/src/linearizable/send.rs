@@ -9,6 +9,7 @@ use crate::options::TIMEOUT_MAX;
 use crate::peer::{OpKind, Peer};
 use crate::routing::route;
 use crate::shared::Shared;
+use crate::throttle::Slot;
 use crate::trace;
 use anser_model::{Hlc, Key, KeyspaceName, RequestId};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
@@ -57,6 +58,15 @@ impl<'a> Overdue<'a> {
             false
         });
         decided
+    }
+
+    /// Waits for `other`, unless one of the calls is decided first.
+    async fn unless_decided<T>(&mut self, other: impl Future<Output = T>) -> Result<T, Attempt> {
+        tokio::select! {
+            biased;
+            decided = poll_fn(|context| self.poll_decided(context)) => Err(decided),
+            output = other => Ok(output),
+        }
     }
 
     /// Waits until one of the calls is decided, all have ended, or `wait` has passed.
@@ -113,14 +123,15 @@ impl Shared {
                 Step::Try { candidate, slice, retry } => {
                     let Some(peer) = order.get(candidate) else { continue };
                     self.attempts.fetch_add(1, Ordering::Relaxed);
-                    let answer = match self.check_node(peer, slice).await {
+                    let prepared = overdue.unless_decided(self.prepare(peer, kind, slice, left())).await;
+                    let answer = match prepared.flatten() {
                         Err(answer) => answer,
-                        Ok(()) => {
+                        Ok(slot) => {
                             let (sent, limit) = (Instant::now(), left());
                             let (patience, deadline) =
                                 if bytes < LARGE_BYTES { (slice, limit) } else { (limit, slice) };
-                            let call =
-                                self.call(peer, request(rid, issued, retry), issued, kind, deadline, limit);
+                            let attempt = request(rid, issued, retry);
+                            let call = self.call((peer, slot), attempt, issued, kind, deadline, limit);
                             let wait = || wait_left(patience, limit, sent.elapsed(), peer.silence());
                             overdue.race(call.boxed(), wait).await.unwrap_or_else(|| {
                                 peer.note_failure();
@@ -136,7 +147,12 @@ impl Shared {
                         break Ok(outcome);
                     }
                 }
-                Step::Wait(wait) => tokio::time::sleep(wait).await,
+                Step::Wait(wait) => {
+                    let late = overdue.unless_decided(tokio::time::sleep(wait)).await.err();
+                    if let Some(outcome) = late.and_then(|late| retries.record(late)) {
+                        break Ok(outcome);
+                    }
+                }
                 Step::Reissue { node_ms } => {
                     let (restamped, wait) = self.clock.reissue(issued, node_ms);
                     (issued, rid, accepted.1) = (restamped, self.request_ids(1), Some(restamped));
@@ -159,10 +175,18 @@ impl Shared {
         result.inspect(|outcome| self.note_ring_version(outcome))
     }
 
-    /// Connects to a node, and checks that it can decode the request.
-    pub async fn check_node(&self, peer: &Arc<Peer>, wait_max: Duration) -> Result<(), Attempt> {
-        match peer.version_within(&self.endpoint, wait_max).await {
-            Some(version) if version.supports(Capability::Linearizable) => Ok(()),
+    /// Connects to a node, checks that it can decode the request, and waits for its throttle.
+    pub async fn prepare<'a>(
+        &self,
+        peer: &'a Arc<Peer>,
+        kind: OpKind,
+        slice: Duration,
+        left: Duration,
+    ) -> Result<Slot<'a>, Attempt> {
+        match peer.version_within(&self.endpoint, slice).await {
+            Some(version) if version.supports(Capability::Linearizable) => {
+                peer.throttle(kind).enter(slice, left).await.ok_or(Attempt::Overloaded)
+            }
             // No keyspace is linearizable while a member runs an older release.
             Some(_) if self.view().record.linearizable.is_empty() => {
                 Err(Attempt::Denied(Failure::NotLinearizable))
@@ -175,7 +199,7 @@ impl Shared {
     /// Sends one attempt, and updates the clock and the node's latency from its reply.
     pub async fn call(
         &self,
-        peer: &Arc<Peer>,
+        (peer, slot): (&Arc<Peer>, Slot<'_>),
         request: ClientRequest,
         issued: Hlc,
         kind: OpKind,
@@ -184,7 +208,7 @@ impl Shared {
     ) -> Attempt {
         let (started, body) = (Instant::now(), Body::Client(request));
         let call = peer.call_while_progressing(&self.endpoint, Role::Coordinator, body, deadline, limit);
-        let (answer, clock) = attempt::classify(call.await);
+        let (answer, clock) = attempt::classify(call.await.inspect(|reply| slot.finish(reply)));
         if let Some(clock) = clock {
             self.clock.follow(clock);
         }

@@ -36,6 +36,8 @@ struct Candidate {
     replica: bool,
     failures: u32,
     is_overdue: bool,
+    /// Whether the node is overloaded.
+    is_paused: bool,
     latency_us: u64,
 }
 
@@ -58,6 +60,8 @@ pub(crate) fn put_order(
 pub(crate) fn proposer_order(view: &View, keyspace: &KeyspaceName, key: &Key, run: Run) -> Vec<Arc<Peer>> {
     let mut candidates = candidates(view, replicas(view, keyspace, key), run);
     let proposer_rank = proposer_rank(key);
+    // Another node would only forward the request to the overloaded proposer.
+    candidates.iter_mut().for_each(|candidate| candidate.is_paused = false);
     candidates.sort_unstable_by_key(|candidate| (candidate.rank(), proposer_rank(&candidate.node)));
     peers(view, &candidates)
 }
@@ -120,6 +124,7 @@ fn candidates(view: &View, replicas: impl Iterator<Item = NodeId>, run: Run) -> 
         replica,
         failures: peer.failures(),
         is_overdue: peer.is_overdue(),
+        is_paused: peer.is_paused(),
         latency_us: u64::try_from(peer.latency(OpKind::Read).as_micros()).unwrap_or(u64::MAX),
     };
     let mut all = Vec::with_capacity(view.peers.len().min(CANDIDATES_MAX));
@@ -144,8 +149,8 @@ fn candidates(view: &View, replicas: impl Iterator<Item = NodeId>, run: Run) -> 
 
 impl Candidate {
     /// The sort key; lower is tried sooner.
-    fn rank(&self) -> (bool, bool, bool, bool) {
-        (self.failures > 0, !self.home, self.is_overdue, !self.replica)
+    fn rank(&self) -> (bool, bool, bool, bool, bool) {
+        (self.failures > 0, !self.home, self.is_overdue, !self.replica, self.is_paused)
     }
 }
 
@@ -219,7 +224,15 @@ mod tests {
     use anser_proto::client::RingReply;
 
     fn candidate(id: u8, replica: bool, failures: u32, latency_us: u64) -> Candidate {
-        Candidate { node: NodeId([id; 16]), home: true, replica, failures, is_overdue: false, latency_us }
+        Candidate {
+            node: NodeId([id; 16]),
+            home: true,
+            replica,
+            failures,
+            is_overdue: false,
+            is_paused: false,
+            latency_us,
+        }
     }
 
     fn ids(candidates: &[Candidate]) -> Vec<u8> {

@@ -73,6 +73,20 @@ async fn attempts_after_refusals_are_not_marked_as_retries() {
 }
 
 #[tokio::test]
+async fn overloaded_nodes_receive_few_retries() {
+    const PUTS: usize = 200;
+    let nodes = Nodes::start(3);
+    nodes.script(|_, _| Some(Outcome::Failed(Failure::Overloaded)));
+    let client = nodes.client("client").await.unwrap();
+    let results =
+        futures_util::future::join_all((0..PUTS).map(|_| put(&client, Duration::from_secs(3)))).await;
+    assert!(results.iter().all(|result| *result == Err(PutError::Overloaded)), "{results:?}");
+    assert!(nodes.writes().len() < 4 * PUTS, "{} attempts", nodes.writes().len());
+    nodes.script(|_, _| stored());
+    put(&client, Duration::from_secs(30)).await.unwrap();
+}
+
+#[tokio::test]
 async fn put_without_any_reply_is_unknown_and_respects_its_timeout() {
     let nodes = Nodes::start(3);
     nodes.script(|_, _| None);

@@ -38,6 +38,9 @@ const ATTEMPT_PER_MIB: Duration = Duration::from_millis(100);
 const SIBLINGS_ALLOWANCE: u32 = 5;
 /// No attempt starts with less time left.
 const ATTEMPT_MIN: Duration = Duration::from_millis(2);
+/// After a refusal as overloaded, no attempt starts in the last of this many parts of the timeout, or in its
+/// last [`ATTEMPT_FIRST_MAX`] if that is less. It would time out, and turn a failure into an unknown outcome.
+const OVERLOADED_PARTS: u32 = 3;
 /// The first backoff. It doubles each time.
 const BACKOFF_FIRST_MS: u64 = 4;
 /// The longest backoff.
@@ -115,9 +118,13 @@ pub struct RetryPolicy {
     slice_min: Duration,
     first_max: Duration,
     cap: Duration,
+    /// The time that was left at the first decision.
+    timeout: Duration,
     at: usize,
     waits: u32,
     wait_due: bool,
+    /// Whether the last attempt was refused as overloaded.
+    is_overloaded: bool,
     refused: u64,
     unavailable: usize,
     unconfirmed: u32,
@@ -136,9 +143,11 @@ impl RetryPolicy {
             slice_min,
             first_max: ATTEMPT_FIRST_MAX,
             cap: ATTEMPT_CAP_FIRST,
+            timeout: Duration::ZERO,
             at: 0,
             waits: 0,
             wait_due: false,
+            is_overloaded: false,
             refused: 0,
             unavailable: 0,
             unconfirmed: 0,
@@ -180,6 +189,10 @@ impl RetryPolicy {
         if self.denied || self.candidates == 0 || left < ATTEMPT_MIN {
             return Decision::GiveUp(self.error.clone());
         }
+        self.timeout = self.timeout.max(left);
+        if self.is_overloaded && left < ATTEMPT_FIRST_MAX.min(self.timeout / OVERLOADED_PARTS) {
+            return Decision::Wait(left);
+        }
         if self.wait_due {
             self.wait_due = false;
             let delay = Duration::from_millis(backoff(BACKOFF_FIRST_MS, BACKOFF_MAX_MS, self.waits));
@@ -196,11 +209,15 @@ impl RetryPolicy {
         } else {
             left.mul_f64(ATTEMPT_SHARE).min(slice_max).max(self.slice_min).min(left)
         };
+        // Overloaded nodes are slow, but the next one may also be dead.
+        let patient = ATTEMPT_FIRST_MAX.min(left - left / OVERLOADED_PARTS);
+        let slice = if self.is_overloaded { slice.max(patient) } else { slice };
         Decision::Try { candidate: self.at % self.candidates, slice, retry: self.error.maybe_applied }
     }
 
     /// Records the result of an attempt. Returns the outcome if the operation succeeded.
     pub fn record(&mut self, answer: Attempt) -> Option<Outcome> {
+        self.is_overloaded = matches!(answer, Attempt::Overloaded);
         match answer {
             Attempt::Done(outcome) => return Some(outcome),
             Attempt::NotSent => self.advance(),

@@ -120,6 +120,20 @@ fn backoff_after_overload_grows_up_to_its_limit() {
 }
 
 #[test]
+fn overloaded_nodes_get_long_attempts_and_none_that_would_time_out() {
+    let (mut policy, ms) =
+        (RetryPolicy::new(3, 0).with_latency(Duration::from_millis(1)), Duration::from_millis);
+    assert_eq!(policy.next(SECOND * 2, 0.0), Decision::Try { candidate: 0, slice: ms(150), retry: false });
+    policy.record(Attempt::Overloaded);
+    assert_eq!(policy.next(SECOND, 0.0), Decision::Wait(BACKOFF_FIRST / 2));
+    assert_eq!(policy.next(ms(900), 0.0), Decision::Try { candidate: 1, slice: ms(600), retry: false });
+    policy.record(Attempt::Overloaded);
+    assert_eq!(policy.next(ms(600), 0.0), Decision::Wait(ms(600)));
+    let error = gives_up(policy.next(Duration::ZERO, 0.0));
+    assert_eq!((error.maybe_applied, error.cause), (false, Cause::Overloaded));
+}
+
+#[test]
 fn two_nodes_must_report_too_few_replicas() {
     let mut policy = RetryPolicy::new(3, 0);
     policy.record(Attempt::Unavailable { needed: 2, alive: 1 });

@@ -1,0 +1,60 @@
+//! Decides whether the coordinator begins a request.
+//!
+//! Invariant: only client requests are shed. A forwarded request has passed another coordinator's limit, and
+//! refusing it would waste the work done so far.
+
+use super::Coordinator;
+use crate::requester::Requester;
+use crate::route::KeyspaceInfo;
+use crate::shedding::Class;
+use crate::view::answer_by;
+use anser_machine::{Now, Op, Outbox};
+use anser_model::{KeyspaceName, Level};
+use anser_proto::Tick;
+use anser_proto::client::{Failure, Outcome};
+
+/// The properties of a request that its admission depends on.
+pub(super) struct Demand<'a> {
+    pub keyspace: &'a KeyspaceName,
+    /// `None` for the keyspace's default.
+    pub level: Option<Level>,
+    pub bytes: usize,
+}
+
+impl Coordinator {
+    /// Checks that there is capacity and time for another operation, and returns the time by which to reply.
+    pub(super) fn admit(&self, requester: &Requester, now: Now) -> Result<Tick, Failure> {
+        debug_assert!(self.inflight() > 0 || self.view.shedder.is_idle(), "a request was not answered");
+        if self.view.ring.is_none() {
+            return Err(Failure::NotReady);
+        }
+        let answer_by = answer_by(now.tick, requester.deadline);
+        let has_capacity = self.inflight() < self.view.config.inflight_max;
+        if has_capacity && answer_by > now.tick { Ok(answer_by) } else { Err(Failure::Overloaded) }
+    }
+
+    /// Admits a request to a keyspace, or else answers it.
+    pub(super) fn admit_to(
+        &mut self,
+        demand: &Demand<'_>,
+        requester: &mut Requester,
+        now: Now,
+        out: &mut Outbox,
+    ) -> Option<(Tick, KeyspaceInfo)> {
+        let admitted = self.admit(requester, now).and_then(|answer_by| {
+            let served = self.view.keyspace(demand.keyspace)?;
+            if requester.is_client() {
+                let class = class(requester.kind, demand.level, &served);
+                requester.permit =
+                    Some(self.view.shedder.admit(class, demand.bytes).ok_or(Failure::Overloaded)?);
+            }
+            Ok((answer_by, served))
+        });
+        admitted.map_err(|failure| self.answer(*requester, Outcome::Failed(failure), now, out)).ok()
+    }
+}
+
+fn class(kind: Op, level: Option<Level>, served: &KeyspaceInfo) -> Class {
+    let default = if kind == Op::Get { served.read } else { served.write };
+    Class::of(kind, if served.is_linearizable { Level::Quorum } else { level.unwrap_or(default) })
+}

@@ -1,0 +1,164 @@
+//! Load shedding: limits the client requests in flight once they no longer finish in time.
+//!
+//! Fixed limits bound memory, but admit more than an overloaded cluster completes before the deadlines, so
+//! that all its work is wasted. The signal here is the **usage**: the share of its time limit that a request
+//! took, averaged over a window. It reveals a queue anywhere on the request's path, on any node.
+//!
+//! Invariant: nothing is refused before the usage has exceeded [`USAGE_START`], or while a class has less
+//! than the minimum limit in flight. A refused request has no effect.
+
+use anser_machine::Op;
+use anser_model::Level;
+use anser_proto::Tick;
+
+/// The usage of a request that timed out.
+const USAGE_FULL: u64 = 1000;
+/// Shedding starts above this usage. A busy cluster that meets its deadlines needs no limit, but a request
+/// also waits before the coordinator sees it, and a refusal must reach the client in time.
+const USAGE_START: u64 = 600;
+/// Above this usage an existing limit is lowered.
+const USAGE_HIGH: u64 = 300;
+/// The usage at which a lowered limit aims. By Little's law, latency is proportional to the limit.
+const USAGE_TARGET: u64 = 200;
+/// Below this usage the limit grows quickly.
+const USAGE_LOW: u64 = 120;
+/// With a higher usage under light load, requests are timing out.
+const USAGE_INHERENT_MAX: u64 = 900;
+/// In each window the limit grows by one in this many parts. Requests report their usage only when they
+/// finish, so quick growth near the deadlines would overshoot them.
+const QUICK_GROWTH_PARTS: u64 = 6;
+const SLOW_GROWTH_PARTS: u64 = 32;
+/// Shedding ends when the limit is this multiple of the load.
+const LIFTED_LOADS: u64 = 2;
+/// A window closes when it has lasted this long, and has this many finished requests.
+const WINDOW_MS_MIN: u64 = 100;
+const WINDOW_REQUESTS_MIN: u64 = 8;
+/// A request counts as one more for each multiple of this size.
+const BYTES_PER_WEIGHT: usize = 32 << 10;
+/// The minimum limit admits this many requests of any size.
+const LARGE_REQUESTS_MIN: u64 = 4;
+
+/// Requests with a common limit. Reads and writes are separate, as are local and global consistency levels,
+/// so that a slow disk does not limit reads, nor a slow link local requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Class {
+    is_read: bool,
+    is_local: bool,
+}
+
+impl Class {
+    pub fn of(kind: Op, level: Level) -> Class {
+        Class { is_read: kind == Op::Get, is_local: matches!(level, Level::LocalOne | Level::LocalQuorum) }
+    }
+}
+
+/// The capacity that an admitted request holds until it is answered.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Permit {
+    class: Class,
+    weight: u64,
+}
+
+/// The limits of all classes.
+#[derive(Debug)]
+pub(crate) struct Shedder {
+    limit_min: u64,
+    limiters: [[Limiter; 2]; 2],
+}
+
+#[derive(Debug, Default)]
+struct Limiter {
+    /// The weight of the requests in flight.
+    load: u64,
+    limit: Option<u64>,
+    /// The usage under light load, which is high on a distant path. No limit can lower it, so the thresholds
+    /// apply to the rest of the time limit.
+    inherent_usage: u64,
+    /// Requests admitted before this time say nothing about the current limit.
+    lowered_at: Tick,
+    window: Window,
+}
+
+#[derive(Debug, Default)]
+struct Window {
+    /// When its first request finished.
+    opened: Tick,
+    requests: u64,
+    usage_sum: u64,
+    load_max: u64,
+}
+
+impl Shedder {
+    pub fn new(limit_min: u32) -> Shedder {
+        Shedder { limit_min: limit_min.max(1).into(), limiters: Default::default() }
+    }
+
+    /// Admits a request with `bytes` of payload, unless its class is at the limit.
+    pub fn admit(&mut self, class: Class, bytes: usize) -> Option<Permit> {
+        let weight = (1 + (bytes / BYTES_PER_WEIGHT) as u64).min(self.limit_min.div_ceil(LARGE_REQUESTS_MIN));
+        let limiter = self.limiter(class);
+        if limiter.limit.is_some_and(|limit| limiter.load >= limit) {
+            return None;
+        }
+        limiter.load += weight;
+        limiter.window.load_max = limiter.window.load_max.max(limiter.load);
+        Some(Permit { class, weight })
+    }
+
+    /// Releases the permit of a request that was admitted at `since`, and had until `answer_by`.
+    pub fn finish(&mut self, permit: Permit, (since, answer_by): (Tick, Tick), now: Tick) {
+        let (limit_min, limiter) = (self.limit_min, self.limiter(permit.class));
+        limiter.load = limiter.load.saturating_sub(permit.weight);
+        if since >= limiter.lowered_at {
+            let usage = now.since_us(since).saturating_mul(USAGE_FULL) / answer_by.since_us(since).max(1);
+            limiter.record(usage.min(USAGE_FULL), limit_min, now);
+        }
+    }
+
+    /// Whether every permit was released.
+    pub fn is_idle(&self) -> bool {
+        self.limiters.iter().flatten().all(|limiter| limiter.load == 0)
+    }
+
+    fn limiter(&mut self, class: Class) -> &mut Limiter {
+        let [writes, reads] = &mut self.limiters;
+        let [global, local] = if class.is_read { reads } else { writes };
+        if class.is_local { local } else { global }
+    }
+}
+
+impl Limiter {
+    fn record(&mut self, usage: u64, limit_min: u64, now: Tick) {
+        let window = &mut self.window;
+        if window.requests == 0 {
+            window.opened = now;
+        }
+        window.requests += 1;
+        window.usage_sum += usage;
+        if window.requests >= WINDOW_REQUESTS_MIN && now >= window.opened.plus_ms(WINDOW_MS_MIN) {
+            let (usage, load) = (window.usage_sum / window.requests, window.load_max);
+            self.window = Window { load_max: self.load, ..Window::default() };
+            self.adjust(usage, load, limit_min, now);
+        }
+    }
+
+    /// Sets the limit, given the mean usage and the highest load of a window.
+    fn adjust(&mut self, usage: u64, load: u64, limit_min: u64, now: Tick) {
+        let is_light = load <= limit_min || self.limit == Some(limit_min);
+        let is_inherent = is_light && usage <= USAGE_INHERENT_MAX;
+        self.inherent_usage = if is_inherent { usage } else { self.inherent_usage.min(usage) };
+        let inherent = self.inherent_usage;
+        let threshold = |share| inherent + share * (USAGE_FULL - inherent) / USAGE_FULL;
+        if usage > threshold(if self.limit.is_some() { USAGE_HIGH } else { USAGE_START }) {
+            let load = self.limit.map_or(load, |limit| limit.min(load));
+            self.limit = Some((load * threshold(USAGE_TARGET) / usage).max(limit_min));
+            self.lowered_at = now;
+        } else if let Some(limit) = self.limit {
+            let parts = if usage < threshold(USAGE_LOW) { QUICK_GROWTH_PARTS } else { SLOW_GROWTH_PARTS };
+            self.limit = (limit < load * LIFTED_LOADS).then_some(limit + limit.div_ceil(parts));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,261 @@
+//! Client-side throttling of the requests to a node that has refused some as overloaded.
+//!
+//! A node spends CPU time on receiving a request even if it then refuses it. If every refusal led to a prompt
+//! retry, the retries would use up its capacity. So each refusal takes one from a window of concurrent
+//! requests, and each other reply adds one. If the window is down to one request, a refusal starts a pause.
+//!
+//! That pause is at least as long as the last interval between requests. An overload can consist of thousands
+//! of clients that each send little, and they too must slow down from the first refusal.
+//!
+//! Invariant: requests that wait for the window are sent in order. Deliberately absent: throttling after
+//! timeouts, which would prolong every short outage by a pause.
+
+use anser_proto::client::{ClientReply, Failure, Outcome};
+use anser_proto::{Body, Refusal};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+
+/// The bounds of a pause, before jitter shortens it by up to half.
+const PAUSE_MIN: Duration = Duration::from_millis(4);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// An attempt waits for at most one of this many parts of its operation's remaining time.
+const WAIT_PARTS: u32 = 3;
+/// Throttling ends this long after the last refusal.
+const LASTS: Duration = Duration::from_secs(4);
+
+/// The throttle of one node's reads or writes. Without recent refusals it only counts requests.
+pub(crate) struct Throttle {
+    created: Instant,
+    /// When the last request was sent, in microseconds since `created`.
+    last_sent_us: AtomicU64,
+    in_flight: AtomicU64,
+    /// Whether `window` is set; read without the lock.
+    is_active: AtomicBool,
+    window: Mutex<Option<Window>>,
+    /// A fair lock, held by the first waiting request.
+    queue: tokio::sync::Mutex<()>,
+    finished: Notify,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Window {
+    /// The most concurrent requests; at least 1.
+    size: u64,
+    /// The last pause. A refusal doubles it, and any other reply halves it.
+    pause: Duration,
+    paused_until: Instant,
+    ends: Instant,
+}
+
+/// Counts a request as in flight until it is dropped.
+pub(crate) struct Slot<'a> {
+    throttle: &'a Throttle,
+    /// The time since the previous request, or since the node became known.
+    interval: Duration,
+}
+
+impl Throttle {
+    pub fn new() -> Throttle {
+        Throttle {
+            created: Instant::now(),
+            last_sent_us: AtomicU64::new(0),
+            in_flight: AtomicU64::new(0),
+            is_active: AtomicBool::new(false),
+            window: Mutex::new(None),
+            queue: tokio::sync::Mutex::new(()),
+            finished: Notify::new(),
+        }
+    }
+
+    /// Whether the node has refused a request recently.
+    pub fn is_active(&self) -> bool {
+        self.is_active.load(SeqCst)
+    }
+
+    /// Whether no request is sent to the node at present.
+    pub fn is_paused(&self) -> bool {
+        self.is_active() && self.lock().is_some_and(|window| Instant::now() < window.paused_until)
+    }
+
+    /// Takes a slot for an attempt whose timeout is `slice`, in an operation that has `left`. Waits for at
+    /// most `slice`, so that other nodes can be tried.
+    pub async fn enter(&self, slice: Duration, left: Duration) -> Option<Slot<'_>> {
+        let patience = left / WAIT_PARTS;
+        // Boxed, because few operations wait and this future would enlarge all of them.
+        let mut slot =
+            if self.is_active() { Box::pin(self.wait(slice.min(patience))).await? } else { self.slot() };
+        // Otherwise the first refusal of an idle client would use up its operation's time.
+        slot.interval = slot.interval.min(patience);
+        Some(slot)
+    }
+
+    async fn wait(&self, wait_max: Duration) -> Option<Slot<'_>> {
+        let entered = async {
+            let _first = self.queue.lock().await;
+            while let Some(until) = self.closed_until(Instant::now()) {
+                let _ = timeout_at(until, self.finished.notified()).await;
+            }
+            self.slot()
+        };
+        tokio::time::timeout(wait_max, entered).await.ok()
+    }
+
+    fn slot(&self) -> Slot<'_> {
+        self.in_flight.fetch_add(1, SeqCst);
+        let now_us = u64::try_from(self.created.elapsed().as_micros()).unwrap_or(u64::MAX);
+        let interval_us = now_us.saturating_sub(self.last_sent_us.swap(now_us, SeqCst));
+        Slot { throttle: self, interval: Duration::from_micros(interval_us) }
+    }
+
+    /// `None` if a request may be sent. Otherwise the time of the next check, unless a request ends sooner.
+    fn closed_until(&self, now: Instant) -> Option<Instant> {
+        let mut window = self.lock();
+        let Window { size, paused_until, ends, .. } = (*window)?;
+        if now >= ends {
+            *window = None;
+            self.is_active.store(false, SeqCst);
+            None
+        } else if self.in_flight.load(SeqCst) >= size {
+            Some(ends)
+        } else {
+            (now < paused_until).then_some(paused_until)
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Window>> {
+        self.window.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Slot<'_> {
+    /// Adjusts the window according to the node's reply.
+    pub fn finish(self, reply: &Body) {
+        if is_overloaded(reply) {
+            self.narrow();
+        } else if self.throttle.is_active()
+            && let Some(window) = self.throttle.lock().as_mut()
+        {
+            window.size += 1;
+            window.pause /= 2;
+            window.paused_until = Instant::now();
+        }
+    }
+
+    fn narrow(&self) {
+        let (mut guard, now) = (self.throttle.lock(), Instant::now());
+        let in_flight = self.throttle.in_flight.load(SeqCst);
+        let window = guard.get_or_insert(Window {
+            size: in_flight,
+            pause: Duration::ZERO,
+            paused_until: now,
+            ends: now,
+        });
+        window.ends = now + LASTS;
+        window.size = window.size.min(in_flight) - 1;
+        if window.size == 0 {
+            window.size = 1;
+            window.pause = (window.pause * 2).max(self.interval).clamp(PAUSE_MIN, PAUSE_MAX);
+            window.paused_until = now + window.pause.mul_f64(0.5 + 0.5 * fastrand::f64());
+        }
+        self.throttle.is_active.store(true, SeqCst);
+    }
+}
+
+impl Drop for Slot<'_> {
+    fn drop(&mut self) {
+        self.throttle.in_flight.fetch_sub(1, SeqCst);
+        if self.throttle.is_active() {
+            self.throttle.finished.notify_one();
+        }
+    }
+}
+
+fn is_overloaded(reply: &Body) -> bool {
+    matches!(
+        reply,
+        Body::Refused(Refusal::Busy)
+            | Body::ClientReply(ClientReply { outcome: Outcome::Failed(Failure::Overloaded), .. })
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+    use futures_util::future::join_all;
+
+    const REFUSED: Body = Body::Refused(Refusal::Busy);
+    const OTHER: Body = Body::Refused(Refusal::TooOld);
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    /// Takes all slots that are free now, up to 100.
+    fn free_slots(throttle: &Throttle) -> Vec<Slot<'_>> {
+        (0..100)
+            .map_while(|_| tokio::task::unconstrained(throttle.enter(MINUTE, MINUTE)).now_or_never()?)
+            .collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn refusals_narrow_the_window_and_other_replies_widen_it() {
+        let throttle = Throttle::new();
+        let mut slots: Vec<Slot<'_>> = (0..10).map(|_| throttle.slot()).collect();
+        slots.drain(..6).for_each(|slot| slot.finish(&REFUSED));
+        assert!(free_slots(&throttle).is_empty());
+        assert!(throttle.enter(Duration::from_millis(100), MINUTE).await.is_none());
+        slots.into_iter().for_each(|slot| slot.finish(&OTHER));
+        assert_eq!(free_slots(&throttle).len(), 8);
+        tokio::time::sleep(LASTS).await;
+        assert_eq!(free_slots(&throttle).len(), 100);
+        assert!(!throttle.is_active());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pause_doubles_up_to_its_bound_and_only_follows_refusals() {
+        let throttle = Throttle::new();
+        throttle.slot().finish(&REFUSED);
+        for pause_ms in [4, 8, 16, 32, 64, 128, 256, 512, 1024, 2000, 2000] {
+            let started = Instant::now();
+            throttle.enter(MINUTE, MINUTE).await.unwrap().finish(&REFUSED);
+            let waited_ms = started.elapsed().as_millis();
+            assert!((pause_ms / 2..=pause_ms + 1).contains(&waited_ms), "{waited_ms} of {pause_ms} ms");
+        }
+        throttle.enter(MINUTE, MINUTE).await.unwrap().finish(&OTHER);
+        assert_eq!(free_slots(&throttle).len(), 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn client_that_sends_little_pauses_for_about_its_interval() {
+        let throttle = Throttle::new();
+        tokio::time::sleep(Duration::from_millis(600)).await;
+        throttle.slot().finish(&REFUSED);
+        assert!(throttle.enter(MINUTE, Duration::from_millis(885)).await.is_none() && throttle.is_paused());
+        tokio::time::sleep(Duration::from_millis(310)).await;
+        assert!(!throttle.is_paused());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn idle_client_can_retry_its_first_refusal_in_time() {
+        let (throttle, timeout) = (Throttle::new(), Duration::from_millis(300));
+        tokio::time::sleep(MINUTE).await;
+        throttle.enter(timeout, timeout).await.unwrap().finish(&REFUSED);
+        assert!(throttle.enter(timeout, timeout).await.is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn waiting_requests_are_sent_in_order_even_if_calls_are_cancelled() {
+        let (throttle, order) = (Throttle::new(), Mutex::new(Vec::new()));
+        throttle.slot().finish(&REFUSED);
+        let started = Instant::now();
+        join_all((0..10).map(async |number| {
+            let _slot = throttle.enter(MINUTE, MINUTE).await.unwrap();
+            order.lock().unwrap().push(number);
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }))
+        .await;
+        assert_eq!(*order.lock().unwrap(), Vec::from_iter(0..10));
+        assert!((100..200).contains(&started.elapsed().as_millis()), "{:?}", started.elapsed());
+    }
+}
