@@ -44,7 +44,7 @@ pub struct Config {
     pub value_bytes_max: usize,
     /// Most concurrent operations. The host's admission control bounds their bytes.
     pub inflight_max: usize,
-    /// Load shedding always admits this many small requests of a class. So few are not the cause of their own delay.
+    /// Load shedding always admits this many small requests of a class. So few do not delay each other.
     pub shedding_limit_min: u32,
     /// Hedged reads allowed per thousand gets.
     pub hedge_per_mille: u32,

@@ -198,7 +198,7 @@ impl Shared {
         let _in_flight = self.rotation.track();
         let timeout = timeout.min(TIMEOUT_MAX);
         let started = Instant::now();
-        // An overloaded node is slower than its history suggests, and a premature retry would add to its load.
+        // An overloaded node is slower than its history suggests, and a premature retry adds to its load.
         let measured = measure.zip(order.first()).filter(|(kind, peer)| !peer.throttle(*kind).is_active());
         let latency = measured.map(|(kind, peer)| peer.latency(kind)).unwrap_or_default();
         let first = body(false);

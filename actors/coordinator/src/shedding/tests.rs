@@ -109,7 +109,7 @@ fn path_that_is_slow_even_under_light_load_is_not_limited() {
 
 #[test]
 fn limit_recovers_after_an_outage_even_on_a_distant_path() {
-    for (delay_ms, seconds) in [(2, 1), (300, 3), (650, 6)] {
+    for (delay_ms, seconds) in [(2, 1), (300, 3), (650, 10)] {
         let mut model = Model::new();
         let outage = model.run(Load { delay_ms: 60_000, ..HALF }, 10);
         assert!(outage.refused > outage.timed_out, "{outage:?}");

@@ -169,9 +169,7 @@ impl Shared {
                 }
             }
         };
-        if retries.refused() > 0 {
-            self.refused.fetch_add(retries.refused(), Ordering::Relaxed);
-        }
+        self.refused.fetch_add(retries.refused(), Ordering::Relaxed);
         result.inspect(|outcome| self.note_ring_version(outcome))
     }
 
