@@ -86,7 +86,7 @@ pub async fn run(plan: Plan) {
     println!("{clients} clients, a capacity of {capacity:.0} puts/s, and {limit_mib} MiB per node\n");
     Phase::print_table(&phases, &generator.samples.borrow());
     let ((attempts, refused), count) = (generator.attempts(), generator.samples.borrow().len());
-    println!("\n{count} puts took {attempts} attempts, of which nodes refused {refused}");
+    println!("\n{count} puts took {attempts} attempts, of which {refused} were refused or held back");
     for phase in &phases {
         let omitted = generator.omitted.borrow().iter().filter(|due| phase.contains(**due)).count();
         if omitted > 0 {
