@@ -168,15 +168,19 @@ fn relative(path: &Path) -> String {
     path.strip_prefix(root()).unwrap_or(path).display().to_string()
 }
 
-/// The dependencies of each workspace package, excluding dev-dependencies.
-fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
+/// Cargo's description of the workspace.
+fn metadata() -> serde_json::Value {
     let output = Command::new(env!("CARGO"))
         .args(["metadata", "--format-version", "1", "--no-deps", "--offline"])
         .current_dir(root())
         .output()
         .expect("cargo runs");
-    let metadata: serde_json::Value =
-        serde_json::from_slice(&output.stdout).expect("cargo metadata prints JSON");
+    serde_json::from_slice(&output.stdout).expect("cargo metadata prints JSON")
+}
+
+/// The dependencies of each workspace package, excluding dev-dependencies.
+fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
+    let metadata = metadata();
     let packages = metadata["packages"].as_array().expect("packages");
     packages
         .iter()
@@ -208,6 +212,15 @@ fn crates_have_only_allowed_dependencies() {
     for package in allowed_by_package.keys() {
         assert!(dependencies.contains_key(*package), "{package} in ALLOWED_DEPENDENCIES does not exist");
     }
+}
+
+/// Otherwise the README's `cargo run` fails.
+#[test]
+fn only_the_product_sets_default_run() {
+    let metadata = metadata();
+    let packages = metadata["packages"].as_array().expect("packages");
+    let defaults: Vec<&str> = packages.iter().filter_map(|package| package["default_run"].as_str()).collect();
+    assert_eq!(defaults, ["anser"]);
 }
 
 #[test]
