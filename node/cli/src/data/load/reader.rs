@@ -9,7 +9,6 @@ use crate::failure::Failure;
 use encoding_rs::Encoding;
 use indicatif::ProgressBar;
 use std::thread::JoinHandle;
-use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 /// Capacity of the queue between the reader and the workers.
@@ -47,39 +46,21 @@ pub(super) struct ReaderResult {
     pub notes: Vec<String>,
 }
 
-/// The reader's end of the workers' queue.
-struct Queue {
-    sender: mpsc::Sender<QueuedRow>,
-    runtime: Handle,
-}
-
-impl Queue {
-    /// Returns false if the workers have stopped. A full queue must first become half empty, or each row
-    /// would cost a wake-up of this thread.
-    fn push(&self, row: QueuedRow) -> bool {
-        if self.sender.capacity() == 0 {
-            drop(self.runtime.block_on(self.sender.reserve_many(READ_AHEAD_ROWS / 2)));
-        }
-        self.sender.blocking_send(row).is_ok()
-    }
-}
-
 impl Reader {
     /// Spawns the reader thread.
     pub fn start(self) -> (mpsc::Receiver<QueuedRow>, JoinHandle<ReaderResult>) {
         let (sender, rows) = mpsc::channel(READ_AHEAD_ROWS);
-        let queue = Queue { sender, runtime: Handle::current() };
-        (rows, std::thread::spawn(move || self.read(&queue)))
+        (rows, std::thread::spawn(move || self.read(&sender)))
     }
 
-    fn read(self, queue: &Queue) -> ReaderResult {
+    fn read(self, sender: &mpsc::Sender<QueuedRow>) -> ReaderResult {
         let mut result =
             ReaderResult { read: Ok(()), last_skipped: None, key_limit_reached: false, notes: Vec::new() };
-        result.read = self.read_rows(queue, &mut result);
+        result.read = self.read_rows(sender, &mut result);
         result
     }
 
-    fn read_rows(self, queue: &Queue, result: &mut ReaderResult) -> Result<(), Failure> {
+    fn read_rows(self, sender: &mpsc::Sender<QueuedRow>, result: &mut ReaderResult) -> Result<(), Failure> {
         let Reader { mut input, options, encoding, from, verify, bar } = self;
         let (mut keys, mut last_rows) = (SeenKeys::default(), LastRows::default());
         if verify {
@@ -88,7 +69,7 @@ impl Reader {
                 if let Ok(row) = row {
                     last_rows.take(&row.key, position.number());
                 }
-                !queue.sender.is_closed()
+                !sender.is_closed()
             };
             // The second pass encounters the same error, and reports it.
             let _reported_later =
@@ -109,7 +90,7 @@ impl Reader {
                 true => last_rows.has_later_row(&row.key, position.number()),
                 false => keys.is_duplicate(&row.key),
             });
-            queue.push(QueuedRow { position, row, repeated })
+            sender.blocking_send(QueuedRow { position, row, repeated }).is_ok()
         };
         let read = source::read(&mut input.text(encoding, &bar)?, &options, &mut result.notes, &mut sink);
         result.notes.extend(float_keys.warning());
