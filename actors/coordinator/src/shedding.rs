@@ -2,7 +2,7 @@
 //!
 //! Fixed limits bound memory, but admit more than an overloaded cluster completes before the deadlines, so
 //! that all its work is wasted. The signal here is the **usage**: the share of its time limit that a request
-//! took, averaged over a window. It reveals a queue anywhere on the request's path, on any node.
+//! took, averaged over a window. It reveals any queue after the request's admission, on any node.
 //!
 //! Invariant: nothing is refused before the usage has exceeded [`USAGE_START`], or while a class has less
 //! than the minimum limit in flight. A refused request has no effect.
@@ -11,7 +11,7 @@ use anser_machine::Op;
 use anser_model::Level;
 use anser_proto::Tick;
 
-/// The usage of a request that timed out.
+/// The usage of a request that timed out. Usage is in thousandths of the time limit.
 const USAGE_FULL: u64 = 1000;
 /// Shedding starts above this usage. A busy cluster that meets its deadlines needs no limit, but a request
 /// also waits before the coordinator sees it, and a refusal must reach the client in time.

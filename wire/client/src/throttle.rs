@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout_at};
 /// The bounds of a pause, before jitter shortens it by up to half.
 const PAUSE_MIN: Duration = Duration::from_millis(4);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// An attempt waits for at most one of this many parts of its operation's remaining time.
+/// An attempt waits for at most its operation's remaining time divided by this number.
 const WAIT_PARTS: u32 = 3;
 /// Throttling ends this long after the last refusal.
 const LASTS: Duration = Duration::from_secs(4);

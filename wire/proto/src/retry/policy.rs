@@ -38,8 +38,8 @@ const ATTEMPT_PER_MIB: Duration = Duration::from_millis(100);
 const SIBLINGS_ALLOWANCE: u32 = 5;
 /// No attempt starts with less time left.
 const ATTEMPT_MIN: Duration = Duration::from_millis(2);
-/// After a refusal as overloaded, no attempt starts in the last of this many parts of the timeout, or in its
-/// last [`ATTEMPT_FIRST_MAX`] if that is less. It would time out, and turn a failure into an unknown outcome.
+/// After a refusal as overloaded, an attempt needs the timeout divided by this number, or at most
+/// [`ATTEMPT_FIRST_MAX`]. With less time it would time out, and turn a failure into an unknown outcome.
 const OVERLOADED_PARTS: u32 = 3;
 /// The first backoff. It doubles each time.
 const BACKOFF_FIRST_MS: u64 = 4;
