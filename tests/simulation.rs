@@ -84,3 +84,18 @@ fn disks_that_skip_syncs_are_detected() {
 fn oracle_restores_an_incoming_replica_whose_loss_a_crash_undid() {
     passes(&run(263, &profile("ring").expect("a known profile"), &Options::default()));
 }
+
+#[test]
+fn operator_restores_the_votes_after_the_sole_voter_lost_the_newest_ring_record() {
+    passes(&run(305, &profile("scans").expect("a known profile"), &Options::default()));
+}
+
+#[test]
+fn oracle_allows_for_a_client_that_keeps_the_clock_error_of_a_node() {
+    passes(&run(1158, &profile("types").expect("a known profile"), &Options::default()));
+}
+
+#[test]
+fn oracle_prefers_a_pending_batch_to_an_expired_one_with_the_same_result() {
+    passes(&run(1437, &profile("types").expect("a known profile"), &Options::default()));
+}

@@ -19,6 +19,7 @@ use crate::world::registers::KEYSPACES;
 use crate::{Options, Report};
 use anser_model::ring::MemberState;
 use anser_model::{Hlc, Level, RingVersion};
+use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Time limit for initializing the cluster.
@@ -128,7 +129,7 @@ impl World {
         self.replace_stopped();
         self.introduce_all();
         let agreed = self.wait_for(AGREEMENT_US, |world| {
-            world.views().is_ok() && world.all_serve() && world.ring_versions_agree()
+            world.views().is_ok() && world.all_serve() && world.surviving_ring_has_spread()
         });
         let agreed = agreed.map_err(|late| format!("{late}: {}", self.not_agreed()));
         let agreed = agreed.and_then(|()| self.views());
@@ -388,6 +389,14 @@ impl World {
         self.members().into_iter().all(|n| Some(self.nodes[n].step) == newest)
     }
 
+    /// The newest record may have been lost together with most votes. Members can then agree only on an
+    /// earlier one, until the operator restores the votes in `await_moved`.
+    fn surviving_ring_has_spread(&self) -> bool {
+        let versions: BTreeSet<RingVersion> =
+            self.members().into_iter().map(|n| self.nodes[n].step).collect();
+        self.ring_versions_agree() || (versions.len() == 1 && self.has_lost_most_votes())
+    }
+
     fn views(&self) -> Result<(), String> {
         let members = self.members().into_iter().map(|n| &self.nodes[n]);
         let views: Vec<_> = members.map(|node| (node.id(), node.view.clone())).collect();
@@ -406,7 +415,8 @@ impl World {
     fn not_agreed(&self) -> String {
         let steps: Vec<_> = self.members().into_iter().map(|n| (n, self.nodes[n].step.0)).collect();
         let silent: Vec<usize> = self.members().into_iter().filter(|n| !self.serves(*n)).collect();
-        format!("nodes {silent:?} are not serving; ring versions {steps:?}; {:?}", self.views().err())
+        let (newest, views) = (self.oracle.newest.step.0, self.views().err());
+        format!("nodes {silent:?} are not serving; ring versions {steps:?}, newest {newest}; {views:?}")
     }
 
     /// Advances time until a condition holds. Fails after `within` microseconds, or on a violation.

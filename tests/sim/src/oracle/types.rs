@@ -107,6 +107,12 @@ impl ClockRange {
         }
     }
 
+    /// Records a reading of a client's clock, which may have adopted the error of a node. Its writes advance
+    /// the hybrid logical clocks by which commands judge expiry.
+    pub fn note_client(&mut self, clock_ms: u64) {
+        self.latest_ms = self.latest_ms.max(clock_ms);
+    }
+
     /// The earliest reading of any clock since the true time `true_ms`.
     pub fn earliest_since(&self, true_ms: u64) -> u64 {
         true_ms - if self.lagged_at_ms >= true_ms { self.lag_ms } else { NODE_ERROR_MS }

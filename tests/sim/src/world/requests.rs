@@ -98,6 +98,7 @@ impl World {
             Some(client.max_applied).filter(|max_applied| max_applied.ms() <= now_ms + APPLIED_AHEAD_MS_MAX);
         client.clock = client.clock.max(max_applied.unwrap_or_default()).tick(now_ms);
         let issued = client.clock.max(client.min_timestamp.take().unwrap_or_default());
+        self.oracle.types.clocks.note_client(now_ms);
         let token =
             client.sessions[intent.slot].token.as_ref().filter(|_| context_kind == ContextKind::Token);
         if token.is_some_and(|token| token.shown > 1) {

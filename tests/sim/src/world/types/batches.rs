@@ -19,7 +19,7 @@ use anser_model::{Body as Value, Hlc, KeyState, RequestId, RingVersion};
 use anser_proto::client::ClientRequest;
 use anser_proto::replicate::ReplicaRequest;
 use anser_proto::update::{ApplyCommands, Batch};
-use anser_proto::{Address, Body, Envelope, OpId};
+use anser_proto::{Address, Body, Envelope, OpId, Tick};
 use std::collections::HashMap;
 use std::rc::Rc;
 
@@ -42,6 +42,7 @@ struct ReceivedBatch {
     /// The node's boot, and the generation of its replica actor.
     receiver: (u32, u32),
     at: u64,
+    deadline: Tick,
     op: OpId,
     epoch: RingVersion,
     request: ApplyCommands,
@@ -139,7 +140,8 @@ impl World {
             self.observe_batched(n, slot, envelope.step, commands);
         }
         let (receiver, at, op, epoch) = (self.receiver(n, slot), self.now(), envelope.op, envelope.step);
-        let batch = ReceivedBatch { node: n, slot, receiver, at, op, epoch, request: (**apply).clone() };
+        let (deadline, request) = (envelope.deadline, (**apply).clone());
+        let batch = ReceivedBatch { node: n, slot, receiver, at, deadline, op, epoch, request };
         let batches = &mut self.replica_requests.batches;
         batches.retain(|old| (old.node, old.slot) != (n, slot) || old.receiver == receiver);
         batches.push(batch);
@@ -191,17 +193,17 @@ impl World {
             return;
         }
         let (receiver, now) = (self.receiver(append.node, append.slot), self.now());
-        let batches = &self.replica_requests.batches;
-        let mut candidates: Vec<(bool, usize)> = batches
+        let (batches, tick) = (&self.replica_requests.batches, self.nodes[append.node].tick(now));
+        let mut candidates: Vec<(bool, bool, usize)> = batches
             .iter()
             .enumerate()
             .filter(|(_, it)| (it.node, it.slot, it.receiver) == (append.node, append.slot, receiver))
-            .map(|(index, batch)| (batch.at != now, index))
+            .map(|(index, batch)| (batch.at != now, batch.deadline < tick, index))
             .collect();
         // An earlier batch may have expired, or have made no edit and be waiting for a sync before its reply.
         candidates.sort_unstable();
         let replayed =
-            candidates.into_iter().map(|(_, index)| (index, replay(&batches[index].request, append)));
+            candidates.into_iter().map(|(_, _, index)| (index, replay(&batches[index].request, append)));
         let cause = replayed.filter(|(_, it)| !it.steps.is_empty()).min_by_key(|(_, it)| it.result.is_err());
         if let Some((index, replayed)) = cause {
             let batch = self.replica_requests.batches.remove(index);
