@@ -20,8 +20,8 @@ fn scenarios() -> Vec<PathBuf> {
 /// Describes a mismatch between expected and actual output.
 fn difference(path: &Path, command_run: &CommandRun) -> String {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let (expected, actual): (Vec<&str>, Vec<&str>) =
-        (command_run.expected.lines().collect(), command_run.actual.lines().collect());
+    let expected: Vec<&str> = command_run.expected.lines().collect();
+    let actual: Vec<&str> = command_run.actual.lines().collect();
     let same = expected.iter().zip(&actual).take_while(|(expected, actual)| expected == actual).count();
     let marked = |lines: &[&str]| {
         let mark = |(at, line): (usize, &&str)| format!("    {} {line}\n", if at < same { ' ' } else { '|' });
@@ -52,7 +52,8 @@ fn check(path: &Path, update: bool) -> Option<String> {
 
 #[test]
 fn scenarios_match_their_expected_output() {
-    let (scenarios, update) = (scenarios(), std::env::var_os("UPDATE").is_some());
+    let scenarios = scenarios();
+    let update = std::env::var_os("UPDATE").is_some();
     let differences: Vec<String> = scenarios.iter().filter_map(|path| check(path, update)).collect();
     assert!(
         differences.is_empty(),

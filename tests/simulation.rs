@@ -10,7 +10,8 @@ const SEEDS: std::ops::Range<u64> = 1000..1001;
 const FAULTS_MS: u64 = 4_000;
 
 fn passes(report: &Report) {
-    let (seed, name) = (report.seed, report.profile);
+    let seed = report.seed;
+    let name = report.profile;
     if let Some(violation) = &report.violation {
         panic!("seed {seed} of profile {name}: {violation:?}");
     }
@@ -60,8 +61,8 @@ fn early_and_repeated_timeouts_do_not_change_a_run() {
             scope.spawn({
                 let eager = eager.clone();
                 move || {
-                    let (plain, twinned) =
-                        (run(2000, &profile, &Options::default()), run(2000, &profile, &eager));
+                    let plain = run(2000, &profile, &Options::default());
+                    let twinned = run(2000, &profile, &eager);
                     passes(&twinned);
                     assert_eq!(plain.hash, twinned.hash, "{}", profile.name);
                     let evaluated = twinned.checks.iter().find(|(name, _)| *name == "timeouts_are_harmless");

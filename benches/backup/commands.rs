@@ -31,7 +31,8 @@ impl Finished {
 pub fn start(servers: &Servers, directory: &Path, line: &str, stdout: Stdio) -> JoinHandle<Finished> {
     let mut command = servers.command();
     command.args(line.split(' ')).current_dir(directory).stdin(Stdio::null()).stdout(stdout);
-    let (started, child) = (Instant::now(), command.spawn().unwrap());
+    let started = Instant::now();
+    let child = command.spawn().unwrap();
     std::thread::spawn(move || watch(child, started))
 }
 

@@ -39,11 +39,13 @@ impl Gets {
     /// Starts a get every [`INTERVAL`] while `more` returns true, and records the latencies. `next` numbers
     /// the gets, so that no phase rereads the cached keys of another.
     pub async fn sample(&self, next: &mut u64, latency_us: &mut Histogram<u64>, more: impl Fn() -> bool) {
-        let (mut ticks, mut tasks) = (tokio::time::interval(INTERVAL), JoinSet::new());
+        let mut ticks = tokio::time::interval(INTERVAL);
+        let mut tasks = JoinSet::new();
         while more() {
             let started = ticks.tick().await;
             *next += 1;
-            let (gets, n) = (self.clone(), *next);
+            let gets = self.clone();
+            let n = *next;
             tasks.spawn_local(async move { gets.get(n).await.map(|()| started.elapsed()) });
         }
         for took in tasks.join_all().await {

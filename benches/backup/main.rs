@@ -151,7 +151,8 @@ impl Bench {
     /// Samples the latency of gets alone, beside backups of `default`, and alone again.
     async fn latency(&self, keys: u64, time: Duration) {
         fs::remove_file(self.directory.path().join("default.anser")).unwrap();
-        let (gets, mut next) = (Gets::new(&self.client, "default", keys), GETS_MAX);
+        let gets = Gets::new(&self.client, "default", keys);
+        let mut next = GETS_MAX;
         let [mut alone, mut beside] = [(); 2].map(|()| Histogram::<u64>::new(3).unwrap());
         let mut backups = Vec::new();
         for is_first in [true, false] {

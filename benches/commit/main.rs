@@ -52,7 +52,8 @@ fn main() {
     println!("commit log: {:?}", commit_log::selected());
     println!("records  groups     raw us   store us   ratio   store us/record");
     for (records, count) in groups {
-        let (mut raw_times, mut store_times) = (Vec::with_capacity(count), Vec::with_capacity(count));
+        let mut raw_times = Vec::with_capacity(count);
+        let mut store_times = Vec::with_capacity(count);
         for round in 0..count + WARM_UP.min(count) {
             std::thread::sleep(PAUSE);
             let group = store.group(records);
@@ -65,8 +66,10 @@ fn main() {
                 store_times.push(spent_store);
             }
         }
-        let (raw_us, store_us) = (quartile_us(raw_times), quartile_us(store_times));
-        let (ratio, each_us) = (store_us / raw_us, store_us / records as f64);
+        let raw_us = quartile_us(raw_times);
+        let store_us = quartile_us(store_times);
+        let ratio = store_us / raw_us;
+        let each_us = store_us / records as f64;
         println!("{records:>7} {count:>7} {raw_us:>10.1} {store_us:>10.1} {ratio:>7.2} {each_us:>17.2}");
     }
     store.disk.close();

@@ -386,7 +386,8 @@ impl Store for AnserStore {
     fn scan(&mut self) -> usize {
         let mut keys = 0;
         for partition in (0..super::workload::PARTITIONS).map(PartitionId) {
-            let (mut scan, mut in_flight) = (Scan::new(partition, None, PAGE.0, PAGE.1), BTreeMap::new());
+            let mut scan = Scan::new(partition, None, PAGE.0, PAGE.1);
+            let mut in_flight = BTreeMap::new();
             loop {
                 let page = self.page(&mut scan, &mut in_flight);
                 keys += page.entries.len();

@@ -142,7 +142,8 @@ fn distributions() -> [(&'static str, Distribution); 2] {
 
 /// Measures reading Anser's SSTables directly through sled, and a round trip between threads.
 fn tables_alone(dir: &Path, cache_bytes: usize) {
-    let (tables, gets) = (Tables::open(dir, cache_bytes, sizes().records), sizes().gets);
+    let tables = Tables::open(dir, cache_bytes, sizes().records);
+    let gets = sizes().gets;
     for (name, distribution) in distributions() {
         alone(&format!("{name} SSTable row, read directly through sled"), &mut |measured| {
             tables.get(&distribution, 0..gets, measured);
@@ -225,7 +226,8 @@ fn take_turn(
 ) {
     let order = if turn.is_multiple_of(2) { [0, 1] } else { [1, 0] };
     for place in order {
-        let (store, measured) = (stores[place].as_mut(), &mut row.measured[place]);
+        let store = stores[place].as_mut();
+        let measured = &mut row.measured[place];
         let before = (BytesWritten::so_far(), store.filters());
         part(store, turn, measured);
         let working = Instant::now();
@@ -354,7 +356,8 @@ fn absent(stores: &mut [Box<dyn Store>; 2]) -> Row {
 /// are interleaved, because the machine's speed drifts within minutes.
 fn gets_during_background_work(stores: &mut [Box<dyn Store>; 2]) -> [Row; 3] {
     let names = ["get after overwriting", "get during compaction", "get during overwrites"];
-    let (mut rows, rounds) = (names.map(Row::new), sizes().turns * ROUNDS);
+    let mut rows = names.map(Row::new);
+    let rounds = sizes().turns * ROUNDS;
     for round in 0..rounds {
         let [without, merges, overwrites] = &mut rows;
         take_turn(without, stores, round, false, &mut |store, turn, measured| {

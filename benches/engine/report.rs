@@ -53,12 +53,15 @@ fn process_bytes_written() -> u64 {
 
 /// Waits until the process stops writing, then reads the counters.
 pub fn quiet() -> BytesWritten {
-    let (started, mut since, mut bytes) = (Instant::now(), Instant::now(), process_bytes_written());
+    let started = Instant::now();
+    let mut since = Instant::now();
+    let mut bytes = process_bytes_written();
     while since.elapsed() < sizes().quiet && started.elapsed() < IDLE_TIMEOUT {
         std::thread::park_timeout(Duration::from_millis(20));
         let now = process_bytes_written();
         if now != bytes {
-            (since, bytes) = (Instant::now(), now);
+            since = Instant::now();
+            bytes = now;
         }
     }
     BytesWritten::so_far()
@@ -163,7 +166,8 @@ impl Row {
     /// Prints throughput and latency.
     pub fn print(&self) {
         let [first, second] = &self.measured;
-        let (mine, others) = (first.per_second(), second.per_second());
+        let mine = first.per_second();
+        let others = second.per_second();
         println!(
             "{:<26} {mine:>12.0} {others:>12.0} {:>7.2}   {:<28} {:<28}",
             self.name,

@@ -35,8 +35,10 @@ pub async fn run(
     let started = Instant::now();
     let mut workers = JoinSet::new();
     for _ in 0..outstanding {
-        let (next, latency_us, more, operation) =
-            (next.clone(), latency_us.clone(), more.clone(), operation.clone());
+        let next = next.clone();
+        let latency_us = latency_us.clone();
+        let more = more.clone();
+        let operation = operation.clone();
         workers.spawn_local(async move {
             let mut failures = Vec::new();
             while more(next.get()) {

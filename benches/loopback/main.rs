@@ -78,7 +78,8 @@ async fn put(anser: &Anser, outstanding: u64, first: u64, count: u64) -> Run {
 /// Runs `count` gets over the range `keys`.
 async fn get(anser: &Anser, outstanding: u64, keys: Range<u64>, count: u64) -> Run {
     let anser = anser.clone();
-    let (first, many) = (keys.start, keys.end - keys.start);
+    let first = keys.start;
+    let many = keys.end - keys.start;
     let one = async move |n| anser.get(first + load::any_of(many, n)).await;
     load::run(outstanding, move |n| n < count, one).await
 }
@@ -92,8 +93,10 @@ async fn measure(
     anser: &Anser,
     load: impl Future<Output = Run>,
 ) {
-    let (commits_before, attempts_before) = (servers.commits(), anser.attempts());
-    let (before, own_before) = (servers.cpu(), Cpu::of_this_process());
+    let commits_before = servers.commits();
+    let attempts_before = anser.attempts();
+    let before = servers.cpu();
+    let own_before = Cpu::of_this_process();
     let run = load.await;
     let own = Cpu::of_this_process().since(&own_before);
     servers.settle().await;

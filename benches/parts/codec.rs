@@ -25,7 +25,8 @@ pub fn bench(criterion: &mut Criterion) {
             });
         });
         group.bench_function(format!("decode {name}"), |bencher| {
-            let (from, me) = (envelope.from.node, envelope.to.node);
+            let from = envelope.from.node;
+            let me = envelope.to.node;
             bencher.iter(|| frame::decode(black_box(&content), from, me, Tick(0)).unwrap());
         });
     }

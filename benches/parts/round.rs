@@ -191,7 +191,8 @@ impl Cluster {
 
     /// Turns the effects of a step into queued events or the client's reply.
     fn carry_out(&mut self, at: usize, role: Role) {
-        let (order, todo) = (&self.order, &mut self.todo);
+        let order = &self.order;
+        let todo = &mut self.todo;
         for effect in self.out.drain() {
             match effect {
                 Effect::Send(Envelope { body: Body::ClientReply(reply), .. }) => self.reply = Some(reply),

@@ -79,7 +79,8 @@ impl Etcd {
 
     /// Writes key `n`.
     pub async fn put(&self, n: u64) -> Result<(), String> {
-        let (key, value) = (key(n), value(n));
+        let key = key(n);
+        let value = value(n);
         let fields = [key.as_bytes(), &value];
         let put = self.channel().call(PUT, &fields);
         let reply = match self.has_lost_leader.get() {
@@ -108,7 +109,10 @@ impl Etcd {
 fn member(program: &Path, directory: &Path, first: u16, at: u16) -> ChildProcess {
     let url = |offset: u16| format!("http://127.0.0.1:{}", first + offset);
     let cluster: Vec<String> = (0..NODES).map(|at| format!("m{at}={}", url(NODES + at))).collect();
-    let (name, cluster, clients, peers) = (format!("m{at}"), cluster.join(","), url(at), url(NODES + at));
+    let name = format!("m{at}");
+    let cluster = cluster.join(",");
+    let clients = url(at);
+    let peers = url(NODES + at);
     let directory = directory.join(&name);
     std::fs::create_dir(&directory).unwrap();
     let mut args = vec!["--name", &name, "--data-dir", "data", "--initial-cluster", &cluster];

@@ -49,9 +49,12 @@ pub async fn compare(schedule: Schedule) {
 }
 
 async fn measure(name: &str, store: Store, node: u16, schedule: Schedule) {
-    let (store, is_over, repeated) = (Rc::new(store), Rc::new(Cell::new(false)), Rc::new(Cell::new(0)));
+    let store = Rc::new(store);
+    let is_over = Rc::new(Cell::new(false));
+    let repeated = Rc::new(Cell::new(0));
     let put = {
-        let (store, repeated) = (store.clone(), repeated.clone());
+        let store = store.clone();
+        let repeated = repeated.clone();
         async move |n: u64| {
             while store.put(n % KEYS).await.is_err() {
                 repeated.set(repeated.get() + 1);

@@ -52,7 +52,8 @@ impl Benchmark {
         table::print_head();
         for depth in PIPELINE_DEPTHS {
             for (name, options, requests) in WORKLOADS {
-                let (depth_text, requests) = (depth.to_string(), requests * depth.isqrt());
+                let depth_text = depth.to_string();
+                let requests = requests * depth.isqrt();
                 let options = [&["-c", "64", "-d", "100", "-P", &depth_text], options].concat();
                 let rows = self.medians(&stores, requests, &options).await;
                 table::print(&format!("{name}, -P {depth}"), &rows);
@@ -66,7 +67,8 @@ impl Benchmark {
         let stores = [Cluster::Anser(Servers::start())];
         table::print_head();
         for elements in ELEMENTS {
-            let (key, range) = (format!("hash:{elements}"), elements.to_string());
+            let key = format!("hash:{elements}");
+            let range = elements.to_string();
             for first in (0..elements).step_by(FILL_BATCH as usize) {
                 // `redis-benchmark` replaces `__rand_int__` by a number with 12 digits.
                 let fields: Vec<String> =
@@ -75,7 +77,8 @@ impl Benchmark {
                 let command: Vec<&str> = ["-c", "1", "HSET", &key].into_iter().chain(pairs).collect();
                 self.turn(&stores[0], 0, 1, &command).await;
             }
-            let (write, read) = (["HSET", &key, "__rand_int__", "87654321"], ["HGET", &key, "__rand_int__"]);
+            let write = ["HSET", &key, "__rand_int__", "87654321"];
+            let read = ["HGET", &key, "__rand_int__"];
             for (command, clients, requests) in
                 [(&write[..], "1", 300), (&write, "64", 6_000), (&read, "1", 1_000)]
             {
@@ -102,8 +105,10 @@ impl Benchmark {
     }
 
     async fn turn(&self, store: &Cluster, round: usize, requests: u64, options: &[&str]) -> Measurement {
-        let (before, client_before) = (store.cpu(), Cpu::of_exited_children());
-        let (port, count) = (store.redis_port(round).to_string(), requests.to_string());
+        let before = store.cpu();
+        let client_before = Cpu::of_exited_children();
+        let port = store.redis_port(round).to_string();
+        let count = requests.to_string();
         let mut command = Command::new(&self.program);
         let output = command.args(["-p", &port, "-n", &count, "--csv"]).args(options).output().unwrap();
         let errors = String::from_utf8_lossy(&output.stderr);

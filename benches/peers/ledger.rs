@@ -55,7 +55,8 @@ impl Ledger {
 
     /// Begins a write, and returns its value.
     pub fn write(&self, key: u64) -> (Write, Bytes) {
-        let (mut keys, at) = (self.keys.borrow_mut(), key as usize);
+        let mut keys = self.keys.borrow_mut();
+        let at = key as usize;
         if keys.len() <= at {
             keys.resize(at + 1, History::default());
         }
@@ -124,7 +125,8 @@ pub fn mix(n: u64) -> u64 {
 pub fn test() {
     let ledger = Ledger::new(100);
     let passes = |value: Option<&[u8]>| ledger.check(ledger.read(0), value).is_ok();
-    let ((first, old), (second, concurrent)) = (ledger.write(0), ledger.write(0));
+    let (first, old) = ledger.write(0);
+    let (second, concurrent) = ledger.write(0);
     assert!(passes(None));
     ledger.acknowledged(second);
     ledger.acknowledged(first);

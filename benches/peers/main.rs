@@ -169,10 +169,14 @@ async fn compare(stores: Vec<Store>, workloads: &[(Operation, u64)], sizes: &Siz
 impl Subject {
     /// Runs one turn. CPU time includes the background work that follows the last reply.
     async fn turn(&self, (operation, outstanding): (Operation, u64), sizes: &Sizes) -> Measurement {
-        let (before, own_before) = (self.store.cpu(), Cpu::of_this_process());
-        let (started, turn, operations_max) = (Instant::now(), sizes.turn, sizes.operations_max);
+        let before = self.store.cpu();
+        let own_before = Cpu::of_this_process();
+        let started = Instant::now();
+        let turn = sizes.turn;
+        let operations_max = sizes.operations_max;
         let more = move |n| n < operations_max && started.elapsed() < turn;
-        let (store, keys) = (self.store.clone(), self.keys.get());
+        let store = self.store.clone();
+        let keys = self.keys.get();
         let load = load::run(outstanding, more, async move |n| match operation {
             Operation::Put => store.put(keys + n).await,
             Operation::Overwrite => store.put(load::any_of(keys, n)).await,

@@ -50,7 +50,9 @@ impl Connection {
 /// Writes requests and dispatches replies until either side closes the connection.
 async fn serve(mut stream: TcpStream, mut requests: mpsc::UnboundedReceiver<Request>) -> io::Result<()> {
     let (mut from_server, mut to_server) = stream.split();
-    let (mut batch, mut output, mut input) = (Vec::new(), Vec::new(), BytesMut::new());
+    let mut batch = Vec::new();
+    let mut output = Vec::new();
+    let mut input = BytesMut::new();
     let mut waiting = VecDeque::new();
     loop {
         if input.capacity() - input.len() < READ_BYTES_MIN {
@@ -104,7 +106,8 @@ fn decode(input: &mut BytesMut) -> Option<Reply> {
         ("-", error) => Err(error.to_owned()),
         ("$", "-1") => Ok(None),
         ("$", length) => {
-            let (begin, length) = (line_bytes + 2, length.parse::<usize>().unwrap());
+            let begin = line_bytes + 2;
+            let length = length.parse::<usize>().unwrap();
             if input.len() < begin + length + 2 {
                 input.reserve(begin + length + READ_BYTES_MIN + 2 - input.len());
                 return None;

@@ -53,7 +53,9 @@ impl Cluster {
         };
         write("operator", format!("[cluster]\naddresses = {seeds:?}\n"));
         for node in NODES {
-            let (name, dc, host) = (name(node), site_of(node) + 1, host(node));
+            let name = name(node);
+            let dc = site_of(node) + 1;
+            let host = host(node);
             cluster.anser(&format!("certs node {name}"));
             let config = format!(
                 "[node]\nname = '{name}'\ndc = 'dc{dc}'\nzone = '{name}'\ndata_dir = '{name}'\n\

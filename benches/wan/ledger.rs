@@ -73,12 +73,15 @@ impl Ledger {
         let endpoint =
             ClientEndpoint::new(Credentials::load(&profile.ca, &profile.cert, &profile.key).unwrap());
         let connection = endpoint.connect(cluster::address(node), REPLY_TIMEOUT).await.unwrap();
-        let (mut reads, mut wrong) = (JoinSet::new(), Vec::new());
+        let mut reads = JoinSet::new();
+        let mut wrong = Vec::new();
         for (key, values) in &self.0 {
             if reads.len() == READS_IN_FLIGHT {
                 wrong.extend(reads.join_next().await.unwrap().unwrap());
             }
-            let (connection, key, values) = (connection.clone(), key.clone(), values.clone());
+            let connection = connection.clone();
+            let key = key.clone();
+            let values = values.clone();
             reads.spawn(async move { (read(&connection, &key).await != values).then_some(key) });
         }
         wrong.extend(reads.join_all().await.into_iter().flatten());

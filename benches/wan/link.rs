@@ -86,9 +86,11 @@ impl Drop for Link {
 fn carry(from: Arc<Iface>, to: Arc<Iface>, state: Arc<State>) {
     let (schedule, in_transit) = mpsc::sync_channel::<(Instant, Vec<u8>)>(PACKETS_MAX);
     std::thread::spawn(move || {
-        let (mut buffer, mut busy_until) = ([0; MTU], Instant::now());
+        let mut buffer = [0; MTU];
+        let mut busy_until = Instant::now();
         while let Ok(bytes) = from.recv(&mut buffer) {
-            let (now, mbit) = (Instant::now(), state.mbit.load(Relaxed));
+            let now = Instant::now();
+            let mbit = state.mbit.load(Relaxed);
             let time_to_send = |bytes: usize| Duration::from_nanos(bytes as u64 * 8_000 / mbit);
             let is_full = busy_until > now + QUEUE_TIME.max(time_to_send(QUEUE_BYTES_MIN));
             if is_full || state.is_cut.load(Relaxed) {

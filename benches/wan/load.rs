@@ -42,7 +42,9 @@ impl Load<'_> {
     /// Writes `count` new keys, at `per_second` or else as fast as possible.
     pub fn write(self, prefix: &str, count: u32, value_bytes: usize, per_second: Option<u32>) -> Ledger {
         self.run(Level::LocalQuorum, async |session| {
-            let (mut writes, mut ledger, started) = (JoinSet::new(), Ledger::default(), Instant::now());
+            let mut writes = JoinSet::new();
+            let mut ledger = Ledger::default();
+            let started = Instant::now();
             for number in 0..count {
                 if let Some(per_second) = per_second {
                     tokio::time::sleep_until(started + Duration::from_secs(1) * number / per_second).await;
@@ -50,7 +52,8 @@ impl Load<'_> {
                 if writes.len() == WRITES_IN_FLIGHT {
                     writes.join_next().await.unwrap().unwrap();
                 }
-                let (session, key) = (session.clone(), format!("{prefix}-{number:06}"));
+                let session = session.clone();
+                let key = format!("{prefix}-{number:06}");
                 let value = value(&key, value_bytes);
                 ledger.set(key.clone(), Some(value.clone()));
                 writes.spawn(async move { session.put(&key, value, ContextArg::Blind).await.unwrap() });
@@ -64,7 +67,8 @@ impl Load<'_> {
     /// the sender of `running` is dropped. Returns the writes and the number of requests.
     pub fn mix(self, prefix: &str, running: Receiver<()>) -> (Ledger, u64) {
         self.run(Level::LocalQuorum, async move |session| {
-            let (mut ledger, mut round) = (Ledger::default(), 0);
+            let mut ledger = Ledger::default();
+            let mut round = 0;
             let mut interval = tokio::time::interval(ROUND_INTERVAL);
             interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
             while running.try_recv() == Err(TryRecvError::Empty) {
@@ -93,7 +97,8 @@ impl Load<'_> {
     pub fn time_until_quorum_serves(self) -> Duration {
         let started = Instant::now();
         self.run(Level::Quorum, async |session| {
-            let (mut served_after, mut streak) = (Duration::ZERO, 0);
+            let mut served_after = Duration::ZERO;
+            let mut streak = 0;
             while streak < PROBES_IN_A_ROW {
                 assert!(started.elapsed() < WAIT_MAX, "quorum does not serve");
                 let put = session.put("probe", value("probe", 100), ContextArg::Blind).await;

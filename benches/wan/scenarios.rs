@@ -95,8 +95,8 @@ impl Run<'_> {
         let start = self.start();
         let ledger = self.watch_lag(|| {
             let ledger = self.write_steadily(value_bytes as usize, PER_SECOND);
-            let (offered_mbit, ended) =
-                (ledger.user_bytes() as f64 / 125e3 / start.seconds(), Instant::now());
+            let offered_mbit = ledger.user_bytes() as f64 / 125e3 / start.seconds();
+            let ended = Instant::now();
             let blocked = self.load(0).time_until_quorum_serves().as_secs_f64();
             self.report(format!(
                 "{blocked:.1} s until quorum serves, after {offered_mbit:.1} Mbit/s (target 3)"
@@ -114,8 +114,11 @@ impl Run<'_> {
     /// Both sites serve a mixed load through a network partition. While they catch up, the second site is
     /// killed, and later restarted.
     pub fn outage(&self) {
-        let (cluster, cut, settle) = (self.cluster, self.sizes.cut, self.sizes.settle);
-        let (mut ledger, mut requests) = (Ledger::default(), 0);
+        let cluster = self.cluster;
+        let cut = self.sizes.cut;
+        let settle = self.sizes.settle;
+        let mut ledger = Ledger::default();
+        let mut requests = 0;
         let mut collect = |(writes, count): (Ledger, u64)| {
             ledger.merge(writes);
             requests += count;
@@ -205,11 +208,13 @@ impl Run<'_> {
     /// Waits until no node has logged a record for a while. Returns the time until the last one.
     fn wait_until_stable(&self) -> Duration {
         let started = Instant::now();
-        let (mut last, mut changed) = (self.records(), started);
+        let mut last = self.records();
+        let mut changed = started;
         self.cluster.wait_until("the replicas stop changing", || {
             let records = self.records();
             if records != last {
-                (last, changed) = (records, Instant::now());
+                last = records;
+                changed = Instant::now();
             }
             changed.elapsed() >= self.sizes.settle
         });

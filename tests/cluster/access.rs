@@ -58,8 +58,8 @@ async fn record_format(profile: &Profile) -> u8 {
 fn grants_limit_a_client_to_its_keyspaces() {
     let cluster = TestCluster::start();
     let profile = issue(&cluster, "client", "web");
-    let (admin, web) =
-        (|command| run_as(&cluster, "operator", command), |command| run_as(&cluster, "web", command));
+    let admin = |command| run_as(&cluster, "operator", command);
+    let web = |command| run_as(&cluster, "web", command);
     admin("keyspace create logs").exits(0);
     web("put logs/k v").exits(0);
     block_on(async {
@@ -106,8 +106,8 @@ fn grants_limit_a_client_to_its_keyspaces() {
 fn grants_apply_to_every_command_in_a_linearizable_keyspace() {
     let cluster = TestCluster::start();
     let profile = issue(&cluster, "client", "web");
-    let (admin, web) =
-        (|command| run_as(&cluster, "operator", command), |command| run_as(&cluster, "web", command));
+    let admin = |command| run_as(&cluster, "operator", command);
+    let web = |command| run_as(&cluster, "web", command);
     let grant = |command| assert_eq!(admin(command).exits(0).json()["unconfirmed"], json!([]));
     let execute = |commands: Vec<Command>| {
         block_on(async {

@@ -39,7 +39,8 @@ fn write_until(profile: Profile, ends: &AtomicBool) -> u64 {
     block_on(async {
         let client = Client::connect(profile).await.unwrap();
         let options = PutOptions { timeout: SOON, ..PutOptions::default() };
-        let (started, mut writes) = (Instant::now(), 0);
+        let started = Instant::now();
+        let mut writes = 0;
         while !ends.load(Ordering::Relaxed) && started.elapsed() < 4 * SOON {
             client.put(&keyspace(), &name("written"), "v", options.clone()).await.unwrap();
             writes += 1;
@@ -74,13 +75,16 @@ fn renewal_keeps_modes_and_names_what_it_skips() {
 fn ca_is_rotated_while_the_cluster_serves() {
     let cluster = TestCluster::start();
     let pids = || cluster.nodes.iter().map(|node| node.pid()).collect::<Vec<_>>();
-    let (certs, other, before) = (cluster.certs(), cluster.scratch().join("other"), pids());
+    let certs = cluster.certs();
+    let other = cluster.scratch().join("other");
+    let before = pids();
     let profiles = create_second_ca(&cluster, &other);
     let is_let_in = |profile: &PathBuf| cluster.anser(&["get", "k", "--profile", text(profile)]).code == 0;
     cluster.anser(&["put", "k", "v"]).exits(0);
 
     // Phase 1: the nodes trust both CAs.
-    let (old, new) = (fs::read(certs.join("ca.pem")).unwrap(), fs::read(other.join("ca.pem")).unwrap());
+    let old = fs::read(certs.join("ca.pem")).unwrap();
+    let new = fs::read(other.join("ca.pem")).unwrap();
     let both = [old, new.clone()].concat();
     fs::write(other.join("both.pem"), &both).unwrap();
     assert!(!profiles.iter().any(is_let_in));
@@ -108,7 +112,8 @@ fn ca_is_rotated_while_the_cluster_serves() {
         let writes = scope.spawn(|| write_until(profile, &ends));
         for node in &cluster.nodes {
             let days = DAYS.to_string();
-            let (ca, dir) = (text(&other), text(&certs));
+            let ca = text(&other);
+            let dir = text(&certs);
             let words = ["certs", "renew", &node.name, "--ca", ca, "--dir", dir, "--days", &days];
             cluster.anser(&words).exits(0);
         }

@@ -35,7 +35,8 @@ pub fn check_files(node: &TestNode) {
             Some("svg") => (path.as_str(), "image/svg+xml"),
             _ => continue,
         };
-        let (mut stream, mut response) = (TcpStream::connect(node.http).unwrap(), String::new());
+        let mut stream = TcpStream::connect(node.http).unwrap();
+        let mut response = String::new();
         write!(stream, "GET {path} HTTP/1.0\r\n\r\n").unwrap();
         stream.read_to_string(&mut response).unwrap();
         let (head, body) = response.split_once("\r\n\r\n").unwrap();

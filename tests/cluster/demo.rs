@@ -10,7 +10,8 @@ fn demo_succeeds_and_cleans_up() {
     // Runs alone: the demo uses the client's default timeouts, and none of its operations may fail.
     let _permit = ClusterPermit::take(true);
     let directory = TempDir::new().unwrap();
-    let (files, temporary) = (directory.path().join("files"), directory.path().join("tmp"));
+    let files = directory.path().join("files");
+    let temporary = directory.path().join("tmp");
     fs::create_dir_all(&temporary).unwrap();
     fs::create_dir_all(files.join("deep")).unwrap();
     for i in 0..200 {

@@ -97,7 +97,8 @@ impl TestCluster {
         let root = TempDir::new().expect("a temporary directory");
         let port = free_port(if setup.alone { PORTS_ALONE } else { PORTS });
         let dir = root.path().join("cluster");
-        let (nodes, table) = (Vec::new(), Value::Null);
+        let nodes = Vec::new();
+        let table = Value::Null;
         let mut cluster = TestCluster { dir, nodes, table, port, dev: None, setup, root, _permit: turn };
         cluster.run_dev();
         wait_for("every node uses the newest protocol version", READY_WITHIN, || {

@@ -32,7 +32,8 @@ async fn put(
     value: &'static str,
 ) -> Vec<Result<Written, PutError>> {
     each(|key| {
-        let (client, keyspace) = (client.clone(), keyspace.clone());
+        let client = client.clone();
+        let keyspace = keyspace.clone();
         let options = PutOptions { timeout: TIMEOUT, ..PutOptions::default() };
         async move { client.put(&keyspace, &name(&key.to_string()), value, options).await }
     })
@@ -42,7 +43,8 @@ async fn put(
 /// Reads the values of every key with this prefix.
 async fn get(client: &Client, prefix: &str, level: Option<Level>) -> Vec<Result<Vec<String>, GetError>> {
     each(|key| {
-        let (client, key) = (client.clone(), name(&format!("{prefix}{key}")));
+        let client = client.clone();
+        let key = name(&format!("{prefix}{key}"));
         async move {
             let read = client.get(&keyspace(), &key, GetOptions { level, timeout: TIMEOUT }).await?;
             let text = |shown: &ShownVersion| String::from_utf8_lossy(&shown.value).into_owned();

@@ -30,7 +30,9 @@ fn host_names_work_in_place_of_addresses() {
     let profile = profile.to_str().unwrap();
     cluster.anser(&["put", "k", "v", "--profile", profile]).exits(0);
     let hosts = cluster.nodes.iter().map(|node| by_name(&node.quic.to_string()).parse().unwrap()).collect();
-    let (ca, cert, key) = (certs.join("ca.pem"), certs.join("client.pem"), certs.join("client.key"));
+    let ca = certs.join("ca.pem");
+    let cert = certs.join("client.pem");
+    let key = certs.join("client.key");
     let profile_by_name = HostProfile { hosts, ca, cert, key };
     let members = block_on(async {
         let client = Client::connect_to_hosts(profile_by_name).await.unwrap();

@@ -214,8 +214,8 @@ fn check_values(cluster: &TestCluster) {
         cluster.nodes.iter().map(|node| node.metric(name, labels)).sum::<f64>()
     };
     let puts = [("op", "put"), ("keyspace", "default"), ("outcome", "ok")];
-    let (before, invalid) =
-        (sum("anser_requests_total", &puts), sum("anser_requests_total", &[("outcome", "invalid")]));
+    let before = sum("anser_requests_total", &puts);
+    let invalid = sum("anser_requests_total", &[("outcome", "invalid")]);
     for i in 0..5 {
         cluster.anser(&["put", &format!("secret-key-{i}"), "v"]).exits(0);
     }

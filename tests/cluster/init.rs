@@ -8,7 +8,8 @@ use std::net::SocketAddr;
 fn init_mistakes_are_reported_and_change_nothing() {
     let site = Site::new(2);
     let first = site.start(1, site.node_command(1));
-    let (one, two) = (format!("n1={}", site.address(1)), format!("n2={}", site.address(2)));
+    let one = format!("n1={}", site.address(1));
+    let two = format!("n2={}", site.address(2));
     let init = |profile: &str, members: &[&str]| {
         let words = members
             .iter()

@@ -63,7 +63,8 @@ fn first_install() -> Site {
 
 #[test]
 fn keys_survive_upgrades_until_they_are_pruned() {
-    let (site, second) = (first_install(), "--member n2=n2.shop.test:7400");
+    let site = first_install();
+    let second = "--member n2=n2.shop.test:7400";
     let read = |file: &str| fs::read_to_string(site.path().join(file)).unwrap();
     let identities = || ["shop-authority/ca.key", "shop-node-keys/n1.key", "shop-node-keys/n2.key"].map(read);
     apply(&site, &format!("{second} --client web"));
@@ -71,7 +72,8 @@ fn keys_survive_upgrades_until_they_are_pruned() {
     assert_eq!(files(&site, "shop-node-certs"), ["ca.pem", "n1.pem", "n2.pem"]);
     assert_eq!(files(&site, "shop-client-web"), ["ca.pem", "client.key", "client.pem", "client.toml"]);
     assert_ne!(read("shop-client-web/client.key"), read("shop-client/client.key"));
-    let (before, certificate) = (identities(), read("shop-node-certs/n2.pem"));
+    let before = identities();
+    let certificate = read("shop-node-certs/n2.pem");
 
     apply(&site, "--days 30");
     assert_eq!(identities(), before);
@@ -91,7 +93,8 @@ fn keys_survive_upgrades_until_they_are_pruned() {
 
 #[test]
 fn node_serves_and_is_backed_up_with_mounted_secrets_and_volumes() {
-    let (_permit, site) = (ClusterPermit::take(false), first_install());
+    let _permit = ClusterPermit::take(false);
+    let site = first_install();
     apply(&site, "");
     empty(&site, "data-1/lost+found");
     let mut command = site.node_command(1);

@@ -82,8 +82,11 @@ struct Counter {
 impl Load {
     /// Starts the workload. `name` prefixes its keys, and must be unique within the cluster.
     pub fn start(profile: Profile, name: &str, plan: Plan) -> Load {
-        let (stop, acknowledged) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let (name, flag, count) = (name.to_owned(), stop.clone(), acknowledged.clone());
+        let stop = Arc::new(AtomicBool::new(false));
+        let acknowledged = Arc::new(AtomicU64::new(0));
+        let name = name.to_owned();
+        let flag = stop.clone();
+        let count = acknowledged.clone();
         let thread = std::thread::spawn(move || {
             block_on(async {
                 // One client per writer: a client uses one node at a time, and whichever node fails should
@@ -95,7 +98,8 @@ impl Load {
                 let mut writers = JoinSet::new();
                 for (number, client) in clients.iter().enumerate() {
                     let name = format!("{name}-{number}");
-                    let (stop, acknowledged) = (flag.clone(), count.clone());
+                    let stop = flag.clone();
+                    let acknowledged = count.clone();
                     let ledger = Ledger::default();
                     let context = ContextArg::Blind;
                     let client = client.clone();
@@ -404,7 +408,8 @@ mod tests {
             let ledger = Ledger { once: [("k".to_owned(), outcome)].into(), ..Ledger::default() };
             ledger.check_single_write("k", &found(values)).is_none()
         };
-        let (whole, mut torn) = (value_of("k", 0), value_of("k", 0));
+        let whole = value_of("k", 0);
+        let mut torn = value_of("k", 0);
         torn.pop();
         assert!(judge(WriteOutcome::Acknowledged, std::slice::from_ref(&whole)));
         assert!(!judge(WriteOutcome::Acknowledged, &[]));

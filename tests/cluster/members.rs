@@ -48,7 +48,9 @@ pub fn start_node(directory: &Path) -> Running {
 
 /// Runs a node with a new key and an empty data directory, ready to join.
 pub fn start_new_node(cluster: &TestCluster, name: &str, dc: &str, port: u16) -> Running {
-    let (directory, certs, seed) = (cluster.scratch().join(name), cluster.certs(), cluster.nodes[0].quic);
+    let directory = cluster.scratch().join(name);
+    let certs = cluster.certs();
+    let seed = cluster.nodes[0].quic;
     let certs = certs.to_str().unwrap();
     cluster.anser(&["certs", "node", name, "--ca", certs, "--dir", directory.to_str().unwrap()]).exits(0);
     let config = format!(
@@ -57,7 +59,8 @@ pub fn start_new_node(cluster: &TestCluster, name: &str, dc: &str, port: u16) ->
          [limits]\nmemory = '256MiB'\n"
     );
     std::fs::write(directory.join("node.toml"), config).unwrap();
-    let (node, http) = (start_node(&directory), SocketAddr::from(([127, 0, 0, 1], port + 1)));
+    let node = start_node(&directory);
+    let http = SocketAddr::from(([127, 0, 0, 1], port + 1));
     wait_for("the new node runs", READY_WITHIN, || {
         http_get(http, "/live").is_some_and(|(status, _)| status == 200)
     });
@@ -141,7 +144,8 @@ fn change_planned_on_an_outdated_ring_is_refused() {
     block_on(async {
         let cluster = TestCluster::start();
         let certs = cluster.certs();
-        let (cert, key) = (certs.join("operator.pem"), certs.join("operator.key"));
+        let cert = certs.join("operator.pem");
+        let key = certs.join("operator.key");
         let client = Client::connect(Profile { cert, key, ..cluster.profile() }).await.unwrap();
         let planned = client.ring().await.unwrap();
         let weight = |name: &str, weight| {

@@ -40,7 +40,8 @@ fn credentials(cluster: &TestCluster, holder: &str) -> Credentials {
 
 /// Forwards a put of key `k` to n1 with a node's certificate, and returns the reply.
 async fn forward_put(cluster: &TestCluster, credentials: Credentials, to: NodeId) -> Body {
-    let (from, loopback) = (credentials.identity().node, SocketAddr::from(([127, 0, 0, 1], 0)));
+    let from = credentials.identity().node;
+    let loopback = SocketAddr::from(([127, 0, 0, 1], 0));
     let config = NetworkConfig {
         credentials,
         quic: loopback,
@@ -66,7 +67,8 @@ async fn forward_put(cluster: &TestCluster, credentials: Credentials, to: NodeId
     };
     network.handle().set_address(to, cluster.nodes[0].quic);
     let [from, to] = [from, to].map(|node| Address { node, role: Role::Coordinator, slot: 0 });
-    let (deadline, body) = (Tick(0).plus_ms(20_000), Body::ForwardPut(Box::new(put)));
+    let deadline = Tick(0).plus_ms(20_000);
+    let body = Body::ForwardPut(Box::new(put));
     network.handle().send(vec![Envelope {
         from,
         to,

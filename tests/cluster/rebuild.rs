@@ -123,7 +123,8 @@ fn rebuilds_that_wait_for_each_other_are_reported_and_do_not_block_startup() {
 fn copy_dir(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
-        let (from, to) = (entry.as_ref().unwrap().path(), to.join(entry.unwrap().file_name()));
+        let from = entry.as_ref().unwrap().path();
+        let to = to.join(entry.unwrap().file_name());
         if from.is_dir() {
             copy_dir(&from, &to);
         } else {

@@ -184,7 +184,8 @@ fn another_cluster(cluster: &TestCluster) {
 #[test]
 fn node_with_a_members_name_and_another_key_is_reported() {
     let cluster = TestCluster::start();
-    let (ca, certs) = (cluster.certs(), cluster.scratch().join("other-key"));
+    let ca = cluster.certs();
+    let certs = cluster.scratch().join("other-key");
     let [from, to] = [&ca, &certs].map(|directory| directory.to_str().unwrap());
     cluster.anser(&["certs", "node", "n3", "--ca", from, "--dir", to]).exits(0);
     fs::copy(ca.join("ca.pem"), certs.join("ca.pem")).unwrap();

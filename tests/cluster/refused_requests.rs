@@ -98,7 +98,8 @@ fn contexts(cluster: &TestCluster) {
         let output = cluster.anser(&["put", key, "v", "--consistency", "all", "--json"]).exits(0);
         output.json()["context"].as_str().unwrap().to_owned()
     };
-    let (own, foreign) = (context("own"), context("foreign"));
+    let own = context("own");
+    let foreign = context("foreign");
     let put = |key: &str, token: &str| cluster.anser(&["put", key, "new", "--context", token]);
     put("own", &foreign).refused(2, &["context"]);
     put("own", "nonsense").refused(2, &["context"]);
@@ -138,7 +139,8 @@ fn with_profile(profile: &Path, words: &[&str]) -> CommandOutput {
 }
 
 fn certificates(cluster: &TestCluster) {
-    let (own, other) = (cluster.certs(), cluster.scratch().join("other"));
+    let own = cluster.certs();
+    let other = cluster.scratch().join("other");
     let directory = other.to_str().unwrap();
     cluster.anser(&["certs", "ca", "--cluster", "dev", "--dir", directory]).exits(0);
     for kind in ["client", "operator"] {

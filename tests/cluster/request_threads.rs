@@ -31,7 +31,8 @@ struct Outcomes {
 }
 
 async fn compete(client: &Client, rounds: std::ops::Range<usize>, before_round: impl Fn(usize)) -> Outcomes {
-    let (bank, mut outcomes) = (client.keyspace("bank"), Outcomes::default());
+    let bank = client.keyspace("bank");
+    let mut outcomes = Outcomes::default();
     for round in rounds {
         before_round(round);
         outcomes.sums.push(bank.increment("sum", 1).await.unwrap());
@@ -53,7 +54,8 @@ fn requests_of_every_kind_stay_correct_while_a_node_is_killed() {
     let cluster = TestCluster::start_as(SETUP);
     cluster.wait_healthy();
     block_on(async {
-        let (operator, bank) = (connect(&cluster, "operator.toml").await, KeyspaceName::new("bank").unwrap());
+        let operator = connect(&cluster, "operator.toml").await;
+        let bank = KeyspaceName::new("bank").unwrap();
         operator.create_linearizable_keyspace(&bank, Properties::default()).await.unwrap();
         wait_for("every node knows the keyspace", SOON, || {
             let versions = cluster.nodes.iter().map(|node| node.metric("anser_ring_step", &[]) as u64);
@@ -62,7 +64,8 @@ fn requests_of_every_kind_stay_correct_while_a_node_is_killed() {
         let clients = join_all((0..CLIENTS).map(|_| connect(&cluster, "client.toml"))).await;
         let load = Load::start(cluster.profile(), "threads", Plan::default());
         load.await_writes(100);
-        let (victim, pid) = (&cluster.nodes[1], cluster.nodes[1].pid());
+        let victim = &cluster.nodes[1];
+        let pid = cluster.nodes[1].pid();
         let through_kill = clients.iter().enumerate().map(|(nth, client)| {
             compete(client, 0..ROUNDS, move |round| {
                 if (nth, round) == (0, ROUNDS / 2) {

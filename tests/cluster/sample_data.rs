@@ -25,7 +25,8 @@ pub type Rows = Vec<(String, Vec<u8>)>;
 pub fn write_table(path: &Path) -> Rows {
     let rows: Vec<(String, String)> = (0..ROWS)
         .map(|i| {
-            let (code, name) = (format!("x-{i:05}"), NAMES[i % NAMES.len()]);
+            let code = format!("x-{i:05}");
+            let name = NAMES[i % NAMES.len()];
             // Irregular spacing checks that the text is stored unchanged.
             let gap = " ".repeat(i % 3);
             let object = format!("{{\"code\":{gap}\"{code}\", \"name\": \"{name}\",{gap}\"number\":{i}.50}}");

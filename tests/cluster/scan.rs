@@ -56,7 +56,8 @@ fn json_lines(text: &str) -> Vec<Value> {
 #[test]
 fn each_key_is_scanned_once_while_a_node_is_killed_and_another_joins() {
     let live = std::env::var("ANSER_SCAN_KEYS").map_or(KEYS_DEFAULT, |keys| keys.parse().unwrap());
-    let (deleted, is_updated) = (live..live + live / 10, |number: &usize| number.is_multiple_of(10));
+    let deleted = live..live + live / 10;
+    let is_updated = |number: &usize| number.is_multiple_of(10);
     let cluster = TestCluster::start_as(NO_RESTART);
     block_on(async {
         let client = cluster.client().await;
@@ -71,8 +72,10 @@ fn each_key_is_scanned_once_while_a_node_is_killed_and_another_joins() {
         let _stale = start_node(&cluster.nodes[2].directory);
         cluster.wait_ready(2);
 
-        let (mut scan, started) = (keyspace.clone().text().scan().timeout(PAGE_WITHIN), Instant::now());
-        let (mut is_seen, mut count) = (vec![false; live], 0);
+        let mut scan = keyspace.clone().text().scan().timeout(PAGE_WITHIN);
+        let started = Instant::now();
+        let mut is_seen = vec![false; live];
+        let mut count = 0;
         while let Some((key, value)) = scan.next_value().await.transpose().unwrap() {
             let number: usize = key.to_string()[1..].parse().unwrap();
             assert!(number < live, "{key} was deleted");
@@ -108,7 +111,8 @@ fn cursors_parts_and_large_values_cover_a_keyspace_and_outages_are_reported() {
         assert_eq!((all.len(), all.iter().collect::<BTreeSet<_>>().len()), (301, 301));
         assert_eq!(keyspace.scan().prefix("l").next_value().await.unwrap().unwrap().1, large);
 
-        let (mut paged, mut cursor) = (Vec::new(), Some(Cursor::START));
+        let mut paged = Vec::new();
+        let mut cursor = Some(Cursor::START);
         while let Some(after) = cursor {
             let mut page = keyspace.scan().keys_only().after(after).limit(70);
             paged.push(keys_of(&mut page).await);

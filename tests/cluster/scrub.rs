@@ -41,7 +41,8 @@ fn scrub_finds_and_repairs_corruption_in_unread_data() {
     cluster.run_dev();
     cluster.stop();
     let node = cluster.nodes[2].directory.clone();
-    let (data, log) = (node.join("data"), node.join("log"));
+    let data = node.join("data");
+    let log = node.join("log");
     let check = || store(&["check"], &data);
     check().exits(0);
     let tables = data.join("store/tables/db");

@@ -48,7 +48,9 @@ async fn requests(client: &Client, count: u64) {
     let put = PutOptions { timeout: ANSWERED_WITHIN, ..PutOptions::default() };
     let get = GetOptions { timeout: ANSWERED_WITHIN, ..GetOptions::default() };
     for worker in 0..CONCURRENCY {
-        let (client, put, get) = (client.clone(), put.clone(), get.clone());
+        let client = client.clone();
+        let put = put.clone();
+        let get = get.clone();
         tasks.spawn(async move {
             for i in (worker..count).step_by(usize::try_from(CONCURRENCY).unwrap()) {
                 let key = name(&format!("key-{}", scatter(i) % KEYS));
@@ -82,7 +84,9 @@ fn descriptors_threads_and_memory_stay_flat() {
         }
         history
     });
-    let (warm, middle, end) = (&history[0], &history[history.len() / 2], &history[history.len() - 1]);
+    let warm = &history[0];
+    let middle = &history[history.len() / 2];
+    let end = &history[history.len() - 1];
     for ((warm, middle), end) in warm.iter().zip(middle).zip(end) {
         assert_eq!(warm.descriptors, end.descriptors, "descriptors: {warm:?} {end:?}");
         assert_eq!(warm.threads, end.threads, "threads: {warm:?} {end:?}");

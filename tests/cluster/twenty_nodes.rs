@@ -107,9 +107,12 @@ fn print_idle_resources(nodes: &[TestNode]) {
     let sent = |class| total(nodes, "anser_wire_bytes_total", &[("direction", "sent"), ("class", class)]);
     let cpu = || nodes.iter().map(cpu_seconds).sum::<f64>();
     let classes = ["datagram", "control", "data"];
-    let (bytes, start, cpu_before) = (classes.map(sent), Instant::now(), cpu());
+    let bytes = classes.map(sent);
+    let start = Instant::now();
+    let cpu_before = cpu();
     await_comparisons(start, std::slice::from_ref(polled));
-    let (cpu, node_seconds) = (cpu() - cpu_before, start.elapsed().as_secs_f64() * count);
+    let cpu = cpu() - cpu_before;
+    let node_seconds = start.elapsed().as_secs_f64() * count;
     for (class, before) in classes.into_iter().zip(bytes) {
         println!("idle node: {:.0} B/s of {class} messages", (sent(class) - before) / node_seconds);
     }
@@ -125,7 +128,8 @@ fn twenty_nodes_in_two_data_centres_heal_after_two_are_killed() {
     let mut cluster = TestCluster::start_as(SETUP);
     // The nodes to be killed come first.
     cluster.nodes.swap(1, 10);
-    let (all, (killed, survivors)) = (&cluster.nodes, cluster.nodes.split_at(KILLED));
+    let all = &cluster.nodes;
+    let (killed, survivors) = cluster.nodes.split_at(KILLED);
     assert_eq!(all.len(), 20);
     await_step(start, "twenty nodes are ready", || is_replicated_on(all));
     // The connections and rumours of the start take a while to settle.

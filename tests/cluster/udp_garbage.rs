@@ -84,7 +84,8 @@ fn garbage_on_the_udp_ports_changes_nothing() {
     let ports: Vec<SocketAddr> = quic.chain(bulk).collect();
     let load = Load::start(cluster.profile(), "meanwhile", Plan::default());
     load.await_writes(100);
-    let (before, pids) = (counts(&cluster), cluster.nodes.iter().map(|node| node.pid()).collect::<Vec<_>>());
+    let before = counts(&cluster);
+    let pids = cluster.nodes.iter().map(|node| node.pid()).collect::<Vec<_>>();
 
     // Use many source ports: abandoned handshakes must not leak resources either.
     let mut socket = UdpSocket::bind("127.0.0.1:0").unwrap();

@@ -14,7 +14,8 @@ fn keys() -> impl Strategy<Value = StoreKey> {
     let text = (0..3_usize, prop::collection::vec(0..2_u8, 0..4));
     (0..3_u16, 0..2_u32, 0..2_u32, text).prop_map(|(partition, keyspace, within, (long, rest))| {
         let key = [vec![b'k'; 1 + 13 * long], rest].concat();
-        let (partition, keyspace) = (PartitionId(partition), KeyspaceId(keyspace));
+        let partition = PartitionId(partition);
+        let keyspace = KeyspaceId(keyspace);
         StoreKey::new(partition, keyspace, KeyPosition(within), &Key::new(key).unwrap())
     })
 }
@@ -36,7 +37,8 @@ proptest! {
 
     #[test]
     fn a_memtable_is_a_map(inserts in prop::collection::vec((keys(), states()), 0..60), others in prop::collection::vec(keys(), 20)) {
-        let (mut memtable, mut map) = (Memtable::new(), BTreeMap::new());
+        let mut memtable = Memtable::new();
+        let mut map = BTreeMap::new();
         let replaces = Superseded { fingerprint: Fingerprint(7), bytes: 8 };
         for ((key, state), lsn) in inserts.iter().zip(1..) {
             let fingerprint = Fingerprint(u128::from(lsn));

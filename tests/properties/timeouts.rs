@@ -108,7 +108,8 @@ impl<M: Machine + 'static> Pair<M> {
 
     /// Steps both machines, as a host would.
     fn step(&mut self, event: Option<Event>) {
-        let (mut out, early) = (Outbox::new(), self.early());
+        let mut out = Outbox::new();
+        let early = self.early();
         if let Some(event) = event.clone() {
             self.machine.handle(self.now, event, &mut out);
         }
@@ -206,7 +207,8 @@ fn membership(seed: u64) -> u32 {
     for _ in 0..STEPS {
         match pair.random.below(8) {
             7 => {
-                let (node, version) = (member(pair.node()).node, pair.pick(&Version::ALL));
+                let node = member(pair.node()).node;
+                let version = pair.pick(&Version::ALL);
                 pair.step(Some(Event::Fact(Fact::PeerProtocol { node, version })));
             }
             6 => {
@@ -227,11 +229,10 @@ fn membership(seed: u64) -> u32 {
                 pair.step(Some(Event::Own(feedback)));
             }
             2 => {
-                let (from, op) = (
-                    address(pair.node(), Role::Membership, 0),
-                    OpId { generation: 3, seq: pair.random.u64() },
-                );
-                let (rumours, target) = (rumours(&mut pair), member(pair.node()).node);
+                let from = address(pair.node(), Role::Membership, 0);
+                let op = OpId { generation: 3, seq: pair.random.u64() };
+                let rumours = rumours(&mut pair);
+                let target = member(pair.node()).node;
                 let gossip = pair.pick(&[
                     Gossip::Probe { rumours: rumours.clone(), mark: DirectoryMark::default() },
                     Gossip::IndirectProbe { target, rumours: rumours.clone() },
@@ -310,7 +311,8 @@ fn client_request<M: Machine + 'static>(pair: &mut Pair<M>) -> ClientRequest {
     }
     let Write { issued, expires, body, .. } = write(0);
     let rid = RequestId { writer: 7, seq: pair.random.below(50) };
-    let (context, retry) = (ContextArg::Blind, pair.one_in(4));
+    let context = ContextArg::Blind;
+    let retry = pair.one_in(4);
     ClientRequest::Put(Box::new(PutRequest {
         keyspace,
         key: key(),
@@ -332,12 +334,14 @@ fn coordinator(seed: u64) -> u32 {
             0 => {
                 let request = client_request(&mut pair);
                 let op = OpId { generation: 0, seq: u64::from(number) };
-                let (from, to) = (address(1, Role::Session, 3), address(1, Role::Coordinator, 0));
+                let from = address(1, Role::Session, 3);
+                let to = address(1, Role::Coordinator, 0);
                 pair.message(from, to, op, Body::Client(request));
             }
             1..5 => {
                 let Some(asked) = pair.take(|pair| &mut pair.asked) else { continue };
-                let (state, gc_generation) = (state(&mut pair), GcGeneration(0));
+                let state = state(&mut pair);
+                let gc_generation = GcGeneration(0);
                 let refusal = pair.pick(&[
                     Refusal::Busy,
                     Refusal::NotServing,
@@ -387,7 +391,8 @@ fn replica(seed: u64) -> u32 {
         instance_id: InstanceId(seed),
         limits: Limits::default(),
     };
-    let (mut pair, ring) = (Pair::new(seed, || Replica::new(config())), ring());
+    let mut pair = Pair::new(seed, || Replica::new(config()));
+    let ring = ring();
     pair.step(Some(Event::Fact(Fact::RingAdopted(ring.clone()))));
     pair.step(Some(Event::Fact(Fact::DirectoryChecked(DirectoryTrust::Current))));
     let place = KeyLocation {
@@ -400,7 +405,8 @@ fn replica(seed: u64) -> u32 {
             0 => {
                 let feedback = match pair.take(|pair| &mut pair.requests) {
                     Some(DiskRequest::Recover) => {
-                        let (tables, corrupt) = (Vec::new(), Vec::new());
+                        let tables = Vec::new();
+                        let corrupt = Vec::new();
                         pair.step(Some(Event::Own(Feedback::RecoveredTables { tables, corrupt })));
                         Feedback::RecoveredLog { records: Vec::new(), next: Some(anser_machine::Lsn(1)) }
                     }
@@ -412,16 +418,15 @@ fn replica(seed: u64) -> u32 {
                 pair.step(Some(Event::Own(feedback)));
             }
             1 | 2 => {
-                let (state, seq) = (state(&mut pair).encode(), pair.random.below(100));
+                let state = state(&mut pair).encode();
+                let seq = pair.random.below(100);
                 let request = pair.pick(&[
                     ReplicaRequest::MintVersion { place, key: key(), write: Box::new(write(seq)) },
                     ReplicaRequest::StoreState { place, key: key(), state },
                     ReplicaRequest::ReadState { place, key: key(), want: ReadMode::Full },
                 ]);
-                let (from, to) = (
-                    address(1, Role::Coordinator, 0),
-                    address(1, Role::Replica, u32::from(place.partition.0)),
-                );
+                let from = address(1, Role::Coordinator, 0);
+                let to = address(1, Role::Replica, u32::from(place.partition.0));
                 pair.message(
                     from,
                     to,
@@ -458,6 +463,7 @@ proptest! {
 #[test]
 fn histories_are_full_of_timeouts() {
     let all = |history: fn(u64) -> u32| (0..20).map(history).sum::<u32>();
-    let (membership, coordinator) = (all(membership), all(coordinator));
+    let membership = all(membership);
+    let coordinator = all(coordinator);
     assert!(membership > 300 && coordinator > 400, "{membership} {coordinator}");
 }

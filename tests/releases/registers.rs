@@ -20,8 +20,8 @@ fn saved_registers_keep_their_values_revisions_and_contexts() {
         for place in ["table", "log"] {
             for name in ["value", "lasting"].map(|name| format!("{place}-{name}")) {
                 let saved = fs::read(cluster.dir.join(format!("{name}.json"))).unwrap();
-                let (saved, key): (Value, _) =
-                    (serde_json::from_slice(&saved).unwrap(), format!("bank/{name}"));
+                let saved: Value = serde_json::from_slice(&saved).unwrap();
+                let key = format!("bank/{name}");
                 let found = cluster.anser(&["get", &key, "--json"]).exits(0).json();
                 assert_eq!((&found["versions"], revision(&found)), (&saved["versions"], revision(&saved)));
                 let put = ["put", &key, "new", "--json", "--context", saved["context"].as_str().unwrap()];

@@ -150,7 +150,8 @@ impl Compactor {
                 let failures = before.map_or(0, |before| before.failures);
                 let delay_ms =
                     backoff(BACKOFF_MS, BACKOFF_MS_MAX, u32::try_from(failures).unwrap_or(u32::MAX));
-                let (until, free_bytes) = (now.tick.plus_ms(delay_ms), self.space.free_bytes);
+                let until = now.tick.plus_ms(delay_ms);
+                let free_bytes = self.space.free_bytes;
                 self.backoffs.insert(group_id, Backoff { until, free_bytes, failures: failures + 1 });
             }
         }

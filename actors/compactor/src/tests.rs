@@ -190,14 +190,16 @@ fn scrubs(period_ms: u64, sizes: &[u64], unreadable: &[u64], count: usize) -> Ve
     let mut tables: Vec<TableSummary> = tables(0..sizes.len() as u64, 0).to_vec();
     for (table, bytes) in tables.iter_mut().zip(sizes) {
         // Groups with one SSTable need no compaction.
-        (table.group, table.bytes) = (table.id.0 as u16, *bytes);
+        table.group = table.id.0 as u16;
+        table.bytes = *bytes;
     }
     let mut compactor = Compactor::new(Some(period_ms));
     learn(&mut compactor, 0, 0, tables.clone().into());
     let mut scrubs = Vec::new();
     while scrubs.len() < count {
         let (tick, _) = compactor.next_timeout().unwrap();
-        let (now, mut out) = (Now { tick, wall_ms: 0 }, Outbox::new());
+        let now = Now { tick, wall_ms: 0 };
+        let mut out = Outbox::new();
         compactor.handle_timeout(now, &mut out);
         for effect in out.drain() {
             let Effect::Disk(DiskRequest::Compaction { inputs: CompactionInputs::Single(id), .. }) = effect
@@ -270,7 +272,8 @@ fn compaction_request_lists_uncompressed_keyspaces() {
     })
     .unwrap();
     record.keyspaces[0].compression = Compression::Off;
-    let (mut compactor, mut out) = (Compactor::new(None), Outbox::new());
+    let mut compactor = Compactor::new(None);
+    let mut out = Outbox::new();
     compactor.handle(at(1), Event::Fact(Fact::RingAdopted(record.into())), &mut out);
     learn(&mut compactor, 1, 0, tables(0..8, 0));
     compactor.handle_timeout(at(1), &mut out);

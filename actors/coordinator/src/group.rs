@@ -100,7 +100,8 @@ mod tests {
     }
 
     fn requests(key: u32) -> [Body; 5] {
-        let (keyspace, key) = (KeyspaceName::new("a").unwrap(), Key::new(format!("key{key}")).unwrap());
+        let keyspace = KeyspaceName::new("a").unwrap();
+        let key = Key::new(format!("key{key}")).unwrap();
         let execute = Box::new(ExecuteRequest::probe(keyspace.clone(), key.clone()));
         let put = Box::new(PutRequest {
             keyspace: keyspace.clone(),

@@ -97,7 +97,8 @@ mod tests {
 
     #[test]
     fn the_estimate_follows_the_samples() {
-        let (a, b) = (NodeId([1; 16]), NodeId([2; 16]));
+        let a = NodeId([1; 16]);
+        let b = NodeId([2; 16]);
         let mut latency = Latency::default();
         for _ in 0..100 {
             latency.sample(a, 1_000);

@@ -49,7 +49,8 @@ mod tests {
 
     #[test]
     fn late_answer_does_not_complete_the_newer_probe() {
-        let (mut probes, node) = (Probes::default(), NodeId([1; 16]));
+        let mut probes = Probes::default();
+        let node = NodeId([1; 16]);
         assert_eq!(probes.ask(node, 1, Tick(10)), None);
         assert_eq!(probes.ask(node, 2, Tick(50)), Some(40), "the age of the unanswered probe");
         assert_eq!(probes.answered(node, 1, Tick(60)), None);

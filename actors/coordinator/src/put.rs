@@ -237,7 +237,8 @@ impl Put {
                 seen: seen_now(&self.seen, cx.view.supersedes_by_age()),
                 retry,
             };
-            let (place, key) = (self.write.place(cx.view), self.request.key.clone());
+            let place = self.write.place(cx.view);
+            let key = self.request.key.clone();
             cx.view.ask(
                 node,
                 header,

@@ -272,7 +272,9 @@ impl QuorumRead {
         self.requests = Requests::default();
         self.answers = Answers::default();
         self.fallbacks = Fallbacks::default();
-        (self.hedge_at, self.restart_at, self.repair) = (None, None, None);
+        self.hedge_at = None;
+        self.restart_at = None;
+        self.repair = None;
         self.ask_first(cx)
     }
 

@@ -317,7 +317,8 @@ mod tests {
                 assert!(replication.due(Tick(at.0 - 1)).is_empty());
                 assert_eq!(replication.due(at), [B]);
                 assert!(replication.due(at).is_empty(), "once");
-                (now, tries) = (at, tries + 1);
+                now = at;
+                tries = tries + 1;
             }
         }
         assert_eq!(tries, TRIES_MAX);

@@ -58,7 +58,8 @@ impl Requester {
     }
 
     fn send(self, body: Body, view: &View, out: &mut Outbox) {
-        let (from, step) = (view.address(), view.step());
+        let from = view.address();
+        let step = view.step();
         out.send(Envelope { from, to: self.address, op: self.op, step, deadline: self.deadline, body });
     }
 }

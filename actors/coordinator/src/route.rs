@@ -341,7 +341,8 @@ mod tests {
             weight: Weight::default(),
             state: MemberState::Serving,
         };
-        let (cluster, roster) = (ClusterId([1; 16]), (1..=members).map(entry).collect());
+        let cluster = ClusterId([1; 16]);
+        let roster = (1..=members).map(entry).collect();
         let founding = ClusterSpec {
             cluster,
             cluster_name: "test".into(),

@@ -241,20 +241,24 @@ impl ScanPage {
         self.sources =
             nodes.into_iter().map(|node| Source { node, status: Status::Unasked, retries: 0 }).collect();
         self.gc_generation = cx.view.place(self.served.id, &self.plan).gc_generation;
-        (self.attempt, self.starts_at, self.states) = (self.attempt.next(), None, States::default());
+        self.attempt = self.attempt.next();
+        self.starts_at = None;
+        self.states = States::default();
         self.phase = Phase::Listing;
         self.advance(cx)
     }
 
     /// Abandons the attempt, and starts another after a delay.
     fn restart_soon(&mut self, cx: &Cx<'_>) -> Progress {
-        (self.sources, self.phase) = (Vec::new(), Phase::Listing);
+        self.sources = Vec::new();
+        self.phase = Phase::Listing;
         self.starts_at = Some(cx.now.tick.plus_us(retry_delay_us(self.attempt.0)));
         Progress::Wait
     }
 
     fn on_listing(&mut self, at: usize, listing: KeyListing) {
-        let (awaits_anchor, owner) = (self.awaits_anchor(), listing.owner);
+        let awaits_anchor = self.awaits_anchor();
+        let owner = listing.owner;
         let Some(source) = self.sources.get_mut(at) else { return };
         let is_for_states = matches!(source.status, Status::Asked { for_states: true, .. });
         match self.states.add(listing) {

@@ -107,7 +107,8 @@ impl Shedder {
 
     /// Releases the permit of a request that was admitted at `since`, and had until `answer_by`.
     pub fn finish(&mut self, permit: Permit, (since, answer_by): (Tick, Tick), now: Tick) {
-        let (limit_min, limiter) = (self.limit_min, self.limiter(permit.class));
+        let limit_min = self.limit_min;
+        let limiter = self.limiter(permit.class);
         limiter.load = limiter.load.saturating_sub(permit.weight);
         if since >= limiter.lowered_at {
             let usage = now.since_us(since).saturating_mul(USAGE_FULL) / answer_by.since_us(since).max(1);
@@ -136,7 +137,8 @@ impl Limiter {
         window.requests += 1;
         window.usage_sum += usage;
         if window.requests >= WINDOW_REQUESTS_MIN && now >= window.opened.plus_ms(WINDOW_MS_MIN) {
-            let (usage, load) = (window.usage_sum / window.requests, window.load_max);
+            let usage = window.usage_sum / window.requests;
+            let load = window.load_max;
             self.window = Window { load_max: self.load, ..Window::default() };
             self.adjust(usage, load, limit_min, now);
         }

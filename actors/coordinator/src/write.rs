@@ -158,11 +158,13 @@ impl QuorumWrite {
         if served.epoch(&plan) == self.served.epoch(&self.plan) {
             return Ok(false);
         }
-        (self.served, self.plan) = (served, plan);
+        self.served = served;
+        self.plan = plan;
         self.plan.need.as_ref().map_err(|why| unmeetable(*why))?;
         self.attempt = self.attempt.next();
         self.acks.begin_epoch(self.attempt);
-        (self.fallbacks, self.relays) = (Fallbacks::default(), Relays::default());
+        self.fallbacks = Fallbacks::default();
+        self.relays = Relays::default();
         self.adopt_route(view);
         Ok(true)
     }
@@ -181,7 +183,8 @@ impl QuorumWrite {
 
     /// Discards the state, so that the write can begin again.
     pub fn abandon(&mut self) {
-        (self.replication, self.anchor) = (None, None);
+        self.replication = None;
+        self.anchor = None;
     }
 
     fn adopt_route(&mut self, view: &mut View) {
@@ -248,8 +251,8 @@ impl QuorumWrite {
         if now >= self.answer_by {
             return Progress::Failed(self.unknown());
         }
-        let (is_bypass_due, is_fallback_due) =
-            (take_due(&mut self.relays.bypass_at, now), self.fallback_at.is_some_and(|at| at <= now));
+        let is_bypass_due = take_due(&mut self.relays.bypass_at, now);
+        let is_fallback_due = self.fallback_at.is_some_and(|at| at <= now);
         if let Some(replication) = &mut self.replication {
             let due = replication.due(now);
             let reload = replication.reload_is_due(now).then(|| replication.gc_generation());
@@ -363,7 +366,8 @@ impl QuorumWrite {
         let Some(replication) = &mut self.replication else { return };
         replication.reloading(header.attempt);
         cx.view.learn_gc_generation(gc_generation);
-        let (place, key) = (self.place(cx.view), self.key.clone());
+        let place = self.place(cx.view);
+        let key = self.key.clone();
         let request = ReplicaRequest::ReadState { place, key, want: ReadMode::Full };
         cx.view.ask(cx.view.config.me, header, request, cx.out);
     }

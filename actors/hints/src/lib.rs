@@ -270,7 +270,8 @@ impl HintStore {
 
     fn hand_off(&mut self, now: Now, tree: TreeId, replica: NodeId, out: &mut Outbox) {
         let Some(handoff) = self.handoffs.get(&tree) else { return };
-        let (mark, times) = (handoff.mark(), handoff.timeouts(&replica));
+        let mark = handoff.mark();
+        let times = handoff.timeouts(&replica);
         let ms = backoff(HANDOFF_MS, HANDOFF_MS_MAX, times);
         let to = Address { node: replica, role: Role::Replica, slot: u32::from(tree.partition.0) };
         let request = SyncRequest::RepairTree { tree: name_of(tree), with: self.me };

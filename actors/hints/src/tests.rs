@@ -62,7 +62,8 @@ impl Rig {
     }
 
     fn step(&mut self, event: Option<Event>) -> Vec<Envelope> {
-        let (now, mut out) = (at(self.ms), Outbox::new());
+        let now = at(self.ms);
+        let mut out = Outbox::new();
         if let Some(event) = event {
             self.store.handle(now, event, &mut out);
         }
@@ -235,7 +236,8 @@ fn hint_is_reported_as_undelivered_until_a_live_replica_has_all_of_it() {
             other => panic!("{other:?}"),
         }
     };
-    let (mut rig, one) = (Rig::new(), [(anser_model::KeyspaceName::default(), 1)]);
+    let mut rig = Rig::new();
+    let one = [(anser_model::KeyspaceName::default(), 1)];
     let asked = rig.alive(&[2]);
     assert_eq!(undelivered(&mut rig), one);
     rig.all_read(&asked);

@@ -142,8 +142,10 @@ mod tests {
     fn capacity_is_freed_once_per_request_in_any_order() {
         for seed in 0..200 {
             let mut random = anser_machine::Random::new(seed);
-            let (mut inflight, mut freed) = (Inflight::default(), Freed::default());
-            let (mut waiting, mut noted) = (Vec::new(), 0);
+            let mut inflight = Inflight::default();
+            let mut freed = Freed::default();
+            let mut waiting = Vec::new();
+            let mut noted = 0;
             for _ in 0..50 {
                 let seq = random.below(6);
                 match random.below(10) {

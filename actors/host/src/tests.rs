@@ -247,7 +247,8 @@ impl Fixture {
     /// Spawns a machine with a timeout every `every_ms`. The generations that `faulty` selects panic in their
     /// first timeout.
     fn with(config: HostConfig, every_ms: Option<u64>, faulty: fn(u32) -> bool) -> Fixture {
-        let (recorder, log) = (RecordingSink::new(), Arc::new(EventLog::default()));
+        let recorder = RecordingSink::new();
+        let log = Arc::new(EventLog::default());
         let actor = Fixture::spawn_toy(config, &recorder, &log, every_ms, faulty);
         Fixture { recorder, log, actor }
     }

@@ -234,7 +234,8 @@ fn assess(
     let skewed = offsets.iter().filter(|clock| (clock.ahead_ms - agreed_ms).abs() - clock.error_ms > SKEW_MS);
     let own = (agreed_ms != 0).then_some((me, 0));
     let ahead = skewed.map(|clock| (clock.node, clock.ahead_ms)).chain(own).map(|(node, ahead_ms)| {
-        let (old_ms, new_ms) = (previous.ahead_ms.get(&node).copied(), ahead_ms - agreed_ms);
+        let old_ms = previous.ahead_ms.get(&node).copied();
+        let new_ms = ahead_ms - agreed_ms;
         (node, old_ms.filter(|old_ms| (old_ms - new_ms).abs() <= HYSTERESIS_MS).unwrap_or(new_ms))
     });
     let is_change = |ms: i64| ms != previous_ms && (ms == 0 || (ms - previous_ms).abs() > HYSTERESIS_MS);

@@ -150,7 +150,8 @@ impl<'a> Context<'a> {
     }
 
     fn post(&mut self, to: Address, op: OpId, deadline: Tick, body: Body) {
-        let (from, step) = (membership_of(self.me()), self.local.ring_version());
+        let from = membership_of(self.me());
+        let step = self.local.ring_version();
         self.out.send(Envelope { from, to, op, step, deadline, body });
     }
 }

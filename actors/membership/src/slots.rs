@@ -109,7 +109,8 @@ mod tests {
         assert_eq!(ring.encode()[..], *b"\x02\x01\x03one", "the format that protocol version 1 reads");
         assert_eq!(RingSlot::decode(&ring.encode()), Ok(ring.clone()));
         let ballot = Ballot { number: 9, proposer: NodeId([7; 16]), draw: 300 };
-        (ring.promised, ring.accepted) = (Some(ballot), Some((ballot, Bytes::from_static(b"two"))));
+        ring.promised = Some(ballot);
+        ring.accepted = Some((ballot, Bytes::from_static(b"two")));
         let encoded = [&[9][..], &[7; 16], &[0xac, 2]].concat();
         let golden =
             [b"\x03\x01\x03one\x01\x03one\x01", &encoded[..], b"\x01", &encoded, b"\x03two\0"].concat();

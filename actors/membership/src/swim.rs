@@ -192,7 +192,8 @@ impl Swim {
     }
 
     pub fn on_timeout(&mut self, cx: &mut Context) {
-        let (now, probing) = (cx.now, cx.local.config.probing);
+        let now = cx.now;
+        let probing = cx.local.config.probing;
         self.expire_probes(cx);
         for node in self.peers.expired_suspects(now) {
             self.peers.set_state(node, PeerState::Dead, now);

@@ -93,7 +93,8 @@ impl Topology {
             return false;
         };
         let Some(driver) = first_live_voter(&record, peers) else {
-            (self.report_at, self.propose_at) = (None, None);
+            self.report_at = None;
+            self.propose_at = None;
             return false;
         };
         let is_driver = driver == cx.me();
@@ -174,7 +175,8 @@ impl Topology {
     fn is_changing(&mut self, cx: &Context, peers: &PeerTable, record: &Record) -> bool {
         if self.states.version != record.step {
             let has = |state| record.roster.iter().any(|entry| entry.state == state);
-            let (has_leaving, has_replaced) = (has(MemberState::Leaving), has(MemberState::Replaced));
+            let has_leaving = has(MemberState::Leaving);
+            let has_replaced = has(MemberState::Replaced);
             self.states = RosterStates { version: record.step, has_leaving, has_replaced };
         }
         let may_change_states = self.states.has_replaced || self.downtime.is_any_overdue(cx);

@@ -56,9 +56,11 @@ mod tests {
 
     #[test]
     fn operation_ids_keep_their_tag_within_one_actor_generation() {
-        let (mut ids, successor) = (Ids::new(1), Ids::new(2));
+        let mut ids = Ids::new(1);
+        let successor = Ids::new(2);
         for tag in TAGS {
-            let (first, second) = (ids.op(tag), ids.op(tag));
+            let first = ids.op(tag);
+            let second = ids.op(tag);
             assert_ne!(first, second);
             assert_eq!([ids.tag_of(first), ids.tag_of(second)], [Some(tag); 2]);
             assert_eq!(successor.tag_of(first), None);

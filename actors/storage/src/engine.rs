@@ -299,7 +299,8 @@ impl Engine {
         if self.active.is_empty() || self.flushing.len() >= self.limits.frozen_max {
             return None;
         }
-        let (bytes, through) = (self.active.bytes(), self.active.through());
+        let bytes = self.active.bytes();
+        let through = self.active.through();
         let frozen = self.active.freeze(self.trees.depths(), self.indexes_tombstones, self.plain.clone());
         self.flushing.push_back(PendingFlush {
             frozen: frozen.clone(),

@@ -125,7 +125,8 @@ impl AntiEntropy {
             if record.entry(node).is_some_and(|entry| entry.dc != me.dc) {
                 // Each pair of nodes samples the trees from another start, so that together they cover all
                 // of them sooner.
-                let ([own, ..], [_, other, ..]) = (cx.local.id.0, node.0);
+                let [own, ..] = cx.local.id.0;
+                let [_, other, ..] = node.0;
                 let mixed = u32::from(u16::from_be_bytes([own, other]).wrapping_mul(GOLDEN_RATIO));
                 let start = u16::try_from((mixed * u32::from(record.partitions)) >> u16::BITS).unwrap_or(0);
                 peer.set_remote(TreeId { partition: PartitionId(start), keyspace: KeyspaceId(0) });
@@ -188,13 +189,15 @@ impl AntiEntropy {
     }
 
     pub fn on_reply(&mut self, cx: &mut Context, from: Sender, reply: SyncReply) {
-        let (node, seq) = (from.address.node, from.op.seq);
+        let node = from.address.node;
+        let seq = from.op.seq;
         if let SyncReply::DifferingTrees { trees } = reply {
             let Some(peer) = self.peers.get_mut(&node).filter(|peer| peer.awaits(seq)) else { return };
             for tree in peer.batch() {
                 self.totals.entry(tree.keyspace).or_default().trees_compared += 1;
             }
-            let (is_remote, has_differences) = (peer.is_remote(), !trees.is_empty());
+            let is_remote = peer.is_remote();
+            let has_differences = !trees.is_empty();
             let compared = peer.on_compared(cx.now, trees.into_iter().map(id_of).collect());
             if compared.is_round_complete {
                 cx.out.count(Count::ReplicasCompared { with: node });

@@ -166,7 +166,8 @@ fn repairs_from_a_returning_peer_are_throttled_until_one_fetches_keys() {
 #[test]
 fn fruitless_repairs_back_off_exponentially() {
     let (mut syncer, mut request) = comparing();
-    let (mut ms, mut repairs) = (1, 0);
+    let mut ms = 1;
+    let mut repairs = 0;
     for _ in 0..40 {
         for sent in step(&mut syncer, ms, differ(&request, &[1])) {
             repairs += 1;
@@ -299,7 +300,8 @@ fn repeated_manual_repairs_do_not_starve_anti_entropy() {
 fn manual_repair_waits_for_a_busy_replica() {
     let (mut syncer, request) = comparing();
     step(&mut syncer, 1, differ(&request, &[]));
-    let (mut ms, mut refused) = (10, 0);
+    let mut ms = 10;
+    let mut refused = 0;
     let (mut sent, _) = repair(&mut syncer, ms, true, None);
     while ms < 60_000 {
         ms += 100;

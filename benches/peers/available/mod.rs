@@ -125,7 +125,8 @@ async fn measure(data: &DataSet, row: &Row, subjects: &[Subject], settings: &Set
                 assert_eq!(run.failed, 0, "{}: the warm-up failed: {:?}", subject.name, run.failure);
                 subject.settle().await;
             }
-            let (name, store) = (format!("{}{suffix}", subject.name), subject.cluster.name());
+            let name = format!("{}{suffix}", subject.name);
+            let store = subject.cluster.name();
             let line = Line { name, store, is_unpipelined: !is_shared, turns: Vec::new() };
             contenders.push((subject, clients, line));
         }
@@ -133,7 +134,8 @@ async fn measure(data: &DataSet, row: &Row, subjects: &[Subject], settings: &Set
     for round in 1..=settings.turns {
         for (subject, clients, line) in &mut contenders {
             let turn = subject.turn(clients, length, row, !settings.is_test).await;
-            let (name, turns) = (&line.name, settings.turns);
+            let name = &line.name;
+            let turns = settings.turns;
             eprintln!("{}, turn {round} of {turns}, {name}: {:.0} operations/s", row.name, turn.per_second());
             line.turns.push(turn);
         }

@@ -92,8 +92,8 @@ impl Subject {
             let length = Length { time: Duration::from_secs(10), requests: keys - subject.ledger.keys() };
             let (run, _) = subject.run(&clients, length, |_| Request::Insert).await;
             assert_eq!(run.failed, 0, "{name}: loading failed: {:?}", run.failure);
-            let (loaded, per_second) =
-                (subject.ledger.keys(), run.latency_us.len() as f64 / run.elapsed.as_secs_f64());
+            let loaded = subject.ledger.keys();
+            let per_second = run.latency_us.len() as f64 / run.elapsed.as_secs_f64();
             eprintln!("{name}: loaded {} %, at {per_second:.0} keys/s", 100 * loaded / keys);
         }
         clients.close().await;
@@ -102,7 +102,8 @@ impl Subject {
 
     /// Runs the next requests of a mix. Returns the written keys too.
     pub async fn run_mix(&self, clients: &Clients, length: Length, mix: Mix) -> (Run, Vec<u64>) {
-        let (first, requests) = (self.position.get(), mix.requests(self.keys));
+        let first = self.position.get();
+        let requests = mix.requests(self.keys);
         let (run, written) = self.run(clients, length, move |n| requests(first + n)).await;
         self.position.set(first + run.latency_us.len());
         (run, written)
@@ -116,7 +117,8 @@ impl Subject {
         let pids = self.cluster.pids();
         pids.iter().copied().for_each(memory::reset_peak);
         let background = self.background().await;
-        let (before, client_before) = (self.cluster.cpu(), Cpu::of_this_process());
+        let before = self.cluster.cpu();
+        let client_before = Cpu::of_this_process();
         let (run, written) = self.run_mix(clients, length, row.mix).await;
         let client = Cpu::of_this_process().since(&client_before);
         if settles {
@@ -167,9 +169,12 @@ impl Subject {
         length: Length,
         request: impl Fn(u64) -> Request + Clone + 'static,
     ) -> (Run, Vec<u64>) {
-        let (started, written) = (Instant::now(), Rc::new(RefCell::new(Vec::new())));
+        let started = Instant::now();
+        let written = Rc::new(RefCell::new(Vec::new()));
         let more = move |n| n < length.requests && (n == 0 || started.elapsed() < length.time);
-        let (idle, ledger, keys) = (clients.idle.clone(), self.ledger.clone(), written.clone());
+        let idle = clients.idle.clone();
+        let ledger = self.ledger.clone();
+        let keys = written.clone();
         let load = load::run(clients.in_flight, more, async move |n| {
             let client = idle.borrow_mut().pop().unwrap();
             let result = execute(&client, &ledger, request(n)).await;

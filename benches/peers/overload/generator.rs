@@ -54,7 +54,8 @@ impl Generator {
 
     /// Keeps `in_flight` puts in flight for `time`, on random clients.
     pub async fn closed_loop(self: &Rc<Self>, in_flight: u64, time: Duration) {
-        let (generator, end) = (self.clone(), Instant::now() + time);
+        let generator = self.clone();
+        let end = Instant::now() + time;
         let put = async move |_: u64| {
             generator.put(Instant::now()).await;
             Ok::<(), String>(())
@@ -86,7 +87,8 @@ impl Generator {
     }
 
     async fn put(&self, due: Instant) {
-        let (n, sent) = (self.ledger.keys(), Instant::now());
+        let n = self.ledger.keys();
+        let sent = Instant::now();
         if sent - due > LATE_MAX {
             return self.omitted.borrow_mut().push(due);
         }
@@ -113,7 +115,8 @@ impl Generator {
 
     /// Reads every key. Panics unless each acknowledged put is there, and no failed one.
     pub async fn verify(self: &Rc<Self>) {
-        let (generator, count) = (self.clone(), self.samples.borrow().len() as u64);
+        let generator = self.clone();
+        let count = self.samples.borrow().len() as u64;
         let check = async move |at: u64| {
             let Sample { key: n, outcome, .. } = generator.samples.borrow()[at as usize];
             let read = generator.ledger.read(n);

@@ -85,7 +85,8 @@ pub async fn run(plan: Plan) {
     let limit_mib = limits.unwrap() as u64 / u64::from(NODES) / (1 << 20);
     println!("{clients} clients, a capacity of {capacity:.0} puts/s, and {limit_mib} MiB per node\n");
     Phase::print_table(&phases, &generator.samples.borrow());
-    let ((attempts, refused), count) = (generator.attempts(), generator.samples.borrow().len());
+    let (attempts, refused) = generator.attempts();
+    let count = generator.samples.borrow().len();
     println!("\n{count} puts took {attempts} attempts, of which {refused} were refused or held back");
     for phase in &phases {
         let omitted = generator.omitted.borrow().iter().filter(|due| phase.contains(**due)).count();
@@ -130,7 +131,9 @@ fn allow_files(count: u64) {
 async fn watch(name: &'static str, servers: &Servers, load: impl Future<Output = ()>) -> Phase {
     eprintln!("phase: {name}");
     servers.pids().iter().copied().for_each(memory::reset_peak);
-    let (started, nodes, before) = (Instant::now(), servers.cpu(), Cpu::of_this_process());
+    let started = Instant::now();
+    let nodes = servers.cpu();
+    let before = Cpu::of_this_process();
     load.await;
     Phase {
         name,

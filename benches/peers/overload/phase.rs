@@ -91,7 +91,8 @@ impl Phase {
 
     /// Prints a line of the table. Outcomes and latencies are those of the puts that were due in this phase.
     fn print(&self, samples: &[Sample]) {
-        let (mut outcomes, mut latencies) = (BTreeMap::<String, u64>::new(), Vec::new());
+        let mut outcomes = BTreeMap::<String, u64>::new();
+        let mut latencies = Vec::new();
         for sample in samples.iter().filter(|sample| self.contains(sample.due)) {
             let name = match sample.outcome {
                 Outcome::Acknowledged => "acknowledged".into(),

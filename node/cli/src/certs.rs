@@ -71,7 +71,8 @@ pub async fn run(command: CertsCommand) -> Result<()> {
         CertsCommand::Ca { cluster, dir } => {
             anser_model::ring::NodeName::new(cluster.clone()).context("invalid cluster name")?;
             std::fs::create_dir_all(&dir)?;
-            let (cert, key) = (dir.join("ca.pem"), dir.join("ca.key"));
+            let cert = dir.join("ca.pem");
+            let key = dir.join("ca.key");
             write_pair(&create_ca(&cluster)?, &cert, &key)?;
             print_created(&cert, &key)
         }

@@ -214,7 +214,8 @@ mod tests {
 
     /// The exit status of an error, which has the same status and message as the SDK's general error.
     fn status(error: impl Clone + Into<Failure> + Into<anser_client::Error>) -> u8 {
-        let (failure, general): (Failure, anser_client::Error) = (error.clone().into(), error.into());
+        let failure: Failure = error.clone().into();
+        let general: anser_client::Error = error.into();
         assert_eq!(Failure::from(general.clone()), failure);
         assert_eq!(Failure::from(anyhow::Error::from(general)), failure);
         exit_code(&failure)

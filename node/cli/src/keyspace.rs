@@ -315,7 +315,8 @@ mod tests {
             "default: blind=supersede compression=lz4 conflicts=siblings durability=fsync mode=available \
              quorum=sloppy read=quorum replicas=3 write=quorum"
         );
-        (keyspace.ttl_ms, keyspace.replicas) = (ttl("36h").ok(), replicas("dc1=3,dc2=2").unwrap());
+        keyspace.ttl_ms = ttl("36h").ok();
+        keyspace.replicas = replicas("dc1=3,dc2=2").unwrap();
         let shown = document(&keyspace);
         assert_eq!((&shown["ttl"], &shown["replicas"]), (&json!("36h"), &json!({"dc1": 3, "dc2": 2})));
     }

@@ -264,7 +264,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         let has_written = self.socket.write(cx);
         self.batch_started = None;
         if self.socket.is_flushed() {
-            (self.is_output_due, self.blocked_since) = (false, None);
+            self.is_output_due = false;
+            self.blocked_since = None;
         } else if has_written || self.blocked_since.is_none() {
             self.blocked_since = Some(Instant::now());
         }

@@ -88,7 +88,9 @@ impl Scope<'_> {
         let prefix = scan.pattern.as_ref().map(Pattern::prefix).unwrap_or_default();
         let mut walk = self.walk(scan.cursor).with_prefix(prefix).with_types(scan.type_name.is_some());
         let count = usize::try_from(scan.count).unwrap_or(usize::MAX).min(KEYS_MAX);
-        let (mut found, mut examined, mut bytes) = (Vec::new(), 0, 0);
+        let mut found = Vec::new();
+        let mut examined = 0;
+        let mut bytes = 0;
         while let Some(entries) = walk.step().await? {
             examined += entries.len();
             for entry in entries {
@@ -110,7 +112,8 @@ impl Scope<'_> {
 
     async fn keys(&self, pattern: &Pattern) -> Result<Frame, StoreError> {
         let mut walk = self.walk(0).with_prefix(pattern.prefix());
-        let (mut found, mut bytes) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut bytes = 0;
         while let Some(entries) = walk.step().await? {
             for key in entries.iter().map(|entry| entry.key.as_bytes()).filter(|key| pattern.matches(key)) {
                 bytes += key.len();
@@ -128,7 +131,8 @@ impl Scope<'_> {
 
     /// Counts the keys. Hashes are uniform, so a part of the hash space is a fair sample.
     async fn size(&self) -> Result<Frame, StoreError> {
-        let (mut walk, mut count) = (self.walk(0), 0);
+        let mut walk = self.walk(0);
+        let mut count = 0;
         while let Some(entries) = walk.step().await? {
             count += entries.len();
             if let Some(covered) = walk.cursor().filter(|_| count > KEYS_MAX) {
@@ -157,7 +161,8 @@ impl Scope<'_> {
 
     /// Deletes every key. Sets `has_deleted` once any delete may have been applied.
     async fn delete_all(&self, has_deleted: &mut bool) -> Result<(), StoreError> {
-        let (mut walk, mut keys) = (self.walk(0), Vec::<Key>::new());
+        let mut walk = self.walk(0);
+        let mut keys = Vec::<Key>::new();
         while let Some(entries) = walk.step().await? {
             keys.extend(entries.into_iter().map(|entry| entry.key));
             // The keys of a small keyspace are deleted together, so that they share one fsync.

@@ -35,7 +35,8 @@ pub async fn serve(listener: std::net::TcpListener, store: Store, shutdown: impl
         Err(error) => return tracing::error!("cannot serve Redis clients: {error}"),
     };
     let service = Rc::new(Service::new(store));
-    let (mut tasks, mut shutdown) = (JoinSet::new(), pin!(shutdown));
+    let mut tasks = JoinSet::new();
+    let mut shutdown = pin!(shutdown);
     let mut login_checks = interval(LOGIN_CHECK_INTERVAL);
     login_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -78,7 +79,8 @@ pub async fn serve(listener: std::net::TcpListener, store: Store, shutdown: impl
 }
 
 async fn run(mut registration: Registration, socket: TcpStream) {
-    let (service, client) = (registration.service.clone(), registration.client.clone());
+    let service = registration.service.clone();
+    let client = registration.client.clone();
     // If these fail, so does the first read.
     let _ = socket.set_nodelay(true);
     let _ = SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE));

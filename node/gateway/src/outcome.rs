@@ -75,7 +75,8 @@ mod tests {
 
     #[test]
     fn whole_invites_a_retry_only_if_no_part_may_have_written() {
-        let (failed, unknown) = (Err(StoreError::Overloaded), Err(StoreError::Unknown(String::new())));
+        let failed = Err(StoreError::Overloaded);
+        let unknown = Err(StoreError::Unknown(String::new()));
         let cases = [
             ([(true, Ok(())), (true, Ok(()))], None),
             ([(false, Ok(())), (true, failed.clone())], Some("TRYAGAIN")),

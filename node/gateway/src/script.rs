@@ -169,7 +169,8 @@ pub(crate) async fn run_steps(
     session.check(&read)?;
     let lock = session.service.key_locks.find(keyspace.id, key);
     let needs_lock = !steps.iter().all(|step| matches!(step, Step::Script(call) if call.is_read_only));
-    let (mut held, mut conflicts) = (None, 0);
+    let mut held = None;
+    let mut conflicts = 0;
     while Instant::now() < start_by {
         if needs_lock && held.is_none() {
             held = Some(timeout_at(start_by, lock.acquire()).await.map_err(|_| StoreError::WaitedTooLong)?);
@@ -224,7 +225,9 @@ async fn evaluate(
     mut entry: Option<Entry>,
     mut environment: Environment,
 ) -> Result<(Vec<Answer>, Vec<Command>), StoreError> {
-    let (mut answers, mut writes, mut replies_bytes) = (Vec::with_capacity(steps.len()), Vec::new(), 0);
+    let mut answers = Vec::with_capacity(steps.len());
+    let mut writes = Vec::new();
+    let mut replies_bytes = 0;
     let mut slice = TimeSlice::start();
     for step in steps {
         // Each step needs its own list positions and random choices.

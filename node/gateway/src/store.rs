@@ -174,7 +174,8 @@ impl Store {
 
     /// Proposes a keyspace until it exists. The replies are irrelevant: another node may create it first.
     async fn create(&self, index: u32, name: KeyspaceName) -> Result<Keyspace, StoreError> {
-        let (exchange, id) = (&self.0.exchange, ChangeId(self.random()));
+        let exchange = &self.0.exchange;
+        let id = ChangeId(self.random());
         let deadline = exchange.node.tick().plus_ms(CREATION_MS_MAX);
         let _alone = self.0.creation.lock().await;
         while self.keyspace(index).is_err() && exchange.node.tick() < deadline {
@@ -255,7 +256,8 @@ impl Store {
         let _turn =
             timeout_at(start_by, self.0.pages.acquire()).await.map_err(|_| StoreError::WaitedTooLong)?;
         let request = |_, _, _| {
-            let (keyspace, keys) = (keyspace.name.clone(), keys.clone());
+            let keyspace = keyspace.name.clone();
+            let keys = keys.clone();
             ClientRequest::Scan(Box::new(ScanRequest {
                 keyspace,
                 keys,

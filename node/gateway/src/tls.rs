@@ -53,7 +53,8 @@ impl Certificates {
     }
 
     fn parse(pems: [&[u8]; 3], names: &[String; 3], has_passwords: bool) -> Result<Certificates, String> {
-        let ([ca, cert, key], [ca_name, cert_name, key_name]) = (pems, names);
+        let [ca, cert, key] = pems;
+        let [ca_name, cert_name, key_name] = names;
         let mut roots = RootCertStore::empty();
         for root in certificates(ca, ca_name)? {
             roots.add(root).map_err(|error| format!("{ca_name} is not a CA certificate: {error}"))?;
@@ -103,7 +104,8 @@ pub(crate) struct Tls {
 
 impl Tls {
     pub(crate) fn new(cluster: String, certificates: Certificates) -> Tls {
-        let (certificates, paced_until) = (RefCell::new(certificates), Cell::new(Instant::now()));
+        let certificates = RefCell::new(certificates);
+        let paced_until = Cell::new(Instant::now());
         Tls { cluster, certificates, renewals: Cell::new(0), paced_until }
     }
 
@@ -122,7 +124,8 @@ impl Tls {
             if !wait.is_zero() {
                 tokio::time::sleep(wait).await;
             }
-            let (config, renewals) = (Arc::clone(&self.certificates.borrow().config), self.renewals.get());
+            let config = Arc::clone(&self.certificates.borrow().config);
+            let renewals = self.renewals.get();
             let stream = hello.into_stream(config).await?;
             let chain = stream.get_ref().1.peer_certificates();
             let certificate = chain.map(|chain| self.identify(chain, renewals)).transpose()?;

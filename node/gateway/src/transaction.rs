@@ -206,7 +206,8 @@ impl Transaction {
 
 /// Finds the refusals that the command would meet only after the commands before it had run.
 fn check_keyspace_command(session: &Session, action: &KeyspaceAction) -> Result<(), StoreError> {
-    let (store, caller) = (session.store(), session.caller()?);
+    let store = session.store();
+    let caller = session.caller()?;
     let (keyspaces, needed) = match action {
         KeyspaceAction::Flush => (vec![session.keyspace()?], Permission::Write),
         KeyspaceAction::FlushAll => (store.keyspaces()?, Permission::Write),
@@ -234,10 +235,12 @@ async fn run(
     mut watched: Option<(Key, Option<Revision>)>,
     start_by: impl Fn() -> Instant,
 ) -> Frame {
-    let (mut frames, mut parts) = (Vec::with_capacity(actions.len()), Parts::default());
+    let mut frames = Vec::with_capacity(actions.len());
+    let mut parts = Parts::default();
     let mut actions = actions.into_iter();
     loop {
-        let (mut stage, mut next) = (Stage::new(watched.take()), None);
+        let mut stage = Stage::new(watched.take());
+        let mut next = None;
         while next.is_none()
             && let Some(action) = actions.next()
         {

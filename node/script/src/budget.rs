@@ -84,7 +84,8 @@ impl Budget {
     }
 
     fn exceeded(&self) -> Option<Stop> {
-        let (limits, elapsed) = (&self.limits, self.started.elapsed());
+        let limits = &self.limits;
+        let elapsed = self.started.elapsed();
         if self.instructions.get() > limits.instructions_max {
             Some(Stop::Instructions(limits.instructions_max))
         } else if elapsed > limits.time_max {

@@ -99,7 +99,8 @@ impl Pool {
     }
 
     pub(crate) async fn execute(&self, task: Task) -> Outcome {
-        let (task, (outcome, receiver)) = (Arc::new(task), oneshot::channel());
+        let task = Arc::new(task);
+        let (outcome, receiver) = oneshot::channel();
         self.submit(Job { task: task.clone(), outcome, interruptions: 0 });
         receiver
             .await
@@ -110,7 +111,8 @@ impl Pool {
     fn submit(&self, job: Job) {
         let mut queues = self.0.queues();
         if queues.waiting.len() >= queues.idle_threads && queues.threads < THREADS_MAX {
-            let (shared, builder) = (self.0.clone(), std::thread::Builder::new());
+            let shared = self.0.clone();
+            let builder = std::thread::Builder::new();
             match builder.name("script".into()).stack_size(STACK_BYTES).spawn(move || shared.work()) {
                 Ok(_) => queues.threads += 1,
                 Err(error) => tracing::debug!(%error, "cannot start a script thread"),
@@ -183,7 +185,9 @@ impl Shared {
 
     /// `None` if the run was interrupted. `sandbox` keeps the interpreter between runs while it is reusable.
     fn attempt(self: &Arc<Self>, running: &Rc<Running>, sandbox: &mut Option<Sandbox>) -> Option<Outcome> {
-        let (shared, this, task) = (self.clone(), running.clone(), &running.job.task);
+        let shared = self.clone();
+        let this = running.clone();
+        let task = &running.job.task;
         let may_continue = Box::new(move || {
             this.is_long.set(this.is_long.get() || shared.queues().admit_long_run());
             this.is_long.get() && !this.job.outcome.is_closed()

@@ -95,7 +95,8 @@ impl Sandbox {
     }
 
     fn call(&mut self, invocation: &Invocation) -> mlua::Result<Frame> {
-        let (function, lua) = (self.compile(&invocation.script)?, &self.lua);
+        let function = self.compile(&invocation.script)?;
+        let lua = &self.lua;
         let keys =
             convert::sequence(lua, invocation.keys.iter().map(|key| lua.create_string(key.as_bytes())))?;
         let arguments = convert::sequence(lua, invocation.arguments.iter().map(|it| lua.create_string(it)))?;

@@ -134,7 +134,8 @@ impl Config {
         let mut raw = Raw::from_text(text, path).map_err(ConfigError)?;
         let mut warnings = Vec::new();
         for (name, value) in environment {
-            let (name, text) = (name.to_string_lossy(), value.to_string_lossy());
+            let name = name.to_string_lossy();
+            let text = value.to_string_lossy();
             match Variable::of(&name, &text) {
                 Variable::Foreign => {}
                 Variable::Unknown(warning) => warnings.push(warning),
@@ -150,7 +151,8 @@ impl Config {
             }
         }
         let directory = path.parent().unwrap_or(Path::new("."));
-        let (listener, section) = (raw.listen.redis.and_then(|at| at.0), std::mem::take(&mut raw.redis));
+        let listener = raw.listen.redis.and_then(|at| at.0);
+        let section = std::mem::take(&mut raw.redis);
         let config = Config::from_raw(raw, directory).and_then(|config| {
             let redis = listener.map(|address| redis::validate(address, section, &config, directory));
             Ok(Config { redis: redis.transpose()?, ..config })

@@ -66,7 +66,9 @@ impl DiskHandle {
         let origin = (client, generation);
         self.port.generations.lock().unwrap_or_else(PoisonError::into_inner).insert(client, generation);
         let appends = requests.iter().filter(|request| matches!(request, DiskRequest::Append(_))).count();
-        let (mut commits, mut flushes, mut fetches) = (Vec::with_capacity(appends), Vec::new(), Vec::new());
+        let mut commits = Vec::with_capacity(appends);
+        let mut flushes = Vec::new();
+        let mut fetches = Vec::new();
         let mut fetched = Vec::new();
         for request in requests {
             match request {

@@ -129,7 +129,8 @@ mod tests {
 
     #[test]
     fn batch_waits_only_until_enough_items_are_queued() {
-        let (long, large) = (Duration::from_secs(60), 4);
+        let long = Duration::from_secs(60);
+        let large = 4;
         let queue = Queue::new();
         let begun = Instant::now();
         std::thread::scope(|scope| {

@@ -336,7 +336,8 @@ mod tests {
         fill(2);
         trees.drop_tree(TreeName::Table(TableId(2))).unwrap();
         trees.sync_part(Part::Tables).unwrap();
-        let (vacant, file) = (trees.tables().vacant_bytes(), trees.tables().bytes_on_disk());
+        let vacant = trees.tables().vacant_bytes();
+        let file = trees.tables().bytes_on_disk();
         assert!(vacant >= 2 * segment, "{vacant} of {file}");
         drop(trees);
         let trees = SledTrees::open(directory.path(), 1 << 20).unwrap();

@@ -167,7 +167,8 @@ mod tests {
     fn segment_stays_in_the_backend_where_it_was_created() {
         let directory = tempfile::tempdir().unwrap();
         let trees = StoreTrees::open(directory.path(), 1 << 20).unwrap();
-        let (in_sled, in_file) = (TreeName::Log(1), TreeName::Log(2));
+        let in_sled = TreeName::Log(1);
+        let in_file = TreeName::Log(2);
         trees.put(in_sled, &[0; 8], b"old").unwrap();
         trees.segments.begin(2).unwrap();
         trees.put(in_file, &[0; 8], &[]).unwrap();

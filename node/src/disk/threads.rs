@@ -56,7 +56,8 @@ fn spawn(
     store: &Arc<Store>,
     body: impl FnOnce(&Store) + Send + 'static,
 ) -> std::io::Result<JoinHandle<()>> {
-    let (called, store) = (name.to_owned(), store.clone());
+    let called = name.to_owned();
+    let store = store.clone();
     std::thread::Builder::new().name(called.clone()).spawn(move || {
         if catch_unwind(AssertUnwindSafe(|| body(&store))).is_err() {
             store.port.fail(&format_args!("thread {called} panicked"));

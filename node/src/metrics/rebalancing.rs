@@ -63,7 +63,8 @@ mod tests {
 
     #[test]
     fn time_left_follows_the_rate_and_restarts_with_a_new_change() {
-        let (start, mut rebalancing) = (Instant::now(), Rebalancing::default());
+        let start = Instant::now();
+        let mut rebalancing = Rebalancing::default();
         let mut observe = |seconds, left| {
             let now = start + Duration::from_secs(seconds);
             rebalancing.observe(now, left);

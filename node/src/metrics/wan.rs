@@ -28,7 +28,8 @@ pub(super) struct WanTraffic {
 impl WanTraffic {
     /// Adds the members' traffic since the last sample to their data centres.
     pub(super) fn sample(&mut self, now: Instant, record: &Record, peers: &BTreeMap<NodeId, ByteCounts>) {
-        let (before, mut totals) = (std::mem::take(&mut self.peers), BTreeMap::new());
+        let before = std::mem::take(&mut self.peers);
+        let mut totals = BTreeMap::new();
         for entry in &record.roster {
             let node = entry.member.node;
             let [old, new] = [&before, peers].map(|counts| counts.get(&node).copied().unwrap_or_default());
@@ -49,7 +50,8 @@ impl WanTraffic {
 
     /// The report on one data centre.
     pub(super) fn report(&self, dc: &DcName, lag_ms: u64) -> WanLinkReport {
-        let (total, per_second) = (self.total(dc), self.per_second(dc).unwrap_or_default());
+        let total = self.total(dc);
+        let per_second = self.per_second(dc).unwrap_or_default();
         WanLinkReport {
             dc: dc.clone(),
             lag_ms,
@@ -67,7 +69,8 @@ impl WanTraffic {
     /// `None` until there are two samples.
     fn per_second(&self, dc: &DcName) -> Option<ByteCounts> {
         let samples = self.samples.get(dc)?;
-        let ((from, first), (to, last)) = (samples.front()?, samples.back()?);
+        let (from, first) = samples.front()?;
+        let (to, last) = samples.back()?;
         let ms = u64::try_from(to.duration_since(*from).as_millis()).ok()?;
         let rate = |bytes: u64| bytes.saturating_mul(1000).checked_div(ms);
         Some(ByteCounts {
@@ -113,7 +116,8 @@ mod tests {
             weight: Weight::default(),
             state: MemberState::Serving,
         };
-        let (cluster, cluster_name) = (ClusterId([1; 16]), "test".to_owned());
+        let cluster = ClusterId([1; 16]);
+        let cluster_name = "test".to_owned();
         let roster = nodes.iter().map(entry).collect();
         Record::genesis(ClusterSpec {
             cluster,
@@ -128,7 +132,8 @@ mod tests {
 
     #[test]
     fn totals_outlive_a_removed_member_and_rates_are_recent() {
-        let (mut traffic, started) = (WanTraffic::default(), Instant::now());
+        let mut traffic = WanTraffic::default();
+        let started = Instant::now();
         let mut sample = |seconds: u64, members: &[u8], sent: [u64; 2]| {
             let counts = sent.map(|sent| ByteCounts { sent, received: 2 * sent });
             let peers = [node(2), node(3)].into_iter().zip(counts).collect();

@@ -137,7 +137,7 @@ impl Switchboard {
         if matches!(envelope.body, Body::Client(ClientRequest::DescribeWanLinks)) {
             let clock = Hlc::from_ms(self.clock.now().wall_ms);
             let reply = ClientReply { clock, outcome: Outcome::WanLinks(self.meter.wan_links()) };
-            (envelope.from, envelope.to) = (envelope.to, envelope.from);
+            std::mem::swap(&mut envelope.from, &mut envelope.to);
             envelope.body = Body::ClientReply(reply);
         }
     }

@@ -154,7 +154,8 @@ fn backup_waits_for_hints_and_leaves_the_previous_file_when_interrupted() {
     let others = block_on(async { cluster.client().await.undelivered_hints(&[keyspace()]).await });
     assert_eq!((others.count, others.silent.len()), (0, 1), "the hints belong to another keyspace");
 
-    let (file, log) = (path_in(cluster.scratch(), "backup"), cluster.scratch().join("stderr"));
+    let file = path_in(cluster.scratch(), "backup");
+    let log = cluster.scratch().join("stderr");
     fs::write(&file, "previous").unwrap();
     let line = format!("backup {file} --keyspace single");
     let waiting = || {

@@ -21,7 +21,8 @@ type Contents = BTreeMap<String, (String, Option<u64>, u64)>;
 fn contents(cluster: &TestCluster, command: &str) -> Contents {
     let row = |line: &str| {
         let row: Value = serde_json::from_str(line).unwrap();
-        let (text, version) = (|value: &Value| value.as_str().unwrap().to_owned(), &row["versions"][0]);
+        let text = |value: &Value| value.as_str().unwrap().to_owned();
+        let version = &row["versions"][0];
         let revision = text(&row["revision"]).parse().unwrap();
         (text(&row["key"]), (text(&version["value"]), version["expires_at_ms"].as_u64(), revision))
     };
@@ -60,7 +61,8 @@ fn write(cluster: &TestCluster, value: &str) -> Contents {
         let mut writes = tokio::task::JoinSet::new();
         for (key, expiry, above) in accounts.chain(others.map(|(key, at, above)| (key.to_owned(), at, above)))
         {
-            let (bank, value) = (bank.clone(), value.to_owned());
+            let bank = bank.clone();
+            let value = value.to_owned();
             writes.spawn(async move {
                 let stored = StoredValue::new(value.clone(), expiry);
                 let revision = bank.restore(key.clone(), &stored, Revision::new(above)).await.unwrap();

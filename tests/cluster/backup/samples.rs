@@ -57,7 +57,8 @@ impl Samples {
                 let brief: Vec<_> = found.iter().map(|(value, expires)| (value.len(), expires)).collect();
                 assert!(found == *expected, "{name}/{} has {brief:?}", key.escape_ascii());
             }
-            let (mut scan, mut keys) = (keyspace.scan().keys_only(), 0);
+            let mut scan = keyspace.scan().keys_only();
+            let mut keys = 0;
             while scan.next().await.transpose().unwrap().is_some() {
                 keys += 1;
             }

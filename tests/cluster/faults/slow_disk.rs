@@ -78,7 +78,8 @@ async fn write(client: &Client, kind: &str, count: usize, bytes: usize) {
     let options = PutOptions { level: Some(Level::All), timeout: PATIENCE, ..PutOptions::default() };
     let mut puts = JoinSet::new();
     for number in 0..count {
-        let (client, options) = (client.clone(), options.clone());
+        let client = client.clone();
+        let options = options.clone();
         let key = name(&format!("{kind}-{number}"));
         puts.spawn(async move { client.put(&keyspace(), &key, vec![b'v'; bytes], options).await });
         if puts.len() >= 8 {

@@ -59,8 +59,8 @@ pub fn run(mut command: Command, input: &[u8]) -> CommandOutput {
         // A command that reads no input closes the pipe.
         let _ = stdin.write_all(&input);
     });
-    let (out, err) =
-        (drain(child.stdout.take().expect("a pipe")), drain(child.stderr.take().expect("a pipe")));
+    let out = drain(child.stdout.take().expect("a pipe"));
+    let err = drain(child.stderr.take().expect("a pipe"));
     let deadline = Instant::now() + ENDS_WITHIN;
     let status = loop {
         if let Some(status) = child.try_wait().expect("the command's status is available") {
@@ -72,7 +72,8 @@ pub fn run(mut command: Command, input: &[u8]) -> CommandOutput {
         std::thread::park_timeout(Duration::from_millis(2));
     };
     writer.join().expect("the writer ends");
-    let (out, err) = (out.join().expect("stdout"), err.join().expect("stderr"));
+    let out = out.join().expect("stdout");
+    let err = err.join().expect("stderr");
     CommandOutput { code: status.code().unwrap_or(-1), out, err: String::from_utf8_lossy(&err).into_owned() }
 }
 

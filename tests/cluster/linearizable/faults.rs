@@ -154,7 +154,8 @@ fn run(schedule: Schedule) {
     let plan = Plan { seed, clients: CLIENTS, keys: schedule.keys, uses, timeouts: &TIMEOUTS };
     let workload = Workload::start(nodes.profile(), plan);
     workload.await_writes(WRITES_BETWEEN_FAULTS);
-    let (rng, begun) = (SimRng::new(seed, "faults"), Instant::now());
+    let rng = SimRng::new(seed, "faults");
+    let begun = Instant::now();
     let mut injector = Injector { workload, nodes, schedule, rng, begun, faults: BTreeMap::new() };
     for round in 0.. {
         injector.round(round, round < spares);

@@ -73,7 +73,8 @@ fn former_owner_without_a_majority_answers_no_request() {
         nodes.kill(2);
         nodes.kill(3);
         nodes.signal(1, Signal::CONT);
-        let (client, plain) = (connect(Interface::Execute).await, connect(Interface::Plain).await);
+        let client = connect(Interface::Execute).await;
+        let plain = connect(Interface::Plain).await;
         let (mut refused, more) = tokio::join!(
             run_all(&client, TIMEOUT, operations.into_iter()),
             run_all(&plain, TIMEOUT, plain_operations)

@@ -32,8 +32,10 @@ pub struct Nodes {
 impl Nodes {
     /// Starts a cluster of `members` nodes, with certificates for `spares` more.
     pub fn start(members: u16, spares: u16) -> Nodes {
-        let (_permit, site) = (ClusterPermit::take(false), Site::new(members + spares));
-        let (running, logs) = (BTreeMap::new(), BTreeMap::new());
+        let _permit = ClusterPermit::take(false);
+        let site = Site::new(members + spares);
+        let running = BTreeMap::new();
+        let logs = BTreeMap::new();
         let mut nodes = Nodes { members: (1..=members).collect(), running, logs, site, _permit };
         (1..=members).for_each(|node| nodes.run(node));
         let flags: Vec<_> =

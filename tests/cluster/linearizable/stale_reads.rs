@@ -8,7 +8,8 @@ use anser_sim::linearizability::{Command, Condition, Event, Outcome, Reply, Verd
 
 /// An available keyspace has no revisions. With one sequential writer, ascending values can stand for them.
 async fn put(keyspace: &KeyspaceHandle, value: i64, level: Level) -> Event {
-    let (command, invoked) = (Command::Put { value, condition: Condition::None, expires: false }, now());
+    let command = Command::Put { value, condition: Condition::None, expires: false };
+    let invoked = now();
     keyspace.put("key", value.to_string()).level(level).await.unwrap();
     let reply = Reply::Written { revision: value.unsigned_abs() };
     Event { key: 0, command, invoked, outcome: Outcome::Replied { at: now(), reply } }

@@ -37,7 +37,8 @@ fn deleted_and_expired_registers_are_collected() {
         nodes.run(3);
         nodes.wait_ready();
 
-        let (begun, mut most) = (Instant::now(), 0.0_f64);
+        let begun = Instant::now();
+        let mut most = 0.0_f64;
         loop {
             let left = nodes.metric("anser_tombstones");
             most = most.max(left);

@@ -104,7 +104,8 @@ async fn run_clients(profile: Profile, plan: Plan, progress: Arc<Progress>) -> H
         let rng = SimRng::new(plan.seed, &format!("client {number}"));
         clients.spawn(Worker { recorder, rng, plan, number, progress: progress.clone() }.run());
     }
-    let (mut history, mut readers) = (History::default(), Vec::new());
+    let mut history = History::default();
+    let mut readers = Vec::new();
     for recorder in clients.join_all().await {
         readers.push(recorder.fork(SOON));
         history.merge(recorder.history);

@@ -7,7 +7,8 @@ use serde_json::json;
 
 #[test]
 fn dead_node_with_sole_replicas_blocks_only_their_keyspace() {
-    let (words, settings) = (&["--nodes", "4", "--no-restart"], &[("ANSER_CLUSTER_REPLACE_AFTER", "1s")]);
+    let words = &["--nodes", "4", "--no-restart"];
+    let settings = &[("ANSER_CLUSTER_REPLACE_AFTER", "1s")];
     let cluster = TestCluster::start_as(Setup { words, settings, ..Setup::default() });
     cluster.anser(&["keyspace", "create", "cache", "--replicas", "1"]).exits(0);
     kill(&cluster, &[3]);
@@ -15,7 +16,8 @@ fn dead_node_with_sole_replicas_blocks_only_their_keyspace() {
     cluster.wait_ring_known();
 
     let status = cluster.anser(&["cluster", "status", "--json"]).exits(0).json();
-    let (blocker, left) = (&status["blockers"][0], &status["members"][3]["replicas"]);
+    let blocker = &status["blockers"][0];
+    let left = &status["members"][3]["replicas"];
     assert_eq!([&blocker["keyspaces"], &blocker["down"]], [&json!(["cache"]), &json!(["n4"])], "{status}");
     assert_eq!([&blocker["partitions"], &ring(&cluster)["members"]["n4"]["replicas"]], [left, left]);
     let text = cluster.anser(&["cluster", "status"]).exits(0).text();

@@ -29,8 +29,8 @@ impl OnTerminal {
             File::from(openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).unwrap());
         grantpt(&controller).unwrap();
         unlockpt(&controller).unwrap();
-        let (path, flags) =
-            (ptsname(&controller, Vec::new()).unwrap(), OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC);
+        let path = ptsname(&controller, Vec::new()).unwrap();
+        let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
         let device = File::from(rustix::fs::open(path, flags, Mode::empty()).unwrap());
         controller.write_all(TYPED_AHEAD).unwrap();
         let stream = || device.try_clone().unwrap();
@@ -90,8 +90,10 @@ fn keyspace_drop_and_new_data_centre_pause_unless_confirmed() {
     start(&["cluster", "weight", "n1", "200"]).shows("done").exits_without_pause(0);
 
     let port = free_port(2);
-    let (_node, address) = (start_new_node(&cluster, "n2", "dc-1", port), format!("127.0.0.1:{port}"));
-    let (warning, before) = ("creates a new data centre dc-1 (existing: dc1)", ring(&cluster));
+    let _node = start_new_node(&cluster, "n2", "dc-1", port);
+    let address = format!("127.0.0.1:{port}");
+    let warning = "creates a new data centre dc-1 (existing: dc1)";
+    let before = ring(&cluster);
     start(&["cluster", "plan", &format!("join={address}")]).shows(warning).exits_without_pause(0);
     start(&["join", &address]).shows(warning).shows(PAUSE_NOTICE).interrupt();
     assert_eq!(ring(&cluster), before);
@@ -111,8 +113,8 @@ fn blocked_command_names_the_remedy_and_the_remedy_pauses_before_losing_data() {
         .shows("keyspace cache cannot move while n3 is down")
         .interrupt();
 
-    let (remove, warning) =
-        (["cluster", "remove", "n3", "--dead", "--fewer-replicas"], "cache loses the last");
+    let remove = ["cluster", "remove", "n3", "--dead", "--fewer-replicas"];
+    let warning = "cache loses the last";
     start(&remove).shows(warning).shows(PAUSE_NOTICE).interrupt();
     assert!(ring(&cluster)["members"]["n3"].is_object());
     start(&[&remove[..], &["--yes"]].concat())

@@ -13,12 +13,15 @@ fn texts(reply: &Reply) -> Vec<String> {
 
 /// The sorted keys of a whole scan that changes its node with every call, and the number of calls.
 fn scan(connections: &mut [Connection], options: &str) -> (Vec<String>, usize) {
-    let (mut cursor, mut keys, mut calls) = ("0".to_owned(), Vec::new(), 0);
+    let mut cursor = "0".to_owned();
+    let mut keys = Vec::new();
+    let mut calls = 0;
     while calls == 0 || cursor != "0" {
         let reply = connections[calls % connections.len()].run(&format!("SCAN {cursor} {options}"));
         let Reply::Array(parts) = &reply else { panic!("{reply}") };
         keys.extend(texts(&parts[1]));
-        (cursor, calls) = (texts(&reply).swap_remove(0), calls + 1);
+        cursor = texts(&reply).swap_remove(0);
+        calls = calls + 1;
     }
     keys.sort();
     (keys, calls)

@@ -121,7 +121,8 @@ fn excess_connection_gets_an_error(gateways: &Gateways, other: &mut Connection) 
 }
 
 fn shutdown_answers_every_command_that_ran(gateways: &Gateways) {
-    let (mut blocked, mut counting) = (gateways.connect(0, AVAILABLE), gateways.connect(0, AVAILABLE));
+    let mut blocked = gateways.connect(0, AVAILABLE);
+    let mut counting = gateways.connect(0, AVAILABLE);
     blocked.send(&["PING", "BLPOP nothing 0"]);
     assert_eq!(blocked.reply(), "PONG");
     counting.write(&b"INCR sum\r\n".repeat(50_000));

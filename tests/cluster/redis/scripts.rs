@@ -33,7 +33,8 @@ fn cache_holds_scripts_until_flush(connection: &mut Connection) {
     connection.run(&format!("EVALSHA {sha} 0")).is_error("NOSCRIPT", "");
     assert_eq!(connection.call(&["EVAL", "return 1", "0"]), "1");
     assert_eq!(load(connection, "return 1"), sha);
-    let (run, exists) = (format!("EVALSHA {sha} 0"), format!("SCRIPT EXISTS {sha} other"));
+    let run = format!("EVALSHA {sha} 0");
+    let exists = format!("SCRIPT EXISTS {sha} other");
     let replies = connection.pipeline(&[run.as_str(), &exists, "SCRIPT FLUSH", &exists]);
     assert_eq!(Reply::Array(replies), "[1, [1, 0], OK, [0, 0]]");
     connection.call(&["SCRIPT", "LOAD", "return ("]).is_error("ERR", "compil");
@@ -73,7 +74,8 @@ fn refused_script_writes_nothing(connection: &mut Connection) {
 /// In an available keyspace, scripts are exclusive only while their key keeps its executor. A node that is
 /// slow to answer a probe causes a failover, so only such a round is repeated.
 fn concurrent_scripts_lose_no_update(gateways: &Gateways, database: u32) {
-    let (nodes, mut failovers) = (&gateways.cluster.nodes, 0.0);
+    let nodes = &gateways.cluster.nodes;
+    let mut failovers = 0.0;
     for round in 0..ROUNDS_MAX {
         let sums = increment_concurrently(gateways, database, &format!("shared{round}"));
         if sums.iter().copied().eq(1..=40) {
@@ -108,7 +110,8 @@ fn increment_concurrently(gateways: &Gateways, database: u32, key: &str) -> Vec<
 }
 
 fn is_responsive_during_an_endless_script(gateways: &Gateways) -> bool {
-    let (mut looping, mut other) = (gateways.connect(0, AVAILABLE), gateways.connect(0, AVAILABLE));
+    let mut looping = gateways.connect(0, AVAILABLE);
+    let mut other = gateways.connect(0, AVAILABLE);
     let endless = "redis.call('SET', KEYS[1], 1); while true do end";
     let mut longest_wait = Duration::ZERO;
     let started = Instant::now();

@@ -83,7 +83,8 @@ fn passwords_are_required_reloaded_and_revocable() {
     assert!(!fs::read_to_string(&file).unwrap().contains(&generated));
     assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
     let cluster = start(&[("ANSER_REDIS_PASSWORD_FILE", file.to_str().unwrap())]);
-    let (node, login) = (&cluster.nodes[0], format!("AUTH web {generated}"));
+    let node = &cluster.nodes[0];
+    let login = format!("AUTH web {generated}");
 
     let mut web = Connection::open(node.quic);
     for line in ["GET k", "SET k v", "SELECT 1", "KEYS *", "INFO", "HELLO 3"] {
@@ -165,7 +166,8 @@ impl Secure {
 /// Issues a client certificate of the cluster's CA that names `cluster_name`, and expires after `validity`.
 fn issue(cluster: &TestCluster, cluster_name: &str, holder: &str, validity: Option<Duration>) {
     let read = |name| fs::read_to_string(cluster.certs().join(name)).unwrap();
-    let (ca, key) = (read("ca.pem"), read("ca.key"));
+    let ca = read("ca.pem");
+    let key = read("ca.key");
     let mut pair = anser_quic::issue(&ca, &key, cluster_name, anser_quic::Kind::Client, holder, 1).unwrap();
     if let Some(validity) = validity {
         pair.certificate = anser_quic::renew_until(&ca, &key, &pair, SystemTime::now() + validity).unwrap();
@@ -177,8 +179,10 @@ fn issue(cluster: &TestCluster, cluster_name: &str, holder: &str, validity: Opti
 #[test]
 fn tls_accepts_only_current_client_certificates_of_the_cluster() {
     let cluster = start(&TLS);
-    let (certs, other) = (cluster.certs(), cluster.certs().join("other"));
-    let (dir, other_dir) = (certs.to_str().unwrap(), other.to_str().unwrap());
+    let certs = cluster.certs();
+    let other = cluster.certs().join("other");
+    let dir = certs.to_str().unwrap();
+    let other_dir = other.to_str().unwrap();
     cluster.anser(&["certs", "ca", "--cluster", "dev", "--dir", other_dir]).exits(0);
     cluster.anser(&["certs", "client", "stranger", "--ca", other_dir, "--dir", dir]).exits(0);
     issue(&cluster, "another", "neighbour", None);

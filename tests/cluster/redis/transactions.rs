@@ -7,7 +7,8 @@ use crate::harness::Setup;
 fn transactions_are_atomic_per_key() {
     let gateways = Gateways::start();
     for database in [AVAILABLE, LINEARIZABLE] {
-        let (connection, other) = (&mut gateways.connect(0, database), &mut gateways.connect(1, database));
+        let connection = &mut gateways.connect(0, database);
+        let other = &mut gateways.connect(1, database);
         exec_returns_each_reply(connection);
         refused_command_aborts_the_transaction(connection);
         long_transaction_on_one_key_runs(connection);

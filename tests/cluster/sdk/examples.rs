@@ -33,7 +33,8 @@ pub async fn cart_keeps_the_changes_of_both_devices(phone: &Client, laptop: &Cli
 
 pub async fn logins_end_by_logout_or_expiry(db: &Client) {
     let logins = Logins::new(db, Duration::from_secs(3600));
-    let (ada, alan) = (logins.log_in("ada").await.unwrap(), logins.log_in("alan").await.unwrap());
+    let ada = logins.log_in("ada").await.unwrap();
+    let alan = logins.log_in("alan").await.unwrap();
     logins.log_out(&alan).await.unwrap();
     assert_eq!(logins.user(&alan).await.unwrap(), None);
 
@@ -57,7 +58,8 @@ pub async fn account_is_never_overdrawn(db: &Client) {
 }
 
 pub async fn leaders_take_turns_and_former_ones_are_fenced(one: &Client, other: &Client) {
-    let (alice, bob) = (Candidate::new(one, "alice", SOON), Candidate::new(other, "bob", SOON));
+    let alice = Candidate::new(one, "alice", SOON);
+    let bob = Candidate::new(other, "bob", SOON);
     let (of_alice, of_bob) = tokio::try_join!(alice.serve_term(2), bob.serve_term(2)).unwrap();
     assert_eq!(alice.append(of_alice.min(of_bob)).await.unwrap(), Err(Fenced));
     let journal = one.keyspace("locks").json::<Journal>().get("journal").await.unwrap().unwrap();
@@ -72,7 +74,8 @@ pub async fn web_service_stores_users(db: &Client) {
     let address = listener.local_addr().unwrap();
     tokio::spawn(axum::serve(listener, axum_service::app(db)).into_future());
     db.keyspace("default").put("user:odd", "[]").await.unwrap();
-    let (ada, too_long) = (r#"{"name":"Ada","born":1815}"#, "x".repeat(20_000));
+    let ada = r#"{"name":"Ada","born":1815}"#;
+    let too_long = "x".repeat(20_000);
     for (method, id, sent, status, received) in [
         ("GET", "ada", "", 404, ""),
         ("PUT", "ada", ada, 204, ""),

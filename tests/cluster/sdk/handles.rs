@@ -27,7 +27,8 @@ pub async fn values_round_trip_in_each_codec(db: &Client, cluster: &TestCluster)
     texts.delete("text").await.unwrap();
     assert_eq!(texts.get("text").await.unwrap(), None);
 
-    let (users, ada) = (bytes.json::<User>(), User { name: "Ada".to_owned(), born: 1815 });
+    let users = bytes.json::<User>();
+    let ada = User { name: "Ada".to_owned(), born: 1815 };
     tokio::spawn(users.put("ada", &ada).send()).await.unwrap().unwrap();
     assert_eq!(users.get("ada").await.unwrap(), Some(ada));
     assert_eq!(cluster.anser(&["get", "ada"]).exits(0).text(), r#"{"name":"Ada","born":1815}"#);

@@ -98,7 +98,8 @@ pub async fn commands_run_in_order_and_restores_raise_the_revision(keys: &Keyspa
         assert_eq!(keys.execute("batch", invalid).await.unwrap_err().kind(), ErrorKind::InvalidInput);
     }
 
-    let (saved, value) = (Revision::new(1 << 62), StoredValue::new("1", Some(4_000_000_000_000)));
+    let saved = Revision::new(1 << 62);
+    let value = StoredValue::new("1", Some(4_000_000_000_000));
     let restored = keys.restore("restored", &value, saved).await.unwrap();
     keys.clone().json::<u8>().update("restored", |number| *number += 1).await.unwrap();
     let entry = keys.entry("restored").await.unwrap();
@@ -127,7 +128,8 @@ pub async fn handle_follows_a_keyspace_that_is_recreated_in_the_other_mode(
     db: &Client,
     other: &Client,
 ) {
-    let (name, keys) = (KeyspaceName::new("flip").unwrap(), other.keyspace("flip"));
+    let name = KeyspaceName::new("flip").unwrap();
+    let keys = other.keyspace("flip");
     for mode in [Mode::Linearizable, Mode::Available, Mode::Linearizable] {
         create(cluster, db, "flip", mode).await;
         assert_eq!(other.keyspace_mode(&name).await.unwrap(), Some(mode));

@@ -48,7 +48,8 @@ fn typed_values_are_served_and_copied_in_both_modes() {
     command_line::bad_input_is_refused(&cluster);
     copies::exports_and_backups_keep_types(&cluster);
     block_on(async {
-        let (db, other) = (connect(&cluster).await, connect(&cluster).await);
+        let db = connect(&cluster).await;
+        let other = connect(&cluster).await;
         for keys in KEYSPACES.map(|name| db.keyspace(name)) {
             handles::each_type_has_its_operations(&keys).await;
             handles::expiry_is_set_in_the_same_step(&keys).await;

@@ -58,7 +58,8 @@ fn grow(gateways: &Gateways, round: usize) {
 fn assert_rounds(gateways: &Gateways, rounds: usize) {
     let reads = ["GET counter#", "HGET map# n", "ZSCORE scores# m", "SCARD set#", "LLEN list#"];
     for (at, reply) in run_all(&mut gateways.connect(0, AVAILABLE), &reads).iter().enumerate() {
-        let (read, key) = (reads[at % reads.len()], at / reads.len());
+        let read = reads[at % reads.len()];
+        let key = at / reads.len();
         assert_eq!(reply.to_string().trim_matches('"'), rounds.to_string(), "{read}, key {key}");
     }
 }
@@ -66,7 +67,8 @@ fn assert_rounds(gateways: &Gateways, rounds: usize) {
 /// Every key, as a plain get returns it.
 fn rendered(cluster: &TestCluster, level: Level) -> Vec<String> {
     block_on(async {
-        let (client, mut values) = (cluster.client().await, Vec::new());
+        let client = cluster.client().await;
+        let mut values = Vec::new();
         for key in (0..KEYS).flat_map(|key| TYPES.map(|kind| format!("{kind}{key}"))) {
             let options = GetOptions { level: Some(level), timeout: SOON };
             let found = client.get(&keyspace(), &name(&key), options).await.unwrap();

@@ -10,8 +10,9 @@ use std::collections::BTreeMap;
 const NOW_MS: u64 = 1_800_000_000_000;
 
 fn decode(input: &[u8], piece_bytes: usize) -> (Vec<Vec<Bytes>>, Option<DecodeError>) {
-    let (mut decoder, mut buffer, mut requests) =
-        (Decoder::new(Limits::BEFORE_LOGIN), BytesMut::new(), Vec::new());
+    let mut decoder = Decoder::new(Limits::BEFORE_LOGIN);
+    let mut buffer = BytesMut::new();
+    let mut requests = Vec::new();
     for piece in input.chunks(piece_bytes) {
         buffer.extend_from_slice(piece);
         while let Some(decoded) = decoder.decode(&mut buffer).transpose() {

@@ -115,7 +115,8 @@ fn directories(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
         store.args(["store", command, "--json"]).arg(&data);
         run(store, b"")
     };
-    let (stat, sound) = (store("stat").exits(0).json(), store("check").exits(0).json());
+    let stat = store("stat").exits(0).json();
+    let sound = store("check").exits(0).json();
     let witness = data.join("witness");
     let mut bytes = fs::read(&witness).unwrap();
     bytes[9] ^= 1;

@@ -35,7 +35,8 @@ fn command(words: &mut Vec<String>, lines: &mut Lines) {
     let help = output(&asked);
     let name = [&["anser".to_owned()], words.as_slice()].concat().join(" ");
     lines.insert(name.clone());
-    let (mut section, mut item) = ("", String::new());
+    let mut section = "";
+    let mut item = String::new();
     for line in help.lines().take_while(|line| !line.starts_with("Example")) {
         if let Some(usage) = line.strip_prefix("Usage: ") {
             let demanded = demanded(usage.strip_prefix(&name).expect("the command's name"));

@@ -15,7 +15,9 @@ pub fn lines(cluster: &TestCluster) -> Lines {
         let put = ["put", "conflict", "value", "--consistency", "all"];
         cluster.anser(&[&put, context].concat()).exits(0);
     }
-    let (port, certs, other) = (free_port(1), cluster.certs(), cluster.scratch().join("other"));
+    let port = free_port(1);
+    let certs = cluster.certs();
+    let other = cluster.scratch().join("other");
     let directory = other.to_str().expect("text");
     cluster.anser(&["certs", "ca", "--cluster", "dev", "--dir", directory]).exits(0);
     cluster.anser(&["certs", "client", "client", "--ca", directory, "--dir", directory]).exits(0);
@@ -47,7 +49,9 @@ pub fn lines(cluster: &TestCluster) -> Lines {
 fn with_profile(cluster: &TestCluster, certs: &Path, address: &str) -> i32 {
     let path = cluster.scratch().join("profile.toml");
     let file = |name: &str| certs.join(name);
-    let (ca, cert, key) = (file("ca.pem"), file("client.pem"), file("client.key"));
+    let ca = file("ca.pem");
+    let cert = file("client.pem");
+    let key = file("client.key");
     let text = format!(
         "[cluster]\naddresses = [{address:?}]\n\n[tls]\nca = {ca:?}\ncert = {cert:?}\nkey = {key:?}\n"
     );

@@ -165,7 +165,8 @@ impl World {
             Kind::ClockJump => self.inject_clock_jump(n, rng),
             Kind::LossBurst => {
                 self.coverage.inject(Injected::LossBurst);
-                (self.network.loss, self.network.late) = (rng.between(50_000, 400_000), 200_000);
+                self.network.loss = rng.between(50_000, 400_000);
+                self.network.late = 200_000;
                 self.undo_after(rng.wait(SECOND), Undo::LossBurst);
             }
             Kind::LostDirectory | Kind::StaleDirectory | Kind::FlippedBits => self.destroy_data(kind, n, rng),
@@ -345,7 +346,8 @@ impl World {
                 self.coverage.inject(Injected::StaleDirectory);
                 self.oracle.directories[n] = DirectoryState::Snapshotted;
                 let store = &self.oracle.stores[n];
-                let (records, backup) = (store.records(), store.back_up());
+                let records = store.records();
+                let backup = store.back_up();
                 let backup =
                     Box::new(StaleDirectory { directory: self.nodes[n].disk.back_up(), backup, records });
                 self.schedule.after(rng.wait(4 * SECOND), Job::Restore { node: n, backup, tries: 0 });
@@ -454,11 +456,13 @@ impl World {
 
     /// Ends all faults, upgrades all nodes and starts those that are down.
     pub fn heal(&mut self) {
-        (self.faults.over, self.faults.target) = (true, None);
+        self.faults.over = true;
+        self.faults.target = None;
         for undo in std::mem::take(&mut self.faults.active).into_values() {
             self.undo(undo);
         }
-        (self.network.loss, self.network.late) = (0, 0);
+        self.network.loss = 0;
+        self.network.late = 0;
         for n in 0..self.nodes.len() {
             self.nodes[n].disk.set_free_space(FreeSpace::Plenty);
             self.nodes[n].repair_clock();

@@ -159,7 +159,8 @@ impl Syncers {
     }
 
     fn step(&mut self, member: usize, event: Option<Event>) {
-        let (now, mut out) = (Now { tick: self.now, wall_ms: START_MS + self.now.0 / 1000 }, Outbox::new());
+        let now = Now { tick: self.now, wall_ms: START_MS + self.now.0 / 1000 };
+        let mut out = Outbox::new();
         match event {
             Some(event) => self.machines[member].handle(now, event, &mut out),
             None => self.machines[member].handle_timeout(now, &mut out),
@@ -219,7 +220,8 @@ mod tests {
 
     #[test]
     fn traffic_per_node_does_not_grow_with_the_cluster() {
-        let (small, large) = (idle(60), idle(240));
+        let small = idle(60);
+        let large = idle(240);
         for one in [small, large] {
             assert!((10_000..10_100).contains(&one.cycle_ms), "{one:?}");
             assert!((one.anti_entropy.messages * 10.0 - 2.0 * one.partners).abs() < 0.01, "{one:?}");

@@ -89,8 +89,10 @@ impl World {
         for n in 0..self.nodes.len() {
             self.start_after(n, 1 + n as u64 * MS);
         }
-        let (loss, late) = (self.network.loss, self.network.late);
-        (self.network.loss, self.network.late) = (0, 0);
+        let loss = self.network.loss;
+        let late = self.network.late;
+        self.network.loss = 0;
+        self.network.late = 0;
         let initialized = self.wait_for(INIT_US, |world| {
             world.initialized.iter().all(|initialized| *initialized) && world.views().is_ok()
         });
@@ -102,7 +104,8 @@ impl World {
             self.create_typed_keyspaces();
             self.race_commands();
         }
-        (self.network.loss, self.network.late) = (loss, late);
+        self.network.loss = loss;
+        self.network.late = late;
     }
 
     fn run_faults(&mut self) {
@@ -340,7 +343,8 @@ impl World {
     fn check_final_state(&mut self) {
         self.check_history();
         for slot in 0..self.oracle.slots.len() {
-            let (oracle, merged) = (&self.oracle, self.oracle.merged(slot));
+            let oracle = &self.oracle;
+            let merged = self.oracle.merged(slot);
             match oracle.slots[slot].is_typed {
                 true => {
                     self.verify(Invariant::UpdatesSurvive, updates_survive::check_end(oracle, slot, &merged))
@@ -422,7 +426,8 @@ impl World {
     fn not_agreed(&self) -> String {
         let steps: Vec<_> = self.members().into_iter().map(|n| (n, self.nodes[n].step.0)).collect();
         let silent: Vec<usize> = self.members().into_iter().filter(|n| !self.serves(*n)).collect();
-        let (newest, views) = (self.oracle.newest.step.0, self.views().err());
+        let newest = self.oracle.newest.step.0;
+        let views = self.views().err();
         format!("nodes {silent:?} are not serving; ring versions {steps:?}, newest {newest}; {views:?}")
     }
 

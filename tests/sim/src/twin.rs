@@ -57,7 +57,8 @@ impl Twin {
             }
         }
         self.spurious_timeout(now, "a second time")?;
-        let (expected, actual) = (format!("{:?}", effects), format!("{out:?}"));
+        let expected = format!("{:?}", effects);
+        let actual = format!("{out:?}");
         if expected != actual {
             return Err(format!("after spurious timeouts, the twin produced {actual} instead of {expected}"));
         }
@@ -79,7 +80,8 @@ impl Twin {
         if self.due(now).is_some() {
             return Ok(());
         }
-        let (before, mut out) = (self.machine.next_timeout(), Outbox::new());
+        let before = self.machine.next_timeout();
+        let mut out = Outbox::new();
         self.machine.handle_timeout(now, &mut out);
         let after = self.machine.next_timeout();
         if !out.is_empty() {
@@ -133,9 +135,11 @@ mod tests {
     /// The twin's complaint, if any, about 20 ticks of a clock.
     fn faults(checks_deadline: bool, moves: u64) -> Option<String> {
         let clock = || Clock { next: 10, checks_deadline, moves };
-        let (mut plain, mut twin) = (clock(), Twin::new(Box::new(clock())));
+        let mut plain = clock();
+        let mut twin = Twin::new(Box::new(clock()));
         for at in [10, 20] {
-            let (now, mut out) = (Now { tick: Tick(at), wall_ms: 0 }, Outbox::new());
+            let now = Now { tick: Tick(at), wall_ms: 0 };
+            let mut out = Outbox::new();
             plain.handle_timeout(now, &mut out);
             let next = plain.next_timeout();
             if let Err(fault) = twin.follow(now, None, &[Tick(at - 5), Tick(at - 1), Tick(at)], &out, next) {

@@ -57,7 +57,8 @@ fn key(token: &str) -> String {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
     let logins = Logins::new(&anser_client::connect().await?, Duration::from_secs(2));
-    let (ada, alan) = (logins.log_in("ada").await?, logins.log_in("alan").await?);
+    let ada = logins.log_in("ada").await?;
+    let alan = logins.log_in("alan").await?;
     logins.log_out(&alan).await?;
     println!("after Alan's logout: {:?}, {:?}", logins.user(&ada).await?, logins.user(&alan).await?);
     tokio::time::sleep(Duration::from_secs(3)).await;

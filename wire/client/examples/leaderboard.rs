@@ -46,7 +46,8 @@ impl Game {
 
 /// Plays a new game on two servers. Returns the number of rounds and the two best players.
 pub async fn play(east: &Client, west: &Client) -> Result<(i64, Vec<(String, f64)>)> {
-    let (east, west) = (Game::new(east), Game::new(west));
+    let east = Game::new(east);
+    let west = Game::new(west);
     east.points.delete().await?;
     east.rounds.delete().await?;
     for (left, right) in [("ada", "ada"), ("alan", "grace"), ("grace", "ada")] {
@@ -58,7 +59,8 @@ pub async fn play(east: &Client, west: &Client) -> Result<(i64, Vec<(String, f64
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
-    let (east, west) = (anser_client::connect().await?, anser_client::connect().await?);
+    let east = anser_client::connect().await?;
+    let west = anser_client::connect().await?;
     let (rounds, best) = play(&east, &west).await?;
     println!("after {rounds} rounds: {best:?}");
     Ok(())

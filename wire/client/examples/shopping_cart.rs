@@ -51,7 +51,8 @@ fn carts(db: &Client) -> KeyspaceHandle<Json<Cart>> {
 
 /// Runs the scenario, and returns the items at the checkout.
 pub async fn shop(phone: &Client, laptop: &Client) -> Result<Vec<String>> {
-    let (phone, laptop) = (carts(phone), carts(laptop));
+    let phone = carts(phone);
+    let laptop = carts(laptop);
     laptop.put("cart:ada", Cart::default()).await?;
     laptop.update("cart:ada", |cart| cart.set("bread", 1)).await?;
 
@@ -76,7 +77,8 @@ pub async fn shop(phone: &Client, laptop: &Client) -> Result<Vec<String>> {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
-    let (phone, laptop) = (anser_client::connect().await?, anser_client::connect().await?);
+    let phone = anser_client::connect().await?;
+    let laptop = anser_client::connect().await?;
     println!("checkout: {:?}", shop(&phone, &laptop).await?);
     Ok(())
 }

@@ -83,7 +83,9 @@ pub(crate) async fn connect(hosts: &[HostPort], tls: &Tls) -> Result<Bootstrap, 
         credentials.map_err(|error| HostError::new(ConnectError::Credentials(error.to_string())))?;
     let endpoint = ClientEndpoint::new(credentials);
     let mut race = Race::start(endpoint.clone(), hosts);
-    let (mut tried, mut unresolved, mut refused) = (Vec::new(), Vec::new(), None);
+    let mut tried = Vec::new();
+    let mut unresolved = Vec::new();
+    let mut refused = None;
     while let Some(event) = race.next().await {
         match event {
             Event::Resolved(index, addresses) => {

@@ -228,7 +228,8 @@ mod tests {
 
     #[test]
     fn rejection_corrects_only_a_clock_that_is_ahead() {
-        let (clock, node_ms) = (Clock::default(), wall_ms());
+        let clock = Clock::default();
+        let node_ms = wall_ms();
         let ahead_ms = node_ms + 3_600_000;
         clock.correct_if_ahead(Hlc::from_ms(node_ms), ahead_ms);
         assert!(clock.stamp().ms() < ahead_ms);

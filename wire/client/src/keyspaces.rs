@@ -140,7 +140,8 @@ impl Client {
         properties: Properties,
         fewer_replicas: bool,
     ) -> Result<u64, RingError> {
-        let (name, since) = (name.clone(), Some(planned.since()));
+        let name = name.clone();
+        let since = Some(planned.since());
         let current = planned.record.keyspace(&name).map(|keyspace| keyspace.replicas.setting());
         let change = match properties.replicas == current {
             // Members of every release support this.

@@ -124,7 +124,9 @@ impl Shared {
 
     async fn write_to_proposer(&self, write: &Write<'_>) -> Result<Outcome, OpError> {
         let Write { keyspace, key, ref value, options, .. } = *write;
-        let (bytes, kind, timeout) = (body_bytes(value), OpKind::Write, options.timeout);
+        let bytes = body_bytes(value);
+        let kind = OpKind::Write;
+        let timeout = options.timeout;
         // Computed for each attempt, since a refusal may have corrected the clock. Only one attempt applies.
         let expires = || options.expiry.map(|expiry| self.clock.expiry_ms(expiry));
         let request = |rid, issued, retry| write.request(rid, issued, expires(), retry);
@@ -133,7 +135,8 @@ impl Shared {
 
     /// If a node rejects the timestamp, the write is reissued under a new request ID.
     async fn write_to_minter(&self, write: &Write<'_>) -> Result<Outcome, OpError> {
-        let (started, timeout) = (Instant::now(), write.options.timeout);
+        let started = Instant::now();
+        let timeout = write.options.timeout;
         let mut issued = self.clock.stamp();
         let mut result = self.write_once(write, issued, timeout).await;
         for _ in 0..REISSUES_MAX {

@@ -285,7 +285,8 @@ impl Peer {
             if self.failures() > failures {
                 return None; // The dial that this caller waited for has failed.
             }
-            let (peer, endpoint) = (Arc::clone(self), endpoint.clone());
+            let peer = Arc::clone(self);
+            let endpoint = endpoint.clone();
             let dial = tokio::spawn(async move {
                 let _guard = guard;
                 let link = endpoint.connect(peer.address, DIAL_TIMEOUT).await;
@@ -322,7 +323,8 @@ mod tests {
 
     #[test]
     fn one_trial_resets_the_read_latency() {
-        let (peer, ms) = (Peer::new(NodeId([1; 16]), ([127, 0, 0, 1], 1).into()), Duration::from_millis);
+        let peer = Peer::new(NodeId([1; 16]), ([127, 0, 0, 1], 1).into());
+        let ms = Duration::from_millis;
         peer.note_latency(OpKind::Read, ms(80));
         peer.note_latency(OpKind::Read, ms(8));
         assert_eq!(peer.latency(OpKind::Read), ms(71));

@@ -171,7 +171,9 @@ fn parse(text: &str, directory: &Path) -> Result<HostProfile, String> {
     })?;
     let resolve =
         |name, path| resolve_path(directory, path).map_err(|error| format!("[tls] {name}: {error}"));
-    let (ca, cert, key) = (resolve("ca", &tls.ca)?, resolve("cert", &tls.cert)?, resolve("key", &tls.key)?);
+    let ca = resolve("ca", &tls.ca)?;
+    let cert = resolve("cert", &tls.cert)?;
+    let key = resolve("key", &tls.key)?;
     Ok(HostProfile { hosts: cluster.addresses, ca, cert, key })
 }
 

@@ -74,7 +74,9 @@ impl KeyspaceHandle {
 }
 
 async fn run(target: &Target, key: &Key, versions: &[StoredValue], reads: bool) -> Result<()> {
-    let (shared, name, options) = (&target.client.shared, target.name()?, target.options);
+    let shared = &target.client.shared;
+    let name = target.name()?;
+    let options = target.options;
     if versions.is_empty() {
         return Err(Error::new(
             ErrorKind::InvalidInput,
@@ -107,7 +109,8 @@ async fn run(target: &Target, key: &Key, versions: &[StoredValue], reads: bool) 
 }
 
 async fn write(target: &Target, key: &Key, version: &StoredValue, context: &ContextArg) -> Result<()> {
-    let (name, value) = (target.name()?, Body::Value(version.value.clone()));
+    let name = target.name()?;
+    let value = Body::Value(version.value.clone());
     let expiry = version.expires_at_ms.map(Expiry::AtMs).or(target.options.expiry);
     let options = Options { expiry: expiry.or(Some(Expiry::AtMs(EXPIRES_NEVER))), ..target.options };
     let written = target.client.shared.write(name, key, value, context, options).await;

@@ -114,7 +114,8 @@ impl Ring {
 
     /// The number of partition replicas on each node, over all replication settings.
     pub(crate) fn replica_counts(&self) -> BTreeMap<NodeId, usize> {
-        let (placement, mut counts) = (&self.record.placement, BTreeMap::new());
+        let placement = &self.record.placement;
+        let mut counts = BTreeMap::new();
         for profile in placement.profiles() {
             for member in
                 (0..self.record.partitions).flat_map(|at| placement.replicas(profile, PartitionId(at)))

@@ -163,7 +163,8 @@ impl Shared {
         slice: Duration,
         (started, left): (Instant, Duration),
     ) -> (Result<Body, CallError>, Instant) {
-        let (mut slot, mut sent) = (None, started);
+        let mut slot = None;
+        let mut sent = started;
         if let Some(throttle) = measure.map(|kind| peer.throttle(kind)) {
             let may_wait = throttle.is_active();
             slot = throttle.enter(slice, left).await;
@@ -207,7 +208,8 @@ impl Shared {
         let mut random = self.random();
         loop {
             let attempt_started = if first.is_some() { started } else { Instant::now() };
-            let (prebuilt, left) = (first.take(), timeout.saturating_sub(attempt_started - started));
+            let prebuilt = first.take();
+            let left = timeout.saturating_sub(attempt_started - started);
             let (candidate, slice, retry) = match policy.next(left, random.f64()) {
                 Decision::Try { candidate, slice, retry } => (candidate, slice, retry),
                 Decision::Wait(wait) => {

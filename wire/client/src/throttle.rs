@@ -145,7 +145,8 @@ impl Slot<'_> {
     }
 
     fn narrow(&self) {
-        let (mut guard, now) = (self.throttle.lock(), Instant::now());
+        let mut guard = self.throttle.lock();
+        let now = Instant::now();
         let in_flight = self.throttle.in_flight.load(SeqCst);
         let window = guard.get_or_insert(Window {
             size: in_flight,
@@ -238,7 +239,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn idle_client_can_retry_its_first_refusal_in_time() {
-        let (throttle, timeout) = (Throttle::new(), Duration::from_millis(300));
+        let throttle = Throttle::new();
+        let timeout = Duration::from_millis(300);
         tokio::time::sleep(MINUTE).await;
         throttle.enter(timeout, timeout).await.unwrap().finish(&REFUSED);
         assert!(throttle.enter(timeout, timeout).await.is_some());
@@ -246,7 +248,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn waiting_requests_are_sent_in_order_even_if_calls_are_cancelled() {
-        let (throttle, order) = (Throttle::new(), Mutex::new(Vec::new()));
+        let throttle = Throttle::new();
+        let order = Mutex::new(Vec::new());
         throttle.slot().finish(&REFUSED);
         let started = Instant::now();
         join_all((0..10).map(async |number| {

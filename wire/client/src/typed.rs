@@ -79,7 +79,8 @@ impl Shared {
 
     async fn deliver(&self, request: &Commands<'_>) -> Result<Outcome, OpError> {
         let Commands { keyspace, key, bytes, is_write, .. } = *request;
-        let (started, mut timeout) = (Instant::now(), request.options.timeout.min(TIMEOUT_MAX));
+        let started = Instant::now();
+        let mut timeout = request.options.timeout.min(TIMEOUT_MAX);
         if !self.view().is_linearizable(keyspace) {
             match self.send_to_executor(request, timeout).await {
                 // The keyspace is linearizable after all, and wants another timestamp.
@@ -101,14 +102,18 @@ impl Shared {
         let Commands { keyspace, key, bytes, is_write, .. } = *request;
         self.used.store(true, Ordering::Relaxed);
         let _in_flight = self.rotation.track();
-        let (started, run, mut random) = (Instant::now(), self.rotation.next_run(), self.random());
+        let started = Instant::now();
+        let run = self.rotation.next_run();
+        let mut random = self.random();
         let left = || timeout.saturating_sub(started.elapsed());
         let (kind, order) = match is_write {
             true => (OpKind::Write, route::proposer_order(&self.view(), keyspace, key, run)),
             false => route::get_order(&self.view(), keyspace, key, run, &mut random),
         };
         let mut retries = UpdateRetries::new(order.len(), bytes, !is_write);
-        let (issued, rid, mut patience) = (self.clock.stamp(), self.request_ids(1), PROBE_PATIENCE);
+        let issued = self.clock.stamp();
+        let rid = self.request_ids(1);
+        let mut patience = PROBE_PATIENCE;
         let result = loop {
             let (peer, slice) = match retries.next(left(), random.f64()) {
                 Step::Try { candidate, slice, .. } => (order.get(candidate), slice),
@@ -155,7 +160,8 @@ impl Shared {
         left: Duration,
     ) -> Result<(), Attempt> {
         let probe = ExecuteRequest::probe(request.keyspace.clone(), request.key.clone());
-        let (probe, wait) = (ClientRequest::Execute(Box::new(probe)), *patience + peer.latency(OpKind::Read));
+        let probe = ClientRequest::Execute(Box::new(probe));
+        let wait = *patience + peer.latency(OpKind::Read);
         match self.send(peer, Role::Coordinator, probe, wait.min(left)).await {
             Attempt::Done(_) => Ok(()),
             Attempt::Unknown { .. } => {
@@ -198,7 +204,8 @@ impl Shared {
     /// The names of the members that are not known to support typed commands; none if no node replies.
     async fn members_without_types(&self) -> Vec<String> {
         let old = tokio::time::timeout(SURVEY_TIMEOUT, old_members(self, Capability::Types)).await;
-        let (old, view) = (old.ok().and_then(Result::ok).unwrap_or_default(), self.view());
+        let old = old.ok().and_then(Result::ok).unwrap_or_default();
+        let view = self.view();
         old.iter().filter_map(|node| view.record.entry(node)).map(|entry| entry.name.to_string()).collect()
     }
 }

@@ -76,7 +76,8 @@ impl Level {
         let all = || nodes(replicas.iter());
         let group = match self {
             Level::Count(count) => {
-                let (all, asked) = (all(), usize::from(count));
+                let all = all();
+                let asked = usize::from(count);
                 if asked == 0 || asked > all.len() {
                     return Err(UnsatisfiableLevel::Count { asked, there: all.len() });
                 }

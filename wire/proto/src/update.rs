@@ -96,7 +96,8 @@ impl ExecuteRequest {
     /// The request with which a replica asks its own node's coordinator for a [`Batch::Purge`], as a
     /// `ForwardExecute`. From any other sender it is a read.
     pub fn purge(keyspace: KeyspaceName, key: Key) -> ExecuteRequest {
-        let (request, level) = (anonymous(vec![Command::Key(KeyCommand::Kind)]), Some(Level::All));
+        let request = anonymous(vec![Command::Key(KeyCommand::Kind)]);
+        let level = Some(Level::All);
         ExecuteRequest { keyspace, key, request, read_level: level, write_level: level }
     }
 

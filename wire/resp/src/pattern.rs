@@ -27,7 +27,8 @@ pub struct Pattern {
 impl Pattern {
     /// Parses a pattern. Every text is one, but its length is limited.
     pub fn new(text: &[u8]) -> Result<Pattern, Frame> {
-        let (mut prefix, mut wildcards) = (Vec::new(), text);
+        let mut prefix = Vec::new();
+        let mut wildcards = text;
         loop {
             match wildcards {
                 [] | [b'*' | b'?' | b'[', ..] => break,
@@ -107,7 +108,9 @@ impl Automaton {
             let entries = self.entries.iter().skip(usize::from(byte) * self.loops.len());
             let mut carry = 0;
             for ((word, entries), loops) in states.iter_mut().zip(entries).zip(&self.loops) {
-                (*word, carry) = (((*word << 1) | carry) & entries | (*word & loops), *word >> 63);
+                let shifted = (*word << 1) | carry;
+                carry = *word >> 63;
+                *word = (shifted & entries) | (*word & loops);
             }
         }
         states.get(self.last_state / 64).is_some_and(|word| (word >> (self.last_state % 64)) & 1 == 1)

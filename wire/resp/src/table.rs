@@ -70,7 +70,8 @@ pub fn find(arguments: &[Bytes]) -> Result<&'static Spec, Frame> {
     let subcommand = rest.first().filter(|_| found.has_subcommands);
     if let Some(subcommand) = subcommand {
         found = row(&[name, b"|", subcommand]).ok_or_else(|| {
-            let (name, subcommand) = (excerpt(name).to_ascii_uppercase(), excerpt(subcommand));
+            let name = excerpt(name).to_ascii_uppercase();
+            let subcommand = excerpt(subcommand);
             error(format_args!("unknown subcommand '{subcommand}'. Try {name} HELP."))
         })?;
     }

@@ -53,7 +53,9 @@ fn decode<'a>(
     limits: Limits,
     pieces: impl IntoIterator<Item = &'a [u8]>,
 ) -> (Vec<Vec<Bytes>>, Option<DecodeError>) {
-    let (mut decoder, mut input, mut requests) = (Decoder::new(limits), BytesMut::new(), Vec::new());
+    let mut decoder = Decoder::new(limits);
+    let mut input = BytesMut::new();
+    let mut requests = Vec::new();
     for piece in pieces {
         input.extend_from_slice(piece);
         loop {

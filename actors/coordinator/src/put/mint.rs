@@ -201,7 +201,8 @@ impl Minting {
 
     /// Replaces the order after a ring change, and ends any backoff.
     pub fn reroute(&mut self, (replicas, fallbacks): (Vec<NodeId>, Vec<NodeId>), now: Tick) {
-        (self.order, self.fallbacks) = (replicas, fallbacks.len());
+        self.order = replicas;
+        self.fallbacks = fallbacks.len();
         self.order.extend(fallbacks);
         self.next = self.next.min(self.order.len());
         if self.again_at.is_some() {

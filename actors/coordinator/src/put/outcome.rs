@@ -55,7 +55,9 @@ impl Put {
 
     /// The replicas and the fallback nodes that may mint, each in the order to try.
     pub(super) fn minters(&self, view: &View) -> (Vec<NodeId>, Vec<NodeId>) {
-        let (me, plan, is_sloppy) = (view.config.me, self.write.plan(), self.write.is_sloppy());
+        let me = view.config.me;
+        let plan = self.write.plan();
+        let is_sloppy = self.write.is_sloppy();
         match self.minters {
             Minters::Any => minters(view, plan, self.request.rid, is_sloppy),
             Minters::OwnFirst => {

@@ -181,7 +181,8 @@ pub(super) mod tests {
 
     #[test]
     fn matching_digests_finish_and_mismatches_fetch_full_states() {
-        let (old, new) = (state(1, "old"), state(2, "new"));
+        let old = state(1, "old");
+        let new = state(2, "new");
         let mut answers = Answers::default();
         answers.add_digest(node(2), old.digest(), GcGeneration(0));
         assert_eq!(choose(&answers), ReadChoice::Wait);

@@ -47,7 +47,9 @@ impl Requests {
         match self.0.iter_mut().find(|request| request.node == node) {
             Some(request) => {
                 request.tries = request.tries.saturating_add(1);
-                (request.sent, request.want, request.state) = (now, want, ReadState::Waiting);
+                request.sent = now;
+                request.want = want;
+                request.state = ReadState::Waiting;
             }
             None => {
                 let state = ReadState::Waiting;

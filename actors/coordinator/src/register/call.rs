@@ -136,11 +136,13 @@ impl Call {
 
     /// Asks the best proposer that has not been asked, or waits or fails if there is none.
     pub fn route(&mut self, preference: &Preference, cx: &mut Cx<'_>) -> Next {
-        (self.read, self.patience) = (None, None);
+        self.read = None;
+        self.patience = None;
         if let Err(failure) = self.refresh(cx).and_then(|_| self.target.check_available(cx.view)) {
             return self.fail(failure);
         }
-        let (me, now) = (cx.view.config.me, cx.now.tick);
+        let me = cx.view.config.me;
+        let now = cx.now.tick;
         // One hop at most, so that coordinators with different views cannot pass a request in a circle.
         let is_forwarded = !self.requester.is_client() && self.requester.address.node != me;
         // Another proposer might find a quorum without the replica whose state GC needs decided.

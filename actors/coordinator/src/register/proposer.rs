@@ -218,13 +218,16 @@ impl Proposer {
 
     /// Sends the batch, filled from the queue, to the local replica.
     fn propose(&mut self, prepared: Option<Ballot>, expects_ownership: bool, cx: &mut Cx<'_>) {
-        (self.stage, self.restart_at, self.is_durable) = (Stage::Idle, NEVER, false);
+        self.stage = Stage::Idle;
+        self.restart_at = NEVER;
+        self.is_durable = false;
         let requests = self.batches.fill();
         let Some(deadline) = self.batches.batched().map(|call| call.answer_by).max() else { return };
         if !self.target.plan.is_current_replica(&cx.view.config.me) {
             return self.give_up(Setback::Elsewhere(Failure::NotReady));
         }
-        (self.header.epoch, self.header.deadline) = (self.target.epoch, deadline);
+        self.header.epoch = self.target.epoch;
+        self.header.deadline = deadline;
         let (learned, gc_generation) = match self.learned.take() {
             Some((learned, gc_generation)) => {
                 ((!learned.is_empty()).then(|| KeyState::from(learned).encode()), gc_generation)
@@ -238,7 +241,8 @@ impl Proposer {
 
     fn ask_local(&mut self, gc_generation: GcGeneration, action: RegisterAction, cx: &mut Cx<'_>) {
         if self.header.attempt >= ATTEMPT_LAST {
-            (self.header.op, self.header.attempt) = (cx.view.next_number(), Attempt::default());
+            self.header.op = cx.view.next_number();
+            self.header.attempt = Attempt::default();
         }
         self.header.attempt = self.header.attempt.next();
         cx.view.ask(cx.view.config.me, self.header, self.target.request(gc_generation, action), cx.out);
@@ -267,7 +271,8 @@ impl Proposer {
                 let verdicts = core::mem::take(verdicts);
                 cx.out.count(Count::Register(RegisterCount::Batch(count_u32(verdicts.len()))));
                 self.batches.finish(verdicts, |call, verdict| result(call, verdict, cx));
-                (self.setbacks, self.decided_at) = (0, now);
+                self.setbacks = 0;
+                self.decided_at = now;
                 self.propose(None, true, cx);
             }
             (RegisterReply::OwnerChanged, Stage::Confirming(_)) => self.back_off(cx),
@@ -326,12 +331,14 @@ impl Proposer {
         if !self.is_durable || !round.has_quorum(&self.target, cx.view) {
             return;
         }
-        let (ballot, gc_generation) = (round.ballot, round.gc_generation);
+        let ballot = round.ballot;
+        let gc_generation = round.gc_generation;
         let learned = core::mem::take(&mut round.learned);
         self.round_us = cx.now.tick.since_us(round.began);
         if let Stage::Accepting(_, verdicts) = &mut self.stage {
             self.stage = Stage::Confirming(core::mem::take(verdicts));
-            (self.learned, self.restart_at) = (None, NEVER);
+            self.learned = None;
+            self.restart_at = NEVER;
             self.ask_local(gc_generation, RegisterAction::Confirm { owner: ballot.owner }, cx);
         } else {
             self.learned = Some((learned, gc_generation));
@@ -390,7 +397,8 @@ impl Proposer {
 
     /// Discards the votes and all that they taught, and starts again after a backoff.
     fn back_off(&mut self, cx: &mut Cx<'_>) {
-        (self.stage, self.learned) = (Stage::BackingOff, None);
+        self.stage = Stage::BackingOff;
+        self.learned = None;
         self.restart_at = self.backoff_end(BACKOFF_US_MIN, BACKOFF_US_MAX, cx);
     }
 
@@ -443,7 +451,8 @@ impl Proposer {
                 Failure::Overloaded
             }
         };
-        let (is_proposing, decided_at) = (matches!(self.stage, Stage::Proposing { .. }), self.decided_at);
+        let is_proposing = matches!(self.stage, Stage::Proposing { .. });
+        let decided_at = self.decided_at;
         self.batches.give_up(|call, is_batched| {
             if call.answer_by > now {
                 return None;

@@ -216,7 +216,8 @@ impl FastRead {
         let (Some(local), Some((node, status))) = (&self.local, next) else { return false };
         let now = cx.now.tick;
         *status = Status::Asked(now);
-        let (place, key) = (target.place(local.gc_generation), target.key.clone());
+        let place = target.place(local.gc_generation);
+        let key = target.key.clone();
         cx.view.ask(
             *node,
             self.header,

@@ -72,7 +72,8 @@ impl ScanPage {
     ) -> Progress {
         // An owner belongs to a whole partition, so any key will do.
         let Ok(key) = Key::new("-") else { unreachable!("a key may have one byte") };
-        let (sources, states) = (core::mem::take(&mut self.sources), core::mem::take(&mut self.states));
+        let sources = core::mem::take(&mut self.sources);
+        let states = core::mem::take(&mut self.states);
         let listings: Vec<&Listing> = sources
             .iter()
             .filter_map(Source::listing)

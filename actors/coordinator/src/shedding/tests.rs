@@ -102,7 +102,8 @@ fn slow_requests_that_meet_their_deadlines_are_never_refused() {
 
 #[test]
 fn path_that_is_slow_even_under_light_load_is_not_limited() {
-    let (mut model, slow) = (Model::new(), Load { delay_ms: 650, ..HALF });
+    let mut model = Model::new();
+    let slow = Load { delay_ms: 650, ..HALF };
     model.run(Load { per_second: 20, ..slow }, 3);
     assert_eq!(model.run(slow, 10).refused, 0);
 }

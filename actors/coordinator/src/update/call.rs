@@ -137,7 +137,8 @@ impl Call {
             }
             Err(Setback::Again) if self.pauses < TRIES_MAX => {
                 let until = cx.now.tick.plus_us(retry_delay_us(self.pauses));
-                (self.op, self.stage) = (cx.view.next_number(), Stage::Paused(until));
+                self.op = cx.view.next_number();
+                self.stage = Stage::Paused(until);
                 self.pauses += 1;
                 return Next::Wait;
             }
@@ -155,7 +156,8 @@ impl Call {
         if let Err(failure) = self.update.refresh(cx.view) {
             return Next::Done(Err(failure));
         }
-        let (me, now) = (cx.view.config.me, cx.now.tick);
+        let me = cx.view.config.me;
+        let now = cx.now.tick;
         let node = if self.requester.is_client() {
             presence.reprobe(&self.update, cx);
             // Fallback nodes substitute for replicas that are down, not for full ones.
@@ -262,7 +264,8 @@ impl Call {
     }
 
     fn forward(&mut self, node: NodeId, presence: &mut Presence, cx: &mut Cx<'_>) -> Next {
-        (self.op, self.stage) = (cx.view.next_number(), Stage::Forwarded(node));
+        self.op = cx.view.next_number();
+        self.stage = Stage::Forwarded(node);
         self.handed_at = cx.now.tick;
         presence.begin_forward(node);
         let epoch = self.update.served.epoch(&self.update.write);

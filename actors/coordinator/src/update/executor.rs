@@ -126,7 +126,8 @@ impl Executor {
     }
 
     pub fn on(&mut self, input: Input<'_>, cx: &mut Cx<'_>) {
-        let (me, now) = (cx.view.config.me, cx.now.tick);
+        let me = cx.view.config.me;
+        let now = cx.now.tick;
         if self.batches.expires_at() <= now {
             self.expire(cx);
         }
@@ -201,10 +202,13 @@ impl Executor {
 
     /// Sends the batch to the local replica, in the epoch and the lowest GC generation of its read.
     fn apply(&mut self, read: &Read, cx: &mut Cx<'_>) -> Result<(), Failure> {
-        let (me, answer_by) = (cx.view.config.me, self.batches.answer_by().ok_or(Failure::NotReady)?);
+        let me = cx.view.config.me;
+        let answer_by = self.batches.answer_by().ok_or(Failure::NotReady)?;
         let update = &mut self.batches.leader().ok_or(Failure::NotReady)?.update;
         update.refresh(cx.view)?;
-        let (served, class, is_replica) = (update.served, update.class, update.write.is_current_replica(&me));
+        let served = update.served;
+        let class = update.class;
+        let is_replica = update.write.is_current_replica(&me);
         self.op = cx.view.next_number();
         let source = Source::Update { read: class.read, allows_fallbacks: class.allows_fallbacks };
         let route = (served, update.write.clone());

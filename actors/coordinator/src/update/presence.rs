@@ -52,7 +52,8 @@ impl Presence {
         now: Tick,
         is_eligible: impl Fn(&NodeId) -> bool,
     ) -> Option<NodeId> {
-        let (plan, rank) = (&update.write, executor_rank(&update.key));
+        let plan = &update.write;
+        let rank = executor_rank(&update.key);
         let is_anywhere = !stays_local(update.class.read, update.class.write);
         let replicas = plan.current_replicas().filter(|node| is_anywhere || plan.is_local(node));
         let is_usable = |fallback: &&FallbackNode| {
@@ -85,11 +86,13 @@ impl Presence {
 
     /// Sends a probe as operation `op`. Returns the time at which the node counts as silent.
     pub fn probe(&mut self, node: NodeId, op: OpNumber, update: &Update, cx: &mut Cx<'_>) -> Tick {
-        let (now, peer) = (cx.now.tick, self.peers.entry(node).or_default());
+        let now = cx.now.tick;
+        let peer = self.peers.entry(node).or_default();
         peer.probed_at = now;
         peer.timed_probe =
             peer.timed_probe.filter(|(_, sent)| now < sent.plus_ms(AVOID_MS)).or(Some((op, now)));
-        let (epoch, deadline) = (cx.view.step(), now.plus_ms(AVOID_MS));
+        let epoch = cx.view.step();
+        let deadline = now.plus_ms(AVOID_MS);
         let header = RequestHeader { op, attempt: Attempt::PRESENCE, epoch, deadline };
         let probe = ExecuteRequest::probe(update.keyspace.clone(), update.key.clone());
         let to = Address { node, role: Role::Coordinator, slot: 0 };
@@ -125,7 +128,8 @@ impl Presence {
     /// Records a node's answer to operation `op`, which may have ended.
     pub fn answered(&mut self, node: NodeId, op: OpNumber, now: Tick) {
         let peer = self.peers.entry(node).or_default();
-        (peer.answered_at, peer.avoided_until) = (now, Tick::default());
+        peer.answered_at = now;
+        peer.avoided_until = Tick::default();
         // The answer to a later request shows that the timed probe was lost.
         if let Some((timed, sent)) = peer.timed_probe.take_if(|(timed, _)| *timed <= op)
             && timed == op

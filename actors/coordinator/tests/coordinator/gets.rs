@@ -52,7 +52,9 @@ fn matching_answers_complete_the_get() {
 fn context_of_a_key_with_a_watermark_has_timestamps_before_the_protocol_version_is_known() {
     let mut with_watermark = KeyState::default();
     let blind = put(1, "v");
-    let (rid, issued, body) = (blind.rid, blind.issued, blind.body);
+    let rid = blind.rid;
+    let issued = blind.issued;
+    let body = blind.body;
     let write = Write { rid, issued, expires: None, body, seen: Supersedes::Older, retry: false };
     with_watermark.mint(DotAuthor { node: node(2), life: InstanceId(1) }, 1, &write).unwrap();
     let plain = state(&[(1, "v")]);
@@ -82,7 +84,8 @@ fn missing_key_returns_a_context() {
 fn different_answers_are_merged_and_repaired() {
     let mut rig = Rig::new();
     let (full, digest) = asked(&mut rig, get());
-    let (old, new) = (state(&[(1, "a")]), state(&[(1, "a"), (2, "b")]));
+    let old = state(&[(1, "a")]);
+    let new = state(&[(1, "a"), (2, "b")]);
     rig.full(&full, &old);
     let fetch = rig.digest(&digest, &new);
     assert_eq!(brief(&fetch), [(digest.to.node.0[0], "full")]);
@@ -99,7 +102,8 @@ fn different_answers_are_merged_and_repaired() {
 fn strict_read_waits_for_read_repair() {
     let mut rig = Rig::new();
     let (full, digest) = asked(&mut rig, GetRequest { keyspace: name_of("strict"), ..get() });
-    let (a, b) = (state(&[(1, "a")]), state(&[(2, "b")]));
+    let a = state(&[(1, "a")]);
+    let b = state(&[(2, "b")]);
     rig.full(&full, &a);
     let fetch = rig.digest(&digest, &b);
     let stores = rig.full(&fetch[0], &b);
@@ -304,7 +308,8 @@ fn read_is_repeated_in_a_newer_gc_generation() {
 fn read_repair_uses_the_lowest_gc_generation_read() {
     let mut rig = Rig::new();
     let (full, digest) = asked(&mut rig, get());
-    let (old, new) = (state(&[(1, "a")]), state(&[(1, "a"), (2, "b")]));
+    let old = state(&[(1, "a")]);
+    let new = state(&[(1, "a"), (2, "b")]);
     let reply =
         |state: &KeyState, gc_generation| ReplicaReply::State { state: state.encode(), gc_generation };
     rig.answer(&full, Body::Replicated(reply(&old, GcGeneration(4))));

@@ -57,7 +57,8 @@ fn switching_to_fsync_discards_memory_acks() {
     let mut next = (*rig.record).clone();
     next.step = RingVersion(2);
     for keyspace in &mut next.keyspaces {
-        (keyspace.durability, keyspace.since) = (Durability::Fsync, RingVersion(2));
+        keyspace.durability = Durability::Fsync;
+        keyspace.since = RingVersion(2);
     }
     let again = rig.handle(Event::Fact(Fact::RingAdopted(next.into())));
     assert_eq!(again.len(), 1, "the local replica stores the state first");

@@ -248,7 +248,8 @@ fn local_data_loss_requires_a_new_local_ack() {
     let (mint, stores) = minted_put(&mut rig);
     assert!(rig.durable(&mint).is_empty());
     let Body::Replicate(ReplicaRequest::MintVersion { place, .. }) = &mint.body else { panic!() };
-    let (joining, losses) = ([place.partition].into(), [(0, 1)].into());
+    let joining = [place.partition].into();
+    let losses = [(0, 1)].into();
     let copies = Arc::new(ReplicaSummary { joining, losses, ..ReplicaSummary::default() });
     let again = rig.handle(Event::Fact(Fact::ReplicasChanged { shard: 0, copies }));
     assert_eq!(brief(&again), [(1, "store")]);
@@ -443,7 +444,8 @@ fn a_put_past_the_sibling_limits_fails_definitely_only_if_every_attempt_was_refu
         (false, Refusal::Crashed, UNKNOWN(0)),
         (true, Refusal::TooManySiblings, UNKNOWN(0)),
     ] {
-        let (mut entry, mut second) = (Rig::new(), Rig::new());
+        let mut entry = Rig::new();
+        let mut second = Rig::new();
         let slow_mint = entry.put(PutRequest { retry, ..put_minted_by(true) }).remove(0);
         let forward = entry.pass(ANSWER_US / 3).remove(0);
         let Body::ForwardPut(request) = forward.body.clone() else { panic!("{forward:?}") };

@@ -74,7 +74,8 @@ impl Bank {
         rig.handle(Event::Fact(Fact::ClusterProtocol(Version::THREE)));
         rig.handle(Event::Fact(Fact::RingAdopted(Arc::clone(&rig.record))));
         rig.peers(&(2..=members).map(|n| (n, PeerState::Alive)).collect::<Vec<_>>());
-        let (gc_generation, floor) = (GcGeneration(0), Hlc::default());
+        let gc_generation = GcGeneration(0);
+        let floor = Hlc::default();
         Bank {
             rig,
             key,
@@ -113,7 +114,8 @@ impl Bank {
     /// Sends a command as another coordinator or a local actor does.
     fn start_from(&mut self, from: Address, command: Command) -> Vec<Envelope> {
         let body = Body::ForwardExecute(Box::new(self.request(command)));
-        let (op, deadline) = (OpId { generation: 0, seq: 77 }, self.rig.tick.plus_us(TIMEOUT_US));
+        let op = OpId { generation: 0, seq: 77 };
+        let deadline = self.rig.tick.plus_us(TIMEOUT_US);
         let envelope = Envelope { from, to: coordinator_of(1), op, step: RingVersion(1), deadline, body };
         self.rig.handle(Event::Message(envelope))
     }
@@ -131,7 +133,8 @@ impl Bank {
     /// Lets the replicas answer `sent` and all that follows. Returns the messages that are held or are not
     /// for a replica.
     fn run(&mut self, sent: Vec<Envelope>, is_held: impl Fn((u8, &str)) -> bool) -> Vec<Envelope> {
-        let (mut pending, mut held) = (VecDeque::from(sent), Vec::new());
+        let mut pending = VecDeque::from(sent);
+        let mut held = Vec::new();
         while let Some(message) = pending.pop_front() {
             if message.to.role != Role::Replica || message.op.generation == 0 || is_held(label(&message)) {
                 held.push(message);
@@ -160,7 +163,9 @@ impl Bank {
 
     /// A replica's replies to a request.
     fn serve(&mut self, message: &Envelope) -> Vec<Body> {
-        let (owner, gc_generation, proposer) = (self.owner, self.gc_generation, self.proposer(self.owner));
+        let owner = self.owner;
+        let gc_generation = self.gc_generation;
+        let proposer = self.proposer(self.owner);
         let register = self.registers.entry(message.to.node.0[0]).or_default();
         let (place, action) = match &message.body {
             Body::Replicate(ReplicaRequest::Register(request)) => (request.place, Some(&request.action)),
@@ -202,7 +207,8 @@ impl Bank {
     }
 
     fn proposer(&self, owner: u64) -> Proposer {
-        let (clock, issued_max) = (Hlc::from_ms(WALL_MS), Hlc::from_ms(WALL_MS + 1_000));
+        let clock = Hlc::from_ms(WALL_MS);
+        let issued_max = Hlc::from_ms(WALL_MS + 1_000);
         Proposer {
             owner,
             clock,
@@ -215,7 +221,8 @@ impl Bank {
 
     /// Another proposer prepares at these replicas, and has them accept a command.
     fn rival_writes(&mut self, replicas: &[u8], command: Command) {
-        let (mut register, rival) = (self.merged(replicas), self.proposer(99));
+        let mut register = self.merged(replicas);
+        let rival = self.proposer(99);
         let requests = [self.request(command).request];
         if let Step::Preparing(ballot) = register.propose(&rival, None, &requests) {
             register.propose(&rival, Some(ballot), &requests);

@@ -102,7 +102,8 @@ fn old() -> KeyState {
 /// [`old`], superseded by another write.
 fn superseded(body: Value, expires: Option<u64>) -> KeyState {
     let mut state = old();
-    let (rid, issued) = (RequestId { writer: 9, seq: 1 }, Hlc::from_ms(WALL_MS + 1));
+    let rid = RequestId { writer: 9, seq: 1 };
+    let issued = Hlc::from_ms(WALL_MS + 1);
     let write = Write { rid, issued, expires, body, seen: Token::of(&state).into_supersedes(), retry: false };
     state.mint(DotAuthor { node: node(2), life: InstanceId(1) }, 1, &write).unwrap();
     state
@@ -201,7 +202,8 @@ fn a_newer_gc_generation_discards_earlier_answers() {
 #[test]
 fn a_new_epoch_or_a_local_loss_restarts_the_page() {
     let mut altered = record(3);
-    (altered.step, altered.keyspaces[0].since) = (RingVersion(2), RingVersion(2));
+    altered.step = RingVersion(2);
+    altered.keyspaces[0].since = RingVersion(2);
     let lost = ReplicaSummary {
         joining: [PartitionId(3)].into(),
         losses: [(0, 1)].into_iter().collect(),

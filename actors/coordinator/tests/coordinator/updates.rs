@@ -71,7 +71,8 @@ impl Store {
         rig.handle(Event::Fact(Fact::ClusterProtocol(Version::THREE)));
         rig.handle(Event::Fact(Fact::RingAdopted(Arc::clone(&rig.record))));
         rig.peers(&(2..=members).map(|n| (n, PeerState::Alive)).collect::<Vec<_>>());
-        let (states, gc_generation) = (BTreeMap::new(), GcGeneration(0));
+        let states = BTreeMap::new();
+        let gc_generation = GcGeneration(0);
         Store { rig, keyspace, key, states, gc_generation, log: Vec::new(), counter: 0 }
     }
 
@@ -85,7 +86,8 @@ impl Store {
         self.counter += 1;
         let rid = RequestId { writer: 7, seq: self.counter };
         let request = Request { rid, issued: Hlc::from_ms(WALL_MS), retry: false, commands };
-        let (keyspace, key) = (name_of(self.keyspace), self.key.clone());
+        let keyspace = name_of(self.keyspace);
+        let key = self.key.clone();
         ExecuteRequest { keyspace, key, request, read_level: None, write_level: None }
     }
 
@@ -95,7 +97,8 @@ impl Store {
 
     /// Sends a request as another coordinator or a local actor does.
     fn send_from(&mut self, from: Address, request: ExecuteRequest) -> Vec<Envelope> {
-        let (op, deadline) = (OpId { generation: 0, seq: 77 }, self.rig.tick.plus_us(TIMEOUT_US));
+        let op = OpId { generation: 0, seq: 77 };
+        let deadline = self.rig.tick.plus_us(TIMEOUT_US);
         let body = Body::ForwardExecute(Box::new(request));
         let envelope = Envelope { from, to: coordinator_of(1), op, step: RingVersion(1), deadline, body };
         self.rig.handle(Event::Message(envelope))
@@ -125,7 +128,8 @@ impl Store {
     /// Lets the replicas answer `sent` and all that follows. Returns the messages that are held or are not
     /// for a replica.
     fn run(&mut self, sent: Vec<Envelope>, is_held: impl Fn(Label) -> bool) -> Vec<Envelope> {
-        let (mut pending, mut held) = (VecDeque::from(sent), Vec::new());
+        let mut pending = VecDeque::from(sent);
+        let mut held = Vec::new();
         while let Some(message) = pending.pop_front() {
             if !matches!(message.body, Body::Replicate(_)) || is_held(label(&message)) {
                 held.push(message);
@@ -141,7 +145,8 @@ impl Store {
 
     /// Executes a request at its replica, and returns the replies.
     fn serve(&mut self, message: &Envelope) -> Vec<ReplicaReply> {
-        let (n, gc_generation) = (message.to.node.0[0], self.gc_generation);
+        let n = message.to.node.0[0];
+        let gc_generation = self.gc_generation;
         let Body::Replicate(request) = &message.body else { panic!("{message:?}") };
         let state = self.states.entry(n).or_default();
         vec![match request {
@@ -174,7 +179,9 @@ impl Store {
                     Batch::Purge => state.purge(&executor),
                 };
                 self.counter = updated.counter;
-                let (is_edited, newest, replies) = (updated.is_changed(), updated.newest, updated.replies);
+                let is_edited = updated.is_changed();
+                let newest = updated.newest;
+                let replies = updated.replies;
                 let state = state.encode();
                 ReplicaReply::Applied(Box::new(Applied { state, is_edited, replies, newest, gc_generation }))
             }
@@ -242,7 +249,8 @@ fn remove(member: &'static str) -> Command {
 }
 
 fn set(value: impl Into<Bytes>, expiry: Expiry) -> Command {
-    let (value, expiry) = (value.into(), Some(expiry));
+    let value = value.into();
+    let expiry = Some(expiry);
     Command::String(StringCommand::Set { value, expiry, presence: Presence::Any, returns_old: false })
 }
 

@@ -131,7 +131,8 @@ const SEVERAL_CHECKS: Duration = Duration::from_millis(350);
 fn watchdog_reports_a_stuck_step_once_and_clears_it() {
     System::new().block_on(async {
         let arbiter = Arbiter::new();
-        let (recorder, log) = (RecordingSink::new(), Arc::new(EventLog::default()));
+        let recorder = RecordingSink::new();
+        let log = Arc::new(EventLog::default());
         let theirs = Arc::clone(&log);
         let factory: Factory = Arc::new(move |generation| {
             Box::new(Toy {

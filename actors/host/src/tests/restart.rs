@@ -155,7 +155,8 @@ fn actor_is_down_during_backoff_and_a_stop_ends_the_backoff() {
 #[test]
 fn panicking_factory_is_retried() {
     in_virtual_time(async {
-        let (recorder, log) = (RecordingSink::new(), Arc::new(EventLog::default()));
+        let recorder = RecordingSink::new();
+        let log = Arc::new(EventLog::default());
         let toys = Arc::clone(&log);
         let factory: Factory = Arc::new(move |generation| {
             assert!(generation > 2, "injected panic in the factory");

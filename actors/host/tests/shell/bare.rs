@@ -18,7 +18,8 @@ impl Bare {
     fn settle(&mut self) {
         for (actor_id, actor) in &mut self.actors {
             actor.poll(self.now);
-            let (ms, actor_id) = (self.now, *actor_id);
+            let ms = self.now;
+            let actor_id = *actor_id;
             self.emitted.extend(actor.emitted.drain(..).map(|call| Emitted { ms, actor_id, call }));
         }
     }

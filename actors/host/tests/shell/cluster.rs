@@ -311,7 +311,8 @@ impl<S: Runtime> Cluster<S> {
         let n = self.rng.index(self.nodes.len());
         if self.nodes[n].up {
             let envelope = self.ask(n, client as u32, Role::Coordinator, op, Body::Client(request));
-            let (actor_id, boot) = ((n, COORDINATOR), self.nodes[n].boot);
+            let actor_id = (n, COORDINATOR);
+            let boot = self.nodes[n].boot;
             let at = self.now + self.rng.between(1, 3);
             self.plan(at, Job::Hand { actor_id, boot, entry: Input::Deliver(vec![envelope]) });
         } else {
@@ -328,7 +329,8 @@ impl<S: Runtime> Cluster<S> {
             return;
         }
         self.lines.push(format!("{ms} {actor_id:?} {call:?}"));
-        let (node, boot) = (actor_id.0, self.nodes[actor_id.0].boot);
+        let node = actor_id.0;
+        let boot = self.nodes[actor_id.0].boot;
         if !self.nodes[node].up {
             return;
         }
@@ -366,7 +368,8 @@ impl<S: Runtime> Cluster<S> {
                 self.nodes[n].founded |= matches!(envelope.body, Body::AdminReply(_));
                 return;
             }
-            let (client, at) = (envelope.to.slot as usize, ms + self.rng.between(1, 3));
+            let client = envelope.to.slot as usize;
+            let at = ms + self.rng.between(1, 3);
             return self.plan(at, Job::Reply { client, body: envelope.body, op: envelope.op });
         }
         if envelope.to.node == self.nodes[n].entry.member.node {

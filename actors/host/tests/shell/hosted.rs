@@ -40,7 +40,8 @@ impl RecordingSink {
         if self.gone.load(Relaxed) {
             return;
         }
-        let (ms, actor_id) = (self.ms(), self.actor_id);
+        let ms = self.ms();
+        let actor_id = self.actor_id;
         self.log.emitted.lock().unwrap().extend(calls.map(|call| Emitted { ms, actor_id, call }));
         self.log.bell.notify_one();
     }
@@ -96,7 +97,8 @@ impl Hosted {
 
 impl Runtime for Hosted {
     fn start(&mut self, actor_id: ActorId, config: HostConfig, factory: Factory) {
-        let (log, gone) = (self.log.clone(), AtomicBool::new(false));
+        let log = self.log.clone();
+        let gone = AtomicBool::new(false);
         let sink = Arc::new(RecordingSink { actor_id, started: self.started, log, gone });
         let handle = spawn(&Arbiter::current(), config, factory, sink.clone() as Arc<dyn EffectSink>);
         self.actors.insert(actor_id, (handle, sink));

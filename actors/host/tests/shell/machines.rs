@@ -106,7 +106,8 @@ impl Boot {
 
     /// The factory for an actor's machines.
     pub fn factory(&self, actor: usize) -> Factory {
-        let (boot, first) = (self.clone(), self.config(actor).first_generation);
+        let boot = self.clone();
+        let first = self.config(actor).first_generation;
         Arc::new(move |generation| {
             let mut rng = boot.rng(&format!("actor {actor} life {generation}"));
             let PanicInjection { panic_ppm, factory_panic_ppm, until_ms } = boot.faults;
@@ -114,7 +115,8 @@ impl Boot {
                 resume_unwind(Box::new("injected panic in the factory"));
             }
             let steps_left = if rng.chance(panic_ppm) { rng.between(1, STEPS_MAX) } else { u64::MAX };
-            let (before, until) = (rng.chance(500_000), now_at(until_ms).tick);
+            let before = rng.chance(500_000);
+            let until = now_at(until_ms).tick;
             Box::new(PanickingMachine {
                 machine: boot.machine(actor, generation, &mut rng),
                 steps_left,

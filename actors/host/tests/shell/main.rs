@@ -67,9 +67,11 @@ fn hosted_machines_match_the_reference_model() {
         "Unknown {",
     ];
     let mut met = [0; EXPECTED.len()];
-    let (mut rebuilds, mut succeeded) = (0, 0);
+    let mut rebuilds = 0;
+    let mut succeeded = 0;
     for seed in 0..8 {
-        let (bare, hosted) = (bare(seed, FAULTY), hosted(seed, FAULTY));
+        let bare = bare(seed, FAULTY);
+        let hosted = hosted(seed, FAULTY);
         assert_same(seed, &bare, &hosted);
         for (met, what) in met.iter_mut().zip(EXPECTED) {
             *met += count(&hosted, what);

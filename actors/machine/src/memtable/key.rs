@@ -30,7 +30,8 @@ impl MemtableKey {
 
 impl Ord for MemtableKey {
     fn cmp(&self, other: &MemtableKey) -> Ordering {
-        let (ours, theirs) = (&self.bytes, &other.bytes);
+        let ours = &self.bytes;
+        let theirs = &other.bytes;
         // If the heads are equal and one key fits in its head, that key is a prefix of the other.
         let is_prefix = ours.len().min(theirs.len()) <= HEAD_WORDS * WORD_BYTES;
         self.head

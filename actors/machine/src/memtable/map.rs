@@ -230,9 +230,11 @@ mod tests {
     #[test]
     fn map_matches_a_btree_map() {
         let mut random = Random::new(1);
-        let (mut entries, mut map) = (MemtableMap::default(), BTreeMap::new());
+        let mut entries = MemtableMap::default();
+        let mut map = BTreeMap::new();
         for lsn in (0..5_000).map(Lsn) {
-            let (key, other) = (any_key(&mut random), any_key(&mut random));
+            let key = any_key(&mut random);
+            let other = any_key(&mut random);
             if random.below(10) == 0 {
                 let ranges = [key..other.clone(), any_key(&mut random)..any_key(&mut random)];
                 let mut removed = Vec::new();

@@ -87,7 +87,8 @@ mod tests {
     #[test]
     fn set_matches_a_btree_set() {
         let mut random = Random::new(1);
-        let (mut prefixes, mut set) = (PrefixSet::default(), BTreeSet::new());
+        let mut prefixes = PrefixSet::default();
+        let mut set = BTreeSet::new();
         for nth in 1..8 * RECENT_MAX {
             let prefix = random.below(100_000);
             if set.insert(prefix) {

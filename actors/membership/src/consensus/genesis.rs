@@ -22,7 +22,8 @@ impl Consensus {
 
     /// Validates a genesis record and queues the operator for a reply. Otherwise refuses, and returns `None`.
     pub fn admit_genesis(&mut self, cx: &mut Context, from: Sender, bytes: &[u8]) -> Option<Record> {
-        let (me, cluster_name) = (cx.local.config.member, &cx.local.config.cluster_name);
+        let me = cx.local.config.member;
+        let cluster_name = &cx.local.config.cluster_name;
         let is_valid = |record: &Record| check_record(None, record, &me.node, cluster_name) == Verdict::Adopt;
         let refusal = match (Record::decode(bytes).ok().filter(is_valid), self.store.latest()) {
             (None, _) => Body::AdminReply(AdminReply::BadGenesis),

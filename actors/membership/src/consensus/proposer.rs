@@ -87,7 +87,8 @@ impl Proposals {
     /// Abandons a ballot that `record` has overtaken. Returns the operators whose changes are in the record.
     pub fn on_adopted(&mut self, now: Tick, record: &Record) -> Vec<Sender> {
         self.attempt.take_if(|attempt| attempt.base.step < record.step);
-        (self.not_before, self.needs_ballot) = (now, false);
+        self.not_before = now;
+        self.needs_ballot = false;
         let is_done = |request: &ChangeRequest| record.changes.contains(&request.id);
         let done: VecDeque<_>;
         (done, self.queue) = self.queue.drain(..).partition(is_done);
@@ -143,7 +144,8 @@ impl Proposer<'_> {
             && self.can_initiate(cx)
             && self.state.queue.iter().all(|request| request.operator.is_some())
         {
-            let (id, change) = (ChangeId(cx.local.random.below(u64::MAX)), Change::Rejoin { member });
+            let id = ChangeId(cx.local.random.below(u64::MAX));
+            let change = Change::Rejoin { member };
             self.enqueue(cx, ChangeRequest { operator: None, id, change, is_proposed: false });
         }
     }
@@ -199,7 +201,8 @@ impl Proposer<'_> {
         self.state.highest_ballot = number;
         let ballot = Ballot { number, proposer: cx.me(), draw: cx.local.random.below(u64::MAX) };
         voters.iter().for_each(|voter| cx.send(*voter, Gossip::Prepare { step, ballot }));
-        let (phase, votes) = (Phase::Prepare(None), BTreeSet::new());
+        let phase = Phase::Prepare(None);
+        let votes = BTreeSet::new();
         self.state.attempt =
             Some(Attempt { ballot, base, electorate, voters, quorum, phase, votes, began: cx.now });
     }

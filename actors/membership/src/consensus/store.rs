@@ -76,7 +76,8 @@ impl RingStore {
 
     /// A push of the adopted record as a delta, if that is worthwhile.
     pub fn delta(&self) -> Option<Gossip> {
-        let ((base, old), new) = (self.previous.as_ref()?, self.adopted()?);
+        let (base, old) = self.previous.as_ref()?;
+        let new = self.adopted()?;
         let compute =
             || Some(RecordDelta::between(old, new)).filter(|delta| delta.size_bytes() < new.len() / 2);
         Some(Gossip::PushRingDelta { base: *base, delta: self.delta.get_or_init(compute).clone()? })
@@ -94,7 +95,9 @@ impl RingStore {
         if record.step == RingVersion(1) {
             self.slot.genesis.get_or_insert(bytes.clone());
         }
-        (self.slot.newest, self.slot.promised, self.slot.accepted) = (Some(bytes.clone()), None, None);
+        self.slot.newest = Some(bytes.clone());
+        self.slot.promised = None;
+        self.slot.accepted = None;
         let record = Arc::new(record);
         self.latest = Some(Arc::clone(&record));
         self.save(cx, AfterSave::Adopt { record, bytes, source });
@@ -109,7 +112,8 @@ impl RingStore {
 
     /// Saves an accepted proposal, and sends the vote.
     pub fn accept(&mut self, cx: &mut Context, to: Sender, ballot: Ballot, record: Bytes) {
-        (self.slot.promised, self.slot.accepted) = (Some(ballot), Some((ballot, record)));
+        self.slot.promised = Some(ballot);
+        self.slot.accepted = Some((ballot, record));
         self.save(cx, AfterSave::Vote { to, vote: Gossip::Accepted { ballot } });
     }
 

@@ -28,7 +28,8 @@ impl Components {
 
     /// Handles a message from a member, or from any node while this one has no record.
     fn route(&mut self, cx: &mut Context, from: Sender, gossip: Gossip) {
-        let (node, trusted) = (from.node(), self.own_directory.is_trusted());
+        let node = from.node();
+        let trusted = self.own_directory.is_trusted();
         match gossip {
             Gossip::Probe { rumours, mark } => {
                 let remembered = self.on_mark(cx, from, &mark, None);

@@ -160,7 +160,8 @@ impl Components {
         };
         let mut members: Vec<MemberView> = record.roster.iter().map(view).collect();
         members.sort_by(|a, b| a.name.cmp(&b.name).then(a.node.cmp(&b.node)));
-        let (name, id) = (record.cluster_name.clone(), record.cluster.to_string());
+        let name = record.cluster_name.clone();
+        let id = record.cluster.to_string();
         ClusterReply { name, id, seen_by: cx.me(), step: record.step, partitions: record.partitions, members }
     }
 

@@ -50,7 +50,8 @@ mod tests {
 
     #[test]
     fn work_waits_only_in_large_clusters_and_only_if_it_is_not_urgent() {
-        let (mut throttle, now) = (Throttle::default(), Tick(5000));
+        let mut throttle = Throttle::default();
+        let now = Tick(5000);
         assert!((0..3).all(|_| throttle.admit(now, 31, Need::Soon)));
         assert!(throttle.admit(now, 999, Need::Soon) && throttle.next_timer().is_none());
         assert!(!throttle.admit(now, 999, Need::Soon));

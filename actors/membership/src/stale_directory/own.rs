@@ -167,7 +167,8 @@ impl OwnDirectory {
 
     /// Returns the verdict if it differs from the last one. `others` is `None` without a ring record.
     pub(super) fn evaluate(&mut self, now: Tick, others: Option<&[OtherMember]>) -> Option<DirectoryTrust> {
-        (self.has_news, self.has_contradiction) = (false, false);
+        self.has_news = false;
+        self.has_contradiction = false;
         // A directory that has never been in a ring has acknowledged nothing.
         let verdict = others.map_or(Some(DirectoryTrust::Current), |others| self.verdict(now, others))?;
         let all_answered = others.into_iter().flatten().all(|other| self.has_answered(&other.node));

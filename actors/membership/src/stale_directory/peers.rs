@@ -55,7 +55,8 @@ impl PeerDirectories {
         } else if !history.replaced.contains(&directory) {
             history.replaced.push(history.directory);
             history.replaced.drain(..history.replaced.len().saturating_sub(REPLACED_MAX));
-            (history.directory, history.records) = (directory, records);
+            history.directory = directory;
+            history.records = records;
         }
         remembered
     }

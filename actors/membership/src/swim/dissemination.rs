@@ -138,7 +138,8 @@ impl Swim {
     }
 
     fn own_rumour(&self, cx: &Context) -> Rumour {
-        let (address, incarnation) = (cx.local.config.address, self.incarnation());
+        let address = cx.local.config.address;
+        let incarnation = self.incarnation();
         Rumour { node: cx.me(), address, incarnation, state: PeerState::Alive }
     }
 

@@ -205,7 +205,8 @@ impl PeerTable {
 
     pub(super) fn retain(&mut self, keep: impl Fn(&NodeId) -> bool) {
         if self.peers.extract_if(.., |node, _| !keep(node)).count() > 0 {
-            (self.changed, self.addresses_unsaved) = (true, true);
+            self.changed = true;
+            self.addresses_unsaved = true;
             self.nodes.retain(&keep);
             self.suspects.retain(|(_, node)| keep(node));
             self.dead.retain(&keep);

@@ -96,7 +96,8 @@ impl Swim {
 
     fn start_probe(&mut self, cx: &mut Context, target: NodeId, stage: Stage, timeout_ms: u64) {
         let Some(incarnation) = self.peers.get(&target).map(|peer| peer.incarnation) else { return };
-        let (op, deadline) = (cx.next_op(), cx.now.plus_ms(timeout_ms));
+        let op = cx.next_op();
+        let deadline = cx.now.plus_ms(timeout_ms);
         if self.detector.track(op, Probe { target, incarnation, sent: cx.now, stage, deadline }) {
             self.send_probe(cx, target, op);
         }

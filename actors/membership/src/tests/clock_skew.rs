@@ -135,7 +135,8 @@ fn two_disagreeing_nodes_keep_their_time_and_report_the_skew() {
 fn small_skew_and_a_slow_network_cause_no_correction() {
     let mut cluster = Cluster::initialized(5, 1);
     cluster.meet();
-    (cluster.loss_percent, cluster.delay_us_max) = (10, 900_000);
+    cluster.loss_percent = 10;
+    cluster.delay_us_max = 900_000;
     for (n, clock_ms) in [(0, 450), (1, -450), (2, 90), (3, -300)] {
         set_clock_error(&mut cluster, n, clock_ms);
     }

@@ -50,7 +50,8 @@ fn three_nodes_declare_a_stopped_node_dead_in_3_s() {
 #[test]
 fn restarted_node_refutes_a_death_rumour_with_a_higher_incarnation() {
     let mut cluster = Cluster::initialized(3, 1);
-    let (victim, other) = (cluster.ids[0], cluster.ids[1]);
+    let victim = cluster.ids[0];
+    let other = cluster.ids[1];
     cluster.stop(victim);
     assert!(cluster.run_until(5000, |c| c.all_agree(PeerState::Dead, &[victim])));
     let rumour = anser_proto::gossip::Rumour {
@@ -170,7 +171,8 @@ fn full_cluster_restart_uses_the_saved_addresses() {
         cluster.restart(n);
     }
     for host in cluster.hosts.values_mut() {
-        (host.ring, host.peers) = (None, Default::default());
+        host.ring = None;
+        host.peers = Default::default();
     }
     let everybody = cluster.ids.clone();
     assert!(cluster.run_until(2000, |c| c.all_agree(PeerState::Alive, &everybody)));
@@ -217,7 +219,8 @@ fn a_hundred_nodes_agree() {
     );
     assert!(cluster.run_until(3000, |c| c.all_agree(PeerState::Dead, &[victim])));
     cluster.run_ms(5000);
-    let (messages, idle_ms) = (cluster.messages, 5000);
+    let messages = cluster.messages;
+    let idle_ms = 5000;
     cluster.run_ms(idle_ms);
     let each_s = (cluster.messages - messages) / 100 / (idle_ms / 1000);
     assert!(each_s <= 12, "{each_s} messages per second and node in an idle cluster");
@@ -316,7 +319,8 @@ fn two_stale_directories_of_three_wait_for_an_operator() {
 #[test]
 fn stale_directory_is_not_quarantined_while_a_member_is_down_or_rebuilding() {
     let mut cluster = grown();
-    let (old, other) = (cluster.ids[0], cluster.ids[1]);
+    let old = cluster.ids[0];
+    let other = cluster.ids[1];
     cluster.hosts.get_mut(&old).unwrap().records = 80;
     cluster.stop(other);
     cluster.restart(0);

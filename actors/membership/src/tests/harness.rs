@@ -434,7 +434,8 @@ impl Cluster {
             frame::encode(&envelope, Tick(self.now_us), &mut frame).unwrap();
             assert!(frame.len() <= DATAGRAM_BYTES_MAX, "{} bytes", frame.len());
         }
-        let (from, to) = (envelope.from.node, envelope.to.node);
+        let from = envelope.from.node;
+        let to = envelope.to.node;
         if !self.hosts.contains_key(&to) || self.cut.contains(&(from, to)) {
             return;
         }

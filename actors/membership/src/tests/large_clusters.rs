@@ -29,7 +29,8 @@ fn tree_reaches_every_live_member_once() {
         let record = genesis(members);
         let down: BTreeSet<NodeId> =
             (1..members).filter(|n| n % one_down_in == 0).map(|n| member(n).node).collect();
-        let (mut reached, mut next) = (BTreeSet::from([member(0).node]), vec![member(0).node]);
+        let mut reached = BTreeSet::from([member(0).node]);
+        let mut next = vec![member(0).node];
         while let Some(node) = next.pop() {
             let children = recipients(&record, node, node == member(0).node, |node| !down.contains(node));
             assert!(children.len() <= 32 || !down.is_empty(), "{} of {members}", children.len());
@@ -106,7 +107,8 @@ fn news_of_many_members_is_published_together_and_starts_few_exchanges() {
 #[test]
 fn member_that_was_dead_when_the_probe_rounds_began_is_probed_after_its_return() {
     let mut cluster = Cluster::initialized(40, 1);
-    let (victim, everybody) = (cluster.ids[7], cluster.ids.clone());
+    let victim = cluster.ids[7];
+    let everybody = cluster.ids.clone();
     cluster.stop(victim);
     // All members begin their second round of 15 s in this time.
     cluster.run_ms(14_000);

@@ -104,7 +104,8 @@ fn confirmation_waits_for_a_slow_disk_but_not_for_a_silent_member() {
     // The time that one member takes to save the record, and the range in which the reply comes.
     for (disk_ms, reply_ms) in [(Some(800), 800..900), (Some(60_000), 2000..2100), (None, 250..350)] {
         let mut cluster = cluster(3, 1);
-        let (slow, started_us) = (cluster.ids[2], cluster.now_us);
+        let slow = cluster.ids[2];
+        let started_us = cluster.now_us;
         match disk_ms {
             Some(ms) => cluster.hosts.get_mut(&slow).unwrap().disk_us = ms * 1000,
             None => cluster.stop(slow),
@@ -120,7 +121,8 @@ fn confirmation_waits_for_a_slow_disk_but_not_for_a_silent_member() {
 #[test]
 fn change_needs_two_of_three_voters() {
     let mut cluster = cluster(3, 1);
-    let (one, two) = (cluster.ids[1], cluster.ids[2]);
+    let one = cluster.ids[1];
+    let two = cluster.ids[2];
     cluster.stop(two);
     cluster.request_change(0, 7, create("logs"));
     assert!(cluster.run_until(1000, |cluster| cluster.answer(7).is_some()));
@@ -201,7 +203,9 @@ fn lose_directory(cluster: &mut Cluster, n: usize, directory: DirectoryId) {
     fresh.member.folder = directory;
     fresh.cluster_version = cluster.hosts[&node].protocol;
     let host = cluster.hosts.get_mut(&node).unwrap();
-    (host.machine, host.ring, host.records) = (Membership::new(fresh), None, 0);
+    host.machine = Membership::new(fresh);
+    host.ring = None;
+    host.records = 0;
     cluster.grow(n, 0);
 }
 
@@ -325,7 +329,8 @@ fn stale_directory_has_no_vote() {
     let mut cluster = cluster(3, 8);
     (0..3).for_each(|n| cluster.grow(n, 100));
     cluster.run_ms(10_000);
-    let (old, away) = (cluster.ids[1], cluster.ids[2]);
+    let old = cluster.ids[1];
+    let away = cluster.ids[2];
     let restore_backup = |cluster: &mut Cluster, records| {
         cluster.hosts.get_mut(&old).unwrap().records = records;
         cluster.restart(1);

@@ -56,7 +56,8 @@ fn push(record: &Record) -> Gossip {
 /// the chain.
 fn every_kind(record: &Record) -> Vec<Gossip> {
     let rumours = || vec![rumour(1, 50, PeerState::Dead), rumour(0, 50, PeerState::Dead)];
-    let (target, step) = (member(1).node, RingVersion(6));
+    let target = member(1).node;
+    let step = RingVersion(6);
     let ballot = Ballot { number: 99, proposer: target, draw: 0 };
     let next = |previous: &Gossip| {
         Some(match previous {

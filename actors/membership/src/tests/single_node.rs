@@ -91,8 +91,10 @@ impl SingleNode {
 
     /// Delivers a request from a client session.
     pub fn ask(&mut self, body: Body) -> Vec<Effect> {
-        let (from, to) = (session(member(0).node), membership(member(0).node));
-        let (op, step) = (OpId { generation: 5, seq: 78 }, RingVersion(0));
+        let from = session(member(0).node);
+        let to = membership(member(0).node);
+        let op = OpId { generation: 5, seq: 78 };
+        let step = RingVersion(0);
         self.event(Event::Message(Envelope { from, to, op, step, deadline: Tick(9), body }))
     }
 

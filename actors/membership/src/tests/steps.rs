@@ -121,7 +121,10 @@ fn silent_peer_is_probed_indirectly_then_suspected_then_declared_dead() {
     let mut alone = SingleNode::active(3);
     alone.run_ms(1);
     // Node 2 answers every probe. Node 1 answers none.
-    let (mut asked_for, mut notified, mut history, mut probed) = (Vec::new(), 0, Vec::new(), Vec::new());
+    let mut asked_for = Vec::new();
+    let mut notified = 0;
+    let mut history = Vec::new();
+    let mut probed = Vec::new();
     for _ in 0..4000 {
         for effect in alone.run_ms(1) {
             history.extend(states(std::slice::from_ref(&effect)));

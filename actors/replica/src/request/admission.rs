@@ -96,7 +96,8 @@ pub(super) fn admit_listing(
     keyspace: KeyspaceId,
     gc_generation: GcGeneration,
 ) -> Result<(), Refusal> {
-    let (ring, partition) = (shard.serving()?, requester.partition);
+    let ring = shard.serving()?;
+    let partition = requester.partition;
     check_sender(requester, ring.epoch(keyspace, partition), ring)?;
     if !shard.status.serves_tree(TreeId { partition, keyspace }) || !ring.accepts_writes(keyspace, partition)
     {
@@ -111,7 +112,8 @@ pub(super) fn check_intact(
     requester: &Requester,
     keyspace: Option<KeyspaceId>,
 ) -> Result<(), Refusal> {
-    let (ring, partition) = (shard.serving()?, requester.partition);
+    let ring = shard.serving()?;
+    let partition = requester.partition;
     let is_intact = match keyspace {
         Some(keyspace) => {
             ring.is_hinted(keyspace, partition) || shard.status.serves_tree(TreeId { partition, keyspace })
@@ -137,7 +139,8 @@ pub(super) fn admit_transfer(
     keyspace: Option<KeyspaceId>,
     gc_generation: GcGeneration,
 ) -> Result<(), Refusal> {
-    let (ring, partition) = (shard.serving()?, requester.partition);
+    let ring = shard.serving()?;
+    let partition = requester.partition;
     let epoch = match keyspace {
         Some(keyspace) => ring.epoch(keyspace, partition),
         None => Some(ring.partition_epoch(partition)),

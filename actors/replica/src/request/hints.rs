@@ -97,7 +97,8 @@ impl Hints {
             return requester.respond(Body::Synced(SyncReply::Dropped), out);
         }
         self.trees.retain(|tree, _| !self.dropping.contains(tree));
-        (self.requester, self.is_reported) = (Some(requester), false);
+        self.requester = Some(requester);
+        self.is_reported = false;
         if core::mem::take(&mut self.has_minted) {
             shard.minter.renew();
         }
@@ -120,7 +121,8 @@ impl Hints {
 
     pub fn report_if_due(&mut self, shard: &Shard, now: Now, out: &mut Outbox) {
         if self.report_due_at(shard).is_some_and(|at| at <= now.tick) {
-            (self.next_report_at, self.is_reported) = (now.tick.plus_ms(REPORT_INTERVAL_MS), true);
+            self.next_report_at = now.tick.plus_ms(REPORT_INTERVAL_MS);
+            self.is_reported = true;
             let trees = Arc::new(self.trees.clone());
             out.publish(Fact::HintsChanged { shard: shard.config.shard, trees, step: shard.ring_version() });
         }

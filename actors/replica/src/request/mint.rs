@@ -17,7 +17,8 @@ pub(super) fn mint(
     state: &mut KeyState,
     write: &Write,
 ) -> Result<Minted, OperationError> {
-    let (Minter { author, counter }, max_drift_ms) = (shard.minter, shard.config.limits.max_drift_ms);
+    let Minter { author, counter } = shard.minter;
+    let max_drift_ms = shard.config.limits.max_drift_ms;
     let is_ordered = write.seen == Supersedes::Ordered;
     if is_ordered {
         check_order(state, write)?;

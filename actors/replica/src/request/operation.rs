@@ -159,7 +159,8 @@ impl Operation {
         stored: &StoredState,
         out: &mut Outbox,
     ) -> Result<(), OperationError> {
-        let (gc_generation, has_cells) = (shard.gc_generation(), stored.has_cells());
+        let gc_generation = shard.gc_generation();
+        let has_cells = stored.has_cells();
         let reply = match want {
             ReadMode::Full => ReplicaReply::State { state: encoded(shard, stored), gc_generation },
             ReadMode::Digest => ReplicaReply::Digest { digest: decode(stored)?.digest(), gc_generation },

@@ -58,7 +58,8 @@ impl RegisterStep<'_> {
                 self.propose(now, requests, learned.as_ref(), *prepared)?;
             }
             RegisterAction::Read => {
-                let (state, gc_generation) = (encoded(self.shard, self.stored), self.shard.gc_generation());
+                let state = encoded(self.shard, self.stored);
+                let gc_generation = self.shard.gc_generation();
                 let owner = self.shard.owner(self.operation.tree());
                 self.return_when_synced(RegisterReply::State { state, owner, gc_generation });
             }
@@ -85,7 +86,8 @@ impl RegisterStep<'_> {
             register.merge(&decode_sent(learned)?);
         }
         let step = register.propose(&self.proposer(now, &register), prepared, requests);
-        let (id, gc_generation) = (register.accepted_id(), self.shard.gc_generation());
+        let id = register.accepted_id();
+        let gc_generation = self.shard.gc_generation();
         self.append(register, None);
         let reply = match step {
             Step::Preparing(ballot) => RegisterReply::Preparing { ballot, known: id, gc_generation },
@@ -102,7 +104,8 @@ impl RegisterStep<'_> {
     }
 
     fn proposer(&self, now: Now, register: &Register) -> Proposer {
-        let (shard, tree) = (&*self.shard, self.operation.tree());
+        let shard = &*self.shard;
+        let tree = self.operation.tree();
         let floor = shard.status.fence().unwrap_or_default().floor;
         let clock = Hlc::from_ms(now.wall_ms);
         // A key that was written while a clock ran ahead must remain writable, with a later timestamp.
@@ -144,7 +147,8 @@ impl RegisterStep<'_> {
     /// proposal `known`.
     fn vote(&mut self, mut register: Register, sent: &Register, known: ProposalId, encoding: Option<&Bytes>) {
         let has_changed = register.merge(sent);
-        let (promised, accepted) = (register.promised(), register.accepted_id());
+        let promised = register.promised();
+        let accepted = register.accepted_id();
         if has_changed {
             let equals_sent = (promised, accepted) == (sent.promised(), sent.accepted_id());
             self.append(register, encoding.filter(|_| equals_sent));
@@ -161,7 +165,8 @@ impl RegisterStep<'_> {
     }
 
     fn return_when_synced(&mut self, reply: RegisterReply) {
-        let (requester, reply) = (&self.operation.requester, ReplicaReply::Register(reply));
+        let requester = &self.operation.requester;
+        let reply = ReplicaReply::Register(reply);
         self.shard.log.return_when_synced(requester, reply, self.stored.lsn, self.out);
     }
 }

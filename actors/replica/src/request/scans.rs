@@ -188,7 +188,8 @@ impl Scans {
                     self.throttle.on_page_read(now.tick, &page);
                     let is_too_large =
                         request.is_listing() && open.scan.held_bytes() > IDLE_LISTING_BYTES_MAX;
-                    let (lsn, continues) = (page.lsn, page.more && !is_too_large);
+                    let lsn = page.lsn;
+                    let continues = page.more && !is_too_large;
                     let Ok(reply) = request.filter.reply(page, shard) else {
                         return shard.refuse(&requester, Refusal::DiskFailed, out);
                     };

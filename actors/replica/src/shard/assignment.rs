@@ -123,10 +123,14 @@ impl Assignment {
     pub fn new(record: Arc<Record>, config: &ReplicaConfig) -> Assignment {
         let me = config.member.node;
         let none = || PartitionSet::none(&record);
-        let (mut held, mut sole, mut replicated) = (none(), none(), none());
+        let mut held = none();
+        let mut sole = none();
+        let mut replicated = none();
         let mut keyspaces = BTreeMap::new();
         for Keyspace { id, replicas, since, durability, quorum, .. } in &record.keyspaces {
-            let (mut writable, mut current, mut sole_here) = (none(), none(), none());
+            let mut writable = none();
+            let mut current = none();
+            let mut sole_here = none();
             for partition in (0..record.partitions).map(PartitionId).filter(|at| config.owns(*at)) {
                 // The first set is the current one. A move adds the future one.
                 let mut sets = record.replica_sets(replicas, partition);
@@ -143,8 +147,11 @@ impl Assignment {
                     replicated.insert(partition);
                 }
             }
-            let (replicas, since, durability) = (replicas.clone(), *since, *durability);
-            let (is_sloppy, sole) = (*quorum == QuorumKind::Sloppy, sole_here);
+            let replicas = replicas.clone();
+            let since = *since;
+            let durability = *durability;
+            let is_sloppy = *quorum == QuorumKind::Sloppy;
+            let sole = sole_here;
             keyspaces.insert(
                 *id,
                 KeyspaceAssignment { replicas, since, durability, is_sloppy, writable, current, sole },

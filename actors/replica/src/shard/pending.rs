@@ -138,7 +138,8 @@ mod tests {
 
     #[test]
     fn a_reply_is_released_by_the_sync_that_covers_it() {
-        let (mut pending, mut budget) = (PendingReplies::default(), Budget::new(10, 10));
+        let mut pending = PendingReplies::default();
+        let mut budget = Budget::new(10, 10);
         for (seq, lsn) in [(0, 5), (1, 7), (2, 6), (3, 7), (4, 6)] {
             pending.push(Lsn(lsn), waiter(seq), &mut budget);
         }
@@ -159,7 +160,8 @@ mod tests {
 
     #[test]
     fn removing_some_replies_keeps_the_order_of_the_rest() {
-        let (mut pending, mut budget) = (PendingReplies::default(), Budget::new(10, 10));
+        let mut pending = PendingReplies::default();
+        let mut budget = Budget::new(10, 10);
         for (seq, lsn) in [(0, 5), (1, 7), (2, 6), (3, 7), (4, 6)] {
             pending.push(Lsn(lsn), waiter(seq), &mut budget);
         }

@@ -108,7 +108,8 @@ impl ReplicaStatus {
             FORMAT_WITH_WRITERS => read(rest)?,
             FORMAT_FENCED => (read(rest)?, StoredWriters::new()),
             FORMAT_UNFENCED => {
-                let (fence, lost_sole) = (Some(Fence::default()), StoredTrees::new());
+                let fence = Some(Fence::default());
+                let lost_sole = StoredTrees::new();
                 (SlotV2 { content: read(rest)?, fence, lost_sole }, StoredWriters::new())
             }
             _ => return None,
@@ -138,7 +139,8 @@ impl ReplicaStatus {
     pub fn raise_fence(&mut self, to: Fence) {
         let raised = self.fence.unwrap_or_default().raised(to);
         if self.fence != Some(raised) {
-            (self.fence, self.fence_save) = (Some(raised), None);
+            self.fence = Some(raised);
+            self.fence_save = None;
         }
     }
 
@@ -393,7 +395,8 @@ impl ReplicaStatus {
 
     /// Summarises the status of the assigned replicas. Of the moves, it lists only those of lost partitions.
     pub fn summary(&self, ring: &Assignment) -> ReplicaSummary {
-        let (losses, is_unfenced) = (self.losses.clone(), self.fence.is_none());
+        let losses = self.losses.clone();
+        let is_unfenced = self.fence.is_none();
         let mut summary = ReplicaSummary { losses, is_unfenced, ..ReplicaSummary::default() };
         for partition in ring.partitions() {
             if self.serves(partition) {

@@ -90,7 +90,8 @@ impl FakeDisk {
                 let finished = table::write(id, entries);
                 let chunks = finished.chunks.into_iter().map(Bytes::from).collect();
                 // The test ring is so small that all partitions are in one group.
-                let (age, meta) = (id.0, finished.meta);
+                let age = id.0;
+                let meta = finished.meta;
                 let dropped = GroupTrees::new();
                 let listed = StoredTable {
                     id,

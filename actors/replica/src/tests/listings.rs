@@ -191,7 +191,8 @@ fn pages_are_short_and_spaced_out_only_beside_gets() {
     let (mut bench, _) = with_pages();
     let request = all_of(&bench, "k");
     bench.now.tick = IDLE;
-    let (unthrottled, throttled) = ([(0, 10); 3], [(0, 3), (1, 3), (2, 3)]);
+    let unthrottled = [(0, 10); 3];
+    let throttled = [(0, 3), (1, 3), (2, 3)];
     for (gets, idle_ms, expected) in [
         (0, 0, unthrottled),
         (1, 0, throttled),

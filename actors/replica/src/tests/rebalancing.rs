@@ -11,7 +11,8 @@ fn joining(count: usize) -> Bench {
     let profile = ring.keyspaces[0].replicas.clone();
     let incoming = |partition| {
         let replicas: Vec<Member> = ring.placement.replicas(&profile, partition).collect();
-        let (leaves, joins) = (Some(replicas[0]), Some(member(1)));
+        let leaves = Some(replicas[0]);
+        let joins = Some(member(1));
         (!replicas.contains(&member(1))).then(|| Move { partition, profile: profile.clone(), leaves, joins })
     };
     ring.moves = (0..8).map(PartitionId).filter_map(incoming).take(count).collect();
@@ -131,7 +132,8 @@ fn a_page_that_arrives_after_the_replica_has_left_is_not_merged() {
     let mut bench = Bench::new();
     assert_eq!(request_repair(&mut bench, "k", 1), []);
     let (request, _) = next_range_request(&mut bench);
-    let (partition, profile) = (bench.place(&key("k")).partition, bench.ring.keyspaces[0].replicas.clone());
+    let partition = bench.place(&key("k")).partition;
+    let profile = bench.ring.keyspaces[0].replicas.clone();
     let lacks_it =
         |ring: &Record| ring.placement.replicas(&profile, partition).all(|other| other != member(1));
     bench.ring = Arc::new((4..20).map(ring_of).find(lacks_it).unwrap());

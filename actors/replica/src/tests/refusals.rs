@@ -239,7 +239,8 @@ fn low_disk_space_flushes_small_memtables_periodically() {
     let asked = later(&mut bench);
     assert!(matches!(&asked[..], [DiskRequest::Flush { frozen, .. }] if frozen.entries.len() == 1));
     assert!(later(&mut bench).is_empty(), "nothing was written since");
-    let (place, ask) = (bench.place(&key("k")), Header { deadline: Tick(u64::MAX), ..Header::default() });
+    let place = bench.place(&key("k"));
+    let ask = Header { deadline: Tick(u64::MAX), ..Header::default() };
     let write = Write { body: Value::Tombstone, ..write(2, "", Supersedes::Present) };
     bench.ask(ask, ReplicaRequest::MintVersion { place, key: key("k"), write: Box::new(write) });
     assert!(matches!(later(&mut bench)[..], [DiskRequest::Flush { .. }]));
@@ -259,7 +260,8 @@ fn requests_over_the_pending_limit_are_refused_until_the_next_sync() {
     assert_eq!(answers, [(seq, refused(Refusal::Busy))]);
     let (seq, answers) = bench.read("k", ReadMode::Full);
     assert_eq!(answers, [(seq, refused(Refusal::Busy))]);
-    let (place, state) = (bench.place(&key("j")), KeyState::default().encode());
+    let place = bench.place(&key("j"));
+    let state = KeyState::default().encode();
     let header = Header { role: Role::Replica, ..Header::default() };
     let (seq, answers) = bench.ask(header, ReplicaRequest::PurgeState { place, key: key("j"), state });
     assert_eq!(answers, [(seq, refused(Refusal::Busy))]);

@@ -70,7 +70,8 @@ fn proposal(ballot: Ballot, request: Request) -> Register {
 
 /// The register of a proposer that has applied a request to `register` under `ballot`.
 fn successor(mut register: Register, ballot: Ballot, request: Request) -> Register {
-    let (owner, clock) = (ballot.owner, ballot.time);
+    let owner = ballot.owner;
+    let clock = ballot.time;
     let proposer = Proposer {
         owner,
         clock,

@@ -52,7 +52,9 @@ fn entries(answers: &[Answer], asked: u64) -> (Vec<PageEntry>, bool) {
 #[test]
 fn a_partition_is_scanned_page_by_page_without_reading_a_block_twice() {
     let (mut bench, names) = with_pages();
-    let (mut after, mut shown, mut fetched) = (None, Vec::new(), Vec::new());
+    let mut after = None;
+    let mut shown = Vec::new();
+    let mut fetched = Vec::new();
     for page in 0.. {
         let (asked, mut answers) = bench.ask_page("k", after);
         answers.extend(serve(&mut bench, &mut fetched));

@@ -92,7 +92,8 @@ fn notices_of_another_node_or_actor_generation_extend_nothing() {
     let (mut bench, request) = repairing();
     bench.pass_ms(1_000);
     let timeout = bench.replica.next_timeout();
-    let (to, op) = (Address { node: member(3).node, ..request.to }, OpId { generation: 77, ..request.op });
+    let to = Address { node: member(3).node, ..request.to };
+    let op = OpId { generation: 77, ..request.op };
     assert_notice_is_cancelled(&mut bench, &Envelope { to, ..request.clone() });
     assert_notice_is_cancelled(&mut bench, &Envelope { op, ..request });
     assert_eq!(bench.replica.next_timeout(), timeout);

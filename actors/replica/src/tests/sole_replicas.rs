@@ -124,7 +124,8 @@ fn a_lost_sole_replica_does_not_block_moves_of_other_keyspaces() {
     ring.roster.iter_mut().filter(|entry| entry.member != member(1)).for_each(|entry| entry.dc = dc("dc2"));
     ring.placement = Placement::compute(RingVersion(1), 8, &profiles, &ring.roster, None).unwrap();
     [ring.keyspaces[1].replicas, ring.keyspaces[0].replicas] = profiles.clone();
-    let (partition, profile) = (PartitionId(0), profiles[1].clone());
+    let partition = PartitionId(0);
+    let profile = profiles[1].clone();
     let joining = Move { partition, profile, leaves: None, joins: Some(member(1)) };
     let progress_with = |bench: &mut Bench, moves: &[Move]| {
         let step = RingVersion(bench.ring.step.0 + 1);
@@ -133,7 +134,8 @@ fn a_lost_sole_replica_does_not_block_moves_of_other_keyspaces() {
         bench.run_until_idle();
         bench.summary.arrivals.values().map(|(_, progress)| *progress).next()
     };
-    let (moves, sole) = ([joining], TreeId { partition, keyspace: ONE });
+    let moves = [joining];
+    let sole = TreeId { partition, keyspace: ONE };
     let mut bench = started(1, FakeDisk::default(), &ring);
     assert_eq!(progress_with(&mut bench, &moves), Some(MoveProgress::Failed));
     assert_eq!(progress_with(&mut bench, &[]), None);

@@ -108,7 +108,8 @@ impl Bench {
     }
 
     fn state_of(&mut self, name: &str) -> KeyState {
-        let (place, key) = (self.place(&key(name)), key(name));
+        let place = self.place(&key(name));
+        let key = key(name);
         let (_, immediate) =
             self.ask(Header::default(), ReplicaRequest::ReadState { place, key, want: ReadMode::Full });
         match &[immediate, self.serve_disk(), self.sync()].concat()[..] {

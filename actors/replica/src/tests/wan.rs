@@ -18,8 +18,10 @@ fn in_two_dcs(config: ReplicaConfig, version: Version) -> Bench {
 /// Rebuilds the shard from peers that all hold key "k". Returns the nodes that sent it, in order.
 fn senders_of_a_rebuilt_key(version: Version) -> Vec<u8> {
     let mut bench = in_two_dcs(replacement_config(1), version);
-    let (slot, entry) = (u32::from(bench.place(&key("k")).partition.0), bench.entry("k", &foreign(1, "v")));
-    let (mut senders, mut sources) = (Vec::new(), Vec::new());
+    let slot = u32::from(bench.place(&key("k")).partition.0);
+    let entry = bench.entry("k", &foreign(1, "v"));
+    let mut senders = Vec::new();
+    let mut sources = Vec::new();
     for _ in 0..100 {
         bench.pass_ms(1);
         bench.run_until_idle();

@@ -113,7 +113,8 @@ impl TombstoneGc {
     /// a hint may contain a state of any age.
     pub fn acknowledge_fence(&mut self, shard: &Shard, hints: &Hints, out: &mut Outbox) {
         let Some(Fence { gc_generation, floor }) = shard.status.durable_fence() else { return };
-        let (generation, since) = (shard.minter.author.life.0, shard.ring_version());
+        let generation = shard.minter.author.life.0;
+        let since = shard.ring_version();
         for (requester, requested) in self.fence_waiters.drain(..) {
             if requested > GcGeneration(0) && hints.existed_since(requested) {
                 shard.refuse(&requester, Refusal::NotServing, out);

@@ -88,7 +88,8 @@ impl Run {
     pub fn start_erasing(&mut self, requester: Requester, gc_generation: GcGeneration) -> Option<Requester> {
         let replicated = core::mem::take(&mut self.replicated);
         let preempted = self.abort();
-        (self.request, self.queue) = (Some((requester, Stage::Erase(gc_generation))), replicated);
+        self.request = Some((requester, Stage::Erase(gc_generation)));
+        self.queue = replicated;
         preempted
     }
 
@@ -106,7 +107,8 @@ impl Run {
             return None;
         }
         let (key, state) = self.queue.pop_front()?;
-        let (op, deadline) = (new_op(), now.plus_ms(2 * REPLY_TIMEOUT_MS));
+        let op = new_op();
+        let deadline = now.plus_ms(2 * REPLY_TIMEOUT_MS);
         self.active.insert(op, ActiveKey { key: key.clone(), sent: None, deadline });
         Some((op, key, state))
     }
@@ -202,7 +204,9 @@ mod tests {
 
     #[test]
     fn the_local_replica_erases_a_key_last() {
-        let (me, second, third) = (member(1).node, member(2).node, member(3).node);
+        let me = member(1).node;
+        let second = member(2).node;
+        let third = member(3).node;
         let mut run = Run::default();
         assert!(run.start(syncer(), Hlc(1), vec![candidate("a", &[1, 2, 3])]).is_none());
         next_state(&mut run).unwrap();

@@ -127,7 +127,8 @@ impl TombstoneScan {
         let pass = self.pass.take().unwrap_or_default();
         self.empty_passes = if pass.has_found_keys { 0 } else { self.empty_passes.saturating_add(1) };
         let pause_ms = if pass.has_skipped_partitions { RETRY_INTERVAL_MS } else { self.interval_ms() };
-        (self.last_pass_ended, self.next_page_at) = (now, now.plus_ms(pause_ms));
+        self.last_pass_ended = now;
+        self.next_page_at = now.plus_ms(pause_ms);
     }
 
     fn interval_ms(&self) -> u64 {
@@ -152,13 +153,17 @@ mod tests {
     #[test]
     fn passes_back_off_while_they_find_nothing_and_resume_after_an_overflow() {
         let Bench { replica, now, .. } = &mut Bench::new();
-        let (shard, scans, out) = (&mut replica.shard, &mut Scans::default(), &mut Outbox::new());
+        let shard = &mut replica.shard;
+        let scans = &mut Scans::default();
+        let out = &mut Outbox::new();
         shard.set_cluster_version(Version::TWO, out);
         let mut scan = TombstoneScan::default();
         assert_eq!(scan.wakes_at(shard), Some(Tick(0)));
 
-        let (op, partition) = (shard.ids.op(OpTag::TombstoneScan), PartitionId(1));
-        (scan.op, scan.pass) = (Some(op), Some(Pass { has_found_keys: true, ..Pass::default() }));
+        let op = shard.ids.op(OpTag::TombstoneScan);
+        let partition = PartitionId(1);
+        scan.op = Some(op);
+        scan.pass = Some(Pass { has_found_keys: true, ..Pass::default() });
         let page = ReplicaReply::Page { entries: vec![], more: false };
         scan.on_page(shard, *now, op, partition, Body::Replicated(page));
         scan.on_timeout(shard, scans, *now, out);

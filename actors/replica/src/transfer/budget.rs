@@ -190,7 +190,8 @@ mod tests {
     #[test]
     fn only_jobs_on_a_busy_shard_pause_and_in_proportion_to_their_work() {
         for (priority, pause_us) in ALL.into_iter().zip([1_400, 5_600, 0]) {
-            let (mut budget, now) = (Budget::new(None), Tick(5_000_000));
+            let mut budget = Budget::new(None);
+            let now = Tick(5_000_000);
             budget.on_foreground_request(now);
             budget.charge(now, priority, Link::Local, 100, 64_000);
             let opens_at = budget.admit(now, priority, Link::Local).err().unwrap_or(now);
@@ -216,7 +217,8 @@ mod tests {
         const ROUND_TRIP_MS: u64 = 200;
         let mut budget = Budget::new(NonZeroU64::new(1_000_000));
         // When the page of each session arrives, if it has requested one.
-        let (mut sessions, mut bytes) = ([None; 8], 0);
+        let mut sessions = [None; 8];
+        let mut bytes = 0;
         for ms in 1_000..101_000 {
             let now = Tick(ms * 1000);
             for (session, priority) in sessions.iter_mut().zip(ALL.into_iter().cycle()) {

@@ -71,7 +71,9 @@ pub(super) struct Job {
 impl Job {
     pub fn new(epoch: RingVersion, grace_started_at: Tick, ready_at: Tick) -> Job {
         let (read, lost, history, skips_optional_source) = Default::default();
-        let (ready_at, is_running, has_had_turn) = (Some(ready_at), false, false);
+        let ready_at = Some(ready_at);
+        let is_running = false;
+        let has_had_turn = false;
         Job {
             epoch,
             grace_started_at,
@@ -260,8 +262,8 @@ mod tests {
 
     /// The sources that node `me` tries if the `silent` ones time out, and whether the job completes.
     fn run(incoming: &IncomingMove, me: u8, silent: &[u8], mut now: Tick) -> (Vec<u8>, bool) {
-        let (mut job, sources) =
-            (Job::new(incoming.epoch, Tick(0), now), Sources::of_move(incoming, node(me)));
+        let mut job = Job::new(incoming.epoch, Tick(0), now);
+        let sources = Sources::of_move(incoming, node(me));
         let mut order = Vec::new();
         for _ in 0..20 {
             match job.choose(now, &sources, &BTreeSet::new()) {
@@ -283,7 +285,8 @@ mod tests {
 
     #[test]
     fn a_move_reads_the_leaving_replica_or_intersects_every_majority() {
-        let (early, late) = (Tick(0), Tick(0).plus_ms(GRACE_MS));
+        let early = Tick(0);
+        let late = Tick(0).plus_ms(GRACE_MS);
         let replace = incoming(&THREE, Some(3));
         assert_eq!(run(&replace, 9, &[], early), (vec![3], true));
         assert_eq!(run(&replace, 9, &[3], early), (vec![3], false), "the leaving replica may still reply");
@@ -304,7 +307,8 @@ mod tests {
     #[test]
     fn the_last_of_two_replicas_does_not_wait_for_a_dead_or_removed_one() {
         let pair = incoming(&[(1, "a"), (2, "a")], Some(2));
-        let (mut job, sources) = (Job::new(pair.epoch, Tick(0), Tick(0)), Sources::of_move(&pair, node(1)));
+        let mut job = Job::new(pair.epoch, Tick(0), Tick(0));
+        let sources = Sources::of_move(&pair, node(1));
         assert!(!job.skip_optional_source(Tick(0), &sources, &BTreeSet::new()));
         assert!(!job.has_read_enough(&sources, false));
         assert!(job.skip_optional_source(Tick(0), &sources, &[node(2)].into()));
@@ -321,9 +325,10 @@ mod tests {
     #[test]
     fn a_local_source_that_refuses_briefly_is_read_before_any_remote_one() {
         let incoming = incoming(&[(1, "a"), (2, "b"), (3, "b"), (4, "b")], None);
-        let (mut job, sources) =
-            (Job::new(incoming.epoch, Tick(0), Tick(0)), Sources::of_move(&incoming, node(9)));
-        let (mut now, dead) = (Tick(0), BTreeSet::new());
+        let mut job = Job::new(incoming.epoch, Tick(0), Tick(0));
+        let sources = Sources::of_move(&incoming, node(9));
+        let mut now = Tick(0);
+        let dead = BTreeSet::new();
         let first_remote_read_at = loop {
             match job.choose(now, &sources, &dead) {
                 Choice::Read(source, _) if source != node(1) => break now,
@@ -341,8 +346,8 @@ mod tests {
     #[test]
     fn time_in_the_queue_does_not_use_up_the_grace_period_of_a_move() {
         let incoming = incoming(&THREE, Some(3));
-        let (mut job, sources) =
-            (Job::new(incoming.epoch, Tick(0), Tick(0)), Sources::of_move(&incoming, node(9)));
+        let mut job = Job::new(incoming.epoch, Tick(0), Tick(0));
+        let sources = Sources::of_move(&incoming, node(9));
         for (ms, expected) in [(GRACE_MS, 3), (2 * GRACE_MS, 1)] {
             job.on_turn(Tick(0).plus_ms(ms));
             let choice = job.choose(Tick(0).plus_ms(ms), &sources, &BTreeSet::new());
@@ -352,7 +357,8 @@ mod tests {
 
     #[test]
     fn the_page_timeout_doubles_after_each_timeout() {
-        let (mut job, scope) = (Job::new(RingVersion(1), Tick(0), Tick(0)), Scope::Partition(PartitionId(0)));
+        let mut job = Job::new(RingVersion(1), Tick(0), Tick(0));
+        let scope = Scope::Partition(PartitionId(0));
         for timeout_ms in [3_000, 6_000, 12_000, 24_000, 48_000, 48_000] {
             assert_eq!(job.page_timeout_ms(node(1)), timeout_ms);
             job.on_session_end(Tick(0), node(1), scope, Err(Failure::SourceTimeout));

@@ -93,7 +93,8 @@ impl Jobs {
         let wanted =
             lost.map(|at| (at, JobId::Rebuild(at))).chain(unverified.map(|at| (at, JobId::Verify(at))));
         for (partition, id) in wanted {
-            let (group, epoch) = (group_of(partition), ring.partition_epoch(partition));
+            let group = group_of(partition);
+            let epoch = ring.partition_epoch(partition);
             if !may_run_jobs(shard) || !ring.holds(partition) || shard.status.is_wiping_group(group) {
                 continue;
             }
@@ -134,7 +135,8 @@ impl Jobs {
 
     /// The next step of a job under the current ring.
     fn choose(&mut self, shard: &Shard, now: Tick, id: &JobId) -> Option<Choice> {
-        let (job, ring) = (self.jobs.get_mut(id)?, shard.assignment.as_ref()?);
+        let job = self.jobs.get_mut(id)?;
+        let ring = shard.assignment.as_ref()?;
         let sources = match id.rebuilt_partition() {
             Some(partition) => {
                 let fallbacks = job.fallbacks.get_or_insert_with(|| ring.fallbacks(partition));
@@ -264,7 +266,8 @@ impl Jobs {
 
     /// The number of rebuilds that wait for a long-failing source, in total and by source.
     pub fn stalled_rebuilds(&self) -> (u32, BTreeMap<NodeId, u32>) {
-        let (mut total, mut by_source) = (0, BTreeMap::new());
+        let mut total = 0;
+        let mut by_source = BTreeMap::new();
         for job in self.rebuilds() {
             let mut stalled = job.stalled_sources(self.stalls_checked_at).peekable();
             total += u32::from(stalled.peek().is_some());

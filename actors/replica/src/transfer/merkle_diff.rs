@@ -56,7 +56,8 @@ impl MerkleDiff {
 
     /// The next request, or `None` if the diff is complete. Repeats the request until it is answered.
     pub fn next_request(&mut self, shard: &Shard) -> Option<(Side, ReplicaRequest)> {
-        let (TreeId { partition, keyspace }, gc_generation) = (self.tree, shard.gc_generation());
+        let TreeId { partition, keyspace } = self.tree;
+        let gc_generation = shard.gc_generation();
         if self.query.is_none() {
             self.query = self.next_query(shard.merkle_tree(self.tree));
         }
@@ -68,7 +69,8 @@ impl MerkleDiff {
         };
         Some(match self.query.as_ref()? {
             Query::Children(nodes) => {
-                let (level, nodes) = (self.level, nodes.clone());
+                let level = self.level;
+                let nodes = nodes.clone();
                 (Side::Source, ReplicaRequest::ReadNodes { partition, gc_generation, keyspace, level, nodes })
             }
             Query::LocalKeys(range) => (Side::Local, read_range(range, Vec::new())),
@@ -99,7 +101,8 @@ impl MerkleDiff {
     fn add_ranges(&mut self, nodes: &[u32]) {
         for node in nodes {
             let hashes = Tree::positions(self.level, *node);
-            let (from, to) = (hashes.start().0, hashes.end().0);
+            let from = hashes.start().0;
+            let to = hashes.end().0;
             match self.ranges.last_mut() {
                 Some((_, end)) if end.checked_add(1) == Some(from) => *end = to,
                 Some(_) | None => self.ranges.push((from, to)),

@@ -36,12 +36,14 @@ impl RootsReport {
     pub fn send_if_due(&mut self, shard: &Shard, now: Now, out: &mut Outbox) {
         let is_due = self.due_at(shard).is_some_and(|at| at <= now.tick);
         let Some(ring) = shard.assignment.as_ref().filter(|_| is_due) else { return };
-        (self.sent_at, self.log_records) = (now.tick, Some(shard.log.synced_records()));
+        self.sent_at = now.tick;
+        self.log_records = Some(shard.log.synced_records());
         let root = |tree| (tree, shard.merkle_tree(tree).map_or(0, |tree| short(tree.root().hash)));
         let roots = Arc::new(ring.trees().filter(|tree| shard.status.serves_tree(*tree)).map(root).collect());
         self.tombstones = shard.tombstones.version();
         let dead_from_ms = shard.tombstones.earliest_dead_ms();
-        let (shard, keys) = (shard.config.shard, shard.tombstones.len() as u64);
+        let keys = shard.tombstones.len() as u64;
+        let shard = shard.config.shard;
         out.count(Count::Tombstones { shard, keys });
         out.publish(Fact::RootsChanged { shard, roots, dead_from_ms });
     }

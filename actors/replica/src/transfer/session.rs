@@ -192,7 +192,8 @@ impl Session {
     pub fn extend_timeout(&mut self, shard: &Shard, now: Tick, until: Tick) -> bool {
         let State::Reading { gc_generation, is_slow, .. } = &mut self.state else { return false };
         let is_current = *gc_generation >= shard.gc_generation();
-        (*is_slow, self.due_at) = (true, if is_current { until } else { now });
+        *is_slow = true;
+        self.due_at = if is_current { until } else { now };
         is_current
     }
 
@@ -219,7 +220,8 @@ impl Session {
         if !self.has_target(shard) {
             return Some(Err(Failure::ABORTED));
         }
-        let (partition, gc_generation) = (self.scope.partition(), shard.gc_generation());
+        let partition = self.scope.partition();
+        let gc_generation = shard.gc_generation();
         let next = match &mut self.reader {
             Reader::Diff(diff) => diff.next_request(shard),
             Reader::Full { is_done: true, .. } => None,
@@ -332,7 +334,8 @@ impl Session {
         *is_done = !more;
         // An intact replica only verifies that the source is readable. A source may also store keyspaces
         // that this node does not.
-        let (ring, partition) = (shard.assignment.as_ref()?, self.scope.partition());
+        let ring = shard.assignment.as_ref()?;
+        let partition = self.scope.partition();
         entries.retain(|PageEntry { place: PageKey { keyspace, key }, .. }| {
             !shard.status.serves(partition)
                 && ring.accepts_writes(*keyspace, partition)
@@ -351,7 +354,8 @@ impl Session {
         gc_generation: GcGeneration,
         out: &mut Outbox,
     ) {
-        let (partition, op) = (self.scope.partition(), shard.ids.op(OpTag::Transfer));
+        let partition = self.scope.partition();
+        let op = shard.ids.op(OpTag::Transfer);
         self.state = State::Merging { op, remaining: entries.len() };
         self.due_at = now.tick.plus_ms(self.timeout_ms);
         for PageEntry { place: PageKey { keyspace, key }, state } in entries {
@@ -366,7 +370,8 @@ impl Session {
     }
 
     fn on_page_durable(&mut self, shard: &mut Shard, now: Now, out: &mut Outbox) -> Option<Outcome> {
-        (self.reader_before, self.repeats) = (None, 0);
+        self.reader_before = None;
+        self.repeats = 0;
         if let Reader::Full { cursor, .. } = &self.reader {
             self.checkpoint.clone_from(cursor);
         }

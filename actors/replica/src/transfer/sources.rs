@@ -74,7 +74,8 @@ impl Sources {
             // A sole replica has no source. Its loss is tracked in the replica status.
             (sites.len() > 1).then_some(SourceSet { sites, dc, is_linearizable })
         });
-        let (sets, scopes) = (sets.collect(), [Scope::Partition(partition)].into());
+        let sets = sets.collect();
+        let scopes = [Scope::Partition(partition)].into();
         let (removed, remote_scopes) = Default::default();
         Sources { me, partition, sets, is_lost: true, leaving: None, removed, scopes, remote_scopes }
     }
@@ -208,7 +209,9 @@ mod tests {
 
     #[test]
     fn a_rebuild_reads_all_peers_or_after_the_grace_period_every_majority() {
-        let (never, after_grace, always) = ([false, false], [false, true], [true, true]);
+        let never = [false, false];
+        let after_grace = [false, true];
+        let always = [true, true];
         let table: [(&[u8], &[usize], [bool; 2]); 14] = [
             (&[1], &[], never),
             (&[1, 1], &[], never),
@@ -233,7 +236,8 @@ mod tests {
     #[test]
     fn a_rebuild_intersects_every_majority_that_included_the_lost_replica() {
         for replicas in 2..=9 {
-            let (peers, acked) = (replicas - 1, replicas / 2);
+            let peers = replicas - 1;
+            let acked = replicas / 2;
             for count in 0..=peers {
                 // In the worst case, the write is on the peers that were not read.
                 let [_, is_covered] = coverage(&vec![1; replicas], &Vec::from_iter(1..=count));
@@ -274,12 +278,14 @@ mod tests {
     fn a_move_leaves_the_state_of_every_majority_on_a_majority_of_the_next_replica_set() {
         let is_majority = |part: u32, set: u32| 2 * (part & set).count_ones() > set.count_ones();
         for replicas in 1..=6 {
-            let (current, joiner) = ((1_u32 << replicas) - 1, replicas);
+            let current = (1_u32 << replicas) - 1;
+            let joiner = replicas;
             // Add a replica, replace the first, or remove the first. Then a majority of the rest receives.
             let moves = [(None, joiner), (Some(0), joiner), (Some(0), 1)];
             for (leaving, me) in moves.into_iter().take(if replicas > 1 { 3 } else { 2 }) {
                 let next = (current | 1 << me) & !u32::from(leaving.is_some());
-                let (me_bit, base) = (1 << me, rebuild(&vec![1; replicas]));
+                let me_bit = 1 << me;
+                let base = rebuild(&vec![1; replicas]);
                 let sources = Sources { me: node(me), is_lost: false, leaving: leaving.map(node), ..base };
                 let is_enough =
                     |read: &u32| sources.are_covered(|id| read & 1 << id.0[0] != 0, &BTreeSet::new(), false);

@@ -93,7 +93,8 @@ fn neighbours(manifest: &Manifest, shard: u32, inputs: &[TableId]) -> Option<Vec
     let find = |id: &TableId| of_shard.iter().find(|entry| entry.id == id.0).map(|entry| (*entry).clone());
     let mut chosen: Vec<TableEntry> = inputs.iter().map(find).collect::<Option<_>>()?;
     chosen.sort_by_key(|entry| core::cmp::Reverse(entry.age));
-    let (newest, oldest) = (chosen.first()?, chosen.last()?);
+    let newest = chosen.first()?;
+    let oldest = chosen.last()?;
     let between =
         |entry: &&&TableEntry| entry.group == newest.group && (oldest.age..=newest.age).contains(&entry.age);
     let adjacent = of_shard.iter().filter(between).count() == chosen.len();
@@ -351,7 +352,8 @@ fn adjust_depths(
     is_oldest: bool,
     has_all_keys: bool,
 ) -> (MerkleDeltas, BTreeSet<TreeId>) {
-    let (mut deltas, mut finer) = (MerkleDeltas::default(), BTreeSet::new());
+    let mut deltas = MerkleDeltas::default();
+    let mut finer = BTreeSet::new();
     for (tree, delta) in sum.iter() {
         let wanted = depth_for(count(delta.total().keys));
         if is_oldest && has_all_keys && wanted > delta.depth() {

@@ -54,7 +54,8 @@ impl Fixture {
     fn flush(&mut self, age: u8, keys: impl Iterator<Item = (u16, u32)>) {
         let mut frozen = FrozenMemtable::default();
         for (partition, number) in keys {
-            let (key, state) = (key(partition, number), state(age, number));
+            let key = key(partition, number);
+            let state = state(age, number);
             let before = self.map.insert(key.clone(), state.clone());
             let replaces =
                 before.map_or(Superseded::NOTHING, |before| Superseded::of(&before, Fingerprint(1)));

@@ -60,7 +60,8 @@ pub fn upgrade_format(disk: &mut impl DiskUnderTest, version: Version) -> Versio
 /// Recovers a shard: its SSTables, its unflushed records and its next LSN.
 fn recover(disk: &mut impl DiskUnderTest, client: DiskClient) -> (Vec<StoredTable>, Vec<LogRecord>, Lsn) {
     disk.ask(client, DiskRequest::Recover);
-    let (mut found, mut log) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut log = Vec::new();
     loop {
         match disk.answer(client) {
             Feedback::RecoveredTables { tables, corrupt } => {
@@ -166,8 +167,8 @@ fn recovery_follows_earlier_appends(mut disk: impl DiskUnderTest) {
 fn with_tables<P: DiskUnderTest>(disk: P) -> Shard<P> {
     let mut shard = Shard::over(disk, LIMITS).unwrap();
     for number in 0..60_u16 {
-        let (partition, name) =
-            (PartitionId(number % 3 * 16), Key::new(number.to_be_bytes().to_vec()).unwrap());
+        let partition = PartitionId(number % 3 * 16);
+        let name = Key::new(number.to_be_bytes().to_vec()).unwrap();
         let key = StoreKey::new(partition, KeyspaceId(1), KeyPosition(number.into()), &name);
         shard.put(&key, &state(number.into(), 1_000));
     }

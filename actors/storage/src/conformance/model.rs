@@ -113,7 +113,8 @@ impl<P: DiskUnderTest> Model<P> {
     fn take(&mut self, step: Step) {
         match step {
             Step::Put { key: number, length } => {
-                let (key, state) = (key(number), state(self.written.len() as u64, length));
+                let key = key(number);
+                let state = state(self.written.len() as u64, length);
                 self.shard().put(&key, &state);
                 self.written.push((key, state));
             }

@@ -73,7 +73,8 @@ fn key(tree: TreeName, number: u64) -> Vec<u8> {
 fn put_replace_and_remove_work(stand: &mut impl TreeStoreFixture) {
     let trees = stand.fresh();
     for tree in TREES {
-        let (one, other) = (key(tree, 4), key(tree, 5));
+        let one = key(tree, 4);
+        let other = key(tree, 5);
         assert_eq!(trees.get(tree, &one).unwrap(), None, "{tree}");
         trees.put(tree, &one, b"first").unwrap();
         trees.put(tree, &other, b"").unwrap();

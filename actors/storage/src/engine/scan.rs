@@ -158,7 +158,8 @@ impl Scan {
             }
             None => last.behind(),
         };
-        (self.rounds, self.has_read_ahead) = (0, false);
+        self.rounds = 0;
+        self.has_read_ahead = false;
         self.fetched.retain(useful);
     }
 }

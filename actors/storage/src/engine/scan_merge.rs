@@ -74,7 +74,8 @@ pub(super) fn fill_page(sources: &mut [Source<'_>], scan: &Scan, cache: &Cache) 
             cursor.load(scan, cache)?;
         }
     }
-    let (mut page, mut builder) = (Page::default(), PageBuilder::default());
+    let mut page = Page::default();
+    let mut builder = PageBuilder::default();
     while let Some(next) = smallest(sources).filter(|next| !scan.is_past(next.key)) {
         let is_full = builder.entries.len() >= scan.entries_max || builder.bytes >= scan.bytes_max;
         let splits_position =
@@ -85,7 +86,8 @@ pub(super) fn fill_page(sources: &mut [Source<'_>], scan: &Scan, cache: &Cache) 
         }
         builder.push(next.key, next.state.share());
         page.lsn = page.lsn.max(next.lsn);
-        let (source, is_shared) = (next.source, next.is_shared);
+        let source = next.source;
+        let is_shared = next.is_shared;
         // Only this source and older ones can be at the key.
         for (index, other) in sources.iter_mut().enumerate().skip(source) {
             let has_it = |other: &mut Source<'_>| {

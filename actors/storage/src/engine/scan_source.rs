@@ -89,7 +89,8 @@ impl<'a> TableCursor<'a> {
         };
         let Some(end) = self.open.hidden.end_of(key) else { return true };
         self.position = self.open.table.position_from(&end).unwrap_or(self.end);
-        (self.from, self.entries) = (end.into(), None);
+        self.from = end.into();
+        self.entries = None;
         false
     }
 

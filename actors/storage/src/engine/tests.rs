@@ -235,7 +235,8 @@ struct Model {
 
 impl Model {
     fn new(limits: Limits) -> Model {
-        let (store, map) = (Store::default(), BTreeMap::new());
+        let store = Store::default();
+        let map = BTreeMap::new();
         Model { engine: Engine::new(limits), store, map, frozen: Vec::new(), limits }
     }
 
@@ -244,7 +245,8 @@ impl Model {
             self.flush();
         }
         let lsn = Lsn(self.store.log.len() as u64 + 1);
-        let (key, state) = (key(number), state(number, length));
+        let key = key(number);
+        let state = state(number, length);
         let replaces = superseded(&key, self.map.get(&number));
         let encoded = record::encode(&key, &state, replaces);
         self.store.log.push(LogRecord { lsn, bytes: encoded.bytes });

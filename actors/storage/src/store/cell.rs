@@ -129,7 +129,9 @@ impl DurableCell {
             Some(_) | None => return Err(self.corrupt("unknown format version")),
         }
         let mut read = || {
-            let (generation, pieces, content_checksum) = (reader.u64()?, reader.u32()?, reader.u32()?);
+            let generation = reader.u64()?;
+            let pieces = reader.u32()?;
+            let content_checksum = reader.u32()?;
             Some(Head { generation, pieces, content_checksum, inline: stored.slice_ref(reader.rest()) })
         };
         read().map(Some).ok_or_else(|| self.corrupt("malformed"))

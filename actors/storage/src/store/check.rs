@@ -331,7 +331,9 @@ fn segment_of(
         }
     });
     let log::Replayed { bytes, pieces, torn, last: _ } = replayed.map_err(message_of)?;
-    (seen.bytes, seen.pieces, seen.torn) = (bytes, pieces, torn);
+    seen.bytes = bytes;
+    seen.pieces = pieces;
+    seen.torn = torn;
     first_wrong.map_or(Ok(seen), Err)
 }
 

@@ -73,7 +73,8 @@ fn keys_of(content: &[u8]) -> usize {
 #[test]
 fn cell_write_is_atomic() {
     for (old, new) in [(10, 20), (10, 100_000), (100_000, 10), (100_000, 70_000), (0, PIECE_BYTES)] {
-        let (old, new) = (content(1, old), content(2, new));
+        let old = content(1, old);
+        let new = content(2, new);
         let trees = Memory::default();
         assert_eq!(CELL.read(&trees), Ok(None));
         CELL.write(&trees, &old).unwrap().sweep(&trees).unwrap();

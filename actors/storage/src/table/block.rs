@@ -191,7 +191,8 @@ impl BlockCursor {
     /// A cursor at the first entry whose key is at or after `key`.
     pub fn from(block: Bytes, key: &[u8]) -> Result<BlockCursor, BadBlock> {
         let (entries, restarts) = split(&block)?;
-        let (at, end) = (restart_before(entries, restarts, key)?, entries.len());
+        let at = restart_before(entries, restarts, key)?;
+        let end = entries.len();
         let mut walk = BlockCursor::at(block, at, end)?;
         while walk.entry().is_some_and(|(before, _)| before < key) {
             walk.advance()?;

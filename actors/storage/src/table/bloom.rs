@@ -56,7 +56,8 @@ fn bit_count(bits: &[u8]) -> u64 {
 
 /// The byte index and bit mask of each probe.
 fn probes(hash: u64, count: u64) -> impl Iterator<Item = (usize, u8)> {
-    let (low, high) = (hash & 0xffff_ffff, (hash >> 32) | 1);
+    let low = hash & 0xffff_ffff;
+    let high = (hash >> 32) | 1;
     (0..PROBES).map(move |probe| {
         let bit = (low + probe * high) % count;
         (usize::try_from(bit / 8).unwrap_or(usize::MAX), 1 << (bit % 8))

@@ -106,7 +106,8 @@ fn uncompressed_keyspace_gets_separate_blocks() {
 #[test]
 fn tombstone_index_finds_blocks_from_the_earliest_deletion_time() {
     let state = |number: u32| {
-        let (rid, issued) = (RequestId { writer: 1, seq: 1 }, Hlc::from_ms(u64::from(number)));
+        let rid = RequestId { writer: 1, seq: 1 };
+        let issued = Hlc::from_ms(u64::from(number));
         let body = if number % 100 == 50 { Body::Tombstone } else { Body::Value(vec![7; 900].into()) };
         let write = Write { rid, issued, expires: None, body, seen: Supersedes::Nothing, retry: false };
         let mut state = KeyState::default();

@@ -49,7 +49,8 @@ impl Lag {
 
     /// The peer has answered, or shares no tree with this node.
     pub fn comparison_done(&mut self) {
-        (self.silent_since, self.was_down) = (None, false);
+        self.silent_since = None;
+        self.was_down = false;
     }
 
     /// A tree needs repair from the peer.

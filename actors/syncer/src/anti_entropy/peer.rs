@@ -126,7 +126,8 @@ impl Peer {
     }
 
     pub fn compare_now(&mut self, now: Tick) {
-        (self.compare_at, self.is_confirming) = (now, false);
+        self.compare_at = now;
+        self.is_confirming = false;
         self.backoffs.clear();
     }
 
@@ -141,10 +142,13 @@ impl Peer {
     /// is due earlier, so repeated requests cannot starve the comparisons.
     pub fn start_manual_repair(&mut self, now: Tick) {
         self.backoffs.clear();
-        (self.throttled_until, self.repair_not_before) = (now, now);
+        self.throttled_until = now;
+        self.repair_not_before = now;
         self.rounds_from = now.plus_ms(RECHECK_MS);
         self.compare_at = self.compare_at.min(self.rounds_from);
-        (self.rounds, self.is_round_counted, self.manual_at) = (0, false, Some(now));
+        self.rounds = 0;
+        self.is_round_counted = false;
+        self.manual_at = Some(now);
     }
 
     /// Whether all differences that the selected keyspaces had at the start of a manual repair are repaired.
@@ -260,7 +264,8 @@ impl Peer {
             }
         }
         if self.has_more_batches {
-            (self.cursor, self.compare_at) = (self.batch.last().copied(), now);
+            self.cursor = self.batch.last().copied();
+            self.compare_at = now;
         } else {
             self.finish_round(now);
         }
@@ -363,7 +368,9 @@ impl Peer {
         self.lag.repair_done(tree);
         self.lag.sample(keys > 0, |tree| self.queued.contains(tree) && !self.failed.contains(tree));
         if keys > 0 {
-            (self.throttled_until, self.repair_not_before, self.progress_at) = (now, now, now);
+            self.throttled_until = now;
+            self.repair_not_before = now;
+            self.progress_at = now;
             self.backoffs.remove(&tree);
         }
         match &mut self.window {

@@ -88,7 +88,8 @@ impl Wan {
 
     pub fn set_receiving_backlog(&mut self, now: Tick, is_receiving: bool) {
         self.is_receiving_backlog = is_receiving;
-        (self.next_notices, self.next_poll) = (now, now);
+        self.next_notices = now;
+        self.next_poll = now;
     }
 
     /// A node in this data centre receives late writes.

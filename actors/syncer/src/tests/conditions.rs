@@ -36,7 +36,8 @@ impl Rig {
 
     /// Returns the conditions that are sent.
     fn step(&mut self, ms: u64, event: Option<Event>) -> Vec<Condition> {
-        let (mut out, mut sent) = (Outbox::new(), Vec::new());
+        let mut out = Outbox::new();
+        let mut sent = Vec::new();
         event.into_iter().for_each(|event| self.syncer.handle(at(ms), event, &mut out));
         self.syncer.handle_timeout(at(ms), &mut out);
         for effect in out.drain() {

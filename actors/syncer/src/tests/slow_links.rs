@@ -118,7 +118,8 @@ fn comparison_timeout_follows_the_link() {
 fn every_tree_gets_a_turn_while_all_stay_behind() {
     let all = [0, 1, 2, 3, 4, 5, 6, 7];
     let (mut syncer, comparison) = comparing_in(ring(), &all.map(|partition| (partition, 1)));
-    let (mut pending, mut repaired) = (vec![comparison], BTreeSet::new());
+    let mut pending = vec![comparison];
+    let mut repaired = BTreeSet::new();
     for ms in (0..30_000).step_by(1_500) {
         pending.extend(step(&mut syncer, ms, None));
         let comparisons: Vec<Envelope> = pending.extract_if(.., |request| request.to.node == OTHER).collect();

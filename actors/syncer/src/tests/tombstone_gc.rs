@@ -14,7 +14,8 @@ fn syncer(shards: u32) -> Syncer {
 }
 
 fn fenced(request: &Envelope, gc_generation: u64, generation: u64) -> Option<Event> {
-    let (gc_generation, since) = (GcGeneration(gc_generation), RingVersion(1));
+    let gc_generation = GcGeneration(gc_generation);
+    let since = RingVersion(1);
     answer(
         request,
         Body::Synced(SyncReply::Fenced { gc_generation, floor: Hlc(0), instance: generation, since }),
@@ -84,7 +85,9 @@ fn dead_from(ms: u64) -> Option<Event> {
 /// Lets the runs that are due at `ms` proceed, of which the first `fruitful` find tombstones. Returns the
 /// floor of each run, in milliseconds.
 fn run(syncer: &mut Syncer, ms: u64, mut fruitful: u64) -> Vec<u64> {
-    let (mut requests, mut floors, mut ms) = (step(syncer, ms, None), Vec::new(), ms);
+    let mut requests = step(syncer, ms, None);
+    let mut floors = Vec::new();
+    let mut ms = ms;
     while let Some(request) = requests.pop() {
         let reply = match request.body {
             Body::Sync(SyncRequest::Fence { gc_generation, floor }) => {

@@ -88,7 +88,8 @@ struct Run {
 impl Run {
     /// Enters a stage, and returns its requests.
     fn enter(&mut self, cx: &Context, stage: Stage, targets: BTreeSet<Target>) -> Requests {
-        let (floor, raised) = (self.floor, GcGeneration(self.highest.0.saturating_add(1)));
+        let floor = self.floor;
+        let raised = GcGeneration(self.highest.0.saturating_add(1));
         let request = match stage {
             Stage::FenceOthers | Stage::FenceSelf => {
                 SyncRequest::Fence { gc_generation: GcGeneration(0), floor }
@@ -97,7 +98,9 @@ impl Run {
             Stage::Raise => SyncRequest::Fence { gc_generation: raised, floor },
             Stage::Remove => SyncRequest::PurgeTombstones { gc_generation: raised },
         };
-        (self.stage, self.awaited, self.deadline) = (stage, targets, cx.now.plus_ms(STAGE_TIMEOUT_MS));
+        self.stage = stage;
+        self.awaited = targets;
+        self.deadline = cx.now.plus_ms(STAGE_TIMEOUT_MS);
         self.awaited.iter().map(|target| (*target, request.clone())).collect()
     }
 
@@ -224,7 +227,8 @@ impl Collector {
             Stage::FenceSelf if run.highest.0.saturating_sub(run.lowest.0) >= GENERATION_SPREAD_MAX => {
                 // Moves all members to the highest generation first, and starts again.
                 let request = SyncRequest::Fence { gc_generation: run.highest, floor: run.floor };
-                (self.run, self.next_run) = (None, cx.now);
+                self.run = None;
+                self.next_run = cx.now;
                 return members.into_iter().map(|member| (member, request.clone())).collect();
             }
             Stage::FenceSelf => return run.enter(cx, Stage::Replicate, shards),
@@ -235,7 +239,8 @@ impl Collector {
             // steady deletes, a newer one would find a few more each time, and the runs would never pause.
             Stage::Remove => {
                 self.unfinished = Some(run.floor);
-                (self.run, self.next_run) = (None, cx.now);
+                self.run = None;
+                self.next_run = cx.now;
             }
         }
         Vec::new()
@@ -261,7 +266,8 @@ impl Collector {
     }
 
     fn end_run(&mut self, cx: &Context) {
-        (self.run, self.unfinished) = (None, None);
+        self.run = None;
+        self.unfinished = None;
         self.next_run = cx.now.plus_ms(self.interval_ms(cx));
     }
 

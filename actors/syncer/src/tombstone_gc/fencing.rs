@@ -38,7 +38,9 @@ impl FenceRequests {
             return None;
         }
         self.last_id += 1;
-        let (gc_generation, floor, ring_version) = (GcGeneration(0), Hlc(u64::MAX), RingVersion(u64::MAX));
+        let gc_generation = GcGeneration(0);
+        let floor = Hlc(u64::MAX);
+        let ring_version = RingVersion(u64::MAX);
         let awaited_shards = (0..shards).collect();
         let request = FenceRequest { from, awaited_shards, gc_generation, floor, ring_version, instance: 0 };
         self.in_flight.insert(self.last_id, request);

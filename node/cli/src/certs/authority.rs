@@ -88,8 +88,10 @@ impl Authority {
     /// Issues a fresh certificate for a holder, with its existing key if it has one. Returns whether the key
     /// is new.
     pub fn issue(&mut self, kind: Kind, name: &str, days: u32) -> Result<bool> {
-        let (certificate_file, key_file) = (format!("{name}.pem"), format!("{name}.key"));
-        let (ca, old_key) = (&self.ca, self.leaves.get(&key_file).cloned());
+        let certificate_file = format!("{name}.pem");
+        let key_file = format!("{name}.key");
+        let ca = &self.ca;
+        let old_key = self.leaves.get(&key_file).cloned();
         let with_new_key = || issue(&ca.certificate, &ca.key, &self.cluster, kind, name, days);
         let pair = match (self.leaves.get(&certificate_file).cloned(), old_key.clone()) {
             (Some(certificate), Some(key)) => {
@@ -223,7 +225,8 @@ mod tests {
 
     #[test]
     fn run_that_was_interrupted_after_any_file_is_completed() {
-        let (first, order) = (run(Files::new()).unwrap(), ["ca.key", "ca.pem", "n1.key", "n1.pem"]);
+        let first = run(Files::new()).unwrap();
+        let order = ["ca.key", "ca.pem", "n1.key", "n1.pem"];
         for written in 1..=order.len() {
             let second = run(without(&first, &order[written..])).unwrap();
             assert_eq!(second.keys().collect::<Vec<_>>(), order);
@@ -237,7 +240,8 @@ mod tests {
 
     #[test]
     fn lost_or_mixed_files_are_never_replaced() {
-        let (files, other) = (run(Files::new()).unwrap(), run(Files::new()).unwrap());
+        let files = run(Files::new()).unwrap();
+        let other = run(Files::new()).unwrap();
         let mixed = |name: &str| files.clone().into_iter().chain([(name.to_owned(), other[name].clone())]);
         for (files, expected) in [
             (without(&files, &["ca.key"]), "ca.key is missing"),

@@ -71,7 +71,8 @@ pub async fn resolve(
     cluster: &ClusterReply,
     requests: &[ChangeRequest],
 ) -> Result<(Vec<(NodeName, MemberChange)>, Vec<NewNode>), Failure> {
-    let (mut changes, mut new_nodes) = (Vec::new(), Vec::new());
+    let mut changes = Vec::new();
+    let mut new_nodes = Vec::new();
     for request in requests {
         let change = match request {
             ChangeRequest::Weight(name, weight) => (name.clone(), MemberChange::Weight(*weight)),
@@ -82,9 +83,11 @@ pub async fn resolve(
             ChangeRequest::Join(host) => {
                 let new_node = NewNode::connect(profile, host, cluster).await?;
                 let description = new_node.description();
-                let (member, name) = (description.member, description.name.clone());
-                let (dc, zone, weight) =
-                    (description.dc.clone(), description.zone.clone(), description.weight);
+                let member = description.member;
+                let name = description.name.clone();
+                let dc = description.dc.clone();
+                let zone = description.zone.clone();
+                let weight = description.weight;
                 new_nodes.push(new_node);
                 if cluster.members.iter().any(|known| known.node == member.node) {
                     // Already a member: an earlier run was interrupted.

@@ -69,7 +69,8 @@ pub(super) async fn preview(
 ) -> Result<(Planned, Vec<Warning>), Failure> {
     let (changes, _) = change::resolve(profile, &client.cluster().await?, requests).await?;
     let planned = async {
-        let (ring, stored) = (client.ring().await?, client.stored().await?);
+        let ring = client.ring().await?;
+        let stored = client.stored().await?;
         let warnings = ring.warnings(&changes, fewer_replicas).map_err(RingError::Refused)?;
         let planned = ring.plan(changes, fewer_replicas, &stored).map_err(RingError::Refused)?;
         Ok((planned, warnings))

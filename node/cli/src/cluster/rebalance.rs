@@ -160,7 +160,9 @@ pub async fn wait(
     left: impl Fn(&Ring) -> Option<usize>,
 ) -> Result<(), Failure> {
     let bar = progress::bar("rebalancing", Some(u64::try_from(total).unwrap_or(u64::MAX)), false);
-    let (mut last, mut moved_at, mut checked_at) = (total, Instant::now(), Instant::now());
+    let mut last = total;
+    let mut moved_at = Instant::now();
+    let mut checked_at = Instant::now();
     let mut reported = Vec::new();
     loop {
         let now = ring_from(client, step).await?;
@@ -170,7 +172,9 @@ pub async fn wait(
         };
         bar.set_position(u64::try_from(total.saturating_sub(left)).unwrap_or(u64::MAX));
         if left != last {
-            (last, moved_at, checked_at) = (left, Instant::now(), Instant::now());
+            last = left;
+            moved_at = Instant::now();
+            checked_at = Instant::now();
         } else if checked_at.elapsed() > DIAGNOSE_INTERVAL {
             let reasons = stall_reasons(client, &now, moved_at.elapsed()).await;
             if !reasons.is_empty() && reasons != reported {

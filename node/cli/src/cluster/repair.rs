@@ -63,7 +63,8 @@ impl RepairArgs {
         })?;
         let seconds = started.elapsed().as_secs_f64();
         let names = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| name_of(&cluster, node)).collect();
-        let (away, full): (Vec<String>, Vec<String>) = (names(&repair.away), names(&repair.full));
+        let away: Vec<String> = names(&repair.away);
+        let full: Vec<String> = names(&repair.full);
         if self.client.json {
             let Repair { compared, repaired, bytes, .. } = repair;
             output::json(&RepairJson { compared, repaired, bytes, seconds, away: &away, full: &full })?;

@@ -74,7 +74,8 @@ fn notes(cluster: &ClusterReply, differences: &Differences) -> Vec<String> {
 
 /// Notes on the replica counts and on rebalancing.
 fn rebalancing_notes(ring: &Ring) -> Vec<String> {
-    let (members, mut lines) = (ring.members(), Vec::new());
+    let members = ring.members();
+    let mut lines = Vec::new();
     if members.iter().any(|member| member.replicas != member.copies) {
         lines.push(
             "REPLICAS counts all keyspaces; `anser cluster ring` also shows the count for keyspace default"

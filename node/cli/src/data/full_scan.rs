@@ -88,7 +88,8 @@ impl<'a> FullScan<'a> {
         let FullScanArgs { consistency, part, timeout, .. } = *self.args;
         let scan = self.client.keyspace(keyspace.as_str()).scan().typed().all_reachable().level(consistency);
         let mut scan = scan.timeout(timeout).part(u32::from(part.number) - 1, u32::from(part.count));
-        let (bar, mut keys) = (self.shows_progress.then(|| progress::Share::new(keyspace.to_string())), 0);
+        let bar = self.shows_progress.then(|| progress::Share::new(keyspace.to_string()));
+        let mut keys = 0;
         while let Some(entry) = scan.next().await {
             let entry =
                 entry.map_err(|error| Failure::from(error).at(format_args!("keyspace {keyspace}")))?;

@@ -6,7 +6,8 @@ use tokio::signal::unix::{SignalKind, signal};
 /// Runs `work`, and drops it if a signal arrives first.
 pub async fn interruptible<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let listen = |kind| signal(kind).map_err(|error| Failure::bug(format!("cannot handle signals: {error}")));
-    let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+    let mut interrupt = listen(SignalKind::interrupt())?;
+    let mut terminate = listen(SignalKind::terminate())?;
     tokio::select! {
         result = work => return result,
         _ = interrupt.recv() => {}

@@ -32,7 +32,9 @@ impl SavedKey {
 
 impl From<ScanEntry> for SavedKey {
     fn from(entry: ScanEntry) -> SavedKey {
-        let (revision, key, mut versions) = (entry.revision(), entry.key, entry.versions);
+        let revision = entry.revision();
+        let key = entry.key;
+        let mut versions = entry.versions;
         versions.sort_by_key(|version| version.written_at_ms);
         let versions = versions.into_iter().map(StoredValue::from).collect();
         SavedKey { key, versions, collections: entry.collections, revision }

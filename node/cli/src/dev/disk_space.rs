@@ -23,7 +23,8 @@ fn shortage(metrics: &str) -> Option<(ByteSize, ByteSize)> {
         let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
         value.parse::<f64>().ok().map(|value| value as u64)
     };
-    let (free, reserve) = (gauge("anser_disk_free_bytes")?, gauge("anser_disk_reserve_bytes")?);
+    let free = gauge("anser_disk_free_bytes")?;
+    let reserve = gauge("anser_disk_reserve_bytes")?;
     let usable = free.saturating_add(gauge("anser_disk_vacant_bytes").unwrap_or(0));
     (usable < reserve).then_some((ByteSize(free), ByteSize(reserve)))
 }

@@ -144,14 +144,17 @@ impl Layout {
     fn write_certificates(&self) -> Result<()> {
         let certs = self.dir.join("certs");
         fs::create_dir_all(&certs)?;
-        let (ca_cert, ca_key) = (certs.join("ca.pem"), certs.join("ca.key"));
+        let ca_cert = certs.join("ca.pem");
+        let ca_key = certs.join("ca.key");
         if !ca_key.exists() {
             write_pair(&create_ca(CLUSTER_NAME)?, &ca_cert, &ca_key)?;
         }
-        let (ca, ca_private_key) = (fs::read_to_string(&ca_cert)?, fs::read_to_string(&ca_key)?);
+        let ca = fs::read_to_string(&ca_cert)?;
+        let ca_private_key = fs::read_to_string(&ca_key)?;
         let nodes = self.nodes.iter().map(|node| (Kind::Node, node.name.as_str()));
         for (kind, name) in nodes.chain([(Kind::Client, "client"), (Kind::Operator, "operator")]) {
-            let (cert, key) = (certs.join(format!("{name}.pem")), certs.join(format!("{name}.key")));
+            let cert = certs.join(format!("{name}.pem"));
+            let key = certs.join(format!("{name}.key"));
             if !cert.exists() {
                 let pair = issue(&ca, &ca_private_key, CLUSTER_NAME, kind, name, CERTIFICATE_DAYS)?;
                 write_pair(&pair, &cert, &key)?;

@@ -121,7 +121,8 @@ impl Marker {
 /// The nodes to add and to remove in order to reach `shape`. Each data centre loses its last nodes first.
 pub(super) fn resize_plan(places: &[NodeEntry], shape: Shape) -> Result<(Vec<NodeEntry>, Vec<NodeEntry>)> {
     shape.node_count()?;
-    let (mut added, mut removed) = (Vec::new(), Vec::new());
+    let mut added = Vec::new();
+    let mut removed = Vec::new();
     let mut last = places.iter().map(|entry| entry.name.clone()).max().unwrap_or_else(|| "n0".to_owned());
     let mut port = places.iter().map(|entry| entry.port).max().unwrap_or(0);
     let dcs = places.iter().map(|entry| entry.dc).max().unwrap_or(0).max(shape.dcs);

@@ -113,8 +113,10 @@ impl Cluster {
     pub async fn ready(&mut self) -> Result<()> {
         let mut progress = StartupProgress::start();
         let rebuilt_by = Instant::now() + REBUILD_WAIT_MAX;
-        let (mut initialized, mut refused) = (self.layout.marker.is_reshaped, 0);
-        let (started, mut completed) = (Instant::now(), false);
+        let mut initialized = self.layout.marker.is_reshaped;
+        let mut refused = 0;
+        let started = Instant::now();
+        let mut completed = false;
         loop {
             for process in &mut self.processes {
                 if let Some(status) = process.ended()? {

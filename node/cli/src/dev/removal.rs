@@ -47,7 +47,8 @@ mod tests {
     #[test]
     fn removes_everything_but_not_link_targets() {
         let root = tempfile::tempdir().unwrap();
-        let (directory, kept) = (root.path().join("n5"), root.path().join("kept"));
+        let directory = root.path().join("n5");
+        let kept = root.path().join("kept");
         fs::create_dir_all(directory.join("data/log")).unwrap();
         fs::write(&kept, "x").unwrap();
         std::os::unix::fs::symlink(&kept, directory.join("link")).unwrap();

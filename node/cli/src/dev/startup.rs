@@ -33,7 +33,8 @@ impl StartupProgress {
         if self.reported.elapsed() < REPORT_INTERVAL {
             return Ok(());
         }
-        let (mut statuses, mut all_answer) = (Vec::new(), true);
+        let mut statuses = Vec::new();
+        let mut all_answer = true;
         for process in processes {
             let Some((status, answers)) = status(process).await else { continue };
             if answers && !initialized {

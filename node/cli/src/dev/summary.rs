@@ -15,7 +15,8 @@ pub(super) fn print(cluster: &Cluster, json: bool) -> Result<()> {
         return Ok(output::json(&serde_json::json!({ "nodes": nodes, "profile": profile }))?);
     }
     let rows = cluster.processes.iter().map(|process| {
-        let (plan, pid) = (process.plan(), process.pid().unwrap_or(0).to_string());
+        let plan = process.plan();
+        let pid = process.pid().unwrap_or(0).to_string();
         [plan.name.clone(), plan.dc.clone(), pid, plan.quic.to_string(), format!("http://{}", plan.http)]
     });
     let mut text = output::table(&["NODE", "DC", "PID", "QUIC", "HTTP"], rows) + "\n";

@@ -126,7 +126,8 @@ impl Dispatcher {
 
     /// Fails with the errors that abort a transaction. Any other error is the action's reply.
     fn parse(&self, arguments: &[Bytes]) -> Result<Action, Frame> {
-        let (spec, store) = (anser_resp::lookup(arguments)?, self.session.store());
+        let spec = anser_resp::lookup(arguments)?;
+        let store = self.session.store();
         if spec.is_allowed_before_login() {
             return Ok(spec.parse(arguments, store.now_ms()).unwrap_or_else(Action::Reply));
         }

@@ -34,7 +34,8 @@ impl Group {
 
     /// Adds the command, unless it must wait for the next request. The first command is always added.
     pub(super) fn admit(&mut self, command: &Command) -> bool {
-        let (is_read, payload_bytes) = (command.is_read(), self.payload_bytes + command.payload_bytes());
+        let is_read = command.is_read();
+        let payload_bytes = self.payload_bytes + command.payload_bytes();
         let fits = self.commands < self.commands_max && payload_bytes <= self.value_bytes_max;
         let reply_bytes = self.reply_bytes_max(command);
         let may_be_rejected = self.replies_bytes > REQUEST_REPLY_BYTES_MAX && (is_read || reply_bytes > 0);

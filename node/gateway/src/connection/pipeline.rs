@@ -195,8 +195,8 @@ impl Pipeline {
         }
         let mut group = Group::new(self.window.available(), session.store().config().value_bytes_max);
         let capacity = queue.len().min(self.window.available()).min(COMMANDS_MAX);
-        let (mut commands, mut origins) =
-            (Vec::with_capacity(capacity), Vec::<Origin>::with_capacity(capacity));
+        let mut commands = Vec::with_capacity(capacity);
+        let mut origins = Vec::<Origin>::with_capacity(capacity);
         while let Some(Work::Command(command, origin)) = queue.pop_front_if(|work| match work {
             Work::Command(command, origin) => {
                 origins.last().is_none_or(|last| may_share_request(&session, last, origin))
@@ -276,7 +276,8 @@ impl Pipeline {
             self.lanes.put_back(&key, repeated.map(|(command, origin)| Work::Command(command, origin)));
         }
         self.lanes.finish(key);
-        let (mut replies, protocol) = (result.map(Vec::into_iter), self.session.protocol());
+        let mut replies = result.map(Vec::into_iter);
+        let protocol = self.session.protocol();
         for Origin { ticket, form, is_write, bytes, .. } in origins {
             let result = match &mut replies {
                 Ok(replies) => replies.next().ok_or_else(unexpected_reply),

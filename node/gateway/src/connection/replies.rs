@@ -166,7 +166,8 @@ mod tests {
     #[test]
     fn reply_waits_for_earlier_ones() {
         let mut replies = Replies::default();
-        let (first, second) = (replies.reserve(), replies.reserve());
+        let first = replies.reserve();
+        let second = replies.reserve();
         replies.end_batch();
         replies.fill(second, Frame::Integer(2), Protocol::Resp3);
         assert!(replies.pop().is_none() && replies.bytes() > 0);
@@ -184,7 +185,8 @@ mod tests {
         else {
             panic!("MGET has parts");
         };
-        let (mut replies, value) = (Replies::default(), Bytes::from(vec![0; 1 << 20]));
+        let mut replies = Replies::default();
+        let value = Bytes::from(vec![0; 1 << 20]);
         let ticket = replies.reserve_parts(100, combine);
         for part in 0..100 {
             assert_eq!(replies.has_failed(ticket), part > 64);

@@ -77,7 +77,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             return false;
         }
         if self.input.is_empty() && self.input_peak_bytes > IDLE_BUFFER_BYTES_MAX {
-            (self.input, self.input_peak_bytes) = (BytesMut::new(), 0);
+            self.input = BytesMut::new();
+            self.input_peak_bytes = 0;
         }
         if self.input.capacity() - self.input.len() < self.read_bytes / 2 {
             self.input.reserve(self.read_bytes);
@@ -114,7 +115,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         self.is_unflushed = !self.is_broken && Pin::new(&mut self.stream).poll_flush(cx).is_pending();
         self.output.clear();
         if self.output_peak_bytes > IDLE_BUFFER_BYTES_MAX {
-            (self.output, self.output_peak_bytes) = (BytesMut::new(), 0);
+            self.output = BytesMut::new();
+            self.output_peak_bytes = 0;
         }
         before > 0
     }

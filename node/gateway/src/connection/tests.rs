@@ -58,7 +58,8 @@ type Fault = fn(&[u8], &[Command]) -> Option<Failure>;
 
 /// A coordinator that executes commands in memory.
 fn coordinator(fault: Fault) -> impl FnMut(&ClientRequest) -> Option<Body> {
-    let (mut entries, mut revision) = (HashMap::new(), 0);
+    let mut entries = HashMap::new();
+    let mut revision = 0;
     move |request: &ClientRequest| {
         let ClientRequest::Execute(execute) = request else {
             return reply(Outcome::Failed(fault(b"", &[]).unwrap_or(Failure::NotAllowed)));
@@ -68,7 +69,8 @@ fn coordinator(fault: Fault) -> impl FnMut(&ClientRequest) -> Option<Body> {
         }
         let replies = run_request(&execute.request.commands, |command| {
             revision += 1;
-            let (next_revision, value_bytes_max) = (Revision(revision), 1 << 24);
+            let next_revision = Revision(revision);
+            let value_bytes_max = 1 << 24;
             let environment =
                 Environment { next_revision, now_ms: 0, default_ttl_ms: None, writer: 0, value_bytes_max };
             operation::execute(command, entries.entry(execute.key.clone()).or_default(), &environment).0

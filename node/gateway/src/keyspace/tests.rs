@@ -17,7 +17,8 @@ const PAGE_KEYS: usize = 100;
 fn keyspace(counts: [u32; 8]) -> impl FnMut(&ClientRequest) -> Option<Body> {
     move |request| {
         let ClientRequest::Scan(scan) = request else { return reply(Outcome::Failed(Failure::DiskFull)) };
-        let (partition, count) = (scan.keys.partition.0, counts[usize::from(scan.keys.partition.0)]);
+        let partition = scan.keys.partition.0;
+        let count = counts[usize::from(scan.keys.partition.0)];
         let mut positions = (0..count).map(|at| at * (u32::MAX / count)).filter(|at| *at >= scan.keys.first);
         let entry = |position| {
             let key = Key::new(format!("{partition}:{position}")).unwrap();
@@ -43,7 +44,8 @@ fn scan_returns_each_key_once_across_uneven_partitions() {
         assert_eq!(command(store, caller, "DBSIZE").await, Frame::count(all.len()));
         assert!(all.contains(&command(store, caller, "RANDOMKEY").await));
         for count in [1, 150, 1000] {
-            let (mut cursor, mut found) = (None, Vec::new());
+            let mut cursor = None;
+            let mut found = Vec::new();
             while cursor.as_deref() != Some("0") {
                 let line = format!("SCAN {} COUNT {count}", cursor.as_deref().unwrap_or("0"));
                 let Frame::Array(page) = command(store, caller, &line).await else { panic!() };
@@ -70,7 +72,8 @@ fn large_keyspace_is_estimated_and_not_listed() {
 #[test]
 fn flush_that_fails_after_a_delete_is_unknown() {
     for (deletes, code) in [(0, "OOM"), (1, "UNKNOWN")] {
-        let (mut coordinator, mut left) = (keyspace([1; 8]), 0..deletes);
+        let mut coordinator = keyspace([1; 8]);
+        let mut left = 0..deletes;
         let coordinator = move |request: &ClientRequest| match request {
             ClientRequest::Execute(_) if left.next().is_some() => fake::done(),
             _ => coordinator(request),

@@ -88,7 +88,8 @@ impl<'a> Walk<'a> {
             keys.extend(page.entries);
             if let Some(next) = page.next {
                 // The later pages do not adjoin this one, and are read again.
-                (self.cursor, self.width) = (partition << 32 | u64::from(next), 1);
+                self.cursor = partition << 32 | u64::from(next);
+                self.width = 1;
                 return Ok(Some(keys));
             }
             self.cursor = (partition + 1) << 32;

@@ -52,7 +52,8 @@ mod tests {
 
     #[test]
     fn lock_excludes_only_its_key_and_is_removed_with_its_last_user() {
-        let (locks, key) = (KeyLocks::default(), Key::new("k").unwrap());
+        let locks = KeyLocks::default();
+        let key = Key::new("k").unwrap();
         let [first, second, other] = [1, 1, 2].map(|keyspace| locks.find(KeyspaceId(keyspace), &key));
         let held = first.acquire().now_or_never().unwrap();
         assert!(second.acquire().now_or_never().is_none());

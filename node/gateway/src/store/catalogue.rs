@@ -88,7 +88,8 @@ impl Catalogue {
         if let Some(keyspace) = self.found.get(&index) {
             return Ok(keyspace.clone());
         }
-        let (record, name) = (self.record()?, self.name_of(index));
+        let record = self.record()?;
+        let name = self.name_of(index);
         let definition = record
             .keyspace(&name)
             .ok_or_else(|| StoreError::no_keyspace(&name, !self.is_out_of_range(index)))?;

@@ -92,7 +92,9 @@ pub(crate) fn record() -> Record {
         weight: Weight::default(),
         state: MemberState::Serving,
     };
-    let (cluster, cluster_name, roster) = (ClusterId([2; 16]), "test".to_owned(), vec![entry]);
+    let cluster = ClusterId([2; 16]);
+    let cluster_name = "test".to_owned();
+    let roster = vec![entry];
     Record::genesis(ClusterSpec { cluster, cluster_name, roster, partitions: 8, seed: 0, mac_key: [3; 32] })
         .unwrap()
 }
@@ -104,7 +106,8 @@ pub(crate) fn reply(outcome: Outcome) -> Option<Body> {
 
 /// The reply to one successful command.
 pub(crate) fn done() -> Option<Body> {
-    let (replies, step) = (vec![Reply::Done], RingVersion(1));
+    let replies = vec![Reply::Done];
+    let step = RingVersion(1);
     reply(Outcome::Executed(ExecuteReply { replies, replicas: 3, durable: 2, fallbacks: 0, step }))
 }
 

@@ -60,7 +60,8 @@ mod tests {
     #[test]
     fn timestamps_follow_replies_and_a_corrected_wall_clock() {
         let identities = Identities::new(1);
-        let (first, second) = (identities.issue(50_000), identities.issue(50_000));
+        let first = identities.issue(50_000);
+        let second = identities.issue(50_000);
         assert!(first.0 != second.0 && first.1 < second.1);
         identities.follow(Hlc::from_ms(50_900));
         assert!(identities.issue(50_001).1 > Hlc::from_ms(50_900));

@@ -52,7 +52,8 @@ impl Store {
     ) -> Result<Outcome, StoreError> {
         let Delivery { keyspace, is_write, bytes, start_by, .. } = delivery;
         let _admitted = self.admit(bytes, start_by).await?;
-        let (node, identities) = (&self.0.exchange.node, &self.0.identities);
+        let node = &self.0.exchange.node;
+        let identities = &self.0.identities;
         let mut now = node.tick();
         let deadline = now.plus_ms(DEADLINE_MS + transfer_ms(bytes));
         let (mut rid, mut issued) = identities.issue(node.wall_ms());

@@ -35,7 +35,8 @@ fn attempts(fake: &Fake) -> Vec<Request> {
 
 /// Runs a command against these replies, followed by success. Returns its error code and its attempts.
 fn outcome(is_linearizable: bool, command: Command, replies: Vec<Option<Body>>) -> (String, Vec<Request>) {
-    let (mut replies, mut result) = (replies.into_iter(), Default::default());
+    let mut replies = replies.into_iter();
+    let mut result = Default::default();
     fake::run(
         move |_| replies.next().unwrap_or_else(done),
         async |store, caller, fake| {
@@ -57,7 +58,8 @@ fn outcome(is_linearizable: bool, command: Command, replies: Vec<Option<Body>>) 
 #[test]
 fn only_safe_requests_are_sent_again() {
     let refused = |refusal| Some(Body::Refused(refusal));
-    let (crashed, busy) = (|| refused(Refusal::Crashed), || refused(Refusal::Busy));
+    let crashed = || refused(Refusal::Crashed);
+    let busy = || refused(Refusal::Busy);
     let unavailable = || failed(Failure::Unavailable { needed: 2, alive: 1 });
     for (is_linearizable, command, replies, code, count) in [
         (false, WRITE, vec![busy(), failed(Failure::NotReady)], "OK", 3),

@@ -152,7 +152,8 @@ async fn request_all(
     start_by: Instant,
 ) -> Result<Vec<IntoIter<Answer>>, Frame> {
     let mut all: Vec<_> = steps.iter().map(|_| IntoIter::default()).collect();
-    let (mut waiting, mut running) = (steps.into_iter().enumerate(), FuturesUnordered::new());
+    let mut waiting = steps.into_iter().enumerate();
+    let mut running = FuturesUnordered::new();
     loop {
         let room = if parts.has_failed() { 0 } else { REQUESTS_MAX - running.len() };
         for (index, (key, steps)) in waiting.by_ref().take(room) {

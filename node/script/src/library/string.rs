@@ -25,8 +25,10 @@ fn find(
     lua: &Lua,
     (subject, pattern, start, is_plain): (LuaString, LuaString, Option<f64>, bool),
 ) -> Result<MultiValue> {
-    let (subject, pattern) = (subject.as_bytes(), pattern.as_bytes());
-    let (mut matcher, start) = (Matcher::new(lua, &subject), offset(start, subject.len()));
+    let subject = subject.as_bytes();
+    let pattern = pattern.as_bytes();
+    let mut matcher = Matcher::new(lua, &subject);
+    let start = offset(start, subject.len());
     let found = if is_plain || !pattern.iter().any(|byte| b"^$*+?.([%-".contains(byte)) {
         matcher.search_plain(&pattern, start)?
     } else {
@@ -42,8 +44,10 @@ fn first_match(
     lua: &Lua,
     (subject, pattern, start): (LuaString, LuaString, Option<f64>),
 ) -> Result<MultiValue> {
-    let (subject, pattern) = (subject.as_bytes(), pattern.as_bytes());
-    let (mut matcher, (pattern, is_anchored)) = (Matcher::new(lua, &subject), without_anchor(&pattern));
+    let subject = subject.as_bytes();
+    let pattern = pattern.as_bytes();
+    let mut matcher = Matcher::new(lua, &subject);
+    let (pattern, is_anchored) = without_anchor(&pattern);
     match matcher.search(pattern, offset(start, subject.len()), is_anchored)? {
         Some(found) => values(lua, &subject, &matcher, found),
         None => Value::Nil.into_lua_multi(lua),
@@ -64,18 +68,25 @@ fn substitute(
     lua: &Lua,
     (subject, pattern, replacement, count_max): (LuaString, LuaString, Value, Option<f64>),
 ) -> Result<(LuaString, usize)> {
-    let (subject, pattern) = (subject.as_bytes(), pattern.as_bytes());
-    let (mut matcher, (pattern, is_anchored)) = (Matcher::new(lua, &subject), without_anchor(&pattern));
+    let subject = subject.as_bytes();
+    let pattern = pattern.as_bytes();
+    let mut matcher = Matcher::new(lua, &subject);
+    let (pattern, is_anchored) = without_anchor(&pattern);
     let replacement = lua.coerce_string(replacement.clone())?.map_or(replacement, Value::String);
     let count_max =
         count_max.map_or(usize::MAX, |count| count as usize).min(if is_anchored { 1 } else { usize::MAX });
-    let (mut out, mut copied, mut start, mut count) = (Output::new(lua), 0, 0, 0);
+    let mut out = Output::new(lua);
+    let mut copied = 0;
+    let mut start = 0;
+    let mut count = 0;
     while count < count_max
         && let Some(found) = matcher.search(pattern, start, is_anchored)?
     {
         out.append(part(&subject, copied..found.start))?;
         replace(&mut out, &subject, &mut matcher, found.clone(), &replacement)?;
-        (copied, start, count) = (found.end, found.end + usize::from(found.is_empty()), count + 1);
+        copied = found.end;
+        start = found.end + usize::from(found.is_empty());
+        count = count + 1;
     }
     out.append(part(&subject, copied..subject.len()))?;
     Ok((lua.create_string(&out.bytes)?, count))

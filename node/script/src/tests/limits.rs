@@ -149,7 +149,8 @@ fn scripts_leave_nothing_behind_in_their_interpreter() {
     assert_eq!(eval("return cjson.encode(1.25)"), "$4 1.25");
     let mut after_seed =
         || (eval("math.randomseed(1) return math.random(1e15)"), eval("return math.random(1e15)"));
-    let (first, second) = (after_seed(), after_seed());
+    let first = after_seed();
+    let second = after_seed();
     assert!(first.0 == second.0 && first.1 != second.1);
 }
 
@@ -157,7 +158,8 @@ fn scripts_leave_nothing_behind_in_their_interpreter() {
 fn endless_scripts_delay_no_short_script_and_end_with_their_clients() {
     let short_time_max = Duration::from_millis(50);
     let mut client = Client::new(Limits { instructions_max: u64::MAX, short_time_max, ..patient() });
-    let (scripts, endless) = (client.scripts.clone(), client.invocation("while true do end", &[]).unwrap());
+    let scripts = client.scripts.clone();
+    let endless = client.invocation("while true do end", &[]).unwrap();
     let mut runs: Vec<_> = (0..12).map(|_| Box::pin(scripts.run(endless.clone()))).collect();
     let mut are_running =
         || runs.iter_mut().all(|run| run.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());

@@ -21,7 +21,8 @@ const SCRIPT: &str = "local subject, pattern, out = ARGV[1], ARGV[2], {}
 
 #[test]
 fn patterns_match_as_in_native_lua() {
-    let (client, native) = (std::cell::RefCell::new(Client::new(patient())), mlua::Lua::new());
+    let client = std::cell::RefCell::new(Client::new(patient()));
+    let native = mlua::Lua::new();
     let function = native.load(SCRIPT).into_function().unwrap();
     let inputs = ("[aab1()]{0,6}", vec(select(&PIECES[..]), 0..6).prop_map(|pieces| pieces.concat()));
     let result = TestRunner::default().run(&inputs, |(subject, pattern)| {

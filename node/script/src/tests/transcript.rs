@@ -21,7 +21,8 @@ fn compare(transcript: &str) {
     let lines: Vec<_> = transcript.lines().collect();
     let mut differences = String::new();
     for pair in lines.chunks(2) {
-        let (source, expected) = (pair[0], pair[1].trim_start());
+        let source = pair[0];
+        let expected = pair[1].trim_start();
         let reply = client.eval(source, &["a", "7"]);
         if reply != expected {
             differences += &format!("{source}\n  expected {expected}\n  received {reply}\n");

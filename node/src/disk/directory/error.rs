@@ -88,7 +88,8 @@ impl OpenError {
     }
 
     pub(super) fn io(dir: &Path, error: &io::Error) -> OpenError {
-        let (dir, reason) = (dir.to_path_buf(), error.to_string());
+        let dir = dir.to_path_buf();
+        let reason = error.to_string();
         match error.kind() {
             ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
                 OpenError::NotWritable { dir, reason }

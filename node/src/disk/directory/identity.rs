@@ -81,7 +81,8 @@ impl Identity {
             return Err(OpenError::UnknownFormat { dir: dir.to_path_buf(), found: known.into() });
         }
         let read = || {
-            let (directory, node) = (field("folder ").parse().ok()?, field("node ").parse().ok()?);
+            let directory = field("folder ").parse().ok()?;
+            let node = field("node ").parse().ok()?;
             let (format, required_version) = *format?;
             let identity =
                 Identity { directory, node, shards: field("shards ").parse().ok()?, required_version };

@@ -63,7 +63,8 @@ impl Scratch {
             description: error.to_string(),
         };
         let space = Space::of(parent).map_err(|error| copy_failed(&error))?;
-        let (needed, free) = (store.bytes + SPARE_BYTES, space.free_bytes);
+        let needed = store.bytes + SPARE_BYTES;
+        let free = space.free_bytes;
         if needed > free {
             return Err(InspectError::NoSpace { scratch: parent.to_path_buf(), needed, free });
         }

@@ -257,7 +257,8 @@ impl SegmentFile {
             }
             // Close only on success: after a failure, `disable_writes` needs the descriptor.
             tail.file = None;
-            (tail.end.records, tail.durable) = (records, records);
+            tail.end.records = records;
+            tail.durable = records;
         }
         Ok(())
     }

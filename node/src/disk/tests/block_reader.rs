@@ -168,7 +168,8 @@ fn leaf_cache_is_bounded() {
         assert_eq!(read.first(), expected.as_ref());
         Some(())
     });
-    let (read, known) = (read.count(), few.known());
+    let read = read.count();
+    let known = few.known();
     assert!(read > 0 && read < all.len(), "{read} of {}", all.len());
     assert!(few.blocks(all[0].0, all[0].1, 1, Wait::Allowed).is_some());
     assert_eq!(few.known(), known, "no piece is evicted for another");

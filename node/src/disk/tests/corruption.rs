@@ -65,7 +65,8 @@ static ORIGINAL: LazyLock<Original> = LazyLock::new(|| {
                 shard.disk.node.save(SlotName::Ring, slots[0].clone());
                 shard.disk.node.save(SlotName::Peers, slots[1].clone());
             }
-            let (key, state) = (key(number), state(seed, if number % 30 == 7 { 20_000 } else { 6000 }));
+            let key = key(number);
+            let state = state(seed, if number % 30 == 7 { 20_000 } else { 6000 });
             shard.put(&key, &state);
             states.insert(key, state);
         }
@@ -332,7 +333,8 @@ fn flipped_bit_in_every_copy_of_a_live_value_is_reported() {
             })
             .unwrap();
         of_tree.retain(|(_, value)| value.len() > 20);
-        let (first, last) = (of_tree.first().cloned(), of_tree.last().cloned());
+        let first = of_tree.first().cloned();
+        let last = of_tree.last().cloned();
         values.extend(first.into_iter().chain(last));
     }
     let in_files = trees.segments.segments();

@@ -14,7 +14,8 @@ pub fn upgrade_format(node: &Node, version: Version) -> Version {
 fn raising_the_format_keeps_identity_and_data() {
     let (_guard, dir) = directory();
     let node = open(&dir);
-    let (identity, required_version) = (node.opened.directory, node.opened.required_version);
+    let identity = node.opened.directory;
+    let required_version = node.opened.required_version;
     let text = || std::fs::read_to_string(dir.join("identity")).unwrap();
     assert_eq!(required_version, Version::ONE);
     assert!(text().contains("\nformat 6\n"), "the previous release can open it");

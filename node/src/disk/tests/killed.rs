@@ -130,7 +130,8 @@ impl Shard {
             Feedback::RecoveredLog { records, next } => {
                 self.engine.recovered_log(&records, |_, _| ()).unwrap();
                 if let Some(next) = next {
-                    (self.next, self.durable) = (next.0.max(1), next.0.saturating_sub(1));
+                    self.next = next.0.max(1);
+                    self.durable = next.0.saturating_sub(1);
                 }
             }
             Feedback::Flushed { tables, through } => self.engine.flushed(tables, through).unwrap(),
@@ -148,7 +149,8 @@ impl Shard {
         if self.next.is_multiple_of(LEFT_AT) {
             self.ask(DiskClient::Control, DiskRequest::UpgradeFormat(Version::TWO));
         }
-        let (key, lsn) = (key_of(self.next), Lsn(self.next));
+        let key = key_of(self.next);
+        let lsn = Lsn(self.next);
         let counts = |lsn: u64| fingerprint_of(key.as_bytes(), &state_of(lsn)).unwrap();
         let before = self.written.insert(key.clone(), self.next);
         let replaces = before.map_or(Superseded::NOTHING, |lsn| Superseded::of(&state_of(lsn), counts(lsn)));
@@ -293,7 +295,8 @@ fn acknowledged_writes_survive_kills() {
     let rounds = std::env::var("ANSER_KILL_ROUNDS").map_or(ROUNDS, |text| text.parse().expect("a number"));
     let guard = tempfile::TempDir::new().unwrap();
     std::fs::write(guard.path().join(ACKED), 0_u64.to_be_bytes()).unwrap();
-    let (mut longest, mut tables) = (Duration::ZERO, 0);
+    let mut longest = Duration::ZERO;
+    let mut tables = 0;
     let log_of = |round: u64| LOGS[usize::try_from(round).unwrap() % LOGS.len()];
     for round in 0..rounds {
         let test = "disk::tests::killed::acknowledged_writes_survive_kills";
@@ -306,7 +309,8 @@ fn acknowledged_writes_survive_kills() {
             .unwrap();
         // Time the kill from the child's start, or in odd rounds from its first flush, however slow the disk
         // is.
-        let (goal, began) = (acked(guard.path()) + FLUSHED, Instant::now());
+        let goal = acked(guard.path()) + FLUSHED;
+        let began = Instant::now();
         while round % 2 == 1 && acked(guard.path()) < goal && began.elapsed() < WAIT {
             std::thread::sleep(Duration::from_millis(10));
         }

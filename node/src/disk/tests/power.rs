@@ -140,7 +140,8 @@ fn run(seed: u64) -> u32 {
         *database.sync_hook.lock().unwrap() =
             Some(Box::new(move |durable| watching.lock().unwrap().synced(durable)));
         std::thread::scope(|scope| {
-            let (database, disk) = (&database, &disk);
+            let database = &database;
+            let disk = &disk;
             for writer in opening * WRITERS..(opening + 1) * WRITERS {
                 scope.spawn(move || write_tables(database, disk, writer * TABLES..(writer + 1) * TABLES));
             }

@@ -54,8 +54,10 @@ struct Group {
 
 /// Runs until the queue is closed and empty, or writes stop.
 pub(super) fn run(store: &Store) {
-    let (mut open, mut buffer) = (None, Vec::new());
-    let (mut pause, mut enough) = (Duration::ZERO, BATCH_JOBS);
+    let mut open = None;
+    let mut buffer = Vec::new();
+    let mut pause = Duration::ZERO;
+    let mut enough = BATCH_JOBS;
     loop {
         let backlog = backlog_pause(store.port.tables.len());
         if !backlog.is_zero() {

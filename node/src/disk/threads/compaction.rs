@@ -150,7 +150,9 @@ impl ActiveCompaction {
     fn install(self, store: &Store) -> Result<(), StoreError> {
         store.trees.sync_part(Part::Tables)?;
         let merged = self.merge.finish();
-        let (bytes, clear_through, removed) = (merged.bytes(), merged.clear_through, merged.removed);
+        let bytes = merged.bytes();
+        let clear_through = merged.clear_through;
+        let removed = merged.removed;
         let (entries, mut added) = listed(merged.added);
         store.change_manifest(|manifest| manifest.replace(&removed, entries, clear_through))?;
         store.manifest().fill_dropped(&mut added);

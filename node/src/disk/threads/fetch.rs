@@ -23,7 +23,8 @@ pub(super) fn run(store: &Store, reader: usize) {
     store.port.fetch.pin_to_processor(reader);
     let mut read_since = 0;
     while let Some(jobs) = store.port.fetch.take(reader, BATCH_MAX) {
-        let (mut answers, mut since) = (Replies::new(), Instant::now());
+        let mut answers = Replies::new();
+        let mut since = Instant::now();
         for job in jobs {
             let answer = match read(store, &job) {
                 Ok(ReadOutcome::Done(answer)) => answer,

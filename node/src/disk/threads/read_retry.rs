@@ -26,7 +26,8 @@ struct PendingRead {
 
 impl PendingRead {
     fn new(job: FetchJob) -> PendingRead {
-        let (now, mut delays) = (Instant::now(), Box::new(backoff()));
+        let now = Instant::now();
+        let mut delays = Box::new(backoff());
         let deadline = now + backoff().sum::<Duration>() * DEADLINE_FACTOR;
         let due = now + delays.next().unwrap_or_default();
         PendingRead { job, due, pauses: delays, deadline }

@@ -99,7 +99,9 @@ fn membership(
     shards: u32,
     cluster_version: Version,
 ) -> Factory {
-    let (config, cluster_name, own) = (config.clone(), cluster_name.to_owned(), own.clone());
+    let config = config.clone();
+    let cluster_name = cluster_name.to_owned();
+    let own = own.clone();
     Arc::new(move |generation| {
         Box::new(Membership::new(anser_membership::Config {
             member,
@@ -121,8 +123,10 @@ fn membership(
 }
 
 fn coordinator(config: &Config, member: Member, number: u32) -> Factory {
-    let (dc, value_bytes_max, inflight_max, group) =
-        (config.dc.clone(), config.max_value_bytes, config.max_inflight, config.request_threads);
+    let dc = config.dc.clone();
+    let value_bytes_max = config.max_value_bytes;
+    let inflight_max = config.max_inflight;
+    let group = config.request_threads;
     Arc::new(move |generation| {
         let generation = group.generation(number, generation);
         let usual = anser_coordinator::Config::new(member.node, dc.clone(), generation, random_u64());

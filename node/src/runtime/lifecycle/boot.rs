@@ -74,7 +74,8 @@ async fn serve(config: Config, supervised: bool) -> Result<StopReason> {
     let stop_requested = signals::stop(supervised)?;
     tokio::task::spawn_local(signals::ignore_reload_signals()?);
     let node = Node::start(config).await?;
-    let (disk, network) = (node.disk.handle(), node.network.handle());
+    let disk = node.disk.handle();
+    let network = node.network.handle();
     let ended = tokio::select! {
         () = stop_requested => StopReason::Requested,
         () = disk.failed() => StopReason::DiskFailed,

@@ -69,7 +69,8 @@ impl Bound {
     /// Starts to accept connections. The actors must be running.
     pub(super) async fn serve(self, view: Arc<NodeView>, arbiters: &Arbiters) -> Result<Gateway> {
         let Bound { config, secrets, listener, mailbox } = self;
-        let (tls, login) = (config.tls.is_some(), config.requires_login());
+        let tls = config.tls.is_some();
+        let login = config.requires_login();
         tracing::info!(address = %config.address, tls, login, "Redis gateway started");
         let (stop, stopped) = oneshot::channel();
         let start = async move {
@@ -132,7 +133,8 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 fn reserve_descriptors(wanted: usize) -> usize {
     let needed = (wanted as u64).saturating_add(DESCRIPTORS_RESERVED);
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let (current, raised) = (current.unwrap_or(u64::MAX), needed.min(maximum.unwrap_or(u64::MAX)));
+    let current = current.unwrap_or(u64::MAX);
+    let raised = needed.min(maximum.unwrap_or(u64::MAX));
     let is_raised =
         raised > current && setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum }).is_ok();
     let limit = if is_raised { raised } else { current };

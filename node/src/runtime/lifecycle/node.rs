@@ -62,10 +62,12 @@ impl Node {
         let own = Arc::new(Advertised::find(&config).await);
         let page = metrics::install()?;
         let gateway = Bound::open(&config, &identity.cluster)?;
-        let (clock, mailbox) = (Clock::new(), gateway.as_ref().map(Bound::mailbox));
+        let clock = Clock::new();
+        let mailbox = gateway.as_ref().map(Bound::mailbox);
         let switchboard = Arc::new(Switchboard::new(identity.node, clock.clone(), mailbox));
         let opened = data_directory::open(&config, identity.node, &switchboard)?;
-        let (disk, member) = (opened.disk, Member { node: identity.node, folder: opened.directory });
+        let disk = opened.disk;
+        let member = Member { node: identity.node, folder: opened.directory };
         switchboard.meter().set_shards(opened.shards);
         switchboard.set_disk(disk.handle());
         disk_hang::watch(disk.handle()).context("cannot start the disk watchdog thread")?;
@@ -186,7 +188,8 @@ async fn start_network(
             ..Limits::default()
         },
     };
-    let (inbound, workers) = (switchboard.clone(), arbiters.request_runtimes().await?);
+    let inbound = switchboard.clone();
+    let workers = arbiters.request_runtimes().await?;
     let started =
         arbiters.on_network(async move { NodeNetwork::start_with_workers(wanted, inbound, workers) }).await?;
     Ok(Arc::new(started?))

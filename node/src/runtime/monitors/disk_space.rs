@@ -123,7 +123,9 @@ async fn can_be_written(dir: &Path) -> bool {
 }
 
 fn log_level_change(dir: &Path, space: Space, reserve: u64, level: SpaceLevel) {
-    let (dir, free, reserve) = (dir.display(), ByteSize(space.free_bytes), ByteSize(reserve));
+    let dir = dir.display();
+    let free = ByteSize(space.free_bytes);
+    let reserve = ByteSize(reserve);
     match level {
         SpaceLevel::Enough => {
             tracing::info!("{dir}: disk space has recovered ({free} free); accepting writes")
@@ -175,7 +177,8 @@ mod tests {
             };
             assert_eq!(room.free_bytes, u64::saturating_sub(free_bytes, left), "compaction's allowance");
         }
-        let (large, spare) = (100 << 30, HYSTERESIS_BYTES_MAX);
+        let large = 100 << 30;
+        let spare = HYSTERESIS_BYTES_MAX;
         for (free_bytes, expected) in [(large + spare - 1, Low), (large + spare, Enough)] {
             assert_eq!(assess(of(free_bytes), 0, large, Low).level, expected);
         }

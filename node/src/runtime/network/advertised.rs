@@ -36,7 +36,8 @@ impl Advertised {
     /// Resolves the address at startup. A failure is only a warning, since existing members know the node's
     /// last address.
     pub(crate) async fn find(config: &Config) -> Advertised {
-        let (place, quic) = (config.advertise.clone(), config.quic);
+        let place = config.advertise.clone();
+        let quic = config.quic;
         let advertised = Advertised { place, quic, now: Mutex::new(quic) };
         match advertised.look_up(STARTUP_LOOKUP_TIMEOUT).await {
             Ok(address) => advertised.set(address),
@@ -73,7 +74,8 @@ impl Advertised {
         if self.place.address().is_some() {
             return;
         }
-        let (warnings, mut failed) = (LogLimiter::default(), false);
+        let warnings = LogLimiter::default();
+        let mut failed = false;
         let started = Instant::now();
         loop {
             let missing = failed || self.now().ip().is_unspecified();
@@ -141,7 +143,8 @@ mod tests {
             ("127.0.0.1:1", "127.0.0.1:1", "[::1]:1 127.0.0.1:1", "127.0.0.1:1"),
             ("10.0.0.1:1", "10.0.0.1:1", "127.0.1.1:1", ""),
         ] {
-            let (quic, now) = (quic.parse().unwrap(), now.parse().unwrap());
+            let quic = quic.parse().unwrap();
+            let now = now.parse().unwrap();
             assert_eq!(choose(&all(found), quic, now), all(chosen).first().copied(), "{quic} {found}");
         }
     }

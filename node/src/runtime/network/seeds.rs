@@ -43,10 +43,12 @@ async fn dial_one(
 ) {
     let mut every = tokio::time::interval(DIAL_EVERY);
     every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (warnings, started) = (LogLimiter::default(), Instant::now());
+    let warnings = LogLimiter::default();
+    let started = Instant::now();
     for round in 0_u64.. {
         every.tick().await;
-        let (peers, is_due) = (switchboard.peers().facts().peers, round.is_multiple_of(IDLE_DIAL_FACTOR));
+        let peers = switchboard.peers().facts().peers;
+        let is_due = round.is_multiple_of(IDLE_DIAL_FACTOR);
         if !is_due && !is_searching(&peers, started.elapsed()) {
             continue;
         }
@@ -86,7 +88,8 @@ mod tests {
     fn restarted_node_searches_for_peers_whose_saved_addresses_are_stale() {
         let address = SocketAddr::from(([127, 0, 0, 1], 7400));
         let one = |state| Peers::from([(NodeId([1; 16]), PeerView { address, state, incarnation: 1 })]);
-        let (alive, dead) = (one(PeerState::Alive), one(PeerState::Dead));
+        let alive = one(PeerState::Alive);
+        let dead = one(PeerState::Dead);
         assert!(is_searching(&dead, Duration::ZERO) && !is_searching(&alive, Duration::ZERO));
         assert!(is_searching(&Peers::new(), DNS_LAG_MAX) && !is_searching(&dead, DNS_LAG_MAX));
         assert!(is_alive_at(&alive, address) && !is_alive_at(&dead, address));

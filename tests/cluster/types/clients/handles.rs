@@ -17,7 +17,8 @@ fn assert_wrong_type(error: Error, found: &str) {
 }
 
 pub async fn each_type_has_its_operations(keys: &KeyspaceHandle) {
-    let (text, counter) = (keys.clone().text(), keys.counter("counter"));
+    let text = keys.clone().text();
+    let counter = keys.counter("counter");
     assert_eq!(counter.get().await.unwrap(), None);
     let mut sums =
         Vec::from_iter(join_all((0..20).map(|_| counter.add(-1).send())).await.into_iter().flatten());
@@ -104,8 +105,9 @@ pub async fn siblings_replace_a_collection(keys: &KeyspaceHandle) {
 /// There are enough keys for the node to be the executor of some.
 pub async fn increments_apply_at_most_once_while_a_node_is_killed(db: &Client, cluster: &TestCluster) {
     let count = async |keyspace: &str, number: u32| {
-        let (counter, mut acknowledged, mut unknown) =
-            (db.counter(keyspace, format!("killed{number}")), 0, 0);
+        let counter = db.counter(keyspace, format!("killed{number}"));
+        let mut acknowledged = 0;
+        let mut unknown = 0;
         for round in 0..10 {
             if (keyspace, number, round) == ("default", 0, 3) {
                 cluster.nodes[1].kill();

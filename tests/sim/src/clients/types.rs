@@ -131,7 +131,8 @@ impl TypedIntent {
 
 /// Requests that read a key of any type, change it, and read it again.
 pub(crate) fn availability_probe() -> [Vec<Command>; 3] {
-    let (read, increment) = (Command::Key(KeyCommand::Read), Command::String(StringCommand::Increment(1)));
+    let read = Command::Key(KeyCommand::Read);
+    let increment = Command::String(StringCommand::Increment(1));
     let update = vec![Command::Key(KeyCommand::Delete), increment, Command::Key(KeyCommand::Persist)];
     [vec![read.clone()], update, vec![read]]
 }
@@ -187,7 +188,8 @@ impl Client {
         let single = if dcs > 1 { Level::LocalOne } else { Level::Count(1) };
         let read_level = if self.rng.chance(SINGLE_REPLICA) { Some(single) } else { self.level(dcs) };
         let write_level = if self.rng.below(4) == 0 { self.level(dcs) } else { read_level };
-        let (typed, rng) = (self.typed.as_mut().filter(|_| self.script.is_empty())?, &mut self.rng);
+        let typed = self.typed.as_mut().filter(|_| self.script.is_empty())?;
+        let rng = &mut self.rng;
         if !typed.script.is_empty() || self.stopping {
             return typed.script.pop_front();
         }
@@ -197,7 +199,8 @@ impl Client {
             _ => usize::try_from(now / FOCUS_US).unwrap_or(0),
         } % typed.slots.len();
         let index = typed.pinned.filter(|(_, until)| now < *until).map_or(index, |(index, _)| index);
-        let (slot, is_sequential) = (typed.slots[index], typed.is_sequential);
+        let slot = typed.slots[index];
+        let is_sequential = typed.is_sequential;
         let timeout_us = rng.between(TIMEOUT_MS.0, TIMEOUT_MS.1) * MS;
         let used_for = if is_sequential { Use::Anything } else { USES[index % USES.len()] };
         if !is_sequential && rng.below(100) < 5 {
@@ -223,7 +226,8 @@ impl Client {
         let commands = if needs_reset { vec![draw.set(true)] } else { draw.request_for(slot, used_for) };
         let mut intent = TypedIntent { is_sequential, ..TypedIntent::new(slot, commands, timeout_us) };
         if !is_sequential {
-            (intent.read_level, intent.write_level) = (read_level, write_level);
+            intent.read_level = read_level;
+            intent.write_level = write_level;
             intent.is_get = intent.commands == [Command::Key(KeyCommand::Read)] && rng.below(4) == 0;
         }
         intent.delay_us = if rng.chance(DELAYED_ATTEMPTS) { rng.wait(DELAY_US) } else { 0 };
@@ -384,7 +388,8 @@ impl Draw<'_> {
 
     fn scores(&mut self) -> SortedSetCommand {
         let score = |number: f64| Score::new(number).expect("a number");
-        let (presence, comparison) = (Presence::Any, Comparison::Any);
+        let presence = Presence::Any;
+        let comparison = Comparison::Any;
         match self.rng.below(10) {
             0..3 => {
                 let members = vec![(self.name(), score(self.unique() as f64))];
@@ -393,7 +398,8 @@ impl Draw<'_> {
             3 | 4 => SortedSetCommand::Remove(self.names()),
             5 => SortedSetCommand::Pop { from: self.end(), count: 1 },
             _ => {
-                let (member, by) = (self.name(), score(self.amount() as f64 / 4.0));
+                let member = self.name();
+                let by = score(self.amount() as f64 / 4.0);
                 SortedSetCommand::Increment { member, by, presence, comparison }
             }
         }

@@ -40,7 +40,8 @@ impl SimTrees {
         let tree = content.get_mut(&name)?;
         let written = tree.get(&key)?.clone();
         let mut value = written.to_vec();
-        let (from, bit) = (rng.index(value.len()), rng.below(8));
+        let from = rng.index(value.len());
+        let bit = rng.below(8);
         if rng.chance(ZEROES) {
             let to = value.len().min(from + 1 + rng.index(ZEROES_MAX));
             value[from..to].fill(0);

@@ -168,7 +168,9 @@ impl Disk {
             let fine = Manifest::CELL.read(&written) == Manifest::CELL.read(&self.trees);
             self.note_corrupt_read(fine, || "the manifest".to_owned());
         }
-        (self.manifest, self.segments, self.tail) = (opened.manifest, opened.segments, None);
+        self.manifest = opened.manifest;
+        self.segments = opened.segments;
+        self.tail = None;
         self.unflushed = opened.unflushed;
         self.next_table = self.manifest.next_table;
         self.compaction = None;
@@ -178,7 +180,8 @@ impl Disk {
         self.at_tables = None;
         self.fetches.clear();
         self.requesters.clear();
-        (self.read_only, self.failed) = (false, false);
+        self.read_only = false;
+        self.failed = false;
         self.drop_obsolete(|_| ())
     }
 

@@ -156,7 +156,9 @@ impl Disk {
         self.trees.sync_part(Part::Tables)?;
         let ActiveCompaction { origin, shard, merge, .. } = compaction;
         let merged = merge.finish();
-        let (bytes, clear_through, removed) = (merged.bytes(), merged.clear_through, merged.removed);
+        let bytes = merged.bytes();
+        let clear_through = merged.clear_through;
+        let removed = merged.removed;
         let (entries, mut added) = listed(merged.added);
         self.change_manifest(|manifest| manifest.replace(&removed, entries, clear_through))?;
         self.manifest.fill_dropped(&mut added);

@@ -64,7 +64,8 @@ impl World {
     /// late, as all others are.
     fn strike(&mut self, proposer: usize, voter: usize, rng: &mut SimRng) -> bool {
         self.coverage.inject(Injected::RoundFailure);
-        let (after_vote_us, is_late) = (3 * SYNC_US + rng.wait(5 * MS), rng.chance(500_000));
+        let after_vote_us = 3 * SYNC_US + rng.wait(5 * MS);
+        let is_late = rng.chance(500_000);
         let (us, kind, node, is_late) = match rng.below(12) {
             0..3 => {
                 self.coverage.sometimes(Situation::ProposerCrashed);

@@ -12,7 +12,8 @@ const OVERLOAD_BANDWIDTH: (u64, u64) = (3_000, 40_000);
 impl World {
     /// Injects a fault at the data centre of node `n`.
     pub(super) fn inject_site_fault(&mut self, kind: Kind, n: usize, rng: &mut SimRng) {
-        let (site, sites) = (self.network.dc_of(n), self.profile.dcs);
+        let site = self.network.dc_of(n);
+        let sites = self.profile.dcs;
         let other = (site + 1 + rng.index(sites - 1)) % sites;
         match kind {
             Kind::SiteCrash => self.crash_site(site, rng),
@@ -45,7 +46,8 @@ impl World {
     /// fate of their data centre.
     fn cut_link(&mut self, site: usize, other: usize, rng: &mut SimRng) {
         self.coverage.inject(Injected::LinkCut);
-        let (is_isolated, is_one_way) = (rng.chance(500_000), rng.chance(200_000));
+        let is_isolated = rng.chance(500_000);
+        let is_one_way = rng.chance(200_000);
         let ends = || (0..self.nodes.len() + self.clients.len()).map(|end| (end, self.network.dc_of(end)));
         let mut cuts = Vec::new();
         for (near, _) in ends().filter(|(_, dc)| *dc == site) {

@@ -25,7 +25,8 @@ impl World {
         self.coverage.inject(Injected::UpdateFailure);
         let choice = rng.below(16);
         self.log(|| format!("a batch of node {n} meets fault {choice}"));
-        let (us, seed) = (rng.below(3 * SYNC_US), rng.u64());
+        let us = rng.below(3 * SYNC_US);
+        let seed = rng.u64();
         let kind = match choice {
             0..3 => return self.schedule.after(us, Job::Stop { node: n, us: 10 * MS + rng.wait(100 * MS) }),
             3..7 => return self.isolate(&[n], rng.wait(LASTS_US)),

@@ -12,7 +12,8 @@ use anser_proto::{Body, Capability, Version};
 pub(crate) const OPERATORS: [&str; 2] = ["alice", "bob"];
 
 fn expected_permission(history: &[&Change], name: &str, keyspace: &KeyspaceName) -> Permission {
-    let (mut is_listed, mut granted) = (false, Permission::None);
+    let mut is_listed = false;
+    let mut granted = Permission::None;
     for change in history {
         if let Change::Access(change) = change
             && change.name.as_str() == name

@@ -12,7 +12,8 @@ pub(crate) fn check(oracle: &Oracle, write: usize, receipt: &PutReceipt) -> Resu
     let sets = oracle.replica_sets_at(written.slot, receipt.step);
     let has_it = |site: &ReplicaSite| oracle.has_had(oracle.node(&site.node), written.slot, write);
     let holders: Vec<_> = sets.iter().flatten().filter(|site| has_it(site)).map(|site| site.node).collect();
-    let (level, fallbacks) = (receipt.level, usize::from(receipt.fallbacks));
+    let level = receipt.level;
+    let fallbacks = usize::from(receipt.fallbacks);
     let is_met = if fallbacks == 0 {
         // Local levels refer to the minter's data centre, which is unknown here: any one may satisfy them.
         let mut dcs = sets.iter().flatten().map(|site| &site.dc);

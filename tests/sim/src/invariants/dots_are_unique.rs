@@ -7,7 +7,9 @@ pub(crate) fn check(oracle: &Oracle, mint: &Mint) -> Result<(), String> {
     match mint.reused {
         None => Ok(()),
         Some(other) => {
-            let (dot, rid, before) = (mint.dot, oracle.writes[mint.write].rid, oracle.writes[other].rid);
+            let dot = mint.dot;
+            let rid = oracle.writes[mint.write].rid;
+            let before = oracle.writes[other].rid;
             Err(format!("dot {dot} was assigned to {before:?} and then to {rid:?}"))
         }
     }

@@ -136,7 +136,8 @@ pub(crate) fn short_id(rid: &RequestId) -> String {
 
 /// Formats a proposal ID for messages: its ballot's time and owner, then its sequence number.
 pub(crate) fn short_proposal(id: ProposalId) -> String {
-    let (time, owner) = (id.ballot.time, id.ballot.owner & 0xffff);
+    let time = id.ballot.time;
+    let owner = id.ballot.owner & 0xffff;
     format!("{}.{}/{owner:04x}#{}", time.ms() % 1_000_000, time.0 & 0xffff, id.seq)
 }
 

@@ -12,7 +12,8 @@ pub(crate) fn check(oracle: &Oracle, read: &Read<'_>) -> Result<(), String> {
         return Ok(());
     };
     let written = &oracle.writes[*write];
-    let (held, answered) = (written.held_by.len(), usize::from(read.reply.receipt.answered));
+    let held = written.held_by.len();
+    let answered = usize::from(read.reply.receipt.answered);
     if held + answered > slot.nodes.len() {
         return Ok(());
     }

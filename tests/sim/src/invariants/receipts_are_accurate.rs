@@ -23,7 +23,8 @@ pub(crate) fn check_put(
     if !fits {
         return Err(format!("invalid {receipt:?} for a put at level {asked} with {} replicas", set.len()));
     }
-    let (durable, fallbacks) = (usize::from(receipt.durable), usize::from(receipt.fallbacks));
+    let durable = usize::from(receipt.durable);
+    let fallbacks = usize::from(receipt.fallbacks);
     let is_durable =
         |node: usize| oracle.stores[node].durable_history(slot).any(|state| oracle.knows(state, write));
     let held = set.iter().filter(|site| is_durable(oracle.node(&site.node))).count();

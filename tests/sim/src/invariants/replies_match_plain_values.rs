@@ -33,7 +33,8 @@ pub(crate) fn check_sequential(
     replies: &[Reply],
     (earliest_ms, latest_ms): (u64, u64),
 ) -> Result<Vec<Option<Entry>>, String> {
-    let (mut after, got) = (Vec::new(), comparable_replies(replies));
+    let mut after = Vec::new();
+    let got = comparable_replies(replies);
     for entry in before {
         let deadlines =
             commands.iter().filter_map(deadline_of).chain(entry.as_ref().and_then(|it| it.expires_at_ms));
@@ -65,7 +66,8 @@ pub(crate) fn check_replies(commands: &[Command], replies: &[Reply], plain: &[Re
 
 /// Checks the state that a batch has left, at the batch's time.
 pub(crate) fn check_result(after: &KeyState, replay: &Replay<'_>, now_ms: u64) -> Result<(), String> {
-    let (view, plain) = (comparable(after.view(now_ms)), comparable(replay.visible().cloned()));
+    let view = comparable(after.view(now_ms));
+    let plain = comparable(replay.visible().cloned());
     if view == plain {
         return Ok(());
     }

@@ -41,7 +41,8 @@ pub(crate) fn contents(oracle: &Oracle, request: &ScanRequest, page: &ScanReply)
         }
     }
     slots.sort_unstable();
-    let (mut entries, mut contents) = (page.entries.iter().peekable(), Vec::new());
+    let mut entries = page.entries.iter().peekable();
+    let mut contents = Vec::new();
     for (position, key, slot) in slots {
         let versions = match entries.next_if(|entry| (entry.position, &entry.key) == (position, key)) {
             None => Vec::new(),

@@ -7,7 +7,8 @@ use crate::oracle::Oracle;
 pub(crate) fn check(oracle: &Oracle, writes: &[usize]) -> Result<(), String> {
     for older in writes {
         for newer in writes {
-            let (superseded, by) = (&oracle.writes[*older], &oracle.writes[*newer]);
+            let superseded = &oracle.writes[*older];
+            let by = &oracle.writes[*newer];
             // A write that was minted twice may appear with the dot of the mint that removed nothing.
             let removed =
                 by.dots.len() == 1 && superseded.superseded_by.iter().any(|(write, _)| write == newer);

@@ -98,7 +98,8 @@ impl Operation {
 impl KeyHistory {
     /// Indexes the events of one key.
     pub fn new(events: &[Event]) -> KeyHistory {
-        let (mut operations, mut unknown) = (Vec::new(), Vec::new());
+        let mut operations = Vec::new();
+        let mut unknown = Vec::new();
         for event in events {
             match event.outcome {
                 Outcome::Replied { at, reply } => {
@@ -116,7 +117,8 @@ impl KeyHistory {
         }
         operations.sort_by_key(|operation| operation.event.invoked);
         let versions = versions(&operations, &unknown);
-        let (mut classes, mut conditional) = (Vec::new(), BTreeMap::<u64, Vec<Class>>::new());
+        let mut classes = Vec::new();
+        let mut conditional = BTreeMap::<u64, Vec<Class>>::new();
         for class in classify(&unknown, &versions, events.iter().any(increments)) {
             match class.command.condition() {
                 Condition::Revision(revision) => conditional.entry(revision).or_default().push(class),

@@ -50,7 +50,8 @@ fn linearize(history: &KeyHistory, mut budget: usize) -> Result<(), Stuck> {
     let mut frontier = start(history);
     let mut checkpoints = Vec::new();
     let mut furthest = stuck(0, &frontier, false);
-    let (mut version, mut attempt) = (0, 0);
+    let mut version = 0;
+    let mut attempt = 0;
     while version <= history.versions.len() {
         if version % CHECKPOINT_INTERVAL == 0 {
             checkpoints.truncate(version / CHECKPOINT_INTERVAL);
@@ -63,7 +64,8 @@ fn linearize(history: &KeyHistory, mut budget: usize) -> Result<(), Stuck> {
         }
         let Some(next) = next else { return Err(furthest) };
         if !next.prefixes.is_empty() {
-            (frontier, version) = (next, version + 1);
+            frontier = next;
+            version = version + 1;
             if version > furthest.version {
                 attempt = 0;
             }
@@ -71,7 +73,8 @@ fn linearize(history: &KeyHistory, mut budget: usize) -> Result<(), Stuck> {
             // The last attempt starts from the beginning and truncates nothing, so it never gets here.
             attempt += 1;
             let checkpoint = version.saturating_sub(ATTEMPTS[attempt].0) / CHECKPOINT_INTERVAL;
-            (frontier, version) = (checkpoints[checkpoint].clone(), checkpoint * CHECKPOINT_INTERVAL);
+            frontier = checkpoints[checkpoint].clone();
+            version = checkpoint * CHECKPOINT_INTERVAL;
         } else {
             return Err(stuck(version, &frontier, true));
         }

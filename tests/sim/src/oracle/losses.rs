@@ -151,7 +151,8 @@ impl Oracle {
     /// Does the same for the given writes, and returns how many of them the replica had kept. With durability
     /// `interval` even a majority write may be lost, since no rebuild follows a crash.
     fn weaken_guarantees_of(&mut self, node: usize, slot: usize, writes: Vec<usize>) -> usize {
-        let (replicas, interval) = (self.slots[slot].nodes.len(), self.slots[slot].interval);
+        let replicas = self.slots[slot].nodes.len();
+        let interval = self.slots[slot].interval;
         let mut weakened = 0;
         for write in writes {
             let written = &mut self.writes[write];

@@ -320,7 +320,8 @@ impl Oracle {
     pub fn acknowledge(&mut self, write: usize, guarantee: Guarantee, at: u64, held_by: Vec<usize>) {
         let needed = guarantee.needed;
         let slot = self.writes[write].slot;
-        let (replicas, interval) = (self.slots[slot].nodes.len(), self.slots[slot].interval);
+        let replicas = self.slots[slot].nodes.len();
+        let interval = self.slots[slot].interval;
         let now = |node: &usize| self.knows(self.counted(*node, slot), write);
         let kept_by: Vec<usize> = held_by.iter().copied().filter(now).collect();
         // A replica may have lost the write while the reply was in flight.

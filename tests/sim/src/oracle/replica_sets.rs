@@ -33,7 +33,8 @@ impl Oracle {
                 [&one.leaves, &one.joins].map(|end| end.as_ref().map_or(-1, |m| number(m) as i64));
             format!(" {}:{from}>{to}", one.partition.0)
         });
-        let (step, moves) = (record.step.0, moves.collect::<String>());
+        let step = record.step.0;
+        let moves = moves.collect::<String>();
         format!(
             "ring version {step}: {} members, voters {voters:?}, {others:?}; moves{moves}",
             record.roster.len()
@@ -71,7 +72,8 @@ impl Oracle {
                 |node: &usize| self.stores[*node].durable_history(slot).any(|state| self.knows(state, write));
             let had_it: Vec<usize> =
                 set.iter().copied().filter(|node| !knows(node) && is_lost(node) && had(node)).collect();
-            let (majority, holders_after_move) = (set.len() / 2 + 1, self.holders_after_move(write));
+            let majority = set.len() / 2 + 1;
+            let holders_after_move = self.holders_after_move(write);
             let written = &mut self.writes[write];
             written.pending_set = None;
             if let WriteOutcome::Acked { needed, .. } = &mut written.outcome {
@@ -88,7 +90,8 @@ impl Oracle {
                 .held_by
                 .retain(|node| set.contains(node) && !kept_by.contains(node) && !had_it.contains(node));
             written.held_by.extend(kept_by.iter().chain(&had_it));
-            (written.kept_by, written.hinted_at) = (kept_by, hinted_at);
+            written.kept_by = kept_by;
+            written.hinted_at = hinted_at;
             if let WriteOutcome::Acked { needed, .. } = written.outcome
                 && set.len() > self.slots[slot].before
             {
@@ -136,7 +139,8 @@ impl Oracle {
     /// Whether a node that was removed as dead is still in a replica set, or may yet be removed. Its replicas
     /// are as good as lost until they have moved.
     pub(super) fn lacks_removed_replicas(&self) -> bool {
-        let (record, placement) = (&self.newest, &self.newest.placement);
+        let record = &self.newest;
+        let placement = &self.newest.placement;
         let has_removed = |partition| {
             let mut replicas =
                 placement.profiles().flat_map(|profile| placement.replicas(profile, partition));

@@ -49,7 +49,8 @@ fn no_data_is_destroyed_while_the_removal_of_a_dead_node_is_undecided() {
 #[test]
 fn a_joining_node_that_lost_the_partition_replies_as_a_fallback_at_earlier_epochs() {
     let mut oracle = initialized();
-    let (partition, before) = (PartitionId(0), oracle.initial.step);
+    let partition = PartitionId(0);
+    let before = oracle.initial.step;
     let node = (0..oracle.ids.len()).find(|node| !oracle.holds(*node, partition)).expect("a fallback node");
     let joins = oracle.initial.entry(&oracle.ids[node]).map(|entry| entry.member);
     let profile = oracle.initial.keyspaces[0].replicas.clone();

@@ -105,7 +105,8 @@ impl ClockRange {
     pub fn note(&mut self, true_ms: u64, clock_ms: u64) {
         self.latest_ms = self.latest_ms.max(clock_ms);
         if clock_ms + NODE_ERROR_MS < true_ms {
-            (self.lag_ms, self.lagged_at_ms) = (self.lag_ms.max(true_ms - clock_ms), true_ms);
+            self.lag_ms = self.lag_ms.max(true_ms - clock_ms);
+            self.lagged_at_ms = true_ms;
         }
     }
 

@@ -112,7 +112,8 @@ impl Cluster {
         };
         (0..members).for_each(|node| cluster.boot(node));
         cluster.run_ms(100);
-        let (record, addresses) = (genesis.encode(), cluster.addresses());
+        let record = genesis.encode();
+        let addresses = cluster.addresses();
         for node in 0..members {
             cluster.ask(
                 node,
@@ -174,7 +175,10 @@ impl Cluster {
     /// Ends a node's process without a word, like a power failure.
     pub fn crash(&mut self, node: usize) {
         let host = &mut self.hosts[node];
-        (host.machine, host.record, host.boot, host.wakes_at) = (None, None, host.boot + 1, u64::MAX);
+        host.machine = None;
+        host.record = None;
+        host.boot = host.boot + 1;
+        host.wakes_at = u64::MAX;
         self.network.crash(node);
         self.views.on_crash(node);
     }
@@ -274,7 +278,8 @@ impl Cluster {
 
     /// `timer` is the label of the timer that has caused the message, if any.
     fn send(&mut self, from: usize, envelope: Envelope, timer: Option<&str>) {
-        let (to, op) = (index_of(&envelope.to.node), envelope.op);
+        let to = index_of(&envelope.to.node);
+        let op = envelope.op;
         match (&envelope.body, self.blackout) {
             (Body::AdminReply(reply), _) => return self.replies.push(reply.clone()),
             (Body::Refused(refusal), _) => panic!("a request was refused: {refusal:?}"),
@@ -298,7 +303,8 @@ impl Cluster {
         let transit = self.network.send(self.now_us, from, to, &envelope);
         if let Some(at) = transit.connects_at {
             for (here, there) in [(from, to), (to, from)] {
-                let (node, address) = (self.entry(there).member.node, layout::address(there));
+                let node = self.entry(there).member.node;
+                let address = layout::address(there);
                 self.schedule(
                     at,
                     here,

@@ -104,8 +104,10 @@ impl Detection {
     /// Crashes the victims together, and runs until every running member counts them as dead.
     fn measure(&mut self, cluster: &mut Cluster, victims: &[usize]) {
         victims.iter().for_each(|victim| cluster.crash(*victim));
-        let (crashed_us, observers) = (cluster.now_us, cluster.running().len());
-        let (mut unnoticed, mut incomplete) = (victims.to_vec(), victims.to_vec());
+        let crashed_us = cluster.now_us;
+        let observers = cluster.running().len();
+        let mut unnoticed = victims.to_vec();
+        let mut incomplete = victims.to_vec();
         let is_detected = cluster.run_until(DETECTION_MS_MAX, |cluster| {
             let seconds = (cluster.now_us - crashed_us) as f64 / 1e6;
             let verdicts = |victim: &mut usize| cluster.views.count(*victim, PeerState::Dead);

@@ -124,7 +124,8 @@ fn measure(command: &Command, members: usize, on_stage: impl Fn(&str)) -> Measur
     let idle = failures::steady(cluster, idle_s.max(IDLE_S));
     on_stage("packet loss");
     cluster.network.loss_per_million = LOSS_PER_MILLION;
-    let (node_seconds, crashes) = (u64::from(command.node_hours) * 3600, command.crashes as usize);
+    let node_seconds = u64::from(command.node_hours) * 3600;
+    let crashes = command.crashes as usize;
     let is_large = members > FULL_SAMPLE_MEMBERS_MAX;
     let (node_seconds, crashes) =
         if is_large { (node_seconds / 10, crashes.div_ceil(3)) } else { (node_seconds, crashes) };

@@ -50,7 +50,8 @@ pub fn measure(seed: u64, members: usize) -> Movement {
 }
 
 fn ratio(before: &Placement, after: &Placement, partitions: u16, joiner: &RosterEntry) -> f64 {
-    let (mut moved, mut received) = (0, 0);
+    let mut moved = 0;
+    let mut received = 0;
     for partition in (0..partitions).map(PartitionId) {
         for member in after.replicas(&PROFILE, partition) {
             moved += u32::from(before.replicas(&PROFILE, partition).all(|old| old != member));

@@ -83,7 +83,8 @@ impl Network {
             }
             Link::Closed => {
                 let at = now + (0..HANDSHAKE_TRIPS).map(|_| self.deliver_packet().1).sum::<u64>();
-                (self.links[from][to], self.links[to][from]) = (Link::OpenAt(at), Link::OpenAt(at));
+                self.links[from][to] = Link::OpenAt(at);
+                self.links[to][from] = Link::OpenAt(at);
                 (at, Some(at))
             }
         };
@@ -110,10 +111,12 @@ impl Network {
     /// Returns the time at which the last packet arrives.
     fn send_on_stream(&mut self, now: u64, from: usize, to: usize) -> u64 {
         let (packets, packet_bytes) = wire::stream_packets(self.frame.len() as u64);
-        let (mut bytes, mut slowest_us) = (0, 0);
+        let mut bytes = 0;
+        let mut slowest_us = 0;
         for _ in 0..packets {
             let (transmissions, took_us) = self.deliver_packet();
-            (bytes, slowest_us) = (bytes + transmissions * packet_bytes, slowest_us.max(took_us));
+            bytes = bytes + transmissions * packet_bytes;
+            slowest_us = slowest_us.max(took_us);
         }
         self.sent_bytes[from] += bytes;
         self.sent_bytes[to] += wire::stream_ack_bytes(packets);
@@ -123,7 +126,8 @@ impl Network {
 
     /// Retransmits a packet with exponential backoff. Returns the transmissions, and the time until arrival.
     fn deliver_packet(&mut self) -> (u64, u64) {
-        let (mut transmissions, mut took_us) = (1_u64, self.delay_us());
+        let mut transmissions = 1_u64;
+        let mut took_us = self.delay_us();
         while self.rng.chance(self.loss_per_million) {
             took_us += (self.round_trip_us + RETRANSMIT_MARGIN_US) << (transmissions - 1).min(16);
             transmissions += 1;

@@ -32,7 +32,8 @@ pub fn create_keyspace(cluster: &mut Cluster) -> Cost {
 
 /// Adds the node that is not a member yet, in the steps of `anser join`.
 pub fn join(cluster: &mut Cluster) -> Cost {
-    let (joiner, addresses) = (cluster.running().len(), cluster.addresses());
+    let joiner = cluster.running().len();
+    let addresses = cluster.addresses();
     cluster.boot(joiner);
     let RosterEntry { member, name, dc, zone, weight, .. } = cluster.entry(joiner).clone();
     let changes = vec![(name, MemberChange::Join { member, dc, zone, weight })];
@@ -45,7 +46,8 @@ pub fn join(cluster: &mut Cluster) -> Cost {
 
 /// Requests a change, and runs until every member has the record in which the ring has reached its target.
 fn measure(cluster: &mut Cluster, change: Change, on_decided: impl FnOnce(&mut Cluster)) -> Cost {
-    let (started, started_us) = (ThreadTime::now(), cluster.now_us);
+    let started = ThreadTime::now();
+    let started_us = cluster.now_us;
     let before = cluster.record(0).unwrap().step;
     cluster.network.sent_bytes.fill(0);
     cluster.replies.clear();
@@ -53,18 +55,21 @@ fn measure(cluster: &mut Cluster, change: Change, on_decided: impl FnOnce(&mut C
     cluster.run_until(STAGE_MS_MAX, |cluster| !cluster.replies.is_empty());
     assert!(matches!(cluster.replies[..], [AdminReply::Changed { .. }]), "{:?}", cluster.replies);
     on_decided(cluster);
-    let (mut last, mut record_bytes_max) = (before, 0_usize);
+    let mut last = before;
+    let mut record_bytes_max = 0_usize;
     let is_complete = cluster.run_until(STAGE_MS_MAX, |cluster| {
         let record = cluster.record(0).unwrap();
         if record.step > last {
-            (last, record_bytes_max) = (record.step, record_bytes_max.max(record.encode().len()));
+            last = record.step;
+            record_bytes_max = record_bytes_max.max(record.encode().len());
         }
         record.target.is_none() && cluster.all_have(last)
     });
     assert!(is_complete, "the change is stuck at ring version {}", last.0);
     let seconds = (cluster.now_us - started_us) as f64 / 1e6;
     cluster.run_ms(TAIL_MS);
-    let (records, sent) = (last.0 - before.0, &cluster.network.sent_bytes);
+    let records = last.0 - before.0;
+    let sent = &cluster.network.sent_bytes;
     Cost {
         records,
         record_bytes_max,

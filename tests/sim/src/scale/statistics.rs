@@ -19,7 +19,8 @@ pub fn poisson_upper_bound(observed: usize, risk: f64) -> f64 {
         }
         sum
     };
-    let (mut low, mut high) = (0.0, 2.0 * observed as f64 + 50.0);
+    let mut low = 0.0;
+    let mut high = 2.0 * observed as f64 + 50.0;
     for _ in 0..50 {
         let middle = f64::midpoint(low, high);
         if at_most(middle) > risk { low = middle } else { high = middle }

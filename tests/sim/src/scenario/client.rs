@@ -160,7 +160,8 @@ impl Scenario {
         {
             client.executed.insert(client.requests_sent, execute.request.rid);
         }
-        let (end, id) = (self.world.nodes.len() + c, self.world.nodes[n].id());
+        let end = self.world.nodes.len() + c;
+        let id = self.world.nodes[n].id();
         let slot = u32::try_from(c).expect("few clients");
         let envelope = Envelope {
             from: Address { node: id, role: Role::Session, slot },
@@ -171,7 +172,8 @@ impl Scenario {
             body: Body::Client(request),
         };
         let mark = self.mark_between(end, n, &envelope.body);
-        let (from, to) = (self.names.address(&envelope.from), self.names.address(&envelope.to));
+        let from = self.names.address(&envelope.from);
+        let to = self.names.address(&envelope.to);
         let body = self.names.body(&envelope.body);
         self.line(Category::Clients, format!("{from} -> {to} {body}{mark}"));
         let node = &self.world.nodes[n];

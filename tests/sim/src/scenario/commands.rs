@@ -331,10 +331,12 @@ impl Scenario {
             }
             sides if sides.contains(&"|") => {
                 let mut sides = sides.split(|word| *word == "|");
-                let (left, right) = (sides.next().unwrap_or(&[]), sides.next().unwrap_or(&[]));
+                let left = sides.next().unwrap_or(&[]);
+                let right = sides.next().unwrap_or(&[]);
                 for a in left {
                     for b in right {
-                        let (a, b) = (self.node(a)?, self.node(b)?);
+                        let a = self.node(a)?;
+                        let b = self.node(b)?;
                         links.extend([(a, b), (b, a)]);
                     }
                 }
@@ -462,8 +464,8 @@ impl Scenario {
         let found = self.locate(keyspace, &key)?;
         let slot = self.slot(StoreKey::of(&self.world.oracle.initial, found.id, &key).as_bytes());
         for n in self.names.nodes().into_iter().filter(|n| found.replicas.contains(n)) {
-            let (durable, memory) =
-                (self.stores[n].durable(slot).clone(), self.stores[n].memory(slot).clone());
+            let durable = self.stores[n].durable(slot).clone();
+            let memory = self.stores[n].memory(slot).clone();
             let state = self.names.state(&durable);
             let more = match self.world.nodes[n].up {
                 false => ", down".to_owned(),

@@ -226,7 +226,8 @@ impl Names {
             Outcome::Get(get) => {
                 let values: Vec<String> = get.versions.iter().map(|shown| text(&shown.value)).collect();
                 let found = if values.is_empty() { "not found".into() } else { values.join(" | ") };
-                let (answered, replicas) = (get.receipt.answered, get.receipt.replicas);
+                let answered = get.receipt.answered;
+                let replicas = get.receipt.replicas;
                 let fallbacks = fallbacks(get.receipt.fallbacks);
                 let token = self.token(&get.context);
                 format!("{found}; {answered} of {replicas}{fallbacks} replied; context {token}")

@@ -130,7 +130,8 @@ impl Scenario {
             faults: &[],
         };
         let mut world = World::new(SEED, profile, Options::default());
-        (world.network.steady, world.network.not_sent) = (true, 0);
+        world.network.steady = true;
+        world.network.not_sent = 0;
         let usual = EngineLimits::default();
         let engine = EngineLimits { memtable_bytes: memtable_bytes.unwrap_or(usual.memtable_bytes), ..usual };
         for (node, seed) in world.nodes.iter_mut().zip(1..) {
@@ -139,7 +140,8 @@ impl Scenario {
             node.disk.health = Health { sync_us: 0, bad_blocks: 0, fails: false };
             node.bounds.replica =
                 Limits { engine, retry_window_ms: node.bounds.replica.retry_window_ms, ..Limits::default() };
-            (node.bounds.inflight, node.bounds.requests) = (4096, 4096);
+            node.bounds.inflight = 4096;
+            node.bounds.requests = 4096;
         }
         world.init_cluster();
         if let Some(replicas) = linearizable {
@@ -251,8 +253,10 @@ impl Scenario {
         };
         // Formatting assigns names to the states in a message, so it must happen even if the message is not
         // traced.
-        let (body, mark) = (self.names.body(&envelope.body), self.mark(n, envelope));
-        let (from, to) = (self.names.address(&envelope.from), self.names.address(&envelope.to));
+        let body = self.names.body(&envelope.body);
+        let mark = self.mark(n, envelope);
+        let from = self.names.address(&envelope.from);
+        let to = self.names.address(&envelope.to);
         if self.categories.contains(&category) || self.kinds.contains(format::kind(&envelope.body)) {
             self.add_line(&format!("{from} -> {to} {body}{mark}"));
         }
@@ -262,7 +266,8 @@ impl Scenario {
         if let DiskRequest::Append(log_record) = request {
             let record = record::decode(&log_record.bytes).expect("a shard appends records");
             let state = KeyState::decode(&record.state).expect("a shard appends states");
-            let (slot, shard) = (self.slot(record.key.as_bytes()), shard_of(actor));
+            let slot = self.slot(record.key.as_bytes());
+            let shard = shard_of(actor);
             self.stores[n].append(shard, log_record.lsn, slot, Rc::new(state));
         }
         if let Some(text) = self.names.request_to_disk(request) {
@@ -321,8 +326,10 @@ impl Scenario {
                     .get(id)
                     .is_none_or(|known| (known.state, known.incarnation) != (peer.state, peer.incarnation));
                 if news {
-                    let (node_name, peer_name) = (self.names.node(n), self.names.id(id));
-                    let (state, incarnation) = (peer.state.name(), peer.incarnation);
+                    let node_name = self.names.node(n);
+                    let peer_name = self.names.id(id);
+                    let state = peer.state.name();
+                    let incarnation = peer.incarnation;
                     self.line(
                         Category::Facts,
                         format!("{node_name} marks {peer_name} {state} {incarnation}"),

@@ -119,12 +119,14 @@ impl Names {
             return text;
         }
         if state.has_cells() {
-            let (text, context) = (self.typed_state(state), self.cells_context(state));
+            let text = self.typed_state(state);
+            let context = self.cells_context(state);
             self.digests.insert(state.digest(), context);
             return text;
         }
         let mut implied = Context::default();
-        let (mut versions, mut all_dots) = (Vec::new(), Vec::new());
+        let mut versions = Vec::new();
+        let mut all_dots = Vec::new();
         for (rid, version) in state.live() {
             let dots: Vec<String> = version.dots.iter().map(|dot| self.dot(dot)).collect();
             version.dots.iter().for_each(|dot| implied.insert(dot));

@@ -80,7 +80,8 @@ impl Scenario {
             _ => return self.run_traced(job),
         };
         let envelope = self.decode(from, to, &bytes);
-        let (kind, is_gossip) = (format::kind(&envelope.body), matches!(envelope.body, Body::Gossip(_)));
+        let kind = format::kind(&envelope.body);
+        let is_gossip = matches!(envelope.body, Body::Gossip(_));
         if self.filters.iter().any(|filter| filter.matches(from, to, kind, is_gossip)) {
             let text = self.text(from, to, &envelope);
             return self.held.push(HeldMessage { from, to, kind, is_gossip, text, boot, bytes });
@@ -127,7 +128,8 @@ impl Scenario {
             Some(client) => format!("c{}", client + 1),
             None => format!("{}.{}", scenario.names.node(end), role.name()),
         };
-        let (sender, receiver) = (name(self, from, envelope.from.role), name(self, to, envelope.to.role));
+        let sender = name(self, from, envelope.from.role);
+        let receiver = name(self, to, envelope.to.role);
         format!("{sender} -> {receiver} {}", self.names.body(&envelope.body))
     }
 }

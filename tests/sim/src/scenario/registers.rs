@@ -65,7 +65,8 @@ impl Scenario {
         let client = &mut self.clients[c];
         client.seq += 1;
         client.clock = client.clock.tick(true_wall_ms(self.world.now()) - options.behind_ms);
-        let (rid, issued) = (RequestId { writer: c as u128 + 1, seq: client.seq }, client.clock);
+        let rid = RequestId { writer: c as u128 + 1, seq: client.seq };
+        let issued = client.clock;
         if !command.is_read() {
             client.writes += 1;
             self.names.register(rid, format!("c{}.{}", c + 1, client.writes));
@@ -102,7 +103,8 @@ impl Scenario {
     pub(super) fn print_proposers(&mut self) -> Result<(), String> {
         let oracle = &self.world.oracle;
         let known = &oracle.slots[self.special_slot()?];
-        let (mut replicas, rank) = (known.nodes.clone(), proposer_rank(&known.key));
+        let mut replicas = known.nodes.clone();
+        let rank = proposer_rank(&known.key);
         replicas.sort_by_key(|n| rank(&oracle.ids[*n]));
         let names: Vec<String> = replicas.into_iter().map(|n| self.names.node(n)).collect();
         self.lines.push(names.join(" "));

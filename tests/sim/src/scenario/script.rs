@@ -47,7 +47,8 @@ pub fn run_script(text: &str) -> Vec<CommandRun> {
         }
         let run = || commands::run(&mut scenario, command);
         let actual = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| "error: a panic".to_owned());
-        let (command, expected) = (command.to_owned(), expected.join("\n"));
+        let command = command.to_owned();
+        let expected = expected.join("\n");
         runs.push(CommandRun { line, command, expected, actual });
     }
     runs

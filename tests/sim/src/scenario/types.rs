@@ -28,10 +28,12 @@ fn parse(words: &[&str]) -> Result<Command, String> {
     let bytes = |word: &&str| Bytes::copy_from_slice(word.as_bytes());
     let number = |word: &&str| word.parse::<i64>().map_err(|_| format!("invalid number {word}"));
     let expire = |time, presence| {
-        let (expiry, comparison) = (Expiry::AfterMs(ms(time)?), Comparison::Any);
+        let expiry = Expiry::AfterMs(ms(time)?);
+        let comparison = Comparison::Any;
         Ok::<_, String>(Command::Key(KeyCommand::Expire { expiry, presence, comparison }))
     };
-    let (expiry, presence) = (Some(Expiry::Never), Presence::Any);
+    let expiry = Some(Expiry::Never);
+    let presence = Presence::Any;
     Ok(match words {
         ["read"] => Command::Key(KeyCommand::Read),
         ["del"] => Command::Key(KeyCommand::Delete),
@@ -119,15 +121,18 @@ impl Scenario {
     ) -> Result<(), String> {
         let line = words.join(" ");
         let commands = line.split(',').map(|command| parse(&command.split_whitespace().collect::<Vec<_>>()));
-        let (commands, slot) = (commands.collect::<Result<Vec<_>, _>>()?, self.special_slot()?);
+        let commands = commands.collect::<Result<Vec<_>, _>>()?;
+        let slot = self.special_slot()?;
         let number = self.world.oracle.types.begin(slot, commands);
         let client = &mut self.clients[c];
-        (client.seq, client.writes) = (client.seq + 1, client.writes + 1);
+        client.seq = client.seq + 1;
+        client.writes = client.writes + 1;
         client.clock = client.clock.tick(true_wall_ms(self.world.now()));
-        let (rid, issued) = (RequestId { writer: c as u128 + 1, seq: client.seq }, client.clock);
+        let rid = RequestId { writer: c as u128 + 1, seq: client.seq };
+        let issued = client.clock;
         self.names.register(rid, format!("c{}.{}", c + 1, client.writes));
-        let (known, commands) =
-            (&self.world.oracle.slots[slot], &self.world.oracle.types.requests[number].commands);
+        let known = &self.world.oracle.slots[slot];
+        let commands = &self.world.oracle.types.requests[number].commands;
         let request = ClientRequest::Execute(Box::new(ExecuteRequest {
             keyspace: known.keyspace_name.clone(),
             key: known.key.clone(),
@@ -159,7 +164,8 @@ impl Names {
     }
 
     fn cell(&mut self, CellInfo { kind, name, writer, stamp, body }: CellInfo<'_>) -> String {
-        let (writer, name) = (self.writer(writer), String::from_utf8_lossy(name));
+        let writer = self.writer(writer);
+        let name = String::from_utf8_lossy(name);
         match (body, kind) {
             (CellBody::Entry(item), Some(Kind::List)) => {
                 format!("List {}@{writer}:{}", text(item), self.stamp(stamp))

@@ -69,7 +69,8 @@ impl World {
         };
         let record = self.nodes[to].enforced.as_deref();
         let decision = authorize(sender, envelope, record);
-        let (body, is_allowed) = (&envelope.body, decision.is_ok());
+        let body = &envelope.body;
+        let is_allowed = decision.is_ok();
         let verdict = record.and_then(|record| match sender {
             Sender::Node(_, node) => Some(access_is_enforced::check_node(record, &node, body, is_allowed)),
             Sender::Client(name) | Sender::Operator(name) => {

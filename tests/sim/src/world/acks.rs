@@ -21,7 +21,8 @@ impl World {
     /// Checks an acknowledgement that has reached its client, and records its guarantee.
     pub(super) fn acknowledge(&mut self, write: usize, level: Level, receipt: &PutReceipt) {
         self.verify_receipt(write, level, receipt);
-        let (slot, fallbacks) = (self.oracle.writes[write].slot, usize::from(receipt.fallbacks));
+        let slot = self.oracle.writes[write].slot;
+        let fallbacks = usize::from(receipt.fallbacks);
         let held_by = self.oracle.acknowledgers(slot, write);
         let guarantee = self.oracle.guarantee(slot, level, receipt.step, fallbacks, held_by.len());
         let result = acks_survive_replica_loss::check(&self.oracle, write, guarantee.needed);

@@ -37,8 +37,9 @@ impl World {
         node.entry.member.folder = DirectoryId(node.rng.u128().to_le_bytes());
         node.disk = Disk::create(SimRng::new(seed, "disk"), node.disk.health);
         node.is_stale = false;
-        (node.step_sent, node.step, node.announced) =
-            (RingVersion(0), RingVersion(0), Announcement::default());
+        node.step_sent = RingVersion(0);
+        node.step = RingVersion(0);
+        node.announced = Announcement::default();
         self.event_log.line(self.schedule.now(), || format!("node {n} has an empty data directory"));
     }
 
@@ -64,7 +65,8 @@ impl World {
     /// Describes the unfinished moves and the lost votes.
     pub fn not_moved(&self) -> String {
         let lost: Vec<usize> = self.lost_votes().collect();
-        let (moves, voters) = (&self.oracle.newest.moves, self.oracle.newest.voters.len());
+        let moves = &self.oracle.newest.moves;
+        let voters = self.oracle.newest.voters.len();
         format!("{moves:?}; of {voters} voters, nodes {lost:?} have lost their votes")
     }
 
@@ -77,7 +79,8 @@ impl World {
         for other in 0..self.nodes.len() {
             let reachable = !self.network.is_cut(n, other) && !self.network.is_cut(other, n);
             if other != n && self.nodes[other].up && reachable {
-                let (node, address) = (self.nodes[other].id(), self.nodes[other].address);
+                let node = self.nodes[other].id();
+                let address = self.nodes[other].address;
                 self.post(n, MEMBERSHIP, Mail::Fact(Fact::PeerSeen { node, address }));
             }
         }

@@ -257,7 +257,8 @@ impl Node {
 
     /// Builds the machine of an actor.
     pub fn build(&mut self, actor: usize) -> Actor {
-        let (member, generation) = (self.entry.member, self.hosts[actor].generation);
+        let member = self.entry.member;
+        let generation = self.hosts[actor].generation;
         match actor {
             MEMBERSHIP => Actor::Membership(Box::new(Membership::new(anser_membership::Config {
                 member,

@@ -55,7 +55,8 @@ impl World {
             self.coverage.sometimes(Situation::LargeValue);
         }
         self.largest_state = self.largest_state.max(record.state.len());
-        let (oracle, node) = (&mut self.oracle, &self.nodes[n]);
+        let oracle = &mut self.oracle;
+        let node = &self.nodes[n];
         let mine = |dot: &anser_model::Dot| node.minted(shard, dot);
         let number = u32::try_from(shard).expect("few shards");
         let Appended { before, after, mints } =
@@ -241,7 +242,8 @@ impl World {
     /// Checks an actor's queues after a step.
     pub(super) fn observe_queues(&mut self, n: usize, actor: usize) {
         let node = &self.nodes[n];
-        let (host, bounds) = (&node.hosts[actor], &node.bounds);
+        let host = &node.hosts[actor];
+        let bounds = &node.bounds;
         let mailbox = queues_are_bounded::check("a mailbox", host.queued, MAILBOX_MAX);
         let result = match &host.actor {
             Some(Actor::Coordinator(machine)) => mailbox.and_then(|()| {
@@ -405,7 +407,8 @@ impl World {
         };
         let me = self.nodes[n].id();
         if let Some(own) = rumours.iter().find(|rumour| rumour.node == me) {
-            let (before, boot) = (self.nodes[n].announced, self.nodes[n].boot);
+            let before = self.nodes[n].announced;
+            let boot = self.nodes[n].boot;
             let now = Announcement { boot, incarnation: own.incarnation };
             if before.boot == boot && now.incarnation > before.incarnation {
                 self.coverage.sometimes(Situation::Refuted);

@@ -50,7 +50,8 @@ impl World {
             5 => {
                 let ttl_ms = rng.between(1, 9);
                 let compression = if ttl_ms.is_multiple_of(2) { Compression::Off } else { Compression::Lz4 };
-                let (ttl_ms, compression) = (Some(ttl_ms), Some(compression));
+                let ttl_ms = Some(ttl_ms);
+                let compression = Some(compression);
                 let properties = Properties { ttl_ms, compression, ..Properties::default() };
                 Change::AlterKeyspace { name, properties }
             }

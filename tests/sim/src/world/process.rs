@@ -103,7 +103,8 @@ impl World {
         node.boot += 1;
         let unsynced = node.disk.unsynced();
         let kept = node.disk.crash(stays);
-        let (writing, compaction) = (node.disk.is_flushing(), node.disk.is_compacting());
+        let writing = node.disk.is_flushing();
+        let compaction = node.disk.is_compacting();
         node.hosts.clear();
         self.forget_mints(n);
         self.wan.drop_queues_of(n);

@@ -103,7 +103,8 @@ impl World {
     /// Reads every register, writes it with a retry as if the first reply were lost, and reads it again.
     pub(crate) fn check_registers_available(&mut self) {
         let Some(c) = self.clients.iter().position(|client| client.registers.is_some()) else { return };
-        let (slots, events) = (self.oracle.register_slots(), self.oracle.registers.history.len());
+        let slots = self.oracle.register_slots();
+        let events = self.oracle.registers.history.len();
         let script = slots.flat_map(|slot| {
             let write = put(unique_value(events + slot), Expiry::Never, Condition::None);
             [Command::Get, write, Command::Get].map(|command| RegisterIntent {

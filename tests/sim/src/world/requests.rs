@@ -42,7 +42,8 @@ impl World {
         {
             return;
         }
-        let (slots, available) = (self.oracle.plain_slots().end, self.oracle.register_slots().start);
+        let slots = self.oracle.plain_slots().end;
+        let available = self.oracle.register_slots().start;
         let period = (self.now() / MS).checked_div(self.profile.hot_key_ms);
         let clients = self.clients.len();
         let client = &mut self.clients[c];
@@ -86,7 +87,8 @@ impl World {
         let wall_ms = true_wall_ms(self.schedule.now());
         let client = &mut self.clients[c];
         let slot = &self.oracle.slots[intent.slot];
-        let (keyspace, key) = (slot.keyspace_name.clone(), slot.key.clone());
+        let keyspace = slot.keyspace_name.clone();
+        let key = slot.key.clone();
         let (context_kind, is_delete) = match intent.kind {
             OpKind::Get => {
                 let rid = RequestId { writer: client.rng.u128(), seq: 0 };
@@ -169,7 +171,8 @@ impl World {
         let client = &mut self.clients[c];
         client.generation += 1;
         client.requests_sent += 1;
-        let (generation, seq) = (client.generation, client.requests_sent);
+        let generation = client.generation;
+        let seq = client.requests_sent;
         let Some(operation) = &mut client.current else { return };
         let left = operation.deadline.saturating_sub(at);
         if left < ATTEMPT_US_MIN {
@@ -373,7 +376,8 @@ impl World {
             self.coverage.sometimes(situation);
             let result = failed_writes_are_absent::check(&self.oracle, write);
             self.verify(Invariant::FailedWritesAreAbsent, result);
-            let (at, rid) = (self.now(), self.oracle.writes[write].rid);
+            let at = self.now();
+            let rid = self.oracle.writes[write].rid;
             self.event_log.line(at, || format!("client {c}: write {} ends as {outcome:?}", short_id(&rid)));
         }
         self.think(c);
@@ -415,7 +419,8 @@ impl World {
 
     fn get_done(&mut self, c: usize, reply: &GetReply) {
         let Some(operation) = self.clients[c].current.take() else { return };
-        let (slot, level) = (operation.intent.slot, operation.level);
+        let slot = operation.intent.slot;
+        let level = operation.level;
         let result = receipts_are_accurate::check_get(&self.oracle, slot, level, &reply.receipt);
         self.verify(Invariant::ReceiptsAreAccurate, result);
         let shown = no_phantom_values::check(&self.oracle, slot, reply);

@@ -149,8 +149,8 @@ impl World {
         }
         let bytes = self.encode(envelope, now);
         self.count_wan_bytes(from, to, &envelope.body, bytes.len());
-        let (boot, extra_us) =
-            (self.nodes[to].boot, send_us + slow_us + self.delay_round(from, to, &envelope.body));
+        let boot = self.nodes[to].boot;
+        let extra_us = send_us + slow_us + self.delay_round(from, to, &envelope.body);
         if let Some(us) = again_us {
             self.coverage.inject(Injected::Duplicated);
             self.schedule.after(us + extra_us, Job::Frame { from, to, boot, bytes: bytes.clone() });

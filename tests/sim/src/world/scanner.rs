@@ -58,14 +58,16 @@ impl World {
         if generation != self.scanner.generation || self.clients[0].stopping {
             return;
         }
-        let (at, members) = (self.now(), self.members());
+        let at = self.now();
+        let members = self.members();
         let page = self.scanner.page.take().unwrap_or_else(|| (self.first_page(), at));
         let body = Body::Client(ClientRequest::Scan(Box::new(page.0.clone())));
         self.scanner.page = Some(page);
         let timeout_us = self.scanner.rng.between(100, 600) * MS;
         let n = members[self.scanner.rng.index(members.len())];
         self.scan_after(timeout_us);
-        let (node, client) = (self.nodes[n].id(), self.clients.len());
+        let node = self.nodes[n].id();
+        let client = self.clients.len();
         let envelope = Envelope {
             from: Address { node, role: Role::Session, slot: client as u32 },
             to: Address { node, role: Role::Coordinator, slot: 0 },

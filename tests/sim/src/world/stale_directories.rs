@@ -54,7 +54,8 @@ impl World {
     }
 
     fn all_remember_more(&self, n: usize, records: u64) -> bool {
-        let (id, directory) = (self.nodes[n].id(), self.nodes[n].entry.member.folder);
+        let id = self.nodes[n].id();
+        let directory = self.nodes[n].entry.member.folder;
         let durable_mark = |node: &Node| match node.hosts.get(MEMBERSHIP).and_then(|host| host.actor.as_ref())
         {
             Some(Actor::Membership(machine)) => {

@@ -102,7 +102,8 @@ impl World {
         }
         let host = &mut self.nodes[n].hosts[actor];
         host.actor = Some(built);
-        let (facts, held) = (host.facts(), std::mem::take(&mut host.held));
+        let facts = host.facts();
+        let held = std::mem::take(&mut host.held);
         for fact in facts {
             self.step(n, actor, Some(fact));
         }
@@ -194,7 +195,9 @@ impl World {
         let at = self.schedule.now();
         let boot = self.nodes[n].boot;
         let host = &mut self.nodes[n].hosts[actor];
-        (host.actor, host.twin, host.disk_failed) = (None, None, false);
+        host.actor = None;
+        host.twin = None;
+        host.disk_failed = false;
         host.generation = host.generation.wrapping_add(1);
         host.wake = None;
         host.panicked += 1;

@@ -60,7 +60,8 @@ impl World {
         if self.faults.target.as_ref().is_some_and(waits) {
             return;
         }
-        let (own, late_us) = (rng.chance(500_000), rng.between(100, 1500) * MS);
+        let own = rng.chance(500_000);
+        let late_us = rng.between(100, 1500) * MS;
         self.faults.target = Some(TargetedLoss { coordinator, own, late_us, write: None });
     }
 
@@ -81,7 +82,8 @@ impl World {
             return if is_forwarded { delayed_by(TOO_LATE_US) } else { delivery };
         }
         let Some(slot) = self.oracle.find_slot(keyspace, key) else { return delivery };
-        let (at, known) = (self.now(), &self.oracle.slots[slot]);
+        let at = self.now();
+        let known = &self.oracle.slots[slot];
         let write = target.write.get_or_insert(TargetedWrite { at, slot, state, sent: 0, loser: None });
         // The coordinator sends all messages of one write at the same instant.
         if (write.at, write.slot) != (at, slot) || known.interval {

@@ -122,17 +122,20 @@ impl WanLink {
 
 /// The reports of the members that reply.
 async fn reports(shared: &Arc<Shared>, cluster: &ClusterReply) -> Vec<(NodeId, Vec<WanLinkReport>)> {
-    let (view, mut requests) = (shared.view(), JoinSet::new());
+    let view = shared.view();
+    let mut requests = JoinSet::new();
     let members = cluster.members.iter().filter(|member| member.state != PeerState::Dead);
     for peer in members.filter_map(|member| view.peer(&member.node)) {
-        let (shared, peer) = (Arc::clone(shared), Arc::clone(peer));
+        let shared = Arc::clone(shared);
+        let peer = Arc::clone(peer);
         requests.spawn(async move { Some((peer.node, ask(&shared, &peer).await?)) });
     }
     requests.join_all().await.into_iter().flatten().collect()
 }
 
 async fn ask(shared: &Shared, peer: &Arc<Peer>) -> Option<Vec<WanLinkReport>> {
-    let (peer, request) = (Some(Arc::clone(peer)), ClientRequest::DescribeWanLinks);
+    let peer = Some(Arc::clone(peer));
+    let request = ClientRequest::DescribeWanLinks;
     match survey::ask(shared, peer, Capability::WanStatus, Role::Membership, request).await? {
         Outcome::WanLinks(reports) => Some(reports),
         _ => None,

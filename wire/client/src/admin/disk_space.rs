@@ -26,7 +26,8 @@ impl Client {
     pub async fn full_disks(&self, members: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let mut requests = JoinSet::new();
         for peer in self.shared.view().peers.iter().filter(|peer| members.contains(&peer.node)) {
-            let (shared, peer) = (Arc::clone(&self.shared), Arc::clone(peer));
+            let shared = Arc::clone(&self.shared);
+            let peer = Arc::clone(peer);
             requests.spawn(async move {
                 let is_full = tokio::time::timeout(REPLY_TIMEOUT, is_full(&shared, &peer)).await;
                 is_full.unwrap_or(false).then_some(peer.node)

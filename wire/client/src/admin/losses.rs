@@ -170,7 +170,8 @@ fn waiting(
     for partition in (0..record.partitions).map(PartitionId) {
         let is_lost =
             |node: &NodeId| reports.get(node).is_some_and(|copies| copies.lost.contains(&partition));
-        let (mut needs_operator, mut sources) = (false, BTreeSet::new());
+        let mut needs_operator = false;
+        let mut sources = BTreeSet::new();
         for profile in record.placement.profiles() {
             let sites = record.placement.sites(profile, partition);
             let replica_set: Vec<NodeId> = sites.iter().map(|site| site.node).collect();
@@ -225,7 +226,8 @@ mod tests {
             ("lll iii", true),
         ];
         for (replicas, is_blocked) in table {
-            let (mut sites, mut states) = (Vec::new(), BTreeMap::new());
+            let mut sites = Vec::new();
+            let mut states = BTreeMap::new();
             for (dc, replicas) in replicas.split(' ').enumerate() {
                 for state in replicas.chars() {
                     let node = NodeId([u8::try_from(sites.len()).unwrap(); 16]);
@@ -233,7 +235,8 @@ mod tests {
                     states.insert(node, state);
                 }
             }
-            let (is_lost, is_intact) = (|node: &_| states[node] == 'l', |node: &_| states[node] == 'i');
+            let is_lost = |node: &_| states[node] == 'l';
+            let is_intact = |node: &_| states[node] == 'i';
             assert_eq!(has_blocked_rebuild(&sites, is_lost, is_intact), is_blocked, "{replicas}");
         }
     }

@@ -93,7 +93,8 @@ impl Ring {
     ) -> Result<ReplicationPlan, ChangeError> {
         let keyspace =
             self.record.keyspace(name).ok_or_else(|| ChangeError::UnknownKeyspace(name.clone()))?;
-        let (name, properties) = (name.clone(), properties.clone());
+        let name = name.clone();
+        let properties = properties.clone();
         let asked = ReplicationChange { name, properties, since: None, fewer_replicas };
         let next = self.record.next(ChangeId(0), &Change::Replication(Box::new(asked)))?;
         let next = next.as_ref().unwrap_or(&self.record);
@@ -127,7 +128,8 @@ impl Ring {
                 let nodes = |placement: &Placement, profile| -> Vec<NodeId> {
                     placement.replicas(profile, partition).map(|member| member.node).collect()
                 };
-                let (now, then) = (nodes(&self.record.placement, before), nodes(target, after));
+                let now = nodes(&self.record.placement, before);
+                let then = nodes(target, after);
                 for name in then.iter().filter(|node| !now.contains(node)).filter_map(name) {
                     let taking = planned.entry(name).or_default();
                     taking.takes += 1;

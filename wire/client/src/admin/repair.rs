@@ -105,7 +105,8 @@ impl Client {
 
 impl NodeProgress {
     fn of(peer: Arc<Peer>) -> NodeProgress {
-        let (first, latest) = (RepairReply::default(), RepairReply::default());
+        let first = RepairReply::default();
+        let latest = RepairReply::default();
         NodeProgress { peer, first, latest, has_started: false, failed_polls: 0, full: 0, is_unready: false }
     }
 
@@ -130,7 +131,9 @@ impl NodeProgress {
                     self.first = reply.clone();
                 }
                 self.full = if reply.is_full { self.full + 1 } else { 0 };
-                (self.latest, self.has_started, self.failed_polls) = (reply, true, 0);
+                self.latest = reply;
+                self.has_started = true;
+                self.failed_polls = 0;
             }
             Attempt::Denied(Failure::UnknownKeyspace) => return Err(RepairError::UnknownKeyspace),
             Attempt::Denied(Failure::NotAllowed) => return Err(RepairError::NotAllowed),

@@ -22,9 +22,12 @@ pub(crate) async fn ask_members(
     role: Role,
     request: &ClientRequest,
 ) -> Vec<(NodeName, Option<Outcome>)> {
-    let (view, mut requests) = (shared.view(), JoinSet::new());
+    let view = shared.view();
+    let mut requests = JoinSet::new();
     for entry in &view.record.roster {
-        let (shared, name, request) = (Arc::clone(shared), entry.name.clone(), request.clone());
+        let shared = Arc::clone(shared);
+        let name = entry.name.clone();
+        let request = request.clone();
         let peer = view.peer(&entry.member.node).cloned();
         requests.spawn(async move { (name, ask(&shared, peer, needed, role, request).await) });
     }

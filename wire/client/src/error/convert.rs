@@ -38,8 +38,9 @@ impl Error {
             return self;
         }
         let message = format!("only {stored} of {total} versions are known to be stored; the next: {self}");
-        let (certainty, shortfall, exceeds_limit) =
-            (Certainty::Unknown, self.shortfall(), self.exceeds_limit());
+        let certainty = Certainty::Unknown;
+        let shortfall = self.shortfall();
+        let exceeds_limit = self.exceeds_limit();
         Details { certainty, shortfall, exceeds_limit, ..Details::new(self.kind(), message) }.build()
     }
 
@@ -54,7 +55,8 @@ impl Error {
 
     /// The error for a stored value that `codec` cannot decode.
     pub(crate) fn decode(keyspace: &KeyspaceName, key: &Key, codec: &str, error: &CodecError) -> Error {
-        let (path, why) = (path(keyspace, key), printable(&error.to_string()));
+        let path = path(keyspace, key);
+        let why = printable(&error.to_string());
         let message = format!(
             "the value of {path} is not {codec}: {why}; read it with another type or as bytes, or \
              overwrite it"

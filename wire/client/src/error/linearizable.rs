@@ -35,7 +35,8 @@ impl Error {
              is harmless",
             replica_counts(*acked, *needed)
         );
-        let (certainty, shortfall) = (Certainty::Unknown, Error::from(error).shortfall());
+        let certainty = Certainty::Unknown;
+        let shortfall = Error::from(error).shortfall();
         Details { certainty, shortfall, ..Details::new(ErrorKind::Unconfirmed, message) }.build()
     }
 }

@@ -17,7 +17,8 @@ impl Error {
              repeating an increment, a push or a pop may apply it twice",
             replica_counts(*acked, *needed)
         );
-        let (certainty, shortfall) = (Certainty::Unknown, Error::from(error).shortfall());
+        let certainty = Certainty::Unknown;
+        let shortfall = Error::from(error).shortfall();
         Details { certainty, shortfall, ..Details::new(ErrorKind::Unconfirmed, message) }.build()
     }
 

@@ -24,7 +24,8 @@ impl Command {
 
     /// Writes a value, with the keyspace's TTL. The reply is [`Reply::Written`].
     pub fn put(value: impl IntoBytes) -> Command {
-        let (value, expiry) = (Value::Bytes(value.into_bytes()), Expiry::KeyspaceDefault);
+        let value = Value::Bytes(value.into_bytes());
+        let expiry = Expiry::KeyspaceDefault;
         Command(Ok(operation::Command::Put { value, expiry, condition: Condition::None }))
     }
 

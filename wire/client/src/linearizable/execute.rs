@@ -64,7 +64,8 @@ impl<C: Codec> KeyspaceHandle<C> {
         key: impl IntoBytes,
         commands: impl IntoIterator<Item = Command>,
     ) -> Result<Vec<Reply>> {
-        let (target, key) = (&self.target, Key::new(key.into_bytes())?);
+        let target = &self.target;
+        let key = Key::new(key.into_bytes())?;
         target.client.execute(target.name()?, &key, Vec::from_iter(commands), target.options.timeout).await
     }
 
@@ -83,7 +84,8 @@ impl<C: Codec> KeyspaceHandle<C> {
     /// [`ErrorKind::InvalidInput`] if the value is not a 64-bit integer or the sum overflows, and those of
     /// [`Client::execute`].
     pub async fn increment(&self, key: impl IntoBytes, by: i64) -> Result<i64> {
-        let (target, key) = (&self.target, Key::new(key.into_bytes())?);
+        let target = &self.target;
+        let key = Key::new(key.into_bytes())?;
         match execute_one(target, &key, Command::increment(by), target.options.timeout).await?.0 {
             Reply::Number { value, .. } => Ok(value),
             other => Err(unexpected(&other, true)),
@@ -106,7 +108,8 @@ impl KeyspaceHandle {
         value: &StoredValue,
         saved: Revision,
     ) -> Result<Revision> {
-        let (target, key) = (&self.target, Key::new(key.into_bytes())?);
+        let target = &self.target;
+        let key = Key::new(key.into_bytes())?;
         let expiry = value.expires_at_ms.map(Expiry::AtMs).or(target.options.expiry.map(Expiry::from));
         let command = Command::restore(value.value.clone(), saved).expiring(expiry.unwrap_or(Expiry::Never));
         match execute_one(target, &key, command, target.options.timeout).await?.0 {
@@ -133,7 +136,8 @@ impl Shared {
         let kind = if is_write { OpKind::Write } else { OpKind::Read };
         let request = |rid, issued, retry| {
             let request = Request { rid, issued, retry, commands: commands.clone() };
-            let (keyspace, key) = (keyspace.clone(), key.clone());
+            let keyspace = keyspace.clone();
+            let key = key.clone();
             ClientRequest::Execute(Box::new(ExecuteRequest {
                 keyspace,
                 key,

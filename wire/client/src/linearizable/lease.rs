@@ -120,7 +120,8 @@ impl Lease {
             let sent = Instant::now();
             match self.terms.write(command.clone().if_revision(revision)).await {
                 Ok(revision) => {
-                    (self.revision, self.since) = (revision, sent);
+                    self.revision = revision;
+                    self.since = sent;
                     return Ok(());
                 }
                 Err(error) if error.kind() != ErrorKind::ConditionFailed => return Err(error),

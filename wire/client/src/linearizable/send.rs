@@ -117,9 +117,11 @@ impl Shared {
         let order = route::proposer_order(&self.view(), keyspace, key, self.rotation.next_run());
         let latency = order.first().map(|peer| peer.latency(kind)).unwrap_or_default();
         let mut retries = RegisterRetries::new(order.len(), bytes, latency);
-        let (mut issued, mut rid) = (self.clock.stamp(), self.request_ids(1));
+        let mut issued = self.clock.stamp();
+        let mut rid = self.request_ids(1);
         let mut accepted = Issued(&self.clock, Some(issued));
-        let (mut overdue, mut random) = (Overdue::default(), self.random());
+        let mut overdue = Overdue::default();
+        let mut random = self.random();
         let result = loop {
             match retries.next(left(), random.f64()) {
                 Step::Try { candidate, slice, retry } => {
@@ -129,7 +131,8 @@ impl Shared {
                     let answer = match prepared.flatten() {
                         Err(answer) => answer,
                         Ok(slot) => {
-                            let (sent, limit) = (Instant::now(), left());
+                            let sent = Instant::now();
+                            let limit = left();
                             let (patience, deadline) =
                                 if bytes < LARGE_BYTES { (slice, limit) } else { (limit, slice) };
                             let attempt = request(rid, issued, retry);
@@ -157,7 +160,9 @@ impl Shared {
                 }
                 Step::Reissue { node_ms } => {
                     let (restamped, wait) = self.clock.reissue(issued, node_ms);
-                    (issued, rid, accepted.1) = (restamped, self.request_ids(1), Some(restamped));
+                    issued = restamped;
+                    rid = self.request_ids(1);
+                    accepted.1 = Some(restamped);
                     tokio::time::sleep(wait.min(left())).await;
                 }
                 Step::GiveUp(error) => {
@@ -206,7 +211,8 @@ impl Shared {
         deadline: Duration,
         limit: Duration,
     ) -> Attempt {
-        let (started, body) = (Instant::now(), Body::Client(request));
+        let started = Instant::now();
+        let body = Body::Client(request);
         let call = peer.call_while_progressing(&self.endpoint, Role::Coordinator, body, deadline, limit);
         let (answer, clock) = attempt::classify(call.await.inspect(|reply| slot.finish(reply)));
         if let Some(clock) = clock {

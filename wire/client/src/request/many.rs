@@ -184,7 +184,8 @@ async fn run<I, T, F: Future<Output = Result<T>>>(
     let mut results = Vec::with_capacity(items.len());
     let mut items = items.into_iter().enumerate();
     let mut running = FuturesUnordered::new();
-    let (mut in_flight_bytes, mut unreachable) = (0, 0);
+    let mut in_flight_bytes = 0;
+    let mut unreachable = 0;
     let mut given_up: Option<Error> = None;
     loop {
         while running.len() < concurrency && in_flight_bytes < IN_FLIGHT_BYTES_MAX {
@@ -219,7 +220,8 @@ mod tests {
 
     /// Runs items of these sizes, and returns the highest number in flight.
     async fn peak(sizes: Vec<usize>, concurrency: usize) -> usize {
-        let (now, peak) = (&Cell::new(0), &Cell::new(0));
+        let now = &Cell::new(0);
+        let peak = &Cell::new(0);
         let request = |_| async move {
             now.set(now.get() + 1);
             peak.set(peak.get().max(now.get()));

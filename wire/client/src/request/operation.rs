@@ -61,8 +61,11 @@ impl<T> Operation<T> {
     /// See [`types`](crate::types#errors).
     pub async fn send(self) -> Result<T> {
         let Operation { target, item, options, presence, finish } = self;
-        let ((key, command), name, started) = (item?, target.name()?, Instant::now());
-        let (is_write, mut commands) = (!command.is_read(), vec![command]);
+        let (key, command) = item?;
+        let name = target.name()?;
+        let started = Instant::now();
+        let is_write = !command.is_read();
+        let mut commands = vec![command];
         if let Some(expiry) = options.expiry {
             let expire = KeyCommand::Expire { expiry: expiry.into(), presence, comparison: Comparison::Any };
             commands.extend([KeyCommand::RequireSuccess, expire].map(Command::Key));

@@ -155,7 +155,8 @@ impl<'a, C: Codec, T> Update<'a, C, T> {
         key: impl IntoBytes,
         change: impl FnOnce(Option<C::Value>) -> Result<(Option<Body>, T)> + Clone + Send + 'a,
     ) -> Self {
-        let (options, change) = (keyspace.target.options, Box::new(move |current| change.clone()(current)));
+        let options = keyspace.target.options;
+        let change = Box::new(move |current| change.clone()(current));
         Update { keyspace: keyspace.clone(), key: parse_key(key), options, must_be_atomic: false, change }
     }
 
@@ -170,7 +171,8 @@ impl<'a, C: Codec, T> Update<'a, C, T> {
 
     /// Sends the request, as `.await` does.
     pub async fn send(mut self) -> Result<T> {
-        let (key, started) = (self.key.clone()?, Instant::now());
+        let key = self.key.clone()?;
+        let started = Instant::now();
         check_resolver(&self.keyspace)?;
         for tries in 0..TRIES_MAX {
             match self.try_once(&key).await {
@@ -206,7 +208,8 @@ impl<'a, C: Codec, T> Update<'a, C, T> {
             }
             None => Basis::Context(ContextArg::Token(context.clone())),
         };
-        let (exists, kept) = (!versions.is_empty(), latest_expiry(&versions));
+        let exists = !versions.is_empty();
+        let kept = latest_expiry(&versions);
         let (body, result) = (self.change)(self.keyspace.merge(key, versions, Some(context))?)?;
         let (body, expiry) = match body {
             Some(value @ Body::Value(_)) => (value, self.options.expiry.or(kept)),
@@ -222,7 +225,8 @@ awaitable!(['a, C: Codec, T: Send + 'a] Update<'a, C, T>, 'a, Result<T>, keyspac
 
 /// Refuses a resolver that would never run, since its caller expects concurrent updates to be merged.
 fn check_resolver<C: Codec>(keyspace: &KeyspaceHandle<C>) -> Result<()> {
-    let (shared, name) = (&keyspace.target.client.shared, keyspace.target.name()?);
+    let shared = &keyspace.target.client.shared;
+    let name = keyspace.target.name()?;
     let conflicts = shared.view().record.keyspace(name).map(|known| known.conflicts);
     if !keyspace.has_resolver() || conflicts != Some(Conflicts::LastWriteWins) {
         return Ok(());

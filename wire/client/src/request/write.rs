@@ -196,7 +196,8 @@ pub(super) async fn write(
             return Box::pin(write_if(target, key, body, *condition, options)).await;
         }
     };
-    let (shared, name) = (&target.client.shared, target.name()?);
+    let shared = &target.client.shared;
+    let name = target.name()?;
     let error = match shared.write(name, key, body, context, options).await {
         Ok(Written { context, receipt }) => {
             let revision = RevisionToken::peek(&context).and_then(|token| token.0).map(Revision::of);

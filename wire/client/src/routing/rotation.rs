@@ -89,7 +89,8 @@ mod tests {
     #[test]
     fn replicas_rotate_and_large_values_shorten_runs() {
         for (bytes, run) in [(100, 32), (3 << 10, 8), (95 << 10, 1), (16 << 20, 1)] {
-            let (rotation, first) = (Rotation::new(0), Rotation::new(0).next_run().choose(3));
+            let rotation = Rotation::new(0);
+            let first = Rotation::new(0).next_run().choose(3);
             for nth in 0..run * CYCLE_RUNS {
                 assert_eq!(rotation.next_run().choose(3), (first + nth / run) % 3, "{bytes} bytes");
                 rotation.carried(bytes);

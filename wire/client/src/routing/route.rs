@@ -198,7 +198,8 @@ fn order_gets(candidates: &mut [Candidate], run: Run) {
 
 /// Moves to the front a random candidate that is avoided only for being slow. Returns whether there was one.
 fn promote_slow_candidate(ordered: &mut [Candidate], random: &mut Rng) -> bool {
-    let (best, bound_us) = (ordered.first().map(Candidate::rank), slow_from_us(ordered));
+    let best = ordered.first().map(Candidate::rank);
+    let bound_us = slow_from_us(ordered);
     let equals = ordered.iter().take_while(|candidate| Some(candidate.rank()) == best);
     let fast = equals.clone().filter(|candidate| candidate.latency_us <= bound_us).count();
     let through = random.choice(fast..equals.count()).and_then(|slow| ordered.get_mut(..=slow));
@@ -357,8 +358,9 @@ mod tests {
     #[test]
     fn trial_picks_only_healthy_slow_replicas() {
         let mut random = Rng::with_seed(1);
-        let (fast, failing, other) =
-            (candidate(1, true, 0, 300), candidate(5, true, 1, 9_000), candidate(4, false, 0, 9_000));
+        let fast = candidate(1, true, 0, 300);
+        let failing = candidate(5, true, 1, 9_000);
+        let other = candidate(4, false, 0, 9_000);
         assert!(!promote_slow_candidate(&mut [fast, other, failing], &mut random));
         let tried = (0..50).map(|_| {
             let mut all = [fast, candidate(2, true, 0, 9_000), candidate(3, true, 0, 90_000), other, failing];

@@ -105,7 +105,8 @@ mod tests {
     use super::*;
 
     fn space(cluster: u8, keyspace: u32, partitions: u64) -> HashSpace {
-        let (cluster, keyspace) = (ClusterId([cluster; 16]), KeyspaceId(keyspace));
+        let cluster = ClusterId([cluster; 16]);
+        let keyspace = KeyspaceId(keyspace);
         HashSpace { cluster, keyspace, end: partitions * PARTITION_WIDTH }
     }
 

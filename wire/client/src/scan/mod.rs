@@ -268,8 +268,11 @@ impl<C: Codec> Scan<C> {
             unopened @ None => unopened,
         };
         let open = opening.get_or_insert_with(|| {
-            let (client, name) = (keyspace.target.client.clone(), keyspace.target.name().cloned());
-            let (options, part, after) = (options.clone(), *part, *after);
+            let client = keyspace.target.client.clone();
+            let name = keyspace.target.name().cloned();
+            let options = options.clone();
+            let part = *part;
+            let after = *after;
             Box::pin(async move {
                 if !options.prefix.is_empty() {
                     Key::new(options.prefix.clone())?;

@@ -106,7 +106,8 @@ impl Reader {
 
     /// Cancels the fetches and frees the buffered pages.
     pub fn stop(&mut self) {
-        (self.fetches, self.window) = (JoinSet::new(), Window::new(0..0));
+        self.fetches = JoinSet::new();
+        self.window = Window::new(0..0);
     }
 
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<ScannedKey>>> {
@@ -153,8 +154,8 @@ impl Reader {
         let next_of = |reply: &ScanReply| reply.next.map_or(end, |next| base + u64::from(next));
         match reply {
             Ok(reply) if next_of(&reply) > start => {
-                let (next, bytes) =
-                    (next_of(&reply), reply.payload_bytes() + OVERHEAD_BYTES * (reply.entries.len() + 1));
+                let next = next_of(&reply);
+                let bytes = reply.payload_bytes() + OVERHEAD_BYTES * (reply.entries.len() + 1);
                 let page = Page { base, entries: reply.entries.into(), next, unread: reply.unread };
                 self.window.add(fetch, next, page, bytes);
             }

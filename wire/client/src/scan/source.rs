@@ -88,9 +88,11 @@ impl Source {
     /// Fetches a page. Unlike a get, it retries an unavailable partition until the timeout, so that a long
     /// scan survives a restart or a move.
     pub async fn page(&self, fetch: &Fetch) -> Result<ScanReply> {
-        let (shared, request) = (&self.client.shared, self.request(fetch));
+        let shared = &self.client.shared;
+        let request = self.request(fetch);
         let body = |_retry| Body::Client(ClientRequest::Scan(Box::new(request.clone())));
-        let (started, reserved) = (Instant::now(), self.options.timeout / RESERVED_PARTS);
+        let started = Instant::now();
+        let reserved = self.options.timeout / RESERVED_PARTS;
         loop {
             // The pages of a segment go to one coordinator, whose replicas have read ahead.
             let order = route::scan_order(&shared.view(), &self.name, request.keys.partition, fetch.segment);
@@ -118,8 +120,10 @@ impl Source {
 
     fn request(&self, fetch: &Fetch) -> ScanRequest {
         let PageOptions { prefix, has_values, is_typed, level, all_reachable, .. } = self.options.clone();
-        let ((partition, first), (_, last)) = (locate(fetch.offsets.start), locate(fetch.offsets.end - 1));
-        let (keyspace, defers_large) = (self.space.keyspace, fetch.is_prefetch);
+        let (partition, first) = locate(fetch.offsets.start);
+        let (_, last) = locate(fetch.offsets.end - 1);
+        let keyspace = self.space.keyspace;
+        let defers_large = fetch.is_prefetch;
         let keys = KeySelection { keyspace, partition, first, last, prefix, has_values, defers_large };
         ScanRequest { keyspace: self.name.clone(), keys, level, all_reachable, is_typed }
     }

@@ -128,7 +128,9 @@ impl<P> Window<P> {
             self.left.start = segment.left.end;
         }
         segment.pages.push_back((page, bytes));
-        (segment.has_advanced, segment.is_fetching, segment.is_held) = (true, false, false);
+        segment.has_advanced = true;
+        segment.is_fetching = false;
+        segment.is_held = false;
         self.buffered_bytes += bytes;
         self.fetches_max = (self.fetches_max + 1).min(FETCHES_MAX);
     }
@@ -136,7 +138,8 @@ impl<P> Window<P> {
     /// Records a prefetch that yielded no page.
     pub fn hold(&mut self, fetch: &Fetch) {
         if let Some(segment) = self.segments.iter_mut().find(|segment| segment.number == fetch.segment) {
-            (segment.is_fetching, segment.is_held) = (false, true);
+            segment.is_fetching = false;
+            segment.is_held = true;
         }
     }
 
@@ -161,8 +164,12 @@ mod tests {
     /// Reads `offsets` through a window whose fetches complete in random order. `serve` returns the end of a
     /// page, or `None` for a prefetch without one. Returns the number of fetches and the most in flight.
     fn read(offsets: Range<u64>, seed: u64, mut serve: impl FnMut(&Fetch) -> Option<u64>) -> (usize, usize) {
-        let (mut window, mut random) = (Window::new(offsets.clone()), fastrand::Rng::with_seed(seed));
-        let (mut in_flight, mut position, mut fetches, mut most) = (Vec::new(), offsets.start, 0, 0);
+        let mut window = Window::new(offsets.clone());
+        let mut random = fastrand::Rng::with_seed(seed);
+        let mut in_flight = Vec::new();
+        let mut position = offsets.start;
+        let mut fetches = 0;
+        let mut most = 0;
         while position < offsets.end {
             in_flight.extend(std::iter::from_fn(|| window.next_fetch()));
             most = most.max(in_flight.len());

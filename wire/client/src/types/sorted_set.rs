@@ -46,7 +46,8 @@ impl<C: Codec> SortedSet<C> {
 
     /// Adds to a member's score, and returns the sum. A missing member counts as 0.
     pub fn increment(&self, member: impl Encode<C>, by: f64) -> Operation<f64> {
-        let (presence, comparison) = (Presence::Any, Comparison::Any);
+        let presence = Presence::Any;
+        let comparison = Comparison::Any;
         let command = encode::<C>(member).and_then(|member| {
             Ok(SortedSetCommand::Increment { member, by: score(by)?, presence, comparison })
         });
@@ -158,7 +159,9 @@ fn score(number: f64) -> Result<Score> {
 
 fn add<C: Codec>(members: impl IntoIterator<Item = (impl Encode<C>, f64)>) -> Result<SortedSetCommand> {
     let members = members.into_iter().map(|(member, number)| Ok((encode::<C>(member)?, score(number)?)));
-    let (members, presence, comparison) = (members.collect::<Result<_>>()?, Presence::Any, Comparison::Any);
+    let members = members.collect::<Result<_>>()?;
+    let presence = Presence::Any;
+    let comparison = Comparison::Any;
     Ok(SortedSetCommand::Add { members, presence, comparison, counts_changed: false })
 }
 

@@ -129,7 +129,8 @@ async fn cancellation_does_not_send_the_next_request_to_another_data_centre() {
 #[tokio::test]
 async fn dropped_scan_does_not_demote_a_node() {
     let nodes = Nodes::start(1);
-    let ((pages, next_page), (probes, next_probe)) = (counter(), counter());
+    let (pages, next_page) = counter();
+    let (probes, next_probe) = counter();
     let record = nodes.ring().record;
     let differences = DifferencesReply { old: Vec::new(), clocks_ahead_ms: Vec::new(), clocks_agreed: true };
     nodes.script_others(move |request| {

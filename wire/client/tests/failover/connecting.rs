@@ -34,7 +34,8 @@ async fn requests_avoid_a_member_that_was_dead_while_connecting() {
 async fn builder_takes_host_names_and_credentials_from_memory() {
     let nodes = Nodes::start(1);
     let connect = |cert: &str, key: &str| {
-        let (cert, key) = (nodes.profile(cert, vec![]), nodes.profile(key, vec![]));
+        let cert = nodes.profile(cert, vec![]);
+        let key = nodes.profile(key, vec![]);
         Client::builder()
             .host(format!("localhost:{}", nodes.addresses()[0].port()))
             .tls_pem(read(cert.ca).unwrap(), read(cert.cert).unwrap(), read(key.key).unwrap())

@@ -42,9 +42,11 @@ async fn start(
 ) -> (Nodes, KeyspaceHandle, Log) {
     let mut id = KeyspaceId(0);
     let nodes = Nodes::start_with(3, |record| {
-        (id, record.keyspaces[0].quorum) = (record.keyspaces[0].id, QuorumKind::Strict);
+        id = record.keyspaces[0].id;
+        record.keyspaces[0].quorum = QuorumKind::Strict;
     });
-    let (log, script) = (Log::default(), Arc::new(script));
+    let log = Log::default();
+    let script = Arc::new(script);
     let requests = Arc::clone(&log);
     nodes.script_others(move |request| match request {
         ClientRequest::DescribeModes => Some(Outcome::Modes(vec![(id, KeyspaceName::default())])),
@@ -81,7 +83,8 @@ fn preferred(nodes: &Nodes) -> usize {
 #[tokio::test]
 async fn plain_puts_go_to_the_preferred_proposer_and_leave_it_with_a_retry() {
     let (nodes, keys, _) = start(|_, _| None).await;
-    let (preferred, started) = (preferred(&nodes), Instant::now());
+    let preferred = preferred(&nodes);
+    let started = Instant::now();
     // The client learns the mode and connects in the background.
     let elsewhere = || nodes.writes().iter().filter(|(at, _)| *at != preferred).count();
     loop {
@@ -176,7 +179,8 @@ async fn update_that_keeps_losing_ends_as_retryable() {
 
 /// Runs a request on a register with a single replica.
 fn propose(register: &Mutex<Register>, request: &Request) -> Vec<Reply> {
-    let (floor, issued_max) = (Hlc(0), Hlc(u64::MAX));
+    let floor = Hlc(0);
+    let issued_max = Hlc(u64::MAX);
     let proposer = Proposer {
         owner: 1,
         clock: request.issued,
@@ -185,7 +189,8 @@ fn propose(register: &Mutex<Register>, request: &Request) -> Vec<Reply> {
         default_ttl_ms: None,
         value_bytes_max: 1 << 20,
     };
-    let (mut register, mut prepared) = (register.lock().unwrap(), None);
+    let mut register = register.lock().unwrap();
+    let mut prepared = None;
     loop {
         match register.propose(&proposer, prepared, std::slice::from_ref(request)) {
             Step::Preparing(ballot) => prepared = Some(ballot),
@@ -199,9 +204,11 @@ fn propose(register: &Mutex<Register>, request: &Request) -> Vec<Reply> {
 
 #[tokio::test]
 async fn lease_survives_writes_that_took_effect_with_an_unknown_outcome() {
-    let (register, puts) = (Mutex::default(), Mutex::new(Vec::new()));
+    let register = Mutex::default();
+    let puts = Mutex::new(Vec::new());
     let (_nodes, locks, _) = start(move |_, request| {
-        let (replies, mut puts) = (propose(&register, request), puts.lock().unwrap());
+        let replies = propose(&register, request);
+        let mut puts = puts.lock().unwrap();
         if matches!(request.commands[0], Command::Put { .. }) && !puts.contains(&request.rid) {
             puts.push(request.rid);
         }
@@ -214,7 +221,8 @@ async fn lease_survives_writes_that_took_effect_with_an_unknown_outcome() {
     })
     .await;
     let mut lease = locks.lease("k", HOUR).try_acquire().await.unwrap().unwrap();
-    let (token, remaining) = (lease.token(), lease.remaining());
+    let token = lease.token();
+    let remaining = lease.remaining();
     assert!(lease.renew().await.unwrap_err().is_unknown());
     assert!(!lease.remaining().is_zero() && lease.remaining() < remaining);
     lease.renew().await.unwrap();

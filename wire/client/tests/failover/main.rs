@@ -21,7 +21,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 async fn put(client: &Client, timeout: Duration) -> Result<Written, PutError> {
-    let (keyspace, key) = (KeyspaceName::new("default").unwrap(), Key::new("k").unwrap());
+    let keyspace = KeyspaceName::new("default").unwrap();
+    let key = Key::new("k").unwrap();
     client.put(&keyspace, &key, "v", PutOptions { timeout, ..PutOptions::default() }).await
 }
 

@@ -16,7 +16,8 @@ async fn create_keyspace(nodes: &Nodes) -> Result<(), RingError> {
 #[tokio::test]
 async fn change_is_retried_after_refusals_by_nodes_that_have_just_started() {
     let nodes = Nodes::start(3);
-    let (dead, (_counter, next_attempt)) = (nodes.id(2), counter());
+    let dead = nodes.id(2);
+    let (_counter, next_attempt) = counter();
     nodes.script_admin(move || match next_attempt() {
         0 => AdminReply::NotChanged(NotChanged::OldMembers(vec![dead])),
         1 => AdminReply::NotChanged(NotChanged::NoMajority { alive: 1, voters: 3 }),
@@ -36,7 +37,8 @@ async fn lasting_refusal_is_returned() {
 #[tokio::test]
 async fn member_is_not_called_old_on_the_word_of_a_node_that_has_just_started() {
     let nodes = Nodes::start(3);
-    let (dead, (_counter, next_query)) = (nodes.id(2), counter());
+    let dead = nodes.id(2);
+    let (_counter, next_query) = counter();
     nodes.script_others(move |_| {
         let old = if next_query() == 0 { vec![dead] } else { Vec::new() };
         Some(Outcome::Differences(DifferencesReply { old, clocks_ahead_ms: Vec::new(), clocks_agreed: true }))

@@ -38,7 +38,8 @@ async fn old_members_are_named() {
 #[tokio::test]
 async fn a_scan_waits_for_nodes_that_are_starting() {
     let nodes = Nodes::start(1);
-    let (record, is_ready) = (nodes.ring().record, Arc::new(AtomicBool::new(false)));
+    let record = nodes.ring().record;
+    let is_ready = Arc::new(AtomicBool::new(false));
     let differences = DifferencesReply { old: Vec::new(), clocks_ahead_ms: Vec::new(), clocks_agreed: true };
     nodes.script_others(move |request| match request {
         _ if !is_ready.swap(true, Ordering::Relaxed) => Some(Outcome::Failed(Failure::NotReady)),

@@ -21,7 +21,8 @@ fn executed(replies: Vec<Reply>) -> Option<Outcome> {
 /// Starts three nodes that answer probes. They give the first other request the reply `first`, and later
 /// ones `rest`. Also returns the number of those requests.
 async fn start(first: Option<Outcome>, rest: Reply) -> (Nodes, Counter, Arc<AtomicUsize>) {
-    let (nodes, count) = (Nodes::start(3), Arc::new(AtomicUsize::new(0)));
+    let nodes = Nodes::start(3);
+    let count = Arc::new(AtomicUsize::new(0));
     let requests = Arc::clone(&count);
     nodes.script_others(move |request| match request {
         ClientRequest::Execute(probe) if probe.is_probe() => executed(Vec::new()),

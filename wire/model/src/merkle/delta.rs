@@ -73,9 +73,11 @@ impl Delta {
     #[must_use]
     pub fn plus(&self, other: &Delta) -> Delta {
         let depth = self.depth.min(other.depth);
-        let (ours, theirs) = (self.coarsened(depth), other.coarsened(depth));
+        let ours = self.coarsened(depth);
+        let theirs = other.coarsened(depth);
         let mut sum = Delta::new(depth);
-        let (mut ours, mut theirs) = (ours.leaves.iter().peekable(), theirs.leaves.iter().peekable());
+        let mut ours = ours.leaves.iter().peekable();
+        let mut theirs = theirs.leaves.iter().peekable();
         loop {
             let next = match (ours.peek(), theirs.peek()) {
                 (Some((a, _)), Some((b, _))) if a <= b => ours.next(),

@@ -48,7 +48,8 @@ pub fn parse(text: &[u8]) -> Option<i128> {
 /// Formats units of 10^-17 without exponent or trailing zeros. A whole number has no decimal point.
 pub fn format(units: i128) -> Bytes {
     let sign = if units < 0 { "-" } else { "" };
-    let (whole, fraction) = ((units / ONE).unsigned_abs(), (units % ONE).unsigned_abs());
+    let whole = (units / ONE).unsigned_abs();
+    let fraction = (units % ONE).unsigned_abs();
     if fraction == 0 {
         return format!("{sign}{whole}").into();
     }

@@ -136,7 +136,9 @@ pub fn execute(
 /// [`Require`](KeyCommand::Require) or [`RequireSuccess`](KeyCommand::RequireSuccess). See also
 /// [`REQUEST_REPLY_BYTES_MAX`].
 pub fn run_request(commands: &[Command], mut run: impl FnMut(&Command) -> Reply) -> Vec<Reply> {
-    let (mut is_aborted, mut has_rejection, mut reply_bytes) = (false, false, 0);
+    let mut is_aborted = false;
+    let mut has_rejection = false;
+    let mut reply_bytes = 0;
     let run_one = |command: &Command| {
         is_aborted |= has_rejection && matches!(command, Command::Key(KeyCommand::RequireSuccess));
         if is_aborted {

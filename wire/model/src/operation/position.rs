@@ -28,7 +28,8 @@ pub(super) fn top_level(index: i64, tag: u64) -> Bytes {
 /// malformed or the indices are exhausted.
 pub(super) fn between(left: Option<&[u8]>, right: Option<&[u8]>, tag: u64) -> Option<Bytes> {
     let path = left.unwrap_or_default();
-    let (mut left, mut right) = (ByteReader::new(path), ByteReader::new(right.unwrap_or_default()));
+    let mut left = ByteReader::new(path);
+    let mut right = ByteReader::new(right.unwrap_or_default());
     loop {
         let prefix = path.strip_suffix(left.rest())?;
         let spacing = if prefix.is_empty() { 1 } else { NESTED_SPACING };
@@ -79,7 +80,8 @@ mod tests {
     use proptest::prelude::*;
 
     fn insert(list: &mut Vec<Bytes>, at: usize, tag: u64) {
-        let (left, right) = (at.checked_sub(1).map(|at| &list[at][..]), list.get(at).map(|it| &it[..]));
+        let left = at.checked_sub(1).map(|at| &list[at][..]);
+        let right = list.get(at).map(|it| &it[..]);
         let position = between(left, right, tag).unwrap();
         assert!(left < Some(&position) && right.is_none_or(|right| position < right));
         list.insert(at, position);
@@ -110,7 +112,8 @@ mod tests {
     proptest! {
         #[test]
         fn byte_order_is_index_order(left: i64, right: i64, shift in 0..64) {
-            let (left, right) = (left >> shift, right >> shift);
+            let left = left >> shift;
+            let right = right >> shift;
             prop_assert_eq!(top_level(left, 1).cmp(&top_level(right, 1)), left.cmp(&right));
         }
 
@@ -118,7 +121,8 @@ mod tests {
         fn concurrent_insertions_are_distinct_and_leave_gaps(places: Vec<(usize, u64)>) {
             let mut list = Vec::new();
             for (place, tag) in places {
-                let (at, mut concurrent) = (place % (list.len() + 1), list.clone());
+                let at = place % (list.len() + 1);
+                let mut concurrent = list.clone();
                 insert(&mut list, at, tag);
                 insert(&mut concurrent, at, !tag);
                 prop_assert_ne!(&list[at], &concurrent[at]);

@@ -39,7 +39,9 @@ impl RecordDelta {
         let mut budget = old.len().saturating_mul(COPIES_MAX);
         let mut pieces = Vec::new();
         // `new` is covered up to `done`. `resume` is the end of the last copied range of `old`.
-        let (mut done, mut at, mut resume) = (0, 0, 0);
+        let mut done = 0;
+        let mut at = 0;
+        let mut resume = 0;
         while let Some(block) = new.get(at..at + BLOCK_BYTES).filter(|_| budget >= BLOCK_BYTES) {
             // Most edits overwrite bytes in place. The index would find only the first of equal blocks.
             let in_place = resume + (at - done);
@@ -52,7 +54,9 @@ impl RecordDelta {
             let length = pairs.take(budget).take_while(|(old, new)| old == new).count();
             pieces.push(Piece { literal: new.slice(done..at), offset, length });
             at += length;
-            (done, resume, budget) = (at, offset + length, budget - length);
+            done = at;
+            resume = offset + length;
+            budget = budget - length;
         }
         pieces.push(Piece { literal: new.slice(done..), offset: 0, length: 0 });
         RecordDelta { hash: *blake3::hash(new).as_bytes(), pieces }

@@ -147,7 +147,8 @@ impl Record {
     /// one. The access list and the keyspace modes have requests of their own; without them the record
     /// encodes in format 1 or 2, which 0.2.0 clients read.
     pub fn redacted(&self) -> Record {
-        let (access, linearizable) = (AccessList::default(), BTreeSet::new());
+        let access = AccessList::default();
+        let linearizable = BTreeSet::new();
         Record { mac_keys: alloc::vec![[0; 32]], access, linearizable, ..self.clone() }
     }
 

@@ -88,7 +88,8 @@ impl Record {
     pub fn warnings(&self, next: &Record) -> Vec<Warning> {
         let dcs =
             |record: &Record| record.roster.iter().map(|entry| entry.dc.clone()).collect::<BTreeSet<_>>();
-        let (before, after) = (dcs(self), dcs(next));
+        let before = dcs(self);
+        let after = dcs(next);
         let created = after.difference(&before).map(|dc| Warning::NewDataCentre {
             dc: dc.clone(),
             nodes: next.member_names(|node| next.entry(node).is_some_and(|entry| entry.dc == *dc)),
@@ -103,7 +104,8 @@ impl Record {
     fn replication_warnings(&self, before: &Keyspace, next: &Record) -> Vec<Warning> {
         let is_altered = |after: &&Keyspace| after.replicas.setting() != before.replicas.setting();
         let Some(after) = next.keyspace_by_id(before.id).filter(is_altered) else { return Vec::new() };
-        let (old, new) = (self.final_replica_set(before), next.final_replica_set(after));
+        let old = self.final_replica_set(before);
+        let new = next.final_replica_set(after);
         let keyspace = || before.name.clone();
         let left: BTreeSet<&DcName> =
             old.iter().map(|site| &site.dc).filter(|dc| after.replicas.in_dc(dc) == 0).collect();

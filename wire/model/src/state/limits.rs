@@ -11,7 +11,8 @@ impl KeyState {
         // Cells share the frame with the siblings, unless the write sweeps them.
         let cells =
             if matches!(seen, Supersedes::Older | Supersedes::Ordered) { 0 } else { self.cells_bytes() };
-        let (present, added) = (total_bytes(self.live.iter()) + cells, body_bytes(body) + cells);
+        let present = total_bytes(self.live.iter()) + cells;
+        let added = body_bytes(body) + cells;
         if self.live.len() < SIBLINGS_MAX && present + body_bytes(body) <= SIBLING_BYTES_MAX {
             return true;
         }
@@ -58,7 +59,8 @@ mod tests {
 
     /// The merged state of `nodes` replicas that each accepted `count` siblings in isolation.
     fn siblings(nodes: u8, count: u64, bytes: usize) -> KeyState {
-        let (mut merged, body) = (KeyState::default(), value(bytes));
+        let mut merged = KeyState::default();
+        let body = value(bytes);
         for node in 1..=nodes {
             let mut state = KeyState::default();
             for seq in 1..=count {

@@ -71,7 +71,8 @@ impl KeyState {
     /// Removes the versions that a write supersedes. A write never supersedes its own request, even if its
     /// token lists it.
     fn supersede(&mut self, seen: &Supersedes, stamp: Stamp) {
-        let (own, issued) = (stamp.rid.hash64(), stamp.issued);
+        let own = stamp.rid.hash64();
+        let issued = stamp.issued;
         match seen {
             Supersedes::Nothing => return,
             Supersedes::Older | Supersedes::Ordered => return self.raise_watermark(stamp),

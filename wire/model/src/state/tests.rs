@@ -154,7 +154,8 @@ fn a_write_past_the_sibling_limit_changes_nothing() {
     for seq in 1..=limit {
         state.mint(actor(1), seq, &write(seq, "v", Supersedes::Nothing)).unwrap();
     }
-    let (full, context) = (state.clone(), seen(&state));
+    let full = state.clone();
+    let context = seen(&state);
     let refused = state.mint(actor(1), limit + 1, &write(limit + 1, "v", Supersedes::Nothing));
     assert_eq!(refused, Err(MintError::TooManySiblings));
     assert_eq!(state, full);
@@ -219,7 +220,8 @@ fn reused_request_id_resolves_equally_in_both_merge_orders() {
     let mut b = KeyState::default();
     a.mint(actor(1), 1, &write(1, "one", Supersedes::Nothing)).unwrap();
     b.mint(actor(2), 1, &write(1, "two", Supersedes::Nothing)).unwrap();
-    let (mut left, mut right) = (a.clone(), b.clone());
+    let mut left = a.clone();
+    let mut right = b.clone();
     assert_eq!((left.merge(&b).clashes, right.merge(&a).clashes), (1, 1));
     assert_eq!(left, right);
 }

@@ -112,7 +112,8 @@ mod tests {
         for (versions, dead_from) in cases {
             let mut state = KeyState::default();
             for (seq, (body, expires)) in (1..).zip(versions) {
-                let (rid, issued) = (RequestId { writer: 1, seq }, Hlc::from_ms(100));
+                let rid = RequestId { writer: 1, seq };
+                let issued = Hlc::from_ms(100);
                 let write = Write { rid, issued, expires, body, seen: Supersedes::Nothing, retry: false };
                 state.mint(DotAuthor { node: NodeId([1; 16]), life: InstanceId(1) }, seq, &write).unwrap();
             }

@@ -88,7 +88,8 @@ mod tests {
 
     #[test]
     fn token_has_its_golden_text_and_belongs_to_one_key_and_keyspace() {
-        let (keyspace, key) = (KeyspaceId(1), Key::new("k").unwrap());
+        let keyspace = KeyspaceId(1);
+        let key = Key::new("k").unwrap();
         let open = |text: &str, keyspace, key| RevisionToken::open(text, &[SECRET], keyspace, key);
         let tokens = [None, Some(Revision(1 << 60))].map(RevisionToken);
         let texts = tokens.map(|token| token.seal(&SECRET, keyspace, &key));

@@ -59,7 +59,8 @@ proptest! {
     ) {
         let history = History::run(rule, &ops);
         let Some(last) = history.snapshots.last() else { return Ok(()) };
-        let (token, key) = (Token::of(&last.state), Key::new(key).unwrap());
+        let token = Token::of(&last.state);
+        let key = Key::new(key).unwrap();
         let text = token.seal(&SECRET, KeyspaceId(keyspace), &key);
         prop_assert_eq!(open(&text, keyspace, &key), Ok(token));
         prop_assert_eq!(open(&text, keyspace.wrapping_add(1), &key), Err(BadToken::Forged));
@@ -81,7 +82,8 @@ proptest! {
             context
         };
         let (a, b) = entries.split_at(split.min(entries.len()));
-        let (mut ab, mut ba) = (of(a), of(b));
+        let mut ab = of(a);
+        let mut ba = of(b);
         ab.merge(&of(b));
         ba.merge(&of(a));
         prop_assert_eq!(&ab, &ba);

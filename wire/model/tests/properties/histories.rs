@@ -247,7 +247,8 @@ impl History {
                 if !replica.past.is_empty() {
                     replica.now = back.get(&replica.past).clone();
                 }
-                (replica.actor, replica.counter) = (actor, 0);
+                replica.actor = actor;
+                replica.counter = 0;
             }
         }
     }

@@ -52,7 +52,8 @@ pub fn check_step(before: &Record, after: &Record, profile: &Replicas) {
     assert_eq!(Record::decode(&after.encode()).as_ref(), Ok(after));
     assert!(Record::decode(&after.encode_as_genesis()).is_ok());
     for partition in 0..PARTITIONS {
-        let (was, is) = (row(before, profile, partition), row(after, profile, partition));
+        let was = row(before, profile, partition);
+        let is = row(after, profile, partition);
         let moving =
             [before, after].map(|record| record.move_in_flight(profile, PartitionId(partition)).cloned());
         let epochs = [before, after].map(|record| record.placement.epoch(profile, PartitionId(partition)));
@@ -94,14 +95,17 @@ proptest! {
         let mut record = cluster(&members);
         let profile = record.keyspaces[0].replicas.clone();
         let mut changes = changes.into_iter().enumerate();
-        let (mut steps, mut next_outcome, mut due) = (0, 0, 0);
+        let mut steps = 0;
+        let mut next_outcome = 0;
+        let mut due = 0;
         loop {
             if due == 0 && let Some((nth, (at, change, pause))) = changes.next() {
                 let next = changed(&record, nth as u64 + 1, at, change);
                 if next != record {
                     check_step(&record, &next, &profile);
                 }
-                (record, due) = (next, pause);
+                record = next;
+                due = pause;
                 continue;
             }
             due = due.saturating_sub(1);

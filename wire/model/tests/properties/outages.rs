@@ -159,7 +159,8 @@ proptest! {
 
 #[test]
 fn keyspace_with_unreadable_replicas_does_not_block_other_keyspaces() {
-    let (cache, default) = (Replicas::PerDc(1), Replicas::PerDc(3));
+    let cache = Replicas::PerDc(1);
+    let default = Replicas::PerDc(3);
     let record = apply(&cluster(&[(0, 0); 2]), &create("cache", cache.clone())).unwrap();
     let record = apply(&record, &change_all(&[3], &join(3, 0))).unwrap();
     let record = run(record, &BTreeSet::new(), |one| one.profile != cache);

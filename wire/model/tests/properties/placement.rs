@@ -90,7 +90,8 @@ proptest! {
         roster.reverse();
         prop_assert_eq!(&compute(1 << bits, replicas, &roster, None), &placement);
         let again = compute(1 << bits, replicas, &roster, Some(&placement));
-        let (old, new) = (&Replicas::PerDc(replicas), 1 << bits);
+        let old = &Replicas::PerDc(replicas);
+        let new = 1 << bits;
         prop_assert_eq!(moved(&rows(&placement, old, new), &rows(&again, old, new)), 0);
     }
 
@@ -127,10 +128,12 @@ proptest! {
         }
         let before = compute(256, replicas, &roster, None);
         let after = compute(256, replicas, &other, Some(&before));
-        let (old, new) = (rows(&before, &profile, 256), rows(&after, &profile, 256));
+        let old = rows(&before, &profile, 256);
+        let new = rows(&after, &profile, 256);
         check_rows(&new, &other, replicas);
         // The total gain is a lower bound. Balance and zone constraints cost a few more moves.
-        let (had, have) = (counts(&old), counts(&new));
+        let had = counts(&old);
+        let have = counts(&new);
         let gains = |(member, count): (&Member, &usize)| count.saturating_sub(had.get(member).copied().unwrap_or(0));
         let least: usize = have.iter().map(gains).sum();
         let moves = moved(&old, &new);
@@ -148,8 +151,10 @@ proptest! {
         other[at.index(roster.len())].weight = Weight::new(weight).unwrap();
         let before = compute(256, replicas, &roster, None);
         let after = compute(256, replicas, &other, Some(&before));
-        let (old, new) = (rows(&before, &profile, 256), rows(&after, &profile, 256));
-        let (had, have) = (counts(&old), counts(&new));
+        let old = rows(&before, &profile, 256);
+        let new = rows(&after, &profile, 256);
+        let had = counts(&old);
+        let have = counts(&new);
         let gained: usize = have.iter().map(|(member, count)| count.saturating_sub(had[member])).sum();
         // A member that must hold nearly every partition leaves few rows to choose from.
         let spare = if have.values().all(|count| *count < 240) { 0 } else { 16 };
@@ -205,7 +210,8 @@ fn known_changes_move_the_minimum_number_of_replicas() {
     let moves = |from: &[RosterEntry], to: &[RosterEntry]| {
         let before = compute(256, 3, from, None);
         let after = compute(256, 3, to, Some(&before));
-        let (old, new) = (rows(&before, &profile, 256), rows(&after, &profile, 256));
+        let old = rows(&before, &profile, 256);
+        let new = rows(&after, &profile, 256);
         check_rows(&new, to, 3);
         moved(&old, &new)
     };

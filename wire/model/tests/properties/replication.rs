@@ -66,7 +66,8 @@ fn check_step(before: &Record, after: &Record) {
     for old in &before.keyspaces {
         let Some(new) = after.keyspace_by_id(old.id) else { continue };
         for partition in (0..PARTITIONS).map(PartitionId) {
-            let (was, is) = (sets(before, old, partition), sets(after, new, partition));
+            let was = sets(before, old, partition);
+            let is = sets(after, new, partition);
             assert!(was.contains(&is[0]), "a replica set changes only through a move");
             assert!(is[0] == was[0] || is.len() == 1, "no move starts as another ends");
             if let [current, next] = is.as_slice() {
@@ -89,7 +90,8 @@ fn advance(record: &Record, progress: MoveProgress) -> Option<Record> {
 
 /// Completes all moves, and checks that they were counted correctly and that every keyspace has arrived.
 fn settled(mut record: Record) -> Record {
-    let (announced, mut completed) = (record.moves_left(), 0);
+    let announced = record.moves_left();
+    let mut completed = 0;
     for _ in 0..STEPS_MAX {
         let Some(next) = advance(&record, MoveProgress::Complete) else { break };
         completed += record.moves_left() - next.moves_left();
@@ -207,7 +209,8 @@ fn unsafe_or_impossible_changes_are_refused() {
     let refusal = |change: Change| apply(&record, &change).unwrap_err();
     let fewer = refusal(alter("a", with(table(&[(2, 3)])), false)).to_string();
     assert!(fewer.contains("dc1 would have 0 replicas") && fewer.contains("--fewer-replicas"), "{fewer}");
-    let (asked, there) = (Level::Count(2), 1);
+    let asked = Level::Count(2);
+    let there = 1;
     assert_eq!(
         refusal(alter("a", with(table(&[(1, 1)])), true)),
         ChangeError::UnmeetableLevel { asked, there }
@@ -248,7 +251,8 @@ fn leaving_a_data_centre_and_disjoint_quorums_are_warned_of() {
             with_keyspace(Properties { read: Some(read), write: Some(write), ..with(table(before)) });
         record.warnings(&apply(&record, &alter("a", with(table(after)), true)).unwrap())
     };
-    let (two, local) = (Level::Count(2), Level::LocalQuorum);
+    let two = Level::Count(2);
+    let local = Level::LocalQuorum;
     let left = Warning::DataCentreLeft { keyspace: name("a"), dc: dc(1) };
     assert_eq!(warnings(local, local, &[(1, 3), (2, 2)], &[(2, 3)]), [left]);
     let disjoint = [Warning::QuorumsDisjoint { keyspace: name("a"), replicas: 5 }];

@@ -74,7 +74,9 @@ proptest! {
         let history = History::run(rule, &ops);
         for [a, b, c] in picks {
             let pick = |index: Index| &index.get(&history.snapshots).state;
-            let (a, b, c) = (pick(a), pick(b), pick(c));
+            let a = pick(a);
+            let b = pick(b);
+            let c = pick(c);
             let ab = merged(a, b);
             prop_assert_eq!(&ab, &merged(b, a));
             prop_assert_eq!(merged(&ab, c), merged(a, &merged(b, c)));
@@ -114,7 +116,8 @@ proptest! {
         }
         for [a, b] in picks {
             let pick = |index: Index| &index.get(&history.snapshots).state;
-            let (a, b) = (pick(a), pick(b));
+            let a = pick(a);
+            let b = pick(b);
             let ab = merged(a, b);
             prop_assert_eq!(&ab, &merged(b, a));
             prop_assert_eq!(&merged(a, a), a);

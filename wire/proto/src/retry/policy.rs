@@ -255,7 +255,8 @@ impl RetryPolicy {
                 self.error.maybe_applied = true;
                 self.unconfirmed = self.unconfirmed.saturating_add(1);
                 if needed > 0 && acked >= self.error.acked {
-                    (self.error.acked, self.error.needed) = (acked, needed);
+                    self.error.acked = acked;
+                    self.error.needed = needed;
                 }
                 self.error.cause = Cause::Unconfirmed(why.to_owned());
                 self.advance();

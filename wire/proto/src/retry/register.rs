@@ -181,7 +181,8 @@ mod tests {
         fn possibly_proposed_write_is_only_retried_and_never_fails(
             answers in prop::collection::vec(any_attempt(), 0..12),
         ) {
-            let (mut retries, mut answers) = (retries(), answers.into_iter());
+            let mut retries = retries();
+            let mut answers = answers.into_iter();
             let mut maybe_proposed = false;
             loop {
                 let left = if answers.len() > 0 { LEFT } else { Duration::ZERO };

@@ -238,7 +238,8 @@ fn every_message_is_accepted_from_its_senders_and_no_others() {
 
 #[test]
 fn a_node_without_a_ring_record_accepts_no_data_request_or_ring_change() {
-    let (operator, peer) = (Sender::Operator("alice"), Sender::Node("n1", node(1)));
+    let operator = Sender::Operator("alice");
+    let peer = Sender::Node("n1", node(1));
     for (sender, name, expected) in [
         (operator, "client put blind", Err(Denial::NoRing)),
         (operator, "client get", Err(Denial::NoRing)),

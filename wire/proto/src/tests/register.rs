@@ -46,7 +46,8 @@ fn replies() -> Vec<Reply> {
 
 pub(super) fn samples() -> Vec<Body> {
     let execute = |request| {
-        let (read_level, write_level) = (Some(Level::Quorum), None);
+        let read_level = Some(Level::Quorum);
+        let write_level = None;
         Box::new(ExecuteRequest {
             keyspace: KeyspaceName::default(),
             key: key(),

@@ -376,7 +376,8 @@ fn changes() -> Vec<Change> {
         ttl_ms: Some(300),
         compression: Some(Compression::Off),
     };
-    let (since, fewer_replicas) = (Some(RingVersion(3)), true);
+    let since = Some(RingVersion(3));
+    let fewer_replicas = true;
     let altered =
         ReplicationChange { name: name.clone(), properties: properties.clone(), since, fewer_replicas };
     vec![

@@ -32,7 +32,9 @@ pub(super) fn samples() -> Vec<Body> {
             batch,
         })))
     };
-    let (newest, gc_generation, replies) = (Hlc(8), GcGeneration(2), vec![vec![Reply::Integer(-1)], vec![]]);
+    let newest = Hlc(8);
+    let gc_generation = GcGeneration(2);
+    let replies = vec![vec![Reply::Integer(-1)], vec![]];
     let applied = Applied { state: STATE, is_edited: true, replies, newest, gc_generation };
     vec![
         execute(vec![members.clone()]),

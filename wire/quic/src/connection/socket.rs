@@ -109,8 +109,10 @@ mod tests {
     #[tokio::test]
     async fn no_packet_is_left_behind_after_a_full_or_partial_batch() {
         let bind = || UdpSocket::bind("127.0.0.1:0").unwrap();
-        let (sender, socket) = (bind(), Socket::new(bind()).unwrap());
-        let (mut storage, mut meta) = ([[0; 16]; BATCH_SIZE], [RecvMeta::default(); BATCH_SIZE]);
+        let sender = bind();
+        let socket = Socket::new(bind()).unwrap();
+        let mut storage = [[0; 16]; BATCH_SIZE];
+        let mut meta = [RecvMeta::default(); BATCH_SIZE];
         let mut buffers = storage.each_mut().map(|buffer| IoSliceMut::new(buffer));
         for packets in [1, BATCH_SIZE, 1, BATCH_SIZE + 1, 2 * BATCH_SIZE, 2] {
             for _ in 0..packets {

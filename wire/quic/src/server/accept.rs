@@ -48,7 +48,8 @@ pub(crate) async fn accept(shared: Arc<Shared>, bulk: bool) {
             incoming.refuse();
             continue;
         };
-        let (shared, assignment) = (Arc::clone(&shared), bound.workers.assign(&bound.runtime));
+        let shared = Arc::clone(&shared);
+        let assignment = bound.workers.assign(&bound.runtime);
         tokio::spawn(async move { begin_handshake(shared, incoming, assignment, slot, bulk) });
     }
 }
@@ -62,7 +63,8 @@ fn begin_handshake(
     slot: OwnedSemaphorePermit,
     bulk: bool,
 ) {
-    let (address, runtime) = (incoming.remote_address(), assignment.runtime());
+    let address = incoming.remote_address();
+    let runtime = assignment.runtime();
     let _inside = runtime.enter();
     let connecting = match incoming.accept() {
         Ok(connecting) => connecting,

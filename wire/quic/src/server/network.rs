@@ -63,7 +63,8 @@ impl NodeNetwork {
             runtime: Handle::current(),
             workers: Workers::default(),
         };
-        let (main, bulk) = (bound(main, config.quic), bound(bulk, config.bulk));
+        let main = bound(main, config.quic);
+        let bulk = bound(bulk, config.bulk);
         Ok(NodeNetwork(crate::server::lifecycle::run(config, inbound, tls, main, bulk)))
     }
 

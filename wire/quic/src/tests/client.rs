@@ -103,7 +103,9 @@ async fn outstanding_calls_are_bounded() {
         let connection = connection.clone();
         calls.spawn(async move { connection.call(Role::Coordinator, put(vec![1]), REFUSED_WITHIN).await });
     }
-    let (mut refused_here, mut refused_there, mut timed_out) = (0, 0, 0);
+    let mut refused_here = 0;
+    let mut refused_there = 0;
+    let mut timed_out = 0;
     while let Some(done) = calls.join_next().await {
         match done.unwrap() {
             Err(CallError::Busy) => refused_here += 1,
@@ -142,10 +144,12 @@ async fn calls_over_the_session_byte_limit_are_answered_or_refused() {
     let value = vec![7; 900_000];
     let mut calls = JoinSet::new();
     for _ in 0..20 {
-        let (connection, value) = (connection.clone(), value.clone());
+        let connection = connection.clone();
+        let value = value.clone();
         calls.spawn(async move { connection.call(Role::Coordinator, put(value), TIMEOUT).await });
     }
-    let (mut answered, mut refused) = (0, 0);
+    let mut answered = 0;
+    let mut refused = 0;
     while let Some(done) = calls.join_next().await {
         match done.unwrap().unwrap() {
             Body::Refused(Refusal::Busy) => refused += 1,

@@ -80,7 +80,8 @@ pub(super) struct Settings {
 
 impl Settings {
     pub fn new(credentials: Credentials) -> Settings {
-        let (limits, cluster) = (Limits::default(), ClusterCell::default());
+        let limits = Limits::default();
+        let cluster = ClusterCell::default();
         Settings { credentials, boot: 1, quic: LOOPBACK, bulk: LOOPBACK, limits, cluster, mute: false }
     }
 

@@ -6,7 +6,8 @@ use anser_proto::{Body, Refusal, Role};
 
 async fn pair() -> (Node, Node) {
     let ca = TestCa::new("prod");
-    let (a, b) = (ca.node("a"), ca.node("b"));
+    let a = ca.node("a");
+    let b = ca.node("b");
     a.add_peer(&b);
     (a, b)
 }

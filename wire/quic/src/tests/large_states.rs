@@ -16,7 +16,8 @@ fn pair(versions: &'static [Version]) -> (Node, Node) {
     let ca = TestCa::new("prod");
     let mut settings = Settings::patient(ca.credentials(Kind::Node, "b").with_versions(versions));
     settings.limits.bulk_receive_bytes_max = FRAME_BYTES_MAX;
-    let (sender, peer) = (ca.node("a"), Node::start(settings));
+    let sender = ca.node("a");
+    let peer = Node::start(settings);
     sender.add_peer(&peer);
     (sender, peer)
 }

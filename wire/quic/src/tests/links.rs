@@ -14,7 +14,8 @@ const TRIES: usize = 5;
 async fn simultaneous_dials_keep_one_connection_and_lose_no_message() {
     let ca = TestCa::new("prod");
     for _ in 0..5 {
-        let (a, b) = (ca.node("a"), ca.node("b"));
+        let a = ca.node("a");
+        let b = ca.node("b");
         a.add_peer(&b);
         b.add_peer(&a);
         tokio::join!(a.round_trips(b.id, 100), b.round_trips(a.id, 100));
@@ -23,7 +24,8 @@ async fn simultaneous_dials_keep_one_connection_and_lose_no_message() {
         }
         tokio::join!(a.round_trips(b.id, 100), b.round_trips(a.id, 100));
         for purpose in [Purpose::Control, Purpose::Data] {
-            let (ours, theirs) = (a.dialled_by_lower_id(b.id, purpose), b.dialled_by_lower_id(a.id, purpose));
+            let ours = a.dialled_by_lower_id(b.id, purpose);
+            let theirs = b.dialled_by_lower_id(a.id, purpose);
             assert_eq!(ours.is_some(), theirs.is_some());
             assert_eq!(ours, theirs, "both sides keep the same connection");
         }
@@ -33,7 +35,8 @@ async fn simultaneous_dials_keep_one_connection_and_lose_no_message() {
 #[tokio::test]
 async fn dialling_a_seed_connects_both_directions() {
     let ca = TestCa::new("prod");
-    let (a, b) = (ca.node("a"), ca.node("b"));
+    let a = ca.node("a");
+    let b = ca.node("b");
     a.handle.dial_seed(b.address());
     a.handle.dial_seed(a.address());
     a.sink.until(|events| events.peer_discovered == [(b.id, b.address())]).await;
@@ -77,7 +80,8 @@ async fn assert_moved_peer_replies(stale: SocketAddr, prepare: impl Fn(&Link)) {
 
 async fn moved_peer_replies(stale: SocketAddr, prepare: impl Fn(&Link)) -> bool {
     let ca = TestCa::new("prod");
-    let (a, b) = (ca.impatient_node("a"), ca.node("b"));
+    let a = ca.impatient_node("a");
+    let b = ca.node("b");
     a.handle.set_address(b.id, stale);
     a.handle.peer(b.id).unwrap().links().into_iter().for_each(|link| prepare(link));
     a.handle.send(vec![a.request(b.id, 1, 10)]);

@@ -76,7 +76,8 @@ fn presenting(leaf: &Credentials) -> impl FnOnce(&mut rustls::ClientConfig) + us
 
 #[tokio::test]
 async fn node_rejects_invalid_client_certificates_and_protocols() {
-    let (ours, theirs) = (TestCa::new("prod"), TestCa::new("prod"));
+    let ours = TestCa::new("prod");
+    let theirs = TestCa::new("prod");
     let node = ours.node("a");
     let good = ours.credentials(Kind::Client, "c");
     let session = dial_with(&good, node.address(), |_| {}).await;
@@ -101,7 +102,8 @@ async fn node_rejects_invalid_client_certificates_and_protocols() {
 
 #[tokio::test]
 async fn client_rejects_a_node_of_another_ca_or_cluster() {
-    let (ours, theirs) = (TestCa::new("prod"), TestCa::new("prod"));
+    let ours = TestCa::new("prod");
+    let theirs = TestCa::new("prod");
     let node = ours.node("a");
     let stranger = theirs.credentials(Kind::Client, "c");
     by_us(dial_with(&stranger, node.address(), |_| {}).await, Rejection::OtherAuthority);
@@ -140,7 +142,8 @@ async fn unexpected_node_receives_no_messages() {
     // The first request expires after this time. The second must connect within it, even on a busy machine.
     let limits = Limits { unconnected_wait_ms: 3_000, ..Limits::default() };
     let a = Node::start(Settings { limits, ..Settings::new(ca.credentials(Kind::Node, "a")) });
-    let (b, c) = (ca.node("b"), ca.node("c"));
+    let b = ca.node("b");
+    let c = ca.node("c");
     a.handle.set_address(c.id, b.address());
     a.handle.send(vec![a.request(c.id, 1, 10)]);
     a.sink.until(|events| events.rejected.contains(&"other node than expected")).await;
@@ -184,8 +187,10 @@ async fn start_fails_with_a_foreign_certificate_or_a_port_in_use() {
         };
         crate::NodeNetwork::start(config, Arc::new(super::harness::RecordingSink::default())).err()
     };
-    let (node, client) = (ca.credentials(Kind::Node, "a"), ca.credentials(Kind::Client, "a"));
-    let (node_id, client_id) = (node.identity().node, client.identity().node);
+    let node = ca.credentials(Kind::Node, "a");
+    let client = ca.credentials(Kind::Client, "a");
+    let node_id = node.identity().node;
+    let client_id = client.identity().node;
     assert!(matches!(start(client, client_id, LOOPBACK), Some(BindError::NotThisNode(_))));
     assert!(matches!(start(node.clone(), client_id, LOOPBACK), Some(BindError::NotThisNode(_))));
     let taken = std::net::UdpSocket::bind(LOOPBACK).unwrap();

@@ -32,7 +32,8 @@ fn since(node: &Node, peer: &Node, purpose: Purpose) -> tokio::time::Instant {
 
 #[tokio::test]
 async fn ca_is_rotated_without_interrupting_traffic() {
-    let (old, new) = (TestCa::new("prod"), TestCa::new("prod"));
+    let old = TestCa::new("prod");
+    let new = TestCa::new("prod");
     let holders = [Holder::new(&old, Kind::Node, "a"), Holder::new(&old, Kind::Node, "b")];
     let [a, b] = holders.each_ref().map(|one| Node::start(Settings::patient(one.credentials(&old, &[&old]))));
     a.add_peer(&b);
@@ -81,7 +82,8 @@ async fn ca_is_rotated_without_interrupting_traffic() {
 
 #[tokio::test]
 async fn renewal_rejects_credentials_of_another_node_or_cluster() {
-    let (authority, elsewhere) = (TestCa::new("prod"), TestCa::new("test"));
+    let authority = TestCa::new("prod");
+    let elsewhere = TestCa::new("test");
     let holder = Holder::new(&authority, Kind::Node, "a");
     let a = Node::start(Settings::patient(holder.credentials(&authority, &[&authority])));
     let expires = a.handle.certificate_expires_at_s();

@@ -17,10 +17,13 @@ async fn until_disconnected(node: &Node, peer: &Node) {
 
 #[tokio::test]
 async fn all_links_from_a_removed_ca_are_closed() {
-    let (old, new) = (TestCa::new("prod"), TestCa::new("prod"));
+    let old = TestCa::new("prod");
+    let new = TestCa::new("prod");
     let [a, b, c] = ["a", "b", "c"].map(|name| Holder::new(&old, Kind::Node, name));
     let start = |holder: &Holder, by| Node::start(Settings::patient(holder.credentials(by, &[&old, &new])));
-    let (node, stale, current) = (start(&a, &new), start(&b, &old), start(&c, &new));
+    let node = start(&a, &new);
+    let stale = start(&b, &old);
+    let current = start(&c, &new);
     for peer in [&stale, &current] {
         peer.add_peer(&node);
         peer.round_trips(node.id, 1).await;
@@ -36,7 +39,8 @@ async fn all_links_from_a_removed_ca_are_closed() {
 
 #[tokio::test]
 async fn a_busy_session_from_a_removed_ca_is_closed() {
-    let (old, new) = (TestCa::new("prod"), TestCa::new("prod"));
+    let old = TestCa::new("prod");
+    let new = TestCa::new("prod");
     let holder = Holder::new(&old, Kind::Node, "a");
     let node = Node::start(Settings { mute: true, ..Settings::new(holder.credentials(&old, &[&old])) });
     let session = old.client(Kind::Client).connect(node.address(), TIMEOUT).await.unwrap();
@@ -53,13 +57,15 @@ async fn a_busy_session_from_a_removed_ca_is_closed() {
 #[tokio::test]
 async fn expiry_closes_sessions_and_keeps_links() {
     let authority = TestCa::new("prod");
-    let (ca, expires) = (&authority.ca, SystemTime::now() + Duration::from_secs(5));
+    let ca = &authority.ca;
+    let expires = SystemTime::now() + Duration::from_secs(5);
     let short_lived = |kind| {
         let Holder(leaf) = Holder::new(&authority, kind, "b");
         let certificate = renew_until(&ca.certificate, &ca.key, &leaf, expires).unwrap();
         Credentials::from_pem(&ca.certificate, &certificate, &leaf.key).unwrap()
     };
-    let (node, peer) = (authority.node("a"), Node::start(Settings::patient(short_lived(Kind::Node))));
+    let node = authority.node("a");
+    let peer = Node::start(Settings::patient(short_lived(Kind::Node)));
     peer.add_peer(&node);
     peer.round_trips(node.id, 1).await;
     let expiring =
@@ -78,7 +84,8 @@ async fn expiry_closes_sessions_and_keeps_links() {
 #[tokio::test]
 async fn revocation_closes_connections_and_rejects_new_ones_with_a_reason_known_to_the_client() {
     let authority = TestCa::new("prod");
-    let (node, peer) = (authority.node("a"), authority.node("leaked"));
+    let node = authority.node("a");
+    let peer = authority.node("leaked");
     peer.add_peer(&node);
     peer.round_trips(node.id, 1).await;
     let connect = async |versions| {

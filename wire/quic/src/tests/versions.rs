@@ -24,7 +24,8 @@ async fn nodes_negotiate_the_newest_common_version_in_either_direction() {
         let node = |name, versions| {
             Node::start(Settings::patient(ca.credentials(Kind::Node, name).with_versions(versions)))
         };
-        let (a, b) = (node("a", ours), node("b", theirs));
+        let a = node("a", ours);
+        let b = node("b", theirs);
         a.add_peer(&b);
         a.round_trips(b.id, 10).await;
         a.sink.until(|events| events.versions.contains(&(b.id, expected))).await;

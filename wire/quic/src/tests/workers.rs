@@ -19,7 +19,8 @@ struct Worker {
 
 fn worker() -> Worker {
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
-    let (handle, (stop, stopped)) = (runtime.handle().clone(), oneshot::channel());
+    let handle = runtime.handle().clone();
+    let (stop, stopped) = oneshot::channel();
     let thread = thread::spawn(move || runtime.block_on(stopped)).thread().id();
     Worker { runtime: handle, thread, _stop: stop }
 }
@@ -46,7 +47,8 @@ async fn session(ca: &TestCa, node: &Node) -> (ClientConnection, ThreadId) {
 
 #[tokio::test]
 async fn sessions_go_to_the_worker_with_the_fewest_connections() {
-    let (ca, workers) = (TestCa::new("prod"), [worker(), worker(), worker()]);
+    let ca = TestCa::new("prod");
+    let workers = [worker(), worker(), worker()];
     let node = node(&ca, "a", &workers);
     let mut sessions = Vec::new();
     for _ in 0..6 {
@@ -69,7 +71,8 @@ async fn sessions_go_to_the_worker_with_the_fewest_connections() {
 
 #[tokio::test]
 async fn data_connections_run_on_workers_whichever_side_dials() {
-    let (ca, workers) = (TestCa::new("prod"), [worker(), worker()]);
+    let ca = TestCa::new("prod");
+    let workers = [worker(), worker()];
     let threads: HashSet<_> = workers.iter().map(|worker| Some(worker.thread)).collect();
     let [a, b] = ["a", "b"].map(|name| node(&ca, name, &workers));
     a.add_peer(&b);
@@ -83,7 +86,8 @@ async fn data_connections_run_on_workers_whichever_side_dials() {
 #[tokio::test(start_paused = true)]
 async fn worker_that_stops_running_tasks_is_detected() {
     let stalling = Builder::new_current_thread().build().unwrap();
-    let (watchdog, workers) = (Watchdog::default(), Workers::new(vec![stalling.handle().clone()]));
+    let watchdog = Watchdog::default();
+    let workers = Workers::new(vec![stalling.handle().clone()]);
     let mut failed = std::pin::pin!(watchdog.worker_failed(&workers));
     // The worker runs the first probe, and then nothing.
     assert!(tokio::time::timeout(std::time::Duration::ZERO, &mut failed).await.is_err());

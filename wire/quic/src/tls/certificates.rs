@@ -176,7 +176,8 @@ fn leaf_params(
     holder: &str,
     days: u32,
 ) -> Result<CertificateParams, CertificateError> {
-    let (cluster, holder) = (name(cluster)?, name(holder)?);
+    let cluster = name(cluster)?;
+    let holder = name(holder)?;
     let mut params = params_valid_for(days)?;
     params.distinguished_name.push(DnType::CommonName, dns_name(cluster, holder));
     params.subject_alt_names = vec![
@@ -318,7 +319,8 @@ mod tests {
 
     #[test]
     fn key_of_another_ca_issues_nothing() {
-        let (old, new) = (create_ca("prod").unwrap(), create_ca("prod").unwrap());
+        let old = create_ca("prod").unwrap();
+        let new = create_ca("prod").unwrap();
         let error = issue(&old.certificate, &new.key, "prod", Kind::Node, "n1", 1).err().unwrap();
         assert!(error.to_string().contains("does not match"), "{error}");
         let both = old.certificate.clone() + &new.certificate;

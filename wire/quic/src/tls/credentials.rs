@@ -63,7 +63,9 @@ impl Credentials {
                 Err(why) => Err(CredentialsError { file, why: why.to_string() }),
             }
         };
-        let (ca, certificate, key) = (read(ca)?, read(certificate)?, read(key)?);
+        let ca = read(ca)?;
+        let certificate = read(certificate)?;
+        let key = read(key)?;
         Credentials::build(
             &Source { file: &ca.0, pem: &ca.1 },
             &Source { file: &certificate.0, pem: &certificate.1 },
@@ -220,7 +222,8 @@ mod tests {
     fn secrets_depend_only_on_key_and_purpose() {
         let ca = create_ca("prod").unwrap();
         let make = || issue(&ca.certificate, &ca.key, "prod", Kind::Node, "n1", 10).unwrap();
-        let (one, two) = (make(), make());
+        let one = make();
+        let two = make();
         let load = |pair: &crate::PemPair| {
             Credentials::from_pem(&ca.certificate, &pair.certificate, &pair.key).unwrap()
         };

@@ -153,7 +153,9 @@ pub(crate) fn uri(cluster: &str, kind: Kind, name: &str) -> String {
 
 fn parse_uri(uri: &str) -> Option<(&str, Kind, &str)> {
     let mut parts = uri.strip_prefix(SCHEME)?.split('/');
-    let (cluster, kind, name) = (parts.next()?, parts.next()?, parts.next()?);
+    let cluster = parts.next()?;
+    let kind = parts.next()?;
+    let name = parts.next()?;
     let kind = Kind::ALL.into_iter().find(|known| known.name() == kind)?;
     (parts.next().is_none() && is_name(cluster) && is_name(name)).then_some((cluster, kind, name))
 }

@@ -38,7 +38,8 @@ pub(crate) fn hello(request: &Request) -> Parsed {
         Some(Some(_)) => return Err(Frame::error("NOPROTO unsupported protocol version")),
         Some(None) => return Err(error("Protocol version is not an integer or out of range")),
     };
-    let (mut credentials, mut name) = (None, None);
+    let mut credentials = None;
+    let mut name = None;
     let mut options = request.rest(2);
     while let [option, rest @ ..] = options {
         options = match rest {
@@ -87,7 +88,8 @@ pub(crate) fn set_name(request: &Request) -> Parsed {
 }
 
 pub(crate) fn set_info(request: &Request) -> Parsed {
-    let (attribute, value) = (excerpt(request.at(2)?), request.at(3)?);
+    let attribute = excerpt(request.at(2)?);
+    let value = request.at(3)?;
     match attribute.to_ascii_lowercase().as_str() {
         "lib-name" => client(ClientAction::SetLibraryName(label(value, &attribute)?)),
         "lib-ver" => client(ClientAction::SetLibraryVersion(label(value, &attribute)?)),

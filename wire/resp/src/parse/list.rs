@@ -49,7 +49,9 @@ pub(crate) fn remove(request: &Request) -> Parsed {
 }
 
 pub(crate) fn find(request: &Request) -> Parsed {
-    let (mut rank, mut count, mut compared_max) = (1, None, 0);
+    let mut rank = 1;
+    let mut count = None;
+    let mut compared_max = 0;
     for option in request.rest(3).chunks(2) {
         match option {
             [name, value] if is(name, "rank") => rank = signed_count(value)?,

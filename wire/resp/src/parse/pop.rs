@@ -18,7 +18,8 @@ pub(crate) enum Source {
 impl Source {
     /// `count` is `None` for the commands that pop one element, and do not nest it in their reply.
     fn action(self, names: &[Bytes], from: End, count: Option<u64>, blocking: Blocking) -> Parsed {
-        let (is_nested, count) = (count.is_some(), count.unwrap_or(1));
+        let is_nested = count.is_some();
+        let count = count.unwrap_or(1);
         let (command, probe) = match self {
             Source::List => {
                 (Command::List(ListCommand::Pop { from, count }), Command::List(ListCommand::Length))

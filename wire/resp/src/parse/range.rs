@@ -56,13 +56,17 @@ pub(crate) fn remove(request: &Request, by: By) -> Parsed {
 /// `ZRANGE` and its older forms, whose names fix `by` and `from`.
 pub(crate) fn read(request: &Request, fixed: Option<(By, End)>) -> Parsed {
     let (mut by, mut from) = fixed.unzip();
-    let (mut has_scores, mut offset, mut limit) = (false, 0, -1);
+    let mut has_scores = false;
+    let mut offset = 0;
+    let mut limit = -1;
     let mut options = request.rest(4);
     while let [option, rest @ ..] = options {
         options = rest;
         match rest {
             [first, second, rest @ ..] if is(option, "limit") => {
-                (offset, limit, options) = (integer(first)?, integer(second)?, rest);
+                offset = integer(first)?;
+                limit = integer(second)?;
+                options = rest;
             }
             _ if is(option, "withscores") => has_scores = true,
             _ if is(option, "rev") && from.is_none() => from = Some(End::Back),
@@ -71,7 +75,8 @@ pub(crate) fn read(request: &Request, fixed: Option<(By, End)>) -> Parsed {
             _ => return Err(errors::syntax()),
         }
     }
-    let (by, from) = (by.unwrap_or(By::Rank), from.unwrap_or(End::Front));
+    let by = by.unwrap_or(By::Rank);
+    let from = from.unwrap_or(End::Front);
     if by == By::Rank && limit != -1 {
         return Err(error(
             "syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
@@ -80,7 +85,8 @@ pub(crate) fn read(request: &Request, fixed: Option<(By, End)>) -> Parsed {
     if by == By::Name && has_scores {
         return Err(error("syntax error, WITHSCORES not supported in combination with BYLEX"));
     }
-    let (first, last) = (request.at(2)?, request.at(3)?);
+    let first = request.at(2)?;
+    let last = request.at(3)?;
     let range =
         if by != By::Rank && from == End::Back { by.range(last, first) } else { by.range(first, last) }?;
     let (skip, limit) = match u64::try_from(offset) {

@@ -56,8 +56,8 @@ fn malformed_and_oversized_requests_are_errors() {
 
 #[test]
 fn announced_lengths_allocate_nothing() {
-    let (mut decoder, mut input) =
-        (Decoder::new(Limits::AFTER_LOGIN), BytesMut::from("*200000\r\n$30000000\r\nab"));
+    let mut decoder = Decoder::new(Limits::AFTER_LOGIN);
+    let mut input = BytesMut::from("*200000\r\n$30000000\r\nab");
     assert_eq!(decoder.decode(&mut input), Ok(None));
     assert!(decoder.held_bytes() + input.capacity() < 1024);
 }

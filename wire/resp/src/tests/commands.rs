@@ -17,7 +17,8 @@ fn replay(transcript: &str) {
     for line in transcript.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let (request, expected) = line.split_once(" => ").unwrap();
         let reply = server.run(&words(request));
-        let (resp2, resp3) = (shown(&reply, Protocol::Resp2), shown(&reply, Protocol::Resp3));
+        let resp2 = shown(&reply, Protocol::Resp2);
+        let resp3 = shown(&reply, Protocol::Resp3);
         assert_eq!(shown(&reply.into_resp2(), Protocol::Resp2), resp2);
         let actual = if resp2 == resp3 { resp2 } else { format!("{resp2} | {resp3}") };
         if actual != expected {

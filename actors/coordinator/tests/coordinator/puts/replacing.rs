@@ -10,7 +10,8 @@ use anser_proto::{Body, Version};
 
 /// A replacing put in the keyspace that rejects blind writes, a millisecond after the sample states.
 fn replacing(read: Option<&str>) -> PutRequest {
-    let (keyspace, issued) = (name_of("careful"), Hlc::from_ms(WALL_MS + 1));
+    let keyspace = name_of("careful");
+    let issued = Hlc::from_ms(WALL_MS + 1);
     PutRequest { keyspace, issued, context: replace::context(read), ..put_minted_by(true) }
 }
 

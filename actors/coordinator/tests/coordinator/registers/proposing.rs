@@ -269,7 +269,8 @@ fn refused_timestamp_invites_a_new_request_only_after_a_first_attempt() {
     for (issued_ms, retry, expected) in table {
         let mut bank = Bank { floor: Hlc::from_ms(WALL_MS - 5), ..Bank::new() };
         let mut request = bank.request(INCREMENT);
-        (request.request.issued, request.request.retry) = (Hlc::from_ms(issued_ms), retry);
+        request.request.issued = Hlc::from_ms(issued_ms);
+        request.request.retry = retry;
         let sent = bank.send(request);
         assert_eq!(outcome(&bank.finish(sent)), expected, "{issued_ms} {retry}");
     }

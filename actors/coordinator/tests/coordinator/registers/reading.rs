@@ -59,8 +59,8 @@ fn unclean_and_expired_states_are_never_read_fast() {
 
     let mut bank = Bank::new();
     let earlier = Proposer { clock: Hlc::from_ms(WALL_MS - 100), ..bank.proposer(99) };
-    let (mut lease, requests) =
-        (Register::default(), [bank.request(write("v", Expiry::AfterMs(50))).request]);
+    let mut lease = Register::default();
+    let requests = [bank.request(write("v", Expiry::AfterMs(50))).request];
     let Step::Preparing(ballot) = lease.propose(&earlier, None, &requests) else { panic!("not prepared") };
     lease.propose(&earlier, Some(ballot), &requests);
     assert!(lease.entry().is_some());

@@ -64,7 +64,8 @@ fn crash_of_the_proposer_between_commands_does_not_make_the_next_one_unknown() {
 fn context_of_a_collection_has_its_revision_but_is_read_only() {
     let mut bank = Bank::new();
     bank.execute(add("x"));
-    let (keyspace, key) = (name_of("bank"), bank.key.clone());
+    let keyspace = name_of("bank");
+    let key = bank.key.clone();
     let sent = bank.rig.get(GetRequest { keyspace: keyspace.clone(), key: key.clone(), level: None });
     let Outcome::Get(got) = outcome(&bank.finish(sent)) else { panic!("the get failed") };
     assert!(RevisionToken::peek(&got.context).is_some_and(|token| token.0.is_some()));

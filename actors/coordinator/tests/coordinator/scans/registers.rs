@@ -21,7 +21,8 @@ const WRITTEN: Hlc = Hlc((WALL_MS - 10) << 16);
 /// Adopts a ring of `members` nodes in which `strict` is linearizable, and has `version` as its epoch.
 fn adopt(rig: &mut Rig, members: u8, version: u64) -> Vec<Envelope> {
     let mut record = record(members);
-    (record.step, record.keyspaces[1].since) = (RingVersion(version), RingVersion(version));
+    record.step = RingVersion(version);
+    record.keyspaces[1].since = RingVersion(version);
     record.linearizable.insert(KeyspaceId(2));
     rig.record = Arc::new(record);
     rig.handle(Event::Fact(Fact::RingAdopted(Arc::clone(&rig.record))))
@@ -58,7 +59,8 @@ fn register(commands: &[Command]) -> Register {
     let mut register = Register::default();
     register.propose(&proposer, None, &[]);
     for (command, seq) in commands.iter().zip(1..) {
-        let (rid, commands) = (RequestId { writer: 1, seq }, vec![command.clone()]);
+        let rid = RequestId { writer: 1, seq };
+        let commands = vec![command.clone()];
         register.propose(
             &proposer,
             Some(register.promised()),

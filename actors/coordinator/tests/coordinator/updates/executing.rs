@@ -210,7 +210,9 @@ fn fallback_executes_but_proves_nothing_without_edits() {
 fn local_replica_gets_a_purge_at_level_all_whatever_the_rank_and_the_blind_rule() {
     let mut store = Store::with_executors("careful", 3, [2, 3, 1]);
     store.write_to(&[2, 1, 3], add("x"), 0);
-    let (expiry, presence, comparison) = (Expiry::AtMs(WALL_MS + 5), Presence::Any, Comparison::Any);
+    let expiry = Expiry::AtMs(WALL_MS + 5);
+    let presence = Presence::Any;
+    let comparison = Comparison::Any;
     store.write_to(&[2, 1, 3], Command::Key(KeyCommand::Expire { expiry, presence, comparison }), 0);
     // The client's clock takes the coordinator's past the deadline.
     let mut purge = ExecuteRequest::purge(name_of("careful"), store.key.clone());

@@ -14,7 +14,8 @@ fn answer(store: &mut Store, sent: &Envelope, outcome: Outcome) -> Vec<Envelope>
 }
 
 fn succeed(store: &mut Store, sent: &Envelope) -> Vec<Envelope> {
-    let (replies, step) = (vec![Reply::Integer(7)], RingVersion(1));
+    let replies = vec![Reply::Integer(7)];
+    let step = RingVersion(1);
     answer(
         store,
         sent,

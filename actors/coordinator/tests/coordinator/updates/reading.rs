@@ -49,7 +49,8 @@ fn get_renders_a_collection_and_only_a_blind_or_replacing_put_overwrites_it() {
     let Outcome::Get(got) = outcome(&store.finish(sent)) else { panic!("the get failed") };
     assert_eq!(got.versions[0].value, RENDERED);
 
-    let (key, issued) = (store.key.clone(), Hlc::from_ms(WALL_MS + 1));
+    let key = store.key.clone();
+    let issued = Hlc::from_ms(WALL_MS + 1);
     let with = |context| PutRequest { key: key.clone(), issued, context, ..put_minted_by(true) };
     let refused = store.rig.put(with(ContextArg::Token(got.context.clone())));
     assert!(matches!(failure(&refused), Failure::BadContext(why) if why.contains("read-only")));
@@ -66,10 +67,13 @@ fn scan_returns_collections_rendered_or_typed() {
     store.write_to(&[1], add("x"), 0);
     let state = store.states[&1].encode();
     let mut scan = |has_values, is_typed| {
-        let (keyspace, partition, prefix) = (KeyspaceId(1), PartitionId(3), Bytes::new());
+        let keyspace = KeyspaceId(1);
+        let partition = PartitionId(3);
+        let prefix = Bytes::new();
         let keys =
             KeySelection { keyspace, partition, first: 0, last: 9, prefix, has_values, defers_large: false };
-        let (keyspace, level) = (name_of("default"), Some(Level::Count(1)));
+        let keyspace = name_of("default");
+        let level = Some(Level::Count(1));
         let request = ScanRequest { keyspace, keys, level, all_reachable: false, is_typed };
         let sent = store.rig.client(ClientRequest::Scan(Box::new(request)));
         let fingerprint = KeyFingerprint { position: 1, hash: 1 };

@@ -40,7 +40,8 @@ fn set_is_minted_again_elsewhere_after_a_crash() {
     let again = store.rig.refuse(&mint[0], Refusal::Crashed);
     let Body::ForwardPut(put) = &again[0].body else { panic!("{again:?}") };
     assert_eq!((put.rid, put.issued, put.retry), (write.rid, write.issued, true));
-    let (step, level) = (RingVersion(1), put.level.unwrap());
+    let step = RingVersion(1);
+    let level = put.level.unwrap();
     let receipt = PutReceipt { replicas: 3, durable: 2, fallbacks: 0, step, level };
     let outcome = Outcome::Put(PutReply { context: String::new(), receipt });
     let sent = store.rig.answer(&again[0], Body::ForwardPutReply(ClientReply { clock: put.issued, outcome }));

@@ -109,7 +109,8 @@ fn malformed_requests_are_refused() {
     let mut malformed = vec![prepare(Ballot { time: Hlc(0), owner: 2 }), accept(&unclean)];
     malformed.extend([Register::default(), Register::promise(ballot(5))].iter().map(accept));
     for state in [Bytes::from_static(&[3, 0xff]), foreign(1, "a").encode()] {
-        let (requests, learned) = (vec![put(1, "a")], Some(state.clone()));
+        let requests = vec![put(1, "a")];
+        let learned = Some(state.clone());
         malformed.push(RegisterAction::Propose { requests, learned, prepared: None });
         malformed.push(RegisterAction::Accept { state });
     }
@@ -124,7 +125,8 @@ fn malformed_requests_are_refused() {
 fn low_disk_space_admits_deletes_and_slow_reads_and_a_full_disk_only_reads() {
     let stored = proposal(ballot(5), put(1, "a"));
     let next = |request| accept(&successor(stored.clone(), ballot(9), request));
-    let (get, increment) = (request(2, Command::Get), request(2, Command::Increment { by: 1 }));
+    let get = request(2, Command::Get);
+    let increment = request(2, Command::Increment { by: 1 });
     // Each action with the lowest level that admits it.
     let table = [
         (propose(put(2, "b"), None), SpaceLevel::Enough),

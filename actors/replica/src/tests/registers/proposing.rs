@@ -7,7 +7,8 @@ use crate::tests::rebuild::answer_with_empty_pages;
 fn a_first_write_prepares_and_later_writes_of_the_owner_do_not() {
     let mut bench = empty();
     let owner = bench.read_register().1;
-    let (ballot, gc_generation) = (Ballot { time: Hlc::from_ms(WALL_MS), owner }, GcGeneration(0));
+    let ballot = Ballot { time: Hlc::from_ms(WALL_MS), owner };
+    let gc_generation = GcGeneration(0);
     let preparing = RegisterReply::Preparing { ballot, known: ProposalId::default(), gc_generation };
     assert_eq!(bench.send(propose(put(1, "a"), None)), [reply(preparing)]);
     assert_eq!(bodies(bench.sync()), [DURABLE]);
@@ -52,7 +53,8 @@ fn a_higher_promise_ends_ownership_and_voids_a_prepared_ballot() {
     bench.vote(prepare(ballot(5)));
     let prepared = bench.preparing(propose(put(2, "b"), None));
     assert!(prepared > ballot(5));
-    let (requests, learned) = (vec![put(2, "b")], Some(encode(&Register::promise(ballot(9)))));
+    let requests = vec![put(2, "b")];
+    let learned = Some(encode(&Register::promise(ballot(9))));
     assert!(
         bench.preparing(RegisterAction::Propose { requests, learned, prepared: Some(prepared) }) > ballot(9)
     );
@@ -115,7 +117,8 @@ fn a_confirmation_needs_no_disk_access_and_survives_tombstone_gc() {
 #[test]
 fn a_state_learned_in_an_earlier_gc_generation_is_not_merged() {
     let mut bench = empty();
-    let (header, prepared) = (bench.local(), Some(bench.preparing(propose(put(2, "b"), None))));
+    let header = bench.local();
+    let prepared = Some(bench.preparing(propose(put(2, "b"), None)));
     bench.replica.shard.status.raise_fence(Fence { gc_generation: GcGeneration(1), floor: Hlc(0) });
     let learned = Some(encode(&proposal(ballot(5), put(1, "collected"))));
     let action = RegisterAction::Propose { requests: vec![put(2, "b")], learned, prepared };

@@ -155,7 +155,8 @@ fn every_replica_in_another_data_centre_is_read() {
 
 #[test]
 fn a_lost_source_says_so_for_every_keyspace_of_the_partition() {
-    let (mut ring, available) = (linearizable(ring()), KeyspaceId(2));
+    let mut ring = linearizable(ring());
+    let available = KeyspaceId(2);
     ring.keyspaces.push(Keyspace { id: available, ..ring.keyspaces[0].clone() });
     let mut bench = started(replacement_config(1), FakeDisk::default(), ring);
     let (seq, answers) = bench.ask_page("k", None);

@@ -15,7 +15,8 @@ fn under_higher_promise(mut register: Register) -> Register {
 /// A sole replica that has held `register` for an hour.
 fn holding(register: &Register, floor_ms: u64) -> Bench {
     let mut bench = started(config(1), FakeDisk::default(), replicated(1, 1));
-    let (place, state) = (bench.place(&key("k")), encode(register));
+    let place = bench.place(&key("k"));
+    let state = encode(register);
     bench.ask(bench.local(), ReplicaRequest::StoreState { place, key: key("k"), state });
     bench.sync();
     assert_eq!(bench.register(), *register);
@@ -27,7 +28,8 @@ fn holding(register: &Register, floor_ms: u64) -> Bench {
 #[test]
 fn only_the_selected_clean_tombstone_below_the_floor_is_erased() {
     let tombstone = proposal(ballot(1), delete(1));
-    let (unclean, value) = (under_higher_promise(tombstone.clone()), proposal(ballot(1), put(1, "v")));
+    let unclean = under_higher_promise(tombstone.clone());
+    let value = proposal(ballot(1), put(1, "v"));
     let next = successor(tombstone.clone(), ballot(1), delete(2));
     for (stored, selected, floor_ms, is_erased) in [
         (&tombstone, &tombstone, FLOOR_MS, true),
@@ -39,7 +41,8 @@ fn only_the_selected_clean_tombstone_below_the_floor_is_erased() {
         (&value, &value, FLOOR_MS, false),
     ] {
         let mut bench = holding(stored, floor_ms);
-        let (place, state) = (bench.place(&key("k")), encode(selected));
+        let place = bench.place(&key("k"));
+        let state = encode(selected);
         bench.ask(bench.local(), ReplicaRequest::PurgeState { place, key: key("k"), state });
         bench.sync();
         assert_eq!(bench.register(), if is_erased { Register::default() } else { stored.clone() });
@@ -49,7 +52,8 @@ fn only_the_selected_clean_tombstone_below_the_floor_is_erased() {
 #[test]
 fn other_dead_registers_are_decided_by_a_read() {
     let tombstone = proposal(ballot(1), delete(1));
-    let (value, expiry) = (operation::Value::Bytes("v".into()), Expiry::AfterMs(5));
+    let value = operation::Value::Bytes("v".into());
+    let expiry = Expiry::AfterMs(5);
     let expired = request(1, Command::Put { value, expiry, condition: Condition::None });
     for (register, needs_read) in [
         (Register::promise(ballot(1)), true),

@@ -91,7 +91,8 @@ fn a_refused_batch_is_not_executed() {
         let mut config = config(1);
         config.limits.pending_max = 1;
         let mut bench = started(config, FakeDisk::default(), ring());
-        let (mut header, mut request) = (Header::default(), bench.batch("k", &[add(&["a"])]));
+        let mut header = Header::default();
+        let mut request = bench.batch("k", &[add(&["a"])]);
         spoil(&mut bench, &mut header, &mut request);
         let (_, answers) = bench.ask(header, ReplicaRequest::ApplyCommands(Box::new(request)));
         assert_eq!(refusal(&answers), Some(expected));

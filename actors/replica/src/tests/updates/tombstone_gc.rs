@@ -26,7 +26,8 @@ fn age(bench: &mut Bench) -> Hlc {
 /// Runs one stage of GC, and executes the purges that it requests. Returns their number.
 fn run_stage(bench: &mut Bench, request: SyncRequest) -> usize {
     let syncer = Address { node: member(1).node, role: Role::Syncer, slot: 0 };
-    let (to, op) = (Address { role: Role::Replica, ..syncer }, OpId { generation: 4, seq: 99 });
+    let to = Address { role: Role::Replica, ..syncer };
+    let op = OpId { generation: 4, seq: 99 };
     let body = Body::Sync(request);
     bench.sent.push(Envelope { from: syncer, to, op, step: bench.ring.step, deadline: FAR_DEADLINE, body });
     let mut purges = 0;
@@ -97,7 +98,8 @@ fn absent_keys_are_erased_after_at_most_one_purge_and_live_keys_stay() {
 fn only_the_selected_cells_are_erased_and_only_if_none_is_left_and_the_floor_covers_them() {
     let after = |state: &KeyState, commands: &[Command]| updated_elsewhere(state.clone(), commands);
     let live = after(&KeyState::default(), &[add(&["a"])]);
-    let (emptied, expired) = (after(&live, &[remove(&["a"])]), after(&live, &[expire_in(5)]));
+    let emptied = after(&live, &[remove(&["a"])]);
+    let expired = after(&live, &[expire_in(5)]);
     let emptied_again = after(&emptied, &[add(&["b"]), remove(&["b"])]);
     let tombstone = after(&foreign(1, "v"), &[Command::Key(KeyCommand::Delete)]);
     let revived = after(&tombstone, &[add(&["a"])]);
@@ -116,7 +118,8 @@ fn only_the_selected_cells_are_erased_and_only_if_none_is_left_and_the_floor_cov
         if raises_floor {
             age(&mut bench);
         }
-        let (place, state) = (bench.place(&key("k")), selected.encode());
+        let place = bench.place(&key("k"));
+        let state = selected.encode();
         bench.ask(Header::default(), ReplicaRequest::PurgeState { place, key: key("k"), state });
         bench.sync();
         assert_eq!(bench.state_of("k"), if is_erased { KeyState::default() } else { stored.clone() });

@@ -25,7 +25,8 @@ fn an_id_is_saved_once_per_partition_and_reused_after_a_restart() {
     bench.submit(bench.batch("k", &[add(&["a"])]));
     assert!(matches!(bench.disk.asked.make_contiguous(), [DiskRequest::Save { .. }]));
     bench.serve_disk();
-    let (first, writer) = (applied(&bench.sync()), bench.writer("k"));
+    let first = applied(&bench.sync());
+    let writer = bench.writer("k");
 
     let mut bench = bench.after_power_cut();
     assert!(writer.is_some() && bench.writer("k") == writer);

@@ -80,7 +80,8 @@ struct Dropping {
 
 impl Dropping {
     fn new() -> Dropping {
-        let (store, map) = (Store::default(), BTreeMap::new());
+        let store = Store::default();
+        let map = BTreeMap::new();
         Dropping { engine: Engine::new(LIMITS), store, map, frozen: Vec::new() }
     }
 
@@ -89,7 +90,8 @@ impl Dropping {
             self.flush();
         }
         let lsn = Lsn(self.store.log.len() as u64 + 1);
-        let (key, state) = (key(number), state(number, length));
+        let key = key(number);
+        let state = state(number, length);
         let before = get(&mut self.engine, &self.store, &key, &mut |_| ());
         assert_eq!(before.as_ref(), self.map.get(&number), "{number}");
         let replaces = superseded(&key, before.as_ref());

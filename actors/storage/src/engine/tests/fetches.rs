@@ -81,7 +81,9 @@ fn blocks_of_group_0(model: &Model) -> usize {
 fn scan_reads_ahead_and_fetches_no_block_twice() {
     let mut model = flushed_model(300, 0);
     let mut scan = Scan::new(PartitionId(0), None, 1000, 20_000);
-    let (mut pages, mut keys, mut blocks) = (0, 0, 0);
+    let mut pages = 0;
+    let mut keys = 0;
+    let mut blocks = 0;
     loop {
         let (page, asked) = page(&mut model, &mut scan);
         // Only the first page gets no read-ahead.
@@ -131,7 +133,9 @@ fn scan_of_large_states_holds_few_blocks() {
     (0..40).for_each(|number| model.insert(number * 3, 300_000));
     model.flush();
     let mut scan = Scan::new(PartitionId(0), None, 1000, 128 << 10);
-    let (mut fetches, mut keys, mut more) = (0, 0, true);
+    let mut fetches = 0;
+    let mut keys = 0;
+    let mut more = true;
     while more {
         match model.engine.scan(&mut scan) {
             ScanStep::Fetch(ranges) => {

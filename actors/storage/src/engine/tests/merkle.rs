@@ -97,7 +97,8 @@ impl Driver {
             self.flush(None);
         }
         let lsn = Lsn(self.store.log.len() as u64 + 1);
-        let (key, state) = (key(number), state(number, length));
+        let key = key(number);
+        let state = state(number, length);
         let before = get(&mut self.engine, &self.store, &key, &mut |_| ());
         let replaces = superseded(&key, before.as_ref());
         let encoded = record::encode(&key, &state, replaces);
@@ -240,7 +241,8 @@ fn sstables_limit_tree_depth_until_the_oldest_is_compacted() {
     driver.merge(0, 0, 2);
     check(&mut driver.engine, &driver.store, &"a full compaction");
     assert_eq!(depth(&driver), 1);
-    let (cache, trees) = (driver.engine.cache.bytes_max(), driver.engine.tree_bytes());
+    let cache = driver.engine.cache.bytes_max();
+    let trees = driver.engine.tree_bytes();
     let index = driver.engine.index_bytes();
     assert_eq!(cache, driver.limits.cache_bytes_given(trees + index), "SSTable metadata shrinks the cache");
     assert!(index > 0 && cache < driver.limits.cache_bytes, "beside {trees} and {index} bytes");

@@ -24,11 +24,14 @@ fn memtable_tombstones_are_found_incrementally() {
         let state = if number % 2 == 0 { deleted(u64::from(number) + 1) } else { state(number, 1) };
         put(&mut engine, number, state, u64::from(number) + 1);
     }
-    let (mut found, mut parts, mut rest) = (Vec::new(), 0, Some(Bytes::new()));
+    let mut found = Vec::new();
+    let mut parts = 0;
+    let mut rest = Some(Bytes::new());
     while let Some(from) = rest.take() {
         let (part, next) = engine.memtable_tombstones(&from);
         found.extend(part);
-        (parts, rest) = (parts + 1, next);
+        parts = parts + 1;
+        rest = next;
     }
     assert_eq!((found.len(), parts), (TOMBSTONE_SEARCH_MAX / 2 + 5, 2));
     assert!(found.iter().all(|(_, from_ms)| *from_ms == 7) && found.is_sorted());

@@ -105,7 +105,8 @@ fn of_group(
     for (tree, delta) in found.iter() {
         let stored = stored.of(tree).map_or(&[][..], |delta| delta.leaves());
         if stored != delta.leaves() {
-            let (partition, keyspace) = (tree.partition.0, tree.keyspace.0);
+            let partition = tree.partition.0;
+            let keyspace = tree.keyspace.0;
             return Ok(Some(format!(
                 "the Merkle leaves of keyspace {keyspace} in partition {partition} do not match the keys"
             )));

@@ -171,7 +171,8 @@ impl<'a, T: TreeStore> Reader<'a, T> {
 
     /// Verifies the totals, after all blocks have been read.
     fn check_totals(&self) -> Result<(), String> {
-        let (keys, expected) = (self.seen.keys, self.table.entries());
+        let keys = self.seen.keys;
+        let expected = self.table.entries();
         if keys != expected {
             return Err(format!("found {keys} keys, but the metadata lists {expected}"));
         }

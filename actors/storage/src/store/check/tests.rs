@@ -131,12 +131,14 @@ fn values(trees: &Memory) -> Vec<(TreeName, Vec<u8>, usize)> {
 
 /// A bare promise, a tombstone and an expired value.
 fn registers_without_a_value() -> [Bytes; 3] {
-    let (ballot, condition) = (Ballot { time: Hlc::from_ms(1), owner: 7 }, Condition::None);
+    let ballot = Ballot { time: Hlc::from_ms(1), owner: 7 };
+    let condition = Condition::None;
     let value = Value::Bytes(Bytes::from_static(b"expired"));
     let commands =
         [Command::Delete { condition }, Command::Put { value, expiry: Expiry::AtMs(2), condition }];
     let [deleted, expired] = commands.map(|command| {
-        let (mut register, clock) = (Register::promise(ballot), ballot.time);
+        let mut register = Register::promise(ballot);
+        let clock = ballot.time;
         let proposer = Proposer {
             owner: 7,
             clock,
@@ -155,7 +157,8 @@ fn registers_without_a_value() -> [Bytes; 3] {
 
 #[test]
 fn registers_without_a_value_survive_a_full_compaction_and_pass_the_check() {
-    let (trees, mut manifest) = (Memory::default(), Manifest { next_table: 5, ..Manifest::default() });
+    let trees = Memory::default();
+    let mut manifest = Manifest { next_table: 5, ..Manifest::default() };
     let mut entries = Vec::new();
     for (number, state) in (1..).zip(registers_without_a_value()) {
         let fingerprint = fingerprint_of(key(number).as_bytes(), &state).unwrap();
@@ -185,7 +188,11 @@ fn intact_store_passes_with_correct_statistics() {
     let (trees, manifest) = store();
     trees.put(TreeName::Table(TableId(9)), b"left by a crash", b"x").unwrap();
     assert_eq!(corruptions(&trees), []);
-    let (mut keys, mut records, mut unflushed, mut slots, mut bytes) = (0, 0, 0, 0, 0);
+    let mut keys = 0;
+    let mut records = 0;
+    let mut unflushed = 0;
+    let mut slots = 0;
+    let mut bytes = 0;
     for finding in findings(&trees) {
         match finding {
             Finding::Manifest(found, _) => assert_eq!(found, manifest),

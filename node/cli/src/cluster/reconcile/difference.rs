@@ -41,7 +41,8 @@ pub(super) struct Difference {
 
 impl Difference {
     pub fn between(listed: &[NodeName], members: &[Member], only: Option<Only>) -> Difference {
-        let (adds, removes) = (only != Some(Only::Remove), only != Some(Only::Add));
+        let adds = only != Some(Only::Remove);
+        let removes = only != Some(Only::Add);
         let mut difference = Difference::default();
         for member in members {
             let names = match (listed.contains(&member.name), member.is_leaving) {

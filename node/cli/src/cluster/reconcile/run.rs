@@ -73,7 +73,9 @@ impl<'a> Run<'a> {
         let mut profile = args.client.operator_profile()?;
         let further: Vec<_> = listed.values().filter(|host| !profile.hosts.contains(host)).cloned().collect();
         profile.hosts.extend(further);
-        let (survey, started, report) = (Survey::new(&profile)?, Instant::now(), Report::default());
+        let survey = Survey::new(&profile)?;
+        let started = Instant::now();
+        let report = Report::default();
         Ok(Run {
             args,
             listed,
@@ -208,7 +210,8 @@ impl<'a> Run<'a> {
             self.report.joined.extend(difference.join);
             self.report.removed.extend(difference.remove);
         }
-        (self.allowed, self.obstacle) = (Some(Difference::default()), None);
+        self.allowed = Some(Difference::default());
+        self.obstacle = None;
         if self.args.only == Some(Only::Remove) && self.report.removed.is_empty() {
             return Ok(());
         }
@@ -358,7 +361,8 @@ fn require<'a>(
 
 /// Waits until the ring has settled, and returns its version. Without a terminal, logs the progress.
 async fn wait(client: &Client, from: &Ring) -> Result<u64, Failure> {
-    let (step, logged) = (Cell::new(from.step()), Cell::new(None::<Instant>));
+    let step = Cell::new(from.step());
+    let logged = Cell::new(None::<Instant>);
     let left = |ring: &Ring| {
         step.set(ring.step());
         let left = (!ring.is_settled()).then(|| ring.moving())?;

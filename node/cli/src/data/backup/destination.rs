@@ -134,7 +134,8 @@ mod tests {
     #[test]
     fn previous_file_is_replaced_only_by_a_commit() {
         let directory = tempfile::tempdir().unwrap();
-        let (path, link) = (directory.path().join("nightly"), directory.path().join("latest"));
+        let path = directory.path().join("nightly");
+        let link = directory.path().join("latest");
         fs::write(&path, "old").unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
         std::os::unix::fs::symlink(&path, &link).unwrap();

@@ -29,8 +29,11 @@ impl Series<'_> {
     /// The path of the backup that starts at `time`.
     pub fn at(&self, time: SystemTime) -> PathBuf {
         let time = OffsetDateTime::from(time);
-        let ((year, month, day), (hour, minute, second)) = (time.to_calendar_date(), time.to_hms());
-        let (month, before, after) = (u8::from(month), self.before, self.after);
+        let (year, month, day) = time.to_calendar_date();
+        let (hour, minute, second) = time.to_hms();
+        let month = u8::from(month);
+        let before = self.before;
+        let after = self.after;
         let name = format!("{before}{year:04}{month:02}{day:02}T{hour:02}{minute:02}{second:02}Z{after}");
         self.pattern.with_file_name(name)
     }

@@ -119,7 +119,8 @@ impl<R: Read> BlockReader<R> {
         self.block_offset = self.offset;
         let lengths = self.read_checked(8)?;
         let mut lengths = lengths.as_chunks().0.iter().map(|bytes| u32::from_le_bytes(*bytes) as usize);
-        let (stored, length) = (lengths.next().unwrap_or(0), lengths.next().unwrap_or(0));
+        let stored = lengths.next().unwrap_or(0);
+        let length = lengths.next().unwrap_or(0);
         if length > BLOCK_BYTES_MAX || stored > lz4_flex::block::get_maximum_output_size(length) {
             return Err(self.corrupt("a block is too large"));
         }

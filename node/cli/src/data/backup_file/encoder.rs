@@ -38,10 +38,13 @@ impl Encoder {
     /// Adds a key. It must have a revision exactly if its keyspace is linearizable.
     #[must_use]
     pub fn key(&mut self, SavedKey { key, versions, collections, revision }: SavedKey) -> Vec<u8> {
-        let (mut key, mut bytes, revision) = (Some(key), Vec::new(), revision.map(Revision::get));
+        let mut key = Some(key);
+        let mut bytes = Vec::new();
+        let revision = revision.map(Revision::get);
         self.keys += 1;
         for collection in collections {
-            let (kind, expires_at_ms) = (collection.elements().kind(), collection.expires_at_ms);
+            let kind = collection.elements().kind();
+            let expires_at_ms = collection.expires_at_ms;
             self.append(&match key.take() {
                 Some(key) => Record::Collection { key, kind, expires_at_ms, revision },
                 None => Record::HiddenCollection { kind, expires_at_ms },

@@ -21,7 +21,8 @@ pub fn read_backup(input: &[u8]) -> bool {
 }
 
 pub(super) fn decode(file: &[u8]) -> Result<Content, BadBackup> {
-    let (mut reader, mut entries) = (Reader::open(file)?, Vec::new());
+    let mut reader = Reader::open(file)?;
+    let mut entries = Vec::new();
     while let Some(entry) = reader.next()? {
         entries.push(entry);
     }

@@ -185,8 +185,10 @@ impl<R: Read> Reader<R> {
         {
             return Err(self.corrupt("a key does not fit the mode of its keyspace"));
         }
-        (self.keys, self.open_bytes) = (self.keys + 1, version.as_ref().map_or(0, |first| first.value.len()));
-        let (versions, revision) = (Vec::from_iter(version), revision.map(Revision::new));
+        self.keys = self.keys + 1;
+        self.open_bytes = version.as_ref().map_or(0, |first| first.value.len());
+        let versions = Vec::from_iter(version);
+        let revision = revision.map(Revision::new);
         let saved = SavedKey { key, versions, collections: Vec::new(), revision };
         Ok(self.open.replace(Entry { keyspace, saved }))
     }
@@ -270,7 +272,8 @@ impl<R: Read> Records<R> {
     fn next(&mut self) -> Result<Record, BadBackup> {
         if self.position == self.content.len() {
             // Free a large block before the next one is read.
-            (self.content, self.position) = (Vec::new(), 0);
+            self.content = Vec::new();
+            self.position = 0;
             self.content = self.blocks.next()?;
         }
         let unread = self.content.get(self.position..).unwrap_or_default();

@@ -159,7 +159,8 @@ impl fmt::Display for Part {
 impl Definition {
     /// A keyspace with this name and these properties.
     pub fn keyspace(&self) -> Keyspace {
-        let (properties, first) = (self.properties.clone(), Keyspace::first());
+        let properties = self.properties.clone();
+        let first = Keyspace::first();
         Keyspace {
             name: self.name.clone(),
             replicas: properties.replicas.unwrap_or(first.replicas),

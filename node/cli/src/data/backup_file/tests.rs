@@ -47,7 +47,8 @@ fn header() -> Header {
 
 fn entry(keyspace: usize, key: &[u8], versions: &[(&[u8], Option<u64>)]) -> Entry {
     let version = |(value, expires): &(&[u8], _)| StoredValue::new(Bytes::copy_from_slice(value), *expires);
-    let (key, versions) = (Key::new(key.to_vec()).unwrap(), versions.iter().map(version).collect());
+    let key = Key::new(key.to_vec()).unwrap();
+    let versions = versions.iter().map(version).collect();
     Entry { keyspace, saved: SavedKey { key, versions, collections: Vec::new(), revision: None } }
 }
 
@@ -92,8 +93,8 @@ fn typed_sample() -> Content {
             texts.iter().map(|text| StoredCollection::from_json(text).unwrap()).collect();
         entry
     };
-    let (map, set) =
-        (r#"{"type":"map","items":[["f","v"]]}"#, r#"{"type":"set","items":[{"base64":"/w=="}]}"#);
+    let map = r#"{"type":"map","items":[["f","v"]]}"#;
+    let set = r#"{"type":"set","items":[{"base64":"/w=="}]}"#;
     let (mut header, mut entries, summary) = content(vec![
         typed(0, b"z", &[r#"{"type":"sorted_set","items":[["a",1.5],["b","-inf"]]}"#], &[]),
         typed(0, b"c", &[map, set], &[(b"7", None)]),
@@ -278,7 +279,8 @@ fn intact_blocks_in_the_wrong_place_are_detected() {
         let [a, b] = [a, b].map(|entry| encoder.key(entry.saved));
         [first, a, b, encoder.finish(Summary { keys: 2, ..Summary::default() })]
     };
-    let ([first, a, b, end], [_, _, foreign, _]) = (blocks(1), blocks(2));
+    let [first, a, b, end] = blocks(1);
+    let [_, _, foreign, _] = blocks(2);
     let read = |order: &[&Vec<u8>]| decode(&order.iter().copied().flatten().copied().collect::<Vec<u8>>());
     assert!(read(&[&first, &a, &b, &end]).is_ok());
     for order in [
@@ -303,7 +305,8 @@ fn key_is_withheld_while_a_sibling_may_follow() {
 fn records_out_of_order_are_refused() {
     let key = || Record::Key { key: Key::new("k").unwrap(), value: Bytes::new(), expires_at_ms: None };
     let sibling = || Record::Sibling { value: Bytes::new(), expires_at_ms: None };
-    let (start, end) = (|| Record::Header(header()), || Record::End(Summary::default()));
+    let start = || Record::Header(header());
+    let end = || Record::End(Summary::default());
     let modes = |index| Record::HeaderWithModes { header: header(), linearizable: vec![index] };
     let register = || Record::Register {
         key: Key::new("k").unwrap(),

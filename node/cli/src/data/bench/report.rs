@@ -148,7 +148,8 @@ impl Recorder {
 impl Stats {
     fn summary(&self) -> SecondReport {
         let latency = &self.latency;
-        let (p99, max) = (latency.value_at_quantile(0.99), latency.max());
+        let p99 = latency.value_at_quantile(0.99);
+        let max = latency.max();
         SecondReport { ops: latency.len(), errors: self.errors, p99, max }
     }
 }

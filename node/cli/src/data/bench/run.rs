@@ -91,7 +91,9 @@ impl Bench {
         let next = Arc::new(AtomicU64::new(0));
         let mut workers = JoinSet::new();
         for _ in 0..self.shared.concurrency {
-            let (shared, next, bar) = (Arc::clone(&self.shared), Arc::clone(&next), bar.clone());
+            let shared = Arc::clone(&self.shared);
+            let next = Arc::clone(&next);
+            let bar = bar.clone();
             workers.spawn(async move {
                 loop {
                     let key = next.fetch_add(1, Ordering::Relaxed);

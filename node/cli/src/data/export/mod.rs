@@ -64,8 +64,10 @@ impl ExportArgs {
         let mut sink = Sink::start(sink::stdout()?);
         let mut scan = FullScan::prepare(client, &self.scan, slice::from_ref(&definition)).await;
         scan.shows_progress = !output::to_terminal();
-        let (mut lines, mut keys) = (Vec::new(), 0_u64);
-        let (mut oversized, mut listed) = (0_u64, Vec::new());
+        let mut lines = Vec::new();
+        let mut keys = 0_u64;
+        let mut oversized = 0_u64;
+        let mut listed = Vec::new();
         let mut clashes = 0_u64;
         let read = scan.read(&definition, async |saved: SavedKey| {
             row::append(&mut lines, &saved, allows_plain).map_err(Failure::bug)?;

@@ -159,7 +159,8 @@ mod tests {
             line(b"a", &[(b"", None)], false),
             r#"{"key":"a","versions":[{"value":"","content_type":"text/plain"}]}"#
         );
-        let (versions, revision) = (vec![StoredValue::new("1", None)], Some(Revision::new((1 << 56) + 1)));
+        let versions = vec![StoredValue::new("1", None)];
+        let revision = Some(Revision::new((1 << 56) + 1));
         assert_eq!(
             text(
                 &SavedKey { key: Key::new("a").unwrap(), versions, collections: Vec::new(), revision },

@@ -211,8 +211,11 @@ impl LoadArgs {
             self.print_remarks(tally, reader);
         }
         siblings::warn_of_resolved(tally.resolved);
-        let (seconds, resume_from) = (took.as_secs_f64(), tally.resume_from(stopped));
-        let (done, failed, repeated) = (tally.done, tally.failed, tally.repeated);
+        let seconds = took.as_secs_f64();
+        let resume_from = tally.resume_from(stopped);
+        let done = tally.done;
+        let failed = tally.failed;
+        let repeated = tally.repeated;
         if self.client.json {
             let loaded = (!self.verify).then_some(done);
             let verified = self.verify.then_some(done);

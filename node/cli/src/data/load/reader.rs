@@ -62,7 +62,8 @@ impl Reader {
 
     fn read_rows(self, sender: &mpsc::Sender<QueuedRow>, result: &mut ReaderResult) -> Result<(), Failure> {
         let Reader { mut input, options, encoding, from, verify, bar } = self;
-        let (mut keys, mut last_rows) = (SeenKeys::default(), LastRows::default());
+        let mut keys = SeenKeys::default();
+        let mut last_rows = LastRows::default();
         if verify {
             let (first, second) = input.twice()?;
             let mut sink = |Record { position, row }| {

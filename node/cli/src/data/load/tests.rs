@@ -84,7 +84,8 @@ fn csv_dialects_give_the_same_rows() {
 
 #[test]
 fn encoding_and_compression_are_detected_from_the_content() {
-    let (text, any) = ("id,name\na1,Ada\na2,Zoë; x\n", options(None, None));
+    let text = "id,name\na1,Ada\na2,Zoë; x\n";
+    let any = options(None, None);
     let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let marked = [&[0xff, 0xfe][..], &wide].concat();
     is_table(&marked, &any, None);
@@ -256,7 +257,8 @@ fn empty_input_has_no_records() {
 
 /// The keys and the notes of an input without invalid rows.
 fn keys_and_notes(text: &str, key_field: Option<&str>) -> (String, String) {
-    let (mut keys, mut notes) = (Vec::new(), Vec::new());
+    let mut keys = Vec::new();
+    let mut notes = Vec::new();
     let mut sink = |record: Record| {
         keys.push(record.row.unwrap_or_else(|reason| panic!("{text:?}: {reason}")).key.to_string());
         true

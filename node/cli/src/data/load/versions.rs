@@ -25,7 +25,8 @@ pub(super) fn parse(array: &RawValue, revision: Result<Option<Revision>, String>
     if !(1..=SIBLINGS_MAX).contains(&objects.len()) {
         return Err(format!("a key must have 1 to {SIBLINGS_MAX} versions, not {}", objects.len()));
     }
-    let (mut strings, mut collections) = (Vec::new(), Vec::new());
+    let mut strings = Vec::new();
+    let mut collections = Vec::new();
     for (object, number) in objects.iter().zip(1..) {
         let parsed = match object.has("type") || object.has("items") {
             true => collection(object).map(|collection| collections.push(collection)),
@@ -122,10 +123,9 @@ mod tests {
     }
 
     fn exported(key: &Key, versions: &[StoredValue], revision: Option<Revision>) -> Vec<Result<Row, String>> {
-        let (saved, mut line) = (
-            SavedKey { key: key.clone(), versions: versions.to_vec(), collections: Vec::new(), revision },
-            Vec::new(),
-        );
+        let saved =
+            SavedKey { key: key.clone(), versions: versions.to_vec(), collections: Vec::new(), revision };
+        let mut line = Vec::new();
         export::row::append(&mut line, &saved, true).unwrap();
         rows(&line)
     }
@@ -165,7 +165,8 @@ mod tests {
             assert_eq!(read_back(&versions[..1]), row(Content::Value(sample.clone())));
             assert_eq!(read_back(&versions[1..]), row(Content::Versions(versions[1..].to_vec(), None)));
             assert_eq!(read_back(&versions), row(Content::Versions(versions.to_vec(), None)));
-            let (only, revision) = (&versions[..1], Some(Revision::new(u64::MAX - 1)));
+            let only = &versions[..1];
+            let revision = Some(Revision::new(u64::MAX - 1));
             assert_eq!(exported(&key, only, revision), row(Content::Versions(only.to_vec(), revision)));
         }
     }
@@ -191,7 +192,8 @@ mod tests {
             let mut line = Vec::new();
             export::row::append(&mut line, &saved, true).unwrap();
             assert!(!String::from_utf8_lossy(line.trim_ascii_end()).contains(char::is_control));
-            let (collection, hidden) = (saved.collections[0].clone(), saved.hidden());
+            let collection = saved.collections[0].clone();
+            let hidden = saved.hidden();
             let content = Content::Collection { collection, hidden, revision };
             assert_eq!(rows(&line), [Ok(Row { key: saved.key, content })]);
         }

@@ -153,7 +153,9 @@ impl RestoreArgs {
         parts::missing(sources.iter().map(Source::header)).iter().for_each(|line| output::note(line));
         let access = self.restore_access(client, profile, &sources).await?;
         let bar = progress::bar("restoring", keys, false);
-        let (level, timeout, concurrency) = (self.consistency, self.timeout, self.concurrency.into());
+        let level = self.consistency;
+        let timeout = self.timeout;
+        let concurrency = self.concurrency.into();
         let mut writers = Writers::new(client, WriteOptions { level, timeout, concurrency }, &bar);
         let written = interruptible(async {
             for source in sources {

@@ -91,7 +91,8 @@ impl Source {
 
 /// Passes the keys to `send` in batches, until it returns false.
 fn send_entries(mut reader: Reader<File>, send: impl Fn(Vec<Entry>) -> bool) -> Result<Summary, BadBackup> {
-    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
     while let Some(entry) = reader.next()? {
         bytes += entry.saved.bytes();
         entries.push(entry);

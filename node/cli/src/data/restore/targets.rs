@@ -71,7 +71,8 @@ pub(super) async fn require_supersede(
 ) -> Result<(), Failure> {
     let existing = if typed.is_empty() { Vec::new() } else { preflight::definitions(client).await? };
     for saved in definitions.iter().filter(|saved| typed.contains(&saved.name)) {
-        let (name, found) = (&saved.name, existing.iter().find(|known| known.name == saved.name));
+        let name = &saved.name;
+        let found = existing.iter().find(|known| known.name == saved.name);
         let target = found.unwrap_or(saved);
         if KeyModel::of(target) == KeyModel::Siblings && target.keyspace().blind != Blind::Supersede {
             let verb = if found.is_some() { "alter" } else { "create" };

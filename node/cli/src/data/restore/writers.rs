@@ -92,7 +92,9 @@ impl<'a> Writers<'a> {
         let excess = siblings::excess(&entry.versions);
         entry.versions.drain(..excess);
         let left_out = if target.model == KeyModel::Siblings { excess } else { 0 };
-        let (client, target, options) = (self.client.clone(), target.clone(), self.options);
+        let client = self.client.clone();
+        let target = target.clone();
+        let options = self.options;
         self.tasks.spawn(async move {
             let result = replace(&client, &target, &entry, options).await;
             let strings = entry.versions.iter().map(|version| version.expires_at_ms);

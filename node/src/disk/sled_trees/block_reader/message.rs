@@ -77,7 +77,9 @@ impl Header {
             2 => Kind::Last,
             _ => return None,
         };
-        let (content, segment, page) = (length(&mut reader)?, varint(&mut reader)?, varint(&mut reader)?);
+        let content = length(&mut reader)?;
+        let segment = varint(&mut reader)?;
+        let page = varint(&mut reader)?;
         let header_bytes = message.len().checked_sub(reader.rest().len())?;
         Some(Header { kind, segment, page, header_bytes, length: header_bytes.checked_add(content)? })
     }
@@ -93,7 +95,8 @@ fn content(message: &[u8]) -> Option<(Kind, ByteReader<'_>)> {
 pub(super) fn root(message: &[u8], tree: &[u8]) -> Option<u64> {
     let (_, mut trees) = content(message)?;
     loop {
-        let (name, page) = (string(&mut trees)?, varint(&mut trees)?);
+        let name = string(&mut trees)?;
+        let page = varint(&mut trees)?;
         if name == tree {
             return Some(page);
         }
@@ -115,8 +118,10 @@ fn node(mut reader: ByteReader<'_>) -> Option<Node<'_>> {
     varint(&mut reader)?;
     reader.byte()?;
     let prefix = usize::from(reader.byte()?);
-    let (least, _) = (string(&mut reader)?, string(&mut reader)?);
-    let (kind, count) = (reader.byte()?, length(&mut reader)?);
+    let least = string(&mut reader)?;
+    let _ = string(&mut reader)?;
+    let kind = reader.byte()?;
+    let count = length(&mut reader)?;
     // Each key takes at least one byte.
     let mut keys = Vec::with_capacity(count.min(reader.rest().len()));
     for _ in 0..count {

@@ -71,7 +71,8 @@ impl Pages {
         varint(&mut reader)?;
         let mut locations = Vec::new();
         while !reader.rest().is_empty() && locations.len() < max {
-            let (parts, mut largest) = (reader.byte()?, None);
+            let parts = reader.byte()?;
+            let mut largest = None;
             for _ in 0..parts.max(1) {
                 // Log position, blob flag and file offset.
                 reader.take(8)?;
@@ -142,7 +143,8 @@ impl Pages {
         let mut at = within.start;
         while at < within.end {
             let Ok(read) = file.read_at(&mut buffer, segment_offset + at) else { return at };
-            let (mut rest, before) = (buffer.get(..read).unwrap_or_default(), at);
+            let mut rest = buffer.get(..read).unwrap_or_default();
+            let before = at;
             while at < within.end && (rest.len() >= HEADER_BYTES_MAX || at == before) {
                 let is_next = |header: &Header| header.segment == number && header.kind != Kind::Last;
                 let Some(header) = Header::read(rest).filter(is_next) else { return at };

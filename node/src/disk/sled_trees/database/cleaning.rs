@@ -59,7 +59,8 @@ impl Database {
                 (0..=self.segment_bytes / FILLER_BYTES).try_for_each(|_| put(FILLER_BYTES))?;
                 put(size_of::<u64>())?;
                 self.sync()?;
-                (cleaning.quiet, cleaning.writes) = (0, writes);
+                cleaning.quiet = 0;
+                cleaning.writes = writes;
                 return Ok(false);
             }
         }
@@ -101,9 +102,11 @@ mod tests {
         database.sync().unwrap();
         (1..4).for_each(|key| database.drop_piece(piece(key)).unwrap());
         database.sync().unwrap();
-        let (before, mut cleaning) = (database.vacant_bytes(), database.cleaning());
+        let before = database.vacant_bytes();
+        let mut cleaning = database.cleaning();
         while database.clean(&mut cleaning).unwrap() {}
-        let (after, segment) = (database.vacant_bytes(), 256 << 10);
+        let after = database.vacant_bytes();
+        let segment = 256 << 10;
         assert!(after >= before + 4 * segment, "{before} and then {after} of {}", database.bytes_on_disk());
     }
 }

@@ -34,7 +34,9 @@ pub(crate) struct ClusterOverview {
 impl ClusterOverview {
     /// `None` if this node is not a member of a cluster. `address` is its advertised address.
     pub(super) fn document(&self, switchboard: &Switchboard, address: SocketAddr) -> Option<Value> {
-        let (me, meter, facts) = (switchboard.me(), switchboard.meter(), switchboard.peers().facts());
+        let me = switchboard.me();
+        let meter = switchboard.meter();
+        let facts = switchboard.peers().facts();
         let record = facts.record.as_ref().filter(|_| facts.directory != Some(DirectoryTrust::Removed))?;
         let nodes = record.roster.iter().map(|entry| entry.member.node);
         let down = nodes.filter(|node| liveness(&facts, me, node) == PeerState::Dead).collect();

@@ -108,7 +108,8 @@ impl Survey {
         let mut all = ReplicaCounts::default();
         let mut by_dc: BTreeMap<&DcName, ReplicaCounts> = BTreeMap::new();
         for site in held.iter().chain(wanted.iter().filter(|site| !held.contains(site))) {
-            let (is_held, is_wanted) = (held.contains(site), wanted.contains(site));
+            let is_held = held.contains(site);
+            let is_wanted = wanted.contains(site);
             let is_up = self.is_up(&site.node, partition);
             for counts in [&mut all, by_dc.entry(&site.dc).or_default()] {
                 counts.held += usize::from(is_held);
@@ -164,7 +165,8 @@ mod tests {
             weight: Weight::default(),
             state: MemberState::Serving,
         };
-        let (cluster, roster) = (ClusterId([7; 16]), (0..members).map(entry).collect());
+        let cluster = ClusterId([7; 16]);
+        let roster = (0..members).map(entry).collect();
         let spec = ClusterSpec {
             cluster,
             cluster_name: "test".into(),
@@ -180,7 +182,8 @@ mod tests {
     fn replica_that_is_being_rebuilt_is_not_up() {
         let rebuilding_partitions = vec![PartitionId(1), PartitionId(2)];
         let condition = Arc::new(Condition { rebuilding: 2, rebuilding_partitions, ..Condition::default() });
-        let (record, conditions) = (record(3, 4), Arc::new(BTreeMap::from([(node(0), condition)])));
+        let record = record(3, 4);
+        let conditions = Arc::new(BTreeMap::from([(node(0), condition)]));
         let survey =
             |down: &[NodeId]| Survey::new(record.clone(), down.iter().copied().collect(), conditions.clone());
         assert_eq!(letters(&survey(&[]).arcs), "ruur");

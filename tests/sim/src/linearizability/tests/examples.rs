@@ -71,7 +71,8 @@ fn rejects(steps: &[Step]) {
 
 #[test]
 fn reads_return_the_last_write() {
-    let (first, second) = (wrote(put(1, ALWAYS), 10), wrote(put(2, ALWAYS), 20));
+    let first = wrote(put(1, ALWAYS), 10);
+    let second = wrote(put(2, ALWAYS), 20);
     accepts(&[]);
     accepts(&[missed(), first, read(1, 10), second, read(2, 20)]);
     rejects(&[first, missed()]);
@@ -107,7 +108,8 @@ fn conditions_decide_writes_and_failed_ones_are_reads() {
 
 #[test]
 fn revisions_increase_across_deletes() {
-    let (first, delete) = (wrote(put(1, ALWAYS), 10), replied(DELETE, DELETED));
+    let first = wrote(put(1, ALWAYS), 10);
+    let delete = replied(DELETE, DELETED);
     accepts(&[first, delete, missed(), wrote(put(2, Absent), 11)]);
     rejects(&[first, delete, wrote(put(2, Absent), 9)]);
     rejects(&[first, delete, wrote(put(2, Absent), 10)]);
@@ -118,7 +120,8 @@ fn revisions_increase_across_deletes() {
 
 #[test]
 fn failed_writes_never_apply_and_unknown_ones_apply_at_most_once() {
-    let (maybe, other) = (unknown(put(1, ALWAYS)), wrote(put(2, ALWAYS), 20));
+    let maybe = unknown(put(1, ALWAYS));
+    let other = wrote(put(2, ALWAYS), 20);
     rejects(&[(put(1, ALWAYS), Outcome::Failed), read(1, 10)]);
     accepts(&[maybe, missed()]);
     accepts(&[maybe, missed(), other, read(1, 30)]);

@@ -100,7 +100,8 @@ pub fn generate(rng: &mut SimRng, workload: Workload) -> Vec<Event> {
 pub fn corrupt(rng: &mut SimRng, history: &mut [Event]) {
     let other = history[rng.index(history.len())];
     let event = &mut history[rng.index(history.len())];
-    let (revision, value) = (rng.between(1, 4) * REVISION_STEP, rng.below(4) as i64);
+    let revision = rng.between(1, 4) * REVISION_STEP;
+    let value = rng.below(4) as i64;
     let Outcome::Replied { at, reply } = &mut event.outcome else {
         match rng.below(3) {
             0 => event.outcome = Outcome::Failed,

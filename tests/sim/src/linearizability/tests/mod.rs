@@ -25,7 +25,8 @@ fn compare_with_brute_force(seeds: u64) {
         let mut history = generate(&mut rng, workload);
         assert!(brute_force::is_linearizable(&history), "seed {seed}: {history:#?}");
         for _ in 0..3 {
-            let (expected, verdict) = (brute_force::is_linearizable(&history), check(&history));
+            let expected = brute_force::is_linearizable(&history);
+            let verdict = check(&history);
             let agrees = match verdict {
                 Verdict::Linearizable => expected,
                 Verdict::NotLinearizable(_) => !expected,

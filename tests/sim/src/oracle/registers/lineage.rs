@@ -57,8 +57,10 @@ impl Lineage {
         let highest = |parent: &ProposalHistory| parent.revision_before.max(parent.content.revision());
         let revision_before = self.proposals.get(&parent).map(highest).unwrap_or_default();
         let proposal = self.proposals.get_mut(&id).expect("a proposal is seen before it is reported");
-        (proposal.parent, proposal.revision_before) = (parent, revision_before);
-        (proposal.results, proposal.is_reported) = (results, true);
+        proposal.parent = parent;
+        proposal.revision_before = revision_before;
+        proposal.results = results;
+        proposal.is_reported = true;
     }
 
     /// A proposal and its ancestors, newest first.

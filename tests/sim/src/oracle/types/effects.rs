@@ -158,7 +158,8 @@ impl TypedHistory {
 
     /// Records a change that took `steps` on the state `before`, and returns its number.
     pub fn record(&mut self, change: Change, before: &KeyState, steps: &[Step]) -> usize {
-        let (number, mark) = (self.changes.len(), change.mark);
+        let number = self.changes.len();
+        let mark = change.mark;
         let mut horizon = Horizon { watermark: change.watermark, ..self.horizon_of(before, 0) };
         horizon.includes.push(true);
         let has_swept = before.watermark() < change.watermark.as_ref();
@@ -174,7 +175,8 @@ impl TypedHistory {
 
     /// A change that sweeps resets the shares that the sweep passes, and a writer drops its own.
     fn reset_swept_shares(&mut self, horizon: &Horizon, is_reset: impl Fn(Mark) -> bool) {
-        let (number, swept) = (self.changes.len() - 1, (horizon.swept(), horizon.swept()));
+        let number = self.changes.len() - 1;
+        let swept = (horizon.swept(), horizon.swept());
         let mut elements = std::mem::take(&mut self.elements);
         for effects in elements.values_mut() {
             let likelihoods = self.likelihoods(effects, horizon, horizon, swept);
@@ -234,7 +236,8 @@ impl TypedHistory {
     fn inherited_since_ms(&self, horizon: &Horizon, now_ms: u64) -> (u64, u64) {
         let swept = (horizon.swept(), horizon.swept());
         let likelihoods = self.likelihoods(&self.deadlines, horizon, horizon, swept);
-        let (mut low, mut high) = (now_ms, now_ms);
+        let mut low = now_ms;
+        let mut high = now_ms;
         for (effect, likelihood) in self.deadlines.iter().zip(likelihoods) {
             let Content::Deadline { since_ms, .. } = effect.content else { continue };
             match likelihood {

@@ -78,7 +78,8 @@ fn outlives(change: &Change, (low, high): (Hlc, Hlc)) -> Likelihood {
 /// Bounds on the watermark once the settings that are due have fired. A setting fires unless a newer one has
 /// been in force since before its deadline.
 fn sweep(settings: &[Setting], lower: &Horizon, upper: &Horizon) -> (Hlc, Hlc) {
-    let (mut low, mut high) = (lower.swept(), upper.swept());
+    let mut low = lower.swept();
+    let mut high = upper.swept();
     for (index, setting) in settings.iter().enumerate() {
         let Some(at_ms) = setting.at_ms else { continue };
         let mut others = settings.iter().enumerate().filter(|(at, _)| *at != index).map(|(_, other)| other);

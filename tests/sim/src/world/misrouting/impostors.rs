@@ -50,7 +50,8 @@ impl World {
         let mut record = Record::clone(&self.oracle.newest);
         let name = NodeName::new("outsider").expect("a valid name");
         record.roster.push(RosterEntry { member: OUTSIDER, name, ..self.nodes[0].entry.clone() });
-        let (step, prev) = (record.step.next(), self.oracle.newest.hash());
+        let step = record.step.next();
+        let prev = self.oracle.newest.hash();
         let record = Record { step, prev, voters: vec![OUTSIDER], mac_keys: vec![[0; 32]], ..record };
         record.check().expect("only the secret is wrong");
         record

@@ -111,7 +111,8 @@ impl World {
 
     fn observe_asked(&mut self, n: usize, envelope: &Envelope, request: &RegisterRequest) {
         let Some(slot) = self.oracle.find_slot(request.place.keyspace, &request.key) else { return };
-        let (epoch, gc_generation) = (envelope.step, request.place.gc_generation);
+        let epoch = envelope.step;
+        let gc_generation = request.place.gc_generation;
         let vote = |subject| Asked::Vote(Phase { slot, subject, epoch, gc_generation });
         let asked = match &request.action {
             RegisterAction::Propose { requests, learned, .. } => {
@@ -164,7 +165,8 @@ impl World {
                 results.push((request.rid, replies.clone()));
             }
         }
-        let (slot, is_batched) = (batch.slot, results.len() > 1);
+        let slot = batch.slot;
+        let is_batched = results.len() > 1;
         let lineage = self.oracle.registers.lineage(slot);
         lineage.report(id, batch.learned, results);
         let checks = [
@@ -186,7 +188,8 @@ impl World {
             (Situation::RegisterRecreated, has_value && lineage.collected.contains(&proposal.parent)),
         ];
         self.event_log.line(self.schedule.now(), || {
-            let (id, parent) = (short_proposal(id), short_proposal(proposal.parent));
+            let id = short_proposal(id);
+            let parent = short_proposal(proposal.parent);
             format!("node {n} proposes {id} after {parent} for key {slot}: {:?} {verdicts:?}", batch.requests)
         });
         self.cover(situations);
@@ -223,7 +226,8 @@ impl World {
 
     fn begin_round(&mut self, n: usize, batch: &Batch, subject: Subject, gc_generation: GcGeneration) {
         let phase = Phase { slot: batch.slot, subject, epoch: batch.epoch, gc_generation };
-        let (instance, began) = (self.instance_of(n, batch.slot), self.now());
+        let instance = self.instance_of(n, batch.slot);
+        let began = self.now();
         let rounds = &mut self.oracle.registers.rounds;
         rounds.retain(|round| round.began + ROUND_US_MAX > began);
         rounds.push(Round { phase, proposer: n, instance, is_durable: false, voters: Vec::new(), began });

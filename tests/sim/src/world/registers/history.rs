@@ -87,7 +87,9 @@ pub(crate) fn is_result(outcome: &client::Outcome) -> bool {
 impl World {
     /// Records the invocation of a command, and returns its index in the history.
     pub(crate) fn record_invocation(&mut self, slot: usize, command: &operation::Command) -> usize {
-        let (key, command, invoked) = (slot as u64, command_of(command), self.now());
+        let key = slot as u64;
+        let command = command_of(command);
+        let invoked = self.now();
         let history = &mut self.oracle.registers.history;
         history.push(Event { key, command, invoked, outcome: Outcome::Unknown });
         history.len() - 1

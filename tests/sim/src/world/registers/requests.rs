@@ -43,7 +43,8 @@ impl World {
 
     /// Starts a client's next operation, if it has one.
     pub(in crate::world) fn begin_on_register(&mut self, c: usize) {
-        let (slots, at) = (self.oracle.register_slots(), self.now());
+        let slots = self.oracle.register_slots();
+        let at = self.now();
         let event = self.oracle.registers.history.len();
         self.clients[c].generation += 1;
         let Some(mut intent) = self.clients[c].next_register_intent(slots, event, at) else { return };
@@ -86,7 +87,8 @@ impl World {
         if let Some(node) = self.register_client(c).gateway {
             return vec![node];
         }
-        let (known, mut order) = (&self.oracle.slots[slot], self.members());
+        let known = &self.oracle.slots[slot];
+        let mut order = self.members();
         let rank = proposer_rank(&known.key);
         order.sort_by_key(|n| (!known.nodes.contains(n), rank(&self.oracle.ids[*n])));
         if self.clients[c].rng.chance(RANDOM_ORDER) {
@@ -97,7 +99,8 @@ impl World {
 
     /// Takes the next step of a client's operation.
     fn proceed(&mut self, c: usize) {
-        let (at, jitter) = (self.now(), self.clients[c].rng.below(1000) as f64 / 1000.0);
+        let at = self.now();
+        let jitter = self.clients[c].rng.below(1000) as f64 / 1000.0;
         let is_gateway = self.register_client(c).gateway.is_some();
         let operation = self.operation(c);
         let left = Duration::from_micros(operation.deadline.saturating_sub(at));
@@ -115,11 +118,14 @@ impl World {
     }
 
     fn try_node(&mut self, c: usize, candidate: usize, slice_us: u64, retry: bool) {
-        let (at, body) = (self.now(), Body::Client(self.register_request(c, retry)));
+        let at = self.now();
+        let body = Body::Client(self.register_request(c, retry));
         self.clients[c].requests_sent += 1;
-        let (seq, is_released) = (self.clients[c].requests_sent, self.register_client(c).is_released);
+        let seq = self.clients[c].requests_sent;
+        let is_released = self.register_client(c).is_released;
         let operation = self.operation(c);
-        let (n, delay_us) = (operation.candidates[candidate], std::mem::take(&mut operation.intent.delay_us));
+        let n = operation.candidates[candidate];
+        let delay_us = std::mem::take(&mut operation.intent.delay_us);
         operation.asked = Some((n, seq));
         // The released SDK does not wait for the late result of an attempt.
         let deadline = Tick(if is_released { at + slice_us } else { operation.deadline });
@@ -144,8 +150,11 @@ impl World {
         let client = self.clients[c].registers.as_ref().expect("a client of registers");
         let RegisterOperation { intent, event, rid, issued, .. } =
             client.current.as_ref().expect("an operation");
-        let (known, rid, issued) = (&self.oracle.slots[intent.slot], *rid, *issued);
-        let (keyspace, key) = (known.keyspace_name.clone(), known.key.clone());
+        let known = &self.oracle.slots[intent.slot];
+        let rid = *rid;
+        let issued = *issued;
+        let keyspace = known.keyspace_name.clone();
+        let key = known.key.clone();
         let (body, expiry, condition) = match intent.command.clone() {
             Command::Get if client.is_released => {
                 return ClientRequest::Get(GetRequest { keyspace, key, level: None });
@@ -188,7 +197,8 @@ impl World {
         }
         let (rid, issued) = self.stamp(c);
         let operation = self.operation(c);
-        (operation.rid, operation.issued) = (rid, issued.max(Hlc::from_ms(node_ms.unwrap_or(0))));
+        operation.rid = rid;
+        operation.issued = issued.max(Hlc::from_ms(node_ms.unwrap_or(0)));
     }
 
     /// Handles the end of a client's think time, backoff or timeout.
@@ -266,7 +276,8 @@ impl World {
     /// Ends an operation, with an error unless it has a result, and schedules the next one.
     fn end_operation(&mut self, c: usize, error: Option<&OpError>) {
         let operation = self.register_client(c).current.take().expect("an operation in flight");
-        let (event, intent) = (operation.event, &operation.intent);
+        let event = operation.event;
+        let intent = &operation.intent;
         self.tally_request(c, error.is_none());
         if intent.must_succeed {
             self.verify(

@@ -21,7 +21,8 @@ fn contended_counter() -> (World, usize) {
     let mut world = World::new(1, profile, Options::default());
     for node in &mut world.nodes {
         node.bounds.replica = anser_replica::Limits::default();
-        (node.bounds.inflight, node.bounds.requests) = (4096, 4096);
+        node.bounds.inflight = 4096;
+        node.bounds.requests = 4096;
     }
     world.init_cluster();
     let slot = world.oracle.register_slots().start;
@@ -54,7 +55,8 @@ fn increments_of_500_clients_resume_within_a_second_of_a_paused_proposer() {
     assert_eq!((world.checks.violation(), stopped, read), (None, Ok(()), Ok(())));
 
     let history = &world.oracle.registers.history;
-    let (mut acked, mut unknown) = (Vec::new(), 0);
+    let mut acked = Vec::new();
+    let mut unknown = 0;
     for event in history.iter().filter(|event| event.command != Invoked::Get) {
         match event.outcome {
             Outcome::Replied { at, reply: Reply::Value { .. } | Reply::Written { .. } } => acked.push(at),

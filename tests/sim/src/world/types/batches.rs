@@ -142,8 +142,12 @@ impl World {
         for commands in requests_of(apply) {
             self.observe_batched(n, slot, envelope.step, commands);
         }
-        let (receiver, at, op, epoch) = (self.receiver(n, slot), self.now(), envelope.op, envelope.step);
-        let (deadline, request) = (envelope.deadline, (**apply).clone());
+        let receiver = self.receiver(n, slot);
+        let at = self.now();
+        let op = envelope.op;
+        let epoch = envelope.step;
+        let deadline = envelope.deadline;
+        let request = (**apply).clone();
         let batch = ReceivedBatch { node: n, slot, receiver, at, deadline, op, epoch, request };
         let batches = &mut self.replica_requests.batches;
         batches.retain(|old| (old.node, old.slot) != (n, slot) || old.receiver == receiver);
@@ -195,7 +199,8 @@ impl World {
         if requests_are_atomic::is_whole(self.oracle.types.key(append.slot), append.after) {
             return;
         }
-        let (receiver, now) = (self.receiver(append.node, append.slot), self.now());
+        let receiver = self.receiver(append.node, append.slot);
+        let now = self.now();
         let batches = &self.replica_requests.batches;
         let Now { tick, wall_ms } = self.nodes[append.node].now(now);
         let mut candidates: Vec<(bool, bool, usize)> = batches

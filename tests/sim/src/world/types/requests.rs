@@ -37,7 +37,8 @@ impl World {
 
     /// Starts a client's next request. Returns `false` if it has none, or has scripted a blind write instead.
     pub(in crate::world) fn begin_on_typed_key(&mut self, c: usize) -> bool {
-        let (at, types) = (self.now(), &self.oracle.types);
+        let at = self.now();
+        let types = &self.oracle.types;
         let is_known = |slot| types.sequential.contains_key(&slot);
         let next = self.clients[c].next_typed_intent(types.requests.len(), at, self.profile.dcs, is_known);
         let Some(mut intent) = next else { return false };
@@ -57,7 +58,8 @@ impl World {
         let candidates = self.executors(c, &intent);
         let retries = UpdateRetries::new(candidates.len(), request.payload_bytes(), request.is_read());
         let known = &self.oracle.slots[intent.slot];
-        let (keyspace, key) = (known.keyspace_name.clone(), known.key.clone());
+        let keyspace = known.keyspace_name.clone();
+        let key = known.key.clone();
         let TypedIntent { read_level, write_level, .. } = intent;
         let request = match intent.is_get {
             true => ClientRequest::Get(GetRequest { keyspace, key, level: read_level }),
@@ -96,10 +98,12 @@ impl World {
 
     /// The coordinators to try: usually the replicas in the order of executors, then the other members.
     fn executors(&mut self, c: usize, intent: &TypedIntent) -> Vec<usize> {
-        let (known, mut order) = (&self.oracle.slots[intent.slot], self.members());
+        let known = &self.oracle.slots[intent.slot];
+        let mut order = self.members();
         let is_local =
             stays_local(intent.read_level.unwrap_or(known.read), intent.write_level.unwrap_or(known.write));
-        let (rank, end) = (executor_rank(&known.key), self.nodes.len() + c);
+        let rank = executor_rank(&known.key);
+        let end = self.nodes.len() + c;
         order.sort_by_key(|n| (!known.nodes.contains(n), rank(&self.oracle.ids[*n])));
         if self.clients[c].rng.chance(RANDOM_ORDER) {
             self.clients[c].rng.shuffle(&mut order);
@@ -110,7 +114,8 @@ impl World {
 
     /// Takes the next step of a client's request.
     fn proceed_typed(&mut self, c: usize) {
-        let (at, jitter) = (self.now(), self.clients[c].rng.below(1000) as f64 / 1000.0);
+        let at = self.now();
+        let jitter = self.clients[c].rng.below(1000) as f64 / 1000.0;
         let operation = self.typed_operation(c);
         let left =
             Duration::from_micros((operation.invoked + operation.intent.timeout_us).saturating_sub(at));
@@ -124,9 +129,11 @@ impl World {
 
     fn try_typed(&mut self, c: usize, candidate: usize, slice_us: u64) {
         self.clients[c].requests_sent += 1;
-        let (at, seq) = (self.now(), self.clients[c].requests_sent);
+        let at = self.now();
+        let seq = self.clients[c].requests_sent;
         let operation = self.typed_operation(c);
-        let (n, body) = (operation.candidates[candidate], Body::Client(operation.request.clone()));
+        let n = operation.candidates[candidate];
+        let body = Body::Client(operation.request.clone());
         let delay_us = std::mem::take(&mut operation.intent.delay_us);
         operation.asked = Some((n, seq));
         let node = self.nodes[n].id();
@@ -176,7 +183,8 @@ impl World {
     /// Ends a request, and schedules the next one.
     fn end_typed(&mut self, c: usize, result: Result<Outcome, OpError>) {
         let operation = self.typed_client(c).current.take().expect("a request in flight");
-        let (number, slot) = (operation.number, operation.intent.slot);
+        let number = operation.number;
+        let slot = operation.intent.slot;
         self.log(|| format!("client {c}: request {number} ends: {result:?}"));
         self.tally_request(c, result.is_ok());
         if operation.intent.must_succeed {
@@ -212,7 +220,8 @@ impl World {
     }
 
     fn verify_executed(&mut self, operation: &TypedOperation, reply: &ExecuteReply) {
-        let (number, slot) = (operation.number, operation.intent.slot);
+        let number = operation.number;
+        let slot = operation.intent.slot;
         self.verify_replies(operation, reply);
         let request = &self.oracle.types.requests[number];
         let write = request.write;
@@ -237,8 +246,10 @@ impl World {
 
     /// Checks the replies to a request, and that it has followed the writes that it must see.
     fn verify_replies(&mut self, operation: &TypedOperation, reply: &ExecuteReply) {
-        let (slot, oracle) = (operation.intent.slot, &self.oracle);
-        let (known, request) = (&oracle.slots[slot], &oracle.types.requests[operation.number]);
+        let slot = operation.intent.slot;
+        let oracle = &self.oracle;
+        let known = &oracle.slots[slot];
+        let request = &oracle.types.requests[operation.number];
         // The receipt of a write counts only the fallback nodes that stored it, not those that were read.
         let is_exact =
             known.strict || (reply.fallbacks == 0 && request.commands.iter().all(Command::is_read));
@@ -259,8 +270,8 @@ impl World {
             let result = replies_match_plain_values::check_blind_set(oracle, set, must_see);
             self.verify(Invariant::RepliesMatchPlainValues, result);
         } else if let Some(Reply::Value(entry)) = reply.replies.first() {
-            let (expected, value) =
-                (self.expect_read(operation, must_see), entry.as_ref().map(|it| &it.value));
+            let expected = self.expect_read(operation, must_see);
+            let value = entry.as_ref().map(|it| &it.value);
             self.verify_value(slot, &expected, value, || {
                 format!("in the reply to request {}", operation.number)
             });
@@ -278,8 +289,8 @@ impl World {
 
     /// The values that a read may return if it includes the writes `must_see`.
     fn expect_read(&self, operation: &TypedOperation, must_see: &[usize]) -> Expected {
-        let (history, (earliest_ms, latest_ms)) =
-            (self.oracle.types.key(operation.intent.slot), self.times_of(operation));
+        let history = self.oracle.types.key(operation.intent.slot);
+        let (earliest_ms, latest_ms) = self.times_of(operation);
         let is_seen =
             |change: &Change| change.write.is_some_and(|write| must_see.binary_search(&write).is_ok());
         let mut lower = history.horizon_where(earliest_ms, is_seen);
@@ -305,8 +316,11 @@ impl World {
     /// Checks a request of a key's only client. After an unknown outcome, the checks resume with a
     /// replacement that has passed all other changes.
     fn verify_sequential(&mut self, operation: &TypedOperation, replies: &[Reply]) {
-        let (slot, times, types) = (operation.intent.slot, self.times_of(operation), &self.oracle.types);
-        let (request, history) = (&types.requests[operation.number], types.key(slot));
+        let slot = operation.intent.slot;
+        let times = self.times_of(operation);
+        let types = &self.oracle.types;
+        let request = &types.requests[operation.number];
+        let history = types.key(slot);
         let values = match types.sequential.get(&slot) {
             Some(before) => {
                 replies_match_plain_values::check_sequential(before, &request.commands, replies, times)

@@ -23,7 +23,8 @@ impl World {
 
     /// Observes a change that node `n` makes under a writer ID.
     pub(super) fn observe_writer(&mut self, n: usize, slot: usize, id: u64) {
-        let (partition, writers) = (self.oracle.slots[slot].partition(), &self.oracle.types.writers);
+        let partition = self.oracle.slots[slot].partition();
+        let writers = &self.oracle.types.writers;
         if let Some(writer) = writers.get(&id) {
             if writer.boot != self.nodes[n].boot {
                 self.coverage.sometimes(Situation::WriterKept);
@@ -104,7 +105,8 @@ impl World {
     pub(in crate::world) fn lose_writers(&mut self, n: usize) {
         self.settle(n, |_, _| Some(Fate::Lost));
         for writer in self.writers_in(n, |_| true) {
-            (writer.may_be_discarded, writer.has_lost_data) = (true, true);
+            writer.may_be_discarded = true;
+            writer.has_lost_data = true;
         }
     }
 

@@ -180,7 +180,8 @@ impl World {
         if self.wan.scheduled.contains(&id) {
             return;
         }
-        let (at, link) = (self.schedule.now(), self.wan.link(id));
+        let at = self.schedule.now();
+        let link = self.wan.link(id);
         let sent = if link.free_at <= at { link.send_packet(at) } else { None };
         let free_at = link.free_at;
         if !link.is_idle() {

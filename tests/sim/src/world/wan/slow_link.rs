@@ -49,7 +49,8 @@ impl World {
             Body::Replicated(ReplicaReply::Page { entries, .. } | ReplicaReply::Range { entries, .. })
                 if entries.iter().any(|entry| self.is_large(entry.place.keyspace, &entry.place.key)) =>
             {
-                let (notice, boot) = (self.encode(&notice_of(envelope), now), self.nodes[to].boot);
+                let notice = self.encode(&notice_of(envelope), now);
+                let boot = self.nodes[to].boot;
                 // The last notice may arrive after its page.
                 for nth in 1..=PAGE_US / NOTICE_US + 1 {
                     self.schedule

@@ -48,7 +48,8 @@ impl<C: Codec> KeyspaceHandle<C> {
     /// # Ok(()) }
     /// ```
     pub fn lease(&self, key: impl IntoBytes, ttl: Duration) -> LeaseRequest {
-        let (target, key) = (Arc::clone(&self.target), Key::new(key.into_bytes()).map_err(Error::from));
+        let target = Arc::clone(&self.target);
+        let key = Key::new(key.into_bytes()).map_err(Error::from);
         LeaseRequest { target, key, ttl, margin: ttl / MARGIN_PARTS, holder: String::new() }
     }
 }
@@ -83,8 +84,10 @@ impl LeaseRequest {
     /// [`ErrorKind::Contended`] if the lease is still held after `wait_max`, and those of
     /// [`try_acquire`](Self::try_acquire).
     pub async fn acquire(&self, wait_max: Duration) -> Result<Lease> {
-        let (mut contender, started) = (self.contender()?, Instant::now());
-        let (mut random, mut polls) = (self.target.client.shared.random(), 0_u32);
+        let mut contender = self.contender()?;
+        let started = Instant::now();
+        let mut random = self.target.client.shared.random();
+        let mut polls = 0_u32;
         loop {
             let error = match contender.try_acquire().await {
                 Ok(Some(lease)) => return Ok(lease),
@@ -103,7 +106,8 @@ impl LeaseRequest {
     }
 
     fn contender(&self) -> Result<Contender> {
-        let (target, key) = (Arc::clone(&self.target), self.key.clone()?);
+        let target = Arc::clone(&self.target);
+        let key = self.key.clone()?;
         let claim = Claim::new(self.holder.clone(), target.client.shared.random().u64(..));
         let terms = Terms { target, key, ttl: self.ttl, margin: self.margin };
         if terms.validity().is_zero() {

@@ -18,7 +18,8 @@ pub(super) fn substring(start: i64, end: i64, length: usize) -> Range<usize> {
 fn clamp(start: i64, end: i64, length: usize) -> Range<usize> {
     let resolve =
         |offset: i64| size(if offset < 0 { offset + signed(length) } else { offset }.max(0).unsigned_abs());
-    let (start, end) = (resolve(start), resolve(end).saturating_add(1).min(length));
+    let start = resolve(start);
+    let end = resolve(end).saturating_add(1).min(length);
     if start < end { start..end } else { 0..0 }
 }
 

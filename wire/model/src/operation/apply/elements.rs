@@ -66,7 +66,8 @@ pub(super) fn put_all(
     collection: &Collection,
     elements: impl IntoIterator<Item = (Bytes, Bytes)>,
 ) -> Outcome {
-    let (mut writes, mut added) = (Writes::new(collection), 0);
+    let mut writes = Writes::new(collection);
+    let mut added = 0;
     for (name, content) in elements {
         added += usize::from(writes.put(name, content)?);
     }
@@ -101,7 +102,8 @@ pub(super) fn removals<'a>(collection: &Collection, names: impl IntoIterator<Ite
 pub(super) fn indices(first: i64, last: i64, length: usize) -> Range<usize> {
     let length = signed(length);
     let resolve = |index: i64| if index < 0 { index + length } else { index };
-    let (start, end) = (resolve(first).max(0), resolve(last).saturating_add(1).min(length));
+    let start = resolve(first).max(0);
+    let end = resolve(last).saturating_add(1).min(length);
     if start < end { size(start.unsigned_abs())..size(end.unsigned_abs()) } else { 0..0 }
 }
 
@@ -111,7 +113,8 @@ pub(super) fn sample<'a>(
     count: u64,
     environment: &Environment,
 ) -> Vec<&'a (Bytes, Bytes)> {
-    let (mut elements, count): (Vec<_>, _) = (collection.iter().collect(), size(count));
+    let mut elements: Vec<_> = collection.iter().collect();
+    let count = size(count);
     if count < elements.len() {
         let seed = environment.tag();
         for index in 0..count {

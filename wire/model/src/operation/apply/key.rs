@@ -71,7 +71,9 @@ pub(super) fn write(
     if collection.payload_bytes() > MERGED_BYTES_MAX {
         return Err(Rejection::CollectionTooLarge);
     }
-    let (kind, tag, mut edits) = (collection.kind(), environment.tag(), delete());
+    let kind = collection.kind();
+    let tag = environment.tag();
+    let mut edits = delete();
     edits.extend(collection.iter().zip(0..).map(|((name, content), index)| {
         // A client's positions may be malformed, or equal to those of a concurrent write.
         let name = if kind == Kind::List { position::top_level(index, tag) } else { name.clone() };

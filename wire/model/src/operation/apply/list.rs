@@ -79,8 +79,10 @@ fn walk(list: &Collection, from: End) -> impl Iterator<Item = (usize, &(Bytes, B
 /// Inserts items before the one at `index`, each on the given side of the previous one.
 fn insert(list: &Collection, index: usize, side: End, items: &[Bytes], environment: &Environment) -> Outcome {
     let position_at = |index| list.at(index).map(|(position, _)| position.clone());
-    let (mut left, mut right) = (index.checked_sub(1).and_then(position_at), position_at(index));
-    let (mut writes, tag) = (Writes::new(list), environment.tag());
+    let mut left = index.checked_sub(1).and_then(position_at);
+    let mut right = position_at(index);
+    let mut writes = Writes::new(list);
+    let tag = environment.tag();
     for item in items {
         let position =
             position::between(left.as_deref(), right.as_deref(), tag).ok_or(Rejection::CollectionTooLarge)?;

@@ -30,7 +30,8 @@ pub(super) fn apply(
         |members: &[Member<'_>]| elements::removals(set, members.iter().map(|(_, member)| *member));
     match command {
         SortedSetCommand::Add { members, presence, comparison, counts_changed } => {
-            let (mut writes, mut counted) = (Writes::new(set), 0);
+            let mut writes = Writes::new(set);
+            let mut counted = 0;
             for (member, score) in members {
                 let old = writes.get(member).and_then(|content| Score::from_bytes(content));
                 if allows(*presence, *comparison, *score, old) {

@@ -48,11 +48,13 @@ pub(super) fn apply(command: &StringCommand, current: Option<&Entry>, environmen
         StringCommand::SetRange { offset, value } => overwrite(size(*offset), value),
         StringCommand::GetBit(offset) => unchanged(integer(bits::get(bytes, *offset) == Some(true))),
         StringCommand::SetBit { offset, bit } => {
-            let (old, index) = (bits::get(bytes, *offset), size(offset / 8));
+            let old = bits::get(bytes, *offset);
+            let index = size(offset / 8);
             if old == Some(*bit) {
                 return unchanged(integer(*bit));
             }
-            let (byte, mask) = (bytes.get(index).copied().unwrap_or(0), 0x80 >> (offset % 8));
+            let byte = bytes.get(index).copied().unwrap_or(0);
+            let mask = 0x80 >> (offset % 8);
             let (_, edits) = overwrite(index, &[if *bit { byte | mask } else { byte & !mask }])?;
             Ok((integer(old == Some(true)), edits))
         }

@@ -91,7 +91,8 @@ fn sorted_set_commands_order_by_score_then_member() {
     let increment =
         |by, comparison| Z::Increment { member: "a".into(), by: score(by), presence: P::Any, comparison };
     let range = |range, from, skip| Z::Range { range, from, skip, limit: Some(2) };
-    let (inf, same) = (f64::INFINITY, "d0b1c1ainf");
+    let inf = f64::INFINITY;
+    let same = "d0b1c1ainf";
     let cases = [
         (add(&[("e", 3.0), ("e", -0.0), ("b", 1.0)], P::Any, C::Any), Reply::Integer(2), "d0e0b1c1ainf"),
         (add(&[("e", 3.0), ("e", 4.0), ("b", 5.0)], P::Absent, C::Any), Reply::Integer(1), "d0b1c1e3ainf"),
@@ -161,8 +162,8 @@ fn random_choices_are_distinct_unless_the_count_is_negative_and_reach_every_memb
 fn growth_and_replies_are_limited_but_removals_are_not() {
     let field = |name: &'static str, length| (Bytes::from(name), Bytes::from(vec![b'1'; length]));
     let reply = |command, map: &Option<Entry>| run(Command::Map(command), map).0;
-    let (fitting, too_large) =
-        (COLLECTION_BYTES_MAX - ELEMENT_OVERHEAD_BYTES - 1, Reply::Rejected(Rejection::CollectionTooLarge));
+    let fitting = COLLECTION_BYTES_MAX - ELEMENT_OVERHEAD_BYTES - 1;
+    let too_large = Reply::Rejected(Rejection::CollectionTooLarge);
     assert_eq!(reply(M::Set(vec![field("a", fitting)]), &None), Reply::Integer(1));
     assert_eq!(reply(M::Set(vec![field("a", fitting + 1)]), &None), too_large);
     let merged = Collection::map([field("a", fitting), field("b", 1), field("c", 1)]);

@@ -138,7 +138,8 @@ fn commands_after_a_required_success_are_skipped_if_one_was_rejected() {
 #[test]
 fn momentarily_empty_collection_keeps_its_expiry_time() {
     let set = |members| Value::Collection(Collection::set(words(members)));
-    let (kind, mut key) = (Kind::Set, entry(set("a"), 5, Some(2_000)));
+    let kind = Kind::Set;
+    let mut key = entry(set("a"), 5, Some(2_000));
     let edits = [
         Edit::Remove { kind, name: "a".into() },
         Edit::Put { kind, name: "b".into(), content: Bytes::new() },

@@ -34,7 +34,8 @@ proptest! {
             holding(Collection::list(members())),
         ];
         for (command, key) in commands.iter().flatten().flat_map(|command| (0..6).map(move |key| (command, key))) {
-            let (before, mut after) = (&keys[key], keys[key].clone());
+            let before = &keys[key];
+            let mut after = keys[key].clone();
             let (reply, changed) = execute(command, &mut after, &ENVIRONMENT);
             if command.is_read() || matches!(reply, Reply::Rejected(_)) {
                 prop_assert_eq!((changed, &after), (None, before));
@@ -52,7 +53,8 @@ proptest! {
 
     #[test]
     fn bulk_changes_equal_single_ones(batches in vec(vec((0..40_u8, any::<Option<u8>>()), 0..40), 4)) {
-        let (mut collection, mut model) = (Collection::new(Kind::Map), BTreeMap::new());
+        let mut collection = Collection::new(Kind::Map);
+        let mut model = BTreeMap::new();
         let bytes = |byte| Bytes::from(vec![byte]);
         for batch in batches {
             let mut changes: Vec<_> = batch.into_iter().map(|(name, content)| (bytes(name), content.map(bytes))).collect();

@@ -8,7 +8,8 @@ fn set_handles_conditions_types_and_expiry() {
     let set = |expiry, presence, returns_old| {
         Command::String(S::Set { value: "new".into(), expiry, presence, returns_old })
     };
-    let (old, other) = (entry(string("old"), 5, Some(2_000)), holding(Collection::set(words("a"))));
+    let old = entry(string("old"), 5, Some(2_000));
+    let other = holding(Collection::set(words("a")));
     let new = |expires_at_ms| entry(string("new"), 9, expires_at_ms);
     for (command, current, expected) in [
         (set(None, Presence::Any, false), &old, (Reply::Done, new(Some(2_000)))),

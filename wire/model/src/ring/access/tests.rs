@@ -68,7 +68,8 @@ fn refusal(record: &Record, change: &Change) -> ChangeError {
 #[test]
 fn permissions_follow_grants_revocations_and_keyspace_drops() {
     use Permission::{None, Read, Write};
-    let (reset, drop) = (change("alice", "web", AccessAction::Reset), Change::DropKeyspace { name: logs() });
+    let reset = change("alice", "web", AccessAction::Reset);
+    let drop = Change::DropKeyspace { name: logs() };
     for (changes, expected) in [
         (vec![], [Write, Write]),
         (vec![revoke("other")], [Write, Write]),
@@ -144,7 +145,8 @@ fn no_member_has_a_revoked_name() {
 
 #[test]
 fn an_access_change_is_idempotent_and_outdates_no_plan_or_epoch() {
-    let (before, revoked) = (after(&[]), after(&[revoke("web")]));
+    let before = after(&[]);
+    let revoked = after(&[revoke("web")]);
     assert_eq!(revoked.next(ChangeId(0), &revoke("web")), Ok(None));
     assert_eq!((revoked.since, revoked.placement), (before.since, before.placement));
 }

@@ -90,8 +90,12 @@ impl Record {
             if at.is_some() || self.roster.iter().any(|entry| entry.member.node == member.node) {
                 return Err(ChangeError::NodeExists(name.clone()));
             }
-            let (member, state, name) = (*member, MemberState::Serving, name.clone());
-            let (dc, zone, weight) = (dc.clone(), zone.clone(), *weight);
+            let member = *member;
+            let state = MemberState::Serving;
+            let name = name.clone();
+            let dc = dc.clone();
+            let zone = zone.clone();
+            let weight = *weight;
             self.roster.push(RosterEntry { member, name, dc, zone, weight, state });
             return Ok(());
         }

@@ -44,7 +44,8 @@ impl Record {
         }
         let known =
             self.keyspace(&asked.name).ok_or_else(|| ChangeError::UnknownKeyspace(asked.name.clone()))?;
-        let (id, before) = (known.id, known.replicas.setting());
+        let id = known.id;
+        let before = known.replicas.setting();
         if let Some(setting) = asked.properties.replicas.as_ref().filter(|setting| **setting != before) {
             self.check_replicas(setting)?;
             if !asked.fewer_replicas {
@@ -58,7 +59,8 @@ impl Record {
 
     fn refuse_fewer_replicas(&self, before: &Replicas, after: &Replicas) -> Result<(), ChangeError> {
         for (dc, nodes) in serving(&self.roster) {
-            let (now, then) = (usize::from(before.in_dc(&dc)).min(nodes), usize::from(after.in_dc(&dc)));
+            let now = usize::from(before.in_dc(&dc)).min(nodes);
+            let then = usize::from(after.in_dc(&dc));
             if then < now {
                 // Not `FewerReplicas`, whose fields and text count nodes.
                 return Err(ChangeError::Other(format!(
@@ -87,7 +89,8 @@ impl Record {
         let (source, table) = match peer {
             Some(peer) => (target.clone(), peer.clone()),
             None => {
-                let (profiles, before) = (core::slice::from_ref(profile), Some(&self.placement));
+                let profiles = core::slice::from_ref(profile);
+                let before = Some(&self.placement);
                 (
                     Placement::compute(self.step, self.partitions, profiles, &self.roster, before)?,
                     profile.clone(),

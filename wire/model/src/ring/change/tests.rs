@@ -181,7 +181,8 @@ fn restoring_lost_votes_starts_a_new_reign() {
     let record = cluster("aaa");
     let directory = DirectoryId([77; 16]);
     let mut members: Vec<Member> = record.roster.iter().map(|entry| entry.member).collect();
-    (members[1].folder, members[2].folder) = (directory, directory);
+    members[1].folder = directory;
+    members[2].folder = directory;
     let restore = |members: &[Member], without: &[NodeId]| {
         let members = members.to_vec();
         let change = match without {

@@ -74,7 +74,8 @@ fn creation_implies_strict_durable_majorities() {
 
 #[test]
 fn contradicting_properties_are_refused_by_name() {
-    let (empty, existing) = (after(&[]), after(&[create(Properties::default())]));
+    let empty = after(&[]);
+    let existing = after(&[create(Properties::default())]);
     let contradictions = [
         ("read", some(|p| p.read = Some(Level::LocalQuorum))),
         ("write", some(|p| p.write = Some(Level::All))),

@@ -62,7 +62,10 @@ pub(super) fn quotas(
             let Some((candidate, quota)) = candidates.get(*at).zip(quotas.get_mut(*at)) else { continue };
             let Some(left) = zone_left.get_mut(candidate.zone) else { continue };
             if missing > 0 && *left > 0 && *quota < partitions {
-                (*quota, *left, missing, progress) = (*quota + 1, *left - 1, missing - 1, true);
+                *quota = *quota + 1;
+                *left = *left - 1;
+                missing = missing - 1;
+                progress = true;
             }
         }
     }
@@ -75,7 +78,8 @@ pub(super) fn quotas(
 /// between members that it does not concern (the Alabama paradox of apportionment).
 fn claim(held: u32, share: u64) -> (u8, u64) {
     const REMAINDER_MAX: u64 = (1 << (SHARE_BITS - SHARE_NOISE_BITS)) - 1;
-    let (rounded_down, remainder) = (share >> SHARE_BITS, share >> SHARE_NOISE_BITS & REMAINDER_MAX);
+    let rounded_down = share >> SHARE_BITS;
+    let remainder = share >> SHARE_NOISE_BITS & REMAINDER_MAX;
     let rank = match remainder {
         // The share is a whole number, up to the precision of the arithmetic.
         REMAINDER_MAX => 4,
@@ -113,7 +117,8 @@ fn fair_shares(partitions: u64, replicas: u64, candidates: &[Candidate], zone_ca
 
 /// Binary search for the greatest rate that satisfies `holds`, which must be monotonic and true for 0.
 fn greatest(holds: impl Fn(u64) -> bool) -> u64 {
-    let (mut low, mut high) = (0, RATE_MAX);
+    let mut low = 0;
+    let mut high = RATE_MAX;
     while low < high {
         let middle = low + (high - low).div_ceil(2);
         if holds(middle) { low = middle } else { high = middle - 1 }

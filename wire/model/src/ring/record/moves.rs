@@ -99,8 +99,8 @@ impl Record {
     pub fn moves_left_of(&self, profile: &Replicas) -> usize {
         let Some(target) = &self.target else { return 0 };
         let left = |partition| {
-            let (current, wanted) =
-                (self.placement.sites(profile, partition), target.sites(profile, partition));
+            let current = self.placement.sites(profile, partition);
+            let wanted = target.sites(profile, partition);
             // One move replaces a replica only within its data centre.
             let mut by_dc: BTreeMap<&DcName, (usize, usize)> = BTreeMap::new();
             for joins in wanted.iter().filter(|site| !current.contains(site)) {
@@ -238,7 +238,8 @@ impl Record {
 
     /// The replica sets that differ from the target placement.
     pub(in crate::ring) fn pending_rows(&self, target: &Placement) -> Vec<ReplicaSetId> {
-        let (mut pending_rows, mut current) = (Vec::new(), Vec::new());
+        let mut pending_rows = Vec::new();
+        let mut current = Vec::new();
         for profile in self.placement.profiles() {
             for partition in (0..self.partitions).map(PartitionId) {
                 current.clear();

@@ -110,12 +110,14 @@ fn corrupt_bytes_are_rejected() {
 /// A move of partition 0 from one node to another.
 fn moving(record: &Record, leaves: u8, joins: u8) -> Move {
     let member = |node: u8| entry(node).member;
-    let (leaves, joins) = (Some(member(leaves)), Some(member(joins)));
+    let leaves = Some(member(leaves));
+    let joins = Some(member(joins));
     Move { partition: PartitionId(0), profile: record.keyspaces[0].replicas.clone(), leaves, joins }
 }
 
 fn set_moves(record: &mut Record, moves: &[Move]) {
-    (record.target, record.moves) = (Some(record.placement.clone()), moves.to_vec());
+    record.target = Some(record.placement.clone());
+    record.moves = moves.to_vec();
 }
 
 /// A modified successor of `record`. Some invalid states cannot be expressed in the format of the genesis.
@@ -204,8 +206,8 @@ fn violations() -> Vec<(&'static str, Violation)> {
         (
             "strict keyspace with interval durability",
             Box::new(|r| {
-                (r.keyspaces[0].quorum, r.keyspaces[0].durability) =
-                    (QuorumKind::Strict, Durability::Interval);
+                r.keyspaces[0].quorum = QuorumKind::Strict;
+                r.keyspaces[0].durability = Durability::Interval;
             }),
         ),
         (

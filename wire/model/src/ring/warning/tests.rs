@@ -55,7 +55,9 @@ fn warned_size(before: Properties, properties: Properties) -> Option<usize> {
 
 #[test]
 fn fixed_counts_are_checked_against_the_largest_replica_set() {
-    let (two, three, quorum) = (Level::Count(2), Level::Count(3), Level::Quorum);
+    let two = Level::Count(2);
+    let three = Level::Count(3);
+    let quorum = Level::Quorum;
     assert_eq!(warned_size(setting(1, 3, two), setting(2, 3, two)), Some(6));
     assert_eq!(warned_size(setting(1, 5, three), setting(1, 3, two)), Some(5));
     assert_eq!(warned_size(setting(1, 5, three), setting(1, 3, quorum)), None);

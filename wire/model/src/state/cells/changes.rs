@@ -60,7 +60,8 @@ impl Changes {
     }
 
     pub fn drop_deadlines(&mut self) {
-        (self.drops_deadlines, self.deadline) = (true, None);
+        self.drops_deadlines = true;
+        self.deadline = None;
     }
 
     /// Replaces all deadlines. The new one inherits their earliest `since`, so that any older setting that
@@ -68,7 +69,8 @@ impl Changes {
     pub fn expire(&mut self, cells: Option<&Cells>, new: Deadline) {
         let existing = cells.filter(|_| !self.drops_deadlines).into_iter().flat_map(|cells| &cells.deadlines);
         let since = existing.chain(&self.deadline).map(|deadline| deadline.since).fold(new.since, Hlc::min);
-        (self.drops_deadlines, self.deadline) = (true, Some(Deadline { since, ..new }));
+        self.drops_deadlines = true;
+        self.deadline = Some(Deadline { since, ..new });
     }
 
     /// The cells after these changes.

@@ -120,7 +120,8 @@ fn read_deadline(reader: &mut ByteReader<'_>, seen: &Seen) -> Option<Deadline> {
 
 /// Checks the order of the cells, and that each fits its type.
 fn validate(mut cells: CellReader<'_>, swept: Hlc) -> Option<Summary> {
-    let (mut summary, mut previous) = (Summary::default(), None::<Cell<'_>>);
+    let mut summary = Summary::default();
+    let mut previous = None::<Cell<'_>>;
     while !cells.reader.rest().is_empty() {
         let (cell, has_same_name) = cells.read()?;
         let ascends = previous.is_none_or(|previous| match has_same_name {
@@ -250,7 +251,8 @@ impl<'a> CellWriter<'a> {
     }
 
     pub fn push(&mut self, cell: Cell<'a>) {
-        let (out, (index, latest)) = (&mut self.out, locate(&self.seen, cell.dot));
+        let out = &mut self.out;
+        let (index, latest) = locate(&self.seen, cell.dot);
         let has_same_name = self.element.replace(cell.element()) == Some(cell.element());
         let same_name = if has_same_name { TAG_SAME_NAME } else { 0 };
         let share = if matches!(cell.content, Content::Share(_)) { TAG_SHARE } else { 0 };

@@ -88,7 +88,8 @@ fn align<T>(
     right: impl Iterator<Item = T>,
     order: impl Fn(&T, &T) -> Ordering,
 ) -> impl Iterator<Item = (Option<T>, Option<T>)> {
-    let (mut left, mut right) = (left.peekable(), right.peekable());
+    let mut left = left.peekable();
+    let mut right = right.peekable();
     iter::from_fn(move || {
         let order = match (left.peek(), right.peek()) {
             (None, None) => return None,

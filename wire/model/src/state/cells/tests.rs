@@ -138,7 +138,8 @@ fn command(line: &str) -> Command {
     let words: Vec<&str> = line.split_whitespace().collect();
     let all = |words: &[&str]| words.iter().copied().map(bytes).collect::<Vec<_>>();
     let score = |text: &str| Score::new(text.parse().unwrap()).unwrap();
-    let (presence, comparison) = (Presence::Any, Comparison::Any);
+    let presence = Presence::Any;
+    let comparison = Comparison::Any;
     let set = |value, expiry| {
         Command::String(StringCommand::Set { value: bytes(value), expiry, presence, returns_old: false })
     };
@@ -185,7 +186,8 @@ fn command(line: &str) -> Command {
             Command::SortedSet(SortedSetCommand::Add { members, presence, comparison, counts_changed: true })
         }
         ["ZINCRBY", by, member] => {
-            let (member, by) = (bytes(member), score(by));
+            let member = bytes(member);
+            let by = score(by);
             Command::SortedSet(SortedSetCommand::Increment { member, by, presence, comparison })
         }
         ["ZREM", ref members @ ..] => Command::SortedSet(SortedSetCommand::Remove(all(members))),

@@ -222,14 +222,16 @@ impl<'a> Update<'a> {
         if self.derived_at_ms.replace(now_ms) != Some(now_ms) {
             self.flush();
             self.swept = self.state.swept_at(now_ms);
-            (self.entry, self.has_revision) = (self.state.entry(self.swept), false);
+            self.entry = self.state.entry(self.swept);
+            self.has_revision = false;
         }
     }
 
     /// Starts an edit: stores the expiry that the view has applied, and returns the pending changes.
     fn edit(&mut self) -> &mut Changes {
         self.state.raise_watermark_to(self.swept);
-        (self.edited, self.has_revision) = (Some(self.stamp), false);
+        self.edited = Some(self.stamp);
+        self.has_revision = false;
         self.changes.get_or_insert_default()
     }
 
@@ -290,7 +292,8 @@ impl<'a> Update<'a> {
     /// Mints a blind put or delete, which sweeps everything else.
     fn replace(&mut self, string: Option<Bytes>, expires: Option<u64>) {
         *self.edit() = Changes::default();
-        let (dot, issued) = (self.next_dot(), self.stamp);
+        let dot = self.next_dot();
+        let issued = self.stamp;
         // The dot makes the request ID unique, and the writer lets `covers` recognize it.
         let writer = u128::from(self.executor.writer) << 64 | u128::from(dot.actor.life.0);
         let rid = RequestId { writer, seq: dot.counter };
@@ -320,7 +323,8 @@ impl<'a> Update<'a> {
         if !self.state.has_cells() && changes.adds_no_cell() {
             return;
         }
-        let (dot, swept) = (CellDot { stamp, writer: self.executor.writer }, self.state.swept());
+        let dot = CellDot { stamp, writer: self.executor.writer };
+        let swept = self.state.swept();
         let target = Target { dot, swept, string: self.state.string(swept).map(Bytes::as_ref) };
         let cells = changes.write(self.state.cells.as_deref().unwrap_or(&Cells::default()), target);
         self.state.cells = Some(Box::new(cells));

@@ -71,7 +71,8 @@ impl Cells {
     fn elements(&self, kind: Kind, swept: Hlc) -> impl Iterator<Item = (&[u8], Element<'_>)> {
         let mut cells = self.iter().filter(move |cell| cell.kind == kind && cell.is_live(swept)).peekable();
         iter::from_fn(move || {
-            let (first, mut element) = (cells.next()?, Element::default());
+            let first = cells.next()?;
+            let mut element = Element::default();
             element.add(&first);
             while let Some(cell) = cells.next_if(|cell| cell.name == first.name) {
                 element.add(&cell);
@@ -107,7 +108,8 @@ impl KeyState {
     /// The collections of concurrently created types that [`KeyState::view`] hides; `None` unless the key has
     /// several types. In [`KeyState::shown`] they follow the visible one, and precede the strings.
     pub fn hidden(&self, now_ms: u64) -> Option<Vec<Collection>> {
-        let (cells, swept) = (self.cells.as_ref()?, self.swept_at(now_ms));
+        let cells = self.cells.as_ref()?;
+        let swept = self.swept_at(now_ms);
         let mut kinds = self.kinds(swept).peekable();
         kinds.next().filter(|kind| *kind != Kind::String && kinds.peek().is_some())?;
         Some(kinds.filter(|kind| *kind != Kind::String).map(|kind| cells.collection(kind, swept)).collect())
@@ -203,6 +205,7 @@ impl KeyState {
 
 fn shown(version: &Version, expires_at_ms: Option<u64>) -> Option<Shown> {
     let Body::Value(value) = &version.body else { return None };
-    let (dot, written_at_ms) = (*version.dots.last()?, version.issued.ms());
+    let dot = *version.dots.last()?;
+    let written_at_ms = version.issued.ms();
     Some(Shown { value: value.clone(), dot, written_at_ms, expires_at_ms })
 }

@@ -139,8 +139,10 @@ impl Proposal {
     }
 
     fn apply_all(&mut self, proposer: &Proposer, commands: &[Command]) -> Vec<Reply> {
-        let (now_ms, default_ttl_ms) = (proposer.clock.ms(), proposer.default_ttl_ms);
-        let (mut writer, value_bytes_max) = (proposer.owner, proposer.value_bytes_max);
+        let now_ms = proposer.clock.ms();
+        let default_ttl_ms = proposer.default_ttl_ms;
+        let mut writer = proposer.owner;
+        let value_bytes_max = proposer.value_bytes_max;
         run_request(commands, |command| {
             // Reads leave the revision unchanged, and would otherwise repeat their random choices.
             writer = writer.wrapping_add(1);

@@ -74,13 +74,15 @@ impl RecentRequests {
 
     /// Evicts the earliest results until the list respects its limits.
     pub(super) fn evict_excess(&mut self) {
-        let (mut count, mut bytes) = (records(&self.records).count(), self.records.len());
+        let mut count = records(&self.records).count();
+        let mut bytes = self.records.len();
         if count <= RECENT_MAX && bytes <= RECENT_BYTES_MAX {
             return;
         }
         self.evict(|record| {
             let is_excess = count > RECENT_MAX || bytes > RECENT_BYTES_MAX;
-            (count, bytes) = (count - 1, bytes - record.bytes.len());
+            count = count - 1;
+            bytes = bytes - record.bytes.len();
             is_excess
         });
     }
@@ -121,7 +123,8 @@ impl RecentRequests {
     }
 
     pub(super) fn read(reader: &mut ByteReader<'_>) -> Option<RecentRequests> {
-        let (horizon, retry_horizon) = (Hlc(reader.u64()?), Hlc(reader.u64()?));
+        let horizon = Hlc(reader.u64()?);
+        let retry_horizon = Hlc(reader.u64()?);
         let length = reader.count(1)?;
         let bytes = reader.take(length)?;
         let valid_bytes: usize = records(bytes).map(|record| record.bytes.len()).sum();
@@ -138,7 +141,8 @@ fn records(bytes: &[u8]) -> impl Iterator<Item = Record<'_>> {
     let mut reader = ByteReader::new(bytes);
     core::iter::from_fn(move || {
         let start = reader.rest();
-        let (hash, issued) = (reader.u64()?, Hlc(reader.u64()?));
+        let hash = reader.u64()?;
+        let issued = Hlc(reader.u64()?);
         let was_retry = reader.byte().filter(|byte| *byte <= 1)? == 1;
         let length = reader.count(1)?;
         let replies = reader.take(length)?;

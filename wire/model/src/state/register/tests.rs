@@ -10,7 +10,8 @@ const NOW_MS: u64 = 1_000_000;
 const INCREMENT: Command = Command::Increment { by: 1 };
 
 fn proposer(owner: u64, now_ms: u64) -> Proposer {
-    let (clock, issued_max) = (Hlc::from_ms(now_ms), Hlc::from_ms(now_ms + 60_000));
+    let clock = Hlc::from_ms(now_ms);
+    let issued_max = Hlc::from_ms(now_ms + 60_000);
     Proposer {
         owner,
         clock,
@@ -54,7 +55,8 @@ fn number(verdict: &Verdict) -> i64 {
 
 /// A promise, a value, an expiring value, that value under a higher promise, and a tombstone.
 fn samples() -> [Register; 5] {
-    let (first, second) = (proposer(1, NOW_MS), proposer(2, NOW_MS));
+    let first = proposer(1, NOW_MS);
+    let second = proposer(2, NOW_MS);
     let mut register = Register::default();
     let mut next = |step: &dyn Fn(&mut Register)| {
         step(&mut register);
@@ -79,7 +81,8 @@ fn collections() -> [Register; 4] {
         Collection::list(names()),
     ]
     .map(|collection| {
-        let (mut register, value) = (Register::default(), Value::Collection(collection));
+        let mut register = Register::default();
+        let value = Value::Collection(collection);
         let put = Command::Put { value, expiry: Expiry::AfterMs(500), condition: Condition::None };
         run(&mut register, &proposer(1, NOW_MS), request(1, put));
         register
@@ -88,7 +91,8 @@ fn collections() -> [Register; 4] {
 
 #[test]
 fn retried_pop_returns_its_item_and_pops_no_other() {
-    let ([.., mut list], proposer) = (collections(), proposer(1, NOW_MS));
+    let [.., mut list] = collections();
+    let proposer = proposer(1, NOW_MS);
     let pop = Command::List(ListCommand::Pop { from: crate::operation::End::Back, count: 1 });
     for attempt in [request(2, pop.clone()), retry(2, pop)] {
         assert_eq!(
@@ -102,7 +106,8 @@ fn retried_pop_returns_its_item_and_pops_no_other() {
 #[test]
 fn collections_with_long_elements_round_trip() {
     let items = [127, 128, 16_383, 16_384].map(|length| Bytes::from(vec![1; length]));
-    let (mut register, value) = (Register::default(), Value::Collection(Collection::set(items)));
+    let mut register = Register::default();
+    let value = Value::Collection(Collection::set(items));
     let put = Command::Put { value, expiry: Expiry::Never, condition: Condition::None };
     run(&mut register, &proposer(1, NOW_MS), request(1, put));
     let state = KeyState::from(register);
@@ -128,7 +133,8 @@ fn only_the_owner_of_a_clean_register_skips_prepare() {
 #[test]
 fn ballots_and_revisions_exceed_their_predecessors_and_the_floor_under_a_slow_clock() {
     let [.., mut tombstone] = samples();
-    let (ballot, revision) = (tombstone.promised(), tombstone.accepted().unwrap().revision());
+    let ballot = tombstone.promised();
+    let revision = tombstone.accepted().unwrap().revision();
     let slow = Proposer { clock: Hlc(1), ..proposer(0, NOW_MS) };
     let after_gc = Proposer { floor: tombstone.newest(), ..slow };
     for (register, proposer) in [(&mut tombstone, slow), (&mut Register::default(), after_gc)] {
@@ -139,7 +145,8 @@ fn ballots_and_revisions_exceed_their_predecessors_and_the_floor_under_a_slow_cl
 
 #[test]
 fn retry_returns_the_recorded_result_until_it_is_evicted() {
-    let (mut register, proposer) = (Register::default(), proposer(1, NOW_MS));
+    let mut register = Register::default();
+    let proposer = proposer(1, NOW_MS);
     let first = run(&mut register, &proposer, request(5, INCREMENT));
     for seq in 6..5 + RECENT_MAX as u64 {
         run(&mut register, &proposer, request(seq, INCREMENT));
@@ -153,7 +160,8 @@ fn retry_returns_the_recorded_result_until_it_is_evicted() {
 
 #[test]
 fn first_attempt_that_its_retry_overtook_is_never_applied() {
-    let (mut register, proposer) = (Register::default(), proposer(1, NOW_MS));
+    let mut register = Register::default();
+    let proposer = proposer(1, NOW_MS);
     let create = put(Expiry::Never, Condition::Absent);
     run(&mut register, &proposer, request(1, create.clone()));
     let failed = run(&mut register, &proposer, retry(2, create.clone()));
@@ -167,9 +175,10 @@ fn first_attempt_that_its_retry_overtook_is_never_applied() {
 
 #[test]
 fn writes_outside_the_clock_limits_are_refused_and_reads_are_not() {
-    let (floor, issued_max) = (request(5, INCREMENT).issued, request(7, INCREMENT).issued);
-    let (mut register, proposer) =
-        (Register::default(), Proposer { floor, issued_max, ..proposer(1, NOW_MS) });
+    let floor = request(5, INCREMENT).issued;
+    let issued_max = request(7, INCREMENT).issued;
+    let mut register = Register::default();
+    let proposer = Proposer { floor, issued_max, ..proposer(1, NOW_MS) };
     assert_eq!(run(&mut register, &proposer, request(5, INCREMENT)), Verdict::TooOld { after: floor });
     assert_eq!(run(&mut register, &proposer, request(8, INCREMENT)), Verdict::TooNew);
     assert_eq!(
@@ -180,8 +189,10 @@ fn writes_outside_the_clock_limits_are_refused_and_reads_are_not() {
 
 #[test]
 fn restored_revision_delays_gc_and_is_no_clock_reading() {
-    let (mut register, proposer) = (Register::default(), proposer(1, NOW_MS));
-    let (value, above) = (Value::Bytes("v".into()), Revision::RESTORED_MAX);
+    let mut register = Register::default();
+    let proposer = proposer(1, NOW_MS);
+    let value = Value::Bytes("v".into());
+    let above = Revision::RESTORED_MAX;
     let restore = request(1, Command::Restore { value, expiry: Expiry::Never, above });
     run(&mut register, &proposer, restore.clone());
     assert_eq!((register.latest_clock(), register.newest()), (restore.issued, Hlc(above.0 + 1)));
@@ -190,7 +201,8 @@ fn restored_revision_delays_gc_and_is_no_clock_reading() {
 #[test]
 fn large_results_are_not_kept() {
     for bytes in [RECENT_BYTES_MAX - 1, RECENT_BYTES_MAX + 1] {
-        let (mut register, proposer) = (Register::default(), proposer(1, NOW_MS));
+        let mut register = Register::default();
+        let proposer = proposer(1, NOW_MS);
         let value = Value::Bytes(vec![0; bytes].into());
         let write = Command::Put { value, expiry: Expiry::Never, condition: Condition::None };
         let commands = vec![write, Command::Get, Command::Delete { condition: Condition::None }];
@@ -215,7 +227,8 @@ fn merge_keeps_the_higher_promise_and_the_higher_proposal() {
     let states = samples().map(KeyState::from);
     for (index, older) in states.iter().enumerate() {
         for newer in &states[index + 1..] {
-            let (mut a, mut b) = (older.clone(), newer.clone());
+            let mut a = older.clone();
+            let mut b = newer.clone();
             assert_eq!((a.merge(newer).changed, b.merge(older).changed), (true, false));
             assert_eq!((&a, &b), (newer, newer));
             assert_ne!(older.digest(), newer.digest());

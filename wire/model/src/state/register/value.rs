@@ -50,13 +50,16 @@ pub(super) fn read_value(reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> By
 
 /// The number of elements, if they are valid and sorted.
 fn validate(kind: Kind, body: &[u8]) -> Option<usize> {
-    let (mut reader, mut previous, mut count) = (ByteReader::new(body), None, 0);
+    let mut reader = ByteReader::new(body);
+    let mut previous = None;
+    let mut count = 0;
     while !reader.rest().is_empty() {
         let (name, content) = read_element(&mut reader)?;
         if previous >= Some(name) || !Collection::accepts(kind, content) {
             return None;
         }
-        (previous, count) = (Some(name), count + 1);
+        previous = Some(name);
+        count = count + 1;
     }
     Some(count)
 }

@@ -15,7 +15,8 @@ fn actor(node: u8) -> DotAuthor {
 
 /// A write whose timestamp equals its sequence number.
 fn write(seq: u64, seen: Supersedes) -> Write {
-    let (rid, body) = (RequestId { writer: 7, seq }, Body::Value(Bytes::from(format!("{seq}"))));
+    let rid = RequestId { writer: 7, seq };
+    let body = Body::Value(Bytes::from(format!("{seq}")));
     Write { rid, issued: Hlc::from_ms(seq), expires: None, body, seen, retry: false }
 }
 
@@ -94,7 +95,8 @@ fn state_with_a_watermark_matches_golden_bytes() {
     let mut state = minted(1, &[(2, Supersedes::Older)]);
     assert_eq!(hex(&state), GOLDEN_LIVE);
     assert_eq!(KeyState::decode(&state.encode()), Ok(state.clone()));
-    let (context, rids) = (state.context().clone(), Vec::from([RequestId { writer: 7, seq: 2 }.hash64()]));
+    let context = state.context().clone();
+    let rids = Vec::from([RequestId { writer: 7, seq: 2 }.hash64()]);
     state
         .mint(actor(1), 2, &write(3, Supersedes::Token { context, rids, clocks: TokenClocks::default() }))
         .unwrap();

@@ -136,8 +136,8 @@ fn backoff_after_overload_grows_up_to_its_limit() {
 
 #[test]
 fn overloaded_nodes_get_long_attempts_and_none_that_would_time_out() {
-    let (mut policy, ms) =
-        (RetryPolicy::new(3, 0).with_latency(Duration::from_millis(1)), Duration::from_millis);
+    let mut policy = RetryPolicy::new(3, 0).with_latency(Duration::from_millis(1));
+    let ms = Duration::from_millis;
     assert_eq!(policy.next(SECOND * 2, 0.0), Decision::Try { candidate: 0, slice: ms(150), retry: false });
     policy.record(Attempt::Overloaded);
     assert_eq!(policy.next(SECOND, 0.0), Decision::Wait(BACKOFF_FIRST / 2));

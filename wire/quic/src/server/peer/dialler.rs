@@ -38,7 +38,9 @@ fn spawn_dial(
     if link.purpose != Purpose::Data {
         return bound.runtime.spawn(dial);
     }
-    let (assignment, link, me) = (bound.workers.assign(&bound.runtime), Arc::clone(link), shared.me);
+    let assignment = bound.workers.assign(&bound.runtime);
+    let link = Arc::clone(link);
+    let me = shared.me;
     assignment.runtime().spawn(async move {
         dial.await;
         if let Some(active) = link.active().filter(|active| active.dialled_by == me) {
@@ -99,7 +101,9 @@ async fn dial_link(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
 /// Replaces a link's connection with a new one. The old connection stays if the dial fails.
 pub(crate) async fn replace(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
     let Some(address) = peer.address(link.purpose) else { return };
-    let (network, node, purpose) = (Arc::clone(shared), peer.node, link.purpose);
+    let network = Arc::clone(shared);
+    let node = peer.node;
+    let purpose = link.purpose;
     let dialled = spawn_dial(shared, link, async move {
         let dialled = dial_node(&network, purpose, address, Some(node)).await;
         finish(&network, purpose, address, dialled);

@@ -174,7 +174,8 @@ fn spawn_writers(
     }
     let extra = if link.purpose == Purpose::Data { EXTRA_DATA_LANES } else { 0 };
     for _ in 0..extra {
-        let (writer, connection) = (writer.clone(), connection.clone());
+        let writer = writer.clone();
+        let connection = connection.clone();
         shared.writers.spawn(async move {
             if let Ok(stream) = connection.open_uni().await {
                 writer.run_lane(stream).await;

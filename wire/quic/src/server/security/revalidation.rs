@@ -77,7 +77,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 && let Err(why) = entry.check(&shared)
             {
                 entry.is_closing = true;
-                let (connection, identity) = (entry.connection.clone(), entry.info.identity.clone());
+                let connection = entry.connection.clone();
+                let identity = entry.info.identity.clone();
                 tokio::spawn(close(Arc::clone(&shared), connection, identity, link, why));
             }
             watched.insert(id, entry);
@@ -124,7 +125,8 @@ async fn close(
     handshake::refuse(&connection, why);
     shared.inbound.rejected(why.words());
     if let Some(suppressed) = shared.denial_log.admit((identity.node, why.words())) {
-        let (Identity { kind, name, .. }, address) = (identity, connection.remote_address());
+        let Identity { kind, name, .. } = identity;
+        let address = connection.remote_address();
         tracing::warn!(%kind, name, %address, reason = why.words(), suppressed, "closed a connection: its certificate is no longer accepted");
     }
 }

@@ -110,7 +110,8 @@ impl Session {
     /// Completes when the session was retired, and has been idle briefly or has used up its time.
     pub async fn retired(&self) {
         self.retires.notified().await;
-        let (mut idle, mut waited) = (Duration::ZERO, Duration::ZERO);
+        let mut idle = Duration::ZERO;
+        let mut waited = Duration::ZERO;
         while idle < IDLE && waited < RETIRES_WITHIN {
             tokio::time::sleep(POLL_INTERVAL).await;
             waited += POLL_INTERVAL;

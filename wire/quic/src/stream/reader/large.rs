@@ -31,7 +31,9 @@ enum ReadError {
 /// are being read.
 pub(crate) async fn read_large(connection: &Connection, handler: Arc<dyn Handler>, budget: &Arc<Semaphore>) {
     while let Ok(stream) = connection.accept_uni().await {
-        let (connection, handler, budget) = (connection.clone(), Arc::clone(&handler), Arc::clone(budget));
+        let connection = connection.clone();
+        let handler = Arc::clone(&handler);
+        let budget = Arc::clone(budget);
         tokio::spawn(async move {
             match read_frame(stream, &connection, handler.as_ref(), &budget).await {
                 Ok(()) | Err(ReadError::Incomplete) => {}
@@ -66,7 +68,8 @@ async fn read_frame(
     let can_cancel = version.supports(Capability::TransferProgress);
     let started = handler.now();
     let mut content = BytesMut::new();
-    let (mut progress_bytes, mut stalls_at) = (0, Instant::now() + STALL_TIMEOUT);
+    let mut progress_bytes = 0;
+    let mut stalls_at = Instant::now() + STALL_TIMEOUT;
     while content.len() < length {
         if content.len() >= progress_bytes + PROGRESS_BYTES {
             if can_cancel && frame::peek_op(&content).is_some_and(|op| !handler.awaits(op)) {
@@ -81,7 +84,8 @@ async fn read_frame(
                 return Err(ReadError::Incomplete);
             }
             handler.progressed(started);
-            (progress_bytes, stalls_at) = (content.len(), Instant::now() + STALL_TIMEOUT);
+            progress_bytes = content.len();
+            stalls_at = Instant::now() + STALL_TIMEOUT;
         }
         let read = timeout_at(stalls_at, stream.read_chunk(length - content.len(), true)).await;
         let Ok(Ok(Some(chunk))) = read else { return Err(ReadError::Incomplete) };

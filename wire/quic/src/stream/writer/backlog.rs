@@ -85,7 +85,8 @@ fn encode(
     messages: &mut Vec<Envelope>,
     weight: usize,
 ) -> Option<Bytes> {
-    let (now, bytes_max) = (writer.handler.now(), frame::bytes_max(version_of(connection)));
+    let now = writer.handler.now();
+    let bytes_max = frame::bytes_max(version_of(connection));
     let mut frames = BytesMut::with_capacity(weight);
     let all = messages.len();
     let is_unsent = |envelope: &Envelope| {

@@ -139,7 +139,8 @@ impl<'a> StreamWriter<'a> {
             if self.open.is_empty() {
                 self.oldest_since = now;
             }
-            let (header, expires) = (Header::of(&envelope), self.expiry(&envelope));
+            let header = Header::of(&envelope);
+            let expires = self.expiry(&envelope);
             return self.open.push_back(Outgoing { header, stream, unwritten, expires });
         }
     }

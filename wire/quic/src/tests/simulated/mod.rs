@@ -131,7 +131,8 @@ impl Simulation {
 
     /// Starts two nodes that know each other's address.
     fn start_pair(&self) -> (Process, Process) {
-        let (a, b) = (self.start(1, 1), self.start(2, 1));
+        let a = self.start(1, 1);
+        let b = self.start(2, 1);
         a.add_peer(&b);
         b.add_peer(&a);
         (a, b)

@@ -265,7 +265,9 @@ impl AsyncUdpSocket for Socket {
                 let (from, content) = next.remove();
                 buffer[..content.len()].copy_from_slice(&content);
                 *meta = RecvMeta::default();
-                (meta.addr, meta.len, meta.stride) = (from, content.len(), content.len());
+                meta.addr = from;
+                meta.len = content.len();
+                meta.stride = content.len();
                 count += 1;
             }
             if count > 0 {

@@ -91,7 +91,8 @@ fn scenario(seed: u64) -> Ledger {
 
 #[test]
 fn peer_request_reported_as_not_sent_was_never_received() {
-    let (mut not_sent, mut lost) = (0, 0);
+    let mut not_sent = 0;
+    let mut lost = 0;
     for seed in 0..6 {
         let ledger = scenario(seed);
         ledger.check(seed);
@@ -106,7 +107,8 @@ fn peer_request_reported_as_not_sent_was_never_received() {
 
 #[test]
 fn client_call_reported_as_not_sent_was_never_received() {
-    let (mut not_sent, mut lost) = (0, 0);
+    let mut not_sent = 0;
+    let mut lost = 0;
     for seed in 0..6 {
         simulate(seed, Faults::LOSSY, async |sim| {
             let mut rng = fastrand::Rng::with_seed(seed);
@@ -115,7 +117,8 @@ fn client_call_reported_as_not_sent_was_never_received() {
             let end = rng.u64(1..200);
             let calls: Vec<_> = (0..200_u64)
                 .map(|mark| {
-                    let (connection, wait) = (connection.clone(), ms(mark + rng.u64(..50)));
+                    let connection = connection.clone();
+                    let wait = ms(mark + rng.u64(..50));
                     let bytes = if rng.u64(..10) == 0 { 60_000 } else { 8 };
                     let mut value = vec![0; bytes];
                     value[..8].copy_from_slice(&mark.to_le_bytes());

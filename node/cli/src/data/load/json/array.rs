@@ -14,7 +14,8 @@ use std::io::{BufRead, Error, Read, Result as IoResult};
 
 /// Passes each element of the array to `sink`.
 pub(super) fn read(source: impl BufRead, key_field: Option<&str>, sink: Sink<'_>) -> Result<(), Failure> {
-    let (left, stopped) = (Cell::new(LINE_BYTES_MAX), Cell::new(false));
+    let left = Cell::new(LINE_BYTES_MAX);
+    let stopped = Cell::new(false);
     let mut document = serde_json::Deserializer::from_reader(Limited { source, left: &left });
     let elements = Elements { key_field, sink, left: &left, stopped: &stopped };
     match document.deserialize_seq(elements).and_then(|()| document.end()) {

@@ -56,7 +56,8 @@ enum State {
 
 impl Splitter {
     pub fn new(separator: char, plain_quotes: bool) -> Splitter {
-        let (field, fields) = (Field::default(), Vec::new());
+        let field = Field::default();
+        let fields = Vec::new();
         Splitter {
             separator,
             plain_quotes,

@@ -40,7 +40,9 @@ impl HeaderSearch<'_> {
 
     /// The number of non-blank lines above the header. Consumes none of them.
     pub fn preamble_length(self, lines: &mut Lines<'_>) -> Result<usize, Failure> {
-        let (mut above, mut bytes, mut length) = (Vec::new(), 0, 0);
+        let mut above = Vec::new();
+        let mut bytes = 0;
+        let mut length = 0;
         while above.len() < SEARCH_LINES_MAX && bytes < SEARCH_BYTES_MAX {
             let Some(line) = lines.next_non_blank()? else { break };
             if let Some(separator) = self.header_separator(&line) {

@@ -40,7 +40,9 @@ impl Rows<'_> {
     fn split(&mut self, first: Line) -> Result<SplitRow, Failure> {
         let first_line = first.number;
         let mut splitter = Splitter::new(self.separator, self.plain_quotes);
-        let (mut bytes, mut bad, mut line) = (0, None, first);
+        let mut bytes = 0;
+        let mut bad = None;
+        let mut line = first;
         loop {
             let continues = match line.text() {
                 Ok(text) => splitter.take(text),

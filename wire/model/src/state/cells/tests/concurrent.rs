@@ -10,10 +10,13 @@ use crate::{Hlc, KeyState};
 
 /// The states that three replicas with skewed clocks pass through.
 pub(super) fn reachable_states(seed: u64) -> Vec<KeyState> {
-    let (mut random, mut replicas, mut states) = (Random(seed), replicas::<3>(), vec![KeyState::default()]);
+    let mut random = Random(seed);
+    let mut replicas = replicas::<3>();
+    let mut states = vec![KeyState::default()];
     let kind = random.kind();
     for step in 0..40 {
-        let (replica, now_ms) = (&mut replicas[random.below(3)], 1_000 + 2 * step + random.below(9) as u64);
+        let replica = &mut replicas[random.below(3)];
+        let now_ms = 1_000 + 2 * step + random.below(9) as u64;
         match random.below(12) {
             0..4 => replica.merge(&random.pick(&states[states.len().saturating_sub(6)..])),
             4 => {
@@ -24,7 +27,8 @@ pub(super) fn reachable_states(seed: u64) -> Vec<KeyState> {
                     (Hlc::from_ms(now_ms), Supersedes::Older),
                     (Hlc::from_ms(now_ms), Supersedes::Nothing),
                 ]);
-                let (text, time) = (random.text(), random.time(now_ms));
+                let text = random.text();
+                let time = random.time(now_ms);
                 // Without a watermark, `Present` has laws of its own.
                 if seen != Supersedes::Present || replica.state.has_cells() {
                     replica.put(
@@ -56,7 +60,8 @@ fn merged(a: &KeyState, b: &KeyState) -> KeyState {
 #[test]
 fn merge_is_commutative_associative_and_idempotent() {
     for seed in 0..60 {
-        let (states, mut random) = (reachable_states(seed), Random(!seed));
+        let states = reachable_states(seed);
+        let mut random = Random(!seed);
         for _ in 0..20 {
             let [a, b, c] = [(); 3].map(|()| random.pick(&states));
             let both = merged(&a, &b);
@@ -162,11 +167,16 @@ fn every_concurrent_update_stays_until_it_is_removed() {
     use Action::{Count, Delete, Put, RemoveCounter, RemoveEntry};
     for seed in 0..80 {
         println!("seed {seed}");
-        let (mut random, mut replicas, mut received) = (Random(seed), replicas::<3>(), [0_u64; 3]);
-        let (mut events, mut sent) = (Vec::new(), vec![(KeyState::default(), 0)]);
+        let mut random = Random(seed);
+        let mut replicas = replicas::<3>();
+        let mut received = [0_u64; 3];
+        let mut events = Vec::new();
+        let mut sent = vec![(KeyState::default(), 0)];
         for step in 0..60 {
-            let (at, index) = (random.below(3), events.len());
-            let (replica, received) = (&mut replicas[at], &mut received[at]);
+            let at = random.below(3);
+            let index = events.len();
+            let replica = &mut replicas[at];
+            let received = &mut received[at];
             if random.below(3) == 0 {
                 let (state, its_events) = random.pick(&sent[sent.len().saturating_sub(8)..]);
                 replica.merge(&state);

@@ -18,7 +18,8 @@ impl Random {
 
     /// The indices of three replicas, in any order.
     pub fn replicas(&mut self) -> [usize; 3] {
-        let (first, step) = (self.below(3), 1 + self.below(2));
+        let first = self.below(3);
+        let step = 1 + self.below(2);
         [0, 1, 2].map(|index| (first + index * step) % 3)
     }
 
@@ -37,8 +38,10 @@ impl Random {
 
     /// A command that is usually for `kind`.
     pub fn command(&mut self, kind: Kind, now_ms: u64) -> Command {
-        let (name, other) = (self.pick(&["a", "b", "c"]), self.pick(&["a", "b"]));
-        let (text, at) = (self.text(), self.time(now_ms));
+        let name = self.pick(&["a", "b", "c"]);
+        let other = self.pick(&["a", "b"]);
+        let text = self.text();
+        let at = self.time(now_ms);
         let by = self.pick(&[1, 1, -1, 0, 7, i64::MAX, -i64::MAX]);
         let decimal = self.pick(&["0.1", "-2.5", "1e20", "-1e20", "1e30"]);
         let score = self.pick(&["1", "0.1", "-0.1", "-0", "1e-9", "9e15", "-9e15", "1e300", "inf"]);

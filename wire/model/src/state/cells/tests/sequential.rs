@@ -64,8 +64,9 @@ impl Cluster {
             self.replicas[reader].state.newest().max(self.replicas[reader].executor.floor).tick(self.now_ms);
         let context = self.replicas[reader].context(self.now_ms).ok();
         let seen = context.filter(|_| self.random.below(2) == 0).unwrap_or(Supersedes::Older);
-        let (text, time, at) =
-            (self.random.text(), self.now_ms + self.random.below(30) as u64, self.random.below(3));
+        let text = self.random.text();
+        let time = self.now_ms + self.random.below(30) as u64;
+        let at = self.random.below(3);
         let (value, expires_at_ms) =
             self.random.pick(&[(Some(text), None), (Some(text), Some(time)), (None, None)]);
         self.replicas[at].put(issued, value, expires_at_ms, seen);
@@ -152,7 +153,8 @@ fn sequential_client_gets_the_replies_of_a_plain_value() {
     let mut erased = 0;
     for seed in 0..120 {
         println!("seed {seed}");
-        let (replicas, random) = (replicas(), Random(seed));
+        let replicas = replicas();
+        let random = Random(seed);
         let mut cluster =
             Cluster { replicas, in_flight: vec![], expected: None, now_ms: 1_000, random, erased };
         cluster.replicas.iter_mut().for_each(|it| it.executor.default_ttl_ms = (seed % 4 == 0).then_some(25));

@@ -18,7 +18,8 @@ fn partition(before: &str, left: &str, right: &str) -> Replica {
 
 #[test]
 fn concurrent_commands_merge_as_documented() {
-    let (max, twice) = (format!("INCRBY {}", i64::MAX), (2 * i128::from(i64::MAX)).to_string());
+    let max = format!("INCRBY {}", i64::MAX);
+    let twice = (2 * i128::from(i64::MAX)).to_string();
     for (before, left, right, expected) in [
         ("INCRBY 10", "INCRBY 1", "INCRBY 2", "13"),
         ("INCRBY 10", "SET 100", "INCRBY 1", "101"),
@@ -65,7 +66,8 @@ fn writer_that_lost_a_write_destroys_it_unless_it_changes_its_id() {
         let [mut a, mut b] = replicas();
         a.run(10, "SADD x");
         b.merge(&a.state);
-        (a.state, a.executor.writer) = (KeyState::default(), writer);
+        a.state = KeyState::default();
+        a.executor.writer = writer;
         a.run(20, "SADD y");
         heal(&mut a, &mut b);
         assert_eq!(a.read(30, "SMEMBERS"), items(expected));
@@ -147,7 +149,8 @@ fn commands_follow_the_clock_the_floor_and_the_state() {
     for (clock, floor, newest) in [(90, 0, 1), (0, 90, 1), (0, 0, 90)] {
         let [mut a] = replicas();
         a.run(newest, "SADD x");
-        (a.executor.clock, a.executor.floor) = (Hlc::from_ms(clock), Hlc::from_ms(floor));
+        a.executor.clock = Hlc::from_ms(clock);
+        a.executor.floor = Hlc::from_ms(floor);
         let updated = a.update(10, &[vec![command("SADD y"), command("SMEMBERS")]]);
         let stamp = Hlc::from_ms(90).tick(0);
         assert_eq!((updated.batch, updated.newest), (Some(Batch { writer: 1, stamp }), stamp));

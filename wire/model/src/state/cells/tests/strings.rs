@@ -114,7 +114,8 @@ fn cells_count_towards_the_size_limit_of_siblings() {
     a.run(10, "SADD x");
     let body = Body::Value(vec![0; SIBLING_BYTES_MAX].into());
     for (seen, is_accepted) in [(Supersedes::Nothing, false), (Supersedes::Older, true)] {
-        let (rid, issued) = (RequestId { writer: 9, seq: 1 }, Hlc::from_ms(20));
+        let rid = RequestId { writer: 9, seq: 1 };
+        let issued = Hlc::from_ms(20);
         let write = Write { rid, issued, expires: None, body: body.clone(), seen, retry: false };
         assert_eq!(a.state.mint(a.executor.author, 1, &write).is_ok(), is_accepted);
     }
