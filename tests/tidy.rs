@@ -3,10 +3,16 @@
 //!
 //! Exceptions are listed in this file, each with its reason.
 
+mod tidy {
+    pub mod imports;
+}
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+
+use tidy::imports;
 
 /// Each workspace crate, and the workspace crates that it may depend on.
 const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 20] = [
@@ -138,8 +144,22 @@ const LONG_FUNCTIONS: [(&str, &str); 0] = [];
 /// Maximum width of a comment line: rustfmt's `max_width`, which it does not apply to comments.
 const COMMENT_COLUMNS_MAX: usize = 110;
 
-/// Crates whose top-level modules must not import each other in a cycle.
-const ACYCLIC: [&str; 2] = ["actors/membership", "actors/replica"];
+/// The libraries whose modules may import each other in a cycle, and why.
+const CYCLIC: &[(&str, &str)] = &[
+    ("actors/coordinator", "its modules are not layered"),
+    ("actors/host", "its modules are not layered"),
+    ("actors/machine", "its modules are not layered"),
+    ("actors/replica", "its modules are not layered"),
+    ("actors/storage", "its modules are not layered"),
+    ("node", "its modules are not layered"),
+    ("node/cli", "its modules are not layered"),
+    ("wire/client", "its modules are not layered"),
+    ("wire/model", "its modules are not layered"),
+    ("wire/proto", "its modules are not layered"),
+    ("wire/quic", "its modules are not layered"),
+    ("wire/resp", "its modules are not layered"),
+    ("tests/sim", "workloads, faults and oracles all extend one `World`, and share its state"),
+];
 
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
@@ -315,137 +335,60 @@ fn comments_fit_the_line_width() {
 }
 
 #[test]
-fn top_level_modules_have_no_import_cycles() {
+fn sibling_modules_have_no_import_cycles() {
     let mut problems = Vec::new();
-    for directory in ACYCLIC {
-        let src = root().join(directory).join("src");
-        let read = |path: &Path| {
-            let name = path.strip_prefix(&src).ok()?.to_str()?.to_owned();
-            Some((name, fs::read_to_string(path).expect("a source file")))
-        };
-        let imports = module_imports(&sources().iter().filter_map(|path| read(path)).collect());
-        assert!(!imports.is_empty(), "no imports were found in {directory}");
-        problems.extend(cyclic(&imports).iter().map(|(from, to)| format!("{directory}: {from} -> {to}")));
+    for lib in sources().iter().map(|path| relative(path)) {
+        let Some(library) = lib.strip_suffix("/src/lib.rs") else { continue };
+        if CYCLIC.iter().any(|(excepted, _)| *excepted == library) {
+            continue;
+        }
+        let src = root().join(library).join("src");
+        let imports = imports::of_library(|file| fs::read_to_string(src.join(file)).ok());
+        assert!(!imports.is_empty(), "no imports were found in {library}");
+        problems.extend(imports::cyclic(&imports).iter().map(|import| format!("{library}: {import}")));
     }
     assert!(problems.is_empty(), "these imports are part of a cycle:\n{}", problems.join("\n"));
 }
 
 #[test]
-fn import_cycles_are_found_through_every_kind_of_path() {
-    let has_cycle = |file: &str, text: &str| {
-        let files =
-            [("lib.rs", "pub use a::{inner::Item, Other};"), ("a.rs", "use crate::b::B;"), (file, text)];
-        !cyclic(&module_imports(&files.map(|(name, text)| (name.to_owned(), text.to_owned())).into()))
-            .is_empty()
-    };
-    assert!(has_cycle("b.rs", "fn f() { crate::a::g() }"));
-    assert!(has_cycle("b.rs", "use crate::{\n    c::{X, Y},\n    a::Z,\n};"));
-    assert!(has_cycle("b.rs", "use crate::Item;"));
-    assert!(has_cycle("b/mod.rs", "use super::a::Z;"));
-    assert!(has_cycle("b/c.rs", "use super::super::{Other, d};"));
-    assert!(has_cycle("b.rs", "#[cfg(test)]\nmod tests;\nuse crate::a::Z;"));
-
-    assert!(!has_cycle("b/c.rs", "use super::a::Z;"));
-    assert!(!has_cycle("b.rs", "use crate::{c::{X, a}, d::a};"));
-    assert!(!has_cycle("b.rs", "/// See [`crate::a`]."));
-    assert!(!has_cycle("b.rs", "#[cfg(test)]\nmod tests {\n    use x;\n    use crate::a::Z;\n}"));
-    assert!(!has_cycle("b/tests.rs", "use crate::a::Z;"));
-}
-
-/// Pairs of top-level modules, of which the first imports from the second.
-type Imports = BTreeSet<(String, String)>;
-
-/// The imports of a crate outside its tests, given the text of each file by its path below `src`.
-fn module_imports(files: &BTreeMap<String, String>) -> Imports {
-    let modules = files.iter().map(|(name, text)| {
-        let path: Vec<&str> = name.trim_end_matches(".rs").trim_end_matches("/mod").split('/').collect();
-        (path, tokens(text))
-    });
-    let modules: Vec<_> = modules.filter(|(path, _)| path != &["lib"] && !path.contains(&"tests")).collect();
-
-    // Maps each name in the crate root, whether a module or a re-export, to the module that defines it.
-    let mut defined_in: BTreeMap<&str, &str> = modules.iter().map(|(path, _)| (path[0], path[0])).collect();
-    for statement in tokens(&files["lib.rs"]).split(|token| *token == ";") {
-        let mut names = statement.iter().skip_while(|token| **token != "use").filter(|token| is_name(token));
-        if let Some(&module) = names.find_map(|name| defined_in.get(name)) {
-            for name in names {
-                defined_in.entry(name).or_insert(module);
+fn statements_bind_one_value() {
+    let mut problems = Vec::new();
+    // The programs of past releases are frozen.
+    for path in sources().iter().filter(|path| !relative(path).starts_with("tests/releases/0.")) {
+        let text = fs::read_to_string(path).expect("a source file");
+        let mut rest = text.as_str();
+        for (line, number) in text.split_inclusive('\n').zip(1..) {
+            if unpacks_tuple_literal(rest.trim_start_matches(' ')) {
+                problems.push(format!("{}:{number}", relative(path)));
             }
+            rest = &rest[line.len()..];
         }
     }
-
-    let mut imports = Imports::new();
-    for (path, tokens) in &modules {
-        let up_to_root = ["super", ":", ":"].repeat(path.len());
-        for start in 0..tokens.len() {
-            let rest = &tokens[start..];
-            let rest = rest.strip_prefix(&["crate", ":", ":"]).or_else(|| rest.strip_prefix(&up_to_root[..]));
-            let used =
-                first_segments(rest.unwrap_or_default()).into_iter().filter_map(|name| defined_in.get(name));
-            imports
-                .extend(used.filter(|to| **to != path[0]).map(|to| (path[0].to_owned(), (*to).to_owned())));
-        }
-    }
-    imports
+    assert!(problems.is_empty(), "use one `let` for each value:\n{}", problems.join("\n"));
 }
 
-/// The first segment of the path that `tokens` starts with, or of each path in a `{...}` group.
-fn first_segments<'a>(tokens: &[&'a str]) -> Vec<&'a str> {
-    if tokens.first() != Some(&"{") {
-        return tokens.first().copied().into_iter().collect();
-    }
-    let mut segments = Vec::new();
-    let mut depth = 0;
-    for pair in tokens.windows(2) {
-        depth += i32::from(pair[0] == "{") - i32::from(pair[0] == "}");
-        match (depth, pair[0]) {
-            (0, _) => break,
-            (1, "{" | ",") => segments.push(pair[1]),
-            _ => {}
-        }
-    }
-    segments
-}
-
-/// Splits formatted code into names and punctuation marks, without comments and `#[cfg(test)]` items.
-fn tokens(text: &str) -> Vec<&str> {
-    let mut tokens = Vec::new();
-    let mut lines = text.lines().map(|line| line.split("//").next().unwrap_or_default().trim_end());
-    while let Some(mut line) = lines.next() {
-        if let Some(indent) = line.strip_suffix("#[cfg(test)]") {
-            let ends_item = |rest: &str| !rest.starts_with(' ') && rest.ends_with([';', '}', ',']);
-            lines.find(|line| line.strip_prefix(indent).is_some_and(ends_item));
-            continue;
-        }
-        while let Some(first) = line.trim_start().chars().next() {
-            line = line.trim_start();
-            let name_length = line.len() - line.trim_start_matches(is_name_char).len();
-            let (token, rest) = line.split_at(name_length.max(first.len_utf8()));
-            tokens.push(token);
-            line = rest;
-        }
-    }
-    tokens
-}
-
-fn is_name(token: &str) -> bool {
-    token.starts_with(is_name_char)
-}
-
-fn is_name_char(char: char) -> bool {
-    char.is_alphanumeric() || char == '_'
-}
-
-/// The imports that lie on a cycle: those from whose target the importing module can be reached.
-fn cyclic(imports: &Imports) -> Vec<&(String, String)> {
-    let reaches = |start: &String, goal: &String| {
-        let mut visited = BTreeSet::new();
-        let mut pending = vec![start];
-        while let Some(module) = pending.pop() {
-            let targets = imports.iter().filter(|(from, _)| from == module).map(|(_, to)| to);
-            pending.extend(targets.filter(|to| visited.insert(*to)));
-        }
-        visited.contains(goal)
+/// Whether `code` starts with a statement like `let (a, b) = (x, y);`. With `else`, it is a joint test of
+/// several values, which is allowed.
+fn unpacks_tuple_literal(code: &str) -> bool {
+    let value = code.strip_prefix("let (").and_then(|rest| rest.split_once('='));
+    let Some(elements) = value.and_then(|(_, value)| value.trim_start().strip_prefix('(')) else {
+        return false;
     };
-    imports.iter().filter(|(from, to)| reaches(to, from)).collect()
+    let mut depth = 1;
+    let closes_tuple = |char| {
+        depth += i32::from(char == '(') - i32::from(char == ')');
+        depth == 0
+    };
+    elements.split_once(closes_tuple).is_some_and(|(_, after)| after.starts_with(';'))
+}
+
+#[test]
+fn only_tuple_literals_count_as_several_values() {
+    assert!(unpacks_tuple_literal("let (a, b) = (x, y);"));
+    assert!(unpacks_tuple_literal("let (a, mut b): (u8, _) =\n    (f(x), [0; 2]);"));
+
+    assert!(!unpacks_tuple_literal("let pair = (x, y);"));
+    assert!(!unpacks_tuple_literal("let (a, b) = split(x, y);"));
+    assert!(!unpacks_tuple_literal("let (a, b) = (self.split)(x, y);"));
+    assert!(!unpacks_tuple_literal("let (Some(a), Some(b)) = (x, y) else { return };"));
 }
