@@ -14,11 +14,11 @@
 //! # }
 //! ```
 
-use crate::admin::changes::{self, RingError};
 use crate::admin::differences::confirmed_old_members;
 use crate::client::Client;
-use crate::peer::Peer;
-use crate::shared::Shared;
+use crate::operations::changes::{self, RingError};
+use crate::transport::peer::Peer;
+use crate::transport::shared::Shared;
 use anser_model::ring::{AccessAction, AccessChange, Change, NodeName};
 pub use anser_model::ring::{AccessError, AccessList, CertificateName, Permission, Rights};
 use anser_model::{KeyspaceName, NodeId, RingVersion};

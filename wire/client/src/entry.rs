@@ -1,6 +1,6 @@
 //! The results of reads and writes through a [`KeyspaceHandle`](crate::KeyspaceHandle).
 
-use crate::linearizable::Revision;
+use crate::revision::Revision;
 use anser_model::Dot;
 use anser_proto::client::{GetReceipt, PutReceipt, ShownVersion};
 use bytes::Bytes;

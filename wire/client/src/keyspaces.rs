@@ -1,11 +1,11 @@
 //! Keyspaces and their properties. See [`Client::keyspaces`] and [`Client::create_keyspace`].
 
-use crate::admin::changes::{self, RingError, order};
 pub use crate::admin::plan::ReplicationPlan;
 use crate::admin::survey::ask_members;
 use crate::client::Client;
 use crate::linearizable::Mode;
 use crate::linearizable::modes::with_modes;
+use crate::operations::changes::{self, RingError, order};
 use crate::ring::Ring;
 use anser_model::KeyspaceName;
 pub use anser_model::ring::{
@@ -87,7 +87,7 @@ impl Client {
     ) -> Result<(), RingError> {
         changes::change(&self.shared, Change::CreateKeyspace { name: name.clone(), properties }).await?;
         // Requests are routed to the keyspace's replicas only once the view has it.
-        crate::monitor::refresh_soon(&self.shared);
+        crate::transport::monitor::refresh_soon(&self.shared);
         Ok(())
     }
 

@@ -73,37 +73,27 @@
 
 pub mod access;
 mod admin;
-mod attempt;
 #[cfg(feature = "blocking")]
 pub mod blocking;
-mod bootstrap;
 mod builder;
 mod client;
-mod clock;
 pub mod codec;
 mod entry;
 mod error;
 mod handle;
 pub mod keyspaces;
 pub mod linearizable;
-mod monitor;
 mod operations;
 mod options;
-mod peer;
 mod profile;
-mod renewal;
 mod replace;
 pub mod request;
+mod revision;
 pub mod ring;
-mod routing;
 pub mod scan;
-mod shared;
-mod throttle;
-mod trace;
-mod typed;
+mod transport;
 pub mod types;
 
-pub use admin::changes::RingError;
 pub use admin::data_centres::{DataCentre, WanLink};
 pub use admin::differences::Differences;
 pub use admin::hints::UndeliveredHints;
@@ -121,10 +111,11 @@ pub use entry::{Entry, Stored, Version};
 pub use error::{Certainty, ClusterError, ConnectError, GetError, HostError, PutError, Tried};
 pub use error::{Error, ErrorKind, Result, Shortfall};
 pub use handle::KeyspaceHandle;
-pub use linearizable::Revision;
+pub use operations::changes::RingError;
 pub use options::{Found, GetOptions, PutOptions, TIMEOUT_DEFAULT, TIMEOUT_MAX, Written};
 pub use profile::{HostProfile, Profile, ProfileError};
 pub use replace::StoredValue;
+pub use revision::Revision;
 
 /// Compiles the programs in the README and the manual.
 #[cfg(doctest)]

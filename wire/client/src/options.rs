@@ -1,6 +1,6 @@
 //! The options and results of reads and writes.
 
-use crate::clock;
+use crate::transport::clock;
 use anser_model::{Level, operation};
 use anser_proto::client::{ContextArg, GetReceipt, PutReceipt, ShownVersion};
 use bytes::Bytes;

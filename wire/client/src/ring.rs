@@ -1,9 +1,9 @@
 //! The ring: members, replica placement and rebalancing. See [`Client::ring`] and [`Client::change_members`].
 
-use crate::admin::changes::{self, RingError, order};
 use crate::client::Client;
 use crate::linearizable::modes::with_modes;
-use crate::monitor;
+use crate::operations::changes::{self, RingError, order};
+use crate::transport::monitor;
 pub use anser_model::ring::{Blocker, MemberChange, NodeName, Warning, Weight};
 use anser_model::ring::{Change, MemberChanges, MemberState, Record, Replicas};
 use anser_model::{KeyspaceName, NodeId, PartitionId, RingVersion};

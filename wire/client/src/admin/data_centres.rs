@@ -4,9 +4,9 @@
 
 use super::survey;
 use crate::client::Client;
-use crate::peer::Peer;
 use crate::ring::Ring;
-use crate::shared::Shared;
+use crate::transport::peer::Peer;
+use crate::transport::shared::Shared;
 use anser_model::NodeId;
 use anser_model::ring::DcName;
 use anser_proto::client::{ClientRequest, ClusterReply, Outcome, WanLinkReport};

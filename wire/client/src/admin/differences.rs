@@ -1,8 +1,8 @@
 //! The report of protocol version and clock differences between members.
 
-use super::changes::{MEMBERS_KNOWN_WITHIN, PAUSE, RingError, older_than, order};
 use crate::client::Client;
-use crate::shared::Shared;
+use crate::operations::changes::{MEMBERS_KNOWN_WITHIN, PAUSE, RingError, older_than, order};
+use crate::transport::shared::Shared;
 use anser_model::NodeId;
 use anser_proto::client::{ClientRequest, DifferencesReply, Failure, Outcome};
 use anser_proto::retry::Attempt;

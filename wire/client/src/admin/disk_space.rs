@@ -3,8 +3,8 @@
 //! A node's repair status includes that flag, and reading the status starts no repair.
 
 use crate::client::Client;
-use crate::peer::Peer;
-use crate::shared::Shared;
+use crate::transport::peer::Peer;
+use crate::transport::shared::Shared;
 use anser_model::NodeId;
 use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Outcome};

@@ -4,8 +4,8 @@
 //! replicas were lost together, or the lost replica was the only one, the rebuild never finishes. An operator
 //! must then accept the remaining data as complete.
 
-use crate::admin::changes::{self, RingError};
 use crate::client::Client;
+use crate::operations::changes::{self, RingError};
 use crate::ring::Warning;
 use anser_model::level::ReplicaSite;
 use anser_model::ring::{Change, Record, intersects_majorities};

@@ -1,6 +1,5 @@
 //! Administrative calls and their results. The public modules `access`, `keyspaces` and `ring` hold the rest.
 
-pub(crate) mod changes;
 pub(crate) mod data_centres;
 pub(crate) mod differences;
 pub(crate) mod disk_space;

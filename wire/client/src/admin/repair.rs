@@ -1,8 +1,8 @@
 //! Starts anti-entropy repair on every node, and polls its progress until it completes.
 
 use crate::client::Client;
-use crate::peer::Peer;
-use crate::shared::Shared;
+use crate::transport::peer::Peer;
+use crate::transport::shared::Shared;
 use anser_model::{KeyspaceName, NodeId};
 use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Failure, Outcome, RepairReply};

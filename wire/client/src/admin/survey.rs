@@ -1,7 +1,7 @@
 //! Sends one request to every member, for answers that a single node cannot give.
 
-use crate::peer::Peer;
-use crate::shared::Shared;
+use crate::transport::peer::Peer;
+use crate::transport::shared::Shared;
 use anser_model::ring::NodeName;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::retry::Attempt;

@@ -2,10 +2,10 @@
 
 use super::general::{Details, Error, ErrorKind, Shortfall};
 use super::{Certainty, ClusterError, ConnectError, GetError, HostError, PutError};
-use crate::admin::changes::RingError;
 use crate::admin::repair::RepairError;
 use crate::codec::CodecError;
 use crate::entry::Version;
+use crate::operations::changes::RingError;
 use crate::profile::ProfileError;
 use anser_model::key::{BadKey, BadKeyspaceName};
 use anser_model::{Key, KeyspaceName};

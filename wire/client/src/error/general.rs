@@ -5,7 +5,7 @@
 
 use crate::entry::Version;
 use crate::error::Certainty;
-use crate::linearizable::Revision;
+use crate::revision::Revision;
 use bytes::Bytes;
 use std::fmt;
 use std::sync::Arc;

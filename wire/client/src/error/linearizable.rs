@@ -3,7 +3,7 @@
 use super::convert::path;
 use super::general::{Details, Error, ErrorKind};
 use super::{Certainty, PutError, replica_counts};
-use crate::linearizable::Revision;
+use crate::revision::Revision;
 use anser_model::{Key, KeyspaceName};
 
 impl Error {

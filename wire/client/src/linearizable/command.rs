@@ -2,9 +2,9 @@
 //! types, so that both can grow.
 
 use super::Revision;
-use crate::clock;
 use crate::codec::IntoBytes;
 use crate::entry::Version;
+use crate::transport::clock;
 use anser_model::operation::{self, Condition, Expiry, Value};
 use anser_proto::client::ShownVersion;
 use std::time::Duration;

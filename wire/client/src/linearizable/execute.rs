@@ -1,19 +1,19 @@
 //! Runs commands on one key of a linearizable keyspace. Conditional writes, atomic updates and leases are
 //! built on it.
 
-use super::send::Delivery;
 use super::{Command, Reply, Revision};
 use crate::client::Client;
 use crate::codec::{Codec, IntoBytes};
 use crate::entry::Stored;
 use crate::error::{Error, ErrorKind, GetError, PutError, Result, path};
 use crate::handle::{KeyspaceHandle, Target};
-use crate::monitor;
+use crate::operations::send::Delivery;
+use crate::operations::trace::Span;
 use crate::options::Options;
-use crate::peer::OpKind;
 use crate::replace::StoredValue;
-use crate::shared::Shared;
-use crate::trace::Span;
+use crate::transport::monitor;
+use crate::transport::peer::OpKind;
+use crate::transport::shared::Shared;
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::operation::{self, COMMANDS_MAX, Condition, Expiry};
 use anser_model::state::register::Request;

@@ -43,10 +43,8 @@ mod command;
 pub(crate) mod execute;
 mod lease;
 pub(crate) mod modes;
-mod revision;
-pub(crate) mod send;
 
+pub use crate::revision::{Revision, revision_of};
 pub use command::{Command, Reply};
 pub use lease::{Holder, Lease, LeaseRequest};
 pub use modes::Mode;
-pub use revision::{Revision, revision_of};

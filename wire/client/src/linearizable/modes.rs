@@ -3,12 +3,12 @@
 //! A mode is immutable and a keyspace ID is never reused, so modes are tracked by ID. The client's copy only
 //! guides routing and error messages; nodes decide how a request runs.
 
-use crate::admin::changes::{self, RingError};
 use crate::client::Client;
-use crate::monitor;
-use crate::peer::Peer;
+use crate::operations::changes::{self, RingError};
 use crate::ring::Ring;
-use crate::shared::Shared;
+use crate::transport::monitor;
+use crate::transport::peer::Peer;
+use crate::transport::shared::Shared;
 use anser_model::KeyspaceName;
 use anser_model::ring::{Change, Keyspace, Properties, QuorumKind, Record};
 use anser_proto::client::{ClientRequest, Outcome};

@@ -1,6 +1,6 @@
 //! The content of a scanned key, before its values are decoded.
 
-use crate::linearizable::{Revision, revision_of};
+use crate::revision::{Revision, revision_of};
 use crate::types::StoredCollection;
 use anser_model::Key;
 use anser_model::operation::{Entry, Value};

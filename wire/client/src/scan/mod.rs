@@ -10,7 +10,7 @@ use crate::codec::{Codec, Raw};
 use crate::entry::Version;
 use crate::error::{Error, ErrorKind, Result};
 use crate::handle::KeyspaceHandle;
-use crate::linearizable::Revision;
+use crate::revision::Revision;
 use crate::types::StoredCollection;
 use anser_model::{Key, Level, NodeId};
 use bytes::Bytes;

@@ -2,12 +2,12 @@
 
 use super::cursor::{HashSpace, locate};
 use super::window::Fetch;
-use crate::admin::changes::RingError;
 use crate::admin::differences::confirmed_old_members;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, Result};
-use crate::monitor;
-use crate::routing::route;
+use crate::operations::changes::RingError;
+use crate::transport::monitor;
+use crate::transport::routing::route;
 use anser_model::ring::Record;
 use anser_model::{KeyspaceName, Level, NodeId};
 use anser_proto::client::{ClientRequest, Failure, Outcome};

@@ -4,9 +4,9 @@ use super::place::Place;
 use super::reply;
 use crate::codec::IntoBytes;
 use crate::handle::KeyspaceHandle;
-use crate::linearizable::Revision;
 use crate::request::Operation;
 use crate::request::operation::Unfit;
+use crate::revision::Revision;
 use anser_model::operation::{Collection, Command, Entry, Expiry, KeyCommand, Kind, Rejection, Reply, Value};
 
 /// The parts of a map, set, sorted set or list that a copy keeps.

@@ -9,12 +9,12 @@
 //! `lease` is the format's version, and `id` is random for each acquisition. The acquiring write has no
 //! `token`, since its own revision becomes the token.
 
-use crate::clock;
 use crate::codec::{Codec, CodecError, IntoBytes, Json};
 use crate::error::{Error, ErrorKind, Result, path};
 use crate::handle::{KeyspaceHandle, Target};
 use crate::linearizable::execute::{execute_one, unexpected};
 use crate::linearizable::{Command, Reply, Revision};
+use crate::transport::clock;
 use anser_model::Key;
 use anser_model::operation::Expiry;
 use bytes::Bytes;

@@ -3,7 +3,7 @@
 //! Invariant: open connections stay, unless the node's CA was removed. Unusable files change nothing, since
 //! they may be only partly copied.
 
-use crate::shared::Shared;
+use crate::transport::shared::Shared;
 use anser_quic::CredentialFiles;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! The client's state for one node: its address, its connection, its recent latency and its failures.
 
-use crate::throttle::Throttle;
+use crate::transport::throttle::Throttle;
 use anser_model::NodeId;
 use anser_proto::{Body, Refusal, Role, Version};
 use anser_quic::{CallError, ClientConnection, ClientEndpoint, ConnectError, Credentials, Rejection};

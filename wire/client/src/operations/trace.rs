@@ -4,7 +4,7 @@
 
 #![cfg_attr(not(feature = "tracing"), allow(unused_variables))]
 
-use crate::peer::Peer;
+use crate::transport::peer::Peer;
 use anser_model::KeyspaceName;
 use anser_proto::client::Outcome;
 use anser_proto::retry::{Attempt, OpError};

@@ -8,12 +8,12 @@
 use crate::admin::differences::old_members;
 use crate::error::{Error, PutError, Result};
 use crate::linearizable::execute::unexpected;
-use crate::linearizable::send::Delivery;
+use crate::operations::send::Delivery;
+use crate::operations::trace::{self, Span};
 use crate::options::{Options, TIMEOUT_MAX};
-use crate::peer::{OpKind, Peer};
-use crate::routing::route;
-use crate::shared::Shared;
-use crate::trace::{self, Span};
+use crate::transport::peer::{OpKind, Peer};
+use crate::transport::routing::route;
+use crate::transport::shared::Shared;
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::operation::{Command, Reply};
 use anser_model::state::register::Request;

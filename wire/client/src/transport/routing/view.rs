@@ -2,7 +2,7 @@
 //!
 //! A view is immutable. A newer view replaces it, and takes over the unchanged peers with their connections.
 
-use crate::peer::Peer;
+use crate::transport::peer::Peer;
 use anser_model::ring::{BadRecord, DcName, Record};
 use anser_model::{KeyspaceName, NodeId};
 use anser_proto::client::RingReply;

@@ -3,10 +3,10 @@
 //! Invariant: all attempts carry one change ID, so a retry is never applied twice. Once a node may have
 //! proposed the change, every error is [`RingError::Unknown`].
 
-use crate::attempt;
-use crate::peer::Peer;
-use crate::routing::route;
-use crate::shared::Shared;
+use crate::transport::attempt;
+use crate::transport::peer::Peer;
+use crate::transport::routing::route;
+use crate::transport::shared::Shared;
 use anser_model::ring::{Change, ChangeError, ChangeId};
 use anser_model::{NodeId, RingVersion};
 use anser_proto::admin::{AdminReply, AdminRequest, NotChanged, required_version};
@@ -22,7 +22,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
 /// A refusal that rests on either is repeated for this long before it is believed.
 pub(crate) const MEMBERS_KNOWN_WITHIN: Duration = Duration::from_secs(3);
 /// The pause between two passes over the nodes.
-pub(super) const PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 
 /// The error of an administrative call that reads or changes the ring: keyspaces, members or access rights.
 ///

@@ -1,13 +1,13 @@
 //! A background task that refreshes the ring and the keyspace modes, and probes failed nodes, so that no
 //! operation has to pay for them.
 
-use crate::attempt;
-use crate::bootstrap;
 use crate::linearizable::modes;
-use crate::peer::Peer;
-use crate::routing::route;
-use crate::routing::view::View;
-use crate::shared::Shared;
+use crate::transport::attempt;
+use crate::transport::bootstrap;
+use crate::transport::peer::Peer;
+use crate::transport::routing::route;
+use crate::transport::routing::view::View;
+use crate::transport::shared::Shared;
 use anser_proto::client::{ClientRequest, Outcome, RingReply};
 use anser_proto::retry::Attempt;
 use anser_proto::{Body, Role};

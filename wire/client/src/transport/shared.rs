@@ -3,14 +3,14 @@
 //!
 //! This is the I/O shell around the retry policy, which makes the decisions.
 
-use crate::attempt;
 use crate::builder::Settings;
-use crate::clock::Clock;
+use crate::operations::trace;
 use crate::options::TIMEOUT_MAX;
-use crate::peer::{OpKind, Peer};
-use crate::routing::rotation::Rotation;
-use crate::routing::view::View;
-use crate::trace;
+use crate::transport::attempt;
+use crate::transport::clock::Clock;
+use crate::transport::peer::{OpKind, Peer};
+use crate::transport::routing::rotation::Rotation;
+use crate::transport::routing::view::View;
 use anser_model::RequestId;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::retry::{Attempt, Cause, Decision, OpError, RetryPolicy};

@@ -5,14 +5,14 @@
 //!
 //! [`KeyspaceHandle`]: crate::KeyspaceHandle
 
-use crate::clock::Clock;
 use crate::error::{GetError, PutError};
-use crate::linearizable::send::Delivery;
+use crate::operations::send::Delivery;
+use crate::operations::trace::Span;
 use crate::options::{Found, Options, Written};
-use crate::peer::OpKind;
-use crate::routing::route;
-use crate::shared::Shared;
-use crate::trace::Span;
+use crate::transport::clock::Clock;
+use crate::transport::peer::OpKind;
+use crate::transport::routing::route;
+use crate::transport::shared::Shared;
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::{Body as Value, Hlc, Key, KeyspaceName, Level, RequestId};
 use anser_proto::client::{ClientRequest, ContextArg, Failure, GetRequest, Outcome, PutRequest, body_bytes};

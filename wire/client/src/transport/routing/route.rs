@@ -5,13 +5,13 @@
 //! data centres could miss its own writes. A node whose reply to a cancelled request was overdue therefore
 //! comes last only within its data centre.
 //!
-//! Nodes of equal rank are used in [rotation](crate::routing::rotation); for gets, only those with similar
+//! Nodes of equal rank are used in [rotation](crate::transport::routing::rotation); for gets, only those with similar
 //! latency. The replica that mints a put follows from its request ID, so that a retry reaches the replica
 //! that knows the write. A put therefore picks a request ID that maps to the current replica in the rotation.
 
-use crate::peer::{OpKind, Peer};
-use crate::routing::rotation::Run;
-use crate::routing::view::View;
+use crate::transport::peer::{OpKind, Peer};
+use crate::transport::routing::rotation::Run;
+use crate::transport::routing::view::View;
 use anser_model::{Key, KeyspaceName, NodeId, PartitionId, RequestId, minter_rank, proposer_rank};
 use fastrand::Rng;
 use std::sync::Arc;

@@ -3,14 +3,14 @@
 //! This is the I/O shell around [`RegisterRetries`], which makes the decisions. A silent node is left early,
 //! but its call stays open: if the node was only slow, its reply may be the only record of the result.
 
-use crate::attempt;
-use crate::operations::Issued;
+use crate::operations::plain::Issued;
+use crate::operations::trace;
 use crate::options::TIMEOUT_MAX;
-use crate::peer::{OpKind, Peer};
-use crate::routing::route;
-use crate::shared::Shared;
-use crate::throttle::Slot;
-use crate::trace;
+use crate::transport::attempt;
+use crate::transport::peer::{OpKind, Peer};
+use crate::transport::routing::route;
+use crate::transport::shared::Shared;
+use crate::transport::throttle::Slot;
 use anser_model::{Hlc, Key, KeyspaceName, RequestId};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::retry::{Attempt, OpError, RegisterRetries, Step};
