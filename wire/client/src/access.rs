@@ -14,9 +14,10 @@
 //! # }
 //! ```
 
-use crate::admin::differences::confirmed_old_members;
 use crate::client::Client;
-use crate::operations::changes::{self, RingError};
+use crate::error::RingError;
+use crate::operations::changes;
+use crate::operations::versions::confirmed_old_members;
 use crate::transport::peer::Peer;
 use crate::transport::shared::Shared;
 use anser_model::ring::{AccessAction, AccessChange, Change, NodeName};

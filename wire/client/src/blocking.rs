@@ -17,10 +17,9 @@
 //! and its handles is dropped. Any number of threads can wait concurrently.
 
 use crate::builder::ClientBuilder;
-use crate::client::{CLOSE_TIMEOUT, Client};
+use crate::client::Client;
 use crate::error::{Error, ErrorKind, Result};
-use tokio::runtime::{Builder, Handle};
-use tokio::sync::oneshot;
+use crate::transport::runtime::RuntimeThread;
 
 /// Like [`connect`](crate::connect), but needs no runtime.
 ///
@@ -33,27 +32,6 @@ pub fn connect() -> Result<Client> {
     Client::builder().connect_blocking()
 }
 
-/// The runtime of a blocking client, on its own thread. Dropping this ends the thread.
-pub(crate) struct Driver {
-    runtime: Handle,
-    _stop: oneshot::Sender<()>,
-}
-
-impl Driver {
-    fn start() -> std::io::Result<Driver> {
-        let runtime = Builder::new_current_thread().enable_io().enable_time().build()?;
-        let (stop, stopped) = oneshot::channel();
-        let driver = Driver { runtime: runtime.handle().clone(), _stop: stop };
-        std::thread::Builder::new().name("anser-client".to_owned()).spawn(move || {
-            runtime.block_on(async {
-                let _dropped = stopped.await;
-                tokio::time::sleep(CLOSE_TIMEOUT).await;
-            });
-        })?;
-        Ok(driver)
-    }
-}
-
 impl ClientBuilder {
     /// Like [`connect`](Self::connect), but needs no runtime. See [`blocking`](crate::blocking).
     ///
@@ -63,12 +41,12 @@ impl ClientBuilder {
     /// # Panics
     /// If called from asynchronous code.
     pub fn connect_blocking(self) -> Result<Client> {
-        let driver = Driver::start().map_err(|error| {
+        let thread = RuntimeThread::start().map_err(|error| {
             let message = format!("cannot start the client's thread: {error}; check the process's limits");
             Error::new(ErrorKind::Config, message)
         })?;
-        let client = driver.runtime.block_on(self.connect())?;
-        client.shared.driver.get_or_init(|| driver);
+        let client = thread.runtime.block_on(self.connect())?;
+        client.shared.thread.get_or_init(|| thread);
         Ok(client)
     }
 }
@@ -81,9 +59,9 @@ impl Client {
     /// If called from asynchronous code, or on a client that was connected asynchronously. Both could
     /// deadlock, by blocking the thread that runs the connections.
     pub fn wait<F: IntoFuture>(&self, call: F) -> F::Output {
-        let Some(driver) = self.shared.driver.get() else {
+        let Some(thread) = self.shared.thread.get() else {
             panic!("`wait` needs a client from `blocking::connect` or `connect_blocking`; use `.await`");
         };
-        driver.runtime.block_on(call.into_future())
+        thread.runtime.block_on(call.into_future())
     }
 }

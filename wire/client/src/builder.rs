@@ -4,6 +4,7 @@ use crate::client::Client;
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::TIMEOUT_DEFAULT;
 use crate::profile::{HostProfile, Profile};
+use crate::transport::settings::{Settings, Tls};
 use anser_quic::HostPort;
 use std::fmt;
 use std::path::PathBuf;
@@ -49,20 +50,6 @@ pub struct ClientBuilder {
     hosts: Option<Vec<String>>,
     tls: Option<Tls>,
     timeout: Option<Duration>,
-}
-
-/// The source of the CA certificate, and of the client's certificate and private key.
-#[derive(Clone)]
-pub(crate) enum Tls {
-    Files { ca: PathBuf, cert: PathBuf, key: PathBuf },
-    Pem { ca: String, cert: String, key: String },
-}
-
-/// The complete settings of a client.
-pub(crate) struct Settings {
-    pub hosts: Vec<HostPort>,
-    pub tls: Tls,
-    pub timeout: Duration,
 }
 
 impl Client {
@@ -154,12 +141,6 @@ impl ClientBuilder {
     }
 }
 
-impl From<HostProfile> for Settings {
-    fn from(HostProfile { hosts, ca, cert, key }: HostProfile) -> Settings {
-        Settings { hosts, tls: Tls::Files { ca, cert, key }, timeout: TIMEOUT_DEFAULT }
-    }
-}
-
 impl From<HostProfile> for ClientBuilder {
     fn from(HostProfile { hosts, ca, cert, key }: HostProfile) -> ClientBuilder {
         Client::builder().hosts(hosts).tls_files(ca, cert, key)
@@ -169,16 +150,6 @@ impl From<HostProfile> for ClientBuilder {
 impl From<Profile> for ClientBuilder {
     fn from(profile: Profile) -> ClientBuilder {
         HostProfile::from(profile).into()
-    }
-}
-
-/// Omits PEM text, which includes the private key.
-impl fmt::Debug for Tls {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Tls::Files { ca, cert, key } => f.debug_tuple("Files").field(ca).field(cert).field(key).finish(),
-            Tls::Pem { .. } => f.debug_tuple("Pem").finish_non_exhaustive(),
-        }
     }
 }
 

@@ -1,19 +1,16 @@
-//! The [`Client`]: its start and end, the cluster's status, and reads and writes with explicit options.
-//! Administrative calls are in the module of their topic.
+//! The [`Client`]: its start and end, and the cluster's status.
+//!
+//! Its other calls are in the module of their topic.
 
-use crate::admin::differences::{Differences, differences_request};
-use crate::builder::Settings;
-use crate::error::{ClusterError, ConnectError, GetError, HostError, PutError};
-use crate::options::{Found, GetOptions, PutOptions, Written};
+use crate::error::{ClusterError, ConnectError, GetError, HostError};
 use crate::profile::{HostProfile, Profile};
 use crate::transport::peer::Peer;
 use crate::transport::routing::route;
+use crate::transport::settings::Settings;
 use crate::transport::shared::Shared;
-use crate::transport::{bootstrap, monitor, renewal};
-use anser_model::{Body as Value, Key, KeyspaceName};
+use crate::transport::{CLOSE_TIMEOUT, bootstrap, monitor, renewal};
 use anser_proto::client::{ClientRequest, ClusterReply, Outcome};
-use anser_proto::{Body, Role, Version};
-use bytes::Bytes;
+use anser_proto::{Body, Role};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,9 +18,6 @@ use std::time::Duration;
 
 /// The timeout of a request for the cluster's status.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// How long `close` waits: enough to send the close frames, without waiting for their acknowledgement.
-pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// A client of one cluster. It supports any number of concurrent operations.
 ///
@@ -90,57 +84,6 @@ impl Client {
         Ok(Client { shared })
     }
 
-    /// Writes a value, and returns once the consistency level is met.
-    ///
-    /// [`PutOptions::context`] determines the versions that the write supersedes. Failed attempts are retried
-    /// on other nodes until [`PutOptions::timeout`]. All attempts carry one request ID, by which replicas
-    /// recognize a retry.
-    ///
-    /// # Errors
-    /// After [`PutError::Unknown`] the write may or may not have been applied. After any other [`PutError`]
-    /// it was not applied and never will be. [`PutError::certainty`] makes this distinction.
-    pub async fn put(
-        &self,
-        keyspace: &KeyspaceName,
-        key: &Key,
-        value: impl Into<Bytes>,
-        options: PutOptions,
-    ) -> Result<Written, PutError> {
-        self.shared
-            .write(keyspace, key, Value::Value(value.into()), &options.context, (&options).into())
-            .await
-    }
-
-    /// Deletes a key by writing a tombstone. Succeeds even if the key does not exist.
-    ///
-    /// With a context, only the versions in that context are deleted; concurrent writes survive.
-    ///
-    /// # Errors
-    /// The same as for [`Client::put`].
-    pub async fn delete(
-        &self,
-        keyspace: &KeyspaceName,
-        key: &Key,
-        options: PutOptions,
-    ) -> Result<Written, PutError> {
-        self.shared.write(keyspace, key, Value::Tombstone, &options.context, (&options).into()).await
-    }
-
-    /// Reads all current versions of a key. A missing key is not an error: [`Found::versions`] is empty.
-    ///
-    /// Failed attempts are retried on other nodes until [`GetOptions::timeout`].
-    ///
-    /// # Errors
-    /// See [`GetError`]. A read is always safe to retry.
-    pub async fn get(
-        &self,
-        keyspace: &KeyspaceName,
-        key: &Key,
-        options: GetOptions,
-    ) -> Result<Found, GetError> {
-        self.shared.read(keyspace, key, options.level, options.timeout, GetError::of).await
-    }
-
     /// Returns the members and their liveness, as seen by the first node that replies.
     ///
     /// # Errors
@@ -151,24 +94,6 @@ impl Client {
             Outcome::Cluster(reply) => Ok(reply),
             other => Err(GetError::Nonsense(format!("{other:?}")).into()),
         }
-    }
-
-    /// Returns the members with an older protocol version or a skewed clock, as seen by one node. Returns
-    /// `None` if no node of release 0.2.0 or later is reachable.
-    ///
-    /// # Errors
-    /// The same as for [`Client::cluster`].
-    pub async fn differences(&self) -> Result<Option<Differences>, ClusterError> {
-        for peer in route::any_order(&self.shared.view(), &mut self.shared.random()) {
-            let version = peer.version(&self.shared.endpoint).await;
-            if let Some(version) = version.filter(|version| *version >= Version::TWO) {
-                return match self.describe(&[peer], differences_request(version, Version::NEWEST)).await? {
-                    Outcome::Differences(reply) => Ok(Some(reply.into())),
-                    other => Err(GetError::Nonsense(format!("{other:?}")).into()),
-                };
-            }
-        }
-        Ok(None)
     }
 
     /// Closes the connections of this client and all its clones, and notifies the nodes. Do not use the
@@ -187,7 +112,11 @@ impl Client {
     }
 
     /// Executes a request for the cluster's status, with retries.
-    async fn describe(&self, order: &[Arc<Peer>], request: ClientRequest) -> Result<Outcome, GetError> {
+    pub(crate) async fn describe(
+        &self,
+        order: &[Arc<Peer>],
+        request: ClientRequest,
+    ) -> Result<Outcome, GetError> {
         let body = |_retry| Body::Client(request.clone());
         self.shared.execute(order, Role::Membership, body, CLUSTER_TIMEOUT, None).await.map_err(GetError::of)
     }

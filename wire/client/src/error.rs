@@ -4,12 +4,14 @@
 //! Invariant (I-7): a write that a replica may hold is never reported as failed. One attempt with an
 //! unobserved outcome makes the whole write unknown, whatever later attempts return.
 
+mod admin;
 mod convert;
 mod general;
 mod linearizable;
 mod typed;
 
-pub(crate) use convert::path;
+pub use admin::{RepairError, RingError};
+pub(crate) use convert::{path, unexpected};
 pub use general::{Error, ErrorKind, Result, Shortfall};
 
 use anser_model::state::{SIBLING_BYTES_MAX, SIBLINGS_MAX};

@@ -3,10 +3,11 @@
 pub use crate::admin::plan::ReplicationPlan;
 use crate::admin::survey::ask_members;
 use crate::client::Client;
+use crate::error::RingError;
 use crate::linearizable::Mode;
-use crate::linearizable::modes::with_modes;
-use crate::operations::changes::{self, RingError, order};
+use crate::operations::changes::{self, order};
 use crate::ring::Ring;
+use crate::transport::modes::with_modes;
 use anser_model::KeyspaceName;
 pub use anser_model::ring::{
     Blind, ChangeError, Compression, Conflicts, DcName, Durability, Keyspace, Properties, QuorumKind,

@@ -1,6 +1,5 @@
 //! The options and results of reads and writes.
 
-use crate::transport::clock;
 use anser_model::{Level, operation};
 use anser_proto::client::{ContextArg, GetReceipt, PutReceipt, ShownVersion};
 use bytes::Bytes;
@@ -32,7 +31,7 @@ pub(crate) enum Expiry {
 impl From<Expiry> for operation::Expiry {
     fn from(expiry: Expiry) -> operation::Expiry {
         match expiry {
-            Expiry::After(ttl) => operation::Expiry::AfterMs(clock::millis(ttl)),
+            Expiry::After(ttl) => operation::Expiry::AfterMs(millis(ttl)),
             Expiry::AtMs(ms) => operation::Expiry::AtMs(ms),
         }
     }
@@ -121,4 +120,9 @@ impl Found {
             _ => None,
         }
     }
+}
+
+/// A duration in whole milliseconds, saturating.
+pub(crate) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

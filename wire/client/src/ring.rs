@@ -1,8 +1,9 @@
 //! The ring: members, replica placement and rebalancing. See [`Client::ring`] and [`Client::change_members`].
 
 use crate::client::Client;
-use crate::linearizable::modes::with_modes;
-use crate::operations::changes::{self, RingError, order};
+use crate::error::RingError;
+use crate::operations::changes::{self, order};
+use crate::transport::modes::with_modes;
 use crate::transport::monitor;
 pub use anser_model::ring::{Blocker, MemberChange, NodeName, Warning, Weight};
 use anser_model::ring::{Change, MemberChanges, MemberState, Record, Replicas};

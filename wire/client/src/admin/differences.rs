@@ -1,16 +1,12 @@
 //! The report of protocol version and clock differences between members.
 
 use crate::client::Client;
-use crate::operations::changes::{MEMBERS_KNOWN_WITHIN, PAUSE, RingError, older_than, order};
-use crate::transport::shared::Shared;
+use crate::error::{ClusterError, GetError, RingError};
+use crate::operations::versions::{confirmed_old_members, differences_request};
+use crate::transport::routing::route;
 use anser_model::NodeId;
-use anser_proto::client::{ClientRequest, DifferencesReply, Failure, Outcome};
-use anser_proto::retry::Attempt;
-use anser_proto::{Capability, Role, Version};
-use std::time::{Duration, Instant};
-
-/// Time for a connected node to report its members' protocol versions.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+use anser_proto::client::{DifferencesReply, Outcome};
+use anser_proto::{Capability, Version};
 
 /// Protocol version and clock differences between members, as seen by one node. Both lists are empty in a
 /// healthy cluster. Returned by [`Client::differences`](crate::Client::differences).
@@ -35,6 +31,24 @@ impl From<DifferencesReply> for Differences {
 }
 
 impl Client {
+    /// Returns the members with an older protocol version or a skewed clock, as seen by one node. Returns
+    /// `None` if no node of release 0.2.0 or later is reachable.
+    ///
+    /// # Errors
+    /// The same as for [`Client::cluster`].
+    pub async fn differences(&self) -> Result<Option<Differences>, ClusterError> {
+        for peer in route::any_order(&self.shared.view(), &mut self.shared.random()) {
+            let version = peer.version(&self.shared.endpoint).await;
+            if let Some(version) = version.filter(|version| *version >= Version::TWO) {
+                return match self.describe(&[peer], differences_request(version, Version::NEWEST)).await? {
+                    Outcome::Differences(reply) => Ok(Some(reply.into())),
+                    other => Err(GetError::Nonsense(format!("{other:?}")).into()),
+                };
+            }
+        }
+        Ok(None)
+    }
+
     /// The members that are not known to support [`KeyspaceHandle::replace`](crate::KeyspaceHandle::replace).
     /// [`Differences::old`] cannot decide that, since an older node does not count its own release as old.
     /// It takes a few seconds to confirm a list that is not empty.
@@ -44,46 +58,4 @@ impl Client {
     pub async fn members_without_replace(&self) -> Result<Vec<NodeId>, RingError> {
         confirmed_old_members(&self.shared, Capability::Replace).await
     }
-}
-
-/// The request that asks a node of version `node` for the members before version `needed`.
-pub(crate) fn differences_request(node: Version, needed: Version) -> ClientRequest {
-    match needed > Version::THREE && node.supports(Capability::VersionDifferences) {
-        true => ClientRequest::DescribeDifferencesFrom(needed),
-        false => ClientRequest::DescribeDifferences,
-    }
-}
-
-/// Like [`old_members`], but gives nodes that have just started the time to learn the members' versions.
-pub(crate) async fn confirmed_old_members(
-    shared: &Shared,
-    needed: Capability,
-) -> Result<Vec<NodeId>, RingError> {
-    let started = Instant::now();
-    loop {
-        let old = old_members(shared, needed).await?;
-        if old.is_empty() || started.elapsed() >= MEMBERS_KNOWN_WITHIN {
-            return Ok(old);
-        }
-        tokio::time::sleep(PAUSE).await;
-    }
-}
-
-/// The members that are not known to support `needed`, according to the first node that replies.
-pub(crate) async fn old_members(shared: &Shared, needed: Capability) -> Result<Vec<NodeId>, RingError> {
-    for peer in order(shared) {
-        let Some(version) = peer.version(&shared.endpoint).await else { continue };
-        if !version.supports(needed) {
-            let mut old = older_than(shared, needed.since()).await;
-            old.extend(Some(peer.node).filter(|node| !old.contains(node)));
-            return Ok(old);
-        }
-        let request = differences_request(version, needed.since());
-        match shared.send(&peer, Role::Membership, request, REPLY_TIMEOUT).await {
-            Attempt::Done(Outcome::Differences(reply)) => return Ok(reply.old),
-            Attempt::Denied(Failure::NotAllowed) => return Err(RingError::NotAllowed),
-            _ => {}
-        }
-    }
-    Err(RingError::Unreachable)
 }

@@ -5,7 +5,8 @@
 //! must then accept the remaining data as complete.
 
 use crate::client::Client;
-use crate::operations::changes::{self, RingError};
+use crate::error::RingError;
+use crate::operations::changes;
 use crate::ring::Warning;
 use anser_model::level::ReplicaSite;
 use anser_model::ring::{Change, Record, intersects_majorities};

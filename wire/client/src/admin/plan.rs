@@ -1,7 +1,7 @@
 //! Previews a change of members or replication: its warnings, and the replicas that it would move.
 
 use crate::client::Client;
-use crate::operations::changes::RingError;
+use crate::error::RingError;
 use crate::ring::{MemberChange, NodeName, Ring, Warning};
 use anser_model::ring::{
     Change, ChangeError, ChangeId, Keyspace, MemberChanges, Placement, Properties, Record, ReplicationChange,

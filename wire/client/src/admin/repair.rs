@@ -1,6 +1,7 @@
 //! Starts anti-entropy repair on every node, and polls its progress until it completes.
 
 use crate::client::Client;
+use crate::error::RepairError;
 use crate::transport::peer::Peer;
 use crate::transport::shared::Shared;
 use anser_model::{KeyspaceName, NodeId};
@@ -36,21 +37,6 @@ pub struct Repair {
     pub repaired: u64,
     /// The bytes of keys and values that were fetched for those repairs.
     pub bytes: u64,
-}
-
-/// The error of [`Client::repair`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum RepairError {
-    /// The keyspace does not exist.
-    #[error("there is no such keyspace")]
-    UnknownKeyspace,
-    /// Some members run release 0.1.0, which has no repair, or no node was ready to start one.
-    #[error("some members run an older release that does not support repair")]
-    OldMembers,
-    /// The certificate is revoked, or lacks the write permission.
-    #[error("the certificate does not allow this; name a keyspace that it may write, or use another profile")]
-    NotAllowed,
 }
 
 /// The progress of one node.

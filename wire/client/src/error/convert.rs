@@ -1,11 +1,10 @@
 //! Builds an [`Error`] from the errors of single operations, and for values that cannot be returned.
 
+use super::admin::{RepairError, RingError};
 use super::general::{Details, Error, ErrorKind, Shortfall};
 use super::{Certainty, ClusterError, ConnectError, GetError, HostError, PutError};
-use crate::admin::repair::RepairError;
 use crate::codec::CodecError;
 use crate::entry::Version;
-use crate::operations::changes::RingError;
 use crate::profile::ProfileError;
 use anser_model::key::{BadKey, BadKeyspaceName};
 use anser_model::{Key, KeyspaceName};
@@ -78,6 +77,14 @@ impl Error {
             siblings.len()
         );
         Details { siblings, context, ..Details::new(ErrorKind::Conflict, message) }.build()
+    }
+}
+
+/// The error for a reply that does not fit its request.
+pub(crate) fn unexpected(reply: &impl std::fmt::Debug, is_write: bool) -> Error {
+    match is_write {
+        true => PutError::Unknown { acked: 0, needed: 0, why: format!("a node answered {reply:?}") }.into(),
+        false => GetError::Nonsense(format!("{reply:?}")).into(),
     }
 }
 

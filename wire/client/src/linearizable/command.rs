@@ -4,7 +4,7 @@
 use super::Revision;
 use crate::codec::IntoBytes;
 use crate::entry::Version;
-use crate::transport::clock;
+use crate::options::millis;
 use anser_model::operation::{self, Condition, Expiry, Value};
 use anser_proto::client::ShownVersion;
 use std::time::Duration;
@@ -67,7 +67,7 @@ impl Command {
     /// Makes the value expire this long after the write, by the proposer's clock.
     #[must_use]
     pub fn ttl(self, ttl: Duration) -> Command {
-        self.expiring(Expiry::AfterMs(clock::millis(ttl)))
+        self.expiring(Expiry::AfterMs(millis(ttl)))
     }
 
     pub(crate) fn only_if(mut self, wanted: Condition) -> Command {

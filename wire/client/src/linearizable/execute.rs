@@ -5,7 +5,7 @@ use super::{Command, Reply, Revision};
 use crate::client::Client;
 use crate::codec::{Codec, IntoBytes};
 use crate::entry::Stored;
-use crate::error::{Error, ErrorKind, GetError, PutError, Result, path};
+use crate::error::{Error, ErrorKind, PutError, Result, path, unexpected};
 use crate::handle::{KeyspaceHandle, Target};
 use crate::operations::send::Delivery;
 use crate::operations::trace::Span;
@@ -224,12 +224,4 @@ pub(crate) async fn write_if(
         other => return Err(unexpected(&other, true)),
     };
     Ok(Stored { context: String::new(), receipt, revision })
-}
-
-/// The error for a reply that does not fit its request.
-pub(crate) fn unexpected(reply: &impl std::fmt::Debug, is_write: bool) -> Error {
-    match is_write {
-        true => PutError::Unknown { acked: 0, needed: 0, why: format!("a node answered {reply:?}") }.into(),
-        false => GetError::Nonsense(format!("{reply:?}")).into(),
-    }
 }

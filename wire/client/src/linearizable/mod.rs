@@ -42,7 +42,7 @@
 mod command;
 pub(crate) mod execute;
 mod lease;
-pub(crate) mod modes;
+mod modes;
 
 pub use crate::revision::{Revision, revision_of};
 pub use command::{Command, Reply};

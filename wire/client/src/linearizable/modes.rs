@@ -4,19 +4,13 @@
 //! guides routing and error messages; nodes decide how a request runs.
 
 use crate::client::Client;
-use crate::operations::changes::{self, RingError};
+use crate::error::RingError;
+use crate::operations::changes;
 use crate::ring::Ring;
 use crate::transport::monitor;
-use crate::transport::peer::Peer;
-use crate::transport::shared::Shared;
 use anser_model::KeyspaceName;
-use anser_model::ring::{Change, Keyspace, Properties, QuorumKind, Record};
-use anser_proto::client::{ClientRequest, Outcome};
-use anser_proto::retry::Attempt;
-use anser_proto::{Capability, Role};
+use anser_model::ring::{Change, Keyspace, Properties, Record};
 use std::fmt;
-use std::sync::Arc;
-use std::time::Duration;
 
 /// How a keyspace trades availability against consistency. It cannot be changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -86,29 +80,4 @@ impl Client {
         let linearizable = record.keyspaces.iter().filter(|keyspace| record.is_linearizable(keyspace.id));
         Ok(linearizable.map(|keyspace| keyspace.name.clone()).collect())
     }
-}
-
-/// Whether a record has a keyspace that could be linearizable, but is not marked as such.
-pub(crate) fn may_lack_modes(record: &Record) -> bool {
-    let is_open =
-        |keyspace: &Keyspace| keyspace.quorum == QuorumKind::Strict && !record.is_linearizable(keyspace.id);
-    record.keyspaces.iter().any(is_open)
-}
-
-/// Adds the modes, which records for clients omit. `peer` must have sent the record, so that it knows all its
-/// keyspaces. Returns `None` if the node does not reply.
-pub(crate) async fn with_modes(
-    shared: &Shared,
-    peer: &Arc<Peer>,
-    mut record: Record,
-    timeout: Duration,
-) -> Option<Record> {
-    if !may_lack_modes(&record) || !peer.version(&shared.endpoint).await?.supports(Capability::Linearizable) {
-        return Some(record);
-    }
-    let reply = shared.send(peer, Role::Membership, ClientRequest::DescribeModes, timeout).await;
-    let Attempt::Done(Outcome::Modes(linearizable)) = reply else { return None };
-    let ids = record.keyspaces.iter().map(|keyspace| keyspace.id);
-    record.linearizable.extend(ids.filter(|id| linearizable.iter().any(|(listed, _)| listed == id)));
-    Some(record)
 }

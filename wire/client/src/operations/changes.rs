@@ -3,11 +3,12 @@
 //! Invariant: all attempts carry one change ID, so a retry is never applied twice. Once a node may have
 //! proposed the change, every error is [`RingError::Unknown`].
 
+use crate::error::RingError;
 use crate::transport::attempt;
 use crate::transport::peer::Peer;
 use crate::transport::routing::route;
 use crate::transport::shared::Shared;
-use anser_model::ring::{Change, ChangeError, ChangeId};
+use anser_model::ring::{Change, ChangeId};
 use anser_model::{NodeId, RingVersion};
 use anser_proto::admin::{AdminReply, AdminRequest, NotChanged, required_version};
 use anser_proto::retry::Attempt;
@@ -22,52 +23,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
 /// A refusal that rests on either is repeated for this long before it is believed.
 pub(crate) const MEMBERS_KNOWN_WITHIN: Duration = Duration::from_secs(3);
 /// The pause between two passes over the nodes.
-pub(crate) const PAUSE: Duration = Duration::from_millis(100);
-
-/// The error of an administrative call that reads or changes the ring: keyspaces, members or access rights.
-///
-/// After every variant except [`RingError::Unknown`], nothing has changed. A change is retried on different
-/// nodes for about 10 seconds before it fails.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum RingError {
-    /// The change is invalid, or no longer applies to the current ring.
-    #[error("{0}")]
-    Refused(ChangeError),
-    /// These members run an older release that does not support the change. Upgrade them first.
-    #[error("some members run an older release that does not support this; upgrade them first")]
-    OldMembers(Vec<NodeId>),
-    /// The call needs an operator's certificate, or the certificate is no longer accepted.
-    #[error("this requires a valid operator certificate; use another profile")]
-    NotAllowed,
-    /// Ring changes need a majority of the voters. Too few are up, or too many of those that are up have lost
-    /// their vote along with their data directory.
-    #[error("unavailable: {}", no_majority(*alive, *voters))]
-    Unavailable {
-        /// The number of voters that appear to be up.
-        alive: usize,
-        /// The total number of voters.
-        voters: usize,
-    },
-    /// No node replied.
-    #[error("the cluster cannot be reached; nothing changed; check that its nodes are running")]
-    Unreachable,
-    /// A node received the change, but its outcome was not observed. **It may or may not have been applied.**
-    #[error(
-        "unknown: timed out; the change may or may not have been applied; check the keyspaces or the ring before retrying"
-    )]
-    Unknown,
-}
-
-fn no_majority(alive: usize, voters: usize) -> String {
-    let advice = if alive > voters / 2 {
-        ", but too few can vote, because a node that loses its data directory loses its vote; nothing changed; \
-         see `anser cluster accept-loss`"
-    } else {
-        "; nothing changed; try again later, or see `anser cluster accept-loss` if most of them will never return"
-    };
-    format!("{alive} of the {voters} voters are up{advice}")
-}
+pub(super) const PAUSE: Duration = Duration::from_millis(100);
 
 /// Commits a change.
 pub(crate) async fn change(shared: &Shared, change: Change) -> Result<(), RingError> {
@@ -164,19 +120,4 @@ pub(crate) fn order(shared: &Shared) -> Vec<Arc<Peer>> {
     let mut order = route::any_order(&shared.view(), &mut shared.random());
     order.sort_by_key(|peer| !peer.is_connected());
     order
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn unavailable_error_distinguishes_down_voters_from_lost_votes() {
-        let message = |alive| RingError::Unavailable { alive, voters: 3 }.to_string();
-        assert!(message(1).starts_with("unavailable: 1 of the 3") && message(1).contains("try again later"));
-        assert!(
-            message(3).contains("too few can vote")
-                && message(3).ends_with("see `anser cluster accept-loss`")
-        );
-    }
 }

@@ -7,3 +7,4 @@ pub(crate) mod plain;
 pub(crate) mod send;
 pub(crate) mod trace;
 mod typed;
+pub(crate) mod versions;

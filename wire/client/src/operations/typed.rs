@@ -5,11 +5,10 @@
 //! the keyspace for linearizable, its resends are marked as retries, and the nodes refuse them. The transport
 //! never resends a request.
 
-use crate::admin::differences::old_members;
-use crate::error::{Error, PutError, Result};
-use crate::linearizable::execute::unexpected;
+use crate::error::{Error, PutError, Result, unexpected};
 use crate::operations::send::Delivery;
 use crate::operations::trace::{self, Span};
+use crate::operations::versions::old_members;
 use crate::options::{Options, TIMEOUT_MAX};
 use crate::transport::peer::{OpKind, Peer};
 use crate::transport::routing::route;

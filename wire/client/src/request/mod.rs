@@ -44,8 +44,7 @@ macro_rules! expiry_options {
         /// Makes the value expire at `time`, by the nodes' clocks.
         pub fn expires_at(mut self, time: std::time::SystemTime) -> Self {
             let since_epoch = time.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-            self.options.expiry =
-                Some(crate::options::Expiry::AtMs(crate::transport::clock::millis(since_epoch)));
+            self.options.expiry = Some(crate::options::Expiry::AtMs(crate::options::millis(since_epoch)));
             self
         }
     };

@@ -3,9 +3,8 @@
 //! Invariant: a rejected command changes nothing, not even the expiry time that its request would have set.
 
 use crate::codec::CodecError;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, unexpected};
 use crate::handle::Target;
-use crate::linearizable::execute::unexpected;
 use crate::options::Options;
 use anser_model::Key;
 use anser_model::operation::{Command, Comparison, KeyCommand, Kind, Presence, Rejection, Reply};

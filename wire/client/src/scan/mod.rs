@@ -277,7 +277,8 @@ impl<C: Codec> Scan<C> {
                 if !options.prefix.is_empty() {
                     Key::new(options.prefix.clone())?;
                 }
-                Reader::new(Source::open(client, name?, options).await?, part, after)
+                let (index, count) = part;
+                Reader::new(Source::open(client, name?, options).await?, index, count, after)
             })
         });
         let opened = ready!(open.as_mut().poll(cx));

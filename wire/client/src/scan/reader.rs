@@ -43,7 +43,7 @@ pub(super) struct Reader {
 
 impl Reader {
     /// Starts at `after`, in one of several equal parts of the hash space.
-    pub fn new(source: Source, (index, count): (u32, u32), after: Cursor) -> Result<Reader> {
+    pub fn new(source: Source, index: u32, count: u32, after: Cursor) -> Result<Reader> {
         let invalid = |message: String| Error::new(ErrorKind::InvalidInput, message);
         let part = source.space.part(index, count).ok_or_else(|| {
             invalid(format!("there is no part {index} of {count}; the index must be below the count"))

@@ -2,10 +2,9 @@
 
 use super::cursor::{HashSpace, locate};
 use super::window::Fetch;
-use crate::admin::differences::confirmed_old_members;
 use crate::client::Client;
-use crate::error::{Error, ErrorKind, Result};
-use crate::operations::changes::RingError;
+use crate::error::{Error, ErrorKind, Result, RingError};
+use crate::operations::versions::confirmed_old_members;
 use crate::transport::monitor;
 use crate::transport::routing::route;
 use anser_model::ring::Record;

@@ -3,11 +3,11 @@
 //!
 //! The first host has a short head start, so that connecting to a healthy nearby cluster costs one handshake.
 
-use crate::builder::Tls;
 use crate::error::{ConnectError, HostError, Tried};
 use crate::transport::attempt;
 use crate::transport::peer::Peer;
 use crate::transport::routing::view::View;
+use crate::transport::settings::Tls;
 use anser_model::Hlc;
 use anser_proto::client::{ClientRequest, Failure, Outcome, RingReply};
 use anser_proto::retry::Attempt;

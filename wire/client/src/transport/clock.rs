@@ -3,7 +3,7 @@
 //!
 //! No safety guarantee depends on it, but the order of blind writes does.
 
-use crate::options::Expiry;
+use crate::options::{Expiry, millis};
 use anser_model::Hlc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -168,11 +168,6 @@ impl Clock {
 /// The system clock, in milliseconds since the Unix epoch.
 fn wall_ms() -> u64 {
     millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
-}
-
-/// A duration in whole milliseconds, saturating.
-pub(crate) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

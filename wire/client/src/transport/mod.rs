@@ -6,9 +6,18 @@
 pub(crate) mod attempt;
 pub(crate) mod bootstrap;
 pub(crate) mod clock;
+pub(crate) mod modes;
 pub(crate) mod monitor;
 pub(crate) mod peer;
 pub(crate) mod renewal;
 pub(crate) mod routing;
+#[cfg(feature = "blocking")]
+pub(crate) mod runtime;
+pub(crate) mod settings;
 pub(crate) mod shared;
 pub(crate) mod throttle;
+
+use std::time::Duration;
+
+/// How long `close` waits: enough to send the close frames, without waiting for their acknowledgement.
+pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_millis(5);

@@ -1,9 +1,9 @@
 //! A background task that refreshes the ring and the keyspace modes, and probes failed nodes, so that no
 //! operation has to pay for them.
 
-use crate::linearizable::modes;
 use crate::transport::attempt;
 use crate::transport::bootstrap;
+use crate::transport::modes;
 use crate::transport::peer::Peer;
 use crate::transport::routing::route;
 use crate::transport::routing::view::View;

@@ -3,7 +3,6 @@
 //!
 //! This is the I/O shell around the retry policy, which makes the decisions.
 
-use crate::builder::Settings;
 use crate::operations::trace;
 use crate::options::TIMEOUT_MAX;
 use crate::transport::attempt;
@@ -11,6 +10,7 @@ use crate::transport::clock::Clock;
 use crate::transport::peer::{OpKind, Peer};
 use crate::transport::routing::rotation::Rotation;
 use crate::transport::routing::view::View;
+use crate::transport::settings::Settings;
 use anser_model::RequestId;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::retry::{Attempt, Cause, Decision, OpError, RetryPolicy};
@@ -34,7 +34,7 @@ pub(crate) struct Shared {
     pub timeout: Duration,
     /// Set only in a blocking client.
     #[cfg(feature = "blocking")]
-    pub driver: std::sync::OnceLock<crate::blocking::Driver>,
+    pub thread: std::sync::OnceLock<super::runtime::RuntimeThread>,
     pub clock: Clock,
     /// Wakes the monitor task, after a failure or a newer ring version.
     pub wake_monitor: Arc<Notify>,
@@ -84,7 +84,7 @@ impl Shared {
             hosts: settings.hosts,
             timeout: settings.timeout,
             #[cfg(feature = "blocking")]
-            driver: std::sync::OnceLock::new(),
+            thread: std::sync::OnceLock::new(),
             clock: Clock::default(),
             wake_monitor: Arc::default(),
             used: AtomicBool::new(false),

@@ -10,11 +10,11 @@
 //! `token`, since its own revision becomes the token.
 
 use crate::codec::{Codec, CodecError, IntoBytes, Json};
-use crate::error::{Error, ErrorKind, Result, path};
+use crate::error::{Error, ErrorKind, Result, path, unexpected};
 use crate::handle::{KeyspaceHandle, Target};
-use crate::linearizable::execute::{execute_one, unexpected};
+use crate::linearizable::execute::execute_one;
 use crate::linearizable::{Command, Reply, Revision};
-use crate::transport::clock;
+use crate::options::millis;
 use anser_model::Key;
 use anser_model::operation::Expiry;
 use bytes::Bytes;
@@ -100,7 +100,7 @@ impl Terms {
     pub fn put(&self, claim: &Claim) -> Result<Command> {
         let value = Json::<Claim>::encode(claim).map_err(|error| Error::encode(DESCRIPTION, &error))?;
         // Both the TTL and the proposer's clock are rounded down to milliseconds.
-        Ok(Command::put(value).expiring(Expiry::AfterMs(clock::millis(self.ttl).saturating_add(2))))
+        Ok(Command::put(value).expiring(Expiry::AfterMs(millis(self.ttl).saturating_add(2))))
     }
 
     /// Runs a put or delete. Returns the key's new revision, or `None` after a delete.
