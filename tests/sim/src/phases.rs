@@ -313,7 +313,6 @@ impl World {
             timeout_us: HEALED_TIMEOUT_US,
             must_succeed: true,
             single_attempt: false,
-            reissues: 0,
             drop_first_ack: false,
         }
     }

@@ -3,6 +3,7 @@
 //! Its other calls are in the module of their topic.
 
 use crate::error::{ClusterError, ConnectError, GetError, HostError};
+use crate::operations::delivery::{Delivery, Subject};
 use crate::profile::{HostProfile, Profile};
 use crate::transport::peer::Peer;
 use crate::transport::routing::route;
@@ -10,7 +11,6 @@ use crate::transport::settings::Settings;
 use crate::transport::shared::Shared;
 use crate::transport::{CLOSE_TIMEOUT, bootstrap, monitor, renewal};
 use anser_proto::client::{ClientRequest, ClusterReply, Outcome};
-use anser_proto::{Body, Role};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -117,8 +117,8 @@ impl Client {
         order: &[Arc<Peer>],
         request: ClientRequest,
     ) -> Result<Outcome, GetError> {
-        let body = |_retry| Body::Client(request.clone());
-        self.shared.execute(order, Role::Membership, body, CLUSTER_TIMEOUT, None).await.map_err(GetError::of)
+        let delivery = Delivery { subject: Subject::Status(order), bytes: 0, timeout: CLUSTER_TIMEOUT };
+        self.shared.execute(delivery, |_, _, _| request.clone()).await.map_err(GetError::of)
     }
 }
 

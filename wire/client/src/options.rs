@@ -9,7 +9,7 @@ use std::time::Duration;
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
 /// The longest timeout of an operation; longer ones are reduced to it. Nodes refuse retries older than six
 /// minutes, so that tombstone GC is safe.
-pub const TIMEOUT_MAX: Duration = Duration::from_secs(300);
+pub const TIMEOUT_MAX: Duration = anser_proto::retry::TIMEOUT_MAX;
 
 /// The options of a request, and their defaults in a handle.
 #[derive(Clone, Copy, Debug)]

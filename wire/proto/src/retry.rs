@@ -1,15 +1,17 @@
-//! A client's retry decisions, without I/O or clocks, so that the SDK and the simulator run the same code.
+//! The request driver: every decision between a request's start and its result, without I/O or clocks.
 //!
-//! [`Attempt`] classifies one reply, [`RetryPolicy`] decides on the attempts of any operation,
-//! [`RegisterRetries`] adds the rules of requests in linearizable keyspaces, and [`UpdateRetries`] those of
-//! typed commands in available ones.
+//! The SDK, the Redis gateway and the simulator run the same [`Driver`] for every [`Kind`] of request. They
+//! perform its [`Step`]s, and report each reply as an [`Attempt`].
 
 mod attempt;
+mod driver;
+mod error;
+mod patience;
 mod policy;
-mod register;
-mod update;
+mod step;
 
 pub use attempt::Attempt;
-pub use policy::{Cause, Decision, OpError, RetryPolicy};
-pub use register::{RegisterRetries, Step};
-pub use update::UpdateRetries;
+pub use driver::{Driver, Kind, Route, TIMEOUT_MAX};
+pub use error::{Cause, OpError};
+pub use patience::Patience;
+pub use step::Step;

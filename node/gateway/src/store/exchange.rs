@@ -54,8 +54,14 @@ impl Exchange {
     /// Spawns the exchange's local task.
     pub(super) fn start(node: Box<dyn Node>, mailbox: Arc<Mailbox>) -> Rc<Exchange> {
         let address = node.address();
-        let (next_seq, unsent, calls) = Default::default();
-        let exchange = Rc::new(Exchange { node, mailbox, address, next_seq, unsent, calls });
+        let exchange = Rc::new(Exchange {
+            node,
+            mailbox,
+            address,
+            next_seq: Cell::default(),
+            unsent: RefCell::default(),
+            calls: RefCell::default(),
+        });
         tokio::task::spawn_local(Rc::clone(&exchange).run());
         exchange
     }

@@ -1,4 +1,4 @@
-//! Runs one request at the local coordinator: admission, authorization, attempts and retries.
+//! Runs one request at the local coordinator: admission, authorization, and the steps of its [`Driver`].
 //!
 //! Invariant: every attempt is authorized by the rules of client sessions. A write that may have been applied
 //! is sent again only in a linearizable keyspace, where its request ID prevents a second effect.
@@ -11,7 +11,7 @@ use anser_model::ring::Permission;
 use anser_model::{Hlc, RequestId};
 use anser_proto::access::{self, Sender};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
-use anser_proto::retry::{Attempt, RegisterRetries, Step, UpdateRetries};
+use anser_proto::retry::{Attempt, Driver, Kind, Route, Step};
 use anser_proto::{Body, Role, Tick};
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
@@ -34,6 +34,16 @@ pub(super) struct Delivery<'a> {
     pub start_by: Instant,
 }
 
+impl Delivery<'_> {
+    fn kind(&self) -> Kind {
+        match (self.keyspace.is_linearizable, self.is_write) {
+            (true, _) => Kind::Linearizable,
+            (false, true) => Kind::Update,
+            (false, false) => Kind::Read,
+        }
+    }
+}
+
 /// The additional time that `bytes` of data may take.
 pub(crate) fn transfer_time(bytes: usize) -> Duration {
     Duration::from_millis(transfer_ms(bytes))
@@ -54,14 +64,17 @@ impl Store {
         let _admitted = self.admit(bytes, start_by).await?;
         let node = &self.0.exchange.node;
         let identities = &self.0.identities;
-        let mut now = node.tick();
-        let deadline = now.plus_ms(DEADLINE_MS + transfer_ms(bytes));
+        let started = node.tick();
+        let timeout_ms = DEADLINE_MS + transfer_ms(bytes);
+        let deadline = started.plus_ms(timeout_ms);
         let (mut rid, mut issued) = identities.issue(node.wall_ms());
-        let mut retries = Retries::new(&delivery);
+        let route = Route::unmeasured(1);
+        let mut driver = Driver::new(delivery.kind(), bytes, Duration::from_millis(timeout_ms), route);
+        let mut now = started;
         let mut has_timed_out = false;
         loop {
             let jitter = self.0.random.borrow_mut().f64();
-            match retries.next(Duration::from_micros(deadline.since_us(now)), jitter) {
+            match driver.next(Duration::from_micros(now.since_us(started)), jitter) {
                 Step::Try { retry, .. } => {
                     let attempt = match self.attempt(&delivery, request(rid, issued, retry), deadline).await {
                         Ok(attempt) => attempt,
@@ -70,7 +83,7 @@ impl Store {
                         }
                         Err(error) => return Err(error),
                     };
-                    if let Some(outcome) = retries.record(attempt) {
+                    if let Some(outcome) = driver.record(attempt) {
                         return Ok(outcome);
                     }
                     has_timed_out = node.tick().since_us(now) > deadline.since_us(now) / 2;
@@ -78,6 +91,9 @@ impl Store {
                 Step::Wait(wait) => Box::pin(tokio::time::sleep(wait)).await,
                 Step::Reissue { node_ms } => {
                     (rid, issued) = identities.reissue(issued, node_ms, node.wall_ms())
+                }
+                Step::Reroute(_) | Step::AwaitOverdue(_) => {
+                    unreachable!("the gateway's requests have one pass, and leave no attempt open")
                 }
                 Step::GiveUp(error) => {
                     return Err(self.diagnose(StoreError::of(error, is_write, &keyspace.name), has_timed_out));
@@ -144,35 +160,6 @@ impl Store {
         } else {
             attempt
         })
-    }
-}
-
-/// The retry policy of a keyspace's mode, with the local coordinator as the only candidate.
-enum Retries {
-    Linearizable(RegisterRetries),
-    Available(UpdateRetries),
-}
-
-impl Retries {
-    fn new(delivery: &Delivery<'_>) -> Retries {
-        match delivery.keyspace.is_linearizable {
-            true => Retries::Linearizable(RegisterRetries::new(1, delivery.bytes, Duration::ZERO)),
-            false => Retries::Available(UpdateRetries::new(1, delivery.bytes, !delivery.is_write)),
-        }
-    }
-
-    fn next(&mut self, left: Duration, jitter: f64) -> Step {
-        match self {
-            Retries::Linearizable(retries) => retries.next(left, jitter),
-            Retries::Available(retries) => retries.next(left, jitter),
-        }
-    }
-
-    fn record(&mut self, attempt: Attempt) -> Option<Outcome> {
-        match self {
-            Retries::Linearizable(retries) => retries.record(attempt),
-            Retries::Available(retries) => retries.record(attempt),
-        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Simulated clients. Like the SDK, each runs one operation at a time, retries it with the same request ID
 //! until its deadline, and passes the contexts that it receives to later writes.
 
-mod answer;
+mod delivery;
 mod registers;
 mod types;
 mod workload;
@@ -10,9 +10,8 @@ use crate::invariants::ReadStart;
 use crate::profile::Profile;
 use crate::rng::SimRng;
 use anser_model::{Context, Hlc, Level};
-use anser_proto::OpId;
 use anser_proto::client::ClientRequest;
-pub(crate) use answer::{Answer, answer};
+pub(crate) use delivery::{Awaited, Delivery, Plan, Workload};
 pub(crate) use registers::{
     RegisterClient, RegisterIntent, RegisterOperation, Seen, put, typed_form, unique_value,
 };
@@ -48,8 +47,6 @@ pub(crate) struct Intent {
     pub timeout_us: u64,
     /// Whether a failure violates an invariant, because the cluster has healed.
     pub must_succeed: bool,
-    /// How many times the write was reissued with a new timestamp.
-    pub reissues: u32,
     /// Whether the client gives up after the first failed or unanswered attempt.
     pub single_attempt: bool,
     /// Whether the client treats the first acknowledgement as lost, and retries.
@@ -64,14 +61,6 @@ pub(crate) struct Operation {
     pub request: ClientRequest,
     pub write: Option<usize>,
     pub start: ReadStart,
-    pub deadline: u64,
-    /// Coordinators to try, in order of preference.
-    pub candidates: Vec<usize>,
-    pub attempts: usize,
-    /// The node and operation ID of the current attempt; `None` between attempts.
-    pub asked: Option<(usize, OpId)>,
-    /// Whether an attempt may have been applied.
-    pub in_doubt: bool,
 }
 
 /// A context token that a client received for a key.
@@ -108,13 +97,13 @@ pub(crate) struct Client {
     pub max_applied: Hlc,
     /// The minimum timestamp of the next write, if that reissues a rejected one.
     pub min_timestamp: Option<Hlc>,
-    /// Delay before the next write, if `max_applied` is further ahead than nodes accept.
-    pub early_ms: u64,
     /// Error of the client's wall clock.
     pub offset_ms: i64,
     /// Indexed by slot.
     pub sessions: Vec<Session>,
     pub current: Option<Operation>,
+    /// The attempts of the request in flight, in any workload.
+    pub delivery: Option<Delivery>,
     /// Scripted operations, which run before any random ones.
     pub script: VecDeque<Intent>,
     /// The slot that receives most of this client's operations, if any.
@@ -147,9 +136,9 @@ impl Client {
             clock: Hlc::default(),
             max_applied: Hlc::default(),
             min_timestamp: None,
-            early_ms: 0,
             sessions: Vec::new(),
             current: None,
+            delivery: None,
             script: VecDeque::new(),
             hot,
             stopping: false,
@@ -161,16 +150,9 @@ impl Client {
 
     /// Whether no operation is running or scripted.
     pub fn is_idle(&self) -> bool {
-        let is_idle = |client: &RegisterClient| client.current.is_none() && client.script.is_empty();
-        let has_no_request = |client: &TypedClient| client.current.is_none() && client.script.is_empty();
-        self.current.is_none()
+        self.delivery.is_none()
             && self.script.is_empty()
-            && self.registers.as_ref().is_none_or(is_idle)
-            && self.typed.as_ref().is_none_or(has_no_request)
-    }
-
-    /// Whether a request on a typed key is in flight.
-    pub fn has_typed_request(&self) -> bool {
-        self.typed.as_ref().is_some_and(|typed| typed.current.is_some())
+            && self.registers.as_ref().is_none_or(|client| client.script.is_empty())
+            && self.typed.as_ref().is_none_or(|client| client.script.is_empty())
     }
 }

@@ -10,7 +10,6 @@ use anser_model::operation::{
     Command, Condition, Expiry, KeyCommand, Presence, Revision, StringCommand, Value,
 };
 use anser_model::{Hlc, RequestId};
-use anser_proto::retry::RegisterRetries;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
@@ -50,14 +49,6 @@ pub(crate) struct RegisterOperation {
     pub event: usize,
     pub rid: RequestId,
     pub issued: Hlc,
-    pub retries: RegisterRetries,
-    pub deadline: u64,
-    /// Coordinators to try, in order of preference.
-    pub candidates: Vec<usize>,
-    /// The sequence number of the first attempt. A late result of any attempt ends the operation.
-    pub first_seq: u64,
-    /// The node and sequence number of the current attempt; `None` between attempts.
-    pub asked: Option<(usize, u64)>,
 }
 
 /// What a client last learnt about a key.

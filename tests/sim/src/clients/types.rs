@@ -14,7 +14,6 @@ use anser_model::operation::{
     Score, SetCommand, SortedSetCommand, StringCommand,
 };
 use anser_proto::client::ClientRequest;
-use anser_proto::retry::UpdateRetries;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -85,14 +84,9 @@ pub(crate) struct TypedOperation {
     /// The number of the request in the oracle.
     pub number: usize,
     pub request: ClientRequest,
-    pub retries: UpdateRetries,
     pub invoked: u64,
-    /// Coordinators to try, in order of preference.
-    pub candidates: Vec<usize>,
     /// The earlier writes that its read quorum must return, in order.
     pub must_see: Vec<usize>,
-    /// The node and sequence number of the current attempt; `None` between attempts.
-    pub asked: Option<(usize, u64)>,
 }
 
 /// The state of a client that works on typed keys.
@@ -215,7 +209,6 @@ impl Client {
                 level: write_level,
                 timeout_us,
                 must_succeed: false,
-                reissues: 0,
                 single_attempt: rng.below(2) == 0,
                 drop_first_ack: false,
             });

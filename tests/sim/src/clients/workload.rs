@@ -51,7 +51,6 @@ impl Client {
             timeout_us,
             must_succeed: false,
             single_attempt: self.rng.below(5) < 2,
-            reissues: 0,
             drop_first_ack: false,
         })
     }

@@ -3,6 +3,7 @@
 use super::World;
 use super::node::is_coordinator;
 use crate::checks::Invariant;
+use crate::clients::{Awaited, Operation};
 use crate::invariants::in_doubt_mints_are_unknown;
 use anser_model::RequestId;
 use anser_proto::client::{ClientReply, ClientRequest};
@@ -35,16 +36,15 @@ impl World {
 
     /// Checks a reply to a client's first attempt. The reply to a retry may be caused by an earlier attempt.
     fn observe_client_answered(&mut self, n: usize, envelope: &Envelope, reply: &ClientReply) {
-        let operation =
-            self.clients.get(envelope.to.slot as usize).and_then(|client| client.current.as_ref());
-        let asked = operation.filter(|operation| operation.asked == Some((n, envelope.op)));
-        let Some((attempts, ClientRequest::Put(put))) = asked.map(|asked| (asked.attempts, &asked.request))
-        else {
+        let Some(client) = self.clients.get(envelope.to.slot as usize) else { return };
+        let awaited = Awaited::Reply { node: n, seq: envelope.op.seq };
+        let Some(delivery) = client.delivery.as_ref().filter(|delivery| delivery.awaited == awaited) else {
             return;
         };
+        let Some(Operation { request: ClientRequest::Put(put), .. }) = &client.current else { return };
         let rid = put.rid;
         self.mints.asked.remove(&(n, rid));
-        if self.mints.open.remove(&(n, rid)) && attempts == 1 {
+        if self.mints.open.remove(&(n, rid)) && delivery.attempts == 1 {
             let result = in_doubt_mints_are_unknown::check(&rid, &reply.outcome);
             self.verify(Invariant::InDoubtMintsAreUnknown, result);
         }

@@ -6,6 +6,7 @@
 mod access;
 mod acks;
 mod clocks;
+mod delivery;
 pub(crate) mod host;
 mod losses;
 mod merkle;
@@ -204,7 +205,7 @@ impl World {
             initialized: nodes.iter().map(|node| record.entry(&node.id()).is_none()).collect(),
             oracle: Oracle::new(record, profile.keys, nodes.iter().map(Node::id).collect()),
             trace: None,
-            scanner: Scanner::new(seed),
+            scanner: Scanner::new(seed, &profile),
             mints: Mints::default(),
             consensus: Consensus::default(),
             replica_requests: ReplicaRequests::default(),
@@ -296,10 +297,6 @@ impl World {
             | Job::Start { .. }
             | Job::Seeds { .. } => {}
             Job::Link(id) => self.wake_link(id),
-            Job::Reply { client, from, bytes } if self.is_scanner(client) => {
-                self.scanner_receives(from, &bytes)
-            }
-            Job::Client { client, generation } if self.is_scanner(client) => self.scanner_wakes(generation),
             Job::Reply { client, from, bytes } => self.client_receives(client, from, &bytes),
             Job::Client { client, generation } => self.client_wakes(client, generation),
             Job::ClientNotSent { client, generation } => self.client_not_sent(client, generation),

@@ -5,7 +5,7 @@
 
 mod consensus;
 pub(crate) mod history;
-pub(super) mod requests;
+mod requests;
 #[cfg(test)]
 mod tests;
 

@@ -1,11 +1,9 @@
-//! Drives client operations through their attempts, replies and completion, and checks the client-visible
-//! invariants.
+//! Builds the clients' gets, puts and deletes, and checks the client-visible invariants.
 
+use super::World;
 use super::node::true_wall_ms;
-use super::route::CLIENT_BACKOFF_US;
-use super::{Job, World};
 use crate::checks::Invariant;
-use crate::clients::{Answer, ContextKind, Intent, OpKind, Operation, Session, Token, answer};
+use crate::clients::{ContextKind, Intent, OpKind, Operation, Plan, Session, Token, Workload};
 use crate::coverage::Situation;
 use crate::faults::DEFAULT_TIMEOUT_US;
 use crate::invariants::{
@@ -14,10 +12,9 @@ use crate::invariants::{
 use crate::oracle::{WriteOutcome, min_required};
 use crate::schedule::MS;
 use anser_model::{Body as Value, Hlc, NodeId, RequestId, minter_order};
-use anser_proto::client::{ClientRequest, ContextArg, Failure, GetReply, GetRequest, PutReply, PutRequest};
-use anser_proto::frame;
-use anser_proto::retry::Attempt;
-use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
+use anser_proto::client::{ClientRequest, ContextArg, GetReply, GetRequest, Outcome, PutReply, PutRequest};
+use anser_proto::retry::{Attempt, Cause, Kind, OpError};
+use std::time::Duration;
 
 /// How far ahead of their clocks nodes accept timestamps.
 const NODE_DRIFT_MS: u64 = 1000;
@@ -26,10 +23,8 @@ const APPLIED_AHEAD_MS_MAX: u64 = 1500;
 /// Extra wait before reissuing a write, since other nodes' clocks may be slightly behind that of the refusing
 /// node.
 const CLOCKS_APART_MS: u64 = 100;
-/// How often a write is reissued with a new timestamp, as in the SDK.
-const REISSUES_MAX: u32 = 2;
-/// No attempt starts with less time left.
-const ATTEMPT_US_MIN: u64 = 2 * MS;
+/// The pause before a client repeats an operation that must succeed.
+const REPEAT_US: u64 = 20 * MS;
 
 impl World {
     /// Starts a client's next operation, if it has one.
@@ -67,20 +62,20 @@ impl World {
             start.shown.clone_from(&slot.shown);
         }
         let (request, write, rid) = self.request(c, &intent);
-        let candidates = self.candidates(c, intent.slot, rid);
-        self.clients[c].current = Some(Operation {
-            deadline: at + intent.timeout_us,
-            intent,
-            level,
-            request,
-            write,
-            start,
-            candidates,
-            attempts: 0,
-            asked: None,
-            in_doubt: false,
-        });
-        self.attempt(c);
+        let plan = Plan {
+            workload: Workload::Plain,
+            kind: if write.is_some() { Kind::Put } else { Kind::Read },
+            bytes: request.payload_bytes(),
+            timeout_us: intent.timeout_us,
+            candidates: self.candidates(c, intent.slot, rid),
+            delay_us: 0,
+        };
+        self.clients[c].current = Some(Operation { intent, level, request, write, start });
+        self.submit(c, plan);
+    }
+
+    fn plain_operation(&mut self, c: usize) -> &mut Operation {
+        self.clients[c].current.as_mut().expect("an operation in flight")
     }
 
     fn request(&mut self, c: usize, intent: &Intent) -> (ClientRequest, Option<usize>, RequestId) {
@@ -165,190 +160,49 @@ impl World {
         order
     }
 
-    fn attempt(&mut self, c: usize) {
-        let at = self.schedule.now();
-        let end = self.nodes.len() + c;
-        let client = &mut self.clients[c];
-        client.generation += 1;
-        client.requests_sent += 1;
-        let generation = client.generation;
-        let seq = client.requests_sent;
-        let Some(operation) = &mut client.current else { return };
-        let left = operation.deadline.saturating_sub(at);
-        if left < ATTEMPT_US_MIN {
-            self.tally_request(c, false);
-            return self.give_up(c);
-        }
-        let slice = if left <= 250 * MS { left } else { left * 2 / 5 };
-        let n = operation.candidates[operation.attempts % operation.candidates.len()];
-        operation.attempts += 1;
-        if let ClientRequest::Put(put) = &mut operation.request {
-            put.retry = operation.in_doubt;
-        }
-        if let Some(write) = operation.write {
+    /// The request of the current operation's next attempt.
+    pub(super) fn plain_request(&mut self, c: usize, retry: bool) -> ClientRequest {
+        let operation = self.plain_operation(c);
+        let mut request = operation.request.clone();
+        if let (ClientRequest::Put(put), Some(write)) = (&mut request, operation.write) {
+            put.retry = retry;
             self.oracle.writes[write].attempts += 1;
-            if operation.in_doubt {
+            if retry {
                 self.coverage.sometimes(Situation::LostAnswer);
             }
         }
-        let op = OpId { generation: c as u32, seq };
-        operation.asked = Some((n, op));
-        let id = self.nodes[n].id();
-        let envelope = Envelope {
-            from: Address { node: id, role: Role::Session, slot: c as u32 },
-            to: Address { node: id, role: Role::Coordinator, slot: 0 },
-            op,
-            step: anser_model::RingVersion(0),
-            deadline: Tick(at + slice),
-            body: Body::Client(operation.request.clone()),
-        };
-        let notified = client.rng.chance(700_000);
-        self.schedule.after(slice, Job::Client { client: c, generation });
-        if !self.transmit(end, n, &envelope, Tick(at)) && notified {
-            self.schedule.after(MS, Job::ClientNotSent { client: c, generation });
-        }
+        request
     }
 
-    /// Handles the end of a client's think time, backoff or timeout.
-    pub(super) fn client_wakes(&mut self, c: usize, generation: u64) {
-        if self.clients[c].generation != generation {
-            return;
-        }
-        if self.clients[c].registers.is_some() {
-            return self.register_client_wakes(c);
-        }
-        if self.clients[c].has_typed_request() {
-            return self.typed_client_wakes(c);
-        }
-        match &mut self.clients[c].current {
-            None => self.begin(c),
-            Some(operation) => {
-                if operation.asked.take().is_some() {
-                    operation.in_doubt = true;
-                }
-                if operation.intent.single_attempt && operation.attempts > 0 {
-                    return self.give_up(c);
-                }
-                self.attempt(c);
-            }
-        }
-    }
-
-    /// Handles a request that could not be sent.
-    pub(super) fn client_not_sent(&mut self, c: usize, generation: u64) {
-        match self.clients[c].registers {
-            _ if self.clients[c].generation != generation => {}
-            Some(_) => self.end_attempt(c, Attempt::NotSent),
-            None if self.clients[c].has_typed_request() => self.end_typed_attempt(c, Attempt::NotSent),
-            None => self.after_answer(c, Answer::Retryable(Failure::NotReady)),
-        }
-    }
-
-    /// Handles the closed connections of a killed node. Some clients notice immediately.
-    pub(super) fn disconnect_clients(&mut self, n: usize) {
-        for c in 0..self.clients.len() {
-            let client = &mut self.clients[c];
-            let asked = client.current.as_ref().and_then(|operation| operation.asked);
-            let typed = client.typed.as_ref().and_then(|typed| typed.current.as_ref()?.asked);
-            if asked.map(|asked| asked.0).or(typed.map(|asked| asked.0)) == Some(n)
-                && client.rng.chance(500_000)
-            {
-                let generation = client.generation;
-                self.schedule.after(MS, Job::Client { client: c, generation });
-            }
-        }
-    }
-
-    /// Handles a frame that arrives at a client.
-    pub(super) fn client_receives(&mut self, c: usize, from: usize, bytes: &[u8]) {
-        let at = self.schedule.now();
-        let id = self.nodes[from].id();
-        let envelope = frame::decode(bytes, id, id, Tick(at)).expect("a machine's message decodes");
-        let asked = self.clients[c].current.as_ref().and_then(|operation| operation.asked);
-        self.event_log.line(at, || {
-            format!("node {from} -> client {c}: op {} {:?}", envelope.op.seq, envelope.body)
-                .chars()
-                .take(200)
-                .collect()
-        });
-        if self.clients[c].registers.is_some() {
-            return self.register_client_receives(c, from, envelope);
-        }
-        if self.clients[c].has_typed_request() {
-            return self.typed_client_receives(c, from, envelope);
-        }
-        if asked != Some((from, envelope.op)) {
-            return;
-        }
-        if let Body::ClientReply(reply) = &envelope.body {
-            self.clients[c].clock = self.clients[c].clock.max(reply.clock);
-        }
-        self.after_answer(c, answer(envelope.body));
-    }
-
-    fn after_answer(&mut self, c: usize, answer: Answer) {
-        let Some(operation) = &mut self.clients[c].current else { return };
-        operation.asked = None;
-        match answer {
-            Answer::Put(reply) => self.put_done(c, &reply),
-            Answer::Get(reply) => self.get_done(c, &reply),
-            Answer::Unknown => {
-                operation.in_doubt = true;
-                if operation.intent.single_attempt {
-                    return self.give_up(c);
-                }
-                self.attempt(c);
-            }
-            Answer::Retryable(_) if operation.intent.single_attempt => self.give_up(c),
-            Answer::Retryable(failure) => {
-                if matches!(failure, Failure::Unavailable { .. }) {
-                    self.coverage.sometimes(Situation::Unavailable);
-                }
-                let us = self.clients[c].rng.between(CLIENT_BACKOFF_US / 2, CLIENT_BACKOFF_US * 4);
-                self.wake_client_after(c, us);
-            }
-            Answer::Denied(failure) => {
-                if let Failure::BadClock { node_ms } = failure {
-                    self.correct_clock(c, node_ms);
-                } else if failure == Failure::TooOld {
-                    self.reissue(c);
-                }
-                self.give_up(c);
-            }
-        }
-    }
-
-    /// Handles a refused timestamp: corrects the client's clock, and reissues the write as a new one.
-    fn correct_clock(&mut self, c: usize, node_ms: u64) {
-        let wall_ms = true_wall_ms(self.schedule.now());
+    /// Ends a write whose timestamp was refused, and corrects the client's clock. Returns the time until nodes
+    /// will accept the next timestamp.
+    pub(super) fn abandon_write(&mut self, c: usize, node_ms: Option<u64>) -> Duration {
+        let write = self.plain_operation(c).write.take().expect("a write in flight");
+        self.end_write(c, write, WriteOutcome::Failed);
+        let Some(node_ms) = node_ms else { return Duration::ZERO };
         let client = &mut self.clients[c];
-        let asked = client.current.as_ref().and_then(|operation| operation.write);
-        let issued = asked.map_or(client.clock, |write| self.oracle.writes[write].issued);
-        if issued.ms() < node_ms {
+        if self.oracle.writes[write].issued.ms() < node_ms {
             self.coverage.sometimes(Situation::ClockBehind);
             client.min_timestamp = Some(Hlc::from_ms(node_ms));
-        } else {
-            self.coverage.sometimes(Situation::BadClock);
-            client.offset_ms = node_ms as i64 - wall_ms as i64;
-            client.clock = Hlc::from_ms(node_ms);
-            let taken_ms =
-                Some(client.max_applied.ms()).filter(|taken_ms| *taken_ms <= node_ms + APPLIED_AHEAD_MS_MAX);
-            let early_ms = taken_ms.unwrap_or_default().saturating_sub(node_ms + NODE_DRIFT_MS);
-            client.early_ms = if early_ms > 0 { early_ms + CLOCKS_APART_MS } else { 0 };
+            return Duration::ZERO;
         }
-        self.reissue(c);
+        self.coverage.sometimes(Situation::BadClock);
+        client.offset_ms = node_ms as i64 - true_wall_ms(self.schedule.now()) as i64;
+        client.clock = Hlc::from_ms(node_ms);
+        let taken_ms =
+            Some(client.max_applied.ms()).filter(|taken_ms| *taken_ms <= node_ms + APPLIED_AHEAD_MS_MAX);
+        let early_ms = taken_ms.unwrap_or_default().saturating_sub(node_ms + NODE_DRIFT_MS);
+        Duration::from_millis(if early_ms > 0 { early_ms + CLOCKS_APART_MS } else { 0 })
     }
 
-    /// Reissues the current operation as a new write, unless it may have been applied.
-    fn reissue(&mut self, c: usize) {
-        let client = &mut self.clients[c];
-        if let Some(operation) = &mut client.current
-            && !operation.in_doubt
-            && operation.intent.reissues < REISSUES_MAX
-        {
-            client.script.push_front(Intent { reissues: operation.intent.reissues + 1, ..operation.intent });
-            operation.intent.must_succeed = false;
-        }
+    /// Replaces an abandoned write with a new one, and returns its candidates.
+    pub(super) fn reissue_write(&mut self, c: usize) -> Vec<usize> {
+        let intent = self.plain_operation(c).intent;
+        let (request, write, rid) = self.request(c, &intent);
+        let operation = self.plain_operation(c);
+        operation.request = request;
+        operation.write = write;
+        self.candidates(c, intent.slot, rid)
     }
 
     /// Records that a write's timestamp may have been accepted.
@@ -356,48 +210,65 @@ impl World {
         self.clients[c].max_applied = self.clients[c].max_applied.max(self.oracle.writes[write].issued);
     }
 
-    /// Ends an operation that did not succeed.
-    fn give_up(&mut self, c: usize) {
-        let Some(operation) = self.clients[c].current.take() else { return };
-        if operation.intent.must_succeed {
-            let message = format!(
-                "client {c} could not complete {:?} in {} attempts",
-                operation.intent, operation.attempts
-            );
+    /// Checks the result of an operation, and schedules the next one.
+    pub(super) fn end_plain(&mut self, c: usize, result: Result<Outcome, OpError>) {
+        let operation = self.clients[c].current.take().expect("an operation in flight");
+        match result {
+            Ok(Outcome::Put(reply)) => self.put_done(c, &operation, &reply),
+            Ok(Outcome::Get(reply)) => self.get_done(c, &operation, &reply),
+            Ok(other) => unreachable!("a get or put got {other:?}"),
+            Err(error) => self.give_up(c, &operation, &error),
+        }
+    }
+
+    fn give_up(&mut self, c: usize, operation: &Operation, error: &OpError) {
+        self.clients[c].min_timestamp = None;
+        if let Some(write) = operation.write {
+            let outcome = if error.maybe_applied { WriteOutcome::Unknown } else { WriteOutcome::Failed };
+            self.end_write(c, write, outcome);
+        }
+        let intent = operation.intent;
+        if intent.must_succeed {
+            // The driver reports missing replicas early, but the cluster has the whole timeout to recover.
+            let timeout_us = (operation.start.at + intent.timeout_us).saturating_sub(self.now() + REPEAT_US);
+            if matches!(error.cause, Cause::Unavailable { .. }) && timeout_us > 0 {
+                self.clients[c].script.push_front(Intent { timeout_us, ..intent });
+                return self.wake_client_after(c, REPEAT_US);
+            }
+            let message = format!("client {c} could not complete {intent:?}: {error:?}");
             self.verify(Invariant::HealedClusterIsAvailable, Err(message));
         }
-        if let Some(write) = operation.write {
-            let outcome = if operation.in_doubt { WriteOutcome::Unknown } else { WriteOutcome::Failed };
-            if operation.in_doubt {
-                self.note_applied(c, write);
-            }
-            self.oracle.writes[write].outcome = outcome;
-            let situation = if operation.in_doubt { Situation::Unknown } else { Situation::Failed };
-            self.coverage.sometimes(situation);
-            let result = failed_writes_are_absent::check(&self.oracle, write);
-            self.verify(Invariant::FailedWritesAreAbsent, result);
-            let at = self.now();
-            let rid = self.oracle.writes[write].rid;
-            self.event_log.line(at, || format!("client {c}: write {} ends as {outcome:?}", short_id(&rid)));
+        if !matches!(error.cause, Cause::Denied(_)) {
+            self.tally_request(c, false);
         }
         self.think(c);
     }
 
-    fn put_done(&mut self, c: usize, reply: &PutReply) {
-        let Some(operation) = self.clients[c].current.take() else { return };
-        let (Some(write), at, level) = (operation.write, self.now(), operation.level) else { return };
-        let slot = operation.intent.slot;
-        if operation.intent.drop_first_ack {
-            self.verify_receipt(write, level, &reply.receipt);
-            return self.drop_ack(c, operation);
+    /// Records that a write has failed, or has an unknown outcome.
+    fn end_write(&mut self, c: usize, write: usize, outcome: WriteOutcome) {
+        if outcome == WriteOutcome::Unknown {
+            self.note_applied(c, write);
+            self.coverage.sometimes(Situation::Unknown);
+        } else {
+            self.coverage.sometimes(Situation::Failed);
         }
+        self.oracle.writes[write].outcome = outcome;
+        self.verify(Invariant::FailedWritesAreAbsent, failed_writes_are_absent::check(&self.oracle, write));
+        let rid = self.oracle.writes[write].rid;
+        self.log(|| format!("client {c}: write {} ends as {outcome:?}", short_id(&rid)));
+    }
+
+    fn put_done(&mut self, c: usize, operation: &Operation, reply: &PutReply) {
+        let write = operation.write.expect("a write in flight");
+        let level = operation.level;
+        let slot = operation.intent.slot;
         self.acknowledge(write, level, &reply.receipt);
         self.note_applied(c, write);
         if self.oracle.writes[write].dots.is_empty() {
             self.coverage.sometimes(Situation::Overtaken);
         }
         let rid = self.oracle.writes[write].rid;
-        self.event_log.line(at, || {
+        self.log(|| {
             format!(
                 "client {c}: write {} (number {write}, key {slot}) is acknowledged at {level}",
                 short_id(&rid)
@@ -406,19 +277,21 @@ impl World {
         let session = &mut self.clients[c].sessions[slot];
         session.token = Some(Token { text: reply.context.clone(), shown: 1, seen: None });
         session.wrote.insert(operation.start.needed, write);
-        self.succeed(c, &operation);
+        self.succeed(c, operation);
     }
 
-    /// Treats an acknowledgement as lost: the write is retried, and must be acknowledged again.
-    fn drop_ack(&mut self, c: usize, mut operation: Operation) {
-        operation.intent.drop_first_ack = false;
-        operation.in_doubt = true;
-        self.clients[c].current = Some(operation);
-        self.attempt(c);
+    /// Whether the client treats a reply as lost. The write is then retried, and must be acknowledged again.
+    pub(super) fn drops_ack(&mut self, c: usize, attempt: &Attempt) -> bool {
+        let Attempt::Done(Outcome::Put(reply)) = attempt else { return false };
+        let operation = self.plain_operation(c);
+        let is_dropped = std::mem::take(&mut operation.intent.drop_first_ack);
+        if is_dropped && let Operation { write: Some(write), level, .. } = *operation {
+            self.verify_receipt(write, level, &reply.receipt);
+        }
+        is_dropped
     }
 
-    fn get_done(&mut self, c: usize, reply: &GetReply) {
-        let Some(operation) = self.clients[c].current.take() else { return };
+    fn get_done(&mut self, c: usize, operation: &Operation, reply: &GetReply) {
         let slot = operation.intent.slot;
         let level = operation.level;
         let result = receipts_are_accurate::check_get(&self.oracle, slot, level, &reply.receipt);
@@ -451,7 +324,7 @@ impl World {
         let seen = Some((read.context, read.rids));
         self.clients[c].sessions[slot].token =
             Some(Token { text: reply.context.clone(), shown: reply.versions.len(), seen });
-        self.succeed(c, &operation);
+        self.succeed(c, operation);
     }
 
     fn succeed(&mut self, c: usize, operation: &Operation) {
@@ -466,13 +339,6 @@ impl World {
     fn think(&mut self, c: usize) {
         let client = &mut self.clients[c];
         let us = if client.script.is_empty() { client.think_us() } else { 1 };
-        let us = us + std::mem::take(&mut client.early_ms) * MS;
         self.wake_client_after(c, us);
-    }
-
-    /// Replaces a client's timer.
-    pub(super) fn wake_client_after(&mut self, c: usize, us: u64) {
-        self.clients[c].generation += 1;
-        self.schedule.after(us, Job::Client { client: c, generation: self.clients[c].generation });
     }
 }

@@ -7,7 +7,7 @@ use super::node::{HINTS, MEMBERSHIP, Node, SYNCER, coordinator_actor, replica_ac
 use super::{Job, World};
 use crate::coverage::{Injected, Situation};
 use crate::scenario::TraceEvent;
-use crate::schedule::{MS, SECOND};
+use crate::schedule::SECOND;
 use anser_model::{Key, KeyspaceId};
 use anser_proto::frame::{self, LENGTH_BYTES};
 use anser_proto::replicate::ReplicaRequest;
@@ -207,6 +207,3 @@ fn line(envelope: &Envelope) -> String {
     let short: String = text.chars().take(160).collect();
     format!("{} op {}:{} {short}", envelope.to.role.name(), envelope.op.generation, envelope.op.seq)
 }
-
-/// The base delay before a client retries a refused request.
-pub(super) const CLIENT_BACKOFF_US: u64 = 10 * MS;

@@ -1,31 +1,32 @@
-//! A client that scans one keyspace after another, in profiles that have one. It sends each attempt to a
-//! random member, and repeats a page until it succeeds.
+//! A client that scans one keyspace after another, in profiles that have one. It tries the members in random
+//! order, and repeats a page until it succeeds.
 //!
 //! Its endpoint and session follow those of the other clients.
 
-use super::route::CLIENT_BACKOFF_US;
-use super::{Job, World};
+use super::World;
 use crate::checks::Invariant;
+use crate::clients::{Client, Plan, Workload};
 use crate::coverage::Situation;
 use crate::invariants::scans_are_complete;
+use crate::profile::Profile;
 use crate::rng::SimRng;
 use crate::schedule::MS;
 use anser_model::{Level, PartitionId, RingVersion};
-use anser_proto::client::{ClientReply, ClientRequest, Outcome};
+use anser_proto::client::{ClientRequest, Outcome};
+use anser_proto::retry::{Kind, OpError};
 use anser_proto::scan::{KeySelection, ScanReply, ScanRequest};
-use anser_proto::{Address, Body, Envelope, OpId, Role, Tick, frame};
 use bytes::Bytes;
 
 /// Mean time between two pages, and the same in linearizable keyspaces, where scans are a side load.
 const THINK_US: u64 = 5 * MS;
 const REGISTER_THINK_US: u64 = 30 * MS;
+/// The minimum and maximum timeout of a page.
+const TIMEOUT_MS: (u64, u64) = (200, 1200);
 
 /// The state of the scanning client.
 #[derive(Debug)]
 pub(crate) struct Scanner {
-    rng: SimRng,
-    /// Incremented for each attempt and wait, which invalidates older replies and timers.
-    generation: u64,
+    pub client: Client,
     /// The next page, with the time of its first attempt. `None` between two scans.
     page: Option<(ScanRequest, u64)>,
     /// The newest ring version at the scan's start.
@@ -33,57 +34,52 @@ pub(crate) struct Scanner {
 }
 
 impl Scanner {
-    pub fn new(seed: u64) -> Scanner {
-        Scanner { rng: SimRng::new(seed, "scanner"), generation: 0, page: None, step: RingVersion(0) }
+    pub fn new(seed: u64, profile: &Profile) -> Scanner {
+        let client = Client::new(0, None, profile, SimRng::new(seed, "scanner"));
+        Scanner { client, page: None, step: RingVersion(0) }
+    }
+
+    /// The request of the next attempt.
+    pub fn request(&self) -> ClientRequest {
+        let (request, _) = self.page.as_ref().expect("a page in flight");
+        ClientRequest::Scan(Box::new(request.clone()))
     }
 }
 
 impl World {
-    /// Whether a session belongs to the scanning client.
-    pub(super) fn is_scanner(&self, client: usize) -> bool {
-        client == self.clients.len()
-    }
-
-    /// Schedules the scanning client's next attempt, if the profile has that client.
+    /// Schedules the scanning client's next page, if the profile has that client.
     pub(crate) fn scan_after(&mut self, us: u64) {
         if self.profile.has_scanner {
-            self.scanner.generation += 1;
-            self.schedule
-                .after(us, Job::Client { client: self.clients.len(), generation: self.scanner.generation });
+            self.wake_client_after(self.clients.len(), us);
         }
     }
 
-    /// Sends the next attempt, unless the clients are stopping.
-    pub(super) fn scanner_wakes(&mut self, generation: u64) {
-        if generation != self.scanner.generation || self.clients[0].stopping {
-            return;
+    /// Requests the next page.
+    pub(super) fn begin_page(&mut self) {
+        if self.scanner.page.is_none() {
+            self.scanner.page = Some((self.first_page(), self.now()));
         }
-        let at = self.now();
-        let members = self.members();
-        let page = self.scanner.page.take().unwrap_or_else(|| (self.first_page(), at));
-        let body = Body::Client(ClientRequest::Scan(Box::new(page.0.clone())));
-        self.scanner.page = Some(page);
-        let timeout_us = self.scanner.rng.between(100, 600) * MS;
-        let n = members[self.scanner.rng.index(members.len())];
-        self.scan_after(timeout_us);
-        let node = self.nodes[n].id();
-        let client = self.clients.len();
-        let envelope = Envelope {
-            from: Address { node, role: Role::Session, slot: client as u32 },
-            to: Address { node, role: Role::Coordinator, slot: 0 },
-            op: OpId { generation: client as u32, seq: self.scanner.generation },
-            step: RingVersion(0),
-            deadline: Tick(at + timeout_us),
-            body,
+        let plan = Plan {
+            workload: Workload::Scans,
+            kind: Kind::Page,
+            bytes: 0,
+            timeout_us: self.scanner.client.rng.between(TIMEOUT_MS.0, TIMEOUT_MS.1) * MS,
+            candidates: self.page_candidates(),
+            delay_us: 0,
         };
-        if !self.transmit(self.nodes.len() + client, n, &envelope, Tick(at)) {
-            self.scan_after(CLIENT_BACKOFF_US);
-        }
+        self.submit(self.clients.len(), plan);
+    }
+
+    /// The coordinators to try.
+    pub(super) fn page_candidates(&mut self) -> Vec<usize> {
+        let mut members = self.members();
+        self.scanner.client.rng.shuffle(&mut members);
+        members
     }
 
     fn first_page(&mut self) -> ScanRequest {
         self.scanner.step = self.oracle.newest.step;
-        let rng = &mut self.scanner.rng;
+        let rng = &mut self.scanner.client.rng;
         let first = if self.profile.has_registers { self.oracle.register_slots().start } else { 0 };
         let slot = &self.oracle.slots[first + rng.index(self.oracle.slots.len() - first)];
         let keys = KeySelection {
@@ -105,20 +101,16 @@ impl World {
         }
     }
 
-    /// Handles a frame that arrives at the scanning client.
-    pub(super) fn scanner_receives(&mut self, from: usize, bytes: &[u8]) {
-        let id = self.nodes[from].id();
-        let envelope = frame::decode(bytes, id, id, Tick(self.now())).expect("a machine's message decodes");
-        self.log(|| format!("node {from} -> scanner: {:?}", envelope.body).chars().take(200).collect());
-        if envelope.op.seq != self.scanner.generation {
-            return;
+    /// Ends the request for a page, and schedules the next one.
+    pub(super) fn end_page(&mut self, result: Result<Outcome, OpError>) {
+        if let Ok(Outcome::Scan(page)) = result {
+            self.page_done(&page);
         }
-        let Body::ClientReply(ClientReply { outcome: Outcome::Scan(page), .. }) = envelope.body else {
-            return self.scan_after(CLIENT_BACKOFF_US);
-        };
-        self.page_done(&page);
-        let think_us =
-            self.scanner.rng.wait(if self.profile.has_registers { REGISTER_THINK_US } else { THINK_US });
+        let think_us = self.scanner.client.rng.wait(if self.profile.has_registers {
+            REGISTER_THINK_US
+        } else {
+            THINK_US
+        });
         self.scan_after(think_us);
     }
 

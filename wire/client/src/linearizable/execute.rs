@@ -7,12 +7,11 @@ use crate::codec::{Codec, IntoBytes};
 use crate::entry::Stored;
 use crate::error::{Error, ErrorKind, PutError, Result, path, unexpected};
 use crate::handle::{KeyspaceHandle, Target};
-use crate::operations::send::Delivery;
+use crate::operations::delivery::{Delivery, Subject};
 use crate::operations::trace::Span;
 use crate::options::Options;
 use crate::replace::StoredValue;
 use crate::transport::monitor;
-use crate::transport::peer::OpKind;
 use crate::transport::shared::Shared;
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::operation::{self, COMMANDS_MAX, Condition, Expiry};
@@ -133,7 +132,6 @@ impl Shared {
         if bytes > VALUE_BYTES_MAX {
             return Err(PutError::ValueTooLarge { limit: VALUE_BYTES_MAX as u64 }.into());
         }
-        let kind = if is_write { OpKind::Write } else { OpKind::Read };
         let request = |rid, issued, retry| {
             let request = Request { rid, issued, retry, commands: commands.clone() };
             let keyspace = keyspace.clone();
@@ -147,8 +145,9 @@ impl Shared {
             }))
         };
         let span = Span::new("execute", keyspace);
-        let delivery = Delivery { keyspace, key, bytes, kind, timeout };
-        let done = span.instrument(self.send_to_proposer(delivery, request)).await;
+        let delivery =
+            Delivery { subject: Subject::Linearizable { keyspace, key, is_write }, bytes, timeout };
+        let done = span.instrument(self.execute(delivery, request)).await;
         span.finish(&done, is_write);
         match done.map_err(|last| convert(last, keyspace, is_write))? {
             Outcome::Executed(ExecuteReply { replies, replicas, durable, fallbacks, step })

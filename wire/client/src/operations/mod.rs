@@ -2,9 +2,12 @@
 //!
 //! Deliberately absent: codecs, default options and resolvers, which belong to handles.
 
+mod call;
 pub(crate) mod changes;
-pub(crate) mod plain;
-pub(crate) mod send;
+pub(crate) mod delivery;
+mod overdue;
+mod plain;
+mod send;
 pub(crate) mod trace;
 mod typed;
 pub(crate) mod versions;

@@ -4,21 +4,17 @@ use super::cursor::{HashSpace, locate};
 use super::window::Fetch;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, Result, RingError};
+use crate::operations::delivery::{Delivery, Subject};
 use crate::operations::versions::confirmed_old_members;
-use crate::transport::monitor;
-use crate::transport::routing::route;
 use anser_model::ring::Record;
 use anser_model::{KeyspaceName, Level, NodeId};
+use anser_proto::Capability;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::retry::{Cause, OpError};
 use anser_proto::scan::{KeySelection, ScanReply, ScanRequest};
-use anser_proto::{Body, Capability, Role};
 use bytes::Bytes;
 use std::time::{Duration, Instant};
 
-/// The last attempts of a page get its timeout divided by this number, however late they start. The program
-/// may have blocked the runtime meanwhile, as in `anser scan | less`.
-const RESERVED_PARTS: u32 = 4;
 /// The pause before the nodes are asked again.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -84,36 +80,21 @@ impl Source {
         name_in(if view.record.entry(node).is_some() { &view.record } else { &self.record }, node)
     }
 
-    /// Fetches a page. Unlike a get, it retries an unavailable partition until the timeout, so that a long
-    /// scan survives a restart or a move.
+    /// Fetches a page.
     pub async fn page(&self, fetch: &Fetch) -> Result<ScanReply> {
-        let shared = &self.client.shared;
         let request = self.request(fetch);
-        let body = |_retry| Body::Client(ClientRequest::Scan(Box::new(request.clone())));
-        let started = Instant::now();
-        let reserved = self.options.timeout / RESERVED_PARTS;
-        loop {
-            // The pages of a segment go to one coordinator, whose replicas have read ahead.
-            let order = route::scan_order(&shared.view(), &self.name, request.keys.partition, fetch.segment);
-            let left = self.options.timeout.saturating_sub(started.elapsed() + reserved);
-            let is_last = left < PAUSE;
-            let left = if is_last { reserved } else { left };
-            let error = match shared.execute(&order, Role::Coordinator, &body, left, None).await {
-                Ok(Outcome::Scan(page)) if is_valid(&page, &request.keys) => return Ok(page),
-                Ok(_) => {
-                    return Err(Error::new(
-                        ErrorKind::Internal,
-                        "a node sent an invalid page; this is a bug",
-                    ));
-                }
-                Err(last) => Error::of_read(last, &self.name),
-            };
-            // A prefetch is repeated in its turn, with a timeout of its own.
-            if !error.is_retryable() || is_last || fetch.is_prefetch {
-                return Err(error);
-            }
-            monitor::refresh_soon(shared);
-            tokio::time::sleep(PAUSE).await;
+        let subject = Subject::Page {
+            keyspace: &self.name,
+            partition: request.keys.partition,
+            segment: fetch.segment,
+            is_prefetch: fetch.is_prefetch,
+        };
+        let delivery = Delivery { subject, bytes: 0, timeout: self.options.timeout };
+        let attempt = |_, _, _| ClientRequest::Scan(Box::new(request.clone()));
+        match self.client.shared.execute(delivery, attempt).await {
+            Ok(Outcome::Scan(page)) if is_valid(&page, &request.keys) => Ok(page),
+            Ok(_) => Err(Error::new(ErrorKind::Internal, "a node sent an invalid page; this is a bug")),
+            Err(last) => Err(Error::of_read(last, &self.name)),
         }
     }
 

@@ -1,24 +1,11 @@
-//! Classifies the reply or transport error of one attempt for the retry policy.
+//! Classifies the reply or transport error of one attempt for the request driver.
 //!
 //! Invariant (I-7): an attempt counts as possibly applied unless it is known to have had no effect.
 
 use anser_model::Hlc;
 use anser_proto::Body;
-use anser_proto::client::ClientRequest;
 use anser_proto::retry::Attempt;
 use anser_quic::CallError;
-
-/// The payload for which a scan page's attempts allow time. A page reads many blocks, and may be throttled.
-const PAGE_ALLOWANCE_BYTES: usize = 4 << 20;
-
-/// The payload for which the attempts of a request allow time.
-pub(crate) fn expected_bytes(request: &Body) -> usize {
-    if matches!(request, Body::Client(ClientRequest::Scan(_))) {
-        PAGE_ALLOWANCE_BYTES
-    } else {
-        request.payload_bytes()
-    }
-}
 
 /// Returns the attempt's result, and the node's clock if the reply carries it.
 pub(crate) fn classify(result: Result<Body, CallError>) -> (Attempt, Option<Hlc>) {

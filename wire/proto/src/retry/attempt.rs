@@ -56,37 +56,13 @@ impl Attempt {
         match reply {
             Body::ClientReply(ClientReply { clock, outcome }) => (of_outcome(outcome), Some(clock)),
             Body::Refused(refusal) => (of_refusal(refusal), None),
-            Body::Gossip(_)
-            | Body::Replicate(_)
-            | Body::Replicated(_)
-            | Body::ForwardPut(_)
-            | Body::ForwardExecute(_)
-            | Body::Relay(_)
-            | Body::ForwardPutReply(_)
-            | Body::Client(_)
-            | Body::Admin(_)
-            | Body::AdminReply(_)
-            | Body::Sync(_)
-            | Body::Synced(_) => (unknown("a node sent an unexpected reply"), None),
+            _ => (unknown("a node sent an unexpected reply"), None),
         }
     }
 }
 
 fn of_outcome(outcome: Outcome) -> Attempt {
     match outcome {
-        Outcome::Put(_)
-        | Outcome::Get(_)
-        | Outcome::Ring(_)
-        | Outcome::Cluster(_)
-        | Outcome::Differences(_)
-        | Outcome::Hints(_)
-        | Outcome::Executed(_)
-        | Outcome::Modes(_)
-        | Outcome::WanLinks(_)
-        | Outcome::Keyspaces(_)
-        | Outcome::Record(_)
-        | Outcome::Scan(_)
-        | Outcome::Repair(_) => Attempt::Done(outcome),
         Outcome::Failed(failure) => match failure {
             Failure::Overloaded => Attempt::Overloaded,
             Failure::NotReady => Attempt::NotReady,
@@ -107,6 +83,7 @@ fn of_outcome(outcome: Outcome) -> Attempt {
             | Failure::TooOld
             | Failure::NotAllowed => Attempt::Denied(failure),
         },
+        _ => Attempt::Done(outcome),
     }
 }
 

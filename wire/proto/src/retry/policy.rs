@@ -6,10 +6,9 @@
 //! Invariant (I-7): once an attempt's outcome is unknown, `maybe_applied` stays set, so the operation is
 //! never reported as failed. Deliberately absent: any knowledge of the operation's type.
 
-use super::Attempt;
-use crate::client::{Failure, Outcome};
+use super::{Attempt, Cause, OpError, Step};
+use crate::client::Outcome;
 use alloc::borrow::ToOwned;
-use alloc::string::String;
 use anser_model::backoff;
 use core::time::Duration;
 
@@ -55,71 +54,9 @@ const BACKOFF_MAX_MS: u64 = 250;
 /// partitioned.
 const UNAVAILABLE_REPORTS: usize = 2;
 
-/// The policy's next step.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Decision {
-    /// Send an attempt.
-    Try {
-        /// The index of the node to ask.
-        candidate: usize,
-        /// The timeout of the attempt.
-        slice: Duration,
-        /// Whether an earlier attempt may have been applied.
-        retry: bool,
-    },
-    /// Back off, then ask the policy again.
-    Wait(Duration),
-    /// The operation has ended without success.
-    GiveUp(OpError),
-}
-
-/// The final error of an operation, before it becomes a `PutError` or `GetError`.
-#[derive(Clone, Debug, PartialEq)]
-pub struct OpError {
-    /// Whether any attempt may have been applied.
-    pub maybe_applied: bool,
-    /// The highest number of acknowledgements that a coordinator reported.
-    pub acked: u32,
-    /// The number that the same coordinator needed; 0 if none reported.
-    pub needed: u32,
-    /// The last failure observed.
-    pub cause: Cause,
-}
-
-/// The last failure that an operation observed. It is displayed only as the reason for an unknown outcome.
-#[derive(Clone, Debug, PartialEq, thiserror::Error)]
-pub enum Cause {
-    /// A refusal that holds on every node.
-    #[error("one attempt was not confirmed, and a retry was refused ({0:?})")]
-    Denied(Failure),
-    /// A queue was full.
-    #[error("one attempt was not confirmed, and the nodes were then overloaded")]
-    Overloaded,
-    /// The node was not serving.
-    #[error("one attempt was not confirmed, and the nodes were then not serving")]
-    NotReady,
-    /// Too few replicas were up.
-    #[error("one attempt was not confirmed, and then {alive} of {needed} replicas were up")]
-    Unavailable {
-        /// The number of replicas that the level needs.
-        needed: u32,
-        /// The number of replicas that appeared to be up.
-        alive: u32,
-    },
-    /// No candidate was reached.
-    #[error("one attempt was not confirmed, and then no node was reachable")]
-    Unreachable {
-        /// The number of candidates.
-        tried: usize,
-    },
-    /// An attempt's outcome is unknown, for this reason.
-    #[error("{0}")]
-    Unconfirmed(String),
-}
-
 /// The retry state of one operation. It cycles through the candidates in order.
 #[derive(Debug)]
-pub struct RetryPolicy {
+pub(super) struct RetryPolicy {
     candidates: usize,
     slice_min: Duration,
     first_max: Duration,
@@ -133,7 +70,6 @@ pub struct RetryPolicy {
     wait_due: bool,
     /// Whether the last attempt was refused as overloaded.
     is_overloaded: bool,
-    refused: u64,
     unavailable: usize,
     unconfirmed: u32,
     error: OpError,
@@ -157,7 +93,6 @@ impl RetryPolicy {
             waits: 0,
             wait_due: false,
             is_overloaded: false,
-            refused: 0,
             unavailable: 0,
             unconfirmed: 0,
             error,
@@ -176,39 +111,39 @@ impl RetryPolicy {
     }
 
     /// Limits the first attempt to `time`.
-    pub(super) fn with_first_attempt(self, time: Duration) -> RetryPolicy {
+    pub fn with_first_attempt(self, time: Duration) -> RetryPolicy {
         RetryPolicy { first_max: time, ..self }
     }
 
     /// Continues with the same candidate after a refusal whose cause the caller has removed.
-    pub(super) fn resume(&mut self) {
+    pub fn resume(&mut self) {
         self.denied = false;
     }
 
     /// Allows no further attempt.
-    pub(super) fn stop(&mut self) {
+    pub fn stop(&mut self) {
         self.denied = true;
     }
 
     /// Records that the attempts with an unknown outcome were not applied, and never will be.
-    pub(super) fn exclude_earlier_attempts(&mut self) {
+    pub fn exclude_earlier_attempts(&mut self) {
         self.error.maybe_applied = false;
     }
 
     /// Decides the next step, given the remaining time and a random `jitter` from 0 to 1.
-    pub fn next(&mut self, left: Duration, jitter: f64) -> Decision {
+    pub fn next(&mut self, left: Duration, jitter: f64) -> Step {
         if self.denied || self.candidates == 0 || left < ATTEMPT_MIN {
-            return Decision::GiveUp(self.error.clone());
+            return Step::GiveUp(self.error.clone());
         }
         self.timeout = self.timeout.max(left);
         if self.is_overloaded && left < ATTEMPT_FIRST_MAX.min(self.timeout / OVERLOADED_PARTS) {
-            return Decision::Wait(left);
+            return Step::Wait(left);
         }
         if self.wait_due {
             self.wait_due = false;
             let delay = Duration::from_millis(backoff(BACKOFF_FIRST_MS, BACKOFF_MAX_MS, self.waits));
             self.waits = self.waits.saturating_add(1);
-            return Decision::Wait(delay.mul_f64(0.5 + 0.5 * jitter.clamp(0.0, 1.0)).min(left));
+            return Step::Wait(delay.mul_f64(0.5 + 0.5 * jitter.clamp(0.0, 1.0)).min(left));
         }
         let slice_max = self.first_max.saturating_mul(1 << self.unconfirmed.min(16)).min(self.cap);
         if slice_max == self.cap {
@@ -225,7 +160,7 @@ impl RetryPolicy {
         // Overloaded nodes are slow, but the next one may also be dead.
         let patient = ATTEMPT_FIRST_MAX.min(left - left / OVERLOADED_PARTS);
         let slice = if self.is_overloaded { slice.max(patient) } else { slice };
-        Decision::Try { candidate: self.at % self.candidates, slice, retry: self.error.maybe_applied }
+        Step::Try { candidate: self.at % self.candidates, slice, retry: self.error.maybe_applied }
     }
 
     /// Records the result of an attempt. Returns the outcome if the operation succeeded.
@@ -235,13 +170,11 @@ impl RetryPolicy {
             Attempt::Done(outcome) => return Some(outcome),
             Attempt::NotSent => self.advance(),
             Attempt::Overloaded => {
-                self.refused = self.refused.saturating_add(1);
                 self.error.cause = Cause::Overloaded;
                 self.advance();
                 self.wait_due = true;
             }
             Attempt::NotReady => {
-                self.refused = self.refused.saturating_add(1);
                 self.error.cause = Cause::NotReady;
                 self.advance();
             }
@@ -269,12 +202,12 @@ impl RetryPolicy {
         None
     }
 
-    /// The number of attempts that were refused as overloaded or not ready.
-    pub fn refused(&self) -> u64 {
-        self.refused
+    /// The error if the operation ended now.
+    pub fn error(&self) -> &OpError {
+        &self.error
     }
 
-    /// Advances to the next candidate, with a backoff after each full pass.
+    /// Advances to the next candidate, with a backoff after the last one.
     fn advance(&mut self) {
         self.at += 1;
         self.wait_due = self.at.is_multiple_of(self.candidates.max(1));

@@ -1,36 +1,24 @@
-//! Drives the clients' operations on registers. [`RegisterRetries`] makes every retry decision, as in the
-//! SDK.
+//! Builds the clients' operations on registers, and checks their results.
 
-use super::history::is_result;
 use crate::checks::Invariant;
-use crate::clients::{RegisterClient, RegisterIntent, RegisterOperation, Seen, typed_form};
+use crate::clients::{Plan, RegisterClient, RegisterIntent, RegisterOperation, Seen, Workload, typed_form};
 use crate::coverage::Situation;
 use crate::faults::DEFAULT_TIMEOUT_US;
 use crate::invariants::{registers_make_progress, short_id};
 use crate::linearizability::{Command as Invoked, Outcome as Ended, Reply};
-use crate::schedule::MS;
+use crate::world::World;
 use crate::world::node::true_wall_ms;
-use crate::world::{Job, World};
 use anser_model::operation::{Command, Condition, Expiry, Revision, Value};
 use anser_model::state::register::Request;
-use anser_model::{Hlc, RequestId, RingVersion, proposer_rank};
-use anser_proto::client::{ClientRequest, ContextArg, GetRequest, Outcome, PutRequest};
+use anser_model::{Hlc, RequestId, proposer_rank};
+use anser_proto::client::{ClientRequest, ContextArg, Failure, GetRequest, Outcome, PutRequest};
 use anser_proto::register::ExecuteRequest;
-use anser_proto::retry::{Attempt, OpError, RegisterRetries, Step};
-use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
-use std::time::Duration;
+use anser_proto::retry::{Attempt, Cause, Kind, OpError};
 
 /// Probability, per million, that a client tries the nodes in random order, as with an outdated ring.
 const RANDOM_ORDER: u64 = 200_000;
-/// Probability, per million, that a client learns that an attempt was not sent.
-pub(in crate::world) const NOTIFIED: u64 = 700_000;
-
 /// Clients think this many times longer once the faults are over, when a full load would test little.
 const HEALED_SLOWDOWN: u64 = 5;
-
-pub(in crate::world) fn micros(duration: Duration) -> u64 {
-    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
-}
 
 impl World {
     fn register_client(&mut self, c: usize) -> &mut RegisterClient {
@@ -58,19 +46,17 @@ impl World {
         {
             *expiry = Expiry::AtMs(issued.ms() + ms);
         }
-        let candidates = self.proposers(c, intent.slot);
-        self.register_client(c).current = Some(RegisterOperation {
-            event: self.record_invocation(intent.slot, &intent.command),
-            rid,
-            issued,
-            retries: RegisterRetries::new(candidates.len(), intent.command.payload_bytes(), Duration::ZERO),
-            deadline: at + intent.timeout_us,
-            candidates,
-            first_seq: self.clients[c].requests_sent + 1,
-            asked: None,
-            intent,
-        });
-        self.proceed(c);
+        let plan = Plan {
+            workload: Workload::Registers,
+            kind: Kind::Linearizable,
+            bytes: intent.command.payload_bytes(),
+            timeout_us: intent.timeout_us,
+            candidates: self.proposers(c, intent.slot),
+            delay_us: intent.delay_us,
+        };
+        let event = self.record_invocation(intent.slot, &intent.command);
+        self.register_client(c).current = Some(RegisterOperation { intent, event, rid, issued });
+        self.submit(c, plan);
     }
 
     /// Draws a client's next request ID and timestamp.
@@ -97,56 +83,8 @@ impl World {
         order
     }
 
-    /// Takes the next step of a client's operation.
-    fn proceed(&mut self, c: usize) {
-        let at = self.now();
-        let jitter = self.clients[c].rng.below(1000) as f64 / 1000.0;
-        let is_gateway = self.register_client(c).gateway.is_some();
-        let operation = self.operation(c);
-        let left = Duration::from_micros(operation.deadline.saturating_sub(at));
-        match operation.retries.next(left, jitter) {
-            Step::Try { candidate, slice, retry } => {
-                self.try_node(c, candidate, micros(if is_gateway { left } else { slice }), retry);
-            }
-            Step::Wait(pause) => self.wake_client_after(c, micros(pause)),
-            Step::Reissue { node_ms } => {
-                self.restamp(c, node_ms);
-                self.proceed(c);
-            }
-            Step::GiveUp(error) => self.end_operation(c, Some(&error)),
-        }
-    }
-
-    fn try_node(&mut self, c: usize, candidate: usize, slice_us: u64, retry: bool) {
-        let at = self.now();
-        let body = Body::Client(self.register_request(c, retry));
-        self.clients[c].requests_sent += 1;
-        let seq = self.clients[c].requests_sent;
-        let is_released = self.register_client(c).is_released;
-        let operation = self.operation(c);
-        let n = operation.candidates[candidate];
-        let delay_us = std::mem::take(&mut operation.intent.delay_us);
-        operation.asked = Some((n, seq));
-        // The released SDK does not wait for the late result of an attempt.
-        let deadline = Tick(if is_released { at + slice_us } else { operation.deadline });
-        let node = self.nodes[n].id();
-        let envelope = Envelope {
-            from: Address { node, role: Role::Session, slot: c as u32 },
-            to: Address { node, role: Role::Coordinator, slot: 0 },
-            op: OpId { generation: c as u32, seq },
-            step: RingVersion(0),
-            deadline,
-            body,
-        };
-        self.wake_client_after(c, slice_us);
-        let is_sent = self.propagate(self.nodes.len() + c, n, &envelope, Tick(at), delay_us);
-        if !is_sent && self.clients[c].rng.chance(NOTIFIED) {
-            self.schedule.after(MS, Job::ClientNotSent { client: c, generation: self.clients[c].generation });
-        }
-    }
-
     /// The request of the current operation's next attempt.
-    fn register_request(&self, c: usize, retry: bool) -> ClientRequest {
+    pub(in crate::world) fn register_request(&self, c: usize, retry: bool) -> ClientRequest {
         let client = self.clients[c].registers.as_ref().expect("a client of registers");
         let RegisterOperation { intent, event, rid, issued, .. } =
             client.current.as_ref().expect("an operation");
@@ -187,7 +125,7 @@ impl World {
     }
 
     /// Replaces a request whose timestamp was refused. `node_ms` is the time that the node asks for.
-    fn restamp(&mut self, c: usize, node_ms: Option<u64>) {
+    pub(in crate::world) fn restamp(&mut self, c: usize, node_ms: Option<u64>) {
         self.coverage.sometimes(Situation::Reissued);
         let RegisterOperation { rid: refused, issued, .. } = *self.operation(c);
         self.record_failure(refused);
@@ -201,53 +139,22 @@ impl World {
         operation.issued = issued.max(Hlc::from_ms(node_ms.unwrap_or(0)));
     }
 
-    /// Handles the end of a client's think time, backoff or timeout.
-    pub(in crate::world) fn register_client_wakes(&mut self, c: usize) {
-        match &self.register_client(c).current {
-            None => self.begin_on_register(c),
-            Some(operation) if operation.asked.is_some() => self.end_attempt(c, Attempt::TIMED_OUT),
-            Some(_) => self.proceed(c),
-        }
-    }
-
-    /// Ends the current attempt without a result.
-    pub(in crate::world) fn end_attempt(&mut self, c: usize, attempt: Attempt) {
-        let operation = self.operation(c);
-        operation.asked = None;
-        operation.retries.record(attempt);
-        self.proceed(c);
-    }
-
-    /// Handles a reply from node `from`.
-    pub(in crate::world) fn register_client_receives(&mut self, c: usize, from: usize, envelope: Envelope) {
-        let Some(operation) = &self.register_client(c).current else { return };
-        let is_current = operation.asked == Some((from, envelope.op.seq));
-        if envelope.op.seq < operation.first_seq {
-            return;
-        }
-        if let Body::ClientReply(reply) = &envelope.body {
-            self.clients[c].clock = self.clients[c].clock.max(reply.clock);
-            if is_result(&reply.outcome) {
-                return self.take_result(c, &reply.outcome);
-            }
-        }
-        if is_current {
-            self.end_attempt(c, Attempt::of_reply(envelope.body).0);
-        }
-    }
-
-    fn take_result(&mut self, c: usize, outcome: &Outcome) {
+    /// Checks and records a reply that carries a result. Returns the pause before the retry if the client
+    /// treats the reply as lost instead.
+    pub(in crate::world) fn observe_register_reply(&mut self, c: usize, attempt: &Attempt) -> Option<u64> {
+        let outcome = match attempt {
+            Attempt::Done(outcome) => outcome,
+            Attempt::Denied(failure @ Failure::BadContext(_)) => &Outcome::Failed(failure.clone()),
+            _ => return None,
+        };
         let RegisterOperation { event, rid, .. } = *self.operation(c);
-        let Some(reply) = self.verify_result(event, rid, outcome) else { return };
-        let operation = self.operation(c);
-        if let Some(us) = operation.intent.lost_reply_us.take() {
-            operation.asked = None;
-            operation.retries.record(Attempt::LOST);
-            return self.wake_client_after(c, us);
+        let reply = self.verify_result(event, rid, outcome)?;
+        let lost_us = self.operation(c).intent.lost_reply_us.take();
+        if lost_us.is_none() {
+            self.record_reply(event, reply);
+            self.remember(c, reply, outcome);
         }
-        self.record_reply(event, reply);
-        self.remember(c, reply, outcome);
-        self.end_operation(c, None);
+        lost_us
     }
 
     /// Keeps the revision of a reply for the client's next conditional write.
@@ -274,7 +181,10 @@ impl World {
     }
 
     /// Ends an operation, with an error unless it has a result, and schedules the next one.
-    fn end_operation(&mut self, c: usize, error: Option<&OpError>) {
+    pub(in crate::world) fn end_on_register(&mut self, c: usize, error: Option<OpError>) {
+        // A failed condition is a result, and is already recorded.
+        let error =
+            error.as_ref().filter(|error| !matches!(error.cause, Cause::Denied(Failure::BadContext(_))));
         let operation = self.register_client(c).current.take().expect("an operation in flight");
         let event = operation.event;
         let intent = &operation.intent;

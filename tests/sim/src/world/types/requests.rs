@@ -1,25 +1,20 @@
-//! Drives the clients' requests on typed keys, and checks their replies. [`UpdateRetries`] makes every retry
-//! decision, as in the SDK and the gateway.
+//! Builds the clients' requests on typed keys, and checks their replies.
 
 use crate::checks::Invariant;
-use crate::clients::{TypedClient, TypedIntent, TypedOperation};
+use crate::clients::{Plan, TypedClient, TypedIntent, TypedOperation, Workload};
 use crate::coverage::Situation;
 use crate::faults::DEFAULT_TIMEOUT_US;
 use crate::invariants::{replies_match_plain_values, updates_execute_once};
 use crate::oracle::{Change, Expected, Fate, Likelihood, Mark, WriteOutcome};
-use crate::schedule::MS;
+use crate::world::World;
 use crate::world::node::true_wall_ms;
-use crate::world::registers::requests::{NOTIFIED, micros};
-use crate::world::{Job, World};
+use anser_model::Level;
 use anser_model::operation::{Command, Reply};
 use anser_model::state::register::Request;
-use anser_model::{Level, RingVersion};
 use anser_proto::client::{ClientRequest, GetReply, GetRequest, Outcome, PutReceipt};
 use anser_proto::register::{ExecuteReply, ExecuteRequest};
-use anser_proto::retry::{Attempt, OpError, Step, UpdateRetries};
+use anser_proto::retry::{Kind, OpError};
 use anser_proto::update::{executor_rank, stays_local};
-use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
-use std::time::Duration;
 
 /// Probability, per million, that a client tries the nodes in random order, as a client of the gateway does.
 const RANDOM_ORDER: u64 = 400_000;
@@ -31,8 +26,9 @@ impl World {
         self.clients[c].typed.as_mut().expect("a client of typed keys")
     }
 
-    fn typed_operation(&mut self, c: usize) -> &mut TypedOperation {
-        self.typed_client(c).current.as_mut().expect("a request in flight")
+    /// The request of the next attempt.
+    pub(in crate::world) fn typed_request(&mut self, c: usize) -> ClientRequest {
+        self.typed_client(c).current.as_ref().expect("a request in flight").request.clone()
     }
 
     /// Starts a client's next request. Returns `false` if it has none, or has scripted a blind write instead.
@@ -55,8 +51,14 @@ impl World {
             commands: self.oracle.types.requests[number].commands.clone(),
         };
         self.log(|| format!("client {c}: request {number} on key {}: {:?}", intent.slot, request.commands));
-        let candidates = self.executors(c, &intent);
-        let retries = UpdateRetries::new(candidates.len(), request.payload_bytes(), request.is_read());
+        let plan = Plan {
+            workload: Workload::Types,
+            kind: if request.is_read() { Kind::Read } else { Kind::Update },
+            bytes: request.payload_bytes(),
+            timeout_us: intent.timeout_us,
+            candidates: self.executors(c, &intent),
+            delay_us: intent.delay_us,
+        };
         let known = &self.oracle.slots[intent.slot];
         let keyspace = known.keyspace_name.clone();
         let key = known.key.clone();
@@ -72,17 +74,9 @@ impl World {
             })),
         };
         let must_see = self.acknowledged_by_majority(&intent);
-        self.typed_client(c).current = Some(TypedOperation {
-            intent,
-            number,
-            request,
-            retries,
-            invoked: at,
-            candidates,
-            must_see,
-            asked: None,
-        });
-        self.proceed_typed(c);
+        self.typed_client(c).current =
+            Some(TypedOperation { intent, number, request, invoked: at, must_see });
+        self.submit(c, plan);
         true
     }
 
@@ -112,76 +106,8 @@ impl World {
         order
     }
 
-    /// Takes the next step of a client's request.
-    fn proceed_typed(&mut self, c: usize) {
-        let at = self.now();
-        let jitter = self.clients[c].rng.below(1000) as f64 / 1000.0;
-        let operation = self.typed_operation(c);
-        let left =
-            Duration::from_micros((operation.invoked + operation.intent.timeout_us).saturating_sub(at));
-        match operation.retries.next(left, jitter) {
-            Step::Try { candidate, slice, .. } => self.try_typed(c, candidate, micros(slice)),
-            Step::Wait(pause) => self.wake_client_after(c, micros(pause)),
-            Step::Reissue { .. } => unreachable!("an update has no timestamp that a node could refuse"),
-            Step::GiveUp(error) => self.end_typed(c, Err(error)),
-        }
-    }
-
-    fn try_typed(&mut self, c: usize, candidate: usize, slice_us: u64) {
-        self.clients[c].requests_sent += 1;
-        let at = self.now();
-        let seq = self.clients[c].requests_sent;
-        let operation = self.typed_operation(c);
-        let n = operation.candidates[candidate];
-        let body = Body::Client(operation.request.clone());
-        let delay_us = std::mem::take(&mut operation.intent.delay_us);
-        operation.asked = Some((n, seq));
-        let node = self.nodes[n].id();
-        let envelope = Envelope {
-            from: Address { node, role: Role::Session, slot: c as u32 },
-            to: Address { node, role: Role::Coordinator, slot: 0 },
-            op: OpId { generation: c as u32, seq },
-            step: RingVersion(0),
-            deadline: Tick(at + slice_us),
-            body,
-        };
-        self.wake_client_after(c, slice_us);
-        let is_sent = self.propagate(self.nodes.len() + c, n, &envelope, Tick(at), delay_us);
-        // A client probes an idle connection, so it notices a node that is down.
-        if !is_sent && (!self.nodes[n].up || self.clients[c].rng.chance(NOTIFIED)) {
-            self.schedule.after(MS, Job::ClientNotSent { client: c, generation: self.clients[c].generation });
-        }
-    }
-
-    /// Handles the end of a backoff or timeout of a request in flight.
-    pub(in crate::world) fn typed_client_wakes(&mut self, c: usize) {
-        match self.typed_operation(c).asked {
-            Some(_) => self.end_typed_attempt(c, Attempt::TIMED_OUT),
-            None => self.proceed_typed(c),
-        }
-    }
-
-    /// Handles a reply from node `from` while a request is in flight.
-    pub(in crate::world) fn typed_client_receives(&mut self, c: usize, from: usize, envelope: Envelope) {
-        if self.typed_operation(c).asked == Some((from, envelope.op.seq)) {
-            let (attempt, clock) = Attempt::of_reply(envelope.body);
-            self.clients[c].clock = self.clients[c].clock.max(clock.unwrap_or_default());
-            self.end_typed_attempt(c, attempt);
-        }
-    }
-
-    /// Ends the current attempt.
-    pub(in crate::world) fn end_typed_attempt(&mut self, c: usize, attempt: Attempt) {
-        let operation = self.typed_operation(c);
-        operation.asked = None;
-        match operation.retries.record(attempt) {
-            Some(outcome) => self.end_typed(c, Ok(outcome)),
-            None => self.proceed_typed(c),
-        }
-    }
-
     /// Ends a request, and schedules the next one.
-    fn end_typed(&mut self, c: usize, result: Result<Outcome, OpError>) {
+    pub(in crate::world) fn end_typed(&mut self, c: usize, result: Result<Outcome, OpError>) {
         let operation = self.typed_client(c).current.take().expect("a request in flight");
         let number = operation.number;
         let slot = operation.intent.slot;

@@ -1,0 +1,72 @@
+//! The attempts of a client's request in flight, in every workload.
+
+use anser_proto::retry::{Driver, Kind, Route};
+use std::time::Duration;
+
+/// The workload that builds a request and checks its result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Workload {
+    Plain,
+    Registers,
+    Types,
+    Scans,
+}
+
+/// The properties of a request that its attempts depend on.
+#[derive(Debug)]
+pub(crate) struct Plan {
+    pub workload: Workload,
+    pub kind: Kind,
+    pub bytes: usize,
+    pub timeout_us: u64,
+    /// Coordinators to try, in order of preference.
+    pub candidates: Vec<usize>,
+    /// Extra latency of the first attempt.
+    pub delay_us: u64,
+}
+
+/// The event that a request waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Awaited {
+    /// The reply to the current attempt, or its timeout.
+    Reply { node: usize, seq: u64 },
+    /// The end of a pause.
+    Pause,
+    /// The end of a pause, after which the request needs new candidates.
+    Reroute,
+}
+
+/// A request in flight.
+#[derive(Debug)]
+pub(crate) struct Delivery {
+    pub plan: Plan,
+    pub driver: Driver,
+    started: u64,
+    /// The sequence number of the first attempt.
+    pub first_seq: u64,
+    /// The attempts over the current candidates.
+    pub attempts: usize,
+    pub awaited: Awaited,
+    /// Whether attempts stay open after their timeouts.
+    pub keeps_open: bool,
+}
+
+impl Delivery {
+    pub fn new(plan: Plan, started: u64, first_seq: u64) -> Delivery {
+        let route = Route::unmeasured(plan.candidates.len());
+        let driver = Driver::new(plan.kind, plan.bytes, Duration::from_micros(plan.timeout_us), route);
+        Delivery { plan, driver, started, first_seq, attempts: 0, awaited: Awaited::Pause, keeps_open: false }
+    }
+
+    /// The time since the request's start.
+    pub fn elapsed(&self, now: u64) -> Duration {
+        Duration::from_micros(now - self.started)
+    }
+
+    /// Continues with new candidates.
+    pub fn reroute(&mut self, candidates: Vec<usize>, now: u64) {
+        self.driver.reroute(Route::unmeasured(candidates.len()), self.elapsed(now));
+        self.plan.candidates = candidates;
+        self.attempts = 0;
+    }
+}

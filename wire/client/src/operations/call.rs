@@ -1,0 +1,207 @@
+//! Sends one attempt to one node: waits for the node's throttle, and updates the clock and the node's latency
+//! from the reply.
+
+use super::delivery::Candidates;
+use super::overdue::Overdue;
+use crate::transport::attempt;
+use crate::transport::peer::{OpKind, Peer};
+use crate::transport::shared::Shared;
+use crate::transport::throttle::Slot;
+use anser_model::{Hlc, Key, KeyspaceName};
+use anser_proto::client::{ClientRequest, Failure};
+use anser_proto::register::ExecuteRequest;
+use anser_proto::retry::{Attempt, Driver, Patience};
+use anser_proto::update::needs_probe;
+use anser_proto::{Body, Capability, Role};
+use anser_quic::CallError;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// The reply to a cancelled attempt is overdue after this multiple of the node's usual latency.
+const OVERDUE_LATENCIES: u32 = 4;
+/// The lower bound of that time.
+const OVERDUE_MIN: Duration = Duration::from_millis(10);
+
+/// One attempt.
+#[derive(Clone, Copy)]
+pub(super) struct Call<'a> {
+    pub shared: &'a Shared,
+    pub candidates: &'a Candidates,
+    pub peer: &'a Arc<Peer>,
+    pub is_first_candidate: bool,
+    /// Whether an earlier attempt had an unknown outcome.
+    pub retry: bool,
+    pub issued: Hlc,
+    pub started: Instant,
+    /// The attempt's timeout, unless a large request or reply makes progress.
+    pub slice: Duration,
+    /// The request's remaining time at `started`.
+    pub limit: Duration,
+}
+
+impl<'a> Call<'a> {
+    /// Sends a request that needs no check of the node's version.
+    pub async fn plain(&self, to: Role, request: impl FnOnce() -> ClientRequest) -> Attempt {
+        let Call { shared, peer, .. } = *self;
+        let measure = self.candidates.measure;
+        let mut slot = None;
+        let mut sent = self.started;
+        if let Some(throttle) = measure.map(|kind| peer.throttle(kind)) {
+            let may_wait = throttle.is_active();
+            slot = throttle.enter(self.slice, self.limit).await;
+            if slot.is_none() {
+                return Attempt::Overloaded;
+            } else if may_wait {
+                sent = Instant::now();
+            }
+        }
+        let left = self.limit.saturating_sub(sent - self.started);
+        let timeout = self.slice.min(left);
+        let pending = PendingAttempt { shared, peer, started: sent, measure };
+        let result =
+            peer.call_while_progressing(&shared.endpoint, to, Body::Client(request()), timeout, left).await;
+        std::mem::forget(pending);
+        let answer = self.receive(result, slot);
+        let is_sample = match answer {
+            Attempt::Done(_) => true,
+            // A second timeout suggests a slow cluster, whose latency no success might ever reveal.
+            Attempt::Unknown { .. } => self.retry && sent.elapsed() > self.candidates.route.latency,
+            _ => false,
+        };
+        if is_sample
+            && let Some(kind) = measure.filter(|kind| *kind != OpKind::Trial || self.is_first_candidate)
+        {
+            peer.note_latency(kind, sent.elapsed());
+        }
+        answer
+    }
+
+    /// Sends commands for an available keyspace. An update may first probe the node, since one that is sent
+    /// to a crashed node ends as unknown.
+    pub async fn typed(
+        &self,
+        keyspace: &KeyspaceName,
+        key: &Key,
+        driver: &mut Driver,
+        request: impl FnOnce() -> ClientRequest,
+    ) -> Attempt {
+        let slot = match self.prepare().await {
+            Ok(slot) => slot,
+            Err(refusal) => return refusal,
+        };
+        let is_update = self.kind() == OpKind::Write;
+        if is_update && needs_probe(self.peer.updates(), self.peer.silence()) {
+            let probe =
+                ClientRequest::Execute(Box::new(ExecuteRequest::probe(keyspace.clone(), key.clone())));
+            let timeout = driver.probe_timeout(self.peer.latency(OpKind::Read)).min(self.left());
+            // Boxed, so that it does not enlarge the future of every request.
+            let answer = Box::pin(self.shared.send(self.peer, Role::Coordinator, probe, timeout)).await;
+            if let Err(refusal) = driver.check_probe(answer) {
+                return refusal;
+            }
+        }
+        let _update = is_update.then(|| self.peer.track_update());
+        self.send_prepared(slot, request(), self.slice).await
+    }
+
+    /// Sends a request for a linearizable keyspace. Returns its result, or the decided one of an earlier call.
+    /// Returns `None` if the node falls silent; the call then joins `overdue`.
+    pub async fn linearizable(
+        self,
+        bytes: usize,
+        overdue: &mut Overdue<'a>,
+        request: impl FnOnce() -> ClientRequest,
+    ) -> Option<Attempt> {
+        let slot = match overdue.unless_decided(self.prepare()).await.flatten() {
+            Ok(slot) => slot,
+            Err(answer) => return Some(answer),
+        };
+        let sent = Instant::now();
+        let patience = Patience::new(bytes, self.slice, self.left());
+        let request = request();
+        let call = async move { self.send_prepared(slot, request, patience.timeout).await };
+        overdue.race(Box::pin(call), || patience.left(sent.elapsed(), self.peer.silence())).await
+    }
+
+    /// Connects to the node, checks that it can decode commands, and waits for its throttle.
+    async fn prepare(&self) -> Result<Slot<'a>, Attempt> {
+        let Call { shared, peer, slice, limit, .. } = *self;
+        match peer.version_within(&shared.endpoint, slice).await {
+            Some(version) if version.supports(Capability::Linearizable) => {
+                peer.throttle(self.kind()).enter(slice, limit).await.ok_or(Attempt::Overloaded)
+            }
+            // No keyspace is linearizable while a member runs an older release.
+            Some(_) if shared.view().record.linearizable.is_empty() => {
+                Err(Attempt::Denied(Failure::NotLinearizable))
+            }
+            None if peer.is_revoked() => Err(Attempt::Denied(Failure::NotAllowed)),
+            Some(_) | None => Err(Attempt::NotSent),
+        }
+    }
+
+    async fn send_prepared(&self, slot: Slot<'_>, request: ClientRequest, timeout: Duration) -> Attempt {
+        let Call { shared, peer, .. } = *self;
+        let sent = Instant::now();
+        let left = self.left();
+        let body = Body::Client(request);
+        let call =
+            peer.call_while_progressing(&shared.endpoint, Role::Coordinator, body, timeout.min(left), left);
+        let answer = self.receive(call.await, Some(slot));
+        match answer {
+            // An overdue rejection cannot reissue its write, but later writes must not be rejected too.
+            Attempt::Denied(Failure::BadClock { node_ms }) => {
+                shared.clock.correct_if_ahead(self.issued, node_ms)
+            }
+            Attempt::Done(_) => {
+                peer.note_latency(self.kind(), sent.elapsed());
+                peer.note_progress();
+            }
+            _ => {}
+        }
+        answer
+    }
+
+    /// Classifies a result, and passes its reply to the throttle and the clock.
+    fn receive(&self, result: Result<Body, CallError>, slot: Option<Slot<'_>>) -> Attempt {
+        if let (Some(slot), Ok(reply)) = (slot, &result) {
+            slot.finish(reply);
+        }
+        let (answer, clock) = attempt::classify(result);
+        if let Some(clock) = clock {
+            self.shared.clock.follow(clock);
+        }
+        answer
+    }
+
+    fn kind(&self) -> OpKind {
+        self.candidates.measure.unwrap_or(OpKind::Read)
+    }
+
+    /// The request's remaining time.
+    fn left(&self) -> Duration {
+        self.limit.saturating_sub(self.started.elapsed())
+    }
+}
+
+/// An attempt that awaits its reply. It is dropped only if the caller cancels the operation.
+///
+/// A caller whose own deadline is shorter than an attempt's never sees an attempt time out. An overdue reply
+/// therefore demotes the node, or that caller would never fail over. It does not count as a failure, which
+/// could send the next request to another data centre.
+struct PendingAttempt<'a> {
+    shared: &'a Shared,
+    peer: &'a Peer,
+    started: Instant,
+    measure: Option<OpKind>,
+}
+
+impl Drop for PendingAttempt<'_> {
+    fn drop(&mut self) {
+        // Other requests, such as the pages of a scan, have no usual latency.
+        let Some(usual) = self.measure.map(|kind| self.peer.latency(kind)) else { return };
+        if self.started.elapsed() >= OVERDUE_MIN.max(usual.saturating_mul(OVERDUE_LATENCIES)) {
+            self.peer.note_overdue();
+            self.shared.wake_monitor.notify_one();
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! The kinds of request that the client sends, each with its retry rules and its order of nodes.
+
+use crate::transport::peer::{OpKind, Peer};
+use crate::transport::routing::route;
+use crate::transport::shared::Shared;
+use anser_model::{Key, KeyspaceName, PartitionId, RequestId};
+use anser_proto::retry::{Kind, Route};
+use fastrand::Rng;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The properties of a request that its attempts depend on.
+pub(crate) struct Delivery<'a> {
+    pub subject: Subject<'a>,
+    pub bytes: usize,
+    pub timeout: Duration,
+}
+
+/// The kind of a request, and the data that it addresses.
+#[derive(Clone, Copy)]
+pub(crate) enum Subject<'a> {
+    /// A get, in a keyspace of either mode.
+    Get(&'a KeyspaceName, &'a Key),
+    /// A put or delete in an available keyspace.
+    Put(&'a KeyspaceName, &'a Key),
+    /// Commands that only read, in an available keyspace.
+    Query(&'a KeyspaceName, &'a Key),
+    /// Commands that write, in an available keyspace.
+    Update(&'a KeyspaceName, &'a Key),
+    /// A put, a delete or commands in a linearizable keyspace.
+    Linearizable { keyspace: &'a KeyspaceName, key: &'a Key, is_write: bool },
+    /// A scan page. The pages of a segment go to one coordinator, whose replicas have read ahead.
+    Page { keyspace: &'a KeyspaceName, partition: PartitionId, segment: usize, is_prefetch: bool },
+    /// The cluster's status, from the membership actor of one of these nodes.
+    Status(&'a [Arc<Peer>]),
+}
+
+/// The nodes to try in one pass.
+pub(super) struct Candidates {
+    /// Best first.
+    pub peers: Vec<Arc<Peer>>,
+    /// Selects the latency estimate and the throttle; `None` if the request has neither.
+    pub measure: Option<OpKind>,
+    pub route: Route,
+}
+
+impl Subject<'_> {
+    pub(super) fn kind(self) -> Kind {
+        match self {
+            Subject::Get(..) | Subject::Query(..) | Subject::Status(_) => Kind::Read,
+            Subject::Put(..) => Kind::Put,
+            Subject::Update(..) => Kind::Update,
+            Subject::Linearizable { .. } => Kind::Linearizable,
+            Subject::Page { is_prefetch: false, .. } => Kind::Page,
+            Subject::Page { is_prefetch: true, .. } => Kind::Prefetch,
+        }
+    }
+
+    /// The number of request IDs to reserve; 0 if the request carries neither an ID nor a timestamp.
+    pub(super) fn request_ids(self) -> u64 {
+        match self {
+            Subject::Get(..) | Subject::Page { .. } | Subject::Status(_) => 0,
+            Subject::Query(..) | Subject::Update(..) | Subject::Linearizable { .. } => 1,
+            Subject::Put(..) => route::REQUEST_IDS_MAX,
+        }
+    }
+
+    /// Orders the nodes. A put also advances `rid` to the reserved ID that maps to the first of them.
+    pub(super) fn candidates(self, shared: &Shared, rid: &mut RequestId, random: &mut Rng) -> Candidates {
+        let view = shared.view();
+        let run = || shared.rotation.next_run();
+        let (measure, peers) = match self {
+            Subject::Get(keyspace, key) | Subject::Query(keyspace, key) => {
+                let (kind, peers) = route::get_order(&view, keyspace, key, run(), random);
+                (Some(kind), peers)
+            }
+            Subject::Put(keyspace, key) => {
+                let (chosen, peers) = route::put_order(&view, keyspace, key, run(), *rid);
+                *rid = chosen;
+                (Some(OpKind::Write), peers)
+            }
+            // Executors rank like proposers.
+            Subject::Update(keyspace, key) | Subject::Linearizable { keyspace, key, is_write: true } => {
+                (Some(OpKind::Write), route::proposer_order(&view, keyspace, key, run()))
+            }
+            Subject::Linearizable { keyspace, key, is_write: false } => {
+                (Some(OpKind::Read), route::proposer_order(&view, keyspace, key, run()))
+            }
+            Subject::Page { keyspace, partition, segment, .. } => {
+                (None, route::scan_order(&view, keyspace, partition, segment))
+            }
+            Subject::Status(peers) => (None, peers.to_vec()),
+        };
+        let latency = peers.first().zip(measure).map(|(peer, kind)| self.expected_latency(peer, kind));
+        let route = Route { candidates: peers.len(), latency: latency.unwrap_or_default() };
+        Candidates { peers, measure, route }
+    }
+
+    /// The latency to which the timeouts of attempts adapt; zero for the default timeouts.
+    fn expected_latency(self, peer: &Peer, kind: OpKind) -> Duration {
+        match self {
+            // An overloaded node is slower than its history suggests, and a premature retry adds to its load.
+            Subject::Get(..) | Subject::Put(..) if !peer.throttle(kind).is_active() => peer.latency(kind),
+            Subject::Linearizable { .. } => peer.latency(kind),
+            _ => Duration::ZERO,
+        }
+    }
+}

@@ -1,0 +1,256 @@
+//! The state machine of one request, over all its attempts and reissues.
+//!
+//! Invariants: a failed write is never applied (I-7), and a linearizable write (I-33) or an update (I-43)
+//! takes effect at most once. So, once an attempt may have been applied:
+//!
+//! - an update ends, and every further attempt of another write is marked as a retry. A proposer may have
+//!   forgotten the request ID, and then relies on that flag to refuse a duplicate;
+//! - the write is never reissued under a new request ID;
+//! - every error is unknown, except a failed condition, which a register records for all attempts.
+//!
+//! An attempt that was not sent, or that a node refused without effect, does not count. Marking its successor
+//! as a retry would make a busy key's horizon refuse writes that were merely delayed by overload.
+//!
+//! The attempts over one [`Route`] form a *pass*. Only a reissued put and a scan page have several.
+
+use super::policy::RetryPolicy;
+use super::{Attempt, Cause, OpError, Step, patience};
+use crate::client::{Failure, Outcome};
+use crate::update::PROBE_PATIENCE;
+use core::mem;
+use core::time::Duration;
+
+/// The longest time for the attempts of one request ID. Nodes refuse retries older than six minutes.
+pub const TIMEOUT_MAX: Duration = Duration::from_secs(300);
+/// Most reissues of a put. The first corrects a clock that runs ahead; the corrected timestamp may then be
+/// behind the version that it must supersede.
+const PUT_REISSUES_MAX: u32 = 2;
+/// Most reissues of a linearizable write. A key's horizon can advance between two of them.
+const LINEARIZABLE_REISSUES_MAX: u32 = 4;
+/// The payload for which a scan page's attempts allow time. A page reads many blocks, and may be throttled.
+const PAGE_ALLOWANCE_BYTES: usize = 4 << 20;
+/// The last pass of a page gets its timeout divided by this number, however late it starts. The program may
+/// have blocked the runtime meanwhile, as in `anser scan | less`.
+const PAGE_RESERVED_PARTS: u32 = 4;
+/// The pause between two passes of a page.
+const PAGE_PAUSE: Duration = Duration::from_millis(100);
+
+/// Selects the retry rules of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// A request without effect.
+    Read,
+    /// A scan page. Unlike a read, it retries an unavailable partition until the timeout, so that a long scan
+    /// survives a restart or a move.
+    Page,
+    /// A scan page that is fetched ahead. It has one pass, since it is repeated in its turn.
+    Prefetch,
+    /// A put or delete in an available keyspace. Its request ID selects the minter, so a reissue is rerouted.
+    Put,
+    /// Commands that write in an available keyspace. They are sent again only after a refusal without effect,
+    /// so an attempt gets all the remaining time.
+    Update,
+    /// A request in a linearizable keyspace. See [`Patience`](super::Patience).
+    Linearizable,
+}
+
+/// The nodes that a request can try. The caller keeps the list, best first.
+#[derive(Clone, Copy, Debug)]
+pub struct Route {
+    /// The number of nodes.
+    pub candidates: usize,
+    /// The first node's usual latency; zero if it is not known.
+    pub latency: Duration,
+}
+
+impl Route {
+    /// A route whose latency is not known.
+    pub fn unmeasured(candidates: usize) -> Route {
+        Route { candidates, latency: Duration::ZERO }
+    }
+}
+
+/// The state of one request. Its methods take the time that has `elapsed` since the request's start.
+#[derive(Debug)]
+pub struct Driver {
+    kind: Kind,
+    bytes: usize,
+    timeout: Duration,
+    pass: Pass,
+    reissues: u32,
+    /// The wait before the first attempt of a write that has just been reissued.
+    delay: Option<Duration>,
+    has_overdue: bool,
+    probe_patience: Duration,
+    refused: u64,
+}
+
+/// The attempts over one route.
+#[derive(Debug)]
+struct Pass {
+    policy: RetryPolicy,
+    latency: Duration,
+    /// Counted from the request's start.
+    deadline: Duration,
+    /// Whether another pass follows a temporary failure.
+    is_repeatable: bool,
+}
+
+impl Pass {
+    fn new(kind: Kind, bytes: usize, timeout: Duration, route: Route, elapsed: Duration) -> Pass {
+        let Route { candidates, latency } = route;
+        let mut policy = RetryPolicy::new(candidates, bytes).with_latency(latency);
+        let mut left = timeout.saturating_sub(elapsed);
+        let mut is_repeatable = false;
+        match kind {
+            Kind::Read | Kind::Put | Kind::Update => {}
+            Kind::Linearizable => policy = policy.with_first_attempt(patience::first_slice(latency)),
+            Kind::Page | Kind::Prefetch => {
+                let reserved = timeout / PAGE_RESERVED_PARTS;
+                let is_last = left < reserved + PAGE_PAUSE;
+                left = if is_last { reserved } else { left - reserved };
+                is_repeatable = kind == Kind::Page && !is_last;
+            }
+        }
+        Pass { policy, latency, deadline: elapsed + left.min(TIMEOUT_MAX), is_repeatable }
+    }
+}
+
+impl Driver {
+    /// Starts a request with `bytes` of payload.
+    pub fn new(kind: Kind, bytes: usize, timeout: Duration, route: Route) -> Driver {
+        let bytes = if matches!(kind, Kind::Page | Kind::Prefetch) { PAGE_ALLOWANCE_BYTES } else { bytes };
+        Driver {
+            kind,
+            bytes,
+            timeout,
+            pass: Pass::new(kind, bytes, timeout, route, Duration::ZERO),
+            reissues: 0,
+            delay: None,
+            has_overdue: false,
+            probe_patience: PROBE_PATIENCE,
+            refused: 0,
+        }
+    }
+
+    /// Decides the next step, given a random `jitter` from 0 to 1.
+    pub fn next(&mut self, elapsed: Duration, jitter: f64) -> Step {
+        let left = self.left(elapsed);
+        match self.delay.take() {
+            Some(delay) if self.kind != Kind::Put => return Step::Wait(delay.min(left)),
+            Some(delay) if delay < left => return Step::Reroute(delay),
+            Some(_) => return Step::GiveUp(self.error().clone()),
+            None => {}
+        }
+        match self.pass.policy.next(left, jitter) {
+            Step::Try { candidate, retry, .. } if self.kind == Kind::Update => {
+                Step::Try { candidate, slice: left, retry }
+            }
+            Step::GiveUp(error) => self.recover(error, left),
+            step => step,
+        }
+    }
+
+    /// Decides whether the request continues although its attempts have ended with `error`.
+    fn recover(&mut self, error: OpError, left: Duration) -> Step {
+        let has_reissue = match self.kind {
+            // Even without time left, since the reissue corrects the caller's clock.
+            Kind::Put => self.reissues < PUT_REISSUES_MAX,
+            Kind::Linearizable => self.reissues < LINEARIZABLE_REISSUES_MAX && !left.is_zero(),
+            Kind::Read | Kind::Page | Kind::Prefetch | Kind::Update => false,
+        };
+        let may_reissue = has_reissue && !error.maybe_applied;
+        if mem::take(&mut self.has_overdue) {
+            return Step::AwaitOverdue(patience::overdue_wait(self.pass.latency).min(left));
+        }
+        let is_temporary = !matches!(error.cause, Cause::Denied(_));
+        match error.cause {
+            Cause::Denied(Failure::BadClock { node_ms }) if may_reissue => self.reissue(Some(node_ms)),
+            Cause::Denied(Failure::TooOld) if may_reissue => self.reissue(None),
+            _ if is_temporary && self.pass.is_repeatable => Step::Reroute(PAGE_PAUSE),
+            _ => Step::GiveUp(error),
+        }
+    }
+
+    fn reissue(&mut self, node_ms: Option<u64>) -> Step {
+        self.reissues += 1;
+        match self.kind {
+            Kind::Put => self.delay = Some(Duration::ZERO),
+            _ => self.pass.policy.resume(),
+        }
+        Step::Reissue { node_ms }
+    }
+
+    /// After [`Step::Reissue`], reports that nodes will accept the new timestamp only after `delay`.
+    pub fn delay_reissue(&mut self, delay: Duration) {
+        self.delay = Some(delay);
+    }
+
+    /// After [`Step::Reroute`], starts a pass over the new candidates.
+    ///
+    /// # Panics
+    /// If the request is a write that may have been applied, which a new pass would forget.
+    pub fn reroute(&mut self, route: Route, elapsed: Duration) {
+        assert!(self.kind == Kind::Page || !self.error().maybe_applied, "a write in doubt was rerouted");
+        self.pass = Pass::new(self.kind, self.bytes, self.timeout, route, elapsed);
+    }
+
+    /// Records the result of an attempt. Returns the outcome if the request succeeded.
+    pub fn record(&mut self, attempt: Attempt) -> Option<Outcome> {
+        match attempt {
+            Attempt::Overloaded | Attempt::NotReady => self.refused = self.refused.saturating_add(1),
+            Attempt::Unknown { .. } if self.kind == Kind::Update => self.pass.policy.stop(),
+            _ if self.kind == Kind::Linearizable && attempt.is_decided() => {
+                self.pass.policy.exclude_earlier_attempts();
+            }
+            _ => {}
+        }
+        self.pass.policy.record(attempt)
+    }
+
+    /// Records that an attempt of a linearizable request has timed out, but stays open. The caller records
+    /// its late reply only if that is [decided](Attempt::is_decided).
+    pub fn record_overdue(&mut self) {
+        self.has_overdue = true;
+        self.record(Attempt::TIMED_OUT);
+    }
+
+    /// The timeout of a [probe](crate::update::needs_probe) of a node with this usual latency.
+    pub fn probe_timeout(&self, latency: Duration) -> Duration {
+        self.probe_patience + latency
+    }
+
+    /// Checks the reply to a probe. Each silent node doubles the timeout of later probes, so that distant or
+    /// slow nodes are eventually used.
+    ///
+    /// # Errors
+    /// The result to record instead of sending the update.
+    pub fn check_probe(&mut self, probe: Attempt) -> Result<(), Attempt> {
+        match probe {
+            Attempt::Done(_) => Ok(()),
+            Attempt::Unknown { .. } => {
+                self.probe_patience = (self.probe_patience * 2).min(TIMEOUT_MAX);
+                Err(Attempt::NotSent)
+            }
+            refusal => Err(refusal),
+        }
+    }
+
+    /// The time that remains for the current pass.
+    pub fn left(&self, elapsed: Duration) -> Duration {
+        self.pass.deadline.saturating_sub(elapsed)
+    }
+
+    /// The error of a request that its caller abandons between two attempts.
+    pub fn error(&self) -> &OpError {
+        self.pass.policy.error()
+    }
+
+    /// The number of attempts that were refused as overloaded or not ready.
+    pub fn refused(&self) -> u64 {
+        self.refused
+    }
+}
+
+#[cfg(test)]
+mod tests;
