@@ -31,7 +31,8 @@ pub(crate) fn check_sequential(
     before: &[Option<Entry>],
     commands: &[Command],
     replies: &[Reply],
-    (earliest_ms, latest_ms): (u64, u64),
+    earliest_ms: u64,
+    latest_ms: u64,
 ) -> Result<Vec<Option<Entry>>, String> {
     let mut after = Vec::new();
     let got = comparable_replies(replies);

@@ -37,7 +37,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 pub(crate) use store::{Backup, NodeStore, Stored};
 pub(crate) use types::{
-    Change, Execution, Expected, Fate, Likelihood, Mark, Replay, Step, TYPED_KEYSPACE, TypedHistory,
+    Bounds, Change, Execution, Expected, Fate, Likelihood, Mark, Replay, Step, TYPED_KEYSPACE, TypedHistory,
     TypedRequest, Types, WriterHistory, comparable, comparable_replies,
 };
 

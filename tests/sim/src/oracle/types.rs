@@ -57,6 +57,13 @@ pub(crate) struct Execution {
     pub epoch: RingVersion,
 }
 
+/// Inclusive bounds on a watermark.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Bounds {
+    pub low: Hlc,
+    pub high: Hlc,
+}
+
 /// The use of one writer ID.
 #[derive(Debug)]
 pub(crate) struct WriterHistory {

@@ -131,13 +131,14 @@ impl ActorHost {
         }
         match &answer.body {
             Body::Replicated(ReplicaReply::DurableAll { seqs }) => {
-                seqs.iter().for_each(|&seq| self.answered((answer.to, OpId { seq, ..answer.op })));
+                seqs.iter().for_each(|&seq| self.answered(answer.to, OpId { seq, ..answer.op }));
             }
-            _ => self.answered((answer.to, answer.op)),
+            _ => self.answered(answer.to, answer.op),
         }
     }
 
-    fn answered(&mut self, asked: (Address, OpId)) {
+    fn answered(&mut self, sender: Address, op: OpId) {
+        let asked = (sender, op);
         if let Some(waiting) = self.waiting.get_mut(&asked) {
             waiting.deliveries -= 1;
             if waiting.deliveries == 0 {

@@ -3,6 +3,7 @@
 //! A *change* is a batch that edited the key, a purge, or the mint of a blind write. An *effect* is one
 //! entry, increment or deadline. A change removes exactly the effects that its replica had received.
 
+use super::Bounds;
 use super::{Likelihood, Step};
 use anser_machine::Lsn;
 use anser_model::operation::Kind;
@@ -176,7 +177,7 @@ impl TypedHistory {
     /// A change that sweeps resets the shares that the sweep passes, and a writer drops its own.
     fn reset_swept_shares(&mut self, horizon: &Horizon, is_reset: impl Fn(Mark) -> bool) {
         let number = self.changes.len() - 1;
-        let swept = (horizon.swept(), horizon.swept());
+        let swept = Bounds { low: horizon.swept(), high: horizon.swept() };
         let mut elements = std::mem::take(&mut self.elements);
         for effects in elements.values_mut() {
             let likelihoods = self.likelihoods(effects, horizon, horizon, swept);
@@ -234,7 +235,7 @@ impl TypedHistory {
 
     /// Bounds on the earliest time from which one of the current deadlines has been in force.
     fn inherited_since_ms(&self, horizon: &Horizon, now_ms: u64) -> (u64, u64) {
-        let swept = (horizon.swept(), horizon.swept());
+        let swept = Bounds { low: horizon.swept(), high: horizon.swept() };
         let likelihoods = self.likelihoods(&self.deadlines, horizon, horizon, swept);
         let mut low = now_ms;
         let mut high = now_ms;

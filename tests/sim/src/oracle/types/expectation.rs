@@ -4,6 +4,7 @@
 //! timestamp is too close to a sweep, or if it is an increment that a sweep has passed while its writer kept
 //! adding to the share.
 
+use super::Bounds;
 use super::effects::{Change, Content, Effect, Horizon, TypedHistory};
 use super::replay::number_in;
 use anser_model::Hlc;
@@ -44,7 +45,7 @@ pub(crate) struct Expected {
     /// The elements that are not absent. A string is an element with an empty name.
     pub elements: BTreeMap<(Kind, Bytes), ExpectedElement>,
     /// Bounds on the watermark, with expiry applied.
-    pub swept: (Hlc, Hlc),
+    pub swept: Bounds,
     /// The greatest number of entries and deadlines that the state may store.
     pub cells_max: usize,
     /// Whether the key has an expiry time that may be reached.
@@ -71,13 +72,13 @@ fn likelihood(is_absent: bool, is_certain: bool) -> Likelihood {
 }
 
 /// Whether the effects of a change outlive a watermark within these bounds.
-fn outlives(change: &Change, (low, high): (Hlc, Hlc)) -> Likelihood {
+fn outlives(change: &Change, Bounds { low, high }: Bounds) -> Likelihood {
     likelihood(change.last < low, change.first >= high)
 }
 
 /// Bounds on the watermark once the settings that are due have fired. A setting fires unless a newer one has
 /// been in force since before its deadline.
-fn sweep(settings: &[Setting], lower: &Horizon, upper: &Horizon) -> (Hlc, Hlc) {
+fn sweep(settings: &[Setting], lower: &Horizon, upper: &Horizon) -> Bounds {
     let mut low = lower.swept();
     let mut high = upper.swept();
     for (index, setting) in settings.iter().enumerate() {
@@ -94,14 +95,14 @@ fn sweep(settings: &[Setting], lower: &Horizon, upper: &Horizon) -> (Hlc, Hlc) {
             low = low.max(setting.first.tick(at_ms));
         }
     }
-    (low, high)
+    Bounds { low, high }
 }
 
 impl TypedHistory {
     /// The values of a state that includes at least the changes of `lower`, and at most those of `upper`, at
     /// a time between theirs.
     pub fn expect(&self, lower: &Horizon, upper: &Horizon) -> Expected {
-        let stored = (lower.swept(), upper.swept());
+        let stored = Bounds { low: lower.swept(), high: upper.swept() };
         let strings = self
             .strings
             .iter()
@@ -135,9 +136,9 @@ impl TypedHistory {
                 expected.elements.insert(element.clone(), allowed);
             }
         }
-        for (stamp, (string, _)) in strings.filter(|(stamp, _)| stamp.issued >= expected.swept.0) {
+        for (stamp, (string, _)) in strings.filter(|(stamp, _)| stamp.issued >= expected.swept.low) {
             let element = expected.elements.entry((Kind::String, Bytes::new())).or_default();
-            element.has_entry = is_exact && stamp.issued >= expected.swept.1;
+            element.has_entry = is_exact && stamp.issued >= expected.swept.high;
             element.likelihood = element.likelihood.max(likelihood(false, element.has_entry));
             element.entries.push(string.clone());
         }
@@ -150,7 +151,7 @@ impl TypedHistory {
         effects: &[Effect],
         lower: &Horizon,
         upper: &Horizon,
-        swept: (Hlc, Hlc),
+        swept: Bounds,
     ) -> Vec<Likelihood> {
         let mut likelihoods = vec![Likelihood::Absent; effects.len()];
         // The writers that have a later increment in a share which may be unspent.

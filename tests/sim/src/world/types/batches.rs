@@ -9,7 +9,7 @@ use crate::invariants::{
     metadata_is_bounded, replies_match_plain_values, requests_are_atomic, updates_execute_once,
     updates_survive,
 };
-use crate::oracle::{Change, Execution, Fate, Mark, Replay, Step};
+use crate::oracle::{Bounds, Change, Execution, Fate, Mark, Replay, Step};
 use crate::world::World;
 use crate::world::node::{SHARDS, replica_actor, true_wall_ms};
 use anser_machine::{Lsn, Now};
@@ -328,7 +328,7 @@ impl World {
         ];
         let horizon = history.horizon_of(before, time_ms);
         let allowed = match replaced_from {
-            Some(first) => (first, last),
+            Some(first) => Bounds { low: first, high: last },
             None => history.expect(&horizon, &horizon).swept,
         };
         let swept = swept_of(after);

@@ -243,14 +243,18 @@ impl World {
     /// replacement that has passed all other changes.
     fn verify_sequential(&mut self, operation: &TypedOperation, replies: &[Reply]) {
         let slot = operation.intent.slot;
-        let times = self.times_of(operation);
+        let (earliest_ms, latest_ms) = self.times_of(operation);
         let types = &self.oracle.types;
         let request = &types.requests[operation.number];
         let history = types.key(slot);
         let values = match types.sequential.get(&slot) {
-            Some(before) => {
-                replies_match_plain_values::check_sequential(before, &request.commands, replies, times)
-            }
+            Some(before) => replies_match_plain_values::check_sequential(
+                before,
+                &request.commands,
+                replies,
+                earliest_ms,
+                latest_ms,
+            ),
             None => {
                 let Some(state) = request.change.and_then(|it| history.changes[it].replacement.as_ref())
                 else {
