@@ -174,8 +174,8 @@ impl World {
         request
     }
 
-    /// Ends a write whose timestamp was refused, and corrects the client's clock. Returns the time until nodes
-    /// will accept the next timestamp.
+    /// Ends a write whose timestamp was refused, and corrects the client's clock. Returns the time until
+    /// nodes will accept the next timestamp.
     pub(super) fn abandon_write(&mut self, c: usize, node_ms: Option<u64>) -> Duration {
         let write = self.plain_operation(c).write.take().expect("a write in flight");
         self.end_write(c, write, WriteOutcome::Failed);

@@ -104,8 +104,8 @@ impl<'a> Call<'a> {
         self.send_prepared(slot, request(), self.slice).await
     }
 
-    /// Sends a request for a linearizable keyspace. Returns its result, or the decided one of an earlier call.
-    /// Returns `None` if the node falls silent; the call then joins `overdue`.
+    /// Sends a request for a linearizable keyspace. Returns its result, or the decided one of an earlier
+    /// call. Returns `None` if the node falls silent; the call then joins `overdue`.
     pub async fn linearizable(
         self,
         bytes: usize,

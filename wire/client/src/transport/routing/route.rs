@@ -5,7 +5,7 @@
 //! data centres could miss its own writes. A node whose reply to a cancelled request was overdue therefore
 //! comes last only within its data centre.
 //!
-//! Nodes of equal rank are used in [rotation](crate::transport::routing::rotation); for gets, only those with similar
+//! Nodes of equal rank are used in [rotation](super::rotation); for gets, only those with similar
 //! latency. The replica that mints a put follows from its request ID, so that a retry reaches the replica
 //! that knows the write. A put therefore picks a request ID that maps to the current replica in the rotation.
 
