@@ -65,7 +65,7 @@ fn linearize(history: &KeyHistory, mut budget: usize) -> Result<(), Stuck> {
         let Some(next) = next else { return Err(furthest) };
         if !next.prefixes.is_empty() {
             frontier = next;
-            version = version + 1;
+            version += 1;
             if version > furthest.version {
                 attempt = 0;
             }

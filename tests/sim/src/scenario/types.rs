@@ -125,8 +125,8 @@ impl Scenario {
         let slot = self.special_slot()?;
         let number = self.world.oracle.types.begin(slot, commands);
         let client = &mut self.clients[c];
-        client.seq = client.seq + 1;
-        client.writes = client.writes + 1;
+        client.seq += 1;
+        client.writes += 1;
         client.clock = client.clock.tick(true_wall_ms(self.world.now()));
         let rid = RequestId { writer: c as u128 + 1, seq: client.seq };
         let issued = client.clock;
