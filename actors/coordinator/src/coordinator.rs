@@ -76,23 +76,7 @@ impl Machine for Coordinator {
             Event::Fact(Fact::PeersChanged(peers)) => self.on_peers(now, peers, out),
             Event::Fact(Fact::DirectoryChecked(DirectoryTrust::Removed)) => self.view.ring = None,
             Event::Fact(Fact::ReplicasChanged { shard, copies }) => self.on_summary(now, shard, copies, out),
-            Event::Fact(
-                Fact::ShardChanged { .. }
-                | Fact::TablesChanged { .. }
-                | Fact::RootsChanged { .. }
-                | Fact::ConditionsChanged(_)
-                | Fact::HintsChanged { .. }
-                | Fact::TombstoneGcBlocked(_)
-                | Fact::BacklogArriving(_)
-                | Fact::LossAccepted(_)
-                | Fact::DiskSpaceChanged(_)
-                | Fact::LogGrown { .. }
-                | Fact::DirectoryChecked(_)
-                | Fact::ClocksCompared(_)
-                | Fact::PeerProtocol { .. }
-                | Fact::PeerSeen { .. },
-            )
-            | Event::Own(_) => {}
+            _ => {}
         }
     }
 
@@ -202,7 +186,7 @@ impl Coordinator {
             ) => {
                 requester.refuse(Refusal::NotAllowed, &self.view, out);
             }
-            (_, Body::Gossip(_) | Body::ClientReply(_) | Body::AdminReply(_) | Body::Synced(_)) => {}
+            _ => {}
         }
     }
 

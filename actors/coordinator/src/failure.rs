@@ -138,19 +138,6 @@ pub(crate) fn too_large(limit: usize) -> Failure {
 /// The metric label for an outcome.
 pub(crate) fn outcome_kind(outcome: &Outcome) -> OutcomeKind {
     match outcome {
-        Outcome::Put(_)
-        | Outcome::Get(_)
-        | Outcome::Ring(_)
-        | Outcome::Cluster(_)
-        | Outcome::Differences(_)
-        | Outcome::Hints(_)
-        | Outcome::Executed(_)
-        | Outcome::Modes(_)
-        | Outcome::WanLinks(_)
-        | Outcome::Keyspaces(_)
-        | Outcome::Record(_)
-        | Outcome::Scan(_)
-        | Outcome::Repair(_) => OutcomeKind::Ok,
         Outcome::Failed(failure) => match failure {
             Failure::UnknownKeyspace
             | Failure::UnmeetableLevel { .. }
@@ -168,6 +155,7 @@ pub(crate) fn outcome_kind(outcome: &Outcome) -> OutcomeKind {
             }
             Failure::Unknown { .. } => OutcomeKind::Unknown,
         },
+        _ => OutcomeKind::Ok,
     }
 }
 

@@ -66,17 +66,7 @@ fn key_of(body: &Body) -> Option<&Key> {
         Body::Client(ClientRequest::Put(put)) | Body::ForwardPut(put) => Some(&put.key),
         Body::Client(ClientRequest::Execute(execute)) | Body::ForwardExecute(execute) => Some(&execute.key),
         Body::Relay(relay) => Some(&relay.key),
-        Body::Client(_)
-        | Body::Gossip(_)
-        | Body::Replicate(_)
-        | Body::Replicated(_)
-        | Body::ForwardPutReply(_)
-        | Body::ClientReply(_)
-        | Body::Admin(_)
-        | Body::AdminReply(_)
-        | Body::Refused(_)
-        | Body::Sync(_)
-        | Body::Synced(_) => None,
+        _ => None,
     }
 }
 

@@ -164,18 +164,7 @@ impl QuorumRead {
         match body {
             Body::Replicated(reply) => self.on_reply(from.node, reply, cx),
             Body::Refused(refusal) => self.on_refused(from.node, refusal, cx),
-            Body::Gossip(_)
-            | Body::Replicate(_)
-            | Body::ForwardPut(_)
-            | Body::ForwardExecute(_)
-            | Body::Relay(_)
-            | Body::ForwardPutReply(_)
-            | Body::Client(_)
-            | Body::ClientReply(_)
-            | Body::Admin(_)
-            | Body::AdminReply(_)
-            | Body::Sync(_)
-            | Body::Synced(_) => Progress::Wait,
+            _ => Progress::Wait,
         }
     }
 
@@ -294,17 +283,7 @@ impl QuorumRead {
             ReplicaReply::Stamp { gc_generation, .. } => (ReadMode::Stamp, *gc_generation),
             ReplicaReply::Durable => return self.on_durable(node, cx),
             // Only strict keyspaces await read repair, and they never acknowledge from memory.
-            ReplicaReply::InMemory
-            | ReplicaReply::DurableAll { .. }
-            | ReplicaReply::Minted { .. }
-            | ReplicaReply::Page { .. }
-            | ReplicaReply::Nodes { .. }
-            | ReplicaReply::Keys(_)
-            | ReplicaReply::Applied(_)
-            | ReplicaReply::Register(_)
-            | ReplicaReply::Range { .. } => {
-                return Progress::Wait;
-            }
+            _ => return Progress::Wait,
         };
         cx.view.learn_gc_generation(gc_generation);
         let Some(sent) = self.requests.answered(node, want) else { return Progress::Wait };
@@ -323,16 +302,7 @@ impl QuorumRead {
                 self.stamps.add(newest, has_cells);
                 self.answers.add_digest(node, 0, gc_generation);
             }
-            ReplicaReply::Durable
-            | ReplicaReply::DurableAll { .. }
-            | ReplicaReply::InMemory
-            | ReplicaReply::Minted { .. }
-            | ReplicaReply::Page { .. }
-            | ReplicaReply::Nodes { .. }
-            | ReplicaReply::Keys(_)
-            | ReplicaReply::Applied(_)
-            | ReplicaReply::Register(_)
-            | ReplicaReply::Range { .. } => {}
+            _ => {}
         }
         self.decide(cx)
     }

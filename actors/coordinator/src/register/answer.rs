@@ -21,16 +21,15 @@ pub(super) enum Answer {
 impl Answer {
     /// `None` for a message that answers no request of this module.
     pub fn of(body: Body) -> Option<Answer> {
-        if let Body::Replicated(ReplicaReply::Register(reply)) = body {
-            Some(Answer::Register(reply))
-        } else if let Body::Replicated(ReplicaReply::Digest { digest, gc_generation }) = body {
-            Some(Answer::Digest(digest, gc_generation))
-        } else if let Body::ForwardPutReply(reply) = body {
-            Some(Answer::Forwarded(reply))
-        } else if let Body::Refused(refusal) = body {
-            Some(Answer::Refused(refusal))
-        } else {
-            matches!(body, Body::Replicated(ReplicaReply::Durable)).then_some(Answer::Durable)
+        match body {
+            Body::Replicated(ReplicaReply::Register(reply)) => Some(Answer::Register(reply)),
+            Body::Replicated(ReplicaReply::Durable) => Some(Answer::Durable),
+            Body::Replicated(ReplicaReply::Digest { digest, gc_generation }) => {
+                Some(Answer::Digest(digest, gc_generation))
+            }
+            Body::ForwardPutReply(reply) => Some(Answer::Forwarded(reply)),
+            Body::Refused(refusal) => Some(Answer::Refused(refusal)),
+            _ => None,
         }
     }
 }

@@ -276,15 +276,7 @@ impl Proposer {
                 self.propose(None, true, cx);
             }
             (RegisterReply::OwnerChanged, Stage::Confirming(_)) => self.back_off(cx),
-            (
-                RegisterReply::Preparing { .. }
-                | RegisterReply::Proposed { .. }
-                | RegisterReply::State { .. }
-                | RegisterReply::Confirmed
-                | RegisterReply::OwnerChanged
-                | RegisterReply::Voted { .. },
-                _,
-            ) => {}
+            _ => {}
         }
     }
 

@@ -242,13 +242,6 @@ impl World {
                 replica.memory.entry(key.clone()).or_default().merge(&state);
                 self.sync(n, key.clone(), answer(Body::Replicated(ReplicaReply::Durable)));
             }
-            ReplicaRequest::PurgeState { .. }
-            | ReplicaRequest::ReadPage { .. }
-            | ReplicaRequest::ReadNodes { .. }
-            | ReplicaRequest::ListKeys(_)
-            | ReplicaRequest::Register(_)
-            | ReplicaRequest::ApplyCommands(_)
-            | ReplicaRequest::ReadRange { .. } => panic!("puts and gets never send this request"),
             ReplicaRequest::ReadState { key, want, .. } => {
                 let state = replica.memory.get(key).cloned().unwrap_or_default();
                 let gc_generation = GcGeneration(0);
@@ -263,6 +256,7 @@ impl World {
                 let answer = answer(Body::Replicated(reply));
                 if synced { self.send(answer) } else { self.sync(n, key.clone(), answer) }
             }
+            _ => panic!("puts and gets never send this request"),
         }
     }
 
