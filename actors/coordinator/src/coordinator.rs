@@ -16,13 +16,13 @@ use crate::register::Registers;
 use crate::register::request::Validated;
 use crate::relay::Relayed;
 use crate::requester::Requester;
-use crate::route::{KeyspaceInfo, Ring};
+use crate::route::Ring;
 use crate::scan::{PAGES_MAX, ScanPage};
 use crate::timers::{OpNumber, Timers, earlier};
 use crate::update::{Update, Updates};
 use crate::validate::{expiry, validate_get, validate_put, validate_scan};
 use crate::view::{Attempt, View, split_seq};
-use admission::Demand;
+use admission::{Admitted, Demand};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -274,7 +274,8 @@ impl Coordinator {
         self.view.learn_stamp(request.issued);
         let demand =
             Demand { keyspace: &request.keyspace, level: request.level, bytes: request.payload_bytes() };
-        let Some((answer_by, served)) = self.admit_to(&demand, &mut requester, now, out) else { return };
+        let Some(admitted) = self.admit_to(&demand, &mut requester, now, out) else { return };
+        let Admitted { answer_by, served } = admitted;
         if served.is_linearizable {
             let validated = Validated::put(&mut self.view, &served, request);
             return self.start_call(requester, answer_by, validated, now, out);
@@ -298,19 +299,20 @@ impl Coordinator {
 
     fn get(&mut self, mut requester: Requester, request: GetRequest, now: Now, out: &mut Outbox) {
         let demand = Demand { keyspace: &request.keyspace, level: request.level, bytes: 0 };
-        let Some((answer_by, served)) = self.admit_to(&demand, &mut requester, now, out) else { return };
+        let Some(admitted) = self.admit_to(&demand, &mut requester, now, out) else { return };
+        let Admitted { answer_by, served } = admitted;
         if served.is_linearizable {
             let validated = Validated::get(&mut self.view, &served, request.key);
             return self.start_call(requester, answer_by, validated, now, out);
         }
-        self.read(requester, (answer_by, served), request, None, now, out);
+        self.read(requester, admitted, request, None, now, out);
     }
 
     /// Begins a read of an available keyspace.
     fn read(
         &mut self,
         mut requester: Requester,
-        (answer_by, served): (Tick, KeyspaceInfo),
+        Admitted { answer_by, served }: Admitted,
         request: GetRequest,
         commands: Option<Vec<Command>>,
         now: Now,
@@ -322,7 +324,7 @@ impl Coordinator {
         };
         requester.keyspace = Some(served.id);
         let op = self.view.next_number();
-        let mut read = QuorumRead::new((op, answer_by), (served, plan), request.key, Scope::State, now.tick);
+        let mut read = QuorumRead::new(op, answer_by, served, plan, request.key, Scope::State, now.tick);
         if commands.iter().flatten().any(Command::is_conditional) {
             read = read.without_fallbacks();
         }
@@ -334,7 +336,8 @@ impl Coordinator {
         let mut requester = Requester { kind: kind(&request.request), ..requester };
         let level = if requester.kind == Op::Get { request.read_level } else { request.write_level };
         let demand = Demand { keyspace: &request.keyspace, level, bytes: request.payload_bytes() };
-        let Some((answer_by, served)) = self.admit_to(&demand, &mut requester, now, out) else { return };
+        let Some(admitted) = self.admit_to(&demand, &mut requester, now, out) else { return };
+        let Admitted { answer_by, served } = admitted;
         let from = requester.address;
         if served.is_linearizable {
             let validated = Validated::execute(&mut self.view, &served, request, from.role);
@@ -347,7 +350,7 @@ impl Coordinator {
         if request.request.is_read() && !is_purge {
             let ExecuteRequest { keyspace, key, request, read_level: level, .. } = request;
             let get = GetRequest { keyspace, key, level };
-            return self.read(requester, (answer_by, served), get, Some(request.commands), now, out);
+            return self.read(requester, admitted, get, Some(request.commands), now, out);
         }
         let mut cx = Cx { view: &mut self.view, now, out };
         match Update::new(cx.view, served, request, is_purge) {
@@ -389,7 +392,7 @@ impl Coordinator {
     fn scan(&mut self, mut requester: Requester, request: ScanRequest, now: Now, out: &mut Outbox) {
         let admitted =
             self.admit(&requester, now).and_then(|by| Ok((by, validate_scan(&mut self.view, &request)?)));
-        let (answer_by, route) = match admitted {
+        let (answer_by, (served, plan)) = match admitted {
             Ok(order) => order,
             Err(failure) => return self.answer(requester, Outcome::Failed(failure), now, out),
         };
@@ -400,7 +403,7 @@ impl Coordinator {
         }
         let op = self.view.next_number();
         self.pages.push(op);
-        let mut page = Box::new(ScanPage::new(op, (now.tick, answer_by), request, route));
+        let mut page = Box::new(ScanPage::new(op, now.tick, answer_by, request, served, plan));
         let progress = page.on(Input::Timeout, &mut Cx { view: &mut self.view, now, out });
         self.add(op, requester, page, progress, now, out);
     }

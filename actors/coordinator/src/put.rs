@@ -71,7 +71,7 @@ impl Put {
         let mut put = Put {
             answer_by,
             keyspace: served.id,
-            write: QuorumWrite::new((op, answer_by), source, (served, plan), request.key.clone(), cx.view),
+            write: QuorumWrite::new(op, answer_by, source, served, plan, request.key.clone(), cx.view),
             request,
             seen,
             minters,

@@ -79,8 +79,10 @@ pub(crate) struct QuorumRead {
 
 impl QuorumRead {
     pub fn new(
-        (op, answer_by): (OpNumber, Tick),
-        (served, plan): (KeyspaceInfo, Plan),
+        op: OpNumber,
+        answer_by: Tick,
+        served: KeyspaceInfo,
+        plan: Plan,
         key: Key,
         scope: Scope,
         now: Tick,

@@ -30,7 +30,7 @@ impl Requester {
     /// Sends the reply. A forwarded request is counted only by the coordinator that the client contacted.
     pub fn answer(self, outcome: Outcome, cx: &mut Cx<'_>) {
         if let Some(permit) = self.permit {
-            cx.view.shedder.finish(permit, (self.since, answer_by(self.since, self.deadline)), cx.now.tick);
+            cx.view.shedder.finish(permit, self.since, answer_by(self.since, self.deadline), cx.now.tick);
         }
         if self.is_client() {
             if let Outcome::Failed(Failure::Unknown { .. } | Failure::Unavailable { .. }) = &outcome {

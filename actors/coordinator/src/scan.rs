@@ -94,9 +94,11 @@ impl ScanPage {
     /// Creates a page whose first attempt starts at `starts_at`, on [`Input::Timeout`].
     pub fn new(
         op: OpNumber,
-        (starts_at, answer_by): (Tick, Tick),
+        starts_at: Tick,
+        answer_by: Tick,
         mut request: ScanRequest,
-        (served, plan): (KeyspaceInfo, Plan),
+        served: KeyspaceInfo,
+        plan: Plan,
     ) -> ScanPage {
         // A majority of a linearizable keyspace's replicas has every acknowledged write.
         request.all_reachable &= !served.is_linearizable;

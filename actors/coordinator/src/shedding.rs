@@ -106,7 +106,7 @@ impl Shedder {
     }
 
     /// Releases the permit of a request that was admitted at `since`, and had until `answer_by`.
-    pub fn finish(&mut self, permit: Permit, (since, answer_by): (Tick, Tick), now: Tick) {
+    pub fn finish(&mut self, permit: Permit, since: Tick, answer_by: Tick, now: Tick) {
         let limit_min = self.limit_min;
         let limiter = self.limiter(permit.class);
         limiter.load = limiter.load.saturating_sub(permit.weight);

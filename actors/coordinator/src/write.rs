@@ -70,9 +70,11 @@ pub(crate) struct QuorumWrite {
 
 impl QuorumWrite {
     pub fn new(
-        (op, answer_by): (OpNumber, Tick),
+        op: OpNumber,
+        answer_by: Tick,
         source: Source,
-        (served, plan): (KeyspaceInfo, Plan),
+        served: KeyspaceInfo,
+        plan: Plan,
         key: Key,
         view: &mut View,
     ) -> QuorumWrite {

@@ -21,6 +21,13 @@ pub(super) struct Demand<'a> {
     pub bytes: usize,
 }
 
+/// The time limit and the keyspace of an admitted request.
+#[derive(Clone, Copy)]
+pub(super) struct Admitted {
+    pub answer_by: Tick,
+    pub served: KeyspaceInfo,
+}
+
 impl Coordinator {
     /// Checks that there is capacity and time for another operation, and returns the time by which to reply.
     pub(super) fn admit(&self, requester: &Requester, now: Now) -> Result<Tick, Failure> {
@@ -40,7 +47,7 @@ impl Coordinator {
         requester: &mut Requester,
         now: Now,
         out: &mut Outbox,
-    ) -> Option<(Tick, KeyspaceInfo)> {
+    ) -> Option<Admitted> {
         let admitted = self.admit(requester, now).and_then(|answer_by| {
             let served = self.view.keyspace(demand.keyspace)?;
             if requester.is_client() {
@@ -48,7 +55,7 @@ impl Coordinator {
                 requester.permit =
                     Some(self.view.shedder.admit(class, demand.bytes).ok_or(Failure::Overloaded)?);
             }
-            Ok((answer_by, served))
+            Ok(Admitted { answer_by, served })
         });
         admitted.map_err(|failure| self.answer(*requester, Outcome::Failed(failure), now, out)).ok()
     }

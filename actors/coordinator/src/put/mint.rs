@@ -66,13 +66,15 @@ pub(crate) struct Minting {
     failure: Option<Failure>,
 }
 
+/// The nodes that may mint, in the order to try.
+#[derive(Debug, Default)]
+pub(crate) struct MintOrder {
+    pub replicas: Vec<NodeId>,
+    pub fallbacks: Vec<NodeId>,
+}
+
 /// The live replicas in the order to try, local data centre first; and the fallback nodes, this node first.
-pub(crate) fn minters(
-    view: &View,
-    plan: &Plan,
-    rid: RequestId,
-    is_sloppy: bool,
-) -> (Vec<NodeId>, Vec<NodeId>) {
+pub(crate) fn minters(view: &View, plan: &Plan, rid: RequestId, is_sloppy: bool) -> MintOrder {
     // A coordinator in another data centre would apply a local level to its own replicas.
     let near_only = match plan.level {
         Level::LocalOne | Level::LocalQuorum => true,
@@ -89,7 +91,7 @@ pub(crate) fn minters(
     let fallbacks = plan.fallbacks.iter().filter(|fallback| is_sloppy && !view.is_dead(&fallback.node));
     let mut fallbacks: Vec<NodeId> = fallbacks.filter(is_near).map(|fallback| fallback.node).collect();
     fallbacks.sort_by_key(|node| (*node != view.config.me, view.peer_state(node)));
-    (order, fallbacks)
+    MintOrder { replicas: order, fallbacks }
 }
 
 impl Minting {
@@ -200,7 +202,7 @@ impl Minting {
     }
 
     /// Replaces the order after a ring change, and ends any backoff.
-    pub fn reroute(&mut self, (replicas, fallbacks): (Vec<NodeId>, Vec<NodeId>), now: Tick) {
+    pub fn reroute(&mut self, MintOrder { replicas, fallbacks }: MintOrder, now: Tick) {
         self.order = replicas;
         self.fallbacks = fallbacks.len();
         self.order.extend(fallbacks);
@@ -263,7 +265,7 @@ mod tests {
         let replicas: Vec<Replica> = (1..=6).map(replica).collect();
         for seq in 0..50 {
             let plan = |level| Plan::of_replicas(level, replicas.clone(), Vec::new());
-            let order = |level| minters(&view, &plan(level), RequestId { writer: 1, seq }, true).0;
+            let order = |level| minters(&view, &plan(level), RequestId { writer: 1, seq }, true).replicas;
             let local = order(Level::LocalQuorum);
             assert!(local.len() == 3 && local.iter().all(|near| near.0[0] % 2 == 0), "{local:?}");
             let all = order(Level::Quorum);
@@ -325,7 +327,7 @@ mod tests {
         assert_eq!(minting.next(alive), Next::Pause);
         minting.pause(Tick(0));
         assert_eq!(minting.wakes_at(), Some(Tick(4_000)));
-        minting.reroute((vec![B], Vec::new()), Tick(7));
+        minting.reroute(MintOrder { replicas: vec![B], fallbacks: Vec::new() }, Tick(7));
         assert!(minting.is_due(Tick(7)));
         assert_eq!(minting.next(alive), Next::Ask(B));
     }

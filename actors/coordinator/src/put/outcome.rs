@@ -2,7 +2,7 @@
 //!
 //! Invariant (I-7): a put is *failed* only if no attempt may have minted.
 
-use super::mint::minters;
+use super::mint::{MintOrder, minters};
 use super::{Minters, Put};
 use crate::failure::is_definite_for_retries;
 use crate::operation::Progress;
@@ -10,7 +10,7 @@ use crate::view::View;
 use alloc::string::String;
 use alloc::vec::Vec;
 use anser_model::state::Supersedes;
-use anser_model::{KeyState, NodeId, Token};
+use anser_model::{KeyState, Token};
 use anser_proto::client::{Failure, Outcome, PutReply};
 use anser_proto::update::executor_rank;
 
@@ -54,26 +54,30 @@ impl Put {
     }
 
     /// The replicas and the fallback nodes that may mint, each in the order to try.
-    pub(super) fn minters(&self, view: &View) -> (Vec<NodeId>, Vec<NodeId>) {
+    pub(super) fn minters(&self, view: &View) -> MintOrder {
         let me = view.config.me;
         let plan = self.write.plan();
         let is_sloppy = self.write.is_sloppy();
         match self.minters {
             Minters::Any => minters(view, plan, self.request.rid, is_sloppy),
             Minters::OwnFirst => {
-                let (mut replicas, fallbacks) = minters(view, plan, self.request.rid, is_sloppy);
-                replicas.sort_by_key(|node| *node != me);
-                (replicas, fallbacks)
+                let mut order = minters(view, plan, self.request.rid, is_sloppy);
+                order.replicas.sort_by_key(|node| *node != me);
+                order
             }
             Minters::ExecutorFirst(executor) => {
-                let (mut replicas, fallbacks) = minters(view, plan, self.request.rid, is_sloppy);
+                let mut order = minters(view, plan, self.request.rid, is_sloppy);
                 let rank = executor_rank(&self.request.key);
-                replicas.sort_by_key(|node| (*node != executor, view.peer_state(node), rank(node)));
-                (replicas, fallbacks)
+                order.replicas.sort_by_key(|node| (*node != executor, view.peer_state(node), rank(node)));
+                order
             }
-            Minters::Own if plan.is_current_replica(&me) => (alloc::vec![me], Vec::new()),
-            Minters::Own if is_sloppy && plan.is_fallback(&me) => (Vec::new(), alloc::vec![me]),
-            Minters::Own => (Vec::new(), Vec::new()),
+            Minters::Own if plan.is_current_replica(&me) => {
+                MintOrder { replicas: alloc::vec![me], fallbacks: Vec::new() }
+            }
+            Minters::Own if is_sloppy && plan.is_fallback(&me) => {
+                MintOrder { replicas: Vec::new(), fallbacks: alloc::vec![me] }
+            }
+            Minters::Own => MintOrder::default(),
         }
     }
 }

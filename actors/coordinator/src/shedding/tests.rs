@@ -62,7 +62,7 @@ impl Model {
                 return;
             }
             *if done <= answer_by { &mut outcomes.served } else { &mut outcomes.timed_out } += 1;
-            self.shedder.finish(permit, (since, answer_by), done.min(answer_by));
+            self.shedder.finish(permit, since, answer_by, done.min(answer_by));
             self.in_flight.pop_front();
         }
     }

@@ -176,7 +176,7 @@ impl Executor {
             };
             self.op = cx.view.next_number();
             let mut read =
-                Box::new(leader.update.quorum_read((self.op, answer_by), Scope::Difference, cx.now.tick));
+                Box::new(leader.update.quorum_read(self.op, answer_by, Scope::Difference, cx.now.tick));
             let progress = read.begin(cx);
             self.stage = Stage::Reading(read);
             self.after_read(progress, cx);
@@ -211,9 +211,9 @@ impl Executor {
         let is_replica = update.write.is_current_replica(&me);
         self.op = cx.view.next_number();
         let source = Source::Update { read: class.read, allows_fallbacks: class.allows_fallbacks };
-        let route = (served, update.write.clone());
+        let plan = update.write.clone();
         let mut write =
-            Box::new(QuorumWrite::new((self.op, answer_by), source, route, update.key.clone(), cx.view));
+            Box::new(QuorumWrite::new(self.op, answer_by, source, served, plan, update.key.clone(), cx.view));
         if !write.can_begin(cx.view) {
             return Err(cx.view.unavailable(write.plan()));
         }

@@ -95,8 +95,9 @@ impl Update {
     }
 
     /// A read of the key at the update's read level.
-    pub(super) fn quorum_read(&self, timing: (OpNumber, Tick), scope: Scope, now: Tick) -> QuorumRead {
-        let read = QuorumRead::new(timing, (self.served, self.read.clone()), self.key.clone(), scope, now);
+    pub(super) fn quorum_read(&self, op: OpNumber, answer_by: Tick, scope: Scope, now: Tick) -> QuorumRead {
+        let read =
+            QuorumRead::new(op, answer_by, self.served, self.read.clone(), self.key.clone(), scope, now);
         if self.class.allows_fallbacks { read } else { read.without_fallbacks() }
     }
 

@@ -116,8 +116,7 @@ impl BlindSet {
     ) -> (BlindSet, SetProgress) {
         let now = cx.now.tick;
         let op = cx.view.next_number();
-        let mut read =
-            Box::new(update.quorum_read((op, answer_by), Scope::Stamp, now).starting_with(executor));
+        let mut read = Box::new(update.quorum_read(op, answer_by, Scope::Stamp, now).starting_with(executor));
         let progress = read.begin(cx);
         let mut set = BlindSet {
             op,
