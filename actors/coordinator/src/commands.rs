@@ -26,18 +26,18 @@ pub(crate) struct Receipt {
     pub replicas: u8,
     pub durable: u8,
     pub fallbacks: u8,
-    pub step: RingVersion,
+    pub ring_version: RingVersion,
 }
 
 impl From<GetReceipt> for Receipt {
-    fn from(GetReceipt { replicas, answered, fallbacks, step, .. }: GetReceipt) -> Receipt {
-        Receipt { replicas, durable: answered, fallbacks, step }
+    fn from(GetReceipt { replicas, answered, fallbacks, step: ring_version, .. }: GetReceipt) -> Receipt {
+        Receipt { replicas, durable: answered, fallbacks, ring_version }
     }
 }
 
 impl From<PutReceipt> for Receipt {
-    fn from(PutReceipt { replicas, durable, fallbacks, step, .. }: PutReceipt) -> Receipt {
-        Receipt { replicas, durable, fallbacks, step }
+    fn from(PutReceipt { replicas, durable, fallbacks, step: ring_version, .. }: PutReceipt) -> Receipt {
+        Receipt { replicas, durable, fallbacks, ring_version }
     }
 }
 
@@ -57,8 +57,8 @@ pub(crate) fn executed(replies: Vec<Reply>, receipt: Receipt) -> Result<ExecuteR
     if replies.iter().map(Reply::payload_bytes).sum::<usize>() > REPLY_BYTES_MAX {
         return Err(too_large(REPLY_BYTES_MAX));
     }
-    let Receipt { replicas, durable, fallbacks, step } = receipt;
-    Ok(ExecuteReply { replies, replicas, durable, fallbacks, step })
+    let Receipt { replicas, durable, fallbacks, ring_version } = receipt;
+    Ok(ExecuteReply { replies, replicas, durable, fallbacks, step: ring_version })
 }
 
 /// Whether a request can need memory in proportion to the key's value, however small it is itself: it lists

@@ -120,7 +120,7 @@ impl Coordinator {
     }
 
     fn on_message(&mut self, now: Now, envelope: Envelope, out: &mut Outbox) {
-        let Envelope { from, op, step, deadline, body, .. } = envelope;
+        let Envelope { from, op, step: ring_version, deadline, body, .. } = envelope;
         let requester = Requester {
             address: from,
             op,
@@ -150,9 +150,9 @@ impl Coordinator {
                 self.execute(requester, *request, now, out);
             }
             (Role::Coordinator | Role::Replica, Body::ForwardPut(_) | Body::ForwardExecute(_))
-                if step > self.view.step() && self.view.ring.is_some() =>
+                if ring_version > self.view.ring_version() && self.view.ring.is_some() =>
             {
-                let own = self.view.step();
+                let own = self.view.ring_version();
                 requester.refuse(Refusal::FutureStep(own), &self.view, out);
             }
             (Role::Coordinator, Body::ForwardPut(request)) => {
@@ -163,7 +163,8 @@ impl Coordinator {
             }
             (Role::Coordinator, Body::Relay(relay)) => {
                 let op = self.view.next_number();
-                Relayed { relay: *relay, epoch: step, deadline }.forward(op, &self.view, now.tick, out);
+                Relayed { relay: *relay, epoch: ring_version, deadline }
+                    .forward(op, &self.view, now.tick, out);
             }
             (_, Body::Replicated(ReplicaReply::DurableAll { seqs })) => {
                 for seq in seqs {
@@ -216,7 +217,7 @@ impl Coordinator {
     }
 
     fn on_ring(&mut self, now: Now, record: Arc<Record>, out: &mut Outbox) {
-        if record.step <= self.view.step() {
+        if record.step <= self.view.ring_version() {
             return;
         }
         self.view.latency.retain(|node| record.entry(node).is_some());
@@ -275,34 +276,34 @@ impl Coordinator {
         let demand =
             Demand { keyspace: &request.keyspace, level: request.level, bytes: request.payload_bytes() };
         let Some(admitted) = self.admit_to(&demand, &mut requester, now, out) else { return };
-        let Admitted { answer_by, served } = admitted;
-        if served.is_linearizable {
-            let validated = Validated::put(&mut self.view, &served, request);
+        let Admitted { answer_by, keyspace_info } = admitted;
+        if keyspace_info.is_linearizable {
+            let validated = Validated::put(&mut self.view, &keyspace_info, request);
             return self.start_call(requester, answer_by, validated, now, out);
         }
-        let (plan, seen) = match validate_put(&mut self.view, &served, &request) {
-            Ok(order) => order,
+        let (plan, seen) = match validate_put(&mut self.view, &keyspace_info, &request) {
+            Ok(valid) => valid,
             Err(failure) => return self.answer(requester, Outcome::Failed(failure), now, out),
         };
-        requester.keyspace = Some(served.id);
+        requester.keyspace = Some(keyspace_info.id);
         let me = self.view.config.me;
-        let is_fallback = served.is_sloppy() && plan.is_fallback(&me) && self.view.supports_hints();
+        let is_fallback = keyspace_info.is_sloppy() && plan.is_fallback(&me) && self.view.supports_hints();
         if minters == Minters::Own && !plan.is_current_replica(&me) && !is_fallback {
             return requester.refuse(Refusal::NotServing, &self.view, out);
         }
         let op = self.view.next_number();
-        let request = PutRequest { expires: expiry(&served, &request, now.wall_ms), ..request };
-        let order = ValidatedPut { op, answer_by, served, request, seen, plan, minters };
-        let (put, progress) = Put::start(order, &mut Cx { view: &mut self.view, now, out });
+        let request = PutRequest { expires: expiry(&keyspace_info, &request, now.wall_ms), ..request };
+        let validated = ValidatedPut { op, answer_by, keyspace_info, request, seen, plan, minters };
+        let (put, progress) = Put::start(validated, &mut Cx { view: &mut self.view, now, out });
         self.add(op, requester, Box::new(put), progress, now, out);
     }
 
     fn get(&mut self, mut requester: Requester, request: GetRequest, now: Now, out: &mut Outbox) {
         let demand = Demand { keyspace: &request.keyspace, level: request.level, bytes: 0 };
         let Some(admitted) = self.admit_to(&demand, &mut requester, now, out) else { return };
-        let Admitted { answer_by, served } = admitted;
-        if served.is_linearizable {
-            let validated = Validated::get(&mut self.view, &served, request.key);
+        let Admitted { answer_by, keyspace_info } = admitted;
+        if keyspace_info.is_linearizable {
+            let validated = Validated::get(&mut self.view, &keyspace_info, request.key);
             return self.start_call(requester, answer_by, validated, now, out);
         }
         self.read(requester, admitted, request, None, now, out);
@@ -312,19 +313,20 @@ impl Coordinator {
     fn read(
         &mut self,
         mut requester: Requester,
-        Admitted { answer_by, served }: Admitted,
+        Admitted { answer_by, keyspace_info }: Admitted,
         request: GetRequest,
         commands: Option<Vec<Command>>,
         now: Now,
         out: &mut Outbox,
     ) {
-        let plan = match validate_get(&mut self.view, &served, &request, commands.as_deref()) {
+        let plan = match validate_get(&mut self.view, &keyspace_info, &request, commands.as_deref()) {
             Ok(plan) => plan,
             Err(failure) => return self.answer(requester, Outcome::Failed(failure), now, out),
         };
-        requester.keyspace = Some(served.id);
+        requester.keyspace = Some(keyspace_info.id);
         let op = self.view.next_number();
-        let mut read = QuorumRead::new(op, answer_by, served, plan, request.key, Scope::State, now.tick);
+        let mut read =
+            QuorumRead::new(op, answer_by, keyspace_info, plan, request.key, Scope::State, now.tick);
         if commands.iter().flatten().any(Command::is_conditional) {
             read = read.without_fallbacks();
         }
@@ -337,10 +339,10 @@ impl Coordinator {
         let level = if requester.kind == Op::Get { request.read_level } else { request.write_level };
         let demand = Demand { keyspace: &request.keyspace, level, bytes: request.payload_bytes() };
         let Some(admitted) = self.admit_to(&demand, &mut requester, now, out) else { return };
-        let Admitted { answer_by, served } = admitted;
+        let Admitted { answer_by, keyspace_info } = admitted;
         let from = requester.address;
-        if served.is_linearizable {
-            let validated = Validated::execute(&mut self.view, &served, request, from.role);
+        if keyspace_info.is_linearizable {
+            let validated = Validated::execute(&mut self.view, &keyspace_info, request, from.role);
             return self.start_call(requester, answer_by, validated, now, out);
         }
         if request.request.commands.iter().any(Command::needs_register) {
@@ -353,7 +355,7 @@ impl Coordinator {
             return self.read(requester, admitted, get, Some(request.commands), now, out);
         }
         let mut cx = Cx { view: &mut self.view, now, out };
-        match Update::new(cx.view, served, request, is_purge) {
+        match Update::new(cx.view, keyspace_info, request, is_purge) {
             Ok(update) => self.updates.start(requester, answer_by, update, &mut cx),
             Err(failure) => requester.answer(Outcome::Failed(failure), &mut cx),
         }
@@ -365,7 +367,8 @@ impl Coordinator {
         if !requester.is_client() && self.updates.is_slow(&self.view.config.me, requester.since) {
             return requester.reply(Outcome::Failed(Failure::Overloaded), &self.view, out);
         }
-        let receipt = Receipt { replicas: 0, durable: 0, fallbacks: 0, step: self.view.step() };
+        let receipt =
+            Receipt { replicas: 0, durable: 0, fallbacks: 0, ring_version: self.view.ring_version() };
         requester.reply(
             executed(Vec::new(), receipt).map_or_else(Outcome::Failed, Outcome::Executed),
             &self.view,
@@ -392,8 +395,8 @@ impl Coordinator {
     fn scan(&mut self, mut requester: Requester, request: ScanRequest, now: Now, out: &mut Outbox) {
         let admitted =
             self.admit(&requester, now).and_then(|by| Ok((by, validate_scan(&mut self.view, &request)?)));
-        let (answer_by, (served, plan)) = match admitted {
-            Ok(order) => order,
+        let (answer_by, (keyspace_info, plan)) = match admitted {
+            Ok(valid) => valid,
             Err(failure) => return self.answer(requester, Outcome::Failed(failure), now, out),
         };
         requester.keyspace = Some(request.keys.keyspace);
@@ -403,7 +406,7 @@ impl Coordinator {
         }
         let op = self.view.next_number();
         self.pages.push(op);
-        let mut page = Box::new(ScanPage::new(op, now.tick, answer_by, request, served, plan));
+        let mut page = Box::new(ScanPage::new(op, now.tick, answer_by, request, keyspace_info, plan));
         let progress = page.on(Input::Timeout, &mut Cx { view: &mut self.view, now, out });
         self.add(op, requester, page, progress, now, out);
     }

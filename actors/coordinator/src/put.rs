@@ -56,7 +56,7 @@ pub(crate) struct Put {
 pub(crate) struct ValidatedPut {
     pub op: OpNumber,
     pub answer_by: Tick,
-    pub served: KeyspaceInfo,
+    pub keyspace_info: KeyspaceInfo,
     pub request: PutRequest,
     pub seen: Supersedes,
     pub plan: Plan,
@@ -65,13 +65,13 @@ pub(crate) struct ValidatedPut {
 
 impl Put {
     /// Starts minting, unless the live nodes cannot meet the consistency level.
-    pub fn start(order: ValidatedPut, cx: &mut Cx<'_>) -> (Put, Progress) {
-        let ValidatedPut { op, answer_by, served, request, seen, plan, minters } = order;
+    pub fn start(validated: ValidatedPut, cx: &mut Cx<'_>) -> (Put, Progress) {
+        let ValidatedPut { op, answer_by, keyspace_info, request, seen, plan, minters } = validated;
         let source = Source::Put { rid: request.rid, issued: request.issued, is_retry: request.retry };
         let mut put = Put {
             answer_by,
-            keyspace: served.id,
-            write: QuorumWrite::new(op, answer_by, source, served, plan, request.key.clone(), cx.view),
+            keyspace: keyspace_info.id,
+            write: QuorumWrite::new(op, answer_by, source, keyspace_info, plan, request.key.clone(), cx.view),
             request,
             seen,
             minters,
@@ -194,10 +194,10 @@ impl Put {
         &mut self,
         node: NodeId,
         attempt: Attempt,
-        answer: Setback,
+        setback: Setback,
         cx: &mut Cx<'_>,
     ) -> Progress {
-        if !self.minting.answered(node, attempt, answer) || self.is_minted() {
+        if !self.minting.answered(node, attempt, setback) || self.is_minted() {
             return Progress::Wait;
         }
         self.advance(cx)

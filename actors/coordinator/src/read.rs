@@ -50,7 +50,7 @@ pub(crate) struct QuorumRead {
     op: OpNumber,
     answer_by: Tick,
     attempt: Attempt,
-    served: KeyspaceInfo,
+    keyspace_info: KeyspaceInfo,
     key: Key,
     plan: Plan,
     scope: Scope,
@@ -81,7 +81,7 @@ impl QuorumRead {
     pub fn new(
         op: OpNumber,
         answer_by: Tick,
-        served: KeyspaceInfo,
+        keyspace_info: KeyspaceInfo,
         plan: Plan,
         key: Key,
         scope: Scope,
@@ -91,7 +91,7 @@ impl QuorumRead {
             op,
             answer_by,
             attempt: Attempt::default(),
-            served,
+            keyspace_info,
             key,
             plan,
             scope,
@@ -124,7 +124,7 @@ impl QuorumRead {
     }
 
     pub fn keyspace(&self) -> KeyspaceId {
-        self.served.id
+        self.keyspace_info.id
     }
 
     pub fn key(&self) -> &Key {
@@ -205,9 +205,9 @@ impl QuorumRead {
 
     /// Restarts the read if the new ring record changed the key's epoch.
     fn on_ring(&mut self, cx: &mut Cx<'_>) -> Progress<Read> {
-        let epoch = self.served.epoch(&self.plan);
+        let epoch = self.keyspace_info.epoch(&self.plan);
         match self.route(cx.view) {
-            Some((served, plan)) if served.epoch(&plan) == epoch => Progress::Wait,
+            Some((keyspace_info, plan)) if keyspace_info.epoch(&plan) == epoch => Progress::Wait,
             Some(_) | None => self.restart(cx),
         }
     }
@@ -219,7 +219,7 @@ impl QuorumRead {
     }
 
     fn route(&self, view: &mut View) -> Option<(KeyspaceInfo, Plan)> {
-        view.route(self.served.id, &self.key, self.plan.level)
+        view.route(self.keyspace_info.id, &self.key, self.plan.level)
     }
 
     fn ask_first(&mut self, cx: &mut Cx<'_>) -> Progress<Read> {
@@ -244,7 +244,7 @@ impl QuorumRead {
             self.ask(*node, if is_full { ReadMode::Full } else { ReadMode::Digest }, cx);
         }
         if let Some(node) = probe_target(count, &self.candidates, cx.now.tick, cx.view) {
-            let place = cx.view.place(self.served.id, &self.plan);
+            let place = cx.view.place(self.keyspace_info.id, &self.plan);
             cx.view.probe(node, self.header(), place, &self.key, cx.now.tick, cx.out);
         }
         self.expect(cx);
@@ -257,7 +257,7 @@ impl QuorumRead {
         if self.restarts >= RESTARTS_MAX {
             return Progress::Failed(self.failure(cx.view));
         }
-        (self.served, self.plan) = route;
+        (self.keyspace_info, self.plan) = route;
         self.restarts += 1;
         self.attempt = self.attempt.next();
         self.requests = Requests::default();
@@ -272,7 +272,7 @@ impl QuorumRead {
     fn ask(&mut self, node: NodeId, want: ReadMode, cx: &mut Cx<'_>) {
         let want = if self.scope == Scope::Stamp { ReadMode::Stamp } else { want };
         self.requests.asked(node, want, cx.now.tick);
-        let place = cx.view.place(self.served.id, &self.plan);
+        let place = cx.view.place(self.keyspace_info.id, &self.plan);
         let request = ReplicaRequest::ReadState { place, key: self.key.clone(), want };
         cx.view.ask(node, self.header(), request, cx.out);
     }
@@ -448,11 +448,11 @@ impl QuorumRead {
     }
 
     fn is_strict(&self) -> bool {
-        !self.served.is_sloppy()
+        !self.keyspace_info.is_sloppy()
     }
 
     fn header(&self) -> RequestHeader {
-        let epoch = self.served.epoch(&self.plan);
+        let epoch = self.keyspace_info.epoch(&self.plan);
         RequestHeader { op: self.op, attempt: self.attempt, epoch, deadline: self.answer_by }
     }
 }

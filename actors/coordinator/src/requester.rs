@@ -58,8 +58,13 @@ impl Requester {
     }
 
     fn send(self, body: Body, view: &View, out: &mut Outbox) {
-        let from = view.address();
-        let step = view.step();
-        out.send(Envelope { from, to: self.address, op: self.op, step, deadline: self.deadline, body });
+        out.send(Envelope {
+            from: view.address(),
+            to: self.address,
+            op: self.op,
+            step: view.ring_version(),
+            deadline: self.deadline,
+            body,
+        });
     }
 }

@@ -71,7 +71,7 @@ pub(crate) struct Plan {
 /// The part of a plan that partitions with the same replicas share.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Quorum {
-    pub step: RingVersion,
+    pub ring_version: RingVersion,
     /// The epoch of the replica set.
     epoch: RingVersion,
     pub level: Level,
@@ -168,7 +168,7 @@ impl Ring {
                 });
                 profiles.len() - 1
             });
-            let served = KeyspaceInfo {
+            let keyspace_info = KeyspaceInfo {
                 id: keyspace.id,
                 profile,
                 read: keyspace.read,
@@ -181,7 +181,7 @@ impl Ring {
                 is_linearizable: record.is_linearizable(keyspace.id),
                 since: keyspace.since,
             };
-            keyspaces.insert(keyspace.name.clone(), served);
+            keyspaces.insert(keyspace.name.clone(), keyspace_info);
         }
         Ring { record, dc, keyspaces, profiles }
     }
@@ -195,13 +195,18 @@ impl Ring {
     }
 
     /// The route of a key at a consistency level.
-    pub fn plan(&mut self, served: &KeyspaceInfo, key: &Key, level: Level) -> Plan {
-        self.partition_plan(served, self.record.partition_of(served.id, key), level)
+    pub fn plan(&mut self, keyspace_info: &KeyspaceInfo, key: &Key, level: Level) -> Plan {
+        self.partition_plan(keyspace_info, self.record.partition_of(keyspace_info.id, key), level)
     }
 
     /// The route of a partition's keys at a consistency level.
-    pub fn partition_plan(&mut self, served: &KeyspaceInfo, partition: PartitionId, level: Level) -> Plan {
-        let quorum = match self.profiles.get_mut(served.profile) {
+    pub fn partition_plan(
+        &mut self,
+        keyspace_info: &KeyspaceInfo,
+        partition: PartitionId,
+        level: Level,
+    ) -> Plan {
+        let quorum = match self.profiles.get_mut(keyspace_info.profile) {
             Some(profile) => profile.quorum(&self.record, &self.dc, partition, level),
             None => Arc::new(Quorum::nowhere(self.record.step, level)),
         };
@@ -260,7 +265,7 @@ impl Quorum {
             Some(Requirement::of_row(row, strict_replicas(row.len(), read)))
         };
         Quorum {
-            step: record.step,
+            ring_version: record.step,
             epoch: record.placement.epoch(profile, partition).unwrap_or_default(),
             level,
             remote_dcs: remote_dcs(&rows, dc),
@@ -272,11 +277,11 @@ impl Quorum {
     }
 
     /// The quorum of a partition without replicas.
-    fn nowhere(step: RingVersion, level: Level) -> Quorum {
+    fn nowhere(ring_version: RingVersion, level: Level) -> Quorum {
         let none = UnsatisfiableLevel::Count { asked: 1, there: 0 };
         Quorum {
-            step,
-            epoch: step,
+            ring_version,
+            epoch: ring_version,
             level,
             replicas: Vec::new(),
             remote_dcs: Vec::new(),
@@ -359,11 +364,11 @@ mod tests {
         // Three replicas have six orders.
         for (members, shared_max) in [(3, 3 * 6), (20, SHARED_QUORUMS_MAX)] {
             let mut ring = ring_of(members);
-            let served = ring.keyspace(&KeyspaceName::default()).unwrap();
+            let keyspace_info = ring.keyspace(&KeyspaceName::default()).unwrap();
             for (n, level) in (0..5_000).zip((1..=5).map(Level::Count).cycle()) {
                 let key = Key::new(format!("{n}")).unwrap();
-                let plan = ring.plan(&served, &key, level);
-                let partition = ring.record.partition_of(served.id, &key);
+                let plan = ring.plan(&keyspace_info, &key, level);
+                let partition = ring.record.partition_of(keyspace_info.id, &key);
                 let fresh = Quorum::make(&ring.record, &ring.profiles[0].factor, &ring.dc, partition, level);
                 assert_eq!((plan.partition, &*plan), (partition, &fresh));
             }

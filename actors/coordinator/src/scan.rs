@@ -52,7 +52,7 @@ pub(crate) struct ScanPage {
     op: OpNumber,
     answer_by: Tick,
     request: ScanRequest,
-    served: KeyspaceInfo,
+    keyspace_info: KeyspaceInfo,
     plan: Plan,
     late_after_us: u64,
     /// Until this time, the page awaits replicas beyond those that the level requires.
@@ -97,17 +97,17 @@ impl ScanPage {
         starts_at: Tick,
         answer_by: Tick,
         mut request: ScanRequest,
-        served: KeyspaceInfo,
+        keyspace_info: KeyspaceInfo,
         plan: Plan,
     ) -> ScanPage {
         // A majority of a linearizable keyspace's replicas has every acknowledged write.
-        request.all_reachable &= !served.is_linearizable;
+        request.all_reachable &= !keyspace_info.is_linearizable;
         let timeout_us = answer_by.since_us(starts_at);
         let stops_waiting_at = starts_at.plus_us(timeout_us - timeout_us / SURPLUS_WAIT_PARTS);
         ScanPage {
             op,
             answer_by,
-            served,
+            keyspace_info,
             plan,
             late_after_us: timeout_us / LATE_PARTS,
             awaits_all_until: request.all_reachable.then_some(stops_waiting_at),
@@ -214,9 +214,9 @@ impl ScanPage {
 
     /// Restarts the page if the new ring record changed its epoch.
     fn on_ring(&mut self, cx: &mut Cx<'_>) -> Progress {
-        let epoch = self.served.epoch(&self.plan);
+        let epoch = self.keyspace_info.epoch(&self.plan);
         match validate_scan(cx.view, &self.request) {
-            Ok((served, plan)) if served.epoch(&plan) == epoch => Progress::Wait,
+            Ok((keyspace_info, plan)) if keyspace_info.epoch(&plan) == epoch => Progress::Wait,
             Ok(_) | Err(_) => self.start(cx),
         }
     }
@@ -229,7 +229,7 @@ impl ScanPage {
         if self.attempt > Attempt(RESTARTS_MAX) {
             return Progress::Failed(self.timed_out());
         }
-        (self.served, self.plan) = match validate_scan(cx.view, &self.request) {
+        (self.keyspace_info, self.plan) = match validate_scan(cx.view, &self.request) {
             Ok(route) => route,
             Err(failure) => return Progress::Failed(failure),
         };
@@ -242,7 +242,7 @@ impl ScanPage {
         }
         self.sources =
             nodes.into_iter().map(|node| Source { node, status: Status::Unasked, retries: 0 }).collect();
-        self.gc_generation = cx.view.place(self.served.id, &self.plan).gc_generation;
+        self.gc_generation = cx.view.place(self.keyspace_info.id, &self.plan).gc_generation;
         self.attempt = self.attempt.next();
         self.starts_at = None;
         self.states = States::default();
@@ -344,7 +344,7 @@ impl ScanPage {
     }
 
     fn header(&self) -> RequestHeader {
-        let epoch = self.served.epoch(&self.plan);
+        let epoch = self.keyspace_info.epoch(&self.plan);
         RequestHeader { op: self.op, attempt: self.attempt, epoch, deadline: self.answer_by }
     }
 

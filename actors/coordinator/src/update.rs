@@ -148,7 +148,7 @@ impl Updates {
         match next {
             Next::Wait => self.calls.insert(call.op, call.wakes_at().max(cx.now.tick.plus_us(1)), call),
             Next::Execute => {
-                let id = (call.update.served.id, call.update.key.clone());
+                let id = (call.update.keyspace_info.id, call.update.key.clone());
                 let op = *self.by_key.entry(id).or_insert_with_key(|id| {
                     let op = cx.view.next_number();
                     self.executors.insert(op, NEVER, Box::new(Executor::new(op, id.clone())));

@@ -18,7 +18,7 @@ use anser_proto::{Capability, replace};
 /// Validates a put, and returns its route and the versions that it supersedes.
 pub(crate) fn validate_put(
     view: &mut View,
-    served: &KeyspaceInfo,
+    keyspace_info: &KeyspaceInfo,
     request: &PutRequest,
 ) -> Result<(Plan, Supersedes), Failure> {
     let limit = view.config.value_bytes_max;
@@ -27,7 +27,7 @@ pub(crate) fn validate_put(
     if body_bytes(&request.body) > limit {
         return Err(too_large(limit));
     }
-    let plan = ring.plan(served, &request.key, request.level.unwrap_or(served.write));
+    let plan = ring.plan(keyspace_info, &request.key, request.level.unwrap_or(keyspace_info.write));
     if let Err(why) = &plan.need {
         return Err(unmeetable(*why));
     }
@@ -36,13 +36,14 @@ pub(crate) fn validate_put(
         ContextArg::Blind | ContextArg::Sibling => None,
     };
     let seen = match read_token {
-        None => seen(ring, served, request)?,
+        None => seen(ring, keyspace_info, request)?,
         Some(_) if !supports_replace => return Err(Failure::NotReady),
         Some("") => Supersedes::Present,
         Some(replace::ORDERED) => Supersedes::Ordered,
         // The token only forces a timestamp after its versions. The watermark then supersedes those, and also
         // the older ones that the read has missed.
-        Some(text) => match Token::open_newest(text, &ring.record().mac_keys, served.id, &request.key) {
+        Some(text) => match Token::open_newest(text, &ring.record().mac_keys, keyspace_info.id, &request.key)
+        {
             Ok(newest) if request.issued <= newest => return Err(behind(newest)),
             Ok(_) => Supersedes::Present,
             Err(why) => return Err(Failure::BadContext(why.to_string())),
@@ -53,11 +54,11 @@ pub(crate) fn validate_put(
 
 /// The expiry time of a write: its own, or else by the keyspace's TTL. The TTL counts from the first
 /// attempt's timestamp, so that all retries agree, unless that had to follow one from a wrong clock.
-pub(crate) fn expiry(served: &KeyspaceInfo, request: &PutRequest, now_ms: u64) -> Option<u64> {
+pub(crate) fn expiry(keyspace_info: &KeyspaceInfo, request: &PutRequest, now_ms: u64) -> Option<u64> {
     match request.body {
-        Body::Value(_) => {
-            request.expires.or_else(|| Some(request.issued.time_ms(now_ms).saturating_add(served.ttl_ms?)))
-        }
+        Body::Value(_) => request
+            .expires
+            .or_else(|| Some(request.issued.time_ms(now_ms).saturating_add(keyspace_info.ttl_ms?))),
         Body::Tombstone => request.expires,
     }
 }
@@ -65,13 +66,13 @@ pub(crate) fn expiry(served: &KeyspaceInfo, request: &PutRequest, now_ms: u64) -
 /// Validates a get or a request of read commands, and returns its route.
 pub(crate) fn validate_get(
     view: &mut View,
-    served: &KeyspaceInfo,
+    keyspace_info: &KeyspaceInfo,
     request: &GetRequest,
     commands: Option<&[Command]>,
 ) -> Result<Plan, Failure> {
     check_limits(commands.unwrap_or_default(), view.config.value_bytes_max)?;
     let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
-    let plan = ring.plan(served, &request.key, request.level.unwrap_or(served.read));
+    let plan = ring.plan(keyspace_info, &request.key, request.level.unwrap_or(keyspace_info.read));
     match &plan.need {
         Ok(_) => Ok(plan),
         Err(why) => Err(unmeetable(*why)),
@@ -88,48 +89,53 @@ pub(crate) fn validate_scan(view: &mut View, request: &ScanRequest) -> Result<(K
         return Err(Failure::NotReady);
     }
     // Grants were checked by name, so the ID must be that keyspace's.
-    let served = ring.keyspace(&request.keyspace).filter(|served| served.id == keys.keyspace);
-    let served = served.ok_or(Failure::UnknownKeyspace)?;
+    let keyspace_info =
+        ring.keyspace(&request.keyspace).filter(|keyspace_info| keyspace_info.id == keys.keyspace);
+    let keyspace_info = keyspace_info.ok_or(Failure::UnknownKeyspace)?;
     if keys.partition.0 >= ring.record().partitions || keys.first > keys.last {
         return Err(Failure::BadContext("the scan's range is outside the ring".to_string()));
     }
-    let level = if served.is_linearizable { Level::Quorum } else { request.level.unwrap_or(served.read) };
-    let plan = ring.partition_plan(&served, keys.partition, level);
+    let level = if keyspace_info.is_linearizable {
+        Level::Quorum
+    } else {
+        request.level.unwrap_or(keyspace_info.read)
+    };
+    let plan = ring.partition_plan(&keyspace_info, keys.partition, level);
     match &plan.need {
-        Ok(_) => Ok((served, plan)),
+        Ok(_) => Ok((keyspace_info, plan)),
         Err(why) => Err(unmeetable(*why)),
     }
 }
 
 /// The versions that a write supersedes, from its context or the keyspace's rule for blind writes.
-fn seen(ring: &Ring, served: &KeyspaceInfo, request: &PutRequest) -> Result<Supersedes, Failure> {
+fn seen(ring: &Ring, keyspace_info: &KeyspaceInfo, request: &PutRequest) -> Result<Supersedes, Failure> {
     match &request.context {
         // The value is probably the rendering of a counter or collection, which must not be written back.
         ContextArg::Token(text)
-            if served.conflicts == Conflicts::LastWriteWins && Token::is_read_only(text) =>
+            if keyspace_info.conflicts == Conflicts::LastWriteWins && Token::is_read_only(text) =>
         {
             Err(Failure::BadContext(BadToken::ReadOnly.to_string()))
         }
         // The context is irrelevant: the later write wins.
-        _ if served.conflicts == Conflicts::LastWriteWins => Ok(Supersedes::Present),
+        _ if keyspace_info.conflicts == Conflicts::LastWriteWins => Ok(Supersedes::Present),
         ContextArg::Sibling => Ok(Supersedes::Nothing),
-        ContextArg::Blind => match served.blind {
+        ContextArg::Blind => match keyspace_info.blind {
             Blind::Supersede => Ok(Supersedes::Present),
             Blind::Sibling => Ok(Supersedes::Nothing),
             Blind::Reject => Err(Failure::ContextNeeded),
         },
-        ContextArg::Token(text) => open_token(ring, served, request, text),
+        ContextArg::Token(text) => open_token(ring, keyspace_info, request, text),
     }
 }
 
 /// The versions that a token covers. The write's timestamp must be after all of them.
 fn open_token(
     ring: &Ring,
-    served: &KeyspaceInfo,
+    keyspace_info: &KeyspaceInfo,
     request: &PutRequest,
     text: &str,
 ) -> Result<Supersedes, Failure> {
-    let token = Token::open(text, &ring.record().mac_keys, served.id, &request.key);
+    let token = Token::open(text, &ring.record().mac_keys, keyspace_info.id, &request.key);
     match token.map(Token::into_supersedes).map_err(|why| Failure::BadContext(why.to_string()))? {
         Supersedes::Token { clocks, .. } if request.issued <= clocks.newest => Err(behind(clocks.newest)),
         seen => Ok(seen),

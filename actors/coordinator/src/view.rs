@@ -84,12 +84,12 @@ impl View {
     /// A key's current route, or `None` if its keyspace was dropped.
     pub fn route(&mut self, keyspace: KeyspaceId, key: &Key, level: Level) -> Option<(KeyspaceInfo, Plan)> {
         let ring = self.ring.as_mut()?;
-        let served = ring.keyspace(&ring.record().keyspace_by_id(keyspace)?.name)?;
-        Some((served, ring.plan(&served, key, level)))
+        let keyspace_info = ring.keyspace(&ring.record().keyspace_by_id(keyspace)?.name)?;
+        Some((keyspace_info, ring.plan(&keyspace_info, key, level)))
     }
 
     /// The adopted ring version, or 0 without a record.
-    pub fn step(&self) -> RingVersion {
+    pub fn ring_version(&self) -> RingVersion {
         self.ring.as_ref().map_or(RingVersion(0), |ring| ring.record().step)
     }
 

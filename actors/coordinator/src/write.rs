@@ -48,7 +48,7 @@ pub(crate) struct QuorumWrite {
     answer_by: Tick,
     attempt: Attempt,
     source: Source,
-    served: KeyspaceInfo,
+    keyspace_info: KeyspaceInfo,
     key: Key,
     plan: Plan,
     /// The replicas on which a strict read needs the state, if the write level does not imply them (I-9).
@@ -73,7 +73,7 @@ impl QuorumWrite {
         op: OpNumber,
         answer_by: Tick,
         source: Source,
-        served: KeyspaceInfo,
+        keyspace_info: KeyspaceInfo,
         plan: Plan,
         key: Key,
         view: &mut View,
@@ -83,7 +83,7 @@ impl QuorumWrite {
             answer_by,
             attempt: Attempt::default(),
             source,
-            served,
+            keyspace_info,
             key,
             plan,
             read_need: None,
@@ -115,7 +115,7 @@ impl QuorumWrite {
 
     /// Addresses the key in the highest known GC generation.
     pub fn place(&self, view: &View) -> KeyLocation {
-        view.place(self.served.id, &self.plan)
+        view.place(self.keyspace_info.id, &self.plan)
     }
 
     /// The header of a request whose replies must be distinguished from all earlier ones.
@@ -155,12 +155,12 @@ impl QuorumWrite {
     /// Follows the adopted ring record. Returns whether the key's epoch has changed, which discards all
     /// acknowledgements.
     pub fn reroute(&mut self, view: &mut View) -> Result<bool, Failure> {
-        let (served, plan) =
-            view.route(self.served.id, &self.key, self.plan.level).ok_or(Failure::UnknownKeyspace)?;
-        if served.epoch(&plan) == self.served.epoch(&self.plan) {
+        let (keyspace_info, plan) =
+            view.route(self.keyspace_info.id, &self.key, self.plan.level).ok_or(Failure::UnknownKeyspace)?;
+        if keyspace_info.epoch(&plan) == self.keyspace_info.epoch(&self.plan) {
             return Ok(false);
         }
-        self.served = served;
+        self.keyspace_info = keyspace_info;
         self.plan = plan;
         self.plan.need.as_ref().map_err(|why| unmeetable(*why))?;
         self.attempt = self.attempt.next();
@@ -190,15 +190,15 @@ impl QuorumWrite {
     }
 
     fn adopt_route(&mut self, view: &mut View) {
-        self.is_sloppy = self.served.is_sloppy() && view.supports_hints();
+        self.is_sloppy = self.keyspace_info.is_sloppy() && view.supports_hints();
         self.read_need = None;
         let Source::Update { read, allows_fallbacks } = self.source else { return };
         self.is_sloppy &= allows_fallbacks;
-        if let Some(ring) = view.ring.as_mut().filter(|_| !self.served.is_sloppy()) {
+        if let Some(ring) = view.ring.as_mut().filter(|_| !self.keyspace_info.is_sloppy()) {
             let is_implied = |need: &Requirement| {
                 read == self.plan.level && self.need().is_some_and(|write| need.total() <= write.total())
             };
-            let need = ring.partition_plan(&self.served, self.plan.partition, read).durable.clone();
+            let need = ring.partition_plan(&self.keyspace_info, self.plan.partition, read).durable.clone();
             self.read_need = need.filter(|need| !is_implied(need));
         }
     }
@@ -244,7 +244,7 @@ impl QuorumWrite {
         }
         let is_durable = matches!(reply, ReplicaReply::Durable);
         let is_held =
-            matches!(reply, ReplicaReply::InMemory) && self.served.durability == Durability::Interval;
+            matches!(reply, ReplicaReply::InMemory) && self.keyspace_info.durability == Durability::Interval;
         if is_durable || is_held { self.on_ack(from.node, attempt, is_durable, cx) } else { Progress::Wait }
     }
 
@@ -375,7 +375,7 @@ impl QuorumWrite {
     }
 
     fn header(&self) -> RequestHeader {
-        let epoch = self.served.epoch(&self.plan);
+        let epoch = self.keyspace_info.epoch(&self.plan);
         RequestHeader { op: self.op, attempt: self.attempt, epoch, deadline: self.answer_by }
     }
 }

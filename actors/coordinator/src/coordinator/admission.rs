@@ -25,7 +25,7 @@ pub(super) struct Demand<'a> {
 #[derive(Clone, Copy)]
 pub(super) struct Admitted {
     pub answer_by: Tick,
-    pub served: KeyspaceInfo,
+    pub keyspace_info: KeyspaceInfo,
 }
 
 impl Coordinator {
@@ -49,19 +49,19 @@ impl Coordinator {
         out: &mut Outbox,
     ) -> Option<Admitted> {
         let admitted = self.admit(requester, now).and_then(|answer_by| {
-            let served = self.view.keyspace(demand.keyspace)?;
+            let keyspace_info = self.view.keyspace(demand.keyspace)?;
             if requester.is_client() {
-                let class = class(requester.kind, demand.level, &served);
+                let class = class(requester.kind, demand.level, &keyspace_info);
                 requester.permit =
                     Some(self.view.shedder.admit(class, demand.bytes).ok_or(Failure::Overloaded)?);
             }
-            Ok(Admitted { answer_by, served })
+            Ok(Admitted { answer_by, keyspace_info })
         });
         admitted.map_err(|failure| self.answer(*requester, Outcome::Failed(failure), now, out)).ok()
     }
 }
 
-fn class(kind: Op, level: Option<Level>, served: &KeyspaceInfo) -> Class {
-    let default = if kind == Op::Get { served.read } else { served.write };
-    Class::of(kind, if served.is_linearizable { Level::Quorum } else { level.unwrap_or(default) })
+fn class(kind: Op, level: Option<Level>, keyspace_info: &KeyspaceInfo) -> Class {
+    let default = if kind == Op::Get { keyspace_info.read } else { keyspace_info.write };
+    Class::of(kind, if keyspace_info.is_linearizable { Level::Quorum } else { level.unwrap_or(default) })
 }

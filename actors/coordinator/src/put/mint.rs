@@ -154,13 +154,13 @@ impl Minting {
     }
 
     /// Records a negative reply. Returns false for a late or duplicate one.
-    pub fn answered(&mut self, node: NodeId, attempt: Attempt, answer: Setback) -> bool {
+    pub fn answered(&mut self, node: NodeId, attempt: Attempt, setback: Setback) -> bool {
         let waited = |sent: &&mut MintAttempt| {
             sent.node == node && sent.attempt == attempt && sent.status == MintStatus::Waiting
         };
         let Some(attempt) = self.attempts.iter_mut().find(waited) else { return false };
         attempt.status = MintStatus::Nothing;
-        match answer {
+        match setback {
             Setback::Elsewhere(failure) => self.failure = Some(failure),
             Setback::Again => {
                 self.failure = Some(Failure::NotReady);

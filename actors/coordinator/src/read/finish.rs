@@ -94,7 +94,7 @@ impl QuorumRead {
     fn store(&self, repair: &Repair, node: NodeId, cx: &mut Cx<'_>) {
         let place = KeyLocation {
             gc_generation: repair.replication.gc_generation(),
-            ..cx.view.place(self.served.id, &self.plan)
+            ..cx.view.place(self.keyspace_info.id, &self.plan)
         };
         let state = repair.replication.state().clone();
         let request = ReplicaRequest::StoreState { place, key: self.key.clone(), state };
@@ -147,7 +147,7 @@ impl QuorumRead {
                 self.answers.nodes().filter(|node| self.plan.is_current_replica(node)).count(),
             ),
             fallbacks: count_u8(self.answers.nodes().filter(|node| !self.plan.is_replica(node)).count()),
-            step: self.plan.step,
+            step: self.plan.ring_version,
             level: self.plan.level,
         };
         let is_held_locally = self.answers.with_digest(digest, true).any(|node| node == view.config.me);

@@ -17,7 +17,7 @@ const PATIENCE_PARTS: u64 = 2;
 
 impl QuorumRead {
     pub(super) fn is_sloppy(&self, view: &View) -> bool {
-        self.allows_fallbacks && self.served.is_sloppy() && view.supports_hints()
+        self.allows_fallbacks && self.keyspace_info.is_sloppy() && view.supports_hints()
     }
 
     pub(super) fn fallback_time(&self, now: Tick) -> Tick {

@@ -233,12 +233,12 @@ impl Call {
     ) -> Next {
         match result {
             Ok(replies) => Next::Done(Ok(replies)),
-            Err(answer) => {
+            Err(setback) => {
                 // The failures of forwards were dropped while the proposer had the call.
                 self.is_proposed = self.may_be_proposed();
                 self.forwards.clear();
                 self.tried.push(cx.view.config.me);
-                self.on_undecided(answer, preference, cx)
+                self.on_undecided(setback, preference, cx)
             }
         }
     }
@@ -311,7 +311,7 @@ impl Call {
         let Some(Forward { sent, .. }) = self.forwards.extract_if(.., is_answered).next() else {
             return Next::Wait;
         };
-        let answer = match answer {
+        let setback = match answer {
             Answer::Forwarded(ClientReply { outcome: Outcome::Executed(executed), clock }) => {
                 cx.view.learn_stamp(clock);
                 preference.sample(node, cx.now.tick.since_us(sent));
@@ -340,15 +340,15 @@ impl Call {
         };
         if self.patience.is_some_and(|patience| patience.forward.attempt != attempt) {
             // A later attempt is in flight.
-            self.is_proposed |= answer == Setback::Open;
+            self.is_proposed |= setback == Setback::Open;
             return Next::Wait;
         }
-        self.on_undecided(answer, preference, cx)
+        self.on_undecided(setback, preference, cx)
     }
 
     /// Continues after an attempt that brought no result.
-    fn on_undecided(&mut self, answer: Setback, preference: &Preference, cx: &mut Cx<'_>) -> Next {
-        self.failure = Some(match answer {
+    fn on_undecided(&mut self, setback: Setback, preference: &Preference, cx: &mut Cx<'_>) -> Next {
+        self.failure = Some(match setback {
             Setback::Final(failure) => return self.fail(failure),
             Setback::Elsewhere(failure) => failure,
             Setback::Again => Failure::NotReady,

@@ -423,9 +423,9 @@ impl Proposer {
     }
 
     /// Abandons the current stage, and returns all calls.
-    fn give_up(&mut self, answer: Setback) {
+    fn give_up(&mut self, setback: Setback) {
         self.abandon();
-        self.batches.give_up(|_, _| Some(answer.clone()));
+        self.batches.give_up(|_, _| Some(setback.clone()));
     }
 
     fn abandon(&mut self) {

@@ -47,19 +47,19 @@ impl Validated {
     /// Commands from a client, another coordinator, or an actor of this node.
     pub fn execute(
         view: &mut View,
-        served: &KeyspaceInfo,
+        keyspace_info: &KeyspaceInfo,
         execute: ExecuteRequest,
         from: Role,
     ) -> Result<Validated, Failure> {
         let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
         let form = if from == Role::Replica { Form::GcRead } else { Form::Execute };
-        Validated { form, target: Target::new(ring, served, execute.key)?, request: execute.request }
+        Validated { form, target: Target::new(ring, keyspace_info, execute.key)?, request: execute.request }
             .within_limits(view)
     }
 
-    pub fn put(view: &mut View, served: &KeyspaceInfo, put: PutRequest) -> Result<Validated, Failure> {
+    pub fn put(view: &mut View, keyspace_info: &KeyspaceInfo, put: PutRequest) -> Result<Validated, Failure> {
         let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
-        let condition = condition(ring, served.id, &put)?;
+        let condition = condition(ring, keyspace_info.id, &put)?;
         let expiry = match put.expires {
             None => Expiry::KeyspaceDefault,
             Some(EXPIRES_NEVER) => Expiry::Never,
@@ -70,13 +70,13 @@ impl Validated {
             Body::Tombstone => Command::Delete { condition },
         };
         let request = Request { rid: put.rid, issued: put.issued, retry: put.retry, commands: vec![command] };
-        Validated { form: Form::Put, target: Target::new(ring, served, put.key)?, request }
+        Validated { form: Form::Put, target: Target::new(ring, keyspace_info, put.key)?, request }
             .within_limits(view)
     }
 
-    pub fn get(view: &mut View, served: &KeyspaceInfo, key: Key) -> Result<Validated, Failure> {
+    pub fn get(view: &mut View, keyspace_info: &KeyspaceInfo, key: Key) -> Result<Validated, Failure> {
         let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
-        Ok(Validated { form: Form::Get, target: Target::new(ring, served, key)?, request: read() })
+        Ok(Validated { form: Form::Get, target: Target::new(ring, keyspace_info, key)?, request: read() })
     }
 
     fn within_limits(self, view: &mut View) -> Result<Validated, Failure> {
@@ -141,7 +141,8 @@ fn outcome(call: &Call, mut replies: Vec<Reply>, view: &View) -> Result<Outcome,
     match (call.form, replies.as_mut_slice()) {
         (Form::Execute | Form::GcRead, _) => {
             let (replicas, durable) = participants(&call.target);
-            let receipt = Receipt { replicas, durable, fallbacks: 0, step: call.target.plan.step };
+            let receipt =
+                Receipt { replicas, durable, fallbacks: 0, ring_version: call.target.plan.ring_version };
             let failure = |too_large| if call.request.is_read() { too_large } else { call.unknown() };
             executed(replies, receipt).map(Outcome::Executed).map_err(failure)
         }
@@ -153,7 +154,7 @@ fn outcome(call: &Call, mut replies: Vec<Reply>, view: &View) -> Result<Outcome,
                 replicas,
                 answered,
                 fallbacks: 0,
-                step: call.target.plan.step,
+                step: call.target.plan.ring_version,
                 level: Level::Quorum,
             };
             Ok(Outcome::Get(GetReply {
@@ -174,8 +175,13 @@ fn outcome(call: &Call, mut replies: Vec<Reply>, view: &View) -> Result<Outcome,
 
 fn written(call: &Call, revision: Option<Revision>, view: &View) -> Result<Outcome, Failure> {
     let (replicas, durable) = participants(&call.target);
-    let receipt =
-        PutReceipt { replicas, durable, fallbacks: 0, step: call.target.plan.step, level: Level::Quorum };
+    let receipt = PutReceipt {
+        replicas,
+        durable,
+        fallbacks: 0,
+        step: call.target.plan.ring_version,
+        level: Level::Quorum,
+    };
     Ok(Outcome::Put(PutReply { context: token(call, revision, false, view)?, receipt }))
 }
 

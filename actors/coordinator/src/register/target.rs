@@ -24,26 +24,27 @@ pub(super) struct Target {
 }
 
 impl Target {
-    pub fn new(ring: &mut Ring, served: &KeyspaceInfo, key: Key) -> Result<Target, Failure> {
-        if !served.is_linearizable {
+    pub fn new(ring: &mut Ring, keyspace_info: &KeyspaceInfo, key: Key) -> Result<Target, Failure> {
+        if !keyspace_info.is_linearizable {
             return Err(Failure::NotLinearizable);
         }
-        let plan = ring.plan(served, &key, Level::Quorum);
+        let plan = ring.plan(keyspace_info, &key, Level::Quorum);
         match &plan.need {
-            Ok(_) => Ok(Target { keyspace: served.id, key, epoch: served.epoch(&plan), plan }),
+            Ok(_) => Ok(Target { keyspace: keyspace_info.id, key, epoch: keyspace_info.epoch(&plan), plan }),
             Err(why) => Err(unmeetable(*why)),
         }
     }
 
     fn by_id(view: &mut View, keyspace: KeyspaceId, key: Key) -> Result<Target, Failure> {
         let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
-        let served = ring.record().keyspace_by_id(keyspace).and_then(|found| ring.keyspace(&found.name));
-        Target::new(ring, &served.ok_or(Failure::UnknownKeyspace)?, key)
+        let keyspace_info =
+            ring.record().keyspace_by_id(keyspace).and_then(|found| ring.keyspace(&found.name));
+        Target::new(ring, &keyspace_info.ok_or(Failure::UnknownKeyspace)?, key)
     }
 
     /// Follows the adopted ring record. Returns whether the key's epoch has changed.
     pub fn refresh(&mut self, view: &mut View) -> Result<bool, Failure> {
-        if self.plan.step == view.step() {
+        if self.plan.ring_version == view.ring_version() {
             return Ok(false);
         }
         let epoch = self.epoch;

@@ -35,7 +35,7 @@ pub(super) enum Phase {
 impl ScanPage {
     /// Whether the next listing to arrive is the anchor's.
     pub(super) fn awaits_anchor(&self) -> bool {
-        self.served.is_linearizable && matches!(self.phase, Phase::Listing)
+        self.keyspace_info.is_linearizable && matches!(self.phase, Phase::Listing)
     }
 
     /// The next replica to ask as the anchor, if those asked so far are late or have refused.
@@ -81,7 +81,7 @@ impl ScanPage {
             .collect();
         let page = RegisterPage::new(states, &listings, next, Form::of(&self.request), cx.now.wall_ms);
         self.phase = Phase::Confirming { anchor, late_at: cx.now.tick.plus_us(self.late_after_us), page };
-        let place = cx.view.place(self.served.id, &self.plan);
+        let place = cx.view.place(self.keyspace_info.id, &self.plan);
         let request = RegisterRequest { place, key, action: RegisterAction::Confirm { owner } };
         cx.view.ask(anchor, self.header(), ReplicaRequest::Register(Box::new(request)), cx.out);
         Progress::Wait

@@ -68,7 +68,7 @@ impl Call {
     pub fn new(requester: Requester, answer_by: Tick, update: Update) -> Call {
         Call {
             op: 0,
-            requester: Requester { keyspace: Some(update.served.id), ..requester },
+            requester: Requester { keyspace: Some(update.keyspace_info.id), ..requester },
             answer_by,
             is_blind: requester.is_client() && is_lone_set(&update),
             handed_at: requester.since,
@@ -268,7 +268,7 @@ impl Call {
         self.stage = Stage::Forwarded(node);
         self.handed_at = cx.now.tick;
         presence.begin_forward(node);
-        let epoch = self.update.served.epoch(&self.update.write);
+        let epoch = self.update.keyspace_info.epoch(&self.update.write);
         let header =
             RequestHeader { op: self.op, attempt: Attempt::default(), epoch, deadline: self.answer_by };
         let to = Address { node, role: Role::Coordinator, slot: 0 };

@@ -206,14 +206,21 @@ impl Executor {
         let answer_by = self.batches.answer_by().ok_or(Failure::NotReady)?;
         let update = &mut self.batches.leader().ok_or(Failure::NotReady)?.update;
         update.refresh(cx.view)?;
-        let served = update.served;
+        let keyspace_info = update.keyspace_info;
         let class = update.class;
         let is_replica = update.write.is_current_replica(&me);
         self.op = cx.view.next_number();
         let source = Source::Update { read: class.read, allows_fallbacks: class.allows_fallbacks };
         let plan = update.write.clone();
-        let mut write =
-            Box::new(QuorumWrite::new(self.op, answer_by, source, served, plan, update.key.clone(), cx.view));
+        let mut write = Box::new(QuorumWrite::new(
+            self.op,
+            answer_by,
+            source,
+            keyspace_info,
+            plan,
+            update.key.clone(),
+            cx.view,
+        ));
         if !write.can_begin(cx.view) {
             return Err(cx.view.unavailable(write.plan()));
         }
@@ -225,14 +232,14 @@ impl Executor {
             key: self.id.1.clone(),
             learned: (!read.is_held_locally).then(|| read.state.encode()),
             clock: cx.view.clock(),
-            default_ttl_ms: served.ttl_ms,
+            default_ttl_ms: keyspace_info.ttl_ms,
             value_bytes_max: u64::try_from(cx.view.config.value_bytes_max).unwrap_or(u64::MAX),
             batch: if class.is_purge { Batch::Purge } else { Batch::Requests(self.batches.commands()) },
         };
         cx.view.ask(me, write.next_header(), ReplicaRequest::ApplyCommands(Box::new(request)), cx.out);
         let basis = Basis {
             receipt: read.receipt.into(),
-            durable_digest: (!served.is_sloppy()).then_some(read.digest),
+            durable_digest: (!keyspace_info.is_sloppy()).then_some(read.digest),
             is_partial: !is_replica && read.receipt.answered == 0,
         };
         self.sent_at = cx.now.tick;

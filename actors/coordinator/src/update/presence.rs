@@ -91,7 +91,7 @@ impl Presence {
         peer.probed_at = now;
         peer.timed_probe =
             peer.timed_probe.filter(|(_, sent)| now < sent.plus_ms(AVOID_MS)).or(Some((op, now)));
-        let epoch = cx.view.step();
+        let epoch = cx.view.ring_version();
         let deadline = now.plus_ms(AVOID_MS);
         let header = RequestHeader { op, attempt: Attempt::PRESENCE, epoch, deadline };
         let probe = ExecuteRequest::probe(update.keyspace.clone(), update.key.clone());

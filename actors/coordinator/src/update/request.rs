@@ -18,7 +18,7 @@ use anser_proto::{Capability, Tick};
 #[derive(Debug)]
 pub(crate) struct Update {
     pub(super) keyspace: KeyspaceName,
-    pub(super) served: KeyspaceInfo,
+    pub(super) keyspace_info: KeyspaceInfo,
     pub(super) key: Key,
     pub(super) request: Request,
     pub(super) class: Class,
@@ -40,7 +40,7 @@ impl Update {
     /// `is_purge` is true for the request of a local replica, which tombstone GC sends.
     pub fn new(
         view: &mut View,
-        served: KeyspaceInfo,
+        keyspace_info: KeyspaceInfo,
         execute: ExecuteRequest,
         is_purge: bool,
     ) -> Result<Update, Failure> {
@@ -53,40 +53,41 @@ impl Update {
             return Err(Failure::NotReady);
         }
         check_limits(&request.commands, view.config.value_bytes_max)?;
-        let supersedes = served.blind == Blind::Supersede || served.conflicts == Conflicts::LastWriteWins;
+        let supersedes =
+            keyspace_info.blind == Blind::Supersede || keyspace_info.conflicts == Conflicts::LastWriteWins;
         if !supersedes && !is_purge {
             return Err(Failure::SupersedeNeeded);
         }
         let class = match is_purge {
             true => Class { read: Level::All, write: Level::All, allows_fallbacks: false, is_purge },
             false => Class {
-                read: read_level.unwrap_or(served.read),
-                write: write_level.unwrap_or(served.write),
+                read: read_level.unwrap_or(keyspace_info.read),
+                write: write_level.unwrap_or(keyspace_info.write),
                 allows_fallbacks: !request.commands.iter().any(Command::is_conditional),
                 is_purge,
             },
         };
-        let (read, write) = plans(view, &served, &key, class)?;
+        let (read, write) = plans(view, &keyspace_info, &key, class)?;
         view.learn_stamp(request.issued);
-        Ok(Update { keyspace, served, key, request, class, read, write })
+        Ok(Update { keyspace, keyspace_info, key, request, class, read, write })
     }
 
     /// Follows the adopted ring record.
     pub(super) fn refresh(&mut self, view: &mut View) -> Result<(), Failure> {
-        if self.write.step != view.step() {
-            let served = view.keyspace(&self.keyspace)?;
-            if served.id != self.served.id {
+        if self.write.ring_version != view.ring_version() {
+            let keyspace_info = view.keyspace(&self.keyspace)?;
+            if keyspace_info.id != self.keyspace_info.id {
                 return Err(Failure::UnknownKeyspace);
             }
-            (self.read, self.write) = plans(view, &served, &self.key, self.class)?;
-            self.served = served;
+            (self.read, self.write) = plans(view, &keyspace_info, &self.key, self.class)?;
+            self.keyspace_info = keyspace_info;
         }
         Ok(())
     }
 
     /// Whether a fallback node may execute the update.
     pub(super) fn allows_fallbacks(&self) -> bool {
-        self.class.allows_fallbacks && self.served.is_sloppy()
+        self.class.allows_fallbacks && self.keyspace_info.is_sloppy()
     }
 
     /// Whether a node may execute the update.
@@ -96,8 +97,15 @@ impl Update {
 
     /// A read of the key at the update's read level.
     pub(super) fn quorum_read(&self, op: OpNumber, answer_by: Tick, scope: Scope, now: Tick) -> QuorumRead {
-        let read =
-            QuorumRead::new(op, answer_by, self.served, self.read.clone(), self.key.clone(), scope, now);
+        let read = QuorumRead::new(
+            op,
+            answer_by,
+            self.keyspace_info,
+            self.read.clone(),
+            self.key.clone(),
+            scope,
+            now,
+        );
         if self.class.allows_fallbacks { read } else { read.without_fallbacks() }
     }
 
@@ -128,10 +136,15 @@ pub(super) fn unexecuted(failure: Failure) -> Failure {
     }
 }
 
-fn plans(view: &mut View, served: &KeyspaceInfo, key: &Key, class: Class) -> Result<(Plan, Plan), Failure> {
+fn plans(
+    view: &mut View,
+    keyspace_info: &KeyspaceInfo,
+    key: &Key,
+    class: Class,
+) -> Result<(Plan, Plan), Failure> {
     let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
-    let read = ring.plan(served, key, class.read);
-    let write = ring.partition_plan(served, read.partition, class.write);
+    let read = ring.plan(keyspace_info, key, class.read);
+    let write = ring.partition_plan(keyspace_info, read.partition, class.write);
     read.need.as_ref().and(write.need.as_ref()).map_err(|why| unmeetable(*why))?;
     Ok((read, write))
 }

@@ -229,22 +229,22 @@ impl BlindSet {
             level: Some(update.class.write),
             retry: false,
         };
-        request.expires = expiry(&update.served, &request, cx.now.wall_ms);
+        request.expires = expiry(&update.keyspace_info, &request, cx.now.wall_ms);
         self.op = cx.view.next_number();
         if self.puts == 0 {
             cx.out.count(Count::Update(UpdateCount::BlindSet));
         }
         self.puts += 1;
-        let order = ValidatedPut {
+        let validated = ValidatedPut {
             op: self.op,
             answer_by: self.answer_by,
-            served: update.served,
+            keyspace_info: update.keyspace_info,
             request,
             seen,
             plan: update.write.clone(),
             minters,
         };
-        let (put, progress) = Put::start(order, cx);
+        let (put, progress) = Put::start(validated, cx);
         self.stage = Stage::Putting(Box::new(put), cx.now.tick);
         self.after_put(progress, update, cx)
     }

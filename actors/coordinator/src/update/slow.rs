@@ -92,7 +92,7 @@ impl SlowNodes {
                 op: cx.view.next_number(),
                 due: now.plus_us(now.since_us(since)).plus_us(patience_us),
                 issued: update.request.issued,
-                needs_cells: update.served.durability == Durability::Interval,
+                needs_cells: update.keyspace_info.durability == Durability::Interval,
                 has_write: false,
                 is_synced: false,
             };
@@ -132,9 +132,9 @@ impl SlowNodes {
 
 impl SyncProbe {
     fn send(&self, node: NodeId, update: &Update, cx: &mut Cx<'_>) {
-        let epoch = update.served.epoch(&update.write);
+        let epoch = update.keyspace_info.epoch(&update.write);
         let header = RequestHeader { op: self.op, attempt: Attempt::PRESENCE, epoch, deadline: self.due };
-        let place = cx.view.place(update.served.id, &update.write);
+        let place = cx.view.place(update.keyspace_info.id, &update.write);
         for want in [ReadMode::Stamp, ReadMode::Digest] {
             let request = ReplicaRequest::ReadState { place, key: update.key.clone(), want };
             cx.view.ask(node, header, request, cx.out);

@@ -70,7 +70,7 @@ impl QuorumWrite {
             replicas: count_u8(self.plan.current_replicas().count()),
             durable: count_u8(self.acks.durable().filter(|node| self.plan.is_current_replica(node)).count()),
             fallbacks: count_u8(self.fallbacks.count(|node| self.acks.has(node))),
-            step: self.plan.step,
+            step: self.plan.ring_version,
             level: self.plan.level,
         }
     }

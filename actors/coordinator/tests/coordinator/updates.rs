@@ -56,9 +56,10 @@ impl Store {
     /// A cluster of `members` nodes, and a key with these replicas in order of rank.
     fn with_executors(keyspace: &'static str, members: u8, executors: [u8; 3]) -> Store {
         let record = record(members);
-        let served = record.keyspaces.iter().find(|it| it.name == name_of(keyspace)).unwrap();
+        let definition = record.keyspaces.iter().find(|it| it.name == name_of(keyspace)).unwrap();
         let has_executors = |key: &Key| {
-            let mut sites = record.placement.sites(&served.replicas, record.partition_of(served.id, key));
+            let mut sites =
+                record.placement.sites(&definition.replicas, record.partition_of(definition.id, key));
             sites.sort_by_key(|site| executor_rank(key)(&site.node));
             sites.iter().map(|site| site.node).eq(executors.map(node))
         };

@@ -15,11 +15,17 @@ fn answer(store: &mut Store, sent: &Envelope, outcome: Outcome) -> Vec<Envelope>
 
 fn succeed(store: &mut Store, sent: &Envelope) -> Vec<Envelope> {
     let replies = vec![Reply::Integer(7)];
-    let step = RingVersion(1);
+    let ring_version = RingVersion(1);
     answer(
         store,
         sent,
-        Outcome::Executed(ExecuteReply { replies, replicas: 3, durable: 2, fallbacks: 0, step }),
+        Outcome::Executed(ExecuteReply {
+            replies,
+            replicas: 3,
+            durable: 2,
+            fallbacks: 0,
+            step: ring_version,
+        }),
     )
 }
 

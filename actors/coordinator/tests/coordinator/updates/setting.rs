@@ -40,9 +40,9 @@ fn set_is_minted_again_elsewhere_after_a_crash() {
     let again = store.rig.refuse(&mint[0], Refusal::Crashed);
     let Body::ForwardPut(put) = &again[0].body else { panic!("{again:?}") };
     assert_eq!((put.rid, put.issued, put.retry), (write.rid, write.issued, true));
-    let step = RingVersion(1);
+    let ring_version = RingVersion(1);
     let level = put.level.unwrap();
-    let receipt = PutReceipt { replicas: 3, durable: 2, fallbacks: 0, step, level };
+    let receipt = PutReceipt { replicas: 3, durable: 2, fallbacks: 0, step: ring_version, level };
     let outcome = Outcome::Put(PutReply { context: String::new(), receipt });
     let sent = store.rig.answer(&again[0], Body::ForwardPutReply(ClientReply { clock: put.issued, outcome }));
     assert_eq!(reply(&sent), Reply::Done);
