@@ -2,7 +2,7 @@
 //!
 //! A request is a [`call`]. It is answered by a fast [`read`], forwarded to the proposer that the key
 //! [prefers](preference), or queued at the local [`proposer`], which decides a batch of calls in one or two
-//! [rounds](round) of votes. [`request`] translates between calls and the messages of clients.
+//! [rounds](round) of votes. [`request`] translates the messages of clients to commands.
 //!
 //! Invariants I-30, I-33 and I-35. Deliberately absent: a leader or lease. Any replica may propose at any
 //! time, and the preference only avoids contention.
@@ -185,7 +185,7 @@ impl Registers {
             }
             Next::Done(result) => {
                 self.inflight -= 1;
-                request::answer(*call, result, cx);
+                call::outcome::answer(*call, result, cx);
             }
         }
     }

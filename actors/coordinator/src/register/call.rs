@@ -3,6 +3,8 @@
 //! Invariant (I-33): an attempt is marked as a retry if an earlier one may have been proposed, and a write is
 //! *failed* only if none of this coordinator's attempts was or will be proposed.
 
+pub(super) mod outcome;
+
 use super::answer::Answer;
 use super::preference::{Preference, SILENCE_US_MAX};
 use super::read::{FastRead, ReadStep};
