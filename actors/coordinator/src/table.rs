@@ -23,7 +23,9 @@ impl<T> Default for Table<T> {
 }
 
 impl<T> Table<T> {
-    pub fn insert(&mut self, op: OpNumber, wakes_at: Tick, entry: Box<T>) {
+    /// Adds an entry. As with [`Table::wake_by`], it wakes only after `now`.
+    pub fn insert(&mut self, op: OpNumber, wakes_at: Tick, now: Tick, entry: Box<T>) {
+        let wakes_at = wakes_at.max(now.plus_us(1));
         if wakes_at != NEVER {
             self.timers.add(wakes_at, op);
         }

@@ -3,7 +3,7 @@
 //! Invariant (I-33): an attempt is marked as a retry if an earlier one may have been proposed, and a write is
 //! *failed* only if none of this coordinator's attempts was or will be proposed.
 
-pub(super) mod outcome;
+mod outcome;
 
 use super::answer::Answer;
 use super::preference::{Preference, SILENCE_US_MAX};
@@ -11,8 +11,10 @@ use super::read::{FastRead, ReadStep};
 use super::request::{Form, Validated};
 use super::target::{Target, transfer_us};
 use crate::config::{MARGIN_US_MAX, RESTARTS_MAX};
+use crate::dispatcher::{self, KeyId, Routed};
 use crate::failure::{Setback, classify_forward_failure, classify_mint_refusal};
 use crate::operation::Cx;
+use crate::queue::Queued;
 use crate::requester::Requester;
 use crate::timers::OpNumber;
 use crate::view::{Attempt, RequestHeader};
@@ -32,15 +34,7 @@ const ATTEMPTS_MAX: Attempt = Attempt(64);
 /// be slow. Not more, since a rival helps only if rounds are quick.
 const RESERVE_PARTS: u64 = 4;
 
-/// The result of one step of a call.
-#[derive(Debug)]
-pub(super) enum Next {
-    /// The call awaits replies or a timer.
-    Wait,
-    /// The call goes to the local proposer.
-    Propose,
-    Done(Result<Vec<Reply>, Failure>),
-}
+type Next = dispatcher::Next<Vec<Reply>>;
 
 /// An attempt at another node's proposer that has not been answered.
 #[derive(Clone, Copy, Debug)]
@@ -81,6 +75,62 @@ pub(super) struct Call {
     failure: Option<Failure>,
 }
 
+impl Queued for Call {
+    type Reply = Vec<Reply>;
+    const WAITING_MAX: usize = 1024;
+
+    fn request(&self) -> &Request {
+        &self.request
+    }
+
+    fn answer_by(&self) -> Tick {
+        self.answer_by
+    }
+}
+
+impl Routed for Call {
+    type Router = Preference;
+
+    fn number(&self) -> OpNumber {
+        self.op
+    }
+
+    fn key_id(&self) -> KeyId {
+        self.target.id()
+    }
+
+    fn wakes_at(&self) -> Tick {
+        let at = self.read.as_ref().map(FastRead::wakes_at).or(self.patience.map(|patience| patience.until));
+        at.map_or(self.answer_by, |at| at.min(self.answer_by))
+    }
+
+    fn awaits_forwards(&self) -> bool {
+        !self.forwards.is_empty()
+    }
+
+    fn on_returned(
+        &mut self,
+        result: Result<Vec<Reply>, Setback>,
+        preference: &mut Preference,
+        cx: &mut Cx<'_>,
+    ) -> Next {
+        match result {
+            Ok(replies) => Next::Done(Ok(replies)),
+            Err(setback) => {
+                // The failures of forwards were dropped while the proposer had the call.
+                self.is_proposed = self.may_be_proposed();
+                self.forwards.clear();
+                self.tried.push(cx.view.config.me);
+                self.on_undecided(setback, preference, cx)
+            }
+        }
+    }
+
+    fn answer(self, result: Result<Vec<Reply>, Failure>, _: &mut Preference, cx: &mut Cx<'_>) {
+        outcome::answer(self, result, cx);
+    }
+}
+
 impl Call {
     pub fn new(op: OpNumber, requester: Requester, answer_by: Tick, validated: Validated) -> Call {
         let Validated { form, target, request } = validated;
@@ -101,11 +151,6 @@ impl Call {
         }
     }
 
-    pub fn wakes_at(&self) -> Tick {
-        let at = self.read.as_ref().map(FastRead::wakes_at).or(self.patience.map(|patience| patience.until));
-        at.map_or(self.answer_by, |at| at.min(self.answer_by))
-    }
-
     /// The request as the next attempt must carry it.
     pub fn next_attempt(&self) -> Request {
         Request { retry: self.request.retry || self.may_be_proposed(), ..self.request.clone() }
@@ -114,11 +159,6 @@ impl Call {
     /// Records that the local proposer may have applied the request.
     pub fn mark_proposed(&mut self) {
         self.is_proposed = true;
-    }
-
-    /// Whether another node's proposer may still deliver the result.
-    pub fn awaits_forwards(&self) -> bool {
-        !self.forwards.is_empty()
     }
 
     /// Starts a fast read, or looks for a proposer if this node cannot make one.
@@ -164,7 +204,7 @@ impl Call {
             return if self.forwards.is_empty() { self.fail(failure) } else { Next::Wait };
         };
         self.attempt = self.attempt.next();
-        if node == me { Next::Propose } else { self.forward(node, preference, cx) }
+        if node == me { Next::Enqueue } else { self.forward(node, preference, cx) }
     }
 
     pub fn on_answer(
@@ -223,25 +263,6 @@ impl Call {
             self.route(preference, cx)
         } else {
             Next::Wait
-        }
-    }
-
-    /// Continues with the local proposer's result.
-    pub fn on_returned(
-        &mut self,
-        result: Result<Vec<Reply>, Setback>,
-        preference: &Preference,
-        cx: &mut Cx<'_>,
-    ) -> Next {
-        match result {
-            Ok(replies) => Next::Done(Ok(replies)),
-            Err(setback) => {
-                // The failures of forwards were dropped while the proposer had the call.
-                self.is_proposed = self.may_be_proposed();
-                self.forwards.clear();
-                self.tried.push(cx.view.config.me);
-                self.on_undecided(setback, preference, cx)
-            }
         }
     }
 

@@ -13,19 +13,20 @@
 //! rebuilt from a peer just before that peer voted.
 
 use super::answer::Answer;
-use super::batch::{Batches, Returned};
 use super::call::Call;
+use super::preference::Preference;
 use super::request::Form;
 use super::round::{RESEND_US_MIN, Round};
 use super::target::Target;
-use crate::commands::stores_value;
+use crate::commands::{COSTLY_PER_BATCH_MAX, stores_value};
 use crate::config::{LAG_ROUNDS, LAG_US_MIN};
+use crate::dispatcher::{KeyId, Worker};
 use crate::failure::{Setback, behind, count_u32};
 use crate::operation::Cx;
+use crate::queue::KeyQueue;
 use crate::table::NEVER;
 use crate::timers::OpNumber;
 use crate::view::{Attempt, RequestHeader};
-use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_machine::{Count, RegisterCount};
 use anser_model::operation::Reply;
@@ -36,6 +37,8 @@ use anser_proto::register::{RegisterAction, RegisterReply};
 use anser_proto::{Refusal, Tick};
 use bytes::Bytes;
 
+/// Most requests in a batch. A register remembers twice as many, so that a repeated batch finds its results.
+const BATCH_MAX: usize = 64;
 /// The shortest backoff.
 const BACKOFF_US_MIN: u64 = 2_000;
 /// Backoffs double up to this time, or up to the duration of a round if that is longer. It also bounds their
@@ -67,7 +70,7 @@ pub(super) struct Proposer {
     /// Numbers each `Propose` and its round, and each `Confirm`. Answers to earlier ones are ignored.
     header: RequestHeader,
     target: Target,
-    batches: Batches,
+    queue: KeyQueue<Call>,
     stage: Stage,
     /// Whether the local replica has synced the result of the last `Propose`.
     is_durable: bool,
@@ -84,12 +87,13 @@ pub(super) struct Proposer {
     decided_at: Tick,
 }
 
-impl Proposer {
-    pub fn new(op: OpNumber, target: Target) -> Proposer {
+impl Worker<Call> for Proposer {
+    fn new(op: OpNumber, call: &Call) -> Proposer {
+        let target = call.target.clone();
         Proposer {
             header: RequestHeader { op, attempt: Attempt::default(), epoch: target.epoch, deadline: Tick(0) },
             target,
-            batches: Batches::new(),
+            queue: KeyQueue::new(),
             stage: Stage::Idle,
             is_durable: false,
             learned: None,
@@ -101,68 +105,69 @@ impl Proposer {
         }
     }
 
-    /// The operation number of the awaited answers. Any step may change it.
-    pub fn number(&self) -> OpNumber {
+    fn number(&self) -> OpNumber {
         self.header.op
     }
 
-    pub fn target(&self) -> &Target {
-        &self.target
+    fn key_id(&self) -> KeyId {
+        self.target.id()
     }
 
-    pub fn is_idle(&self) -> bool {
+    fn is_idle(&self) -> bool {
         matches!(self.stage, Stage::Idle)
     }
 
-    /// Whether the key is about to change.
-    pub fn has_writes(&self) -> bool {
-        self.batches.has_writes()
-    }
-
-    /// Moves the calls that have left this proposer to `returned`.
-    pub fn take_returned(&mut self, returned: &mut Vec<Returned>) {
-        returned.append(&mut self.batches.returned);
-    }
-
-    pub fn wakes_at(&self, now: Tick) -> Tick {
+    fn wakes_at(&self, now: Tick) -> Tick {
         let stage = match &self.stage {
             Stage::Preparing(round) | Stage::Accepting(round, _) => round.wakes_at(),
             // A round follows. A spurious wake-up is cheaper than moving the timer then.
             Stage::Proposing { .. } => now.plus_us(RESEND_US_MIN),
             Stage::Idle | Stage::Confirming(_) | Stage::BackingOff => NEVER,
         };
-        stage.min(self.restart_at).min(self.lags_at).min(self.batches.expires_at())
+        stage.min(self.restart_at).min(self.lags_at).min(self.queue.expires_at())
     }
 
-    pub fn enqueue(&mut self, call: Box<Call>, cx: &mut Cx<'_>) {
-        self.batches.enqueue(call);
+    fn queue(&mut self) -> &mut KeyQueue<Call> {
+        &mut self.queue
+    }
+
+    fn resume(&mut self, cx: &mut Cx<'_>) {
         if self.is_idle() {
             self.propose(None, false, cx);
         }
     }
 
+    fn report_lag(&mut self, preference: &mut Preference, cx: &mut Cx<'_>) {
+        if cx.now.tick < self.lags_at {
+            return;
+        }
+        self.lags_at = NEVER;
+        preference.note_slow_disk(cx.now.tick);
+        if preference.steps_aside(&self.target, cx.view, cx.now.tick) {
+            self.hand_over(cx);
+        }
+    }
+}
+
+impl Proposer {
+    /// Whether the key is about to change.
+    pub fn has_writes(&self) -> bool {
+        self.queue.has_writes()
+    }
+
     /// Ends a call that another proposer has decided meanwhile.
     pub fn complete(&mut self, op: OpNumber, replies: Vec<Reply>, cx: &mut Cx<'_>) {
-        self.batches.complete(op, replies);
+        self.queue.complete(|call| call.op == op, replies);
         self.restart_if_empty(cx);
     }
 
-    /// Whether the local replica has been found to lag since the last call.
-    pub fn take_lag(&mut self, now: Tick) -> bool {
-        let is_lagging = self.lags_at <= now;
-        if is_lagging {
-            self.lags_at = NEVER;
-        }
-        is_lagging
-    }
-
     /// Returns the calls that another proposer can decide.
-    pub fn hand_over(&mut self, cx: &mut Cx<'_>) {
+    fn hand_over(&mut self, cx: &mut Cx<'_>) {
         if matches!(self.stage, Stage::Proposing { .. }) {
-            self.batches.mark_proposed(|_| true);
+            self.mark_proposed(|_| true);
         }
         let setback = Setback::Elsewhere(Failure::NotReady);
-        self.batches.give_up(|call, _| (call.form != Form::GcRead).then(|| setback.clone()));
+        self.queue.give_up(|call, _| (call.form != Form::GcRead).then(|| setback.clone()));
         self.restart_if_empty(cx);
     }
 
@@ -189,10 +194,10 @@ impl Proposer {
 
     pub fn on_timeout(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.tick;
-        if self.batches.expires_at() <= now {
+        if self.queue.expires_at() <= now {
             self.expire(now);
         }
-        if self.restart_at <= now || self.batches.batched().next().is_none() {
+        if self.restart_at <= now || self.queue.batched().next().is_none() {
             self.restart(cx);
         } else if let Stage::Preparing(round) | Stage::Accepting(round, _) = &mut self.stage {
             round.send_due(&self.target, self.header, cx);
@@ -221,8 +226,9 @@ impl Proposer {
         self.stage = Stage::Idle;
         self.restart_at = NEVER;
         self.is_durable = false;
-        let requests = self.batches.fill();
-        let Some(deadline) = self.batches.batched().map(|call| call.answer_by).max() else { return };
+        self.queue.fill(|_| true, |size, _| size.requests < BATCH_MAX && size.costly < COSTLY_PER_BATCH_MAX);
+        let requests = self.queue.batched().map(Call::next_attempt).collect();
+        let Some(deadline) = self.queue.answer_by() else { return };
         if !self.target.plan.is_current_replica(&cx.view.config.me) {
             return self.give_up(Setback::Elsewhere(Failure::NotReady));
         }
@@ -262,7 +268,7 @@ impl Proposer {
                 self.stage = Stage::Preparing(self.begin_round(ballot, gc_generation, action, send_at, cx));
             }
             (RegisterReply::Proposed { id, state, verdicts, gc_generation }, Stage::Proposing { .. }) => {
-                self.batches.mark_proposed(|at| matches!(verdicts.get(at), Some(Verdict::Replied(_))));
+                self.mark_proposed(|at| matches!(verdicts.get(at), Some(Verdict::Replied(_))));
                 let round =
                     self.begin_round(id.ballot, gc_generation, RegisterAction::Accept { state }, now, cx);
                 self.stage = Stage::Accepting(round, verdicts);
@@ -270,7 +276,7 @@ impl Proposer {
             (RegisterReply::Confirmed, Stage::Confirming(verdicts)) => {
                 let verdicts = core::mem::take(verdicts);
                 cx.out.count(Count::Register(RegisterCount::Batch(count_u32(verdicts.len()))));
-                self.batches.finish(verdicts, |call, verdict| result(call, verdict, cx));
+                self.queue.finish(verdicts, |call, verdict| result(call, verdict, cx));
                 self.setbacks = 0;
                 self.decided_at = now;
                 self.propose(None, true, cx);
@@ -351,7 +357,7 @@ impl Proposer {
         let may_have_applied = matches!(refusal, Refusal::Crashed | Refusal::DiskFailed);
         match self.stage {
             Stage::Idle | Stage::BackingOff => return,
-            Stage::Proposing { .. } if may_have_applied => self.batches.mark_proposed(|_| true),
+            Stage::Proposing { .. } if may_have_applied => self.mark_proposed(|_| true),
             Stage::Proposing { .. } | Stage::Preparing(_) | Stage::Accepting(..) => {}
             // The replica may be intact under a new owner. If not, it refuses the next `Propose`.
             Stage::Confirming(_) => return self.back_off(cx),
@@ -367,8 +373,8 @@ impl Proposer {
                 self.back_off(cx);
             }
             // Reads and deletes may still be accepted without the writes of values.
-            Refusal::DiskFull if self.batches.batched().any(|call| stores_value(&call.request)) => {
-                self.batches.give_up(|call, _| {
+            Refusal::DiskFull if self.queue.batched().any(|call| stores_value(&call.request)) => {
+                self.queue.give_up(|call, _| {
                     stores_value(&call.request).then_some(Setback::Elsewhere(Failure::DiskFull))
                 });
                 self.restart(cx);
@@ -417,7 +423,7 @@ impl Proposer {
 
     /// Ends a round that no call waits for, so that it does not compete with another proposer.
     fn restart_if_empty(&mut self, cx: &mut Cx<'_>) {
-        if self.batches.batched().next().is_none() {
+        if self.queue.batched().next().is_none() {
             self.restart(cx);
         }
     }
@@ -425,12 +431,17 @@ impl Proposer {
     /// Abandons the current stage, and returns all calls.
     fn give_up(&mut self, setback: Setback) {
         self.abandon();
-        self.batches.give_up(|_, _| Some(setback.clone()));
+        self.queue.give_up(|_, _| Some(setback.clone()));
+    }
+
+    /// Marks the calls at the selected positions of the last proposal as possibly applied.
+    fn mark_proposed(&mut self, is_applied: impl Fn(usize) -> bool) {
+        self.queue.batched_at(is_applied).for_each(Call::mark_proposed);
     }
 
     fn abandon(&mut self) {
         if matches!(self.stage, Stage::Proposing { .. }) {
-            self.batches.mark_proposed(|_| true);
+            self.mark_proposed(|_| true);
         }
         self.stage = Stage::Idle;
     }
@@ -445,7 +456,7 @@ impl Proposer {
         };
         let is_proposing = matches!(self.stage, Stage::Proposing { .. });
         let decided_at = self.decided_at;
-        self.batches.give_up(|call, is_batched| {
+        self.queue.give_up(|call, is_batched| {
             if call.answer_by > now {
                 return None;
             }

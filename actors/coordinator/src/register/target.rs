@@ -3,6 +3,7 @@
 //! Invariant (I-35): a quorum is a majority of the replica set in all data centres together, of both sets
 //! during a move, and includes the local replica. Requested consistency levels are ignored.
 
+use crate::dispatcher::KeyId;
 use crate::failure::{count_u32, unmeetable};
 use crate::route::{KeyspaceInfo, Plan, Ring};
 use crate::view::View;
@@ -53,8 +54,8 @@ impl Target {
     }
 
     /// Identifies the register.
-    pub fn id(&self) -> (KeyspaceId, Key) {
-        (self.keyspace, self.key.clone())
+    pub fn id(&self) -> KeyId {
+        KeyId { keyspace: self.keyspace, key: self.key.clone() }
     }
 
     pub fn keyspace_name(&self, view: &View) -> Option<KeyspaceName> {

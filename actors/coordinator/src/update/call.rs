@@ -8,8 +8,10 @@ use super::presence::Presence;
 use super::request::Update;
 use super::set::{BlindSet, SetEnd, SetProgress, is_lone_set};
 use crate::config::{TRIES_MAX, retry_delay_us};
+use crate::dispatcher::{self, KeyId, Routed};
 use crate::failure::{Setback, classify_forward_failure, classify_mint_refusal};
 use crate::operation::{Cx, Input, Progress};
+use crate::queue::Queued;
 use crate::requester::Requester;
 use crate::timers::OpNumber;
 use crate::view::{Attempt, RequestHeader};
@@ -17,19 +19,12 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_machine::{Count, UpdateCount};
 use anser_model::NodeId;
+use anser_model::state::register::Request;
 use anser_proto::client::{ClientReply, Failure, Outcome};
 use anser_proto::register::ExecuteReply;
 use anser_proto::{Address, Body, Capability, Refusal, Role, Tick};
 
-/// The result of one step of a call.
-#[derive(Debug)]
-pub(super) enum Next {
-    /// The call awaits a reply or a timer.
-    Wait,
-    /// The call goes to the local executor.
-    Execute,
-    Done(Result<ExecuteReply, Failure>),
-}
+type Next = dispatcher::Next<ExecuteReply>;
 
 #[derive(Debug)]
 enum Stage {
@@ -46,8 +41,8 @@ enum Stage {
 #[derive(Debug)]
 pub(super) struct Call {
     /// The operation number of the awaited answer. Each stage has its own, so late answers find no call.
-    pub op: OpNumber,
-    pub requester: Requester,
+    op: OpNumber,
+    requester: Requester,
     pub answer_by: Tick,
     pub update: Update,
     stage: Stage,
@@ -64,6 +59,59 @@ pub(super) struct Call {
     failure: Option<Failure>,
 }
 
+impl Queued for Call {
+    type Reply = ExecuteReply;
+    const WAITING_MAX: usize = 4096;
+
+    fn request(&self) -> &Request {
+        &self.update.request
+    }
+
+    fn answer_by(&self) -> Tick {
+        self.answer_by
+    }
+}
+
+impl Routed for Call {
+    type Router = Presence;
+
+    fn number(&self) -> OpNumber {
+        self.op
+    }
+
+    fn key_id(&self) -> KeyId {
+        KeyId { keyspace: self.update.keyspace_info.id, key: self.update.key.clone() }
+    }
+
+    fn wakes_at(&self) -> Tick {
+        match &self.stage {
+            Stage::Setting(set) => set.wakes_at(),
+            Stage::Probing(_, until) | Stage::Paused(until) => self.answer_by.min(*until),
+            Stage::Local | Stage::Forwarded(_) => self.answer_by,
+        }
+    }
+
+    fn awaits_forwards(&self) -> bool {
+        matches!(self.stage, Stage::Forwarded(_))
+    }
+
+    fn on_returned(
+        &mut self,
+        result: Result<ExecuteReply, Setback>,
+        presence: &mut Presence,
+        cx: &mut Cx<'_>,
+    ) -> Next {
+        self.on_result(cx.view.config.me, result, presence, cx)
+    }
+
+    fn answer(self, result: Result<ExecuteReply, Failure>, presence: &mut Presence, cx: &mut Cx<'_>) {
+        if result.is_ok() {
+            presence.slow.probe(&self.update, self.requester.since, cx);
+        }
+        self.requester.answer(result.map_or_else(Outcome::Failed, Outcome::Executed), cx);
+    }
+}
+
 impl Call {
     pub fn new(requester: Requester, answer_by: Tick, update: Update) -> Call {
         Call {
@@ -78,14 +126,6 @@ impl Call {
             reported_slow: Vec::new(),
             pauses: 0,
             failure: None,
-        }
-    }
-
-    pub fn wakes_at(&self) -> Tick {
-        match &self.stage {
-            Stage::Setting(set) => set.wakes_at(),
-            Stage::Probing(_, until) | Stage::Paused(until) => self.answer_by.min(*until),
-            Stage::Local | Stage::Forwarded(_) => self.answer_by,
         }
     }
 
@@ -118,7 +158,7 @@ impl Call {
     }
 
     /// Continues with the answer of the executor on `node`.
-    pub fn on_result(
+    fn on_result(
         &mut self,
         node: NodeId,
         result: Result<ExecuteReply, Setback>,
@@ -180,7 +220,7 @@ impl Call {
         };
         if node == me {
             self.handed_at = now;
-            return Next::Execute;
+            return Next::Enqueue;
         }
         if !presence.needs_probe(&node, now) {
             return self.forward(node, presence, cx);

@@ -9,13 +9,15 @@
 //! Between `ApplyCommands` and that refusal, every failure is *unknown*. The state leaves this node only
 //! after `Applied`, so it is durable here first (I-45).
 
-use super::batch::{Batches, Returned};
 use super::call::Call;
+use super::presence::Presence;
 use super::request::unexecuted;
-use crate::commands::{Receipt, stores_value};
+use crate::commands::{COSTLY_PER_BATCH_MAX, Receipt, executed, stores_value};
 use crate::config::{LAG_ROUNDS, LAG_US_MIN, RESTARTS_MAX, retry_delay_us};
+use crate::dispatcher::{KeyId, Routed, Worker};
 use crate::failure::{Setback, count_u32};
 use crate::operation::{Cx, Input, Operation, Progress};
+use crate::queue::{BatchSize, KeyQueue};
 use crate::read::{QuorumRead, Read, Scope};
 use crate::table::NEVER;
 use crate::timers::OpNumber;
@@ -24,8 +26,9 @@ use crate::write::{QuorumWrite, Source};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_machine::{Count, UpdateCount};
-use anser_model::operation::Reply;
-use anser_model::{Key, KeyState, KeyspaceId};
+use anser_model::KeyState;
+use anser_model::operation::{COMMANDS_MAX, Reply};
+use anser_model::state::register::Request;
 use anser_proto::client::Failure;
 use anser_proto::replicate::{KeyLocation, ReplicaReply, ReplicaRequest};
 use anser_proto::update::{Applied, ApplyCommands, Batch};
@@ -61,8 +64,8 @@ struct Basis {
 pub(super) struct Executor {
     /// Each read and each write has its own, so that an acknowledged read repair never counts for the write.
     op: OpNumber,
-    id: (KeyspaceId, Key),
-    batches: Batches,
+    key_id: KeyId,
+    queue: KeyQueue<Call>,
     stage: Stage,
     /// The number of backoffs since the replica last executed a batch.
     setbacks: u8,
@@ -72,12 +75,12 @@ pub(super) struct Executor {
     has_lagged: bool,
 }
 
-impl Executor {
-    pub fn new(op: OpNumber, id: (KeyspaceId, Key)) -> Executor {
+impl Worker<Call> for Executor {
+    fn new(op: OpNumber, call: &Call) -> Executor {
         Executor {
             op,
-            id,
-            batches: Batches::new(),
+            key_id: call.key_id(),
+            queue: KeyQueue::new(),
             stage: Stage::Idle,
             setbacks: 0,
             sent_at: Tick::default(),
@@ -86,49 +89,76 @@ impl Executor {
         }
     }
 
-    /// The operation number of the awaited answers. Any step may change it.
-    pub fn number(&self) -> OpNumber {
+    fn number(&self) -> OpNumber {
         self.op
     }
 
-    pub fn id(&self) -> &(KeyspaceId, Key) {
-        &self.id
+    fn key_id(&self) -> KeyId {
+        self.key_id.clone()
     }
 
-    /// Whether it has no calls.
-    pub fn is_idle(&self) -> bool {
+    fn is_idle(&self) -> bool {
         matches!(self.stage, Stage::Idle)
     }
 
-    /// Moves the calls that have left this executor to `returned`.
-    pub fn take_returned(&mut self, returned: &mut Vec<Returned>) {
-        returned.append(&mut self.batches.returned);
-    }
-
-    /// Whether the local replica has held up a batch in this step, while the others were quick.
-    pub fn take_lag(&mut self) -> bool {
-        core::mem::take(&mut self.has_lagged)
-    }
-
-    pub fn wakes_at(&self) -> Tick {
+    fn wakes_at(&self, _: Tick) -> Tick {
         let stage = match &self.stage {
             Stage::Idle => NEVER,
             Stage::Reading(read) => read.wakes_at(),
             Stage::Applying(write, _) | Stage::Writing { write, .. } => write.wakes_at(),
             Stage::BackingOff(until) => *until,
         };
-        stage.min(self.batches.expires_at())
+        stage.min(self.queue.expires_at())
     }
 
-    pub fn enqueue(&mut self, call: Box<Call>, cx: &mut Cx<'_>) {
-        self.batches.enqueue(call);
-        self.resume(cx);
+    fn queue(&mut self) -> &mut KeyQueue<Call> {
+        &mut self.queue
     }
 
+    /// The loop ends, because a batch that does not start loses a call.
+    fn resume(&mut self, cx: &mut Cx<'_>) {
+        let me = cx.view.config.me;
+        while self.is_idle() {
+            let Some(leader) = self.queue.leader() else { return };
+            if let Err(failure) = leader.update.refresh(cx.view) {
+                self.give_up(&Setback::Final(failure));
+                continue;
+            }
+            if !leader.update.may_execute(&me) {
+                self.give_up(&Setback::Elsewhere(Failure::NotReady));
+                continue;
+            }
+            // A fallback node must know of each request whether it made edits.
+            if leader.update.write.is_current_replica(&me) {
+                // Not after the read, which has to see every write acknowledged before a call arrived.
+                let class = leader.update.class;
+                self.queue.fill(|call| call.update.class == class, fits);
+            }
+            let (Some(leader), Some(answer_by)) = (self.queue.batched().next(), self.queue.answer_by())
+            else {
+                return;
+            };
+            self.op = cx.view.next_number();
+            let mut read =
+                Box::new(leader.update.quorum_read(self.op, answer_by, Scope::Difference, cx.now.tick));
+            let progress = read.begin(cx);
+            self.stage = Stage::Reading(read);
+            self.after_read(progress, cx);
+        }
+    }
+
+    fn report_lag(&mut self, presence: &mut Presence, cx: &mut Cx<'_>) {
+        if core::mem::take(&mut self.has_lagged) {
+            presence.slow.insert(cx.view.config.me, cx.now.tick);
+        }
+    }
+}
+
+impl Executor {
     pub fn on(&mut self, input: Input<'_>, cx: &mut Cx<'_>) {
         let me = cx.view.config.me;
         let now = cx.now.tick;
-        if self.batches.expires_at() <= now {
+        if self.queue.expires_at() <= now {
             self.expire(cx);
         }
         match (&mut self.stage, input) {
@@ -153,43 +183,13 @@ impl Executor {
         self.resume(cx);
     }
 
-    /// Starts the next batch if none is running. This ends, because a batch that does not start loses a call.
-    fn resume(&mut self, cx: &mut Cx<'_>) {
-        let me = cx.view.config.me;
-        while self.is_idle() {
-            let Some(leader) = self.batches.leader() else { return };
-            if let Err(failure) = leader.update.refresh(cx.view) {
-                self.give_up(&Setback::Final(failure));
-                continue;
-            }
-            if !leader.update.may_execute(&me) {
-                self.give_up(&Setback::Elsewhere(Failure::NotReady));
-                continue;
-            }
-            // A fallback node must know of each request whether it made edits.
-            if leader.update.write.is_current_replica(&me) {
-                self.batches.fill();
-            }
-            let (Some(leader), Some(answer_by)) = (self.batches.batched().next(), self.batches.answer_by())
-            else {
-                return;
-            };
-            self.op = cx.view.next_number();
-            let mut read =
-                Box::new(leader.update.quorum_read(self.op, answer_by, Scope::Difference, cx.now.tick));
-            let progress = read.begin(cx);
-            self.stage = Stage::Reading(read);
-            self.after_read(progress, cx);
-        }
-    }
-
     fn after_read(&mut self, progress: Progress<Read>, cx: &mut Cx<'_>) {
         let result = match progress {
             Progress::Wait => Ok(()),
             // Fallback nodes bridge an outage. If a replica is up without its data, they would restart the
             // key from nothing before an operator has accepted the loss.
             Progress::Done(read) if read.is_declined && read.receipt.answered == 0 => {
-                let needed = self.batches.batched().next().map_or(1, |call| call.update.read.needed());
+                let needed = self.queue.batched().next().map_or(1, |call| call.update.read.needed());
                 return self.give_up(&Setback::Final(Failure::Unavailable { needed, alive: 0 }));
             }
             Progress::Done(read) => self.apply(&read, cx),
@@ -203,8 +203,8 @@ impl Executor {
     /// Sends the batch to the local replica, in the epoch and the lowest GC generation of its read.
     fn apply(&mut self, read: &Read, cx: &mut Cx<'_>) -> Result<(), Failure> {
         let me = cx.view.config.me;
-        let answer_by = self.batches.answer_by().ok_or(Failure::NotReady)?;
-        let update = &mut self.batches.leader().ok_or(Failure::NotReady)?.update;
+        let answer_by = self.queue.answer_by().ok_or(Failure::NotReady)?;
+        let update = &mut self.queue.leader().ok_or(Failure::NotReady)?.update;
         update.refresh(cx.view)?;
         let keyspace_info = update.keyspace_info;
         let class = update.class;
@@ -224,17 +224,18 @@ impl Executor {
         if !write.can_begin(cx.view) {
             return Err(cx.view.unavailable(write.plan()));
         }
-        if !update.may_execute(&me) || (!is_replica && self.batches.batched().count() > 1) {
+        if !update.may_execute(&me) || (!is_replica && self.queue.batched().count() > 1) {
             return Err(Failure::NotReady);
         }
+        let commands = self.queue.batched().map(|call| call.update.request.commands.clone());
         let request = ApplyCommands {
             place: KeyLocation { gc_generation: read.gc_generation, ..write.place(cx.view) },
-            key: self.id.1.clone(),
+            key: self.key_id.key.clone(),
             learned: (!read.is_held_locally).then(|| read.state.encode()),
             clock: cx.view.clock(),
             default_ttl_ms: keyspace_info.ttl_ms,
             value_bytes_max: u64::try_from(cx.view.config.value_bytes_max).unwrap_or(u64::MAX),
-            batch: if class.is_purge { Batch::Purge } else { Batch::Requests(self.batches.commands()) },
+            batch: if class.is_purge { Batch::Purge } else { Batch::Requests(commands.collect()) },
         };
         cx.view.ask(me, write.next_header(), ReplicaRequest::ApplyCommands(Box::new(request)), cx.out);
         let basis = Basis {
@@ -255,7 +256,7 @@ impl Executor {
         self.setbacks = 0;
         self.applied_at = cx.now.tick;
         cx.view.learn_stamp(newest);
-        cx.out.count(Count::Update(match self.batches.batched().any(|call| call.update.class.is_purge) {
+        cx.out.count(Count::Update(match self.queue.batched().any(|call| call.update.class.is_purge) {
             true => UpdateCount::Purge,
             false => UpdateCount::Batch(count_u32(replies.len())),
         }));
@@ -269,7 +270,7 @@ impl Executor {
         // before it is durable on enough replicas.
         let is_read = |digest| KeyState::decode_shared(&state).is_ok_and(|state| state.digest() == digest);
         if !is_edited && basis.durable_digest.is_none_or(is_read) {
-            return self.batches.finish(replies, basis.receipt);
+            return self.finish(replies, basis.receipt);
         }
         let progress = write.begin_durable(attempt, state, gc_generation, cx);
         self.stage = Stage::Writing { write, replies, is_edited };
@@ -284,8 +285,8 @@ impl Executor {
                 let others_us = cx.now.tick.since_us(self.applied_at);
                 // A write that needed no other replica says nothing about their disks.
                 self.has_lagged = receipt.durable > 1 && local_us >= LAG_US_MIN.max(others_us * LAG_ROUNDS);
-                self.batches.finish(core::mem::take(replies), receipt.into());
-                self.stage = Stage::Idle;
+                let replies = core::mem::take(replies);
+                self.finish(replies, receipt.into());
             }
             (Progress::Done(()) | Progress::Failed(_), _) => {
                 self.give_up(&Setback::Final(self.failure(cx.view)))
@@ -313,8 +314,9 @@ impl Executor {
             }
             Refusal::Busy => self.give_up(&Setback::Final(Failure::Overloaded)),
             // Removals may still be accepted without the other calls.
-            Refusal::DiskFull if self.batches.batched().any(stores) => {
-                self.batches.give_up(&Setback::Elsewhere(Failure::DiskFull), stores);
+            Refusal::DiskFull if self.queue.batched().any(stores) => {
+                self.queue
+                    .give_up_batched(|call| stores(call).then_some(Setback::Elsewhere(Failure::DiskFull)));
                 self.stage = Stage::Idle;
             }
             Refusal::DiskFull => self.give_up(&Setback::Elsewhere(Failure::DiskFull)),
@@ -334,8 +336,12 @@ impl Executor {
 
     /// Returns the calls whose time has ended, and abandons a batch that has lost all of them.
     fn expire(&mut self, cx: &Cx<'_>) {
-        self.batches.expire(cx.now.tick, self.failure(cx.view));
-        if self.batches.batched().next().is_none() {
+        let batch_failure = self.failure(cx.view);
+        self.queue.give_up(|call, is_batched| {
+            let failure = if is_batched { &batch_failure } else { &Failure::Overloaded };
+            (call.answer_by <= cx.now.tick).then(|| Setback::Final(failure.clone()))
+        });
+        if self.queue.batched().next().is_none() {
             self.stage = Stage::Idle;
         }
     }
@@ -350,9 +356,23 @@ impl Executor {
         }
     }
 
-    /// Returns all calls of the batch.
-    fn give_up(&mut self, setback: &Setback) {
-        self.batches.give_up(setback, |_| true);
+    /// Returns the calls of the batch, each with the replies at its position.
+    fn finish(&mut self, replies: Vec<Vec<Reply>>, receipt: Receipt) {
+        // No call may stay in the batch, where it would be executed again.
+        let replies = replies.into_iter().chain(core::iter::repeat_with(Vec::new));
+        self.queue.finish(replies, |_, replies| executed(replies, receipt).map_err(|_| Setback::Open));
         self.stage = Stage::Idle;
     }
+
+    /// Returns all calls of the batch.
+    fn give_up(&mut self, setback: &Setback) {
+        self.queue.give_up_batched(|_| Some(setback.clone()));
+        self.stage = Stage::Idle;
+    }
+}
+
+/// Whether a batch of this size has room for the request.
+fn fits(size: BatchSize, request: &Request) -> bool {
+    let size = size.with(request);
+    size.commands <= COMMANDS_MAX && size.costly <= COSTLY_PER_BATCH_MAX
 }

@@ -17,7 +17,7 @@ use anser_proto::client::{Failure, GetReceipt, GetReply, Outcome, PutReceipt, Pu
 use anser_proto::mismatch::Mismatch;
 
 /// Sends a call's result to its requester.
-pub(in crate::register) fn answer(call: Call, result: Result<Vec<Reply>, Failure>, cx: &mut Cx<'_>) {
+pub(super) fn answer(call: Call, result: Result<Vec<Reply>, Failure>, cx: &mut Cx<'_>) {
     if let Err(Failure::BadClock { node_ms }) = &result {
         cx.view.note_requested(*node_ms);
     }
