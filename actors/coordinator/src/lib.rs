@@ -44,6 +44,7 @@ mod scan;
 mod shedding;
 mod table;
 mod timers;
+mod tracker;
 mod update;
 mod validate;
 mod view;

@@ -20,7 +20,7 @@ use anser_model::{KeyspaceId, NodeId};
 use anser_proto::client::{ClientReply, Failure, Outcome, PutRequest};
 use anser_proto::replace::EXPIRES_NEVER;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
-use anser_proto::{Address, Body, Refusal, Role, Tick};
+use anser_proto::{Body, Refusal, Tick};
 use mint::{Minting, Next, seen_now};
 
 /// The nodes that may mint a put.
@@ -246,11 +246,10 @@ impl Put {
                 cx.out,
             );
         } else {
-            let to = Address { node, role: Role::Coordinator, slot: 0 };
             // Explicit, so that the other coordinator cannot apply a different default.
             let level = Some(self.write.plan().level);
             let request = PutRequest { retry, level, ..self.request.clone() };
-            cx.out.send(cx.view.envelope(to, header, Body::ForwardPut(Box::new(request))));
+            cx.view.forward(node, header, Body::ForwardPut(Box::new(request)), cx.out);
         }
     }
 }

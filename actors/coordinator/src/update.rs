@@ -3,7 +3,7 @@
 //! A [`request`] becomes a [`call`], which goes to the key's [`executor`]: on this node, or on another one
 //! that has shown its [`presence`]. The executor runs one batch at a time. A lone unconditional `Set`
 //! joins no batch, and becomes a [blind put](set) that the executor mints. An executor that times out or
-//! lags counts as [`slow`] until it has recovered.
+//! lags counts as [slow](crate::tracker::slow) until it has recovered.
 //!
 //! Invariants I-41, I-43, I-47 and I-49. Deliberately absent: a lease or an election. Two executors of a key
 //! lose no update, since their states merge; one executor makes the replies agree, and batches a busy key.
@@ -13,7 +13,6 @@ mod executor;
 mod presence;
 mod request;
 mod set;
-mod slow;
 
 use crate::dispatcher::Dispatcher;
 use crate::operation::{Cx, Input};
@@ -45,7 +44,7 @@ impl Updates {
 
     /// Whether the executor of this node, `me`, has recently timed out or lagged.
     pub fn is_slow(&self, me: &NodeId, now: Tick) -> bool {
-        self.dispatcher.router.slow.is_recent(me, now)
+        self.dispatcher.router.tracker.slow.is_recent(me, now)
     }
 
     /// Begins a request that must be answered by `answer_by`.
@@ -64,7 +63,7 @@ impl Updates {
 
     pub fn on_answer(&mut self, from: Address, op: OpNumber, attempt: Attempt, body: Body, cx: &mut Cx<'_>) {
         if let (Attempt::PRESENCE, Body::Replicated(reply)) = (attempt, &body) {
-            return self.dispatcher.router.slow.answered(from.node, op, reply, cx.now.tick);
+            return self.dispatcher.router.tracker.slow.answered(from.node, op, reply, cx.now.tick);
         }
         // A refusal is no sign of life: the local transport may have made it.
         if matches!(body, Body::ForwardPutReply(_)) {

@@ -102,8 +102,12 @@ impl View {
             return peer.state;
         }
         // A removed node stays in replica sets until its replicas have been moved.
-        let is_member = |ring: &Ring| ring.record().entry(node).is_some();
-        if self.ring.as_ref().is_none_or(is_member) { PeerState::Suspect } else { PeerState::Dead }
+        if self.ring.is_none() || self.is_member(node) { PeerState::Suspect } else { PeerState::Dead }
+    }
+
+    /// Whether the adopted ring record lists the node.
+    pub fn is_member(&self, node: &NodeId) -> bool {
+        self.ring.as_ref().is_some_and(|ring| ring.record().entry(node).is_some())
     }
 
     pub fn is_dead(&self, node: &NodeId) -> bool {
@@ -213,6 +217,12 @@ impl View {
         let slot = u32::from(request.partition().0);
         let to = Address { node, role: Role::Replica, slot };
         out.send(self.envelope(to, header, Body::Replicate(request)));
+    }
+
+    /// Sends a request to a node's coordinator.
+    pub fn forward(&self, node: NodeId, header: RequestHeader, body: Body, out: &mut Outbox) {
+        let to = Address { node, role: Role::Coordinator, slot: 0 };
+        out.send(self.envelope(to, header, body));
     }
 
     /// Sends a latency probe on behalf of a read, which does not use or await the reply.

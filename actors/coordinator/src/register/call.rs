@@ -242,7 +242,7 @@ impl Call {
                 return Next::Wait;
             }
             Some(_) => {}
-            None => preference.avoid(node, now),
+            None => preference.tracker.avoid(node, now),
         }
         preference.note_overdue(node, self.op, sent);
         cx.out.count(Count::Register(RegisterCount::Failover));
@@ -308,8 +308,7 @@ impl Call {
             read_level: None,
             write_level: None,
         };
-        let to = Address { node, role: Role::Coordinator, slot: 0 };
-        cx.out.send(cx.view.envelope(to, self.header(), Body::ForwardExecute(Box::new(request))));
+        cx.view.forward(node, self.header(), Body::ForwardExecute(Box::new(request)), cx.out);
         cx.out.count(Count::Register(RegisterCount::Forward));
         let forward = Forward { node, attempt: self.attempt, sent: now };
         let left_us = self.answer_by.since_us(now);
@@ -353,7 +352,7 @@ impl Call {
             }
             Answer::Refused(refusal) => {
                 if refusal == Refusal::NotSent {
-                    preference.avoid(node, cx.now.tick);
+                    preference.tracker.avoid(node, cx.now.tick);
                 }
                 classify_mint_refusal(refusal, &cx.view.unavailable(&self.target.plan), cx.now.wall_ms)
             }

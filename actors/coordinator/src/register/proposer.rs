@@ -142,7 +142,7 @@ impl Worker<Call> for Proposer {
             return;
         }
         self.lags_at = NEVER;
-        preference.note_slow_disk(cx.now.tick);
+        preference.tracker.slow.insert(cx.view.config.me, cx.now.tick);
         if preference.steps_aside(&self.target, cx.view, cx.now.tick) {
             self.hand_over(cx);
         }

@@ -22,7 +22,7 @@ use anser_model::NodeId;
 use anser_model::state::register::Request;
 use anser_proto::client::{ClientReply, Failure, Outcome};
 use anser_proto::register::ExecuteReply;
-use anser_proto::{Address, Body, Capability, Refusal, Role, Tick};
+use anser_proto::{Body, Capability, Refusal, Tick};
 
 type Next = dispatcher::Next<ExecuteReply>;
 
@@ -106,7 +106,7 @@ impl Routed for Call {
 
     fn answer(self, result: Result<ExecuteReply, Failure>, presence: &mut Presence, cx: &mut Cx<'_>) {
         if result.is_ok() {
-            presence.slow.probe(&self.update, self.requester.since, cx);
+            presence.tracker.slow.probe(&self.update.written(), self.requester.since, cx);
         }
         self.requester.answer(result.map_or_else(Outcome::Failed, Outcome::Executed), cx);
     }
@@ -234,7 +234,7 @@ impl Call {
     fn note_timeout(&self, node: NodeId, presence: &mut Presence, cx: &Cx<'_>) {
         let is_late = cx.now.tick.since_us(self.handed_at) >= presence.patience_us(&node);
         if is_late && !cx.view.is_dead(&node) {
-            presence.slow.insert(node, cx.now.tick);
+            presence.tracker.slow.insert(node, cx.now.tick);
         }
     }
 
@@ -286,7 +286,7 @@ impl Call {
         } else if let Body::ForwardPutReply(reply) = answer {
             if matches!(reply.outcome, Outcome::Failed(_)) && !self.reported_slow.contains(&node) {
                 self.reported_slow.push(node);
-                presence.slow.insert(node, cx.now.tick);
+                presence.tracker.slow.insert(node, cx.now.tick);
                 return self.route(presence, cx);
             }
             self.forward(node, presence, cx)
@@ -298,7 +298,7 @@ impl Call {
     /// Leaves a node that has not answered its probe, and so does not have the update.
     fn skip(&mut self, node: NodeId, presence: &mut Presence, cx: &mut Cx<'_>) -> Next {
         cx.out.count(Count::Update(UpdateCount::Failover));
-        presence.avoid(node, cx.now.tick);
+        presence.tracker.avoid(node, cx.now.tick);
         self.tried.push(node);
         self.route(presence, cx)
     }
@@ -311,8 +311,7 @@ impl Call {
         let epoch = self.update.keyspace_info.epoch(&self.update.write);
         let header =
             RequestHeader { op: self.op, attempt: Attempt::default(), epoch, deadline: self.answer_by };
-        let to = Address { node, role: Role::Coordinator, slot: 0 };
-        cx.out.send(cx.view.envelope(to, header, Body::ForwardExecute(Box::new(self.update.forwarded()))));
+        cx.view.forward(node, header, Body::ForwardExecute(Box::new(self.update.forwarded())), cx.out);
         cx.out.count(Count::Update(UpdateCount::Forward));
         Next::Wait
     }
@@ -320,7 +319,7 @@ impl Call {
     /// Classifies an executor's refusal, and avoids the executor if it is unreachable.
     fn classify(&self, node: NodeId, refusal: Refusal, presence: &mut Presence, cx: &Cx<'_>) -> Setback {
         if refusal == Refusal::NotSent {
-            presence.avoid(node, cx.now.tick);
+            presence.tracker.avoid(node, cx.now.tick);
         }
         classify_mint_refusal(refusal, &cx.view.unavailable(&self.update.write), cx.now.wall_ms)
     }

@@ -149,7 +149,7 @@ impl Worker<Call> for Executor {
 
     fn report_lag(&mut self, presence: &mut Presence, cx: &mut Cx<'_>) {
         if core::mem::take(&mut self.has_lagged) {
-            presence.slow.insert(cx.view.config.me, cx.now.tick);
+            presence.tracker.slow.insert(cx.view.config.me, cx.now.tick);
         }
     }
 }

@@ -5,6 +5,7 @@ use crate::failure::unmeetable;
 use crate::read::{QuorumRead, Scope};
 use crate::route::{KeyspaceInfo, Plan};
 use crate::timers::OpNumber;
+use crate::tracker::slow::WrittenUpdate;
 use crate::view::View;
 use anser_model::operation::Command;
 use anser_model::ring::{Blind, Conflicts};
@@ -118,6 +119,16 @@ impl Update {
             request: self.request.clone(),
             read_level: Some(self.class.read),
             write_level: Some(self.class.write),
+        }
+    }
+
+    /// Describes the update's write, once it has succeeded.
+    pub(super) fn written(&self) -> WrittenUpdate<'_> {
+        WrittenUpdate {
+            keyspace_info: &self.keyspace_info,
+            key: &self.key,
+            plan: &self.write,
+            issued: self.request.issued,
         }
     }
 

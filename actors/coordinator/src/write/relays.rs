@@ -16,7 +16,7 @@ use anser_model::{Level, NodeId, PartitionId};
 use anser_proto::gossip::PeerState;
 use anser_proto::relay::{BACKLOG_MS_MAX, Origin, Relay};
 use anser_proto::replicate::KeyLocation;
-use anser_proto::{Address, Body, Role, Tick};
+use anser_proto::{Body, Tick};
 
 /// A retried put does not relay a larger state asynchronously. Large puts are retried because they are slow,
 /// so an earlier attempt has usually relayed it, and anti-entropy delivers it otherwise.
@@ -111,8 +111,7 @@ impl QuorumWrite {
             peers: dc.peers.clone(),
             origin: is_awaited.then(|| Origin { node: cx.view.config.me, op: cx.view.op_id(header) }),
         };
-        let to = Address { node: dc.relay, role: Role::Coordinator, slot: 0 };
-        cx.out.send(cx.view.envelope(to, header, Body::Relay(Box::new(relay))));
+        cx.view.forward(dc.relay, header, Body::Relay(Box::new(relay)), cx.out);
     }
 
     /// Bypasses the relays that are dead, and asynchronous ones once the other replicas no longer suffice.

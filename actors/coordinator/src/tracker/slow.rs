@@ -1,4 +1,4 @@
-//! The executors that answer probes but let updates time out, as a node with a slow disk does.
+//! The nodes that answer probes but let requests time out, as a node with a slow disk does.
 //!
 //! Such a node is still sent the writes of its keys, so its recovery is measured without risking an update.
 //! After an update has succeeded elsewhere, the node is asked for the key's stamp, which shows that the write
@@ -6,31 +6,31 @@
 //!
 //! A node also counts as slow if its own executor has lagged, since a queue of such batches would time out.
 //! A node that has found its own executor slow says so in its answers to probes, so that the other
-//! coordinators need not lose an update each.
+//! coordinators need not lose an update each. A node whose proposer has lagged steps aside instead.
 
-use super::request::Update;
 use crate::operation::Cx;
+use crate::route::{KeyspaceInfo, Plan};
 use crate::timers::OpNumber;
 use crate::view::{Attempt, RequestHeader};
 use alloc::collections::BTreeMap;
 use anser_machine::{Count, UpdateCount};
 use anser_model::ring::Durability;
-use anser_model::{Hlc, NodeId};
+use anser_model::{Hlc, Key, NodeId};
 use anser_proto::Tick;
 use anser_proto::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
 use anser_proto::update::PROBE_PATIENCE;
 
 /// How long a node counts as slow if no further write measures it.
 const SLOW_MS: u64 = 30_000;
-/// How long a node reports that its own executor is slow. It may have no updates by which to notice its
-/// recovery.
+/// How long a node reports that its own proposer or executor is slow. It may have no requests by which to
+/// notice its recovery.
 const REPORT_MS: u64 = 5_000;
 /// A node has recovered once it has synced this many writes in a row promptly.
 const PROMPT_SYNCS_MIN: u8 = 2;
 
 /// At most one entry per ring member.
 #[derive(Debug, Default)]
-pub(super) struct SlowNodes(BTreeMap<NodeId, SlowNode>);
+pub(crate) struct SlowNodes(BTreeMap<NodeId, SlowNode>);
 
 #[derive(Debug)]
 struct SlowNode {
@@ -38,6 +38,14 @@ struct SlowNode {
     until: Tick,
     prompt_syncs: u8,
     probe: Option<SyncProbe>,
+}
+
+/// An update that has succeeded, and whose write the slow replicas receive too.
+pub(crate) struct WrittenUpdate<'a> {
+    pub keyspace_info: &'a KeyspaceInfo,
+    pub key: &'a Key,
+    pub plan: &'a Plan,
+    pub issued: Hlc,
 }
 
 /// The two reads that time one sync.
@@ -76,12 +84,12 @@ impl SlowNodes {
 
     /// Probes the slow replicas of an update that arrived at `since` and has just succeeded. A sync is prompt
     /// if it takes little longer than that update, so a cluster of equally slow disks has no slow node.
-    pub fn probe(&mut self, update: &Update, since: Tick, cx: &mut Cx<'_>) {
+    pub fn probe(&mut self, update: &WrittenUpdate<'_>, since: Tick, cx: &mut Cx<'_>) {
         let now = cx.now.tick;
         self.0.retain(|_, slow| now < slow.until);
         for (node, slow) in &mut self.0 {
             let is_pending = slow.probe.as_ref().is_some_and(|probe| now <= probe.due);
-            if is_pending || !update.write.is_current_replica(node) || cx.view.is_dead(node) {
+            if is_pending || !update.plan.is_current_replica(node) || cx.view.is_dead(node) {
                 continue;
             }
             if slow.probe.is_some() {
@@ -91,7 +99,7 @@ impl SlowNodes {
             let probe = SyncProbe {
                 op: cx.view.next_number(),
                 due: now.plus_us(now.since_us(since)).plus_us(patience_us),
-                issued: update.request.issued,
+                issued: update.issued,
                 needs_cells: update.keyspace_info.durability == Durability::Interval,
                 has_write: false,
                 is_synced: false,
@@ -131,10 +139,10 @@ impl SlowNodes {
 }
 
 impl SyncProbe {
-    fn send(&self, node: NodeId, update: &Update, cx: &mut Cx<'_>) {
-        let epoch = update.keyspace_info.epoch(&update.write);
+    fn send(&self, node: NodeId, update: &WrittenUpdate<'_>, cx: &mut Cx<'_>) {
+        let epoch = update.keyspace_info.epoch(update.plan);
         let header = RequestHeader { op: self.op, attempt: Attempt::PRESENCE, epoch, deadline: self.due };
-        let place = cx.view.place(update.keyspace_info.id, &update.write);
+        let place = cx.view.place(update.keyspace_info.id, update.plan);
         for want in [ReadMode::Stamp, ReadMode::Digest] {
             let request = ReplicaRequest::ReadState { place, key: update.key.clone(), want };
             cx.view.ask(node, header, request, cx.out);
