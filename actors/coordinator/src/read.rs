@@ -292,7 +292,8 @@ impl QuorumRead {
         cx.view.latency.sample(node, now.since_us(sent));
         match reply {
             ReplicaReply::State { state, .. } => {
-                if self.answers.add_full(node, &state, gc_generation).is_err() {
+                let added = self.answers.add_full(node, &state, gc_generation);
+                if added.is_err() {
                     self.requests.give_up(node);
                     self.answers.remove(&node);
                     self.replace(cx);

@@ -318,7 +318,7 @@ mod tests {
                 assert_eq!(replication.due(at), [B]);
                 assert!(replication.due(at).is_empty(), "once");
                 now = at;
-                tries = tries + 1;
+                tries += 1;
             }
         }
         assert_eq!(tries, TRIES_MAX);
