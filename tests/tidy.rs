@@ -147,17 +147,7 @@ const COMMENT_COLUMNS_MAX: usize = 110;
 /// The libraries whose modules may import each other in a cycle, and why.
 const CYCLIC: &[(&str, &str)] = &[
     ("actors/coordinator", "its modules are not layered"),
-    ("actors/host", "its modules are not layered"),
-    ("actors/machine", "its modules are not layered"),
-    ("actors/replica", "its modules are not layered"),
-    ("actors/storage", "its modules are not layered"),
-    ("node", "its modules are not layered"),
-    ("node/cli", "its modules are not layered"),
     ("wire/client", "its modules are not layered"),
-    ("wire/model", "its modules are not layered"),
-    ("wire/proto", "its modules are not layered"),
-    ("wire/quic", "its modules are not layered"),
-    ("wire/resp", "its modules are not layered"),
     ("tests/sim", "workloads, faults and oracles all extend one `World`, and share its state"),
 ];
 

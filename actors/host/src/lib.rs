@@ -19,16 +19,18 @@ mod inflight;
 mod meter;
 mod restart;
 mod shared;
+mod start;
 mod supervision;
 #[cfg(test)]
 mod tests;
 mod unwind;
 mod watchdog;
 
-pub use actor::{Factory, spawn, spawn_sibling};
+pub use actor::Factory;
 pub use config::{HostConfig, RestartPolicy};
 pub use effect_sink::EffectSink;
 pub use handle::{ActorStatus, Handle};
+pub use start::{spawn, spawn_sibling};
 pub use watchdog::Watchdog;
 
 /// The actix runtime types that a node needs to start its actors.

@@ -1,6 +1,7 @@
 //! Disk requests and their replies. A request is an effect and its reply a later event, so no machine blocks
 //! on the disk.
 
+use crate::lsn::Lsn;
 use crate::memtable::{FrozenMemtable, UncompressedKeyspaces};
 use crate::table::{CompactionInputs, Group, StoredTable, TableId};
 use alloc::collections::BTreeSet;
@@ -9,11 +10,6 @@ use alloc::vec::Vec;
 use anser_model::merkle::TreeId;
 use anser_proto::Version;
 use bytes::Bytes;
-
-/// A log sequence number: the position of a record in one shard's commit log. Consecutive records differ by
-/// one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Lsn(pub u64);
 
 /// A fetch ends with the block that takes its total to this many bytes.
 pub const FETCH_BYTES_MAX: usize = 256 << 10;

@@ -1,7 +1,8 @@
 //! The inputs of a machine: messages, disk replies and facts, with the state snapshots that facts carry.
 
 use crate::clock::ClockCorrection;
-use crate::disk::{Feedback, Lsn};
+use crate::disk::Feedback;
+use crate::lsn::Lsn;
 use crate::table::{Group, TableSummary};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;

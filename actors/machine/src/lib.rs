@@ -13,6 +13,7 @@ mod count;
 mod disk;
 mod event;
 mod facts;
+mod lsn;
 mod memtable;
 mod outbox;
 mod random;
@@ -21,12 +22,13 @@ mod table;
 pub use byte_budget::charged_bytes;
 pub use clock::{CLOCK_JUMP_MS, ClockCorrection};
 pub use count::{Count, Op, OutcomeKind, RegisterCount, UpdateCount};
-pub use disk::{DiskClient, DiskRequest, FETCH_BYTES_MAX, Feedback, LogRecord, Lsn, SlotName, Ticket};
+pub use disk::{DiskClient, DiskRequest, FETCH_BYTES_MAX, Feedback, LogRecord, SlotName, Ticket};
 pub use event::{
     AcceptedLoss, ClockOffsets, DirectoryTrust, DiskSpace, Event, Fact, HintedTrees, IncomingTransfers,
     PeerView, Peers, ReplicaSummary, SpaceLevel, TreeRoots,
 };
 pub use facts::Facts;
+pub use lsn::Lsn;
 pub use memtable::{
     Depths, FrozenMemtable, MemtableEntry, MemtableIter, MemtableKey, MemtableMap, Superseded,
     UncompressedKeyspaces,

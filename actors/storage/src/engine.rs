@@ -13,8 +13,6 @@ mod block_range;
 mod dropping;
 mod merkle;
 mod scan;
-mod scan_merge;
-mod scan_source;
 mod tables;
 #[cfg(test)]
 mod tests;

@@ -2,8 +2,8 @@
 //!
 //! Invariant: the output never suggests that a certificate is blocked while a member may still accept it.
 
-use crate::cluster::explain;
 use crate::failure::{Failure, FailureKind};
+use crate::ring_error::explain;
 use crate::{ClientArgs, output};
 use anser_client::access::{Access, AccessChanged, AccessError, CertificateName, Permission, Rights};
 use anser_client::keyspaces::ChangeError;

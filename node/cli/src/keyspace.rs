@@ -1,35 +1,22 @@
 //! `anser keyspace`: creates, lists, alters and drops keyspaces.
 
-mod definition;
 mod replication;
 
-pub use definition::Definition;
-
-use crate::cluster::{explain, failover_advice};
+use crate::cluster::failover_advice;
+use crate::definition::{BLINDS, COMPRESSIONS, CONFLICTS, DURABILITIES, Definition, MODES, QUORUMS};
 use crate::failure::Failure;
 use crate::output::warnings::PauseArgs;
+use crate::ring_error::explain;
 use crate::{ClientArgs, output, parse};
 use anser_client::keyspaces::{
-    Blind, Compression, Conflicts, DcName, Durability, Keyspace, Properties, QuorumKind, Replicas,
+    Blind, Compression, Conflicts, DcName, Durability, Properties, QuorumKind, Replicas,
 };
 use anser_client::linearizable::Mode;
 use anser_client::ring::Warning;
 use anser_client::{Client, KeyspaceName, Level};
 use anser_node::duration;
 use replication::ReplicationArgs;
-use serde_json::{Value, json};
-use std::time::Duration;
-
-/// The names of each property's values, for parsing and printing. The default comes first.
-const MODES: [(&str, Mode); 2] = [("available", Mode::Available), ("linearizable", Mode::Linearizable)];
-const QUORUMS: [(&str, QuorumKind); 2] = [("sloppy", QuorumKind::Sloppy), ("strict", QuorumKind::Strict)];
-const CONFLICTS: [(&str, Conflicts); 2] =
-    [("siblings", Conflicts::Siblings), ("last_write_wins", Conflicts::LastWriteWins)];
-const DURABILITIES: [(&str, Durability); 2] =
-    [("fsync", Durability::Fsync), ("interval", Durability::Interval)];
-const COMPRESSIONS: [(&str, Compression); 2] = [("lz4", Compression::Lz4), ("off", Compression::Off)];
-const BLINDS: [(&str, Blind); 3] =
-    [("supersede", Blind::Supersede), ("sibling", Blind::Sibling), ("reject", Blind::Reject)];
+use serde_json::json;
 
 /// Subcommands of `anser keyspace`.
 #[derive(Debug, clap::Subcommand)]
@@ -222,34 +209,10 @@ async fn drop_keyspace(client: &Client, name: &KeyspaceName, pause: PauseArgs) -
     explain(client, client.drop_keyspace(name).await).await
 }
 
-/// A keyspace's name and properties as JSON. The fields are named after the options.
-pub fn document(keyspace: &Keyspace) -> Value {
-    let replicas = match &keyspace.replicas {
-        Replicas::PerDc(count) => json!(count),
-        Replicas::Table(counts) => counts.iter().map(|(dc, count)| (dc.to_string(), json!(count))).collect(),
-    };
-    json!({
-        "name": keyspace.name.as_str(),
-        "replicas": replicas,
-        "read": keyspace.read.to_string(),
-        "write": keyspace.write.to_string(),
-        "quorum": choice_name(&QUORUMS, &keyspace.quorum),
-        "conflicts": choice_name(&CONFLICTS, &keyspace.conflicts),
-        "durability": choice_name(&DURABILITIES, &keyspace.durability),
-        "blind": choice_name(&BLINDS, &keyspace.blind),
-        "compression": choice_name(&COMPRESSIONS, &keyspace.compression),
-        "ttl": keyspace.ttl_ms.map(|ms| duration::format(Duration::from_millis(ms))),
-    })
-}
-
 fn parse_choice<T: Copy>(table: &[(&str, T)], text: &str) -> Result<T, String> {
     let found = table.iter().find(|(name, _)| *name == text);
     let names: Vec<&str> = table.iter().map(|(name, _)| *name).collect();
     found.map(|(_, value)| *value).ok_or_else(|| format!("expected one of {}", names.join(", ")))
-}
-
-fn choice_name<'a, T: PartialEq>(table: &[(&'a str, T)], value: &T) -> &'a str {
-    table.iter().find(|(_, one)| one == value).map_or("", |(name, _)| *name)
 }
 
 /// Parses a replication setting: `3` or `dc1=3,dc2=2`.
@@ -296,6 +259,8 @@ impl From<PropertyArgs> for Properties {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::definition::document;
+    use anser_client::keyspaces::Keyspace;
 
     #[test]
     fn replicas_are_a_number_or_one_for_each_data_centre() {

@@ -1,6 +1,5 @@
 //! The unvalidated structure of `node.toml`. Every key is optional, and unknown keys are rejected.
 
-use super::redis::{Conditional, Listener};
 use super::{ByteSize, LogFormat};
 use crate::disk::CommitLog;
 use crate::duration::OrOff;
@@ -8,7 +7,7 @@ use crate::http::HostPattern;
 use anser_model::KeyspaceName;
 use anser_model::ring::{DcName, NodeName, Weight, ZoneName};
 use anser_quic::HostPort;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -124,6 +123,29 @@ impl Raw {
         self.log.overlay(over.log);
         Ok(())
     }
+}
+
+/// The value of `[listen] redis`: an address, or `None` for "off".
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Listener(pub(super) Option<SocketAddr>);
+
+impl<'de> Deserialize<'de> for Listener {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Listener, D::Error> {
+        let expected =
+            || serde::de::Error::custom("expected an address such as \"127.0.0.1:6379\", or \"off\"");
+        match String::deserialize(deserializer).map_err(|_| expected())?.as_str() {
+            "off" => Ok(Listener(None)),
+            text => text.parse().map(|address| Listener(Some(address))).map_err(|_| expected()),
+        }
+    }
+}
+
+/// The value of `[redis] conditional`.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Conditional {
+    Refuse,
+    BestEffort,
 }
 
 /// Parses a TOML document with a single setting.

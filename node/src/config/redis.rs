@@ -2,10 +2,10 @@
 //!
 //! Invariant: a listener beyond loopback has TLS, and therefore requires a login.
 
+use super::raw::Conditional;
 use super::{Config, locate, raw};
 use crate::duration::{self, OrOff};
 use anser_gateway::config::{self as gateway, TlsFiles};
-use serde::{Deserialize, Deserializer};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,29 +16,6 @@ const BUFFER_BYTES_MAX: u64 = 4 << 30;
 /// The bounds on `[redis] max_wait`. Below the minimum, commands would fail on a healthy cluster.
 const WAIT_MIN: Duration = Duration::from_millis(100);
 const WAIT_MAX: Duration = Duration::from_secs(600);
-
-/// The value of `[listen] redis`: an address, or `None` for "off".
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Listener(pub(super) Option<SocketAddr>);
-
-impl<'de> Deserialize<'de> for Listener {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Listener, D::Error> {
-        let expected =
-            || serde::de::Error::custom("expected an address such as \"127.0.0.1:6379\", or \"off\"");
-        match String::deserialize(deserializer).map_err(|_| expected())?.as_str() {
-            "off" => Ok(Listener(None)),
-            text => text.parse().map(|address| Listener(Some(address))).map_err(|_| expected()),
-        }
-    }
-}
-
-/// The value of `[redis] conditional`.
-#[derive(Clone, Copy, Debug, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Conditional {
-    Refuse,
-    BestEffort,
-}
 
 /// Validates the settings of a gateway on `address`. Its limits follow from those of the `node`.
 pub(super) fn validate(

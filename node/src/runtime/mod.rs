@@ -5,12 +5,13 @@
 //! HTTP and signals.
 
 mod actors;
+mod facts;
 mod lifecycle;
+mod messages;
 mod monitors;
 mod network;
-
 mod status;
 mod switchboard;
 
 pub use lifecycle::boot::run;
-pub use status::messages::{MAJORITY_CLOCK, REMOVED_REASON, describe_clock_skew};
+pub use messages::{MAJORITY_CLOCK, REMOVED_REASON, describe_clock_skew};

@@ -9,10 +9,11 @@
 //! Invariant: after startup, no call blocks. Deliberately absent: protocol decisions based on a message's
 //! content.
 
+mod authorizer;
+pub(super) mod peers;
+
 use super::actors::clock::Clock;
 use super::actors::registry::ActorRegistry;
-use super::network::authorizer::{self, Authorizer};
-use super::network::peers::PeerTracker;
 use crate::disk::{DiskHandle, FeedbackSink};
 use crate::metrics::Meter;
 use anser_gateway::store::Mailbox;
@@ -25,6 +26,8 @@ use anser_proto::client::{ClientReply, ClientRequest, Outcome};
 use anser_proto::hello::Hello;
 use anser_proto::{Body, Envelope, Refusal, Role, Version};
 use anser_quic::{Identity, InboundSink, LOCAL_SESSION, Source};
+use authorizer::Authorizer;
+use peers::PeerTracker;
 use std::net::SocketAddr;
 use std::ptr;
 use std::sync::{Arc, OnceLock};

@@ -4,7 +4,7 @@
 //! each meet the level separately: a node in only one of them never counts for the other.
 
 use crate::id::NodeId;
-use crate::ring::DcName;
+use crate::name::DcName;
 use alloc::vec::Vec;
 use core::fmt;
 use core::str::FromStr;

@@ -16,6 +16,7 @@ pub mod key;
 pub mod level;
 pub mod merkle;
 pub mod minter;
+mod name;
 pub mod operation;
 pub mod ring;
 pub mod state;

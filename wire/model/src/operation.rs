@@ -10,20 +10,26 @@ mod collection;
 mod command;
 pub mod decimal;
 mod edit;
+mod environment;
+mod execution;
 mod json;
+mod kind;
 mod position;
 mod score;
 mod value;
 
-pub use apply::{Environment, REPLY_BYTES_MAX, apply, apply_mergeable, is_absent_delete};
+pub use apply::{REPLY_BYTES_MAX, apply, apply_mergeable, is_absent_delete};
 pub use collection::{COLLECTION_BYTES_MAX, Collection, ELEMENT_OVERHEAD_BYTES, MERGED_BYTES_MAX};
 pub use command::{
     BitRange, Bound, Comparison, End, KeyCommand, ListCommand, MapCommand, MemberRange, Presence, SetCommand,
     SortedSetCommand, StringCommand,
 };
-pub use edit::{Edit, Edits, REQUEST_REPLY_BYTES_MAX, execute, run_request};
+pub use edit::{Edit, Edits};
+pub use environment::Environment;
+pub use execution::{REQUEST_REPLY_BYTES_MAX, execute, run_request};
+pub use kind::Kind;
 pub use score::Score;
-pub use value::{Kind, Value};
+pub use value::Value;
 
 use alloc::vec::Vec;
 use bytes::Bytes;

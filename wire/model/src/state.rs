@@ -22,7 +22,6 @@ mod watermark;
 use crate::context::Context;
 use crate::hlc::Hlc;
 use crate::id::{Dot, RequestId};
-use crate::token::TokenClocks;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -116,6 +115,15 @@ pub enum Supersedes {
     /// Like `Older`, for a `Set` command. The minter refuses its first attempt unless the state
     /// [can order](KeyState::can_order) it.
     Ordered,
+}
+
+/// The timestamps of the key state from which a token was made.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenClocks {
+    /// The greatest timestamp in the state; 0 if unknown.
+    pub newest: Hlc,
+    /// The timestamp of the blind-write watermark; 0 if there is none.
+    pub watermark: Hlc,
 }
 
 /// A write to be minted by a replica.

@@ -28,12 +28,11 @@ use crate::encoding::{ByteReader, put_length, put_varint};
 use crate::hlc::Hlc;
 use crate::id::{KeyspaceId, RequestId};
 use crate::key::Key;
-use crate::state::{KeyState, SUPERSEDED_MAX, Supersedes};
+use crate::state::{KeyState, SUPERSEDED_MAX, Supersedes, TokenClocks};
 use alloc::string::String;
 use alloc::vec::Vec;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use serde::{Deserialize, Serialize};
 
 /// Maximum length of a token's text, in bytes. It allows thousands of dot authors, where tens are already
 /// unusual.
@@ -53,15 +52,6 @@ pub struct Token {
     /// `None` in a version 1 token.
     clocks: Option<TokenClocks>,
     is_read_only: bool,
-}
-
-/// The timestamps of the key state from which a token was made.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TokenClocks {
-    /// The greatest timestamp in the state; 0 if unknown.
-    pub newest: Hlc,
-    /// The timestamp of the blind-write watermark; 0 if there is none.
-    pub watermark: Hlc,
 }
 
 /// Why a context token was rejected. Nothing was stored.

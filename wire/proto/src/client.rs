@@ -5,12 +5,13 @@ use crate::Version;
 use crate::gossip::PeerState;
 use crate::register::{ExecuteReply, ExecuteRequest};
 use crate::scan::{ScanReply, ScanRequest};
+pub use crate::shown_version::ShownVersion;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use anser_model::ring::{DcName, Keyspace, NodeName, ZoneName};
 pub use anser_model::state::body_bytes;
-use anser_model::{Body, Dot, Hlc, Key, KeyspaceId, KeyspaceName, Level, NodeId, RequestId, RingVersion};
+use anser_model::{Body, Hlc, Key, KeyspaceId, KeyspaceName, Level, NodeId, RequestId, RingVersion};
 use bytes::Bytes;
 use core::net::SocketAddr;
 use serde::{Deserialize, Serialize};
@@ -183,19 +184,6 @@ pub struct GetReply {
     pub context: String,
     /// The replicas that responded.
     pub receipt: GetReceipt,
-}
-
-/// One version of a key, as a read returns it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ShownVersion {
-    /// The value.
-    pub value: Bytes,
-    /// The unique ID of the write.
-    pub dot: Dot,
-    /// The writer's clock at the first attempt, as Unix time in milliseconds.
-    pub written_at_ms: u64,
-    /// The expiry time, as Unix time in milliseconds; `None` if the value does not expire.
-    pub expires_at_ms: Option<u64>,
 }
 
 /// The replicas that responded to a read.

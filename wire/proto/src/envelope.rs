@@ -4,14 +4,11 @@
 //! frame.
 
 use crate::address::Address;
-use crate::frame::LANE_FRAME_BYTES_MAX;
+use crate::op_id::OpId;
 use crate::{admin, client, gossip, register, relay, replicate, sync};
 use alloc::boxed::Box;
 use anser_model::{GcGeneration, Hlc, RingVersion};
 use serde::{Deserialize, Serialize};
-
-/// Maximum size of the ring records in a message on the control lane.
-const CONTROL_RECORD_BYTES_MAX: usize = LANE_FRAME_BYTES_MAX / 2;
 
 /// A point on one process's monotonic clock, in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -34,15 +31,6 @@ impl Tick {
     pub fn since_us(self, earlier: Tick) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
-}
-
-/// Identifies an operation of the requesting actor. A reply carries the ID of its request.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct OpId {
-    /// The actor's generation, raised by each restart, so that late replies to its predecessor are dropped.
-    pub generation: u32,
-    /// The actor's sequence number for the operation.
-    pub seq: u64,
 }
 
 /// One message between two actors.
@@ -138,48 +126,7 @@ pub enum Refusal {
     Lost,
 }
 
-/// The transport that carries a message between nodes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum TrafficClass {
-    /// A datagram, whose loss is a signal for failure detection.
-    Datagram,
-    /// The control connection's lane.
-    Control,
-    /// A data lane, or the bulk endpoint for frames over [`crate::frame::LANE_FRAME_BYTES_MAX`].
-    Data,
-    /// The backlog connection, for replication that no request waits for. Its queue drops the excess.
-    Backlog,
-}
-
 impl Body {
-    /// The transport for this message.
-    pub fn class(&self) -> TrafficClass {
-        match self {
-            Body::Gossip(gossip) if gossip.fits_datagram() => TrafficClass::Datagram,
-            // The record of a ring with many partitions is too large for the control lane.
-            Body::Gossip(gossip) if gossip.record_bytes() > CONTROL_RECORD_BYTES_MAX => TrafficClass::Data,
-            Body::Gossip(_) | Body::Admin(_) | Body::AdminReply(_) => TrafficClass::Control,
-            // These must not wait behind a backlog of data.
-            Body::Synced(sync::SyncReply::PageInTransit | sync::SyncReply::PageCancelled) => {
-                TrafficClass::Control
-            }
-            // Goes to every member, and only the control connection is open to all of them.
-            Body::Synced(sync::SyncReply::Condition(_)) => TrafficClass::Control,
-            Body::Relay(relay) if relay.origin.is_none() => TrafficClass::Backlog,
-            Body::Replicate(_)
-            | Body::Relay(_)
-            | Body::Replicated(_)
-            | Body::ForwardPut(_)
-            | Body::ForwardExecute(_)
-            | Body::ForwardPutReply(_)
-            | Body::Client(_)
-            | Body::ClientReply(_)
-            | Body::Refused(_)
-            | Body::Sync(_)
-            | Body::Synced(_) => TrafficClass::Data,
-        }
-    }
-
     /// Whether the message asks for work, and can be refused. Only requests are subject to admission control.
     pub fn is_request(&self) -> bool {
         match self {

@@ -5,7 +5,8 @@
 //! certificate. The deadline is sent as the remaining time, since clocks differ between nodes.
 
 use crate::address::{Address, Role};
-use crate::envelope::{Body, Envelope, OpId, Tick};
+use crate::envelope::{Body, Envelope, Tick};
+use crate::op_id::OpId;
 use crate::version::{Capability, Version};
 use anser_model::state::SIBLING_BYTES_MAX;
 use anser_model::{NodeId, RingVersion};

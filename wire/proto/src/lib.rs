@@ -20,7 +20,9 @@ pub mod frame;
 pub mod gossip;
 pub mod hello;
 pub mod keep_alive;
+mod key_location;
 pub mod mismatch;
+mod op_id;
 pub mod register;
 pub mod relay;
 pub mod replace;
@@ -28,12 +30,16 @@ pub mod replicate;
 mod reply;
 pub mod retry;
 pub mod scan;
+mod shown_version;
 pub mod sync;
 #[cfg(test)]
 mod tests;
+mod traffic_class;
 pub mod update;
 mod version;
 
 pub use address::{Address, Role};
-pub use envelope::{Body, Envelope, OpId, Refusal, Tick, TrafficClass};
+pub use envelope::{Body, Envelope, Refusal, Tick};
+pub use op_id::OpId;
+pub use traffic_class::TrafficClass;
 pub use version::{Capability, Version};

@@ -5,14 +5,11 @@
 //! Invariant: an [`ExecuteRequest`] without `retry` is delivered at most once, unlike other messages. QUIC
 //! streams guarantee this without 0-RTT, and every resend is marked as a retry.
 
-use crate::client::ShownVersion;
-use crate::replicate::KeyLocation;
+use crate::key_location::KeyLocation;
 use alloc::vec::Vec;
-use anser_model::operation::{Entry, Reply};
+use anser_model::operation::Reply;
 use anser_model::state::register::{Ballot, ProposalId, Request, Verdict};
-use anser_model::{
-    Dot, DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyspaceName, Level, NodeId, RingVersion,
-};
+use anser_model::{GcGeneration, Key, KeyspaceName, Level, RingVersion};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -137,17 +134,6 @@ pub enum RegisterReply {
         /// The replica's encoded register, if its proposal is higher than the proposer's.
         newer: Option<Bytes>,
     },
-}
-
-/// A linearizable value as gets and scans return it. Its dot has a zero author, and the revision as counter.
-impl From<Entry> for ShownVersion {
-    fn from(entry: Entry) -> ShownVersion {
-        let Entry { value, revision, expires_at_ms } = entry;
-        let value = value.render();
-        let actor = DotAuthor { node: NodeId([0; 16]), life: InstanceId(0) };
-        let dot = Dot { actor, counter: revision.0 };
-        ShownVersion { value, dot, written_at_ms: Hlc(revision.0).ms(), expires_at_ms }
-    }
 }
 
 impl ExecuteRequest {

@@ -4,8 +4,8 @@
 //! itself, not through the relay, since then a relay that fails after forwarding loses only its own
 //! acknowledgement, and cannot claim another replica's.
 
-use crate::envelope::OpId;
-use crate::replicate::KeyLocation;
+use crate::key_location::KeyLocation;
+use crate::op_id::OpId;
 use alloc::vec::Vec;
 use anser_model::{Key, NodeId};
 use bytes::Bytes;

@@ -6,27 +6,17 @@
 //! missed a write would otherwise keep the versions that it superseded. Every write therefore also repairs
 //! its key.
 
+pub use crate::key_location::KeyLocation;
 use crate::register::{RegisterReply, RegisterRequest};
 use crate::scan::{KeyListing, ListKeys};
 use crate::sync::KeyRange;
 use crate::update::{Applied, ApplyCommands};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use anser_model::state::Write;
+use anser_model::state::{Write, body_bytes};
 use anser_model::{GcGeneration, Hlc, Key, KeyspaceId, PartitionId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-
-/// The keyspace and partition of a key, with the GC generation in which the operation started.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyLocation {
-    /// The key's keyspace.
-    pub keyspace: KeyspaceId,
-    /// The key's partition.
-    pub partition: PartitionId,
-    /// The partition's GC generation on the sender's node when the operation started.
-    pub gc_generation: GcGeneration,
-}
 
 /// A request to a replica, from a coordinator or another replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -254,9 +244,7 @@ impl ReplicaRequest {
     /// The approximate payload size, for admission control.
     pub fn payload_bytes(&self) -> usize {
         match self {
-            ReplicaRequest::MintVersion { key, write, .. } => {
-                key.as_bytes().len() + crate::client::body_bytes(&write.body)
-            }
+            ReplicaRequest::MintVersion { key, write, .. } => key.as_bytes().len() + body_bytes(&write.body),
             ReplicaRequest::StoreState { key, state, .. } | ReplicaRequest::PurgeState { key, state, .. } => {
                 key.as_bytes().len() + state.len()
             }

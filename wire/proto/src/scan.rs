@@ -4,7 +4,7 @@
 //! keys with the same position, so a position is all that is needed to continue. Every message here needs
 //! [`Capability::Scan`](crate::Capability::Scan).
 
-use crate::client::ShownVersion;
+use crate::shown_version::ShownVersion;
 use alloc::vec::Vec;
 use anser_model::operation::{Collection, Entry, Kind};
 use anser_model::{GcGeneration, Key, KeyspaceId, KeyspaceName, Level, NodeId, PartitionId};

@@ -7,8 +7,8 @@
 //! Invariant (I-43): an update is never sent again unless it was refused without effect. Deliberately absent:
 //! a record of executed requests, which replicas that merge could not agree on.
 
+use crate::key_location::KeyLocation;
 use crate::register::{ExecuteRequest, replies_bytes};
-use crate::replicate::KeyLocation;
 use alloc::vec;
 use alloc::vec::Vec;
 use anser_model::operation::{Command, KeyCommand, Reply};

@@ -20,22 +20,8 @@
 //!
 //! # Layers
 //!
-//! A module uses only modules that precede it in this table. `tests/layers.rs` checks that.
-//!
-//! | layer | modules |
-//! |---|---|
-//! | basics | `host_port`, `log_limiter`, `rejection` |
-//! | TLS | `tls::{identity, certificates, credentials, credential_files, verify}` |
-//! | connections | `connection::{handshake, resets, socket, settings, dial}` |
-//! | streams | `stream::{queue, writer, outbox, reader}` |
-//! | client | `client::{calls, endpoint}` |
-//! | server state | `server::{backlog, cluster_cell, config, inbound_sink, peer_bytes, stats}` |
-//! | | `server::{workers, watchdog}` |
-//! | | `server::peer::{fence, link, state}`, `server::session::{in_flight, table}` |
-//! | | `server::{security::tls_context, shared}` |
-//! | server tasks | `server::{route, security::authorization}` |
-//! | | `server::peer::{handler, duplicates, install, dialler, stalls}`, `server::session::handler` |
-//! | | `server::{accept, security::revalidation, security::renewal, lifecycle, network}` |
+//! From the bottom up: `tls`, `connection`, `stream`, then `client` and `server`. The server's tasks keep
+//! their common state in `server::shared`.
 
 mod client;
 mod connection;
@@ -60,7 +46,7 @@ pub use server::config::{BindError, Clock, Limits, NetworkConfig};
 pub use server::inbound_sink::{InboundSink, Source};
 pub use server::network::{NetworkHandle, NodeNetwork};
 pub use server::peer_bytes::{ByteCounts, PeerBytes};
-pub use server::session::table::LOCAL_SESSION;
+pub use server::shared::sessions::LOCAL_SESSION;
 pub use server::stats::{Direction, Stats, Traffic};
 pub use tls::certificates::{
     CA_DAYS, CertificateError, LEAF_DAYS, PemPair, certify, cluster_of_ca, create_ca, identity_of, issue,

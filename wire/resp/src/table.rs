@@ -4,7 +4,6 @@
 //! rows, so they cannot disagree.
 
 mod commands;
-mod introspection;
 #[cfg(test)]
 mod manual;
 mod refusals;

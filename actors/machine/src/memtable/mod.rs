@@ -7,7 +7,7 @@ mod key;
 mod map;
 mod prefix_set;
 
-use crate::disk::Lsn;
+use crate::lsn::Lsn;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use anser_model::KeyspaceId;

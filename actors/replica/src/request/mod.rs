@@ -1,7 +1,7 @@
 //! Serves requests from coordinators and other replicas.
 //!
 //! A request for a key passes [`admission`], has its key looked up (waiting in [`fetches`] if a block must be
-//! read), and is executed by [`operation`], by [`update`] if it has typed commands, or by [`register`] in a
+//! read), and is executed by [`execution`], by [`update`] if it has typed commands, or by [`register`] in a
 //! linearizable keyspace.
 //!
 //! Other replicas also read pages of keys ([`scans`]) and Merkle
@@ -9,6 +9,7 @@
 //! node are tracked in [`hints`].
 
 mod admission;
+mod execution;
 mod fetches;
 mod footprint;
 mod hints;

@@ -9,9 +9,9 @@
 //! write replaces the inputs with the outputs. Data dropped before the compaction starts is omitted; data
 //! dropped while it runs is obsolete in the output too.
 
-use super::merge_iterator::{MergeIterator, MergedEntry};
 use crate::merkle_deltas::{MerkleDeltas, count, fingerprint_of, tree_of};
 use crate::store::install::TableInstaller;
+use crate::store::merge_iterator::{MergeIterator, MergedEntry};
 use crate::store::{Manifest, StoreError, TableEntry, TreeStore};
 use alloc::collections::BTreeSet;
 use alloc::format;

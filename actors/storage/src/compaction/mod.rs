@@ -4,7 +4,6 @@
 
 pub mod choice;
 pub mod merge;
-pub(crate) mod merge_iterator;
 
 #[cfg(test)]
 mod tests;

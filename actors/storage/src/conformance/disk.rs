@@ -1,6 +1,7 @@
 //! Conformance checks for a disk's replies to [`DiskRequest`]s.
 
 use super::shard::{Shard, noise, state, tree};
+pub use super::under_test::DiskUnderTest;
 use crate::{Limits, StoreKey};
 use alloc::vec::Vec;
 use anser_machine::{
@@ -10,18 +11,6 @@ use anser_machine::{
 use anser_model::ring::KeyPosition;
 use anser_model::{Key, KeyspaceId, PartitionId};
 use bytes::Bytes;
-
-/// A disk under test, with its data directory. All requests come from the first generation of their actor.
-pub trait DiskUnderTest: Sized {
-    /// Submits a request.
-    fn ask(&mut self, client: DiskClient, request: DiskRequest);
-    /// Waits for the next reply to the given actor.
-    fn answer(&mut self, client: DiskClient) -> Feedback;
-    /// Completes all requests, shuts down cleanly, and reopens the directory.
-    fn reopened(self) -> Self;
-    /// Simulates a process kill and reopens the directory. Writes that were not yet durable may survive.
-    fn killed(self) -> Self;
-}
 
 const SHARD: DiskClient = DiskClient::Shard(0);
 /// Small, so that a few writes fill a memtable.

@@ -14,3 +14,4 @@ pub mod disk;
 pub mod model;
 pub mod shard;
 pub mod trees;
+mod under_test;

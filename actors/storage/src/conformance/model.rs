@@ -1,8 +1,9 @@
 //! A model-based test of a shard on a disk. Random writes, flushes, compactions, drops, reads, restarts and
 //! kills are checked against a map.
 
-use super::disk::{DiskUnderTest, upgrade_format};
+use super::disk::upgrade_format;
 use super::shard::{PARTITIONS, Shard, fingerprint, key, state, tree, within};
+use super::under_test::DiskUnderTest;
 use crate::{Limits, StoreKey};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

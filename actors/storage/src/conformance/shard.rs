@@ -1,6 +1,6 @@
 //! A synchronous test driver for one shard's [`Engine`] on a disk, and generators for keys and states.
 
-use super::disk::DiskUnderTest;
+use super::under_test::DiskUnderTest;
 use crate::compaction::choice::runs;
 use crate::compaction::{Choice, Conditions, choose};
 use crate::{Engine, Limits, Lookup, Scan, ScanStep, StoreKey, fingerprint_of, record};

@@ -7,9 +7,10 @@
 //! page is merged and sent. Between pages a scan keeps only its position and those blocks. Neither is
 //! essential: a new scan that starts after the last key returns the same page.
 
+mod merge;
+mod source;
+
 use super::block_range::{BlockRange, FetchedBlocks, Missing, RANGE_BLOCKS_MAX, ranges};
-use super::scan_merge::fill_page;
-use super::scan_source::{MemtableCursor, PageError, Source, TableCursor, table_cursors};
 use super::{Engine, PendingFlush};
 use crate::store_key::{StoreKey, group_of_key};
 use crate::table::BLOCK_BYTES;
@@ -20,6 +21,8 @@ use anser_model::PartitionId;
 use anser_model::ring::KeyPosition;
 use bytes::Bytes;
 use core::ops::Range;
+use merge::fill_page;
+use source::{MemtableCursor, PageError, Source, TableCursor, table_cursors};
 
 /// Blocks requested beyond an SSTable's estimated share of a page, since a page starts and ends mid-block.
 const SPARE_BLOCKS: usize = 2;
@@ -34,13 +37,13 @@ const DOUBLINGS_MAX: u32 = 6;
 #[derive(Debug, Default)]
 pub struct Scan {
     /// Inclusive lower bound of the next page.
-    pub(super) from: Bytes,
+    from: Bytes,
     /// Exclusive upper bound; `None` if the scan runs to the end of the last possible partition.
     pub(super) to: Option<Bytes>,
-    pub(super) entries_max: usize,
-    pub(super) bytes_max: usize,
+    entries_max: usize,
+    bytes_max: usize,
     /// Whether keys with the same hash position stay on one page.
-    pub(super) has_whole_positions: bool,
+    has_whole_positions: bool,
     pub(super) fetched: FetchedBlocks,
     /// Blocks in flight.
     in_flight: BTreeSet<(TableId, u32)>,
@@ -130,7 +133,7 @@ impl Scan {
         self.needs.is_empty()
     }
 
-    pub(super) fn is_past(&self, key: &[u8]) -> bool {
+    fn is_past(&self, key: &[u8]) -> bool {
         self.to.as_ref().is_some_and(|to| key >= to.as_ref())
     }
 

@@ -4,13 +4,15 @@
 //! Encoding: version (1 byte), fields (postcard), CRC-32C. While drop markers exist, the version is 4 and
 //! they follow the fields. Without them the manifest keeps the format that older releases read.
 
+pub(super) mod drop_markers;
+
 use super::cell::DurableCell;
-use super::drop_markers::Drops;
 use super::tree_store::TreeName;
 use crate::checksum::{checked, put_checksum};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::{Group, Lsn, TableId};
+use drop_markers::Drops;
 use serde::{Deserialize, Serialize};
 
 const VERSION: u8 = 3;

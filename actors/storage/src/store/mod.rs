@@ -8,10 +8,10 @@
 
 pub mod cell;
 pub mod check;
-mod drop_markers;
 pub mod install;
 pub mod log;
 mod manifest;
+pub(crate) mod merge_iterator;
 pub mod recovery;
 pub mod row;
 mod segments;
@@ -22,7 +22,7 @@ pub(crate) mod memory;
 #[cfg(test)]
 mod tests;
 
-pub use drop_markers::{DropMarker, Drops, TreeSet};
+pub use manifest::drop_markers::{DropMarker, Drops, TreeSet};
 pub use manifest::{BadManifest, Manifest, TableEntry};
 pub use segments::{Segment, Segments};
 pub use tree_store::{Part, StoreError, TreeName, TreeStore, VALUE_BYTES_MAX, Visit};

@@ -14,6 +14,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
+/// The name of the operator's certificate.
+pub(super) const OPERATOR: &str = "operator";
+/// The name of the default client's certificate.
+pub(super) const CLIENT: &str = "client";
+
 /// The contents of files, by file name.
 pub(super) type Files = BTreeMap<String, String>;
 

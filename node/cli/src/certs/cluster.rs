@@ -2,7 +2,7 @@
 //!
 //! Invariant: nothing is written until every check has passed, and the state is saved before any copy of it.
 
-use super::authority::{self, Authority, Files};
+use super::authority::{self, Authority, CLIENT, Files, OPERATOR};
 use super::removed::RemovedKeys;
 use super::secrets::SecretArgs;
 use super::volumes::VolumeArgs;
@@ -15,11 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-
-/// The name of the operator's certificate.
-pub(super) const OPERATOR: &str = "operator";
-/// The name of the default client's certificate.
-pub(super) const CLIENT: &str = "client";
 
 /// Arguments of `anser certs cluster`.
 #[derive(Debug, clap::Args)]

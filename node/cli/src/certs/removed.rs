@@ -3,8 +3,7 @@
 //! Invariant: a key counts as removed only if a node's ring record says so. A removal is never undone, so
 //! every answer is valid, however old its record is.
 
-use super::authority::Authority;
-use super::cluster::OPERATOR;
+use super::authority::{Authority, OPERATOR};
 use crate::cluster::init;
 use anser_model::NodeId;
 use anser_model::ring::Record;

@@ -3,8 +3,7 @@
 //! Invariant: the Secret with the whole state comes first, so that an interrupted `kubectl apply` never
 //! distributes a key that the next run lacks. Deliberately absent: storing them, which `kubectl` does.
 
-use super::authority::{Authority, Files};
-use super::cluster::{CLIENT, OPERATOR};
+use super::authority::{Authority, CLIENT, Files, OPERATOR};
 use crate::files::replace_secret;
 use crate::parse;
 use anser_quic::HostPort;

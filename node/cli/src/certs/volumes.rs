@@ -2,8 +2,7 @@
 //!
 //! Invariant: a node's volume receives no private key but its own and the client's.
 
-use super::authority::{self, Authority, Files};
-use super::cluster::{CLIENT, OPERATOR};
+use super::authority::{self, Authority, CLIENT, Files, OPERATOR};
 use crate::parse;
 use anser_quic::HostPort;
 use anyhow::{Context, Result};

@@ -4,10 +4,12 @@
 //! A lost replica is rebuilt from all other replicas. If several replicas of a partition are lost together,
 //! their rebuilds wait for each other until an operator accepts the loss.
 
-use super::{change, explain, name_of};
+use super::change;
 use crate::failure::Failure;
 use crate::output::json::Explained;
+use crate::output::name_of;
 use crate::output::warnings::{self, PauseArgs};
+use crate::ring_error::explain;
 use crate::{ClientArgs, output};
 use anser_client::ring::{NodeName, Warning};
 use anser_client::{Client, ClusterReply, KeyspaceName, Losses};

@@ -3,7 +3,7 @@
 //!
 //! Only `quorum` is reported, because it is the default. Any other level was the operator's own choice.
 
-use crate::keyspace::Definition;
+use crate::definition::Definition;
 use crate::output;
 use anser_client::Client;
 use anser_client::linearizable::Mode;

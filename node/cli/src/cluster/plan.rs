@@ -1,11 +1,11 @@
 //! `anser cluster plan`: shows how much data a topology change would move, without applying it.
 
 use super::change::{self, ChangeRequest};
-use super::explain;
 use crate::ClientArgs;
 use crate::failure::Failure;
 use crate::output::json::Explained;
 use crate::output::{self, warnings};
+use crate::ring_error::explain;
 use anser_client::ring::{NodeName, Warning};
 use anser_client::{Client, HostProfile, PlannedMember, RingError};
 use anser_node::config::ByteSize;

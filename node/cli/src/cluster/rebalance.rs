@@ -4,12 +4,13 @@
 //! command does not stop the rebalancing.
 
 use super::change::{self, ChangeRequest};
-use super::{blockers, explain, failover_advice, new_node};
+use super::{blockers, failover_advice, new_node};
 use crate::ClientArgs;
 use crate::failure::{Failure, FailureKind};
 use crate::output::json::Explained;
 use crate::output::warnings::PauseArgs;
 use crate::output::{self, progress};
+use crate::ring_error::explain;
 use anser_client::ring::{MemberChange, Ring, Warning};
 use anser_client::{Client, HostProfile, RingError};
 use serde::Serialize;

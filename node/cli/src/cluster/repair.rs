@@ -1,9 +1,8 @@
 //! `anser repair`: runs anti-entropy on all nodes and waits for it to finish.
 
-use super::name_of;
 use crate::ClientArgs;
 use crate::failure::{Failure, FailureKind};
-use crate::output::{self, progress};
+use crate::output::{self, name_of, progress};
 use anser_client::{Client, ClusterReply, KeyspaceName, Repair, RepairError};
 use anser_model::NodeId;
 use serde::Serialize;

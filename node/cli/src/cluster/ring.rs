@@ -1,8 +1,9 @@
 //! `anser cluster ring`: shows replica ownership and the progress of rebalancing.
 
-use super::{blockers, explain};
+use super::blockers;
 use crate::failure::Failure;
 use crate::output::json::Explained;
+use crate::ring_error::explain;
 use crate::{ClientArgs, output};
 use anser_client::Client;
 use anser_client::ring::{Blocker, Ring};

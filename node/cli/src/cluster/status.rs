@@ -1,8 +1,9 @@
 //! `anser cluster status`: lists the members as one node sees them, and the links between data centres.
 
-use super::{blockers, data_centres, name_of};
+use super::status_json::StatusJson;
+use super::{blockers, data_centres};
 use crate::failure::Failure;
-use crate::output::json::StatusJson;
+use crate::output::name_of;
 use crate::{ClientArgs, output};
 use anser_client::ring::Ring;
 use anser_client::{Client, ClusterReply, Differences};

@@ -6,7 +6,6 @@ pub mod bench;
 mod collections;
 pub mod export;
 mod full_scan;
-pub mod interruption;
 pub mod keys;
 pub mod load;
 mod preflight;

@@ -1,9 +1,9 @@
 //! Checks before a bulk command starts, so that a mistake is one error instead of one per row.
 
 use super::backup_file::Definition;
-use crate::cluster::explain;
+use crate::definition;
 use crate::failure::Failure;
-use crate::keyspace;
+use crate::ring_error::explain;
 use anser_client::{Client, KeyspaceName, RingError};
 
 /// Fails if the keyspace does not exist. If keyspaces cannot be listed, the requests themselves report the
@@ -19,7 +19,7 @@ pub(super) async fn require_keyspace(client: &Client, name: &KeyspaceName) -> Re
 
 /// The definitions of all keyspaces.
 pub(super) async fn definitions(client: &Client) -> Result<Vec<Definition>, Failure> {
-    let all = keyspace::Definition::all(client).await?;
+    let all = definition::Definition::all(client).await?;
     Ok(all.iter().map(|one| Definition::new(&one.keyspace, one.mode)).collect())
 }
 

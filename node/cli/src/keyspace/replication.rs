@@ -3,13 +3,14 @@
 //!
 //! Interrupting the command does not stop the moves, and repeating it shows their progress again.
 
-use super::Definition;
 use crate::ClientArgs;
 use crate::cluster::plan::{self, Sizes};
-use crate::cluster::{explain, rebalance};
+use crate::cluster::rebalance;
+use crate::definition::Definition;
 use crate::failure::Failure;
 use crate::output::warnings::{self, PauseArgs};
 use crate::output::{self, json::Explained};
+use crate::ring_error::explain;
 use anser_client::keyspaces::{Properties, ReplicationPlan};
 use anser_client::ring::Ring;
 use anser_client::{Client, KeyspaceName, RingError};

@@ -10,8 +10,8 @@ mod api;
 mod choice;
 mod objects;
 
-use crate::data::interruption::interruptible;
 use crate::failure::Failure;
+use crate::interruption::interruptible;
 use crate::{output, parse};
 use anyhow::Result;
 use api::Api;

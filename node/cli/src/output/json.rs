@@ -1,18 +1,11 @@
-//! The `--json` output of `put`, `get`, `del` and `cluster status`.
+//! The `--json` output of `put`, `get` and `del`, and the parts that other commands share.
 //!
 //! Invariant: scripts rely on these documents, so fields may be added but never renamed.
 
-use crate::cluster::data_centres::DataCentreJson;
-use crate::cluster::name_of;
-use anser_client::ring::{Blocker, Ring};
-use anser_client::{
-    ClusterReply, DataCentre, Differences, GetReceipt, MemberView, PutReceipt, Revision, Version,
-};
-use anser_model::NodeId;
+use anser_client::{GetReceipt, PutReceipt, Revision, Version};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
-use std::collections::BTreeMap;
 
 /// Output of `put --json` and `del --json`.
 #[derive(Debug, Serialize)]
@@ -73,25 +66,6 @@ pub struct VersionJson {
     dot: String,
 }
 
-/// Output of `cluster status --json`.
-#[derive(Debug, Serialize)]
-pub struct StatusJson {
-    name: String,
-    id: String,
-    seen_by: String,
-    step: u64,
-    partitions: u16,
-    members: Vec<MemberJson>,
-    /// `None` if only nodes of an older release answered.
-    differences: Option<DifferencesJson>,
-    /// Partition replicas left to move; `None` if the ring is not known.
-    moving: Option<usize>,
-    /// The reasons why rebalancing cannot finish; `None` if the ring is not known.
-    blockers: Option<Vec<Explained<Blocker>>>,
-    /// `None` if the ring is not known.
-    data_centres: Option<Vec<DataCentreJson>>,
-}
-
 /// A warning or a blocker, with its fields for scripts and its message for people.
 #[derive(Debug, Serialize)]
 pub struct Explained<T> {
@@ -105,29 +79,6 @@ impl<T: Clone + ToString> Explained<T> {
     pub fn all(items: &[T]) -> Vec<Explained<T>> {
         items.iter().map(|item| Explained { fields: item.clone(), message: item.to_string() }).collect()
     }
-}
-
-/// Version and clock differences between the members, by node name.
-#[derive(Debug, Serialize)]
-struct DifferencesJson {
-    /// Members that are not known to run the latest release.
-    old: Vec<String>,
-    /// Clock offsets relative to the majority or, if no majority agrees, to another member.
-    clocks_ahead_ms: BTreeMap<String, i64>,
-    clocks_agreed: bool,
-}
-
-#[derive(Debug, Serialize)]
-struct MemberJson {
-    name: String,
-    node: String,
-    dc: String,
-    zone: String,
-    weight: u16,
-    address: Option<String>,
-    state: &'static str,
-    incarnation: u64,
-    replicas: u32,
 }
 
 impl WrittenJson {
@@ -185,56 +136,11 @@ impl From<&Version> for VersionJson {
     }
 }
 
-impl StatusJson {
-    pub fn of(
-        cluster: &ClusterReply,
-        differences: Option<&Differences>,
-        ring: Option<&Ring>,
-        blockers: &[Blocker],
-        centres: &[DataCentre],
-    ) -> StatusJson {
-        let name = |node: &NodeId| name_of(cluster, node);
-        let differences = differences.map(|differences| DifferencesJson {
-            old: differences.old.iter().map(name).collect(),
-            clocks_ahead_ms: differences.clocks_ahead_ms.iter().map(|(node, ms)| (name(node), *ms)).collect(),
-            clocks_agreed: differences.clocks_agreed,
-        });
-        StatusJson {
-            name: cluster.name.clone(),
-            id: cluster.id.clone(),
-            seen_by: cluster.seen_by.to_string(),
-            step: cluster.step.0,
-            partitions: cluster.partitions,
-            members: cluster.members.iter().map(MemberJson::from).collect(),
-            differences,
-            moving: ring.map(Ring::moving),
-            blockers: ring.map(|_| Explained::all(blockers)),
-            data_centres: ring.map(|_| centres.iter().map(DataCentreJson::from).collect()),
-        }
-    }
-}
-
-impl From<&MemberView> for MemberJson {
-    fn from(member: &MemberView) -> MemberJson {
-        MemberJson {
-            name: member.name.to_string(),
-            node: member.node.to_string(),
-            dc: member.dc.to_string(),
-            zone: member.zone.to_string(),
-            weight: member.weight,
-            address: member.address.map(|address| address.to_string()),
-            state: member.state.name(),
-            incarnation: member.incarnation,
-            replicas: member.replicas,
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use anser_client::{Level, ShownVersion};
-    use anser_model::{Dot, DotAuthor, InstanceId, RingVersion};
+    use anser_model::{Dot, DotAuthor, InstanceId, NodeId, RingVersion};
     use bytes::Bytes;
 
     fn version(value: &'static [u8]) -> Version {

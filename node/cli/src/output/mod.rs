@@ -7,6 +7,8 @@ pub mod progress;
 pub mod warnings;
 
 use crate::failure::Failure;
+use anser_client::ClusterReply;
+use anser_model::NodeId;
 use serde::Serialize;
 use std::io::{self, ErrorKind, IsTerminal, Write};
 
@@ -43,6 +45,12 @@ pub fn key(key: &anser_client::Key) -> String {
     let escaped = |char: char| if char.is_control() { char.escape_debug().to_string() } else { char.into() };
     let more = text.chars().nth(SHOWN_CHARS_MAX).map(|_| "…".to_owned());
     text.chars().take(SHOWN_CHARS_MAX).map(escaped).chain(more).collect()
+}
+
+/// A member's name, or the short ID of a node that is no longer a member.
+pub fn name_of(cluster: &ClusterReply, node: &NodeId) -> String {
+    let member = cluster.members.iter().find(|member| member.node == *node);
+    member.map_or_else(|| node.short(), |member| member.name.to_string())
 }
 
 /// Writes text with its unprintable characters and invalid bytes escaped.

@@ -2,9 +2,9 @@
 //!
 //! The gateway runs on the network thread, next to the coordinator unless there are several request threads.
 
+use super::spawn::random_u64;
 use crate::config::Config;
 use crate::http::View;
-use crate::runtime::actors::spawn::random_u64;
 use crate::runtime::actors::threads::Arbiters;
 use crate::runtime::status::view::NodeView;
 use anser_gateway::auth::Secrets;

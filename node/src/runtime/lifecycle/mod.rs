@@ -3,6 +3,7 @@
 pub(super) mod boot;
 mod data_directory;
 mod gateway;
-pub(super) mod node;
+mod node;
 mod restart;
 mod signals;
+mod spawn;

@@ -3,17 +3,18 @@
 //! Invariants: no component serves before its dependencies have started. Shutdown takes at most ten seconds:
 //! it refuses new requests, answers those in flight, then syncs the disk.
 
-use super::data_directory;
 use super::gateway::{Bound, Gateway};
+use super::{data_directory, spawn};
 use crate::config::Config;
 use crate::disk::{self, Disk};
+use crate::runtime::actors::budget;
 use crate::runtime::actors::clock::Clock;
 use crate::runtime::actors::threads::Arbiters;
-use crate::runtime::actors::{budget, spawn};
 use crate::runtime::monitors::{
     config_drift, disk_hang, disk_space, stalled_rebuild, stuck_actors, upgrade, wan_traffic,
 };
 use crate::runtime::network::advertised::Advertised;
+use crate::runtime::network::certificates::check_name;
 use crate::runtime::network::{certificates, seeds, udp_buffers};
 use crate::runtime::status::console::ClusterOverview;
 use crate::runtime::status::view::NodeView;
@@ -21,8 +22,8 @@ use crate::runtime::switchboard::Switchboard;
 use crate::{http, metrics};
 use anser_host::Watchdog;
 use anser_model::Member;
-use anser_quic::{CredentialFiles, Credentials, Identity, Kind, Limits, NetworkConfig, NodeNetwork};
-use anyhow::{Context, Result, anyhow, bail};
+use anser_quic::{CredentialFiles, Credentials, Limits, NetworkConfig, NodeNetwork};
+use anyhow::{Context, Result, anyhow};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -148,21 +149,6 @@ impl Node {
         };
         closed.unwrap_or_else(|_| Err(late()))
     }
-}
-
-/// Checks that the certificate belongs to the configured node.
-pub(crate) fn check_name(config: &Config, identity: &Identity) -> Result<()> {
-    if identity.kind == Kind::Node && identity.name == config.name.as_str() {
-        return Ok(());
-    }
-    bail!(
-        "{} is the certificate of {} {}, but this is node {}; create one with `anser certs node {}`",
-        config.cert.display(),
-        identity.kind,
-        identity.name,
-        config.name,
-        config.name
-    )
 }
 
 /// Starts QUIC on the network thread, with its connections on the request threads.

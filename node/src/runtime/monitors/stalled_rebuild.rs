@@ -3,7 +3,7 @@
 //! Invariant: the warning repeats at growing intervals while the stall lasts. Deliberately absent: automatic
 //! resolution. Only an operator can accept that data is lost on all its replicas.
 
-use crate::runtime::status::facts::Facts;
+use crate::runtime::facts::Facts;
 use crate::runtime::switchboard::Switchboard;
 use anser_model::NodeId;
 use anser_proto::gossip::PeerState;

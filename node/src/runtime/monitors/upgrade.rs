@@ -1,6 +1,6 @@
 //! Warns about members whose older release keeps the cluster at an older protocol version.
 
-use crate::runtime::status::facts::Facts;
+use crate::runtime::facts::Facts;
 use crate::runtime::switchboard::Switchboard;
 use anser_model::NodeId;
 use anser_proto::Version;

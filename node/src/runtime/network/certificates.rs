@@ -4,9 +4,8 @@
 //! the previous certificates stay in use.
 
 use crate::config::Config;
-use crate::runtime::lifecycle::node::check_name;
-use anser_quic::{CredentialFiles, Credentials, NetworkHandle};
-use anyhow::Result;
+use anser_quic::{CredentialFiles, Credentials, Identity, Kind, NetworkHandle};
+use anyhow::{Result, bail};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,4 +56,19 @@ fn days_left(expires_at_s: i64) -> i64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     let now_s = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
     expires_at_s.saturating_sub(now_s) / (24 * 3600)
+}
+
+/// Checks that the certificate belongs to the configured node.
+pub(crate) fn check_name(config: &Config, identity: &Identity) -> Result<()> {
+    if identity.kind == Kind::Node && identity.name == config.name.as_str() {
+        return Ok(());
+    }
+    bail!(
+        "{} is the certificate of {} {}, but this is node {}; create one with `anser certs node {}`",
+        config.cert.display(),
+        identity.kind,
+        identity.name,
+        config.name,
+        config.name
+    )
 }

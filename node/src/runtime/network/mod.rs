@@ -1,8 +1,6 @@
-//! The node's side of networking: addresses, seeds, certificates, authorization and peer tracking.
+//! The node's side of networking: addresses, seeds, certificates and socket buffers.
 
 pub(super) mod advertised;
-pub(super) mod authorizer;
 pub(super) mod certificates;
-pub(super) mod peers;
 pub(super) mod seeds;
 pub(super) mod udp_buffers;

@@ -1,7 +1,7 @@
 //! The network, clock and partition gauges, which are computed at scrape time.
 
-use super::facts::Facts;
-use crate::runtime::network::peers::PeerTracker;
+use crate::runtime::facts::Facts;
+use crate::runtime::switchboard::peers::PeerTracker;
 use anser_machine::ClockOffsets;
 use anser_model::ring::{Record, Replicas};
 use anser_model::{NodeId, PartitionId};

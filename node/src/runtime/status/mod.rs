@@ -1,9 +1,7 @@
-//! The state that a node shows to operators: health checks, status documents, gauges and log messages.
+//! The state that a node shows to operators: health checks, status documents and gauges.
 
 pub(super) mod console;
-pub(super) mod facts;
 mod gauges;
-pub(super) mod messages;
 mod readiness;
 pub(super) mod view;
 mod warnings;

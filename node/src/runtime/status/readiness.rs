@@ -1,6 +1,6 @@
 //! The reasons that `/ready` gives for incomplete replicas and a missing cluster, each with a remedy.
 
-use super::facts::Facts;
+use crate::runtime::facts::Facts;
 use crate::runtime::monitors::stalled_rebuild::StalledRebuild;
 use anser_machine::SpaceLevel;
 use std::path::PathBuf;

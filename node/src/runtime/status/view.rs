@@ -1,10 +1,11 @@
 //! The health checks and status documents behind the HTTP endpoints.
 
 use super::console::ClusterOverview;
+use super::gauges;
 use super::readiness::{check_replicas, unknown_cluster};
 use super::warnings::{self, StoreLimits};
-use super::{gauges, messages};
 use crate::http::View;
+use crate::runtime::messages;
 use crate::runtime::monitors::disk_hang;
 use crate::runtime::monitors::stalled_rebuild::StalledRebuild;
 use crate::runtime::network::advertised::Advertised;

@@ -3,7 +3,7 @@
 //! They do not affect readiness: the node still serves reads and deletes, and neither a restart nor its
 //! removal from a load balancer would help.
 
-use super::facts::Facts;
+use crate::runtime::facts::Facts;
 use anser_machine::SpaceLevel;
 use anser_model::NodeId;
 use anser_proto::gossip::PeerState;

@@ -12,53 +12,14 @@ mod set;
 mod sorted_set;
 mod string;
 
+use super::environment::Environment;
 use super::{Command, Condition, Edits, Entry, Expiry, Rejection, Reply, Revision};
 use super::{Comparison, KeyCommand, MERGED_BYTES_MAX, Presence, StringCommand, Value};
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Largest [reply](Reply::payload_bytes) of a command that can repeat elements.
 pub const REPLY_BYTES_MAX: usize = MERGED_BYTES_MAX;
 
 type Outcome = Result<(Reply, Edits), Rejection>;
-
-/// The inputs of a command besides the key's content.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Environment {
-    /// The least revision that a change may get.
-    pub next_revision: Revision,
-    /// The current Unix time in milliseconds.
-    pub now_ms: u64,
-    /// The keyspace's TTL.
-    pub default_ttl_ms: Option<u64>,
-    /// Identifies the executing replica. With `next_revision`, it makes list positions unique and seeds
-    /// random choices.
-    pub writer: u64,
-    /// The largest size that a command may grow a string to.
-    pub value_bytes_max: usize,
-}
-
-impl Environment {
-    /// The Unix time in milliseconds at which a value that is written now expires.
-    pub fn expiry_time(&self, expiry: Expiry) -> Option<u64> {
-        let after = |ms: u64| self.now_ms.saturating_add(ms);
-        match expiry {
-            Expiry::KeyspaceDefault => self.default_ttl_ms.map(after),
-            Expiry::Never => None,
-            Expiry::AtMs(ms) => Some(ms),
-            Expiry::AfterMs(ms) => Some(after(ms)),
-        }
-    }
-
-    fn has_passed(&self, expires_at_ms: Option<u64>) -> bool {
-        expires_at_ms.is_some_and(|expires_at_ms| expires_at_ms <= self.now_ms)
-    }
-
-    /// A pseudorandom number that identifies the command.
-    fn tag(&self) -> u64 {
-        let identity = [self.next_revision.0, self.writer].map(u64::to_le_bytes);
-        xxh3_64_with_seed(identity.as_flattened(), self.now_ms)
-    }
-}
 
 /// Evaluates a command on a key's content, which must not have expired.
 pub fn apply(command: &Command, current: Option<&Entry>, environment: &Environment) -> (Reply, Edits) {

@@ -5,8 +5,9 @@
 //! (`anser_proto::access`).
 
 use super::catalogue::Keyspace;
-use super::roster::{CertificateName, RosterEntry};
+use super::roster::RosterEntry;
 use crate::key::KeyspaceName;
+use crate::name::CertificateName;
 use alloc::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 

@@ -7,9 +7,10 @@
 use super::catalogue::Replicas;
 use super::names::joined;
 use super::record::Record;
-use super::roster::{MemberState, NodeName};
+use super::roster::MemberState;
 use crate::id::NodeId;
 use crate::key::KeyspaceName;
+use crate::name::NodeName;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::fmt;

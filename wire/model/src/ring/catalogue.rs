@@ -3,7 +3,7 @@
 use crate::id::{KeyspaceId, RingVersion};
 use crate::key::KeyspaceName;
 use crate::level::Level;
-use crate::ring::roster::DcName;
+use crate::name::DcName;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 

@@ -14,11 +14,11 @@ mod voters;
 use super::access::{AccessChange, AccessError};
 use super::catalogue::{Blind, Compression, Conflicts, Durability, Keyspace, QuorumKind, Replicas};
 use super::placement::{Placement, PlacementError};
-use super::record::{BadRecord, CHANGES_MAX, KEYSPACES_MAX, Record};
-use super::roster::{DcName, NodeName};
+use super::record::{BadRecord, CHANGES_MAX, ChangeId, KEYSPACES_MAX, Record};
 use crate::id::{Member, NodeId, RingVersion};
 use crate::key::KeyspaceName;
 use crate::level::Level;
+use crate::name::{DcName, NodeName};
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -27,10 +27,6 @@ pub use replication::ReplicationChange;
 use serde::{Deserialize, Serialize};
 pub(super) use voters::initial_voters;
 pub use voters::{Electorate, VoteStatus};
-
-/// Identifies a change. The requester generates it randomly and keeps it across retries.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct ChangeId(pub u64);
 
 /// A requested change to the ring record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

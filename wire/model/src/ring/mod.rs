@@ -8,6 +8,7 @@ mod blocker;
 mod catalogue;
 mod change;
 mod delta;
+mod genesis;
 mod hash;
 mod linearizable;
 mod names;
@@ -19,17 +20,18 @@ mod sources;
 mod transitional;
 mod warning;
 
+pub use crate::name::{BadName, CertificateName, DcName, NodeName, ZoneName};
 pub use access::{AccessAction, AccessChange, AccessError, AccessList, Permission, Rights};
 pub use blocker::Blocker;
 pub use catalogue::{Blind, Compression, Conflicts, Durability, Keyspace, QuorumKind, Replicas};
 pub use change::{
-    Change, ChangeError, ChangeId, Electorate, MemberChange, MemberChanges, Properties, ReplicationChange,
-    VoteStatus,
+    Change, ChangeError, Electorate, MemberChange, MemberChanges, Properties, ReplicationChange, VoteStatus,
 };
 pub use delta::RecordDelta;
+pub use genesis::ClusterSpec;
 pub use hash::{KeyPosition, position_of};
 pub use placement::{Placement, PlacementError};
-pub use record::{BadRecord, ClusterSpec, Move, MoveProgress, Record};
-pub use roster::{BadName, CertificateName, DcName, MemberState, NodeName, RosterEntry, Weight, ZoneName};
+pub use record::{BadRecord, ChangeId, Move, MoveProgress, Record};
+pub use roster::{MemberState, RosterEntry, Weight};
 pub use sources::intersects_majorities;
 pub use warning::Warning;

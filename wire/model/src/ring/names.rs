@@ -2,9 +2,9 @@
 
 use super::catalogue::Replicas;
 use super::record::Record;
-use super::roster::NodeName;
 use crate::id::NodeId;
 use crate::key::KeyspaceName;
+use crate::name::NodeName;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 

@@ -12,8 +12,9 @@ mod quota;
 
 use crate::id::{Member, PartitionId, RingVersion};
 use crate::level::ReplicaSite;
+use crate::name::DcName;
 use crate::ring::catalogue::Replicas;
-use crate::ring::roster::{DcName, MemberState, RosterEntry};
+use crate::ring::roster::{MemberState, RosterEntry};
 use alloc::vec::Vec;
 use assign::DataCentre;
 pub(crate) use format1::PlacementOfFormat1;

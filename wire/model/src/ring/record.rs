@@ -14,7 +14,6 @@ pub use moves::{Move, MoveProgress};
 pub(super) use validation::{CHANGES_MAX, KEYSPACES_MAX};
 
 use super::access::AccessList;
-use super::change::ChangeId;
 use crate::id::{ClusterId, KeyspaceId, Member, NodeId, PartitionId, RingVersion};
 use crate::key::{Key, KeyspaceName};
 use crate::ring::KeyPosition;
@@ -88,56 +87,11 @@ pub enum BadRecord {
     Placement(#[from] PlacementError),
 }
 
-/// The parameters of a new cluster.
-#[derive(Clone, Debug)]
-pub struct ClusterSpec {
-    /// The cluster's ID, generated randomly.
-    pub cluster: ClusterId,
-    /// The cluster's name.
-    pub cluster_name: String,
-    /// The initial members.
-    pub roster: Vec<RosterEntry>,
-    /// The number of partitions, a power of two.
-    pub partitions: u16,
-    /// The seed of the key hash, generated randomly.
-    pub seed: u64,
-    /// The first MAC key for context tokens, generated randomly.
-    pub mac_key: [u8; 32],
-}
+/// Identifies a change. The requester generates it randomly and keeps it across retries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct ChangeId(pub u64);
 
 impl Record {
-    /// The first record of a cluster. It has the keyspace `default` (ID 1, 3 replicas per data centre) with
-    /// its placement. All initial members are voters, unless there are more than 32.
-    pub fn genesis(spec: ClusterSpec) -> Result<Record, BadRecord> {
-        let mut roster = spec.roster;
-        roster.sort_by_key(|entry| entry.member);
-        let keyspace = Keyspace::first();
-        let profiles = [keyspace.replicas.clone()];
-        let record = Record {
-            cluster: spec.cluster,
-            cluster_name: spec.cluster_name,
-            step: RingVersion(1),
-            prev: [0; 32],
-            since: RingVersion(1),
-            voters: super::change::initial_voters(&roster),
-            removed: Vec::new(),
-            partitions: spec.partitions,
-            seed: spec.seed,
-            placement: Placement::compute(RingVersion(1), spec.partitions, &profiles, &roster, None)?,
-            target: None,
-            moves: Vec::new(),
-            last_keyspace: keyspace.id,
-            keyspaces: alloc::vec![keyspace],
-            changes: Vec::new(),
-            mac_keys: alloc::vec![spec.mac_key],
-            access: AccessList::default(),
-            linearizable: BTreeSet::new(),
-            roster,
-        };
-        record.check()?;
-        Ok(record)
-    }
-
     /// The BLAKE3 hash of the encoded record, which the next record stores in `prev`.
     pub fn hash(&self) -> [u8; 32] {
         *blake3::hash(&self.encode()).as_bytes()

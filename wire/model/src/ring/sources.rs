@@ -4,9 +4,9 @@
 //! cannot finish. Removed nodes are never waited for: the operator accepted the loss of their replicas.
 
 use super::record::{Move, Record};
-use super::roster::DcName;
 use crate::id::NodeId;
 use crate::level::ReplicaSite;
+use crate::name::DcName;
 
 /// Whether the replicas selected by `is_read` intersect every majority of a replica set, both overall and
 /// within `dc`.

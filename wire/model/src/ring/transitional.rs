@@ -10,8 +10,9 @@
 
 use super::catalogue::{Keyspace, Replicas};
 use super::record::Record;
-use super::roster::{DcName, RosterEntry};
+use super::roster::RosterEntry;
 use crate::id::KeyspaceId;
+use crate::name::DcName;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;

@@ -6,10 +6,10 @@
 use super::catalogue::Keyspace;
 use super::names::joined;
 use super::record::Record;
-use super::roster::{DcName, NodeName};
 use crate::id::{NodeId, PartitionId};
 use crate::key::KeyspaceName;
 use crate::level::ReplicaSite;
+use crate::name::{DcName, NodeName};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::fmt;

@@ -7,7 +7,8 @@ use crate::frame::{self, DATAGRAM_BYTES_MAX, FRAME_VERSION, FrameError, LENGTH_B
 use crate::gossip::{
     DirectoryCheck, DirectoryMark, Gossip, PeerState, RUMOURS_PER_DATAGRAM_MAX, RememberedMark, Rumour,
 };
-use crate::replicate::{KeyLocation, ReplicaRequest};
+use crate::key_location::KeyLocation;
+use crate::replicate::ReplicaRequest;
 use crate::{Address, Body, Envelope, OpId, Role, Tick, TrafficClass};
 use anser_model::{
     DirectoryId, GcGeneration, Hlc, Key, KeyspaceId, KeyspaceName, Level, NodeId, PartitionId, RequestId,

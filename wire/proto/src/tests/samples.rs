@@ -6,11 +6,12 @@ use crate::admin::{
 };
 use crate::client::{
     ClientReply, ClientRequest, ClusterReply, ContextArg, DifferencesReply, Failure, GetReceipt, GetReply,
-    GetRequest, MemberView, Outcome, PutReceipt, PutReply, PutRequest, RepairReply, RingReply, ShownVersion,
-    WanLinkReport,
+    GetRequest, MemberView, Outcome, PutReceipt, PutReply, PutRequest, RepairReply, RingReply, WanLinkReport,
 };
 use crate::gossip::{PeerState, Rumour};
-use crate::replicate::{KeyLocation, PageEntry, PageKey, ReadMode, ReplicaReply, ReplicaRequest};
+use crate::key_location::KeyLocation;
+use crate::replicate::{PageEntry, PageKey, ReadMode, ReplicaReply, ReplicaRequest};
+use crate::shown_version::ShownVersion;
 use crate::sync::{KeyRange, SyncReply, SyncRequest, TreeName};
 use crate::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
 use anser_model::ring::{
@@ -18,8 +19,7 @@ use anser_model::ring::{
     Durability, Keyspace, MemberChange, MemberChanges, NodeName, Permission, Properties, QuorumKind,
     Replicas, ReplicationChange, Rights, Weight, ZoneName,
 };
-use anser_model::state::{Supersedes, Write};
-use anser_model::token::TokenClocks;
+use anser_model::state::{Supersedes, TokenClocks, Write};
 use anser_model::{
     Context, DirectoryId, Dot, DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyspaceId, KeyspaceName,
     Level, Member, NodeId, PartitionId, RequestId, RingVersion,

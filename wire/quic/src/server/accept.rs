@@ -8,9 +8,9 @@
 use crate::connection::dial::Streams;
 use crate::connection::handshake::{self, HelloError, failure_reason};
 use crate::rejection::{Rejection, reason_of};
+use crate::server::authorization::Remote;
 use crate::server::peer::duplicates;
 use crate::server::peer::install;
-use crate::server::security::authorization::Remote;
 use crate::server::session;
 use crate::server::shared::Shared;
 use crate::server::workers::Assignment;
@@ -123,7 +123,7 @@ async fn admit(
             admit_node(shared, &connection, streams, &identity, &hello).await
         }
         (Kind::Client | Kind::Operator, Purpose::Session) if !bulk => {
-            session::handler::open(shared, &connection, streams, identity).await
+            session::open(shared, &connection, streams, identity).await
         }
         (Kind::Node | Kind::Client | Kind::Operator, _) => Err(refuse(Rejection::BadHello)),
     }?;

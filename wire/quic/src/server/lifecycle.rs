@@ -10,7 +10,7 @@ use crate::server::config::{BindError, NetworkConfig};
 use crate::server::inbound_sink::InboundSink;
 use crate::server::peer::{dialler, stalls};
 use crate::server::security::revalidation;
-use crate::server::security::tls_context::TlsContext;
+use crate::server::shared::tls_context::TlsContext;
 use crate::server::shared::{BoundEndpoint, Shared};
 use crate::server::stats::Stats;
 use crate::server::workers::Workers;

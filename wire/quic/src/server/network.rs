@@ -53,7 +53,7 @@ impl NodeNetwork {
         main: quinn::Endpoint,
         bulk: quinn::Endpoint,
     ) -> Result<NodeNetwork, BindError> {
-        let tls = crate::server::security::tls_context::TlsContext::new(
+        let tls = crate::server::shared::tls_context::TlsContext::new(
             config.credentials.clone(),
             config.member.node,
         )?;
@@ -184,7 +184,7 @@ impl NetworkHandle {
 
 #[cfg(test)]
 impl NetworkHandle {
-    pub(crate) fn peer(&self, node: NodeId) -> Option<Arc<crate::server::peer::state::Peer>> {
+    pub(crate) fn peer(&self, node: NodeId) -> Option<Arc<crate::server::shared::peer::Peer>> {
         self.0.peer(node)
     }
 }

@@ -5,9 +5,9 @@
 //! fit a datagram uses the control lane.
 
 use crate::server::inbound_sink::Source;
-use crate::server::peer::link::Link;
-use crate::server::peer::state::Peer;
 use crate::server::shared::Shared;
+use crate::server::shared::link::Link;
+use crate::server::shared::peer::Peer;
 use crate::server::stats::{Direction, Traffic};
 use anser_model::NodeId;
 use anser_proto::frame::{self, DATAGRAM_BYTES_MAX, LANE_FRAME_BYTES_MAX, LENGTH_BYTES};

@@ -1,7 +1,7 @@
 //! Links between nodes: simultaneous dials, seeds, restarts and address changes.
 
 use super::harness::{LOOPBACK, Node, Settings, TestCa};
-use crate::server::peer::link::Link;
+use crate::server::shared::link::Link;
 use crate::{Kind, Source};
 use anser_proto::hello::Purpose;
 use std::net::{SocketAddr, UdpSocket};

@@ -4,7 +4,6 @@ mod client;
 mod harness;
 mod lanes;
 mod large_states;
-mod layers;
 mod links;
 mod malformed;
 mod rejections;

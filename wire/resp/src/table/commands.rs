@@ -1,6 +1,7 @@
 //! The supported commands. A subcommand is named like `client|id`.
 
-use super::introspection;
+pub(super) mod introspection;
+
 use super::spec::{Group, Keys, Spec, control, read, write};
 use crate::action::{
     Action, ClientAction, ConnectionAction, KeyspaceAction, ScriptAction, TransactionAction,

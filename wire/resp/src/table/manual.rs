@@ -1,6 +1,6 @@
 //! Checks the manual's tables of commands against the command table. `UPDATE=1` rewrites them.
 
-use super::introspection::display_name;
+use super::commands::introspection::display_name;
 use super::spec::{Class, Spec};
 use super::{GROUPS, REFUSALS};
 

@@ -2,9 +2,9 @@
 //! log record must name the fingerprint that it really replaces.
 
 use super::{Finding, Location, Reporter};
-use crate::compaction::merge_iterator::{MergeIterator, MergedEntry};
 use crate::merkle_deltas::{MerkleDeltas, fingerprint_of, tree_of};
 use crate::store::manifest::{Manifest, TableEntry};
+use crate::store::merge_iterator::{MergeIterator, MergedEntry};
 use crate::store::tree_store::{StoreError, TreeStore};
 use crate::store_key::group_of_key;
 use alloc::collections::BTreeMap;

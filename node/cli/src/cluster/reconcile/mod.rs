@@ -10,8 +10,8 @@ mod run;
 mod survey;
 
 use super::init::{check_distinct, parse_member};
-use crate::data::interruption::interruptible;
 use crate::failure::Failure;
+use crate::interruption::interruptible;
 use crate::output::warnings::PauseArgs;
 use crate::{ClientArgs, parse};
 use anser_client::HostPort;

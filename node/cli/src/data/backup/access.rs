@@ -2,8 +2,9 @@
 
 use crate::ClientArgs;
 use crate::access::operator_name;
-use crate::cluster::{explain, name_of};
 use crate::failure::Failure;
+use crate::output::name_of;
+use crate::ring_error::explain;
 use anser_client::Client;
 use anser_client::access::AccessList;
 

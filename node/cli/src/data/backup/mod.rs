@@ -12,11 +12,11 @@ mod series;
 
 use super::backup_file::{Definition, Encoder, Header, Summary};
 use super::full_scan::{FullScan, FullScanArgs};
-use super::interruption::interruptible;
 use super::preflight::no_keyspace;
 use super::sink::Sink;
-use crate::cluster::explain;
 use crate::failure::Failure;
+use crate::interruption::interruptible;
+use crate::ring_error::explain;
 use crate::{ClientArgs, output, parse};
 use anser_client::access::AccessList;
 use anser_client::keyspaces::Keyspace;

@@ -3,7 +3,7 @@
 //! Such keys are stored as written, since `1.0` may be a version number, but a later `get 101` would not find
 //! `101.0`.
 
-use super::source::{Position, excerpt};
+use super::record::{Position, excerpt};
 use anser_client::Key;
 
 /// Counts suspicious keys and remembers the first.

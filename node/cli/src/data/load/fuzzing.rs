@@ -1,6 +1,7 @@
 //! The entry point through which `tests/fuzz` reaches the CSV reader.
 
-use super::source::{Format, ParseOptions, Record, read};
+use super::record::Record;
+use super::source::{Format, ParseOptions, read};
 
 /// Reads `text` as CSV, and returns the values of its valid rows.
 pub fn read_csv_values(

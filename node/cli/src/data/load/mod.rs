@@ -11,6 +11,7 @@ mod input;
 mod json;
 mod lines;
 mod reader;
+mod record;
 mod row;
 mod source;
 mod table;
@@ -18,7 +19,6 @@ mod tally;
 #[cfg(test)]
 mod tests;
 mod verify;
-mod versions;
 mod workers;
 
 use super::preflight::require_keyspace;

@@ -3,8 +3,9 @@
 use super::duplicates::{LastRows, SeenKeys};
 use super::float_keys::FloatKeys;
 use super::input::Input;
+use super::record::{Position, Record};
 use super::row::Row;
-use super::source::{self, ParseOptions, Position, Record};
+use super::source::{self, ParseOptions};
 use crate::failure::Failure;
 use encoding_rs::Encoding;
 use indicatif::ProgressBar;

@@ -1,6 +1,7 @@
 //! Converts a JSON object or a table row into a key and a value. JSON values are stored exactly as written.
 
-use super::versions;
+mod versions;
+
 use anser_client::types::StoredCollection;
 use anser_client::{Key, Revision, StoredValue};
 use base64::Engine;

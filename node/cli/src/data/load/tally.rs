@@ -1,6 +1,6 @@
 //! Counts the outcomes of rows, and derives the failure report, the resume position and the exit status.
 
-use super::source::Position;
+use super::record::Position;
 use crate::failure::{Failure, FailureKind};
 
 /// Maximum number of failures that are listed.

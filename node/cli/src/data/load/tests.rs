@@ -1,7 +1,8 @@
 //! Tests of format detection and parsing, on input as people and programs write it.
 
 use super::input::Input;
-use super::source::{Format, ParseOptions, Position, Record, read};
+use super::record::{Position, Record};
+use super::source::{Format, ParseOptions, read};
 use crate::failure::Failure;
 use encoding_rs::Encoding;
 use flate2::{Compression, write::GzEncoder};

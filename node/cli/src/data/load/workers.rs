@@ -1,8 +1,8 @@
 //! The concurrent workers that store or verify rows.
 
 use super::reader::QueuedRow;
+use super::record::Position;
 use super::row::{Content, Row};
-use super::source::Position;
 use super::tally::Tally;
 use super::verify;
 use crate::data::collections;

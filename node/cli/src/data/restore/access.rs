@@ -3,10 +3,10 @@
 //! Invariant: no name gains access, which the ring enforces, and the restoring operator loses none.
 
 use crate::access::{summary, warn_unconfirmed};
-use crate::cluster::explain;
 use crate::data::preflight;
 use crate::failure::Failure;
 use crate::output;
+use crate::ring_error::explain;
 use anser_client::access::{Access, AccessList, CertificateName, Rights};
 use anser_client::{Client, KeyspaceName, RingError};
 use serde_json::{Value, json};

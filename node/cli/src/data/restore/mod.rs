@@ -12,11 +12,11 @@ mod writers;
 
 use super::backup::contents::Contents;
 use super::backup_file::{Definition, Summary};
-use super::interruption::interruptible;
 use super::preflight::require_current_release;
 use super::siblings::{self, KeyModel};
 use crate::access::operator_name;
 use crate::failure::Failure;
+use crate::interruption::interruptible;
 use crate::output::{self, progress};
 use crate::{ClientArgs, parse};
 use access::AccessReport;

@@ -2,12 +2,13 @@
 //!
 //! Invariant: nothing changes until every keyspace has passed its check.
 
-use crate::cluster::explain;
 use crate::data::backup_file::Definition;
 use crate::data::preflight;
 use crate::data::siblings::KeyModel;
+use crate::definition;
 use crate::failure::{Failure, FailureKind};
-use crate::{keyspace, output};
+use crate::output;
+use crate::ring_error::explain;
 use anser_client::keyspaces::{Blind, ChangeError, Keyspace, Properties, Replicas};
 use anser_client::linearizable::Mode;
 use anser_client::{Client, ErrorKind, KeyspaceName, Level, RingError};
@@ -235,7 +236,7 @@ fn adapt(properties: &mut Properties, refusal: &ChangeError) -> bool {
 /// The properties in which `actual` differs from `wanted`, if any.
 fn differences(actual: &Definition, wanted: &Definition) -> Option<String> {
     let [actual, wanted] = [actual, wanted]
-        .map(|one| keyspace::Definition { keyspace: one.keyspace(), mode: one.mode() }.document());
+        .map(|one| definition::Definition { keyspace: one.keyspace(), mode: one.mode() }.document());
     let text = |value: &serde_json::Value| value.to_string().replace('"', "").replace("null", "off");
     let differences = wanted.as_object()?.iter().filter_map(|(name, wanted)| {
         let actual = actual.get(name).filter(|actual| *actual != wanted)?;

@@ -6,9 +6,9 @@
 mod health;
 mod survey;
 
-use super::facts::Facts;
-use super::messages::{MAJORITY_CLOCK, describe_clock_skew};
 use crate::metrics::{Meter, PeerRepair, Progress};
+use crate::runtime::facts::Facts;
+use crate::runtime::messages::{MAJORITY_CLOCK, describe_clock_skew};
 use crate::runtime::switchboard::Switchboard;
 use anser_machine::DirectoryTrust;
 use anser_model::NodeId;

@@ -5,9 +5,10 @@
 //! factor.
 
 use crate::id::NodeId;
+use crate::name::DcName;
 use crate::ring::catalogue::Keyspace;
 use crate::ring::record::Record;
-use crate::ring::roster::{DcName, MemberState, RosterEntry};
+use crate::ring::roster::{MemberState, RosterEntry};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 

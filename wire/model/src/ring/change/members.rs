@@ -5,8 +5,9 @@
 
 use super::ChangeError;
 use crate::id::{Member, RingVersion};
+use crate::name::{DcName, NodeName, ZoneName};
 use crate::ring::record::Record;
-use crate::ring::roster::{DcName, MemberState, NodeName, RosterEntry, Weight, ZoneName};
+use crate::ring::roster::{MemberState, RosterEntry, Weight};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};

@@ -7,10 +7,11 @@
 
 use super::ChangeError;
 use crate::id::PartitionId;
+use crate::name::DcName;
 use crate::ring::catalogue::{Keyspace, Replicas};
 use crate::ring::names::joined;
 use crate::ring::record::Record;
-use crate::ring::roster::{DcName, MemberState, RosterEntry};
+use crate::ring::roster::{MemberState, RosterEntry};
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;

@@ -219,7 +219,8 @@ fn spread(mut candidates: Vec<Candidate<'_>>, wanted: usize) -> Vec<Candidate<'_
 mod tests {
     use super::*;
     use crate::id::{DirectoryId, NodeId};
-    use crate::ring::roster::{DcName, NodeName, Weight, ZoneName};
+    use crate::name::{DcName, NodeName, ZoneName};
+    use crate::ring::roster::Weight;
 
     #[test]
     fn a_majority_of_the_elected_voters_can_vote() {

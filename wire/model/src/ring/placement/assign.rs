@@ -13,7 +13,8 @@
 use super::quota::{Candidate, quotas, zone_limit};
 use super::seed;
 use crate::id::mix64;
-use crate::ring::roster::{DcName, RosterEntry, ZoneName};
+use crate::name::{DcName, ZoneName};
+use crate::ring::roster::RosterEntry;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 

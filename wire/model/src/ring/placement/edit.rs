@@ -2,8 +2,9 @@
 
 use super::{PADDING, Placement, PlacementError, Table};
 use crate::id::{Member, NodeId, PartitionId, RingVersion};
+use crate::name::DcName;
 use crate::ring::catalogue::Replicas;
-use crate::ring::roster::{DcName, MemberState, RosterEntry};
+use crate::ring::roster::{MemberState, RosterEntry};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 

@@ -5,8 +5,8 @@
 
 use super::{Placement, Table, without_padding};
 use crate::id::{Member, RingVersion};
+use crate::name::DcName;
 use crate::ring::catalogue::Replicas;
-use crate::ring::roster::DcName;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 

@@ -8,9 +8,9 @@
 use super::Record;
 use crate::id::{Member, NodeId, PartitionId};
 use crate::level::ReplicaSite;
+use crate::name::DcName;
 use crate::ring::catalogue::Replicas;
 use crate::ring::placement::{Placement, PlacementError};
-use crate::ring::roster::DcName;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};

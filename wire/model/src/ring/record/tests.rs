@@ -3,7 +3,7 @@
 use super::*;
 use crate::id::DirectoryId;
 use crate::level::Level;
-use crate::ring::ChangeId;
+use crate::ring::{ChangeId, ClusterSpec};
 use crate::ring::{DcName, Durability, MemberState, NodeName, QuorumKind, Weight, ZoneName};
 use std::format;
 use std::string::ToString;

@@ -2,8 +2,7 @@
 
 use crate::hlc::Hlc;
 use crate::id::{DotAuthor, InstanceId, NodeId, RequestId};
-use crate::state::{BadState, Body, KeyState, Minted, SIBLINGS_MAX, Supersedes, Write};
-use crate::token::TokenClocks;
+use crate::state::{BadState, Body, KeyState, Minted, SIBLINGS_MAX, Supersedes, TokenClocks, Write};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use std::format;

@@ -2,11 +2,11 @@
 //!
 //! Invariant: every message is authorized before it is delivered to the node.
 
+use crate::server::authorization::Remote;
 use crate::server::inbound_sink::Source;
-use crate::server::peer::state::Peer;
 use crate::server::route::refusal;
-use crate::server::security::authorization::Remote;
 use crate::server::shared::Shared;
+use crate::server::shared::peer::Peer;
 use crate::server::stats::{Direction, Traffic};
 use crate::stream::writer::Handler;
 use anser_proto::frame::{self, FrameError};

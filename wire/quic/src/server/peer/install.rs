@@ -9,11 +9,11 @@
 
 use crate::connection::dial::{Dialled, Streams};
 use crate::rejection::CLOSE_REPLACED;
+use crate::server::authorization::Remote;
 use crate::server::peer::handler::{PeerHandler, read_datagrams};
-use crate::server::peer::link::{ActiveConnection, Installed, Link};
-use crate::server::peer::state::Peer;
-use crate::server::security::authorization::Remote;
 use crate::server::shared::Shared;
+use crate::server::shared::link::{ActiveConnection, Installed, Link};
+use crate::server::shared::peer::Peer;
 use crate::server::stats::Traffic;
 use crate::stream::reader;
 use crate::stream::writer::{Handler, Writer, WriterState};

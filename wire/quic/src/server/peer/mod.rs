@@ -2,9 +2,6 @@
 
 pub(crate) mod dialler;
 pub(crate) mod duplicates;
-pub(crate) mod fence;
 pub(crate) mod handler;
 pub(crate) mod install;
-pub(crate) mod link;
 pub(crate) mod stalls;
-pub(crate) mod state;

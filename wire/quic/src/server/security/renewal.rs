@@ -8,10 +8,10 @@
 
 use crate::server::config::BindError;
 use crate::server::peer::dialler;
-use crate::server::peer::link::Link;
-use crate::server::peer::state::Peer;
-use crate::server::security::tls_context::TlsContext;
 use crate::server::shared::Shared;
+use crate::server::shared::link::Link;
+use crate::server::shared::peer::Peer;
+use crate::server::shared::tls_context::TlsContext;
 use crate::tls::credentials::Credentials;
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,10 +9,10 @@
 use crate::connection::handshake;
 use crate::rejection::Rejection;
 use crate::server::peer::dialler;
-use crate::server::peer::link::Link;
-use crate::server::peer::state::Peer;
-use crate::server::security::tls_context::TlsContext;
 use crate::server::shared::Shared;
+use crate::server::shared::link::Link;
+use crate::server::shared::peer::Peer;
+use crate::server::shared::tls_context::TlsContext;
 use crate::tls::identity::{CertificateInfo, Identity, Kind};
 use crate::tls::verify::{certificate_info_of, has_trusted_issuer};
 use quinn::Connection;

@@ -2,8 +2,8 @@
 
 use super::syntax_error;
 use crate::data::load::lines::LINE_BYTES_MAX;
+use crate::data::load::record::{Position, Record, Sink};
 use crate::data::load::row;
-use crate::data::load::source::{Position, Record, Sink};
 use crate::failure::Failure;
 use serde::Deserializer;
 use serde::de::{SeqAccess, Visitor};

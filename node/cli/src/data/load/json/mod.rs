@@ -7,8 +7,8 @@
 mod array;
 
 use super::lines::{Line, Lines, unreadable};
+use super::record::{Position, Record, Sink};
 use super::row::{self, Object};
-use super::source::{Position, Record, Sink};
 use crate::failure::Failure;
 use serde_json::value::RawValue;
 use std::io::Read;

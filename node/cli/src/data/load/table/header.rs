@@ -3,8 +3,8 @@
 use super::Dialect;
 use super::fields::{Field, Splitter};
 use crate::data::load::lines::{Line, Lines};
+use crate::data::load::record::excerpt;
 use crate::data::load::row;
-use crate::data::load::source::excerpt;
 use crate::failure::Failure;
 
 /// The separators that are detected automatically.

@@ -9,8 +9,8 @@ mod preamble;
 mod rows;
 
 use super::lines::Lines;
+use super::record::{Position, Record, Sink, excerpt};
 use super::row::{self, Row};
-use super::source::{Position, Record, Sink, excerpt};
 use crate::failure::Failure;
 use fields::Field;
 use header::Column;

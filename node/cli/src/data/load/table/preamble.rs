@@ -6,8 +6,8 @@
 use super::fields::Field;
 use super::header::{SEPARATORS, split};
 use crate::data::load::lines::{Line, Lines};
+use crate::data::load::record::excerpt;
 use crate::data::load::row::same_name;
-use crate::data::load::source::excerpt;
 use crate::failure::Failure;
 
 /// The header is searched for in this many non-blank lines.

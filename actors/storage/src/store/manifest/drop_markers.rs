@@ -7,7 +7,7 @@
 //! Invariant: a tree is in at most one marker of its shard, the newest, so markers never outnumber trees.
 //! Dropping an entire keyspace takes a few bytes, because evenly spaced partitions form one [`Stride`].
 
-use super::manifest::{Manifest, TableEntry};
+use super::{Manifest, TableEntry};
 use crate::record;
 use crate::store_key::{bit_of, group_of, partitions_of};
 use alloc::collections::{BTreeMap, BTreeSet};

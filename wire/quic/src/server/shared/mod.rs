@@ -2,28 +2,35 @@
 //!
 //! Invariant: no lock is held across an await or a call to the [`InboundSink`].
 
+pub(crate) mod fence;
+pub(crate) mod in_flight;
+pub(crate) mod link;
+pub(crate) mod peer;
+pub(crate) mod sessions;
+pub(crate) mod tls_context;
+
 use crate::connection::handshake::HelloValidator;
 use crate::log_limiter::LogLimiter;
 use crate::server::backlog::Arrivals;
 use crate::server::cluster_cell::ClusterCell;
 use crate::server::config::{Clock, Limits};
 use crate::server::inbound_sink::InboundSink;
-use crate::server::peer::fence::Fence;
-use crate::server::peer::link::Link;
-use crate::server::peer::state::Peer;
-use crate::server::security::tls_context::TlsContext;
-use crate::server::session::table::Sessions;
 use crate::server::stats::Stats;
 use crate::server::watchdog::Watchdog;
 use crate::server::workers::Workers;
 use anser_model::{Member, NodeId};
 use anser_proto::Tick;
 use anser_proto::hello::{Hello, Purpose};
+use fence::Fence;
+use link::Link;
+use peer::Peer;
 use quinn::Endpoint;
+use sessions::Sessions;
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
+use tls_context::TlsContext;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;

@@ -3,7 +3,7 @@
 //! Invariant: the number of sessions is bounded.
 
 use crate::server::config::Limits;
-use crate::server::session::in_flight::InFlight;
+use crate::server::shared::in_flight::InFlight;
 use crate::server::stats::Stats;
 use crate::stream::outbox::Outbox;
 use crate::stream::queue::Queue;

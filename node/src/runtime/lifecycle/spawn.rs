@@ -1,10 +1,10 @@
 //! Spawns the node's actors, choosing the machine, thread and mailbox limits of each.
 
-use super::budget::Budget;
-use super::coordinators::Coordinators;
-use super::registry::ActorRegistry;
-use super::threads::Arbiters;
 use crate::config::Config;
+use crate::runtime::actors::budget::Budget;
+use crate::runtime::actors::coordinators::Coordinators;
+use crate::runtime::actors::registry::ActorRegistry;
+use crate::runtime::actors::threads::Arbiters;
 use crate::runtime::network::advertised::Advertised;
 use crate::runtime::switchboard::Switchboard;
 use anser_compactor::Compactor;

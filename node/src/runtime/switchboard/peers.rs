@@ -1,7 +1,7 @@
 //! Tracks the latest facts about the cluster, passes peer addresses to the network, and logs changes.
 
-use crate::runtime::status::facts::Facts;
-use crate::runtime::status::messages;
+use crate::runtime::facts::Facts;
+use crate::runtime::messages;
 use anser_machine::{DirectoryTrust, Fact};
 use anser_model::NodeId;
 use anser_proto::Envelope;

@@ -1,13 +1,27 @@
-//! A keyspace's definition as `anser keyspace` prints it: its properties and its mode.
+//! A keyspace's definition as commands print it: its properties and its mode.
 
-use super::{MODES, choice_name};
-use crate::cluster::explain;
 use crate::failure::Failure;
 use crate::output;
-use anser_client::keyspaces::{ChangeError, Keyspace};
+use crate::ring_error::explain;
+use anser_client::keyspaces::{
+    Blind, ChangeError, Compression, Conflicts, Durability, Keyspace, QuorumKind, Replicas,
+};
 use anser_client::linearizable::Mode;
 use anser_client::{Client, KeyspaceName};
-use serde_json::Value;
+use anser_node::duration;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// The names of each property's values, for parsing and printing. The default comes first.
+pub const MODES: [(&str, Mode); 2] = [("available", Mode::Available), ("linearizable", Mode::Linearizable)];
+pub const QUORUMS: [(&str, QuorumKind); 2] = [("sloppy", QuorumKind::Sloppy), ("strict", QuorumKind::Strict)];
+pub const CONFLICTS: [(&str, Conflicts); 2] =
+    [("siblings", Conflicts::Siblings), ("last_write_wins", Conflicts::LastWriteWins)];
+pub const DURABILITIES: [(&str, Durability); 2] =
+    [("fsync", Durability::Fsync), ("interval", Durability::Interval)];
+pub const COMPRESSIONS: [(&str, Compression); 2] = [("lz4", Compression::Lz4), ("off", Compression::Off)];
+pub const BLINDS: [(&str, Blind); 3] =
+    [("supersede", Blind::Supersede), ("sibling", Blind::Sibling), ("reject", Blind::Reject)];
 
 /// The properties without effect in a linearizable keyspace. JSON keeps them, so that it has one shape.
 const AVAILABLE_ONLY: [&str; 2] = ["blind", "conflicts"];
@@ -34,14 +48,14 @@ impl Definition {
     }
 
     /// Fetches one keyspace.
-    pub(super) async fn find(client: &Client, name: &KeyspaceName) -> Result<Definition, Failure> {
+    pub async fn find(client: &Client, name: &KeyspaceName) -> Result<Definition, Failure> {
         let found = Definition::all(client).await?.into_iter().find(|one| one.keyspace.name == *name);
         found.ok_or_else(|| Failure::usage(ChangeError::UnknownKeyspace(name.clone())))
     }
 
     /// The definition as JSON. The fields are named after the options.
     pub fn document(&self) -> Value {
-        let mut document = super::document(&self.keyspace);
+        let mut document = document(&self.keyspace);
         if let Value::Object(fields) = &mut document {
             fields.insert("mode".to_owned(), choice_name(&MODES, &self.mode).into());
         }
@@ -49,7 +63,7 @@ impl Definition {
     }
 
     /// The definition on one line.
-    pub(super) fn summary(&self) -> String {
+    pub fn summary(&self) -> String {
         let document = self.document();
         let applies = |name: &str| self.mode == Mode::Available || !AVAILABLE_ONLY.contains(&name);
         let pairs = document.as_object().into_iter().flatten();
@@ -65,7 +79,31 @@ impl Definition {
         format!("{}: {}", self.keyspace.name, pairs.collect::<Vec<_>>().join(" "))
     }
 
-    pub(super) fn print(&self, json: bool) -> Result<(), Failure> {
+    pub fn print(&self, json: bool) -> Result<(), Failure> {
         if json { output::json(&self.document()) } else { output::line(&self.summary()) }
     }
+}
+
+/// A keyspace's name and properties as JSON. The fields are named after the options.
+pub fn document(keyspace: &Keyspace) -> Value {
+    let replicas = match &keyspace.replicas {
+        Replicas::PerDc(count) => json!(count),
+        Replicas::Table(counts) => counts.iter().map(|(dc, count)| (dc.to_string(), json!(count))).collect(),
+    };
+    json!({
+        "name": keyspace.name.as_str(),
+        "replicas": replicas,
+        "read": keyspace.read.to_string(),
+        "write": keyspace.write.to_string(),
+        "quorum": choice_name(&QUORUMS, &keyspace.quorum),
+        "conflicts": choice_name(&CONFLICTS, &keyspace.conflicts),
+        "durability": choice_name(&DURABILITIES, &keyspace.durability),
+        "blind": choice_name(&BLINDS, &keyspace.blind),
+        "compression": choice_name(&COMPRESSIONS, &keyspace.compression),
+        "ttl": keyspace.ttl_ms.map(|ms| duration::format(Duration::from_millis(ms))),
+    })
+}
+
+fn choice_name<'a, T: PartialEq>(table: &[(&'a str, T)], value: &T) -> &'a str {
+    table.iter().find(|(_, one)| one == value).map_or("", |(name, _)| *name)
 }

@@ -4,7 +4,7 @@
 //! Unlike in a row, an unknown field of a version is an error. It may be an addition of a later release,
 //! or a misspelled expiry, and ignoring either would lose data.
 
-use super::row::{Content, Object, value_of};
+use super::{Content, Object, value_of};
 use anser_client::types::StoredCollection;
 use anser_client::{Revision, StoredValue};
 use anser_model::operation::Kind;
@@ -104,10 +104,11 @@ fn expiry(raw: &RawValue) -> Result<u64, &'static str> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::row::{self, Row};
-    use super::super::source::{self, ParseOptions, Record};
     use super::*;
     use crate::data::export;
+    use crate::data::load::record::Record;
+    use crate::data::load::row::{self, Row};
+    use crate::data::load::source::{self, ParseOptions};
     use crate::data::saved::SavedKey;
     use anser_client::Key;
     use bytes::Bytes;

@@ -7,11 +7,11 @@
 use crate::connection::dial::Streams;
 use crate::connection::handshake::{self, failure_reason};
 use crate::rejection::{CLOSE_REPLACED, Rejection};
+use crate::server::authorization::Remote;
 use crate::server::inbound_sink::Source;
 use crate::server::route::refusal;
-use crate::server::security::authorization::Remote;
-use crate::server::session::table::Session;
 use crate::server::shared::Shared;
+use crate::server::shared::sessions::Session;
 use crate::server::stats::{Direction, Traffic};
 use crate::stream::queue::weight;
 use crate::stream::reader;

@@ -1,11 +1,11 @@
 //! The sources of a scan: cursors over memtables and SSTables that skip dropped trees.
 
-use super::DropSet;
-use super::block_range::{Missing, RANGE_BLOCKS_MAX};
-use super::dropping::is_dropped;
-use super::scan::Scan;
-use super::tables::OpenTable;
+use super::Scan;
 use crate::cache::Cache;
+use crate::engine::DropSet;
+use crate::engine::block_range::{Missing, RANGE_BLOCKS_MAX};
+use crate::engine::dropping::is_dropped;
+use crate::engine::tables::OpenTable;
 use crate::table::block::{BlockCursor, StateRef};
 use anser_machine::{Lsn, MemtableEntry, MemtableIter, MemtableKey, TableId};
 use bytes::Bytes;

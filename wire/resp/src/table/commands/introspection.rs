@@ -1,13 +1,13 @@
 //! The replies of `COMMAND`, and the `HELP` subcommands. Refused commands are not listed.
 
-use super::commands::GROUPS;
-use super::spec::{Access, Class, Group, Keys, Spec};
-use super::{find, specs};
+use super::GROUPS;
 use crate::action::Action;
 use crate::errors::{self, error};
 use crate::frame::Frame;
 use crate::parse::{Parsed, Request, is};
 use crate::pattern::Pattern;
+use crate::table::spec::{Access, Class, Group, Keys, Spec};
+use crate::table::{find, specs};
 use std::sync::LazyLock;
 
 /// The most names in one `COMMAND INFO` or `COMMAND DOCS`, whose reply is far larger than the request.
@@ -106,7 +106,7 @@ pub(super) fn help(request: &Request) -> Parsed {
 }
 
 /// A name as a user types it, such as `CLIENT ID`.
-pub(super) fn display_name(name: &str) -> String {
+pub(crate) fn display_name(name: &str) -> String {
     name.to_ascii_uppercase().replace('|', " ")
 }
 

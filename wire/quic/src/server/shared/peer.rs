@@ -2,7 +2,7 @@
 
 use crate::server::backlog::Backlog;
 use crate::server::config::Limits;
-use crate::server::peer::link::Link;
+use crate::server::shared::link::Link;
 use anser_model::NodeId;
 use anser_proto::hello::Purpose;
 use std::net::SocketAddr;

@@ -1,7 +1,7 @@
 //! Fills a scan page by merging memtables and SSTables in key order, keeping the newest state of each key.
 
-use super::scan::{Page, Scan};
-use super::scan_source::{PageError, Source};
+use super::source::{PageError, Source};
+use super::{Page, Scan};
 use crate::cache::Cache;
 use crate::store_key::{StoreKey, position_prefix};
 use crate::table::block::StateRef;

@@ -1,0 +1,159 @@
+//! Executes one admitted operation on a key whose stored state has been looked up.
+//!
+//! Invariant: acknowledgements and read results wait for the log sync that covers them. Only coordinators of
+//! keyspaces with durability `interval` are answered from memory, with [`ReplicaReply::InMemory`] for writes.
+//!
+//! Invariant (I-45): a state with cells is returned only once it is durable, whatever the keyspace's
+//! durability.
+
+use super::footprint;
+use super::merge::merge;
+use super::mint::mint;
+use super::operation::{Action, Operation, OperationError, decode, encoded};
+use super::register::RegisterStep;
+use super::update::UpdateStep;
+use crate::shard::disk_space::Footprint;
+use crate::shard::tombstones::{is_covered, is_dead};
+use crate::shard::{Shard, StoredState};
+use anser_machine::{Count, Now, Outbox};
+use anser_model::state::Minted;
+use anser_model::{Body, KeyState};
+use anser_proto::replicate::{ReadMode, ReplicaReply};
+use anser_proto::{Refusal, Role};
+use anser_storage::StoreKey;
+use bytes::Bytes;
+
+impl Operation {
+    /// Applies the operation to `stored`, and replies.
+    pub(super) fn execute(
+        &self,
+        shard: &mut Shard,
+        now: Now,
+        key: &StoreKey,
+        stored: &mut StoredState,
+        out: &mut Outbox,
+    ) -> Result<(), OperationError> {
+        let gc_generation = shard.gc_generation();
+        match &self.action {
+            Action::Mint(write) => {
+                shard.check_capacity(|| write.body == Body::Tombstone)?;
+                let mut state = decode(stored)?;
+                match mint(shard, now, &mut state, write)? {
+                    Minted::New(_) => shard.append(key, &state, &state.encode(), stored, out),
+                    Minted::Known => out.count(Count::RetryKnown),
+                }
+                let minted = ReplicaReply::Minted { state: encoded(shard, stored), gc_generation };
+                if stored.has_cells() && !shard.log.is_durable(stored.lsn) {
+                    shard.log.reply_when_synced(&self.requester, minted, stored.lsn, out);
+                    return Ok(());
+                }
+                // Sent before the sync, so that replication runs in parallel with it.
+                self.requester.reply(minted, out);
+            }
+            Action::Store(sent) => {
+                shard.check_capacity_for(|| self.footprint(stored, sent, now))?;
+                let is_linearizable = shard.serving()?.is_linearizable(self.place.keyspace);
+                let merged = merge(stored.encoded.as_ref(), sent, shard.minter, is_linearizable, out)?;
+                if let Some((state, bytes)) = merged {
+                    shard.append(key, &state, &bytes, stored, out);
+                }
+            }
+            // Not `check_capacity`, since a purge must also work on a full disk.
+            Action::Erase(_) if !shard.log.budget.admits(0) => return Err(Refusal::Busy.into()),
+            Action::Erase(dead) => erase(shard, now, dead, key, stored, out)?,
+            Action::Register(request) => {
+                return RegisterStep { shard, operation: self, key, stored, out }.execute(now, request);
+            }
+            Action::Update(request) => {
+                return UpdateStep { shard, requester: &self.requester, key, stored, out }
+                    .execute(now, request);
+            }
+            Action::Read(want) => return self.read(shard, *want, stored, out),
+        }
+        if self.is_answered_from_memory(shard) && !shard.log.is_durable(stored.lsn) {
+            self.requester.reply(ReplicaReply::InMemory, out);
+        } else {
+            shard.log.reply_when_synced(&self.requester, ReplicaReply::Durable, stored.lsn, out);
+        }
+        Ok(())
+    }
+
+    /// The footprint of storing `sent`. Tombstone GC waits for all hints, so their data is a prerequisite.
+    fn footprint(&self, stored: &StoredState, sent: &Bytes, now: Now) -> Footprint {
+        match footprint::of_state(stored.encoded.as_ref(), sent, now.wall_ms) {
+            Footprint::Data if self.is_handoff => Footprint::GcPrerequisite,
+            footprint => footprint,
+        }
+    }
+
+    fn read(
+        &self,
+        shard: &mut Shard,
+        want: ReadMode,
+        stored: &StoredState,
+        out: &mut Outbox,
+    ) -> Result<(), OperationError> {
+        let gc_generation = shard.gc_generation();
+        let has_cells = stored.has_cells();
+        let reply = match want {
+            ReadMode::Full => ReplicaReply::State { state: encoded(shard, stored), gc_generation },
+            ReadMode::Digest => ReplicaReply::Digest { digest: decode(stored)?.digest(), gc_generation },
+            ReadMode::Stamp => {
+                ReplicaReply::Stamp { newest: decode(stored)?.newest(), has_cells, gc_generation }
+            }
+        };
+        // A timestamp without its writer covers no cell.
+        if want == ReadMode::Stamp || (self.is_answered_from_memory(shard) && !has_cells) {
+            self.requester.reply(reply, out);
+        } else {
+            shard.log.return_when_synced(&self.requester, reply, stored.lsn, out);
+        }
+        Ok(())
+    }
+
+    /// Whether the reply may precede the sync. Never for transfers: a completed rebuild is permanent, so its
+    /// data must be durable at both ends.
+    ///
+    /// The write still joins the next sync, so a crash loses only milliseconds. Delaying it for a whole
+    /// interval would save at most a sixth of a put's CPU time, but needs a second kind of append and puts a
+    /// hundred times as much data at risk.
+    fn is_answered_from_memory(&self, shard: &Shard) -> bool {
+        self.requester.from.role == Role::Coordinator
+            && shard.assignment.as_ref().is_some_and(|ring| ring.acks_from_memory(self.place.keyspace))
+    }
+}
+
+/// Replaces a key with the empty state, once tombstone GC has made `dead` durable on all replicas and fenced
+/// off older states. A key that was written since keeps its whole state.
+fn erase(
+    shard: &mut Shard,
+    now: Now,
+    dead: &Bytes,
+    key: &StoreKey,
+    stored: &mut StoredState,
+    out: &mut Outbox,
+) -> Result<(), OperationError> {
+    let dead = KeyState::decode(dead).map_err(|_| Refusal::NotAllowed)?;
+    let state = decode(stored)?;
+    if state != KeyState::default() && is_covered(&state, &dead) {
+        let floor = shard.status.fence().unwrap_or_default().floor;
+        if state.register().is_some_and(|register| !register.is_collectable(floor)) {
+            // This replica could later propose a ballot or a revision below the erased one.
+            return Err(Refusal::BadClock.into());
+        }
+        if state.needs_purge() {
+            // This replica's next update would remove a deadline on the others, but not their expired cells.
+            return Err(Refusal::NotAllowed.into());
+        }
+        if state.has_cells() && state.newest() > floor {
+            // This replica could later write below the erased timestamps, under the same writer ID.
+            return Err(Refusal::BadClock.into());
+        }
+        if !is_dead(&state, now.wall_ms.saturating_sub(shard.config.limits.max_drift_ms)) {
+            // By this node's clock the value has not expired yet.
+            return Err(Refusal::BadClock.into());
+        }
+        shard.append(key, &KeyState::default(), &shard.empty_state.clone(), stored, out);
+    }
+    Ok(())
+}

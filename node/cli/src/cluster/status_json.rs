@@ -1,0 +1,99 @@
+//! The `--json` output of `cluster status`.
+//!
+//! Invariant: scripts rely on this document, so fields may be added but never renamed.
+
+use super::data_centres::DataCentreJson;
+use crate::output::json::Explained;
+use crate::output::name_of;
+use anser_client::ring::{Blocker, Ring};
+use anser_client::{ClusterReply, DataCentre, Differences, MemberView};
+use anser_model::NodeId;
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+/// Output of `cluster status --json`.
+#[derive(Debug, Serialize)]
+pub struct StatusJson {
+    name: String,
+    id: String,
+    seen_by: String,
+    step: u64,
+    partitions: u16,
+    members: Vec<MemberJson>,
+    /// `None` if only nodes of an older release answered.
+    differences: Option<DifferencesJson>,
+    /// Partition replicas left to move; `None` if the ring is not known.
+    moving: Option<usize>,
+    /// The reasons why rebalancing cannot finish; `None` if the ring is not known.
+    blockers: Option<Vec<Explained<Blocker>>>,
+    /// `None` if the ring is not known.
+    data_centres: Option<Vec<DataCentreJson>>,
+}
+
+/// Version and clock differences between the members, by node name.
+#[derive(Debug, Serialize)]
+struct DifferencesJson {
+    /// Members that are not known to run the latest release.
+    old: Vec<String>,
+    /// Clock offsets relative to the majority or, if no majority agrees, to another member.
+    clocks_ahead_ms: BTreeMap<String, i64>,
+    clocks_agreed: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct MemberJson {
+    name: String,
+    node: String,
+    dc: String,
+    zone: String,
+    weight: u16,
+    address: Option<String>,
+    state: &'static str,
+    incarnation: u64,
+    replicas: u32,
+}
+
+impl StatusJson {
+    pub fn of(
+        cluster: &ClusterReply,
+        differences: Option<&Differences>,
+        ring: Option<&Ring>,
+        blockers: &[Blocker],
+        centres: &[DataCentre],
+    ) -> StatusJson {
+        let name = |node: &NodeId| name_of(cluster, node);
+        let differences = differences.map(|differences| DifferencesJson {
+            old: differences.old.iter().map(name).collect(),
+            clocks_ahead_ms: differences.clocks_ahead_ms.iter().map(|(node, ms)| (name(node), *ms)).collect(),
+            clocks_agreed: differences.clocks_agreed,
+        });
+        StatusJson {
+            name: cluster.name.clone(),
+            id: cluster.id.clone(),
+            seen_by: cluster.seen_by.to_string(),
+            step: cluster.step.0,
+            partitions: cluster.partitions,
+            members: cluster.members.iter().map(MemberJson::from).collect(),
+            differences,
+            moving: ring.map(Ring::moving),
+            blockers: ring.map(|_| Explained::all(blockers)),
+            data_centres: ring.map(|_| centres.iter().map(DataCentreJson::from).collect()),
+        }
+    }
+}
+
+impl From<&MemberView> for MemberJson {
+    fn from(member: &MemberView) -> MemberJson {
+        MemberJson {
+            name: member.name.to_string(),
+            node: member.node.to_string(),
+            dc: member.dc.to_string(),
+            zone: member.zone.to_string(),
+            weight: member.weight,
+            address: member.address.map(|address| address.to_string()),
+            state: member.state.name(),
+            incarnation: member.incarnation,
+            replicas: member.replicas,
+        }
+    }
+}
