@@ -130,18 +130,6 @@ pub(crate) fn kind_of(body: &Body) -> MessageKind {
     match body {
         Body::Gossip(_) => MessageKind::Gossip,
         body if body.is_request() => MessageKind::Request,
-        Body::Replicate(_)
-        | Body::ForwardPut(_)
-        | Body::ForwardExecute(_)
-        | Body::Relay(_)
-        | Body::Client(_)
-        | Body::Admin(_)
-        | Body::Replicated(_)
-        | Body::ForwardPutReply(_)
-        | Body::ClientReply(_)
-        | Body::AdminReply(_)
-        | Body::Refused(_)
-        | Body::Sync(_)
-        | Body::Synced(_) => MessageKind::Reply,
+        _ => MessageKind::Reply,
     }
 }

@@ -10,33 +10,22 @@ use anser_proto::Body;
 use metrics::{Counter, Gauge, Histogram};
 use std::time::Duration;
 
+/// The kinds of events other than messages.
+const OTHER_KINDS: [&str; 3] = ["feedback", "fact", "timeout"];
+const FEEDBACK: usize = Body::NAMES.len();
+const FACT: usize = FEEDBACK + 1;
+/// Index of timeouts in [`kinds`].
+pub(crate) const TIMEOUT: usize = FEEDBACK + 2;
+
 /// The values of the `message` label.
-const KINDS: [&str; 17] = [
-    "gossip",
-    "replicate",
-    "replicated",
-    "forward_put",
-    "forward_put_reply",
-    "client",
-    "client_reply",
-    "admin",
-    "admin_reply",
-    "refused",
-    "feedback",
-    "fact",
-    "timeout",
-    "sync",
-    "synced",
-    "relay",
-    "forward_execute",
-];
-/// Index of timeouts in [`KINDS`].
-pub(crate) const TIMEOUT: usize = 12;
+fn kinds() -> Vec<&'static str> {
+    [Body::NAMES.as_slice(), &OTHER_KINDS].concat()
+}
 
 /// An actor's counters and histograms.
 pub(crate) struct Meter {
-    messages: [Counter; KINDS.len()],
-    tally: [u64; KINDS.len()],
+    messages: Vec<Counter>,
+    tally: [u64; Body::NAMES.len() + OTHER_KINDS.len()],
     handled: u32,
     handle_seconds: Histogram,
     drain_seconds: Histogram,
@@ -47,8 +36,11 @@ impl Meter {
     /// Registers the metrics. Actors with the same name share them.
     pub(crate) fn new(actor: &str) -> Meter {
         let actor = actor.to_owned();
-        let messages = KINDS
-            .map(|kind| metrics::counter!("anser_actor_messages_total", "actor" => actor.clone(), "message" => kind));
+        let register = |kind: &str| {
+            let labels = [("actor", actor.clone()), ("message", kind.to_owned())];
+            metrics::counter!("anser_actor_messages_total", &labels)
+        };
+        let messages: Vec<Counter> = kinds().into_iter().map(register).collect();
         let restarts = Cause::ALL.map(|cause| {
             let labels = [("actor", actor.clone()), ("cause", cause.name().to_owned())];
             (cause, metrics::counter!("anser_actor_restarts_total", &labels))
@@ -58,7 +50,7 @@ impl Meter {
         }
         let handle_seconds = metrics::histogram!("anser_actor_handle_seconds", "actor" => actor.clone());
         let drain_seconds = metrics::histogram!("anser_actor_drain_seconds", "actor" => actor);
-        Meter { messages, tally: [0; KINDS.len()], handled: 0, handle_seconds, drain_seconds, restarts }
+        Meter { messages, tally: [0; _], handled: 0, handle_seconds, drain_seconds, restarts }
     }
 
     /// Counts an event of the current drain.
@@ -94,27 +86,12 @@ impl Meter {
     }
 }
 
-/// Index of an event in [`KINDS`].
+/// Index of an event in [`kinds`].
 pub(crate) fn kind(event: &Event) -> usize {
     match event {
-        Event::Message(envelope) => match &envelope.body {
-            Body::Gossip(_) => 0,
-            Body::Replicate(_) => 1,
-            Body::Replicated(_) => 2,
-            Body::ForwardPut(_) => 3,
-            Body::ForwardPutReply(_) => 4,
-            Body::Client(_) => 5,
-            Body::ClientReply(_) => 6,
-            Body::Admin(_) => 7,
-            Body::AdminReply(_) => 8,
-            Body::Refused(_) => 9,
-            Body::Sync(_) => 13,
-            Body::Synced(_) => 14,
-            Body::Relay(_) => 15,
-            Body::ForwardExecute(_) => 16,
-        },
-        Event::Own(_) => 10,
-        Event::Fact(_) => 11,
+        Event::Message(envelope) => envelope.body.index(),
+        Event::Own(_) => FEEDBACK,
+        Event::Fact(_) => FACT,
     }
 }
 
@@ -195,7 +172,7 @@ mod tests {
             let _ = (Meter::new("replica"), Gauges::new("replica"));
         });
         let mut expected: Vec<String> =
-            KINDS.iter().map(|kind| format!("anser_actor_messages_total replica {kind}")).collect();
+            kinds().iter().map(|kind| format!("anser_actor_messages_total replica {kind}")).collect();
         for cause in ["panic", "build", "effects"] {
             expected.push(format!("anser_actor_restarts_total replica {cause}"));
         }
@@ -219,11 +196,11 @@ mod tests {
             (Event::Fact(Fact::ShardChanged { shard: 0, serving: true }), "fact"),
         ];
         for (event, name) in events {
-            assert_eq!(KINDS[kind(&event)], name);
+            assert_eq!(kinds()[kind(&event)], name);
         }
         let request = crate::tests::ask(1, "x");
         let name = request.body.name();
-        assert_eq!(KINDS[kind(&Event::Message(request))], name);
-        assert_eq!(KINDS[TIMEOUT], "timeout");
+        assert_eq!(kinds()[kind(&Event::Message(request))], name);
+        assert_eq!(kinds()[TIMEOUT], "timeout");
     }
 }

@@ -145,20 +145,10 @@ impl Components {
             Body::Gossip(gossip) if self.is_active() => self.on_gossip(cx, from, gossip),
             Body::Admin(request) => self.on_admin_request(cx, from, request),
             Body::Client(request) => self.on_client_request(cx, from, &request),
-            Body::Replicate(_)
-            | Body::ForwardPut(_)
-            | Body::ForwardExecute(_)
-            | Body::Relay(_)
-            | Body::Sync(_) => cx.refuse(from, Refusal::NotAllowed),
-            // An inactive node drops gossip, and this actor expects none of these replies. A probe that could
-            // not be sent simply times out.
-            Body::Gossip(_)
-            | Body::Replicated(_)
-            | Body::ForwardPutReply(_)
-            | Body::ClientReply(_)
-            | Body::AdminReply(_)
-            | Body::Refused(_)
-            | Body::Synced(_) => {}
+            body if body.is_request() => cx.refuse(from, Refusal::NotAllowed),
+            // An inactive node drops gossip, and this actor expects no replies. A probe that could not be
+            // sent simply times out.
+            _ => {}
         }
     }
 

@@ -86,20 +86,7 @@ impl Syncer {
                 cx.respond(from, Body::ClientReply(ClientReply { clock, outcome }));
             }
             // Replies to an earlier generation, and messages for other actors.
-            Body::Sync(_)
-            | Body::Synced(_)
-            | Body::Refused(_)
-            | Body::Gossip(_)
-            | Body::Replicate(_)
-            | Body::Replicated(_)
-            | Body::ForwardPut(_)
-            | Body::ForwardExecute(_)
-            | Body::Relay(_)
-            | Body::ForwardPutReply(_)
-            | Body::Client(_)
-            | Body::ClientReply(_)
-            | Body::Admin(_)
-            | Body::AdminReply(_) => {}
+            _ => {}
         }
         self.start_due_work(now, out);
     }

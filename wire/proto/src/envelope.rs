@@ -127,6 +127,24 @@ pub enum Refusal {
 }
 
 impl Body {
+    /// The kinds of messages, as metric label values.
+    pub const NAMES: [&str; 14] = [
+        "gossip",
+        "replicate",
+        "replicated",
+        "forward_put",
+        "forward_put_reply",
+        "client",
+        "client_reply",
+        "admin",
+        "admin_reply",
+        "refused",
+        "sync",
+        "synced",
+        "relay",
+        "forward_execute",
+    ];
+
     /// Whether the message asks for work, and can be refused. Only requests are subject to admission control.
     pub fn is_request(&self) -> bool {
         match self {
@@ -147,24 +165,29 @@ impl Body {
         }
     }
 
-    /// The message's kind, as a metric label value.
-    pub fn name(&self) -> &'static str {
+    /// The position of the message's kind in [`Body::NAMES`].
+    pub fn index(&self) -> usize {
         match self {
-            Body::Gossip(_) => "gossip",
-            Body::Replicate(_) => "replicate",
-            Body::Replicated(_) => "replicated",
-            Body::ForwardPut(_) => "forward_put",
-            Body::ForwardExecute(_) => "forward_execute",
-            Body::ForwardPutReply(_) => "forward_put_reply",
-            Body::Client(_) => "client",
-            Body::ClientReply(_) => "client_reply",
-            Body::Admin(_) => "admin",
-            Body::AdminReply(_) => "admin_reply",
-            Body::Refused(_) => "refused",
-            Body::Sync(_) => "sync",
-            Body::Synced(_) => "synced",
-            Body::Relay(_) => "relay",
+            Body::Gossip(_) => 0,
+            Body::Replicate(_) => 1,
+            Body::Replicated(_) => 2,
+            Body::ForwardPut(_) => 3,
+            Body::ForwardPutReply(_) => 4,
+            Body::Client(_) => 5,
+            Body::ClientReply(_) => 6,
+            Body::Admin(_) => 7,
+            Body::AdminReply(_) => 8,
+            Body::Refused(_) => 9,
+            Body::Sync(_) => 10,
+            Body::Synced(_) => 11,
+            Body::Relay(_) => 12,
+            Body::ForwardExecute(_) => 13,
         }
+    }
+
+    /// The name of the message's kind.
+    pub fn name(&self) -> &'static str {
+        Body::NAMES.get(self.index()).copied().unwrap_or_default()
     }
 
     /// The approximate heap size of the message, for admission control.

@@ -260,6 +260,25 @@ impl ReplicaRequest {
 }
 
 impl ReplicaReply {
+    /// Whether `Durable` or `InMemory` follows this reply.
+    pub(crate) fn precedes_durable(&self) -> bool {
+        match self {
+            ReplicaReply::Minted { .. } => true,
+            ReplicaReply::Register(reply) => reply.precedes_durable(),
+            ReplicaReply::Durable
+            | ReplicaReply::DurableAll { .. }
+            | ReplicaReply::InMemory
+            | ReplicaReply::State { .. }
+            | ReplicaReply::Digest { .. }
+            | ReplicaReply::Page { .. }
+            | ReplicaReply::Nodes { .. }
+            | ReplicaReply::Keys(_)
+            | ReplicaReply::Applied(_)
+            | ReplicaReply::Stamp { .. }
+            | ReplicaReply::Range { .. } => false,
+        }
+    }
+
     /// The approximate payload size, for admission control.
     pub fn payload_bytes(&self) -> usize {
         match self {

@@ -2,7 +2,6 @@
 
 use crate::envelope::{Body, Envelope, Refusal};
 use crate::replicate::ReplicaReply;
-use crate::sync::SyncReply;
 
 impl Envelope {
     /// The reply that refuses this request.
@@ -27,42 +26,10 @@ impl Body {
     /// Whether this is the final reply to its request.
     pub fn is_final_reply(&self) -> bool {
         match self {
-            // A mint gets two replies: `Minted`, then `Durable` or `InMemory`.
-            Body::Replicated(ReplicaReply::Minted { .. }) | Body::Gossip(_) => false,
-            Body::Replicated(ReplicaReply::Register(reply)) => !reply.precedes_durable(),
-            Body::Synced(
-                SyncReply::PageInTransit
-                | SyncReply::PageCancelled
-                | SyncReply::FetchingTree { .. }
-                | SyncReply::TreeFetched { .. }
-                | SyncReply::BacklogArriving
-                | SyncReply::Condition(_),
-            ) => false,
-            Body::Replicated(
-                ReplicaReply::Durable
-                | ReplicaReply::DurableAll { .. }
-                | ReplicaReply::InMemory
-                | ReplicaReply::State { .. }
-                | ReplicaReply::Digest { .. }
-                | ReplicaReply::Page { .. }
-                | ReplicaReply::Nodes { .. }
-                | ReplicaReply::Keys(_)
-                | ReplicaReply::Applied(_)
-                | ReplicaReply::Stamp { .. }
-                | ReplicaReply::Range { .. },
-            )
-            | Body::ForwardPutReply(_)
-            | Body::ClientReply(_)
-            | Body::AdminReply(_)
-            | Body::Refused(_)
-            | Body::Synced(_) => true,
-            Body::Replicate(_)
-            | Body::ForwardPut(_)
-            | Body::ForwardExecute(_)
-            | Body::Client(_)
-            | Body::Admin(_)
-            | Body::Sync(_)
-            | Body::Relay(_) => false,
+            Body::Gossip(_) => false,
+            Body::Replicated(reply) => !reply.precedes_durable(),
+            Body::Synced(reply) => !reply.is_notice(),
+            body => !body.is_request(),
         }
     }
 }

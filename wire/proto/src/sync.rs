@@ -204,3 +204,23 @@ impl SyncRequest {
         }
     }
 }
+
+impl SyncReply {
+    /// Whether this is a notice, which completes no request.
+    pub(crate) fn is_notice(&self) -> bool {
+        match self {
+            SyncReply::PageInTransit
+            | SyncReply::PageCancelled
+            | SyncReply::FetchingTree { .. }
+            | SyncReply::TreeFetched { .. }
+            | SyncReply::BacklogArriving
+            | SyncReply::Condition(_) => true,
+            SyncReply::DifferingTrees { .. }
+            | SyncReply::TreeRepaired { .. }
+            | SyncReply::Fenced { .. }
+            | SyncReply::TombstonesReplicated { .. }
+            | SyncReply::TombstonesPurged { .. }
+            | SyncReply::Dropped => false,
+        }
+    }
+}

@@ -14,7 +14,7 @@ pub enum TrafficClass {
     Datagram,
     /// The control connection's lane.
     Control,
-    /// A data lane, or the bulk endpoint for frames over [`crate::frame::LANE_FRAME_BYTES_MAX`].
+    /// A data lane, or the bulk endpoint for frames over [`LANE_FRAME_BYTES_MAX`].
     Data,
     /// The backlog connection, for replication that no request waits for. Its queue drops the excess.
     Backlog,
@@ -35,17 +35,7 @@ impl Body {
             // Goes to every member, and only the control connection is open to all of them.
             Body::Synced(sync::SyncReply::Condition(_)) => TrafficClass::Control,
             Body::Relay(relay) if relay.origin.is_none() => TrafficClass::Backlog,
-            Body::Replicate(_)
-            | Body::Relay(_)
-            | Body::Replicated(_)
-            | Body::ForwardPut(_)
-            | Body::ForwardExecute(_)
-            | Body::ForwardPutReply(_)
-            | Body::Client(_)
-            | Body::ClientReply(_)
-            | Body::Refused(_)
-            | Body::Sync(_)
-            | Body::Synced(_) => TrafficClass::Data,
+            _ => TrafficClass::Data,
         }
     }
 }

@@ -95,9 +95,7 @@ impl TombstoneGc {
             SyncRequest::PurgeTombstones { gc_generation } => {
                 self.run.start_erasing(requester, gc_generation)
             }
-            SyncRequest::CompareRoots { .. }
-            | SyncRequest::RepairTree { .. }
-            | SyncRequest::DropHints { .. } => {
+            _ => {
                 return shard.refuse(&requester, Refusal::NotAllowed, out);
             }
         };

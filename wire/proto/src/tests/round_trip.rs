@@ -193,3 +193,15 @@ fn wrong_version_and_wrong_length_are_rejected() {
     assert_eq!(decode(&content[..content.len() - 1]), Some(FrameError::Malformed));
     assert_eq!(decode(&[]), Some(FrameError::Empty));
 }
+
+#[test]
+fn every_kind_of_message_is_named_after_its_variant() {
+    for body in bodies() {
+        let variant = format!("{}(", body.name().replace('_', ""));
+        assert!(
+            format!("{body:?}").to_lowercase().starts_with(&variant),
+            "{body:?} is named {:?}",
+            body.name()
+        );
+    }
+}
