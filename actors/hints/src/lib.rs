@@ -275,7 +275,7 @@ impl HintStore {
         let ms = backoff(HANDOFF_MS, HANDOFF_MS_MAX, times);
         let to = Address { node: replica, role: Role::Replica, slot: u32::from(tree.partition.0) };
         let request = SyncRequest::RepairTree { tree: name_of(tree), with: self.me };
-        self.ask(now, to, ms, (request, Pending::CatchUp { tree, replica, mark }), out);
+        self.ask(now, to, ms, request, Pending::CatchUp { tree, replica, mark }, out);
     }
 
     /// Asks the shards to drop the hints that all replicas have fetched.
@@ -290,7 +290,7 @@ impl HintStore {
             if !trees.is_empty() {
                 // Slots are partition numbers, and partition `n` belongs to shard `n`.
                 let to = Address { node: self.me, role: Role::Replica, slot: shard };
-                self.ask(now, to, DROP_MS, (SyncRequest::DropHints { trees }, Pending::Drop), out);
+                self.ask(now, to, DROP_MS, SyncRequest::DropHints { trees }, Pending::Drop, out);
             }
         }
     }
@@ -300,7 +300,8 @@ impl HintStore {
         now: Now,
         to: Address,
         ms: u64,
-        (request, pending): (SyncRequest, Pending),
+        request: SyncRequest,
+        pending: Pending,
         out: &mut Outbox,
     ) {
         self.last += 1;

@@ -4,7 +4,7 @@ use crate::config::ReplicaConfig;
 use crate::ids::OpTag;
 use crate::recovery::{self, Recovery};
 use crate::request::{self, Requests};
-use crate::requester::Requester;
+use crate::requester::{Requester, Response};
 use crate::shard::{Notice, Phase, Shard};
 use crate::tombstone_gc::{self, TombstoneGc};
 use crate::transfer::{RootsReport, Transfers};
@@ -105,9 +105,17 @@ impl Replica {
                 }
                 match shard.ids.tag_of(op).filter(|_| shard.is_serving()) {
                     Some(OpTag::Transfer) => {
-                        transfers.on_reply(shard, requests, now, (op, from.node), reply, out);
+                        transfers.on_reply(
+                            shard,
+                            requests,
+                            now,
+                            Response { op, from: from.node, reply },
+                            out,
+                        );
                     }
-                    Some(OpTag::GcRun) => gc.on_reply(shard, now, (op, from.node), reply, out),
+                    Some(OpTag::GcRun) => {
+                        gc.on_reply(shard, now, Response { op, from: from.node, reply }, out)
+                    }
                     Some(OpTag::TombstoneScan) => gc.scan.on_page(shard, now, op, addressed, reply),
                     None => {}
                 }

@@ -1,7 +1,7 @@
-//! The return address of a request.
+//! The return address of a request, and the origin of a reply.
 
 use anser_machine::{Now, Outbox};
-use anser_model::{PartitionId, RingVersion};
+use anser_model::{NodeId, PartitionId, RingVersion};
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Tick};
 
@@ -41,4 +41,11 @@ impl Requester {
     fn envelope(&self, step: RingVersion, body: Body) -> Envelope {
         Envelope { from: self.to, to: self.from, op: self.op, step, deadline: self.deadline, body }
     }
+}
+
+/// A reply to one of the shard's own requests.
+pub(crate) struct Response {
+    pub op: OpId,
+    pub from: NodeId,
+    pub reply: Body,
 }

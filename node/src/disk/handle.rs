@@ -1,7 +1,7 @@
 //! The handle through which actors submit disk requests. Requests become jobs for the disk threads, except
 //! reads of blocks in the OS page cache, which are served on the calling thread.
 
-use super::jobs::{CommitJob, FetchJob, TableJob};
+use super::jobs::{CommitJob, FetchJob, Origin, TableJob};
 use super::port::Port;
 use anser_machine::{DiskClient, DiskRequest, Feedback};
 use std::sync::atomic::Ordering;
@@ -63,7 +63,7 @@ impl DiskHandle {
     /// Submits requests without blocking. An actor's appends and saves are executed in order, and a recovery
     /// runs after them.
     pub fn submit(&self, client: DiskClient, generation: u32, requests: Vec<DiskRequest>) {
-        let origin = (client, generation);
+        let origin = Origin { client, generation };
         self.port.generations.lock().unwrap_or_else(PoisonError::into_inner).insert(client, generation);
         let appends = requests.iter().filter(|request| matches!(request, DiskRequest::Append(_))).count();
         let mut commits = Vec::with_capacity(appends);

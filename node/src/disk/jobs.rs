@@ -11,11 +11,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The actor that made a request, and its generation.
-pub(super) type Origin = (DiskClient, u32);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Origin {
+    pub client: DiskClient,
+    pub generation: u32,
+}
 
 /// The shard that made a request. Fails for other actors, which have no log or SSTables.
-pub(super) fn shard_of((client, _): Origin) -> Result<u32, StoreError> {
-    let DiskClient::Shard(shard) = client else {
+pub(super) fn shard_of(origin: Origin) -> Result<u32, StoreError> {
+    let DiskClient::Shard(shard) = origin.client else {
         return Err(StoreError::Failed("only shards have a commit log and SSTables".into()));
     };
     Ok(shard)

@@ -69,7 +69,7 @@ impl Port {
         let generation =
             self.generations.lock().unwrap_or_else(PoisonError::into_inner).get(&client).copied();
         if let Some(generation) = generation {
-            self.feed((client, generation), vec![feedback]);
+            self.feed(Origin { client, generation }, vec![feedback]);
         }
     }
 
@@ -87,8 +87,8 @@ impl Port {
         Some(Feedback::Fetched { ticket: job.ticket, blocks })
     }
 
-    pub fn feed(&self, (client, generation): Origin, feedback: Vec<Feedback>) {
-        self.sink.feed(client, generation, feedback);
+    pub fn feed(&self, origin: Origin, feedback: Vec<Feedback>) {
+        self.sink.feed(origin.client, origin.generation, feedback);
     }
 
     pub fn has_failed(&self) -> bool {
@@ -126,12 +126,13 @@ impl Port {
 
     fn notify_all_actors(&self) {
         let generations = self.generations.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        generations.into_iter().for_each(|origin| self.refuse(origin));
+        generations.into_iter().for_each(|(client, generation)| self.refuse(Origin { client, generation }));
     }
 
     /// Tells an actor that its writes will not be executed, and whether it can still read.
     pub fn refuse(&self, origin: Origin) {
-        let can_read = matches!(origin.0, DiskClient::Shard(_)) && self.is_read_only() && !self.has_failed();
+        let can_read =
+            matches!(origin.client, DiskClient::Shard(_)) && self.is_read_only() && !self.has_failed();
         self.feed(origin, vec![if can_read { Feedback::ReadOnly } else { Feedback::DiskFailed }]);
     }
 }

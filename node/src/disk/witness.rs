@@ -47,7 +47,7 @@ impl SyncedPositions {
     }
 
     /// Records a slot's new write count.
-    pub fn saved(&mut self, (cell, generation): (DurableCell, u64)) {
+    pub fn saved(&mut self, cell: DurableCell, generation: u64) {
         if let Some((_, saves)) = slots_covered().zip(&mut self.saves).find(|(slot, _)| *slot == cell) {
             *saves = generation;
         }

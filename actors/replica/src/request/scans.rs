@@ -60,7 +60,10 @@ pub(super) enum PageFilter {
 }
 
 /// An inclusive lower and an exclusive upper bound on stored keys.
-type Bounds = (Bytes, Option<Bytes>);
+struct Bounds {
+    from: Bytes,
+    to: Option<Bytes>,
+}
 
 #[derive(Debug)]
 struct OpenScan {
@@ -133,18 +136,12 @@ impl Scans {
     ) {
         let request =
             PageRequest { requester, gc_generation: shard.gc_generation(), filter: PageFilter::After(None) };
-        self.start(shard, now, request, (from, partition_end(requester.partition)), out);
+        self.start(shard, now, request, Bounds { from, to: partition_end(requester.partition) }, out);
     }
 
     /// Continues an idle scan that stopped at these bounds, or opens a new one.
-    fn start(
-        &mut self,
-        shard: &mut Shard,
-        now: Now,
-        request: PageRequest,
-        (from, to): Bounds,
-        out: &mut Outbox,
-    ) {
+    fn start(&mut self, shard: &mut Shard, now: Now, request: PageRequest, bounds: Bounds, out: &mut Outbox) {
+        let Bounds { from, to } = bounds;
         let continues = |open: &OpenScan| open.request.is_none() && open.scan.is_between(&from, to.as_ref());
         let id = self.open.iter().find(|(_, open)| continues(open)).map(|(id, _)| *id).unwrap_or_else(|| {
             self.evict_idle(now.tick);
@@ -287,15 +284,20 @@ impl PageRequest {
                 .or_else(|| partition_end(partition))
         };
         match &self.filter {
-            PageFilter::After(None) => (at(KeyspaceId(0), 0), partition_end(partition)),
-            PageFilter::After(Some(last)) => (behind(last.keyspace, &last.key), partition_end(partition)),
+            PageFilter::After(None) => Bounds { from: at(KeyspaceId(0), 0), to: partition_end(partition) },
+            PageFilter::After(Some(last)) => {
+                Bounds { from: behind(last.keyspace, &last.key), to: partition_end(partition) }
+            }
             PageFilter::Range { range: KeyRange { keyspace, from, to, after, until }, .. } => {
                 let start = after.as_ref().map_or_else(|| at(*keyspace, *from), |key| behind(*keyspace, key));
-                (start, until.as_ref().map(|key| behind(*keyspace, key)).or_else(|| past(*keyspace, *to)))
+                Bounds {
+                    from: start,
+                    to: until.as_ref().map(|key| behind(*keyspace, key)).or_else(|| past(*keyspace, *to)),
+                }
             }
             PageFilter::Listing(request) => {
                 let KeySelection { keyspace, first, last, .. } = request.keys;
-                (at(keyspace, first), past(keyspace, last))
+                Bounds { from: at(keyspace, first), to: past(keyspace, last) }
             }
         }
     }

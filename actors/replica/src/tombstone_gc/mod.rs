@@ -20,7 +20,7 @@ mod scan;
 
 use crate::ids::OpTag;
 use crate::request::{Hints, Scans};
-use crate::requester::Requester;
+use crate::requester::{Requester, Response};
 use crate::shard::fence::Fence;
 use crate::shard::tombstones::is_dead;
 use crate::shard::{Notice, Shard};
@@ -162,14 +162,8 @@ impl TombstoneGc {
     }
 
     /// Handles a replica's reply to a request of the current run.
-    pub fn on_reply(
-        &mut self,
-        shard: &mut Shard,
-        now: Now,
-        (op, from): (OpId, NodeId),
-        reply: Body,
-        out: &mut Outbox,
-    ) {
+    pub fn on_reply(&mut self, shard: &mut Shard, now: Now, response: Response, out: &mut Outbox) {
+        let Response { op, from, reply } = response;
         match (reply, self.run.stage()) {
             (
                 Body::Replicated(ReplicaReply::State { state, gc_generation }),

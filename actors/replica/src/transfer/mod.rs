@@ -23,7 +23,7 @@ mod sources;
 
 use crate::config::Limits;
 use crate::request::Requests;
-use crate::requester::Requester;
+use crate::requester::{Requester, Response};
 use crate::shard::{Notice, Shard};
 use alloc::vec::Vec;
 use anser_machine::{AcceptedLoss, Group, Now, Outbox, Peers, ReplicaSummary};
@@ -168,7 +168,7 @@ impl Transfers {
     fn start(&mut self, shard: &mut Shard, now: Now, owner: Owner, mut session: Session, out: &mut Outbox) {
         session.link = link_to(shard, &session.source);
         let outcome = session.advance(shard, now, out);
-        self.keep_or_finish(shard, now, (owner, session), outcome, out);
+        self.keep_or_finish(shard, now, owner, session, outcome, out);
     }
 
     /// Keeps a session that is still running, and resumes it if the budget allows. Otherwise reports its
@@ -177,7 +177,8 @@ impl Transfers {
         &mut self,
         shard: &mut Shard,
         now: Now,
-        (owner, mut session): (Owner, Session),
+        owner: Owner,
+        mut session: Session,
         mut outcome: Option<Outcome>,
         out: &mut Outbox,
     ) {
@@ -210,10 +211,10 @@ impl Transfers {
         shard: &mut Shard,
         requests: &mut Requests,
         now: Now,
-        (op, from): (OpId, NodeId),
-        reply: Body,
+        response: Response,
         out: &mut Outbox,
     ) {
+        let Response { op, from, reply } = response;
         let Some(index) = self.sessions.iter().position(|(_, session)| session.awaits(op)) else { return };
         let (owner, mut session) = self.sessions.remove(index);
         if let Body::Replicated(ReplicaReply::Page { entries, .. } | ReplicaReply::Range { entries, .. }) =
@@ -223,7 +224,7 @@ impl Transfers {
             self.budget.charge(now.tick, owner.priority(), link, entries.len(), reply.payload_bytes());
         }
         let outcome = session.on_reply(shard, requests, now, from, reply, out);
-        self.keep_or_finish(shard, now, (owner, session), outcome, out);
+        self.keep_or_finish(shard, now, owner, session, outcome, out);
         if outcome.is_some() {
             self.schedule(shard, now, out);
         }
@@ -308,7 +309,7 @@ impl Transfers {
         let due: Vec<_> = self.sessions.extract_if(.., |(_, session)| session.due_at <= now.tick).collect();
         for (owner, session) in due {
             let outcome = session.on_timeout();
-            self.keep_or_finish(shard, now, (owner, session), outcome, out);
+            self.keep_or_finish(shard, now, owner, session, outcome, out);
         }
         self.schedule(shard, now, out);
         self.jobs.check_stalls_if_due(shard, now.tick);

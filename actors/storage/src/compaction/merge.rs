@@ -297,7 +297,7 @@ impl Compaction {
         }
         self.count(&key, state)?;
         let Compaction { shard, group, age, indexes_tombstones, plain, writing, .. } = self;
-        let begin = || TableInstaller::new(next_id(), *shard, (*group, *age), *indexes_tombstones, plain);
+        let begin = || TableInstaller::new(next_id(), *shard, *group, *age, *indexes_tombstones, plain);
         let table = writing.get_or_insert_with(begin);
         table.push(trees, &key, state)?;
         self.last = key;

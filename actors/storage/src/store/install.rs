@@ -44,7 +44,8 @@ impl TableInstaller {
     pub fn new(
         id: TableId,
         shard: u32,
-        (group, age): (Group, u64),
+        group: Group,
+        age: u64,
         indexes_tombstones: bool,
         plain: &UncompressedKeyspaces,
     ) -> TableInstaller {
@@ -166,8 +167,7 @@ pub fn write_frozen(
         let into = writing.get_or_insert_with(|| {
             let id = next_id();
             // Its ID serves as its age, which makes it newer than all earlier SSTables.
-            let table =
-                TableInstaller::new(id, shard, (group, id.0), frozen.indexes_tombstones, &frozen.plain);
+            let table = TableInstaller::new(id, shard, group, id.0, frozen.indexes_tombstones, &frozen.plain);
             GroupFlush { table, obsoletes: 0, deltas: MerkleDeltas::default() }
         });
         into.table.push(trees, key, &stored.state)?;

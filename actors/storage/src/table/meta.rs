@@ -125,7 +125,7 @@ impl Table {
             None
         };
         let index_bytes = Bytes::copy_from_slice(reader.rest());
-        read(id, (deltas, tombstones), &index_bytes).ok_or(BadTable::Malformed)
+        read(id, deltas, tombstones, &index_bytes).ok_or(BadTable::Malformed)
     }
 
     /// Removes and returns the Merkle deltas.
@@ -232,7 +232,8 @@ impl Table {
 
 fn read(
     id: TableId,
-    (deltas, tombstones): (MerkleDeltas, Option<TombstoneIndex>),
+    deltas: MerkleDeltas,
+    tombstones: Option<TombstoneIndex>,
     bytes: &Bytes,
 ) -> Option<Table> {
     let mut reader = ByteReader::new(bytes);

@@ -209,7 +209,7 @@ impl Pipeline {
                 && self.replies.has_failed(origin.ticket)
             {
                 self.command_bytes -= origin.bytes;
-                self.replies.fill_part((origin.ticket, *part), false, Ok(Reply::Skipped), session.protocol());
+                self.replies.fill_part(origin.ticket, *part, false, Ok(Reply::Skipped), session.protocol());
                 continue;
             }
             commands.push(command);
@@ -290,7 +290,7 @@ impl Pipeline {
                     let frame = result.map_or_else(|error| error.frame(), |reply| render.frame(reply));
                     self.replies.fill(ticket, frame, protocol);
                 }
-                Form::Part(part) => self.replies.fill_part((ticket, part), is_write, result, protocol),
+                Form::Part(part) => self.replies.fill_part(ticket, part, is_write, result, protocol),
             }
         }
     }

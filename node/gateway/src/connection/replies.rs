@@ -119,7 +119,8 @@ impl Replies {
     /// Records the result of one part. The last one completes the command.
     pub(super) fn fill_part(
         &mut self,
-        (ticket, part): (Ticket, usize),
+        ticket: Ticket,
+        part: usize,
         is_write: bool,
         result: Result<Reply, StoreError>,
         protocol: Protocol,
@@ -190,7 +191,7 @@ mod tests {
         let ticket = replies.reserve_parts(100, combine);
         for part in 0..100 {
             assert_eq!(replies.has_failed(ticket), part > 64);
-            replies.fill_part((ticket, part), false, Ok(Reply::Bytes(value.clone())), Protocol::Resp2);
+            replies.fill_part(ticket, part, false, Ok(Reply::Bytes(value.clone())), Protocol::Resp2);
             assert!(replies.bytes() <= REPLY_BYTES_MAX);
         }
         assert!(replies.pop().unwrap().frame.is_error());

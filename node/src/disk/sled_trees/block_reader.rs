@@ -95,7 +95,7 @@ impl BlockReader {
 
     fn follow_if(&self, log: &sled::Log, more: u64) {
         let segments = |from| log.iter_from(from).segments;
-        if self.pages.follow(&self.file, self.segment_bytes, (log.stable_offset(), more), segments) {
+        if self.pages.follow(&self.file, self.segment_bytes, log.stable_offset(), more, segments) {
             self.leaves.retry_failed();
         }
     }

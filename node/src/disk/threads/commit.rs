@@ -111,7 +111,10 @@ fn commit(
         store.trees.sync_part(Part::Log)?;
         store.update_witness(|positions| {
             (positions.segment, positions.pieces) = written;
-            group.stale.iter().for_each(|stale| positions.saved(stale.replaced_in()));
+            for stale in &group.stale {
+                let (cell, generation) = stale.replaced_in();
+                positions.saved(cell, generation);
+            }
         })?;
         metrics::histogram!("anser_commit_seconds").record(began.elapsed().as_secs_f64());
         metrics::histogram!("anser_commit_batch").record(f64::from(group.records));
@@ -160,12 +163,12 @@ impl Group {
                 self.durable.insert(origin, record.lsn);
             }
             DiskRequest::Save { slot, bytes } => {
-                self.stale.push(cell_of(origin.0, slot).write(&store.trees, &bytes)?);
+                self.stale.push(cell_of(origin.client, slot).write(&store.trees, &bytes)?);
                 self.saves = true;
                 self.answers.entry(origin).or_default().push(Feedback::Saved { slot });
             }
             DiskRequest::Load { slot } => {
-                let bytes = cell_of(origin.0, slot).read(&store.trees)?;
+                let bytes = cell_of(origin.client, slot).read(&store.trees)?;
                 self.answers.entry(origin).or_default().push(Feedback::Loaded { slot, bytes });
             }
             DiskRequest::UpgradeFormat(version) => {

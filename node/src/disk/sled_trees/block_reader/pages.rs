@@ -109,7 +109,8 @@ impl Pages {
         &self,
         file: &File,
         segment_bytes: u64,
-        (stable, more): (i64, u64),
+        stable: i64,
+        more: u64,
         segments: impl FnOnce(i64) -> BTreeMap<i64, u64>,
     ) -> bool {
         let mut followed = self.followed.lock().unwrap_or_else(PoisonError::into_inner);

@@ -85,7 +85,7 @@ impl Changes {
             let element = (*kind, name.as_ref());
             out.extend(iter::from_fn(|| existing.next_if(|cell| cell.element() < element)));
             own.extend(iter::from_fn(|| existing.next_if(|cell| cell.element() == element)));
-            change.apply(&mut own, element, target);
+            change.apply(&mut own, *kind, name, target);
             out.extend(own.drain(..));
         }
         out.extend(existing);
@@ -107,7 +107,7 @@ impl Target<'_> {
 
 impl Change {
     /// Applies the change to the cells of one element. New cells are later than all others.
-    fn apply<'a>(&'a self, cells: &mut Vec<Cell<'a>>, (kind, name): (Kind, &'a [u8]), target: Target<'_>) {
+    fn apply<'a>(&'a self, cells: &mut Vec<Cell<'a>>, kind: Kind, name: &'a [u8], target: Target<'_>) {
         let writer = target.dot.writer;
         let cell = |stamp, content| Cell { kind, name, dot: CellDot { stamp, writer }, content };
         if self.removes {
