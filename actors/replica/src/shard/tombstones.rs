@@ -77,7 +77,7 @@ impl TombstoneIndex {
         if self.bytes + bytes <= BYTES_MAX && expiring_bytes <= EXPIRING_BYTES_MAX {
             let entry = Entry { dead_from_ms, is_expiring, revision: self.next_revision };
             self.entries.insert(Bytes::copy_from_slice(key), entry);
-            self.bytes = self.bytes + bytes;
+            self.bytes += bytes;
             self.expiring_bytes = expiring_bytes;
             self.next_revision += 1;
         } else if !is_expiring && self.overflow.as_ref().is_none_or(|lowest| key < lowest) {

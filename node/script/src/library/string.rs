@@ -86,7 +86,7 @@ fn substitute(
         replace(&mut out, &subject, &mut matcher, found.clone(), &replacement)?;
         copied = found.end;
         start = found.end + usize::from(found.is_empty());
-        count = count + 1;
+        count += 1;
     }
     out.append(part(&subject, copied..subject.len()))?;
     Ok((lua.create_string(&out.bytes)?, count))

@@ -56,7 +56,7 @@ impl RecordDelta {
             at += length;
             done = at;
             resume = offset + length;
-            budget = budget - length;
+            budget -= length;
         }
         pieces.push(Piece { literal: new.slice(done..), offset: 0, length: 0 });
         RecordDelta { hash: *blake3::hash(new).as_bytes(), pieces }

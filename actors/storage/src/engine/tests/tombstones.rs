@@ -30,7 +30,7 @@ fn memtable_tombstones_are_found_incrementally() {
     while let Some(from) = rest.take() {
         let (part, next) = engine.memtable_tombstones(&from);
         found.extend(part);
-        parts = parts + 1;
+        parts += 1;
         rest = next;
     }
     assert_eq!((found.len(), parts), (TOMBSTONE_SEARCH_MAX / 2 + 5, 2));

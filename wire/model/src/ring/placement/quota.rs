@@ -62,9 +62,9 @@ pub(super) fn quotas(
             let Some((candidate, quota)) = candidates.get(*at).zip(quotas.get_mut(*at)) else { continue };
             let Some(left) = zone_left.get_mut(candidate.zone) else { continue };
             if missing > 0 && *left > 0 && *quota < partitions {
-                *quota = *quota + 1;
-                *left = *left - 1;
-                missing = missing - 1;
+                *quota += 1;
+                *left -= 1;
+                missing -= 1;
                 progress = true;
             }
         }

@@ -81,8 +81,8 @@ impl RecentRequests {
         }
         self.evict(|record| {
             let is_excess = count > RECENT_MAX || bytes > RECENT_BYTES_MAX;
-            count = count - 1;
-            bytes = bytes - record.bytes.len();
+            count -= 1;
+            bytes -= record.bytes.len();
             is_excess
         });
     }

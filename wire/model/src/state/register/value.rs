@@ -59,7 +59,7 @@ fn validate(kind: Kind, body: &[u8]) -> Option<usize> {
             return None;
         }
         previous = Some(name);
-        count = count + 1;
+        count += 1;
     }
     Some(count)
 }
