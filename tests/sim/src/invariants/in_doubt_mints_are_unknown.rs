@@ -8,22 +8,10 @@ use anser_proto::client::{Failure, Outcome};
 /// Checks the reply to a write whose mint is in doubt.
 pub(crate) fn check(rid: &RequestId, outcome: &Outcome) -> Result<(), String> {
     match outcome {
-        Outcome::Failed(Failure::Unknown { .. })
-        | Outcome::Put(_)
-        | Outcome::Get(_)
-        | Outcome::Ring(_)
-        | Outcome::Cluster(_)
-        | Outcome::Differences(_)
-        | Outcome::Hints(_)
-        | Outcome::Executed(_)
-        | Outcome::Modes(_)
-        | Outcome::WanLinks(_)
-        | Outcome::Keyspaces(_)
-        | Outcome::Record(_)
-        | Outcome::Scan(_)
-        | Outcome::Repair(_) => Ok(()),
+        Outcome::Failed(Failure::Unknown { .. }) => Ok(()),
         Outcome::Failed(failure) => {
             Err(format!("write {} may have been minted, but was reported as {failure:?}", short_id(rid)))
         }
+        _ => Ok(()),
     }
 }

@@ -12,17 +12,9 @@ pub(crate) fn check(sent: &Envelope) -> Result<(), String> {
         Body::Replicated(ReplicaReply::Range { .. }) if sent.to == sent.from => Ok(()),
         Body::Replicated(ReplicaReply::Register(RegisterReply::OwnerChanged)) => Ok(()),
         Body::Replicated(
-            ReplicaReply::Minted { .. }
-            | ReplicaReply::State { .. }
-            | ReplicaReply::Digest { .. }
-            | ReplicaReply::Page { .. }
-            | ReplicaReply::Nodes { .. }
-            | ReplicaReply::Keys(_)
-            | ReplicaReply::Applied(_)
-            | ReplicaReply::Stamp { .. }
-            | ReplicaReply::Register(_)
-            | ReplicaReply::Range { .. },
-        ) => Err(format!("a rebuilding replica sent {:?}", sent.body)),
+            ReplicaReply::Durable | ReplicaReply::DurableAll { .. } | ReplicaReply::InMemory,
+        ) => Ok(()),
+        Body::Replicated(_) => Err(format!("a rebuilding replica sent {:?}", sent.body)),
         _ => Ok(()),
     }
 }

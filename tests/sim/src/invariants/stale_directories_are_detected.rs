@@ -2,7 +2,6 @@
 //! replaced, its replicas acknowledge and return nothing. No other directory is considered stale.
 
 use anser_machine::DirectoryTrust;
-use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Body, Envelope};
 
 /// Checks a node's verdict on its own directory.
@@ -18,21 +17,7 @@ pub(crate) fn check_trust(restore: bool, trust: DirectoryTrust) -> Result<(), St
 /// Checks a message from a replica in a restored directory.
 pub(crate) fn check_sent(sent: &Envelope) -> Result<(), String> {
     match &sent.body {
-        Body::Replicated(
-            ReplicaReply::Durable
-            | ReplicaReply::DurableAll { .. }
-            | ReplicaReply::InMemory
-            | ReplicaReply::Minted { .. }
-            | ReplicaReply::State { .. }
-            | ReplicaReply::Digest { .. }
-            | ReplicaReply::Page { .. }
-            | ReplicaReply::Nodes { .. }
-            | ReplicaReply::Keys(_)
-            | ReplicaReply::Applied(_)
-            | ReplicaReply::Stamp { .. }
-            | ReplicaReply::Register(_)
-            | ReplicaReply::Range { .. },
-        ) => Err(format!("a replica in a stale directory sent {:?}", sent.body)),
+        Body::Replicated(_) => Err(format!("a replica in a stale directory sent {:?}", sent.body)),
         _ => Ok(()),
     }
 }

@@ -26,100 +26,24 @@ pub(super) fn actor(index: usize) -> &'static str {
     }
 }
 
-fn gossip_kind(gossip: &Gossip) -> &'static str {
-    match gossip {
-        Gossip::Probe { .. } => "Probe",
-        Gossip::ProbeAck { .. } => "ProbeAck",
-        Gossip::IndirectProbe { .. } => "IndirectProbe",
-        Gossip::IndirectProbeAck { .. } => "IndirectProbeAck",
-        Gossip::PushPull { .. } => "PushPull",
-        Gossip::PushPullReply { .. } => "PushPullReply",
-        Gossip::PullRing { .. } => "PullRing",
-        Gossip::PushRing { .. } => "PushRing",
-        Gossip::PushRingDelta { .. } => "PushRingDelta",
-        Gossip::QueryClock => "QueryClock",
-        Gossip::QueryClockReply { .. } => "QueryClockReply",
-        Gossip::Prepare { .. } => "Prepare",
-        Gossip::Promised { .. } => "Promised",
-        Gossip::Accept { .. } => "Accept",
-        Gossip::Accepted { .. } => "Accepted",
-        Gossip::BallotRejected { .. } => "BallotRejected",
-        Gossip::MoveReport { .. } => "MoveReport",
-        Gossip::ReadyToLeave { .. } => "ReadyToLeave",
-        Gossip::Removed => "Removed",
-        Gossip::RemovedWithProof { .. } => "RemovedWithProof",
-    }
+/// The name of an enum value's variant.
+fn variant(value: &impl std::fmt::Debug) -> String {
+    format!("{value:?}").chars().take_while(char::is_ascii_alphanumeric).collect()
 }
 
 /// The kind of a message, as used in traces and filters.
-pub(super) fn kind(body: &Body) -> &'static str {
+pub(super) fn kind(body: &Body) -> String {
     match body {
-        Body::Gossip(gossip) => gossip_kind(gossip),
-        Body::Replicate(ReplicaRequest::MintVersion { .. }) => "MintVersion",
-        Body::Replicate(ReplicaRequest::StoreState { .. }) => "StoreState",
-        Body::Replicate(ReplicaRequest::PurgeState { .. }) => "PurgeState",
-        Body::Replicate(ReplicaRequest::ReadState { .. }) => "ReadState",
-        Body::Replicate(ReplicaRequest::ReadPage { .. }) => "ReadPage",
-        Body::Replicate(ReplicaRequest::ReadNodes { .. }) => "ReadNodes",
-        Body::Replicate(ReplicaRequest::ReadRange { .. }) => "ReadRange",
-        Body::Replicate(ReplicaRequest::ListKeys(_)) => "ListKeys",
-        Body::Replicated(ReplicaReply::Keys(_)) => "Keys",
-        Body::Replicated(ReplicaReply::Nodes { .. }) => "Nodes",
-        Body::Replicated(ReplicaReply::Range { .. }) => "Range",
-        Body::Sync(SyncRequest::CompareRoots { .. }) => "CompareRoots",
-        Body::Sync(SyncRequest::RepairTree { .. }) => "RepairTree",
-        Body::Sync(SyncRequest::Fence { .. }) => "Fence",
-        Body::Sync(SyncRequest::InitFence { .. }) => "InitFence",
-        Body::Sync(SyncRequest::ReplicateTombstones { .. }) => "ReplicateTombstones",
-        Body::Sync(SyncRequest::PurgeTombstones { .. }) => "PurgeTombstones",
-        Body::Sync(SyncRequest::DropHints { .. }) => "DropHints",
-        Body::Synced(SyncReply::Dropped) => "Dropped",
-        Body::Synced(SyncReply::PageInTransit) => "PageInTransit",
-        Body::Synced(SyncReply::PageCancelled) => "PageCancelled",
-        Body::Synced(SyncReply::FetchingTree { .. }) => "FetchingTree",
-        Body::Synced(SyncReply::TreeFetched { .. }) => "TreeFetched",
-        Body::Synced(SyncReply::BacklogArriving) => "BacklogArriving",
-        Body::Synced(SyncReply::Condition(_)) => "Condition",
-        Body::Synced(SyncReply::Fenced { .. }) => "Fenced",
-        Body::Synced(SyncReply::TombstonesReplicated { .. }) => "TombstonesReplicated",
-        Body::Synced(SyncReply::TombstonesPurged { .. }) => "TombstonesPurged",
-        Body::Synced(SyncReply::DifferingTrees { .. }) => "DifferingTrees",
-        Body::Synced(SyncReply::TreeRepaired { .. }) => "TreeRepaired",
-        Body::Replicated(ReplicaReply::Minted { .. }) => "Minted",
-        Body::Replicated(ReplicaReply::Durable) => "Durable",
-        Body::Replicated(ReplicaReply::InMemory) => "InMemory",
-        Body::Replicated(ReplicaReply::DurableAll { .. }) => "DurableAll",
-        Body::Replicated(ReplicaReply::State { .. }) => "State",
-        Body::Replicated(ReplicaReply::Digest { .. }) => "Digest",
-        Body::Replicated(ReplicaReply::Page { .. }) => "Page",
-        Body::Replicate(ReplicaRequest::ApplyCommands(_)) => "ApplyCommands",
-        Body::Replicated(ReplicaReply::Applied(_)) => "Applied",
-        Body::Replicated(ReplicaReply::Stamp { .. }) => "Stamp",
-        Body::ForwardPut(_) => "ForwardPut",
-        Body::Relay(_) => "Relay",
-        Body::ForwardExecute(_) => "ForwardExecute",
-        Body::Replicate(ReplicaRequest::Register(request)) => action_kind(&request.action),
-        Body::Replicated(ReplicaReply::Register(reply)) => reply_kind(reply),
-        Body::ForwardPutReply(_) => "ForwardPutReply",
-        Body::Client(ClientRequest::Put(_)) => "Put",
-        Body::Client(ClientRequest::Get(_)) => "Get",
-        Body::Client(ClientRequest::Execute(_)) => "Execute",
-        Body::Client(ClientRequest::Scan(_)) => "Scan",
-        Body::Client(
-            ClientRequest::DescribeRing
-            | ClientRequest::DescribeCluster
-            | ClientRequest::DescribeKeyspaces
-            | ClientRequest::DescribeRecord
-            | ClientRequest::DescribeDifferences
-            | ClientRequest::DescribeDifferencesFrom(_)
-            | ClientRequest::DescribeHints
-            | ClientRequest::DescribeModes
-            | ClientRequest::DescribeWanLinks,
-        ) => "Describe",
-        Body::Client(ClientRequest::Repair { .. }) => "Repair",
-        Body::ClientReply(_) => "Reply",
-        Body::Admin(_) | Body::AdminReply(_) => "Admin",
-        Body::Refused(_) => "Refused",
+        Body::Gossip(gossip) => variant(gossip),
+        Body::Replicate(ReplicaRequest::Register(request)) => action_kind(&request.action).to_owned(),
+        Body::Replicate(request) => variant(request),
+        Body::Replicated(ReplicaReply::Register(reply)) => reply_kind(reply).to_owned(),
+        Body::Replicated(reply) => variant(reply),
+        Body::Sync(request) => variant(request),
+        Body::Synced(reply) => variant(reply),
+        Body::Client(request) => variant(request),
+        Body::ClientReply(_) => "Reply".to_owned(),
+        _ => variant(body),
     }
 }
 
@@ -147,7 +71,6 @@ impl Names {
             Body::Replicated(ReplicaReply::Range { entries, .. }) => format!("of {} keys", entries.len()),
             Body::Replicated(ReplicaReply::Register(reply)) => self.register_reply(reply),
             Body::Replicated(ReplicaReply::Applied(applied)) => self.encoded(&applied.state),
-            Body::Replicated(ReplicaReply::Stamp { .. }) => String::new(),
             Body::Sync(request) => self.sync(request),
             Body::Synced(reply) => format_synced(reply),
             Body::ForwardExecute(execute) | Body::Client(ClientRequest::Execute(execute)) => {
@@ -161,24 +84,8 @@ impl Names {
             Body::Relay(relay) if relay.origin.is_some() => "awaited".to_owned(),
             Body::Relay(_) => "asynchronous".to_owned(),
             Body::Refused(refusal) => format!("{refusal:?}"),
-            // The minted state already appears in the append, or in the `StoreState` messages that follow.
-            Body::Replicated(
-                ReplicaReply::Minted { .. } | ReplicaReply::Durable | ReplicaReply::InMemory,
-            )
-            | Body::Client(
-                ClientRequest::DescribeRing
-                | ClientRequest::DescribeCluster
-                | ClientRequest::DescribeDifferences
-                | ClientRequest::DescribeDifferencesFrom(_)
-                | ClientRequest::DescribeHints
-                | ClientRequest::DescribeModes
-                | ClientRequest::DescribeWanLinks
-                | ClientRequest::DescribeKeyspaces
-                | ClientRequest::DescribeRecord
-                | ClientRequest::Repair { .. },
-            )
-            | Body::Admin(_)
-            | Body::AdminReply(_) => String::new(),
+            // This includes `Minted`, whose state appears in the append or in the `StoreState` messages.
+            _ => String::new(),
         };
         format!("{} {detail}", kind(body)).trim_end().to_owned()
     }
@@ -234,16 +141,7 @@ impl Names {
             }
             Outcome::Executed(executed) => self.results(&executed.replies),
             Outcome::Failed(failure) => format_failure(failure),
-            Outcome::Ring(_)
-            | Outcome::Cluster(_)
-            | Outcome::Differences(_)
-            | Outcome::Hints(_)
-            | Outcome::Modes(_)
-            | Outcome::WanLinks(_)
-            | Outcome::Keyspaces(_)
-            | Outcome::Record(_)
-            | Outcome::Scan(_)
-            | Outcome::Repair(_) => "described".into(),
+            _ => "described".into(),
         }
     }
 
@@ -359,13 +257,7 @@ fn format_synced(reply: &SyncReply) -> String {
         }
         SyncReply::DifferingTrees { trees } => format!("in {} trees", trees.len()),
         SyncReply::TreeRepaired { keys, .. } => format!("{keys} keys repaired"),
-        SyncReply::Dropped
-        | SyncReply::PageInTransit
-        | SyncReply::PageCancelled
-        | SyncReply::FetchingTree { .. }
-        | SyncReply::TreeFetched { .. }
-        | SyncReply::Condition(_)
-        | SyncReply::BacklogArriving => String::new(),
+        _ => String::new(),
     }
 }
 

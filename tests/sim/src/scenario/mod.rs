@@ -257,7 +257,7 @@ impl Scenario {
         let mark = self.mark(n, envelope);
         let from = self.names.address(&envelope.from);
         let to = self.names.address(&envelope.to);
-        if self.categories.contains(&category) || self.kinds.contains(format::kind(&envelope.body)) {
+        if self.categories.contains(&category) || self.kinds.contains(format::kind(&envelope.body).as_str()) {
             self.add_line(&format!("{from} -> {to} {body}{mark}"));
         }
     }

@@ -23,7 +23,7 @@ pub(super) struct HeldMessage {
     pub from: usize,
     /// Endpoint index; clients follow nodes.
     pub to: usize,
-    pub kind: &'static str,
+    pub kind: String,
     pub is_gossip: bool,
     /// The message as it appears in the trace.
     pub text: String,
@@ -60,7 +60,7 @@ impl Scenario {
         let down = self.world.nodes.get(to).is_some_and(|node| !node.up);
         let is_gossip = matches!(body, Body::Gossip(_));
         let held =
-            || self.filters.iter().any(|filter| filter.matches(from, to, format::kind(body), is_gossip));
+            || self.filters.iter().any(|filter| filter.matches(from, to, &format::kind(body), is_gossip));
         if down {
             " [node down]"
         } else if self.world.network.is_cut(from, to) {
@@ -82,7 +82,7 @@ impl Scenario {
         let envelope = self.decode(from, to, &bytes);
         let kind = format::kind(&envelope.body);
         let is_gossip = matches!(envelope.body, Body::Gossip(_));
-        if self.filters.iter().any(|filter| filter.matches(from, to, kind, is_gossip)) {
+        if self.filters.iter().any(|filter| filter.matches(from, to, &kind, is_gossip)) {
             let text = self.text(from, to, &envelope);
             return self.held.push(HeldMessage { from, to, kind, is_gossip, text, boot, bytes });
         }
@@ -110,7 +110,7 @@ impl Scenario {
     pub(super) fn take_held(&mut self, filter: &Filter) -> Vec<HeldMessage> {
         let (selected, others) = std::mem::take(&mut self.held)
             .into_iter()
-            .partition(|held| filter.matches(held.from, held.to, held.kind, held.is_gossip));
+            .partition(|held| filter.matches(held.from, held.to, &held.kind, held.is_gossip));
         self.held = others;
         selected
     }

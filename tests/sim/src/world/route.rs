@@ -43,16 +43,7 @@ fn may_duplicate(body: &Body) -> bool {
         Body::Replicate(request) => {
             !matches!(request, ReplicaRequest::MintVersion { .. } | ReplicaRequest::ApplyCommands(_))
         }
-        Body::ForwardPut(_)
-        | Body::Relay(_)
-        | Body::ForwardExecute(_)
-        | Body::ForwardPutReply(_)
-        | Body::Client(_)
-        | Body::ClientReply(_)
-        | Body::Admin(_)
-        | Body::AdminReply(_)
-        | Body::Refused(_)
-        | Body::Sync(_) => false,
+        _ => false,
     }
 }
 

@@ -249,17 +249,7 @@ impl MockNode {
                 }
             }
             ClientRequest::Repair { .. } => Some(Outcome::Failed(Failure::NotReady)),
-            ClientRequest::Get(_)
-            | ClientRequest::Scan(_)
-            | ClientRequest::DescribeCluster
-            | ClientRequest::DescribeKeyspaces
-            | ClientRequest::DescribeRecord
-            | ClientRequest::DescribeDifferences
-            | ClientRequest::DescribeDifferencesFrom(_)
-            | ClientRequest::DescribeHints
-            | ClientRequest::Execute(_)
-            | ClientRequest::DescribeModes
-            | ClientRequest::DescribeWanLinks => self.others.get()?(request),
+            _ => self.others.get()?(request),
         }
     }
 }
