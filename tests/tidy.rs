@@ -145,11 +145,8 @@ const LONG_FUNCTIONS: [(&str, &str); 0] = [];
 const COMMENT_COLUMNS_MAX: usize = 110;
 
 /// The libraries whose modules may import each other in a cycle, and why.
-const CYCLIC: &[(&str, &str)] = &[
-    ("actors/coordinator", "its modules are not layered"),
-    ("wire/client", "its modules are not layered"),
-    ("tests/sim", "workloads, faults and oracles all extend one `World`, and share its state"),
-];
+const CYCLIC: &[(&str, &str)] =
+    &[("tests/sim", "workloads, faults and oracles all extend one `World`, and share its state")];
 
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
