@@ -177,7 +177,7 @@ impl Cluster {
         let host = &mut self.hosts[node];
         host.machine = None;
         host.record = None;
-        host.boot = host.boot + 1;
+        host.boot += 1;
         host.wakes_at = u64::MAX;
         self.network.crash(node);
         self.views.on_crash(node);

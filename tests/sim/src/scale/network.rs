@@ -115,7 +115,7 @@ impl Network {
         let mut slowest_us = 0;
         for _ in 0..packets {
             let (transmissions, took_us) = self.deliver_packet();
-            bytes = bytes + transmissions * packet_bytes;
+            bytes += transmissions * packet_bytes;
             slowest_us = slowest_us.max(took_us);
         }
         self.sent_bytes[from] += bytes;

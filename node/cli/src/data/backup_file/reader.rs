@@ -185,7 +185,7 @@ impl<R: Read> Reader<R> {
         {
             return Err(self.corrupt("a key does not fit the mode of its keyspace"));
         }
-        self.keys = self.keys + 1;
+        self.keys += 1;
         self.open_bytes = version.as_ref().map_or(0, |first| first.value.len());
         let versions = Vec::from_iter(version);
         let revision = revision.map(Revision::new);
