@@ -73,7 +73,7 @@ fn envelope(from: Role, to: Role, body: Body) -> Envelope {
         from: Address { node: sample::node(0), role: from, slot: 1 },
         to: Address { node: sample::node(1), role: to, slot: 200 },
         op: OpId { generation: 1, seq: 1_000_000 },
-        step: RingVersion(1),
+        ring_version: RingVersion(1),
         deadline: Tick(2_000_000),
         body,
     }

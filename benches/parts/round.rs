@@ -163,7 +163,7 @@ impl Cluster {
             from: Address { node, role: Role::Session, slot: 1 },
             to: Address { node, role: Role::Coordinator, slot: 0 },
             op: OpId { generation: 1, seq: self.tick },
-            step: RingVersion(0),
+            ring_version: RingVersion(0),
             deadline: Tick(self.tick).plus_ms(2_000),
             body: Body::Client(request),
         };

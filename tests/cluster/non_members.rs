@@ -73,7 +73,7 @@ async fn forward_put(cluster: &TestCluster, credentials: Credentials, to: NodeId
         from,
         to,
         op: OpId::default(),
-        step: RingVersion(1),
+        ring_version: RingVersion(1),
         deadline,
         body,
     }]);

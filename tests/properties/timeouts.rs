@@ -167,7 +167,14 @@ impl<M: Machine + 'static> Pair<M> {
 
     fn message(&mut self, from: Address, to: Address, op: OpId, body: Body) {
         let deadline = self.now.tick.plus_us(self.random.below(900_000));
-        self.step(Some(Event::Message(Envelope { from, to, op, step: RingVersion(1), deadline, body })));
+        self.step(Some(Event::Message(Envelope {
+            from,
+            to,
+            op,
+            ring_version: RingVersion(1),
+            deadline,
+            body,
+        })));
     }
 }
 

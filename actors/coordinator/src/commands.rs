@@ -58,7 +58,7 @@ pub(crate) fn executed(replies: Vec<Reply>, receipt: Receipt) -> Result<ExecuteR
         return Err(too_large(REPLY_BYTES_MAX));
     }
     let Receipt { replicas, durable, fallbacks, ring_version } = receipt;
-    Ok(ExecuteReply { replies, replicas, durable, fallbacks, step: ring_version })
+    Ok(ExecuteReply { replies, replicas, durable, fallbacks, ring_version })
 }
 
 /// Whether a request can need memory in proportion to the key's value, however small it is itself: it lists

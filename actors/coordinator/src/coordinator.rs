@@ -120,7 +120,7 @@ impl Coordinator {
     }
 
     fn on_message(&mut self, now: Now, envelope: Envelope, out: &mut Outbox) {
-        let Envelope { from, op, step: ring_version, deadline, body, .. } = envelope;
+        let Envelope { from, op, ring_version, deadline, body, .. } = envelope;
         let requester = Requester {
             address: from,
             op,
@@ -217,7 +217,7 @@ impl Coordinator {
     }
 
     fn on_ring(&mut self, now: Now, record: Arc<Record>, out: &mut Outbox) {
-        if record.step <= self.view.ring_version() {
+        if record.ring_version <= self.view.ring_version() {
             return;
         }
         self.view.latency.retain(|node| record.entry(node).is_some());

@@ -86,7 +86,7 @@ mod tests {
     fn message(generation: u32, body: Body) -> Envelope {
         let to = Address { node: NodeId([1; 16]), role: Role::Coordinator, slot: 0 };
         let op = OpId { generation, seq: 1 };
-        Envelope { from: to, to, op, step: RingVersion(1), deadline: Tick(1), body }
+        Envelope { from: to, to, op, ring_version: RingVersion(1), deadline: Tick(1), body }
     }
 
     fn requests(key: u32) -> [Body; 5] {

@@ -62,7 +62,7 @@ impl Requester {
             from: view.address(),
             to: self.address,
             op: self.op,
-            step: view.ring_version(),
+            ring_version: view.ring_version(),
             deadline: self.deadline,
             body,
         });

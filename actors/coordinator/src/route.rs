@@ -208,7 +208,7 @@ impl Ring {
     ) -> Plan {
         let quorum = match self.profiles.get_mut(keyspace_info.profile) {
             Some(profile) => profile.quorum(&self.record, &self.dc, partition, level),
-            None => Arc::new(Quorum::nowhere(self.record.step, level)),
+            None => Arc::new(Quorum::nowhere(self.record.ring_version, level)),
         };
         Plan { partition, quorum }
     }
@@ -265,7 +265,7 @@ impl Quorum {
             Some(Requirement::of_row(row, strict_replicas(row.len(), read)))
         };
         Quorum {
-            ring_version: record.step,
+            ring_version: record.ring_version,
             epoch: record.placement.epoch(profile, partition).unwrap_or_default(),
             level,
             remote_dcs: remote_dcs(&rows, dc),

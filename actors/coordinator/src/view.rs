@@ -90,7 +90,7 @@ impl View {
 
     /// The adopted ring version, or 0 without a record.
     pub fn ring_version(&self) -> RingVersion {
-        self.ring.as_ref().map_or(RingVersion(0), |ring| ring.record().step)
+        self.ring.as_ref().map_or(RingVersion(0), |ring| ring.record().ring_version)
     }
 
     /// A node's gossip state. A member that gossip has not reported yet counts as suspect.
@@ -253,7 +253,7 @@ impl View {
             from: self.address(),
             to,
             op: self.op_id(header),
-            step: header.epoch,
+            ring_version: header.epoch,
             deadline: header.deadline,
             body,
         }

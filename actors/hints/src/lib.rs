@@ -132,7 +132,7 @@ impl HintStore {
                 }),
                 _ => Body::Refused(Refusal::NotAllowed),
             };
-            out.send(Envelope { from: to, to: from, op, step: self.step(), deadline, body });
+            out.send(Envelope { from: to, to: from, op, ring_version: self.ring_version(), deadline, body });
             return;
         }
         let is_answer =
@@ -185,7 +185,7 @@ impl HintStore {
                 from: Address { node: self.me, role: Role::Hints, slot: 0 },
                 to: Address { node, role: Role::Syncer, slot: 0 },
                 op: OpId { generation: self.generation, seq: 0 },
-                step: self.step(),
+                ring_version: self.ring_version(),
                 deadline: now.tick.plus_ms(HANDOFF_MS),
                 body: Body::Synced(SyncReply::TreeFetched { tree: name_of(tree), by }),
             });
@@ -214,8 +214,8 @@ impl HintStore {
         Outcome::Hints(counts.into_iter().collect())
     }
 
-    fn step(&self) -> RingVersion {
-        self.record.as_ref().map_or(RingVersion(0), |record| record.step)
+    fn ring_version(&self) -> RingVersion {
+        self.record.as_ref().map_or(RingVersion(0), |record| record.ring_version)
     }
 
     fn is_idle(&self) -> bool {
@@ -310,7 +310,7 @@ impl HintStore {
             from: Address { node: self.me, role: Role::Hints, slot: 0 },
             to,
             op: OpId { generation: self.generation, seq: self.last },
-            step: self.step(),
+            ring_version: self.ring_version(),
             deadline: until,
             body: Body::Sync(request),
         });

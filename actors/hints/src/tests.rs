@@ -93,7 +93,7 @@ impl Rig {
         self.step(Some(Event::Fact(Fact::HintsChanged {
             shard: 0,
             trees: Arc::new(trees),
-            step: RingVersion(1),
+            ring_version: RingVersion(1),
         })))
     }
 
@@ -227,7 +227,7 @@ fn hint_is_reported_as_undelivered_until_a_live_replica_has_all_of_it() {
             from: session,
             to: Address { role: Role::Hints, slot: 0, ..session },
             op: OpId::default(),
-            step: RingVersion(0),
+            ring_version: RingVersion(0),
             deadline: Tick(u64::MAX),
             body: Body::Client(ClientRequest::DescribeHints),
         };

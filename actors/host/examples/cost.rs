@@ -27,7 +27,7 @@ fn at(role: Role, slot: u32) -> Address {
 }
 
 fn envelope(from: Address, to: Address, seq: u64, deadline: Tick, body: Body) -> Envelope {
-    Envelope { from, to, op: OpId { generation: 0, seq }, step: RingVersion(1), deadline, body }
+    Envelope { from, to, op: OpId { generation: 0, seq }, ring_version: RingVersion(1), deadline, body }
 }
 
 /// Sends each request to three replicas, and replies after the third acknowledgement.

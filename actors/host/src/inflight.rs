@@ -18,7 +18,7 @@ type RequestKey = (Address, OpId);
 #[derive(Clone, Copy, Debug)]
 struct Unanswered {
     to: Address,
-    step: RingVersion,
+    ring_version: RingVersion,
     deadline: Tick,
     bytes: usize,
     count: usize,
@@ -39,8 +39,8 @@ impl Inflight {
 
     /// Records a request and the bytes charged for it. A duplicate is recorded again.
     pub(crate) fn note(&mut self, request: &Envelope, bytes: usize) {
-        let Envelope { from, to, op, step, deadline, .. } = *request;
-        self.in_order.push_back(((from, op), Unanswered { to, step, deadline, bytes, count: 1 }));
+        let Envelope { from, to, op, ring_version, deadline, .. } = *request;
+        self.in_order.push_back(((from, op), Unanswered { to, ring_version, deadline, bytes, count: 1 }));
     }
 
     /// Removes the first `wanted` request from the queue, and moves those before it to `overtaken`. Moves all
@@ -111,7 +111,7 @@ impl Inflight {
                 from: request.to,
                 to: from,
                 op,
-                step: request.step,
+                ring_version: request.ring_version,
                 deadline: request.deadline,
                 body: Body::Refused(Refusal::Crashed),
             });
@@ -130,7 +130,14 @@ mod tests {
     fn envelope(from: Role, to: Role, seq: u64, body: Body) -> Envelope {
         let address = |role| Address { node: NodeId([1; 16]), role, slot: 0 };
         let op = OpId { generation: 3, seq };
-        Envelope { from: address(from), to: address(to), op, step: RingVersion(1), deadline: Tick(seq), body }
+        Envelope {
+            from: address(from),
+            to: address(to),
+            op,
+            ring_version: RingVersion(1),
+            deadline: Tick(seq),
+            body,
+        }
     }
 
     fn request(seq: u64) -> Envelope {

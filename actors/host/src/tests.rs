@@ -30,7 +30,7 @@ pub(crate) fn message(seq: u64, body: Body) -> Envelope {
         from: at(Role::Coordinator, 0),
         to: at(Role::Replica, 3),
         op: OpId { generation: 9, seq },
-        step: RingVersion(1),
+        ring_version: RingVersion(1),
         deadline: Tick(u64::MAX),
         body,
     }

@@ -79,7 +79,7 @@ pub enum Fact {
         /// All hinted trees of the shard.
         trees: Arc<HintedTrees>,
         /// The ring version under which those trees are hints.
-        step: RingVersion,
+        ring_version: RingVersion,
     },
     /// Tombstone GC is waiting for these members.
     TombstoneGcBlocked(Arc<BTreeSet<NodeId>>),

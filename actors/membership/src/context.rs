@@ -57,7 +57,7 @@ impl LocalNode {
 
     /// The version of the adopted record; 0 without one.
     pub fn ring_version(&self) -> RingVersion {
-        self.record.as_ref().map(|record| record.step).unwrap_or_default()
+        self.record.as_ref().map(|record| record.ring_version).unwrap_or_default()
     }
 }
 
@@ -151,8 +151,8 @@ impl<'a> Context<'a> {
 
     fn post(&mut self, to: Address, op: OpId, deadline: Tick, body: Body) {
         let from = membership_of(self.me());
-        let step = self.local.ring_version();
-        self.out.send(Envelope { from, to, op, step, deadline, body });
+        let ring_version = self.local.ring_version();
+        self.out.send(Envelope { from, to, op, ring_version, deadline, body });
     }
 }
 

@@ -139,7 +139,7 @@ impl Components {
     }
 
     fn on_message(&mut self, cx: &mut Context, envelope: Envelope) {
-        let Envelope { from: address, op, step: ring_version, deadline, body, .. } = envelope;
+        let Envelope { from: address, op, ring_version, deadline, body, .. } = envelope;
         let from = Sender { address, op, deadline, ring_version };
         match body {
             Body::Gossip(gossip) if self.is_active() => self.on_gossip(cx, from, gossip),
@@ -169,7 +169,9 @@ impl Components {
             Fact::TablesChanged { shard, tables } => {
                 self.shards.on_stored_bytes(shard, tables.iter().map(|table| table.data_bytes).sum());
             }
-            Fact::HintsChanged { shard, trees, step } => self.shards.on_hints(shard, !trees.is_empty(), step),
+            Fact::HintsChanged { shard, trees, ring_version } => {
+                self.shards.on_hints(shard, !trees.is_empty(), ring_version)
+            }
             Fact::ReplicasChanged { shard, copies } => {
                 self.own_directory.on_rebuilding(shard, copies.joining.len());
                 self.shards.on_replicas(shard, copies);

@@ -167,7 +167,7 @@ impl ProtocolVersions {
 /// The version that every member must have supported for this record to be decided.
 fn implied_version(record: &Record) -> Option<Version> {
     let features = [
-        (record.step > RingVersion(1), RING_CHANGES_SINCE),
+        (record.ring_version > RingVersion(1), RING_CHANGES_SINCE),
         (!record.access.is_empty(), Capability::AccessControl.since()),
         (!record.linearizable.is_empty(), Capability::Linearizable.since()),
     ];

@@ -105,7 +105,7 @@ impl Topology {
             self.report_at = Some(cx.now.plus_ms(REPORT_INTERVAL_MS));
             match shards.is_drained(cx, &record) {
                 true if is_driver => self.on_drained(driver, version),
-                true => cx.send(driver, Gossip::ReadyToLeave { step: version }),
+                true => cx.send(driver, Gossip::ReadyToLeave { ring_version: version }),
                 false => {}
             }
             if is_driver {
@@ -113,7 +113,11 @@ impl Topology {
             } else if !complete.is_empty() || !failed.is_empty() {
                 cx.send(
                     driver,
-                    Gossip::MoveReport { step: version, complete_moves: complete, failed_moves: failed },
+                    Gossip::MoveReport {
+                        ring_version: version,
+                        complete_moves: complete,
+                        failed_moves: failed,
+                    },
                 );
             }
         }
@@ -141,7 +145,7 @@ impl Topology {
             peers.is_alive(&member.node)
                 && self.cooldowns.get(&member.node).is_none_or(|cooldown| cooldown.is_over(cx.now))
         };
-        let is_drained = |member: &Member| self.drained.get(&member.node) == Some(&base.step);
+        let is_drained = |member: &Member| self.drained.get(&member.node) == Some(&base.ring_version);
         base.with_transitions(&self.downtime.state_changes(cx, peers, base))
             .or_else(|| {
                 base.advance_moves(
@@ -173,11 +177,11 @@ impl Topology {
     }
 
     fn is_changing(&mut self, cx: &Context, peers: &PeerTable, record: &Record) -> bool {
-        if self.states.version != record.step {
+        if self.states.version != record.ring_version {
             let has = |state| record.roster.iter().any(|entry| entry.state == state);
             let has_leaving = has(MemberState::Leaving);
             let has_replaced = has(MemberState::Replaced);
-            self.states = RosterStates { version: record.step, has_leaving, has_replaced };
+            self.states = RosterStates { version: record.ring_version, has_leaving, has_replaced };
         }
         let may_change_states = self.states.has_replaced || self.downtime.is_any_overdue(cx);
         record.target.is_some()
@@ -191,7 +195,7 @@ impl Topology {
             return MoveProgress::InFlight;
         };
         let reported = |node: &NodeId| {
-            let report = self.reports.get(node).filter(|report| report.version == record.step);
+            let report = self.reports.get(node).filter(|report| report.version == record.ring_version);
             report.map_or(MoveProgress::InFlight, |report| report.progress(index))
         };
         match one.joins {

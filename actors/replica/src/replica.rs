@@ -71,8 +71,8 @@ impl Replica {
     }
 
     fn on_message(&mut self, now: Now, envelope: Envelope, out: &mut Outbox) {
-        let Envelope { from, to, op, step, deadline, body } = envelope;
-        let requester = |partition| Requester { from, to, op, step, deadline, partition };
+        let Envelope { from, to, op, ring_version, deadline, body } = envelope;
+        let requester = |partition| Requester { from, to, op, ring_version, deadline, partition };
         let addressed = PartitionId(u16::try_from(to.slot).unwrap_or(0));
         let Replica { shard, requests, transfers, gc, .. } = self;
         match body {
@@ -180,7 +180,7 @@ impl Replica {
     fn on_fact(&mut self, now: Now, fact: Fact, out: &mut Outbox) {
         let Replica { shard, recovery, transfers, .. } = self;
         match fact {
-            Fact::RingAdopted(record) if record.step > shard.ring_version() => {
+            Fact::RingAdopted(record) if record.ring_version > shard.ring_version() => {
                 shard.adopt_ring(record);
                 recovery.on_ring(shard, out);
             }

@@ -12,7 +12,7 @@ pub(crate) struct Requester {
     pub to: Address,
     pub op: OpId,
     /// The epoch of the request. The reply carries the same epoch, even if the ring has changed since.
-    pub step: RingVersion,
+    pub ring_version: RingVersion,
     /// When the requester stops waiting.
     pub deadline: Tick,
     pub partition: PartitionId,
@@ -26,20 +26,20 @@ impl Requester {
 
     /// Replies with any message.
     pub fn respond(&self, body: Body, out: &mut Outbox) {
-        out.send(self.envelope(self.step, body));
+        out.send(self.envelope(self.ring_version, body));
     }
 
-    /// Refuses the request, and reports `step` as the replica's ring version.
-    pub fn refuse(&self, refusal: Refusal, step: RingVersion, out: &mut Outbox) {
-        out.send(self.envelope(step, Body::Refused(refusal)));
+    /// Refuses the request, and reports `ring_version` as the replica's ring version.
+    pub fn refuse(&self, refusal: Refusal, ring_version: RingVersion, out: &mut Outbox) {
+        out.send(self.envelope(ring_version, Body::Refused(refusal)));
     }
 
     pub fn has_expired(&self, now: Now) -> bool {
         self.deadline < now.tick
     }
 
-    fn envelope(&self, step: RingVersion, body: Body) -> Envelope {
-        Envelope { from: self.to, to: self.from, op: self.op, step, deadline: self.deadline, body }
+    fn envelope(&self, ring_version: RingVersion, body: Body) -> Envelope {
+        Envelope { from: self.to, to: self.from, op: self.op, ring_version, deadline: self.deadline, body }
     }
 }
 

@@ -73,8 +73,8 @@ impl<'a> Context<'a> {
     }
 
     fn post(&mut self, to: Address, op: OpId, deadline: Tick, body: Body) {
-        let step = self.local.record.as_ref().map(|record| record.step).unwrap_or_default();
-        self.out.send(Envelope { from: syncer_of(self.local.id), to, op, step, deadline, body });
+        let ring_version = self.local.record.as_ref().map(|record| record.ring_version).unwrap_or_default();
+        self.out.send(Envelope { from: syncer_of(self.local.id), to, op, ring_version, deadline, body });
     }
 }
 

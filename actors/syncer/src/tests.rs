@@ -190,7 +190,7 @@ fn comparison_reply_lists_the_differing_trees_of_serving_replicas() {
             from: address(from),
             to: address(ME),
             op: OpId { generation: 9, seq: 9 },
-            step: RingVersion(1),
+            ring_version: RingVersion(1),
             deadline: Tick(u64::MAX),
             body: Body::Sync(SyncRequest::CompareRoots { roots }),
         }))
@@ -209,7 +209,7 @@ fn repair(syncer: &mut Syncer, ms: u64, begin: bool, event: Option<Event>) -> (V
         from: address(Role::Session),
         to: address(Role::Syncer),
         op: OpId { generation: 9, seq: 9 },
-        step: RingVersion(0),
+        ring_version: RingVersion(0),
         deadline: Tick(u64::MAX),
         body: Body::Client(ClientRequest::Repair { begin, keyspace: None }),
     };

@@ -120,7 +120,7 @@ impl TombstoneGc {
                 Some(_) if !down.is_empty() => self.collector.postpone(cx, down),
                 // A run costs every member a disk write, so none starts for values that have yet to expire.
                 Some(earliest) if *earliest <= floor.ms() => {
-                    let requests = self.collector.start(cx, record.step, floor, others);
+                    let requests = self.collector.start(cx, record.ring_version, floor, others);
                     self.send_all(cx, requests);
                 }
                 Some(_) | None => self.collector.postpone(cx, BTreeSet::new()),

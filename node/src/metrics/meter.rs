@@ -331,7 +331,7 @@ impl Meter {
         let mut cluster = self.cluster();
         match fact {
             Fact::RingAdopted(record) => {
-                gauge!("anser_ring_step").set(record.step.0 as f64);
+                gauge!("anser_ring_step").set(record.ring_version.0 as f64);
                 let moves_left = record.moves_left();
                 gauge!("anser_ring_moves").set(moves_left as f64);
                 cluster.rebalancing.observe(Instant::now(), moves_left);

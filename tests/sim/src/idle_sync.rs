@@ -193,9 +193,12 @@ impl Syncers {
     /// A shard finds tombstones whenever the floor has advanced.
     fn reply_of_shard(&mut self, request: &Body) -> SyncReply {
         match *request {
-            Body::Sync(SyncRequest::Fence { gc_generation, floor }) => {
-                SyncReply::Fenced { gc_generation, floor, instance: u64::MAX, since: self.record.step }
-            }
+            Body::Sync(SyncRequest::Fence { gc_generation, floor }) => SyncReply::Fenced {
+                gc_generation,
+                floor,
+                instance: u64::MAX,
+                since: self.record.ring_version,
+            },
             Body::Sync(SyncRequest::ReplicateTombstones { floor }) => {
                 let is_new = self.floors.last() != Some(&floor.ms());
                 self.floors.extend(is_new.then_some(floor.ms()));

@@ -388,22 +388,23 @@ impl World {
     /// The removed nodes that have a ring record and still serve.
     fn removed_that_serve(&self) -> Vec<usize> {
         let serves = |n: &usize| {
-            self.nodes[*n].step > RingVersion(0) && self.nodes[*n].serving.values().any(|serving| *serving)
+            self.nodes[*n].ring_version > RingVersion(0)
+                && self.nodes[*n].serving.values().any(|serving| *serving)
         };
         let removed = |n: &usize| self.oracle.newest.removed.contains(&self.nodes[*n].id());
         (0..self.nodes.len()).filter(removed).filter(serves).collect()
     }
 
     pub(crate) fn ring_versions_agree(&self) -> bool {
-        let newest = self.oracle.rings.newest().map(|record| record.step);
-        self.members().into_iter().all(|n| Some(self.nodes[n].step) == newest)
+        let newest = self.oracle.rings.newest().map(|record| record.ring_version);
+        self.members().into_iter().all(|n| Some(self.nodes[n].ring_version) == newest)
     }
 
     /// The newest record may have been lost together with most votes. Members can then agree only on an
     /// earlier one, until the operator restores the votes in `await_moved`.
     fn surviving_ring_has_spread(&self) -> bool {
         let versions: BTreeSet<RingVersion> =
-            self.members().into_iter().map(|n| self.nodes[n].step).collect();
+            self.members().into_iter().map(|n| self.nodes[n].ring_version).collect();
         self.ring_versions_agree() || (versions.len() == 1 && self.has_lost_most_votes())
     }
 
@@ -423,9 +424,9 @@ impl World {
 
     /// Describes the nodes that have not recovered.
     fn not_agreed(&self) -> String {
-        let steps: Vec<_> = self.members().into_iter().map(|n| (n, self.nodes[n].step.0)).collect();
+        let steps: Vec<_> = self.members().into_iter().map(|n| (n, self.nodes[n].ring_version.0)).collect();
         let silent: Vec<usize> = self.members().into_iter().filter(|n| !self.serves(*n)).collect();
-        let newest = self.oracle.newest.step.0;
+        let newest = self.oracle.newest.ring_version.0;
         let views = self.views().err();
         format!("nodes {silent:?} are not serving; ring versions {steps:?}, newest {newest}; {views:?}")
     }

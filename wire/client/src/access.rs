@@ -122,9 +122,9 @@ impl Client {
     }
 }
 
-/// The newest list among the members that reach ring version `step` in time.
-async fn access_at(shared: &Arc<Shared>, step: RingVersion) -> Result<Access, RingError> {
-    let reports = collect(shared, step).await?;
+/// The newest list among the members that reach `ring_version` in time.
+async fn access_at(shared: &Arc<Shared>, ring_version: RingVersion) -> Result<Access, RingError> {
+    let reports = collect(shared, ring_version).await?;
     let newest = newest(&reports).ok_or(RingError::Unreachable)?;
     let is_current = |node: &NodeId| reports.get(node).is_some_and(|report| report.list == newest.list);
     Ok(Access { list: newest.list.clone(), unconfirmed: unconfirmed(&newest.members, is_current) })
@@ -154,15 +154,17 @@ async fn change(
     Ok(AccessChanged { unconfirmed: unconfirmed(&members, |node| reports.contains_key(node)) })
 }
 
-/// The reports of all members that reach ring version `step` in time.
+/// The reports of all members that reach `ring_version` in time.
 async fn collect(
     shared: &Arc<Shared>,
-    step: RingVersion,
+    ring_version: RingVersion,
 ) -> Result<BTreeMap<NodeId, AccessDescription>, RingError> {
     let mut requests = JoinSet::new();
     for peer in &shared.view().peers {
-        requests
-            .spawn(tokio::time::timeout(CONFIRM_WITHIN, poll(Arc::clone(shared), Arc::clone(peer), step)));
+        requests.spawn(tokio::time::timeout(
+            CONFIRM_WITHIN,
+            poll(Arc::clone(shared), Arc::clone(peer), ring_version),
+        ));
     }
     let answers: Vec<_> = requests.join_all().await.into_iter().flatten().collect();
     // One member that refuses the certificate, as during a CA rotation, is merely unconfirmed.
@@ -170,14 +172,16 @@ async fn collect(
     answers.into_iter().filter(|answer| answer.is_ok() || !is_accepted).collect()
 }
 
-/// Polls one member until it has reached ring version `step`. The caller bounds the time.
+/// Polls one member until it has reached `ring_version`. The caller bounds the time.
 async fn poll(
     shared: Arc<Shared>,
     peer: Arc<Peer>,
-    step: RingVersion,
+    ring_version: RingVersion,
 ) -> Result<(NodeId, AccessDescription), RingError> {
     loop {
-        if let Some(report) = describe(&shared, &peer).await?.filter(|report| report.step >= step) {
+        if let Some(report) =
+            describe(&shared, &peer).await?.filter(|report| report.ring_version >= ring_version)
+        {
             return Ok((peer.node, report));
         }
         tokio::time::sleep(RETRY_PAUSE).await;
@@ -189,7 +193,7 @@ async fn describe(shared: &Shared, peer: &Arc<Peer>) -> Result<Option<AccessDesc
         None if peer.has_refused_certificate() => Err(RingError::NotAllowed),
         None => Ok(None),
         Some(version) if !version.supports(Capability::AccessControl) => Ok(Some(AccessDescription {
-            step: RingVersion(0),
+            ring_version: RingVersion(0),
             list: AccessList::default(),
             members: known_members(shared),
         })),
@@ -205,7 +209,7 @@ async fn describe(shared: &Shared, peer: &Arc<Peer>) -> Result<Option<AccessDesc
 }
 
 fn newest(reports: &BTreeMap<NodeId, AccessDescription>) -> Option<&AccessDescription> {
-    reports.values().max_by_key(|report| report.step)
+    reports.values().max_by_key(|report| report.ring_version)
 }
 
 fn known_members(shared: &Shared) -> Vec<(NodeId, NodeName)> {

@@ -61,7 +61,7 @@ impl Client {
             Some(Outcome::Record(bytes)) => Some((name, Record::decode(&bytes).ok()?)),
             _ => None,
         });
-        let record = match records.max_by_key(|(_, record)| record.step) {
+        let record = match records.max_by_key(|(_, record)| record.ring_version) {
             Some((name, record)) => {
                 let view = self.shared.view();
                 let entry = view.record.roster.iter().find(|entry| entry.name == name);

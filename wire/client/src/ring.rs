@@ -49,7 +49,7 @@ pub struct RingMember {
 impl Ring {
     /// The ring version. It increases by one with every change.
     pub fn step(&self) -> u64 {
-        self.record.step.0
+        self.record.ring_version.0
     }
 
     /// The last ring version that changed members or keyspaces. [`Client::change_members`] is refused if the

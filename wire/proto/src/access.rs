@@ -80,8 +80,10 @@ pub fn authorize(sender: Sender<'_>, envelope: &Envelope, record: Option<&Record
         // Gossip tells a node that it was removed, and brings the ring to a member that missed the sender's
         // join.
         (Sender::Node(..), Body::Gossip(_)) if envelope.to.role == Role::Membership => Ok(()),
-        (Sender::Node(_, node), _) if envelope.step > record.step && !record.removed.contains(&node) => {
-            Err(Denial::RingBehind(record.step))
+        (Sender::Node(_, node), _)
+            if envelope.ring_version > record.ring_version && !record.removed.contains(&node) =>
+        {
+            Err(Denial::RingBehind(record.ring_version))
         }
         (Sender::Node(..), _) => Err(Denial::NotMember),
         (Sender::Client(name) | Sender::Operator(name), Body::Client(request)) => {

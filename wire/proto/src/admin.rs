@@ -89,7 +89,7 @@ pub enum AdminReply {
     /// The change is decided. Every live member has learned of it, or has had 250 ms to do so.
     Changed {
         /// The node's ring version.
-        step: RingVersion,
+        ring_version: RingVersion,
     },
     /// The change was not decided, or its outcome is unknown.
     NotChanged(NotChanged),
@@ -112,7 +112,7 @@ pub enum AdminReply {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessDescription {
     /// The node's ring version.
-    pub step: RingVersion,
+    pub ring_version: RingVersion,
     /// The list at that version.
     pub list: AccessList,
     /// The members at that version.

@@ -44,7 +44,7 @@ pub struct Envelope {
     pub op: OpId,
     /// The sender's ring version. Requests to replicas carry the key's epoch instead, which changes only with
     /// its replica set, quorum mode or durability.
-    pub step: RingVersion,
+    pub ring_version: RingVersion,
     /// The time at which the requester stops waiting.
     pub deadline: Tick,
     /// The payload.

@@ -55,7 +55,7 @@ struct WireEnvelope<B> {
     from: (Role, u32),
     to: (Role, u32),
     op: OpId,
-    step: RingVersion,
+    ring_version: RingVersion,
     left_us: u64,
     body: B,
 }
@@ -93,7 +93,7 @@ fn append(envelope: &Envelope, now: Tick, bytes_max: usize, out: &mut BytesMut) 
         from: (envelope.from.role, envelope.from.slot),
         to: (envelope.to.role, envelope.to.slot),
         op: envelope.op,
-        step: envelope.step,
+        ring_version: envelope.ring_version,
         left_us: envelope.deadline.since_us(now),
         body: &envelope.body,
     };
@@ -122,7 +122,7 @@ pub fn decode(content: &[u8], from: NodeId, me: NodeId, now: Tick) -> Result<Env
         from: Address { node: from, role: wire.from.0, slot: wire.from.1 },
         to: Address { node: me, role: wire.to.0, slot: wire.to.1 },
         op: wire.op,
-        step: wire.step,
+        ring_version: wire.ring_version,
         deadline: now.plus_us(wire.left_us),
         body: wire.body,
     })

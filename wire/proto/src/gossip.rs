@@ -80,7 +80,7 @@ pub enum Gossip {
     /// variants need protocol 2.
     Prepare {
         /// The ring version to decide.
-        step: RingVersion,
+        ring_version: RingVersion,
         /// The proposer's ballot.
         ballot: Ballot,
     },
@@ -112,7 +112,7 @@ pub enum Gossip {
     /// record.
     MoveReport {
         /// The ring version whose list of moves the indices refer to.
-        step: RingVersion,
+        ring_version: RingVersion,
         /// The indices of the moves whose transfer is complete.
         complete_moves: Vec<u16>,
         /// The indices of the moves that can no longer finish.
@@ -122,7 +122,7 @@ pub enum Gossip {
     /// proposer of the next record.
     ReadyToLeave {
         /// The ring version that the sender had adopted.
-        step: RingVersion,
+        ring_version: RingVersion,
     },
     /// Informs the receiver that it was permanently removed from the cluster.
     Removed,

@@ -42,7 +42,7 @@ pub struct ExecuteReply {
     /// The number of fallback nodes that took part in place of replicas. Not included in `durable`.
     pub fallbacks: u8,
     /// The ring version at which the commands were executed.
-    pub step: RingVersion,
+    pub ring_version: RingVersion,
 }
 
 /// A proposer's request to a replica.

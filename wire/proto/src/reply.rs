@@ -10,7 +10,7 @@ impl Envelope {
             from: self.to,
             to: self.from,
             op: self.op,
-            step: self.step,
+            ring_version: self.ring_version,
             deadline: self.deadline,
             body: Body::Refused(why),
         }

@@ -319,7 +319,7 @@ impl World {
             from: Address { node: node(n), role: Role::Session, slot: 1 },
             to: coordinator_of(n),
             op: OpId { generation: u32::from(asked.attempts), seq: number },
-            step: RingVersion(1),
+            ring_version: RingVersion(1),
             deadline: now.plus_us(DEADLINE_US),
             body: Body::Client(asked.request.clone()),
         };

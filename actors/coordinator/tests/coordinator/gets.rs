@@ -327,12 +327,12 @@ fn new_epoch_restarts_a_get_but_a_new_ring_version_does_not() {
     rig.full(&full, &old);
     assert!(rig.refuse(&digest, Refusal::StaleStep(RingVersion(2))).is_empty());
     let mut next = (*rig.record).clone();
-    next.step = RingVersion(2);
+    next.ring_version = RingVersion(2);
     let adopted = |record: &anser_model::ring::Record| {
         anser_machine::Event::Fact(anser_machine::Fact::RingAdopted(record.clone().into()))
     };
     assert!(rig.handle(adopted(&next)).is_empty());
-    next.step = RingVersion(3);
+    next.ring_version = RingVersion(3);
     next.keyspaces.iter_mut().for_each(|keyspace| keyspace.since = RingVersion(3));
     let sent = rig.handle(adopted(&next));
     assert_eq!(sent.len(), 2);

@@ -55,7 +55,7 @@ fn switching_to_fsync_discards_memory_acks() {
     let (mint, stores) = minted_in(&mut rig, "quick");
     rig.held(&mint);
     let mut next = (*rig.record).clone();
-    next.step = RingVersion(2);
+    next.ring_version = RingVersion(2);
     for keyspace in &mut next.keyspaces {
         keyspace.durability = Durability::Fsync;
         keyspace.since = RingVersion(2);

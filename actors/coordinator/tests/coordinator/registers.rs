@@ -116,7 +116,8 @@ impl Bank {
         let body = Body::ForwardExecute(Box::new(self.request(command)));
         let op = OpId { generation: 0, seq: 77 };
         let deadline = self.rig.tick.plus_us(TIMEOUT_US);
-        let envelope = Envelope { from, to: coordinator_of(1), op, step: RingVersion(1), deadline, body };
+        let envelope =
+            Envelope { from, to: coordinator_of(1), op, ring_version: RingVersion(1), deadline, body };
         self.rig.handle(Event::Message(envelope))
     }
 
@@ -253,8 +254,8 @@ impl Bank {
     /// Adopts the next ring version, in which the keyspace has a new epoch.
     fn change_ring(&mut self, change: impl FnOnce(&mut Record)) -> Vec<Envelope> {
         let mut record = Record::clone(&self.rig.record);
-        record.step = RingVersion(record.step.0 + 1);
-        record.keyspaces[4].since = record.step;
+        record.ring_version = RingVersion(record.ring_version.0 + 1);
+        record.keyspaces[4].since = record.ring_version;
         change(&mut record);
         self.owner += 1;
         self.rig.record = Arc::new(record);

@@ -156,8 +156,13 @@ fn relayed(rig: &mut Rig, origin: Option<Origin>) -> (Envelope, Vec<Envelope>) {
     let (envelope, relay) = put.relay();
     let place = KeyLocation { gc_generation: GcGeneration(8), ..relay.place };
     let body = Body::Relay(Box::new(Relay { place, peers: vec![node(2), node(3)], origin, ..relay.clone() }));
-    let request =
-        Envelope { from: coordinator_of(4), to: coordinator_of(1), step: RingVersion(9), body, ..*envelope };
+    let request = Envelope {
+        from: coordinator_of(4),
+        to: coordinator_of(1),
+        ring_version: RingVersion(9),
+        body,
+        ..*envelope
+    };
     let sent = rig.handle(Event::Message(request.clone()));
     for envelope in &sent {
         let forwarded = match &envelope.body {
@@ -165,7 +170,7 @@ fn relayed(rig: &mut Rig, origin: Option<Origin>) -> (Envelope, Vec<Envelope>) {
             Body::Relay(relay) if relay.peers.is_empty() && relay.origin == origin => relay.place,
             other => panic!("{other:?}"),
         };
-        assert_eq!((forwarded, envelope.step), (place, RingVersion(9)));
+        assert_eq!((forwarded, envelope.ring_version), (place, RingVersion(9)));
     }
     assert_eq!(rig.machine.inflight(), 0);
     (request, sent)

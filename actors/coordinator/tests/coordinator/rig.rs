@@ -264,7 +264,7 @@ impl Rig {
             from,
             to: coordinator_of(1),
             op: OpId { generation: 0, seq: 77 },
-            step: RingVersion(1),
+            ring_version: RingVersion(1),
             deadline: self.tick.plus_us(TIMEOUT_US),
             body,
         };

@@ -202,7 +202,7 @@ fn a_newer_gc_generation_discards_earlier_answers() {
 #[test]
 fn a_new_epoch_or_a_local_loss_restarts_the_page() {
     let mut altered = record(3);
-    altered.step = RingVersion(2);
+    altered.ring_version = RingVersion(2);
     altered.keyspaces[0].since = RingVersion(2);
     let lost = ReplicaSummary {
         joining: [PartitionId(3)].into(),
@@ -218,7 +218,7 @@ fn a_new_epoch_or_a_local_loss_restarts_the_page() {
         let [states, fingerprints] = asked(scan(&mut rig, request()), [true, false]);
         list(&mut rig, &states, &[], None);
         let again = asked(rig.handle(Event::Fact(fact)), [true, false]);
-        assert!(again.iter().all(|sent| sent.step == RingVersion(epoch)));
+        assert!(again.iter().all(|sent| sent.ring_version == RingVersion(epoch)));
         assert_eq!(list(&mut rig, &fingerprints, &[], None), []);
         assert_eq!(list(&mut rig, &again[1], &[], None), []);
     }

@@ -101,7 +101,8 @@ impl Store {
         let op = OpId { generation: 0, seq: 77 };
         let deadline = self.rig.tick.plus_us(TIMEOUT_US);
         let body = Body::ForwardExecute(Box::new(request));
-        let envelope = Envelope { from, to: coordinator_of(1), op, step: RingVersion(1), deadline, body };
+        let envelope =
+            Envelope { from, to: coordinator_of(1), op, ring_version: RingVersion(1), deadline, body };
         self.rig.handle(Event::Message(envelope))
     }
 
@@ -208,8 +209,8 @@ impl Store {
     /// Adopts a ring record in which the keys of every keyspace have a new epoch.
     fn change_epoch(&mut self) -> Vec<Envelope> {
         let mut record = Record::clone(&self.rig.record);
-        record.step = RingVersion(record.step.0 + 1);
-        record.keyspaces.iter_mut().for_each(|keyspace| keyspace.since = record.step);
+        record.ring_version = RingVersion(record.ring_version.0 + 1);
+        record.keyspaces.iter_mut().for_each(|keyspace| keyspace.since = record.ring_version);
         self.rig.record = Arc::new(record);
         self.rig.handle(Event::Fact(Fact::RingAdopted(Arc::clone(&self.rig.record))))
     }

@@ -293,7 +293,7 @@ impl<S: Runtime> Cluster<S> {
             from: Address { node, role: Role::Session, slot: session },
             to: Address { node, role, slot: 0 },
             op,
-            step: RingVersion(0),
+            ring_version: RingVersion(0),
             deadline: now_at(self.now + crate::clients::TIMEOUT_MS).tick,
             body,
         }

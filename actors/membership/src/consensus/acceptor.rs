@@ -29,7 +29,7 @@ impl Consensus {
     /// Handles phase 2 of a ballot.
     pub fn on_accept(&mut self, cx: &mut Context, from: Sender, ballot: Ballot, bytes: Bytes, trusted: bool) {
         if let Ok(record) = Record::decode(&bytes)
-            && self.can_vote(cx, from, record.step, trusted)
+            && self.can_vote(cx, from, record.ring_version, trusted)
             && self.check_ballot(cx, from, ballot)
             && self.store.latest().is_some_and(|latest| record.follows(latest))
         {
@@ -40,13 +40,13 @@ impl Consensus {
     /// Whether this node has a vote on `version`. A proposer of a decided version is sent the newest record.
     fn can_vote(&self, cx: &mut Context, from: Sender, version: RingVersion, trusted: bool) -> bool {
         let Some(latest) = self.store.latest() else { return false };
-        if version <= latest.step {
+        if version <= latest.ring_version {
             self.push_record(cx, from, RingVersion(version.0.saturating_sub(1)));
             return false;
         }
         // Restoring lost votes needs all members, so each has a vote on it, whichever directory it runs with.
-        let has_vote = version == latest.step.next_reign()
-            || version == latest.step.next() && latest.voters.contains(&cx.local.config.member);
+        let has_vote = version == latest.ring_version.next_reign()
+            || version == latest.ring_version.next() && latest.voters.contains(&cx.local.config.member);
         has_vote && trusted && !self.is_removed() && !cx.local.disk_failed
     }
 

@@ -40,9 +40,9 @@ impl FirstRecord {
         from: NodeId,
         answer: Option<(Record, Bytes)>,
     ) {
-        let version = answer.as_ref().map_or(RingVersion(0), |(record, _)| record.step);
+        let version = answer.as_ref().map_or(RingVersion(0), |(record, _)| record.ring_version);
         self.answers.insert(from, version);
-        let known = self.candidate.as_ref().map(|(record, ..)| record.step);
+        let known = self.candidate.as_ref().map(|(record, ..)| record.ring_version);
         if let Some((record, bytes)) = answer.filter(|_| Some(version) > known) {
             self.candidate = Some((record, bytes, from));
         }
@@ -71,7 +71,9 @@ impl FirstRecord {
         let Some((record, ..)) = &self.candidate else { return Vec::new() };
         let others = record.voters.iter().map(|voter| voter.node).filter(|node| *node != me);
         let has_confirmed = |node: &NodeId| {
-            self.answers.get(node).is_some_and(|version| [record.step, RingVersion(0)].contains(version))
+            self.answers
+                .get(node)
+                .is_some_and(|version| [record.ring_version, RingVersion(0)].contains(version))
         };
         let (confirmed, missing): (Vec<NodeId>, Vec<NodeId>) = others.partition(has_confirmed);
         // Half of the voters intersect every majority. If there are fewer other voters, all of them suffice.

@@ -49,10 +49,10 @@ pub(crate) fn check_record(
         return if is_for_me { Verdict::Adopt } else { Verdict::Refuse };
     };
     let is_same_cluster = record.cluster == own.cluster && record.cluster_name == own.cluster_name;
-    let is_fork = || record.step == own.step.next() && record.prev != own.hash();
+    let is_fork = || record.ring_version == own.ring_version.next() && record.prev != own.hash();
     if !is_same_cluster || !record.shares_secret_with(own) {
         Verdict::Refuse
-    } else if record.step <= own.step {
+    } else if record.ring_version <= own.ring_version {
         Verdict::Nothing
     } else if is_fork() {
         Verdict::Refuse
@@ -113,8 +113,9 @@ impl Consensus {
         let mut nodes = Vec::new();
         if is_supported && record.roster.len() > DIRECT_MEMBERS_MAX {
             nodes = recipients(&record, cx.me(), is_proposer, |node| peers.is_alive(node));
-            nodes
-                .retain(|node| peers.get(node).is_some() && !self.propagation.has_reached(node, record.step));
+            nodes.retain(|node| {
+                peers.get(node).is_some() && !self.propagation.has_reached(node, record.ring_version)
+            });
         } else if is_proposer {
             nodes.extend(peers.nodes());
         }
@@ -128,7 +129,7 @@ impl Consensus {
     /// like any other. Returns all other messages unchanged.
     pub fn expand_delta(&self, gossip: Gossip) -> Gossip {
         if let Gossip::PushRingDelta { base, delta } = &gossip
-            && self.store.latest().is_some_and(|latest| latest.step == *base)
+            && self.store.latest().is_some_and(|latest| latest.ring_version == *base)
             && let Some(bytes) = self.store.slot().newest.as_ref().and_then(|newest| delta.apply(newest))
         {
             return Gossip::PushRing { records: vec![bytes] };
@@ -184,10 +185,10 @@ impl Consensus {
             if own.verifies_removal(&cx.me(), &proof) {
                 self.on_removed(cx);
             }
-        } else if matches!(gossip, Gossip::Probe { .. }) && from.ring_version > own.step {
+        } else if matches!(gossip, Gossip::Probe { .. }) && from.ring_version > own.ring_version {
             // Not `pull_if_behind`: a node that never joined could use up its rate limit and starve the pulls
             // from members.
-            cx.reply(from, Gossip::PullRing { have: own.step });
+            cx.reply(from, Gossip::PullRing { have: own.ring_version });
         }
     }
 

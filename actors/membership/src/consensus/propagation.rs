@@ -85,7 +85,10 @@ impl Propagation {
                 !self.has_reached(node, *version) && (has_answered || silent_until.is_some())
             };
             if waiter.deadline <= now || !peers.select(is_alive).any(|node| is_awaited(&node)) {
-                cx.respond_admin(waiter.operator, AdminReply::Changed { step: cx.local.ring_version() });
+                cx.respond_admin(
+                    waiter.operator,
+                    AdminReply::Changed { ring_version: cx.local.ring_version() },
+                );
                 continue;
             }
             if waiter.ping_at.is_some_and(|at| at <= now) {

@@ -86,7 +86,7 @@ impl Proposals {
 
     /// Abandons a ballot that `record` has overtaken. Returns the operators whose changes are in the record.
     pub fn on_adopted(&mut self, now: Tick, record: &Record) -> Vec<Sender> {
-        self.attempt.take_if(|attempt| attempt.base.step < record.step);
+        self.attempt.take_if(|attempt| attempt.base.ring_version < record.ring_version);
         self.not_before = now;
         self.needs_ballot = false;
         let is_done = |request: &ChangeRequest| record.changes.contains(&request.id);
@@ -183,10 +183,10 @@ impl Proposer<'_> {
         if self.state.attempt.is_some() || cx.now < self.state.not_before {
             return;
         }
-        let (step, electorate) = match self.state.queue.front() {
-            Some(first) => (first.change.next_version(base.step), first.change.electorate()),
+        let (ring_version, electorate) = match self.state.queue.front() {
+            Some(first) => (first.change.next_version(base.ring_version), first.change.electorate()),
             None if self.state.needs_ballot || self.has_topology_change(cx, &base) => {
-                (base.step.next(), Electorate::Voters)
+                (base.ring_version.next(), Electorate::Voters)
             }
             None => return,
         };
@@ -200,7 +200,7 @@ impl Proposer<'_> {
         let number = self.state.highest_ballot.saturating_add(1);
         self.state.highest_ballot = number;
         let ballot = Ballot { number, proposer: cx.me(), draw: cx.local.random.below(u64::MAX) };
-        voters.iter().for_each(|voter| cx.send(*voter, Gossip::Prepare { step, ballot }));
+        voters.iter().for_each(|voter| cx.send(*voter, Gossip::Prepare { ring_version, ballot }));
         let phase = Phase::Prepare(None);
         let votes = BTreeSet::new();
         self.state.attempt =
@@ -213,7 +213,7 @@ impl Proposer<'_> {
             self.state.timeout.on_vote(*ballot, cx.now);
         }
         let Some(attempt) = &mut self.state.attempt else { return };
-        if from.ring_version > attempt.base.step {
+        if from.ring_version > attempt.base.ring_version {
             // A proposal that is based on an outdated record would fail, or undo a newer change.
             return self.state.back_off(cx);
         }
@@ -269,7 +269,9 @@ impl Proposer<'_> {
         let restores_votes = attempt.electorate != Electorate::Voters;
         let proposal = match accepted.and_then(|bytes| Some((Record::decode(&bytes).ok()?, bytes))) {
             // The lost voters may have decided this record, so the restoration builds on it.
-            Some((record, _)) if restores_votes && record.step == attempt.base.step.next() => {
+            Some((record, _))
+                if restores_votes && record.ring_version == attempt.base.ring_version.next() =>
+            {
                 self.next_record(cx, &record, &attempt).map(|record| record.encode())
             }
             Some((_, bytes)) => Some(bytes),
@@ -290,7 +292,7 @@ impl Proposer<'_> {
         // Nothing more is proposed until the record is durable and adopted here.
         self.state.not_before = self.state.timeout.deadline(cx.now);
         if let Ok(record) = Record::decode(&bytes)
-            && self.store.latest().is_none_or(|latest| record.step > latest.step)
+            && self.store.latest().is_none_or(|latest| record.ring_version > latest.ring_version)
         {
             self.store.save_record(cx, bytes, record, None);
         }
@@ -328,7 +330,7 @@ impl Proposer<'_> {
                     first.is_proposed = true;
                     return Some(record);
                 }
-                Ok(None) => AdminReply::Changed { step: base.step },
+                Ok(None) => AdminReply::Changed { ring_version: base.ring_version },
                 Err(error) => AdminReply::NotChanged(NotChanged::Refused(error)),
             };
             if let Some(operator) = self.state.queue.pop_front()?.operator {

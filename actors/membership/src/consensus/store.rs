@@ -48,7 +48,7 @@ impl RingStore {
         let slot = slot.map(RingSlot::decode).transpose()?.unwrap_or_default();
         let latest = slot.newest.as_deref().map(Record::decode).transpose().map_err(|_| BadSlot)?;
         Ok(RingStore {
-            adopted: latest.as_ref().map(|record| record.step).zip(slot.newest.clone()),
+            adopted: latest.as_ref().map(|record| record.ring_version).zip(slot.newest.clone()),
             latest: latest.map(Arc::new),
             slot,
             ..RingStore::default()
@@ -92,7 +92,7 @@ impl RingStore {
         if self.saves.len() >= SAVES_MAX {
             return;
         }
-        if record.step == RingVersion(1) {
+        if record.ring_version == RingVersion(1) {
             self.slot.genesis.get_or_insert(bytes.clone());
         }
         self.slot.newest = Some(bytes.clone());
@@ -126,7 +126,7 @@ impl RingStore {
     pub fn on_saved(&mut self) -> Option<AfterSave> {
         let action = self.saves.pop_front()?;
         if let AfterSave::Adopt { record, bytes, .. } = &action {
-            let previous = self.adopted.replace((record.step, bytes.clone()));
+            let previous = self.adopted.replace((record.ring_version, bytes.clone()));
             self.previous = previous.filter(|(_, bytes)| bytes.len() >= DELTA_RECORD_BYTES_MIN);
             self.delta.take();
         }

@@ -54,16 +54,18 @@ impl Components {
             // The delta is not for this node's record.
             Gossip::PushRingDelta { .. } => {}
             Gossip::PushRing { records } => self.consensus.on_records(cx, node, records),
-            Gossip::Prepare { step, ballot } => self.consensus.on_prepare(cx, from, step, ballot, trusted),
+            Gossip::Prepare { ring_version, ballot } => {
+                self.consensus.on_prepare(cx, from, ring_version, ballot, trusted)
+            }
             Gossip::Accept { ballot, record } => self.consensus.on_accept(cx, from, ballot, record, trusted),
             Gossip::Promised { .. } | Gossip::Accepted { .. } | Gossip::BallotRejected { .. } => {
                 self.proposer().on_vote(cx, from, gossip);
             }
             Gossip::Removed | Gossip::RemovedWithProof { .. } => self.consensus.on_removed(cx),
-            Gossip::MoveReport { step, complete_moves, failed_moves } => {
-                self.topology.on_report(node, step, complete_moves, failed_moves)
+            Gossip::MoveReport { ring_version, complete_moves, failed_moves } => {
+                self.topology.on_report(node, ring_version, complete_moves, failed_moves)
             }
-            Gossip::ReadyToLeave { step } => self.topology.on_drained(node, step),
+            Gossip::ReadyToLeave { ring_version } => self.topology.on_drained(node, ring_version),
             Gossip::QueryClock => self.clock_skew.on_poll(cx, from, self.versions.cluster()),
             Gossip::QueryClockReply { wall_ms, cluster } => {
                 self.versions.on_report(cx, node, cluster);

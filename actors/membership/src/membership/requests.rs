@@ -162,7 +162,14 @@ impl Components {
         members.sort_by(|a, b| a.name.cmp(&b.name).then(a.node.cmp(&b.node)));
         let name = record.cluster_name.clone();
         let id = record.cluster.to_string();
-        ClusterReply { name, id, seen_by: cx.me(), step: record.step, partitions: record.partitions, members }
+        ClusterReply {
+            name,
+            id,
+            seen_by: cx.me(),
+            step: record.ring_version,
+            partitions: record.partitions,
+            members,
+        }
     }
 
     /// The members with a protocol version before `needed`, or with a skewed clock.
@@ -178,7 +185,7 @@ impl Components {
 
 fn describe_access(record: &Record) -> AccessDescription {
     let members = record.roster.iter().map(|entry| (entry.member.node, entry.name.clone())).collect();
-    AccessDescription { step: record.step, list: record.access.clone(), members }
+    AccessDescription { ring_version: record.ring_version, list: record.access.clone(), members }
 }
 
 /// The number of replicas on each node, summed over the replication profiles in use.

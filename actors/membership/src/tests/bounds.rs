@@ -117,7 +117,7 @@ fn false_death_rumours_kill_no_responsive_node() {
             from: membership(liar),
             to: membership(to),
             op: Default::default(),
-            step: RingVersion(1),
+            ring_version: RingVersion(1),
             deadline: Tick(u64::MAX),
             body: Body::Gossip(probe(rumours)),
         };

@@ -64,7 +64,7 @@ fn restarted_node_refutes_a_death_rumour_with_a_higher_incarnation() {
         from: membership(cluster.ids[2]),
         to: membership(other),
         op: OpId::default(),
-        step: RingVersion(1),
+        ring_version: RingVersion(1),
         deadline: Tick(u64::MAX),
         body: Body::Gossip(probe(vec![rumour])),
     };

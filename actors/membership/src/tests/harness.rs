@@ -246,7 +246,7 @@ impl Cluster {
             from: session(node),
             to: membership(node),
             op: OpId { generation: 0, seq },
-            step: Default::default(),
+            ring_version: Default::default(),
             deadline,
             body,
         };
@@ -398,11 +398,11 @@ impl Cluster {
                 let saved =
                     crate::slots::RingSlot::decode(&self.hosts[&node].slots[&SlotName::Ring]).unwrap();
                 assert_eq!(saved.newest, Some(record.encode()), "durable before it is published");
-                let decided = self.decided.entry(record.step).or_insert_with(|| Arc::clone(&record));
+                let decided = self.decided.entry(record.ring_version).or_insert_with(|| Arc::clone(&record));
                 assert_eq!(*decided, record, "one record per ring version");
                 let before = self.hosts.get_mut(&node).unwrap().ring.replace(Arc::clone(&record));
                 assert!(
-                    before.is_none_or(|before| before.step <= record.step),
+                    before.is_none_or(|before| before.ring_version <= record.ring_version),
                     "the ring version never decreases"
                 );
             }

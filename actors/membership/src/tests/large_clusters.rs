@@ -16,7 +16,7 @@ const MEMBERS: usize = 250;
 
 fn second_record() -> Record {
     let first = genesis(MEMBERS);
-    Record { step: RingVersion(2), prev: first.hash(), ..first }
+    Record { ring_version: RingVersion(2), prev: first.hash(), ..first }
 }
 
 fn messages(effects: &[Effect]) -> Vec<Gossip> {

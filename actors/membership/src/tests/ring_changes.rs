@@ -72,8 +72,8 @@ impl Cluster {
     }
 }
 
-fn changed(step: u64) -> Option<AdminReply> {
-    Some(AdminReply::Changed { step: RingVersion(step) })
+fn changed(ring_version: u64) -> Option<AdminReply> {
+    Some(AdminReply::Changed { ring_version: RingVersion(ring_version) })
 }
 
 #[test]
@@ -248,7 +248,10 @@ fn a_node_with_another_directory_gets_its_vote_back() {
     cluster.run_ms(5000);
     let newest = cluster.hosts[&cluster.ids[0]].ring.clone().unwrap();
     let seat = newest.entry(&member(2).node).unwrap().member;
-    assert_eq!((newest.step, seat.folder, newest.voters.contains(&seat)), (RingVersion(2), directory, true));
+    assert_eq!(
+        (newest.ring_version, seat.folder, newest.voters.contains(&seat)),
+        (RingVersion(2), directory, true)
+    );
     cluster.stop(cluster.ids[0]);
     cluster.request_change(1, 7, create("logs"));
     cluster.run_ms(2000);

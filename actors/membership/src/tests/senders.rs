@@ -15,14 +15,14 @@ const REMOVED: usize = 3;
 const UNKNOWN: usize = 4;
 const RING_SAVED: Feedback = Feedback::Saved { slot: SlotName::Ring };
 
-fn record(step: u64, members: &[usize], removed: &[usize]) -> Record {
+fn record(ring_version: u64, members: &[usize], removed: &[usize]) -> Record {
     let Record { cluster, cluster_name, mut roster, partitions, seed, mac_keys, .. } = genesis(8);
     roster.retain(|entry| members.iter().any(|n| member(*n) == entry.member));
     let founding = ClusterSpec { cluster, cluster_name, roster, partitions, seed, mac_key: mac_keys[0] };
     let mut forgotten: Vec<_> = removed.iter().map(|n| member(*n).node).collect();
     forgotten.sort_unstable();
     Record {
-        step: RingVersion(step),
+        ring_version: RingVersion(ring_version),
         prev: [7; 32],
         removed: forgotten,
         ..Record::genesis(founding).unwrap()
@@ -57,7 +57,7 @@ fn push(record: &Record) -> Gossip {
 fn every_kind(record: &Record) -> Vec<Gossip> {
     let rumours = || vec![rumour(1, 50, PeerState::Dead), rumour(0, 50, PeerState::Dead)];
     let target = member(1).node;
-    let step = RingVersion(6);
+    let ring_version = RingVersion(6);
     let ballot = Ballot { number: 99, proposer: target, draw: 0 };
     let next = |previous: &Gossip| {
         Some(match previous {
@@ -70,15 +70,15 @@ fn every_kind(record: &Record) -> Vec<Gossip> {
             Gossip::PullRing { .. } => push(record),
             Gossip::PushRing { .. } => Gossip::QueryClock,
             Gossip::QueryClock => Gossip::QueryClockReply { wall_ms: 1, cluster: Version::NEWEST },
-            Gossip::QueryClockReply { .. } => Gossip::Prepare { step, ballot },
+            Gossip::QueryClockReply { .. } => Gossip::Prepare { ring_version, ballot },
             Gossip::Prepare { .. } => Gossip::Promised { ballot, accepted: Some((ballot, record.encode())) },
             Gossip::Promised { .. } => Gossip::Accept { ballot, record: record.encode() },
             Gossip::Accept { .. } => Gossip::Accepted { ballot },
             Gossip::Accepted { .. } => Gossip::BallotRejected { by: ballot },
             Gossip::BallotRejected { .. } => {
-                Gossip::MoveReport { step, complete_moves: vec![0], failed_moves: vec![1] }
+                Gossip::MoveReport { ring_version, complete_moves: vec![0], failed_moves: vec![1] }
             }
-            Gossip::MoveReport { .. } => Gossip::ReadyToLeave { step },
+            Gossip::MoveReport { .. } => Gossip::ReadyToLeave { ring_version },
             Gossip::ReadyToLeave { .. } => Gossip::Removed,
             Gossip::Removed => {
                 let removal = Record { removed: vec![member(0).node], ..record.clone() };
@@ -86,7 +86,7 @@ fn every_kind(record: &Record) -> Vec<Gossip> {
             }
             Gossip::RemovedWithProof { .. } => {
                 let delta = RecordDelta::between(&own_record().encode(), &record.encode());
-                Gossip::PushRingDelta { base: own_record().step, delta }
+                Gossip::PushRingDelta { base: own_record().ring_version, delta }
             }
             Gossip::PushRingDelta { .. } => return None,
         })
@@ -110,9 +110,9 @@ fn assert_no_effect(alive: usize, sender: usize, record: &Record, allowed_reply:
 }
 
 fn adopts(mut node: SingleNode, sender: usize, record: &Record) -> bool {
-    node.receive_at(sender, record.step, push(record));
+    node.receive_at(sender, record.ring_version, push(record));
     node.own(RING_SAVED);
-    node.machine.ring_version() == record.step
+    node.machine.ring_version() == record.ring_version
 }
 
 #[test]

@@ -81,12 +81,12 @@ impl SingleNode {
         self.receive_at(n, RingVersion(0), gossip)
     }
 
-    pub fn receive_at(&mut self, n: usize, step: RingVersion, gossip: Gossip) -> Vec<Effect> {
+    pub fn receive_at(&mut self, n: usize, ring_version: RingVersion, gossip: Gossip) -> Vec<Effect> {
         let from = membership(member(n).node);
         let to = membership(member(0).node);
         let op = OpId { generation: 5, seq: 77 };
         let body = Body::Gossip(gossip);
-        self.event(Event::Message(Envelope { from, to, op, step, deadline: Tick(u64::MAX), body }))
+        self.event(Event::Message(Envelope { from, to, op, ring_version, deadline: Tick(u64::MAX), body }))
     }
 
     /// Delivers a request from a client session.
@@ -94,8 +94,8 @@ impl SingleNode {
         let from = session(member(0).node);
         let to = membership(member(0).node);
         let op = OpId { generation: 5, seq: 78 };
-        let step = RingVersion(0);
-        self.event(Event::Message(Envelope { from, to, op, step, deadline: Tick(9), body }))
+        let ring_version = RingVersion(0);
+        self.event(Event::Message(Envelope { from, to, op, ring_version, deadline: Tick(9), body }))
     }
 
     /// Runs the timers for `ms`, and returns the effects.

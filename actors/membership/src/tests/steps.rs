@@ -136,7 +136,7 @@ fn silent_peer_is_probed_indirectly_then_suspected_then_declared_dead() {
                             from: membership(to),
                             to: membership(member(0).node),
                             op,
-                            step: RingVersion(1),
+                            ring_version: RingVersion(1),
                             deadline: Tick(u64::MAX),
                             body: Body::Gossip(ack(vec![])),
                         };
@@ -179,8 +179,14 @@ fn relay_forwards_a_probe_and_its_acknowledgement() {
     assert!(to == target && matches!(probe, Gossip::Probe { .. }));
     let from = membership(target);
     let body = Body::Gossip(ack(vec![]));
-    let envelope =
-        Envelope { from, to: membership(member(0).node), op, step: RingVersion(1), deadline: Tick(0), body };
+    let envelope = Envelope {
+        from,
+        to: membership(member(0).node),
+        op,
+        ring_version: RingVersion(1),
+        deadline: Tick(0),
+        body,
+    };
     let effects = alone.event(Event::Message(envelope.clone()));
     let (to, op, ack) = sent_gossip(&effects).remove(0);
     assert_eq!((to, op), (member(1).node, OpId { generation: 5, seq: 77 }));
@@ -259,8 +265,8 @@ fn push_pull_runs_on_first_contact_and_after_a_peer_was_dead() {
 fn only_newer_records_of_the_own_cluster_are_adopted() {
     let me = member(0);
     let own = genesis(3);
-    let next = Record { step: RingVersion(2), prev: own.hash(), ..own.clone() };
-    let leap = Record { step: RingVersion(3), ..next.clone() };
+    let next = Record { ring_version: RingVersion(2), prev: own.hash(), ..own.clone() };
+    let leap = Record { ring_version: RingVersion(3), ..next.clone() };
     let fork = Record { prev: [9; 32], ..next.clone() };
     let other = genesis_of(ClusterId([2; 16]), "tests", 3);
     let named_otherwise = genesis_of(ClusterId([1; 16]), "others", 3);

@@ -65,12 +65,12 @@ impl LocalShards {
         record.entry(&cx.me()).is_some_and(|entry| entry.state == MemberState::Leaving)
             && record.target.is_none()
             && self.hint_free_at.len() >= cx.local.config.shards as usize
-            && self.hint_free_at.values().all(|version| *version == Some(record.step))
+            && self.hint_free_at.values().all(|version| *version == Some(record.ring_version))
     }
 
     /// This node's progress on the record's moves. The report is empty unless `moves_allowed`.
     pub(super) fn move_report(&self, record: &Record, moves_allowed: bool) -> MoveReport {
-        let mut report = MoveReport { version: record.step, ..MoveReport::default() };
+        let mut report = MoveReport { version: record.ring_version, ..MoveReport::default() };
         for (index, one) in (0..).zip(&record.moves).filter(|_| moves_allowed) {
             let key = (one.partition, one.profile.clone());
             let transfer = self.replicas().find_map(|replicas| replicas.arrivals.get(&key));

@@ -167,10 +167,10 @@ pub(super) fn admit_transfer(
 /// Checks that the sender is a member and uses the data's `epoch`, which is `None` for an unknown keyspace.
 fn check_sender(requester: &Requester, epoch: Option<RingVersion>, ring: &Assignment) -> Result<(), Refusal> {
     let own = ring.ring_version();
-    match epoch.map(|epoch| requester.step.cmp(&epoch)) {
+    match epoch.map(|epoch| requester.ring_version.cmp(&epoch)) {
         Some(Ordering::Less) => Err(Refusal::StaleStep(own)),
         Some(Ordering::Greater) => Err(Refusal::FutureStep(own)),
-        None if requester.step > own => Err(Refusal::FutureStep(own)),
+        None if requester.ring_version > own => Err(Refusal::FutureStep(own)),
         None => Err(Refusal::NotServing),
         Some(Ordering::Equal) if ring.is_member(&requester.from.node) => Ok(()),
         Some(Ordering::Equal) => Err(Refusal::NotAllowed),

@@ -124,7 +124,11 @@ impl Hints {
             self.next_report_at = now.tick.plus_ms(REPORT_INTERVAL_MS);
             self.is_reported = true;
             let trees = Arc::new(self.trees.clone());
-            out.publish(Fact::HintsChanged { shard: shard.config.shard, trees, step: shard.ring_version() });
+            out.publish(Fact::HintsChanged {
+                shard: shard.config.shard,
+                trees,
+                ring_version: shard.ring_version(),
+            });
         }
     }
 

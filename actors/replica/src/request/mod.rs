@@ -218,7 +218,7 @@ impl Requests {
         }
         match result {
             Ok(()) => {}
-            Err(OperationError::Refused(refusal)) => requester.refuse(refusal, requester.step, out),
+            Err(OperationError::Refused(refusal)) => requester.refuse(refusal, requester.ring_version, out),
             Err(OperationError::CorruptState) => {
                 match stored.lsn {
                     None => discard_group(shard, group_of(place.partition), out),

@@ -28,7 +28,7 @@ struct AckGroup {
 impl AckBatch {
     /// Adds an acknowledgement, and sends its group if that is full.
     pub fn add(&mut self, requester: Requester, out: &mut Outbox) {
-        let key = (requester.from, requester.op.generation, requester.step);
+        let key = (requester.from, requester.op.generation, requester.ring_version);
         let group = self.groups.entry(key).or_insert(AckGroup { requester, seqs: Vec::new() });
         group.seqs.push(requester.op.seq);
         group.requester.deadline = group.requester.deadline.max(requester.deadline);

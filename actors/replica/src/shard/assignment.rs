@@ -295,7 +295,7 @@ impl Assignment {
     }
 
     pub fn ring_version(&self) -> RingVersion {
-        self.record.step
+        self.record.ring_version
     }
 
     pub fn is_member(&self, node: &NodeId) -> bool {

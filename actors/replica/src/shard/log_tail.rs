@@ -75,7 +75,7 @@ impl LogTail {
         out: &mut Outbox,
     ) {
         match lsn.filter(|_| !self.is_durable(lsn)) {
-            Some(_) if self.is_closed => requester.refuse(Refusal::DiskFailed, requester.step, out),
+            Some(_) if self.is_closed => requester.refuse(Refusal::DiskFailed, requester.ring_version, out),
             Some(lsn) => {
                 self.pending.push(lsn, PendingReply { requester: *requester, reply }, &mut self.budget)
             }
@@ -95,7 +95,7 @@ impl LogTail {
         if self.is_durable(lsn) || self.budget.admits(reply.payload_bytes()) {
             self.reply_when_synced(requester, reply, lsn, out);
         } else {
-            requester.refuse(Refusal::Busy, requester.step, out);
+            requester.refuse(Refusal::Busy, requester.ring_version, out);
         }
     }
 
@@ -128,23 +128,23 @@ impl LogTail {
         acks.send(out);
     }
 
-    /// Refuses the matching requests that wait for a sync, and reports `step` as the ring version.
+    /// Refuses the matching requests that wait for a sync, and reports `ring_version` as the ring version.
     pub fn refuse(
         &mut self,
         matches: impl Fn(&Requester) -> bool,
         refusal: Refusal,
-        step: RingVersion,
+        ring_version: RingVersion,
         out: &mut Outbox,
     ) {
         for pending in self.pending.remove_matching(matches, &mut self.budget) {
-            pending.requester.refuse(refusal, step, out);
+            pending.requester.refuse(refusal, ring_version, out);
         }
     }
 
     /// Marks the log as unwritable, and refuses all requests that wait for a sync.
-    pub fn close(&mut self, step: RingVersion, out: &mut Outbox) {
+    pub fn close(&mut self, ring_version: RingVersion, out: &mut Outbox) {
         self.is_closed = true;
-        self.refuse(|_| true, Refusal::DiskFailed, step, out);
+        self.refuse(|_| true, Refusal::DiskFailed, ring_version, out);
     }
 
     pub fn is_closed(&self) -> bool {

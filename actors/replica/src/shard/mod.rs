@@ -257,18 +257,18 @@ impl Shard {
         &self,
         partition: PartitionId,
         op: OpId,
-        step: RingVersion,
+        ring_version: RingVersion,
         deadline: Tick,
     ) -> Requester {
         let own = Address { node: self.node(), role: Role::Replica, slot: u32::from(partition.0) };
-        Requester { from: own, to: own, op, step, deadline, partition }
+        Requester { from: own, to: own, op, ring_version, deadline, partition }
     }
 
     /// Sends a request with a header from [`Shard::requester`] to the replica on `node`.
     pub fn send(header: Requester, node: NodeId, request: ReplicaRequest, out: &mut Outbox) {
-        let Requester { from, op, step, deadline, .. } = header;
+        let Requester { from, op, ring_version, deadline, .. } = header;
         let to = Address { node, ..from };
-        out.send(Envelope { from, to, op, step, deadline, body: Body::Replicate(request) });
+        out.send(Envelope { from, to, op, ring_version, deadline, body: Body::Replicate(request) });
     }
 
     /// Switches to a newer ring record.

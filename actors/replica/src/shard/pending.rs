@@ -131,8 +131,14 @@ mod tests {
         let address = Address { node: NodeId([1; 16]), role: Role::Coordinator, slot: 0 };
         let op = OpId { generation: 0, seq };
         let partition = PartitionId(u16::try_from(seq).unwrap());
-        let requester =
-            Requester { from: address, to: address, op, step: RingVersion(1), deadline: Tick(9), partition };
+        let requester = Requester {
+            from: address,
+            to: address,
+            op,
+            ring_version: RingVersion(1),
+            deadline: Tick(9),
+            partition,
+        };
         PendingReply { requester, reply: ReplicaReply::Durable }
     }
 

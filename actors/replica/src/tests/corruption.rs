@@ -94,7 +94,8 @@ fn a_wipe_proceeds_although_a_one_replica_keyspace_is_created_meanwhile() {
     let Some(DiskRequest::Fetch { ticket, .. }) = bench.disk.asked.pop_front() else { panic!() };
     bench.own(Feedback::FetchFailed { ticket });
     // The new keyspace has sole replicas on this node.
-    bench.ring = Arc::new(Record { step: RingVersion(2), ..sole_replicas::ring_with(&[KeyspaceId(2)]) });
+    bench.ring =
+        Arc::new(Record { ring_version: RingVersion(2), ..sole_replicas::ring_with(&[KeyspaceId(2)]) });
     bench.adopt_ring();
     bench.serve_disk();
     assert_eq!(bench.disk.tables(), 0);

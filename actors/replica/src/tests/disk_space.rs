@@ -76,7 +76,7 @@ fn low_disk_space_admits_hints_while_there_is_room_but_no_other_repair() {
             from: Address { node: member(node).node, role, slot: 0 },
             to: Address { node: member(1).node, role: Role::Replica, slot: u32::from(partition.0) },
             op: OpId { generation: 4, seq: 99 },
-            step: RingVersion(1),
+            ring_version: RingVersion(1),
             deadline: FAR_DEADLINE,
             body: Body::Sync(SyncRequest::RepairTree { tree, with: member(2).node }),
         }));
@@ -93,7 +93,7 @@ fn collector(nodes: u8) -> Bench {
     let mut ring = ring_of(nodes);
     let replicas = Replicas::PerDc(nodes);
     ring.keyspaces[0].replicas = replicas.clone();
-    ring.placement = Placement::compute(ring.step, 8, &[replicas], &ring.roster, None).unwrap();
+    ring.placement = Placement::compute(ring.ring_version, 8, &[replicas], &ring.roster, None).unwrap();
     let mut bench = Bench::cold(config(1), FakeDisk::default());
     bench.ring = Arc::new(ring);
     bench.adopt_ring();
@@ -109,7 +109,7 @@ fn run_stage(bench: &mut Bench, request: SyncRequest, peer: impl Fn(&Key) -> Bod
         from: syncer,
         to: Address { role: Role::Replica, ..syncer },
         op: OpId { generation: 4, seq: 99 },
-        step: bench.ring.step,
+        ring_version: bench.ring.ring_version,
         deadline: FAR_DEADLINE,
         body: Body::Sync(request),
     });

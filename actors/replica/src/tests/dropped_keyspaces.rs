@@ -160,12 +160,12 @@ impl Store {
 }
 
 /// Ring version 1 has two keyspaces; later versions have only the first.
-fn record(step: u64) -> Arc<Record> {
+fn record(ring_version: u64) -> Arc<Record> {
     let mut record = ring();
-    record.step = RingVersion(step);
+    record.ring_version = RingVersion(ring_version);
     let second =
         Keyspace { id: SECOND, name: KeyspaceName::new("second").unwrap(), ..record.keyspaces[0].clone() };
-    record.keyspaces.extend((step == 1).then_some(second));
+    record.keyspaces.extend((ring_version == 1).then_some(second));
     Arc::new(record)
 }
 
@@ -266,7 +266,7 @@ fn a_deleted_keyspace_is_dropped_and_its_space_is_reclaimed() {
     assert_eq!((store.dropped, held(&mut store, &mut bench, SECOND)), (0, KEYS as usize));
     bench.step(Event::Fact(Fact::RingAdopted(record(2))));
     assert_eq!(held(&mut store, &mut bench, SECOND), 0, "the keys vanish immediately");
-    let ask = Header { step: RingVersion(2), ..Header::default() };
+    let ask = Header { ring_version: RingVersion(2), ..Header::default() };
     let request = ReplicaRequest::MintVersion {
         place: place(SECOND, "1"),
         key: key("1"),

@@ -75,7 +75,7 @@ fn a_queued_operation_is_admitted_again_after_a_ring_change() {
     let mut bench = in_a_table();
     let (mint, _) = bench.mint("k", write(2, "b", Supersedes::Present));
     let mut newer = ring();
-    newer.step = RingVersion(2);
+    newer.ring_version = RingVersion(2);
     newer.keyspaces[0].since = RingVersion(2);
     bench.step(Event::Fact(Fact::RingAdopted(Arc::new(newer))));
     assert_eq!(bench.serve_disk(), [(mint, refused(Refusal::StaleStep(RingVersion(2))))]);

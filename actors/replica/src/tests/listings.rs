@@ -139,7 +139,7 @@ fn a_listing_leaves_the_block_cache_alone() {
 fn another_epoch_an_old_gc_generation_and_a_fallback_node_are_refused() {
     let mut bench = Bench::new();
     let request = all_of(&bench, "k");
-    let future = Header { step: RingVersion(2), ..Header::default() };
+    let future = Header { ring_version: RingVersion(2), ..Header::default() };
     let (_, answers) = bench.ask(future, ReplicaRequest::ListKeys(Box::new(request.clone())));
     assert_eq!(answers[0].1, refused(Refusal::FutureStep(RingVersion(1))));
     list(&mut bench, &ListKeys { gc_generation: GcGeneration(2), ..request.clone() });

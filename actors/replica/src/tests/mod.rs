@@ -146,7 +146,7 @@ pub fn seen(state: &[u8]) -> Supersedes {
 pub struct Header {
     pub from: u8,
     pub role: Role,
-    pub step: RingVersion,
+    pub ring_version: RingVersion,
     pub gc_generation: GcGeneration,
     pub deadline: Tick,
     pub place: Option<KeyLocation>,
@@ -157,7 +157,7 @@ impl Default for Header {
         Header {
             from: 1,
             role: Role::Coordinator,
-            step: RingVersion(1),
+            ring_version: RingVersion(1),
             gc_generation: GcGeneration(0),
             deadline: FAR_DEADLINE,
             place: None,
@@ -398,7 +398,7 @@ impl Bench {
             from: Address { node: member(ask.from).node, role: ask.role, slot: 0 },
             to: Address { node: member(1).node, role: Role::Replica, slot: u32::from(partition.0) },
             op: OpId { generation: 4, seq: self.seq },
-            step: ask.step,
+            ring_version: ask.ring_version,
             deadline: ask.deadline,
             body: Body::Replicate(request),
         };
@@ -415,7 +415,7 @@ impl Bench {
             from: address(2),
             to: address(1),
             op: OpId { generation: 4, seq: self.seq },
-            step: RingVersion(1),
+            ring_version: RingVersion(1),
             deadline: self.now.tick.plus_ms(1000),
             body: Body::Replicate(ReplicaRequest::ReadPage {
                 partition,

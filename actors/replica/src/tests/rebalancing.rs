@@ -44,10 +44,10 @@ fn progress(bench: &Bench) -> Vec<MoveProgress> {
 /// Adopts the next ring version. A new keyspace changes the epoch of the move.
 fn advance_ring(bench: &mut Bench, changes_epoch: bool) {
     let ring = Arc::make_mut(&mut bench.ring);
-    ring.step = RingVersion(ring.step.0 + 1);
+    ring.ring_version = RingVersion(ring.ring_version.0 + 1);
     if changes_epoch {
         let id = KeyspaceId(ring.keyspaces.last().unwrap().id.0 + 1);
-        ring.keyspaces = vec![Keyspace { id, since: ring.step, ..ring.keyspaces[0].clone() }];
+        ring.keyspaces = vec![Keyspace { id, since: ring.ring_version, ..ring.keyspaces[0].clone() }];
     }
     bench.adopt_ring();
     bench.run_until_idle();

@@ -51,12 +51,12 @@ fn nothing_is_served_before_recovery_and_a_ring() {
 fn a_wrong_epoch_gc_generation_or_partition_is_refused() {
     let mut bench = Bench::new();
     let mut newer = ring();
-    newer.step = RingVersion(5);
+    newer.ring_version = RingVersion(5);
     // Ring version 5 does not change the keyspace's epoch.
     newer.keyspaces[0].since = RingVersion(4);
     bench.step(Event::Fact(Fact::RingAdopted(Arc::new(newer))));
     bench.adopt_ring(); // An older record is ignored.
-    let at = |step| move || Header { step: RingVersion(step), ..Header::default() };
+    let at = |ring_version| move || Header { ring_version: RingVersion(ring_version), ..Header::default() };
     all_refused(&mut bench, at(3), Refusal::StaleStep(RingVersion(5)));
     all_refused(&mut bench, at(6), Refusal::FutureStep(RingVersion(5)));
 
@@ -64,7 +64,7 @@ fn a_wrong_epoch_gc_generation_or_partition_is_refused() {
     let elsewhere = KeyLocation { partition: anser_model::PartitionId((place.partition.0 + 1) % 8), ..place };
     let unknown = KeyLocation { keyspace: KeyspaceId(99), ..place };
     for place in [elsewhere, unknown] {
-        let ask = move || Header { step: RingVersion(4), place: Some(place), ..Header::default() };
+        let ask = move || Header { ring_version: RingVersion(4), place: Some(place), ..Header::default() };
         all_refused(&mut bench, ask, Refusal::NotServing);
     }
 
@@ -72,7 +72,7 @@ fn a_wrong_epoch_gc_generation_or_partition_is_refused() {
     bench.replica.shard.status.raise_fence(fence);
     let in_gc_generation = |gc_generation| {
         move || Header {
-            step: RingVersion(4),
+            ring_version: RingVersion(4),
             gc_generation: GcGeneration(gc_generation),
             ..Header::default()
         }

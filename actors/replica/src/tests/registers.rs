@@ -26,7 +26,7 @@ fn replicated(nodes: u8, factor: u8) -> Record {
     let mut ring = linearizable(ring_of(nodes));
     ring.keyspaces[0].replicas = Replicas::PerDc(factor);
     ring.placement =
-        Placement::compute(ring.step, 8, &[Replicas::PerDc(factor)], &ring.roster, None).unwrap();
+        Placement::compute(ring.ring_version, 8, &[Replicas::PerDc(factor)], &ring.roster, None).unwrap();
     ring
 }
 
@@ -123,16 +123,16 @@ fn remote() -> Header {
 impl Bench {
     /// Adopts a ring in which every replica set has a new epoch.
     fn advance_epoch(&mut self, mut ring: Record) {
-        ring.step = self.ring.step.next();
+        ring.ring_version = self.ring.ring_version.next();
         let profiles = [ring.keyspaces[0].replicas.clone()];
-        ring.placement = Placement::compute(ring.step, 8, &profiles, &ring.roster, None).unwrap();
+        ring.placement = Placement::compute(ring.ring_version, 8, &profiles, &ring.roster, None).unwrap();
         self.ring = Arc::new(ring);
         self.adopt_ring();
     }
 
     fn local(&self) -> Header {
-        let step = self.ring.epoch(KEYSPACE, self.place(&key("k")).partition).unwrap();
-        Header { step, gc_generation: self.replica.shard.gc_generation(), ..Header::default() }
+        let ring_version = self.ring.epoch(KEYSPACE, self.place(&key("k")).partition).unwrap();
+        Header { ring_version, gc_generation: self.replica.shard.gc_generation(), ..Header::default() }
     }
 
     /// Sends a request, and returns the immediate replies.

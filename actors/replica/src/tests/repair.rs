@@ -15,7 +15,7 @@ pub fn request_repair_from(bench: &mut Bench, name: &str, from: u8, source: u8) 
         from: Address { node: member(from).node, role: Role::Syncer, slot: 0 },
         to: Address { node: member(1).node, role: Role::Replica, slot: u32::from(partition.0) },
         op: OpId { generation: 4, seq: 99 },
-        step: RingVersion(1),
+        ring_version: RingVersion(1),
         deadline: FAR_DEADLINE,
         body: Body::Sync(SyncRequest::RepairTree { tree, with: member(source).node }),
     }))

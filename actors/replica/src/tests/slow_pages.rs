@@ -44,7 +44,7 @@ fn accepts_fence(bench: &mut Bench, gc_generation: u64, floor: u64) -> bool {
         from: address(Role::Syncer),
         to: address(Role::Replica),
         op: OpId { generation: 4, seq: 7 },
-        step: RingVersion(1),
+        ring_version: RingVersion(1),
         deadline: Tick(u64::MAX),
         body: Body::Sync(SyncRequest::Fence {
             gc_generation: GcGeneration(gc_generation),

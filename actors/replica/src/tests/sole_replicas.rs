@@ -15,13 +15,13 @@ const LATER: KeyspaceId = KeyspaceId(3);
 /// A ring with the default keyspace on three nodes, and these keyspaces with one replica.
 pub fn ring_with(keyspaces: &[KeyspaceId]) -> Record {
     let mut ring = ring();
-    let step = RingVersion(u64::try_from(keyspaces.len()).unwrap());
+    let ring_version = RingVersion(u64::try_from(keyspaces.len()).unwrap());
     for id in keyspaces {
         ring.keyspaces.push(Keyspace { id: *id, replicas: Replicas::PerDc(1), ..Keyspace::first() });
     }
     let profiles = [Replicas::PerDc(1), Replicas::PerDc(3)];
     ring.placement = Placement::compute(RingVersion(1), 8, &profiles, &ring.roster, None).unwrap();
-    Record { step, ..ring }
+    Record { ring_version, ..ring }
 }
 
 /// The sole replicas of node 1.
@@ -95,7 +95,7 @@ fn sole_replicas_stay_unavailable_after_a_rebuild_until_their_loss_is_accepted()
     assert!(bench.summary.gone == left && answers(&mut bench, tree));
 
     // Deleting the keyspace clears its losses.
-    bench.ring = Arc::new(Record { step: RingVersion(9), ..super::ring() });
+    bench.ring = Arc::new(Record { ring_version: RingVersion(9), ..super::ring() });
     bench.adopt_ring();
     assert!(bench.summary.gone.is_empty());
 }
@@ -128,8 +128,8 @@ fn a_lost_sole_replica_does_not_block_moves_of_other_keyspaces() {
     let profile = profiles[1].clone();
     let joining = Move { partition, profile, leaves: None, joins: Some(member(1)) };
     let progress_with = |bench: &mut Bench, moves: &[Move]| {
-        let step = RingVersion(bench.ring.step.0 + 1);
-        bench.ring = Arc::new(Record { step, moves: moves.to_vec(), ..ring.clone() });
+        let ring_version = RingVersion(bench.ring.ring_version.0 + 1);
+        bench.ring = Arc::new(Record { ring_version, moves: moves.to_vec(), ..ring.clone() });
         bench.adopt_ring();
         bench.run_until_idle();
         bench.summary.arrivals.values().map(|(_, progress)| *progress).next()
@@ -148,7 +148,7 @@ fn a_lost_sole_replica_does_not_block_moves_of_other_keyspaces() {
 
 /// The same ring at a later version, after the keyspace `ONE` has changed to three replicas.
 fn replicated(ring: &Record) -> Record {
-    let mut ring = Record { step: ring.step.next(), ..ring.clone() };
+    let mut ring = Record { ring_version: ring.ring_version.next(), ..ring.clone() };
     ring.keyspaces[1].replicas = Replicas::PerDc(3);
     ring
 }
@@ -171,7 +171,7 @@ fn a_lost_sole_replica_is_rebuilt_once_its_keyspace_has_more_replicas() {
 
 #[test]
 fn a_replica_that_becomes_the_only_one_during_its_rebuild_is_lost() {
-    let shrunk = Record { step: RingVersion(3), ..ring_with(&[ONE]) };
+    let shrunk = Record { ring_version: RingVersion(3), ..ring_with(&[ONE]) };
     let mut bench = started(1, FakeDisk::default(), &replicated(&ring_with(&[ONE])));
     bench.ring = Arc::new(shrunk.clone());
     bench.adopt_ring();
@@ -184,7 +184,7 @@ fn a_replica_that_becomes_the_only_one_during_its_rebuild_is_lost() {
 
 #[test]
 fn the_loss_of_a_replica_that_became_the_only_one_survives_a_restart_during_the_rebuild() {
-    let shrunk = Record { step: RingVersion(3), ..ring_with(&[ONE]) };
+    let shrunk = Record { ring_version: RingVersion(3), ..ring_with(&[ONE]) };
     let mut bench = started(1, FakeDisk::default(), &replicated(&ring_with(&[ONE])));
     bench.run_until_idle();
     bench.ring = Arc::new(shrunk.clone());
@@ -213,7 +213,7 @@ fn a_new_node_does_not_report_a_new_one_replica_keyspace_as_lost() {
     let mut joined = ring_of(4);
     let founders: Vec<_> = joined.roster.iter().filter(|entry| entry.member != member(1)).cloned().collect();
     joined.placement = Placement::compute(RingVersion(1), 8, &[Replicas::PerDc(3)], &founders, None).unwrap();
-    let created = Record { step: RingVersion(2), ..ring_with(&[ONE]) };
+    let created = Record { ring_version: RingVersion(2), ..ring_with(&[ONE]) };
     let tree = *own_trees(&created).first().unwrap();
     let mut bench = adopt_before_the_fence(config(1), [joined, created]);
     assert_eq!(bench.summary.gone, BTreeSet::new());
@@ -222,7 +222,7 @@ fn a_new_node_does_not_report_a_new_one_replica_keyspace_as_lost() {
 
 #[test]
 fn a_replacement_directory_reports_a_keyspace_missing_from_its_first_record_as_lost() {
-    let current = Record { step: RingVersion(2), ..ring_with(&[ONE]) };
+    let current = Record { ring_version: RingVersion(2), ..ring_with(&[ONE]) };
     let lost = own_trees(&current);
     let bench = adopt_before_the_fence(replacement_config(1), [ring(), current]);
     assert_eq!(bench.summary.gone, lost);

@@ -88,7 +88,7 @@ fn a_ring_change_cancels_running_and_queued_verifications() {
     let mut bench = refused_once();
     let running = bench.asked();
     assert_eq!(running.len(), 4, "the other four partitions are queued");
-    Arc::make_mut(&mut bench.ring).step = RingVersion(2);
+    Arc::make_mut(&mut bench.ring).ring_version = RingVersion(2);
     bench.adopt_ring();
     running.iter().for_each(|request| assert_eq!(bench.answer(request, page(vec![], false)), []));
     assert_eq!((bench.asked(), bench.replica.next_timeout()), (vec![], None));

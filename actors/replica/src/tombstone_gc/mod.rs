@@ -179,10 +179,10 @@ impl TombstoneGc {
                 } else if let Some(body) = preparation(shard, key, &state, floor) {
                     // The reply ends the key's part in this run.
                     let deadline = now.tick.plus_ms(REPLY_TIMEOUT_MS);
-                    let Requester { from, step, .. } =
+                    let Requester { from, ring_version, .. } =
                         shard.requester(key.tree.partition, op, shard.ring_version(), deadline);
                     let to = Address { role: Role::Coordinator, slot: 0, ..from };
-                    out.send(Envelope { from, to, op, step, deadline, body });
+                    out.send(Envelope { from, to, op, ring_version, deadline, body });
                 } else {
                     if KeyState::encoded_dead_from_ms(&state).is_none() {
                         shard.tombstones.remove_revision(&key.store_key, key.revision);

@@ -185,7 +185,7 @@ mod tests {
             from: own,
             to: own,
             op: OP,
-            step: RingVersion(1),
+            ring_version: RingVersion(1),
             deadline: Tick(0),
             partition: PartitionId(0),
         }

@@ -30,7 +30,7 @@ impl Rig {
         let [from, to] = [from, ME].map(crate::context::syncer_of);
         let body = Body::Synced(SyncReply::Condition(Box::new(condition)));
         let notice =
-            Envelope { from, to, op: OpId::default(), step: RingVersion(1), deadline: Tick(0), body };
+            Envelope { from, to, op: OpId::default(), ring_version: RingVersion(1), deadline: Tick(0), body };
         self.step(ms, Some(Event::Message(notice)));
     }
 

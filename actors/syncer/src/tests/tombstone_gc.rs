@@ -65,7 +65,7 @@ fn fence_reply_is_independent_of_the_order_of_the_shards_replies() {
             from: address(OTHER),
             to: address(ME),
             op: OpId::default(),
-            step: RingVersion(1),
+            ring_version: RingVersion(1),
             deadline: at(1_000).tick,
             body: Body::Sync(SyncRequest::Fence { gc_generation: GcGeneration(0), floor: Hlc(0) }),
         };

@@ -120,7 +120,7 @@ impl Rig {
             from: address(node(from)),
             to: address(ME),
             op: OpId { generation: 9, seq: 0 },
-            step: RingVersion(1),
+            ring_version: RingVersion(1),
             deadline: Tick(u64::MAX),
             body: Body::Synced(notice),
         })));

@@ -82,7 +82,7 @@ pub async fn run(args: InitArgs) -> Result<()> {
     if args.json {
         let members: Vec<_> = record.roster.iter().map(|entry| entry.name.as_str()).collect();
         let document = serde_json::json!({
-            "cluster": record.cluster_name, "id": record.cluster.to_string(), "step": record.step.0,
+            "cluster": record.cluster_name, "id": record.cluster.to_string(), "step": record.ring_version.0,
             "partitions": record.partitions, "members": members,
         });
         output::json(&document)?;

@@ -106,7 +106,7 @@ pub async fn change(
     // A replacement may have the address of the dead node, and must not be introduced to it.
     cluster.members.retain(|member| !changes.contains(&(member.name.clone(), MemberChange::RemoveDead)));
     let started = Instant::now();
-    let step = match changes.is_empty() {
+    let ring_version = match changes.is_empty() {
         true => planned.step(),
         false => {
             explain(client, client.commit_member_changes(&planned, changes, fewer_replicas).await).await?
@@ -117,20 +117,26 @@ pub async fn change(
     }
     let wider_client = new_node::client_including(profile, &new_nodes).await;
     let client = wider_client.as_ref().unwrap_or(client);
-    let total = ring_from(client, step).await?.moving();
+    let total = ring_from(client, ring_version).await?.moving();
     if !new_nodes.is_empty() {
         // Before the wait, since the new replicas count towards quorums as soon as they serve.
         failover_advice::print_for(client).await;
     }
     if !no_wait {
-        wait(client, step, total, |ring| (!ring.is_settled()).then(|| ring.moving())).await?;
+        wait(client, ring_version, total, |ring| (!ring.is_settled()).then(|| ring.moving())).await?;
     }
     let left = if no_wait { total } else { 0 };
     if let Some(wider_client) = wider_client {
         wider_client.close().await;
     }
     let seconds = started.elapsed().as_secs_f64();
-    Ok(RebalanceJson { moved: total - left, left, seconds, warnings: Explained::all(&warnings), step })
+    Ok(RebalanceJson {
+        moved: total - left,
+        left,
+        seconds,
+        warnings: Explained::all(&warnings),
+        step: ring_version,
+    })
 }
 
 /// Fetches a ring of at least version `step` from any node, retrying while no such node is reachable.

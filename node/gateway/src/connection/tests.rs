@@ -80,7 +80,7 @@ fn coordinator(fault: Fault) -> impl FnMut(&ClientRequest) -> Option<Body> {
             replicas: 3,
             durable: 2,
             fallbacks: 0,
-            step: RingVersion(1),
+            ring_version: RingVersion(1),
         }))
     }
 }

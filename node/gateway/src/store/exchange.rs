@@ -73,7 +73,7 @@ impl Exchange {
             from: self.address,
             to: Address { node: self.address.node, role: to, slot: 0 },
             op: OpId { generation: 0, seq },
-            step: RingVersion::default(),
+            ring_version: RingVersion::default(),
             deadline,
             body,
         }

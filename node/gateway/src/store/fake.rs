@@ -107,8 +107,8 @@ pub(crate) fn reply(outcome: Outcome) -> Option<Body> {
 /// The reply to one successful command.
 pub(crate) fn done() -> Option<Body> {
     let replies = vec![Reply::Done];
-    let step = RingVersion(1);
-    reply(Outcome::Executed(ExecuteReply { replies, replicas: 3, durable: 2, fallbacks: 0, step }))
+    let ring_version = RingVersion(1);
+    reply(Outcome::Executed(ExecuteReply { replies, replicas: 3, durable: 2, fallbacks: 0, ring_version }))
 }
 
 /// Runs a test with a store that admits 4 requests at a time, and allows flushes and conditional commands.

@@ -145,7 +145,7 @@ impl View for NodeView {
         let wan_links: Vec<Value> = self.switchboard.meter().wan_links().iter().map(wan_link).collect();
         json!({
             "node": self.name, "id": self.me.to_string(), "founded": true, "cluster": record.cluster_name,
-            "cluster_id": record.cluster.to_string(), "step": record.step.0, "partitions": record.partitions,
+            "cluster_id": record.cluster.to_string(), "step": record.ring_version.0, "partitions": record.partitions,
             "members": members, "this_node": self.notes(), "wan_links": wan_links,
         })
     }

@@ -33,7 +33,7 @@ impl Authorizer {
             self.record.write().unwrap_or_else(PoisonError::into_inner).replace(Arc::clone(record));
         if previous.is_some_and(|previous| previous.access != record.access) {
             tracing::info!(
-                step = record.step.0,
+                step = record.ring_version.0,
                 "enforcing a changed access list; `anser access list` shows it"
             );
         }

@@ -75,11 +75,11 @@ pub(crate) fn check_record(record: &Record, oldest: Version) -> Result<(), Strin
     if !record.access.is_empty() && !oldest.supports(Capability::AccessControl) {
         return Err(format!(
             "ring version {} has an access list while a member runs protocol version {oldest}",
-            record.step.0
+            record.ring_version.0
         ));
     }
     if OPERATORS.iter().all(|name| record.access.is_revoked(name)) {
-        return Err(format!("ring version {} revokes every operator", record.step.0));
+        return Err(format!("ring version {} revokes every operator", record.ring_version.0));
     }
     Ok(())
 }

@@ -9,12 +9,15 @@ use std::sync::Arc;
 pub(crate) fn check(rings: &mut RingHistory, record: &Arc<Record>) -> Result<(), String> {
     let first = rings.adopt(record);
     if first != *record {
-        return Err(format!("ring version {} has two records: {first:?} and {record:?}", record.step.0));
+        return Err(format!(
+            "ring version {} has two records: {first:?} and {record:?}",
+            record.ring_version.0
+        ));
     }
     match rings.committed_but_failed() {
         Some(id) => Err(format!(
             "change {id:?} was reported as failed, but is committed as of ring version {}",
-            record.step.0
+            record.ring_version.0
         )),
         None => Ok(()),
     }

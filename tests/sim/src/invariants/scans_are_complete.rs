@@ -70,7 +70,7 @@ fn check_key(
     let known = &oracle.slots[slot];
     let needed = min_required(level, &known.sites).unwrap_or(0);
     // Below a majority, the page may have been served only by a replica that has been replaced since.
-    let is_lone = known.moved > oracle.initial.step && 2 * needed <= known.nodes.len();
+    let is_lone = known.moved > oracle.initial.ring_version && 2 * needed <= known.nodes.len();
     let start = ReadStart { at, slot, needed: if is_lone { 0 } else { needed }, ..ReadStart::default() };
     // The checks below use neither a context nor a receipt, which a scan does not return.
     let receipt = GetReceipt { replicas: 0, answered: 0, fallbacks: 0, step: RingVersion(0), level };

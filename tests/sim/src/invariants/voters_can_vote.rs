@@ -10,12 +10,14 @@ pub(crate) fn check(before: &Record, record: &Record, nodes: &[Node]) -> Result<
         let flaw = match nodes.iter().find(|node| node.id() == voter.node) {
             None => "never joined",
             // The proposer cannot know about a directory that was lost during the election.
-            Some(node) if node.entry.member == *voter && node.step == RingVersion(0) => "has no ring record",
+            Some(node) if node.entry.member == *voter && node.ring_version == RingVersion(0) => {
+                "has no ring record"
+            }
             Some(_) => continue,
         };
         return Err(format!(
             "ring version {} gives a vote to node {}, which {flaw}",
-            record.step.0,
+            record.ring_version.0,
             voter.node.short()
         ));
     }

@@ -28,9 +28,9 @@ fn is_of(set: &[ReplicaSite], nodes: &[NodeId]) -> bool {
 
 impl Oracle {
     /// A key's replica set at a ring version, followed by the pending one during a move.
-    pub fn replica_sets_at(&self, slot: usize, step: RingVersion) -> Vec<Vec<ReplicaSite>> {
+    pub fn replica_sets_at(&self, slot: usize, ring_version: RingVersion) -> Vec<Vec<ReplicaSite>> {
         let known = &self.slots[slot];
-        let record: &Record = self.rings.at(step).unwrap_or(&self.initial);
+        let record: &Record = self.rings.at(ring_version).unwrap_or(&self.initial);
         let keyspace = record.keyspace_by_id(known.keyspace);
         keyspace.map_or_else(Vec::new, |keyspace| {
             record.replica_sets(&keyspace.replicas, known.partition()).collect()
@@ -43,20 +43,20 @@ impl Oracle {
         &self,
         slot: usize,
         level: Level,
-        step: RingVersion,
+        ring_version: RingVersion,
         fallbacks: usize,
         held: usize,
     ) -> Guarantee {
-        let sets = self.replica_sets_at(slot, step);
+        let sets = self.replica_sets_at(slot, ring_version);
         let known = &self.slots[slot];
         let needed = |set: &Vec<ReplicaSite>| min_required(level, set).unwrap_or(0).saturating_sub(fallbacks);
         let nodes = |set: &[ReplicaSite]| -> Vec<NodeId> { set.iter().map(|site| site.node).collect() };
-        if known.moved <= step {
+        if known.moved <= ring_version {
             let pending_set = sets.get(1).map(|set| (nodes(set), needed(set)));
             return Guarantee { needed: sets.first().map_or(0, needed), pending_set };
         }
         let last = sets.last();
-        let came = last.filter(|set| known.moved_before <= step && is_of(set, &nodes(&known.sites)));
+        let came = last.filter(|set| known.moved_before <= ring_version && is_of(set, &nodes(&known.sites)));
         let needed = match (came, last) {
             (Some(set), _) => needed(set),
             (None, Some(set)) if 2 * needed(set) > set.len() => known.nodes.len() / 2 + 1,

@@ -133,8 +133,8 @@ impl Oracle {
                     acked: vec![Context::default(); nodes + 1],
                     nodes: sites.iter().filter_map(place).collect(),
                     before: 0,
-                    moved: record.step,
-                    moved_before: record.step,
+                    moved: record.ring_version,
+                    moved_before: record.ring_version,
                     sites,
                     is_register: record.is_linearizable(keyspace.id),
                     is_typed: keyspace.name.as_str().starts_with(TYPED_KEYSPACE),
@@ -259,8 +259,9 @@ impl Oracle {
     }
 
     /// Whether a ring version exists, and so may appear in a receipt.
-    pub fn has_ring_version(&self, step: RingVersion) -> bool {
-        step >= self.initial.step && self.rings.newest().is_some_and(|newest| step <= newest.step)
+    pub fn has_ring_version(&self, ring_version: RingVersion) -> bool {
+        ring_version >= self.initial.ring_version
+            && self.rings.newest().is_some_and(|newest| ring_version <= newest.ring_version)
     }
 
     /// The write with this request ID.

@@ -33,10 +33,10 @@ impl Oracle {
                 [&one.leaves, &one.joins].map(|end| end.as_ref().map_or(-1, |m| number(m) as i64));
             format!(" {}:{from}>{to}", one.partition.0)
         });
-        let step = record.step.0;
+        let ring_version = record.ring_version.0;
         let moves = moves.collect::<String>();
         format!(
-            "ring version {step}: {} members, voters {voters:?}, {others:?}; moves{moves}",
+            "ring version {ring_version}: {} members, voters {voters:?}, {others:?}; moves{moves}",
             record.roster.len()
         )
     }
@@ -52,7 +52,7 @@ impl Oracle {
         if is_new {
             let known = &mut self.slots[slot];
             known.before = before;
-            known.moved_before = std::mem::replace(&mut known.moved, record.step);
+            known.moved_before = std::mem::replace(&mut known.moved, record.ring_version);
         }
         is_new
     }

@@ -38,12 +38,12 @@ impl RingHistory {
 
     /// Records an adoption, and returns the first record that any node adopted for that ring version.
     pub fn adopt(&mut self, record: &Arc<Record>) -> Arc<Record> {
-        Arc::clone(self.decided.entry(record.step).or_insert_with(|| Arc::clone(record)))
+        Arc::clone(self.decided.entry(record.ring_version).or_insert_with(|| Arc::clone(record)))
     }
 
     /// The record of a ring version.
-    pub fn at(&self, step: RingVersion) -> Option<&Record> {
-        self.decided.get(&step).map(|record| &**record)
+    pub fn at(&self, ring_version: RingVersion) -> Option<&Record> {
+        self.decided.get(&ring_version).map(|record| &**record)
     }
 
     /// The access changes that a record includes, oldest first; `None` if it no longer lists them all.
@@ -61,16 +61,16 @@ impl RingHistory {
     /// proposal, which follows the newest adopted record, or one that was decided but not adopted yet.
     pub fn may_commit_removal(&self) -> bool {
         self.removal.zip(self.newest()).is_some_and(|(Removal { id, expired_at }, newest)| {
-            let is_overtaken = expired_at.is_some_and(|step| newest.step >= step.next().next());
+            let is_overtaken = expired_at.is_some_and(|step| newest.ring_version >= step.next().next());
             !is_overtaken && !self.failed.contains(&id) && !newest.changes.contains(&id)
         })
     }
 
     /// Records the timeout of a request to remove a dead node.
     pub fn expire_removal(&mut self, id: ChangeId) {
-        let step = self.newest().map(|record| record.step);
+        let ring_version = self.newest().map(|record| record.ring_version);
         if let Some(removal) = self.removal.as_mut().filter(|removal| removal.id == id) {
-            removal.expired_at = step;
+            removal.expired_at = ring_version;
         }
     }
 

@@ -15,11 +15,11 @@ fn initialized() -> Oracle {
 
 /// Adopts the next ring version, and returns it.
 fn advance(oracle: &mut Oracle, edit: impl FnOnce(&mut Record)) -> RingVersion {
-    let mut record = Record { step: oracle.newest.step.next(), ..(*oracle.newest).clone() };
+    let mut record = Record { ring_version: oracle.newest.ring_version.next(), ..(*oracle.newest).clone() };
     edit(&mut record);
     let record = oracle.rings.adopt(&Arc::new(record));
     oracle.follow(&record);
-    record.step
+    record.ring_version
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn no_data_is_destroyed_while_the_removal_of_a_dead_node_is_undecided() {
 fn a_joining_node_that_lost_the_partition_replies_as_a_fallback_at_earlier_epochs() {
     let mut oracle = initialized();
     let partition = PartitionId(0);
-    let before = oracle.initial.step;
+    let before = oracle.initial.ring_version;
     let node = (0..oracle.ids.len()).find(|node| !oracle.holds(*node, partition)).expect("a fallback node");
     let joins = oracle.initial.entry(&oracle.ids[node]).map(|entry| entry.member);
     let profile = oracle.initial.keyspaces[0].replicas.clone();

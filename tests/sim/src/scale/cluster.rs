@@ -145,7 +145,9 @@ impl Cluster {
 
     /// Whether all running nodes have reached this ring version.
     pub fn all_have(&self, version: RingVersion) -> bool {
-        self.running().iter().all(|node| self.record(*node).is_some_and(|record| record.step >= version))
+        self.running()
+            .iter()
+            .all(|node| self.record(*node).is_some_and(|record| record.ring_version >= version))
     }
 
     /// Starts a node's process from its disk.
@@ -190,7 +192,7 @@ impl Cluster {
             from: address(Role::Session),
             to: address(Role::Membership),
             op: OpId::default(),
-            step: RingVersion(0),
+            ring_version: RingVersion(0),
             deadline: Tick(self.now_us).plus_ms(10_000),
             body: Body::Admin(request),
         };

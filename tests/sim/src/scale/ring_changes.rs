@@ -48,7 +48,7 @@ pub fn join(cluster: &mut Cluster) -> Cost {
 fn measure(cluster: &mut Cluster, change: Change, on_decided: impl FnOnce(&mut Cluster)) -> Cost {
     let started = ThreadTime::now();
     let started_us = cluster.now_us;
-    let before = cluster.record(0).unwrap().step;
+    let before = cluster.record(0).unwrap().ring_version;
     cluster.network.sent_bytes.fill(0);
     cluster.replies.clear();
     cluster.ask(0, AdminRequest::ChangeRing { id: ChangeId(before.0), change });
@@ -59,8 +59,8 @@ fn measure(cluster: &mut Cluster, change: Change, on_decided: impl FnOnce(&mut C
     let mut record_bytes_max = 0_usize;
     let is_complete = cluster.run_until(STAGE_MS_MAX, |cluster| {
         let record = cluster.record(0).unwrap();
-        if record.step > last {
-            last = record.step;
+        if record.ring_version > last {
+            last = record.ring_version;
             record_bytes_max = record_bytes_max.max(record.encode().len());
         }
         record.target.is_none() && cluster.all_have(last)

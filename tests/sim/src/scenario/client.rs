@@ -167,7 +167,7 @@ impl Scenario {
             from: Address { node: id, role: Role::Session, slot },
             to: Address { node: id, role: Role::Coordinator, slot: 0 },
             op: OpId { generation: slot, seq: self.clients[c].requests_sent },
-            step: RingVersion(0),
+            ring_version: RingVersion(0),
             deadline: Tick(now + timeout_ms.unwrap_or(TIMEOUT_MS) * MS),
             body: Body::Client(request),
         };

@@ -193,15 +193,20 @@ impl Names {
             }
             Gossip::PushRing { records } => format!("{} records", records.len()),
             Gossip::QueryClock | Gossip::Removed | Gossip::RemovedWithProof { .. } => String::new(),
-            Gossip::ReadyToLeave { step } => format!("at ring version {}", step.0),
+            Gossip::ReadyToLeave { ring_version } => format!("at ring version {}", ring_version.0),
             Gossip::QueryClockReply { cluster, .. } => format!("cluster protocol version {cluster}"),
-            Gossip::Prepare { step, ballot } => format!("ring version {}, ballot {}", step.0, ballot.number),
+            Gossip::Prepare { ring_version, ballot } => {
+                format!("ring version {}, ballot {}", ring_version.0, ballot.number)
+            }
             Gossip::Promised { ballot, .. } | Gossip::Accept { ballot, .. } | Gossip::Accepted { ballot } => {
                 format!("ballot {}", ballot.number)
             }
             Gossip::BallotRejected { by } => format!("by ballot {}", by.number),
-            Gossip::MoveReport { step, complete_moves, failed_moves } => {
-                format!("at ring version {}: transferred {complete_moves:?}, failed {failed_moves:?}", step.0)
+            Gossip::MoveReport { ring_version, complete_moves, failed_moves } => {
+                format!(
+                    "at ring version {}: transferred {complete_moves:?}, failed {failed_moves:?}",
+                    ring_version.0
+                )
             }
         }
     }
@@ -320,7 +325,7 @@ pub(super) fn feedback(feedback: &Feedback) -> Option<String> {
 /// Formats a fact, or returns `None` if traces omit it. The caller traces peer states.
 pub(super) fn fact(fact: &Fact) -> Option<String> {
     match fact {
-        Fact::RingAdopted(record) => Some(format!("adopts ring version {}", record.step.0)),
+        Fact::RingAdopted(record) => Some(format!("adopts ring version {}", record.ring_version.0)),
         Fact::ShardChanged { shard, serving: true } => Some(format!("shard {shard} is serving")),
         Fact::ShardChanged { shard, serving: false } => Some(format!("shard {shard} is not serving")),
         Fact::DirectoryChecked(DirectoryTrust::Current) => Some("trusts its data directory".to_owned()),

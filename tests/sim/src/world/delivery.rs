@@ -89,7 +89,7 @@ impl World {
             from: Address { node, role: Role::Session, slot: c as u32 },
             to: Address { node, role: Role::Coordinator, slot: 0 },
             op: OpId { generation: c as u32, seq },
-            step: RingVersion(0),
+            ring_version: RingVersion(0),
             deadline: Tick(at + micros(timeout)),
             body: Body::Client(request),
         };

@@ -66,7 +66,7 @@ pub(crate) enum Mail {
 #[derive(Clone, Copy, Debug)]
 struct PendingRequest {
     to: Address,
-    step: RingVersion,
+    ring_version: RingVersion,
     deadline: Tick,
     deliveries: usize,
 }
@@ -116,7 +116,7 @@ impl ActorHost {
     pub fn note(&mut self, request: &Envelope) {
         let waiting = self.waiting.entry((request.from, request.op)).or_insert(PendingRequest {
             to: request.to,
-            step: request.step,
+            ring_version: request.ring_version,
             deadline: request.deadline,
             deliveries: 0,
         });
@@ -167,7 +167,7 @@ impl ActorHost {
             from: waiting.to,
             to: from,
             op,
-            step: waiting.step,
+            ring_version: waiting.ring_version,
             deadline: waiting.deadline,
             body: Body::Refused(Refusal::Crashed),
         };

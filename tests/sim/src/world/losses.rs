@@ -38,7 +38,7 @@ impl World {
         node.disk = Disk::create(SimRng::new(seed, "disk"), node.disk.health);
         node.is_stale = false;
         node.step_sent = RingVersion(0);
-        node.step = RingVersion(0);
+        node.ring_version = RingVersion(0);
         node.announced = Announcement::default();
         self.event_log.line(self.schedule.now(), || format!("node {n} has an empty data directory"));
     }
@@ -199,7 +199,9 @@ impl World {
     /// Checks a message if it comes from a rebuilding replica.
     pub(super) fn observe_rebuilding_replica(&mut self, n: usize, envelope: &Envelope) {
         let Ok(partition) = u16::try_from(envelope.from.slot).map(PartitionId) else { return };
-        if envelope.from.role == Role::Replica && self.oracle.replies_as_lost(n, partition, envelope.step) {
+        if envelope.from.role == Role::Replica
+            && self.oracle.replies_as_lost(n, partition, envelope.ring_version)
+        {
             if envelope.to.role == Role::Coordinator
                 && let Body::Replicated(ReplicaReply::Durable | ReplicaReply::DurableAll { .. }) =
                     envelope.body

@@ -52,7 +52,7 @@ impl World {
             from: Address { node: node.id(), role: Role::Coordinator, slot: 0 },
             to: Address { node: node.id(), role: Role::Replica, slot: u32::from(partition.0) },
             op: OpId { generation: MISROUTED_GENERATION, seq: rng.u64() },
-            step: self.oracle.initial.step,
+            ring_version: self.oracle.initial.ring_version,
             deadline: node.tick(self.schedule.now() + SECOND),
             body: Body::Replicate(request),
         };
@@ -73,7 +73,7 @@ impl World {
             from: Address { node: other.id(), role: role.0, slot: role.1 },
             to: Address { node: self.nodes[n].id(), role: role.0, slot: role.1 },
             op: OpId { generation: EARLY_GENERATION, seq: rng.u64() },
-            step: self.oracle.initial.step,
+            ring_version: self.oracle.initial.ring_version,
             deadline: self.nodes[n].tick(self.schedule.now() + SECOND),
             body: Body::Replicate(ReplicaRequest::ReadPage {
                 partition,

@@ -136,7 +136,7 @@ pub(crate) struct Node {
     pub is_stale: bool,
     pub step_sent: RingVersion,
     /// The ring version that it adopted last.
-    pub step: RingVersion,
+    pub ring_version: RingVersion,
     pub announced: Announcement,
     /// The newest protocol version that its build supports.
     pub protocol: Version,
@@ -179,7 +179,7 @@ impl Node {
             unsound_until: 0,
             is_stale: false,
             step_sent: RingVersion(0),
-            step: RingVersion(0),
+            ring_version: RingVersion(0),
             announced: Announcement::default(),
             protocol: Version::NEWEST,
             handshakes: BTreeMap::new(),

@@ -320,8 +320,8 @@ impl World {
                 if record.roster.iter().any(|entry| founders.entry(&entry.member.node).is_none()) {
                     self.coverage.sometimes(Situation::NodeJoined);
                 }
-                self.nodes[n].step = record.step;
-                if record.step > self.oracle.newest.step {
+                self.nodes[n].ring_version = record.ring_version;
+                if record.ring_version > self.oracle.newest.ring_version {
                     self.follow_replica_sets(record);
                 }
             }
@@ -391,9 +391,9 @@ impl World {
         if actor != MEMBERSHIP || envelope.to.role != Role::Membership {
             return;
         }
-        let result = ring_versions_grow::check(self.nodes[n].step_sent, envelope.step);
+        let result = ring_versions_grow::check(self.nodes[n].step_sent, envelope.ring_version);
         self.verify(Invariant::RingVersionsGrow, result);
-        self.nodes[n].step_sent = envelope.step;
+        self.nodes[n].step_sent = envelope.ring_version;
         let rumours: &[Rumour] = match &envelope.body {
             Body::Gossip(
                 Gossip::Probe { rumours, .. }

@@ -198,7 +198,7 @@ impl World {
     /// Introduces every member that has no ring record yet.
     pub(crate) fn introduce_all(&mut self) {
         for n in self.members() {
-            if self.nodes[n].step == RingVersion(0) {
+            if self.nodes[n].ring_version == RingVersion(0) {
                 self.introduce(n);
             }
         }
@@ -239,7 +239,7 @@ impl World {
             from: Address { node: node.id(), role: Role::Session, slot: OPERATOR },
             to: Address { node: node.id(), role: Role::Membership, slot: 0 },
             op,
-            step: RingVersion(0),
+            ring_version: RingVersion(0),
             deadline: node.tick(self.now() + timeout_us),
             body: Body::Admin(request),
         }))

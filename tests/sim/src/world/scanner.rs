@@ -30,13 +30,13 @@ pub(crate) struct Scanner {
     /// The next page, with the time of its first attempt. `None` between two scans.
     page: Option<(ScanRequest, u64)>,
     /// The newest ring version at the scan's start.
-    step: RingVersion,
+    ring_version: RingVersion,
 }
 
 impl Scanner {
     pub fn new(seed: u64, profile: &Profile) -> Scanner {
         let client = Client::new(0, None, profile, SimRng::new(seed, "scanner"));
-        Scanner { client, page: None, step: RingVersion(0) }
+        Scanner { client, page: None, ring_version: RingVersion(0) }
     }
 
     /// The request of the next attempt.
@@ -78,7 +78,7 @@ impl World {
     }
 
     fn first_page(&mut self) -> ScanRequest {
-        self.scanner.step = self.oracle.newest.step;
+        self.scanner.ring_version = self.oracle.newest.ring_version;
         let rng = &mut self.scanner.client.rng;
         let first = if self.profile.has_registers { self.oracle.register_slots().start } else { 0 };
         let slot = &self.oracle.slots[first + rng.index(self.oracle.slots.len() - first)];
@@ -132,7 +132,7 @@ impl World {
         keys.partition.0 += u16::from(page.next.is_none());
         if keys.partition.0 < self.oracle.initial.partitions {
             self.scanner.page = Some((request, self.now()));
-        } else if self.oracle.slots.iter().any(|slot| slot.moved > self.scanner.step) {
+        } else if self.oracle.slots.iter().any(|slot| slot.moved > self.scanner.ring_version) {
             self.coverage.sometimes(Situation::ScanSpannedMove);
         }
     }

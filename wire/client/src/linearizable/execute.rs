@@ -150,13 +150,14 @@ impl Shared {
         let done = span.instrument(self.execute(delivery, request)).await;
         span.finish(&done, is_write);
         match done.map_err(|last| convert(last, keyspace, is_write))? {
-            Outcome::Executed(ExecuteReply { replies, replicas, durable, fallbacks, step })
+            Outcome::Executed(ExecuteReply { replies, replicas, durable, fallbacks, ring_version })
                 if replies.len() == commands.len() =>
             {
                 if !self.view().is_linearizable(keyspace) {
                     monitor::refresh_soon(self);
                 }
-                let receipt = PutReceipt { replicas, durable, fallbacks, step, level: Level::Quorum };
+                let receipt =
+                    PutReceipt { replicas, durable, fallbacks, step: ring_version, level: Level::Quorum };
                 Ok((replies.into_iter().map(Reply::of).collect(), receipt))
             }
             other => Err(unexpected(&other, is_write)),

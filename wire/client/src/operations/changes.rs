@@ -98,7 +98,7 @@ enum ChangeAttempt {
 
 fn classify(answer: Result<Body, anser_quic::CallError>) -> ChangeAttempt {
     match answer {
-        Ok(Body::AdminReply(AdminReply::Changed { step })) => ChangeAttempt::Done(step),
+        Ok(Body::AdminReply(AdminReply::Changed { ring_version })) => ChangeAttempt::Done(ring_version),
         Ok(Body::AdminReply(AdminReply::NotChanged(why))) => match why {
             NotChanged::Refused(error) => ChangeAttempt::Refused(RingError::Refused(error)),
             NotChanged::OldMembers(old) => ChangeAttempt::Refused(RingError::OldMembers(old)),

@@ -91,14 +91,14 @@ impl Shared {
 
     /// Schedules a refresh of the view if a receipt has a new ring version, since replicas may have moved.
     pub fn note_ring_version(&self, outcome: &Outcome) {
-        let step = match outcome {
+        let ring_version = match outcome {
             Outcome::Put(put) => put.receipt.step.0,
             Outcome::Get(get) => get.receipt.step.0,
-            Outcome::Executed(executed) => executed.step.0,
+            Outcome::Executed(executed) => executed.ring_version.0,
             _ => return,
         };
-        let before = self.ring_version.fetch_max(step, Ordering::Relaxed);
-        if before > 0 && step > before {
+        let before = self.ring_version.fetch_max(ring_version, Ordering::Relaxed);
+        if before > 0 && ring_version > before {
             self.outdated.store(true, Ordering::Relaxed);
             self.wake_monitor.notify_one();
         }

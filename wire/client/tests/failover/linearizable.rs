@@ -27,7 +27,7 @@ fn executed(replies: Vec<Reply>) -> Option<Outcome> {
         replicas: 3,
         durable: 2,
         fallbacks: 0,
-        step: RingVersion(1),
+        ring_version: RingVersion(1),
     }))
 }
 

@@ -21,7 +21,7 @@ async fn change_is_retried_after_refusals_by_nodes_that_have_just_started() {
     nodes.script_admin(move || match next_attempt() {
         0 => AdminReply::NotChanged(NotChanged::OldMembers(vec![dead])),
         1 => AdminReply::NotChanged(NotChanged::NoMajority { alive: 1, voters: 3 }),
-        _ => AdminReply::Changed { step: RingVersion(1) },
+        _ => AdminReply::Changed { ring_version: RingVersion(1) },
     });
     assert_eq!(create_keyspace(&nodes).await, Ok(()));
 }

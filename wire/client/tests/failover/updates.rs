@@ -14,8 +14,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 fn executed(replies: Vec<Reply>) -> Option<Outcome> {
-    let step = RingVersion(1);
-    Some(Outcome::Executed(ExecuteReply { replies, replicas: 3, durable: 2, fallbacks: 0, step }))
+    let ring_version = RingVersion(1);
+    Some(Outcome::Executed(ExecuteReply { replies, replicas: 3, durable: 2, fallbacks: 0, ring_version }))
 }
 
 /// Starts three nodes that answer probes. They give the first other request the reply `first`, and later

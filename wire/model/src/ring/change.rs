@@ -214,8 +214,8 @@ impl Record {
         if self.changes.contains(&id) {
             return Ok(None);
         }
-        let step = change.next_version(self.step);
-        let mut next = Record { step, prev: self.hash(), since: step, ..self.clone() };
+        let ring_version = change.next_version(self.ring_version);
+        let mut next = Record { ring_version, prev: self.hash(), since: ring_version, ..self.clone() };
         match change {
             Change::CreateKeyspace { name, properties } => next.create_keyspace(name, properties)?,
             Change::CreateLinearizable { name, properties } => next.create_linearizable(name, properties)?,
@@ -271,7 +271,7 @@ impl Record {
     fn update_tables(&mut self, profiles: &[Replicas]) -> Result<(), PlacementError> {
         self.share_transitional_targets(profiles);
         let updated = |placement: Placement| {
-            placement.with_profiles(self.step, self.partitions, profiles, &self.roster)
+            placement.with_profiles(self.ring_version, self.partitions, profiles, &self.roster)
         };
         self.placement = updated(self.placement.clone())?;
         self.target = self.target.take().map(updated).transpose()?;
@@ -282,8 +282,8 @@ impl Record {
     /// Whether this record is a structurally valid successor of `before`. Only the proposer checks the change
     /// itself.
     pub fn follows(&self, before: &Record) -> bool {
-        let is_next = self.step == before.step.next() && self.prev == before.hash();
-        (is_next || self.step == before.step.next_reign())
+        let is_next = self.ring_version == before.ring_version.next() && self.prev == before.hash();
+        (is_next || self.ring_version == before.ring_version.next_reign())
             && self.cluster == before.cluster
             && self.cluster_name == before.cluster_name
             && (self.partitions, self.seed) == (before.partitions, before.seed)
@@ -299,7 +299,7 @@ impl Record {
             return Err(ChangeError::TooManyKeyspaces);
         }
         let id = self.next_keyspace_id();
-        let mut keyspace = Keyspace { id, name: name.clone(), since: self.step, ..Keyspace::first() };
+        let mut keyspace = Keyspace { id, name: name.clone(), since: self.ring_version, ..Keyspace::first() };
         properties.set(&mut keyspace);
         self.check_mode(&keyspace)?;
         if let Some(replicas) = &properties.replicas {
@@ -325,7 +325,7 @@ impl Record {
             return Err(ChangeError::ConflictsStay);
         }
         if (altered.quorum, altered.durability) != (known.quorum, known.durability) {
-            altered.since = self.step;
+            altered.since = self.ring_version;
         }
         self.check_keyspace(&altered)?;
         let stored = self.keyspaces.iter_mut().find(|keyspace| keyspace.name == *name);
@@ -345,7 +345,7 @@ impl Record {
         }
         // The data that the member had received for its incoming moves was in the old directory.
         for one in self.moves.extract_if(.., |one| one.joins.is_some_and(|joins| joins.node == member.node)) {
-            self.placement.set_epoch(&one.profile, one.partition, self.step);
+            self.placement.set_epoch(&one.profile, one.partition, self.ring_version);
         }
         Ok(())
     }
@@ -403,11 +403,11 @@ impl Record {
 }
 
 impl Change {
-    /// The version of the record that applies this change to a ring at version `step`.
-    pub fn next_version(&self, step: RingVersion) -> RingVersion {
+    /// The version of the record that applies this change to a ring at version `ring_version`.
+    pub fn next_version(&self, ring_version: RingVersion) -> RingVersion {
         match self.electorate() {
-            Electorate::Voters => step.next(),
-            Electorate::AllBut(_) => step.next_reign(),
+            Electorate::Voters => ring_version.next(),
+            Electorate::AllBut(_) => ring_version.next_reign(),
         }
     }
 

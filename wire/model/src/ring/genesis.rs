@@ -38,7 +38,7 @@ impl Record {
         let record = Record {
             cluster: spec.cluster,
             cluster_name: spec.cluster_name,
-            step: RingVersion(1),
+            ring_version: RingVersion(1),
             prev: [0; 32],
             since: RingVersion(1),
             voters: super::change::initial_voters(&roster),

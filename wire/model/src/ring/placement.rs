@@ -65,10 +65,10 @@ pub enum PlacementError {
 
 impl Placement {
     /// Assigns `partitions` partitions of each replication setting to the serving members, moving as few
-    /// replicas from `before` as balance allows. Every row gets the epoch `step`. The result is
+    /// replicas from `before` as balance allows. Every row gets the epoch `ring_version`. The result is
     /// deterministic.
     pub fn compute(
-        step: RingVersion,
+        ring_version: RingVersion,
         partitions: u16,
         profiles: &[Replicas],
         roster: &[RosterEntry],
@@ -99,7 +99,7 @@ impl Placement {
             if width == 0 {
                 return Err(PlacementError::NoMembers);
             }
-            let epochs = alloc::vec![step; usize::from(partitions)];
+            let epochs = alloc::vec![ring_version; usize::from(partitions)];
             tables.push(Table { profile: profile.clone(), width, rows, epochs });
         }
         placement.tables = tables;

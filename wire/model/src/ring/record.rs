@@ -33,7 +33,7 @@ pub struct Record {
     /// The cluster's name, as it appears in certificates.
     pub cluster_name: String,
     /// The ring version. The first record, called the *genesis*, has version 1.
-    pub step: RingVersion,
+    pub ring_version: RingVersion,
     /// The hash of the previous record; all zeros in the genesis.
     pub prev: [u8; 32],
     /// The ring version that last changed members or keyspaces.

@@ -27,7 +27,7 @@ fn keyspace(name: &str) -> KeyspaceName {
 }
 
 fn apply(record: &Record, change: &Change) -> Result<Record, ChangeError> {
-    Ok(record.next(ChangeId(record.step.0), change)?.unwrap_or_else(|| record.clone()))
+    Ok(record.next(ChangeId(record.ring_version.0), change)?.unwrap_or_else(|| record.clone()))
 }
 
 fn create(name: &str, replicas: Replicas) -> Change {

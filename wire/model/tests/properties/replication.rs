@@ -44,7 +44,7 @@ fn members(ids: &[u8], change: &MemberChange) -> Change {
 }
 
 fn apply(record: &Record, change: &Change) -> Result<Record, ChangeError> {
-    let Some(next) = record.next(ChangeId(record.step.0), change)? else { return Ok(record.clone()) };
+    let Some(next) = record.next(ChangeId(record.ring_version.0), change)? else { return Ok(record.clone()) };
     check_step(record, &next);
     Ok(next)
 }
@@ -76,7 +76,10 @@ fn check_step(before: &Record, after: &Record) {
             let epoch = after.epoch(old.id, partition);
             assert!(epoch >= before.epoch(old.id, partition));
             if was != is || old.replicas != new.replicas {
-                assert_eq!((epoch, after.partition_epoch(partition)), (Some(after.step), after.step));
+                assert_eq!(
+                    (epoch, after.partition_epoch(partition)),
+                    (Some(after.ring_version), after.ring_version)
+                );
             }
         }
     }

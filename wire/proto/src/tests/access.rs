@@ -193,9 +193,9 @@ pub(super) fn record() -> Record {
         change("leaked", AccessAction::Revoke),
     ];
     let genesis = Record { removed: vec![node(7)], ..Record::genesis(founding).unwrap() };
-    changes
-        .iter()
-        .fold(genesis, |record, change| record.next(ChangeId(record.step.0), change).unwrap().unwrap())
+    changes.iter().fold(genesis, |record, change| {
+        record.next(ChangeId(record.ring_version.0), change).unwrap().unwrap()
+    })
 }
 
 /// A message in the form most likely to be accepted from this sender.
@@ -221,10 +221,10 @@ fn every_message_is_accepted_from_its_senders_and_no_others() {
     for body in bodies().into_iter().chain(repair_all) {
         let (handler, senders) = rule(&body);
         for (identity, sender) in identities() {
-            for (to, step) in
+            for (to, ring_version) in
                 Role::ALL.into_iter().flat_map(|to| [(to, RingVersion(1)), (to, RingVersion(u64::MAX))])
             {
-                let envelope = Envelope { step, ..message(sender, body.clone(), to) };
+                let envelope = Envelope { ring_version, ..message(sender, body.clone(), to) };
                 let decision = authorize(sender, &envelope, Some(&record));
                 if !senders.contains(&identity) || to == Role::Session {
                     assert!(decision.is_err(), "{identity:?} may send {} to {to:?}", name(&body));
@@ -258,13 +258,13 @@ fn a_node_without_a_ring_record_accepts_no_data_request_or_ring_change() {
 #[test]
 fn only_a_node_that_may_just_have_joined_is_told_to_retry() {
     let record = record();
-    for (id, step, expected) in [
-        (6, record.step.next(), Refusal::FutureStep(record.step)),
-        (6, record.step, Refusal::NotAllowed),
-        (7, record.step.next(), Refusal::NotAllowed),
+    for (id, ring_version, expected) in [
+        (6, record.ring_version.next(), Refusal::FutureStep(record.ring_version)),
+        (6, record.ring_version, Refusal::NotAllowed),
+        (7, record.ring_version.next(), Refusal::NotAllowed),
     ] {
         let sender = Sender::Node("n", node(id));
-        let envelope = Envelope { step, ..message(sender, sample("forward put"), Role::Coordinator) };
+        let envelope = Envelope { ring_version, ..message(sender, sample("forward put"), Role::Coordinator) };
         assert_eq!(authorize(sender, &envelope, Some(&record)).map_err(Denial::refusal), Err(expected));
     }
 }

@@ -56,8 +56,13 @@ pub(super) fn samples() -> Vec<Body> {
             write_level,
         })
     };
-    let executed =
-        ExecuteReply { replies: replies(), replicas: 3, durable: 2, fallbacks: 1, step: RingVersion(3) };
+    let executed = ExecuteReply {
+        replies: replies(),
+        replicas: 3,
+        durable: 2,
+        fallbacks: 1,
+        ring_version: RingVersion(3),
+    };
     let outcomes = [
         Outcome::Executed(executed),
         Outcome::Modes(vec![(KeyspaceId(2), KeyspaceName::default())]),

@@ -96,11 +96,11 @@ fn address() -> impl Strategy<Value = Address> {
 
 fn any_envelope() -> impl Strategy<Value = Envelope> {
     (address(), address(), any::<(u32, u64)>(), any::<u64>(), any::<u64>(), body()).prop_map(
-        |(from, to, (generation, seq), step, deadline, body)| Envelope {
+        |(from, to, (generation, seq), ring_version, deadline, body)| Envelope {
             from,
             to,
             op: OpId { generation, seq },
-            step: RingVersion(step),
+            ring_version: RingVersion(ring_version),
             deadline: Tick(deadline),
             body,
         },
@@ -167,7 +167,7 @@ fn probe_with_the_maximum_rumours_fits_a_datagram() {
             from: worst,
             to: worst,
             op: OpId { generation: u32::MAX, seq: u64::MAX },
-            step: RingVersion(u64::MAX),
+            ring_version: RingVersion(u64::MAX),
             deadline: Tick(u64::MAX),
             body,
         };

@@ -36,7 +36,7 @@ pub(super) fn envelope(body: Body) -> Envelope {
         from: Address { node: node(1), role: Role::Coordinator, slot: 0 },
         to: Address { node: node(2), role: Role::Replica, slot: 300 },
         op: OpId { generation: 7, seq: 70_000 },
-        step: RingVersion(3),
+        ring_version: RingVersion(3),
         deadline: Tick(2_500_000),
         body,
     }
@@ -328,7 +328,7 @@ fn admin() -> Vec<Body> {
         AdminReply::Initialized,
         AdminReply::AlreadyInitialized,
         AdminReply::BadGenesis,
-        AdminReply::Changed { step: RingVersion(300) },
+        AdminReply::Changed { ring_version: RingVersion(300) },
         AdminReply::NotChanged(NotChanged::Refused(ChangeError::KeyspaceExists(KeyspaceName::default()))),
         AdminReply::NotChanged(NotChanged::OldMembers(vec![node(2)])),
         AdminReply::NotChanged(NotChanged::NoMajority { alive: 1, voters: 3 }),
@@ -417,7 +417,8 @@ fn access_control() -> Vec<Body> {
         Body::Admin(AdminRequest::ChangeRing { id: ChangeId(300), change: access::change("web", action) })
     };
     let members = vec![(node(1), NodeName::new("n1").unwrap())];
-    let description = AccessDescription { step: RingVersion(300), list: access::record().access, members };
+    let description =
+        AccessDescription { ring_version: RingVersion(300), list: access::record().access, members };
     vec![
         change(AccessAction::Revoke),
         change(AccessAction::Grant(KeyspaceName::default(), Permission::Read)),

@@ -99,7 +99,7 @@ impl Calls {
             from: Address { node: self.me, role: Role::Session, slot: 0 },
             to: Address { node: self.node, role: to, slot: 0 },
             op: OpId { generation: 0, seq },
-            step: RingVersion(0),
+            ring_version: RingVersion(0),
             deadline,
             body,
         }

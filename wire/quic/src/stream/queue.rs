@@ -30,21 +30,21 @@ pub(crate) struct Header {
     from: Address,
     to: Address,
     pub op: OpId,
-    step: RingVersion,
+    ring_version: RingVersion,
     deadline: Tick,
     pub is_page: bool,
 }
 
 impl Header {
     pub fn of(envelope: &Envelope) -> Header {
-        let Envelope { from, to, op, step, deadline, .. } = *envelope;
-        Header { from, to, op, step, deadline, is_page: envelope.body.is_page() }
+        let Envelope { from, to, op, ring_version, deadline, .. } = *envelope;
+        Header { from, to, op, ring_version, deadline, is_page: envelope.body.is_page() }
     }
 
     /// Another message of the same operation, to the same receiver.
     pub fn with(self, body: Body) -> Envelope {
-        let Header { from, to, op, step, deadline, .. } = self;
-        Envelope { from, to, op, step, deadline, body }
+        let Header { from, to, op, ring_version, deadline, .. } = self;
+        Envelope { from, to, op, ring_version, deadline, body }
     }
 
     pub fn is_page_of(&self, page: PageId) -> bool {

@@ -27,7 +27,7 @@ pub(crate) fn envelope(seq: u64, body: Body) -> Envelope {
         from: address,
         to: Address { role: Role::Replica, ..address },
         op: OpId { generation: 1, seq },
-        step: RingVersion(1),
+        ring_version: RingVersion(1),
         deadline: Tick(u64::MAX),
         body,
     }

@@ -19,7 +19,13 @@ pub(super) fn answer(bank: &mut Bank, forward: &Envelope, outcome: Outcome) -> V
 
 pub(super) fn deleted() -> Outcome {
     let replies = vec![Reply::Deleted { existed: true }];
-    Outcome::Executed(ExecuteReply { replies, replicas: 3, durable: 2, fallbacks: 0, step: RingVersion(1) })
+    Outcome::Executed(ExecuteReply {
+        replies,
+        replicas: 3,
+        durable: 2,
+        fallbacks: 0,
+        ring_version: RingVersion(1),
+    })
 }
 
 /// The destination of the only message, and whether it is marked as a retry.

@@ -106,7 +106,7 @@ fn votes_of_an_earlier_epoch_are_discarded() {
     let mut bank = owned();
     let old = accepting(&mut bank);
     let restarted = bank.change_ring(|_| {});
-    assert_eq!((labels(&restarted), restarted[0].step), (vec![(1, "propose")], RingVersion(2)));
+    assert_eq!((labels(&restarted), restarted[0].ring_version), (vec![(1, "propose")], RingVersion(2)));
     let accepts = bank.run(restarted, |(_, kind)| kind == "accept");
     assert!(bank.finish(old).is_empty());
     assert_eq!(number(reply(&bank.finish(accepts))), 2);

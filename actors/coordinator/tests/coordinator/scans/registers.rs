@@ -21,7 +21,7 @@ const WRITTEN: Hlc = Hlc((WALL_MS - 10) << 16);
 /// Adopts a ring of `members` nodes in which `strict` is linearizable, and has `version` as its epoch.
 fn adopt(rig: &mut Rig, members: u8, version: u64) -> Vec<Envelope> {
     let mut record = record(members);
-    record.step = RingVersion(version);
+    record.ring_version = RingVersion(version);
     record.keyspaces[1].since = RingVersion(version);
     record.linearizable.insert(KeyspaceId(2));
     rig.record = Arc::new(record);
@@ -126,7 +126,7 @@ fn decide(rig: &mut Rig, read: &Envelope, value: Option<Bytes>) -> Vec<Envelope>
             replicas: 3,
             durable: 2,
             fallbacks: 0,
-            step: RingVersion(2),
+            ring_version: RingVersion(2),
         }),
     )
 }

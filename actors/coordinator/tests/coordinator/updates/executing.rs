@@ -13,7 +13,8 @@ fn equal_replicas_send_digests_and_the_state_leaves_after_the_local_sync() {
     assert_eq!(store.log.iter().map(|(_, kind)| *kind).collect::<Vec<_>>(), ["digest", "digest", "apply"]);
     assert_eq!(stores.len(), 2);
     let replies = vec![Reply::Integer(1)];
-    let expected = ExecuteReply { replies, replicas: 3, durable: 2, fallbacks: 0, step: RingVersion(1) };
+    let expected =
+        ExecuteReply { replies, replicas: 3, durable: 2, fallbacks: 0, ring_version: RingVersion(1) };
     assert_eq!(executed(&store.finish(stores)), expected);
     assert_eq!((store.read_at(3, GET), store.rig.machine.inflight()), (bytes("1"), 0));
 }
@@ -130,7 +131,7 @@ fn epoch_change_resends_the_state_and_never_the_command() {
         let late = store.start_until(INCREMENT, held);
         let mut sent = store.change_epoch();
         sent.extend(store.run(late, |label| label == (1, "store")));
-        assert_eq!((labels(&sent), sent[0].step), (vec![(1, "store")], RingVersion(2)), "{held}");
+        assert_eq!((labels(&sent), sent[0].ring_version), (vec![(1, "store")], RingVersion(2)), "{held}");
         assert_eq!(reply(&store.finish(sent)), Reply::Integer(1));
         assert_eq!((store.applies(), store.read_at(2, GET)), (1, bytes("1")));
     }

@@ -19,13 +19,7 @@ fn succeed(store: &mut Store, sent: &Envelope) -> Vec<Envelope> {
     answer(
         store,
         sent,
-        Outcome::Executed(ExecuteReply {
-            replies,
-            replicas: 3,
-            durable: 2,
-            fallbacks: 0,
-            step: ring_version,
-        }),
+        Outcome::Executed(ExecuteReply { replies, replicas: 3, durable: 2, fallbacks: 0, ring_version }),
     )
 }
 

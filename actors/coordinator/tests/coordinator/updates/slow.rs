@@ -10,8 +10,13 @@ fn store() -> Store {
 /// Lets an increment time out at node 2, which answers its probe.
 fn time_out(store: &mut Store) {
     let probe = store.start(INCREMENT);
-    let reply =
-        ExecuteReply { replies: Vec::new(), replicas: 0, durable: 0, fallbacks: 0, step: RingVersion(1) };
+    let reply = ExecuteReply {
+        replies: Vec::new(),
+        replicas: 0,
+        durable: 0,
+        fallbacks: 0,
+        ring_version: RingVersion(1),
+    };
     let reply = ClientReply { clock: Hlc::default(), outcome: Outcome::Executed(reply) };
     assert_eq!(labels(&store.rig.answer(&probe[0], Body::ForwardPutReply(reply))), [(2, "forward_execute")]);
     assert!(is_unknown(&store.rig.pass(ANSWER_US)));

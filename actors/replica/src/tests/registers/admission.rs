@@ -79,7 +79,7 @@ fn only_the_local_coordinator_proposes_and_reads() {
 fn requests_of_another_epoch_or_an_earlier_gc_generation_are_refused() {
     let mut bench = empty();
     bench.advance_epoch(linearizable(ring()));
-    let at = |step| move || Header { step: RingVersion(step), ..Header::default() };
+    let at = |ring_version| move || Header { ring_version: RingVersion(ring_version), ..Header::default() };
     assert_eq!(refusals(&mut bench, at(1)), [Some(Refusal::StaleStep(RingVersion(2))); 5]);
     assert_eq!(refusals(&mut bench, at(3)), [Some(Refusal::FutureStep(RingVersion(2))); 5]);
     assert!(bench.disk.unsynced.is_empty());

@@ -67,7 +67,7 @@ fn other_dead_registers_are_decided_by_a_read() {
             from: syncer,
             to: Address { role: Role::Replica, ..syncer },
             op: OpId { generation: 4, seq: 99 },
-            step: bench.ring.step,
+            ring_version: bench.ring.ring_version,
             deadline: FAR_DEADLINE,
             body: Body::Sync(SyncRequest::ReplicateTombstones { floor: Hlc::from_ms(FLOOR_MS) }),
         }));

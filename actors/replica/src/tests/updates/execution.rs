@@ -78,7 +78,7 @@ fn a_refused_batch_is_not_executed() {
     };
     let table: [(Spoil, Refusal); 9] = [
         (|_, header, _| header.from = 2, Refusal::NotAllowed),
-        (|_, header, _| header.step = RingVersion(0), Refusal::StaleStep(RingVersion(1))),
+        (|_, header, _| header.ring_version = RingVersion(0), Refusal::StaleStep(RingVersion(1))),
         (newer_fence, Refusal::StaleGcGeneration(GcGeneration(1))),
         (register, Refusal::NotAllowed),
         (|_, _, request| request.learned = Some("garbage".into()), Refusal::NotAllowed),

@@ -11,7 +11,8 @@ const HOUR_MS: u64 = 3_600_000;
 fn sole_replica(config: ReplicaConfig) -> Bench {
     let mut ring = ring_of(1);
     ring.keyspaces[0].replicas = Replicas::PerDc(1);
-    ring.placement = Placement::compute(ring.step, 8, &[Replicas::PerDc(1)], &ring.roster, None).unwrap();
+    ring.placement =
+        Placement::compute(ring.ring_version, 8, &[Replicas::PerDc(1)], &ring.roster, None).unwrap();
     started(config, FakeDisk::default(), ring)
 }
 
@@ -29,7 +30,14 @@ fn run_stage(bench: &mut Bench, request: SyncRequest) -> usize {
     let to = Address { role: Role::Replica, ..syncer };
     let op = OpId { generation: 4, seq: 99 };
     let body = Body::Sync(request);
-    bench.sent.push(Envelope { from: syncer, to, op, step: bench.ring.step, deadline: FAR_DEADLINE, body });
+    bench.sent.push(Envelope {
+        from: syncer,
+        to,
+        op,
+        ring_version: bench.ring.ring_version,
+        deadline: FAR_DEADLINE,
+        body,
+    });
     let mut purges = 0;
     while let Some(message) = bench.sent.pop() {
         if message.to.role == Role::Coordinator {

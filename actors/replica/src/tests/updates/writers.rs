@@ -70,7 +70,7 @@ fn dropping_a_keyspace_discards_the_id_first() {
     let mut bench = empty();
     bench.update("k", &[add(&["a"])]);
     let keyspaces = vec![Keyspace { id: KeyspaceId(2), ..Keyspace::first() }];
-    let ring = Record { step: RingVersion(2), keyspaces, ..ring() };
+    let ring = Record { ring_version: RingVersion(2), keyspaces, ..ring() };
     bench.step(Event::Fact(Fact::RingAdopted(Arc::new(ring))));
     assert_discards_first(&bench, "k");
     assert!(matches!(bench.disk.asked.back(), Some(DiskRequest::DropTrees { .. })));
@@ -85,7 +85,7 @@ fn drop_hints(bench: &mut Bench, name: &str) {
         from: hints,
         to: Address { role: Role::Replica, ..hints },
         op: OpId { generation: 4, seq: 99 },
-        step: bench.ring.step,
+        ring_version: bench.ring.ring_version,
         deadline: FAR_DEADLINE,
         body: Body::Sync(SyncRequest::DropHints { trees }),
     }));

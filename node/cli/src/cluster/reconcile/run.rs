@@ -361,10 +361,10 @@ fn require<'a>(
 
 /// Waits until the ring has settled, and returns its version. Without a terminal, logs the progress.
 async fn wait(client: &Client, from: &Ring) -> Result<u64, Failure> {
-    let step = Cell::new(from.step());
+    let ring_version = Cell::new(from.step());
     let logged = Cell::new(None::<Instant>);
     let left = |ring: &Ring| {
-        step.set(ring.step());
+        ring_version.set(ring.step());
         let left = (!ring.is_settled()).then(|| ring.moving())?;
         if !std::io::stderr().is_terminal() && logged.get().is_none_or(|at| at.elapsed() > PROGRESS_INTERVAL)
         {
@@ -374,5 +374,5 @@ async fn wait(client: &Client, from: &Ring) -> Result<u64, Failure> {
         Some(left)
     };
     rebalance::wait(client, from.step(), from.moving(), left).await?;
-    Ok(step.get())
+    Ok(ring_version.get())
 }

@@ -58,7 +58,7 @@ impl ClusterOverview {
         let keyspaces = record.keyspaces.iter().map(|one| keyspace(one, record, &survey, meter));
         Some(json!({
             "name": record.cluster_name,
-            "ring_version": record.step.0,
+            "ring_version": record.ring_version.0,
             "partitions": record.partitions,
             "health": survey.partitions,
             "arcs": letters(&survey.arcs),

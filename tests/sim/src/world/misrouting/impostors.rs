@@ -19,7 +19,7 @@ const OUTSIDER: Member = Member { node: NodeId([0xff; 16]), folder: DirectoryId(
 impl World {
     /// Sends node `n` a forged ring record, or the probe of a clone.
     pub(super) fn impersonate(&mut self, n: usize, rng: &mut SimRng) {
-        if self.nodes[n].step == RingVersion(0) || self.nodes[n].is_stale {
+        if self.nodes[n].ring_version == RingVersion(0) || self.nodes[n].is_stale {
             return;
         }
         let cloned = rng.index(self.nodes.len());
@@ -29,7 +29,7 @@ impl World {
             self.post_gossip(
                 OUTSIDER.node,
                 n,
-                record.step,
+                record.ring_version,
                 Gossip::PushRing { records: vec![record.encode()] },
             );
         } else {
@@ -50,20 +50,20 @@ impl World {
         let mut record = Record::clone(&self.oracle.newest);
         let name = NodeName::new("outsider").expect("a valid name");
         record.roster.push(RosterEntry { member: OUTSIDER, name, ..self.nodes[0].entry.clone() });
-        let step = record.step.next();
+        let ring_version = record.ring_version.next();
         let prev = self.oracle.newest.hash();
-        let record = Record { step, prev, voters: vec![OUTSIDER], mac_keys: vec![[0; 32]], ..record };
+        let record = Record { ring_version, prev, voters: vec![OUTSIDER], mac_keys: vec![[0; 32]], ..record };
         record.check().expect("only the secret is wrong");
         record
     }
 
-    fn post_gossip(&mut self, sender: NodeId, n: usize, step: RingVersion, gossip: Gossip) {
+    fn post_gossip(&mut self, sender: NodeId, n: usize, ring_version: RingVersion, gossip: Gossip) {
         let address = |node| Address { node, role: Role::Membership, slot: 0 };
         let envelope = Envelope {
             from: address(sender),
             to: address(self.nodes[n].id()),
             op: OpId { generation: IMPOSTOR_GENERATION, seq: 1 },
-            step,
+            ring_version,
             deadline: self.nodes[n].tick(self.schedule.now() + SECOND),
             body: Body::Gossip(gossip),
         };

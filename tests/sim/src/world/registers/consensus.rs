@@ -111,7 +111,7 @@ impl World {
 
     fn observe_asked(&mut self, n: usize, envelope: &Envelope, request: &RegisterRequest) {
         let Some(slot) = self.oracle.find_slot(request.place.keyspace, &request.key) else { return };
-        let epoch = envelope.step;
+        let epoch = envelope.ring_version;
         let gc_generation = request.place.gc_generation;
         let vote = |subject| Asked::Vote(Phase { slot, subject, epoch, gc_generation });
         let asked = match &request.action {

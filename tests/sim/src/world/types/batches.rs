@@ -140,12 +140,12 @@ impl World {
         }
         let ReplicaRequest::ApplyCommands(apply) = request else { return };
         for commands in requests_of(apply) {
-            self.observe_batched(n, slot, envelope.step, commands);
+            self.observe_batched(n, slot, envelope.ring_version, commands);
         }
         let receiver = self.receiver(n, slot);
         let at = self.now();
         let op = envelope.op;
-        let epoch = envelope.step;
+        let epoch = envelope.ring_version;
         let deadline = envelope.deadline;
         let request = (**apply).clone();
         let batch = ReceivedBatch { node: n, slot, receiver, at, deadline, op, epoch, request };

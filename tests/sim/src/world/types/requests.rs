@@ -157,8 +157,12 @@ impl World {
         );
         if let Some(write) = write.filter(|write| self.oracle.writes[*write].outcome == WriteOutcome::Open) {
             let level = operation.intent.write_level.unwrap_or(self.oracle.slots[slot].write);
-            let ExecuteReply { replicas, durable, fallbacks, step, .. } = *reply;
-            self.acknowledge(write, level, &PutReceipt { replicas, durable, fallbacks, step, level });
+            let ExecuteReply { replicas, durable, fallbacks, ring_version, .. } = *reply;
+            self.acknowledge(
+                write,
+                level,
+                &PutReceipt { replicas, durable, fallbacks, step: ring_version, level },
+            );
         }
         if reply.replies.contains(&Reply::Skipped) {
             self.coverage.sometimes(Situation::RequirementFailed);
@@ -181,7 +185,7 @@ impl World {
             known.strict || (reply.fallbacks == 0 && request.commands.iter().all(Command::is_read));
         let must_see = if is_exact { operation.must_see.as_slice() } else { &[] };
         if let Some(execution) = &request.execution {
-            let record = oracle.rings.at(reply.step);
+            let record = oracle.rings.at(reply.ring_version);
             if record.and_then(|it| it.epoch(known.keyspace, known.partition())) > Some(execution.epoch) {
                 self.coverage.sometimes(Situation::StateResent);
             }

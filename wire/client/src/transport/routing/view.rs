@@ -30,7 +30,7 @@ impl View {
             Some(before) if before.reply.record == reply.record => before.record.clone(),
             Some(_) | None => Record::decode(&reply.record)?,
         };
-        if before.is_some_and(|before| before.record.step > record.step) {
+        if before.is_some_and(|before| before.record.ring_version > record.ring_version) {
             return Ok(None);
         }
         if let Some(before) = before {

@@ -54,7 +54,7 @@ fn after(changes: &[Change]) -> Record {
         mac_key: [5; 32],
     };
     [create_logs()].iter().chain(changes).fold(Record::genesis(spec).unwrap(), |record, change| {
-        let next = record.next(ChangeId(record.step.0), change).unwrap().unwrap();
+        let next = record.next(ChangeId(record.ring_version.0), change).unwrap().unwrap();
         assert!(next.follows(&record));
         assert_eq!(Record::decode(&next.encode()).as_ref(), Ok(&next));
         next

@@ -63,8 +63,8 @@ impl Record {
         if turns.is_empty() {
             return None;
         }
-        let step = self.step.next();
-        let mut next = Record { step, prev: self.hash(), since: step, ..self.clone() };
+        let ring_version = self.ring_version.next();
+        let mut next = Record { ring_version, prev: self.hash(), since: ring_version, ..self.clone() };
         for entry in &mut next.roster {
             let turn = turns.iter().find(|(node, _)| *node == entry.member.node);
             entry.state = turn.map_or(entry.state, |(_, state)| *state);

@@ -139,8 +139,8 @@ impl Record {
         if gone.is_empty() {
             return None;
         }
-        let step = self.step.next();
-        let mut next = Record { step, prev: self.hash(), since: step, ..self.clone() };
+        let ring_version = self.ring_version.next();
+        let mut next = Record { ring_version, prev: self.hash(), since: ring_version, ..self.clone() };
         next.remove_permanently(gone);
         next.voters = super::voters::elect(&next.voters, &next.roster);
         Some(next)

@@ -77,7 +77,7 @@ impl Record {
         let profile = setting.transitional(id, &self.roster);
         if let Some(keyspace) = self.keyspaces.iter_mut().find(|keyspace| keyspace.id == id) {
             let previous = core::mem::replace(&mut keyspace.replicas, profile.clone());
-            self.placement.copy_table(&self.placement.clone(), &previous, &profile, self.step);
+            self.placement.copy_table(&self.placement.clone(), &previous, &profile, self.ring_version);
         }
         profile
     }
@@ -92,12 +92,12 @@ impl Record {
                 let profiles = core::slice::from_ref(profile);
                 let before = Some(&self.placement);
                 (
-                    Placement::compute(self.step, self.partitions, profiles, &self.roster, before)?,
+                    Placement::compute(self.ring_version, self.partitions, profiles, &self.roster, before)?,
                     profile.clone(),
                 )
             }
         };
-        target.copy_table(&source, &table, profile, self.step);
+        target.copy_table(&source, &table, profile, self.ring_version);
         self.target = Some(target);
         Ok(())
     }
@@ -110,8 +110,8 @@ impl Record {
         for moving in source.profiles() {
             let setting = moving.setting();
             if profiles.contains(&setting) && !self.placement.has(&setting) {
-                self.placement.copy_table(&source, moving, &setting, self.step);
-                target.copy_table(&source, moving, &setting, self.step);
+                self.placement.copy_table(&source, moving, &setting, self.ring_version);
+                target.copy_table(&source, moving, &setting, self.ring_version);
             }
         }
     }
@@ -127,7 +127,7 @@ impl Record {
         let reached = self.placement.clone();
         for keyspace in self.keyspaces.iter_mut().filter(|keyspace| keyspace.replicas.is_transitional()) {
             let setting = keyspace.replicas.setting();
-            self.placement.copy_table(&reached, &keyspace.replicas, &setting, self.step);
+            self.placement.copy_table(&reached, &keyspace.replicas, &setting, self.ring_version);
             keyspace.replicas = setting;
         }
         self.placement.retain_tables(|profile| !profile.is_transitional());
@@ -136,10 +136,10 @@ impl Record {
 
 impl Placement {
     /// Gives all tables of one setting the same rows: those of the shared table if there is one.
-    pub(in crate::ring) fn align_transitional_tables(&mut self, step: RingVersion) {
+    pub(in crate::ring) fn align_transitional_tables(&mut self, ring_version: RingVersion) {
         let source = self.clone();
         for (profile, model) in source.transitional_tables() {
-            self.copy_table(&source, model, profile, step);
+            self.copy_table(&source, model, profile, ring_version);
         }
     }
 

@@ -43,7 +43,7 @@ fn alter(name: &str, properties: Properties) -> Change {
 }
 
 fn made(record: &Record, change: &Change) -> Record {
-    let next = record.next(ChangeId(record.step.0), change).unwrap().unwrap();
+    let next = record.next(ChangeId(record.ring_version.0), change).unwrap().unwrap();
     assert!(next.follows(record) && !record.follows(&next));
     assert_eq!(Record::decode(&next.encode()), Ok(next.clone()));
     next
@@ -192,13 +192,13 @@ fn restoring_lost_votes_starts_a_new_reign() {
         record.next(ChangeId(1), &change)
     };
     let next = restore(&members, &[]).unwrap().unwrap();
-    assert_eq!((next.step, &next.voters), (RingVersion(1_000_000_000), &members));
+    assert_eq!((next.ring_version, &next.voters), (RingVersion(1_000_000_000), &members));
     let further = made(&record, &create("x", Properties::default()));
     assert!(
         next.follows(&further) && !further.follows(&next),
         "the new reign outranks later records of the old one"
     );
-    assert_eq!(made(&next, &create("x", Properties::default())).step, RingVersion(1_000_000_001));
+    assert_eq!(made(&next, &create("x", Properties::default())).ring_version, RingVersion(1_000_000_001));
     let gone = members.pop().unwrap().node;
     assert_eq!(restore(&members, &[]), Err(ChangeError::SomeAway));
     assert_eq!(

@@ -100,7 +100,7 @@ impl Record {
         }
         let voters = elect_among(&self.voters, &self.roster, vote_status);
         (serving_voters(&voters) > current).then(|| Record {
-            step: self.step.next(),
+            ring_version: self.ring_version.next(),
             prev: self.hash(),
             voters,
             ..self.clone()

@@ -55,7 +55,7 @@ fn after(changes: &[Change]) -> Record {
         mac_key: [5; 32],
     };
     changes.iter().fold(Record::genesis(spec).unwrap(), |record, change| {
-        let next = record.next(ChangeId(record.step.0), change).unwrap().unwrap();
+        let next = record.next(ChangeId(record.ring_version.0), change).unwrap().unwrap();
         assert_eq!(Record::decode(&next.encode()), Ok(next.clone()));
         next
     })

@@ -48,17 +48,17 @@ impl Placement {
         other.tables.iter().for_each(|table| self.insert_table(other, table.clone()));
     }
 
-    /// Sets the table of `profile` to the rows that `other` has for `source`, with the epoch `step`. The
+    /// Sets the table of `profile` to the rows that `other` has for `source`, with epoch `version`. The
     /// members of these rows must all be in this placement.
     pub(in crate::ring) fn copy_table(
         &mut self,
         other: &Placement,
         source: &Replicas,
         profile: &Replicas,
-        step: RingVersion,
+        version: RingVersion,
     ) {
         if let Some(table) = other.table(source) {
-            let epochs = alloc::vec![step; table.epochs.len()];
+            let epochs = alloc::vec![version; table.epochs.len()];
             self.insert_table(other, Table { profile: profile.clone(), epochs, ..table.clone() });
         }
     }
@@ -80,10 +80,10 @@ impl Placement {
         self.tables.retain(|table| is_kept(&table.profile));
     }
 
-    /// Keeps the tables of `profiles`, drops all others, and computes the missing ones with the epoch `step`.
+    /// Keeps the tables of `profiles`, drops all others, and computes the missing ones with epoch `version`.
     pub(in crate::ring) fn with_profiles(
         mut self,
-        step: RingVersion,
+        version: RingVersion,
         partitions: u16,
         profiles: &[Replicas],
         roster: &[RosterEntry],
@@ -93,7 +93,7 @@ impl Placement {
         if unplaced.is_empty() {
             return Ok(self);
         }
-        let theirs = Placement::compute(step, partitions, &unplaced, roster, None)?;
+        let theirs = Placement::compute(version, partitions, &unplaced, roster, None)?;
         let serving = roster.iter().filter(|entry| entry.state == MemberState::Serving).cloned();
         let mut all = self.with_members(&serving.collect::<Vec<_>>())?;
         all.take_tables(&theirs);
@@ -105,13 +105,13 @@ impl Placement {
         self.tables.iter().map(|table| &table.profile)
     }
 
-    /// Replaces a partition's replica set, and sets its epoch to `step`.
+    /// Replaces a partition's replica set, and sets its epoch to `version`.
     pub(in crate::ring) fn set_row(
         &mut self,
         profile: &Replicas,
         partition: PartitionId,
         row: &[Member],
-        step: RingVersion,
+        version: RingVersion,
     ) {
         let mut indices: Vec<u16> = row.iter().filter_map(|member| self.index(&member.node)).collect();
         let at = usize::from(partition.0);
@@ -122,19 +122,19 @@ impl Placement {
         if let Some(row) = table.rows.get_mut(at * width..(at + 1) * width) {
             row.copy_from_slice(&indices);
         }
-        self.set_epoch(profile, partition, step);
+        self.set_epoch(profile, partition, version);
     }
 
-    /// Sets a row's epoch to `step`. Needed whenever a move starts or ends, since that changes the quorums.
+    /// Sets a row's epoch to `version`. Needed when a move starts or ends, since that changes the quorums.
     pub(in crate::ring) fn set_epoch(
         &mut self,
         profile: &Replicas,
         partition: PartitionId,
-        step: RingVersion,
+        version: RingVersion,
     ) {
         let table = self.tables.iter_mut().find(|table| table.profile == *profile);
         if let Some(epoch) = table.and_then(|table| table.epochs.get_mut(usize::from(partition.0))) {
-            *epoch = step;
+            *epoch = version;
         }
     }
 

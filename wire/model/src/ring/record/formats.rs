@@ -49,7 +49,7 @@ enum Side {
 struct RecordOfFormat1 {
     cluster: ClusterId,
     cluster_name: String,
-    step: RingVersion,
+    ring_version: RingVersion,
     prev: [u8; 32],
     kind: Kind,
     roster: Vec<RosterEntry>,
@@ -82,7 +82,7 @@ struct KeyspaceOfFormat1 {
 impl Record {
     /// Encodes the record: a format byte, then the content in postcard.
     pub fn encode(&self) -> Bytes {
-        if self.step == RingVersion(1) {
+        if self.ring_version == RingVersion(1) {
             self.encode_as_genesis()
         } else if !self.linearizable.is_empty() {
             encode(FORMAT_WITH_MODES, &(self, &self.access, &self.linearizable))
@@ -107,14 +107,14 @@ impl Record {
             },
             Some((&FORMAT_PLAIN, content)) => decode(content)?,
             Some((&FORMAT_WITH_ACCESS, content)) => match decode::<(Record, AccessList)>(content)? {
-                (record, access) if access.is_empty() || record.step == RingVersion(1) => {
+                (record, access) if access.is_empty() || record.ring_version == RingVersion(1) => {
                     return Err(BadRecord::Malformed);
                 }
                 (record, access) => Record { access, ..record },
             },
             Some((&FORMAT_WITH_MODES, content)) => {
                 let (record, access, linearizable): (Record, _, BTreeSet<_>) = decode(content)?;
-                if linearizable.is_empty() || record.step == RingVersion(1) {
+                if linearizable.is_empty() || record.ring_version == RingVersion(1) {
                     return Err(BadRecord::Malformed);
                 }
                 Record { access, linearizable, ..record }
@@ -146,8 +146,8 @@ impl From<&Record> for RecordOfFormat1 {
         RecordOfFormat1 {
             cluster: record.cluster,
             cluster_name: record.cluster_name.clone(),
-            step: RingVersion(1),
-            prev: if record.step == RingVersion(1) { record.prev } else { [0; 32] },
+            ring_version: RingVersion(1),
+            prev: if record.ring_version == RingVersion(1) { record.prev } else { [0; 32] },
             kind: Kind::Genesis,
             roster: record.roster.clone(),
             voters: record.voters.clone(),
@@ -170,7 +170,7 @@ impl From<RecordOfFormat1> for Record {
         Record {
             cluster: first.cluster,
             cluster_name: first.cluster_name,
-            step: first.step,
+            ring_version: first.ring_version,
             prev: first.prev,
             since: first.intro,
             roster: first.roster,

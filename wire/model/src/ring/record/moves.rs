@@ -118,8 +118,9 @@ impl Record {
     pub(in crate::ring) fn compute_target(&mut self) -> Result<(), PlacementError> {
         let profiles: Vec<Replicas> = self.placement.profiles().cloned().collect();
         let before = Some(&self.placement);
-        let mut target = Placement::compute(self.step, self.partitions, &profiles, &self.roster, before)?;
-        target.align_transitional_tables(self.step);
+        let mut target =
+            Placement::compute(self.ring_version, self.partitions, &profiles, &self.roster, before)?;
+        target.align_transitional_tables(self.ring_version);
         self.placement = self.placement.clone().with_members(&self.roster)?;
         self.target = Some(target);
         self.adopt_target_if_reached();
@@ -138,8 +139,8 @@ impl Record {
         is_up: impl Fn(&NodeId) -> bool,
     ) -> Option<Record> {
         let target = self.target.as_ref()?;
-        let step = self.step.next();
-        let mut next = Record { step, moves: Vec::new(), ..self.clone() };
+        let ring_version = self.ring_version.next();
+        let mut next = Record { ring_version, moves: Vec::new(), ..self.clone() };
         let mut ended: BTreeSet<ReplicaSetId> = BTreeSet::new();
         for one in &self.moves {
             let wanted: Vec<Member> = target.replicas(&one.profile, one.partition).collect();
@@ -151,11 +152,11 @@ impl Record {
                 }
                 MoveProgress::Complete if is_wanted => {
                     let row: Vec<Member> = self.placement.replicas(&one.profile, one.partition).collect();
-                    next.placement.set_row(&one.profile, one.partition, &one.after(&row), step);
+                    next.placement.set_row(&one.profile, one.partition, &one.after(&row), ring_version);
                     ended.insert(one.row());
                 }
                 MoveProgress::InFlight | MoveProgress::Complete | MoveProgress::Failed => {
-                    next.placement.set_epoch(&one.profile, one.partition, step);
+                    next.placement.set_epoch(&one.profile, one.partition, ring_version);
                     ended.insert(one.row());
                 }
             }
@@ -198,7 +199,7 @@ impl Record {
             if let Some(joins) = one.joins {
                 *taking.entry(joins).or_default() += 1;
             }
-            self.placement.set_epoch(&one.profile, one.partition, self.step);
+            self.placement.set_epoch(&one.profile, one.partition, self.ring_version);
             self.moves.push(one);
         }
         self.moves.sort_by_key(Move::row);

@@ -37,7 +37,7 @@ fn genesis() -> Record {
 #[test]
 fn genesis_places_the_default_keyspace_on_all_members() {
     let record = genesis();
-    assert_eq!((record.step, record.since, record.voters.len()), (RingVersion(1), RingVersion(1), 3));
+    assert_eq!((record.ring_version, record.since, record.voters.len()), (RingVersion(1), RingVersion(1), 3));
     let keyspace = record.keyspace(&KeyspaceName::default()).unwrap();
     assert_eq!(keyspace, record.keyspace_by_id(KeyspaceId(1)).unwrap());
     assert_eq!((keyspace.read, keyspace.write), (Level::Quorum, Level::Quorum));
@@ -122,7 +122,7 @@ fn set_moves(record: &mut Record, moves: &[Move]) {
 
 /// A modified successor of `record`. Some invalid states cannot be expressed in the format of the genesis.
 fn later(record: &Record, invalidate: impl Fn(&mut Record)) -> Record {
-    let mut later = Record { step: RingVersion(2), prev: record.hash(), ..record.clone() };
+    let mut later = Record { ring_version: RingVersion(2), prev: record.hash(), ..record.clone() };
     invalidate(&mut later);
     later
 }
@@ -158,10 +158,10 @@ fn violations() -> Vec<(&'static str, Violation)> {
     let unknown = Member { node: NodeId([8; 16]), folder: DirectoryId([8; 16]) };
     let other_directory = |record: &mut Record| record.roster[0].member.folder = DirectoryId([0; 16]);
     vec![
-        ("previous hash", Box::new(|r| r.step = RingVersion(2))),
+        ("previous hash", Box::new(|r| r.ring_version = RingVersion(2))),
         (
             "last-change version",
-            Box::new(|r| (r.step, r.prev, r.since) = (RingVersion(2), [1; 32], RingVersion(3))),
+            Box::new(|r| (r.ring_version, r.prev, r.since) = (RingVersion(2), [1; 32], RingVersion(3))),
         ),
         ("too many changes", Box::new(|r| *r = later(r, |r| r.changes = vec![ChangeId(1); CHANGES_MAX + 1]))),
         ("previous hash", Box::new(|r| r.prev = [1; 32])),

@@ -29,10 +29,10 @@ impl Record {
     }
 
     fn check_header(&self) -> Result<(), &'static str> {
-        if (self.step == RingVersion(1)) != (self.prev == [0; 32]) {
+        if (self.ring_version == RingVersion(1)) != (self.prev == [0; 32]) {
             return Err("has a previous hash that contradicts its version");
         }
-        if !(RingVersion(1)..=self.step).contains(&self.since) {
+        if !(RingVersion(1)..=self.ring_version).contains(&self.since) {
             return Err("has a last-change version that is out of range");
         }
         if self.changes.len() > CHANGES_MAX {
@@ -103,7 +103,7 @@ impl Record {
             return Err("has a keyspace ID above the highest assigned");
         }
         for keyspace in &self.keyspaces {
-            if !(RingVersion(1)..=self.step).contains(&keyspace.since) {
+            if !(RingVersion(1)..=self.ring_version).contains(&keyspace.since) {
                 return Err("has a keyspace whose version is out of range");
             }
             let sorted = match &keyspace.replicas {
