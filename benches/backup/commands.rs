@@ -1,6 +1,6 @@
 //! Runs the command line against the cluster, and measures its time and peak memory.
 
-use crate::servers::Servers;
+use anser_benches::servers::Servers;
 use std::fs;
 use std::io::{BufWriter, Write};
 use std::path::Path;
@@ -56,7 +56,8 @@ pub fn fill(servers: &Servers, keys: u64) -> JoinHandle<()> {
 pub fn write_rows(out: impl Write, keys: u64) {
     let mut out = BufWriter::new(out);
     for n in 0..keys {
-        writeln!(out, r#"{{"key":"{}","value":"{}"}}"#, crate::load::key(n), crate::value(n)).unwrap();
+        writeln!(out, r#"{{"key":"{}","value":"{}"}}"#, anser_benches::load::key(n), crate::value(n))
+            .unwrap();
     }
     out.flush().unwrap();
 }

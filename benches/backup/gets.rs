@@ -1,6 +1,6 @@
 //! Individual gets: their throughput in a closed loop, and their latency at a fixed rate.
 
-use crate::load;
+use anser_benches::load;
 use anser_client::{Client, KeyspaceHandle, Level};
 use hdrhistogram::Histogram;
 use std::time::Duration;

@@ -1,29 +1,17 @@
 //! Measures `anser scan`, `backup` and `restore` on three local node processes, as ratios within one run.
 //!
-//! Run with `cargo bench --bench backup`. Targets are printed next to the results but not enforced.
+//! Run with `cargo measure backup`. Targets are printed next to the results but not enforced.
 //! `benches/README.md` describes the method.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "benchmarks may panic, like tests")]
 
 mod commands;
-#[expect(dead_code, reason = "CPU time only shows when the servers are idle")]
-#[path = "../loopback/cpu.rs"]
-mod cpu;
 mod gets;
-#[expect(dead_code, reason = "this benchmark has its own values")]
-#[path = "../loopback/load.rs"]
-mod load;
-#[path = "../mode/mod.rs"]
-mod mode;
-#[expect(dead_code, reason = "only the loopback benchmark counts syncs")]
-#[path = "../loopback/servers.rs"]
-mod servers;
 
+use anser_benches::mode::Mode;
+use anser_benches::servers::Servers;
 use anser_client::Client;
 use commands::Finished;
 use gets::Gets;
 use hdrhistogram::Histogram;
-use mode::Mode;
-use servers::Servers;
 use std::fs::{self, File};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::process::Stdio;

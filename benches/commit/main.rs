@@ -1,23 +1,18 @@
 //! Benchmarks group commit against a baseline: appending the same bytes to a file, with one `fdatasync` per
 //! group.
 //!
-//! Run with `cargo bench --bench commit`. The two alternate on one file system, so their ratio is meaningful
+//! Run with `cargo measure commit`. The two alternate on one file system, so their ratio is meaningful
 //! on a noisy machine. Actors and quorums are not involved: each group is submitted in one call. The loopback
 //! benchmark shows how groups form under load.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "benchmarks may panic, like tests")]
 
-#[path = "../commit_log/mod.rs"]
-mod commit_log;
-#[path = "../mode/mod.rs"]
-mod mode;
-
+use anser_benches::commit_log;
+use anser_benches::mode::Mode;
 use anser_machine::{DiskClient, DiskRequest, Feedback, LogRecord, Lsn, Superseded, Version};
 use anser_model::ring::KeyPosition;
 use anser_model::{Hlc, InstanceId, Key, KeyState, KeyspaceId, NodeId, PartitionId, RequestId};
 use anser_node::disk::{Disk, DiskConfig, DiskHandle, FeedbackSink};
 use anser_storage::{StoreKey, record};
 use bytes::Bytes;
-use mode::Mode;
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;

@@ -77,7 +77,7 @@ impl AnserStore {
         let sled_bytes = cache_bytes / 3;
         let config = DiskConfig {
             cache_bytes: sled_bytes as u64,
-            commit_log: crate::commit_log::selected(),
+            commit_log: anser_benches::commit_log::selected(),
             ..DiskConfig::new(NodeId([7; 16]), 1)
         };
         let disk = Disk::open(dir, &config, sink).unwrap().disk;

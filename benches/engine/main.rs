@@ -1,31 +1,26 @@
 //! Benchmarks Anser's storage engine against fjall. The two alternate on one file system, with the same
 //! workload, memtable size and cache size.
 //!
-//! Run with `cargo bench --bench engine`. Compare only ratios within one run (see `benches/README.md`); there
+//! Run with `cargo measure engine`. Compare only ratios within one run (see `benches/README.md`); there
 //! are no pass/fail thresholds. `anser_store.rs` describes which parts of Anser are included.
 //!
 //! Write amplification is the number of bytes that the process writes until background work finishes, divided
 //! by the bytes of keys and states.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "benchmarks may panic, like tests")]
 
 mod anser_store;
 mod baselines;
-#[path = "../commit_log/mod.rs"]
-mod commit_log;
 mod fjall_store;
-#[path = "../mode/mod.rs"]
-mod mode;
 mod report;
 mod store;
 mod workload;
 
+use anser_benches::mode::Mode;
 use anser_storage::StoreKey;
 use anser_store::AnserStore;
 use baselines::{RawFile, RawSled, Tables};
 use bytes::Bytes;
 use fjall_store::FjallStore;
 use hdrhistogram::Histogram;
-use mode::Mode;
 use report::{BytesWritten, Measurement, Row};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;

@@ -1,6 +1,6 @@
 //! Puts and gets through one SDK client, at a quorum of two out of three replicas.
 
-use crate::load::{key, value};
+use anser_benches::load::{key, value};
 use anser_client::{Client, GetOptions, Key, KeyspaceName, Level, PutOptions};
 use std::time::Duration;
 

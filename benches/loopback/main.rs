@@ -1,22 +1,16 @@
 //! Measures CPU time, throughput and latency of puts and gets on three local node processes, through the SDK.
 //!
-//! Run with `cargo bench --bench loopback`. The main figure is the user and system CPU time of all three
+//! Run with `cargo measure loopback`. The main figure is the user and system CPU time of all three
 //! servers per operation, because elapsed time says little about servers that share a machine with the
 //! client. Targets are printed next to the results but not enforced.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "benchmarks may panic, like tests")]
 
 mod anser;
-mod cpu;
-mod load;
-#[path = "../mode/mod.rs"]
-mod mode;
-mod servers;
 
 use anser::Anser;
-use cpu::Cpu;
-use load::Run;
-use mode::Mode;
-use servers::Servers;
+use anser_benches::cpu::Cpu;
+use anser_benches::load::{self, Run};
+use anser_benches::mode::Mode;
+use anser_benches::servers::Servers;
 use std::ops::Range;
 use std::time::Duration;
 

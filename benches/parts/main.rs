@@ -1,9 +1,8 @@
 //! Microbenchmarks without sockets, threads or disks: codec, versions, placement, memtable, and a quorum
 //! round through the state machines.
 //!
-//! Run one group with `cargo bench --bench parts -- codec`. `cargo test --benches` runs each case once. There
+//! Run one group with `cargo measure parts -- codec`. `cargo test-benches` runs each case once. There
 //! are no pass/fail thresholds: results vary with machine load, so compare only within one run.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "benchmarks may panic, like tests")]
 
 mod codec;
 mod memtable;

@@ -1,11 +1,11 @@
 //! A common interface to the servers and clients of the compared available stores.
 
-use crate::cpu::Cpu;
 use crate::dynomite::{Dynomite, DynomiteClient};
-use crate::load::key;
 use crate::redis::{self, Redis, RedisClient};
 use crate::resp::Connection;
-use crate::servers::Servers;
+use anser_benches::cpu::Cpu;
+use anser_benches::load::key;
+use anser_benches::servers::Servers;
 use anser_client::{KeyspaceHandle, Level};
 use bytes::Bytes;
 

@@ -3,11 +3,11 @@
 //! With `DC_SAFE_QUORUM`, a put succeeds once two of the three Redis servers have it, and a get once two
 //! agree. This matches Anser's consistency level 2. Traffic between the nodes is not encrypted.
 
-use crate::load::key;
 use crate::program::{self, ChildProcess};
 use crate::redis::{connect, server, stored, until};
 use crate::resp::{Connection, Reply};
-use crate::servers::free_ports;
+use anser_benches::load::key;
+use anser_benches::servers::free_ports;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 

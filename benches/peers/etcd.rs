@@ -4,10 +4,10 @@
 //! leader, which saves etcd the forwarding.
 
 use crate::grpc::{Channel, field};
-use crate::load::{key, value};
 use crate::program::{self, ChildProcess};
 use crate::redis::until;
-use crate::servers::{NODES, free_ports};
+use anser_benches::load::{key, value};
+use anser_benches::servers::{NODES, free_ports};
 use std::cell::{Cell, RefCell};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -72,7 +72,7 @@ impl Etcd {
     /// Kills the leader with SIGKILL. Later requests go to another member.
     pub async fn kill_leader(&self) {
         let (leader, _) = leader(&self.members).await;
-        crate::servers::kill(self.members[leader].0.pid());
+        anser_benches::servers::kill(self.members[leader].0.pid());
         self.target.set((leader + 1) % self.members.len());
         self.has_lost_leader.set(true);
     }

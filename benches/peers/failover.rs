@@ -5,9 +5,10 @@
 
 use crate::etcd::Etcd;
 use crate::linearizable::Linearizable;
-use crate::servers::NODES;
 use crate::store::Store;
-use crate::{LINEARIZABLE_OUTSTANDING as OUTSTANDING, REPLY_TIMEOUT, load};
+use crate::{LINEARIZABLE_OUTSTANDING as OUTSTANDING, REPLY_TIMEOUT};
+use anser_benches::load;
+use anser_benches::servers::NODES;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;

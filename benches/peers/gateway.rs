@@ -4,10 +4,10 @@
 //! `redis-benchmark` connects to one node, so each round uses the next one. It exits at an error reply.
 
 use crate::cluster::Cluster;
-use crate::cpu::{self, Cpu};
 use crate::program;
-use crate::servers::Servers;
 use crate::table::{self, Measurement};
+use anser_benches::cpu::{self, Cpu};
+use anser_benches::servers::Servers;
 use std::path::PathBuf;
 use std::process::Command;
 

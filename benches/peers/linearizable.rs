@@ -1,7 +1,7 @@
 //! Puts and gets in a linearizable keyspace, through one SDK client with its default routing and retries.
 
-use crate::load::{key, value};
-use crate::servers::Servers;
+use anser_benches::load::{key, value};
+use anser_benches::servers::Servers;
 use anser_client::KeyspaceHandle;
 
 const KEYSPACE: &str = "registers";

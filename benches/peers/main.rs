@@ -1,17 +1,14 @@
 //! Compares Anser with other stores by running the same workloads on each in turn, on this machine: an
 //! available keyspace with Redis and Dynomite, and a linearizable keyspace with etcd.
 //!
-//! Run with `cargo bench --bench peers`, optionally with the filter `available` or the name of one of its
+//! Run with `cargo measure peers`, optionally with the filter `available` or the name of one of its
 //! rows, `linearizable`, `throughput`, `failover`, `gateway`, `strings`, `collections` or `overload`. Each
 //! store has three servers that sync their logs before replying, and acknowledges a put once two servers have
 //! it. Compare only ratios within one run; targets are printed but not enforced. `benches/README.md` lists
 //! the differences between the stores.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "benchmarks may panic, like tests")]
 
 mod available;
 mod cluster;
-#[path = "../loopback/cpu.rs"]
-mod cpu;
 mod dynomite;
 mod etcd;
 mod failover;
@@ -19,27 +16,17 @@ mod gateway;
 mod grpc;
 mod ledger;
 mod linearizable;
-#[path = "../loopback/load.rs"]
-mod load;
-mod memory;
-#[expect(dead_code, reason = "a note for each skipped comparison would clutter the tables")]
-#[path = "../mode/mod.rs"]
-mod mode;
 mod overload;
 mod program;
 mod redis;
 mod resp;
-#[expect(dead_code, reason = "only the loopback benchmark counts syncs")]
-#[path = "../loopback/servers.rs"]
-mod servers;
 mod store;
 mod table;
-#[path = "../../node/cli/src/data/bench/zipfian.rs"]
-mod zipfian;
 
-use cpu::Cpu;
+use anser_benches::cpu::{self, Cpu};
+use anser_benches::load;
+use anser_benches::mode::Mode;
 use failover::Schedule;
-use mode::Mode;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};

@@ -7,7 +7,7 @@
 
 use crate::program::{self, ChildProcess};
 use crate::resp::{Connection, Reply};
-use crate::servers::free_ports;
+use anser_benches::servers::free_ports;
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::net::{Ipv4Addr, SocketAddr};

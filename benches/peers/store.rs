@@ -1,8 +1,8 @@
 //! A common interface to the compared linearizable stores, each with its servers and client.
 
-use crate::cpu::Cpu;
 use crate::etcd::Etcd;
 use crate::linearizable::Linearizable;
+use anser_benches::cpu::Cpu;
 
 /// A running store, whose servers are stopped on drop.
 pub enum Store {

@@ -19,8 +19,6 @@ use tempfile::TempDir;
 /// The nodes of each site.
 pub const SITES: [Range<usize>; 2] = [0..3, 3..6];
 pub const NODES: Range<usize> = 0..6;
-/// The environment variable that selects another binary, for comparing builds.
-const ANSER_VARIABLE: &str = "BENCH_ANSER";
 const QUIC_PORT: u16 = 7400;
 const HTTP_PORT: u16 = 7401;
 const HTTP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -195,10 +193,7 @@ impl Cluster {
     }
 
     fn command(&self, arguments: &str) -> Command {
-        let program =
-            std::env::var(ANSER_VARIABLE).unwrap_or_else(|_| env!("CARGO_BIN_EXE_anser").to_owned());
-        // A relative path would be resolved in the cluster's directory.
-        let mut command = Command::new(fs::canonicalize(&program).unwrap_or_else(|_| program.into()));
+        let mut command = anser_benches::servers::binary();
         command.args(arguments.split(' ')).current_dir(self.dir.path()).stdin(Stdio::null());
         command.env("ANSER_PROFILE", "operator.toml");
         command

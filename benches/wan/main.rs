@@ -1,20 +1,17 @@
 //! Measures replication between two data centres of three real nodes, over a long and narrow link.
 //!
-//! Run with `cargo bench --bench wan`, or one scenario with `cargo bench --bench wan -- catch_up`. It needs
+//! Run with `cargo measure wan`, or one scenario with `cargo measure wan -- catch_up`. It needs
 //! root, `unshare`, `ip` and `/dev/net/tun`, and is skipped without them. No packet leaves its namespaces.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "benchmarks may panic, like tests")]
 
 mod cluster;
 mod ledger;
 mod link;
 mod load;
-#[path = "../mode/mod.rs"]
-mod mode;
 mod namespace;
 mod scenarios;
 
+use anser_benches::mode::Mode;
 use cluster::{Cluster, NODES, SITES};
-use mode::Mode;
 use scenarios::{Run, Sizes};
 use std::time::Duration;
 

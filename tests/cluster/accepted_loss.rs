@@ -1,9 +1,9 @@
 //! Permanent data loss: `cluster accept-loss` reports what remains, and the cluster resumes once an operator
 //! accepts the loss.
 
-use crate::harness::{SOON, Setup, TestCluster, block_on, wait_for};
-use crate::ledger::{keyspace, name};
 use anser_client::{Client, GetOptions, KeyspaceName, Level, PutOptions};
+use anser_testkit::ledger::{keyspace, name};
+use anser_testkit::{SOON, Setup, TestCluster, block_on, wait_for};
 use futures_util::future::join_all;
 use serde_json::json;
 use std::fs;

@@ -1,13 +1,13 @@
 //! Revocations and grants, through the command line and on open SDK connections.
 
 use crate::conditional_writes::create_bank;
-use crate::harness::{CommandOutput, SOON, Setup, TestCluster, block_on, wait_for};
-use crate::ledger::{keyspace, name};
 use anser_client::linearizable::Command;
 use anser_client::{Client, ErrorKind, GetError, GetOptions, Profile, PutError, PutOptions};
 use anser_proto::client::{ClientReply, ClientRequest, Outcome};
 use anser_proto::{Body, Role};
 use anser_quic::{ClientEndpoint, Credentials};
+use anser_testkit::ledger::{keyspace, name};
+use anser_testkit::{CommandOutput, SOON, Setup, TestCluster, block_on, wait_for};
 use serde_json::json;
 use std::fs;
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! Certificates that expire, or lose their CA, while they are in use.
 
-use crate::harness::{SOON, Setup, TestCluster, block_on, wait_for};
-use crate::ledger::{keyspace, name};
 use anser_client::{Client, GetError, GetOptions, Profile};
 use anser_quic::{PemPair, create_ca, renew_until};
+use anser_testkit::ledger::{keyspace, name};
+use anser_testkit::{SOON, Setup, TestCluster, block_on, wait_for};
 use std::fs;
 use std::time::{Duration, SystemTime};
 

@@ -1,9 +1,9 @@
 //! Certificate renewal and CA rotation without a restart.
 
-use crate::harness::{SOON, TestCluster, TestNode, block_on, wait_for};
-use crate::ledger::{keyspace, name};
-use crate::standalone::Site;
 use anser_client::{Client, Profile, PutOptions};
+use anser_testkit::ledger::{keyspace, name};
+use anser_testkit::standalone::Site;
+use anser_testkit::{SOON, TestCluster, TestNode, block_on, wait_for};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};

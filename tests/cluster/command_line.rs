@@ -1,6 +1,6 @@
 //! The commands `load`, `bench` and `cluster status`, and the help text of the main commands.
 
-use crate::harness::{ANSER, TestCluster, run};
+use anser_testkit::{TestCluster, binary, run};
 use std::fs;
 use std::process::Command;
 
@@ -139,7 +139,7 @@ fn status(cluster: &TestCluster) {
 #[test]
 fn commands_have_help_with_examples() {
     let output = |words: &[&str]| {
-        let mut command = Command::new(ANSER);
+        let mut command = Command::new(binary());
         command.args(words).env_remove("ANSER_PROFILE");
         run(command, b"")
     };

@@ -1,6 +1,6 @@
 //! The command line on linearizable keyspaces: modes, conditions, revisions, benchmarks and warnings.
 
-use crate::harness::{CommandOutput, SOON, Setup, TestCluster, wait_for};
+use anser_testkit::{CommandOutput, SOON, Setup, TestCluster, wait_for};
 use serde_json::{Value, json};
 use std::fs;
 

@@ -1,7 +1,7 @@
 //! A data centre, zone or weight edited in `node.toml` is reported, and the ring's value stays in effect.
 
-use crate::harness::{SOON, wait_for};
-use crate::standalone::Site;
+use anser_testkit::standalone::Site;
+use anser_testkit::{SOON, wait_for};
 
 #[test]
 fn edited_location_is_reported_and_local_levels_use_the_ring() {

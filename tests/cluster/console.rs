@@ -1,6 +1,6 @@
 //! The operator's console. These checks run within other tests, on the clusters that those have set up.
 
-use crate::harness::{SOON, TestCluster, TestNode, http, http_get, wait_for};
+use anser_testkit::{SOON, TestCluster, TestNode, http, http_get, wait_for};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -2,8 +2,8 @@
 //!
 //! The `outage` scenario of `benches/wan` cuts a real link, and checks availability and convergence.
 
-use crate::harness::{READY_WITHIN, SOON, Setup, TestCluster, wait_for};
-use crate::standalone::Site;
+use anser_testkit::standalone::Site;
+use anser_testkit::{READY_WITHIN, SOON, Setup, TestCluster, wait_for};
 use serde_json::Value;
 
 const ADVISED: &str = "keyspace alter default --read local_quorum --write local_quorum";

@@ -1,6 +1,6 @@
 //! `anser demo` runs its whole scenario without any setup.
 
-use crate::harness::{ANSER, ClusterPermit, run};
+use anser_testkit::{ClusterPermit, binary, run};
 use std::fs;
 use std::process::Command;
 use tempfile::TempDir;
@@ -18,7 +18,7 @@ fn demo_succeeds_and_cleans_up() {
         fs::write(files.join(format!("deep/{i}.txt")), format!("{i} ").repeat(i)).unwrap();
     }
     fs::write(files.join("bytes"), [0xff, 0, 1].repeat(50_000)).unwrap();
-    let mut command = Command::new(ANSER);
+    let mut command = Command::new(binary());
     command.args(["demo", "--json"]).current_dir(&files).env("TMPDIR", &temporary);
     let output = run(command, b"").exits(0);
     let figures = output.json();

@@ -1,8 +1,8 @@
 //! `anser dev`: the documented layout of directories and ports, clean shutdown, no orphaned nodes, and data
 //! that survives a restart.
 
-use crate::harness::{
-    ANSER, SOON, STOP_WITHIN, Setup, Signal, TestCluster, free_port, is_alive, run, signal, wait_for,
+use anser_testkit::{
+    SOON, STOP_WITHIN, Setup, Signal, TestCluster, binary, free_port, is_alive, run, signal, wait_for,
 };
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -66,7 +66,7 @@ fn layout(cluster: &TestCluster, nodes: u16) {
 /// Without `--json`, the output is a table, suggested commands, and `ready` on its own line. `--fresh`
 /// deletes all data.
 fn check_text_output(cluster: &TestCluster) {
-    let mut command = Command::new(ANSER);
+    let mut command = Command::new(binary());
     command.args(["dev", "--fresh", "--port", &cluster.port.to_string(), "--dir"]).arg(&cluster.dir);
     let piped = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut child = piped.spawn().unwrap();

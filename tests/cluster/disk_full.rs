@@ -2,9 +2,9 @@
 //! once space is freed.
 
 use crate::console;
-use crate::harness::commit_log::{CommitLog, FILES, SLED};
-use crate::harness::{READY_WITHIN, Setup, TestCluster, TestNode, block_on, signal, wait_for};
-use crate::ledger::{Load, Plan};
+use anser_testkit::commit_log::{CommitLog, FILES, SLED};
+use anser_testkit::ledger::{Load, Plan};
+use anser_testkit::{READY_WITHIN, Setup, TestCluster, TestNode, block_on, signal, wait_for};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::process::{Pid, Resource, Rlimit, Signal, prlimit};
 use std::fs::{self, File};

@@ -1,7 +1,7 @@
 //! A node's process environment: unrelated variables, home directory expansion and signals.
 
-use crate::harness::{SOON, Signal, run, wait_for};
-use crate::standalone::Site;
+use anser_testkit::standalone::Site;
+use anser_testkit::{SOON, Signal, run, wait_for};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 

@@ -1,7 +1,7 @@
 //! Failure detection: peers detect that a node has stopped responding, and that it has recovered.
 
-use crate::harness::{READY_WITHIN, Setup, Signal, TestCluster, block_on, signal, wait_for};
-use crate::ledger::{Load, Plan};
+use anser_testkit::ledger::{Load, Plan};
+use anser_testkit::{READY_WITHIN, Setup, Signal, TestCluster, block_on, signal, wait_for};
 use std::time::{Duration, Instant};
 
 /// Limit for detecting a paused node. Only the fastest round must meet it, since the machine may be busy.

@@ -1,8 +1,8 @@
 //! A new user's first steps with `anser dev`: unusual directory names, ports in use, a full disk, a terminal,
 //! and a lost data centre.
 
-use crate::harness::{
-    ANSER, SOON, STOP_WITHIN, Setup, Signal, TestCluster, free_port, run, signal, wait_for,
+use anser_testkit::{
+    SOON, STOP_WITHIN, Setup, Signal, TestCluster, binary, free_port, run, signal, wait_for,
 };
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use std::fs::{self, File};
@@ -26,7 +26,7 @@ struct Trial {
 impl Trial {
     fn start(here: &Path, dir: &str, settings: &[(&str, &str)]) -> Trial {
         let notes = here.join("notes");
-        let mut command = Command::new(ANSER);
+        let mut command = Command::new(binary());
         command.args(["dev", "--nodes", "1", "--port", &free_port(2).to_string(), "--dir", dir]);
         command.current_dir(here).envs(settings.iter().copied()).env_remove("ANSER_PROFILE");
         let piped = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(File::create(&notes).unwrap());
@@ -78,7 +78,7 @@ fn ports_in_use_are_reported_before_anything_is_removed() {
     let mut cluster = TestCluster::start_as(Setup { words: &["--nodes", "1"], ..Setup::default() });
     cluster.anser(&["put", "k", "kept"]).exits(0);
     let begun = Instant::now();
-    let mut second = Command::new(ANSER);
+    let mut second = Command::new(binary());
     second.args(["dev", "--port", &cluster.port.to_string(), "--dir"]).arg(cluster.scratch().join("other"));
     run(second, b"").refused(2, &[&format!("port {}", cluster.port), "in use", "--port"]);
     assert!(begun.elapsed() < REFUSED_WITHIN, "after {:?}", begun.elapsed());
@@ -100,7 +100,7 @@ fn full_disk_is_reported_with_the_relevant_settings() {
     let trial = Trial::start(here.path(), "anser-dev", &[("ANSER_LIMITS_DISK_RESERVE", "1024TiB")]);
     let notes = fs::read_to_string(&trial.notes).unwrap();
     assert!(notes.contains("writes are refused") && notes.contains("ANSER_LIMITS_DISK_RESERVE"), "{notes}");
-    let mut put = Command::new(ANSER);
+    let mut put = Command::new(binary());
     put.args(["put", "k", "v"]).current_dir(here.path()).env_remove("ANSER_PROFILE");
     run(put, b"").refused(3, &["nearly full", "disk_reserve"]);
     trial.stop();
@@ -153,7 +153,7 @@ fn put_prompts_for_the_value_on_a_terminal() {
     let name = ptsname(&terminal, Vec::new()).unwrap();
     let input = File::options().read(true).write(true).open(name.to_str().unwrap()).unwrap();
     let mut child =
-        Command::new(ANSER).args(["put", "k"]).stdin(input).stderr(Stdio::piped()).spawn().unwrap();
+        Command::new(binary()).args(["put", "k"]).stdin(input).stderr(Stdio::piped()).spawn().unwrap();
     let mut output = [0; 14];
     child.stderr.take().unwrap().read_exact(&mut output).unwrap();
     child.kill().unwrap();

@@ -1,7 +1,7 @@
 //! Graceful shutdown: on SIGTERM a node finishes its in-flight requests, so no client sees an error.
 
-use crate::harness::{READY_WITHIN, STOP_WITHIN, Signal, TestCluster, block_on, is_alive, signal, wait_for};
-use crate::ledger::{Load, Plan};
+use anser_testkit::ledger::{Load, Plan};
+use anser_testkit::{READY_WITHIN, STOP_WITHIN, Signal, TestCluster, block_on, is_alive, signal, wait_for};
 
 /// Writes that must succeed before and after each stop.
 const WRITES: u64 = 300;

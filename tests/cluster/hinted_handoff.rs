@@ -1,11 +1,11 @@
 //! Sloppy quorum and hinted handoff: fallback nodes accept writes while most replicas are down, and deliver
 //! them later.
 
-use crate::harness::{SOON, Setup, TestCluster, TestNode, block_on, wait_for};
-use crate::ledger::{keyspace, name};
 use anser_client::{
     Client, GetError, GetOptions, KeyspaceName, Level, PutError, PutOptions, ShownVersion, Written,
 };
+use anser_testkit::ledger::{keyspace, name};
+use anser_testkit::{SOON, Setup, TestCluster, TestNode, block_on, wait_for};
 use std::time::Duration;
 
 /// Enough keys that some lose all their replicas when three of five nodes are down.

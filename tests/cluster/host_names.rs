@@ -1,8 +1,8 @@
 //! Host names work wherever addresses do, an unresolvable seed is only a warning, and unreachable nodes are
 //! reported accurately and briefly.
 
-use crate::harness::{SOON, Setup, TestCluster, block_on, wait_for};
 use anser_client::{Client, HostProfile};
+use anser_testkit::{SOON, Setup, TestCluster, block_on, wait_for};
 use std::fs;
 
 /// A name that the resolver rejects without a DNS query, because one label is too long.

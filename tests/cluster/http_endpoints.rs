@@ -1,7 +1,7 @@
 //! The HTTP endpoints: health checks, and the metric names and labels that dashboards rely on.
 
 use crate::console;
-use crate::harness::{Sample, TestCluster, http, http_get};
+use anser_testkit::{Sample, TestCluster, http, http_get};
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
@@ -263,6 +263,6 @@ fn promtool(page: &str) {
         println!("skipped: promtool is not installed (Debian package prometheus)");
         return;
     }
-    let output = crate::harness::run(command, page.as_bytes()).exits(0);
+    let output = anser_testkit::run(command, page.as_bytes()).exits(0);
     assert_eq!((output.text().as_str(), output.err.as_str()), ("", ""), "promtool reported problems");
 }

@@ -1,7 +1,7 @@
 //! A loopback HTTP address refuses foreign host names, except in probes.
 
-use crate::harness::SOON;
-use crate::standalone::Site;
+use anser_testkit::SOON;
+use anser_testkit::standalone::Site;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 

@@ -1,7 +1,7 @@
 //! Idle HTTP connections neither exhaust a node's file descriptors nor lock out health probes.
 
-use crate::harness::{ANSER, SOON};
-use crate::standalone::Site;
+use anser_testkit::standalone::Site;
+use anser_testkit::{SOON, binary};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
@@ -13,7 +13,7 @@ fn idle_connections_are_capped_and_time_out() {
     let site = Site::new(1);
     let mut command = Command::new("sh");
     let script = format!("ulimit -n {DESCRIPTORS_MAX} && exec \"$0\" node --config n1.toml");
-    command.args(["-c", &script, ANSER]).current_dir(site.path());
+    command.args(["-c", &script]).arg(binary()).current_dir(site.path());
     let node = site.start(1, command);
     let mut idle = Vec::new();
     for count in 0..DESCRIPTORS_MAX + 100 {

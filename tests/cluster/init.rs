@@ -1,7 +1,7 @@
 //! Mistakes in `anser init` are reported in one line and change nothing.
 
-use crate::harness::{READY_WITHIN, wait_for};
-use crate::standalone::Site;
+use anser_testkit::standalone::Site;
+use anser_testkit::{READY_WITHIN, wait_for};
 use std::net::SocketAddr;
 
 #[test]

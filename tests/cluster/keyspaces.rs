@@ -1,8 +1,8 @@
 //! Creating, altering and dropping keyspaces, also while nodes are down, and last-write-wins conflicts.
 
-use crate::harness::{CommandOutput, SOON, Setup, TestCluster, block_on, wait_for};
-use crate::ledger::name;
 use anser_client::{GetOptions, KeyspaceName, Level, PutOptions};
+use anser_testkit::ledger::name;
+use anser_testkit::{CommandOutput, SOON, Setup, TestCluster, block_on, wait_for};
 use serde_json::json;
 use std::time::{Duration, Instant};
 

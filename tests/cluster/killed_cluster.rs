@@ -1,8 +1,8 @@
 //! Durability: all nodes are repeatedly killed with SIGKILL at the same time, under write load.
 
-use crate::harness::commit_log::FILES;
-use crate::harness::{READY_WITHIN, Signal, TestCluster, block_on, is_alive, signal, wait_for};
-use crate::ledger::{Ledger, Load, Plan};
+use anser_testkit::commit_log::FILES;
+use anser_testkit::ledger::{Ledger, Load, Plan};
+use anser_testkit::{READY_WITHIN, Signal, TestCluster, block_on, is_alive, signal, wait_for};
 use std::time::Duration;
 
 const ROUNDS: usize = 10;

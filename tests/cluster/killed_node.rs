@@ -1,9 +1,9 @@
 //! One killed node: stored data reads back unchanged, and no request fails that the other nodes can serve.
 
-use crate::harness::{READY_WITHIN, SOON, Setup, TestCluster, block_on, wait_for};
-use crate::ledger::{Load, Plan, first, keyspace, name, read_all};
 use crate::sample_data::{self, Rows};
 use anser_client::{Client, GetOptions, Level, PutOptions};
+use anser_testkit::ledger::{Load, Plan, first, keyspace, name, read_all};
+use anser_testkit::{READY_WITHIN, SOON, Setup, TestCluster, block_on, wait_for};
 use std::collections::BTreeMap;
 
 /// Writes that must succeed after each kill.

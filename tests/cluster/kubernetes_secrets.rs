@@ -1,7 +1,7 @@
 //! `anser certs cluster` keeps its state in Kubernetes Secrets, whose mounts serve nodes and backups.
 
-use crate::harness::{ClusterPermit, CommandOutput, READY_WITHIN, wait_for};
-use crate::standalone::Site;
+use anser_testkit::standalone::Site;
+use anser_testkit::{ClusterPermit, CommandOutput, READY_WITHIN, wait_for};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::Value;
 use std::fs::{self, Permissions};

@@ -1,8 +1,8 @@
 //! A key whose siblings merge to more than 64 MiB is stored, replicated, read and resolved.
 
-use crate::harness::{CommandOutput, Setup, Signal, TestCluster, block_on, signal, wait_for};
-use crate::ledger::name;
 use anser_client::{GetError, GetOptions, KeyspaceName, Level};
+use anser_testkit::ledger::name;
+use anser_testkit::{CommandOutput, Setup, Signal, TestCluster, block_on, signal, wait_for};
 use std::time::Duration;
 
 const SIBLING_BYTES: usize = 11 << 20;

@@ -1,6 +1,6 @@
 //! `anser load` either stores every row, or reports the error in the file and exits with a failure status.
 
-use crate::harness::{Setup, TestCluster};
+use anser_testkit::{Setup, TestCluster};
 use std::fs;
 
 /// Repetitions for a file with an error at its end. Not waiting for the reader would hide the error in only

@@ -1,9 +1,8 @@
 //! End-to-end tests of real clusters on this machine: processes, sockets, disks, the command line and the
 //! SDK.
 //!
-//! Each module tests one guarantee. They share `harness` (clusters, processes, HTTP), `standalone` (nodes
-//! without `anser dev`) and `ledger` (a workload that checks its own writes). Every wait is for a condition
-//! with a deadline. Anything that the simulator can check in virtual time is tested there instead.
+//! Each module tests one guarantee, with the clusters and workloads of `anser_testkit`. Every wait is for a
+//! condition with a deadline. Anything that the simulator can check in virtual time is tested there instead.
 
 // Tests report failures by panicking, in helper functions too.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
@@ -28,7 +27,6 @@ mod failure_detection;
 mod faults;
 mod first_use;
 mod graceful_shutdown;
-mod harness;
 mod hinted_handoff;
 mod host_names;
 mod http_endpoints;
@@ -40,7 +38,6 @@ mod killed_cluster;
 mod killed_node;
 mod kubernetes_secrets;
 mod large_states;
-mod ledger;
 mod linearizable;
 mod load;
 mod members;
@@ -62,7 +59,6 @@ mod service_unit;
 mod siblings;
 mod soak;
 mod stale_metrics;
-mod standalone;
 mod store_check;
 mod tombstone_gc;
 mod twenty_nodes;

@@ -3,10 +3,10 @@
 mod outages;
 mod terminal;
 
-use crate::harness::{ANSER, READY_WITHIN, Setup, TestCluster, block_on, http_get, run, wait_for};
 use anser_client::ring::{MemberChange, NodeName, Weight};
 use anser_client::{Client, Profile, RingError};
 use anser_model::ring::ChangeError;
+use anser_testkit::{READY_WITHIN, Setup, TestCluster, binary, block_on, http_get, run, wait_for};
 use serde_json::Value;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -41,7 +41,7 @@ impl Drop for Running {
 
 /// Runs the node whose `node.toml` is in `directory`.
 pub fn start_node(directory: &Path) -> Running {
-    let mut command = Command::new(ANSER);
+    let mut command = Command::new(binary());
     command.arg("node").arg("--config").arg(directory.join("node.toml"));
     Running(command.stdin(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
 }
@@ -92,11 +92,11 @@ fn check_ring(cluster: &TestCluster, nodes: usize) {
 #[test]
 fn cluster_grows_and_shrinks_under_load() {
     let cluster = TestCluster::start();
-    let mut bench = Command::new(ANSER);
+    let mut bench = Command::new(binary());
     bench.args(BENCH).env("ANSER_PROFILE", cluster.profile_path());
     let bench = bench.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let reshape = |nodes: &str| {
-        let mut command = Command::new(ANSER);
+        let mut command = Command::new(binary());
         command.args(["dev", "--json", "--nodes", nodes, "--dir"]).arg(&cluster.dir);
         run(command, b"").exits(0).json()
     };

@@ -3,13 +3,13 @@
 //! `anser-proto` tests every kind of message against every identity; this checks that a real node applies
 //! those rules.
 
-use crate::harness::{SOON, Setup, TestCluster, block_on, wait_for};
-use crate::ledger::{keyspace, name};
 use anser_model::{DirectoryId, Hlc, Member, NodeId, RequestId, RingVersion};
 use anser_proto::client::{ContextArg, PutRequest};
 use anser_proto::hello::Hello;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
 use anser_quic::{Credentials, Identity, InboundSink, Limits, NetworkConfig, NodeNetwork, Source};
+use anser_testkit::ledger::{keyspace, name};
+use anser_testkit::{SOON, Setup, TestCluster, block_on, wait_for};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};

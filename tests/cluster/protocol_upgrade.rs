@@ -2,8 +2,8 @@
 //! no differences between members. Until then it refuses the features that the old version lacks.
 
 use crate::conditional_writes::create_bank;
-use crate::harness::{ANSER, READY_WITHIN, SOON, Signal, TestCluster, TestNode, signal, wait_for};
-use crate::standalone::StandaloneNode;
+use anser_testkit::standalone::StandaloneNode;
+use anser_testkit::{READY_WITHIN, SOON, Signal, TestCluster, TestNode, binary, signal, wait_for};
 use std::fs;
 use std::process::Command;
 
@@ -54,7 +54,7 @@ fn linearizable_keyspace_is_refused_until_the_last_member_is_upgraded() {
     cluster.stop();
     cluster.nodes.iter().for_each(mark_as_protocol_2);
     let start = |node: &TestNode| {
-        let mut command = Command::new(ANSER);
+        let mut command = Command::new(binary());
         command.args(["node", "--config"]).arg(node.directory.join("node.toml"));
         StandaloneNode::start(command, node.http, node.directory.join("log"))
     };

@@ -1,8 +1,8 @@
 //! A node whose data directory is deleted, corrupt or stale rejoins the cluster and rebuilds all its data.
 
-use crate::harness::{SOON, Setup, TestCluster, TestNode, block_on, wait_for};
-use crate::ledger::{keyspace, name, read_all};
 use anser_client::{Client, Level, PutOptions};
+use anser_testkit::ledger::{keyspace, name, read_all};
+use anser_testkit::{SOON, Setup, TestCluster, TestNode, block_on, wait_for};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};

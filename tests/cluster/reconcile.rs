@@ -1,14 +1,14 @@
 //! `anser certs cluster`, `cluster reconcile` and `health` take a cluster through its life without any other
 //! command, and refuse what a mistake in the list would cause.
 
-use crate::harness::{ClusterPermit, CommandOutput, READY_WITHIN, SOON, Signal, block_on, wait_for};
-use crate::standalone::{Site, StandaloneNode};
 use anser_client::keyspaces::ChangeError;
 use anser_client::ring::{MemberChange, NodeName};
 use anser_client::{Client, HostProfile, RingError};
 use anser_proto::admin::{AdminReply, AdminRequest, NodeDescription};
 use anser_proto::{Body, Role};
 use anser_quic::{ClientEndpoint, Credentials};
+use anser_testkit::standalone::{Site, StandaloneNode};
+use anser_testkit::{ClusterPermit, CommandOutput, READY_WITHIN, SOON, Signal, block_on, wait_for};
 use serde_json::{Value, json};
 use std::fs;
 

@@ -1,7 +1,7 @@
 //! Nodes that cannot start or cannot join report the reason in one line, and do not affect the cluster.
 
-use crate::harness::{
-    ANSER, CommandOutput, READY_WITHIN, SOON, STOP_WITHIN, Setup, Signal, TestCluster, free_port, http_get,
+use anser_testkit::{
+    CommandOutput, READY_WITHIN, SOON, STOP_WITHIN, Setup, Signal, TestCluster, binary, free_port, http_get,
     is_alive, run, signal, wait_for,
 };
 use std::fs;
@@ -52,7 +52,7 @@ impl ExtraNode {
     fn command(&self, config: &str) -> Command {
         let path = self.directory.join("node.toml");
         fs::write(&path, config).unwrap();
-        let mut command = Command::new(ANSER);
+        let mut command = Command::new(binary());
         // Suppress startup logs, so that stderr contains only the error.
         command.arg("node").arg("--config").arg(path).env("ANSER_LOG_LEVEL", "warn");
         command
@@ -119,7 +119,7 @@ fn configurations(cluster: &TestCluster) {
     refused("[tls]", "[limits]\nmemory = \"12MiB\"\n\n[tls]", &["node.toml", "[limits] memory", "128MiB"]);
     // A name that does not match the certificate.
     refused("name = \"n1\"", "name = \"n7\"", &["n7", "n1", "certs"]);
-    let mut missing = Command::new(ANSER);
+    let mut missing = Command::new(binary());
     missing.args(["node", "--config", "/nowhere/node.toml"]);
     run(missing, b"").refused(2, &["/nowhere/node.toml"]);
     let mut overridden = stray.command(&config);

@@ -1,7 +1,7 @@
 //! Invalid requests fail with the right exit status and a one-line error, and store nothing.
 
-use crate::harness::{ANSER, CommandOutput, Setup, TestCluster, free_port, run};
-use crate::ledger::scatter;
+use anser_testkit::ledger::scatter;
+use anser_testkit::{CommandOutput, Setup, TestCluster, binary, free_port, run};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -133,7 +133,7 @@ fn profile(cluster: &TestCluster, ca: &Path, leaf: &Path, name: &str, addresses:
 }
 
 fn with_profile(profile: &Path, words: &[&str]) -> CommandOutput {
-    let mut command = Command::new(ANSER);
+    let mut command = Command::new(binary());
     command.args(words).arg("--profile").arg(profile);
     run(command, b"")
 }
@@ -190,7 +190,7 @@ fn addresses(cluster: &TestCluster) {
 
     let empty = cluster.scratch().join("empty");
     fs::create_dir_all(&empty).unwrap();
-    let mut command = Command::new(ANSER);
+    let mut command = Command::new(binary());
     command.args(["get", "k"]).current_dir(&empty).env_remove("ANSER_PROFILE");
     command.env("HOME", &empty).env("XDG_CONFIG_HOME", &empty);
     run(command, b"").refused(2, &["profile", "anser dev"]);

@@ -1,8 +1,8 @@
 //! Changing a keyspace's replication factor under load loses no acknowledged write, and fails no request.
 
-use crate::harness::{CommandOutput, Setup, Signal, TestCluster, block_on, signal};
-use crate::ledger::{Load, Plan};
 use anser_client::Level;
+use anser_testkit::ledger::{Load, Plan};
+use anser_testkit::{CommandOutput, Setup, Signal, TestCluster, block_on, signal};
 use serde_json::{Value, json};
 
 /// The number of partitions of `anser dev`.

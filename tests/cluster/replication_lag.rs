@@ -1,6 +1,6 @@
 //! The replication lag of a real node follows the state of each peer.
 
-use crate::harness::{READY_WITHIN, Signal, TestCluster, signal, wait_for};
+use anser_testkit::{READY_WITHIN, Signal, TestCluster, signal, wait_for};
 
 /// Resumes a stopped process when dropped.
 struct Stopped(u32);

@@ -1,9 +1,9 @@
 //! Nodes with several request threads: every kind of request stays correct, and all threads get a share.
 
-use crate::harness::{READY_WITHIN, SOON, Setup, TestCluster, TestNode, block_on, wait_for};
-use crate::ledger::{Load, Plan};
 use anser_client::keyspaces::Properties;
 use anser_client::{Client, ErrorKind, KeyspaceName};
+use anser_testkit::ledger::{Load, Plan};
+use anser_testkit::{READY_WITHIN, SOON, Setup, TestCluster, TestNode, block_on, wait_for};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 

@@ -1,9 +1,9 @@
 //! A scan lists each key exactly once, through the SDK and `anser scan`, whatever happens to the nodes.
 
-use crate::harness::{ANSER, READY_WITHIN, SOON, Setup, TestCluster, block_on, wait_for};
 use crate::members::{start_new_node, start_node};
 use anser_client::scan::{Cursor, Scan};
 use anser_client::{Bytes, ErrorKind, KeyspaceHandle, Level};
+use anser_testkit::{READY_WITHIN, SOON, Setup, TestCluster, binary, block_on, wait_for};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
@@ -186,7 +186,7 @@ fn command_prints_keys_values_counts_and_cursors_and_obeys_grants() {
     anser("scan missing").refused(2, &["no keyspace missing", "default/PREFIX"]);
     anser("scan --r 4").refused(2, &["4 replicas"]);
 
-    let mut command = Command::new(ANSER);
+    let mut command = Command::new(binary());
     command.args(["scan", "--values"]).env("ANSER_PROFILE", cluster.profile_path());
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     BufReader::new(child.stdout.take().unwrap()).read_until(b'\n', &mut Vec::new()).unwrap();

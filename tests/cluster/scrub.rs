@@ -1,10 +1,10 @@
 //! Scrubbing finds corruption in an SSTable that no client reads, and the node rebuilds the data from other
 //! replicas.
 
-use crate::harness::{SOON, Setup, TestCluster, block_on, wait_for};
-use crate::ledger::{keyspace, name};
 use crate::store_check::store;
 use anser_client::{Level, PutOptions};
+use anser_testkit::ledger::{keyspace, name};
+use anser_testkit::{SOON, Setup, TestCluster, block_on, wait_for};
 use std::fs;
 
 /// Scrubs all SSTables every two seconds. The memory limit is low enough to force flushes.

@@ -1,7 +1,7 @@
 //! The shipped systemd unit allows every system call that a node needs, and denies others without killing the
 //! process.
 
-use crate::harness::{Setup, TestCluster, spawn_confined};
+use anser_testkit::{Setup, TestCluster, spawn_confined};
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, Stdio};
 

@@ -1,6 +1,6 @@
 //! Concurrent writes create siblings, and a write with their combined context resolves them.
 
-use crate::harness::{CommandOutput, TestCluster};
+use anser_testkit::{CommandOutput, TestCluster};
 use serde_json::Value;
 
 /// Runs commands on one key.

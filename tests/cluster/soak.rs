@@ -2,9 +2,9 @@
 //!
 //! `ANSER_SOAK_REQUESTS=1000000 cargo test --test cluster soak` runs a million requests.
 
-use crate::harness::{Setup, TestCluster, block_on, descriptors, proc_entries, resident_bytes};
-use crate::ledger::{keyspace, name, scatter};
 use anser_client::{Client, GetOptions, PutOptions};
+use anser_testkit::ledger::{keyspace, name, scatter};
+use anser_testkit::{Setup, TestCluster, block_on, descriptors, proc_entries, resident_bytes};
 use std::time::Duration;
 use tokio::task::JoinSet;
 

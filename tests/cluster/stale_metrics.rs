@@ -1,6 +1,6 @@
 //! Series of removed members, data centres and keyspaces leave the metrics page, so that their alerts clear.
 
-use crate::harness::{READY_WITHIN, SOON, Setup, TestCluster, http_get, wait_for};
+use anser_testkit::{READY_WITHIN, SOON, Setup, TestCluster, http_get, wait_for};
 use std::collections::BTreeSet;
 
 #[test]

@@ -1,8 +1,8 @@
 //! `anser store check` and `store stat` on a real node's data directory: in use, intact, and with each file
 //! corrupted.
 
-use crate::harness::commit_log::{CommitLog, FILES, SLED};
-use crate::harness::{ANSER, CommandOutput, Setup, TestCluster, run};
+use anser_testkit::commit_log::{CommitLog, FILES, SLED};
+use anser_testkit::{CommandOutput, Setup, TestCluster, binary, run};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ const ROWS: usize = 400;
 
 /// Runs `anser store` with these arguments on `dir`.
 pub fn store(words: &[&str], dir: &Path) -> CommandOutput {
-    let mut command = Command::new(ANSER);
+    let mut command = Command::new(binary());
     command.arg("store").args(words).arg(dir);
     run(command, b"")
 }

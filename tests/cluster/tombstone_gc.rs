@@ -1,8 +1,8 @@
 //! Tombstone GC removes tombstones from every node, but only while all members take part.
 
-use crate::harness::{SOON, Setup, TestCluster, block_on, wait_for};
-use crate::ledger::{keyspace, name};
 use anser_client::{GetOptions, Level, PutOptions};
+use anser_testkit::ledger::{keyspace, name};
+use anser_testkit::{SOON, Setup, TestCluster, block_on, wait_for};
 use serde_json::json;
 use std::thread::sleep;
 use std::time::{Duration, Instant};

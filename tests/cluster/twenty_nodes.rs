@@ -2,10 +2,10 @@
 //!
 //! With `--nocapture`, the test prints its timeline and the resources of an idle node. It asserts neither.
 
-use crate::harness::{Setup, TestCluster, TestNode, block_on, resident_bytes, wait_for};
-use crate::ledger::{Ledger, Load, Plan};
 use crate::members::start_node;
 use anser_client::Level;
+use anser_testkit::ledger::{Ledger, Load, Plan};
+use anser_testkit::{Setup, TestCluster, TestNode, block_on, resident_bytes, wait_for};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 

@@ -1,8 +1,8 @@
 //! Nodes ignore garbage on their UDP ports: random bytes, and truncated or modified QUIC packets.
 
-use crate::harness::{SOON, Setup, TestCluster, block_on, descriptors, proc_entries, wait_for};
-use crate::ledger::{Load, Plan, scatter};
 use anser_client::{Client, Profile};
+use anser_testkit::ledger::{Load, Plan, scatter};
+use anser_testkit::{SOON, Setup, TestCluster, block_on, descriptors, proc_entries, wait_for};
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 

@@ -3,8 +3,8 @@
 //! `save_data.sh` created the fixtures; [`written`] repeats the data that it wrote. Contexts issued by a
 //! release must still supersede their versions, and no directory may be quarantined and rebuilt.
 
-use crate::harness::{ANSER, Setup, TestCluster, block_on, run};
 use anser_client::{Client, ContextArg, GetOptions, Key, KeyspaceName, Level, PutOptions};
+use anser_testkit::{Setup, TestCluster, binary, block_on, run};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
@@ -62,7 +62,7 @@ fn data_written_by_releases_is_readable() {
 fn renew_certificates(cluster: &TestCluster) {
     let certs = cluster.certs();
     for name in cluster.nodes.iter().map(|node| node.name.as_str()).chain(["client", "operator"]) {
-        let mut renew = Command::new(ANSER);
+        let mut renew = Command::new(binary());
         renew.args(["certs", "renew", name, "--ca"]).arg(&certs).arg("--dir").arg(&certs);
         run(renew, b"").exits(0);
     }
@@ -71,7 +71,7 @@ fn renew_certificates(cluster: &TestCluster) {
 /// Verifies the data directories of a stopped cluster, which must have SSTables and commit log records.
 pub fn check_directories(cluster: &TestCluster) {
     for node in &cluster.nodes {
-        let mut check = Command::new(ANSER);
+        let mut check = Command::new(binary());
         check.args(["store", "check", "--json"]).arg(node.directory.join("data"));
         let report = run(check, b"").exits(0).json();
         assert!(report["tables"].as_u64() > Some(0) && report["log_records"].as_u64() > Some(0), "{report}");

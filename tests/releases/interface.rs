@@ -13,7 +13,7 @@ mod metrics;
 mod redis;
 mod statuses;
 
-use crate::harness::{Setup, TestCluster};
+use anser_testkit::{Setup, TestCluster};
 use std::collections::BTreeSet;
 use std::fs;
 

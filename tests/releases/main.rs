@@ -8,12 +8,6 @@
 // Tests report failures by panicking, in helper functions too.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 
-/// The harness of the cluster tests, only part of which is used here.
-#[path = "../cluster"]
-#[allow(dead_code, unused_imports)]
-mod cluster {
-    pub mod harness;
-}
 mod data;
 mod interface;
 mod registers;
@@ -21,7 +15,6 @@ mod sdk;
 mod settings;
 mod types;
 
-use cluster::harness;
 use std::fs;
 use std::path::PathBuf;
 

@@ -3,7 +3,7 @@
 //! `save_registers.sh` created the fixtures. Each kind of register is in an SSTable and in the commit log.
 
 use crate::data::{check_directories, start_saved};
-use crate::harness::{ANSER, Setup, run};
+use anser_testkit::{Setup, binary, run};
 use serde_json::Value;
 use std::fs;
 use std::process::Command;
@@ -35,7 +35,7 @@ fn saved_registers_keep_their_values_revisions_and_contexts() {
         }
         cluster.stop();
         check_directories(&cluster);
-        let mut stat = Command::new(ANSER);
+        let mut stat = Command::new(binary());
         stat.args(["store", "stat", "--json"]).arg(cluster.dir.join("n1/data"));
         let stat = run(stat, b"").exits(0).json();
         let keys: u64 =

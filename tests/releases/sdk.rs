@@ -1,8 +1,8 @@
 //! Programs written for each released SDK still compile and run unchanged.
 
-use crate::harness::{TestCluster, block_on};
 use anser_client::ShownVersion;
 use anser_client::ring::MemberChange;
+use anser_testkit::{TestCluster, block_on};
 
 #[path = "0.1.0/sdk.rs"]
 mod release_0_1_0;

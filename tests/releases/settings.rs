@@ -1,7 +1,7 @@
 //! The current build starts with every released setting, from the file and from the environment, and reports
 //! why it is not ready.
 
-use crate::harness::{ANSER, SOON, Signal, free_port, http_get, run, signal, wait_for};
+use anser_testkit::{SOON, Signal, binary, free_port, http_get, run, signal, wait_for};
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -18,17 +18,17 @@ fn start(settings: &Path) {
     let directory = TempDir::new().unwrap();
     let certs = directory.path().join("certs");
     for words in ["ca --cluster settings", "node n1 --ca certs"] {
-        let mut command = Command::new(ANSER);
+        let mut command = Command::new(binary());
         command.arg("certs").args(words.split(' ')).arg("--dir").arg(&certs).current_dir(directory.path());
         run(command, b"").exits(0);
     }
-    let mut password = Command::new(ANSER);
+    let mut password = Command::new(binary());
     password.args(["password", "add", "web", "--file", "passwords"]).current_dir(directory.path());
     run(password, b"").exits(0);
     let config = directory.path().join("node.toml");
     fs::copy(settings, &config).unwrap();
     let port = free_port(2);
-    let mut node = Command::new(ANSER);
+    let mut node = Command::new(binary());
     node.args(["node", "--config"]).arg(config).stdin(Stdio::null());
     for (setting, port) in [("QUIC", port), ("BULK", port + 1), ("HTTP", port + 1), ("ADVERTISE", port)] {
         node.env(format!("ANSER_LISTEN_{setting}"), format!("127.0.0.1:{port}"));

@@ -4,7 +4,7 @@
 //! `save_types.sh` created the fixtures. Each type is in an SSTable and in the commit log, in both modes.
 
 use crate::data::{check_directories, start_saved};
-use crate::harness::Setup;
+use anser_testkit::Setup;
 
 /// Updates of the saved keys, in which `@` stands for the start of a key, with their output.
 const UPDATES: [(&str, &str); 7] = [

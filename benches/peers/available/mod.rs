@@ -9,9 +9,10 @@ mod settings;
 mod subject;
 
 use crate::cluster::Cluster;
-use crate::mode::Mode;
-use crate::servers::{NODES, Servers};
-use crate::{ledger, memory};
+use crate::ledger;
+use anser_benches::mode::Mode;
+use anser_benches::servers::{NODES, Servers};
+use anser_testkit::memory;
 use report::Line;
 use rows::{DATA_SETS, DataSet, Row};
 use settings::Settings;

@@ -1,7 +1,7 @@
 //! Summarizes the turns of the comparison of available stores as Markdown tables.
 
 use super::rows::Row;
-use crate::cpu::Cpu;
+use anser_benches::cpu::Cpu;
 use std::time::Duration;
 
 /// The measurements of one turn.

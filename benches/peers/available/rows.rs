@@ -1,7 +1,7 @@
 //! The workloads of the comparison of available stores, and the data that they run on.
 
 use crate::ledger::mix;
-use crate::zipfian::{Zipfian, scramble};
+use anser_cli::zipfian::{Zipfian, scramble};
 
 /// The smallest memory limit that a node accepts.
 const MEMORY_BYTES_MIN: u64 = 128 << 20;

@@ -1,6 +1,6 @@
 //! The environment variables that choose the stores, Anser's variants and the length of a run.
 
-use crate::servers;
+use anser_benches::servers;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;

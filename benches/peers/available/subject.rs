@@ -5,10 +5,11 @@
 use super::report::{Background, Turn};
 use super::rows::{Mix, Request, Row};
 use crate::cluster::{Client, Cluster};
-use crate::cpu::Cpu;
 use crate::ledger::Ledger;
-use crate::load::{self, Run};
-use crate::{REPLY_TIMEOUT, memory, redis};
+use crate::{REPLY_TIMEOUT, redis};
+use anser_benches::cpu::Cpu;
+use anser_benches::load::{self, Run};
+use anser_testkit::memory;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::cell::{Cell, RefCell};

@@ -2,8 +2,8 @@
 
 use super::phase::{Outcome, Sample};
 use crate::ledger::{Ledger, mix};
-use crate::load::{self, key};
-use crate::servers::Servers;
+use anser_benches::load::{self, key};
+use anser_benches::servers::Servers;
 use anser_client::{Client, KeyspaceHandle};
 use futures_util::future::join_all;
 use std::cell::RefCell;

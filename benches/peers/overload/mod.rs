@@ -7,9 +7,9 @@
 mod generator;
 mod phase;
 
-use crate::cpu::Cpu;
-use crate::memory;
-use crate::servers::{self, NODES, Servers};
+use anser_benches::cpu::Cpu;
+use anser_benches::servers::{self, NODES, Servers};
+use anser_testkit::memory;
 use generator::Generator;
 use phase::Phase;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};

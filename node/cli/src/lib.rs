@@ -33,6 +33,7 @@ use client::ClientArgs;
 use cluster::{init, members, repair};
 #[cfg(feature = "fuzzing")]
 pub use data::backup_file::fuzzing::read_backup;
+pub use data::bench::zipfian;
 #[cfg(feature = "fuzzing")]
 pub use data::load::fuzzing::read_csv_values;
 use data::{bench, keys, load, scan, types};

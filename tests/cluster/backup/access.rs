@@ -2,7 +2,7 @@
 
 use super::{ONE_NODE, anser, path_in};
 use crate::access::{issue, run_as};
-use crate::harness::TestCluster;
+use anser_testkit::TestCluster;
 use serde_json::{Value, json};
 
 /// A backup from release 0.4.0. Its keyspace `payroll` has the key `ada`, which `reports` may read and `web`

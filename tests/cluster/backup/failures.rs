@@ -3,8 +3,8 @@
 
 use super::samples::Samples;
 use super::{ONE_NODE, anser, path_in};
-use crate::harness::{ANSER, SOON, Setup, Signal, TestCluster, block_on, run, signal, wait_for};
-use crate::ledger::{keyspace, scatter};
+use anser_testkit::ledger::{keyspace, scatter};
+use anser_testkit::{SOON, Setup, Signal, TestCluster, binary, block_on, run, signal, wait_for};
 use std::fs::{self, File};
 use std::io::Read;
 use std::process::{Child, Command, Stdio};
@@ -22,7 +22,7 @@ fn fill(cluster: &TestCluster) -> Samples {
 }
 
 fn command(cluster: &TestCluster, line: &str) -> Command {
-    let mut command = Command::new(ANSER);
+    let mut command = Command::new(binary());
     command.args(line.split(' ')).env("ANSER_PROFILE", cluster.profile_path()).stdin(Stdio::null());
     command
 }
@@ -46,7 +46,7 @@ fn bad_files_and_failed_writes_lose_nothing() {
 
     // A limit on the file size simulates a disk that fills up.
     let mut limited = Command::new("sh");
-    limited.args(["-c", "trap '' XFSZ; ulimit -f 100; exec \"$0\" backup \"$1\"", ANSER, &file]);
+    limited.args(["-c", "trap '' XFSZ; ulimit -f 100; exec \"$0\" backup \"$1\""]).arg(binary()).arg(&file);
     limited.env("ANSER_PROFILE", cluster.profile_path());
     run(limited, b"").refused(2, &["free some space", "no file was created or changed"]);
     anser(&cluster, &format!("backup {file} --keyspace missing")).refused(2, &["no keyspace missing"]);

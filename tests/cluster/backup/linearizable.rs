@@ -3,8 +3,8 @@
 
 use super::samples::Samples;
 use super::{ONE_NODE, anser, path_in};
-use crate::harness::{SOON, Setup, TestCluster, block_on, wait_for};
 use anser_client::{Revision, StoredValue};
+use anser_testkit::{SOON, Setup, TestCluster, block_on, wait_for};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;

@@ -8,9 +8,9 @@ mod overwrite;
 mod retention;
 mod samples;
 
-use crate::harness::{SOON, Setup, TestCluster, block_on, wait_for};
-use crate::ledger::{Load, Plan};
 use anser_client::Level;
+use anser_testkit::ledger::{Load, Plan};
+use anser_testkit::{SOON, Setup, TestCluster, block_on, wait_for};
 use samples::Samples;
 use serde_json::json;
 use std::fs;
@@ -19,7 +19,7 @@ use std::path::Path;
 const ONE_NODE: Setup = Setup { words: &["--nodes", "1"], settings: &[], alone: false, confined: false };
 
 /// Runs a command whose arguments contain no spaces.
-fn anser(cluster: &TestCluster, line: &str) -> crate::harness::CommandOutput {
+fn anser(cluster: &TestCluster, line: &str) -> anser_testkit::CommandOutput {
     cluster.anser(&line.split(' ').collect::<Vec<_>>())
 }
 

@@ -3,12 +3,12 @@
 
 use super::samples::Samples;
 use super::{anser, path_in};
-use crate::harness::{SOON, TestCluster, block_on};
-use crate::ledger::name;
 use anser_model::{Hlc, KeyspaceName, Level, RequestId};
 use anser_proto::client::{ClientReply, ClientRequest, ContextArg, Outcome, PutRequest};
 use anser_proto::{Body, Role};
 use anser_quic::{ClientEndpoint, Credentials};
+use anser_testkit::ledger::name;
+use anser_testkit::{SOON, TestCluster, block_on};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Nodes accept a timestamp up to a second after a key's newest, so a series of writes can run far ahead.

@@ -1,7 +1,7 @@
 //! The last good backups outlive the loss of their data, and are not mixed with those of its successor.
 
 use super::{ONE_NODE, anser, path_in};
-use crate::harness::TestCluster;
+use anser_testkit::TestCluster;
 use std::fs;
 
 #[test]

@@ -1,6 +1,6 @@
 //! Keys with every property that a copy must keep, and the check that a keyspace holds exactly those.
 
-use crate::harness::{SOON, TestCluster, block_on};
+use anser_testkit::{SOON, TestCluster, block_on};
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 

@@ -4,11 +4,11 @@
 //! sled opens its own files, so faults are injected at the libc level: `faulty.c` is compiled and preloaded
 //! into the nodes.
 
-use crate::harness::commit_log::{CommitLog, FILES, SLED};
-use crate::harness::{ANSER, READY_WITHIN, Setup, TestCluster, TestNode, block_on, http_get, run, wait_for};
-use crate::ledger::{Load, Plan, keyspace, name};
 use crate::store_check::contents;
 use anser_client::{Client, GetOptions, Level, PutOptions};
+use anser_testkit::commit_log::{CommitLog, FILES, SLED};
+use anser_testkit::ledger::{Load, Plan, keyspace, name};
+use anser_testkit::{READY_WITHIN, Setup, TestCluster, TestNode, binary, block_on, http_get, run, wait_for};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -182,7 +182,7 @@ fn start_on_unreadable_store(commit_log: CommitLog) {
         for at in [0, before[file].len() as u64 / 4] {
             let file = file.strip_prefix(&directory).unwrap().display();
             disk.begin("pread", &format!("{file}"), (at, at + 1), EIO);
-            let mut node = Command::new(ANSER);
+            let mut node = Command::new(binary());
             node.args(["node", "--config"]).arg(directory.join("node.toml")).envs(disk.settings());
             let output = run(node, b"").exits(2);
             let last = output.err.trim_end().lines().last().unwrap();

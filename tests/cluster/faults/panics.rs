@@ -1,7 +1,7 @@
 //! Actor panics under load: no acknowledged write is lost, and the other actors keep running.
 
-use crate::harness::{READY_WITHIN, SOON, TestCluster, TestNode, block_on, http, wait_for};
-use crate::ledger::{Load, Plan};
+use anser_testkit::ledger::{Load, Plan};
+use anser_testkit::{READY_WITHIN, SOON, TestCluster, TestNode, block_on, http, wait_for};
 
 /// Writes that must succeed before and after each panic.
 const WRITES: u64 = 200;

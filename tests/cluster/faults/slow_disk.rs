@@ -3,9 +3,9 @@
 //! The delay is injected below the disk threads, so it would also block an actor that did its own I/O. The
 //! time limits derive from the delay: an operation that exceeds them has waited for the disk.
 
-use crate::harness::{Setup, TestCluster, TestNode, block_on, http, wait_for};
-use crate::ledger::{Load, Plan, keyspace, name};
 use anser_client::{Client, GetOptions, Level, PutOptions};
+use anser_testkit::ledger::{Load, Plan, keyspace, name};
+use anser_testkit::{Setup, TestCluster, TestNode, block_on, http, wait_for};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;

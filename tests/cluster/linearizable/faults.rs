@@ -7,9 +7,9 @@
 use super::nodes::Nodes;
 use super::recorder::History;
 use super::workload::{Plan, Use, Workload};
-use crate::harness::Signal;
 use anser_sim::SimRng;
 use anser_sim::linearizability::{Command, Condition, Outcome, Reply};
+use anser_testkit::Signal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 

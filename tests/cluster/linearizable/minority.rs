@@ -3,8 +3,8 @@
 
 use super::nodes::Nodes;
 use super::recorder::{History, Interface, Recorder};
-use crate::harness::{SOON, Signal, block_on};
 use anser_sim::linearizability::{Command, Condition, Outcome, Reply};
+use anser_testkit::{SOON, Signal, block_on};
 use std::time::Duration;
 use tokio::task::JoinSet;
 

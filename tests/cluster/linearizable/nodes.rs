@@ -3,11 +3,11 @@
 //! Invariant: every process is killed on drop, paused or not.
 
 use super::KEYSPACE;
-use crate::harness::{
+use anser_client::Profile;
+use anser_testkit::standalone::{Site, StandaloneNode};
+use anser_testkit::{
     ClusterPermit, CommandOutput, READY_WITHIN, SOON, Signal, http_get, run, samples, wait_for,
 };
-use crate::standalone::{Site, StandaloneNode};
-use anser_client::Profile;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

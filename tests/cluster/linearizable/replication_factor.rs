@@ -3,8 +3,8 @@
 use super::KEYSPACE;
 use super::nodes::Nodes;
 use super::workload::{Plan, Use, Workload};
-use crate::harness::SOON;
 use anser_sim::linearizability::{Command, Outcome, Reply};
+use anser_testkit::SOON;
 use std::collections::BTreeMap;
 
 /// Acknowledged increments before and after each change.

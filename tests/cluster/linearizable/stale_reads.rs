@@ -2,9 +2,9 @@
 
 use super::nodes::Nodes;
 use super::recorder::now;
-use crate::harness::{SOON, block_on};
 use anser_client::{Client, KeyspaceHandle, Level};
 use anser_sim::linearizability::{Command, Condition, Event, Outcome, Reply, Verdict, check};
+use anser_testkit::{SOON, block_on};
 
 /// An available keyspace has no revisions. With one sequential writer, ascending values can stand for them.
 async fn put(keyspace: &KeyspaceHandle, value: i64, level: Level) -> Event {

@@ -2,8 +2,8 @@
 
 use super::nodes::Nodes;
 use super::recorder::{Interface, Recorder};
-use crate::harness::{SOON, block_on};
 use anser_sim::linearizability::{Command, Condition, Reply};
+use anser_testkit::{SOON, block_on};
 use std::time::{Duration, Instant};
 
 /// The number of keys of each kind.

@@ -1,10 +1,10 @@
 //! Concurrent clients that run on their own thread and record a history.
 
 use super::recorder::{History, Interface, Recorder};
-use crate::harness::{READY_WITHIN, SOON, block_on, wait_for};
 use anser_client::Profile;
 use anser_sim::SimRng;
 use anser_sim::linearizability::{Command, Condition, Outcome, Reply};
+use anser_testkit::{READY_WITHIN, SOON, block_on, wait_for};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -2,7 +2,7 @@
 
 use super::{check_ring, kill, ring, start_new_node, start_node};
 use crate::console;
-use crate::harness::{SOON, Setup, TestCluster, wait_for};
+use anser_testkit::{SOON, Setup, TestCluster, wait_for};
 use serde_json::json;
 
 #[test]

@@ -2,7 +2,7 @@
 //! standard input.
 
 use super::{Running, kill, ring, start_new_node};
-use crate::harness::{ANSER, SOON, Setup, Signal, TestCluster, free_port, signal, wait_for};
+use anser_testkit::{SOON, Setup, Signal, TestCluster, binary, free_port, signal, wait_for};
 use rustix::fs::{Mode, OFlags};
 use rustix::io::ioctl_fionread;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
@@ -37,7 +37,8 @@ impl OnTerminal {
         // A test run in the background inherits an ignored SIGINT, unlike a command at a prompt.
         let mut command = Command::new("env");
         command
-            .args(["--default-signal=INT", ANSER])
+            .args(["--default-signal=INT"])
+            .arg(binary())
             .args(words)
             .env("ANSER_PROFILE", cluster.profile_path());
         let command = Running(command.stdin(stream()).stdout(stream()).stderr(stream()).spawn().unwrap());

@@ -1,7 +1,7 @@
 //! `SELECT`, the commands on all keys of a keyspace, and the gateway's settings.
 
 use super::{AVAILABLE, Connection, Gateways, LINEARIZABLE, Reply};
-use crate::harness::{Setup, TestCluster};
+use anser_testkit::{Setup, TestCluster};
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::TcpListener;

@@ -1,7 +1,7 @@
 //! A client that floods the gateway, or never reads, affects only its own connection.
 
 use super::{AVAILABLE, Connection, Gateways, Reply, encode};
-use crate::harness::{SOON, Setup, Signal, resident_bytes, signal, wait_for};
+use anser_testkit::{SOON, Setup, Signal, resident_bytes, signal, wait_for};
 use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};

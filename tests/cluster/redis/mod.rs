@@ -15,7 +15,7 @@ mod transactions;
 
 pub use raw::{Connection, Reply, encode};
 
-use crate::harness::{SOON, Setup, TestCluster, wait_for};
+use anser_testkit::{SOON, Setup, TestCluster, wait_for};
 use std::net::SocketAddr;
 
 /// The `SELECT` index of an available keyspace.

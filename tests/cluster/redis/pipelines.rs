@@ -1,7 +1,7 @@
 //! Pipelines keep the order of replies, and of the commands on each key. Blocking pops wait for elements.
 
 use super::{AVAILABLE, Connection, Gateways, LINEARIZABLE, Reply, encode};
-use crate::harness::{SOON, Setup, wait_for};
+use anser_testkit::{SOON, Setup, wait_for};
 use std::net::Shutdown;
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,6 @@
 //! A blocking RESP connection that shares no code with the gateway, so that tests control every byte.
 
-use crate::harness::SOON;
+use anser_testkit::SOON;
 use std::fmt;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};

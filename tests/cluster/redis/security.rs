@@ -1,7 +1,7 @@
 //! Logins, TLS and grants at the gateway, also on open connections.
 
 use super::{Connection, Reply, encode};
-use crate::harness::{ANSER, CommandOutput, SOON, Setup, TestCluster, run, wait_for};
+use anser_testkit::{CommandOutput, SOON, Setup, TestCluster, binary, run, wait_for};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -29,7 +29,7 @@ fn start(settings: &[(&'static str, &str)]) -> TestCluster {
 }
 
 fn password(file: &Path, words: &str, input: &str) -> CommandOutput {
-    let mut command = Command::new(ANSER);
+    let mut command = Command::new(binary());
     command.arg("password").args(words.split(' ')).arg("--file").arg(file);
     run(command, input.as_bytes())
 }
@@ -121,7 +121,7 @@ fn passwords_are_required_reloaded_and_revocable() {
     assert!(is_shut_out(&mut web));
     assert_eq!(Connection::open(node.quic).run(&login), wrong);
 
-    let mut second = Command::new(ANSER);
+    let mut second = Command::new(binary());
     second.args(["node", "--config"]).arg(node.directory.join("node.toml"));
     second.env("ANSER_REDIS_PASSWORD_FILE", &file).env("ANSER_LISTEN_HTTP", "127.0.0.1:0");
     run(second, b"").refused(2, &["[redis] password_file", "line 1", "anser password add"]);

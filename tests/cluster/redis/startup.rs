@@ -1,8 +1,8 @@
 //! A node that does not serve yet says so, and remembers the keyspace that its clients have selected.
 
 use super::Connection;
-use crate::harness::{READY_WITHIN, wait_for};
-use crate::standalone::Site;
+use anser_testkit::standalone::Site;
+use anser_testkit::{READY_WITHIN, wait_for};
 
 #[test]
 fn node_outside_a_cluster_fails_ping_and_keeps_the_selected_index() {

@@ -1,7 +1,7 @@
 //! Transactions are atomic per key, and `WATCH` detects every change of its key.
 
 use super::{AVAILABLE, Connection, Gateways, LINEARIZABLE, Reply};
-use crate::harness::Setup;
+use anser_testkit::Setup;
 
 #[test]
 fn transactions_are_atomic_per_key() {

@@ -16,8 +16,8 @@ mod leader_election;
 #[path = "../../../wire/client/examples/shopping_cart.rs"]
 mod shopping_cart;
 
-use crate::harness::SOON;
 use anser_client::Client;
+use anser_testkit::SOON;
 use bank_account::{Bank, Declined};
 use expiring_logins::Logins;
 use leader_election::{Candidate, Fenced, Journal};

@@ -1,8 +1,8 @@
 //! Checks of the SDK's Cargo features, `blocking` and `tracing`.
 
 use super::builder;
-use crate::harness::{SOON, TestCluster, wait_for};
 use anser_client::linearizable::Mode;
+use anser_testkit::{SOON, TestCluster, wait_for};
 use std::fs::{self, File};
 use tracing_subscriber::fmt::format::FmtSpan;
 use tracing_subscriber::layer::SubscriberExt;

@@ -1,7 +1,7 @@
 //! Checks of keyspace handles: codecs, conflicts, updates, many keys and errors.
 
-use crate::harness::{SOON, TestCluster};
 use anser_client::{Client, ErrorKind, Level};
+use anser_testkit::{SOON, TestCluster};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};

@@ -1,7 +1,7 @@
 //! Checks of leases: exclusion, renewal, expiry and fencing tokens.
 
-use crate::harness::SOON;
 use anser_client::{ErrorKind, KeyspaceHandle};
+use anser_testkit::SOON;
 use futures_util::future::join_all;
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! Checks of linearizable keyspaces: conditions, revisions, atomic updates, counters and modes.
 
-use crate::harness::TestCluster;
 use anser_client::keyspaces::Properties;
 use anser_client::linearizable::{Command, Mode, Reply};
 use anser_client::{Client, Error, ErrorKind, KeyspaceHandle, KeyspaceName, Revision, StoredValue};
+use anser_testkit::TestCluster;
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -8,9 +8,9 @@ mod handles;
 mod leases;
 mod linearizable;
 
-use crate::harness::{SOON, Setup, TestCluster, block_on};
 use anser_client::linearizable::Mode;
 use anser_client::{Client, ClientBuilder};
+use anser_testkit::{SOON, Setup, TestCluster, block_on};
 
 fn builder(cluster: &TestCluster) -> ClientBuilder {
     Client::builder().profile(cluster.profile_path()).timeout(SOON)

@@ -9,8 +9,8 @@ mod handles;
 #[path = "../../../wire/client/examples/leaderboard.rs"]
 mod leaderboard;
 
-use crate::harness::{CommandOutput, SOON, Setup, TestCluster, block_on};
 use anser_client::Client;
+use anser_testkit::{CommandOutput, SOON, Setup, TestCluster, block_on};
 
 /// An available keyspace and a linearizable one.
 const KEYSPACES: [&str; 2] = ["default", "strict"];

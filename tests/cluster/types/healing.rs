@@ -1,10 +1,10 @@
 //! Counters and collections keep every acknowledged update through anti-entropy, a rebuild, a join, hinted
 //! handoff and tombstone GC.
 
-use crate::harness::{ANSER, SOON, Setup, TestCluster, block_on, run, wait_for};
-use crate::ledger::{keyspace, name};
 use crate::redis::{AVAILABLE, Connection, Gateways, Reply};
 use anser_client::{GetOptions, Level};
+use anser_testkit::ledger::{keyspace, name};
+use anser_testkit::{SOON, Setup, TestCluster, binary, block_on, run, wait_for};
 use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -111,7 +111,7 @@ fn collections_survive_repair_a_rebuild_and_a_join() {
 
     restart(&mut gateways, |_| ());
     grow(&gateways, 2);
-    let mut join = Command::new(ANSER);
+    let mut join = Command::new(binary());
     join.args(["dev", "--json", "--nodes", "4", "--dir"]).arg(&gateways.cluster.dir);
     run(join, b"").exits(0);
     grow(&gateways, 3);

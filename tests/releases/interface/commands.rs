@@ -1,6 +1,6 @@
 //! Runs the commands for data types, scans, backups, access rules and deployment tools, for their JSON.
 
-use crate::harness::{SOON, TestCluster, wait_for};
+use anser_testkit::{SOON, TestCluster, wait_for};
 use serde_json::Value;
 
 /// Commands and their arguments, in the order of execution. `@` stands for a scratch directory.

@@ -1,7 +1,7 @@
 //! Lists the fields and types in the JSON output of commands and HTTP endpoints.
 
 use super::Lines;
-use crate::harness::{ANSER, CommandOutput, TestCluster, http_get, run};
+use anser_testkit::{CommandOutput, TestCluster, binary, http_get, run};
 use serde_json::Value;
 use std::fs;
 use std::process::Command;
@@ -66,7 +66,7 @@ fn keys(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
 
 fn clusters(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
     let operator = cluster.dir.join("operator.toml");
-    let mut init = Command::new(ANSER);
+    let mut init = Command::new(binary());
     init.args(["init", "--json", "--profile"]).arg(operator);
     for node in &cluster.nodes {
         init.args(["--member", &format!("{}={}", node.name, node.quic)]);
@@ -74,7 +74,7 @@ fn clusters(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
     let files = cluster.scratch().join("files");
     fs::create_dir_all(&files).unwrap();
     fs::write(files.join("file"), "content").unwrap();
-    let mut demo = Command::new(ANSER);
+    let mut demo = Command::new(binary());
     demo.args(["demo", "--json", "--nodes", "3", "--files"]).arg(&files).env("TMPDIR", cluster.scratch());
     vec![
         ("dev", cluster.table.clone()),
@@ -111,7 +111,7 @@ fn directories(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
     crate::data::unpack(&crate::of_releases("data.tar.gz")[0], &saved);
     let data = saved.join("n1/data");
     let store = |command: &str| -> CommandOutput {
-        let mut store = Command::new(ANSER);
+        let mut store = Command::new(binary());
         store.args(["store", command, "--json"]).arg(&data);
         run(store, b"")
     };

@@ -1,7 +1,7 @@
 //! Lists every command, argument, flag and value by parsing the help output.
 
 use super::Lines;
-use crate::harness::{ANSER, run};
+use anser_testkit::{binary, run};
 use std::process::Command;
 
 /// Separates a command from a required argument in the list.
@@ -23,7 +23,7 @@ pub fn lines() -> Lines {
 }
 
 fn output(words: &[&str]) -> String {
-    let mut command = Command::new(ANSER);
+    let mut command = Command::new(binary());
     command.args(words);
     run(command, b"").exits(0).text()
 }

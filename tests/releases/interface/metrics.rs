@@ -1,7 +1,7 @@
 //! Lists metric names with their types, labels and label values.
 
 use super::Lines;
-use crate::harness::{Sample, TestNode, http_get, samples};
+use anser_testkit::{Sample, TestNode, http_get, samples};
 
 /// Labels whose values depend on the machine or the cluster.
 const OPEN: [&str; 3] = ["le", "peer", "shard"];

@@ -1,7 +1,7 @@
 //! Lists the commands of the Redis gateway.
 
 use super::Lines;
-use crate::harness::TestNode;
+use anser_testkit::TestNode;
 
 /// One line per command.
 pub fn lines(node: &TestNode) -> Lines {

@@ -2,7 +2,7 @@
 //! change.
 
 use super::Lines;
-use crate::harness::{ANSER, SOON, Signal, TestCluster, free_port, run, signal, wait_for};
+use anser_testkit::{SOON, Signal, TestCluster, binary, free_port, run, signal, wait_for};
 use std::fs;
 use std::io::Write;
 use std::path::Path;
@@ -56,13 +56,13 @@ fn with_profile(cluster: &TestCluster, certs: &Path, address: &str) -> i32 {
         "[cluster]\naddresses = [{address:?}]\n\n[tls]\nca = {ca:?}\ncert = {cert:?}\nkey = {key:?}\n"
     );
     fs::write(&path, text).unwrap();
-    let mut command = Command::new(ANSER);
+    let mut command = Command::new(binary());
     command.args(["get", "key", "--profile"]).arg(path);
     run(command, b"").code
 }
 
 fn interrupted(cluster: &TestCluster) -> i32 {
-    let mut load = Command::new(ANSER);
+    let mut load = Command::new(binary());
     load.args(["load", "-"]).env("ANSER_PROFILE", cluster.profile_path());
     let mut load = load.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let mut rows = load.stdin.take().expect("a pipe");

@@ -1,7 +1,7 @@
 //! Checks of `anser counter`, `map`, `set`, `sorted-set` and `list`.
 
 use super::anser;
-use crate::harness::TestCluster;
+use anser_testkit::TestCluster;
 
 /// Each command, in which `@` stands for the start of a key, with its exit status and output.
 const COMMANDS: [(&str, i32, &str); 26] = [

@@ -1,7 +1,7 @@
 //! Checks of typed values in `scan`, `export`, `load`, `backup` and `restore`.
 
 use super::{anser, create};
-use crate::harness::TestCluster;
+use anser_testkit::TestCluster;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

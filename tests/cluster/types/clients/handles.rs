@@ -1,7 +1,7 @@
 //! Checks of the SDK's typed handles.
 
-use crate::harness::TestCluster;
 use anser_client::{Bytes, Client, Error, ErrorKind, KeyspaceHandle, StoredValue};
+use anser_testkit::TestCluster;
 use futures_util::future::join_all;
 use std::time::Duration;
 

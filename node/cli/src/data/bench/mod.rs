@@ -7,7 +7,7 @@ mod report;
 mod run;
 mod sample;
 mod workload;
-mod zipfian;
+pub mod zipfian;
 
 use crate::failure::{Failure, FailureKind};
 use crate::{ClientArgs, output, parse};

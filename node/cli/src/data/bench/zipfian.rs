@@ -1,4 +1,4 @@
-//! YCSB's Zipfian distribution of keys. `benches/peers` includes this file, so it depends only on `std`.
+//! YCSB's Zipfian distribution of keys. It is public for `benches/peers`.
 //!
 //! Source: Gray et al., "Quickly Generating Billion-Record Synthetic Databases" (1994).
 

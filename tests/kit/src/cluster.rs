@@ -1,42 +1,20 @@
 //! Runs a real cluster for a test: `anser dev` on free ports in a temporary directory, stopped on drop.
 
-mod command;
-pub mod commit_log;
-mod confined;
-mod http_client;
-mod permit;
-mod ports;
-mod process;
-
-pub use command::{CommandOutput, run};
-pub use confined::spawn_confined;
-pub use http_client::{Sample, http, http_get, samples};
-pub use permit::ClusterPermit;
-pub use ports::free_port;
-pub use process::{descriptors, is_alive, proc_entries, resident_bytes, signal};
-pub use rustix::process::Signal;
-
+use crate::{
+    ClusterPermit, CommandOutput, READY_WITHIN, SOON, STOP_WITHIN, Signal, TestNode, binary, free_port, run,
+    signal, spawn_confined, wait_for,
+};
 use anser_client::{Client, Profile};
-use anser_node::disk::FORMAT;
 use serde_json::Value;
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// The program under test.
-pub const ANSER: &str = env!("CARGO_BIN_EXE_anser");
-/// Time allowed for a cluster to start, or for a killed node to become ready again.
-pub const READY_WITHIN: Duration = Duration::from_secs(60);
-/// Default deadline for any other condition.
-pub const SOON: Duration = Duration::from_secs(30);
-/// How long `anser dev` may take to stop.
-pub const STOP_WITHIN: Duration = Duration::from_secs(10);
 /// Default `--timeout` for commands; generous, since the machine may be busy.
 const ANSWERED_WITHIN: &str = "30s";
 /// The commands that take `--timeout`.
@@ -76,14 +54,6 @@ pub struct TestCluster {
     _permit: ClusterPermit,
 }
 
-/// A node of a [`TestCluster`].
-pub struct TestNode {
-    pub name: String,
-    pub directory: PathBuf,
-    pub quic: SocketAddr,
-    pub http: SocketAddr,
-}
-
 impl TestCluster {
     /// Starts three nodes in one data centre, which restart after a crash.
     pub fn start() -> TestCluster {
@@ -109,7 +79,7 @@ impl TestCluster {
 
     /// The `anser dev` command for this cluster.
     pub fn dev_command(&self) -> Command {
-        let mut command = Command::new(ANSER);
+        let mut command = Command::new(binary());
         command.args(["dev", "--json", "--port", &self.port.to_string(), "--dir"]).arg(&self.dir);
         command.args(self.setup.words).envs(self.setup.settings.iter().copied()).stdin(Stdio::null());
         command
@@ -196,7 +166,7 @@ impl TestCluster {
     /// Like [`Self::anser`], with data on standard input.
     pub fn anser_with_input(&self, words: &[impl AsRef<OsStr>], input: &[u8]) -> CommandOutput {
         let words: Vec<&OsStr> = words.iter().map(AsRef::as_ref).collect();
-        let mut command = Command::new(ANSER);
+        let mut command = Command::new(binary());
         command.args(&words).env("ANSER_PROFILE", self.profile_path());
         let asks = TIMEOUT_COMMANDS.iter().any(|asking| words.first() == Some(&OsStr::new(asking)));
         if asks && !words.contains(&OsStr::new("--timeout")) {
@@ -279,92 +249,4 @@ impl Drop for TestCluster {
         let _ = dev.kill();
         let _ = dev.wait();
     }
-}
-
-impl TestNode {
-    fn of(dir: &Path, node: &Value) -> TestNode {
-        let text = |key: &str| node[key].as_str().expect(key).to_owned();
-        TestNode {
-            directory: dir.join(text("node")),
-            name: text("node"),
-            quic: text("quic").parse().expect("an address"),
-            http: text("http").parse().expect("an address"),
-        }
-    }
-
-    /// The node's current process ID.
-    pub fn pid(&self) -> u32 {
-        let text = fs::read_to_string(self.directory.join("pid")).expect("a pid file");
-        text.trim().parse().expect("a process id")
-    }
-
-    /// Kills the node with SIGKILL, waits for it to exit, and returns its process ID.
-    pub fn kill(&self) -> u32 {
-        let pid = self.pid();
-        signal(pid, Signal::KILL);
-        wait_for("the killed node is gone", SOON, || !is_alive(pid));
-        pid
-    }
-
-    /// Whether the data directory has been upgraded, as it is once the node knows every member's version.
-    fn has_newest_format(&self) -> bool {
-        let identity = fs::read_to_string(self.directory.join("data/identity"));
-        identity.is_ok_and(|text| text.contains(&format!("\nformat {FORMAT}\n")))
-    }
-
-    /// Whether `/ready` returns 200.
-    pub fn is_ready(&self) -> bool {
-        http_get(self.http, "/ready").is_some_and(|(status, _)| status == 200)
-    }
-
-    /// Fetches a JSON endpoint; null if the node did not respond.
-    pub fn page(&self, path: &str) -> Value {
-        http_get(self.http, path).map_or(Value::Null, |(_, text)| serde_json::from_str(&text).expect("JSON"))
-    }
-
-    /// Each member's name and state as this node sees them. If the node does not respond, returns only its
-    /// own name, with the state `silent`.
-    pub fn states(&self) -> Vec<(String, String)> {
-        let page = self.page("/api/v1/cluster");
-        let text = |member: &Value, key: &str| member[key].as_str().expect(key).to_owned();
-        let members = page["members"].as_array().cloned().unwrap_or_default();
-        let states: Vec<_> = members.iter().map(|m| (text(m, "node"), text(m, "state"))).collect();
-        if states.is_empty() { vec![(self.name.clone(), "silent".to_owned())] } else { states }
-    }
-
-    /// A member's state as this node sees it, or `silent` if unknown.
-    pub fn state_of(&self, name: &str) -> String {
-        let found = self.states().into_iter().find(|(member, _)| member == name);
-        found.map_or_else(|| "silent".to_owned(), |(_, state)| state)
-    }
-
-    /// Scrapes `/metrics`.
-    pub fn samples(&self) -> Vec<Sample> {
-        let (status, page) = http_get(self.http, "/metrics").expect("the metrics page");
-        assert_eq!(status, 200, "{page}");
-        samples(&page)
-    }
-
-    /// A metric's value: the sum over all its label sets that have these labels.
-    pub fn metric(&self, name: &str, labels: &[(&str, &str)]) -> f64 {
-        let samples = self.samples();
-        let fits =
-            |sample: &&Sample| sample.name == name && labels.iter().all(|(key, value)| sample.is(key, value));
-        samples.iter().filter(fits).map(|sample| sample.value).sum()
-    }
-}
-
-/// Polls `condition` until it holds. Panics after `within`, quoting `what`.
-pub fn wait_for(what: &str, within: Duration, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + within;
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out after {within:?} waiting until {what}");
-        std::thread::park_timeout(Duration::from_millis(20));
-    }
-}
-
-/// Runs a future, typically SDK calls, on a new single-threaded runtime.
-pub fn block_on<T>(future: impl Future<Output = T>) -> T {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.expect("a runtime").block_on(future)
 }

@@ -42,7 +42,6 @@ impl Cpu {
     }
 
     /// The CPU time of the child processes that this process has waited for.
-    #[allow(dead_code, reason = "only the gateway's benchmark has an external client")]
     pub fn of_exited_children() -> Cpu {
         parse(&fs::read_to_string("/proc/self/stat").unwrap(), EXITED_CHILDREN)
     }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::{Child, Command};
 
 /// The path of the shipped unit.
-const UNIT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/anser.service");
+const UNIT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/anser.service");
 const GROUPS: &str = include_str!("system_calls.txt");
 const EPERM: u32 = 1;
 const EAFNOSUPPORT: u32 = 97;

@@ -5,7 +5,7 @@
 pub enum Mode {
     /// `cargo bench`: a full measurement.
     Measure,
-    /// `cargo test --benches`: every case once, at minimal size.
+    /// `cargo test-benches`: every case once, at minimal size.
     Test,
     /// `cargo bench -- FILTER`, where no filter matches this benchmark's name.
     Skip,

@@ -11,8 +11,6 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// The default binary under benchmark.
-const ANSER: &str = env!("CARGO_BIN_EXE_anser");
 /// The environment variable that selects another binary, for comparing builds.
 const ANSER_VARIABLE: &str = "BENCH_ANSER";
 pub const NODES: u16 = 3;
@@ -48,7 +46,7 @@ impl Servers {
     /// The same with another binary or environment.
     pub fn start_with(mut command: Command) -> Servers {
         // The system's temporary directory may be in memory.
-        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let dir = tempfile::tempdir_in(built_binary().parent().unwrap()).unwrap();
         let port = free_ports(2 * NODES).to_string();
         // A restart would hide a node crash.
         command.args(["dev", "--json", "--no-restart", "--port", &port, "--dir"]).arg(dir.path());
@@ -94,7 +92,6 @@ impl Servers {
     }
 
     /// The command line under benchmark, with this cluster's profile.
-    #[allow(dead_code, reason = "the loopback benchmark runs no commands")]
     pub fn command(&self) -> Command {
         let mut command = binary();
         command.env("ANSER_PROFILE", self.dir.path().join("client.toml"));
@@ -102,13 +99,11 @@ impl Servers {
     }
 
     /// Kills a node with SIGKILL. It is not restarted.
-    #[allow(dead_code, reason = "only the comparison with etcd kills nodes")]
     pub fn kill(&self, node: u16) {
         kill(self.pids[usize::from(node)]);
     }
 
     /// The port of a node's Redis gateway. Any number selects a node.
-    #[allow(dead_code, reason = "only the comparison with other stores uses the gateway")]
     pub fn redis_port(&self, node: usize) -> u16 {
         self.addresses[node % self.addresses.len()].port()
     }
@@ -119,13 +114,11 @@ impl Servers {
     }
 
     /// The IDs of the node processes.
-    #[allow(dead_code, reason = "only the comparison with other stores measures memory")]
     pub fn pids(&self) -> &[u32] {
         &self.pids
     }
 
     /// The directory that holds the files of all nodes.
-    #[allow(dead_code, reason = "only the comparison with other stores evicts files from the page cache")]
     pub fn directory(&self) -> &Path {
         self.dir.path()
     }
@@ -194,7 +187,14 @@ fn pid_of(pid: u32) -> Pid {
 
 /// A command that runs the binary under benchmark.
 pub fn binary() -> Command {
-    Command::new(std::env::var(ANSER_VARIABLE).as_deref().unwrap_or(ANSER))
+    let program = std::env::var_os(ANSER_VARIABLE).map_or_else(built_binary, PathBuf::from);
+    // The command may run in another directory.
+    Command::new(fs::canonicalize(&program).unwrap_or(program))
+}
+
+/// The binary that Cargo has built for the running benchmark.
+fn built_binary() -> PathBuf {
+    std::env::var_os("CARGO_BIN_EXE_anser-measured").expect("run this benchmark with `cargo measure`").into()
 }
 
 /// Sends an HTTP GET to a node and returns the raw response.

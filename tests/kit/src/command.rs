@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 use std::io::{Read, Write};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -47,6 +48,12 @@ impl CommandOutput {
             assert!(self.err.contains(word), "stderr lacks {word:?}: {}", self.err);
         }
     }
+}
+
+/// The program under test, which Cargo has built for the running test.
+pub fn binary() -> PathBuf {
+    let path = std::env::var_os("CARGO_BIN_EXE_anser");
+    path.expect("run this test with `cargo test`, or set CARGO_BIN_EXE_anser").into()
 }
 
 /// Runs a command with `input` on its standard input.

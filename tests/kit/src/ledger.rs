@@ -5,7 +5,7 @@
 //! must be intact. A failed write must be absent (I-7: a write that a replica may hold is never reported as
 //! *failed*).
 
-use crate::harness::{SOON, block_on, wait_for};
+use crate::{SOON, block_on, wait_for};
 use anser_client::{
     Certainty, Client, ContextArg, Found, GetOptions, Key, KeyspaceName, Level, Profile, PutError, PutOptions,
 };

@@ -1,7 +1,7 @@
 //! Harness for nodes started from their own configuration files, as in the manual, without `anser dev`.
 
-use crate::harness::{
-    ANSER, CommandOutput, READY_WITHIN, STOP_WITHIN, Signal, free_port, http_get, is_alive, run, signal,
+use crate::{
+    CommandOutput, READY_WITHIN, STOP_WITHIN, Signal, binary, free_port, http_get, is_alive, run, signal,
     wait_for,
 };
 use std::fs::{self, File};
@@ -70,7 +70,7 @@ impl Site {
 
     /// Builds an `anser` command that runs in the site's directory.
     pub fn command(&self, words: &[&str]) -> Command {
-        let mut command = Command::new(ANSER);
+        let mut command = Command::new(binary());
         command.args(words).current_dir(self.path());
         command
     }

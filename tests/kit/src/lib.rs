@@ -1,0 +1,35 @@
+//! Real Anser processes for tests and benchmarks.
+//!
+//! | to | use |
+//! |---|---|
+//! | run a cluster with `anser dev` | [`TestCluster`] |
+//! | run nodes from their own configuration files | [`standalone`] |
+//! | run a workload that checks its own writes | [`ledger`] |
+//! | run a command to completion | [`run`] |
+//!
+//! Every process ends when its owner is dropped, and every wait has a deadline. Failures are panics.
+
+mod cluster;
+mod command;
+pub mod commit_log;
+mod confined;
+mod http_client;
+pub mod ledger;
+pub mod memory;
+mod node;
+mod permit;
+mod ports;
+mod process;
+pub mod standalone;
+mod wait;
+
+pub use cluster::{Setup, TestCluster};
+pub use command::{CommandOutput, binary, run};
+pub use confined::spawn_confined;
+pub use http_client::{Sample, http, http_get, samples};
+pub use node::TestNode;
+pub use permit::ClusterPermit;
+pub use ports::free_port;
+pub use process::{descriptors, is_alive, proc_entries, resident_bytes, signal};
+pub use rustix::process::Signal;
+pub use wait::{READY_WITHIN, SOON, STOP_WITHIN, block_on, wait_for};
