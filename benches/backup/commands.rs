@@ -1,7 +1,7 @@
 //! Runs the command line against the cluster, and measures its time and peak memory.
 
 use anser_benches::servers::Servers;
-use std::fs;
+use anser_testkit::memory::peak_bytes_if_running;
 use std::io::{BufWriter, Write};
 use std::path::Path;
 use std::process::{Child, Stdio};
@@ -63,20 +63,14 @@ pub fn write_rows(out: impl Write, keys: u64) {
 }
 
 fn watch(mut child: Child, started: Instant) -> Finished {
-    let mut peak_kb = 0;
+    let mut peak_bytes = 0;
     while child.try_wait().unwrap().is_none() {
         // The kernel keeps the maximum, so only growth in the last interval is missed.
-        let status = fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap_or_default();
-        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next());
-        peak_kb = peak.map_or(peak_kb, |kb| kb.parse::<u64>().unwrap());
+        peak_bytes = peak_bytes_if_running(child.id()).unwrap_or(peak_bytes);
         std::thread::sleep(POLL_INTERVAL);
     }
     let seconds = started.elapsed().as_secs_f64();
     let output = child.wait_with_output().unwrap();
     assert!(output.status.success(), "a command failed");
-    Finished {
-        seconds,
-        peak_mb: peak_kb as f64 * 1024.0 / 1e6,
-        stdout: String::from_utf8(output.stdout).unwrap(),
-    }
+    Finished { seconds, peak_mb: peak_bytes as f64 / 1e6, stdout: String::from_utf8(output.stdout).unwrap() }
 }

@@ -3,11 +3,11 @@
 //! With `DC_SAFE_QUORUM`, a put succeeds once two of the three Redis servers have it, and a get once two
 //! agree. This matches Anser's consistency level 2. Traffic between the nodes is not encrypted.
 
-use crate::program::{self, ChildProcess};
+use crate::program;
 use crate::redis::{connect, server, stored, until};
 use crate::resp::{Connection, Reply};
 use anser_benches::load::key;
-use anser_benches::servers::free_ports;
+use anser_testkit::{Running, free_port};
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
@@ -19,7 +19,7 @@ const TOKEN: u32 = 1_383_429_731;
 
 /// Three Dynomite nodes and their Redis servers.
 pub struct Dynomite {
-    servers: Vec<ChildProcess>,
+    servers: Vec<Running>,
     /// A connection to each Redis server, for `INFO`.
     pub monitors: Vec<Connection>,
     first_port: u16,
@@ -43,7 +43,7 @@ impl Dynomite {
     /// Starts the nodes, and waits until each reaches a quorum.
     pub async fn start(program: &Path, redis: &Path) -> Dynomite {
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-        let port = free_ports(NODES * PORTS_EACH);
+        let port = free_port(NODES * PORTS_EACH);
         let mut servers = Vec::new();
         for node in 0..NODES {
             servers.push(server(redis, directory.path(), port + node * PORTS_EACH, &[]));
@@ -57,7 +57,7 @@ impl Dynomite {
             let home = directory.path().join(format!("rack{node}"));
             std::fs::create_dir(&home).unwrap();
             std::fs::write(home.join("dynomite.yml"), settings(port, node)).unwrap();
-            servers.push(ChildProcess::start(program, &["--conf-file", "dynomite.yml"], &home));
+            servers.push(program::start(program, &["--conf-file", "dynomite.yml"], &home));
         }
         for node in 0..NODES {
             let connection = connect(port + node * PORTS_EACH + 2).await;
@@ -71,7 +71,7 @@ impl Dynomite {
 
     /// The IDs of the Dynomite and Redis processes.
     pub fn pids(&self) -> Vec<u32> {
-        self.servers.iter().map(ChildProcess::pid).collect()
+        self.servers.iter().map(|server| server.id()).collect()
     }
 
     /// The client port of a node. Any number selects a node.

@@ -4,10 +4,11 @@
 //! leader, which saves etcd the forwarding.
 
 use crate::grpc::{Channel, field};
-use crate::program::{self, ChildProcess};
+use crate::program;
 use crate::redis::until;
 use anser_benches::load::{key, value};
-use anser_benches::servers::{NODES, free_ports};
+use anser_benches::servers::NODES;
+use anser_testkit::{Running, Signal, free_port, signal};
 use std::cell::{Cell, RefCell};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -30,7 +31,7 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Three members, and a connection to each.
 pub struct Etcd {
-    members: Vec<(ChildProcess, Channel)>,
+    members: Vec<(Running, Channel)>,
     /// The index of the member that gets the requests.
     target: Cell<usize>,
     has_lost_leader: Cell<bool>,
@@ -48,7 +49,7 @@ impl Etcd {
     /// Starts the members and waits until they have a leader.
     pub async fn start(program: &Path) -> Etcd {
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-        let first = free_ports(2 * NODES);
+        let first = free_port(2 * NODES);
         let processes: Vec<_> = (0..NODES).map(|at| member(program, directory.path(), first, at)).collect();
         let mut members = Vec::new();
         for (port, process) in (first..).zip(processes) {
@@ -66,13 +67,13 @@ impl Etcd {
 
     /// The IDs of the server processes.
     pub fn pids(&self) -> Vec<u32> {
-        self.members.iter().map(|(process, _)| process.pid()).collect()
+        self.members.iter().map(|(process, _)| process.id()).collect()
     }
 
     /// Kills the leader with SIGKILL. Later requests go to another member.
     pub async fn kill_leader(&self) {
         let (leader, _) = leader(&self.members).await;
-        anser_benches::servers::kill(self.members[leader].0.pid());
+        signal(self.members[leader].0.id(), Signal::KILL);
         self.target.set((leader + 1) % self.members.len());
         self.has_lost_leader.set(true);
     }
@@ -106,7 +107,7 @@ impl Etcd {
 }
 
 /// Starts member `at`. The client ports start at `first`, and the peer ports follow them.
-fn member(program: &Path, directory: &Path, first: u16, at: u16) -> ChildProcess {
+fn member(program: &Path, directory: &Path, first: u16, at: u16) -> Running {
     let url = |offset: u16| format!("http://127.0.0.1:{}", first + offset);
     let cluster: Vec<String> = (0..NODES).map(|at| format!("m{at}={}", url(NODES + at))).collect();
     let name = format!("m{at}");
@@ -118,7 +119,7 @@ fn member(program: &Path, directory: &Path, first: u16, at: u16) -> ChildProcess
     let mut args = vec!["--name", &name, "--data-dir", "data", "--initial-cluster", &cluster];
     args.extend(["--listen-client-urls", &clients, "--advertise-client-urls", &clients]);
     args.extend(["--listen-peer-urls", &peers, "--initial-advertise-peer-urls", &peers]);
-    ChildProcess::start(program, &args, &directory)
+    program::start(program, &args, &directory)
 }
 
 /// Connects to a member, retrying while it starts.
@@ -133,7 +134,7 @@ async fn connect(port: u16) -> Channel {
 }
 
 /// Waits for a leader, and returns its index and version.
-async fn leader(members: &[(ChildProcess, Channel)]) -> (usize, String) {
+async fn leader(members: &[(Running, Channel)]) -> (usize, String) {
     let found = RefCell::new(None);
     until("etcd has a leader", async || {
         for (at, (_, channel)) in members.iter().enumerate() {

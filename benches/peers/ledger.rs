@@ -115,10 +115,7 @@ impl Ledger {
 
 /// Maps consecutive numbers to uniformly random ones (SplitMix64).
 pub fn mix(n: u64) -> u64 {
-    let z = n.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    let z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
+    anser_testkit::ledger::scatter(n.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
 
 /// Panics unless the ledger rejects lost, stale, foreign and damaged values. A benchmark has no unit tests.

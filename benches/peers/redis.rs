@@ -5,9 +5,9 @@
 //! replica's sync starts after the primary's, whereas the other stores sync on all replicas in parallel. Gets
 //! read only the primary.
 
-use crate::program::{self, ChildProcess};
+use crate::program;
 use crate::resp::{Connection, Reply};
-use anser_benches::servers::free_ports;
+use anser_testkit::{Running, free_port};
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -24,7 +24,7 @@ const BATCH_MAX: usize = 1_024;
 
 /// Three servers.
 pub struct Redis {
-    servers: Vec<ChildProcess>,
+    servers: Vec<Running>,
     /// A connection to each server, for `INFO`.
     pub monitors: Vec<Connection>,
     /// The port of the primary.
@@ -53,7 +53,7 @@ impl Redis {
     /// Starts the servers and waits until both replicas are online.
     pub async fn start(program: &Path) -> Redis {
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-        let port = free_ports(3);
+        let port = free_port(3);
         let primary = format!("127.0.0.1 {port}");
         let servers = vec![
             server(program, directory.path(), port, &[]),
@@ -71,7 +71,7 @@ impl Redis {
 
     /// The IDs of the server processes.
     pub fn pids(&self) -> Vec<u32> {
-        self.servers.iter().map(ChildProcess::pid).collect()
+        self.servers.iter().map(|server| server.id()).collect()
     }
 
     /// Connects a new client.
@@ -130,14 +130,14 @@ pub async fn persistence(monitors: &[Connection], field: &str) -> Option<f64> {
 }
 
 /// Starts a Redis server that syncs every write to its append-only file.
-pub fn server(program: &Path, directory: &Path, port: u16, more: &[&str]) -> ChildProcess {
+pub fn server(program: &Path, directory: &Path, port: u16, more: &[&str]) -> Running {
     let directory = directory.join(port.to_string());
     std::fs::create_dir(&directory).unwrap();
     let port = port.to_string();
     let mut args = vec!["--port", &port, "--bind", "127.0.0.1", "--save", ""];
     args.extend(["--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0"]);
     args.extend(more);
-    ChildProcess::start(program, &args, &directory)
+    program::start(program, &args, &directory)
 }
 
 /// Connects to a server, retrying while it starts.

@@ -5,13 +5,13 @@
 use crate::link::Link;
 use crate::namespace::Namespace;
 use anser_client::Profile;
-use rustix::process::{Pid, Signal, kill_process};
+use anser_testkit::{Running, Sample, Signal, http_get, memory, samples, signal};
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::fs;
+use std::io;
+use std::net::SocketAddr;
 use std::ops::Range;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
@@ -21,17 +21,14 @@ pub const SITES: [Range<usize>; 2] = [0..3, 3..6];
 pub const NODES: Range<usize> = 0..6;
 const QUIC_PORT: u16 = 7400;
 const HTTP_PORT: u16 = 7401;
-const HTTP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The deadline of every wait. Release 0.2.0 needs half of it to join a data centre.
 pub const WAIT_MAX: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Lines printed from the end of each log after a failure.
-const LOG_LINES: usize = 10;
 
 /// The nodes and their link. Dropping it kills the nodes.
 pub struct Cluster {
+    processes: Mutex<BTreeMap<usize, Running>>,
     pub link: Link,
-    processes: Mutex<BTreeMap<usize, Child>>,
     dir: TempDir,
 }
 
@@ -92,10 +89,7 @@ impl Cluster {
         for node in nodes.clone() {
             let log = self.dir.path().join(format!("{}.log", name(node)));
             let mut command = self.command(&format!("node --config {}.toml", name(node)));
-            command
-                .stdout(Stdio::null())
-                .stderr(File::options().create(true).append(true).open(log).unwrap());
-            let process = self.namespace_of(node).run(|| command.spawn()).unwrap();
+            let process = self.namespace_of(node).run(|| Running::logged(&mut command, log));
             self.processes().insert(node, process);
         }
         self.wait_until("the nodes are live", || {
@@ -111,9 +105,9 @@ impl Cluster {
         }
     }
 
-    pub fn signal(&self, nodes: Range<usize>, signal: Signal) {
+    pub fn signal(&self, nodes: Range<usize>, which: Signal) {
         for node in nodes {
-            kill_process(Pid::from_child(&self.processes()[&node]), signal).unwrap();
+            signal(self.processes()[&node].id(), which);
         }
     }
 
@@ -137,41 +131,31 @@ impl Cluster {
 
     /// The number of members that a node sees as alive.
     pub fn alive(&self, node: usize) -> usize {
-        let is_alive = |series: &str| series.starts_with("anser_members{") && series.contains("\"alive\"");
+        let is_alive = |sample: &Sample| sample.name == "anser_members" && sample.is("state", "alive");
         self.sum(node, is_alive).unwrap_or(0.0) as usize
     }
 
     /// The sum of a metric's series; `None` if the node does not export it.
     pub fn metric(&self, node: usize, name: &str) -> Option<f64> {
-        self.sum(node, |series| series.split('{').next() == Some(name))
+        self.sum(node, |sample| sample.name == name)
     }
 
-    fn sum(&self, node: usize, is_selected: impl Fn(&str) -> bool) -> Option<f64> {
+    fn sum(&self, node: usize, is_selected: impl Fn(&Sample) -> bool) -> Option<f64> {
         let page = self.page(node, "/metrics")?;
-        let samples = page.lines().filter_map(|line| line.rsplit_once(' '));
-        let selected = samples.filter(|(series, _)| is_selected(series));
-        selected.map(|(_, value)| value.parse::<f64>().unwrap()).reduce(|sum, value| sum + value)
+        let selected = samples(&page).into_iter().filter(is_selected);
+        selected.map(|sample| sample.value).reduce(|sum, value| sum + value)
     }
 
     /// The body of an HTTP endpoint, if its status is 200.
     fn page(&self, node: usize, path: &str) -> Option<String> {
-        let mut stream = self.namespace_of(node).run(|| TcpStream::connect((host(node), HTTP_PORT))).ok()?;
-        stream.set_read_timeout(Some(HTTP_TIMEOUT)).unwrap();
-        stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).ok()?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response).ok()?;
-        let (head, body) = response.split_once("\r\n\r\n")?;
-        (head.split(' ').nth(1) == Some("200")).then(|| body.to_owned())
+        let http = SocketAddr::new(address(node).ip(), HTTP_PORT);
+        let (status, body) = self.namespace_of(node).run(|| http_get(http, path))?;
+        (status == 200).then_some(body)
     }
 
     /// The highest peak resident memory of any node, in MiB.
     pub fn peak_memory_mib(&self) -> u64 {
-        let peak = |process: &Child| {
-            let status = fs::read_to_string(format!("/proc/{}/status", process.id())).unwrap();
-            let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-            line.trim_end_matches("kB").trim().parse::<u64>().unwrap() / 1024
-        };
-        self.processes().values().map(peak).max().unwrap()
+        self.processes().values().map(|process| memory::peak_bytes(process.id())).max().unwrap() >> 20
     }
 
     /// The profile of a client whose local data centre is `site`.
@@ -199,25 +183,8 @@ impl Cluster {
         command
     }
 
-    fn processes(&self) -> MutexGuard<'_, BTreeMap<usize, Child>> {
+    fn processes(&self) -> MutexGuard<'_, BTreeMap<usize, Running>> {
         self.processes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        for process in self.processes().values_mut() {
-            // The process may already have exited.
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-        for name in NODES.filter(|_| std::thread::panicking()).map(name) {
-            let log = fs::read_to_string(self.dir.path().join(format!("{name}.log"))).unwrap_or_default();
-            for line in log.lines().skip(log.lines().count().saturating_sub(LOG_LINES)) {
-                // `eprintln!` can panic, and a second panic would abort before the remaining cleanup.
-                let _ = writeln!(io::stderr(), "{name}: {line}");
-            }
-        }
     }
 }
 

@@ -43,10 +43,7 @@ impl Namespace {
 
     /// Runs asynchronous `work` in this namespace.
     pub fn block_on<T: Send>(&self, work: impl AsyncFnOnce() -> T + Send) -> T {
-        self.run(|| {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-            runtime.block_on(work())
-        })
+        self.run(|| anser_testkit::block_on(work()))
     }
 
     /// Runs `ip(8)` with these space-separated arguments.

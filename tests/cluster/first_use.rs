@@ -2,14 +2,14 @@
 //! and a lost data centre.
 
 use anser_testkit::{
-    SOON, STOP_WITHIN, Setup, Signal, TestCluster, binary, free_port, run, signal, wait_for,
+    Running, SOON, STOP_WITHIN, Setup, Signal, TestCluster, binary, free_port, run, signal, wait_for,
 };
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read as _};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Instant;
 use tempfile::TempDir;
 
@@ -18,7 +18,7 @@ const REFUSED_WITHIN: std::time::Duration = STOP_WITHIN;
 
 /// A single-node `anser dev` and its output.
 struct Trial {
-    process: Child,
+    process: Running,
     printed: Vec<String>,
     notes: PathBuf,
 }
@@ -30,7 +30,7 @@ impl Trial {
         command.args(["dev", "--nodes", "1", "--port", &free_port(2).to_string(), "--dir", dir]);
         command.current_dir(here).envs(settings.iter().copied()).env_remove("ANSER_PROFILE");
         let piped = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(File::create(&notes).unwrap());
-        let mut process = piped.spawn().unwrap();
+        let mut process = Running::spawn(piped);
         let lines = BufReader::new(process.stdout.take().unwrap()).lines().map_while(Result::ok);
         let printed = lines.take_while(|line| line != "ready").collect();
         Trial { process, printed, notes }
@@ -39,14 +39,6 @@ impl Trial {
     fn stop(mut self) {
         signal(self.process.id(), Signal::INT);
         assert!(self.process.wait().unwrap().success());
-    }
-}
-
-impl Drop for Trial {
-    fn drop(&mut self) {
-        // The process may already have exited; its nodes exit with it.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 

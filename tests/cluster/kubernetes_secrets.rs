@@ -1,7 +1,7 @@
 //! `anser certs cluster` keeps its state in Kubernetes Secrets, whose mounts serve nodes and backups.
 
 use anser_testkit::standalone::Site;
-use anser_testkit::{ClusterPermit, CommandOutput, READY_WITHIN, wait_for};
+use anser_testkit::{CommandOutput, READY_WITHIN, wait_for};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::Value;
 use std::fs::{self, Permissions};
@@ -93,7 +93,6 @@ fn keys_survive_upgrades_until_they_are_pruned() {
 
 #[test]
 fn node_serves_and_is_backed_up_with_mounted_secrets_and_volumes() {
-    let _permit = ClusterPermit::take(false);
     let site = first_install();
     apply(&site, "");
     empty(&site, "data-1/lost+found");

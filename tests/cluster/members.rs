@@ -6,11 +6,11 @@ mod terminal;
 use anser_client::ring::{MemberChange, NodeName, Weight};
 use anser_client::{Client, Profile, RingError};
 use anser_model::ring::ChangeError;
-use anser_testkit::{READY_WITHIN, Setup, TestCluster, binary, block_on, http_get, run, wait_for};
+use anser_testkit::{READY_WITHIN, Running, Setup, TestCluster, binary, block_on, http_get, run, wait_for};
 use serde_json::Value;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 /// A benchmark that verifies its reads while the topology changes.
 const BENCH: [&str; 13] = [
@@ -29,21 +29,11 @@ const BENCH: [&str; 13] = [
     "--timeout=30s",
 ];
 
-/// A process that is killed on drop.
-pub struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// Runs the node whose `node.toml` is in `directory`.
 pub fn start_node(directory: &Path) -> Running {
     let mut command = Command::new(binary());
     command.arg("node").arg("--config").arg(directory.join("node.toml"));
-    Running(command.stdin(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
+    Running::spawn(command.stdin(Stdio::null()).stderr(Stdio::null()))
 }
 
 /// Runs a node with a new key and an empty data directory, ready to join.

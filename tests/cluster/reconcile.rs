@@ -8,19 +8,18 @@ use anser_proto::admin::{AdminReply, AdminRequest, NodeDescription};
 use anser_proto::{Body, Role};
 use anser_quic::{ClientEndpoint, Credentials};
 use anser_testkit::standalone::{Site, StandaloneNode};
-use anser_testkit::{ClusterPermit, CommandOutput, READY_WITHIN, SOON, Signal, block_on, wait_for};
+use anser_testkit::{CommandOutput, READY_WITHIN, SOON, Signal, block_on, wait_for};
 use serde_json::{Value, json};
 use std::fs;
 
 /// The nodes of a [`Site`], with the certificates that `anser certs cluster` writes to `volumes`.
 struct Deployment {
     site: Site,
-    _permit: ClusterPermit,
 }
 
 impl Deployment {
     fn new(nodes: u16) -> Deployment {
-        Deployment { _permit: ClusterPermit::take(false), site: Site::new(nodes) }
+        Deployment { site: Site::new(nodes) }
     }
 
     /// Runs a command with these nodes as `--member` options.

@@ -1,13 +1,14 @@
 //! Nodes that cannot start or cannot join report the reason in one line, and do not affect the cluster.
 
+use anser_testkit::standalone::StandaloneNode;
 use anser_testkit::{
-    CommandOutput, READY_WITHIN, SOON, STOP_WITHIN, Setup, Signal, TestCluster, binary, free_port, http_get,
-    is_alive, run, signal, wait_for,
+    CommandOutput, READY_WITHIN, SOON, Setup, Signal, TestCluster, binary, free_port, http_get, run, signal,
+    wait_for,
 };
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 /// An extra node outside the test cluster, with its own configuration.
 struct ExtraNode {
@@ -64,33 +65,8 @@ impl ExtraNode {
     }
 
     /// Starts the node and waits until it is live.
-    fn start(&self) -> Running {
-        let mut command = self.command(&self.config());
-        let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-        let running = Running(child);
-        wait_for("the node is live", READY_WITHIN, || {
-            http_get(self.http(), "/live").is_some_and(|(status, _)| status == 200)
-        });
-        running
-    }
-}
-
-/// A process that is killed on drop.
-struct Running(Child);
-
-impl Running {
-    fn stop(mut self) {
-        signal(self.0.id(), Signal::TERM);
-        wait_for("the node exits", STOP_WITHIN, || !is_alive(self.0.id()));
-        assert!(self.0.wait().unwrap().success(), "the node exits cleanly");
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        // The process may already have exited.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+    fn start(&self) -> StandaloneNode {
+        StandaloneNode::start(self.command(&self.config()), self.http(), self.directory.join("log"))
     }
 }
 

@@ -1,10 +1,11 @@
 //! The current build starts with every released setting, from the file and from the environment, and reports
 //! why it is not ready.
 
-use anser_testkit::{SOON, Signal, binary, free_port, http_get, run, signal, wait_for};
+use anser_testkit::standalone::StandaloneNode;
+use anser_testkit::{binary, free_port, http_get, run};
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use tempfile::TempDir;
 
 #[test]
@@ -29,24 +30,17 @@ fn start(settings: &Path) {
     fs::copy(settings, &config).unwrap();
     let port = free_port(2);
     let mut node = Command::new(binary());
-    node.args(["node", "--config"]).arg(config).stdin(Stdio::null());
+    node.args(["node", "--config"]).arg(config);
     for (setting, port) in [("QUIC", port), ("BULK", port + 1), ("HTTP", port + 1), ("ADVERTISE", port)] {
         node.env(format!("ANSER_LISTEN_{setting}"), format!("127.0.0.1:{port}"));
     }
     node.env("ANSER_LISTEN_REDIS", format!("127.0.0.1:{port}"));
     node.env("ANSER_CLUSTER_SEEDS", format!("127.0.0.1:{port},127.0.0.1:{port}"));
     let log = directory.path().join("log");
-    let mut node = node.stderr(fs::File::create(&log).unwrap()).spawn().unwrap();
     let http = format!("127.0.0.1:{}", port + 1).parse().unwrap();
-    let mut ended = None;
-    wait_for("the node responds or exits", SOON, || {
-        ended = node.try_wait().unwrap();
-        ended.is_some() || http_get(http, "/live").is_some_and(|(status, _)| status == 200)
-    });
-    assert_eq!(ended, None, "{}", fs::read_to_string(&log).unwrap());
+    let node = StandaloneNode::start(node, http, log);
     let ready = http_get(http, "/ready");
-    signal(node.id(), Signal::TERM);
-    assert!(node.wait().unwrap().success());
+    node.stop();
     let (status, page) = ready.unwrap();
     let page: serde_json::Value = serde_json::from_str(&page).unwrap();
     assert_eq!((status, &page["ok"]), (503, &false.into()), "the node has not joined a cluster: {page}");

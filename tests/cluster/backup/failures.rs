@@ -4,10 +4,10 @@
 use super::samples::Samples;
 use super::{ONE_NODE, anser, path_in};
 use anser_testkit::ledger::{keyspace, scatter};
-use anser_testkit::{SOON, Setup, Signal, TestCluster, binary, block_on, run, signal, wait_for};
+use anser_testkit::{Running, SOON, Setup, Signal, TestCluster, binary, block_on, run, signal, wait_for};
 use std::fs::{self, File};
 use std::io::Read;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 /// Enough keys for more blocks than a backup buffers.
 const KEYS: u64 = 600;
@@ -101,15 +101,6 @@ fn failed_output_is_an_error(cluster: &TestCluster) {
     }
 }
 
-/// A process that is killed when the test ends.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _already_ended = (self.0.kill(), self.0.wait());
-    }
-}
-
 #[test]
 fn keyspace_that_is_dropped_during_a_backup_is_a_warning() {
     let cluster = TestCluster::start_as(ONE_NODE);
@@ -118,15 +109,14 @@ fn keyspace_that_is_dropped_during_a_backup_is_a_warning() {
     anser(&cluster, "put tenant/k v").exits(0);
     let log = cluster.scratch().join("stderr");
     let mut backup = command(&cluster, "backup -");
-    let mut backup =
-        Running(backup.stdout(Stdio::piped()).stderr(File::create(&log).unwrap()).spawn().unwrap());
+    let mut backup = Running::spawn(backup.stdout(Stdio::piped()).stderr(File::create(&log).unwrap()));
     // The header lists `tenant`, and the unread pipe then stalls the backup within `default`.
-    let mut pipe = backup.0.stdout.take().unwrap();
+    let mut pipe = backup.stdout.take().unwrap();
     let mut bytes = vec![0];
     pipe.read_exact(&mut bytes).unwrap();
     anser(&cluster, "keyspace drop tenant").exits(0);
     pipe.read_to_end(&mut bytes).unwrap();
-    let status = backup.0.wait().unwrap();
+    let status = backup.wait().unwrap();
     let log = fs::read_to_string(&log).unwrap();
     assert!(status.success() && log.contains("warning: keyspace tenant was dropped"), "{log}");
 
@@ -160,8 +150,7 @@ fn backup_waits_for_hints_and_leaves_the_previous_file_when_interrupted() {
     let line = format!("backup {file} --keyspace single");
     let waiting = || {
         let mut backup = command(&cluster, &format!("{line} --hint-wait 60s"));
-        let backup =
-            Running(backup.stdout(Stdio::null()).stderr(File::create(&log).unwrap()).spawn().unwrap());
+        let backup = Running::spawn(backup.stdout(Stdio::null()).stderr(File::create(&log).unwrap()));
         wait_for("the backup waits for hints", SOON, || {
             fs::read_to_string(&log).unwrap().contains("handoff")
         });
@@ -182,8 +171,8 @@ fn backup_waits_for_hints_and_leaves_the_previous_file_when_interrupted() {
     }
     for (which, code, left) in [(Signal::TERM, Some(130), 0), (Signal::KILL, None, 1)] {
         let mut backup = waiting();
-        signal(backup.0.id(), which);
-        assert_eq!((backup.0.wait().unwrap().code(), partial_files(&cluster).len()), (code, left));
+        signal(backup.id(), which);
+        assert_eq!((backup.wait().unwrap().code(), partial_files(&cluster).len()), (code, left));
         assert_eq!(fs::read_to_string(&file).unwrap(), "previous");
     }
     anser(&cluster, &format!("backup --verify {}", partial_files(&cluster)[0])).refused(2, &[]);
@@ -191,8 +180,8 @@ fn backup_waits_for_hints_and_leaves_the_previous_file_when_interrupted() {
     let mut backup = waiting();
     let config = path_in(&cluster.nodes[1].directory, "node.toml");
     let mut node = command(&cluster, &format!("node --config {config}"));
-    let _node = Running(node.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
-    assert!(backup.0.wait().unwrap().success(), "{}", fs::read_to_string(&log).unwrap());
+    let _node = Running::spawn(node.stdout(Stdio::null()).stderr(Stdio::null()));
+    assert!(backup.wait().unwrap().success(), "{}", fs::read_to_string(&log).unwrap());
     assert!(partial_files(&cluster).is_empty(), "the killed job's file is deleted");
     let report = anser(&cluster, &format!("backup --verify {file} --json")).exits(0).json();
     assert_eq!((&report["keys"], &report["undelivered_hints"]), (&40.into(), &0.into()), "{report}");

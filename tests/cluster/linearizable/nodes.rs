@@ -5,9 +5,7 @@
 use super::KEYSPACE;
 use anser_client::Profile;
 use anser_testkit::standalone::{Site, StandaloneNode};
-use anser_testkit::{
-    ClusterPermit, CommandOutput, READY_WITHIN, SOON, Signal, http_get, run, samples, wait_for,
-};
+use anser_testkit::{CommandOutput, READY_WITHIN, SOON, Signal, http_get, run, samples, wait_for};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,17 +24,15 @@ pub struct Nodes {
     /// The logs of each node's past processes.
     logs: BTreeMap<u16, String>,
     site: Site,
-    _permit: ClusterPermit,
 }
 
 impl Nodes {
     /// Starts a cluster of `members` nodes, with certificates for `spares` more.
     pub fn start(members: u16, spares: u16) -> Nodes {
-        let _permit = ClusterPermit::take(false);
         let site = Site::new(members + spares);
         let running = BTreeMap::new();
         let logs = BTreeMap::new();
-        let mut nodes = Nodes { members: (1..=members).collect(), running, logs, site, _permit };
+        let mut nodes = Nodes { members: (1..=members).collect(), running, logs, site };
         (1..=members).for_each(|node| nodes.run(node));
         let flags: Vec<_> =
             (1..=members).map(|node| format!("--member=n{node}={}", nodes.address(node))).collect();

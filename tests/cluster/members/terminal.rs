@@ -1,8 +1,8 @@
 //! On a terminal, a destructive command warns and pauses, so that Ctrl-C changes nothing. It never reads
 //! standard input.
 
-use super::{Running, kill, ring, start_new_node};
-use anser_testkit::{SOON, Setup, Signal, TestCluster, binary, free_port, signal, wait_for};
+use super::{kill, ring, start_new_node};
+use anser_testkit::{Running, SOON, Setup, Signal, TestCluster, binary, free_port, signal, wait_for};
 use rustix::fs::{Mode, OFlags};
 use rustix::io::ioctl_fionread;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
@@ -41,7 +41,7 @@ impl OnTerminal {
             .arg(binary())
             .args(words)
             .env("ANSER_PROFILE", cluster.profile_path());
-        let command = Running(command.stdin(stream()).stdout(stream()).stderr(stream()).spawn().unwrap());
+        let command = Running::spawn(command.stdin(stream()).stdout(stream()).stderr(stream()));
         OnTerminal { command, controller, device, screen: String::new() }
     }
 
@@ -62,14 +62,14 @@ impl OnTerminal {
     fn wait(&mut self) -> ExitStatus {
         wait_for("the command ends", SOON, || {
             self.read();
-            self.command.0.try_wait().unwrap().is_some()
+            self.command.try_wait().unwrap().is_some()
         });
         assert_eq!(ioctl_fionread(&self.device), Ok(TYPED_AHEAD.len() as u64), "standard input was read");
-        self.command.0.wait().unwrap()
+        self.command.wait().unwrap()
     }
 
     fn interrupt(mut self) {
-        signal(self.command.0.id(), Signal::INT);
+        signal(self.command.id(), Signal::INT);
         assert!(!self.wait().success(), "{}", self.screen);
     }
 

@@ -1,5 +1,6 @@
 //! Runs a real cluster for a test: `anser dev` on free ports in a temporary directory, stopped on drop.
 
+use crate::running::show_log;
 use crate::{
     ClusterPermit, CommandOutput, READY_WITHIN, SOON, STOP_WITHIN, Signal, TestNode, binary, free_port, run,
     signal, spawn_confined, wait_for,
@@ -7,7 +8,7 @@ use crate::{
 use anser_client::{Client, Profile};
 use serde_json::Value;
 use std::ffi::OsStr;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -22,8 +23,6 @@ const TIMEOUT_COMMANDS: [&str; 5] = ["put", "get", "del", "load", "bench"];
 /// Ports reserved per cluster, and for one that runs alone and may be large.
 const PORTS: u16 = 16;
 const PORTS_ALONE: u16 = 48;
-/// Lines printed from the end of each log when a test fails.
-const LOG_LINES_SHOWN: usize = 12;
 
 /// Options for a test cluster.
 #[derive(Clone, Copy, Default)]
@@ -49,6 +48,8 @@ pub struct TestCluster {
     /// The first port of the cluster's range.
     pub port: u16,
     dev: Option<Child>,
+    /// The binary and its environment.
+    program: Command,
     setup: Setup,
     root: TempDir,
     _permit: ClusterPermit,
@@ -63,23 +64,42 @@ impl TestCluster {
     /// Starts a cluster with these options, and waits until its nodes have agreed on the newest protocol
     /// version. If a test killed a node before that, the others could never agree.
     pub fn start_as(setup: Setup) -> TestCluster {
-        let turn = ClusterPermit::take(setup.alone);
         let root = TempDir::new().expect("a temporary directory");
-        let port = free_port(if setup.alone { PORTS_ALONE } else { PORTS });
-        let dir = root.path().join("cluster");
-        let nodes = Vec::new();
-        let table = Value::Null;
-        let mut cluster = TestCluster { dir, nodes, table, port, dev: None, setup, root, _permit: turn };
-        cluster.run_dev();
+        let cluster = TestCluster::launch(Command::new(binary()), root, setup);
         wait_for("every node uses the newest protocol version", READY_WITHIN, || {
             cluster.nodes.iter().all(TestNode::has_newest_format)
         });
         cluster
     }
 
+    /// Starts a cluster in `root` with the binary and environment of `program`, which may be of any release.
+    pub fn launch(program: Command, root: TempDir, setup: Setup) -> TestCluster {
+        let mut cluster = TestCluster {
+            _permit: ClusterPermit::take(setup.alone),
+            dir: root.path().join("cluster"),
+            nodes: Vec::new(),
+            table: Value::Null,
+            port: free_port(if setup.alone { PORTS_ALONE } else { PORTS }),
+            dev: None,
+            program,
+            setup,
+            root,
+        };
+        cluster.run_dev();
+        cluster
+    }
+
+    /// The command line, with this cluster's profile.
+    pub fn command(&self) -> Command {
+        let mut command = Command::new(self.program.get_program());
+        command.env("ANSER_PROFILE", self.profile_path());
+        command
+    }
+
     /// The `anser dev` command for this cluster.
     pub fn dev_command(&self) -> Command {
-        let mut command = Command::new(binary());
+        let mut command = Command::new(self.program.get_program());
+        command.envs(self.program.get_envs().filter_map(|(name, value)| Some((name, value?))));
         command.args(["dev", "--json", "--port", &self.port.to_string(), "--dir"]).arg(&self.dir);
         command.args(self.setup.words).envs(self.setup.settings.iter().copied()).stdin(Stdio::null());
         command
@@ -166,8 +186,8 @@ impl TestCluster {
     /// Like [`Self::anser`], with data on standard input.
     pub fn anser_with_input(&self, words: &[impl AsRef<OsStr>], input: &[u8]) -> CommandOutput {
         let words: Vec<&OsStr> = words.iter().map(AsRef::as_ref).collect();
-        let mut command = Command::new(binary());
-        command.args(&words).env("ANSER_PROFILE", self.profile_path());
+        let mut command = self.command();
+        command.args(&words);
         let asks = TIMEOUT_COMMANDS.iter().any(|asking| words.first() == Some(&OsStr::new(asking)));
         if asks && !words.contains(&OsStr::new("--timeout")) {
             command.args(["--timeout", ANSWERED_WITHIN]);
@@ -221,23 +241,13 @@ impl TestCluster {
         signal(dev.id(), Signal::TERM);
         (dev.wait().expect("anser dev ends"), begun.elapsed())
     }
-
-    fn show_logs(&self) {
-        let logs = self.nodes.iter().map(|node| node.directory.join("log")).chain([self.dev_log()]);
-        for log in logs {
-            let text = fs::read(&log).unwrap_or_default();
-            let text = String::from_utf8_lossy(&text).into_owned();
-            let lines: Vec<&str> = text.lines().rev().take(LOG_LINES_SHOWN).collect();
-            eprintln!("--- the end of {}", log.display());
-            lines.iter().rev().for_each(|line| eprintln!("{line}"));
-        }
-    }
 }
 
 impl Drop for TestCluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.show_logs();
+            self.nodes.iter().for_each(|node| show_log(&node.directory.join("log")));
+            show_log(&self.dev_log());
         }
         let Some(mut dev) = self.dev.take() else { return };
         signal(dev.id(), Signal::TERM);

@@ -6,6 +6,7 @@
 //! | run nodes from their own configuration files | [`standalone`] |
 //! | run a workload that checks its own writes | [`ledger`] |
 //! | run a command to completion | [`run`] |
+//! | run any other process | [`Running`] |
 //!
 //! Every process ends when its owner is dropped, and every wait has a deadline. Failures are panics.
 
@@ -20,6 +21,7 @@ mod node;
 mod permit;
 mod ports;
 mod process;
+mod running;
 pub mod standalone;
 mod wait;
 
@@ -27,9 +29,11 @@ pub use cluster::{Setup, TestCluster};
 pub use command::{CommandOutput, binary, run};
 pub use confined::spawn_confined;
 pub use http_client::{Sample, http, http_get, samples};
+pub use memory::resident_bytes;
 pub use node::TestNode;
 pub use permit::ClusterPermit;
 pub use ports::free_port;
-pub use process::{descriptors, is_alive, proc_entries, resident_bytes, signal};
+pub use process::{descriptors, is_alive, proc_entries, signal};
+pub use running::Running;
 pub use rustix::process::Signal;
 pub use wait::{READY_WITHIN, SOON, STOP_WITHIN, block_on, wait_for};

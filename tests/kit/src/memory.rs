@@ -12,9 +12,19 @@ pub fn reset_peak(pid: u32) {
     fs::write(format!("/proc/{pid}/clear_refs"), RESET_PEAK).unwrap();
 }
 
+/// The resident size of a process. Panics if it has exited.
+pub fn resident_bytes(pid: u32) -> u64 {
+    field(&format!("/proc/{pid}/status"), "VmRSS:").expect("a server has exited") << 10
+}
+
 /// The peak resident size of a process. Panics if it has exited.
 pub fn peak_bytes(pid: u32) -> u64 {
-    field(&format!("/proc/{pid}/status"), "VmHWM:").expect("a server has exited") << 10
+    peak_bytes_if_running(pid).expect("a server has exited")
+}
+
+/// The same, or `None` if the process has exited.
+pub fn peak_bytes_if_running(pid: u32) -> Option<u64> {
+    field(&format!("/proc/{pid}/status"), "VmHWM:").map(|kib| kib << 10)
 }
 
 /// The memory that the machine can provide without swapping.

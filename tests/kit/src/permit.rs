@@ -1,31 +1,53 @@
-//! A semaphore that lets at most two clusters run concurrently, or one exclusively for a test that measures.
+//! Limits the number of tests that run clusters at the same time.
+//!
+//! One test runs per CPU. Not more, since unoptimised nodes under load are limited by the CPU, and then miss
+//! their deadlines. A test that measures time or resources runs alone.
 
-use std::sync::{Condvar, Mutex, PoisonError};
+use std::cell::RefCell;
+use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
 
-/// Maximum number of concurrent clusters.
-const PERMITS: u32 = 2;
+/// Most concurrent tests on any machine, since they also share the disk.
+const PERMITS_MAX: usize = 4;
 
-static TAKEN: Mutex<u32> = Mutex::new(0);
+static TAKEN: Mutex<usize> = Mutex::new(0);
 static FREED: Condvar = Condvar::new();
 
-/// Permission to run a cluster, released on drop.
-pub struct ClusterPermit(u32);
+thread_local! {
+    /// The share of this thread's test. Tests that waited for a second one could deadlock.
+    static HELD: RefCell<Weak<Share>> = const { RefCell::new(Weak::new()) };
+}
+
+/// Permission to run clusters, released when the test has dropped all its permits.
+pub struct ClusterPermit {
+    _share: Arc<Share>,
+}
+
+struct Share(usize);
 
 impl ClusterPermit {
-    /// Blocks until a permit is available. Needs no deadline, since the tests that hold permits have their
-    /// own.
+    /// Blocks until a permit is available, unless this thread has one. Needs no deadline, since the tests
+    /// that hold permits have their own.
     pub fn take(alone: bool) -> ClusterPermit {
-        let wanted = if alone { PERMITS } else { 1 };
-        let taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut taken = FREED
-            .wait_while(taken, |taken| *taken + wanted > PERMITS)
-            .unwrap_or_else(PoisonError::into_inner);
-        *taken += wanted;
-        ClusterPermit(wanted)
+        let share = HELD.with_borrow(Weak::upgrade).unwrap_or_else(|| Arc::new(Share::take(alone)));
+        HELD.set(Arc::downgrade(&share));
+        ClusterPermit { _share: share }
     }
 }
 
-impl Drop for ClusterPermit {
+impl Share {
+    fn take(alone: bool) -> Share {
+        let permits = std::thread::available_parallelism().map_or(1, usize::from).min(PERMITS_MAX);
+        let wanted = if alone { permits } else { 1 };
+        let taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut taken = FREED
+            .wait_while(taken, |taken| *taken + wanted > permits)
+            .unwrap_or_else(PoisonError::into_inner);
+        *taken += wanted;
+        Share(wanted)
+    }
+}
+
+impl Drop for Share {
     fn drop(&mut self) {
         *TAKEN.lock().unwrap_or_else(PoisonError::into_inner) -= self.0;
         FREED.notify_all();

@@ -28,13 +28,6 @@ pub fn is_alive(pid: u32) -> bool {
     stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with(['Z', 'X']))
 }
 
-/// Resident memory of a process, in bytes.
-pub fn resident_bytes(pid: u32) -> u64 {
-    let status = fs::read_to_string(directory(pid).join("status")).expect("its status");
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("VmRSS");
-    line.trim().trim_end_matches("kB").trim().parse::<u64>().expect("a number") << 10
-}
-
 /// Counts the entries of a directory under `/proc/PID`: `fd` for descriptors, `task` for threads.
 pub fn proc_entries(pid: u32, what: &str) -> usize {
     fs::read_dir(directory(pid).join(what)).expect("a directory under /proc").count()

@@ -1,33 +1,35 @@
 //! Harness for nodes started from their own configuration files, as in the manual, without `anser dev`.
 
 use crate::{
-    CommandOutput, READY_WITHIN, STOP_WITHIN, Signal, binary, free_port, http_get, is_alive, run, signal,
+    ClusterPermit, CommandOutput, READY_WITHIN, Running, Signal, binary, free_port, http_get, run, signal,
     wait_for,
 };
-use std::fs::{self, File};
+use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use tempfile::TempDir;
 
 /// A directory with the certificates and configuration files of several nodes.
 pub struct Site {
     root: TempDir,
     port: u16,
+    _permit: ClusterPermit,
 }
 
 /// A running node, killed on drop.
 pub struct StandaloneNode {
     pub http: SocketAddr,
     log: PathBuf,
-    process: Child,
+    process: Running,
 }
 
 impl Site {
     /// Certificates for nodes n1, n2 and so on, for the operator `alice` and the client `web`, and a profile
     /// for each.
     pub fn new(nodes: u16) -> Site {
-        let site = Site { root: TempDir::new().unwrap(), port: free_port(2 * nodes) };
+        let _permit = ClusterPermit::take(false);
+        let site = Site { root: TempDir::new().unwrap(), port: free_port(2 * nodes), _permit };
         site.anser(&["certs", "ca", "--cluster", "site"]).exits(0);
         for node in 1..=nodes {
             site.anser(&["certs", "node", &format!("n{node}")]).exits(0);
@@ -93,10 +95,10 @@ impl Site {
 }
 
 impl StandaloneNode {
-    /// Runs `command` with its stderr in `log`, and waits until the node is live at `http`.
+    /// Runs `command` with its output in `log`, and waits until the node is live at `http`.
     pub fn start(mut command: Command, http: SocketAddr, log: PathBuf) -> StandaloneNode {
-        let quiet = command.stdin(Stdio::null()).stdout(Stdio::null());
-        let process = quiet.stderr(File::create(&log).unwrap()).spawn().unwrap();
+        fs::write(&log, "").unwrap();
+        let process = Running::logged(&mut command, log.clone());
         let mut started = StandaloneNode { http, log, process };
         wait_for("the node is live", READY_WITHIN, || {
             assert!(started.process.try_wait().unwrap().is_none(), "the node exited: {}", started.log());
@@ -121,17 +123,7 @@ impl StandaloneNode {
     }
 
     /// Stops the node, and asserts a clean exit.
-    pub fn stop(mut self) {
-        self.signal(Signal::TERM);
-        wait_for("the node exits", STOP_WITHIN, || !is_alive(self.process.id()));
-        assert!(self.process.wait().unwrap().success(), "{}", self.log());
-    }
-}
-
-impl Drop for StandaloneNode {
-    fn drop(&mut self) {
-        // The process may already have exited.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+    pub fn stop(self) {
+        self.process.stop();
     }
 }
