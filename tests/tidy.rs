@@ -15,7 +15,7 @@ use std::process::Command;
 use tidy::imports;
 
 /// Each workspace crate, and the workspace crates that it may depend on.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 20] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 22] = [
     ("anser-model", &[]),
     ("anser-proto", &["anser-model"]),
     ("anser-quic", &["anser-model", "anser-proto"]),
@@ -69,27 +69,9 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 20] = [
         "anser-cli",
         &["anser-model", "anser-proto", "anser-quic", "anser-client", "anser-storage", "anser-node"],
     ),
-    (
-        "anser",
-        &[
-            "anser-cli",
-            "anser-node",
-            "anser-model",
-            "anser-proto",
-            "anser-quic",
-            "anser-client",
-            "anser-resp",
-            "anser-machine",
-            "anser-storage",
-            "anser-membership",
-            "anser-coordinator",
-            "anser-replica",
-            "anser-compactor",
-            "anser-syncer",
-            "anser-hints",
-            "anser-host",
-        ],
-    ),
+    ("anser", &["anser-cli", "anser-node"]),
+    ("anser-testkit", &["anser-client", "anser-node"]),
+    ("anser-benches", &["anser-cli", "anser-client", "anser-node", "anser-testkit"]),
 ];
 
 /// External crates, and the only workspace crates that may depend on them.
@@ -114,7 +96,8 @@ const RESERVED: [(&str, &[&str]); 11] = [
             "anser-gateway",
             "anser-node",
             "anser-cli",
-            "anser",
+            "anser-testkit",
+            "anser-benches",
         ],
     ),
 ];

@@ -21,7 +21,7 @@ fn scan(connections: &mut [Connection], options: &str) -> (Vec<String>, usize) {
         let Reply::Array(parts) = &reply else { panic!("{reply}") };
         keys.extend(texts(&parts[1]));
         cursor = texts(&reply).swap_remove(0);
-        calls = calls + 1;
+        calls += 1;
     }
     keys.sort();
     (keys, calls)
