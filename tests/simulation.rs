@@ -1,9 +1,12 @@
-//! Runs a few simulator seeds of every fault profile, each twice to check determinism.
+//! Checks that simulations are deterministic and independent of extra timeouts, and runs regression seeds.
 //!
-//! `cargo sim` and `.ci/run` run more seeds, in an optimized build.
+//! This build is not optimized, so it uses a sample of the profiles. In optimized builds, `.ci/run` simulates
+//! every profile, and `.ci/nightly` runs the ignored test.
 
 use anser_sim::{Options, PROFILES, Profile, Report, profile, run};
 
+/// One profile for each workload.
+const SAMPLE: [&str; 4] = ["faults", "scans", "linearizable", "types"];
 /// The seeds to run in each profile.
 const SEEDS: std::ops::Range<u64> = 1000..1001;
 /// Duration of the fault phase: shorter than usual, since this build is not optimized.
@@ -26,13 +29,36 @@ fn twice_each(profile: &Profile) {
     }
 }
 
+fn with_eager_timers(profile: &Profile) {
+    let plain = run(2000, profile, &Options::default());
+    let twinned = run(2000, profile, &Options { eager_timers: true, ..Options::default() });
+    passes(&twinned);
+    assert_eq!(plain.hash, twinned.hash, "{}", profile.name);
+    let evaluated = twinned.checks.iter().find(|(name, _)| *name == "timeouts_are_harmless");
+    assert!(evaluated.is_some_and(|(_, times)| *times > 1_000), "{evaluated:?}");
+}
+
 #[test]
-fn every_profile_passes_and_is_deterministic() {
-    std::thread::scope(|scope| {
-        for profile in PROFILES {
-            scope.spawn(|| twice_each(&profile.lasting_ms(FAULTS_MS)));
-        }
-    });
+fn runs_pass_and_are_deterministic() {
+    for name in SAMPLE {
+        twice_each(&profile(name).expect("a known profile").lasting_ms(FAULTS_MS));
+    }
+}
+
+#[test]
+fn early_and_repeated_timeouts_do_not_change_a_run() {
+    for name in SAMPLE {
+        with_eager_timers(&profile(name).expect("a known profile").lasting_ms(FAULTS_MS / 2));
+    }
+}
+
+#[test]
+#[ignore = "takes minutes unless it is optimized"]
+fn every_profile_is_deterministic_and_ignores_extra_timeouts() {
+    for profile in PROFILES {
+        twice_each(&profile.clone().lasting_ms(FAULTS_MS));
+        with_eager_timers(&profile.lasting_ms(FAULTS_MS / 2));
+    }
 }
 
 #[test]
@@ -50,27 +76,6 @@ fn logging_does_not_change_a_run() {
     let logged = run(7, &profile, &Options { log: true, ..Options::default() });
     assert_eq!(silent.hash, logged.hash);
     assert!(silent.lines.is_empty() && logged.lines.len() > 100);
-}
-
-#[test]
-fn early_and_repeated_timeouts_do_not_change_a_run() {
-    let eager = Options { eager_timers: true, ..Options::default() };
-    std::thread::scope(|scope| {
-        for profile in PROFILES {
-            let profile = profile.lasting_ms(FAULTS_MS / 2);
-            scope.spawn({
-                let eager = eager.clone();
-                move || {
-                    let plain = run(2000, &profile, &Options::default());
-                    let twinned = run(2000, &profile, &eager);
-                    passes(&twinned);
-                    assert_eq!(plain.hash, twinned.hash, "{}", profile.name);
-                    let evaluated = twinned.checks.iter().find(|(name, _)| *name == "timeouts_are_harmless");
-                    assert!(evaluated.is_some_and(|(_, times)| *times > 1_000), "{evaluated:?}");
-                }
-            });
-        }
-    });
 }
 
 #[test]
