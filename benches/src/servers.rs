@@ -14,7 +14,7 @@ pub const NODES: u16 = 3;
 
 /// A running cluster, which is stopped on drop.
 pub struct Servers {
-    cluster: TestCluster,
+    cluster: Box<TestCluster>,
     pids: Vec<u32>,
 }
 
@@ -37,7 +37,7 @@ impl Servers {
         let dir = tempfile::tempdir_in(built_binary().parent().unwrap()).unwrap();
         // A restart would hide a node crash.
         let setup = Setup { words: &["--no-restart"], ..Setup::default() };
-        let cluster = TestCluster::launch(command, dir, setup);
+        let cluster = Box::new(TestCluster::launch(command, dir, setup));
         Servers { pids: cluster.nodes.iter().map(TestNode::pid).collect(), cluster }
     }
 
