@@ -8,8 +8,8 @@ use tokio::task::JoinSet;
 
 /// Gets in flight in the closed loop.
 pub const OUTSTANDING: u64 = 64;
-/// The interval of the open loop: 1,000 gets per second.
-const INTERVAL: Duration = Duration::from_millis(1);
+/// The rate of the open loop.
+const PER_SECOND: f64 = 1_000.0;
 /// Timeout of a get. Generous, so that none fails on a busy machine.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -36,17 +36,17 @@ impl Gets {
         count as f64 / run.elapsed.as_secs_f64()
     }
 
-    /// Starts a get every [`INTERVAL`] while `more` returns true, and records the latencies. `next` numbers
+    /// Starts gets at a fixed rate while `more` returns true, and records the latencies. `next` numbers
     /// the gets, so that no phase rereads the cached keys of another.
     pub async fn sample(&self, next: &mut u64, latency_us: &mut Histogram<u64>, more: impl Fn() -> bool) {
-        let mut ticks = tokio::time::interval(INTERVAL);
+        let pace = load::Pace::start(PER_SECOND);
         let mut tasks = JoinSet::new();
-        while more() {
-            let started = ticks.tick().await;
+        for tick in (0..).take_while(|_| more()) {
+            pace.wait(tick).await;
             *next += 1;
             let gets = self.clone();
             let n = *next;
-            tasks.spawn_local(async move { gets.get(n).await.map(|()| started.elapsed()) });
+            tasks.spawn_local(async move { gets.get(n).await.map(|()| pace.due(tick).elapsed()) });
         }
         for took in tasks.join_all().await {
             latency_us.record(u64::try_from(took.unwrap().as_micros()).unwrap()).unwrap();

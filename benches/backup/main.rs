@@ -44,8 +44,7 @@ fn main() {
         Mode::Test => (1_000, Duration::from_millis(100)),
     };
     assert!(keys >= 10, "{KEYS_VARIABLE} must be at least 10");
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    tokio::task::LocalSet::new().block_on(&runtime, async {
+    anser_testkit::block_on(async {
         let servers = Servers::start();
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         for keyspace in ["small", "restored", "restored_64"] {

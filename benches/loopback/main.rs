@@ -41,9 +41,8 @@ fn main() {
     let outstanding =
         std::env::var(OUTSTANDING_VARIABLE).map_or(OUTSTANDING, |number| number.parse().unwrap());
     let [warm_up, puts, gets] = [warm_up, puts, gets].map(|count| count.min(outstanding * EACH_MAX));
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let servers = Servers::start();
-    tokio::task::LocalSet::new().block_on(&runtime, async {
+    anser_testkit::block_on(async {
         let anser = Anser::new(servers.client().await);
         put(&anser, outstanding, puts, warm_up).await;
         get(&anser, outstanding, puts..puts + warm_up, warm_up).await;

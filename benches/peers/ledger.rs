@@ -1,8 +1,9 @@
-//! Generates incompressible values, and knows which of them a read of each key may return.
+//! Generates incompressible values, and checks reads of them against a [`History`].
 //!
 //! Invariant: a read passes only if it returns, byte for byte, a value that was written to its key and was
 //! not overwritten before the read began. Concurrent writes of a key may take effect in any order.
 
+use anser_testkit::history::{History, Outcome, Read, Write};
 use bytes::Bytes;
 use std::cell::RefCell;
 
@@ -15,85 +16,44 @@ const OFFSETS: usize = 8 << 20;
 pub struct Ledger {
     value_bytes: usize,
     pool: Vec<u8>,
-    keys: RefCell<Vec<History>>,
-}
-
-/// The writes to one key. Versions count from 1; version 0 is the absent key.
-#[derive(Clone, Copy, Default)]
-struct History {
-    newest: u32,
-    /// Writes that have begun and are not acknowledged. One that failed may still take effect.
-    unacknowledged: u32,
-    /// The first of the latest series of overlapping writes.
-    series: u32,
-    /// The oldest version that may still be read.
-    floor: u32,
-}
-
-/// A write that has begun.
-pub struct Write {
-    key: usize,
-}
-
-/// A read that has begun.
-pub struct Read {
-    key: u64,
-    floor: u32,
+    history: RefCell<History>,
 }
 
 impl Ledger {
     pub fn new(value_bytes: usize) -> Ledger {
         let mut pool = vec![0; OFFSETS + value_bytes];
         getrandom::fill(&mut pool).unwrap();
-        Ledger { value_bytes, pool, keys: RefCell::default() }
+        Ledger { value_bytes, pool, history: RefCell::default() }
     }
 
     /// The number of keys, which is also the next unused key.
     pub fn keys(&self) -> u64 {
-        self.keys.borrow().len() as u64
+        self.history.borrow().keys()
     }
 
     /// Begins a write, and returns its value.
     pub fn write(&self, key: u64) -> (Write, Bytes) {
-        let mut keys = self.keys.borrow_mut();
-        let at = key as usize;
-        if keys.len() <= at {
-            keys.resize(at + 1, History::default());
-        }
-        let history = &mut keys[at];
-        history.newest += 1;
-        if history.unacknowledged == 0 {
-            history.series = history.newest;
-        }
-        history.unacknowledged += 1;
-        (Write { key: at }, self.parts(key, history.newest, |header, body| [header, body].concat().into()))
+        let write = self.history.borrow_mut().write(key);
+        let value = self.parts(key, write.version, |header, body| [header, body].concat().into());
+        (write, value)
     }
 
     /// Records that the store has acknowledged a write.
     pub fn acknowledged(&self, write: Write) {
-        let history = &mut self.keys.borrow_mut()[write.key];
-        history.unacknowledged -= 1;
-        history.floor = history.series;
+        self.history.borrow_mut().finish(write, Outcome::Acknowledged);
     }
 
     /// Begins a read.
     pub fn read(&self, key: u64) -> Read {
-        Read { key, floor: self.keys.borrow()[key as usize].floor }
+        self.history.borrow().read(key)
     }
 
     /// Checks the result of a read.
-    pub fn check(&self, Read { key, floor }: Read, found: Option<&[u8]>) -> Result<(), String> {
-        let version = match found {
-            None => 0,
-            Some(value) => {
-                self.version_of(key, value).ok_or_else(|| format!("key {key} has a wrong value"))?
-            }
-        };
-        let newest = self.keys.borrow()[key as usize].newest;
-        match (floor..=newest).contains(&version) {
-            true => Ok(()),
-            false => Err(format!("key {key} has version {version} instead of {floor} to {newest}")),
-        }
+    pub fn check(&self, read: Read, found: Option<&[u8]>) -> Result<(), String> {
+        let version = found.map(|value| {
+            self.version_of(read.key, value).ok_or_else(|| format!("key {} has a wrong value", read.key))
+        });
+        self.history.borrow().check(read, version.transpose()?.as_slice())
     }
 
     /// The version of a value, if it is intact and belongs to the key.

@@ -64,6 +64,13 @@ impl Operation {
     }
 }
 
+/// An operation, and the number of its requests in flight.
+#[derive(Clone, Copy)]
+struct Workload {
+    operation: Operation,
+    outstanding: u64,
+}
+
 /// Workload parameters.
 struct Sizes {
     /// Measured turns per store and workload, after one warm-up turn.
@@ -80,12 +87,12 @@ struct Subject {
 }
 
 fn main() {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    tokio::task::LocalSet::new().block_on(&runtime, async {
+    anser_testkit::block_on(async {
         available::compare().await;
         // A turn spans many of etcd's backend commits, which are 100 ms apart.
         if let Some(sizes) = Sizes::of("peers/linearizable/throughput", Duration::from_millis(1_500)) {
-            let workloads = LINEARIZABLE_OPERATIONS.map(|operation| (operation, LINEARIZABLE_OUTSTANDING));
+            let workloads = LINEARIZABLE_OPERATIONS
+                .map(|operation| Workload { operation, outstanding: LINEARIZABLE_OUTSTANDING });
             compare(Store::linearizable().await, &workloads, &sizes).await;
             println!("targets for the ops/s ratio: put 1, overwrite 2, hot key 1, get 3");
         }
@@ -127,7 +134,7 @@ impl Sizes {
 
 /// Runs every workload on every store, and prints the result table. The first workload must put, so that the
 /// others have keys.
-async fn compare(stores: Vec<Store>, workloads: &[(Operation, u64)], sizes: &Sizes) {
+async fn compare(stores: Vec<Store>, workloads: &[Workload], sizes: &Sizes) {
     let subjects: Vec<Subject> =
         stores.into_iter().map(|store| Subject { store: Rc::new(store), keys: Cell::new(0) }).collect();
     let mut turns = vec![vec![Vec::new(); subjects.len()]; workloads.len()];
@@ -143,7 +150,7 @@ async fn compare(stores: Vec<Store>, workloads: &[(Operation, u64)], sizes: &Siz
     }
     println!("three servers per store, 100-byte values; medians of {} turns", sizes.rounds);
     table::print_head();
-    for ((operation, outstanding), turns) in workloads.iter().zip(&turns) {
+    for (Workload { operation, outstanding }, turns) in workloads.iter().zip(&turns) {
         let rows: Vec<(&str, Measurement)> = subjects
             .iter()
             .zip(turns)
@@ -155,12 +162,11 @@ async fn compare(stores: Vec<Store>, workloads: &[(Operation, u64)], sizes: &Siz
 
 impl Subject {
     /// Runs one turn. CPU time includes the background work that follows the last reply.
-    async fn turn(&self, (operation, outstanding): (Operation, u64), sizes: &Sizes) -> Measurement {
+    async fn turn(&self, Workload { operation, outstanding }: Workload, sizes: &Sizes) -> Measurement {
         let before = self.store.cpu();
         let own_before = Cpu::of_this_process();
         let started = Instant::now();
-        let turn = sizes.turn;
-        let operations_max = sizes.operations_max;
+        let Sizes { turn, operations_max, .. } = *sizes;
         let more = move |n| n < operations_max && started.elapsed() < turn;
         let store = self.store.clone();
         let keys = self.keys.get();

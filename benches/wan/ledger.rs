@@ -1,18 +1,19 @@
 //! The acknowledged writes, and the check that every replica holds exactly those.
 //!
 //! Invariant: the check cannot repair what it checks. Each node is read while all other nodes are suspended,
-//! so neither read repair nor anti-entropy has a source.
+//! so neither read repair nor anti-entropy has a source. Not the test kit's `History`, since that
+//! permits a range of versions, and knows neither deletes nor siblings that must exist.
 
 use crate::cluster::{self, Cluster, NODES};
 use anser_client::{Key, KeyspaceName, Level};
 use anser_proto::client::{ClientReply, ClientRequest, GetRequest, Outcome};
 use anser_proto::{Body, Role};
 use anser_quic::{ClientConnection, ClientEndpoint, Credentials};
+use anser_testkit::load::concurrently;
 use bytes::Bytes;
 use rustix::process::Signal;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::task::JoinSet;
 
 const READS_IN_FLIGHT: usize = 32;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -73,20 +74,11 @@ impl Ledger {
         let endpoint =
             ClientEndpoint::new(Credentials::load(&profile.ca, &profile.cert, &profile.key).unwrap());
         let connection = endpoint.connect(cluster::address(node), REPLY_TIMEOUT).await.unwrap();
-        let mut reads = JoinSet::new();
-        let mut wrong = Vec::new();
-        for (key, values) in &self.0 {
-            if reads.len() == READS_IN_FLIGHT {
-                wrong.extend(reads.join_next().await.unwrap().unwrap());
-            }
-            let connection = connection.clone();
-            let key = key.clone();
-            let values = values.clone();
-            reads.spawn(async move { (read(&connection, &key).await != values).then_some(key) });
-        }
-        wrong.extend(reads.join_all().await.into_iter().flatten());
+        let reads =
+            self.0.iter().map(async |(key, values)| (read(&connection, key).await != *values).then_some(key));
+        let wrong = concurrently(READS_IN_FLIGHT, reads).await;
         endpoint.close().await;
-        wrong
+        wrong.into_iter().flatten().cloned().collect()
     }
 }
 

@@ -5,12 +5,13 @@
 
 use crate::cluster::{Cluster, WAIT_MAX};
 use crate::ledger::Ledger;
-use anser_client::{Client, ContextArg, GetOptions, Key, KeyspaceName, Level, PutOptions};
+use anser_client::{Client, ContextArg, GetOptions, KeyspaceName, Level, PutOptions};
+use anser_testkit::ledger::name;
+use anser_testkit::load::{Pace, concurrently};
 use bytes::Bytes;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::Duration;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
 const WRITES_IN_FLIGHT: usize = 32;
@@ -31,7 +32,6 @@ pub struct Load<'a> {
 }
 
 /// A client, and the options of its requests.
-#[derive(Clone)]
 struct Session {
     client: Client,
     level: Level,
@@ -42,23 +42,20 @@ impl Load<'_> {
     /// Writes `count` new keys, at `per_second` or else as fast as possible.
     pub fn write(self, prefix: &str, count: u32, value_bytes: usize, per_second: Option<u32>) -> Ledger {
         self.run(Level::LocalQuorum, async |session| {
-            let mut writes = JoinSet::new();
             let mut ledger = Ledger::default();
-            let started = Instant::now();
-            for number in 0..count {
-                if let Some(per_second) = per_second {
-                    tokio::time::sleep_until(started + Duration::from_secs(1) * number / per_second).await;
-                }
-                if writes.len() == WRITES_IN_FLIGHT {
-                    writes.join_next().await.unwrap().unwrap();
-                }
-                let session = session.clone();
+            let pace = per_second.map(|rate| Pace::start(rate.into()));
+            let writes = (0..count).map(|number| {
                 let key = format!("{prefix}-{number:06}");
                 let value = value(&key, value_bytes);
                 ledger.set(key.clone(), Some(value.clone()));
-                writes.spawn(async move { session.put(&key, value, ContextArg::Blind).await.unwrap() });
-            }
-            writes.join_all().await;
+                async move {
+                    if let Some(pace) = pace {
+                        pace.wait(number).await;
+                    }
+                    session.put(&key, value, ContextArg::Blind).await.unwrap();
+                }
+            });
+            concurrently(WRITES_IN_FLIGHT, writes).await;
             ledger
         })
     }
@@ -130,28 +127,24 @@ impl Load<'_> {
 impl Session {
     async fn put(&self, key: &str, value: Bytes, context: ContextArg) -> Result<(), String> {
         let options = PutOptions { context, ..self.put_options() };
-        let written = self.client.put(&KeyspaceName::default(), &named(key), value, options).await;
+        let written = self.client.put(&KeyspaceName::default(), &name(key), value, options).await;
         written.map(drop).map_err(|error| format!("put {key}: {error}"))
     }
 
     async fn delete(&self, key: &str) -> Result<(), String> {
-        let written = self.client.delete(&KeyspaceName::default(), &named(key), self.put_options()).await;
+        let written = self.client.delete(&KeyspaceName::default(), &name(key), self.put_options()).await;
         written.map(drop).map_err(|error| format!("delete {key}: {error}"))
     }
 
     async fn get(&self, key: &str) -> Result<Option<Bytes>, String> {
         let options = GetOptions { level: Some(self.level), timeout: self.timeout };
-        let found = self.client.get(&KeyspaceName::default(), &named(key), options).await;
+        let found = self.client.get(&KeyspaceName::default(), &name(key), options).await;
         found.map(|found| found.value().cloned()).map_err(|error| format!("get {key}: {error}"))
     }
 
     fn put_options(&self) -> PutOptions {
         PutOptions { level: Some(self.level), timeout: self.timeout, ..PutOptions::default() }
     }
-}
-
-fn named(key: &str) -> Key {
-    Key::new(key.to_owned()).unwrap()
 }
 
 /// Pseudo-random bytes that depend only on `seed`.

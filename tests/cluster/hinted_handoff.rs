@@ -6,6 +6,7 @@ use anser_client::{
 };
 use anser_testkit::ledger::{keyspace, name};
 use anser_testkit::{SOON, Setup, TestCluster, TestNode, block_on, wait_for};
+use futures_util::future::join_all;
 use std::time::Duration;
 
 /// Enough keys that some lose all their replicas when three of five nodes are down.
@@ -14,44 +15,26 @@ const KEYS: usize = 200;
 /// Long enough for any request that can succeed.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs an operation on every key concurrently.
-async fn each<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
-    does: impl Fn(usize) -> F,
-) -> Vec<T> {
-    let tasks: Vec<_> = (0..KEYS).map(|key| tokio::spawn(does(key))).collect();
-    let mut done = Vec::new();
-    for task in tasks {
-        done.push(task.await.unwrap());
-    }
-    done
-}
-
 async fn put(
     client: &Client,
     keyspace: &KeyspaceName,
     value: &'static str,
 ) -> Vec<Result<Written, PutError>> {
-    each(|key| {
-        let client = client.clone();
-        let keyspace = keyspace.clone();
-        let options = PutOptions { timeout: TIMEOUT, ..PutOptions::default() };
-        async move { client.put(&keyspace, &name(&key.to_string()), value, options).await }
-    })
-    .await
+    let options = PutOptions { timeout: TIMEOUT, ..PutOptions::default() };
+    let puts = (0..KEYS)
+        .map(async |key| client.put(keyspace, &name(&key.to_string()), value, options.clone()).await);
+    join_all(puts).await
 }
 
 /// Reads the values of every key with this prefix.
 async fn get(client: &Client, prefix: &str, level: Option<Level>) -> Vec<Result<Vec<String>, GetError>> {
-    each(|key| {
-        let client = client.clone();
+    let gets = (0..KEYS).map(async |key| {
         let key = name(&format!("{prefix}{key}"));
-        async move {
-            let read = client.get(&keyspace(), &key, GetOptions { level, timeout: TIMEOUT }).await?;
-            let text = |shown: &ShownVersion| String::from_utf8_lossy(&shown.value).into_owned();
-            Ok(read.versions.iter().map(text).collect())
-        }
-    })
-    .await
+        let read = client.get(&keyspace(), &key, GetOptions { level, timeout: TIMEOUT }).await?;
+        let text = |shown: &ShownVersion| String::from_utf8_lossy(&shown.value).into_owned();
+        Ok(read.versions.iter().map(text).collect())
+    });
+    join_all(gets).await
 }
 
 fn pending_hints(node: &TestNode) -> f64 {

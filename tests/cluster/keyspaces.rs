@@ -3,6 +3,7 @@
 use anser_client::{GetOptions, KeyspaceName, Level, PutOptions};
 use anser_testkit::ledger::name;
 use anser_testkit::{CommandOutput, SOON, Setup, TestCluster, block_on, wait_for};
+use futures_util::future::join_all;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -91,7 +92,7 @@ fn last_write_wins_keeps_only_the_newest_version() {
                 client.put(&counters, &key, format!("{racer}"), options.clone()).await.unwrap();
             };
             let racing = clients.iter().enumerate().map(|(racer, client)| put(racer, client));
-            futures(racing).await;
+            join_all(racing).await;
             // A write that starts after all others have finished must win.
             if race % 2 == 0 {
                 put(RACERS, &clients[0]).await;
@@ -110,14 +111,4 @@ fn last_write_wins_keeps_only_the_newest_version() {
     });
     let equal = || cluster.anser(&["repair", "counters", "--json"]).json()["repaired"] == 0;
     wait_for("the replicas agree", SOON, equal);
-}
-
-/// Runs futures concurrently until all have completed.
-pub async fn futures(all: impl Iterator<Item = impl Future<Output = ()>>) {
-    let mut running: Vec<_> = all.map(Box::pin).collect();
-    std::future::poll_fn(|context| {
-        running.retain_mut(|one| one.as_mut().poll(context).is_pending());
-        if running.is_empty() { std::task::Poll::Ready(()) } else { std::task::Poll::Pending }
-    })
-    .await;
 }

@@ -3,13 +3,13 @@
 use crate::members::{start_new_node, start_node};
 use anser_client::scan::{Cursor, Scan};
 use anser_client::{Bytes, ErrorKind, KeyspaceHandle, Level};
+use anser_testkit::load::concurrently;
 use anser_testkit::{READY_WITHIN, SOON, Setup, TestCluster, binary, block_on, wait_for};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
-use tokio::task::JoinSet;
 
 /// The number of keys unless `ANSER_SCAN_KEYS` is set.
 const KEYS_DEFAULT: usize = 2_000;
@@ -21,20 +21,12 @@ const NO_RESTART: Setup = Setup { words: &["--no-restart"], settings: &[], alone
 
 /// Puts each key that has a value, and deletes the others.
 async fn write_all(keyspace: &KeyspaceHandle, writes: impl Iterator<Item = (String, Option<String>)>) {
-    let mut running = JoinSet::new();
-    for (key, value) in writes {
-        if running.len() >= WRITES_MAX {
-            running.join_next().await.unwrap().unwrap();
-        }
-        let keyspace = keyspace.clone().with_timeout(READY_WITHIN);
-        running.spawn(async move {
-            match value {
-                Some(value) => keyspace.put(key, value).await.unwrap(),
-                None => keyspace.delete(key).await.unwrap(),
-            }
-        });
-    }
-    running.join_all().await;
+    let keyspace = keyspace.clone().with_timeout(READY_WITHIN);
+    let writes = writes.map(async |(key, value)| match value {
+        Some(value) => keyspace.put(key, value).await.unwrap(),
+        None => keyspace.delete(key).await.unwrap(),
+    });
+    concurrently(WRITES_MAX, writes).await;
 }
 
 fn numbered(number: usize, revision: &str) -> (String, Option<String>) {

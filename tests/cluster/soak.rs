@@ -4,9 +4,9 @@
 
 use anser_client::{Client, GetOptions, PutOptions};
 use anser_testkit::ledger::{keyspace, name, scatter};
+use anser_testkit::load::concurrently;
 use anser_testkit::{Setup, TestCluster, block_on, descriptors, proc_entries, resident_bytes};
 use std::time::Duration;
-use tokio::task::JoinSet;
 
 /// Default number of requests.
 const REQUESTS: u64 = 60_000;
@@ -15,7 +15,7 @@ const PARTS: u64 = 5;
 /// Generous, since latency is not under test and the machine may be busy.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
 /// Concurrent requests.
-const CONCURRENCY: u64 = 64;
+const CONCURRENCY: usize = 64;
 /// Keys are overwritten repeatedly, so the commit log fills before a memtable does.
 const KEYS: u64 = 2_000;
 const VALUE_BYTES: usize = 1_500;
@@ -44,28 +44,18 @@ fn resource_usage(cluster: &TestCluster) -> Vec<ResourceUsage> {
 
 /// Sends alternating puts and gets.
 async fn requests(client: &Client, count: u64) {
-    let mut tasks = JoinSet::new();
     let put = PutOptions { timeout: ANSWERED_WITHIN, ..PutOptions::default() };
     let get = GetOptions { timeout: ANSWERED_WITHIN, ..GetOptions::default() };
-    for worker in 0..CONCURRENCY {
-        let client = client.clone();
-        let put = put.clone();
-        let get = get.clone();
-        tasks.spawn(async move {
-            for i in (worker..count).step_by(usize::try_from(CONCURRENCY).unwrap()) {
-                let key = name(&format!("key-{}", scatter(i) % KEYS));
-                if i % 2 == 0 {
-                    let value = vec![b'v'; VALUE_BYTES];
-                    client.put(&keyspace(), &key, value, put.clone()).await.unwrap();
-                } else {
-                    client.get(&keyspace(), &key, get.clone()).await.unwrap();
-                }
-            }
-        });
-    }
-    while let Some(ended) = tasks.join_next().await {
-        ended.unwrap();
-    }
+    let requests = (0..count).map(async |i| {
+        let key = name(&format!("key-{}", scatter(i) % KEYS));
+        if i % 2 == 0 {
+            let value = vec![b'v'; VALUE_BYTES];
+            client.put(&keyspace(), &key, value, put.clone()).await.unwrap();
+        } else {
+            client.get(&keyspace(), &key, get.clone()).await.unwrap();
+        }
+    });
+    concurrently(CONCURRENCY, requests).await;
 }
 
 #[test]

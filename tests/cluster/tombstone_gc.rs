@@ -2,6 +2,7 @@
 
 use anser_client::{GetOptions, Level, PutOptions};
 use anser_testkit::ledger::{keyspace, name};
+use anser_testkit::load::concurrently;
 use anser_testkit::{SOON, Setup, TestCluster, block_on, wait_for};
 use serde_json::json;
 use std::thread::sleep;
@@ -52,12 +53,7 @@ fn deletes_missed_by_a_node_are_collected_and_never_resurrected() {
                 }
                 .unwrap();
             };
-            let lane = async |lane: usize| {
-                for number in (lane..KEYS).step_by(CONCURRENCY) {
-                    write(number).await;
-                }
-            };
-            crate::keyspaces::futures((0..CONCURRENCY).map(lane)).await;
+            concurrently(CONCURRENCY, (0..KEYS).map(|number| write(number))).await;
         });
     };
     write(&cluster, false);

@@ -21,8 +21,6 @@ const CONNECTING_MAX: usize = 8;
 const CONNECT_ATTEMPTS_MAX: usize = 5;
 /// The requests in flight of the final check.
 const VERIFYING_MAX: u64 = 128;
-/// The most puts that are started before the replies get their turn, if the generator is late.
-const BURST_MAX: u32 = 256;
 
 /// Clients that share no connection or socket, and the record of their puts.
 pub struct Generator {
@@ -66,24 +64,17 @@ impl Generator {
     /// Starts puts at a fixed rate for `time`, on random clients, however many are in flight. The SDK's
     /// timeout bounds their number.
     pub async fn open_loop(self: &Rc<Self>, per_second: f64, time: Duration, puts: &mut JoinSet<()>) {
-        let started = Instant::now();
-        for n in 0_u32.. {
-            let offset = Duration::from_secs_f64(f64::from(n) / per_second).min(time);
-            let due = started + offset;
-            if due > Instant::now() {
-                tokio::time::sleep_until(due.into()).await;
-            } else if n.is_multiple_of(BURST_MAX) {
-                tokio::task::yield_now().await;
-            }
-            if offset == time {
-                return;
-            }
+        let pace = load::Pace::start(per_second);
+        let end = pace.due(0) + time;
+        for n in (0..).take_while(|n| pace.due(*n) < end) {
+            pace.wait(n).await;
             let generator = self.clone();
-            puts.spawn_local(async move { generator.put(due).await });
+            puts.spawn_local(async move { generator.put(pace.due(n)).await });
             while let Some(finished) = puts.try_join_next() {
                 finished.unwrap();
             }
         }
+        tokio::time::sleep_until(end.into()).await;
     }
 
     async fn put(&self, due: Instant) {

@@ -5,6 +5,7 @@ use super::samples::Samples;
 use super::{ONE_NODE, anser, path_in};
 use anser_client::{Revision, StoredValue};
 use anser_testkit::{SOON, Setup, TestCluster, block_on, wait_for};
+use futures_util::future::join_all;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
@@ -58,18 +59,13 @@ fn write(cluster: &TestCluster, value: &str) -> Contents {
         let accounts = (0..ACCOUNTS).map(|number| (format!("account-{number}"), None, 0));
         let others =
             [("ahead", Some(LATER_MS), ahead), ("expired", Some(now_ms - 60_000), 0), ("deleted", None, 0)];
-        let mut writes = tokio::task::JoinSet::new();
-        for (key, expiry, above) in accounts.chain(others.map(|(key, at, above)| (key.to_owned(), at, above)))
-        {
-            let bank = bank.clone();
-            let value = value.to_owned();
-            writes.spawn(async move {
-                let stored = StoredValue::new(value.clone(), expiry);
-                let revision = bank.restore(key.clone(), &stored, Revision::new(above)).await.unwrap();
-                (key, (value, expiry, revision.get()))
-            });
-        }
-        let written = writes.join_all().await.into_iter();
+        let keys = accounts.chain(others.map(|(key, at, above)| (key.to_owned(), at, above)));
+        let writes = keys.map(async |(key, expiry, above)| {
+            let stored = StoredValue::new(value.to_owned(), expiry);
+            let revision = bank.restore(key.clone(), &stored, Revision::new(above)).await.unwrap();
+            (key, (value.to_owned(), expiry, revision.get()))
+        });
+        let written = join_all(writes).await.into_iter();
         bank.delete("deleted").await.unwrap();
         written.filter(|(key, _)| !["expired", "deleted"].contains(&key.as_str())).collect()
     })

@@ -11,6 +11,7 @@ use anser_testkit::ledger::{Load, Plan, keyspace, name};
 use anser_testkit::{READY_WITHIN, Setup, TestCluster, TestNode, binary, block_on, http_get, run, wait_for};
 use std::collections::BTreeSet;
 use std::fs;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -24,7 +25,7 @@ const EBADF: u32 = 9;
 /// In place of an errno: the call blocks.
 const HANGS: u32 = 0;
 /// A byte range that covers any file.
-const ALL: (u64, u64) = (0, u64::MAX >> 1);
+const ALL: Range<u64> = 0..u64::MAX >> 1;
 
 const MEMORY: &str = "128MiB";
 /// Enough keys to fill several memtables and several sled segments.
@@ -76,9 +77,9 @@ impl Faulty {
     }
 
     /// Makes `call` fail with errno `what` in a byte range of the files whose path contains `path`.
-    fn begin(&self, call: &str, path: &str, (from, to): (u64, u64), what: u32) {
+    fn begin(&self, call: &str, path: &str, bytes: Range<u64>, what: u32) {
         let new = self.rules.with_extension("new");
-        fs::write(&new, format!("{call} {path} {from} {to} {what}\n")).unwrap();
+        fs::write(&new, format!("{call} {path} {} {} {what}\n", bytes.start, bytes.end)).unwrap();
         fs::rename(new, &self.rules).unwrap();
     }
 
@@ -181,7 +182,7 @@ fn start_on_unreadable_store(commit_log: CommitLog) {
     for file in BTreeSet::from([&store.join("log/db"), &store.join("tables/db"), segment]) {
         for at in [0, before[file].len() as u64 / 4] {
             let file = file.strip_prefix(&directory).unwrap().display();
-            disk.begin("pread", &format!("{file}"), (at, at + 1), EIO);
+            disk.begin("pread", &format!("{file}"), at..at + 1, EIO);
             let mut node = Command::new(binary());
             node.args(["node", "--config"]).arg(directory.join("node.toml")).envs(disk.settings());
             let output = run(node, b"").exits(2);

@@ -5,6 +5,7 @@
 
 use anser_client::{Client, GetOptions, Level, PutOptions};
 use anser_testkit::ledger::{Load, Plan, keyspace, name};
+use anser_testkit::load::concurrently;
 use anser_testkit::{Setup, TestCluster, TestNode, block_on, http, wait_for};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -76,17 +77,11 @@ fn long_drains(node: &TestNode) -> f64 {
 
 async fn write(client: &Client, kind: &str, count: usize, bytes: usize) {
     let options = PutOptions { level: Some(Level::All), timeout: PATIENCE, ..PutOptions::default() };
-    let mut puts = JoinSet::new();
-    for number in 0..count {
-        let client = client.clone();
-        let options = options.clone();
+    let puts = (0..count).map(async |number| {
         let key = name(&format!("{kind}-{number}"));
-        puts.spawn(async move { client.put(&keyspace(), &key, vec![b'v'; bytes], options).await });
-        if puts.len() >= 8 {
-            puts.join_next().await.expect("a put is in flight").expect("no panic").expect("the put succeeds");
-        }
-    }
-    puts.join_all().await.into_iter().for_each(|put| drop(put.expect("the put succeeds")));
+        client.put(&keyspace(), &key, vec![b'v'; bytes], options.clone()).await.expect("the put succeeds");
+    });
+    concurrently(8, puts).await;
 }
 
 /// Times a read that involves the slow node, as a required replica or as the coordinator.

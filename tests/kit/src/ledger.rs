@@ -5,16 +5,17 @@
 //! must be intact. A failed write must be absent (I-7: a write that a replica may hold is never reported as
 //! *failed*).
 
+use crate::history::{History, Outcome};
+use crate::load::concurrently;
 use crate::{SOON, block_on, wait_for};
 use anser_client::{
     Certainty, Client, ContextArg, Found, GetOptions, Key, KeyspaceName, Level, Profile, PutError, PutOptions,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
-use tokio::task::JoinSet;
 
 /// Default timeout of an operation, including retries. Longer than the client's default, since other clusters
 /// and compilers may share the machine.
@@ -25,6 +26,8 @@ const CONCURRENT_READS: usize = 32;
 const READ_WITHIN: Duration = Duration::from_secs(30);
 /// Maximum number of errors that a failed test prints.
 const SHOWN_MAX: usize = 10;
+/// The key that a writer overwrites. It writes each of its later keys once.
+const COUNTER: u64 = 0;
 
 /// Parameters of a workload.
 #[derive(Clone, Copy)]
@@ -53,30 +56,14 @@ pub struct Load {
 /// The outcome of every write of a workload.
 #[derive(Debug, Default)]
 pub struct Ledger {
-    once: BTreeMap<String, WriteOutcome>,
-    counters: BTreeMap<String, Counter>,
+    /// The writes of each writer, by the prefix of its keys.
+    histories: BTreeMap<String, History>,
     /// Descriptions of the operations that returned an error.
     pub failures: Vec<String>,
     /// Descriptions of the reads that returned an impossible result.
     pub wrong: Vec<String>,
     /// Number of reads during the workload.
     pub reads: u64,
-}
-
-/// The outcome of a key's only write.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum WriteOutcome {
-    Acknowledged,
-    Unknown,
-    Refused,
-}
-
-/// A key that one writer overwrites with increasing numbers, starting at 1.
-#[derive(Clone, Debug, Default)]
-struct Counter {
-    issued: u64,
-    acknowledged: u64,
-    refused: BTreeSet<u64>,
 }
 
 impl Load {
@@ -95,19 +82,16 @@ impl Load {
                 for _ in 0..plan.writers {
                     clients.push(Client::connect(profile.clone()).await.expect("the cluster is reached"));
                 }
-                let mut writers = JoinSet::new();
-                for (number, client) in clients.iter().enumerate() {
-                    let name = format!("{name}-{number}");
-                    let stop = flag.clone();
-                    let acknowledged = count.clone();
-                    let ledger = Ledger::default();
-                    let context = ContextArg::Blind;
-                    let client = client.clone();
-                    writers.spawn(Writer { client, name, plan, ledger, context, acknowledged }.run(stop));
-                }
+                let writers = clients.iter().enumerate().map(|(number, client)| Writer {
+                    client,
+                    name: format!("{name}-{number}"),
+                    plan,
+                    ledger: Ledger::default(),
+                    acknowledged: &count,
+                });
                 let mut all = Ledger::default();
-                while let Some(ledger) = writers.join_next().await {
-                    all.merge(ledger.expect("a writer ends"));
+                for ledger in concurrently(plan.writers, writers.map(|writer| writer.run(&flag))).await {
+                    all.merge(ledger);
                 }
                 for client in clients {
                     client.close().await;
@@ -136,22 +120,21 @@ impl Load {
 }
 
 /// One writer. Each iteration writes a new key, increments a counter and reads a key back.
-struct Writer {
-    client: Client,
+struct Writer<'a> {
+    client: &'a Client,
     name: String,
     plan: Plan,
     ledger: Ledger,
-    /// The context of the counter's last write.
-    context: ContextArg,
-    acknowledged: Arc<AtomicU64>,
+    acknowledged: &'a AtomicU64,
 }
 
-impl Writer {
-    async fn run(mut self, stop: Arc<AtomicBool>) -> Ledger {
+impl Writer<'_> {
+    async fn run(mut self, stop: &AtomicBool) -> Ledger {
         let mut iteration = 0;
+        let mut context = ContextArg::Blind;
         while !stop.load(Ordering::Relaxed) {
-            self.write_new(iteration).await;
-            self.count_up().await;
+            self.put(new_key(iteration), ContextArg::Blind).await;
+            context = self.put(COUNTER, context).await;
             self.read_back(iteration).await;
             iteration += 1;
             if !self.plan.pause.is_zero() {
@@ -161,70 +144,55 @@ impl Writer {
         self.ledger
     }
 
-    async fn put(&mut self, key: &str, number: u64, context: ContextArg) -> Result<String, WriteOutcome> {
+    /// Writes the next version of a key. Returns the context for the write after it.
+    async fn put(&mut self, number: u64, context: ContextArg) -> ContextArg {
+        let history = self.ledger.histories.entry(self.name.clone()).or_default();
+        let write = history.write(number);
+        let key = format!("{}/{number}", self.name);
         let options = PutOptions { context, timeout: self.plan.timeout, ..PutOptions::default() };
-        match self.client.put(&keyspace(), &name(key), value_of(key, number), options).await {
+        match self.client.put(&keyspace(), &name(&key), value_of(&key, write.version), options).await {
             Ok(written) => {
                 self.acknowledged.fetch_add(1, Ordering::Relaxed);
-                Ok(written.context)
+                history.finish(write, Outcome::Acknowledged);
+                ContextArg::Token(written.context)
             }
             Err(error) => {
-                self.ledger.failures.push(format!("put {key} {number}: {error}"));
-                Err(outcome_of(&error))
+                self.ledger.failures.push(format!("put {key} {}: {error}", write.version));
+                history.finish(write, outcome_of(&error));
+                ContextArg::Blind
             }
-        }
-    }
-
-    async fn write_new(&mut self, iteration: u64) {
-        let key = format!("{}/{iteration}", self.name);
-        let outcome = self.put(&key, 0, ContextArg::Blind).await.err().unwrap_or(WriteOutcome::Acknowledged);
-        self.ledger.once.insert(key, outcome);
-    }
-
-    async fn count_up(&mut self) {
-        let key = format!("{}/counter", self.name);
-        let number = self.ledger.counters.entry(key.clone()).or_default().issued + 1;
-        let context = std::mem::replace(&mut self.context, ContextArg::Blind);
-        let put = self.put(&key, number, context).await;
-        let counter = self.ledger.counters.entry(key).or_default();
-        counter.issued = number;
-        match put {
-            Ok(token) => {
-                counter.acknowledged = number;
-                self.context = ContextArg::Token(token);
-            }
-            Err(WriteOutcome::Refused) => {
-                counter.refused.insert(number);
-            }
-            Err(WriteOutcome::Acknowledged | WriteOutcome::Unknown) => {}
         }
     }
 
     /// Reads one of this writer's keys, alternating between the newest and an older one.
     async fn read_back(&mut self, iteration: u64) {
         let old = if iteration.is_multiple_of(2) { iteration } else { scatter(iteration) % iteration };
-        let key = format!("{}/{old}", self.name);
+        let key = format!("{}/{}", self.name, new_key(old));
         let options = GetOptions { timeout: self.plan.timeout, ..GetOptions::default() };
         self.ledger.reads += 1;
         match self.client.get(&keyspace(), &name(&key), options).await {
-            Ok(found) => self.ledger.wrong.extend(self.ledger.check_single_write(&key, &found)),
+            Ok(found) => self.ledger.wrong.extend(self.ledger.check_read(&key, &found).err()),
             Err(error) => self.ledger.failures.push(format!("get {key}: {error}")),
         }
     }
 }
 
-fn outcome_of(error: &PutError) -> WriteOutcome {
+/// The number of the key that a writer creates in an iteration.
+fn new_key(iteration: u64) -> u64 {
+    COUNTER + 1 + iteration
+}
+
+fn outcome_of(error: &PutError) -> Outcome {
     match error.certainty() {
-        Certainty::Failed => WriteOutcome::Refused,
-        Certainty::Unknown => WriteOutcome::Unknown,
+        Certainty::Failed => Outcome::Failed,
+        Certainty::Unknown => Outcome::Unknown,
     }
 }
 
 impl Ledger {
     /// Merges a ledger that covers different keys.
     pub fn merge(&mut self, other: Ledger) {
-        self.once.extend(other.once);
-        self.counters.extend(other.counters);
+        self.histories.extend(other.histories);
         self.failures.extend(other.failures);
         self.wrong.extend(other.wrong);
         self.reads += other.reads;
@@ -232,7 +200,10 @@ impl Ledger {
 
     /// Number of acknowledged writes to new keys.
     pub fn acknowledged(&self) -> usize {
-        self.once.values().filter(|outcome| **outcome == WriteOutcome::Acknowledged).count()
+        let count = |history: &History| {
+            (new_key(0)..history.keys()).filter(|key| history.is_acknowledged(*key)).count()
+        };
+        self.histories.values().map(count).sum()
     }
 
     /// Asserts that every operation succeeded and that no read returned an impossible result.
@@ -255,51 +226,29 @@ impl Ledger {
 
     /// Reads every written key and checks it against the ledger. Every read must succeed.
     pub async fn check(&self, client: &Client, level: Option<Level>) {
-        let keys: Vec<String> = self.once.keys().chain(self.counters.keys()).cloned().collect();
+        let keys = self
+            .histories
+            .iter()
+            .flat_map(|(writer, history)| (0..history.keys()).map(move |key| format!("{writer}/{key}")))
+            .collect();
         let mut wrong = Vec::new();
         for (key, found) in read_all(client, keys, level).await {
             wrong.extend(match found {
-                Ok(found) if self.once.contains_key(&key) => self.check_single_write(&key, &found),
-                Ok(found) => self.check_counter(&key, &found),
+                Ok(found) => self.check_read(&key, &found).err(),
                 Err(why) => Some(format!("{key}: {why}")),
             });
         }
         assert!(wrong.is_empty(), "{} keys are wrong: {}", wrong.len(), first(&wrong));
     }
 
-    fn check_single_write(&self, key: &str, found: &Found) -> Option<String> {
-        let outcome = self.once.get(key)?;
-        let whole = found.versions.iter().all(|version| version.value == value_of(key, 0));
-        let fine = match (outcome, found.versions.len()) {
-            (WriteOutcome::Acknowledged, 1) | (WriteOutcome::Unknown, 0 | 1) => whole,
-            (WriteOutcome::Refused, 0) => true,
-            (WriteOutcome::Acknowledged | WriteOutcome::Unknown | WriteOutcome::Refused, _) => false,
-        };
-        (!fine).then(|| format!("{key}: the write is {outcome:?}, but the read returned {}", shown(found)))
-    }
-
-    fn check_counter(&self, key: &str, found: &Found) -> Option<String> {
-        let counter = self.counters.get(key)?;
-        let mut highest = 0;
-        for version in &found.versions {
-            let number = number_in(&version.value).unwrap_or_default();
-            let issued = (1..=counter.issued).contains(&number) && !counter.refused.contains(&number);
-            if !issued || version.value != value_of(key, number) {
-                return Some(format!(
-                    "{key}: the read returned a value that was never written: {}",
-                    shown(found)
-                ));
-            }
-            highest = highest.max(number);
-        }
-        let lost = highest < counter.acknowledged;
-        lost.then(|| {
-            format!(
-                "{key}: {} was acknowledged, but the read returned {}",
-                counter.acknowledged,
-                shown(found)
-            )
-        })
+    fn check_read(&self, key: &str, found: &Found) -> Result<(), String> {
+        let (writer, number) = key.rsplit_once('/').expect("a writer's key");
+        let history = &self.histories[writer];
+        let read = history.read(number.parse().expect("a key number"));
+        let versions: Option<Vec<u32>> =
+            found.versions.iter().map(|version| number_in(key, &version.value)).collect();
+        let versions = versions.ok_or_else(|| format!("{key} has a wrong value: {}", shown(found)))?;
+        history.check(read, &versions).map_err(|why| format!("{writer}: {why}: {}", shown(found)))
     }
 }
 
@@ -309,23 +258,12 @@ pub async fn read_all(
     keys: Vec<String>,
     level: Option<Level>,
 ) -> Vec<(String, Result<Found, String>)> {
-    let mut tasks = JoinSet::new();
-    let mut results = Vec::new();
-    for key in keys {
-        if tasks.len() >= CONCURRENT_READS {
-            results.extend(tasks.join_next().await.map(|read| read.expect("a read ends")));
-        }
-        let client = client.clone();
-        tasks.spawn(async move {
-            let options = GetOptions { level, timeout: READ_WITHIN };
-            let found = client.get(&keyspace(), &name(&key), options).await;
-            (key, found.map_err(|error| error.to_string()))
-        });
-    }
-    while let Some(read) = tasks.join_next().await {
-        results.push(read.expect("a read ends"));
-    }
-    results
+    let read = async |key: String| {
+        let options = GetOptions { level, timeout: READ_WITHIN };
+        let found = client.get(&keyspace(), &name(&key), options).await;
+        (key, found.map_err(|error| error.to_string()))
+    };
+    concurrently(CONCURRENT_READS, keys.into_iter().map(read)).await
 }
 
 /// The default keyspace.
@@ -364,7 +302,7 @@ pub fn scatter(number: u64) -> u64 {
 
 /// The value of write `number` to `key`: the key and number, then pseudo-random bytes derived from them. Most
 /// values are short; a few are long.
-pub fn value_of(key: &str, number: u64) -> Vec<u8> {
+pub fn value_of(key: &str, number: u32) -> Vec<u8> {
     let mut value = format!("{key} {number};").into_bytes();
     let seed = value.iter().fold(7, |seed, byte| scatter(seed ^ u64::from(*byte)));
     let long = match seed % 64 {
@@ -377,10 +315,11 @@ pub fn value_of(key: &str, number: u64) -> Vec<u8> {
     value
 }
 
-/// Extracts the write number from a value.
-fn number_in(value: &[u8]) -> Option<u64> {
+/// Extracts the write number from a value, if it is intact and belongs to `key`.
+fn number_in(key: &str, value: &[u8]) -> Option<u32> {
     let head = value.split(|byte| *byte == b';').next()?;
-    std::str::from_utf8(head).ok()?.rsplit_once(' ')?.1.parse().ok()
+    let number = std::str::from_utf8(head).ok()?.rsplit_once(' ')?.1.parse().ok()?;
+    (value == value_of(key, number)).then_some(number)
 }
 
 #[cfg(test)]
@@ -402,34 +341,45 @@ mod tests {
         Found { versions: values.iter().map(version).collect(), context: String::new(), receipt }
     }
 
+    /// Whether a read of `k/0` may return `values` after writes with these outcomes.
+    fn passes(outcomes: &[Outcome], values: &[Vec<u8>]) -> bool {
+        let mut history = History::default();
+        for outcome in outcomes {
+            let write = history.write(0);
+            history.finish(write, *outcome);
+        }
+        let ledger = Ledger { histories: [("k".to_owned(), history)].into(), ..Ledger::default() };
+        ledger.check_read("k/0", &found(values)).is_ok()
+    }
+
     #[test]
     fn lost_or_torn_write_is_detected() {
-        let judge = |outcome: WriteOutcome, values: &[Vec<u8>]| {
-            let ledger = Ledger { once: [("k".to_owned(), outcome)].into(), ..Ledger::default() };
-            ledger.check_single_write("k", &found(values)).is_none()
-        };
-        let whole = value_of("k", 0);
-        let mut torn = value_of("k", 0);
+        let judge = |outcome, values: &[Vec<u8>]| passes(&[outcome], values);
+        let whole = value_of("k/0", 1);
+        let mut torn = value_of("k/0", 1);
         torn.pop();
-        assert!(judge(WriteOutcome::Acknowledged, std::slice::from_ref(&whole)));
-        assert!(!judge(WriteOutcome::Acknowledged, &[]));
-        assert!(!judge(WriteOutcome::Acknowledged, &[whole.clone(), whole.clone()]));
-        assert!(
-            judge(WriteOutcome::Unknown, &[]) && judge(WriteOutcome::Unknown, std::slice::from_ref(&whole))
-        );
-        assert!(judge(WriteOutcome::Refused, &[]) && !judge(WriteOutcome::Refused, &[whole]));
-        for outcome in [WriteOutcome::Acknowledged, WriteOutcome::Unknown, WriteOutcome::Refused] {
+        assert!(judge(Outcome::Acknowledged, std::slice::from_ref(&whole)));
+        assert!(!judge(Outcome::Acknowledged, &[]));
+        assert!(!judge(Outcome::Acknowledged, &[whole.clone(), whole.clone()]));
+        assert!(judge(Outcome::Unknown, &[]) && judge(Outcome::Unknown, std::slice::from_ref(&whole)));
+        assert!(judge(Outcome::Failed, &[]) && !judge(Outcome::Failed, &[whole]));
+        for outcome in [Outcome::Acknowledged, Outcome::Unknown, Outcome::Failed] {
             assert!(!judge(outcome, std::slice::from_ref(&torn)), "{outcome:?}");
         }
     }
 
     #[test]
     fn counter_regression_is_detected() {
-        let counter = Counter { issued: 5, acknowledged: 3, refused: [5].into() };
-        let ledger = Ledger { counters: [("k".to_owned(), counter)].into(), ..Ledger::default() };
-        let judge = |numbers: &[u64]| {
-            let values: Vec<Vec<u8>> = numbers.iter().map(|number| value_of("k", *number)).collect();
-            ledger.check_counter("k", &found(&values)).is_none()
+        let outcomes = [
+            Outcome::Acknowledged,
+            Outcome::Unknown,
+            Outcome::Acknowledged,
+            Outcome::Unknown,
+            Outcome::Failed,
+        ];
+        let judge = |numbers: &[u32]| {
+            let values: Vec<Vec<u8>> = numbers.iter().map(|number| value_of("k/0", *number)).collect();
+            passes(&outcomes, &values)
         };
         assert!(judge(&[3]) && judge(&[4]) && judge(&[2, 3]) && judge(&[3, 4]));
         assert!(!judge(&[]) && !judge(&[2]), "an acknowledged write is lost");

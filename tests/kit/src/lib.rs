@@ -5,6 +5,7 @@
 //! | run a cluster with `anser dev` | [`TestCluster`] |
 //! | run nodes from their own configuration files | [`standalone`] |
 //! | run a workload that checks its own writes | [`ledger`] |
+//! | generate any other load, and check its reads | [`load`], [`history`] |
 //! | run a command to completion | [`run`] |
 //! | run any other process | [`Running`] |
 //!
@@ -14,8 +15,10 @@ mod cluster;
 mod command;
 pub mod commit_log;
 mod confined;
+pub mod history;
 mod http_client;
 pub mod ledger;
+pub mod load;
 pub mod memory;
 mod node;
 mod permit;

@@ -18,8 +18,8 @@ pub fn wait_for(what: &str, within: Duration, mut condition: impl FnMut() -> boo
     }
 }
 
-/// Runs a future, typically SDK calls, on a new single-threaded runtime.
+/// Runs a future, typically SDK calls, on a new single-threaded runtime. It may spawn local tasks.
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.expect("a runtime").block_on(future)
+    tokio::task::LocalSet::new().block_on(&runtime.expect("a runtime"), future)
 }
