@@ -38,7 +38,7 @@ impl Servers {
         // A restart would hide a node crash.
         let setup = Setup { words: &["--no-restart"], ..Setup::default() };
         let cluster = Box::new(TestCluster::launch(command, dir, setup));
-        Servers { pids: cluster.nodes.iter().map(TestNode::pid).collect(), cluster }
+        Servers { pids: cluster.pids(), cluster }
     }
 
     /// Connects a client that is configured with every node's address.

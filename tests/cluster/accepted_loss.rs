@@ -3,10 +3,9 @@
 
 use anser_client::{Client, GetOptions, KeyspaceName, Level, PutOptions};
 use anser_testkit::ledger::{keyspace, name};
-use anser_testkit::{SOON, Setup, TestCluster, block_on, wait_for};
+use anser_testkit::{SOON, TestCluster, block_on, wait_for};
 use futures_util::future::join_all;
 use serde_json::json;
-use std::fs;
 use std::time::Duration;
 
 const KEYS: usize = 500;
@@ -16,20 +15,11 @@ const REFUSED_AFTER: Duration = Duration::from_secs(5);
 #[test]
 fn cluster_recovers_from_one_of_three_data_directories() {
     let mut cluster = TestCluster::start();
-    block_on(async {
-        let client = cluster.client().await;
-        let all = PutOptions { level: Some(Level::All), timeout: SOON, ..PutOptions::default() };
-        for key in 0..KEYS {
-            client
-                .put(&keyspace(), &name(&format!("key-{key}")), key.to_string(), all.clone())
-                .await
-                .unwrap();
-        }
-    });
+    cluster.put_all(Level::All, (0..KEYS).map(|key| (format!("key-{key}"), key.to_string().into())));
     cluster.anser(&["cluster", "accept-loss"]).exits(0);
     cluster.stop();
     for node in &cluster.nodes[1..] {
-        fs::remove_dir_all(node.directory.join("data")).unwrap();
+        node.wipe();
     }
     cluster.run_dev();
     let losses = || cluster.anser(&["cluster", "accept-loss", "--json"]).exits(0).json();
@@ -87,7 +77,7 @@ fn lost_sole_replicas_do_not_block_other_keyspaces() {
         }
     });
     cluster.stop();
-    fs::remove_dir_all(cluster.nodes[1].directory.join("data")).unwrap();
+    cluster.nodes[1].wipe();
     cluster.run_dev();
     wait_for("the node is rebuilt", SOON, || {
         let partitions = &cluster.nodes[1].page("/api/v1/cluster")["this_node"]["partitions"];
@@ -123,8 +113,7 @@ fn lost_sole_replicas_do_not_block_other_keyspaces() {
 
 #[test]
 fn cluster_recovers_once_a_lost_majority_is_abandoned() {
-    let words = &["--no-restart"];
-    let cluster = TestCluster::start_as(Setup { words, ..Setup::default() });
+    let cluster = TestCluster::start_with(&["--no-restart"]);
     cluster.anser(&["put", "k", "kept", "--consistency", "all"]).exits(0);
     cluster.anser(&["cluster", "accept-loss", "--without", "n2"]).refused(2, &["n2 is up"]);
     cluster.nodes[1].kill();

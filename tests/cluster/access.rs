@@ -7,7 +7,7 @@ use anser_proto::client::{ClientReply, ClientRequest, Outcome};
 use anser_proto::{Body, Role};
 use anser_quic::{ClientEndpoint, Credentials};
 use anser_testkit::ledger::{keyspace, name};
-use anser_testkit::{CommandOutput, SOON, Setup, TestCluster, block_on, wait_for};
+use anser_testkit::{CommandOutput, SOON, TestCluster, block_on, wait_for};
 use serde_json::json;
 use std::fs;
 use std::time::Duration;
@@ -15,8 +15,7 @@ use std::time::Duration;
 /// Issues a certificate, and writes the profile that [`run_as`] uses.
 pub fn issue(cluster: &TestCluster, kind: &str, holder: &str) -> Profile {
     let certs = cluster.certs();
-    let dir = certs.to_str().unwrap();
-    cluster.anser(&["certs", kind, holder, "--ca", dir, "--dir", dir]).exits(0);
+    cluster.certify(&format!("{kind} {holder}"));
     let profile =
         fs::read_to_string(cluster.profile_path()).unwrap().replace("/client.", &format!("/{holder}."));
     fs::write(cluster.dir.join(format!("{holder}.toml")), profile).unwrap();
@@ -72,11 +71,9 @@ fn grants_limit_a_client_to_its_keyspaces() {
         assert_eq!(get(&client).await, Ok(()));
         assert_eq!(record_format(&profile).await, 2, "0.2.0 clients cannot decode a later format");
     });
-    let denied =
-        cluster.nodes.iter().map(|node| node.metric("anser_access_denied_total", &[("reason", "no_grant")]));
-    assert_eq!(denied.sum::<f64>(), 100.0);
+    assert_eq!(cluster.metric("anser_access_denied_total", &[("reason", "no_grant")]), 100.0);
     let logged = || -> usize {
-        let logs = cluster.nodes.iter().map(|node| fs::read_to_string(node.directory.join("log")).unwrap());
+        let logs = cluster.nodes.iter().map(|node| node.log());
         logs.map(|log| {
             log.lines().filter(|line| line.contains("access denied") && line.contains("web")).count()
         })
@@ -149,11 +146,7 @@ fn revocation_applies_to_open_connections_and_spares_the_last_operator() {
         assert_eq!(put(&client).await, Err(PutError::NotAllowed));
         let has_closed = |log: String| log.contains("closed a connection");
         let denied_until_closed = async {
-            while !cluster
-                .nodes
-                .iter()
-                .any(|node| has_closed(fs::read_to_string(node.directory.join("log")).unwrap()))
-            {
+            while !cluster.nodes.iter().any(|node| has_closed(node.log())) {
                 assert_eq!(get(&client).await, Err(GetError::NotAllowed));
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
@@ -169,7 +162,7 @@ fn revocation_applies_to_open_connections_and_spares_the_last_operator() {
 
 #[test]
 fn revocation_names_absent_members_needs_a_majority_and_survives_restarts() {
-    let mut cluster = TestCluster::start_as(Setup { words: &["--no-restart"], ..Setup::default() });
+    let mut cluster = TestCluster::start_with(&["--no-restart"]);
     issue(&cluster, "client", "leaked");
     cluster.anser(&["keyspace", "create", "logs"]).exits(0);
     cluster.nodes[2].kill();
@@ -177,11 +170,10 @@ fn revocation_names_absent_members_needs_a_majority_and_survives_restarts() {
     assert!(revoked.err.starts_with("not confirmed by n3:"), "{revoked:?}");
 
     cluster.nodes[1].kill();
-    wait_for("n2 is seen dead", SOON, || cluster.nodes[0].state_of("n2") == "dead");
+    cluster.wait_dead(&[1, 2]);
     cluster.anser(&["access", "revoke", "client"]).refused(3, &["access remains", "CA rotation"]);
 
-    cluster.stop();
-    cluster.run_dev();
+    cluster.restart();
     let is_confirmed = || cluster.anser(&["access", "list", "--json"]).json()["unconfirmed"] == json!([]);
     wait_for("n3 has the revocation", SOON, is_confirmed);
     run_as(&cluster, "leaked", "put k v").refused(6, &["revoked certificate"]);

@@ -3,13 +3,9 @@
 use anser_client::{Client, GetError, GetOptions, Profile};
 use anser_quic::{PemPair, create_ca, renew_until};
 use anser_testkit::ledger::{keyspace, name};
-use anser_testkit::{SOON, Setup, TestCluster, block_on, wait_for};
+use anser_testkit::{SOON, TestCluster, block_on, wait_for};
 use std::fs;
 use std::time::{Duration, SystemTime};
-
-fn single_node() -> TestCluster {
-    TestCluster::start_as(Setup { words: &["--nodes", "1"], ..Setup::default() })
-}
 
 fn set_expiry(cluster: &TestCluster, holder: &str, expires: SystemTime) {
     let path = |name: &str, extension| cluster.certs().join(name).with_extension(extension);
@@ -33,7 +29,7 @@ async fn read_until(client: &Client, expected: GetError) {
 
 #[test]
 fn expiry_disconnects_a_client_and_makes_a_node_unready_until_renewal() {
-    let cluster = single_node();
+    let cluster = TestCluster::start_with(&["--nodes", "1"]);
     let node = &cluster.nodes[0];
     set_expiry(&cluster, "client", SystemTime::now() + Duration::from_secs(4));
     block_on(async { read_until(&cluster.client().await, GetError::NotAllowed).await });
@@ -51,7 +47,7 @@ fn expiry_disconnects_a_client_and_makes_a_node_unready_until_renewal() {
 
 #[test]
 fn a_client_disconnects_from_a_node_whose_ca_it_no_longer_trusts() {
-    let cluster = single_node();
+    let cluster = TestCluster::start_with(&["--nodes", "1"]);
     let ca = cluster.scratch().join("ca.pem");
     fs::copy(cluster.profile().ca, &ca).unwrap();
     block_on(async {

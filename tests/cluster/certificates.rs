@@ -74,10 +74,9 @@ fn renewal_keeps_modes_and_names_what_it_skips() {
 #[test]
 fn ca_is_rotated_while_the_cluster_serves() {
     let cluster = TestCluster::start();
-    let pids = || cluster.nodes.iter().map(|node| node.pid()).collect::<Vec<_>>();
     let certs = cluster.certs();
     let other = cluster.scratch().join("other");
-    let before = pids();
+    let before = cluster.pids();
     let profiles = create_second_ca(&cluster, &other);
     let is_let_in = |profile: &PathBuf| cluster.anser(&["get", "k", "--profile", text(profile)]).code == 0;
     cluster.anser(&["put", "k", "v"]).exits(0);
@@ -133,5 +132,5 @@ fn ca_is_rotated_while_the_cluster_serves() {
         ends.store(true, Ordering::Relaxed);
         assert!(writes.join().unwrap() > 0);
     });
-    assert_eq!(pids(), before, "no node restarted");
+    assert_eq!(cluster.pids(), before, "no node restarted");
 }

@@ -1,8 +1,7 @@
 //! The commands `load`, `bench` and `cluster status`, and the help text of the main commands.
 
-use anser_testkit::{TestCluster, binary, run};
+use anser_testkit::{TestCluster, program, run};
 use std::fs;
-use std::process::Command;
 
 #[test]
 fn load_bench_and_status_work_on_a_cluster() {
@@ -52,8 +51,7 @@ fn json_lines(cluster: &TestCluster) {
     };
     let report = verify("201").exits(0).json();
     assert_eq!((&report["verified"], &report["failed"]), (&100.into(), &0.into()), "{report}");
-    let output = verify("200").exits(1);
-    assert!(output.err.contains("line 200") && output.err.contains("row-200"), "{}", output.err);
+    verify("200").exits(1).reports(&["line 200", "row-200"]);
     cluster.anser(&["put", "row-300", "another"]).exits(0);
     let report = verify("201").exits(5).json();
     assert_eq!((&report["verified"], &report["resume_from"]), (&99.into(), &300.into()), "{report}");
@@ -138,11 +136,7 @@ fn status(cluster: &TestCluster) {
 
 #[test]
 fn commands_have_help_with_examples() {
-    let output = |words: &[&str]| {
-        let mut command = Command::new(binary());
-        command.args(words).env_remove("ANSER_PROFILE");
-        run(command, b"")
-    };
+    let output = |words: &[&str]| run(program().args(words), b"");
     let commands = [
         "put",
         "get",

@@ -3,15 +3,14 @@
 //! The `outage` scenario of `benches/wan` cuts a real link, and checks availability and convergence.
 
 use anser_testkit::standalone::Site;
-use anser_testkit::{READY_WITHIN, SOON, Setup, TestCluster, wait_for};
+use anser_testkit::{READY_WITHIN, SOON, TestCluster, wait_for};
 use serde_json::Value;
 
 const ADVISED: &str = "keyspace alter default --read local_quorum --write local_quorum";
 
 #[test]
 fn status_shows_the_traffic_and_the_lag_behind_a_failed_site() {
-    let words = &["--dcs", "2", "--nodes", "1", "--no-restart"];
-    let cluster = TestCluster::start_as(Setup { words, ..Setup::default() });
+    let cluster = TestCluster::start_with(&["--dcs", "2", "--nodes", "1", "--no-restart"]);
     let log = std::fs::read_to_string(cluster.scratch().join("dev.log")).unwrap();
     assert!(log.contains("while dc1 or dc2 is down") && log.contains(ADVISED), "{log}");
     cluster.wait_healthy();
@@ -59,13 +58,15 @@ fn init_and_join_advise_local_quorum_while_quorum_needs_one_site() {
     }
     let nodes = [1, 2, 3].map(|node| site.start(node, site.node_command(node)));
     let [one, two] = [1, 2].map(|node| format!("--member=n{node}={}", site.address(node)));
-    let init = site.anser(&["init", "--profile=alice.toml", "--partitions=16", &one, &two]).exits(0);
-    assert!(init.err.contains("while dc1 or dc2 is down") && init.err.contains(ADVISED), "{}", init.err);
+    site.anser(&["init", "--profile=alice.toml", "--partitions=16", &one, &two])
+        .exits(0)
+        .reports(&["while dc1 or dc2 is down", ADVISED]);
 
     wait_for("the members are ready", READY_WITHIN, || nodes[..2].iter().all(|node| node.answers("/ready")));
     wait_for("the ring can change", SOON, || {
         site.anser(&["keyspace", "create", "probe", "--profile=alice.toml"]).code == 0
     });
-    let join = site.anser(&["join", &site.address(3), "--profile=alice.toml", "--no-wait"]).exits(0);
-    assert!(join.err.contains("while dc2 is down") && join.err.contains(ADVISED), "{}", join.err);
+    site.anser(&["join", &site.address(3), "--profile=alice.toml", "--no-wait"])
+        .exits(0)
+        .reports(&["while dc2 is down", ADVISED]);
 }

@@ -1,8 +1,7 @@
 //! `anser demo` runs its whole scenario without any setup.
 
-use anser_testkit::{ClusterPermit, binary, run};
+use anser_testkit::{ClusterPermit, program, run};
 use std::fs;
-use std::process::Command;
 use tempfile::TempDir;
 
 #[test]
@@ -18,9 +17,8 @@ fn demo_succeeds_and_cleans_up() {
         fs::write(files.join(format!("deep/{i}.txt")), format!("{i} ").repeat(i)).unwrap();
     }
     fs::write(files.join("bytes"), [0xff, 0, 1].repeat(50_000)).unwrap();
-    let mut command = Command::new(binary());
-    command.args(["demo", "--json"]).current_dir(&files).env("TMPDIR", &temporary);
-    let output = run(command, b"").exits(0);
+    let output =
+        run(program().args(["demo", "--json"]).current_dir(&files).env("TMPDIR", &temporary), b"").exits(0);
     let figures = output.json();
     // An empty file is a value, too.
     assert_eq!(figures["files"], 201, "{figures}");

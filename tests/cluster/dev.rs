@@ -2,10 +2,10 @@
 //! that survives a restart.
 
 use anser_testkit::{
-    SOON, STOP_WITHIN, Setup, Signal, TestCluster, binary, free_port, is_alive, run, signal, wait_for,
+    Running, SOON, STOP_WITHIN, Signal, TestCluster, free_port, is_alive, program, run, signal, wait_for,
 };
 use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 /// A crashed node is respawned within a second; startup takes longer on a busy machine.
@@ -24,7 +24,7 @@ fn dev_cluster_has_the_documented_layout_and_stops_cleanly() {
     wait_for("the node is restarted", BACK_WITHIN, || node.pid() != before && is_alive(node.pid()));
     cluster.wait_healthy();
 
-    let pids: Vec<u32> = cluster.nodes.iter().map(|node| node.pid()).collect();
+    let pids = cluster.pids();
     let (status, took) = cluster.stop();
     assert!(status.success() && took < STOP_WITHIN, "{status} after {took:?}");
     assert!(!pids.iter().any(|pid| is_alive(*pid)), "the nodes exit with `anser dev`");
@@ -37,9 +37,7 @@ fn dev_cluster_has_the_documented_layout_and_stops_cleanly() {
     assert_eq!(cluster.anser(&["get", "k", "--consistency", "all"]).exits(0).out, b"kept");
     // A different node count is refused without `--fresh`.
     cluster.stop();
-    let mut other = cluster.dev_command();
-    other.args(["--nodes", "4"]);
-    run(other, b"").refused(2, &["--fresh"]);
+    run(cluster.dev_command().args(["--nodes", "4"]), b"").refused(2, &["--fresh"]);
     check_text_output(&cluster);
 }
 
@@ -66,10 +64,9 @@ fn layout(cluster: &TestCluster, nodes: u16) {
 /// Without `--json`, the output is a table, suggested commands, and `ready` on its own line. `--fresh`
 /// deletes all data.
 fn check_text_output(cluster: &TestCluster) {
-    let mut command = Command::new(binary());
+    let mut command = program();
     command.args(["dev", "--fresh", "--port", &cluster.port.to_string(), "--dir"]).arg(&cluster.dir);
-    let piped = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
-    let mut child = piped.spawn().unwrap();
+    let mut child = Running::spawn(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()));
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
     let seen: Vec<String> = lines.by_ref().take_while(|line| line != "ready").collect();
     let text = seen.join("\n");
@@ -89,7 +86,7 @@ fn check_text_output(cluster: &TestCluster) {
 fn a_killed_dev_leaves_no_orphans() {
     let mut cluster = TestCluster::start();
     cluster.anser(&["put", "k", "kept"]).exits(0);
-    let pids: Vec<u32> = cluster.nodes.iter().map(|node| node.pid()).collect();
+    let pids = cluster.pids();
     cluster.kill_dev();
     // Nothing left behind blocks the next run, not even nodes that have yet to exit.
     cluster.run_dev();
@@ -99,7 +96,7 @@ fn a_killed_dev_leaves_no_orphans() {
 
 #[test]
 fn a_cluster_may_span_data_centres() {
-    let cluster = TestCluster::start_as(Setup { words: &["--dcs", "2", "--nodes", "2"], ..Setup::default() });
+    let cluster = TestCluster::start_with(&["--dcs", "2", "--nodes", "2"]);
     layout(&cluster, 4);
     let dcs: Vec<&str> = (0..4).map(|i| cluster.table["nodes"][i]["dc"].as_str().unwrap()).collect();
     assert_eq!(dcs, ["dc1", "dc1", "dc2", "dc2"]);

@@ -4,7 +4,7 @@
 use crate::console;
 use anser_testkit::commit_log::{CommitLog, FILES, SLED};
 use anser_testkit::ledger::{Load, Plan};
-use anser_testkit::{READY_WITHIN, Setup, TestCluster, TestNode, block_on, signal, wait_for};
+use anser_testkit::{READY_WITHIN, Setup, TestCluster, TestNode, signal, wait_for};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::process::{Pid, Resource, Rlimit, Signal, prlimit};
 use std::fs::{self, File};
@@ -21,11 +21,6 @@ const WRITES: u64 = 200;
 /// This many values of 1 MiB grow the commit log beyond the size that it keeps on a full disk.
 const JUNK_VALUES: usize = 48;
 const RECLAIMED_LOG_BYTES_MAX: u64 = 40 << 20;
-
-fn restart(node: &TestNode) {
-    let before = node.kill();
-    wait_for("the node has restarted", READY_WITHIN, || node.pid() != before && node.is_ready());
-}
 
 /// Disk space that a node's commit log takes, in sled and in files.
 fn log_bytes(node: &TestNode) -> u64 {
@@ -63,7 +58,7 @@ fn full_disk_accepts_deletes_and_recovers() {
     let settings: &'static [_] = vec![("ANSER_LIMITS_DISK_RESERVE", reserve)].leak();
     let cluster = TestCluster::start_as(Setup { settings, ..Setup::default() });
     FILES.configure(&cluster.nodes[0]);
-    restart(&cluster.nodes[0]);
+    cluster.nodes[0].restart();
     cluster.wait_healthy();
     cluster.anser(&["keyspace", "create", "junk"]).exits(0);
     for number in 0..JUNK_VALUES {
@@ -122,7 +117,7 @@ fn disk_use_follows_the_log_and_health_warns_without_a_quorum() {
 
 #[test]
 fn moves_to_a_full_disk_are_reported_and_finish_once_it_has_space() {
-    let cluster = TestCluster::start_as(Setup { words: &["--nodes", "4"], ..Setup::default() });
+    let cluster = TestCluster::start_with(&["--nodes", "4"]);
     cluster.anser(&["cluster", "drain", "n4"]).exits(0);
     let rows: String = (0..50).map(|key| format!("{{\"key\":\"{key}\",\"value\":\"v\"}}\n")).collect();
     cluster.anser_with_input(&["load", "-"], rows.as_bytes()).exits(0);
@@ -130,14 +125,14 @@ fn moves_to_a_full_disk_are_reported_and_finish_once_it_has_space() {
     let path = node.directory.join("node.toml");
     let settings = fs::read_to_string(&path).unwrap();
     fs::write(&path, format!("{settings}\n[limits]\ndisk_reserve = {}\n", 4 * free_bytes())).unwrap();
-    restart(node);
+    node.restart();
     cluster.wait_healthy();
 
     cluster.anser(&["cluster", "keep", "n4", "--no-wait"]).exits(0);
     let reports = |command| cluster.anser(&["cluster", command]).text().contains("the disk of n4 is full");
     let is_settled = || cluster.anser(&["cluster", "ring", "--json"]).json()["settled"] == true;
     wait_for("status and ring name the full disk", PATIENCE, || reports("status") && reports("ring"));
-    let log = fs::read_to_string(node.directory.join("log")).unwrap();
+    let log = node.log();
     assert!(log.contains("cannot transfer data to this node"), "{log}");
     let status = cluster.anser(&["cluster", "status", "--json"]).exits(0).json();
     assert_eq!(status["blockers"][0]["kind"], "disk_full", "{status}");
@@ -145,7 +140,7 @@ fn moves_to_a_full_disk_are_reported_and_finish_once_it_has_space() {
     console::check_full_disk(&cluster.nodes[0], "n4", true);
 
     fs::write(&path, settings).unwrap();
-    restart(node);
+    node.restart();
     wait_for("the replicas have moved", PATIENCE, is_settled);
     assert!(!reports("status"));
     console::check_full_disk(&cluster.nodes[0], "n4", false);
@@ -177,7 +172,7 @@ fn writes_fail(commit_log: CommitLog) {
     cluster.wait_healthy();
     let ledger = load.end();
     ledger.assert_valid_reads();
-    block_on(async { ledger.check(&cluster.client().await, None).await });
-    let log = fs::read_to_string(cluster.nodes[1].directory.join("log")).unwrap();
+    cluster.assert_holds(&ledger, None);
+    let log = cluster.nodes[1].log();
     assert!(log.contains("the store has stopped and must be reopened"), "{log}");
 }

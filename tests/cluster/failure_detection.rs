@@ -1,7 +1,7 @@
 //! Failure detection: peers detect that a node has stopped responding, and that it has recovered.
 
 use anser_testkit::ledger::{Load, Plan};
-use anser_testkit::{READY_WITHIN, Setup, Signal, TestCluster, block_on, signal, wait_for};
+use anser_testkit::{READY_WITHIN, Setup, TestCluster, wait_for};
 use std::time::{Duration, Instant};
 
 /// Limit for detecting a paused node. Only the fastest round must meet it, since the machine may be busy.
@@ -10,15 +10,6 @@ const FOUND_WITHIN: Duration = Duration::from_secs(3);
 const BACK_WITHIN: Duration = Duration::from_secs(5);
 /// Writes that must succeed in each phase.
 const WRITES: u64 = 200;
-
-/// Resumes a paused process when dropped.
-struct Stopped(u32);
-
-impl Drop for Stopped {
-    fn drop(&mut self) {
-        signal(self.0, Signal::CONT);
-    }
-}
 
 /// Returns the time until every peer reports node `of` in a wanted state.
 fn seen(cluster: &TestCluster, of: usize, wanted: impl Fn(&str) -> bool) -> Duration {
@@ -40,8 +31,7 @@ fn paused_node_and_its_recovery_are_detected() {
     load.await_writes(WRITES);
     let mut soonest = (Duration::MAX, Duration::MAX);
     for victim in 0..cluster.nodes.len() {
-        let stopped = Stopped(cluster.nodes[victim].pid());
-        signal(stopped.0, Signal::STOP);
+        let stopped = cluster.nodes[victim].pause();
         let found = seen(&cluster, victim, |state| state == "suspect" || state == "dead");
         load.await_writes(WRITES);
         drop(stopped);
@@ -57,5 +47,5 @@ fn paused_node_and_its_recovery_are_detected() {
     );
     let ledger = load.end();
     ledger.assert_no_errors();
-    block_on(async { ledger.check(&cluster.client().await, None).await });
+    cluster.assert_holds(&ledger, None);
 }

@@ -1,9 +1,7 @@
 //! A new user's first steps with `anser dev`: unusual directory names, ports in use, a full disk, a terminal,
 //! and a lost data centre.
 
-use anser_testkit::{
-    Running, SOON, STOP_WITHIN, Setup, Signal, TestCluster, binary, free_port, run, signal, wait_for,
-};
+use anser_testkit::{Running, STOP_WITHIN, Setup, Signal, TestCluster, free_port, program, run, signal};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read as _};
@@ -26,9 +24,9 @@ struct Trial {
 impl Trial {
     fn start(here: &Path, dir: &str, settings: &[(&str, &str)]) -> Trial {
         let notes = here.join("notes");
-        let mut command = Command::new(binary());
+        let mut command = program();
         command.args(["dev", "--nodes", "1", "--port", &free_port(2).to_string(), "--dir", dir]);
-        command.current_dir(here).envs(settings.iter().copied()).env_remove("ANSER_PROFILE");
+        command.current_dir(here).envs(settings.iter().copied());
         let piped = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(File::create(&notes).unwrap());
         let mut process = Running::spawn(piped);
         let lines = BufReader::new(process.stdout.take().unwrap()).lines().map_while(Result::ok);
@@ -51,11 +49,7 @@ fn printed_commands_can_be_pasted_whatever_the_directory_is_called() {
     let commands: Vec<&str> =
         trial.printed.iter().filter(|line| line.starts_with("  ")).map(|line| line.trim()).collect();
     assert_eq!(commands.len(), 6, "{:?}", trial.printed);
-    let paste = |line: &str| {
-        let mut shell = Command::new("bash");
-        shell.args(["-c", line]).current_dir(&here);
-        run(shell, b"").exits(0)
-    };
+    let paste = |line: &str| run(Command::new("bash").args(["-c", line]).current_dir(&here), b"").exits(0);
     commands[..3].iter().for_each(|line| drop(paste(line)));
     assert_eq!(paste(commands[1]).out, b"hello");
     let pid = paste(&commands[3].replace("kill -9", "echo")).text();
@@ -67,10 +61,10 @@ fn printed_commands_can_be_pasted_whatever_the_directory_is_called() {
 
 #[test]
 fn ports_in_use_are_reported_before_anything_is_removed() {
-    let mut cluster = TestCluster::start_as(Setup { words: &["--nodes", "1"], ..Setup::default() });
+    let mut cluster = TestCluster::start_with(&["--nodes", "1"]);
     cluster.anser(&["put", "k", "kept"]).exits(0);
     let begun = Instant::now();
-    let mut second = Command::new(binary());
+    let mut second = program();
     second.args(["dev", "--port", &cluster.port.to_string(), "--dir"]).arg(cluster.scratch().join("other"));
     run(second, b"").refused(2, &[&format!("port {}", cluster.port), "in use", "--port"]);
     assert!(begun.elapsed() < REFUSED_WITHIN, "after {:?}", begun.elapsed());
@@ -78,9 +72,8 @@ fn ports_in_use_are_reported_before_anything_is_removed() {
 
     cluster.stop();
     let taken = TcpListener::bind(cluster.nodes[0].http).unwrap();
-    let mut fresh = cluster.dev_command();
-    fresh.arg("--fresh");
-    run(fresh, b"").refused(2, &[&format!("TCP port {}", cluster.nodes[0].http.port()), "--port"]);
+    run(cluster.dev_command().arg("--fresh"), b"")
+        .refused(2, &[&format!("TCP port {}", cluster.nodes[0].http.port()), "--port"]);
     drop(taken);
     cluster.run_dev();
     assert_eq!(cluster.anser(&["get", "k"]).exits(0).out, b"kept");
@@ -92,9 +85,8 @@ fn full_disk_is_reported_with_the_relevant_settings() {
     let trial = Trial::start(here.path(), "anser-dev", &[("ANSER_LIMITS_DISK_RESERVE", "1024TiB")]);
     let notes = fs::read_to_string(&trial.notes).unwrap();
     assert!(notes.contains("writes are refused") && notes.contains("ANSER_LIMITS_DISK_RESERVE"), "{notes}");
-    let mut put = Command::new(binary());
-    put.args(["put", "k", "v"]).current_dir(here.path()).env_remove("ANSER_PROFILE");
-    run(put, b"").refused(3, &["nearly full", "disk_reserve"]);
+    run(program().args(["put", "k", "v"]).current_dir(here.path()), b"")
+        .refused(3, &["nearly full", "disk_reserve"]);
     trial.stop();
 }
 
@@ -105,8 +97,7 @@ fn lost_data_centre_error_suggests_local_quorum() {
     let settings = &[("ANSER_NODE_NAME", "web")];
     let mut cluster = TestCluster::start_as(Setup { words, settings, ..Setup::default() });
     cluster.anser(&["put", "k", "v", "--consistency", "all"]).exits(0);
-    cluster.nodes[1].kill();
-    wait_for("n2 is reported as dead", SOON, || cluster.nodes[0].state_of("n2") == "dead");
+    cluster.take_down(&[1]);
     for command in [&["put", "k", "w"][..], &["del", "k"], &["get", "k"]] {
         cluster.anser(command).refused(3, &["2 replicas and has 1", "--consistency local_quorum"]);
     }
@@ -114,8 +105,7 @@ fn lost_data_centre_error_suggests_local_quorum() {
     assert_eq!(cluster.anser(&["get", "k", "--consistency", "local_quorum"]).exits(0).out, b"w");
 
     // The first address in a profile determines the client's data centre.
-    cluster.stop();
-    cluster.run_dev();
+    cluster.restart();
     cluster.wait_healthy();
     let here = fs::read_to_string(cluster.profile_path()).unwrap();
     let [first, second] =
@@ -144,12 +134,10 @@ fn put_prompts_for_the_value_on_a_terminal() {
     unlockpt(&terminal).unwrap();
     let name = ptsname(&terminal, Vec::new()).unwrap();
     let input = File::options().read(true).write(true).open(name.to_str().unwrap()).unwrap();
-    let mut child =
-        Command::new(binary()).args(["put", "k"]).stdin(input).stderr(Stdio::piped()).spawn().unwrap();
+    let mut child = Running::spawn(program().args(["put", "k"]).stdin(input).stderr(Stdio::piped()));
     let mut output = [0; 14];
     child.stderr.take().unwrap().read_exact(&mut output).unwrap();
-    child.kill().unwrap();
-    child.wait().unwrap();
+    drop(child);
     assert_eq!(&output, b"type the value");
     drop(terminal);
 }

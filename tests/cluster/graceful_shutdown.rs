@@ -1,7 +1,7 @@
 //! Graceful shutdown: on SIGTERM a node finishes its in-flight requests, so no client sees an error.
 
 use anser_testkit::ledger::{Load, Plan};
-use anser_testkit::{READY_WITHIN, STOP_WITHIN, Signal, TestCluster, block_on, is_alive, signal, wait_for};
+use anser_testkit::{READY_WITHIN, STOP_WITHIN, Signal, TestCluster, is_alive, signal, wait_for};
 
 /// Writes that must succeed before and after each stop.
 const WRITES: u64 = 300;
@@ -23,5 +23,5 @@ fn graceful_shutdown_fails_no_request() {
     load.await_writes(WRITES);
     let ledger = load.end();
     ledger.assert_no_errors();
-    block_on(async { ledger.check(&cluster.client().await, None).await });
+    cluster.assert_holds(&ledger, None);
 }

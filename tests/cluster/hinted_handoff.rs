@@ -5,7 +5,7 @@ use anser_client::{
     Client, GetError, GetOptions, KeyspaceName, Level, PutError, PutOptions, ShownVersion, Written,
 };
 use anser_testkit::ledger::{keyspace, name};
-use anser_testkit::{SOON, Setup, TestCluster, TestNode, block_on, wait_for};
+use anser_testkit::{SOON, TestCluster, block_on, wait_for};
 use futures_util::future::join_all;
 use std::time::Duration;
 
@@ -37,15 +37,9 @@ async fn get(client: &Client, prefix: &str, level: Option<Level>) -> Vec<Result<
     join_all(gets).await
 }
 
-fn pending_hints(node: &TestNode) -> f64 {
-    let pending = node.samples().into_iter().filter(|sample| sample.name == "anser_hints_pending");
-    pending.map(|sample| sample.value).sum()
-}
-
 #[test]
 fn fallback_nodes_accept_writes_and_hand_them_off() {
-    let words = &["--nodes", "5", "--no-restart"];
-    let mut cluster = TestCluster::start_as(Setup { words, ..Setup::default() });
+    let mut cluster = TestCluster::start_with(&["--nodes", "5", "--no-restart"]);
     cluster.anser(&["keyspace", "create", "strict", "--quorum", "strict"]).exits(0);
     let strict = KeyspaceName::new("strict").unwrap();
     let meanwhile = vec![Ok(vec!["meanwhile".to_owned()]); KEYS];
@@ -56,11 +50,7 @@ fn fallback_nodes_accept_writes_and_hand_them_off() {
             node.kill();
         });
         cluster.anser(&["put", "at-once", "1"]).exits(0);
-        wait_for("the killed nodes are reported as dead", SOON, || {
-            let is_dead =
-                |name: &str| [0, 4].iter().all(|node| cluster.nodes[*node].state_of(name) == "dead");
-            cluster.nodes[1..4].iter().all(|node| is_dead(&node.name))
-        });
+        cluster.wait_dead(&[1, 2, 3]);
         let written = put(&client, &keyspace(), "meanwhile").await;
         let receipts = written.into_iter().map(|written| written.unwrap().receipt);
         let fallbacks = receipts.map(|receipt| {
@@ -80,11 +70,10 @@ fn fallback_nodes_accept_writes_and_hand_them_off() {
         assert!(refused.iter().all(is_sound) && refused.iter().any(Result::is_err), "{refused:?}");
     });
     // Hints are durable, so they survive a restart.
-    cluster.stop();
-    cluster.run_dev();
+    cluster.restart();
     cluster.wait_healthy();
     wait_for("all hints are delivered", SOON, || {
-        cluster.nodes.iter().all(|node| node.is_ready() && pending_hints(node) == 0.0)
+        cluster.nodes.iter().all(|node| node.is_ready() && node.metric("anser_hints_pending", &[]) == 0.0)
     });
     let found = block_on(async { get(&cluster.client().await, "", Some(Level::All)).await });
     assert_eq!(found, meanwhile, "one version each");

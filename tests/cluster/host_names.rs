@@ -1,8 +1,8 @@
 //! Host names work wherever addresses do, an unresolvable seed is only a warning, and unreachable nodes are
 //! reported accurately and briefly.
 
-use anser_client::{Client, HostProfile};
-use anser_testkit::{SOON, Setup, TestCluster, block_on, wait_for};
+use anser_client::{Client, HostProfile, Profile};
+use anser_testkit::{Setup, TestCluster, block_on};
 use std::fs;
 
 /// A name that the resolver rejects without a DNS query, because one label is too long.
@@ -20,19 +20,16 @@ const LINES_MAX: usize = 8;
 fn host_names_work_in_place_of_addresses() {
     let mut cluster = TestCluster::start_as(SEEDS);
     cluster.wait_healthy();
-    let log = |node: usize| fs::read_to_string(cluster.nodes[node].directory.join("log")).unwrap();
-    assert!(log(0).contains(NOWHERE), "the log names the unresolvable seed:\n{}", log(0));
+    let log = cluster.nodes[0].log();
+    assert!(log.contains(NOWHERE), "the log names the unresolvable seed:\n{log}");
 
     let by_name = |text: &str| text.replace("127.0.0.1", "localhost");
-    let certs = cluster.certs();
     let profile = cluster.dir.join("names.toml");
     fs::write(&profile, by_name(&fs::read_to_string(cluster.profile_path()).unwrap())).unwrap();
     let profile = profile.to_str().unwrap();
     cluster.anser(&["put", "k", "v", "--profile", profile]).exits(0);
     let hosts = cluster.nodes.iter().map(|node| by_name(&node.quic.to_string()).parse().unwrap()).collect();
-    let ca = certs.join("ca.pem");
-    let cert = certs.join("client.pem");
-    let key = certs.join("client.key");
+    let Profile { ca, cert, key, .. } = cluster.profile();
     let profile_by_name = HostProfile { hosts, ca, cert, key };
     let members = block_on(async {
         let client = Client::connect_to_hosts(profile_by_name).await.unwrap();
@@ -66,16 +63,14 @@ fn host_names_work_in_place_of_addresses() {
 
 #[test]
 fn dead_member_is_logged_in_few_lines() {
-    let cluster = TestCluster::start_as(Setup { words: &["--no-restart"], ..Setup::default() });
+    let cluster = TestCluster::start_with(&["--no-restart"]);
     cluster.wait_healthy();
-    let log = || fs::read_to_string(cluster.nodes[0].directory.join("log")).unwrap();
-    let before = log().lines().count();
-    cluster.nodes[2].kill();
-    wait_for("n3 is reported as dead", SOON, || cluster.nodes[0].state_of("n3") == "dead");
+    let before = cluster.nodes[0].log().lines().count();
+    cluster.take_down(&[2]);
     for i in 0..30 {
         cluster.anser(&["put", &format!("k{i}"), "v"]).exits(0);
     }
-    let log = log();
+    let log = cluster.nodes[0].log();
     let lines: Vec<&str> = log.lines().skip(before).collect();
     assert!(lines.len() <= LINES_MAX, "{lines:#?}");
     assert!(lines.iter().any(|line| line.contains("n3") && line.contains("dead")), "{lines:#?}");

@@ -210,20 +210,20 @@ fn check_sets(samples: &[Sample]) {
 
 /// Checks that the metrics reflect activity, and that no label contains client input.
 fn check_values(cluster: &TestCluster) {
-    let sum = |name: &str, labels: &[(&str, &str)]| {
-        cluster.nodes.iter().map(|node| node.metric(name, labels)).sum::<f64>()
-    };
     let puts = [("op", "put"), ("keyspace", "default"), ("outcome", "ok")];
-    let before = sum("anser_requests_total", &puts);
-    let invalid = sum("anser_requests_total", &[("outcome", "invalid")]);
+    let before = cluster.metric("anser_requests_total", &puts);
+    let invalid = cluster.metric("anser_requests_total", &[("outcome", "invalid")]);
     for i in 0..5 {
         cluster.anser(&["put", &format!("secret-key-{i}"), "v"]).exits(0);
     }
     cluster.anser(&["get", "nowhere/secret-key"]).exits(2);
     // A client may retry after a timeout, so the count can be higher.
-    assert!(sum("anser_requests_total", &puts) >= before + 5.0);
-    assert!(sum("anser_requests_total", &[("outcome", "invalid")]) > invalid);
-    assert!(sum("anser_commit_seconds_count", &[]) > 0.0 && sum("anser_disk_bytes", &[]) > 0.0);
+    assert!(cluster.metric("anser_requests_total", &puts) >= before + 5.0);
+    assert!(cluster.metric("anser_requests_total", &[("outcome", "invalid")]) > invalid);
+    assert!(
+        cluster.metric("anser_commit_seconds_count", &[]) > 0.0
+            && cluster.metric("anser_disk_bytes", &[]) > 0.0
+    );
     for node in &cluster.nodes {
         assert_eq!(node.metric("anser_members", &[("state", "alive")]), 3.0);
         assert_eq!(node.metric("anser_ring_step", &[]), 1.0);

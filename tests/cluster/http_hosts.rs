@@ -8,9 +8,7 @@ use std::net::TcpStream;
 #[test]
 fn foreign_host_name_reaches_only_the_probes() {
     let site = Site::new(1);
-    let mut command = site.node_command(1);
-    command.env("ANSER_LISTEN_HTTP_HOSTS", "proxy.example");
-    let node = site.start(1, command);
+    let node = site.start(1, site.node_command(1).env("ANSER_LISTEN_HTTP_HOSTS", "proxy.example"));
     let is_refused = |target: &str, headers: &str| {
         let mut stream = TcpStream::connect_timeout(&node.http, SOON).unwrap();
         stream.set_read_timeout(Some(SOON)).unwrap();

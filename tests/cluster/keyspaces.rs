@@ -2,12 +2,11 @@
 
 use anser_client::{GetOptions, KeyspaceName, Level, PutOptions};
 use anser_testkit::ledger::name;
-use anser_testkit::{CommandOutput, SOON, Setup, TestCluster, block_on, wait_for};
+use anser_testkit::{CommandOutput, SOON, TestCluster, block_on, wait_for};
 use futures_util::future::join_all;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
-const NO_RESTART: Setup = Setup { words: &["--no-restart"], settings: &[], alone: false, confined: false };
 /// Concurrent writers per key, and the number of keys.
 const RACERS: usize = 10;
 const RACES: usize = 200;
@@ -22,7 +21,7 @@ fn keyspace(cluster: &TestCluster, words: &[&str]) -> CommandOutput {
 
 /// Kills a node of a new cluster and creates the keyspace `logs`. Returns the cluster unless that was slow.
 fn create_after_a_kill() -> Option<TestCluster> {
-    let cluster = TestCluster::start_as(NO_RESTART);
+    let cluster = TestCluster::start_with(&["--no-restart"]);
     cluster.nodes[2].kill();
     let begun = Instant::now();
     keyspace(&cluster, &["create", "logs", "--ttl", "30d"]).exits(0);
@@ -69,8 +68,7 @@ fn a_dropped_keyspace_is_gone_on_all_nodes_also_after_a_restart() {
     keyspace(&cluster, &["drop", "logs"]).exits(2);
     keyspace(&cluster, &["drop", "default"]).exits(2);
     keyspace(&cluster, &["create", "logs"]).exits(0);
-    cluster.stop();
-    cluster.run_dev();
+    cluster.restart();
     cluster.anser(&["get", "logs/a"]).exits(1);
 }
 

@@ -2,7 +2,7 @@
 
 use anser_testkit::commit_log::FILES;
 use anser_testkit::ledger::{Ledger, Load, Plan};
-use anser_testkit::{READY_WITHIN, Signal, TestCluster, block_on, is_alive, signal, wait_for};
+use anser_testkit::{READY_WITHIN, Signal, TestCluster, is_alive, signal, wait_for};
 use std::time::Duration;
 
 const ROUNDS: usize = 10;
@@ -16,7 +16,7 @@ const PLAN: Plan = Plan { writers: 16, timeout: Duration::from_secs(2), pause: D
 
 /// Kills every node, and optionally `anser dev`, then waits for the cluster to restart.
 fn kill_all(cluster: &mut TestCluster, dev_too: bool) {
-    let pids: Vec<u32> = cluster.nodes.iter().map(|node| node.pid()).collect();
+    let pids = cluster.pids();
     if dev_too {
         // Kill `anser dev` first, so that it restarts no node. The nodes are killed before they can shut down
         // gracefully.
@@ -52,14 +52,10 @@ fn acknowledged_writes_survive_killing_all_nodes() {
         kill_all(&mut cluster, round % 2 == 1);
         let ledger = load.end();
         ledger.assert_valid_reads();
-        block_on(async {
-            let client = cluster.client().await;
-            ledger.check(&client, None).await;
-            client.close().await;
-        });
+        cluster.assert_holds(&ledger, None);
         all.merge(ledger);
     }
-    block_on(async { all.check(&cluster.client().await, None).await });
+    cluster.assert_holds(&all, None);
     assert!(all.acknowledged() > ROUNDS * 100, "only {} new keys were written", all.acknowledged());
     println!(
         "{} new keys, {} reads, {} operations interrupted",

@@ -3,7 +3,7 @@
 use crate::sample_data::{self, Rows};
 use anser_client::{Client, GetOptions, Level, PutOptions};
 use anser_testkit::ledger::{Load, Plan, first, keyspace, name, read_all};
-use anser_testkit::{READY_WITHIN, SOON, Setup, TestCluster, block_on, wait_for};
+use anser_testkit::{READY_WITHIN, SOON, TestCluster, block_on, wait_for};
 use std::collections::BTreeMap;
 
 /// Writes that must succeed after each kill.
@@ -43,7 +43,7 @@ async fn reads_back(client: &Client, stored: &BTreeMap<String, Vec<u8>>, level: 
 
 #[test]
 fn nothing_fails_while_a_node_is_down() {
-    let cluster = TestCluster::start_as(Setup { words: &["--no-restart"], ..Setup::default() });
+    let cluster = TestCluster::start_with(&["--no-restart"]);
     block_on(async {
         let client = cluster.client().await;
         let stored = fill(&cluster, &client).await;

@@ -153,7 +153,7 @@ fn a_state_past_64_mib_survives_anti_entropy_hinted_handoff_rebuild_and_rebalanc
     wait_for("the hint is dropped", WITHIN, || hints() == 0.0);
 
     large.cluster.stop();
-    std::fs::remove_dir_all(large.cluster.nodes[0].directory.join("data")).unwrap();
+    large.cluster.nodes[0].wipe();
     large.cluster.run_dev();
     large.cluster.wait_healthy();
     large.assert_stored_on(0);

@@ -1,6 +1,6 @@
 //! `anser load` either stores every row, or reports the error in the file and exits with a failure status.
 
-use anser_testkit::{Setup, TestCluster};
+use anser_testkit::TestCluster;
 use std::fs;
 
 /// Repetitions for a file with an error at its end. Not waiting for the reader would hide the error in only
@@ -9,7 +9,7 @@ const LOADS: usize = 40;
 
 #[test]
 fn files_load_completely_or_report_their_error() {
-    let cluster = TestCluster::start_as(Setup { words: &["--nodes", "1"], ..Setup::default() });
+    let cluster = TestCluster::start_with(&["--nodes", "1"]);
     error_at_the_end_is_always_reported(&cluster);
     last_row_of_a_key_wins(&cluster);
     resuming_is_suggested_where_it_helps(&cluster);
@@ -27,18 +27,15 @@ fn error_at_the_end_is_always_reported(cluster: &TestCluster) {
     let csv = file(cluster, "cut.csv", "id,name\na1,Ada\na2,\"Bo");
     let lines = file(cluster, "cut.jsonl", "{\"key\":\"a1\",\"value\":1}\n{\"key\":\"a2\",\"va");
     for _ in 0..LOADS {
-        let output = cluster.anser(&["load", &csv]).exits(2);
-        assert!(output.err.contains("line 3: unclosed quote"), "{}", output.err);
-        let output = cluster.anser(&["load", &lines]).exits(2);
-        assert!(output.err.contains("line 2"), "{}", output.err);
+        cluster.anser(&["load", &csv]).exits(2).reports(&["line 3: unclosed quote"]);
+        cluster.anser(&["load", &lines]).exits(2).reports(&["line 2"]);
     }
 }
 
 fn last_row_of_a_key_wins(cluster: &TestCluster) {
     let rows: String = (1..=400).map(|n| format!("k{},{n}\n", n % 4)).collect();
     let path = file(cluster, "again.csv", format!("id,n\n{rows}"));
-    let output = cluster.anser(&["load", &path]).exits(0);
-    assert!(output.err.contains("396 rows have a duplicate key"), "{}", output.err);
+    cluster.anser(&["load", &path]).exits(0).reports(&["396 rows have a duplicate key"]);
     assert_eq!(cluster.anser(&["get", "k0"]).exits(0).text(), r#"{"id":"k0","n":"400"}"#);
     let report = cluster.anser(&["load", &path, "--json"]).exits(0).json();
     assert_eq!((&report["loaded"], &report["repeated"]), (&400.into(), &396.into()), "{report}");
@@ -58,16 +55,10 @@ fn last_row_of_a_key_wins(cluster: &TestCluster) {
 
 fn resuming_is_suggested_where_it_helps(cluster: &TestCluster) {
     let path = file(cluster, "middle.csv", "id,n\na,1\n\"b\nc\",2\nd,\"3\" x\ne,4\n");
-    let output = cluster.anser(&["load", &path]).exits(2);
-    assert!(
-        output.err.contains("line 5") && output.err.contains("--from 5 after fixing the file"),
-        "{}",
-        output.err
-    );
+    cluster.anser(&["load", &path]).exits(2).reports(&["line 5", "--from 5 after fixing the file"]);
     let report = cluster.anser(&["load", &path, "--from", "6", "--json"]).exits(0).json();
     assert_eq!(report["loaded"], 1, "{report}");
-    let output = cluster.anser(&["load", &path, "--from", "7"]).exits(0);
-    assert!(output.err.contains("the last row is line 6"), "{}", output.err);
+    cluster.anser(&["load", &path, "--from", "7"]).exits(0).reports(&["the last row is line 6"]);
     let path = file(cluster, "first.csv", "id,n\na\nb,1\n");
     let output = cluster.anser(&["load", &path]).exits(2);
     assert!(!output.err.contains("--from"), "{}", output.err);

@@ -6,11 +6,13 @@ mod terminal;
 use anser_client::ring::{MemberChange, NodeName, Weight};
 use anser_client::{Client, Profile, RingError};
 use anser_model::ring::ChangeError;
-use anser_testkit::{READY_WITHIN, Running, Setup, TestCluster, binary, block_on, http_get, run, wait_for};
+use anser_testkit::{
+    READY_WITHIN, Running, TestCluster, block_on, http_get, node_command, program, run, wait_for,
+};
 use serde_json::Value;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 /// A benchmark that verifies its reads while the topology changes.
 const BENCH: [&str; 13] = [
@@ -31,9 +33,7 @@ const BENCH: [&str; 13] = [
 
 /// Runs the node whose `node.toml` is in `directory`.
 pub fn start_node(directory: &Path) -> Running {
-    let mut command = Command::new(binary());
-    command.arg("node").arg("--config").arg(directory.join("node.toml"));
-    Running::spawn(command.stdin(Stdio::null()).stderr(Stdio::null()))
+    Running::spawn(node_command(directory.join("node.toml")).stdin(Stdio::null()).stderr(Stdio::null()))
 }
 
 /// Runs a node with a new key and an empty data directory, ready to join.
@@ -57,14 +57,6 @@ pub fn start_new_node(cluster: &TestCluster, name: &str, dc: &str, port: u16) ->
     node
 }
 
-/// Kills these nodes, and waits until every other node reports them as dead.
-fn kill(cluster: &TestCluster, victims: &[usize]) {
-    for victim in victims {
-        cluster.nodes[*victim].kill();
-    }
-    cluster.wait_dead(victims);
-}
-
 /// The ring, at least as new as any node has it now.
 fn ring(cluster: &TestCluster) -> Value {
     cluster.wait_ring_known();
@@ -82,13 +74,13 @@ fn check_ring(cluster: &TestCluster, nodes: usize) {
 #[test]
 fn cluster_grows_and_shrinks_under_load() {
     let cluster = TestCluster::start();
-    let mut bench = Command::new(binary());
-    bench.args(BENCH).env("ANSER_PROFILE", cluster.profile_path());
+    let mut bench = cluster.command();
+    bench.args(BENCH);
     let bench = bench.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let reshape = |nodes: &str| {
-        let mut command = Command::new(binary());
-        command.args(["dev", "--json", "--nodes", nodes, "--dir"]).arg(&cluster.dir);
-        run(command, b"").exits(0).json()
+        run(program().args(["dev", "--json", "--nodes", nodes, "--dir"]).arg(&cluster.dir), b"")
+            .exits(0)
+            .json()
     };
     assert_eq!(reshape("5")["nodes"], serde_json::json!(["n1", "n2", "n3", "n4", "n5"]));
     check_ring(&cluster, 5);
@@ -109,11 +101,10 @@ fn cluster_grows_and_shrinks_under_load() {
 
 #[test]
 fn dead_node_is_removed_and_cannot_rejoin() {
-    let words = &["--nodes", "4", "--no-restart"];
-    let cluster = TestCluster::start_as(Setup { words, ..Setup::default() });
+    let cluster = TestCluster::start_with(&["--nodes", "4", "--no-restart"]);
     cluster.anser(&["put", "k", "kept"]).exits(0);
     cluster.anser(&["cluster", "remove", "n2", "--dead"]).refused(2, &["does not appear to be dead"]);
-    kill(&cluster, &[1]);
+    cluster.take_down(&[1]);
     assert!(cluster.anser(&["cluster", "status"]).exits(0).text().contains("dead"));
     cluster.anser(&["cluster", "remove", "n2"]).refused(2, &["start it first"]);
     cluster.anser(&["cluster", "remove", "n2", "--dead"]).exits(0);

@@ -9,7 +9,7 @@ use anser_proto::hello::Hello;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
 use anser_quic::{Credentials, Identity, InboundSink, Limits, NetworkConfig, NodeNetwork, Source};
 use anser_testkit::ledger::{keyspace, name};
-use anser_testkit::{SOON, Setup, TestCluster, block_on, wait_for};
+use anser_testkit::{SOON, TestCluster, block_on};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -82,15 +82,11 @@ async fn forward_put(cluster: &TestCluster, credentials: Credentials, to: NodeId
 
 #[test]
 fn removed_and_never_joined_nodes_cannot_forward_puts() {
-    let cluster = TestCluster::start_as(Setup { words: &["--no-restart"], ..Setup::default() });
-    let certs = cluster.certs();
-    let dir = certs.to_str().unwrap();
-    cluster.anser(&["certs", "node", "spare", "--ca", dir, "--dir", dir]).exits(0);
+    let cluster = TestCluster::start_with(&["--no-restart"]);
+    cluster.certify("node spare");
     let [member, removed, spare] = ["n1", "n3", "spare"].map(|holder| credentials(&cluster, holder));
     cluster.anser(&["keyspace", "create", "logs"]).exits(0);
-    cluster.nodes[2].kill();
-    let is_dead = || cluster.nodes[..2].iter().all(|node| node.state_of("n3") == "dead");
-    wait_for("n3 is seen dead", SOON, is_dead);
+    cluster.take_down(&[2]);
     cluster.anser(&["cluster", "remove", "n3", "--dead", "--fewer-replicas"]).exits(0);
     for outsider in [removed, spare] {
         let reply = block_on(forward_put(&cluster, outsider, member.identity().node));

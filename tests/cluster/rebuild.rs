@@ -1,8 +1,8 @@
 //! A node whose data directory is deleted, corrupt or stale rejoins the cluster and rebuilds all its data.
 
-use anser_client::{Client, Level, PutOptions};
-use anser_testkit::ledger::{keyspace, name, read_all};
-use anser_testkit::{SOON, Setup, TestCluster, TestNode, block_on, wait_for};
+use anser_client::Level;
+use anser_testkit::ledger::read_all;
+use anser_testkit::{SOON, TestCluster, TestNode, block_on, wait_for};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -11,7 +11,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const KEYS: usize = 300;
-const STAY_DOWN: Setup = Setup { words: &["--no-restart"], settings: &[], alone: false, confined: false };
 const VALUE_BYTES: usize = 2000;
 /// Maximum time until the peers have durably recorded a data directory's progress.
 const RECORDED_WITHIN: Duration = Duration::from_secs(8);
@@ -26,16 +25,15 @@ fn key(number: usize) -> String {
     format!("key-{number:05}")
 }
 
-/// Writes all keys on all nodes.
-async fn write_all(client: &Client, round: u8) {
-    write_at(client, round, Level::All).await;
+fn write_all(cluster: &TestCluster, round: u8, level: Level) {
+    cluster.put_all(level, (0..KEYS).map(|number| (key(number), value(number, round))));
 }
 
-async fn write_at(client: &Client, round: u8, level: Level) {
-    let options = PutOptions { level: Some(level), timeout: SOON, ..PutOptions::default() };
-    for number in 0..KEYS {
-        client.put(&keyspace(), &name(&key(number)), value(number, round), options.clone()).await.unwrap();
-    }
+/// Three nodes that hold round 1 of every key, and stay down when they are killed.
+fn filled_cluster() -> TestCluster {
+    let cluster = TestCluster::start_with(&["--no-restart"]);
+    write_all(&cluster, 1, Level::All);
+    cluster
 }
 
 /// Waits until a node has finished rebuilding.
@@ -77,12 +75,10 @@ fn largest(dir: &Path) -> (u64, PathBuf) {
 
 #[test]
 fn anti_entropy_repairs_a_restarted_node_without_reads() {
-    let mut cluster = TestCluster::start_as(STAY_DOWN);
-    block_on(async { write_all(&cluster.client().await, 1).await });
+    let mut cluster = filled_cluster();
     cluster.nodes[1].kill();
-    block_on(async { write_at(&cluster.client().await, 2, Level::Quorum).await });
-    cluster.stop();
-    cluster.run_dev();
+    write_all(&cluster, 2, Level::Quorum);
+    cluster.restart();
     cluster.wait_healthy();
     let caught_up = || cluster.nodes[1].metric("anser_sync_keys_repaired_total", &[]);
     wait_for("anti-entropy has repaired every key", SOON, || caught_up() >= KEYS as f64);
@@ -93,10 +89,9 @@ fn anti_entropy_repairs_a_restarted_node_without_reads() {
 
 #[test]
 fn a_node_whose_directory_was_deleted_is_rebuilt() {
-    let mut cluster = TestCluster::start_as(STAY_DOWN);
-    block_on(async { write_all(&cluster.client().await, 1).await });
+    let mut cluster = filled_cluster();
     cluster.stop();
-    fs::remove_dir_all(data(&cluster.nodes[1])).unwrap();
+    cluster.nodes[1].wipe();
     cluster.run_dev();
     wait_rebuilt(&cluster, 1);
     block_on(holds_all_alone(&cluster, 1, 1));
@@ -104,11 +99,10 @@ fn a_node_whose_directory_was_deleted_is_rebuilt() {
 
 #[test]
 fn rebuilds_that_wait_for_each_other_are_reported_and_do_not_block_startup() {
-    let mut cluster = TestCluster::start_as(STAY_DOWN);
-    block_on(async { write_all(&cluster.client().await, 1).await });
+    let mut cluster = filled_cluster();
     cluster.stop();
     for node in &cluster.nodes[..2] {
-        fs::remove_dir_all(data(node)).unwrap();
+        node.wipe();
     }
     cluster.run_dev();
     cluster.wait_ready(2);
@@ -141,8 +135,7 @@ fn beside(node: &TestNode) -> Vec<String> {
 
 #[test]
 fn stale_directory_is_detected_quarantined_and_rebuilt() {
-    let mut cluster = TestCluster::start_as(STAY_DOWN);
-    block_on(async { write_all(&cluster.client().await, 1).await });
+    let mut cluster = filled_cluster();
     cluster.stop();
     let directory = data(&cluster.nodes[0]);
     let copy = cluster.scratch().join("copy");
@@ -150,7 +143,7 @@ fn stale_directory_is_detected_quarantined_and_rebuilt() {
 
     cluster.run_dev();
     cluster.wait_healthy();
-    block_on(async { write_all(&cluster.client().await, 2).await });
+    write_all(&cluster, 2, Level::All);
     // Give the peers time to record the directory's progress.
     std::thread::sleep(RECORDED_WITHIN);
     cluster.stop();
@@ -168,8 +161,7 @@ fn stale_directory_is_detected_quarantined_and_rebuilt() {
 
 #[test]
 fn corrupt_directory_is_quarantined_and_rebuilt() {
-    let mut cluster = TestCluster::start_as(STAY_DOWN);
-    block_on(async { write_all(&cluster.client().await, 1).await });
+    let mut cluster = filled_cluster();
     cluster.stop();
     let directory = data(&cluster.nodes[2]);
     let (bytes, file) = largest(&directory.join("store/log"));

@@ -2,8 +2,7 @@
 
 use anser_testkit::standalone::StandaloneNode;
 use anser_testkit::{
-    CommandOutput, READY_WITHIN, SOON, Setup, Signal, TestCluster, binary, free_port, http_get, run, signal,
-    wait_for,
+    CommandOutput, SOON, Signal, TestCluster, free_port, http_get, node_command, run, signal, wait_for,
 };
 use std::fs;
 use std::net::SocketAddr;
@@ -53,9 +52,9 @@ impl ExtraNode {
     fn command(&self, config: &str) -> Command {
         let path = self.directory.join("node.toml");
         fs::write(&path, config).unwrap();
-        let mut command = Command::new(binary());
+        let mut command = node_command(path);
         // Suppress startup logs, so that stderr contains only the error.
-        command.arg("node").arg("--config").arg(path).env("ANSER_LOG_LEVEL", "warn");
+        command.env("ANSER_LOG_LEVEL", "warn");
         command
     }
 
@@ -95,12 +94,8 @@ fn configurations(cluster: &TestCluster) {
     refused("[tls]", "[limits]\nmemory = \"12MiB\"\n\n[tls]", &["node.toml", "[limits] memory", "128MiB"]);
     // A name that does not match the certificate.
     refused("name = \"n1\"", "name = \"n7\"", &["n7", "n1", "certs"]);
-    let mut missing = Command::new(binary());
-    missing.args(["node", "--config", "/nowhere/node.toml"]);
-    run(missing, b"").refused(2, &["/nowhere/node.toml"]);
-    let mut overridden = stray.command(&config);
-    overridden.env("ANSER_LISTEN_QUIC", "here");
-    run(overridden, b"").refused(2, &["ANSER_LISTEN_QUIC"]);
+    run(node_command("/nowhere/node.toml"), b"").refused(2, &["/nowhere/node.toml"]);
+    run(stray.command(&config).env("ANSER_LISTEN_QUIC", "here"), b"").refused(2, &["ANSER_LISTEN_QUIC"]);
     assert!(!stray.data.exists(), "no data directory was created");
 }
 
@@ -143,8 +138,7 @@ fn another_cluster(cluster: &TestCluster) {
     certificates(cluster, &certs, "dev", "n4");
     let seeds = cluster.nodes.iter().map(|node| node.quic).collect();
     let stray = ExtraNode { certs, seeds, ..ExtraNode::new(cluster, "n4") };
-    let rejected =
-        || cluster.nodes.iter().map(|node| node.metric("anser_wire_rejected_total", &[])).sum::<f64>();
+    let rejected = || cluster.metric("anser_wire_rejected_total", &[]);
     let before = rejected();
     let running = stray.start();
     wait_for("the node is rejected", SOON, || rejected() > before);
@@ -168,8 +162,9 @@ fn node_with_a_members_name_and_another_key_is_reported() {
     let seeds = cluster.nodes.iter().map(|node| node.quic).collect();
     let stray = ExtraNode { certs, seeds, ..ExtraNode::new(&cluster, "n3") };
     let running = stray.start();
-    let log = || fs::read_to_string(cluster.nodes[0].directory.join("log")).unwrap();
-    wait_for("a member logs the key mismatch", SOON, || log().contains("a different key than member n3"));
+    wait_for("a member logs the key mismatch", SOON, || {
+        cluster.nodes[0].log().contains("a different key than member n3")
+    });
     wait_for("the node reports that it is not a member", SOON, || {
         let page = http_get(stray.http(), "/ready");
         page.is_some_and(|(status, text)| status == 503 && text.contains("not a member of the cluster"))
@@ -200,11 +195,10 @@ fn a_clone_of_a_running_member_is_refused_and_the_member_keeps_its_data() {
         cluster.anser(&["join", &address]).refused(2, &["duplicate of node n3", &original.quic.to_string()]);
         running
     });
-    let mut logs = cluster.nodes.iter().map(|node| fs::read_to_string(node.directory.join("log")).unwrap());
+    let mut logs = cluster.nodes.iter().map(|node| node.log());
     assert!(logs.any(|log| log.contains("refused a duplicate of node n3")));
 
-    let killed = original.kill();
-    wait_for("the member restarts", READY_WITHIN, || original.pid() != killed && original.is_ready());
+    original.restart();
     cluster.wait_healthy();
     assert_eq!(original.page("/api/v1/cluster")["this_node"]["set_aside"], serde_json::json!([]));
     assert_eq!(cluster.anser(&["get", "k", "--consistency", "all"]).exits(0).out, b"kept");
@@ -212,10 +206,8 @@ fn a_clone_of_a_running_member_is_refused_and_the_member_keeps_its_data() {
 
 #[test]
 fn replacing_the_only_node_finishes_and_the_removed_node_returns_no_ring() {
-    let cluster = TestCluster::start_as(Setup { words: &["--nodes", "1"], ..Setup::default() });
-    let certs = cluster.certs();
-    let certs = certs.to_str().unwrap();
-    cluster.anser(&["certs", "node", "n2", "--ca", certs, "--dir", certs]).exits(0);
+    let cluster = TestCluster::start_with(&["--nodes", "1"]);
+    cluster.certify("node n2");
     let replacement = ExtraNode::new(&cluster, "n2");
     let _running = replacement.start();
     cluster.anser(&["cluster", "replace", "n1", &format!("127.0.0.1:{}", replacement.port)]).exits(0);

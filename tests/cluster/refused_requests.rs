@@ -1,10 +1,9 @@
 //! Invalid requests fail with the right exit status and a one-line error, and store nothing.
 
 use anser_testkit::ledger::scatter;
-use anser_testkit::{CommandOutput, Setup, TestCluster, binary, free_port, run};
+use anser_testkit::{CommandOutput, Setup, TestCluster, free_port, program, run};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 const KEY_BYTES_MAX: usize = 16 * 1024;
 const VALUE_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -133,9 +132,7 @@ fn profile(cluster: &TestCluster, ca: &Path, leaf: &Path, name: &str, addresses:
 }
 
 fn with_profile(profile: &Path, words: &[&str]) -> CommandOutput {
-    let mut command = Command::new(binary());
-    command.args(words).arg("--profile").arg(profile);
-    run(command, b"")
+    run(program().args(words).arg("--profile").arg(profile), b"")
 }
 
 fn certificates(cluster: &TestCluster) {
@@ -170,7 +167,7 @@ fn certificates(cluster: &TestCluster) {
     let missing = profile(cluster, &own, cluster.scratch(), "client", &addresses);
     with_profile(&missing, &put).refused(2, &["client.pem"]);
     absent(cluster, "intruder");
-    let rejected: f64 = cluster.nodes.iter().map(|node| node.metric("anser_wire_rejected_total", &[])).sum();
+    let rejected: f64 = cluster.metric("anser_wire_rejected_total", &[]);
     assert!(rejected >= 1.0, "the refusals are counted");
 }
 
@@ -190,8 +187,8 @@ fn addresses(cluster: &TestCluster) {
 
     let empty = cluster.scratch().join("empty");
     fs::create_dir_all(&empty).unwrap();
-    let mut command = Command::new(binary());
-    command.args(["get", "k"]).current_dir(&empty).env_remove("ANSER_PROFILE");
+    let mut command = program();
+    command.args(["get", "k"]).current_dir(&empty);
     command.env("HOME", &empty).env("XDG_CONFIG_HOME", &empty);
     run(command, b"").refused(2, &["profile", "anser dev"]);
 }

@@ -2,7 +2,7 @@
 
 use anser_client::Level;
 use anser_testkit::ledger::{Load, Plan};
-use anser_testkit::{CommandOutput, Setup, Signal, TestCluster, block_on, signal};
+use anser_testkit::{CommandOutput, Setup, TestCluster};
 use serde_json::{Value, json};
 
 /// The number of partitions of `anser dev`.
@@ -36,11 +36,10 @@ fn a_change_is_planned_guarded_and_can_be_followed_again() {
     assert_eq!((total("gives"), total("takes"), setting(&cluster)), (PARTITIONS, 0, json!(3)));
 
     // A shrinking replica set needs a majority of the replicas that stay, so some moves must wait.
-    let stopped = cluster.nodes[2].pid();
-    signal(stopped, Signal::STOP);
+    let stopped = cluster.nodes[2].pause();
     let begun = alter(&cluster, "2", &["--fewer-replicas", "--no-wait", "--json"]);
     let shown = setting(&cluster);
-    signal(stopped, Signal::CONT);
+    drop(stopped);
     let begun = begun.exits(0).json();
     assert!(begun["left"].as_u64() > Some(0), "{begun}");
     assert_eq!((&begun["replicas"], &shown), (&json!(2), &json!(2)));
@@ -83,5 +82,5 @@ fn no_acknowledged_write_is_lost_while_a_keyspace_grows_and_changes_data_centre(
         node.kill();
     }
     println!("checking {} acknowledged keys in dc2 alone", ledger.acknowledged());
-    block_on(async { ledger.check(&cluster.client().await, Some(Level::Quorum)).await });
+    cluster.assert_holds(&ledger, Some(Level::Quorum));
 }

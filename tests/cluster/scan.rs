@@ -4,11 +4,11 @@ use crate::members::{start_new_node, start_node};
 use anser_client::scan::{Cursor, Scan};
 use anser_client::{Bytes, ErrorKind, KeyspaceHandle, Level};
 use anser_testkit::load::concurrently;
-use anser_testkit::{READY_WITHIN, SOON, Setup, TestCluster, binary, block_on, wait_for};
+use anser_testkit::{READY_WITHIN, SOON, TestCluster, block_on};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 /// The number of keys unless `ANSER_SCAN_KEYS` is set.
@@ -17,7 +17,6 @@ const KEYS_DEFAULT: usize = 2_000;
 const WRITES_MAX: usize = 256;
 /// A page may have to wait until its partition has moved to the new node.
 const PAGE_WITHIN: Duration = Duration::from_secs(120);
-const NO_RESTART: Setup = Setup { words: &["--no-restart"], settings: &[], alone: false, confined: false };
 
 /// Puts each key that has a value, and deletes the others.
 async fn write_all(keyspace: &KeyspaceHandle, writes: impl Iterator<Item = (String, Option<String>)>) {
@@ -50,7 +49,7 @@ fn each_key_is_scanned_once_while_a_node_is_killed_and_another_joins() {
     let live = std::env::var("ANSER_SCAN_KEYS").map_or(KEYS_DEFAULT, |keys| keys.parse().unwrap());
     let deleted = live..live + live / 10;
     let is_updated = |number: &usize| number.is_multiple_of(10);
-    let cluster = TestCluster::start_as(NO_RESTART);
+    let cluster = TestCluster::start_with(&["--no-restart"]);
     block_on(async {
         let client = cluster.client().await;
         let keyspace = client.keyspace("default");
@@ -93,7 +92,7 @@ fn each_key_is_scanned_once_while_a_node_is_killed_and_another_joins() {
 
 #[test]
 fn cursors_parts_and_large_values_cover_a_keyspace_and_outages_are_reported() {
-    let cluster = TestCluster::start_as(NO_RESTART);
+    let cluster = TestCluster::start_with(&["--no-restart"]);
     block_on(async {
         let keyspace = cluster.client().await.keyspace("default").with_timeout(SOON);
         write_all(&keyspace, (0..300).map(|number| numbered(number, ""))).await;
@@ -133,9 +132,7 @@ fn cursors_parts_and_large_values_cover_a_keyspace_and_outages_are_reported() {
             reachable.unread().into_iter().map(|node| (node.name, node.partitions)).collect();
         assert_eq!(unread, [("n3".to_owned(), 256)]);
 
-        wait_for("n3 is seen dead", SOON, || {
-            cluster.nodes[..2].iter().all(|node| node.state_of("n3") == "dead")
-        });
+        cluster.wait_dead(&[2]);
         let mut strict = keyspace.scan().level(Level::All).timeout(Duration::from_secs(1));
         assert!(strict.next().await.unwrap().unwrap_err().is_retryable());
         assert!(strict.next().await.is_none() && !strict.is_complete());
@@ -145,8 +142,7 @@ fn cursors_parts_and_large_values_cover_a_keyspace_and_outages_are_reported() {
 #[test]
 fn command_prints_keys_values_counts_and_cursors_and_obeys_grants() {
     let cluster = TestCluster::start();
-    let anser = |command: &str| cluster.anser(&command.split(' ').collect::<Vec<_>>());
-    anser("keyspace create other").exits(0);
+    cluster.cli("keyspace create other").exits(0);
     block_on(async {
         let keyspace = cluster.client().await.keyspace("default").with_timeout(SOON);
         keyspace.put("gone", "v").await.unwrap();
@@ -159,33 +155,33 @@ fn command_prints_keys_values_counts_and_cursors_and_obeys_grants() {
         // More than a pipe holds.
         write_all(&keyspace, (0..40).map(|number| (format!("k{number}"), Some("v".repeat(10_000))))).await;
     });
-    assert_eq!(anser("scan --count").exits(0).text(), "42\n");
-    assert_eq!(anser("scan default/none --count --json").exits(0).json(), json!({ "count": 0 }));
-    assert_eq!(anser("scan default/b").exits(0).out, b"b\xff\n");
-    assert_eq!(anser("scan default/b --json").exits(0).json(), json!({ "key_base64": "Yv8=" }));
-    assert_eq!(anser("scan default/c --values").exits(0).text(), "cart\tx\ncart\ty\n");
-    assert_eq!(anser("scan default/c --values --json").exits(0).json()["versions"][1]["value"], "y");
+    assert_eq!(cluster.cli("scan --count").exits(0).text(), "42\n");
+    assert_eq!(cluster.cli("scan default/none --count --json").exits(0).json(), json!({ "count": 0 }));
+    assert_eq!(cluster.cli("scan default/b").exits(0).out, b"b\xff\n");
+    assert_eq!(cluster.cli("scan default/b --json").exits(0).json(), json!({ "key_base64": "Yv8=" }));
+    assert_eq!(cluster.cli("scan default/c --values").exits(0).text(), "cart\tx\ncart\ty\n");
+    assert_eq!(cluster.cli("scan default/c --values --json").exits(0).json()["versions"][1]["value"], "y");
 
-    let all = json_lines(&anser("scan --json").exits(0).text());
-    let mut first = json_lines(&anser("scan --json --limit 30").exits(0).text());
+    let all = json_lines(&cluster.cli("scan --json").exits(0).text());
+    let mut first = json_lines(&cluster.cli("scan --json --limit 30").exits(0).text());
     let cursor = first.pop().unwrap()["cursor"].as_u64().unwrap();
-    let rest = json_lines(&anser(&format!("scan --json --cursor {cursor}")).exits(0).text());
+    let rest = json_lines(&cluster.cli(&format!("scan --json --cursor {cursor}")).exits(0).text());
     assert_eq!((first.len(), [first, rest].concat()), (30, all));
-    assert!(anser("scan --limit 30").exits(0).err.ends_with(&format!("--cursor {cursor}\n")));
+    assert!(cluster.cli("scan --limit 30").exits(0).err.ends_with(&format!("--cursor {cursor}\n")));
 
-    anser("scan --cursor 12345").refused(2, &["the cursor 12345 is invalid"]);
-    anser("scan --cursor abc").refused(2, &["a cursor is a number"]);
-    anser("scan missing").refused(2, &["no keyspace missing", "default/PREFIX"]);
-    anser("scan --r 4").refused(2, &["4 replicas"]);
+    cluster.cli("scan --cursor 12345").refused(2, &["the cursor 12345 is invalid"]);
+    cluster.cli("scan --cursor abc").refused(2, &["a cursor is a number"]);
+    cluster.cli("scan missing").refused(2, &["no keyspace missing", "default/PREFIX"]);
+    cluster.cli("scan --r 4").refused(2, &["4 replicas"]);
 
-    let mut command = Command::new(binary());
-    command.args(["scan", "--values"]).env("ANSER_PROFILE", cluster.profile_path());
+    let mut command = cluster.command();
+    command.args(["scan", "--values"]);
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     BufReader::new(child.stdout.take().unwrap()).read_until(b'\n', &mut Vec::new()).unwrap();
     let closed = child.wait_with_output().unwrap();
     assert_eq!((closed.status.code(), closed.stderr), (Some(0), Vec::new()), "a closed pipe is no error");
 
-    anser("access grant client other read").exits(0);
-    anser("scan").refused(6, &["certificate"]);
-    assert_eq!(anser("scan other --count").exits(0).text(), "0\n");
+    cluster.cli("access grant client other read").exits(0);
+    cluster.cli("scan").refused(6, &["certificate"]);
+    assert_eq!(cluster.cli("scan other --count").exits(0).text(), "0\n");
 }

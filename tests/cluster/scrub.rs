@@ -2,9 +2,8 @@
 //! replicas.
 
 use crate::store_check::store;
-use anser_client::{Level, PutOptions};
-use anser_testkit::ledger::{keyspace, name};
-use anser_testkit::{SOON, Setup, TestCluster, block_on, wait_for};
+use anser_client::Level;
+use anser_testkit::{SOON, Setup, TestCluster, wait_for};
 use std::fs;
 
 /// Scrubs all SSTables every two seconds. The memory limit is low enough to force flushes.
@@ -27,22 +26,13 @@ fn value(number: u64) -> Vec<u8> {
 #[test]
 fn scrub_finds_and_repairs_corruption_in_unread_data() {
     let mut cluster = TestCluster::start_as(SCRUBBED);
-    block_on(async {
-        let client = cluster.client().await;
-        let options = PutOptions { level: Some(Level::All), timeout: SOON, ..PutOptions::default() };
-        for number in 0..VALUES {
-            let key = name(&format!("key-{number}"));
-            client.put(&keyspace(), &key, value(number), options.clone()).await.unwrap();
-        }
-    });
+    cluster.put_all(Level::All, (0..VALUES).map(|number| (format!("key-{number}"), value(number))));
     cluster.stop();
     // Startup verifies the data written since the previous start. Restart once, so that only the scrub can
     // find the corruption.
     cluster.run_dev();
     cluster.stop();
-    let node = cluster.nodes[2].directory.clone();
-    let data = node.join("data");
-    let log = node.join("log");
+    let data = cluster.nodes[2].directory.join("data");
     let check = || store(&["check"], &data);
     check().exits(0);
     let tables = data.join("store/tables/db");
@@ -57,7 +47,7 @@ fn scrub_finds_and_repairs_corruption_in_unread_data() {
     check().exits(2);
 
     cluster.run_dev();
-    let is_logged = || fs::read_to_string(&log).unwrap().contains("replicas lost their data");
+    let is_logged = || cluster.nodes[2].log().contains("replicas lost their data");
     wait_for("the corruption is found", SOON, is_logged);
     cluster.wait_healthy();
     cluster.stop();

@@ -1,11 +1,11 @@
 //! Series of removed members, data centres and keyspaces leave the metrics page, so that their alerts clear.
 
-use anser_testkit::{READY_WITHIN, SOON, Setup, TestCluster, http_get, wait_for};
+use anser_testkit::{READY_WITHIN, SOON, TestCluster, http_get, wait_for};
 use std::collections::BTreeSet;
 
 #[test]
 fn series_of_removed_members_data_centres_and_keyspaces_disappear() {
-    let cluster = TestCluster::start_as(Setup { words: &["--dcs", "2", "--nodes", "1"], ..Setup::default() });
+    let cluster = TestCluster::start_with(&["--dcs", "2", "--nodes", "1"]);
     let [stays, leaves] = cluster.nodes.as_slice() else { panic!("two nodes") };
     cluster.wait_healthy();
     wait_for("the keyspace is created", SOON, || cluster.anser(&["keyspace", "create", "old"]).code == 0);

@@ -2,19 +2,16 @@
 //! corrupted.
 
 use anser_testkit::commit_log::{CommitLog, FILES, SLED};
-use anser_testkit::{CommandOutput, Setup, TestCluster, binary, run};
+use anser_testkit::{CommandOutput, Setup, TestCluster, program, run};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 const ROWS: usize = 400;
 
 /// Runs `anser store` with these arguments on `dir`.
 pub fn store(words: &[&str], dir: &Path) -> CommandOutput {
-    let mut command = Command::new(binary());
-    command.arg("store").args(words).arg(dir);
-    run(command, b"")
+    run(program().arg("store").args(words).arg(dir), b"")
 }
 
 /// Reads all files under a directory, recursively.

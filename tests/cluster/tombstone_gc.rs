@@ -3,21 +3,18 @@
 use anser_client::{GetOptions, Level, PutOptions};
 use anser_testkit::ledger::{keyspace, name};
 use anser_testkit::load::concurrently;
-use anser_testkit::{SOON, Setup, TestCluster, block_on, wait_for};
+use anser_testkit::{SOON, TestCluster, block_on, wait_for};
 use serde_json::json;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-const NO_RESTART: Setup = Setup { words: &["--no-restart"], settings: &[], alone: false, confined: false };
-
 fn tombstones(cluster: &TestCluster, node: usize) -> f64 {
-    let samples = cluster.nodes[node].samples();
-    samples.iter().filter(|sample| sample.name == "anser_tombstones").map(|sample| sample.value).sum()
+    cluster.nodes[node].metric("anser_tombstones", &[])
 }
 
 #[test]
 fn dead_member_blocks_tombstone_gc_and_is_reported() {
-    let cluster = TestCluster::start_as(NO_RESTART);
+    let cluster = TestCluster::start_with(&["--no-restart"]);
     // Succeeds once all members have announced a protocol version that supports keyspaces.
     wait_for("the keyspace is created", SOON, || cluster.anser(&["keyspace", "create", "logs"]).code == 0);
     cluster.anser(&["put", "a", "1"]).exits(0);
@@ -40,7 +37,7 @@ const CONCURRENCY: usize = 64;
 #[test]
 #[ignore = "takes ten minutes: tombstones are kept while clients may still retry"]
 fn deletes_missed_by_a_node_are_collected_and_never_resurrected() {
-    let mut cluster = TestCluster::start_as(NO_RESTART);
+    let mut cluster = TestCluster::start_with(&["--no-restart"]);
     let write = |cluster: &TestCluster, delete: bool| {
         block_on(async {
             let client = cluster.client().await;
@@ -53,14 +50,13 @@ fn deletes_missed_by_a_node_are_collected_and_never_resurrected() {
                 }
                 .unwrap();
             };
-            concurrently(CONCURRENCY, (0..KEYS).map(|number| write(number))).await;
+            concurrently(CONCURRENCY, (0..KEYS).map(write)).await;
         });
     };
     write(&cluster, false);
     cluster.nodes[2].kill();
     write(&cluster, true);
-    cluster.stop();
-    cluster.run_dev();
+    cluster.restart();
     let back = Instant::now();
     let shown = |level: Level| {
         block_on(async {

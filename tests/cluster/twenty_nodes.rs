@@ -5,7 +5,7 @@
 use crate::members::start_node;
 use anser_client::Level;
 use anser_testkit::ledger::{Ledger, Load, Plan};
-use anser_testkit::{Setup, TestCluster, TestNode, block_on, resident_bytes, wait_for};
+use anser_testkit::{Setup, TestCluster, TestNode, resident_bytes, wait_for};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
@@ -88,7 +88,7 @@ fn check_replicas(start: Instant, cluster: &TestCluster, nodes: &[TestNode], led
     await_step(start, "all hints are delivered", || total(nodes, "anser_hints_pending", &[]) == 0.0);
     await_comparisons(start, nodes);
     let repairs = total(nodes, "anser_read_repairs_total", &[]);
-    block_on(async { ledger.check(&cluster.client().await, Some(Level::All)).await });
+    cluster.assert_holds(ledger, Some(Level::All));
     assert_eq!(total(nodes, "anser_read_repairs_total", &[]), repairs, "some replicas lacked writes");
     println!("          {} acknowledged keys are on all six replicas", ledger.acknowledged());
 }

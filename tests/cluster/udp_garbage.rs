@@ -2,7 +2,7 @@
 
 use anser_client::{Client, Profile};
 use anser_testkit::ledger::{Load, Plan, scatter};
-use anser_testkit::{SOON, Setup, TestCluster, block_on, descriptors, proc_entries, wait_for};
+use anser_testkit::{SOON, TestCluster, block_on, descriptors, proc_entries, wait_for};
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
@@ -77,7 +77,7 @@ fn counts(cluster: &TestCluster) -> Vec<(usize, usize)> {
 
 #[test]
 fn garbage_on_the_udp_ports_changes_nothing() {
-    let cluster = TestCluster::start_as(Setup { words: &["--no-restart"], ..Setup::default() });
+    let cluster = TestCluster::start_with(&["--no-restart"]);
     let real = first_flight(cluster.profile());
     let quic = cluster.nodes.iter().map(|node| node.quic);
     let bulk = cluster.nodes.iter().map(|node| SocketAddr::new(node.quic.ip(), node.quic.port() + 1));
@@ -85,7 +85,7 @@ fn garbage_on_the_udp_ports_changes_nothing() {
     let load = Load::start(cluster.profile(), "meanwhile", Plan::default());
     load.await_writes(100);
     let before = counts(&cluster);
-    let pids = cluster.nodes.iter().map(|node| node.pid()).collect::<Vec<_>>();
+    let pids = cluster.pids();
 
     // Use many source ports: abandoned handshakes must not leak resources either.
     let mut socket = UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -102,9 +102,9 @@ fn garbage_on_the_udp_ports_changes_nothing() {
 
     let ledger = load.end();
     ledger.assert_no_errors();
-    block_on(async { ledger.check(&cluster.client().await, None).await });
+    cluster.assert_holds(&ledger, None);
     cluster.wait_healthy();
-    assert_eq!(pids, cluster.nodes.iter().map(|node| node.pid()).collect::<Vec<_>>());
+    assert_eq!(pids, cluster.pids());
     // By now both the load's clients and the checking client have disconnected.
     wait_for("descriptors and threads are as before", SOON, || counts(&cluster) == before);
 }

@@ -2,10 +2,9 @@
 //! why it is not ready.
 
 use anser_testkit::standalone::StandaloneNode;
-use anser_testkit::{binary, free_port, http_get, run};
+use anser_testkit::{free_port, http_get, node_command, program, run};
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 use tempfile::TempDir;
 
 #[test]
@@ -19,18 +18,17 @@ fn start(settings: &Path) {
     let directory = TempDir::new().unwrap();
     let certs = directory.path().join("certs");
     for words in ["ca --cluster settings", "node n1 --ca certs"] {
-        let mut command = Command::new(binary());
+        let mut command = program();
         command.arg("certs").args(words.split(' ')).arg("--dir").arg(&certs).current_dir(directory.path());
         run(command, b"").exits(0);
     }
-    let mut password = Command::new(binary());
+    let mut password = program();
     password.args(["password", "add", "web", "--file", "passwords"]).current_dir(directory.path());
     run(password, b"").exits(0);
     let config = directory.path().join("node.toml");
     fs::copy(settings, &config).unwrap();
     let port = free_port(2);
-    let mut node = Command::new(binary());
-    node.args(["node", "--config"]).arg(config);
+    let mut node = node_command(config);
     for (setting, port) in [("QUIC", port), ("BULK", port + 1), ("HTTP", port + 1), ("ADVERTISE", port)] {
         node.env(format!("ANSER_LISTEN_{setting}"), format!("127.0.0.1:{port}"));
     }

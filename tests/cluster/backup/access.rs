@@ -1,6 +1,6 @@
 //! Grants and revocations return with a restore, which never widens access or locks out its operator.
 
-use super::{ONE_NODE, anser, path_in};
+use super::{ONE_NODE, path_in};
 use crate::access::{issue, run_as};
 use anser_testkit::TestCluster;
 use serde_json::{Value, json};
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 const RELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/releases/0.4.0/access.anser");
 
 fn rules(cluster: &TestCluster) -> Value {
-    anser(cluster, "access list --json").exits(0).json()["names"].clone()
+    cluster.cli("access list --json").exits(0).json()["names"].clone()
 }
 
 #[test]
@@ -20,8 +20,10 @@ fn saved_rules_are_enforced_before_the_first_key_is_written() {
         issue(&cluster, "client", holder);
     }
     let file = std::fs::read(RELEASED).unwrap();
-    let cut = cluster.anser_with_input(&["restore", "-"], &file[..file.len() - 1]).exits(2);
-    assert!(cut.err.contains("incomplete after 0 keys"), "{}", cut.err);
+    cluster
+        .anser_with_input(&["restore", "-"], &file[..file.len() - 1])
+        .exits(2)
+        .reports(&["incomplete after 0 keys"]);
     run_as(&cluster, "leaked", "get payroll/ada").exits(6);
 
     let restored = cluster.anser(&["restore", RELEASED]).exits(0);
@@ -48,12 +50,13 @@ fn back_up_rules(file: &str) {
         "access grant web payroll write",
         "access grant web logs write",
     ] {
-        anser(&source, command).exits(0);
+        source.cli(command).exits(0);
     }
-    let without = run_as(&source, "job", &format!("backup {file} --json")).exits(0);
-    assert!(without.err.contains("revocations were not saved: that needs an operator's"), "{}", without.err);
+    let without = run_as(&source, "job", &format!("backup {file} --json"))
+        .exits(0)
+        .reports(&["revocations were not saved: that needs an operator's"]);
     assert!(without.json()["access"]["omitted"].is_string());
-    let with = anser(&source, &format!("backup {file} --keyspace payroll --json")).exits(0);
+    let with = source.cli(&format!("backup {file} --keyspace payroll --json")).exits(0);
     assert_eq!(with.json()["access"], json!({ "revoked": 2, "restricted": 4, "omitted": null }));
 }
 
@@ -66,7 +69,7 @@ fn restore_reports_the_rules_that_it_leaves_out() {
     issue(&target, "operator", "alice");
     issue(&target, "client", "job");
     for command in ["keyspace create payroll", "access revoke fired", "access grant demoted payroll read"] {
-        anser(&target, command).exits(0);
+        target.cli(command).exits(0);
     }
     let before = rules(&target);
     for (holder, options, reason) in [
@@ -74,8 +77,9 @@ fn restore_reports_the_rules_that_it_leaves_out() {
         ("alice", " --no-access", "--no-access"),
         ("alice", " --keyspace payroll", "without --access"),
     ] {
-        let restored = run_as(&target, holder, &format!("restore {file} --overwrite{options}")).exits(0);
-        assert!(restored.err.contains("not restored") && restored.err.contains(reason), "{}", restored.err);
+        run_as(&target, holder, &format!("restore {file} --overwrite{options}"))
+            .exits(0)
+            .reports(&["not restored", reason]);
         assert_eq!(rules(&target), before);
     }
 

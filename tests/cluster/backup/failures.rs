@@ -2,9 +2,10 @@
 //! nothing.
 
 use super::samples::Samples;
-use super::{ONE_NODE, anser, path_in};
+use super::{ONE_NODE, path_in};
+use crate::members::start_node;
 use anser_testkit::ledger::{keyspace, scatter};
-use anser_testkit::{Running, SOON, Setup, Signal, TestCluster, binary, block_on, run, signal, wait_for};
+use anser_testkit::{Running, SOON, Signal, TestCluster, binary, block_on, run, signal, wait_for};
 use std::fs::{self, File};
 use std::io::Read;
 use std::process::{Command, Stdio};
@@ -22,8 +23,8 @@ fn fill(cluster: &TestCluster) -> Samples {
 }
 
 fn command(cluster: &TestCluster, line: &str) -> Command {
-    let mut command = Command::new(binary());
-    command.args(line.split(' ')).env("ANSER_PROFILE", cluster.profile_path()).stdin(Stdio::null());
+    let mut command = cluster.command();
+    command.args(line.split(' ')).stdin(Stdio::null());
     command
 }
 
@@ -38,7 +39,7 @@ fn bad_files_and_failed_writes_lose_nothing() {
     let cluster = TestCluster::start_as(ONE_NODE);
     let samples = fill(&cluster);
     let file = path_in(cluster.scratch(), "backup");
-    anser(&cluster, &format!("backup {file}")).exits(0);
+    cluster.cli(&format!("backup {file}")).exits(0);
     let intact = fs::read(&file).unwrap();
     damaged_files_change_nothing(&cluster, &intact);
     interrupted_restore_is_repeated_with_overwrite(&cluster, &intact, &samples);
@@ -49,12 +50,11 @@ fn bad_files_and_failed_writes_lose_nothing() {
     limited.args(["-c", "trap '' XFSZ; ulimit -f 100; exec \"$0\" backup \"$1\""]).arg(binary()).arg(&file);
     limited.env("ANSER_PROFILE", cluster.profile_path());
     run(limited, b"").refused(2, &["free some space", "no file was created or changed"]);
-    anser(&cluster, &format!("backup {file} --keyspace missing")).refused(2, &["no keyspace missing"]);
+    cluster.cli(&format!("backup {file} --keyspace missing")).refused(2, &["no keyspace missing"]);
     assert!(fs::read(&file).unwrap() == intact && partial_files(&cluster).is_empty());
-    anser(&cluster, &format!("restore {file} --keyspace missing")).refused(2, &["it has default"]);
-    anser(&cluster, &format!("load {file}")).refused(2, &["anser restore"]);
-    let verify =
-        anser(&cluster, &format!("backup --verify {file} --json --profile /nowhere")).exits(0).json();
+    cluster.cli(&format!("restore {file} --keyspace missing")).refused(2, &["it has default"]);
+    cluster.cli(&format!("load {file}")).refused(2, &["anser restore"]);
+    let verify = cluster.cli(&format!("backup --verify {file} --json --profile /nowhere")).exits(0).json();
     assert_eq!((&verify["keys"], &verify["bytes"]), (&KEYS.into(), &intact.len().into()));
 }
 
@@ -69,20 +69,21 @@ fn damaged_files_change_nothing(cluster: &TestCluster, intact: &[u8]) {
         (b"{\"key\":\"a\",\"value\":1}\n", "anser load"),
     ] {
         fs::write(&file, content).unwrap();
-        anser(cluster, &format!("backup --verify {file}")).refused(2, &[word]);
-        anser(cluster, &format!("restore {file} --keyspace default --into new")).refused(2, &[word]);
+        cluster.cli(&format!("backup --verify {file}")).refused(2, &[word]);
+        cluster.cli(&format!("restore {file} --keyspace default --into new")).refused(2, &[word]);
     }
-    anser(cluster, "keyspace show new").exits(2);
+    cluster.cli("keyspace show new").exits(2);
 }
 
 fn interrupted_restore_is_repeated_with_overwrite(cluster: &TestCluster, intact: &[u8], samples: &Samples) {
-    anser(cluster, "keyspace create again --blind sibling").exits(0);
+    cluster.cli("keyspace create again --blind sibling").exits(0);
     let restore = |extra: &str, input| {
         let line = format!("restore - --keyspace default --into again {extra}");
         cluster.anser_with_input(&line.split(' ').collect::<Vec<_>>(), input)
     };
-    let cut = restore("--concurrency 8", &intact[..intact.len() - 1]).exits(2);
-    assert!(cut.err.contains("truncated") && cut.err.contains("repeat it with --overwrite"), "{}", cut.err);
+    restore("--concurrency 8", &intact[..intact.len() - 1])
+        .exits(2)
+        .reports(&["truncated", "repeat it with --overwrite"]);
     restore("--json", intact).exits(5);
     restore("--overwrite", intact).exits(0);
     samples.check(cluster, "again");
@@ -105,8 +106,8 @@ fn failed_output_is_an_error(cluster: &TestCluster) {
 fn keyspace_that_is_dropped_during_a_backup_is_a_warning() {
     let cluster = TestCluster::start_as(ONE_NODE);
     let samples = fill(&cluster);
-    anser(&cluster, "keyspace create tenant").exits(0);
-    anser(&cluster, "put tenant/k v").exits(0);
+    cluster.cli("keyspace create tenant").exits(0);
+    cluster.cli("put tenant/k v").exits(0);
     let log = cluster.scratch().join("stderr");
     let mut backup = command(&cluster, "backup -");
     let mut backup = Running::spawn(backup.stdout(Stdio::piped()).stderr(File::create(&log).unwrap()));
@@ -114,7 +115,7 @@ fn keyspace_that_is_dropped_during_a_backup_is_a_warning() {
     let mut pipe = backup.stdout.take().unwrap();
     let mut bytes = vec![0];
     pipe.read_exact(&mut bytes).unwrap();
-    anser(&cluster, "keyspace drop tenant").exits(0);
+    cluster.cli("keyspace drop tenant").exits(0);
     pipe.read_to_end(&mut bytes).unwrap();
     let status = backup.wait().unwrap();
     let log = fs::read_to_string(&log).unwrap();
@@ -122,23 +123,20 @@ fn keyspace_that_is_dropped_during_a_backup_is_a_warning() {
 
     let file = path_in(cluster.scratch(), "backup");
     fs::write(&file, bytes).unwrap();
-    let verified = anser(&cluster, &format!("backup --verify {file} --json")).exits(0).json();
+    let verified = cluster.cli(&format!("backup --verify {file} --json")).exits(0).json();
     assert_eq!((&verified["keys"], &verified["dropped_keyspaces"][0]), (&KEYS.into(), &"tenant".into()));
-    let restored = anser(&cluster, &format!("restore {file} --overwrite")).exits(0);
-    assert!(restored.err.contains("tenant is not restored"), "{}", restored.err);
+    cluster.cli(&format!("restore {file} --overwrite")).exits(0).reports(&["tenant is not restored"]);
     samples.check(&cluster, "default");
-    anser(&cluster, "keyspace show tenant").exits(2);
-    anser(&cluster, &format!("restore {file} --keyspace tenant")).exits(0);
-    anser(&cluster, "keyspace show tenant").exits(0);
+    cluster.cli("keyspace show tenant").exits(2);
+    cluster.cli(&format!("restore {file} --keyspace tenant")).exits(0);
+    cluster.cli("keyspace show tenant").exits(0);
 }
 
 #[test]
 fn backup_waits_for_hints_and_leaves_the_previous_file_when_interrupted() {
-    let cluster =
-        TestCluster::start_as(Setup { words: &["--nodes", "2", "--no-restart"], ..Setup::default() });
-    anser(&cluster, "keyspace create single --replicas 1").exits(0);
-    cluster.nodes[1].kill();
-    wait_for("n2 is reported as dead", SOON, || cluster.nodes[0].state_of("n2") == "dead");
+    let cluster = TestCluster::start_with(&["--nodes", "2", "--no-restart"]);
+    cluster.cli("keyspace create single --replicas 1").exits(0);
+    cluster.take_down(&[1]);
     let rows: String = (0..40).map(|n| format!("{{\"key\":{n},\"value\":1}}\n")).collect();
     cluster.anser_with_input(&["load", "-", "--keyspace", "single"], rows.as_bytes()).exits(0);
     let others = block_on(async { cluster.client().await.undelivered_hints(&[keyspace()]).await });
@@ -156,13 +154,10 @@ fn backup_waits_for_hints_and_leaves_the_previous_file_when_interrupted() {
         });
         backup
     };
-    anser(&cluster, &format!("{line} --hint-wait 1ms --timeout 1s")).exits(3);
+    cluster.cli(&format!("{line} --hint-wait 1ms --timeout 1s")).exits(3);
     // About every second partition has its only replica on the live node, so some part can be backed up.
     let part = |number| {
-        anser(
-            &cluster,
-            &format!("backup - --keyspace single --part {number}/256 --hint-wait 1ms --timeout 1s"),
-        )
+        cluster.cli(&format!("backup - --keyspace single --part {number}/256 --hint-wait 1ms --timeout 1s"))
     };
     let part = (1..=32).map(part).find(|part| part.code == 0).unwrap();
     let verified = cluster.anser_with_input(&["backup", "--verify", "-"], &part.out).exits(0);
@@ -175,14 +170,12 @@ fn backup_waits_for_hints_and_leaves_the_previous_file_when_interrupted() {
         assert_eq!((backup.wait().unwrap().code(), partial_files(&cluster).len()), (code, left));
         assert_eq!(fs::read_to_string(&file).unwrap(), "previous");
     }
-    anser(&cluster, &format!("backup --verify {}", partial_files(&cluster)[0])).refused(2, &[]);
+    cluster.cli(&format!("backup --verify {}", partial_files(&cluster)[0])).refused(2, &[]);
 
     let mut backup = waiting();
-    let config = path_in(&cluster.nodes[1].directory, "node.toml");
-    let mut node = command(&cluster, &format!("node --config {config}"));
-    let _node = Running::spawn(node.stdout(Stdio::null()).stderr(Stdio::null()));
+    let _node = start_node(&cluster.nodes[1].directory);
     assert!(backup.wait().unwrap().success(), "{}", fs::read_to_string(&log).unwrap());
     assert!(partial_files(&cluster).is_empty(), "the killed job's file is deleted");
-    let report = anser(&cluster, &format!("backup --verify {file} --json")).exits(0).json();
+    let report = cluster.cli(&format!("backup --verify {file} --json")).exits(0).json();
     assert_eq!((&report["keys"], &report["undelivered_hints"]), (&40.into(), &0.into()), "{report}");
 }

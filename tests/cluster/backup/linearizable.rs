@@ -2,9 +2,9 @@
 //! copies get greater revisions.
 
 use super::samples::Samples;
-use super::{ONE_NODE, anser, path_in};
+use super::{ONE_NODE, path_in};
 use anser_client::{Revision, StoredValue};
-use anser_testkit::{SOON, Setup, TestCluster, block_on, wait_for};
+use anser_testkit::{SOON, TestCluster, block_on};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ fn contents(cluster: &TestCluster, command: &str) -> Contents {
         let revision = text(&row["revision"]).parse().unwrap();
         (text(&row["key"]), (text(&version["value"]), version["expires_at_ms"].as_u64(), revision))
     };
-    let text = anser(cluster, command).exits(0).text();
+    let text = cluster.cli(command).exits(0).text();
     let contents: Contents = text.lines().map(row).collect();
     assert_eq!(contents.len(), text.lines().count(), "a key is listed twice");
     contents
@@ -75,55 +75,55 @@ fn write(cluster: &TestCluster, value: &str) -> Contents {
 fn copies_hold_the_decided_values_and_get_greater_revisions() {
     let directory = tempfile::tempdir().unwrap();
     let [backup, export] = ["bank.anser", "bank.jsonl"].map(|name| path_in(directory.path(), name));
-    let source = TestCluster::start_as(Setup { words: &["--no-restart"], ..Setup::default() });
-    anser(&source, "keyspace create bank --mode linearizable").exits(0);
+    let source = TestCluster::start_with(&["--no-restart"]);
+    source.cli("keyspace create bank --mode linearizable").exits(0);
     let first = write(&source, "first");
     assert_eq!(contents(&source, "scan bank --values --json --consistency one"), first);
     source.nodes[1].kill();
     let saved = write(&source, "second");
     // Values without expiry must not acquire the TTL that their keyspace got later.
-    anser(&source, "keyspace alter bank --ttl 1h").exits(0);
+    source.cli("keyspace alter bank --ttl 1h").exits(0);
     assert_eq!(contents(&source, "scan bank --values --json --consistency all"), saved);
-    assert_eq!(anser(&source, "scan bank --count").exits(0).text().trim(), saved.len().to_string());
-    fs::write(&export, anser(&source, "export bank").exits(0).out).unwrap();
-    let report = anser(&source, &format!("backup {backup} --keyspace bank --json")).exits(0).json();
+    assert_eq!(source.cli("scan bank --count").exits(0).text().trim(), saved.len().to_string());
+    fs::write(&export, source.cli("export bank").exits(0).out).unwrap();
+    let report = source.cli(&format!("backup {backup} --keyspace bank --json")).exits(0).json();
     let bank = json!({ "name": "bank", "mode": "linearizable", "keys": saved.len(), "collections": 0 });
     assert_eq!(report["keyspaces"], json!([bank]));
     assert_eq!(report["unread_nodes"], json!([]));
     source.nodes[2].kill();
-    wait_for("n2 and n3 are reported as dead", SOON, || {
-        ["n2", "n3"].iter().all(|name| source.nodes[0].state_of(name) == "dead")
-    });
-    let minority = anser(&source, "scan bank --consistency one --timeout 500ms").exits(3);
+    source.wait_dead(&[1, 2]);
+    let minority = source.cli("scan bank --consistency one --timeout 500ms").exits(3);
     assert_eq!(minority.text(), "");
     drop(source);
 
     let target = TestCluster::start_as(ONE_NODE);
-    let restored = anser(&target, &format!("restore {backup} --json")).exits(0);
+    let restored = target.cli(&format!("restore {backup} --json")).exits(0);
     assert_eq!((&restored.json()["created"], restored.err.as_str()), (&json!(["bank"]), ""));
-    let shown = anser(&target, "keyspace show bank --json").exits(0).json();
+    let shown = target.cli("keyspace show bank --json").exits(0).json();
     assert_eq!((&shown["mode"], &shown["ttl"]), (&json!("linearizable"), &json!("1h")));
     let copy = check_copy(&target, "bank", &saved);
-    anser(&target, &format!("put bank/ahead stale --if-revision {}", saved["ahead"].2)).exits(5);
-    anser(&target, &format!("put bank/ahead changed --if-revision {}", copy["ahead"].2)).exits(0);
+    target.cli(&format!("put bank/ahead stale --if-revision {}", saved["ahead"].2)).exits(5);
+    target.cli(&format!("put bank/ahead changed --if-revision {}", copy["ahead"].2)).exits(0);
     let mut current = contents(&target, "export bank");
     current.get_mut("ahead").unwrap().0 = "second".to_owned();
     current.get_mut("ahead").unwrap().1 = Some(LATER_MS);
-    anser(&target, &format!("restore {backup}")).refused(5, &["already holds keys"]);
-    anser(&target, &format!("restore {backup} --overwrite")).exits(0);
+    target.cli(&format!("restore {backup}")).refused(5, &["already holds keys"]);
+    target.cli(&format!("restore {backup} --overwrite")).exits(0);
     check_copy(&target, "bank", &current);
-    anser(&target, &format!("restore {backup} --keyspace bank --into renamed")).exits(0);
+    target.cli(&format!("restore {backup} --keyspace bank --into renamed")).exits(0);
     check_copy(&target, "renamed", &saved);
 
-    anser(&target, "keyspace create loaded --mode linearizable --ttl 1h").exits(0);
-    anser(&target, &format!("load {export} --keyspace loaded")).exits(0);
-    anser(&target, &format!("load {export} --keyspace loaded --verify")).exits(0);
+    target.cli("keyspace create loaded --mode linearizable --ttl 1h").exits(0);
+    target.cli(&format!("load {export} --keyspace loaded")).exits(0);
+    target.cli(&format!("load {export} --keyspace loaded --verify")).exits(0);
     check_copy(&target, "loaded", &saved);
 
-    let converted = anser(&target, &format!("restore {backup} --keyspace bank --into default")).exits(0);
-    assert!(converted.err.contains("default is not linearizable"), "{}", converted.err);
-    anser(&target, &format!("load {export} --verify")).exits(0);
-    anser(&target, &format!("load {export}")).exits(0);
+    target
+        .cli(&format!("restore {backup} --keyspace bank --into default"))
+        .exits(0)
+        .reports(&["default is not linearizable"]);
+    target.cli(&format!("load {export} --verify")).exits(0);
+    target.cli(&format!("load {export}")).exits(0);
 }
 
 #[test]
@@ -133,28 +133,29 @@ fn available_data_enters_a_linearizable_keyspace_only_without_siblings() {
     let mut samples = Samples::write(&cluster, "default");
     let restore = format!("restore {file} --keyspace default --into restored");
     for keyspace in ["restored", "loaded"] {
-        anser(&cluster, &format!("keyspace create {keyspace} --mode linearizable")).exits(0);
+        cluster.cli(&format!("keyspace create {keyspace} --mode linearizable")).exits(0);
     }
-    anser(&cluster, &format!("backup {file}")).exits(0);
-    anser(&cluster, &restore).refused(2, &["2 keys of the backup have siblings", "nothing changed"]);
+    cluster.cli(&format!("backup {file}")).exits(0);
+    cluster.cli(&restore).refused(2, &["2 keys of the backup have siblings", "nothing changed"]);
     let piped = ["restore", "-", "--keyspace", "default", "--into", "restored"];
     cluster.anser_with_input(&piped, &fs::read(&file).unwrap()).refused(2, &["pipe", "nothing changed"]);
     Samples(BTreeMap::new()).check(&cluster, "restored");
 
-    let mut rows = anser(&cluster, "export").exits(0).out;
+    let mut rows = cluster.cli("export").exits(0).out;
     let loaded = cluster.anser_with_input(&["load", "-", "--keyspace", "loaded", "--json"], &rows).exits(2);
     assert!(loaded.err.contains("has 3 siblings") && loaded.json()["failed"] == 2, "{}", loaded.err);
     samples.0.retain(|_, versions| versions.len() == 1);
     samples.check(&cluster, "loaded");
     rows = br#"{"key":"k","versions":[{"value":1}],"revision":"18446744073709551615"}"#.to_vec();
-    let too_large = cluster.anser_with_input(&["load", "-", "--keyspace", "loaded"], &rows).exits(2);
-    assert!(too_large.err.contains("saved revision is greater"), "{}", too_large.err);
+    cluster
+        .anser_with_input(&["load", "-", "--keyspace", "loaded"], &rows)
+        .exits(2)
+        .reports(&["saved revision is greater"]);
 
     for key in ["cart", "large"] {
-        anser(&cluster, &format!("del {key}")).exits(0);
+        cluster.cli(&format!("del {key}")).exits(0);
     }
-    anser(&cluster, &format!("backup {file}")).exits(0);
-    let restored = anser(&cluster, &restore).exits(0);
-    assert!(restored.err.contains("mode is linearizable instead of available"), "{}", restored.err);
+    cluster.cli(&format!("backup {file}")).exits(0);
+    cluster.cli(&restore).exits(0).reports(&["mode is linearizable instead of available"]);
     samples.check(&cluster, "restored");
 }

@@ -1,8 +1,8 @@
 //! `restore --overwrite` replaces each backed-up key's whole value in every kind of keyspace, even if the key
 //! has versions from a clock that runs ahead.
 
+use super::path_in;
 use super::samples::Samples;
-use super::{anser, path_in};
 use anser_model::{Hlc, KeyspaceName, Level, RequestId};
 use anser_proto::client::{ClientReply, ClientRequest, ContextArg, Outcome, PutRequest};
 use anser_proto::{Body, Role};
@@ -47,7 +47,7 @@ fn overwrite_replaces_whole_values_despite_clock_skew_and_rules_for_blind_writes
     let cluster = TestCluster::start();
     let file = path_in(cluster.scratch(), "backup");
     let mut samples = Samples::write(&cluster, "default");
-    anser(&cluster, &format!("backup {file}")).exits(0);
+    cluster.cli(&format!("backup {file}")).exits(0);
     samples.0.insert(b"other".into(), vec![(b"stays".into(), None)]);
     for (keyspace, property) in [
         ("supersede", "--blind supersede"),
@@ -55,11 +55,11 @@ fn overwrite_replaces_whole_values_despite_clock_skew_and_rules_for_blind_writes
         ("reject", "--blind reject"),
         ("latest", "--conflicts last_write_wins"),
     ] {
-        anser(&cluster, &format!("keyspace create {keyspace} {property}")).exits(0);
-        anser(&cluster, &format!("put {keyspace}/other stays --context none")).exits(0);
+        cluster.cli(&format!("keyspace create {keyspace} {property}")).exits(0);
+        cluster.cli(&format!("put {keyspace}/other stays --context none")).exits(0);
         let restore = format!("restore {file} --keyspace default --into {keyspace}");
-        anser(&cluster, &restore).refused(5, &["already holds keys", "--overwrite"]);
-        anser(&cluster, &format!("get {keyspace}/text")).exits(1);
+        cluster.cli(&restore).refused(5, &["already holds keys", "--overwrite"]);
+        cluster.cli(&format!("get {keyspace}/text")).exits(1);
         block_on(async {
             tokio::join!(write_ahead(&cluster, keyspace, "text"), write_ahead(&cluster, keyspace, "cart"))
         });
@@ -68,7 +68,7 @@ fn overwrite_replaces_whole_values_despite_clock_skew_and_rules_for_blind_writes
             expected.0.values_mut().for_each(|versions| *versions = versions.split_off(versions.len() - 1));
         }
         for _ in 0..2 {
-            let output = anser(&cluster, &format!("{restore} --overwrite")).exits(0);
+            let output = cluster.cli(&format!("{restore} --overwrite")).exits(0);
             assert_eq!(output.err.contains("2 keys had siblings"), keyspace == "latest", "{}", output.err);
             expected.check(&cluster, keyspace);
         }

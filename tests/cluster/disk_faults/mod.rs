@@ -5,10 +5,12 @@
 //! into the nodes.
 
 use crate::store_check::contents;
-use anser_client::{Client, GetOptions, Level, PutOptions};
+use anser_client::{Client, GetOptions, Level};
 use anser_testkit::commit_log::{CommitLog, FILES, SLED};
 use anser_testkit::ledger::{Load, Plan, keyspace, name};
-use anser_testkit::{READY_WITHIN, Setup, TestCluster, TestNode, binary, block_on, http_get, run, wait_for};
+use anser_testkit::{
+    READY_WITHIN, Setup, TestCluster, TestNode, block_on, http_get, node_command, run, wait_for,
+};
 use std::collections::BTreeSet;
 use std::fs;
 use std::ops::Range;
@@ -103,11 +105,8 @@ fn value(number: usize) -> Vec<u8> {
     value
 }
 
-async fn write_all(client: &Client) {
-    let options = PutOptions { level: Some(Level::All), timeout: PATIENCE, ..PutOptions::default() };
-    for number in 0..KEYS {
-        client.put(&keyspace(), &name(&key(number)), value(number), options.clone()).await.unwrap();
-    }
+fn write_all(cluster: &TestCluster) {
+    cluster.put_all(Level::All, (0..KEYS).map(|number| (key(number), value(number))));
 }
 
 async fn read(client: &Client, number: usize, timeout: Duration) -> Option<Vec<u8>> {
@@ -123,18 +122,13 @@ async fn has_all(client: &Client) {
     }
 }
 
-fn log_of(node: &TestNode) -> String {
-    fs::read_to_string(node.directory.join("log")).unwrap()
-}
-
 #[test]
 fn temporary_read_errors_on_all_replicas_lose_nothing() {
     let disk = Faulty::new(SLED);
     let mut cluster = TestCluster::start_as(disk.setup(&[]));
-    block_on(async { write_all(&cluster.client().await).await });
+    write_all(&cluster);
     // After a restart, flushed keys must be read from SSTables.
-    cluster.stop();
-    cluster.run_dev();
+    cluster.restart();
     cluster.wait_healthy();
     disk.begin("pread", "data/store/tables/db", ALL, EIO);
     block_on(async {
@@ -151,7 +145,7 @@ fn temporary_read_errors_on_all_replicas_lose_nothing() {
     disk.end();
     block_on(async { has_all(&cluster.client().await).await });
     for node in &cluster.nodes {
-        let log = log_of(node);
+        let log = node.log();
         assert!(log.contains("cannot read") && !log.contains("replicas lost"), "{log}");
     }
 }
@@ -169,7 +163,7 @@ fn unreadable_store_with_file_log_is_neither_opened_nor_written() {
 fn start_on_unreadable_store(commit_log: CommitLog) {
     let disk = Faulty::new(commit_log);
     let mut cluster = TestCluster::start_as(disk.setup(&["--nodes", "1"]));
-    block_on(async { write_all(&cluster.client().await).await });
+    write_all(&cluster);
     cluster.stop();
     let directory = cluster.nodes[0].directory.clone();
     let store = directory.join("data/store");
@@ -183,9 +177,7 @@ fn start_on_unreadable_store(commit_log: CommitLog) {
         for at in [0, before[file].len() as u64 / 4] {
             let file = file.strip_prefix(&directory).unwrap().display();
             disk.begin("pread", &format!("{file}"), at..at + 1, EIO);
-            let mut node = Command::new(binary());
-            node.args(["node", "--config"]).arg(directory.join("node.toml")).envs(disk.settings());
-            let output = run(node, b"").exits(2);
+            let output = run(node_command(directory.join("node.toml")).envs(disk.settings()), b"").exits(2);
             let last = output.err.trim_end().lines().last().unwrap();
             assert!(last.contains("cannot read"), "{file} at {at}: {last}");
             assert!(contents(&store) == before, "the store was modified");
@@ -215,7 +207,7 @@ fn syncs_fail(commit_log: CommitLog, what: u32, meanwhile: impl FnOnce(&TestNode
     cluster.wait_healthy();
     let ledger = load.end();
     ledger.assert_valid_reads();
-    block_on(async { ledger.check(&cluster.client().await, None).await });
+    cluster.assert_holds(&ledger, None);
     assert!(!node.directory.join("data.aside-1").exists(), "the data directory is not quarantined");
 }
 

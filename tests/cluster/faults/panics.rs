@@ -1,7 +1,7 @@
 //! Actor panics under load: no acknowledged write is lost, and the other actors keep running.
 
 use anser_testkit::ledger::{Load, Plan};
-use anser_testkit::{READY_WITHIN, SOON, TestCluster, TestNode, block_on, http, wait_for};
+use anser_testkit::{READY_WITHIN, SOON, TestCluster, TestNode, http, wait_for};
 
 /// Writes that must succeed before and after each panic.
 const WRITES: u64 = 200;
@@ -42,7 +42,7 @@ fn inject_panic(node: &TestNode, actor: &str) {
 fn any_actor_may_panic_under_load() {
     let cluster = TestCluster::start();
     let load = Load::start(cluster.profile(), "meanwhile", Plan::default());
-    let pids: Vec<u32> = cluster.nodes.iter().map(|node| node.pid()).collect();
+    let pids = cluster.pids();
     for actor in ACTORS {
         for i in 0..PANICS {
             load.await_writes(WRITES);
@@ -55,8 +55,8 @@ fn any_actor_may_panic_under_load() {
     cluster.wait_healthy();
     let ledger = load.end();
     ledger.assert_valid_reads();
-    block_on(async { ledger.check(&cluster.client().await, None).await });
-    assert_eq!(pids, cluster.nodes.iter().map(|node| node.pid()).collect::<Vec<_>>(), "no process exited");
+    cluster.assert_holds(&ledger, None);
+    assert_eq!(pids, cluster.pids(), "no process exited");
     // Requests in flight in the actor may end as unknown; all others succeed.
     let total = ledger.acknowledged();
     assert!(ledger.failures.len() * 20 < total, "{} failures for {total} new keys", ledger.failures.len());

@@ -195,7 +195,7 @@ fn slow_disk_delays_only_requests_that_need_it() {
     assert!(not_alive.iter().all(|(_, state)| state == "suspect"), "{not_alive:?}");
     let ledger = load.end();
     ledger.assert_no_errors();
-    block_on(async { ledger.check(&cluster.client().await, None).await });
+    cluster.assert_holds(&ledger, None);
     println!("{} of {} samples showed a suspected node", not_alive.len(), seen.len());
     println!("{} new keys meanwhile, {} reads", ledger.acknowledged(), ledger.reads);
 }

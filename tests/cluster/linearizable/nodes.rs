@@ -60,9 +60,7 @@ impl Nodes {
 
     /// Runs the command line as an operator.
     pub fn anser(&self, words: &[&str]) -> CommandOutput {
-        let mut command = self.site.command(words);
-        command.env("ANSER_PROFILE", "alice.toml");
-        run(command, b"")
+        run(self.site.command(words).env("ANSER_PROFILE", "alice.toml"), b"")
     }
 
     /// Repeats an operator's command until the cluster accepts it.

@@ -1,6 +1,6 @@
 //! Topology changes while nodes are down or permanently lost.
 
-use super::{check_ring, kill, ring, start_new_node, start_node};
+use super::{check_ring, ring, start_new_node, start_node};
 use crate::console;
 use anser_testkit::{SOON, Setup, TestCluster, wait_for};
 use serde_json::json;
@@ -11,7 +11,7 @@ fn dead_node_with_sole_replicas_blocks_only_their_keyspace() {
     let settings = &[("ANSER_CLUSTER_REPLACE_AFTER", "1s")];
     let cluster = TestCluster::start_as(Setup { words, settings, ..Setup::default() });
     cluster.anser(&["keyspace", "create", "cache", "--replicas", "1"]).exits(0);
-    kill(&cluster, &[3]);
+    cluster.take_down(&[3]);
     wait_for("keyspace default is re-replicated", SOON, || ring(&cluster)["members"]["n4"]["copies"] == 0);
     cluster.wait_ring_known();
 
@@ -39,13 +39,12 @@ fn dead_node_with_sole_replicas_blocks_only_their_keyspace() {
 
 #[test]
 fn cluster_recovers_from_losing_the_only_data_centre_of_a_keyspace() {
-    let words = &["--dcs", "3", "--nodes", "1", "--no-restart"];
-    let cluster = TestCluster::start_as(Setup { words, ..Setup::default() });
+    let cluster = TestCluster::start_with(&["--dcs", "3", "--nodes", "1", "--no-restart"]);
     let [first, second] = [0, 1].map(|node| cluster.nodes[node].name.as_str());
     cluster.anser(&["keyspace", "create", "local", "--replicas", "dc1=1"]).exits(0);
     cluster.anser(&["put", "k", "kept", "--consistency", "all"]).exits(0);
     cluster.anser(&["cluster", "remove", first, "--fewer-replicas"]).refused(2, &["keyspace local"]);
-    kill(&cluster, &[0, 1]);
+    cluster.take_down(&[0, 1]);
     let status = cluster.anser(&["cluster", "status"]).exits(0).text();
     assert!(status.contains(&format!("accept-loss --without {first} {second}")), "{status}");
     console::check_sites_down(&cluster.nodes[2]);
@@ -62,9 +61,9 @@ fn cluster_recovers_from_losing_the_only_data_centre_of_a_keyspace() {
 
 #[test]
 fn dead_node_is_replaced_under_its_own_name_and_address() {
-    let cluster = TestCluster::start_as(Setup { words: &["--no-restart"], ..Setup::default() });
+    let cluster = TestCluster::start_with(&["--no-restart"]);
     cluster.anser(&["put", "k", "kept"]).exits(0);
-    kill(&cluster, &[2]);
+    cluster.take_down(&[2]);
     let address = cluster.nodes[2].quic.to_string();
     let _node = start_new_node(&cluster, "n3", "dc1", cluster.nodes[2].quic.port());
     cluster.anser(&["join", &address]).refused(2, &["`anser cluster replace n3 ADDRESS --dead`"]);
@@ -82,11 +81,10 @@ fn dead_node_is_replaced_under_its_own_name_and_address() {
 
 #[test]
 fn rebuild_that_waits_for_a_removed_node_can_be_released_by_accept_loss() {
-    let cluster =
-        TestCluster::start_as(Setup { words: &["--nodes", "5", "--no-restart"], ..Setup::default() });
+    let cluster = TestCluster::start_with(&["--nodes", "5", "--no-restart"]);
     cluster.anser(&["put", "k", "kept", "--consistency", "all"]).exits(0);
-    kill(&cluster, &[3, 4]);
-    std::fs::remove_dir_all(cluster.nodes[3].directory.join("data")).unwrap();
+    cluster.take_down(&[3, 4]);
+    cluster.nodes[3].wipe();
     let _node = start_node(&cluster.nodes[3].directory);
     cluster.anser(&["cluster", "remove", "n5", "--dead", "--no-wait"]).exits(0);
     wait_for("the stuck rebuild is listed", SOON, || {

@@ -1,8 +1,8 @@
 //! On a terminal, a destructive command warns and pauses, so that Ctrl-C changes nothing. It never reads
 //! standard input.
 
-use super::{kill, ring, start_new_node};
-use anser_testkit::{Running, SOON, Setup, Signal, TestCluster, binary, free_port, signal, wait_for};
+use super::{ring, start_new_node};
+use anser_testkit::{Running, SOON, Signal, TestCluster, binary, free_port, signal, wait_for};
 use rustix::fs::{Mode, OFlags};
 use rustix::io::ioctl_fionread;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
@@ -81,7 +81,7 @@ impl OnTerminal {
 
 #[test]
 fn keyspace_drop_and_new_data_centre_pause_unless_confirmed() {
-    let cluster = TestCluster::start_as(Setup { words: &["--nodes", "1"], ..Setup::default() });
+    let cluster = TestCluster::start_with(&["--nodes", "1"]);
     let start = |words: &[&str]| OnTerminal::start(&cluster, words);
     cluster.anser(&["keyspace", "create", "logs"]).exits(0);
     start(&["keyspace", "drop", "logs"]).shows("warning: keyspace logs").shows(PAUSE_NOTICE).interrupt();
@@ -106,10 +106,10 @@ fn keyspace_drop_and_new_data_centre_pause_unless_confirmed() {
 
 #[test]
 fn blocked_command_names_the_remedy_and_the_remedy_pauses_before_losing_data() {
-    let cluster = TestCluster::start_as(Setup { words: &["--no-restart"], ..Setup::default() });
+    let cluster = TestCluster::start_with(&["--no-restart"]);
     let start = |words: &[&str]| OnTerminal::start(&cluster, words);
     cluster.anser(&["keyspace", "create", "cache", "--replicas", "1"]).exits(0);
-    kill(&cluster, &[2]);
+    cluster.take_down(&[2]);
     start(&["cluster", "weight", "n3", "50"])
         .shows("keyspace cache cannot move while n3 is down")
         .interrupt();

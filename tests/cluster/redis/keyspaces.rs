@@ -109,7 +109,7 @@ fn production_settings_refuse_what_dev_allows() {
 
 #[test]
 fn dev_continues_without_a_gateway_whose_port_is_taken() {
-    let mut cluster = TestCluster::start_as(Setup { words: &["--nodes", "1"], ..Setup::default() });
+    let mut cluster = TestCluster::start_with(&["--nodes", "1"]);
     let address = cluster.nodes[0].quic;
     assert_eq!(cluster.table["nodes"][0]["redis"], format!("redis://{address}"));
     cluster.stop();

@@ -1,7 +1,7 @@
 //! Logins, TLS and grants at the gateway, also on open connections.
 
 use super::{Connection, Reply, encode};
-use anser_testkit::{CommandOutput, SOON, Setup, TestCluster, binary, run, wait_for};
+use anser_testkit::{CommandOutput, SOON, Setup, TestCluster, node_command, program, run, wait_for};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -10,7 +10,6 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -29,9 +28,7 @@ fn start(settings: &[(&'static str, &str)]) -> TestCluster {
 }
 
 fn password(file: &Path, words: &str, input: &str) -> CommandOutput {
-    let mut command = Command::new(binary());
-    command.arg("password").args(words.split(' ')).arg("--file").arg(file);
-    run(command, input.as_bytes())
+    run(program().arg("password").args(words.split(' ')).arg("--file").arg(file), input.as_bytes())
 }
 
 fn access(cluster: &TestCluster, words: &str) {
@@ -113,16 +110,14 @@ fn passwords_are_required_reloaded_and_revocable() {
     wait_for("the removed password's login ends", SOON, || is_shut_out(added.as_mut().unwrap()));
 
     fs::write(&file, "web:plain text").unwrap();
-    let log = || fs::read_to_string(node.directory.join("log")).unwrap();
-    wait_for("the invalid file is reported", SOON, || log().contains("keeps its previous passwords"));
-    assert!(!log().contains(&generated) && !log().contains("plain text"));
+    wait_for("the invalid file is reported", SOON, || node.log().contains("keeps its previous passwords"));
+    assert!(!node.log().contains(&generated) && !node.log().contains("plain text"));
     web.expect("GET k", "\"v\"");
     access(&cluster, "revoke web");
     assert!(is_shut_out(&mut web));
     assert_eq!(Connection::open(node.quic).run(&login), wrong);
 
-    let mut second = Command::new(binary());
-    second.args(["node", "--config"]).arg(node.directory.join("node.toml"));
+    let mut second = node_command(node.directory.join("node.toml"));
     second.env("ANSER_REDIS_PASSWORD_FILE", &file).env("ANSER_LISTEN_HTTP", "127.0.0.1:0");
     run(second, b"").refused(2, &["[redis] password_file", "line 1", "anser password add"]);
 }
@@ -207,7 +202,7 @@ fn tls_accepts_only_current_client_certificates_of_the_cluster() {
         connection.0.get_ref().conn.peer_certificates().unwrap()[0].clone()
     };
     let before = served();
-    cluster.anser(&["certs", "renew", "n1", "--ca", dir, "--dir", dir, "--days", "9"]).exits(0);
+    cluster.certify("renew n1 --days 9");
     wait_for("the renewed certificate is served", SOON, || served() != before);
     assert_eq!(client.run("EXISTS k"), ":1");
     fs::copy(other.join("ca.pem"), certs.join("ca.pem")).unwrap();

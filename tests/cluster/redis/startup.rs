@@ -8,9 +8,7 @@ use anser_testkit::{READY_WITHIN, wait_for};
 fn node_outside_a_cluster_fails_ping_and_keeps_the_selected_index() {
     let site = Site::new(1);
     let address = site.address(1);
-    let mut command = site.node_command(1);
-    command.env("ANSER_LISTEN_REDIS", &address);
-    let node = site.start(1, command);
+    let node = site.start(1, site.node_command(1).env("ANSER_LISTEN_REDIS", &address));
     let mut redis = Connection::open(address.parse().unwrap());
     for line in ["PING", "GET k", "SELECT 1"] {
         redis.run(line).is_error("LOADING", "not serving");

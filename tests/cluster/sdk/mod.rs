@@ -10,7 +10,7 @@ mod linearizable;
 
 use anser_client::linearizable::Mode;
 use anser_client::{Client, ClientBuilder};
-use anser_testkit::{SOON, Setup, TestCluster, block_on};
+use anser_testkit::{SOON, TestCluster, block_on};
 
 fn builder(cluster: &TestCluster) -> ClientBuilder {
     Client::builder().profile(cluster.profile_path()).timeout(SOON)
@@ -18,7 +18,7 @@ fn builder(cluster: &TestCluster) -> ClientBuilder {
 
 #[test]
 fn handles_read_and_write_typed_values_and_report_errors() {
-    let cluster = TestCluster::start_as(Setup { words: &["--no-restart"], ..Setup::default() });
+    let cluster = TestCluster::start_with(&["--no-restart"]);
     cluster.wait_healthy();
     block_on(async {
         let db = builder(&cluster).connect().await.unwrap();
@@ -36,7 +36,7 @@ fn handles_read_and_write_typed_values_and_report_errors() {
 
 #[test]
 fn linearizable_keyspaces_have_conditions_updates_and_leases() {
-    let cluster = TestCluster::start_as(Setup { words: &["--no-restart"], ..Setup::default() });
+    let cluster = TestCluster::start_with(&["--no-restart"]);
     cluster.wait_healthy();
     block_on(async {
         let db = builder(&cluster).profile(cluster.dir.join("operator.toml")).connect().await.unwrap();

@@ -10,7 +10,7 @@ mod handles;
 mod leaderboard;
 
 use anser_client::Client;
-use anser_testkit::{CommandOutput, SOON, Setup, TestCluster, block_on};
+use anser_testkit::{CommandOutput, SOON, TestCluster, block_on};
 
 /// An available keyspace and a linearizable one.
 const KEYSPACES: [&str; 2] = ["default", "strict"];
@@ -39,7 +39,7 @@ async fn connect(cluster: &TestCluster) -> Client {
 
 #[test]
 fn typed_values_are_served_and_copied_in_both_modes() {
-    let cluster = TestCluster::start_as(Setup { words: &["--no-restart"], ..Setup::default() });
+    let cluster = TestCluster::start_with(&["--no-restart"]);
     cluster.wait_healthy();
     create(&cluster, &["strict --mode linearizable", "guarded --blind reject"]);
     for keyspace in KEYSPACES {

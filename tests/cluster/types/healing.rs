@@ -4,8 +4,7 @@
 use crate::redis::{AVAILABLE, Connection, Gateways, Reply};
 use anser_client::{GetOptions, Level};
 use anser_testkit::ledger::{keyspace, name};
-use anser_testkit::{SOON, Setup, TestCluster, binary, block_on, run, wait_for};
-use std::process::Command;
+use anser_testkit::{SOON, Setup, TestCluster, block_on, program, run, wait_for};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -23,12 +22,6 @@ fn restart(gateways: &mut Gateways, meanwhile: impl FnOnce(&TestCluster)) {
     meanwhile(&gateways.cluster);
     gateways.cluster.run_dev();
     gateways.cluster.wait_healthy();
-}
-
-/// Kills these nodes, and waits until every other node reports them as dead.
-fn kill(cluster: &TestCluster, victims: &[usize]) {
-    victims.iter().for_each(|victim| _ = cluster.nodes[*victim].kill());
-    cluster.wait_dead(victims);
 }
 
 /// Runs commands for every number of a key, which replaces `#`. None may fail.
@@ -89,7 +82,7 @@ fn collections_survive_repair_a_rebuild_and_a_join() {
     let mut gateways = start(&["--no-restart"]);
     grow(&gateways, 0);
     run_all(&mut gateways.connect(0, AVAILABLE), &["SADD set# removed"]);
-    kill(&gateways.cluster, &[1]);
+    gateways.cluster.take_down(&[1]);
     grow(&gateways, 1);
     run_all(&mut gateways.connect(0, AVAILABLE), &["SREM set# removed"]);
     assert_rounds(&gateways, 2);
@@ -104,18 +97,14 @@ fn collections_survive_repair_a_rebuild_and_a_join() {
     assert_eq!(gateways.cluster.anser(&["repair", "--json"]).exits(0).json()["repaired"], 0);
     assert_holds_alone(&gateways.cluster, 1, &expected);
 
-    restart(&mut gateways, |cluster| {
-        std::fs::remove_dir_all(cluster.nodes[2].directory.join("data")).unwrap()
-    });
+    restart(&mut gateways, |cluster| cluster.nodes[2].wipe());
     assert_holds_alone(&gateways.cluster, 2, &expected);
 
     restart(&mut gateways, |_| ());
     grow(&gateways, 2);
-    let mut join = Command::new(binary());
-    join.args(["dev", "--json", "--nodes", "4", "--dir"]).arg(&gateways.cluster.dir);
-    run(join, b"").exits(0);
+    run(program().args(["dev", "--json", "--nodes", "4", "--dir"]).arg(&gateways.cluster.dir), b"").exits(0);
     grow(&gateways, 3);
-    kill(&gateways.cluster, &[1]);
+    gateways.cluster.take_down(&[1]);
     assert_rounds(&gateways, 4);
 }
 
@@ -128,7 +117,7 @@ fn updates_at_fallback_nodes_add_up_over_several_handoffs() {
     grow(&gateways, 0);
     // In the second outage, a reused writer ID would remove the updates of the first.
     for round in 1..=2 {
-        kill(&gateways.cluster, &[1, 2, 3]);
+        gateways.cluster.take_down(&[1, 2, 3]);
         grow(&gateways, round);
         wait_for("the fallback nodes store hints", SOON, || hints(&gateways.cluster) > 0.0);
         restart(&mut gateways, |_| ());
@@ -154,12 +143,12 @@ fn absent_collections_are_collected_and_never_return() {
     grow(&gateways, 0);
     let writes = ["SADD emptied# old", "SADD expired# old", "HINCRBY deleted# old 5", "INCRBY limiter# 5"];
     run_all(&mut gateways.connect(0, AVAILABLE), &writes);
-    kill(&gateways.cluster, &[2]);
+    gateways.cluster.take_down(&[2]);
     let removals = ["SREM emptied# old", "PEXPIRE expired# 50", "DEL deleted#", "PEXPIRE limiter# 50"];
     run_all(&mut gateways.connect(0, AVAILABLE), &removals);
     restart(&mut gateways, |_| ());
 
-    let left = || gateways.cluster.nodes.iter().map(|node| node.metric("anser_tombstones", &[])).sum::<f64>();
+    let left = || gateways.cluster.metric("anser_tombstones", &[]);
     wait_for("every replica tracks the absent keys", SOON, || left() >= (3 * removals.len() * KEYS) as f64);
     let begun = Instant::now();
     while left() > 0.0 {

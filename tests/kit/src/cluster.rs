@@ -1,11 +1,12 @@
 //! Runs a real cluster for a test: `anser dev` on free ports in a temporary directory, stopped on drop.
 
+use crate::ledger::{Ledger, keyspace, name};
 use crate::running::show_log;
 use crate::{
-    ClusterPermit, CommandOutput, READY_WITHIN, SOON, STOP_WITHIN, Signal, TestNode, binary, free_port, run,
-    signal, spawn_confined, wait_for,
+    ClusterPermit, CommandOutput, READY_WITHIN, SOON, STOP_WITHIN, Signal, TestNode, binary, block_on,
+    free_port, run, signal, spawn_confined, wait_for,
 };
-use anser_client::{Client, Profile};
+use anser_client::{Client, Level, Profile, PutOptions};
 use serde_json::Value;
 use std::ffi::OsStr;
 use std::fs::File;
@@ -59,6 +60,11 @@ impl TestCluster {
     /// Starts three nodes in one data centre, which restart after a crash.
     pub fn start() -> TestCluster {
         TestCluster::start_as(Setup::default())
+    }
+
+    /// Starts a cluster with these extra arguments for `anser dev`.
+    pub fn start_with(words: &'static [&'static str]) -> TestCluster {
+        TestCluster::start_as(Setup { words, ..Setup::default() })
     }
 
     /// Starts a cluster with these options, and waits until its nodes have agreed on the newest protocol
@@ -183,6 +189,11 @@ impl TestCluster {
         self.anser_with_input(words, b"")
     }
 
+    /// Like [`Self::anser`], with arguments that are separated by spaces.
+    pub fn cli(&self, line: &str) -> CommandOutput {
+        self.anser(&line.split(' ').collect::<Vec<_>>())
+    }
+
     /// Like [`Self::anser`], with data on standard input.
     pub fn anser_with_input(&self, words: &[impl AsRef<OsStr>], input: &[u8]) -> CommandOutput {
         let words: Vec<&OsStr> = words.iter().map(AsRef::as_ref).collect();
@@ -193,6 +204,52 @@ impl TestCluster {
             command.args(["--timeout", ANSWERED_WITHIN]);
         }
         run(command, input)
+    }
+
+    /// Runs `anser certs` with these space-separated arguments on the cluster's CA and certificate directory.
+    pub fn certify(&self, line: &str) {
+        let certs = self.certs();
+        run(
+            self.command()
+                .arg("certs")
+                .args(line.split(' '))
+                .arg("--ca")
+                .arg(&certs)
+                .arg("--dir")
+                .arg(&certs),
+            b"",
+        )
+        .exits(0);
+    }
+
+    /// Writes keys to the default keyspace, one at a time.
+    pub fn put_all(&self, level: Level, entries: impl IntoIterator<Item = (String, Vec<u8>)>) {
+        block_on(async {
+            let client = self.client().await;
+            let options = PutOptions { level: Some(level), timeout: READY_WITHIN, ..PutOptions::default() };
+            for (key, value) in entries {
+                client.put(&keyspace(), &name(&key), value, options.clone()).await.expect("the put succeeds");
+            }
+        });
+    }
+
+    /// Checks every key of a ledger through a new client.
+    pub fn assert_holds(&self, ledger: &Ledger, level: Option<Level>) {
+        block_on(async {
+            let client = self.client().await;
+            ledger.check(&client, level).await;
+            client.close().await;
+        });
+    }
+
+    /// The sum of [`TestNode::metric`] over all nodes.
+    pub fn metric(&self, name: &str, labels: &[(&str, &str)]) -> f64 {
+        self.nodes.iter().map(|node| node.metric(name, labels)).sum()
+    }
+
+    /// The current process IDs of the nodes.
+    pub fn pids(&self) -> Vec<u32> {
+        self.nodes.iter().map(TestNode::pid).collect()
     }
 
     /// Waits until a node is ready.
@@ -225,6 +282,20 @@ impl TestCluster {
         let versions = || self.nodes.iter().filter_map(|node| node.page("/api/v1/cluster")["step"].as_u64());
         let newest = versions().max().unwrap_or_default();
         wait_for("every node has the newest ring", SOON, || versions().all(|version| version >= newest));
+    }
+
+    /// Kills these nodes, and waits until all others report them as dead.
+    pub fn take_down(&self, victims: &[usize]) {
+        for victim in victims {
+            self.nodes[*victim].kill();
+        }
+        self.wait_dead(victims);
+    }
+
+    /// Stops the cluster with SIGTERM, and starts it again.
+    pub fn restart(&mut self) {
+        self.stop();
+        self.run_dev();
     }
 
     /// Kills `anser dev` with SIGKILL.

@@ -1,8 +1,9 @@
 //! Runs a command to completion and captures its output.
 
 use serde_json::Value;
+use std::borrow::BorrowMut;
 use std::io::{Read, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -32,6 +33,15 @@ impl CommandOutput {
         self
     }
 
+    /// Asserts that stderr contains all of `words`.
+    #[track_caller]
+    pub fn reports(self, words: &[&str]) -> CommandOutput {
+        for word in words {
+            assert!(self.err.contains(word), "stderr lacks {word:?}: {}", self.err);
+        }
+        self
+    }
+
     /// Parses standard output as one JSON document.
     #[track_caller]
     pub fn json(&self) -> Value {
@@ -44,9 +54,7 @@ impl CommandOutput {
         assert_eq!(self.code, code, "stdout: {}\nstderr: {}", self.text(), self.err);
         assert_eq!(self.text(), "", "a refused command prints nothing on stdout");
         assert_eq!(self.err.trim_end().lines().count(), 1, "a refusal is one line:\n{}", self.err);
-        for word in words {
-            assert!(self.err.contains(word), "stderr lacks {word:?}: {}", self.err);
-        }
+        self.reports(words);
     }
 }
 
@@ -56,9 +64,23 @@ pub fn binary() -> PathBuf {
     path.expect("run this test with `cargo test`, or set CARGO_BIN_EXE_anser").into()
 }
 
+/// A command that runs the program under test, without a profile.
+pub fn program() -> Command {
+    let mut command = Command::new(binary());
+    command.env_remove("ANSER_PROFILE");
+    command
+}
+
+/// A command that runs a node from a configuration file.
+pub fn node_command(config: impl AsRef<Path>) -> Command {
+    let mut command = program();
+    command.args(["node", "--config"]).arg(config.as_ref());
+    command
+}
+
 /// Runs a command with `input` on its standard input.
-pub fn run(mut command: Command, input: &[u8]) -> CommandOutput {
-    let piped = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+pub fn run(mut command: impl BorrowMut<Command>, input: &[u8]) -> CommandOutput {
+    let piped = command.borrow_mut().stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = piped.spawn().expect("the command starts");
     let mut stdin = child.stdin.take().expect("a pipe");
     let input = input.to_vec();

@@ -29,11 +29,11 @@ pub mod standalone;
 mod wait;
 
 pub use cluster::{Setup, TestCluster};
-pub use command::{CommandOutput, binary, run};
+pub use command::{CommandOutput, binary, node_command, program, run};
 pub use confined::spawn_confined;
 pub use http_client::{Sample, http, http_get, samples};
 pub use memory::resident_bytes;
-pub use node::TestNode;
+pub use node::{Paused, TestNode};
 pub use permit::ClusterPermit;
 pub use ports::free_port;
 pub use process::{descriptors, is_alive, proc_entries, signal};

@@ -1,6 +1,6 @@
 //! One node of a cluster: its process and its HTTP endpoints.
 
-use crate::{SOON, Sample, Signal, http_get, is_alive, samples, signal, wait_for};
+use crate::{READY_WITHIN, SOON, Sample, Signal, http_get, is_alive, samples, signal, wait_for};
 use anser_node::disk::FORMAT;
 use serde_json::Value;
 use std::fs;
@@ -13,6 +13,16 @@ pub struct TestNode {
     pub directory: PathBuf,
     pub quic: SocketAddr,
     pub http: SocketAddr,
+}
+
+/// A node that is suspended until this is dropped.
+#[must_use]
+pub struct Paused(u32);
+
+impl Drop for Paused {
+    fn drop(&mut self) {
+        signal(self.0, Signal::CONT);
+    }
 }
 
 impl TestNode {
@@ -30,6 +40,29 @@ impl TestNode {
     pub fn pid(&self) -> u32 {
         let text = fs::read_to_string(self.directory.join("pid")).expect("a pid file");
         text.trim().parse().expect("a process id")
+    }
+
+    /// The node's log so far.
+    pub fn log(&self) -> String {
+        fs::read_to_string(self.directory.join("log")).expect("a log")
+    }
+
+    /// Deletes the data directory of a stopped node.
+    pub fn wipe(&self) {
+        fs::remove_dir_all(self.directory.join("data")).expect("a data directory");
+    }
+
+    /// Suspends the node with SIGSTOP.
+    pub fn pause(&self) -> Paused {
+        let pid = self.pid();
+        signal(pid, Signal::STOP);
+        Paused(pid)
+    }
+
+    /// Kills the node, and waits until `anser dev` has restarted it and it is ready.
+    pub fn restart(&self) {
+        let killed = self.kill();
+        wait_for("the node has restarted", READY_WITHIN, || self.pid() != killed && self.is_ready());
     }
 
     /// Kills the node with SIGKILL, waits for it to exit, and returns its process ID.

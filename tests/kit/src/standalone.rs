@@ -4,6 +4,7 @@ use crate::{
     ClusterPermit, CommandOutput, READY_WITHIN, Running, Signal, binary, free_port, http_get, run, signal,
     wait_for,
 };
+use std::borrow::BorrowMut;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -88,7 +89,7 @@ impl Site {
     }
 
     /// Starts a node with `command`, and waits until it is live.
-    pub fn start(&self, node: u16, command: Command) -> StandaloneNode {
+    pub fn start(&self, node: u16, command: impl BorrowMut<Command>) -> StandaloneNode {
         let http = SocketAddr::from(([127, 0, 0, 1], self.port + 2 * node - 1));
         StandaloneNode::start(command, http, self.path().join(format!("n{node}.log")))
     }
@@ -96,9 +97,9 @@ impl Site {
 
 impl StandaloneNode {
     /// Runs `command` with its output in `log`, and waits until the node is live at `http`.
-    pub fn start(mut command: Command, http: SocketAddr, log: PathBuf) -> StandaloneNode {
+    pub fn start(mut command: impl BorrowMut<Command>, http: SocketAddr, log: PathBuf) -> StandaloneNode {
         fs::write(&log, "").unwrap();
-        let process = Running::logged(&mut command, log.clone());
+        let process = Running::logged(command.borrow_mut(), log.clone());
         let mut started = StandaloneNode { http, log, process };
         wait_for("the node is live", READY_WITHIN, || {
             assert!(started.process.try_wait().unwrap().is_none(), "the node exited: {}", started.log());

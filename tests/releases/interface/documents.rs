@@ -1,10 +1,9 @@
 //! Lists the fields and types in the JSON output of commands and HTTP endpoints.
 
 use super::Lines;
-use anser_testkit::{CommandOutput, TestCluster, binary, http_get, run};
+use anser_testkit::{CommandOutput, TestCluster, http_get, program, run};
 use serde_json::Value;
 use std::fs;
-use std::process::Command;
 
 /// The HTTP endpoints that return JSON.
 const PAGES: [&str; 4] = ["/live", "/ready", "/api/v1/cluster", "/api/v1/actors"];
@@ -66,7 +65,7 @@ fn keys(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
 
 fn clusters(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
     let operator = cluster.dir.join("operator.toml");
-    let mut init = Command::new(binary());
+    let mut init = program();
     init.args(["init", "--json", "--profile"]).arg(operator);
     for node in &cluster.nodes {
         init.args(["--member", &format!("{}={}", node.name, node.quic)]);
@@ -74,7 +73,7 @@ fn clusters(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
     let files = cluster.scratch().join("files");
     fs::create_dir_all(&files).unwrap();
     fs::write(files.join("file"), "content").unwrap();
-    let mut demo = Command::new(binary());
+    let mut demo = program();
     demo.args(["demo", "--json", "--nodes", "3", "--files"]).arg(&files).env("TMPDIR", cluster.scratch());
     vec![
         ("dev", cluster.table.clone()),
@@ -111,9 +110,7 @@ fn directories(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
     crate::data::unpack(&crate::of_releases("data.tar.gz")[0], &saved);
     let data = saved.join("n1/data");
     let store = |command: &str| -> CommandOutput {
-        let mut store = Command::new(binary());
-        store.args(["store", command, "--json"]).arg(&data);
-        run(store, b"")
+        run(program().args(["store", command, "--json"]).arg(&data), b"")
     };
     let stat = store("stat").exits(0).json();
     let sound = store("check").exits(0).json();

@@ -1,8 +1,7 @@
 //! Lists every command, argument, flag and value by parsing the help output.
 
 use super::Lines;
-use anser_testkit::{binary, run};
-use std::process::Command;
+use anser_testkit::{program, run};
 
 /// Separates a command from a required argument in the list.
 pub const DEMANDS: &str = " demands ";
@@ -23,9 +22,7 @@ pub fn lines() -> Lines {
 }
 
 fn output(words: &[&str]) -> String {
-    let mut command = Command::new(binary());
-    command.args(words);
-    run(command, b"").exits(0).text()
+    run(program().args(words), b"").exits(0).text()
 }
 
 /// Parses the short help (one line per option) of a command and its subcommands.

@@ -2,11 +2,11 @@
 //! change.
 
 use super::Lines;
-use anser_testkit::{SOON, Signal, TestCluster, binary, free_port, run, signal, wait_for};
+use anser_testkit::{SOON, Signal, TestCluster, free_port, program, run, signal, wait_for};
 use std::fs;
 use std::io::Write;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 /// One line per situation.
 pub fn lines(cluster: &TestCluster) -> Lines {
@@ -56,14 +56,12 @@ fn with_profile(cluster: &TestCluster, certs: &Path, address: &str) -> i32 {
         "[cluster]\naddresses = [{address:?}]\n\n[tls]\nca = {ca:?}\ncert = {cert:?}\nkey = {key:?}\n"
     );
     fs::write(&path, text).unwrap();
-    let mut command = Command::new(binary());
-    command.args(["get", "key", "--profile"]).arg(path);
-    run(command, b"").code
+    run(program().args(["get", "key", "--profile"]).arg(path), b"").code
 }
 
 fn interrupted(cluster: &TestCluster) -> i32 {
-    let mut load = Command::new(binary());
-    load.args(["load", "-"]).env("ANSER_PROFILE", cluster.profile_path());
+    let mut load = cluster.command();
+    load.args(["load", "-"]);
     let mut load = load.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let mut rows = load.stdin.take().expect("a pipe");
     rows.write_all(b"{\"key\":\"the first row\",\"value\":1}\n").unwrap();

@@ -90,7 +90,6 @@ fn hidden_values_are_saved_and_reported(cluster: &TestCluster, file: &str) {
     assert_eq!(versions(&exported)["list"][1]["value"], "hidden");
     assert_eq!(load(cluster, "registers", &exported), 5);
     anser(cluster, &format!("backup {file} --keyspace origin")).exits(0);
-    let restored = anser(cluster, &format!("restore {file} --overwrite")).exits(5);
-    assert!(restored.err.contains("origin/list") && restored.err.contains("1 hidden"), "{}", restored.err);
+    anser(cluster, &format!("restore {file} --overwrite")).exits(5).reports(&["origin/list", "1 hidden"]);
     assert_eq!(versions(&export(cluster, "origin")), versions(ROWS));
 }
