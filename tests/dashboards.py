@@ -30,6 +30,9 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 
+sys.path.append(str(Path(__file__).resolve().parent / "kit"))
+import processes
+
 ROOT = Path(__file__).resolve().parents[1]
 DASHBOARDS = ROOT / "deploy/grafana"
 ALERTS = ROOT / "deploy/prometheus/anser-alerts.yml"
@@ -38,7 +41,6 @@ VARIABLES = {"$__rate_interval": "1m", "$node": ".+", "$actor": ".+"}
 STARTS_WITHIN_S = 60.0
 SCRAPED_FOR_S = 15.0
 """How long values are gathered: a rate is made of two."""
-STOPS_WITHIN_S = 20.0
 
 
 class Broken(Exception):
@@ -141,36 +143,13 @@ def free_port(count: int = 1) -> int:
 
 
 @contextmanager
-def running(*command: str | Path) -> Iterator[subprocess.Popen[str]]:
-    """A program that runs meanwhile."""
-    process = subprocess.Popen(
-        list(map(str, command)),
-        stdout=subprocess.PIPE,
-        stderr=subprocess.DEVNULL,
-        text=True,
-    )
-    try:
-        yield process
-    finally:
-        process.terminate()
-        try:
-            process.wait(STOPS_WITHIN_S)
-        except subprocess.TimeoutExpired:
-            process.kill()
-
-
-@contextmanager
 def started(anser: Path, prometheus: str) -> Iterator[Prometheus]:
     """A Prometheus with the alerts, and a cluster that it scrapes and that has had requests."""
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         shape = ("--dcs", "2", "--nodes", "3", "--port", str(free_port(12)))
-        dev = running(anser, "dev", "--json", "--dir", folder / "cluster", *shape)
-        told = stack.enter_context(dev).stdout
-        line = told.readline() if told else ""
-        if not line:
-            raise Broken(f"{anser} dev did not start a cluster")
-        cluster = json.loads(line)
+        dev = processes.dev_cluster(anser, folder / "cluster", *shape)
+        cluster = stack.enter_context(dev)
         config = {
             "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
             "rule_files": [str(ALERTS)],
@@ -186,13 +165,13 @@ def started(anser: Path, prometheus: str) -> Iterator[Prometheus]:
         # Whatever is JSON is YAML.
         (folder / "prometheus.yml").write_text(json.dumps(config))
         address = f"127.0.0.1:{free_port()}"
-        scraper = running(
+        scraper = (
             prometheus,
             f"--config.file={folder / 'prometheus.yml'}",
             f"--storage.tsdb.path={folder / 'series'}",
             f"--web.listen-address={address}",
         )
-        stack.enter_context(scraper)
+        stack.enter_context(processes.running(scraper, folder / "prometheus.log"))
         it = Prometheus(f"http://{address}")
         deadline = time.monotonic() + STARTS_WITHIN_S
         while not it.is_scraping():

@@ -8,6 +8,7 @@ import signal
 import socket
 import ssl
 import subprocess
+import sys
 import tempfile
 import time
 import urllib.request
@@ -15,6 +16,9 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "kit"))
+import processes
 
 ROOT = Path(__file__).resolve().parents[2]
 CHART = str(ROOT / "deploy/helm")
@@ -112,10 +116,7 @@ class ControlPlane:
         )
 
     def spawn(self, program: str, *options: str) -> None:
-        with open(self.directory / f"{program}.log", "w") as log:
-            process = subprocess.Popen([program, *options], stdout=log, stderr=log)
-        self.stack.callback(process.wait)
-        self.stack.callback(process.kill)
+        self.stack.enter_context(processes.running([program, *options], self.directory / f"{program}.log"))
 
     def start(self) -> None:
         etcd, peer = (f"http://127.0.0.1:{port}" for port in (self.etcd_port, self.peer_port))

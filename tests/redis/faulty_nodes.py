@@ -1,13 +1,16 @@
 """Runs the nodes of a development cluster with a disk that can be slowed and a clock that can be shifted."""
 
-import os
 import signal
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import servers
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "kit"))
+import processes
 
 DISK_FAULTS_SOURCE = Path(__file__).resolve().parents[1] / "cluster/disk_faults/faulty.c"
 
@@ -19,7 +22,7 @@ class FaultyNode:
         self.binary = binary
         self.directory = directory
         self.libraries = libraries
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: processes.Process | None = None
         self.delay_syncs(0)
         self.shift_clock(0)
 
@@ -32,9 +35,8 @@ class FaultyNode:
             "FAKETIME_DONT_FAKE_MONOTONIC": "1",
             "NO_FAKE_STAT": "1",
         }
-        command = [str(self.binary), "node", "--config", str(self.directory / "node.toml")]
-        with (self.directory / "log").open("ab") as log:
-            self.process = subprocess.Popen(command, env=os.environ | faults, stderr=log)
+        config = self.directory / "node.toml"
+        self.process = processes.start_node(self.binary, config, self.directory / "log", faults)
 
     def send_signal(self, number: signal.Signals) -> None:
         assert self.process
@@ -42,8 +44,7 @@ class FaultyNode:
 
     def kill(self) -> None:
         if self.process:
-            self.process.kill()
-            self.process.wait()
+            processes.kill(self.process)
 
     def delay_syncs(self, delay_ms: int) -> None:
         self.replace_file("disk-rules", f"slow / 0 1 {delay_ms}\n")

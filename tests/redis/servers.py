@@ -1,7 +1,6 @@
 """Starts `anser dev` and `redis-server` on loopback, in temporary directories."""
 
 import argparse
-import json
 import os
 import signal
 import socket
@@ -15,6 +14,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from resp import Connection
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "kit"))
+import processes
 
 # The `SELECT` index of a keyspace of each mode.
 DATABASES = {"available": 0, "linearizable": 2}
@@ -134,22 +136,13 @@ def anser(binary: Path, *options: str) -> Iterator[Cluster]:
     """Runs `anser dev`, with a keyspace of each mode."""
     with tempfile.TemporaryDirectory() as root:
         directory, base = Path(root, "cluster"), free_ports()
-        command = [str(binary), "dev", "--json", "--dir", str(directory), "--port", str(base), *options]
-        log = Path(root, "log")
-        with log.open("w") as errors, subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors) as dev:
-            try:
-                assert dev.stdout
-                table = dev.stdout.readline()
-                if b"ready\n" not in dev.stdout:
-                    raise RuntimeError(f"the cluster did not start:\n{log.read_text()}")
-                cluster = Cluster(binary, directory, base, [n["node"] for n in json.loads(table)["nodes"]])
-                cluster.run("keyspace", "create", f"db{DATABASES['linearizable']}", "--mode", "linearizable")
-                for node in range(len(cluster.names)):
-                    for database in DATABASES.values():
-                        cluster.wait_serving(node, database)
-                yield cluster
-            finally:
-                dev.terminate()
+        with processes.dev_cluster(binary, directory, "--port", str(base), *options) as description:
+            cluster = Cluster(binary, directory, base, [node["node"] for node in description["nodes"]])
+            cluster.run("keyspace", "create", f"db{DATABASES['linearizable']}", "--mode", "linearizable")
+            for node in range(len(cluster.names)):
+                for database in DATABASES.values():
+                    cluster.wait_serving(node, database)
+            yield cluster
 
 
 @contextmanager
@@ -158,9 +151,6 @@ def redis_server(binary: str) -> Iterator[int]:
     port = free_ports()
     command = [binary, "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
     with tempfile.TemporaryDirectory() as root:
-        with subprocess.Popen(command, cwd=root, stdout=subprocess.DEVNULL) as server:
-            try:
-                wait_for("Redis serves", lambda: Connection(port).call("PING").text == b"PONG")
-                yield port
-            finally:
-                server.terminate()
+        with processes.running([*command, "--dir", root], Path(root, "log")):
+            wait_for("Redis serves", lambda: Connection(port).call("PING").text == b"PONG")
+            yield port

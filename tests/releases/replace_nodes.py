@@ -19,7 +19,6 @@ import json
 import os
 import random
 import shutil
-import signal
 import socket
 import subprocess
 import sys
@@ -34,6 +33,9 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "kit"))
+import processes
+
 RELEASED = "c6e44bd5359b"
 """The commit of the newest release."""
 ROOT = Path(__file__).resolve().parents[2]
@@ -45,7 +47,6 @@ BENCH_RUNS_MAX = 10
 KEYSPACES = ["default", "bank"]
 """An available and a linearizable keyspace, in the order of their Redis database numbers."""
 READY_WITHIN_S = 60.0
-STOPS_WITHIN_S = 15.0
 AWAY_S = 5.0
 """How long a node is away: long enough to be declared dead, and to miss writes."""
 BESIDE_S = 3.0
@@ -114,25 +115,15 @@ class Node:
 
     def start(self, anser: Path) -> None:
         """Starts it with a build."""
-        with self.log().open("ab") as log:
-            config = str(self.folder / f"{self.name}.toml")
-            self.process = subprocess.Popen(
-                [str(anser), "node", "--config", config],
-                stdin=subprocess.DEVNULL,
-                stderr=log,
-            )
+        config = self.folder / f"{self.name}.toml"
+        self.process = processes.start_node(anser, config, self.log())
 
     def stop(self) -> None:
         """Stops it as systemd would, if it runs."""
         if self.process is None:
             return
         process, self.process = self.process, None
-        process.send_signal(signal.SIGTERM)
-        try:
-            code = process.wait(STOPS_WITHIN_S)
-        except subprocess.TimeoutExpired:
-            process.kill()
-            code = process.wait()
+        code = processes.stop(process)
         if code != 0:
             raise Broken(f"{self.name} ended with exit {code}; its log is {self.log()}")
 
@@ -404,8 +395,7 @@ def replace_all(old: Path, new: Path, folder: Path, port: int) -> None:
     finally:
         for node in nodes:
             if node.process is not None:
-                node.process.kill()
-                node.process.wait()
+                processes.kill(node.process)
 
 
 def main() -> int:
