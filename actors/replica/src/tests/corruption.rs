@@ -1,14 +1,12 @@
 //! A corrupt SSTable costs its partition group, unless that contains a sole replica.
 
-use super::rebuild::answer_with_empty_pages;
+use super::rebuild::rebuild_from_empty_peers;
 use super::*;
 use anser_machine::TableId;
 
 /// A shard with key "k" in an SSTable.
 pub fn with_a_table() -> Bench {
-    let mut config = config(1);
-    config.limits.engine.memtable_bytes = 1;
-    let mut bench = Bench::warm(config, FakeDisk::default());
+    let mut bench = Bench::warm(flushing_config(), FakeDisk::default());
     bench.mint("k", write(1, "lost", Supersedes::Present));
     bench.sync();
     bench.serve_disk();
@@ -47,8 +45,7 @@ fn corrupt_sstable_wipes_partition_group_and_changes_instance_id() {
     let (store, answers) = bench.store("k", &foreign(2, "stored"));
     assert_eq!(answers, []);
     assert_eq!(bench.sync(), [(store, DURABLE)]);
-    let save = bench.disk.serve_one().unwrap();
-    bench.own(save);
+    bench.serve_one();
     assert!(
         matches!(bench.disk.asked.make_contiguous(), [DiskRequest::Wipe { group: 0 }]),
         "no flush precedes the wipe"
@@ -56,13 +53,12 @@ fn corrupt_sstable_wipes_partition_group_and_changes_instance_id() {
     assert_eq!(bench.disk.tables(), 1);
     bench.serve_disk();
     assert_eq!(bench.disk.tables(), 1, "later writes are in a new SSTable");
-    bench.pass_ms(0);
-    answer_with_empty_pages(&mut bench, |_| false);
+    rebuild_from_empty_peers(&mut bench);
     assert!(bench.summary.joining.is_empty());
     bench.disk.bad_blocks = false;
     let (_, mut answers) = bench.read("k", ReadMode::Full);
     answers.extend(bench.serve_disk());
-    let Body::Replicated(ReplicaReply::State { state, .. }) = &answers[0].1 else { panic!("{answers:?}") };
+    let state = read_state(&answers);
     assert_eq!(values(state), ["stored"]);
     // The new instance ID starts a new counter.
     let minted = bench.minted("new", write(9, "b", Supersedes::Present)).1;
@@ -94,9 +90,7 @@ fn a_wipe_proceeds_although_a_one_replica_keyspace_is_created_meanwhile() {
     let Some(DiskRequest::Fetch { ticket, .. }) = bench.disk.asked.pop_front() else { panic!() };
     bench.own(Feedback::FetchFailed { ticket });
     // The new keyspace has sole replicas on this node.
-    bench.ring =
-        Arc::new(Record { ring_version: RingVersion(2), ..sole_replicas::ring_with(&[KeyspaceId(2)]) });
-    bench.adopt_ring();
+    bench.change_ring(Record { ring_version: RingVersion(2), ..sole_replicas::ring_with(&[KeyspaceId(2)]) });
     bench.serve_disk();
     assert_eq!(bench.disk.tables(), 0);
     let (store, _) = bench.store("k", &foreign(2, "stored"));
@@ -121,16 +115,14 @@ fn sstables_found_corrupt_at_startup_stay_lost_across_crashes() {
     let mut bench = Bench::warm(config(3), disk);
     bench.serve_disk();
     assert_eq!((bench.summary.joining.len(), bench.disk.tables()), (8, 0));
-    bench.pass_ms(0);
-    answer_with_empty_pages(&mut bench, |_| false);
+    rebuild_from_empty_peers(&mut bench);
     assert!(bench.summary.joining.is_empty());
 }
 
 #[test]
 fn a_sole_replica_is_not_wiped() {
     let mut bench = Bench::cold(config(1), with_a_table().disk);
-    bench.ring = Arc::new(ring_of_one());
-    bench.adopt_ring();
+    bench.change_ring(ring_of_one());
     bench.timeout();
     bench.disk.unreadable = true;
     bench.recover();
@@ -138,11 +130,8 @@ fn a_sole_replica_is_not_wiped() {
     assert_eq!((bench.disk.tables(), bench.disk.is_idle()), (1, true));
 
     let lost = Member { folder: DirectoryId([99; 16]), ..member(1) };
-    let mut bench = Bench::cold(ReplicaConfig { member: lost, ..config(1) }, FakeDisk::default());
-    bench.ring = Arc::new(ring_of_one());
-    bench.adopt_ring();
-    bench.timeout();
-    bench.recover();
+    let mut bench =
+        Bench::with_ring(ReplicaConfig { member: lost, ..config(1) }, FakeDisk::default(), ring_of_one());
     assert_eq!((bench.summary.serving, bench.summary.alone), (0, 8));
     bench.pass_ms(200_000);
     assert_eq!(
@@ -154,11 +143,7 @@ fn a_sole_replica_is_not_wiped() {
 
 #[test]
 fn a_sole_replica_refuses_corrupt_keys_and_serves_the_rest() {
-    let mut bench = Bench::cold(config(1), with_a_table().disk);
-    bench.ring = Arc::new(ring_of_one());
-    bench.adopt_ring();
-    bench.timeout();
-    bench.recover();
+    let mut bench = Bench::with_ring(config(1), with_a_table().disk, ring_of_one());
     bench.disk.bad_blocks = true;
     let place = bench.place(&key("k"));
     let read = ReplicaRequest::ReadState { place, key: key("k"), want: ReadMode::Full };

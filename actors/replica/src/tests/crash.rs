@@ -154,7 +154,7 @@ fn run(actions: Vec<Action>, memtable_bytes: usize) {
     let mut bench = start(starts, FakeDisk::default());
     let mut model = Model::default();
     for action in actions {
-        let (seq, answers) = match action {
+        let (_, answers) = match action {
             Action::Mint(key, context) => {
                 let seen = match (context, model.shown.get(&key)) {
                     (ContextChoice::Present, _) => Supersedes::Present,
@@ -198,7 +198,6 @@ fn run(actions: Vec<Action>, memtable_bytes: usize) {
                 (0, vec![])
             }
         };
-        let _ = seq;
         model.on_replies(answers);
     }
     // Collect the outstanding replies, then cut the power.

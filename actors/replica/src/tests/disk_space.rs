@@ -3,7 +3,6 @@
 
 use super::repair::{next_range_request, range};
 use super::*;
-use anser_model::ring::{Placement, Replicas};
 use anser_proto::sync::{SyncReply, SyncRequest, TreeName};
 
 const HOUR_MS: u64 = 3_600_000;
@@ -90,34 +89,17 @@ fn low_disk_space_admits_hints_while_there_is_room_but_no_other_repair() {
 
 /// A shard that is the first replica of some partitions, in a cluster of `nodes` replicas.
 fn collector(nodes: u8) -> Bench {
-    let mut ring = ring_of(nodes);
-    let replicas = Replicas::PerDc(nodes);
-    ring.keyspaces[0].replicas = replicas.clone();
-    ring.placement = Placement::compute(ring.ring_version, 8, &[replicas], &ring.roster, None).unwrap();
-    let mut bench = Bench::cold(config(1), FakeDisk::default());
-    bench.ring = Arc::new(ring);
-    bench.adopt_ring();
-    bench.timeout();
-    bench.recover();
-    bench
+    Bench::with_ring(config(1), FakeDisk::default(), ring_with_factor(nodes, nodes))
 }
 
 /// Runs a stage of GC, in which peers reply as `peer` says. Returns the shard's report.
 fn run_stage(bench: &mut Bench, request: SyncRequest, peer: impl Fn(&Key) -> Body) -> Body {
-    let syncer = Address { node: member(1).node, role: Role::Syncer, slot: 0 };
-    bench.sent.push(Envelope {
-        from: syncer,
-        to: Address { role: Role::Replica, ..syncer },
-        op: OpId { generation: 4, seq: 99 },
-        ring_version: bench.ring.ring_version,
-        deadline: FAR_DEADLINE,
-        body: Body::Sync(request),
-    });
+    bench.sent.push(bench.sync_request(Role::Syncer, request));
     let mut answers = Vec::new();
     while !bench.sent.is_empty() {
         let message = bench.sent.remove(0);
         answers.extend(match &message.body {
-            Body::Replicate(ReplicaRequest::StoreState { key, .. }) if message.to.node != syncer.node => {
+            Body::Replicate(ReplicaRequest::StoreState { key, .. }) if message.to.node != member(1).node => {
                 bench.answer(&message, peer(key))
             }
             _ => bench.step(Event::Message(message)),
@@ -149,8 +131,7 @@ fn expired_value_is_erased_while_disk_space_is_low() {
     );
     let read =
         ReplicaRequest::ReadState { place: bench.place(&key("k")), key: key("k"), want: ReadMode::Full };
-    let (seq, answers) = bench.ask(Header::default(), read);
-    assert_eq!(answers, [(seq, state_reply(&KeyState::default()))]);
+    assert_answered(bench.ask(Header::default(), read), state_reply(&KeyState::default()));
 }
 
 #[test]

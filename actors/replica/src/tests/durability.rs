@@ -66,8 +66,7 @@ fn a_read_waits_only_for_the_state_that_it_returns() {
     assert_eq!(answers[1..], [(full, state_reply(&state)), (digest, digest_reply)]);
 
     // An unsynced write to another key does not delay a read.
-    let (unseen, answers) = bench.read("never", ReadMode::Full);
-    assert_eq!(answers, [(unseen, state_reply(&KeyState::default()))]);
+    assert_answered(bench.read("never", ReadMode::Full), state_reply(&KeyState::default()));
 }
 
 #[test]
@@ -106,10 +105,8 @@ fn a_new_state_is_acknowledged_after_its_sync_and_a_durable_one_immediately() {
     assert_eq!(answers, []);
     assert_eq!(bench.disk.unsynced.len(), 1, "a known state is not appended again");
     assert_eq!(bench.sync(), [(first, DURABLE), (again, DURABLE)]);
-    let (known, answers) = bench.store("k", &sent);
-    assert_eq!(answers, [(known, DURABLE)]);
-    let (read, answers) = bench.read("k", ReadMode::Full);
-    assert_eq!(answers, [(read, state_reply(&sent))]);
+    assert_answered(bench.store("k", &sent), DURABLE);
+    assert_answered(bench.read("k", ReadMode::Full), state_reply(&sent));
 }
 
 #[test]

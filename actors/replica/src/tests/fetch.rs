@@ -4,16 +4,14 @@ use super::*;
 
 /// A restarted shard with key "k" in an SSTable.
 fn in_a_table() -> Bench {
-    let mut config = config(1);
-    config.limits.engine.memtable_bytes = 1;
-    let mut bench = Bench::warm(config, FakeDisk::default());
+    let mut bench = Bench::warm(flushing_config(), FakeDisk::default());
     bench.mint("k", write(1, "a", Supersedes::Present));
     bench.sync();
     bench.serve_disk();
     assert_eq!((bench.disk.tables(), bench.disk.synced.len()), (1, 0));
     let tables = Count::Tables { shard: 0, tables: 1 };
     assert!(bench.counts.contains(&tables), "{:?}", bench.counts);
-    Bench::warm(super::config(2), bench.disk)
+    Bench::warm(config(2), bench.disk)
 }
 
 #[test]
@@ -62,8 +60,7 @@ fn waiting_for_a_block_is_bounded_and_ends_with_the_deadline() {
     let place = bench.place(&key("k"));
     let request = ReplicaRequest::ReadState { place, key: key("k"), want: ReadMode::Full };
     bench.ask(Header { deadline: Tick(20), ..Header::default() }, request);
-    let (third, answers) = bench.read("k", ReadMode::Full);
-    assert_eq!(answers, [(third, refused(Refusal::Busy))]);
+    assert_refused(bench.read("k", ReadMode::Full), Refusal::Busy);
     bench.now.tick = Tick(21);
     let answered: Vec<u64> = bench.serve_disk().iter().map(|(seq, _)| *seq).collect();
     assert_eq!(answered, [first]);
@@ -98,9 +95,7 @@ fn a_corrupt_block_loses_its_group() {
 
 #[test]
 fn full_memtables_refuse_writes_but_not_reads_until_they_are_flushed() {
-    let mut config = config(1);
-    config.limits.engine.memtable_bytes = 1;
-    let mut bench = Bench::warm(config, FakeDisk::default());
+    let mut bench = Bench::warm(flushing_config(), FakeDisk::default());
     let mut busy = None;
     for seq in 1..100 {
         let (op, answers) = bench.mint("k", write(seq, "v", Supersedes::Present));
@@ -110,8 +105,7 @@ fn full_memtables_refuse_writes_but_not_reads_until_they_are_flushed() {
         }
     }
     let busy = busy.expect("the memtable is bounded");
-    let (op, answers) = bench.store("j", &foreign(200, "v"));
-    assert_eq!(answers, [(op, refused(Refusal::Busy))]);
+    assert_refused(bench.store("j", &foreign(200, "v")), Refusal::Busy);
     bench.sync();
     assert_eq!(bench.read("k", ReadMode::Full).1.len(), 1);
     bench.serve_disk();

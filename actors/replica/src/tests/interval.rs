@@ -19,16 +19,13 @@ fn an_unsynced_write_is_acknowledged_as_held_and_a_synced_one_as_durable() {
     assert_eq!(values(&minted_state(&answers)), ["a"]);
     assert_eq!(answers[1..], [(mint, HELD)]);
     let sent = foreign(2, "b");
-    let (store, answers) = bench.store("j", &sent);
-    assert_eq!(answers, [(store, HELD)]);
-    let (again, answers) = bench.store("j", &sent);
-    assert_eq!(answers, [(again, HELD)]);
+    assert_answered(bench.store("j", &sent), HELD);
+    assert_answered(bench.store("j", &sent), HELD);
     assert_eq!(bench.disk.unsynced.len(), 2, "the records are still appended");
     assert_eq!(bench.sync(), [], "no second acknowledgement");
     let (retry, answers) = bench.mint("k", write(1, "a", Supersedes::Present));
     assert_eq!(answers[1..], [(retry, DURABLE)]);
-    let (known, answers) = bench.store("j", &sent);
-    assert_eq!(answers, [(known, DURABLE)]);
+    assert_answered(bench.store("j", &sent), DURABLE);
     assert!(bench.replica.shard.log.budget.is_unused());
 }
 
@@ -37,8 +34,7 @@ fn a_read_returns_unsynced_state() {
     let mut bench = bench();
     let (_, state) = bench.minted("k", write(1, "a", Supersedes::Present));
     let state = KeyState::decode(&state).unwrap();
-    let (full, answers) = bench.read("k", ReadMode::Full);
-    assert_eq!(answers, [(full, state_reply(&state))]);
+    assert_answered(bench.read("k", ReadMode::Full), state_reply(&state));
     let (digest, answers) = bench.read("k", ReadMode::Digest);
     let reply = ReplicaReply::Digest { digest: state.digest(), gc_generation: GcGeneration(0) };
     assert_eq!(answers, [(digest, Body::Replicated(reply))]);
@@ -96,7 +92,7 @@ fn a_crash_loses_unsynced_writes_but_never_reuses_their_dots() {
     assert_eq!((dots(&lost), dots(&newer_write)), (vec![actor(1, 1)], vec![actor(1, 2)]));
     assert_eq!(second.store("k", &KeyState::decode(&lost).unwrap()).1.len(), 1);
     let (_, answers) = second.read("k", ReadMode::Full);
-    let Body::Replicated(ReplicaReply::State { state, .. }) = &answers[0].1 else { panic!("{answers:?}") };
+    let state = read_state(&answers);
     assert_eq!(values(state), ["lost", "newer"]);
     // Its retry is recognised, and a write that has seen both supersedes them.
     second.minted("k", write(2, "lost", Supersedes::Nothing));

@@ -145,11 +145,7 @@ fn another_epoch_an_old_gc_generation_and_a_fallback_node_are_refused() {
     list(&mut bench, &ListKeys { gc_generation: GcGeneration(2), ..request.clone() });
     assert_eq!(ask(&mut bench, &request)[0].1, refused(Refusal::StaleGcGeneration(GcGeneration(2))));
 
-    let mut bench = Bench::cold(config(1), FakeDisk::default());
-    bench.ring = Arc::new(ring_of(5));
-    bench.adopt_ring();
-    bench.timeout();
-    bench.recover();
+    let mut bench = Bench::with_ring(config(1), FakeDisk::default(), ring_of(5));
     bench.step(Event::Fact(Fact::ClusterProtocol(Version::THREE)));
     let ring = bench.replica.shard.assignment.as_ref().unwrap();
     let partition = (0..8).map(PartitionId).find(|at| ring.accepts_hints(KEYSPACE, *at)).unwrap();

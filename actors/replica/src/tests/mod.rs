@@ -1,5 +1,6 @@
 //! The test harness: drives one shard and a fake disk, one event at a time.
 
+mod answers;
 mod corruption;
 mod crash;
 mod disk;
@@ -30,7 +31,8 @@ use anser_machine::{
     ReplicaSummary, SlotName, SpaceLevel,
 };
 use anser_model::ring::{
-    ClusterSpec, DcName, Durability, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName,
+    ClusterSpec, DcName, Durability, MemberState, NodeName, Placement, Record, Replicas, RosterEntry, Weight,
+    ZoneName,
 };
 use anser_model::state::{Supersedes, Write};
 use anser_model::{
@@ -40,7 +42,9 @@ use anser_model::{
 use anser_proto::replicate::{
     DURABLE_ALL_MAX, KeyLocation, PageEntry, PageKey, ReadMode, ReplicaReply, ReplicaRequest,
 };
+use anser_proto::sync::SyncRequest;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
+use answers::{assert_answered, assert_refused, minted_state, read_state, state_reply};
 use bytes::Bytes;
 use disk::FakeDisk;
 use std::sync::Arc;
@@ -68,6 +72,15 @@ pub fn ring() -> Record {
 /// A ring of `nodes` nodes with 8 partitions and 3 replicas.
 pub fn ring_of(nodes: u8) -> Record {
     ring_in(&vec!["dc1"; nodes.into()])
+}
+
+/// A ring whose keyspace has this replication factor.
+pub fn ring_with_factor(nodes: u8, factor: u8) -> Record {
+    let mut ring = ring_of(nodes);
+    ring.keyspaces[0].replicas = Replicas::PerDc(factor);
+    ring.placement =
+        Placement::compute(ring.ring_version, 8, &[Replicas::PerDc(factor)], &ring.roster, None).unwrap();
+    ring
 }
 
 /// A ring whose nodes are in these data centres.
@@ -100,6 +113,13 @@ pub fn config(instance_id: u64) -> ReplicaConfig {
         instance_id: InstanceId(instance_id),
         limits: Limits::default(),
     }
+}
+
+/// A configuration in which every write fills the memtable.
+pub fn flushing_config() -> ReplicaConfig {
+    let mut config = config(1);
+    config.limits.engine.memtable_bytes = 1;
+    config
 }
 
 pub fn key(name: &str) -> Key {
@@ -210,24 +230,27 @@ impl Bench {
         }
     }
 
-    /// A recovered shard with a ring.
-    pub fn warm(config: ReplicaConfig, disk: FakeDisk) -> Bench {
+    /// A shard that has adopted `ring` and recovered from `disk`.
+    pub fn with_ring(config: ReplicaConfig, disk: FakeDisk, ring: Record) -> Bench {
         let mut bench = Bench::cold(config, disk);
-        bench.adopt_ring();
+        bench.change_ring(ring);
         bench.timeout();
         bench.recover();
+        bench
+    }
+
+    /// A recovered shard with a ring.
+    pub fn warm(config: ReplicaConfig, disk: FakeDisk) -> Bench {
+        let bench = Bench::with_ring(config, disk, ring());
         assert_eq!(bench.facts.last(), Some(&true));
         bench
     }
 
     /// A recovered shard whose keyspace has durability `interval`.
     pub fn interval(config: ReplicaConfig, disk: FakeDisk) -> Bench {
-        let mut bench = Bench::cold(config, disk);
-        Arc::make_mut(&mut bench.ring).keyspaces[0].durability = Durability::Interval;
-        bench.adopt_ring();
-        bench.timeout();
-        bench.recover();
-        bench
+        let mut ring = ring();
+        ring.keyspaces[0].durability = Durability::Interval;
+        Bench::with_ring(config, disk, ring)
     }
 
     /// A shard recovered from an empty disk.
@@ -282,6 +305,15 @@ impl Bench {
         self.step(Event::Own(feedback))
     }
 
+    pub fn set_space(&mut self, level: SpaceLevel) {
+        self.step(Event::Fact(Fact::DiskSpaceChanged(DiskSpace { level, free_bytes: 0 })));
+    }
+
+    pub fn change_ring(&mut self, ring: Record) {
+        self.ring = Arc::new(ring);
+        self.adopt_ring();
+    }
+
     pub fn adopt_ring(&mut self) -> Vec<Answer> {
         let ring = self.ring.clone();
         let answers = self.step(Event::Fact(Fact::RingAdopted(ring)));
@@ -322,6 +354,12 @@ impl Bench {
     /// Syncs the log.
     pub fn sync(&mut self) -> Vec<Answer> {
         self.disk.sync().map_or(Vec::new(), |feedback| self.own(feedback))
+    }
+
+    /// Serves the oldest disk request.
+    pub fn serve_one(&mut self) -> Vec<Answer> {
+        let feedback = self.disk.serve_one().unwrap();
+        self.own(feedback)
     }
 
     /// Executes disk requests until none is left.
@@ -405,6 +443,19 @@ impl Bench {
         (self.seq, self.step(Event::Message(envelope)))
     }
 
+    /// A request from another actor of this node.
+    pub fn sync_request(&self, role: Role, request: SyncRequest) -> Envelope {
+        let from = Address { node: member(1).node, role, slot: 0 };
+        Envelope {
+            from,
+            to: Address { role: Role::Replica, ..from },
+            op: OpId { generation: 4, seq: 99 },
+            ring_version: self.ring.ring_version,
+            deadline: FAR_DEADLINE,
+            body: Body::Sync(request),
+        }
+    }
+
     /// Requests a page of a key's partition, as node 2's replica.
     pub fn ask_page(&mut self, name: &str, after: Option<PageKey>) -> (u64, Vec<Answer>) {
         self.seq += 1;
@@ -456,15 +507,4 @@ impl Bench {
         let (seq, answers) = self.mint(name, write);
         (seq, minted_state(&answers))
     }
-}
-
-pub fn minted_state(answers: &[Answer]) -> Bytes {
-    match answers {
-        [(_, Body::Replicated(ReplicaReply::Minted { state, .. })), ..] => state.clone(),
-        other => panic!("not minted: {other:?}"),
-    }
-}
-
-pub fn state_reply(state: &KeyState) -> Body {
-    Body::Replicated(ReplicaReply::State { state: state.encode(), gc_generation: GcGeneration(0) })
 }

@@ -28,11 +28,7 @@ fn last_of_two() -> Bench {
 }
 
 fn started_with(ring: Record) -> Bench {
-    let mut bench = Bench::cold(config(1), FakeDisk::default());
-    bench.ring = Arc::new(ring);
-    bench.adopt_ring();
-    bench.timeout();
-    bench.recover();
+    let mut bench = Bench::with_ring(config(1), FakeDisk::default(), ring);
     bench.run_until_idle();
     bench
 }

@@ -25,6 +25,19 @@ fn slot(asked: &Envelope) -> u32 {
     asked.to.slot
 }
 
+/// A shard that has lost its directory, and has requested its first pages.
+pub fn rebuilding() -> Bench {
+    let mut bench = Bench::warm(replacement_config(1), FakeDisk::default());
+    bench.pass_ms(0);
+    bench
+}
+
+/// Starts the rebuilds that are due, and completes them from peers that hold nothing.
+pub fn rebuild_from_empty_peers(bench: &mut Bench) {
+    bench.pass_ms(0);
+    answer_with_empty_pages(bench, |_| false);
+}
+
 /// Answers all page requests with empty pages, except those selected by `but`, which it returns.
 pub fn answer_with_empty_pages(bench: &mut Bench, but: impl Fn(&Envelope) -> bool) -> Vec<Envelope> {
     let mut kept = Vec::new();
@@ -51,10 +64,8 @@ fn a_lost_replica_accepts_writes_but_serves_no_reads_until_both_peers_are_read()
     let mut bench = Bench::warm(replacement_config(1), FakeDisk::default());
     assert_eq!((bench.summary.serving, bench.summary.joining.len(), bench.summary.alone), (0, 8, 0));
     let not_serving = refused(Refusal::NotServing);
-    let (read, answers) = bench.read("k", ReadMode::Full);
-    assert_eq!(answers, [(read, not_serving.clone())]);
-    let (mint, answers) = bench.mint("k", write(1, "a", Supersedes::Present));
-    assert_eq!(answers, [(mint, not_serving.clone())]);
+    assert_answered(bench.read("k", ReadMode::Full), not_serving.clone());
+    assert_answered(bench.mint("k", write(1, "a", Supersedes::Present)), not_serving.clone());
     let (store, _) = bench.store("k", &foreign(2, "stored"));
     assert_eq!(bench.sync(), [(store, DURABLE)]);
     let (page_asked, answers) = bench.ask_page("k", None);
@@ -85,7 +96,7 @@ fn a_lost_replica_accepts_writes_but_serves_no_reads_until_both_peers_are_read()
     bench.run_until_idle();
     assert!(bench.summary.joining.is_empty());
     let (_, answers) = bench.read("k", ReadMode::Full);
-    let Body::Replicated(ReplicaReply::State { state, .. }) = &answers[0].1 else { panic!("{answers:?}") };
+    let state = read_state(&answers);
     assert_eq!(BTreeSet::from_iter(values(state)), BTreeSet::from(["older".into(), "stored".into()]));
     assert_eq!(bench.replica.next_timeout(), None);
 
@@ -96,8 +107,7 @@ fn a_lost_replica_accepts_writes_but_serves_no_reads_until_both_peers_are_read()
 
 #[test]
 fn a_rebuild_that_was_not_saved_is_repeated_after_a_crash() {
-    let mut bench = Bench::warm(replacement_config(1), FakeDisk::default());
-    bench.pass_ms(0);
+    let mut bench = rebuilding();
     let kept = answer_with_empty_pages(&mut bench, |asked| slot(asked) == 3);
     let first = &kept[0];
     bench.answer(first, page(vec![], false));
@@ -112,8 +122,7 @@ fn a_rebuild_that_was_not_saved_is_repeated_after_a_crash() {
 
 #[test]
 fn a_rebuild_backs_off_from_a_source_that_refuses_or_times_out() {
-    let mut bench = Bench::warm(replacement_config(1), FakeDisk::default());
-    bench.pass_ms(0);
+    let mut bench = rebuilding();
     let kept = answer_with_empty_pages(&mut bench, |asked| slot(asked) == 3);
     bench.answer(&kept[0], refused(Refusal::NotServing));
     let other = bench.asked().remove(0);
@@ -142,8 +151,7 @@ fn a_rebuild_backs_off_from_a_source_that_refuses_or_times_out() {
 
 #[test]
 fn page_entries_of_another_partition_are_ignored() {
-    let mut bench = Bench::warm(replacement_config(1), FakeDisk::default());
-    bench.pass_ms(0);
+    let mut bench = rebuilding();
     let own = bench.place(&key("k")).partition;
     let kept = answer_with_empty_pages(&mut bench, |asked| slot(asked) == u32::from(own.0));
     let of_another = |name: &String| bench.place(&key(name)).partition != own;
@@ -178,14 +186,12 @@ fn a_page_is_sent_once_it_is_durable_and_the_next_continues_after_it() {
     let shown: Vec<Key> = entries.iter().map(|entry| entry.place.key.clone()).collect();
     assert_eq!(shown, expected.iter().map(|name| key(name)).collect::<Vec<_>>());
     let last = entries.last().unwrap().place.clone();
-    let (asked, answers) = bench.ask_page("a", Some(last));
-    assert_eq!(answers, [(asked, page(vec![], false))]);
+    assert_answered(bench.ask_page("a", Some(last)), page(vec![], false));
 }
 
 #[test]
 fn a_shard_with_a_failed_disk_neither_merges_nor_requests_pages() {
-    let mut bench = Bench::warm(replacement_config(1), FakeDisk::default());
-    bench.pass_ms(0);
+    let mut bench = rebuilding();
     let asked = bench.asked();
     assert!(!asked.is_empty());
     bench.own(Feedback::DiskFailed);
@@ -222,11 +228,11 @@ fn ring_of(dcs: [&str; 4], partitions: u16) -> Record {
 /// not have reached those two yet.
 #[test]
 fn an_unreachable_peer_is_skipped_after_the_grace_period() {
-    let mut bench = Bench::cold(replacement_config(1), FakeDisk::default());
-    bench.ring = Arc::new(ring_of(["dc1", "dc1", "dc2", "dc2"], 8));
-    bench.adopt_ring();
-    bench.timeout();
-    bench.recover();
+    let mut bench = Bench::with_ring(
+        replacement_config(1),
+        FakeDisk::default(),
+        ring_of(["dc1", "dc1", "dc2", "dc2"], 8),
+    );
     let silent = member(4).node;
     let pass = |bench: &mut Bench, ms: u64| {
         for _ in 0..ms / 100 {
@@ -242,11 +248,11 @@ fn an_unreachable_peer_is_skipped_after_the_grace_period() {
 
 #[test]
 fn a_slow_peer_is_abandoned_after_the_grace_period() {
-    let mut bench = Bench::cold(replacement_config(1), FakeDisk::default());
-    bench.ring = Arc::new(ring_of(["dc1", "dc1", "dc2", "dc2"], 8));
-    bench.adopt_ring();
-    bench.timeout();
-    bench.recover();
+    let mut bench = Bench::with_ring(
+        replacement_config(1),
+        FakeDisk::default(),
+        ring_of(["dc1", "dc1", "dc2", "dc2"], 8),
+    );
     // Every partition reads its local peer first. The last peer that it asks always has another page.
     let mut slow: BTreeMap<u32, BTreeSet<_>> = BTreeMap::new();
     for _ in 0..1_000 {
@@ -296,12 +302,8 @@ fn a_source_that_keeps_failing_is_reported() {
 
 #[test]
 fn blocked_rebuilds_do_not_hold_up_others() {
-    let mut bench = Bench::cold(replacement_config(1), FakeDisk::default());
     let ring = ring_of(["dc1"; 4], 64);
-    bench.ring = Arc::new(ring.clone());
-    bench.adopt_ring();
-    bench.timeout();
-    bench.recover();
+    let mut bench = Bench::with_ring(replacement_config(1), FakeDisk::default(), ring.clone());
     let away = member(4);
     for _ in 0..50 {
         bench.pass_ms(100);

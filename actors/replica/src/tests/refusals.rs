@@ -16,8 +16,7 @@ fn all_refused(bench: &mut Bench, ask: impl Fn() -> Header, refusal: Refusal) {
         ReplicaRequest::ReadState { place, key: key("k"), want: ReadMode::Full },
     ];
     for request in requests {
-        let (seq, answers) = bench.ask(ask(), request);
-        assert_eq!(answers, [(seq, refused(refusal))]);
+        assert_refused(bench.ask(ask(), request), refusal);
     }
     assert!(bench.disk.is_idle());
 }
@@ -97,8 +96,7 @@ fn non_members_are_refused_and_only_the_local_node_may_mint() {
         key: key("k"),
         write: Box::new(write(1, "a", Supersedes::Present)),
     };
-    let (seq, answers) = bench.ask(Header { from: 2, ..Header::default() }, mint);
-    assert_eq!(answers, [(seq, refused(Refusal::NotAllowed))]);
+    assert_refused(bench.ask(Header { from: 2, ..Header::default() }, mint), Refusal::NotAllowed);
 }
 
 #[test]
@@ -118,8 +116,7 @@ fn write_timestamps_are_bounded_on_both_sides() {
     let mut bench = Bench::new();
     let mut ahead = write(1, "a", Supersedes::Present);
     ahead.issued = Hlc::from_ms(WALL_MS + 1001);
-    let (seq, answers) = bench.mint("k", ahead.clone());
-    assert_eq!(answers, [(seq, refused(Refusal::BadClock))]);
+    assert_refused(bench.mint("k", ahead.clone()), Refusal::BadClock);
     ahead.issued = Hlc::from_ms(WALL_MS + 1000);
     assert_eq!(bench.mint("k", ahead).1.len(), 1);
 
@@ -127,8 +124,7 @@ fn write_timestamps_are_bounded_on_both_sides() {
     bench.replica.shard.status.raise_fence(Fence { gc_generation: GcGeneration(0), floor });
     let mut old = write(2, "b", Supersedes::Present);
     old.issued = floor;
-    let (seq, answers) = bench.mint("j", old.clone());
-    assert_eq!(answers, [(seq, refused(Refusal::TooOld))]);
+    assert_refused(bench.mint("j", old.clone()), Refusal::TooOld);
     old.issued = Hlc(floor.0 + 1);
     assert_eq!(bench.mint("j", old).1.len(), 1);
 }
@@ -139,8 +135,7 @@ fn keys_stay_writable_after_the_clocks_were_set_back_below_the_gc_floor() {
     let floor = Hlc::from_ms(WALL_MS + 3_600_000);
     bench.replica.shard.status.raise_fence(Fence { gc_generation: GcGeneration(0), floor });
     let mut put = write(1, "a", Supersedes::Older);
-    let (seq, answers) = bench.mint("k", put.clone());
-    assert_eq!(answers, [(seq, refused(Refusal::ClockBehind(floor)))]);
+    assert_refused(bench.mint("k", put.clone()), Refusal::ClockBehind(floor));
     put.retry = true;
     let (seq, answers) = bench.mint("k", put);
     assert_eq!(answers, [(seq, refused(Refusal::TooOld))], "its first attempt may have been collected");
@@ -160,8 +155,7 @@ fn a_key_with_a_future_timestamp_stays_writable() {
     let mut state = KeyState::default();
     state.mint(actor(2, 77), 1, &ahead).unwrap();
     bench.store("k", &state);
-    let (seq, answers) = bench.mint("k", write(2, "b", Supersedes::Older));
-    assert_eq!(answers, [(seq, refused(Refusal::ClockBehind(ahead.issued)))]);
+    assert_refused(bench.mint("k", write(2, "b", Supersedes::Older)), Refusal::ClockBehind(ahead.issued));
     // A retry may have been minted before that write, so it counts as superseded.
     let (_, answers) = bench.mint("k", Write { retry: true, ..write(2, "b", Supersedes::Older) });
     assert_eq!(answers.len(), 1);
@@ -180,8 +174,7 @@ fn a_write_past_the_sibling_limit_is_refused() {
     for seq in 1..=64 {
         assert_eq!(bench.mint("k", write(seq, "v", Supersedes::Nothing)).1.len(), 1);
     }
-    let (seq, answers) = bench.mint("k", write(65, "v", Supersedes::Nothing));
-    assert_eq!(answers, [(seq, refused(Refusal::TooManySiblings))]);
+    assert_refused(bench.mint("k", write(65, "v", Supersedes::Nothing)), Refusal::TooManySiblings);
     assert_eq!(bench.disk.unsynced.len(), 64);
 }
 
@@ -190,9 +183,10 @@ fn a_malformed_state_is_refused() {
     let mut bench = Bench::new();
     let place = bench.place(&key("k"));
     let state = Bytes::from_static(&[1, 2, 3]);
-    let (seq, answers) =
-        bench.ask(Header::default(), ReplicaRequest::StoreState { place, key: key("k"), state });
-    assert_eq!(answers, [(seq, refused(Refusal::NotAllowed))]);
+    assert_refused(
+        bench.ask(Header::default(), ReplicaRequest::StoreState { place, key: key("k"), state }),
+        Refusal::NotAllowed,
+    );
     assert!(bench.disk.is_idle());
 }
 
@@ -204,7 +198,7 @@ fn low_disk_space_admits_only_deletes_and_a_full_disk_nothing() {
         let value = Value::Value(Bytes::from_static(b"a"));
         for (body, taken) in [(value, puts), (Value::Tombstone, deletes)] {
             let mut bench = Bench::new();
-            bench.step(Event::Fact(Fact::DiskSpaceChanged(DiskSpace { level, free_bytes: 0 })));
+            bench.set_space(level);
             let write = Write { body, ..write(1, "", Supersedes::Nothing) };
             let (seq, minted) = bench.mint("k", write.clone());
             let mut state = KeyState::default();
@@ -221,7 +215,7 @@ fn low_disk_space_admits_only_deletes_and_a_full_disk_nothing() {
 fn low_disk_space_flushes_small_memtables_periodically() {
     let mut bench = Bench::new();
     let tell = |bench: &mut Bench, level| {
-        bench.step(Event::Fact(Fact::DiskSpaceChanged(DiskSpace { level, free_bytes: 0 })));
+        bench.set_space(level);
         bench.replica.next_timeout()
     };
     let later = |bench: &mut Bench| {
@@ -254,17 +248,16 @@ fn requests_over_the_pending_limit_are_refused_until_the_next_sync() {
     let mut bench = Bench::warm(config, FakeDisk::default());
     bench.mint("k", write(1, "a", Supersedes::Present));
     bench.store("j", &foreign(2, "b"));
-    let (seq, answers) = bench.mint("i", write(3, "c", Supersedes::Present));
-    assert_eq!(answers, [(seq, refused(Refusal::Busy))]);
-    let (seq, answers) = bench.store("i", &foreign(3, "c"));
-    assert_eq!(answers, [(seq, refused(Refusal::Busy))]);
-    let (seq, answers) = bench.read("k", ReadMode::Full);
-    assert_eq!(answers, [(seq, refused(Refusal::Busy))]);
+    assert_refused(bench.mint("i", write(3, "c", Supersedes::Present)), Refusal::Busy);
+    assert_refused(bench.store("i", &foreign(3, "c")), Refusal::Busy);
+    assert_refused(bench.read("k", ReadMode::Full), Refusal::Busy);
     let place = bench.place(&key("j"));
     let state = KeyState::default().encode();
     let header = Header { role: Role::Replica, ..Header::default() };
-    let (seq, answers) = bench.ask(header, ReplicaRequest::PurgeState { place, key: key("j"), state });
-    assert_eq!(answers, [(seq, refused(Refusal::Busy))]);
+    assert_refused(
+        bench.ask(header, ReplicaRequest::PurgeState { place, key: key("j"), state }),
+        Refusal::Busy,
+    );
     let (seq, answers) = bench.read("i", ReadMode::Full);
     assert_eq!(answers, [(seq, state_reply(&KeyState::default()))], "a read that need not wait succeeds");
     assert_eq!((bench.disk.unsynced.len(), bench.replica.waiting()), (2, 2));

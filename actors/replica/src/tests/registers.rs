@@ -10,7 +10,7 @@ mod voting;
 use super::rebuild::replacement_config;
 use super::*;
 use anser_model::operation::{self, Command, Condition, Expiry, Reply};
-use anser_model::ring::{Placement, QuorumKind, Replicas};
+use anser_model::ring::{Placement, QuorumKind};
 use anser_model::state::register::{Ballot, ProposalId, Proposer, Register, Request, Verdict};
 use anser_proto::register::{RegisterAction, RegisterReply, RegisterRequest};
 
@@ -23,26 +23,12 @@ fn linearizable(mut ring: Record) -> Record {
 
 /// A ring of `nodes` nodes whose keyspace is linearizable and has this replication factor.
 fn replicated(nodes: u8, factor: u8) -> Record {
-    let mut ring = linearizable(ring_of(nodes));
-    ring.keyspaces[0].replicas = Replicas::PerDc(factor);
-    ring.placement =
-        Placement::compute(ring.ring_version, 8, &[Replicas::PerDc(factor)], &ring.roster, None).unwrap();
-    ring
-}
-
-/// A shard with this ring, recovered from `disk`.
-fn started(config: ReplicaConfig, disk: FakeDisk, ring: Record) -> Bench {
-    let mut bench = Bench::cold(config, disk);
-    bench.ring = Arc::new(ring);
-    bench.adopt_ring();
-    bench.timeout();
-    bench.recover();
-    bench
+    linearizable(ring_with_factor(nodes, factor))
 }
 
 /// An intact, empty replica of three.
 fn empty() -> Bench {
-    started(config(1), FakeDisk::default(), linearizable(ring()))
+    Bench::with_ring(config(1), FakeDisk::default(), linearizable(ring()))
 }
 
 /// A ballot of another proposer, `ms` after the shard's clock.
@@ -126,8 +112,7 @@ impl Bench {
         ring.ring_version = self.ring.ring_version.next();
         let profiles = [ring.keyspaces[0].replicas.clone()];
         ring.placement = Placement::compute(ring.ring_version, 8, &profiles, &ring.roster, None).unwrap();
-        self.ring = Arc::new(ring);
-        self.adopt_ring();
+        self.change_ring(ring);
     }
 
     fn local(&self) -> Header {
@@ -210,7 +195,7 @@ impl Bench {
     /// Loses the unsynced records, and starts a new instance.
     fn restarted(mut self, instance_id: u64) -> Bench {
         self.disk.crash();
-        started(config(instance_id), self.disk, (*self.ring).clone())
+        Bench::with_ring(config(instance_id), self.disk, (*self.ring).clone())
     }
 
     fn lose_group(&mut self) -> Vec<Body> {

@@ -34,8 +34,7 @@ fn serve(bench: &mut Bench, fetched: &mut Vec<(TableId, u32)>) -> Vec<Answer> {
     while let Some(asked) = bench.disk.asked.front() {
         let DiskRequest::Fetch { table, block, count, .. } = asked else { panic!("{asked:?}") };
         fetched.extend((*block..block + count).map(|block| (*table, block)));
-        let feedback = bench.disk.serve_one().unwrap();
-        answers.extend(bench.own(feedback));
+        answers.extend(bench.serve_one());
     }
     answers
 }
@@ -81,17 +80,15 @@ fn a_page_waits_for_its_read_ahead() {
     let (mut bench, _) = with_pages();
     let (first, answers) = bench.ask_page("k", None);
     assert_eq!((answers, bench.disk.asked.len()), (vec![], 1));
-    let feedback = bench.disk.serve_one().unwrap();
     // Completing a page starts the read-ahead.
-    let (shown, more) = entries(&bench.own(feedback), first);
+    let (shown, more) = entries(&bench.serve_one(), first);
     let ahead = bench.disk.asked.pop_front().unwrap();
     assert!(more && bench.disk.asked.is_empty());
     let after = shown.last().map(|entry| entry.place.clone());
     let (second, answers) = bench.ask_page("k", after);
     assert_eq!((answers, bench.disk.asked.len()), (vec![], 0), "the blocks are already requested");
     bench.disk.asked.push_back(ahead);
-    let feedback = bench.disk.serve_one().unwrap();
-    let (next, _) = entries(&bench.own(feedback), second);
+    let (next, _) = entries(&bench.serve_one(), second);
     assert!(!next.is_empty() && next[0] != shown[0]);
 }
 
@@ -101,20 +98,17 @@ fn idle_scans_are_evicted_and_their_late_blocks_ignored() {
     let mut late = Vec::new();
     for _ in 0..40 {
         let (asked, _) = bench.ask_page("k", None);
-        let feedback = bench.disk.serve_one().unwrap();
-        entries(&bench.own(feedback), asked);
+        entries(&bench.serve_one(), asked);
         late.extend(bench.disk.asked.drain(..));
     }
     assert_eq!(late.len(), 40, "each scan has read ahead");
     for request in late {
         bench.disk.asked.push_back(request);
-        let feedback = bench.disk.serve_one().unwrap();
-        assert_eq!(bench.own(feedback), []);
+        assert_eq!(bench.serve_one(), []);
     }
     assert!(bench.replica.requests.scans.open_count() <= 12);
     bench.pass_ms(11_000);
     let (asked, _) = bench.ask_page("k", None);
-    let feedback = bench.disk.serve_one().unwrap();
-    entries(&bench.own(feedback), asked);
+    entries(&bench.serve_one(), asked);
     assert_eq!(bench.replica.requests.scans.open_count(), 1, "the idle scans have expired");
 }

@@ -1,6 +1,6 @@
 //! Pages that take longer than every timeout, while their source reports progress.
 
-use super::rebuild::{answer_with_empty_pages, page, replacement_config};
+use super::rebuild::{answer_with_empty_pages, page, rebuilding};
 use super::repair::{next_range_request, range, request_repair};
 use super::*;
 use anser_proto::sync::{SyncReply, SyncRequest};
@@ -39,17 +39,13 @@ fn stored_values(bench: &mut Bench) -> Vec<String> {
 
 /// Whether the shard accepts a fence.
 fn accepts_fence(bench: &mut Bench, gc_generation: u64, floor: u64) -> bool {
-    let address = |role| Address { node: member(1).node, role, slot: 0 };
     let mut answers = bench.step(Event::Message(Envelope {
-        from: address(Role::Syncer),
-        to: address(Role::Replica),
         op: OpId { generation: 4, seq: 7 },
-        ring_version: RingVersion(1),
         deadline: Tick(u64::MAX),
-        body: Body::Sync(SyncRequest::Fence {
-            gc_generation: GcGeneration(gc_generation),
-            floor: Hlc(floor),
-        }),
+        ..bench.sync_request(
+            Role::Syncer,
+            SyncRequest::Fence { gc_generation: GcGeneration(gc_generation), floor: Hlc(floor) },
+        )
     }));
     answers.extend(bench.serve_disk());
     answers.extend(bench.sync());
@@ -67,8 +63,7 @@ fn repair_merges_a_page_that_arrives_after_the_requesters_deadline() {
 
 #[test]
 fn rebuild_waits_for_a_page_in_transit() {
-    let mut bench = Bench::warm(replacement_config(1), FakeDisk::default());
-    bench.pass_ms(0);
+    let mut bench = rebuilding();
     let slot = u32::from(bench.place(&key("k")).partition.0);
     let request = answer_with_empty_pages(&mut bench, |request| request.to.slot == slot).remove(0);
     report_progress(&mut bench, &request, 300);

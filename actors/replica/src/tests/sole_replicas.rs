@@ -1,6 +1,6 @@
 //! A lost data directory held both sole replicas and replicated data.
 
-use super::rebuild::{answer_with_empty_pages, replacement_config};
+use super::rebuild::{rebuild_from_empty_peers, replacement_config};
 use super::*;
 use anser_machine::AcceptedLoss;
 use anser_model::PartitionId;
@@ -33,12 +33,7 @@ fn own_trees(ring: &Record) -> BTreeSet<TreeId> {
 
 /// A replacement directory, recovered from `disk`.
 fn started(instance_id: u64, disk: FakeDisk, ring: &Record) -> Bench {
-    let mut bench = Bench::cold(replacement_config(instance_id), disk);
-    bench.ring = Arc::new(ring.clone());
-    bench.adopt_ring();
-    bench.timeout();
-    bench.recover();
-    bench
+    Bench::with_ring(replacement_config(instance_id), disk, ring.clone())
 }
 
 /// The reply to a read of some key in a tree.
@@ -67,8 +62,7 @@ fn sole_replicas_stay_unavailable_after_a_rebuild_until_their_loss_is_accepted()
     let lost = own_trees(&ring);
     assert!((1..8).contains(&lost.len()));
     let mut bench = started(1, FakeDisk::default(), &ring);
-    bench.pass_ms(0);
-    answer_with_empty_pages(&mut bench, |_| false);
+    rebuild_from_empty_peers(&mut bench);
     assert_eq!((bench.summary.serving, bench.summary.joining.len()), (8, 0));
     assert_eq!(bench.summary.gone, lost);
     let tree = *lost.first().unwrap();
@@ -76,8 +70,7 @@ fn sole_replicas_stay_unavailable_after_a_rebuild_until_their_loss_is_accepted()
     assert!(!answers(&mut bench, tree));
 
     // A keyspace created after the loss is intact, even after a restart.
-    bench.ring = Arc::new(ring_with(&[ONE, LATER]));
-    bench.adopt_ring();
+    bench.change_ring(ring_with(&[ONE, LATER]));
     assert!(answers(&mut bench, TreeId { keyspace: LATER, ..tree }));
     let later = ring_with(&[ONE, LATER]);
     let mut bench = started(2, bench.disk, &later);
@@ -95,8 +88,7 @@ fn sole_replicas_stay_unavailable_after_a_rebuild_until_their_loss_is_accepted()
     assert!(bench.summary.gone == left && answers(&mut bench, tree));
 
     // Deleting the keyspace clears its losses.
-    bench.ring = Arc::new(Record { ring_version: RingVersion(9), ..super::ring() });
-    bench.adopt_ring();
+    bench.change_ring(Record { ring_version: RingVersion(9), ..super::ring() });
     assert!(bench.summary.gone.is_empty());
 }
 
@@ -129,8 +121,7 @@ fn a_lost_sole_replica_does_not_block_moves_of_other_keyspaces() {
     let joining = Move { partition, profile, leaves: None, joins: Some(member(1)) };
     let progress_with = |bench: &mut Bench, moves: &[Move]| {
         let ring_version = RingVersion(bench.ring.ring_version.0 + 1);
-        bench.ring = Arc::new(Record { ring_version, moves: moves.to_vec(), ..ring.clone() });
-        bench.adopt_ring();
+        bench.change_ring(Record { ring_version, moves: moves.to_vec(), ..ring.clone() });
         bench.run_until_idle();
         bench.summary.arrivals.values().map(|(_, progress)| *progress).next()
     };
@@ -158,14 +149,11 @@ fn a_lost_sole_replica_is_rebuilt_once_its_keyspace_has_more_replicas() {
     let ring = ring_with(&[ONE]);
     let tree = *own_trees(&ring).first().unwrap();
     let mut bench = started(1, FakeDisk::default(), &ring);
-    bench.pass_ms(0);
-    answer_with_empty_pages(&mut bench, |_| false);
+    rebuild_from_empty_peers(&mut bench);
 
-    bench.ring = Arc::new(replicated(&ring));
-    bench.adopt_ring();
+    bench.change_ring(replicated(&ring));
     assert!(bench.summary.gone.is_empty() && bench.summary.joining.contains(&tree.partition));
-    bench.pass_ms(0);
-    answer_with_empty_pages(&mut bench, |_| false);
+    rebuild_from_empty_peers(&mut bench);
     assert!(answers(&mut bench, tree));
 }
 
@@ -173,10 +161,8 @@ fn a_lost_sole_replica_is_rebuilt_once_its_keyspace_has_more_replicas() {
 fn a_replica_that_becomes_the_only_one_during_its_rebuild_is_lost() {
     let shrunk = Record { ring_version: RingVersion(3), ..ring_with(&[ONE]) };
     let mut bench = started(1, FakeDisk::default(), &replicated(&ring_with(&[ONE])));
-    bench.ring = Arc::new(shrunk.clone());
-    bench.adopt_ring();
-    bench.pass_ms(0);
-    answer_with_empty_pages(&mut bench, |_| false);
+    bench.change_ring(shrunk.clone());
+    rebuild_from_empty_peers(&mut bench);
     let tree = *own_trees(&shrunk).first().unwrap();
     assert_eq!(bench.summary.gone, own_trees(&shrunk));
     assert!(answers(&mut bench, TreeId { keyspace: KEYSPACE, ..tree }) && !answers(&mut bench, tree));
@@ -187,8 +173,7 @@ fn the_loss_of_a_replica_that_became_the_only_one_survives_a_restart_during_the_
     let shrunk = Record { ring_version: RingVersion(3), ..ring_with(&[ONE]) };
     let mut bench = started(1, FakeDisk::default(), &replicated(&ring_with(&[ONE])));
     bench.run_until_idle();
-    bench.ring = Arc::new(shrunk.clone());
-    bench.adopt_ring();
+    bench.change_ring(shrunk.clone());
     bench.run_until_idle();
     let bench = started(2, bench.disk, &shrunk);
     assert_eq!(bench.summary.gone, own_trees(&shrunk));

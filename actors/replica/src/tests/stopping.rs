@@ -11,8 +11,7 @@ fn a_failed_disk_refuses_pending_and_new_requests() {
     assert_eq!(bench.own(Feedback::DiskFailed), [(mint, gone.clone()), (read, gone.clone())]);
     assert_eq!(bench.facts.last(), Some(&false));
     assert_eq!(bench.own(Feedback::DiskFailed), []);
-    let (seq, answers) = bench.read("k", ReadMode::Full);
-    assert_eq!(answers, [(seq, gone)]);
+    assert_answered(bench.read("k", ReadMode::Full), gone);
     assert_eq!(bench.sync(), [], "a sync that is reported late acknowledges nothing");
     assert!(bench.replica.shard.log.budget.is_unused());
 }
@@ -36,8 +35,7 @@ fn a_read_only_disk_still_serves_durable_data() {
 
     // Free space does not help until the store is reopened.
     bench.step(Event::Fact(Fact::DiskSpaceChanged(DiskSpace { level: SpaceLevel::Enough, free_bytes: 9 })));
-    let (mint, answers) = bench.mint("old", write(3, "c", Supersedes::Nothing));
-    assert_eq!(answers, [(mint, refused(Refusal::DiskFull))]);
+    assert_refused(bench.mint("old", write(3, "c", Supersedes::Nothing)), Refusal::DiskFull);
     assert!(bench.replica.shard.log.budget.is_unused());
 }
 
@@ -49,8 +47,7 @@ fn a_disk_that_fails_in_recovery_leaves_the_shard_stopped() {
     bench.own(Feedback::DiskFailed);
     bench.recover();
     assert_eq!(bench.facts, [false]);
-    let (seq, answers) = bench.read("k", ReadMode::Full);
-    assert_eq!(answers, [(seq, refused(Refusal::DiskFailed))]);
+    assert_refused(bench.read("k", ReadMode::Full), Refusal::DiskFailed);
 }
 
 #[test]
@@ -60,12 +57,8 @@ fn a_corrupt_log_record_stops_the_shard() {
     bench.sync();
     let mut disk = bench.disk;
     disk.synced[0].bytes = Bytes::from_static(b"garbage");
-    let mut bench = Bench::cold(config(2), disk);
-    bench.adopt_ring();
-    bench.timeout();
-    bench.recover();
-    let (seq, answers) = bench.read("k", ReadMode::Full);
-    assert_eq!(answers, [(seq, refused(Refusal::DiskFailed))]);
+    let mut bench = Bench::with_ring(config(2), disk, ring());
+    assert_refused(bench.read("k", ReadMode::Full), Refusal::DiskFailed);
 }
 
 #[test]
@@ -82,8 +75,7 @@ fn an_unknown_dot_with_the_own_instance_id_stops_the_shard() {
     assert_eq!(bench.facts.last(), Some(&false));
 
     let mut bench = Bench::new();
-    let (mint, answers) = bench.mint("k", write(1, "a", seen(&ahead.encode())));
-    assert_eq!(answers, [(mint, not_serving)]);
+    assert_answered(bench.mint("k", write(1, "a", seen(&ahead.encode()))), not_serving);
 
     // A state that the shard minted itself is accepted.
     let mut bench = Bench::new();
@@ -137,10 +129,8 @@ fn nothing_is_served_until_the_directory_is_known_not_to_be_stale() {
     bench.timeout();
     bench.read_back();
     assert_eq!(bench.grown, [2], "the position after the last record");
-    let (read, answers) = bench.read("k", ReadMode::Full);
-    assert_eq!(answers, [(read, refused(Refusal::NotServing))]);
-    let (asked, answers) = bench.ask_page("k", None);
-    assert_eq!(answers, [(asked, refused(Refusal::NotServing))]);
+    assert_refused(bench.read("k", ReadMode::Full), Refusal::NotServing);
+    assert_refused(bench.ask_page("k", None), Refusal::NotServing);
     assert_eq!(bench.check_directory(DirectoryTrust::Current), []);
     assert_eq!(bench.facts, [false, true]);
     let (_, answers) = bench.read("k", ReadMode::Full);

@@ -27,7 +27,7 @@ fn read(bench: &mut Bench) -> Vec<Answer> {
 
 fn reads_its_table(bench: &mut Bench) {
     let answers = read(bench);
-    let Body::Replicated(ReplicaReply::State { state, .. }) = &answers[0].1 else { panic!("{answers:?}") };
+    let state = read_state(&answers);
     assert_eq!(values(state), ["lost"]);
 }
 

@@ -19,9 +19,7 @@ fn a_value_written_after_gc_selected_the_tombstone_survives() {
             .ask(Header::default(), ReplicaRequest::PurgeState { place, key: key("k"), state: tombstone });
         assert!(bench.sync().contains(&(gc, DURABLE)));
         let (_, answers) = bench.read("k", ReadMode::Full);
-        let Body::Replicated(ReplicaReply::State { state, .. }) = &answers[0].1 else {
-            panic!("{answers:?}")
-        };
+        let state = read_state(&answers);
         assert_eq!(*state == KeyState::default().encode(), expected.is_empty());
         assert_eq!(values(state), expected);
     }

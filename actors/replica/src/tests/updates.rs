@@ -12,11 +12,7 @@ use anser_proto::update::{Applied, ApplyCommands, Batch};
 
 /// A shard with this ring, recovered from `disk`, in a cluster that supports merged types.
 fn started(config: ReplicaConfig, disk: FakeDisk, ring: Record) -> Bench {
-    let mut bench = Bench::cold(config, disk);
-    bench.ring = Arc::new(ring);
-    bench.adopt_ring();
-    bench.timeout();
-    bench.recover();
+    let mut bench = Bench::with_ring(config, disk, ring);
     bench.step(Event::Fact(Fact::ClusterProtocol(Version::THREE)));
     bench.serve_disk();
     bench

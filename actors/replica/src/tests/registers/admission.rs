@@ -26,7 +26,7 @@ fn refusals(bench: &mut Bench, header: impl Fn() -> Header) -> [Option<Refusal>;
 
 #[test]
 fn a_lost_replica_takes_no_part_in_consensus_but_merges_states() {
-    let mut bench = started(replacement_config(1), FakeDisk::default(), linearizable(ring()));
+    let mut bench = Bench::with_ring(replacement_config(1), FakeDisk::default(), linearizable(ring()));
     assert_eq!(refusals(&mut bench, Header::default), [Some(Refusal::Lost); 5]);
     assert_eq!(bodies(bench.read("k", ReadMode::Digest).1), [refused(Refusal::NotServing)]);
     assert!(bench.disk.unsynced.is_empty());
@@ -36,9 +36,7 @@ fn a_lost_replica_takes_no_part_in_consensus_but_merges_states() {
 
 #[test]
 fn a_vote_that_waited_for_a_block_is_refused_if_the_replica_is_lost_meanwhile() {
-    let mut config = config(1);
-    config.limits.engine.memtable_bytes = 1;
-    let mut bench = started(config, FakeDisk::default(), linearizable(ring()));
+    let mut bench = Bench::with_ring(flushing_config(), FakeDisk::default(), linearizable(ring()));
     bench.vote(prepare(ballot(9)));
     bench.run_until_idle();
     bench.disk.bad_blocks = true;
@@ -52,7 +50,7 @@ fn an_incoming_replica_only_votes_and_a_node_outside_the_replica_set_does_nothin
     let lacks_it =
         |ring: &Record| ring.placement.replicas(&profile, partition).all(|other| other != member(1));
     let mut ring = linearizable((4..20).map(ring_of).find(lacks_it).unwrap());
-    let mut bench = started(config(1), FakeDisk::default(), ring.clone());
+    let mut bench = Bench::with_ring(config(1), FakeDisk::default(), ring.clone());
     bench.step(Event::Fact(Fact::ClusterProtocol(Version::NEWEST)));
     let not_serving = Some(Refusal::NotServing);
     assert_eq!(refusals(&mut bench, Header::default), [not_serving; 5]);
@@ -60,7 +58,7 @@ fn an_incoming_replica_only_votes_and_a_node_outside_the_replica_set_does_nothin
     assert_eq!(refusal(&bodies(stored)), not_serving, "a linearizable keyspace has no hints");
 
     ring.moves = vec![Move { partition, profile, leaves: None, joins: Some(member(1)) }];
-    let mut bench = started(config(1), FakeDisk::default(), ring);
+    let mut bench = Bench::with_ring(config(1), FakeDisk::default(), ring);
     assert_eq!(refusals(&mut bench, Header::default), [None, None, not_serving, not_serving, not_serving]);
     assert_eq!(
         bodies(bench.sync()),
@@ -144,7 +142,7 @@ fn low_disk_space_admits_deletes_and_slow_reads_and_a_full_disk_only_reads() {
         for level in [SpaceLevel::Enough, SpaceLevel::Low, SpaceLevel::Full] {
             let mut bench = empty();
             bench.vote(accept(&stored));
-            bench.step(Event::Fact(Fact::DiskSpaceChanged(DiskSpace { level, free_bytes: 0 })));
+            bench.set_space(level);
             let expected = (level < lowest).then_some(Refusal::DiskFull);
             assert_eq!(refusal(&bench.send(action.clone())), expected, "{level:?} {action:?}");
             assert!(expected.is_none() || bench.disk.is_idle());
@@ -165,7 +163,7 @@ fn low_disk_space_admits_proposals_that_shrink_a_collection_or_change_its_expiry
     ] {
         let mut bench = empty();
         bench.vote(accept(&stored));
-        bench.step(Event::Fact(Fact::DiskSpaceChanged(DiskSpace { level: SpaceLevel::Low, free_bytes: 0 })));
+        bench.set_space(SpaceLevel::Low);
         assert_eq!(refusal(&bench.send(accept(&successor(stored.clone(), ballot(5), request)))), expected);
     }
 }
@@ -173,7 +171,7 @@ fn low_disk_space_admits_proposals_that_shrink_a_collection_or_change_its_expiry
 #[test]
 fn low_disk_space_admits_the_repair_of_tombstones_but_not_of_values() {
     let mut bench = empty();
-    bench.step(Event::Fact(Fact::DiskSpaceChanged(DiskSpace { level: SpaceLevel::Low, free_bytes: 0 })));
+    bench.set_space(SpaceLevel::Low);
     for (request, expected) in [(put(1, "a"), Some(Refusal::DiskFull)), (delete(1), None)] {
         assert_eq!(refusal(&bodies(bench.store("k", &proposal(ballot(5), request).into()).1)), expected);
     }
@@ -185,7 +183,7 @@ fn low_disk_space_admits_the_repair_of_a_value_that_it_has() {
     let newer = successor(stored.clone(), ballot(9), put(2, "b"));
     let mut bench = empty();
     bench.vote(accept(&stored));
-    bench.step(Event::Fact(Fact::DiskSpaceChanged(DiskSpace { level: SpaceLevel::Low, free_bytes: 0 })));
+    bench.set_space(SpaceLevel::Low);
     for (sent, expected) in [(stored, None), (newer, Some(Refusal::DiskFull))] {
         assert_eq!(refusal(&bodies(bench.store("k", &sent.into()).1)), expected);
     }
@@ -195,7 +193,7 @@ fn low_disk_space_admits_the_repair_of_a_value_that_it_has() {
 fn a_shard_with_too_many_pending_replies_applies_nothing() {
     let mut config = config(1);
     config.limits.pending_max = 1;
-    let mut bench = started(config, FakeDisk::default(), linearizable(ring()));
+    let mut bench = Bench::with_ring(config, FakeDisk::default(), linearizable(ring()));
     bench.send(prepare(ballot(1)));
     let busy = Some(Refusal::Busy);
     assert_eq!(refusals(&mut bench, Header::default), [busy, busy, busy, busy, None]);

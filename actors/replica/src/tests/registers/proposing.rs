@@ -104,9 +104,7 @@ fn a_quorum_is_not_confirmed_after_the_proposer_has_lost_its_replica() {
 
 #[test]
 fn a_confirmation_needs_no_disk_access_and_survives_tombstone_gc() {
-    let mut config = config(1);
-    config.limits.engine.memtable_bytes = 1;
-    let mut bench = started(config, FakeDisk::default(), linearizable(ring()));
+    let mut bench = Bench::with_ring(flushing_config(), FakeDisk::default(), linearizable(ring()));
     let owner = bench.take_over(put(1, "a")).promised().owner;
     bench.run_until_idle();
     bench.replica.shard.status.raise_fence(Fence { gc_generation: GcGeneration(3), floor: Hlc(0) });
@@ -154,7 +152,7 @@ fn a_timestamp_may_exceed_the_clock_or_the_key_only_by_the_allowed_drift() {
 fn a_value_expires_after_the_keyspace_ttl_but_only_by_a_proposal() {
     let mut ring = linearizable(ring());
     ring.keyspaces[0].ttl_ms = Some(500);
-    let mut bench = started(config(1), FakeDisk::default(), ring);
+    let mut bench = Bench::with_ring(config(1), FakeDisk::default(), ring);
     let written = bench.take_over(put(1, "a"));
     assert_eq!(written.entry().unwrap().expires_at_ms, Some(WALL_MS + 500));
     bench.now.wall_ms += 500;

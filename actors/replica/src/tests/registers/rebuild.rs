@@ -28,7 +28,7 @@ struct Rebuild {
 
 impl Rebuild {
     fn new(ring: Record, peers: &[(u8, Peer)]) -> Rebuild {
-        let mut bench = started(replacement_config(1), FakeDisk::default(), ring);
+        let mut bench = Bench::with_ring(replacement_config(1), FakeDisk::default(), ring);
         bench.step(Event::Fact(Fact::ClusterProtocol(Version::NEWEST)));
         Rebuild { bench, peers: peers.iter().cloned().collect(), started: Vec::new() }
     }
@@ -158,15 +158,13 @@ fn a_lost_source_says_so_for_every_keyspace_of_the_partition() {
     let mut ring = linearizable(ring());
     let available = KeyspaceId(2);
     ring.keyspaces.push(Keyspace { id: available, ..ring.keyspaces[0].clone() });
-    let mut bench = started(replacement_config(1), FakeDisk::default(), ring);
-    let (seq, answers) = bench.ask_page("k", None);
-    assert_eq!(answers, [(seq, refused(Refusal::Lost))]);
+    let mut bench = Bench::with_ring(replacement_config(1), FakeDisk::default(), ring);
+    assert_refused(bench.ask_page("k", None), Refusal::Lost);
     let KeyLocation { partition, gc_generation, .. } = bench.place(&key("k"));
     for keyspace in [KEYSPACE, available] {
         let request =
             ReplicaRequest::ReadNodes { partition, gc_generation, keyspace, level: 0, nodes: vec![0] };
-        let (seq, answers) = bench.ask(Header { role: Role::Replica, ..remote() }, request);
-        assert_eq!(answers, [(seq, refused(Refusal::Lost))]);
+        assert_refused(bench.ask(Header { role: Role::Replica, ..remote() }, request), Refusal::Lost);
     }
     bench.own(Feedback::DiskFailed);
     let (seq, answers) = bench.ask_page("k", None);

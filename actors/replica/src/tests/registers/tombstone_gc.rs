@@ -14,7 +14,7 @@ fn under_higher_promise(mut register: Register) -> Register {
 
 /// A sole replica that has held `register` for an hour.
 fn holding(register: &Register, floor_ms: u64) -> Bench {
-    let mut bench = started(config(1), FakeDisk::default(), replicated(1, 1));
+    let mut bench = Bench::with_ring(config(1), FakeDisk::default(), replicated(1, 1));
     let place = bench.place(&key("k"));
     let state = encode(register);
     bench.ask(bench.local(), ReplicaRequest::StoreState { place, key: key("k"), state });

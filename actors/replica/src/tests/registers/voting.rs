@@ -75,7 +75,7 @@ fn registers_without_a_value_survive_log_replay_and_flushes() {
         for (memtable_bytes, tables) in [(1 << 20, 0), (1, 1)] {
             let mut config = config(1);
             config.limits.engine.memtable_bytes = memtable_bytes;
-            let mut bench = started(config, FakeDisk::default(), linearizable(ring()));
+            let mut bench = Bench::with_ring(config, FakeDisk::default(), linearizable(ring()));
             bench.store("k", &register.clone().into());
             bench.sync();
             bench.serve_disk();

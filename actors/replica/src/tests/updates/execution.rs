@@ -9,10 +9,6 @@ fn refusal(answers: &[Answer]) -> Option<Refusal> {
     answers.iter().find_map(|(_, body)| if let Body::Refused(refusal) = body { Some(*refusal) } else { None })
 }
 
-fn set_space(bench: &mut Bench, level: SpaceLevel) {
-    bench.step(Event::Fact(Fact::DiskSpaceChanged(DiskSpace { level, free_bytes: 0 })));
-}
-
 #[test]
 fn a_batch_builds_on_the_learned_state_and_is_appended_once() {
     let mut bench = empty();
@@ -84,7 +80,7 @@ fn a_refused_batch_is_not_executed() {
         (|_, _, request| request.learned = Some("garbage".into()), Refusal::NotAllowed),
         (|_, _, it| it.batch = Batch::Requests(vec![vec![add(&["a"]), Command::Get]]), Refusal::NotAllowed),
         (|bench, _, _| _ = bench.step(Event::Fact(Fact::ClusterProtocol(Version::TWO))), Refusal::NotServing),
-        (|bench, _, _| set_space(bench, SpaceLevel::Low), Refusal::DiskFull),
+        (|bench, _, _| bench.set_space(SpaceLevel::Low), Refusal::DiskFull),
         (|bench, _, _| bench.replica.shard.log.budget.acquire(usize::MAX / 2), Refusal::Busy),
     ];
     for (spoil, expected) in table {
@@ -143,7 +139,7 @@ fn low_disk_space_admits_removals_at_the_executor_and_at_the_other_replicas() {
     ] {
         let [mut executor, mut replica] = [empty(), empty()].map(|mut bench| {
             bench.store("k", &held);
-            set_space(&mut bench, SpaceLevel::Low);
+            bench.set_space(SpaceLevel::Low);
             bench
         });
         let commands = [command];
@@ -155,9 +151,7 @@ fn low_disk_space_admits_removals_at_the_executor_and_at_the_other_replicas() {
 
 #[test]
 fn batches_that_wait_for_a_block_run_in_order() {
-    let mut config = config(1);
-    config.limits.engine.memtable_bytes = 1;
-    let mut bench = started(config, FakeDisk::default(), ring());
+    let mut bench = started(flushing_config(), FakeDisk::default(), ring());
     bench.update("k", &[add(&["a"])]);
     let mut bench = bench.after_power_cut();
     for command in [add(&["b"]), remove(&["a", "b"])] {

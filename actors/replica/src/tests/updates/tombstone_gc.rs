@@ -2,18 +2,13 @@
 
 use super::*;
 use anser_model::operation::MapCommand;
-use anser_model::ring::{Placement, Replicas};
 use anser_proto::register::ExecuteRequest;
 use anser_proto::sync::SyncRequest;
 
 const HOUR_MS: u64 = 3_600_000;
 
 fn sole_replica(config: ReplicaConfig) -> Bench {
-    let mut ring = ring_of(1);
-    ring.keyspaces[0].replicas = Replicas::PerDc(1);
-    ring.placement =
-        Placement::compute(ring.ring_version, 8, &[Replicas::PerDc(1)], &ring.roster, None).unwrap();
-    started(config, FakeDisk::default(), ring)
+    started(config, FakeDisk::default(), ring_with_factor(1, 1))
 }
 
 /// Advances the clock by an hour, and raises the floor to half an hour ago.
@@ -26,18 +21,7 @@ fn age(bench: &mut Bench) -> Hlc {
 
 /// Runs one stage of GC, and executes the purges that it requests. Returns their number.
 fn run_stage(bench: &mut Bench, request: SyncRequest) -> usize {
-    let syncer = Address { node: member(1).node, role: Role::Syncer, slot: 0 };
-    let to = Address { role: Role::Replica, ..syncer };
-    let op = OpId { generation: 4, seq: 99 };
-    let body = Body::Sync(request);
-    bench.sent.push(Envelope {
-        from: syncer,
-        to,
-        op,
-        ring_version: bench.ring.ring_version,
-        deadline: FAR_DEADLINE,
-        body,
-    });
+    bench.sent.push(bench.sync_request(Role::Syncer, request));
     let mut purges = 0;
     while let Some(message) = bench.sent.pop() {
         if message.to.role == Role::Coordinator {
@@ -91,7 +75,7 @@ fn absent_keys_are_erased_after_at_most_one_purge_and_live_keys_stay() {
             let mut bench = bench.after_power_cut();
             bench.now.wall_ms += 1000;
             bench.pass_ms(500);
-            bench.step(Event::Fact(Fact::DiskSpaceChanged(DiskSpace { level, free_bytes: 0 })));
+            bench.set_space(level);
             let purges = collect(&mut bench);
             assert_eq!(purges, expected.unwrap_or(0), "{commands:?}");
             assert!(purges == 0 || bench.state_of("k").has_cells(), "a later run erases a purged key");

@@ -79,16 +79,8 @@ fn dropping_a_keyspace_discards_the_id_first() {
 /// Asks the shard to drop the hints in the tree of a key, which have been delivered.
 fn drop_hints(bench: &mut Bench, name: &str) {
     let KeyLocation { keyspace, partition, .. } = bench.place(&key(name));
-    let hints = Address { node: member(1).node, role: Role::Hints, slot: 0 };
     let trees = vec![(TreeName { partition, keyspace }, bench.replica.shard.log.last().0)];
-    bench.step(Event::Message(Envelope {
-        from: hints,
-        to: Address { role: Role::Replica, ..hints },
-        op: OpId { generation: 4, seq: 99 },
-        ring_version: bench.ring.ring_version,
-        deadline: FAR_DEADLINE,
-        body: Body::Sync(SyncRequest::DropHints { trees }),
-    }));
+    bench.step(Event::Message(bench.sync_request(Role::Hints, SyncRequest::DropHints { trees })));
     assert!(matches!(bench.disk.asked.back(), Some(DiskRequest::DropTrees { .. })));
 }
 
