@@ -4,7 +4,7 @@ use crate::rig::*;
 use anser_machine::{Count, Machine, Op};
 use anser_model::state::{Supersedes, Write};
 use anser_model::{DotAuthor, GcGeneration, InstanceId, KeyState, KeyspaceId, Level, RingVersion, Token};
-use anser_proto::client::{Failure, GetReceipt, GetReply, GetRequest, Outcome};
+use anser_proto::client::{Failure, GetReceipt, GetReply, GetRequest, Outcome, PutRequest};
 use anser_proto::gossip::PeerState;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::{Body, Envelope, Refusal, Version};
@@ -51,10 +51,7 @@ fn matching_answers_complete_the_get() {
 #[test]
 fn context_of_a_key_with_a_watermark_has_timestamps_before_the_protocol_version_is_known() {
     let mut with_watermark = KeyState::default();
-    let blind = put(1, "v");
-    let rid = blind.rid;
-    let issued = blind.issued;
-    let body = blind.body;
+    let PutRequest { rid, issued, body, .. } = put(1, "v");
     let write = Write { rid, issued, expires: None, body, seen: Supersedes::Older, retry: false };
     with_watermark.mint(DotAuthor { node: node(2), life: InstanceId(1) }, 1, &write).unwrap();
     let plain = state(&[(1, "v")]);
@@ -326,15 +323,8 @@ fn new_epoch_restarts_a_get_but_a_new_ring_version_does_not() {
     let old = state(&[(1, "old")]);
     rig.full(&full, &old);
     assert!(rig.refuse(&digest, Refusal::StaleStep(RingVersion(2))).is_empty());
-    let mut next = (*rig.record).clone();
-    next.ring_version = RingVersion(2);
-    let adopted = |record: &anser_model::ring::Record| {
-        anser_machine::Event::Fact(anser_machine::Fact::RingAdopted(record.clone().into()))
-    };
-    assert!(rig.handle(adopted(&next)).is_empty());
-    next.ring_version = RingVersion(3);
-    next.keyspaces.iter_mut().for_each(|keyspace| keyspace.since = RingVersion(3));
-    let sent = rig.handle(adopted(&next));
+    assert!(rig.change_ring(|_| {}).is_empty());
+    let sent = rig.change_epoch();
     assert_eq!(sent.len(), 2);
     assert!(rig.digest(&digest, &old).is_empty(), "an answer from the previous epoch");
     rig.full(&sent[0], &old);

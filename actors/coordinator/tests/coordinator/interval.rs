@@ -2,7 +2,6 @@
 //! durable.
 
 use crate::rig::*;
-use anser_machine::{Event, Fact};
 use anser_model::RingVersion;
 use anser_model::ring::Durability;
 use anser_proto::Envelope;
@@ -54,13 +53,12 @@ fn switching_to_fsync_discards_memory_acks() {
     let mut rig = Rig::new();
     let (mint, stores) = minted_in(&mut rig, "quick");
     rig.held(&mint);
-    let mut next = (*rig.record).clone();
-    next.ring_version = RingVersion(2);
-    for keyspace in &mut next.keyspaces {
-        keyspace.durability = Durability::Fsync;
-        keyspace.since = RingVersion(2);
-    }
-    let again = rig.handle(Event::Fact(Fact::RingAdopted(next.into())));
+    let again = rig.change_ring(|next| {
+        for keyspace in &mut next.keyspaces {
+            keyspace.durability = Durability::Fsync;
+            keyspace.since = RingVersion(2);
+        }
+    });
     assert_eq!(again.len(), 1, "the local replica stores the state first");
     assert!(rig.durable(&stores[0]).is_empty(), "an acknowledgement from the previous epoch");
     let again = rig.durable(&again[0]);

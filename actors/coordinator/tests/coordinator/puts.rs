@@ -409,9 +409,7 @@ fn ring_change_with_the_same_epoch_keeps_acks() {
     let mut rig = Rig::new();
     let (mint, stores) = minted_put(&mut rig);
     rig.durable(&mint);
-    let mut next = (*rig.record).clone();
-    next.ring_version = RingVersion(2);
-    assert!(rig.handle(anser_machine::Event::Fact(anser_machine::Fact::RingAdopted(next.into()))).is_empty());
+    assert!(rig.change_ring(|_| {}).is_empty());
     assert_eq!(done(outcome(&rig.durable(&stores[0]))).receipt.durable, 2);
 }
 
@@ -420,10 +418,7 @@ fn another_epoch_drops_acks() {
     let mut rig = Rig::new();
     let (mint, stores) = minted_put(&mut rig);
     rig.durable(&mint);
-    let mut later = (*rig.record).clone();
-    later.ring_version = RingVersion(3);
-    later.keyspaces.iter_mut().for_each(|keyspace| keyspace.since = RingVersion(3));
-    let sent = rig.handle(anser_machine::Event::Fact(anser_machine::Fact::RingAdopted(later.into())));
+    let sent = rig.change_epoch();
     assert_eq!(
         (sent.len(), sent[0].to.node),
         (1, sent[0].from.node),
@@ -432,7 +427,7 @@ fn another_epoch_drops_acks() {
     assert!(rig.durable(&stores[0]).is_empty(), "an acknowledgement from the previous epoch");
     let sent = rig.durable(&sent[0]);
     assert_eq!(sent.len(), 2);
-    assert!(sent.iter().all(|envelope| envelope.ring_version == RingVersion(3)));
+    assert!(sent.iter().all(|envelope| envelope.ring_version == RingVersion(2)));
     assert_eq!(done(outcome(&rig.durable(&sent[1]))).receipt.durable, 2);
 }
 

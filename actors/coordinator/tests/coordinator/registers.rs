@@ -8,8 +8,7 @@ mod slowness;
 mod typed;
 
 use crate::rig::*;
-use anser_coordinator::{Config, Coordinator};
-use anser_machine::{Count, Event, Fact, Machine, RegisterCount};
+use anser_machine::{Count, Machine, RegisterCount};
 use anser_model::operation::{Command, Condition, Expiry, Reply, Value};
 use anser_model::ring::{Keyspace, QuorumKind, Record};
 use anser_model::state::register::{Ballot, Proposer, Register, Request, Step};
@@ -18,10 +17,9 @@ use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::gossip::PeerState;
 use anser_proto::register::{ExecuteRequest, RegisterAction, RegisterReply};
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
-use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Version};
+use anser_proto::{Address, Body, Envelope, Refusal, Role};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
 const BANK: KeyspaceId = KeyspaceId(5);
 const INCREMENT: Command = Command::Increment { by: 1 };
@@ -66,14 +64,7 @@ impl Bank {
             sites.iter().map(|site| site.node).eq(proposers.map(node))
         };
         let key = (0..10_000).map(|n| Key::new(format!("k{n}")).unwrap()).find(has_proposers).unwrap();
-        let mut rig = Rig::without_ring();
-        let config = Config::new(node(1), dc(), 4, 1);
-        rig.machine =
-            Coordinator::new(Config { explore_one_in: 0, value_bytes_max: VALUE_BYTES_MAX, ..config });
-        rig.record = Arc::new(record);
-        rig.handle(Event::Fact(Fact::ClusterProtocol(Version::THREE)));
-        rig.handle(Event::Fact(Fact::RingAdopted(Arc::clone(&rig.record))));
-        rig.peers(&(2..=members).map(|n| (n, PeerState::Alive)).collect::<Vec<_>>());
+        let rig = Rig::serving(record, VALUE_BYTES_MAX);
         let gc_generation = GcGeneration(0);
         let floor = Hlc::default();
         Bank {
@@ -114,17 +105,19 @@ impl Bank {
     /// Sends a command as another coordinator or a local actor does.
     fn start_from(&mut self, from: Address, command: Command) -> Vec<Envelope> {
         let body = Body::ForwardExecute(Box::new(self.request(command)));
-        let op = OpId { generation: 0, seq: 77 };
-        let deadline = self.rig.tick.plus_us(TIMEOUT_US);
-        let envelope =
-            Envelope { from, to: coordinator_of(1), op, ring_version: RingVersion(1), deadline, body };
-        self.rig.handle(Event::Message(envelope))
+        self.rig.ask(from, body)
     }
 
     /// Executes a command without faults.
     fn execute(&mut self, command: Command) -> Reply {
         let sent = self.start(command);
         reply(&self.finish(sent))
+    }
+
+    /// Starts a command, and serves its messages except those of one kind, which it returns.
+    fn start_until(&mut self, command: Command, kind: &str) -> Vec<Envelope> {
+        let sent = self.start(command);
+        self.run(sent, |(_, held)| held == kind)
     }
 
     fn finish(&mut self, sent: Vec<Envelope>) -> Vec<Envelope> {
@@ -253,13 +246,11 @@ impl Bank {
 
     /// Adopts the next ring version, in which the keyspace has a new epoch.
     fn change_ring(&mut self, change: impl FnOnce(&mut Record)) -> Vec<Envelope> {
-        let mut record = Record::clone(&self.rig.record);
-        record.ring_version = RingVersion(record.ring_version.0 + 1);
-        record.keyspaces[4].since = record.ring_version;
-        change(&mut record);
         self.owner += 1;
-        self.rig.record = Arc::new(record);
-        self.rig.handle(Event::Fact(Fact::RingAdopted(Arc::clone(&self.rig.record))))
+        self.rig.change_ring(|record| {
+            record.keyspaces[4].since = record.ring_version;
+            change(record);
+        })
     }
 
     fn counted(&self, count: RegisterCount) -> usize {
@@ -269,6 +260,14 @@ impl Bank {
     fn assert_idle(&self) {
         assert_eq!((self.rig.machine.inflight(), self.rig.machine.next_timeout()), (0, None));
     }
+}
+
+/// A key that node 1 has incremented to 1, and so owns.
+fn owned() -> Bank {
+    let mut bank = Bank::new();
+    assert_eq!(number(bank.execute(INCREMENT)), 1);
+    bank.log.clear();
+    bank
 }
 
 fn encode(register: &Register) -> Bytes {

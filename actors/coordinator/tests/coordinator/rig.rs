@@ -163,16 +163,12 @@ impl Rig {
     /// Node 1 of a cluster whose nodes 4 to 6 are in a second data centre.
     pub fn two_data_centres(version: Version) -> Rig {
         let record = Arc::new(record_of(6, |n| if n <= 3 { dc() } else { DcName::new("dc2").unwrap() }));
-        let mut rig = Rig { record, ..Rig::without_ring() }.introduced(version);
-        rig.peers(&[4, 5, 6].map(|n| (n, PeerState::Alive)));
-        rig
+        Rig { record, ..Rig::without_ring() }.introduced(version)
     }
 
     /// Node 1 of a data centre with six nodes, so that every key has three fallback nodes.
     pub fn with_fallbacks() -> Rig {
-        let mut rig = Rig { record: Arc::new(record(6)), ..Rig::without_ring() }.introduced(Version::TWO);
-        rig.peers(&[4, 5, 6].map(|n| (n, PeerState::Alive)));
-        rig
+        Rig { record: Arc::new(record(6)), ..Rig::without_ring() }.introduced(Version::TWO)
     }
 
     /// A coordinator that sends a latency probe with every get.
@@ -187,12 +183,18 @@ impl Rig {
         Rig { machine: Coordinator::new(config), ..Rig::without_ring() }.introduced(Version::THREE)
     }
 
+    /// A coordinator of `record`, whose members are all alive.
+    pub fn serving(record: Record, value_bytes_max: usize) -> Rig {
+        let config = Config { explore_one_in: 0, value_bytes_max, ..Config::new(node(1), dc(), 4, 1) };
+        Rig { machine: Coordinator::new(config), record: Arc::new(record), ..Rig::without_ring() }
+            .introduced(Version::THREE)
+    }
+
     fn introduced(mut self, version: Version) -> Rig {
-        let rig = &mut self;
-        rig.handle(Event::Fact(Fact::ClusterProtocol(version)));
-        let record = Arc::clone(&rig.record);
-        rig.handle(Event::Fact(Fact::RingAdopted(record)));
-        rig.peers(&[(2, PeerState::Alive), (3, PeerState::Alive)]);
+        self.handle(Event::Fact(Fact::ClusterProtocol(version)));
+        self.adopt(Record::clone(&self.record));
+        let members = u8::try_from(self.record.roster.len()).unwrap();
+        self.peers(&(2..=members).map(|n| (n, PeerState::Alive)).collect::<Vec<_>>());
         self
     }
 
@@ -224,6 +226,26 @@ impl Rig {
     pub fn handle(&mut self, event: Event) -> Vec<Envelope> {
         self.machine.handle(self.now(), event, &mut self.out);
         self.sent()
+    }
+
+    pub fn adopt(&mut self, record: Record) -> Vec<Envelope> {
+        self.record = Arc::new(record);
+        self.handle(Event::Fact(Fact::RingAdopted(Arc::clone(&self.record))))
+    }
+
+    /// Adopts the next ring version, after `change`.
+    pub fn change_ring(&mut self, change: impl FnOnce(&mut Record)) -> Vec<Envelope> {
+        let mut record = Record::clone(&self.record);
+        record.ring_version = record.ring_version.next();
+        change(&mut record);
+        self.adopt(record)
+    }
+
+    /// Adopts the next ring version, which starts a new epoch in every keyspace.
+    pub fn change_epoch(&mut self) -> Vec<Envelope> {
+        self.change_ring(|record| {
+            record.keyspaces.iter_mut().for_each(|keyspace| keyspace.since = record.ring_version)
+        })
     }
 
     /// Advances time, firing every timer, and returns the messages sent.
@@ -259,7 +281,7 @@ impl Rig {
         self.handle(Event::Fact(Fact::PeersChanged(Arc::new(peers))))
     }
 
-    fn ask(&mut self, from: Address, body: Body) -> Vec<Envelope> {
+    pub fn ask(&mut self, from: Address, body: Body) -> Vec<Envelope> {
         let envelope = Envelope {
             from,
             to: coordinator_of(1),

@@ -9,10 +9,8 @@ mod setting;
 mod slow;
 
 use crate::rig::*;
-use anser_coordinator::{Config, Coordinator};
 use anser_machine::{Count, Event, Fact, UpdateCount};
 use anser_model::operation::{Command, Expiry, Presence, Reply, SetCommand, StringCommand};
-use anser_model::ring::Record;
 use anser_model::state::Executor;
 use anser_model::state::register::Request;
 use anser_model::{DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyState, RequestId, RingVersion};
@@ -21,10 +19,9 @@ use anser_proto::gossip::PeerState;
 use anser_proto::register::{ExecuteReply, ExecuteRequest};
 use anser_proto::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
 use anser_proto::update::{Applied, ApplyCommands, Batch, executor_rank};
-use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Version};
+use anser_proto::{Address, Body, Envelope, Refusal, Role, Version};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
 const INCREMENT: Command = Command::String(StringCommand::Increment(1));
 const GET: Command = Command::String(StringCommand::Get);
@@ -64,14 +61,7 @@ impl Store {
             sites.iter().map(|site| site.node).eq(executors.map(node))
         };
         let key = (0..10_000).map(|n| Key::new(format!("k{n}")).unwrap()).find(has_executors).unwrap();
-        let mut rig = Rig::without_ring();
-        let config = Config::new(node(1), dc(), 4, 1);
-        rig.machine =
-            Coordinator::new(Config { explore_one_in: 0, value_bytes_max: VALUE_BYTES_MAX, ..config });
-        rig.record = Arc::new(record);
-        rig.handle(Event::Fact(Fact::ClusterProtocol(Version::THREE)));
-        rig.handle(Event::Fact(Fact::RingAdopted(Arc::clone(&rig.record))));
-        rig.peers(&(2..=members).map(|n| (n, PeerState::Alive)).collect::<Vec<_>>());
+        let rig = Rig::serving(record, VALUE_BYTES_MAX);
         let states = BTreeMap::new();
         let gc_generation = GcGeneration(0);
         Store { rig, keyspace, key, states, gc_generation, log: Vec::new(), counter: 0 }
@@ -98,12 +88,7 @@ impl Store {
 
     /// Sends a request as another coordinator or a local actor does.
     fn send_from(&mut self, from: Address, request: ExecuteRequest) -> Vec<Envelope> {
-        let op = OpId { generation: 0, seq: 77 };
-        let deadline = self.rig.tick.plus_us(TIMEOUT_US);
-        let body = Body::ForwardExecute(Box::new(request));
-        let envelope =
-            Envelope { from, to: coordinator_of(1), op, ring_version: RingVersion(1), deadline, body };
-        self.rig.handle(Event::Message(envelope))
+        self.rig.ask(from, Body::ForwardExecute(Box::new(request)))
     }
 
     fn start(&mut self, command: Command) -> Vec<Envelope> {
@@ -204,15 +189,6 @@ impl Store {
     /// The reply of one replica's state to a read command.
     fn read_at(&self, n: u8, command: Command) -> Reply {
         self.states[&n].read(&[command], WALL_MS, 0).remove(0)
-    }
-
-    /// Adopts a ring record in which the keys of every keyspace have a new epoch.
-    fn change_epoch(&mut self) -> Vec<Envelope> {
-        let mut record = Record::clone(&self.rig.record);
-        record.ring_version = RingVersion(record.ring_version.0 + 1);
-        record.keyspaces.iter_mut().for_each(|keyspace| keyspace.since = record.ring_version);
-        self.rig.record = Arc::new(record);
-        self.rig.handle(Event::Fact(Fact::RingAdopted(Arc::clone(&self.rig.record))))
     }
 
     /// The number of batches that have reached a replica.

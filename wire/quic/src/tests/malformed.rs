@@ -2,34 +2,11 @@
 //! clients.
 
 use super::harness::{LOOPBACK, TIMEOUT, TestCa, put, value_of};
-use crate::connection::dial::{Dialled, Target, dial};
-use crate::connection::handshake::HelloValidator;
-use crate::connection::settings::{self, Side};
+use super::rejections::dial_with;
+use crate::Kind;
 use crate::rejection::CLOSE_MALFORMED;
-use crate::{Credentials, Kind};
 use anser_proto::Role;
-use anser_proto::hello::{Hello, Purpose};
 use quinn::ConnectionError;
-use std::net::SocketAddr;
-
-async fn raw_session(credentials: &Credentials, address: SocketAddr) -> Dialled {
-    let endpoint = settings::open_endpoint(LOOPBACK, credentials, 1, None).unwrap();
-    let config = settings::client_config(credentials, Side::ClientDials).unwrap();
-    let identity = credentials.identity();
-    let hello = Hello {
-        cluster_name: identity.cluster.clone(),
-        cluster: None,
-        member: None,
-        boot: 1,
-        purpose: Purpose::Session,
-        bulk_port: None,
-    };
-    let min_version = anser_proto::Version::ONE;
-    let validator =
-        HelloValidator { cluster_name: &identity.cluster, cluster: None, me: identity.node, min_version };
-    let target = Target { address, expected: None, timeout: TIMEOUT };
-    dial(&endpoint, config, target, &hello, validator).await.unwrap()
-}
 
 fn noise(length: usize) -> Vec<u8> {
     std::iter::repeat_with(|| fastrand::u8(..)).take(length).collect()
@@ -73,14 +50,14 @@ async fn malformed_frame_closes_only_its_own_connection() {
         &[0, 0, 1, 0],
     ];
     for bytes in hostile {
-        let mut session = raw_session(&credentials, node.address()).await;
+        let mut session = dial_with(&credentials, node.address(), |_| {}).await.unwrap();
         session.streams.send.write_all(bytes).await.unwrap();
         let reason = tokio::time::timeout(TIMEOUT, session.connection.closed()).await.unwrap();
         let ConnectionError::ApplicationClosed(close) = &reason else { panic!("{reason}") };
         assert_eq!(close.error_code, CLOSE_MALFORMED, "{reason}");
         assert!(String::from_utf8_lossy(&close.reason).contains("frame"), "{reason}");
     }
-    let session = raw_session(&credentials, node.address()).await;
+    let session = dial_with(&credentials, node.address(), |_| {}).await.unwrap();
     let mut large = session.connection.open_uni().await.unwrap();
     large.write_all(&u32::MAX.to_le_bytes()).await.unwrap();
     let reason = tokio::time::timeout(TIMEOUT, session.connection.closed()).await.unwrap();

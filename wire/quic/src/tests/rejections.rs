@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// Dials as a client, after `change` has modified the TLS configuration.
-async fn dial_with(
+pub(super) async fn dial_with(
     credentials: &Credentials,
     address: SocketAddr,
     change: impl FnOnce(&mut rustls::ClientConfig),

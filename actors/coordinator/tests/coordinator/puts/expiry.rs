@@ -1,23 +1,17 @@
 //! Single-step tests of the expiry time that a put gets from its keyspace.
 
 use crate::rig::*;
-use anser_machine::{Event, Fact};
 use anser_model::Hlc;
+use anser_proto::Body;
 use anser_proto::client::PutRequest;
-use anser_proto::gossip::PeerState;
 use anser_proto::replicate::ReplicaRequest;
-use anser_proto::{Body, Version};
-use std::sync::Arc;
 
 #[test]
 fn keyspace_ttl_counts_from_the_timestamp_unless_that_is_far_ahead() {
     for (issued_ms, start_ms) in [(WALL_MS - 70, WALL_MS - 70), (WALL_MS + 1_200_000, WALL_MS)] {
         let mut record = record(3);
         record.keyspaces[0].ttl_ms = Some(5000);
-        let mut rig = Rig::without_ring();
-        rig.handle(Event::Fact(Fact::ClusterProtocol(Version::THREE)));
-        rig.handle(Event::Fact(Fact::RingAdopted(Arc::new(record))));
-        rig.peers(&[(2, PeerState::Alive), (3, PeerState::Alive)]);
+        let mut rig = Rig::serving(record, 10);
         let sent = rig.put(PutRequest { issued: Hlc::from_ms(issued_ms), ..put_minted_by(true) });
         let Body::Replicate(ReplicaRequest::MintVersion { write, .. }) = &sent[0].body else {
             panic!("{sent:?}")

@@ -6,18 +6,9 @@ use anser_model::ring::Move;
 /// Longer than any backoff.
 const BACKOFF_US: u64 = 200_000;
 
-/// A key that node 1 owns, with the value 1.
-fn owned() -> Bank {
-    let mut bank = Bank::new();
-    assert_eq!(number(bank.execute(INCREMENT)), 1);
-    bank.log.clear();
-    bank
-}
-
 /// Starts an increment, and returns its `Accept` messages undelivered.
 fn accepting(bank: &mut Bank) -> Vec<Envelope> {
-    let sent = bank.start(INCREMENT);
-    bank.run(sent, |(_, kind)| kind == "accept")
+    bank.start_until(INCREMENT, "accept")
 }
 
 #[test]
@@ -128,8 +119,7 @@ fn votes_for_an_earlier_batch_of_the_same_ballot_do_not_count() {
 #[test]
 fn learned_state_keeps_its_gc_generation_and_a_later_one_discards_it() {
     let mut bank = Bank::new();
-    let sent = bank.start(INCREMENT);
-    let mut prepares = bank.run(sent, |(_, kind)| kind == "prepare");
+    let mut prepares = bank.start_until(INCREMENT, "prepare");
     prepares.truncate(1);
     let vote = bank.serve(&prepares[0]).remove(0);
     // A read of another keyspace tells the coordinator of the next generation.

@@ -2,14 +2,6 @@
 
 use super::*;
 
-/// A key with the value 1 on all replicas.
-fn written() -> Bank {
-    let mut bank = Bank::new();
-    bank.execute(INCREMENT);
-    bank.log.clear();
-    bank
-}
-
 /// The counts of fast and slow reads.
 fn paths(bank: &Bank) -> (usize, usize) {
     (bank.counted(RegisterCount::FastRead), bank.counted(RegisterCount::SlowRead))
@@ -17,15 +9,14 @@ fn paths(bank: &Bank) -> (usize, usize) {
 
 /// Starts a read, and returns its request for a digest undelivered.
 fn comparing(bank: &mut Bank) -> Vec<Envelope> {
-    let sent = bank.start(Command::Get);
-    bank.run(sent, |(_, kind)| kind == "digest")
+    bank.start_until(Command::Get, "digest")
 }
 
 #[test]
 fn equal_states_are_read_locally_then_compared_then_confirmed() {
     let mut absent = Bank::new();
     assert_eq!(absent.execute(Command::Get), Reply::Value(None));
-    let mut bank = written();
+    let mut bank = owned();
     assert_eq!(number(bank.execute(Command::Get)), 1);
     for bank in [absent, bank] {
         let kinds: Vec<&str> = bank.log.iter().map(|(_, kind)| *kind).collect();
@@ -36,7 +27,7 @@ fn equal_states_are_read_locally_then_compared_then_confirmed() {
 
 #[test]
 fn stale_local_replica_makes_the_read_slow() {
-    let mut bank = written();
+    let mut bank = owned();
     bank.rival_writes(&[2, 3], INCREMENT);
     let sent = bank.start(Command::Get);
     assert!(bank.finish(sent).is_empty());
@@ -45,7 +36,7 @@ fn stale_local_replica_makes_the_read_slow() {
 
 #[test]
 fn one_stale_peer_is_replaced_by_the_other() {
-    let mut bank = written();
+    let mut bank = owned();
     let digest = comparing(&mut bank);
     bank.registers.remove(&label(&digest[0]).0);
     assert_eq!((number(reply(&bank.finish(digest))), paths(&bank)), (1, (1, 0)));
@@ -53,7 +44,7 @@ fn one_stale_peer_is_replaced_by_the_other() {
 
 #[test]
 fn unclean_and_expired_states_are_never_read_fast() {
-    let mut bank = written();
+    let mut bank = owned();
     bank.rival_prepares(&[1, 2, 3]);
     assert_eq!((number(bank.execute(Command::Get)), paths(&bank)), (1, (0, 1)));
 
@@ -71,7 +62,7 @@ fn unclean_and_expired_states_are_never_read_fast() {
 
 #[test]
 fn silent_peer_is_hedged() {
-    let mut bank = written();
+    let mut bank = owned();
     let silent = comparing(&mut bank);
     assert!(bank.rig.pass(2_999).is_empty());
     let hedge = bank.rig.pass(1);
@@ -81,7 +72,7 @@ fn silent_peer_is_hedged() {
 
 #[test]
 fn mismatch_does_not_wait_for_a_silent_peer() {
-    let mut bank = written();
+    let mut bank = owned();
     let late = comparing(&mut bank);
     let stale = label(&late[0]).0;
     bank.registers.remove(&stale);
@@ -104,7 +95,7 @@ fn read_starts_again_after_a_change_of_owner_epoch_or_gc_generation() {
         |bank| bank.change_ring(|_| {}),
     ];
     for change in changes {
-        let mut bank = written();
+        let mut bank = owned();
         let mut sent = comparing(&mut bank);
         sent.extend(change(&mut bank));
         let again = bank.run(sent, |(_, kind)| kind == "read");
@@ -115,7 +106,7 @@ fn read_starts_again_after_a_change_of_owner_epoch_or_gc_generation() {
 
 #[test]
 fn read_during_a_write_joins_the_next_batch() {
-    let mut bank = written();
+    let mut bank = owned();
     let propose = bank.start(INCREMENT);
     assert!(bank.start(Command::Get).is_empty());
     assert_eq!((number(reply(&bank.finish(propose))), paths(&bank)), (2, (0, 1)));
@@ -123,7 +114,7 @@ fn read_during_a_write_joins_the_next_batch() {
 
 #[test]
 fn without_a_majority_no_value_is_returned() {
-    let mut bank = written();
+    let mut bank = owned();
     comparing(&mut bank);
     let mut held = Vec::new();
     for _ in 0..ANSWER_US / 1_000 {

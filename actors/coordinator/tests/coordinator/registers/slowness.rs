@@ -104,11 +104,9 @@ fn proposer_that_runs_out_of_time_gets_no_rival() {
 #[test]
 fn backoff_lasts_a_slow_round() {
     const ROUND_US: u64 = 210_000;
-    let mut bank = Bank::new();
-    bank.execute(INCREMENT);
+    let mut bank = owned();
     bank.rival_prepares(&[2, 3]);
-    let sent = bank.start(INCREMENT);
-    let accepts = bank.run(sent, |(_, kind)| kind == "accept");
+    let accepts = bank.start_until(INCREMENT, "accept");
     bank.rig.pass(ROUND_US);
     assert!(bank.finish(accepts).is_empty());
     assert!(!labels(&bank.rig.pass(ROUND_US - 1)).contains(&(1, "propose")));
@@ -117,8 +115,7 @@ fn backoff_lasts_a_slow_round() {
 
 #[test]
 fn proposer_with_the_only_slow_disk_steps_aside_for_a_while() {
-    let mut bank = Bank::new();
-    bank.execute(INCREMENT);
+    let mut bank = owned();
     let (_, round) = unsynced(&mut bank);
     bank.finish(round);
     assert!(bank.rig.pass(LAG_US - 1).is_empty());

@@ -2,7 +2,6 @@
 
 use super::{Stored, asked, list, page, request, scan, shown};
 use crate::rig::*;
-use anser_machine::{Event, Fact};
 use anser_model::operation::{Command, Condition, Entry, Expiry, Reply, Revision, Value};
 use anser_model::state::register::{Ballot, Proposer, Register, Request};
 use anser_model::{Hlc, KeyState, KeyspaceId, Level, RequestId, RingVersion};
@@ -13,7 +12,6 @@ use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::scan::{KeyContent, KeySelection, LARGE_STATE_BYTES, ScanRequest};
 use anser_proto::{Body, Envelope, Refusal};
 use bytes::Bytes;
-use std::sync::Arc;
 
 /// The time at which the registers were written.
 const WRITTEN: Hlc = Hlc((WALL_MS - 10) << 16);
@@ -24,8 +22,7 @@ fn adopt(rig: &mut Rig, members: u8, version: u64) -> Vec<Envelope> {
     record.ring_version = RingVersion(version);
     record.keyspaces[1].since = RingVersion(version);
     record.linearizable.insert(KeyspaceId(2));
-    rig.record = Arc::new(record);
-    rig.handle(Event::Fact(Fact::RingAdopted(Arc::clone(&rig.record))))
+    rig.adopt(record)
 }
 
 fn rig() -> Rig {

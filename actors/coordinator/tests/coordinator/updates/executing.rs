@@ -129,7 +129,7 @@ fn epoch_change_resends_the_state_and_never_the_command() {
     for held in ["apply", "store"] {
         let mut store = Store::new();
         let late = store.start_until(INCREMENT, held);
-        let mut sent = store.change_epoch();
+        let mut sent = store.rig.change_epoch();
         sent.extend(store.run(late, |label| label == (1, "store")));
         assert_eq!((labels(&sent), sent[0].ring_version), (vec![(1, "store")], RingVersion(2)), "{held}");
         assert_eq!(reply(&store.finish(sent)), Reply::Integer(1));

@@ -88,7 +88,7 @@ fn forward_without_a_definite_answer_is_unknown_and_never_repeated() {
     for end in endings {
         let mut store = store();
         let sent = forward(&mut store);
-        assert_eq!(store.change_epoch(), []);
+        assert_eq!(store.rig.change_epoch(), []);
         let sent = end(&mut store, &sent);
         assert!(sent.len() == 1 && is_unknown(&sent), "{sent:?}");
         assert_eq!((store.rig.pass(TIMEOUT_US), store.rig.machine.inflight()), (vec![], 0));
