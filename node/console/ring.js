@@ -112,9 +112,7 @@ export function ring(cluster, selected) {
       "Partitions run clockwise, and count with their worst keyspace. ",
       dcs.length > 0 &&
         "The counts are for the outer track; an inner one has only its data centre's replicas. ",
-      cluster.has_conditions
-        ? "A replica that is being rebuilt is not up."
-        : "Until every member runs this release, other members' rebuilds and full disks do not show.",
+      "A replica that is being rebuilt is not up.",
     ),
   ];
 }

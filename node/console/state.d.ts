@@ -55,8 +55,6 @@ export interface Cluster {
   keyspaces: Keyspace[];
   moves: Moves | null;
   blockers: string[];
-  /** Whether every member runs a release that reports its condition. */
-  has_conditions: boolean;
   clock_skews: string[];
   gc_waits_for: string[];
 }

@@ -204,7 +204,7 @@ fn config(random_seed: u64) -> anser_membership::Config {
         random_seed,
         replace_after_ms: None,
         protocol: Version::NEWEST,
-        cluster_version: Version::ONE,
+        cluster_version: Version::THREE,
     }
 }
 
@@ -215,7 +215,7 @@ fn membership(seed: u64) -> u32 {
         match pair.random.below(8) {
             7 => {
                 let node = member(pair.node()).node;
-                let version = pair.pick(&Version::ALL);
+                let version = pair.pick(&[Version::OLDEST, Version::NEWEST]);
                 pair.step(Some(Event::Fact(Fact::PeerProtocol { node, version })));
             }
             6 => {
@@ -229,7 +229,7 @@ fn membership(seed: u64) -> u32 {
                     }
                     Some(DiskRequest::Save { slot, .. }) => Feedback::Saved { slot },
                     Some(DiskRequest::UpgradeFormat(version)) => {
-                        Feedback::FormatUpgraded(pair.pick(&[Version::ONE, version]))
+                        Feedback::FormatUpgraded(pair.pick(&[Version::THREE, version]))
                     }
                     _ => continue,
                 };
@@ -246,7 +246,7 @@ fn membership(seed: u64) -> u32 {
                     Gossip::PushPull { rumours },
                     Gossip::PullRing { have: RingVersion(0) },
                     Gossip::QueryClock,
-                    Gossip::QueryClockReply { wall_ms: 5, cluster: Version::TWO },
+                    Gossip::QueryClockReply { wall_ms: 5, cluster: Version::FOUR },
                 ]);
                 pair.message(from, address(1, Role::Membership, 0), op, Body::Gossip(gossip));
             }

@@ -23,14 +23,26 @@ pub fn unpack(saved: &Path, to: &Path) {
     run(tar, b"").exits(0);
 }
 
-/// Checks a saved cluster directory offline, and starts its nodes.
-pub fn start_saved(saved: &Path, setup: Setup) -> TestCluster {
+/// A stopped cluster with a saved cluster directory.
+pub fn restore_saved(saved: &Path, setup: Setup) -> TestCluster {
     // Replace the directory that the harness created with the saved one.
     let mut cluster = TestCluster::start_as(setup);
     cluster.stop();
+    let paths = cluster.nodes.iter().map(|node| node.directory.join("node.toml"));
+    let configs: Vec<_> = paths.map(|path| (fs::read(&path).unwrap(), path)).collect();
     fs::remove_dir_all(&cluster.dir).unwrap();
     unpack(saved, &cluster.dir);
+    // The saved configurations name ports that this test has not reserved.
+    for (config, path) in configs {
+        fs::write(path, config).unwrap();
+    }
     renew_certificates(&cluster);
+    cluster
+}
+
+/// Checks a saved cluster directory offline, and starts its nodes.
+pub fn start_saved(saved: &Path, setup: Setup) -> TestCluster {
+    let mut cluster = restore_saved(saved, setup);
     check_directories(&cluster);
     cluster.run_dev();
     for node in &cluster.nodes {

@@ -287,7 +287,7 @@ impl Coordinator {
         };
         requester.keyspace = Some(keyspace_info.id);
         let me = self.view.config.me;
-        let is_fallback = keyspace_info.is_sloppy() && plan.is_fallback(&me) && self.view.supports_hints();
+        let is_fallback = keyspace_info.is_sloppy() && plan.is_fallback(&me);
         if minters == Minters::Own && !plan.is_current_replica(&me) && !is_fallback {
             return requester.refuse(Refusal::NotServing, &self.view, out);
         }

@@ -49,7 +49,7 @@ impl Get {
         if !versions.is_empty() {
             cx.out.count(Count::Siblings(count_u32(versions.len())));
         }
-        let token = cx.view.token(Token::of_read(state, cx.now.wall_ms), state);
+        let token = Token::of_read(state, cx.now.wall_ms);
         let context = token.seal(mac_key, self.read.keyspace(), self.read.key());
         Progress::Done(Outcome::Get(GetReply { versions, context, receipt }))
     }

@@ -21,7 +21,7 @@ use anser_proto::client::{ClientReply, Failure, Outcome, PutRequest};
 use anser_proto::replace::EXPIRES_NEVER;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::{Body, Refusal, Tick};
-use mint::{Minting, Next, seen_now};
+use mint::{Minting, Next};
 
 /// The nodes that may mint a put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -234,7 +234,7 @@ impl Put {
                 // Cleared only here, or a forwarded put would get the keyspace's TTL.
                 expires: self.request.expires.filter(|at_ms| *at_ms != EXPIRES_NEVER),
                 body: self.request.body.clone(),
-                seen: seen_now(&self.seen, cx.view.supersedes_by_age()),
+                seen: self.seen.clone(),
                 retry,
             };
             let place = self.write.place(cx.view);

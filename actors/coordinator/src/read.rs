@@ -248,7 +248,7 @@ impl QuorumRead {
             cx.view.probe(node, self.header(), place, &self.key, cx.now.tick, cx.out);
         }
         self.expect(cx);
-        self.fallback_at = self.is_sloppy(cx.view).then(|| self.fallback_time(cx.now.tick));
+        self.fallback_at = self.is_sloppy().then(|| self.fallback_time(cx.now.tick));
         Progress::Wait
     }
 

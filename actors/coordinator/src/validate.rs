@@ -12,8 +12,8 @@ use anser_model::state::Supersedes;
 use anser_model::token::BadToken;
 use anser_model::{Level, Token};
 use anser_proto::client::{ContextArg, Failure, GetRequest, PutRequest, body_bytes};
+use anser_proto::replace;
 use anser_proto::scan::ScanRequest;
-use anser_proto::{Capability, replace};
 
 /// Validates a put, and returns its route and the versions that it supersedes.
 pub(crate) fn validate_put(
@@ -22,7 +22,6 @@ pub(crate) fn validate_put(
     request: &PutRequest,
 ) -> Result<(Plan, Supersedes), Failure> {
     let limit = view.config.value_bytes_max;
-    let supports_replace = view.supports(Capability::Replace);
     let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
     if body_bytes(&request.body) > limit {
         return Err(too_large(limit));
@@ -37,15 +36,14 @@ pub(crate) fn validate_put(
     };
     let seen = match read_token {
         None => seen(ring, keyspace_info, request)?,
-        Some(_) if !supports_replace => return Err(Failure::NotReady),
-        Some("") => Supersedes::Present,
+        Some("") => Supersedes::Older,
         Some(replace::ORDERED) => Supersedes::Ordered,
         // The token only forces a timestamp after its versions. The watermark then supersedes those, and also
         // the older ones that the read has missed.
         Some(text) => match Token::open_newest(text, &ring.record().mac_keys, keyspace_info.id, &request.key)
         {
             Ok(newest) if request.issued <= newest => return Err(behind(newest)),
-            Ok(_) => Supersedes::Present,
+            Ok(_) => Supersedes::Older,
             Err(why) => return Err(Failure::BadContext(why.to_string())),
         },
     };
@@ -81,8 +79,7 @@ pub(crate) fn validate_get(
 
 /// Validates a scan page, and returns its route.
 pub(crate) fn validate_scan(view: &mut View, request: &ScanRequest) -> Result<(KeyspaceInfo, Plan), Failure> {
-    let is_supported = view.supports(Capability::Scan);
-    let ring = view.ring.as_mut().filter(|_| is_supported).ok_or(Failure::NotReady)?;
+    let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
     let keys = &request.keys;
     if keys.keyspace > ring.record().last_keyspace {
         // The client has seen a newer ring record.
@@ -117,10 +114,10 @@ fn seen(ring: &Ring, keyspace_info: &KeyspaceInfo, request: &PutRequest) -> Resu
             Err(Failure::BadContext(BadToken::ReadOnly.to_string()))
         }
         // The context is irrelevant: the later write wins.
-        _ if keyspace_info.conflicts == Conflicts::LastWriteWins => Ok(Supersedes::Present),
+        _ if keyspace_info.conflicts == Conflicts::LastWriteWins => Ok(Supersedes::Older),
         ContextArg::Sibling => Ok(Supersedes::Nothing),
         ContextArg::Blind => match keyspace_info.blind {
-            Blind::Supersede => Ok(Supersedes::Present),
+            Blind::Supersede => Ok(Supersedes::Older),
             Blind::Sibling => Ok(Supersedes::Nothing),
             Blind::Reject => Err(Failure::ContextNeeded),
         },

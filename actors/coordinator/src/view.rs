@@ -9,9 +9,7 @@ use crate::shedding::Shedder;
 use crate::timers::OpNumber;
 use alloc::sync::Arc;
 use anser_machine::{Count, Outbox, Peers, Random};
-use anser_model::{
-    GcGeneration, Hlc, Key, KeyState, KeyspaceId, KeyspaceName, Level, NodeId, RingVersion, Token,
-};
+use anser_model::{GcGeneration, Hlc, Key, KeyspaceId, KeyspaceName, Level, NodeId, RingVersion};
 use anser_proto::client::Failure;
 use anser_proto::gossip::PeerState;
 use anser_proto::replicate::{KeyLocation, ReadMode, ReplicaRequest};
@@ -61,7 +59,7 @@ impl View {
             clock: Hlc::default(),
             wall_ms: 0,
             requested_ms: 0,
-            version: Version::ONE,
+            version: Version::OLDEST,
             last_op: 0,
             config,
         }
@@ -184,32 +182,9 @@ impl View {
         self.version = self.version.max(version);
     }
 
-    /// Whether every member supports blind writes that supersede all older versions.
-    pub fn supersedes_by_age(&self) -> bool {
-        self.version >= Version::TWO
-    }
-
     /// Whether every member supports the capability.
     pub fn supports(&self, capability: Capability) -> bool {
         self.version.supports(capability)
-    }
-
-    /// Whether every member supports hinted handoff.
-    pub fn supports_hints(&self) -> bool {
-        self.version >= Version::TWO
-    }
-
-    /// Converts a token for `state` to the format that all members can read.
-    ///
-    /// A blind-write watermark proves that they support protocol 2, even if this node has not learned that
-    /// yet. Without the timestamps of that format, a write with the token could fall below the watermark and
-    /// be lost.
-    pub fn token(&self, token: Token, state: &KeyState) -> Token {
-        if self.version >= Version::TWO || state.watermark().is_some() {
-            token
-        } else {
-            token.into_version_1()
-        }
     }
 
     /// Sends a request to a node's replica actor.

@@ -22,7 +22,7 @@ use anser_model::ring::Durability;
 use anser_model::{GcGeneration, Hlc, Key, KeyState, Level, NodeId, PartitionId, RequestId, Requirement};
 use anser_proto::client::Failure;
 use anser_proto::replicate::{KeyLocation, ReadMode, ReplicaReply, ReplicaRequest};
-use anser_proto::{Address, Body, Capability, Refusal, Role, Tick};
+use anser_proto::{Address, Body, Refusal, Role, Tick};
 use bytes::Bytes;
 use relays::Relays;
 
@@ -190,7 +190,7 @@ impl QuorumWrite {
     }
 
     fn adopt_route(&mut self, view: &mut View) {
-        self.is_sloppy = self.keyspace_info.is_sloppy() && view.supports_hints();
+        self.is_sloppy = self.keyspace_info.is_sloppy();
         self.read_need = None;
         let Source::Update { read, allows_fallbacks } = self.source else { return };
         self.is_sloppy &= allows_fallbacks;
@@ -340,9 +340,7 @@ impl QuorumWrite {
             return self.store(anchor, cx);
         }
         // Relays return only the acknowledgements that the write level needs.
-        let uses_relays = !self.plan.remote_dcs.is_empty()
-            && cx.view.supports(Capability::Relay)
-            && self.read_need.is_none();
+        let uses_relays = !self.plan.remote_dcs.is_empty() && self.read_need.is_none();
         for Replica { node, local, .. } in &self.plan.replicas {
             let holds = Some(*node) == holder || self.acks.has(node);
             if !holds && (*local || !uses_relays) && !cx.view.is_dead(node) {

@@ -27,7 +27,7 @@ use anser_model::{Hlc, NodeId, RingVersion, backoff};
 use anser_proto::client::{ClientReply, ClientRequest, Failure, Outcome};
 use anser_proto::gossip::PeerState;
 use anser_proto::sync::{DROPS_MAX, SyncReply, SyncRequest, TreeName};
-use anser_proto::{Address, Body, Capability, Envelope, OpId, Refusal, Role, Tick, Version};
+use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 use handoff::Handoff;
 
 /// Most concurrent handoffs, so that they do not crowd out client requests.
@@ -55,7 +55,6 @@ enum Pending {
 pub struct HintStore {
     me: NodeId,
     generation: u32,
-    protocol: Version,
     record: Option<Arc<Record>>,
     alive: BTreeSet<NodeId>,
     shards: BTreeMap<u32, Arc<HintedTrees>>,
@@ -75,7 +74,6 @@ impl HintStore {
         HintStore {
             me,
             generation,
-            protocol: Version::ONE,
             record: None,
             alive: BTreeSet::new(),
             shards: BTreeMap::new(),
@@ -176,9 +174,6 @@ impl HintStore {
 
     /// Has the other replicas in the data centre of `by` repair a tree from it.
     fn announce_fetch(&self, now: Now, tree: TreeId, by: NodeId, out: &mut Outbox) {
-        if !self.protocol.supports(Capability::WanTransfers) {
-            return;
-        }
         let is_in_same_dc = |node: &NodeId| *node != by && self.remote_dc(node) == self.remote_dc(&by);
         for node in self.replicas(tree).into_iter().filter(is_in_same_dc) {
             out.send(Envelope {
@@ -219,7 +214,7 @@ impl HintStore {
     }
 
     fn is_idle(&self) -> bool {
-        self.protocol < Version::TWO || self.record.is_none() || self.handoffs.is_empty()
+        self.record.is_none() || self.handoffs.is_empty()
     }
 
     /// Starts a pass if one is due, and as many of its handoffs as there are free slots.
@@ -344,7 +339,6 @@ impl Machine for HintStore {
             Event::Message(envelope) => return self.on_message(now, envelope, out),
             Event::Fact(Fact::RingAdopted(record)) => self.record = Some(record),
             Event::Fact(Fact::PeersChanged(peers)) => self.on_peers(now, &peers),
-            Event::Fact(Fact::ClusterProtocol(version)) => self.protocol = version,
             Event::Fact(Fact::HintsChanged { shard, trees, .. }) => {
                 self.shards.insert(shard, trees);
                 self.sync_handoffs();

@@ -44,10 +44,10 @@ struct Rig {
 impl Rig {
     /// Node 1 holds a hint for the other three, last changed at log position 5. All of them are down.
     fn new() -> Rig {
-        Rig::with(ring(4), Version::TWO)
+        Rig::with(ring(4))
     }
 
-    fn with(ring: Arc<Record>, version: Version) -> Rig {
+    fn with(ring: Arc<Record>) -> Rig {
         let held = |partition: &u16| {
             let mut replicas = ring.placement.replicas(&ring.keyspaces[0].replicas, PartitionId(*partition));
             replicas.all(|member| member.node != node(1))
@@ -55,7 +55,6 @@ impl Rig {
         let partition = PartitionId((0..8).find(held).unwrap());
         let tree = TreeId { partition, keyspace: KeyspaceId(1) };
         let mut rig = Rig { store: HintStore::new(node(1), 3), ms: 0, tree, counts: Vec::new() };
-        assert_eq!(rig.step(Some(Event::Fact(Fact::ClusterProtocol(version)))), []);
         assert_eq!(rig.step(Some(Event::Fact(Fact::RingAdopted(ring.clone())))), []);
         assert_eq!(rig.holds(Some(5)), []);
         rig
@@ -189,26 +188,24 @@ fn reply_after_the_timeout_counts_unless_the_hint_has_changed() {
 
 #[test]
 fn hint_crosses_the_wan_to_one_replica_before_the_others_confirm_it() {
-    for (version, notices) in [(Version::THREE, 2), (Version::TWO, 0)] {
-        let mut rig = Rig::with(ring(7), version);
-        let [first] = <[Envelope; 1]>::try_from(rig.alive(&[5, 6, 7])).unwrap();
-        let fetched = Body::Synced(SyncReply::TreeFetched { tree: name_of(rig.tree), by: first.to.node });
-        let sent = rig.all_read(std::slice::from_ref(&first));
-        assert_eq!(sent.iter().map(|sent| &sent.body).collect::<Vec<_>>(), vec![&fetched; notices]);
-        assert_eq!(rig.pass(1_900), [], "the keys spread within the data centre");
-        let mut asked = vec![first];
-        for _ in 0..2 {
-            let [next] = <[Envelope; 1]>::try_from(rig.pass(600)).unwrap();
-            assert_eq!(rig.answer(&next, Body::Synced(SyncReply::TreeRepaired { keys: 0, bytes: 0 })), []);
-            asked.push(next);
-        }
-        assert_eq!(recipients(&asked), [5, 6, 7]);
+    let mut rig = Rig::with(ring(7));
+    let [first] = <[Envelope; 1]>::try_from(rig.alive(&[5, 6, 7])).unwrap();
+    let fetched = Body::Synced(SyncReply::TreeFetched { tree: name_of(rig.tree), by: first.to.node });
+    let sent = rig.all_read(std::slice::from_ref(&first));
+    assert_eq!(sent.iter().map(|sent| &sent.body).collect::<Vec<_>>(), vec![&fetched; 2]);
+    assert_eq!(rig.pass(1_900), [], "the keys spread within the data centre");
+    let mut asked = vec![first];
+    for _ in 0..2 {
+        let [next] = <[Envelope; 1]>::try_from(rig.pass(600)).unwrap();
+        assert_eq!(rig.answer(&next, Body::Synced(SyncReply::TreeRepaired { keys: 0, bytes: 0 })), []);
+        asked.push(next);
     }
+    assert_eq!(recipients(&asked), [5, 6, 7]);
 }
 
 #[test]
 fn remote_replica_keeps_its_turn_while_it_is_slow_but_not_for_ever() {
-    let mut rig = Rig::with(ring(7), Version::THREE);
+    let mut rig = Rig::with(ring(7));
     let first = rig.alive(&[5, 6, 7]);
     let again = rig.pass(HANDOFF_MS);
     assert_eq!(rig.answer(&again[0], Body::Refused(Refusal::Busy)), []);

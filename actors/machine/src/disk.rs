@@ -104,9 +104,6 @@ pub enum DiskRequest {
     ///
     /// The shard loses the versions that it minted in these trees. It must take a new instance ID before
     /// minting there again, or its contexts would cover versions that it no longer has.
-    ///
-    /// Requires a data directory upgraded to protocol 2 ([`DiskRequest::UpgradeFormat`]), because older
-    /// releases cannot read drop markers.
     DropTrees {
         /// The trees. The set may be large, since drop markers are compact.
         trees: Arc<BTreeSet<TreeId>>,

@@ -105,7 +105,7 @@ pub enum Fact {
     /// formats may be used.
     ///
     /// The version is durable and never decreases. At startup it is published before the ring record. Until
-    /// it is published, version 1 applies.
+    /// it is published, [`Version::OLDEST`] applies.
     ClusterProtocol(Version),
     /// The skew between the members' system clocks, and this node's correction. The correction takes effect
     /// before this fact is delivered.

@@ -34,6 +34,7 @@ mod context;
 mod membership;
 mod peer_store;
 mod protocol_version;
+mod roll_call;
 mod slots;
 mod stale_directory;
 mod swim;
@@ -41,6 +42,7 @@ mod topology;
 
 pub use config::{Config, Probing};
 pub use membership::Membership;
+pub use roll_call::RollCall;
 
 #[cfg(test)]
 mod tests;

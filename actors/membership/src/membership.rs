@@ -23,7 +23,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::{DirectoryTrust, DiskRequest, Event, Fact, Feedback, Machine, Now, Outbox, SlotName};
 use anser_model::{DirectoryId, NodeId};
-use anser_proto::{Body, Envelope, Refusal, Tick, Version};
+use anser_proto::{Body, Envelope, Refusal, Tick};
 use bytes::Bytes;
 use core::net::SocketAddr;
 use throttle::{Need, Throttle};
@@ -160,7 +160,7 @@ impl Components {
                 let can_poll = self.versions.on_handshake(cx, self.swim.peers(), node, version);
                 if self.is_active() {
                     self.clock_skew.poll(cx, can_poll.then_some(node));
-                    Consensus::notify_if_removed(cx, node, version);
+                    Consensus::notify_if_removed(cx, node);
                 }
             }
             Fact::ClusterProtocol(version) => self.versions.restore(version),
@@ -242,9 +242,7 @@ impl Components {
             return;
         };
         self.startup = Startup::Loaded;
-        if self.versions.cluster() > Version::ONE {
-            cx.out.publish(Fact::ClusterProtocol(self.versions.cluster()));
-        }
+        cx.out.publish(Fact::ClusterProtocol(self.versions.cluster()));
         if let Some(record) = record {
             cx.adopt(record);
         }
@@ -286,12 +284,7 @@ impl Components {
         }
         // A first record is not news: it comes from an operator who sends it to all, or was pulled.
         if self.is_active() && !adoption.is_first {
-            self.consensus.broadcast_record(
-                cx,
-                self.swim.peers(),
-                adoption.source.is_none(),
-                self.versions.cluster(),
-            );
+            self.consensus.broadcast_record(cx, self.swim.peers(), adoption.source.is_none());
         }
         self.proposer().propose(cx);
     }
@@ -387,7 +380,7 @@ impl Components {
         if snapshot.is_some() {
             self.topology.on_peers_changed(cx.now, self.swim.peers());
         }
-        if self.topology.report(cx, self.swim.peers(), &self.shards, self.versions.allows_ring_changes()) {
+        if self.topology.report(cx, self.swim.peers(), &self.shards) {
             self.proposer().propose(cx);
             self.topology.defer_proposal(cx);
         }

@@ -13,9 +13,8 @@ use crate::swim::{PeerTable, is_up};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::{DiskRequest, Fact};
-use anser_model::ring::Record;
-use anser_model::{NodeId, RingVersion};
-use anser_proto::{Capability, Tick, Version};
+use anser_model::NodeId;
+use anser_proto::{Tick, Version};
 
 /// The interval between polls, which visit the peers in turn.
 const POLL_INTERVAL_MS: u64 = 1000;
@@ -25,10 +24,6 @@ const POLL_BURST: usize = 32;
 const NON_MEMBERS_MAX: usize = 64;
 /// The delay before a failed save of the version is retried.
 const SAVE_RETRY_MS: u64 = 60_000;
-/// The first version that answers polls.
-const POLLS_SINCE: Version = Version::TWO;
-/// The first version that understands ring records after the genesis record.
-const RING_CHANGES_SINCE: Version = Version::TWO;
 
 #[derive(Debug)]
 pub(crate) struct ProtocolVersions {
@@ -63,9 +58,17 @@ impl ProtocolVersions {
         self.cluster
     }
 
-    /// Whether every member understands ring changes, including the moves of replicas.
-    pub fn allows_ring_changes(&self) -> bool {
-        self.cluster >= RING_CHANGES_SINCE
+    /// The cluster version to report to peers. A node without a record knows nothing about the members, so
+    /// its report must not raise the version of any peer.
+    pub fn report(&self, cx: &Context) -> Version {
+        if cx.record().is_some() { self.cluster } else { Version::ONE }
+    }
+
+    /// Whether the peer's cluster may still have members before [`Version::OLDEST`]. Only release 0.3.0 works
+    /// with those. This node must not enter such a cluster, since they could not read what it writes.
+    pub fn may_have_retired_members(&self, peer: &NodeId) -> bool {
+        self.peers.get(peer) == Some(&Version::THREE)
+            && self.reported.get(peer).is_none_or(|cluster| *cluster < Version::OLDEST)
     }
 
     /// Restores a version that an earlier generation of this actor has published.
@@ -94,7 +97,7 @@ impl ProtocolVersions {
             self.poll_at = cx.now.plus_ms(POLL_INTERVAL_MS);
         }
         self.peers.insert(node, version);
-        self.can_poll(&node)
+        true
     }
 
     /// Records the cluster version that a peer has reported.
@@ -107,7 +110,7 @@ impl ProtocolVersions {
 
     /// The peers to poll together, such as those that connected before this node could gossip.
     pub fn poll_burst(&self, cx: &Context, table: &PeerTable) -> Vec<NodeId> {
-        let peers = self.peers.keys().filter(|node| table.admits(cx, node) && self.can_poll(node));
+        let peers = self.peers.keys().filter(|node| table.admits(cx, node));
         peers.copied().take(POLL_BURST).collect()
     }
 
@@ -119,10 +122,10 @@ impl ProtocolVersions {
         }
         let Some(record) = cx.record() else { return };
         let members = || record.roster.iter().map(|entry| entry.member.node);
-        let version_of = |node| self.peers.get(&node).copied().unwrap_or(Version::ONE);
+        let version_of = |node| self.peers.get(&node).copied().unwrap_or(Version::OLDEST);
         let common = members().map(|node| if node == cx.me() { own } else { version_of(node) }).min();
         let reported = members().filter_map(|node| self.reported.get(&node).copied()).max();
-        let version = common.max(reported).max(implied_version(&record)).unwrap_or(Version::ONE).min(own);
+        let version = common.max(reported).unwrap_or(Version::OLDEST).min(own);
         if version > self.cluster {
             self.is_saving = true;
             cx.out.disk(DiskRequest::UpgradeFormat(version));
@@ -150,26 +153,12 @@ impl ProtocolVersions {
         self.next_poll().filter(|at| *at <= now)?;
         self.poll_at = now.plus_ms(POLL_INTERVAL_MS);
         if self.round.is_empty() {
-            self.round = table.select(is_up).filter(|node| self.can_poll(node)).collect();
+            self.round = table.select(is_up).filter(|node| self.peers.contains_key(node)).collect();
         }
         self.round.pop()
     }
 
-    fn can_poll(&self, node: &NodeId) -> bool {
-        self.peers.get(node).is_some_and(|version| *version >= POLLS_SINCE)
-    }
-
     fn next_poll(&self) -> Option<Tick> {
-        self.peers.values().any(|version| *version >= POLLS_SINCE).then_some(self.poll_at)
+        (!self.peers.is_empty()).then_some(self.poll_at)
     }
-}
-
-/// The version that every member must have supported for this record to be decided.
-fn implied_version(record: &Record) -> Option<Version> {
-    let features = [
-        (record.ring_version > RingVersion(1), RING_CHANGES_SINCE),
-        (!record.access.is_empty(), Capability::AccessControl.since()),
-        (!record.linearizable.is_empty(), Capability::Linearizable.since()),
-    ];
-    features.into_iter().filter_map(|(is_used, since)| is_used.then_some(since)).max()
 }

@@ -40,7 +40,7 @@ impl RingSlot {
         RingSlot { genesis: Some(genesis.clone()), newest: Some(genesis), ..RingSlot::default() }
     }
 
-    /// Until the first vote, uses the format that builds of protocol version 1 read: a list of one record.
+    /// Until the first vote, uses the shorter format: a list of one record.
     pub fn encode(&self) -> Bytes {
         match &self.genesis {
             Some(genesis) if *self == RingSlot::with_genesis(genesis.clone()) => {
@@ -106,7 +106,7 @@ mod tests {
     #[test]
     fn slots_match_golden_bytes_and_round_trip() {
         let mut ring = RingSlot::with_genesis(Bytes::from_static(b"one"));
-        assert_eq!(ring.encode()[..], *b"\x02\x01\x03one", "the format that protocol version 1 reads");
+        assert_eq!(ring.encode()[..], *b"\x02\x01\x03one");
         assert_eq!(RingSlot::decode(&ring.encode()), Ok(ring.clone()));
         let ballot = Ballot { number: 9, proposer: NodeId([7; 16]), draw: 300 };
         ring.promised = Some(ballot);

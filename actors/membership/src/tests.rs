@@ -10,6 +10,7 @@ mod large_clusters;
 mod linearizable;
 mod protocol_version;
 mod ring_changes;
+mod roll_call;
 mod senders;
 mod single_node;
 mod steps;

@@ -75,18 +75,11 @@ impl Topology {
         self.drained.insert(node, version);
     }
 
-    /// Reports this node's progress to the driver, if it has changed or is due again. Moves are reported only
-    /// if `moves_allowed`: in a cluster at protocol version 1, the new replicas would mint in the old way.
+    /// Reports this node's progress to the driver, if it has changed or is due again.
     ///
     /// Returns true if this node is the driver and may propose now. The caller then runs the proposer, and
     /// calls [`Self::defer_proposal`].
-    pub fn report(
-        &mut self,
-        cx: &mut Context,
-        peers: &PeerTable,
-        shards: &LocalShards,
-        moves_allowed: bool,
-    ) -> bool {
+    pub fn report(&mut self, cx: &mut Context, peers: &PeerTable, shards: &LocalShards) -> bool {
         let Some(record) = cx.record().filter(|record| self.is_changing(cx, peers, record)) else {
             let downtime = core::mem::take(&mut self.downtime);
             *self = Topology { downtime, states: self.states, ..Topology::default() };
@@ -98,7 +91,7 @@ impl Topology {
             return false;
         };
         let is_driver = driver == cx.me();
-        let report = (shards.move_report(&record, moves_allowed), driver);
+        let report = (shards.move_report(&record), driver);
         if self.report_at.is_none_or(|at| at <= cx.now) || self.last_report.as_ref() != Some(&report) {
             let MoveReport { version, complete, failed } = report.0.clone();
             self.last_report = Some(report);

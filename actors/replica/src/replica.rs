@@ -186,7 +186,7 @@ impl Replica {
             }
             Fact::DiskSpaceChanged(room) if !shard.log.is_closed() => shard.disk_space.set(now, room),
             Fact::DirectoryChecked(trust) => recovery.on_directory_checked(shard, trust, out),
-            Fact::ClusterProtocol(version) => shard.set_cluster_version(version, out),
+            Fact::ClusterProtocol(version) => shard.set_cluster_version(version),
             Fact::LossAccepted(accepted) => transfers.on_loss_accepted(shard, now, &accepted),
             Fact::BacklogArriving(is_arriving) => transfers.on_backlog_arriving(now, is_arriving),
             Fact::PeersChanged(peers) => transfers.on_peers(shard, now, &peers, out),
@@ -240,6 +240,19 @@ impl Replica {
             }
         }
     }
+
+    /// The timers of a serving shard, each with its reason.
+    pub(crate) fn timers(&self) -> [(Option<Tick>, &'static str); 6] {
+        let shard = &self.shard;
+        [
+            (self.transfers.wakes_at(shard), "transfer"),
+            (self.roots.due_at(shard), "roots"),
+            (self.requests.hints.report_due_at(shard), "hints"),
+            (self.requests.listings.due_at(), "scan"),
+            (self.gc.wakes_at(shard), "tombstone gc"),
+            (shard.frees_space_at(), "disk space"),
+        ]
+    }
 }
 
 impl Machine for Replica {
@@ -263,15 +276,7 @@ impl Machine for Replica {
         if !shard.is_serving() {
             return (shard.phase == Phase::New).then_some((Tick(0), "recover"));
         }
-        let timers = [
-            (self.transfers.wakes_at(shard), "transfer"),
-            (self.roots.due_at(shard), "roots"),
-            (self.requests.hints.report_due_at(shard), "hints"),
-            (self.requests.listings.due_at(), "scan"),
-            (self.gc.wakes_at(shard), "tombstone gc"),
-            (shard.frees_space_at(), "disk space"),
-        ];
-        timers.into_iter().filter_map(|(at, reason)| Some((at?, reason))).min()
+        self.timers().into_iter().filter_map(|(at, reason)| Some((at?, reason))).min()
     }
 
     fn handle_timeout(&mut self, now: Now, out: &mut Outbox) {

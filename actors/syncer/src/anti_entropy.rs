@@ -30,7 +30,7 @@ use anser_model::{KeyspaceId, KeyspaceName, NodeId, PartitionId};
 use anser_proto::client::{Failure, Outcome, RepairReply};
 use anser_proto::gossip::PeerState;
 use anser_proto::sync::{SyncReply, SyncRequest, TreeName};
-use anser_proto::{Body, Capability, Refusal, Tick, Version};
+use anser_proto::{Body, Refusal, Tick};
 use peer::Peer;
 use wan::Wan;
 
@@ -132,10 +132,6 @@ impl AntiEntropy {
                 peer.set_remote(TreeId { partition: PartitionId(start), keyspace: KeyspaceId(0) });
             }
         }
-    }
-
-    pub fn on_cluster_protocol(&mut self, version: Version) {
-        self.wan.sends_notices = version.supports(Capability::WanTransfers);
     }
 
     /// Replicated writes from another data centre started or stopped to arrive late at this node.

@@ -11,9 +11,9 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use anser_machine::{DirectoryTrust, Event, Fact, Peers, ReplicaSummary, SpaceLevel};
 use anser_model::{NodeId, PartitionId};
+use anser_proto::Tick;
 use anser_proto::gossip::PeerState;
 use anser_proto::sync::{Condition, LISTED_PARTITIONS_MAX, SyncReply};
-use anser_proto::{Capability, Tick};
 
 /// Shorter problems, such as those of a normal start, are not reported.
 const FIRST_REPORT_MS: u64 = 1_000;
@@ -25,8 +25,6 @@ const LIFETIME_INTERVALS: u64 = 3;
 
 #[derive(Debug, Default)]
 pub(crate) struct Conditions {
-    /// Whether every member understands the notice.
-    sends_notices: bool,
     peers: Arc<Peers>,
     is_disk_full: bool,
     is_directory_stale: bool,
@@ -51,9 +49,6 @@ impl Conditions {
             // Replaces the reports that were published before a restart of the actor.
             Event::Fact(Fact::RingAdopted(_)) if cx.local.record.is_none() => return self.publish(cx),
             Event::Fact(Fact::PeersChanged(peers)) => return self.peers = Arc::clone(peers),
-            Event::Fact(Fact::ClusterProtocol(version)) => {
-                self.sends_notices = version.supports(Capability::Conditions)
-            }
             Event::Fact(Fact::DiskSpaceChanged(space)) => {
                 self.is_disk_full = space.level != SpaceLevel::Enough
             }
@@ -108,7 +103,7 @@ impl Conditions {
     fn report(&mut self, cx: &mut Context) {
         let own = self.own();
         let has_problems = own != Condition::default();
-        if self.sends_notices && (has_problems || self.has_reported_problems) {
+        if has_problems || self.has_reported_problems {
             for (node, peer) in self.peers.iter() {
                 if peer.state != PeerState::Dead && cx.is_member(node) && cx.is_member(&cx.local.id) {
                     cx.notify(*node, SyncReply::Condition(Box::new(own.clone())));

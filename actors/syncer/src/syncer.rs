@@ -6,9 +6,9 @@ use crate::context::{Context, LocalNode, Sender};
 use crate::tombstone_gc::{GcSchedule, TombstoneGc};
 use anser_machine::{Event, Fact, Machine, Now, Outbox};
 use anser_model::{Hlc, NodeId};
-use anser_proto::client::{ClientReply, ClientRequest, Failure, Outcome};
+use anser_proto::client::{ClientReply, ClientRequest};
 use anser_proto::sync::{SyncReply, SyncRequest};
-use anser_proto::{Body, Envelope, OpId, Tick, Version};
+use anser_proto::{Body, Envelope, OpId, Tick};
 
 /// The settings of a [`Syncer`].
 #[derive(Clone, Copy, Debug)]
@@ -28,8 +28,6 @@ pub struct Syncer {
     anti_entropy: AntiEntropy,
     gc: TombstoneGc,
     conditions: Conditions,
-    /// Whether every member supports anti-entropy and tombstone GC.
-    is_supported: bool,
 }
 
 impl Syncer {
@@ -40,12 +38,11 @@ impl Syncer {
             anti_entropy: AntiEntropy::default(),
             gc: TombstoneGc::new(config.shards.max(1), config.gc_schedule),
             conditions: Conditions::default(),
-            is_supported: false,
         }
     }
 
     fn is_ready(&self) -> bool {
-        self.is_supported && self.local.record.is_some() && self.anti_entropy.has_roots()
+        self.local.record.is_some() && self.anti_entropy.has_roots()
     }
 
     fn on_message(&mut self, now: Now, envelope: Envelope, out: &mut Outbox) {
@@ -73,15 +70,8 @@ impl Syncer {
             }
             Body::Sync(SyncRequest::CompareRoots { roots }) => self.anti_entropy.on_compare(cx, from, roots),
             Body::Client(ClientRequest::Repair { begin, keyspace }) => {
-                let outcome = match self.is_supported {
-                    true => self.anti_entropy.on_repair_request(
-                        cx,
-                        begin,
-                        keyspace,
-                        self.conditions.is_disk_full(),
-                    ),
-                    false => Outcome::Failed(Failure::NotReady),
-                };
+                let is_disk_full = self.conditions.is_disk_full();
+                let outcome = self.anti_entropy.on_repair_request(cx, begin, keyspace, is_disk_full);
                 let clock = Hlc::from_ms(now.wall_ms);
                 cx.respond(from, Body::ClientReply(ClientReply { clock, outcome }));
             }
@@ -121,11 +111,6 @@ impl Machine for Syncer {
             }
             Event::Fact(Fact::ReplicasChanged { shard, copies }) => {
                 self.gc.on_shard(cx, shard, copies.is_unfenced);
-            }
-            Event::Fact(Fact::PeerProtocol { node, version }) => self.gc.on_handshake(cx, node, version),
-            Event::Fact(Fact::ClusterProtocol(version)) => {
-                self.is_supported = version >= Version::TWO;
-                self.anti_entropy.on_cluster_protocol(version);
             }
             Event::Fact(Fact::BacklogArriving(is_arriving)) => {
                 self.anti_entropy.on_backlog_arriving(now.tick, is_arriving);

@@ -16,7 +16,7 @@ use anser_model::{ClusterId, DirectoryId, KeyspaceId, Member, NodeId, PartitionI
 use anser_proto::client::{ClientReply, ClientRequest, Outcome, RepairReply};
 use anser_proto::gossip::PeerState;
 use anser_proto::sync::{SyncReply, SyncRequest};
-use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
+use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -96,8 +96,7 @@ fn comparing_in(ring: Arc<Record>, of: &[(u16, u64)]) -> (Syncer, Envelope) {
     let mut syncer = Syncer::new(SyncerConfig { me: ME, shards: 1, gc_schedule: None }, 3);
     assert!(step(&mut syncer, 0, Some(Event::Fact(Fact::RingAdopted(ring)))).is_empty());
     assert!(step(&mut syncer, 0, Some(peers(PeerState::Alive))).is_empty());
-    assert!(step(&mut syncer, 0, Some(roots(of))).is_empty(), "not before all members support anti-entropy");
-    let sent = step(&mut syncer, 0, Some(Event::Fact(Fact::ClusterProtocol(Version::TWO))));
+    let sent = step(&mut syncer, 0, Some(roots(of)));
     let [request] = <[Envelope; 1]>::try_from(sent).unwrap();
     (syncer, request)
 }
@@ -242,7 +241,6 @@ fn manual_repair_ends_when_a_peer_shares_no_tree() {
     let mut syncer = Syncer::new(SyncerConfig { me: ME, shards: 1, gc_schedule: None }, 3);
     step(&mut syncer, 0, Some(Event::Fact(Fact::RingAdopted(ring()))));
     step(&mut syncer, 0, Some(peers(PeerState::Alive)));
-    step(&mut syncer, 0, Some(Event::Fact(Fact::ClusterProtocol(Version::TWO))));
     assert_eq!(repair(&mut syncer, 10, true, None).1.left, [OTHER]);
     assert_eq!(repair(&mut syncer, 2000, false, None).1.left, [OTHER], "no shard has reported its roots yet");
     step(&mut syncer, 2000, Some(roots(&[])));

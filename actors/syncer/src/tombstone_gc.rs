@@ -22,7 +22,7 @@ use anser_machine::{Fact, Peers};
 use anser_model::{GcGeneration, Hlc, NodeId};
 use anser_proto::gossip::PeerState;
 use anser_proto::sync::{SyncReply, SyncRequest};
-use anser_proto::{Body, Refusal, Tick, Version};
+use anser_proto::{Body, Refusal, Tick};
 use collector::{Collector, LOST_DIRECTORY_JUMP, Requests, Target};
 use fencing::FenceRequests;
 
@@ -60,8 +60,6 @@ pub(crate) struct TombstoneGc {
     /// Keyed by sequence number.
     pending: BTreeMap<u64, PendingRequest>,
     peers: Arc<Peers>,
-    /// The protocol version of each peer's last handshake.
-    versions: BTreeMap<NodeId, Version>,
     /// For each shard, the earliest time at which one of its keys was deleted or expires.
     dead_from_ms: BTreeMap<u32, Option<u64>>,
     /// Shards that have lost their fence.
@@ -88,11 +86,6 @@ impl TombstoneGc {
             true => self.unfenced.insert(shard),
             false => self.unfenced.remove(&shard),
         };
-        self.restore_fence(cx);
-    }
-
-    pub fn on_handshake(&mut self, cx: &mut Context, node: NodeId, version: Version) {
-        self.versions.insert(node, version);
         self.restore_fence(cx);
     }
 
@@ -174,15 +167,11 @@ impl TombstoneGc {
         }
         self.fence_query_at = cx.now.plus_ms(FENCE_QUERY_MS);
         let others = other_members(cx);
-        if others.iter().any(|node| self.versions.get(node) == Some(&Version::ONE)) {
-            // A cluster with a member at protocol version 1 has never collected tombstones.
-            return self.set_fence(cx, GcGeneration(0), Hlc(0));
-        }
         if others.is_empty() {
             return self.set_fence(cx, GcGeneration(LOST_DIRECTORY_JUMP), Hlc(0));
         }
         for node in others {
-            if self.is_alive(&node) && self.versions.get(&node) >= Some(&Version::TWO) {
+            if self.is_alive(&node) {
                 // The lowest fence changes nothing, and its reply contains the member's own.
                 let request = SyncRequest::Fence { gc_generation: GcGeneration(0), floor: Hlc(0) };
                 self.send(cx, Target::Member(node), request, Purpose::QueryFence);

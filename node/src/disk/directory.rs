@@ -81,11 +81,6 @@ pub(super) fn open(dir: &Path, config: &DiskConfig) -> Result<Directory, OpenErr
             if !has_store(&store).map_err(io)? {
                 return Err(damaged("the store is missing"));
             }
-            if identity.to_text() != text {
-                // Rewrite the identity in the newest format of its protocol version. No older release opens
-                // either format.
-                identity.replace_in(dir).map_err(io)?;
-            }
             (identity, false)
         }
         Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -129,7 +124,7 @@ fn begin_creation(dir: &Path, config: &DiskConfig) -> io::Result<Identity> {
         directory,
         node: config.node,
         shards: config.shards.max(1),
-        required_version: Version::ONE,
+        required_version: Version::OLDEST,
     };
     identity.write_to(&dir.join(IDENTITY_NEW))?;
     sync_dir(dir)?;

@@ -11,6 +11,7 @@
 //! Each layer of modules uses only the layers below it:
 //!
 //! - `handle` accepts requests, `threads` execute them, and `inspect` checks a closed directory.
+//!   `retired` reads and converts a directory of formats 6 to 8.
 //! - `store` is the state shared by the threads.
 //! - `port` holds the job queues and the reply sink; `directory` and `witness` manage the files next to the
 //!   store; `background` yields the CPU.
@@ -39,6 +40,7 @@ mod jobs;
 mod port;
 mod probes;
 mod queue;
+mod retired;
 mod retry;
 mod segment_files;
 mod sled_trees;
@@ -56,6 +58,7 @@ pub use config::{CommitLog, DiskConfig};
 pub use directory::{FORMAT, OpenError, quarantine, quarantined_directories};
 pub use handle::DiskHandle;
 pub use port::FeedbackSink;
+pub use retired::RetiredDirectory;
 pub use space::{Space, try_to_write};
 
 use anser_model::DirectoryId;

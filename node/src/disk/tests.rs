@@ -102,7 +102,7 @@ fn open(dir: &Path) -> Node {
     open_with(dir, &config()).unwrap()
 }
 
-/// Opens a directory and raises it to the newest format, in which `commit_log` takes effect.
+/// Opens a directory and raises it to the newest format.
 fn open_with_log(dir: &Path, commit_log: CommitLog) -> Node {
     let node = open_with(dir, &config_for(commit_log)).unwrap();
     assert_eq!(formats::upgrade_format(&node, Version::NEWEST), Version::NEWEST);

@@ -11,6 +11,7 @@ mod probe;
 pub use hosts::{AllowedHosts, HostPattern};
 pub use probe::{get, get_within, status_of};
 
+use anyhow::Context;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -18,6 +19,7 @@ use axum::routing::get as on_get;
 use axum::{Json, Router};
 use metrics_exporter_prometheus::PrometheusHandle;
 use serde_json::{Value, json};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 
@@ -54,6 +56,26 @@ pub trait View: Send + Sync + 'static {
 struct Pages {
     view: Arc<dyn View>,
     metrics: PrometheusHandle,
+}
+
+/// Opens the HTTP port.
+pub(crate) async fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {
+    let bound = TcpListener::bind(address).await;
+    bound.with_context(|| format!("cannot listen on {address}/tcp (HTTP); is the port in use?"))
+}
+
+/// Serves only the probes, for a live node whose actors cannot start yet, until the task is aborted.
+pub(crate) async fn serve_probes(
+    listener: TcpListener,
+    reason: impl Fn() -> String + Clone + Send + Sync + 'static,
+) {
+    let live = async || Json(json!({ "ok": true }));
+    let ready = move || {
+        let page = json!({ "ok": false, "serves": false, "reason": reason(), "notes": {} });
+        std::future::ready(unavailable(page))
+    };
+    let probes = Router::new().route("/live", on_get(live)).route("/ready", on_get(ready));
+    connections::accept(listener, probes).await;
 }
 
 /// Serves the endpoints until the task is aborted.

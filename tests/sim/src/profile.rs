@@ -4,7 +4,6 @@ mod mixes;
 
 use crate::Options;
 use crate::faults::Kind;
-use anser_proto::Version;
 
 /// A cluster size, a workload and a mix of faults.
 #[derive(Clone, Debug)]
@@ -120,15 +119,6 @@ impl Profile {
     #[must_use]
     pub fn lasting_ms(self, faults_ms: u64) -> Profile {
         Profile { faults_ms, ..self }
-    }
-
-    /// The protocol versions of the releases from which this profile's cluster can be upgraded.
-    pub(crate) fn released_protocols(&self) -> &'static [Version] {
-        if self.has_registers || self.has_types {
-            &[Version::THREE]
-        } else {
-            &[Version::ONE, Version::TWO, Version::THREE]
-        }
     }
 
     /// Whether requests must succeed during the faults.

@@ -118,7 +118,7 @@ impl Client {
     /// # Errors
     /// [`RingError::Unreachable`] or [`RingError::NotAllowed`].
     pub async fn members_without_access_backup(&self) -> Result<Vec<NodeId>, RingError> {
-        confirmed_old_members(&self.shared, Capability::AccessBackup).await
+        confirmed_old_members(&self.shared, Capability::AccessBackup.since()).await
     }
 }
 
@@ -192,11 +192,6 @@ async fn describe(shared: &Shared, peer: &Arc<Peer>) -> Result<Option<AccessDesc
     match peer.version(&shared.endpoint).await {
         None if peer.has_refused_certificate() => Err(RingError::NotAllowed),
         None => Ok(None),
-        Some(version) if !version.supports(Capability::AccessControl) => Ok(Some(AccessDescription {
-            ring_version: RingVersion(0),
-            list: AccessList::default(),
-            members: known_members(shared),
-        })),
         Some(_) => {
             let request = Body::Admin(AdminRequest::DescribeAccess);
             match peer.call(&shared.endpoint, Role::Membership, request, CONFIRM_WITHIN).await {

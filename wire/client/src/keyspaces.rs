@@ -14,9 +14,9 @@ pub use anser_model::ring::{
     Replicas,
 };
 use anser_model::ring::{Change, Record, ReplicationChange};
+use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::retry::Attempt;
-use anser_proto::{Capability, Role};
 use std::time::Duration;
 
 /// The timeout of a request to one node.
@@ -31,10 +31,6 @@ impl Client {
     pub async fn keyspaces(&self) -> Result<Vec<Keyspace>, RingError> {
         let mut last = RingError::Unreachable;
         for peer in order(&self.shared) {
-            if peer.is_first_release(&self.shared.endpoint).await {
-                // While a member runs release 0.1.0, `default` is the only keyspace.
-                return Ok(self.shared.view().record.keyspaces.clone());
-            }
             match self
                 .shared
                 .send(&peer, Role::Membership, ClientRequest::DescribeKeyspaces, REQUEST_TIMEOUT)
@@ -48,15 +44,15 @@ impl Client {
         Err(last)
     }
 
-    /// Like [`Client::keyspaces`], but also returns the modes. It asks every reachable member of release
-    /// 0.3.0 or later, and uses the newest ring version. A node that has missed a change thus cannot hide a
-    /// keyspace. It takes some seconds if a member is down.
+    /// Like [`Client::keyspaces`], but also returns the modes. It asks every reachable member, and uses the
+    /// newest ring version. A node that has missed a change thus cannot hide a keyspace. It takes some
+    /// seconds if a member is down.
     ///
     /// # Errors
     /// The same as for [`Client::keyspaces`].
     pub async fn newest_keyspaces(&self) -> Result<Vec<(Keyspace, Mode)>, RingError> {
         let request = ClientRequest::DescribeRecord;
-        let replies = ask_members(&self.shared, Capability::Scan, Role::Membership, &request).await;
+        let replies = ask_members(&self.shared, Role::Membership, &request).await;
         let records = replies.into_iter().filter_map(|(name, reply)| match reply {
             Some(Outcome::Record(bytes)) => Some((name, Record::decode(&bytes).ok()?)),
             _ => None,

@@ -144,10 +144,6 @@ impl Client {
     pub async fn ring(&self) -> Result<Ring, RingError> {
         let mut last = RingError::Unreachable;
         for peer in order(&self.shared) {
-            if peer.is_first_release(&self.shared.endpoint).await {
-                // While a member runs release 0.1.0, the ring record never changes.
-                return Ok(Ring { record: self.shared.view().record.clone() });
-            }
             match self
                 .shared
                 .send(&peer, Role::Membership, ClientRequest::DescribeRecord, REQUEST_TIMEOUT)

@@ -105,8 +105,8 @@ pub enum Supersedes {
         #[serde(skip)]
         clocks: TokenClocks,
     },
-    /// The older versions that the minting replica holds at that moment. Used for superseding blind writes
-    /// while any member runs protocol 1. (A protocol 1 node also supersedes newer versions.)
+    /// The older versions that the minting replica holds at that moment. Only release 0.3.0 and earlier
+    /// request it, for blind writes at cluster protocol 1.
     Present,
     /// No version: the write becomes a sibling.
     Nothing,

@@ -14,7 +14,7 @@
 //!
 //! Version 2 adds two timestamps. A write with the token must be newer than `newest`, or a blind write that
 //! it has seen would supersede it. `watermark` supersedes all older versions, although the token does not
-//! list them. Protocol 1 nodes read and write version 1. Version 3 is a [`RevisionToken`].
+//! list them. Release 0.1.0 issued version 1. Version 3 is a [`RevisionToken`].
 //!
 //! No token covers cells. A read of a counter or a collection returns version 4, which is read-only, so that
 //! no client writes the rendered value back as a string.
@@ -99,11 +99,6 @@ impl Token {
             clocks: Some(TokenClocks { newest: state.newest(), watermark: state.swept() }),
             is_read_only: false,
         }
-    }
-
-    /// Downgrades the token to version 1, which every release can read.
-    pub fn into_version_1(self) -> Token {
-        Token { clocks: None, ..self }
     }
 
     /// The token for the writer of `rid`, given the state after its write.
@@ -361,7 +356,7 @@ mod tests {
 
     #[test]
     fn token_matches_golden_text_and_opens_with_an_older_mac_key() {
-        for (token, golden) in [(token().into_version_1(), GOLDEN), (token(), GOLDEN_NEWEST)] {
+        for (token, golden) in [(Token { clocks: None, ..token() }, GOLDEN), (token(), GOLDEN_NEWEST)] {
             let text = token.seal(&SECRET, KEYSPACE, &key("k"));
             assert_eq!(text, golden);
             assert_eq!(Token::open(&text, &[[1; 32], SECRET], KEYSPACE, &key("k")), Ok(token));

@@ -25,17 +25,17 @@ pub enum AdminRequest {
         /// The addresses of the members.
         addresses: Vec<(NodeId, SocketAddr)>,
     },
-    /// Proposes a ring change to the voters. Reply: `Changed` or `NotChanged`. Since protocol 2.
+    /// Proposes a ring change to the voters. Reply: `Changed` or `NotChanged`.
     ChangeRing {
         /// The change's ID, which is the same in all retries.
         id: ChangeId,
         /// The requested change.
         change: Change,
     },
-    /// Asks which of the node's replicas are lost. Reply: [`AdminReply::Replicas`]. Since protocol 2.
+    /// Asks which of the node's replicas are lost. Reply: [`AdminReply::Replicas`].
     DescribeReplicas,
     /// Accepts data loss where too many replicas of a partition were lost together, so that their rebuilds
-    /// wait for each other. The node rebuilds from the listed sources alone. Since protocol 2.
+    /// wait for each other. The node rebuilds from the listed sources alone.
     AcceptLoss {
         /// For each partition, the nodes with a complete replica. If there are none, the receiver's own
         /// replica counts as complete.
@@ -43,35 +43,33 @@ pub enum AdminRequest {
         /// The trees that have no replica left. They continue empty.
         gone: Vec<TreeName>,
     },
-    /// Asks for the size of the keys and values in the node's SSTables. Since protocol 2.
+    /// Asks for the size of the keys and values in the node's SSTables.
     DescribeStored,
-    /// Gives a node that was added to a cluster the addresses of the other members. Since protocol 2.
+    /// Gives a node that was added to a cluster the addresses of the other members.
     Introduce {
         /// The addresses of the members.
         addresses: Vec<(NodeId, SocketAddr)>,
     },
-    /// Asks for the access list that the node enforces. Needs [`Capability::AccessControl`].
+    /// Asks for the access list that the node enforces.
     DescribeAccess,
 }
 
 /// The protocol version that every member must run before a change is made.
 pub fn required_version(change: &Change) -> Version {
     match change {
+        Change::Access(change) => match change.action {
+            AccessAction::Revoke | AccessAction::Grant(..) | AccessAction::Reset => Version::OLDEST,
+            AccessAction::Restore(_) => Capability::AccessBackup.since(),
+        },
         Change::CreateKeyspace { .. }
         | Change::AlterKeyspace { .. }
         | Change::DropKeyspace { .. }
         | Change::RestoreVotes { .. }
         | Change::Rejoin { .. }
         | Change::Members(_)
-        | Change::ForceRemove { .. } => Version::TWO,
-        Change::Access(change) => match change.action {
-            AccessAction::Revoke | AccessAction::Grant(..) | AccessAction::Reset => {
-                Capability::AccessControl.since()
-            }
-            AccessAction::Restore(_) => Capability::AccessBackup.since(),
-        },
-        Change::Replication(_) => Capability::ReplicationChanges.since(),
-        Change::CreateLinearizable { .. } => Version::THREE,
+        | Change::ForceRemove { .. }
+        | Change::Replication(_)
+        | Change::CreateLinearizable { .. } => Version::OLDEST,
     }
 }
 

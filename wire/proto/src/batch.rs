@@ -1,8 +1,8 @@
 //! Compressed batches: several frames in one, for links between data centres.
 //!
 //! A batch is `length: u32` as in any [frame](crate::frame), [`BATCH_VERSION`], the size of the uncompressed
-//! frames as a little-endian `u32`, then those frames as one LZ4 block. Batches do not nest. Only nodes with
-//! [`Capability::Batches`](crate::Capability::Batches) exchange them.
+//! frames as a little-endian `u32`, then those frames as one LZ4 block. Batches do not nest. Only nodes
+//! exchange them.
 //!
 //! Invariant: unpacking allocates no more than the caller's limit, and no more than LZ4 can encode in the
 //! bytes received.

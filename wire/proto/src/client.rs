@@ -27,33 +27,30 @@ pub enum ClientRequest {
     DescribeRing,
     /// Asks for this node's view of the cluster. Sent to membership.
     DescribeCluster,
-    /// Asks for protocol version differences and clock skew among the members. Sent to membership. Since
-    /// protocol 2. Only members before protocol 3 count as old, since 0.3.0 clients refuse to scan while any
-    /// member does.
+    /// Asks for protocol version differences and clock skew among the members. Sent to membership. Only
+    /// members before protocol 3 count as old, since 0.3.0 clients refuse to scan while any member does.
     DescribeDifferences,
-    /// Starts an anti-entropy repair of the node's replicas, or polls its progress. Sent to the syncer. Since
-    /// protocol 2.
+    /// Starts an anti-entropy repair of the node's replicas, or polls its progress. Sent to the syncer.
     Repair {
         /// Whether to start comparing all replicas again. If `false`, the node only reports its progress.
         begin: bool,
         /// The keyspace to repair; `None` for all.
         keyspace: Option<KeyspaceName>,
     },
-    /// Asks for the keyspaces and their properties. Sent to membership. Since protocol 2.
+    /// Asks for the keyspaces and their properties. Sent to membership.
     DescribeKeyspaces,
-    /// Asks for the ring record, including the moves in flight. Sent to membership. Since protocol 2.
+    /// Asks for the ring record, including the moves in flight. Sent to membership.
     DescribeRecord,
     /// Asks for the node's replication lag and traffic towards each other data centre. Addressed to
-    /// membership, and answered by the node's monitoring. Needs [`crate::Capability::WanStatus`].
+    /// membership, and answered by the node's monitoring.
     DescribeWanLinks,
-    /// Reads a page of keys. Sent to a coordinator. Since protocol 3.
+    /// Reads a page of keys. Sent to a coordinator.
     Scan(Box<ScanRequest>),
-    /// Asks for the node's hints that no live replica has fetched. Sent to the hint store. Needs
-    /// [`crate::Capability::HintStatus`].
+    /// Asks for the node's hints that no live replica has fetched. Sent to the hint store.
     DescribeHints,
-    /// Executes commands on a key. Sent to a coordinator. Needs [`crate::Capability::Linearizable`].
+    /// Executes commands on a key. Sent to a coordinator.
     Execute(Box<ExecuteRequest>),
-    /// Asks for the linearizable keyspaces. Sent to membership. Needs [`crate::Capability::Linearizable`].
+    /// Asks for the linearizable keyspaces. Sent to membership.
     DescribeModes,
     /// Like [`ClientRequest::DescribeDifferences`], but members before this version count as old. Needs
     /// [`crate::Capability::VersionDifferences`].

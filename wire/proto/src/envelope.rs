@@ -78,13 +78,13 @@ pub enum Body {
     AdminReply(admin::AdminReply),
     /// The reply to any request that was not executed.
     Refused(Refusal),
-    /// A request for anti-entropy, hinted handoff or tombstone GC. Since protocol 2.
+    /// A request for anti-entropy, hinted handoff or tombstone GC.
     Sync(sync::SyncRequest),
     /// The reply to a `Sync` request, or a progress notice for a page.
     Synced(sync::SyncReply),
-    /// A write for the replicas of the receiver's data centre. Since protocol 3.
+    /// A write for the replicas of the receiver's data centre.
     Relay(Box<relay::Relay>),
-    /// Commands for the receiver to propose itself. Reply: `ForwardPutReply`. Since protocol 3.
+    /// Commands for the receiver to propose itself. Reply: `ForwardPutReply`.
     ForwardExecute(Box<register::ExecuteRequest>),
 }
 
@@ -122,7 +122,7 @@ pub enum Refusal {
     /// client clock explains. No effect. Sent only within a node.
     ClockBehind(Hlc),
     /// The replica has lost its data and awaits a rebuild. No effect. Sent instead of `NotServing` only where
-    /// a linearizable keyspace depends on the difference. Since protocol 3.
+    /// a linearizable keyspace depends on the difference.
     Lost,
 }
 

@@ -7,7 +7,6 @@
 use crate::address::{Address, Role};
 use crate::envelope::{Body, Envelope, Tick};
 use crate::op_id::OpId;
-use crate::version::{Capability, Version};
 use anser_model::state::SIBLING_BYTES_MAX;
 use anser_model::{NodeId, RingVersion};
 use bytes::{BufMut, BytesMut};
@@ -21,7 +20,7 @@ pub const LENGTH_BYTES: usize = 4;
 pub const LANE_FRAME_BYTES_MAX: usize = 32 * 1024;
 /// Largest frame that every protocol version accepts, and the largest that a client may send.
 pub const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Largest frame that a node sends with [`Capability::LargeStates`]: the merged siblings of 32 nodes that
+/// Largest frame that a node sends: the merged siblings of 32 nodes that
 /// each filled a key to [`SIBLING_BYTES_MAX`] in isolation. A state is not sent as several smaller states,
 /// since the context of each would supersede the siblings left out of it.
 pub const MERGED_FRAME_BYTES_MAX: usize = 32 * FRAME_BYTES_MAX;
@@ -60,24 +59,19 @@ struct WireEnvelope<B> {
     body: B,
 }
 
-/// The largest frame that a node may send on a connection of this protocol version.
-pub fn bytes_max(version: Version) -> usize {
-    if version.supports(Capability::LargeStates) { MERGED_FRAME_BYTES_MAX } else { FRAME_BYTES_MAX }
-}
-
 /// Appends an envelope's frame, including the length prefix, to `out`. On error, `out` is unchanged.
 pub fn encode(envelope: &Envelope, now: Tick, out: &mut BytesMut) -> Result<(), FrameError> {
     append(envelope, now, FRAME_BYTES_MAX, out)
 }
 
-/// Like [`encode`], with a connection's [`bytes_max`] as the limit instead of [`FRAME_BYTES_MAX`].
+/// Like [`encode`], with `bytes_max` as the limit instead of [`FRAME_BYTES_MAX`].
 pub fn encode_within(
     envelope: &Envelope,
     now: Tick,
     bytes_max: usize,
     out: &mut BytesMut,
 ) -> Result<(), FrameError> {
-    // Refused before it is copied: an older peer may request an oversized state repeatedly.
+    // Refused before it is copied: an old client may request an oversized state repeatedly.
     let payload_bytes = envelope.body.payload_bytes();
     if payload_bytes > bytes_max {
         return Err(FrameError::TooLong(payload_bytes));

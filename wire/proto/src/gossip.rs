@@ -62,12 +62,12 @@ pub enum Gossip {
         /// The sender's newest ring version; 0 if it has no record.
         have: RingVersion,
     },
-    /// Delivers ring records. Since protocol 2, only the newest is sent.
+    /// Delivers ring records. Only the newest is sent.
     PushRing {
         /// The encoded records, in ascending order.
         records: Vec<Bytes>,
     },
-    /// Requests the receiver's wall clock and the cluster protocol version. Since protocol 2.
+    /// Requests the receiver's wall clock and the cluster protocol version.
     QueryClock,
     /// The reply to `QueryClock`.
     QueryClockReply {
@@ -76,8 +76,7 @@ pub enum Gossip {
         /// The cluster protocol version: the sender knows that every member supports it. It never decreases.
         cluster: Version,
     },
-    /// Paxos phase 1a: asks a voter to reject lower ballots for a ring version. This and all following
-    /// variants need protocol 2.
+    /// Paxos phase 1a: asks a voter to reject lower ballots for a ring version.
     Prepare {
         /// The ring version to decide.
         ring_version: RingVersion,
@@ -126,14 +125,12 @@ pub enum Gossip {
     },
     /// Informs the receiver that it was permanently removed from the cluster.
     Removed,
-    /// Like `Removed`, from a member that the receiver may not know. Needs
-    /// [`crate::Capability::RemovalProof`].
+    /// Like `Removed`, from a member that the receiver may not know.
     RemovedWithProof {
         /// See `Record::removal_proof`.
         proof: [u8; 32],
     },
-    /// Like `PushRing`, for a receiver that is expected to have an earlier record. Needs
-    /// [`crate::Capability::RingDeltas`].
+    /// Like `PushRing`, for a receiver that is expected to have an earlier record.
     PushRingDelta {
         /// The version of the earlier record. A receiver with another one pulls the complete record.
         base: RingVersion,

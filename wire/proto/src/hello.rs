@@ -59,6 +59,6 @@ pub enum Purpose {
     Bulk,
     /// The requests of a client or an operator.
     Session,
-    /// Asynchronous replication to another data centre, on the bulk endpoint. Since protocol 3.
+    /// Asynchronous replication to another data centre, on the bulk endpoint.
     Backlog,
 }

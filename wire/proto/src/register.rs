@@ -1,7 +1,5 @@
 //! The messages of linearizable keyspaces: a client's commands, and the phases of consensus on a register.
 //!
-//! Every message here needs [`Capability::Linearizable`](crate::Capability::Linearizable).
-//!
 //! Invariant: an [`ExecuteRequest`] without `retry` is delivered at most once, unlike other messages. QUIC
 //! streams guarantee this without 0-RTT, and every resend is marked as a retry.
 

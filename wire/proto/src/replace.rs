@@ -1,5 +1,4 @@
-//! The form of a put that replaces a key's whole value, whatever the keyspace's `blind` and `ttl` are. Needs
-//! [`Capability::Replace`](crate::Capability::Replace).
+//! The form of a put that replaces a key's whole value, whatever the keyspace's `blind` and `ttl` are.
 //!
 //! It is an ordinary [`PutRequest`](crate::client::PutRequest) with reserved field values, and not a new
 //! variant of [`ContextArg`], since the SDK has released that type as exhaustive. An older node refuses the

@@ -60,8 +60,7 @@ pub enum ReplicaRequest {
         /// The last key of the previous page; `None` for the first page.
         after: Option<PageKey>,
     },
-    /// Reads the hashes of the children of some Merkle tree nodes. Reply: `Nodes`. This and all following
-    /// variants need protocol 2.
+    /// Reads the hashes of the children of some Merkle tree nodes. Reply: `Nodes`.
     ReadNodes {
         /// The tree's partition.
         partition: PartitionId,
@@ -97,13 +96,11 @@ pub enum ReplicaRequest {
         /// The encoded state. Its values may be empty.
         state: Bytes,
     },
-    /// Lists keys for a quorum scan. Reply: `Keys`, once its states are durable on this replica. Since
-    /// protocol 3.
+    /// Lists keys for a quorum scan. Reply: `Keys`, once its states are durable on this replica.
     ListKeys(Box<ListKeys>),
-    /// A step of consensus on a key of a linearizable keyspace. Reply: `Register`. Since protocol 3.
+    /// A step of consensus on a key of a linearizable keyspace. Reply: `Register`.
     Register(Box<RegisterRequest>),
     /// Executes a batch of updates. Sent only to a replica on the coordinator's own node. Reply: `Applied`.
-    /// Since protocol 3.
     ApplyCommands(Box<ApplyCommands>),
 }
 
@@ -132,7 +129,7 @@ pub enum ReadMode {
     Full,
     /// Only the [digest](anser_model::KeyState::digest).
     Digest,
-    /// Only the newest timestamp. The reply is `Stamp`, which does not wait for durability. Since protocol 3.
+    /// Only the newest timestamp. The reply is `Stamp`, which does not wait for durability.
     Stamp,
 }
 
@@ -182,12 +179,12 @@ pub enum ReplicaReply {
     /// only with durability `interval`.
     InMemory,
     /// `Durable` for several operations of one actor generation. The envelope names one of these operations,
-    /// and its replica. Since protocol 2.
+    /// and its replica.
     DurableAll {
         /// The operations' sequence numbers; at most [`DURABLE_ALL_MAX`].
         seqs: Vec<u64>,
     },
-    /// The hashes of the children of Merkle tree nodes. This and all following variants need protocol 2.
+    /// The hashes of the children of Merkle tree nodes.
     Nodes {
         /// The low 64 bits of each child's hash, [`anser_model::merkle::FAN_OUT`] per node, in order. Empty
         /// if the nodes are leaves on this replica.
@@ -200,13 +197,13 @@ pub enum ReplicaReply {
         /// The key after which the range continues; `None` if it is complete.
         more: Option<Key>,
     },
-    /// A replica's part of a page of a quorum scan. Since protocol 3.
+    /// A replica's part of a page of a quorum scan.
     Keys(KeyListing),
-    /// The reply to a step of consensus. Since protocol 3.
+    /// The reply to a step of consensus.
     Register(RegisterReply),
-    /// The result of a batch of updates. Since protocol 3.
+    /// The result of a batch of updates.
     Applied(Box<Applied>),
-    /// The facts that a blind put needs in order to replace the key's state. Since protocol 3.
+    /// The facts that a blind put needs in order to replace the key's state.
     Stamp {
         /// See [`anser_model::KeyState::newest`].
         newest: Hlc,

@@ -1,8 +1,7 @@
 //! The quorum scan: a client asks a coordinator for a page of keys, and the coordinator asks the replicas.
 //!
 //! Keys are ordered by partition, then by [position](anser_model::ring::KeyPosition). A page never separates
-//! keys with the same position, so a position is all that is needed to continue. Every message here needs
-//! [`Capability::Scan`](crate::Capability::Scan).
+//! keys with the same position, so a position is all that is needed to continue.
 
 use crate::shown_version::ShownVersion;
 use alloc::vec::Vec;

@@ -1,4 +1,4 @@
-//! The protocol for anti-entropy, hinted handoff and tombstone GC. Since protocol 2.
+//! The protocol for anti-entropy, hinted handoff and tombstone GC.
 //!
 //! Syncers compare the roots of their nodes' Merkle trees, and instruct their local replicas to fetch the
 //! differences from the peer.
@@ -124,13 +124,13 @@ pub enum SyncReply {
     /// The unchanged hints were durably dropped.
     Dropped,
     /// The page that answers this operation is queued or in flight on a link that makes progress: keep
-    /// waiting. Sent by the source's network, with [`crate::Capability::TransferProgress`].
+    /// waiting. Sent by the source's network.
     PageInTransit,
     /// Answers `PageInTransit` if the requester has abandoned the page. The source's network stops sending
     /// it.
     PageCancelled,
     /// The sender's replica is fetching a tree from another data centre, so the receiver's need not. Repeated
-    /// while that lasts. This and the next two go to syncers, with [`crate::Capability::WanTransfers`].
+    /// while that lasts. This and the next two go to syncers.
     FetchingTree {
         /// The tree.
         tree: TreeName,
@@ -146,7 +146,7 @@ pub enum SyncReply {
     /// Replicated writes from another data centre reach the sender late. Repeated while that lasts.
     BacklogArriving,
     /// The sender's problems, repeated while it has any and sent once more when they end. Goes to every
-    /// member's syncer, with [`crate::Capability::Conditions`].
+    /// member's syncer.
     Condition(Box<Condition>),
 }
 

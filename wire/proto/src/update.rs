@@ -2,7 +2,7 @@
 //!
 //! A client sends an [`ExecuteRequest`] to any coordinator, which forwards it to the key's *executor*. The
 //! executor reads a quorum, has its own replica [apply](ApplyCommands) the commands, and replicates the
-//! resulting state. Every message here needs [`Capability::Types`](crate::Capability::Types).
+//! resulting state.
 //!
 //! Invariant (I-43): an update is never sent again unless it was refused without effect. Deliberately absent:
 //! a record of executed requests, which replicas that merge could not agree on.

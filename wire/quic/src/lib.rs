@@ -39,7 +39,7 @@ pub use client::endpoint::{ClientConnection, ClientEndpoint};
 pub use connection::settings::SOCKET_BUFFER_BYTES;
 pub use host_port::{BadHostPort, HostPort, Unresolved};
 pub use log_limiter::LogLimiter;
-pub use rejection::{ConnectError, Rejection};
+pub use rejection::{ConnectError, Rejection, upgrade_advice};
 pub use server::backlog::Backlog;
 pub use server::cluster_cell::ClusterCell;
 pub use server::config::{BindError, Clock, Limits, NetworkConfig};

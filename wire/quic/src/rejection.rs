@@ -3,6 +3,7 @@
 //! A reason is sent as text in the close frame, with TLS alerts as well as with application close codes, so
 //! that the rejected side can report it.
 
+use anser_proto::Version;
 use quinn::{ConnectionError, VarInt};
 use std::net::SocketAddr;
 
@@ -129,6 +130,14 @@ pub enum ConnectError {
         /// This side's reason.
         why: Rejection,
     },
+    /// The remote node runs a release that this one does not work with.
+    #[error("the node at {address} is too old: {}", upgrade_advice(*version))]
+    RetiredRelease {
+        /// The dialled address.
+        address: SocketAddr,
+        /// The node's newest protocol version, which precedes [`Version::OLDEST`].
+        version: Version,
+    },
     /// The handshake did not complete within the timeout.
     #[error("connecting to {address} timed out")]
     TimedOut {
@@ -158,6 +167,7 @@ impl ConnectError {
     pub fn rejection(&self) -> Option<Rejection> {
         match self {
             ConnectError::RefusedByPeer { why, .. } | ConnectError::RefusedByUs { why, .. } => Some(*why),
+            ConnectError::RetiredRelease { .. } => Some(Rejection::OtherProtocol),
             ConnectError::TimedOut { .. } | ConnectError::Closed { .. } | ConnectError::Socket { .. } => None,
         }
     }
@@ -192,6 +202,16 @@ impl ConnectError {
     }
 }
 
+/// The releases to install on a node whose protocol version precedes [`Version::OLDEST`].
+pub fn upgrade_advice(version: Version) -> &'static str {
+    match version {
+        Version::ONE => {
+            "release 0.1.0 cannot work with 0.4.0; first install 0.2.0 on every member, then 0.3.0"
+        }
+        _ => "release 0.2.0 cannot work with 0.4.0; first install 0.3.0 on every member",
+    }
+}
+
 /// The reason, for logs and metrics, why an incoming connection failed its handshake.
 pub(crate) fn reason_of(error: &ConnectionError) -> &'static str {
     let address = SocketAddr::from(([0, 0, 0, 0], 0));
@@ -204,5 +224,5 @@ pub(crate) const CLOSE_SHUTDOWN: VarInt = VarInt::from_u32(0);
 pub(crate) const CLOSE_REPLACED: VarInt = VarInt::from_u32(1);
 /// A malformed frame was received.
 pub(crate) const CLOSE_MALFORMED: VarInt = VarInt::from_u32(2);
-/// The connection was rejected; the close frame's text is a [`Rejection`].
+/// The connection was rejected; the close frame's text is a [`Rejection`] or an [`upgrade_advice`].
 pub(crate) const CLOSE_REFUSED: VarInt = VarInt::from_u32(3);

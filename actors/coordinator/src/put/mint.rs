@@ -11,7 +11,6 @@ use crate::route::{FallbackNode, Plan};
 use crate::timers::take_due;
 use crate::view::{Attempt, View};
 use alloc::vec::Vec;
-use anser_model::state::Supersedes;
 use anser_model::{Level, NodeId, RequestId, minter_order};
 use anser_proto::Tick;
 use anser_proto::client::Failure;
@@ -220,19 +219,6 @@ impl Minting {
     pub fn is_due(&mut self, now: Tick) -> bool {
         let impatient = take_due(&mut self.move_on_at, now);
         take_due(&mut self.again_at, now) || (impatient && self.again_at.is_none())
-    }
-}
-
-/// Chooses the rule for a blind write: it supersedes older versions (`by_age`), or, while nodes of protocol 1
-/// remain, the versions present at the minter.
-pub(super) fn seen_now(seen: &Supersedes, by_age: bool) -> Supersedes {
-    match seen {
-        Supersedes::Present if by_age => Supersedes::Older,
-        Supersedes::Present
-        | Supersedes::Nothing
-        | Supersedes::Older
-        | Supersedes::Ordered
-        | Supersedes::Token { .. } => seen.clone(),
     }
 }
 

@@ -32,7 +32,7 @@ impl Put {
         let state = KeyState::decode_without_values(self.write.state()?).ok()?;
         view.learn_stamp(state.newest());
         let mac_key = view.ring.as_ref()?.record().mac_keys.first()?;
-        let token = view.token(Token::of_write(&state, &self.request.rid), &state);
+        let token = Token::of_write(&state, &self.request.rid);
         Some(token.seal(mac_key, self.keyspace, &self.request.key))
     }
 

@@ -16,8 +16,8 @@ use anser_proto::replicate::ReadMode;
 const PATIENCE_PARTS: u64 = 2;
 
 impl QuorumRead {
-    pub(super) fn is_sloppy(&self, view: &View) -> bool {
-        self.allows_fallbacks && self.keyspace_info.is_sloppy() && view.supports_hints()
+    pub(super) fn is_sloppy(&self) -> bool {
+        self.allows_fallbacks && self.keyspace_info.is_sloppy()
     }
 
     pub(super) fn fallback_time(&self, now: Tick) -> Tick {
@@ -38,7 +38,7 @@ impl QuorumRead {
 
     /// Adds the fallback nodes that `need` requires to the candidates. Returns whether they suffice.
     pub(super) fn add_fallbacks(&mut self, need: &Requirement, view: &View) -> bool {
-        if !self.is_sloppy(view) {
+        if !self.is_sloppy() {
             return false;
         }
         let is_up = |node: &NodeId| !view.is_dead(node);
@@ -66,7 +66,7 @@ impl QuorumRead {
 
     fn ask_fallbacks(&mut self, expected: impl Fn(&NodeId) -> bool, cx: &mut Cx<'_>) -> bool {
         let plan = self.plan.clone();
-        let Some(need) = plan.need.as_ref().ok().filter(|_| self.is_sloppy(cx.view)) else { return false };
+        let Some(need) = plan.need.as_ref().ok().filter(|_| self.is_sloppy()) else { return false };
         let is_up = |node: &NodeId| !cx.view.is_dead(node) && self.requests.expects(node) != Some(false);
         let may_come = |node: &NodeId| expected(node) || (plan.is_fallback(node) && is_up(node));
         let (assigned, is_enough) = self.fallbacks.assign(need, &plan, may_come, is_up);

@@ -11,9 +11,9 @@ use anser_model::operation::Command;
 use anser_model::ring::{Blind, Conflicts};
 use anser_model::state::register::Request;
 use anser_model::{Key, KeyspaceName, Level, NodeId};
+use anser_proto::Tick;
 use anser_proto::client::Failure;
 use anser_proto::register::ExecuteRequest;
-use anser_proto::{Capability, Tick};
 
 /// A valid update with its route.
 #[derive(Debug)]
@@ -49,9 +49,6 @@ impl Update {
         // The sender of a retry takes the keyspace for linearizable, and relies on it to detect duplicates.
         if request.retry {
             return Err(Failure::NotLinearizable);
-        }
-        if !view.supports(Capability::Types) {
-            return Err(Failure::NotReady);
         }
         check_limits(&request.commands, view.config.value_bytes_max)?;
         let supersedes =

@@ -211,7 +211,7 @@ impl BlindSet {
         };
         let (context, seen, minters) = match self.executor {
             Some(executor) => (ordered_context(), Supersedes::Ordered, Minters::ExecutorFirst(executor)),
-            None => (ContextArg::Blind, Supersedes::Present, Minters::OwnFirst),
+            None => (ContextArg::Blind, Supersedes::Older, Minters::OwnFirst),
         };
         let mut request = PutRequest {
             keyspace: update.keyspace.clone(),

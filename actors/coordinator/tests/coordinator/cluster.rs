@@ -7,11 +7,11 @@ use crate::rig::*;
 use anser_coordinator::{Config, Coordinator};
 use anser_machine::{Effect, Event, Fact, Machine, Now, Outbox, Random};
 use anser_model::ring::Record;
-use anser_model::state::{MintError, Minted};
+use anser_model::state::{MintError, Minted, Supersedes};
 use anser_model::{
     DotAuthor, GcGeneration, InstanceId, Key, KeyState, Level, NodeId, RequestId, RingVersion,
 };
-use anser_proto::client::{ClientRequest, ContextArg, Failure, GetRequest, Outcome, PutRequest};
+use anser_proto::client::{ClientRequest, ContextArg, Failure, GetRequest, Outcome, PutReceipt, PutRequest};
 use anser_proto::gossip::PeerState;
 use anser_proto::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
@@ -81,8 +81,8 @@ pub struct World {
     asked: BTreeMap<u64, ClientOp>,
     acked: BTreeMap<Key, BTreeSet<RequestId>>,
     failed: BTreeSet<RequestId>,
-    /// For each write, the writes that its mints superseded.
-    supersedes: BTreeMap<RequestId, BTreeSet<RequestId>>,
+    /// The writes that were minted, each with the versions that it supersedes.
+    minted: BTreeMap<RequestId, Supersedes>,
     pub tally: BTreeMap<&'static str, u32>,
 }
 
@@ -111,7 +111,7 @@ impl World {
             asked: BTreeMap::new(),
             acked: BTreeMap::new(),
             failed: BTreeSet::new(),
-            supersedes: BTreeMap::new(),
+            minted: BTreeMap::new(),
             tally: BTreeMap::new(),
         };
         for n in 1..=NODES {
@@ -219,14 +219,11 @@ impl World {
         match request {
             ReplicaRequest::MintVersion { key, write, .. } => {
                 let state = replica.memory.entry(key.clone()).or_default();
-                let before: Vec<RequestId> = state.live().iter().map(|(rid, _)| *rid).collect();
                 let actor = DotAuthor { node: node(n), life: InstanceId(replica.instance) };
                 match state.mint(actor, replica.counter + 1, write) {
                     Ok(Minted::New(_)) => {
                         replica.counter += 1;
-                        let gone =
-                            before.iter().filter(|rid| !state.live().iter().any(|(live, _)| live == *rid));
-                        self.supersedes.entry(write.rid).or_default().extend(gone);
+                        self.minted.insert(write.rid, write.seen.clone());
                     }
                     Ok(Minted::Known) => {}
                     Err(MintError::TooManySiblings) => {
@@ -340,9 +337,12 @@ impl World {
         match (asked.request.clone(), reply.outcome) {
             (ClientRequest::Put(put), Outcome::Put(reply)) => {
                 *self.tally.entry("put").or_default() += 1;
-                self.check_durable(&put, reply.receipt.durable);
+                self.check_durable(&put, reply.receipt);
                 assert_eq!((reply.receipt.replicas, reply.receipt.level), (3, Level::Quorum));
-                self.acked.entry(put.key).or_default().insert(put.rid);
+                // Reads may miss a write that needed a fallback, since no hints are handed off here.
+                if reply.receipt.durable >= 2 {
+                    self.acked.entry(put.key).or_default().insert(put.rid);
+                }
             }
             (ClientRequest::Put(_), Outcome::Failed(Failure::Unknown { .. })) => {
                 *self.tally.entry("unknown").or_default() += 1;
@@ -360,23 +360,22 @@ impl World {
             }
             (ClientRequest::Get(get), Outcome::Get(reply)) => {
                 *self.tally.entry("got").or_default() += 1;
-                assert!(reply.receipt.answered >= 2 && reply.receipt.replicas == 3);
+                assert!(
+                    self.is_quorum(reply.receipt.answered, reply.receipt.fallbacks)
+                        && reply.receipt.replicas == 3
+                );
                 let shown: Vec<RequestId> =
                     reply.versions.iter().map(|shown| rid_of_value(&shown.value)).collect();
                 if self.keyspace == 1 {
                     // Strict reads are monotonic, so later reads must see these versions too.
                     self.acked.entry(get.key).or_default().extend(&shown);
                 }
-                let mut told = shown;
-                let mut known: BTreeSet<RequestId> = BTreeSet::new();
-                while let Some(rid) = told.pop() {
-                    if known.insert(rid) {
-                        told.extend(self.supersedes.get(&rid).into_iter().flatten());
-                    }
-                }
+                // All timestamps are equal, so a blind write supersedes the lower request IDs.
+                let watermark = shown.iter().filter(|rid| self.minted[*rid] == Supersedes::Older).max();
+                let is_covered = |rid: &RequestId| shown.contains(rid) || Some(rid) < watermark;
                 let before = &self.asked[&number].before;
                 assert!(
-                    before.is_subset(&known),
+                    reply.receipt.answered < 2 || before.iter().all(is_covered),
                     "get {number} returned neither these writes nor their successors: {before:?}"
                 );
             }
@@ -386,16 +385,24 @@ impl World {
         self.asked.get_mut(&number).unwrap().done = true;
     }
 
+    /// Whether these responses meet the level. Fallbacks do not count in the strict keyspace.
+    fn is_quorum(&self, replicas: u8, fallbacks: u8) -> bool {
+        replicas >= 2 || (self.keyspace == 0 && replicas + fallbacks >= 2)
+    }
+
     /// Checks that the write would survive a crash of all nodes on as many replicas as its receipt claims.
-    fn check_durable(&self, put: &PutRequest, claimed: u8) {
+    fn check_durable(&self, put: &PutRequest, receipt: PutReceipt) {
         let partition = self.record.partition_of(self.record.keyspaces[self.keyspace].id, &put.key);
         let sites = self.record.placement.sites(&self.record.keyspaces[self.keyspace].replicas, partition);
         let holds = |node: &NodeId| {
             let replica = &self.replicas[usize::from(node.0[0]) - 1];
-            replica.durable.get(&put.key).is_some_and(|state| state.knows(&put.rid))
+            replica.durable.get(&put.key).is_some_and(|state| state.has_seen(&put.rid, put.issued))
         };
         let held = sites.iter().filter(|site| holds(&site.node)).count();
-        assert!(held >= usize::from(claimed) && claimed >= 2, "{held} hold it, the receipt says {claimed}");
+        let hinted = (1..=NODES).filter(|n| holds(&node(*n))).count() - held;
+        assert!(held >= usize::from(receipt.durable), "{held} replicas hold it: {receipt:?}");
+        assert!(hinted >= usize::from(receipt.fallbacks), "{hinted} fallbacks hold it: {receipt:?}");
+        assert!(self.is_quorum(receipt.durable, receipt.fallbacks), "{receipt:?}");
     }
 
     /// Randomly changes one node's view of a peer.
@@ -414,8 +421,10 @@ impl World {
     }
 
     pub fn run(&mut self) {
-        for number in 1..=OPERATIONS {
-            let us = self.random.below(400_000);
+        // Request IDs rise with time, or most writes would be superseded before they start.
+        let mut starts: Vec<u64> = (0..OPERATIONS).map(|_| self.random.below(400_000)).collect();
+        starts.sort_unstable();
+        for (number, us) in (1..).zip(starts) {
             self.later(us, Job::Ask(number));
         }
         loop {
@@ -455,18 +464,18 @@ impl World {
         for coordinator in &self.coordinators {
             assert_eq!((coordinator.inflight(), coordinator.next_timeout()), (0, None), "operations leaked");
         }
+        assert!(!self.failed.iter().any(|rid| self.minted.contains_key(rid)), "a failed write was minted");
         for name in KEYS {
             let mut all = KeyState::default();
             for replica in &self.replicas {
                 for state in
                     [replica.memory.get(&key(name)), replica.durable.get(&key(name))].into_iter().flatten()
                 {
-                    assert!(!self.failed.iter().any(|rid| state.knows(rid)), "a failed write was minted");
                     all.merge(state);
                 }
             }
             for rid in self.acked.get(&key(name)).into_iter().flatten() {
-                assert!(all.knows(rid), "{rid:?} was acknowledged and is lost");
+                assert!(all.has_seen(rid, put(rid.seq, "").issued), "{rid:?} was acknowledged and is lost");
             }
             // Each request has at most one version, however often it was retried.
             let shown = all.visible(0).map(|(_, version)| version.body.clone());

@@ -2,12 +2,11 @@
 
 use crate::rig::*;
 use anser_machine::{Count, Machine, Op};
-use anser_model::state::{Supersedes, Write};
-use anser_model::{DotAuthor, GcGeneration, InstanceId, KeyState, KeyspaceId, Level, RingVersion, Token};
-use anser_proto::client::{Failure, GetReceipt, GetReply, GetRequest, Outcome, PutRequest};
+use anser_model::{GcGeneration, KeyState, KeyspaceId, Level, RingVersion, Token};
+use anser_proto::client::{Failure, GetReceipt, GetReply, GetRequest, Outcome};
 use anser_proto::gossip::PeerState;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
-use anser_proto::{Body, Envelope, Refusal, Version};
+use anser_proto::{Body, Envelope, Refusal};
 
 fn got(outcome: Outcome) -> GetReply {
     match outcome {
@@ -46,24 +45,6 @@ fn matching_answers_complete_the_get() {
     assert_eq!(token, Token::of(&state));
     assert_eq!(rig.counts[0], Count::Siblings(1));
     assert_eq!((rig.machine.inflight(), rig.machine.next_timeout()), (0, None));
-}
-
-#[test]
-fn context_of_a_key_with_a_watermark_has_timestamps_before_the_protocol_version_is_known() {
-    let mut with_watermark = KeyState::default();
-    let PutRequest { rid, issued, body, .. } = put(1, "v");
-    let write = Write { rid, issued, expires: None, body, seen: Supersedes::Older, retry: false };
-    with_watermark.mint(DotAuthor { node: node(2), life: InstanceId(1) }, 1, &write).unwrap();
-    let plain = state(&[(1, "v")]);
-    for (state, expected) in
-        [(&with_watermark, Token::of(&with_watermark)), (&plain, Token::of(&plain).into_version_1())]
-    {
-        let mut rig = Rig::with_protocol(Version::ONE);
-        let (full, digest) = asked(&mut rig, get());
-        rig.digest(&digest, state);
-        let reply = got(outcome(&rig.full(&full, state)));
-        assert_eq!(Token::open(&reply.context, &[MAC_KEY], KeyspaceId(1), &key("k")), Ok(expected));
-    }
 }
 
 #[test]

@@ -14,7 +14,7 @@ use anser_proto::client::{
 };
 use anser_proto::gossip::PeerState;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
-use anser_proto::{Address, Body, Envelope, Refusal, Role, Version};
+use anser_proto::{Address, Body, Envelope, Refusal, Role};
 use std::sync::Arc;
 
 const UNKNOWN: fn(u32) -> Outcome = |acked| Outcome::Failed(Failure::Unknown { acked, needed: 2 });
@@ -302,18 +302,12 @@ fn mint_reply_from_an_unasked_node_is_ignored() {
 }
 
 #[test]
-fn blind_write_supersedes_by_age_from_protocol_2() {
-    let table = [
-        (Version::ONE, false, Supersedes::Present),
-        (Version::ONE, true, Supersedes::Present),
-        (Version::TWO, false, Supersedes::Older),
-        (Version::TWO, true, Supersedes::Older),
-    ];
-    for (version, retry, expected) in table {
-        let mut rig = Rig::with_protocol(version);
+fn blind_write_supersedes_by_age() {
+    for retry in [false, true] {
+        let mut rig = Rig::new();
         let sent = rig.put(PutRequest { retry, ..put_minted_by(true) });
         let Body::Replicate(ReplicaRequest::MintVersion { write, .. }) = &sent[0].body else { panic!() };
-        assert_eq!((&write.seen, write.retry), (&expected, retry), "version {version}");
+        assert_eq!((&write.seen, write.retry), (&Supersedes::Older, retry));
     }
 }
 

@@ -7,7 +7,7 @@ use anser_proto::client::{Outcome, PutRequest};
 use anser_proto::gossip::PeerState;
 use anser_proto::relay::{BACKLOG_MS_MAX, Origin, Relay};
 use anser_proto::replicate::{KeyLocation, ReplicaRequest};
-use anser_proto::{Body, Envelope, OpId, Refusal, TrafficClass, Version};
+use anser_proto::{Body, Envelope, OpId, Refusal, TrafficClass};
 
 /// A put that node 1 has minted.
 struct Minted {
@@ -55,7 +55,7 @@ const DIRECT: [(u8, &str); 3] = [(4, "store"), (5, "store"), (6, "store")];
 #[test]
 fn levels_that_local_replicas_meet_are_relayed_asynchronously() {
     for level in [Level::LocalOne, Level::LocalQuorum, Level::Count(1), Level::Count(2)] {
-        let mut rig = Rig::two_data_centres(Version::THREE);
+        let mut rig = Rig::two_data_centres();
         let put = mint(&mut rig, level);
         let (envelope, relay) = put.relay();
         assert_eq!((envelope.body.class(), relay.origin), (TrafficClass::Backlog, None), "{level}");
@@ -66,7 +66,7 @@ fn levels_that_local_replicas_meet_are_relayed_asynchronously() {
 
 #[test]
 fn local_level_never_bypasses_a_silent_relay() {
-    let mut rig = Rig::two_data_centres(Version::THREE);
+    let mut rig = Rig::two_data_centres();
     let put = mint(&mut rig, Level::LocalQuorum);
     assert_eq!(brief(&rig.refuse(put.relay().0, Refusal::Busy)), []);
     assert_eq!(brief(&rig.pass(TIMEOUT_US)), [(2, "forward_put_reply")]);
@@ -74,7 +74,7 @@ fn local_level_never_bypasses_a_silent_relay() {
 
 #[test]
 fn each_remote_replica_counts_only_by_its_own_acknowledgement() {
-    let mut rig = Rig::two_data_centres(Version::THREE);
+    let mut rig = Rig::two_data_centres();
     let put = mint(&mut rig, Level::All);
     let (envelope, relay) = put.relay();
     assert_eq!(envelope.body.class(), TrafficClass::Data);
@@ -89,7 +89,7 @@ fn each_remote_replica_counts_only_by_its_own_acknowledgement() {
 
 #[test]
 fn silent_relay_is_bypassed_once_for_the_missing_replicas() {
-    let mut rig = Rig::two_data_centres(Version::THREE);
+    let mut rig = Rig::two_data_centres();
     let put = mint(&mut rig, Level::EachQuorum);
     put.ack_locally(&mut rig);
     put.ack_of(5, &mut rig);
@@ -102,11 +102,11 @@ fn silent_relay_is_bypassed_once_for_the_missing_replicas() {
 
 #[test]
 fn refusing_or_dead_relay_is_bypassed_immediately() {
-    let mut rig = Rig::two_data_centres(Version::THREE);
+    let mut rig = Rig::two_data_centres();
     let put = mint(&mut rig, Level::Quorum);
     assert_eq!(sorted(&rig.refuse(put.relay().0, Refusal::NotSent)), DIRECT);
 
-    let mut rig = Rig::two_data_centres(Version::THREE);
+    let mut rig = Rig::two_data_centres();
     let dead = mint(&mut rig, Level::Quorum).relay().0.to.node.0[0];
     let survivors: Vec<_> = DIRECT.into_iter().filter(|(n, _)| *n != dead).collect();
     assert_eq!(sorted(&rig.peers(&[(dead, PeerState::Dead)])), survivors);
@@ -114,7 +114,7 @@ fn refusing_or_dead_relay_is_bypassed_immediately() {
 
 #[test]
 fn asynchronous_relay_is_bypassed_when_local_replicas_fail() {
-    let mut rig = Rig::two_data_centres(Version::THREE);
+    let mut rig = Rig::two_data_centres();
     let put = mint(&mut rig, Level::Count(2));
     assert_eq!(brief(&rig.refuse(&put.local[0], Refusal::DiskFailed)), []);
     assert_eq!(sorted(&rig.refuse(&put.local[1], Refusal::DiskFailed)), DIRECT);
@@ -122,7 +122,7 @@ fn asynchronous_relay_is_bypassed_when_local_replicas_fail() {
 
 #[test]
 fn level_without_a_spare_local_replica_awaits_the_relay() {
-    let mut rig = Rig::two_data_centres(Version::THREE);
+    let mut rig = Rig::two_data_centres();
     assert!(mint(&mut rig, Level::Count(3)).relay().1.origin.is_some());
     rig.peers(&[(3, PeerState::Suspect)]);
     assert!(mint(&mut rig, Level::Count(2)).relay().1.origin.is_some());
@@ -138,21 +138,16 @@ fn retry_relays_a_large_state_again_only_if_it_is_awaited() {
         (Level::Quorum, true, large, true),
     ];
     for (level, retry, sibling, is_relayed) in cases {
-        let mut rig = Rig::two_data_centres(Version::THREE);
+        let mut rig = Rig::two_data_centres();
         let mint = rig.forwarded(PutRequest { level: Some(level), retry, ..put(1, "v") }).remove(0);
         let sent = rig.minted(&mint, &state(&[(1, "v"), (2, sibling)]));
         assert_eq!(brief(&sent).iter().any(|(_, kind)| *kind == "relay"), is_relayed, "{level} {retry}");
     }
 }
 
-#[test]
-fn older_clusters_send_to_every_replica() {
-    assert_eq!(sorted(&mint(&mut Rig::two_data_centres(Version::TWO), Level::LocalQuorum).remote), DIRECT);
-}
-
 /// A write that node 4 asks node 1 to relay, in an epoch and GC generation that node 1 does not know.
 fn relayed(rig: &mut Rig, origin: Option<Origin>) -> (Envelope, Vec<Envelope>) {
-    let put = mint(&mut Rig::two_data_centres(Version::THREE), Level::Quorum);
+    let put = mint(&mut Rig::two_data_centres(), Level::Quorum);
     let (envelope, relay) = put.relay();
     let place = KeyLocation { gc_generation: GcGeneration(8), ..relay.place };
     let body = Body::Relay(Box::new(Relay { place, peers: vec![node(2), node(3)], origin, ..relay.clone() }));
@@ -178,7 +173,7 @@ fn relayed(rig: &mut Rig, origin: Option<Origin>) -> (Envelope, Vec<Envelope>) {
 
 #[test]
 fn relay_directs_acknowledgements_to_the_origin() {
-    let mut rig = Rig::two_data_centres(Version::THREE);
+    let mut rig = Rig::two_data_centres();
     let op = OpId { generation: 4, seq: 0x700 };
     let (request, sent) = relayed(&mut rig, Some(Origin { node: node(4), op }));
     assert_eq!(brief(&sent), [(2, "relay"), (3, "relay"), (1, "store")]);
@@ -188,7 +183,7 @@ fn relay_directs_acknowledgements_to_the_origin() {
 
 #[test]
 fn asynchronous_relay_keeps_acknowledgements_in_its_data_centre() {
-    let mut rig = Rig::two_data_centres(Version::THREE);
+    let mut rig = Rig::two_data_centres();
     let (_, sent) = relayed(&mut rig, None);
     assert_eq!(sorted(&sent), [(1, "store"), (2, "store"), (3, "store")]);
     for store in &sent {

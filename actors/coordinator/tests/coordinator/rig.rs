@@ -14,7 +14,7 @@ use anser_model::{
 use anser_proto::client::{ClientRequest, ContextArg, GetRequest, Outcome, PutRequest};
 use anser_proto::gossip::PeerState;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
-use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
+use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -153,45 +153,40 @@ pub const ANSWER_US: u64 = TIMEOUT_US - 5_000;
 
 impl Rig {
     pub fn new() -> Rig {
-        Rig::with_protocol(Version::TWO)
-    }
-
-    pub fn with_protocol(version: Version) -> Rig {
-        Rig::without_ring().introduced(version)
+        Rig::without_ring().introduced()
     }
 
     /// Node 1 of a cluster whose nodes 4 to 6 are in a second data centre.
-    pub fn two_data_centres(version: Version) -> Rig {
+    pub fn two_data_centres() -> Rig {
         let record = Arc::new(record_of(6, |n| if n <= 3 { dc() } else { DcName::new("dc2").unwrap() }));
-        Rig { record, ..Rig::without_ring() }.introduced(version)
+        Rig { record, ..Rig::without_ring() }.introduced()
     }
 
     /// Node 1 of a data centre with six nodes, so that every key has three fallback nodes.
     pub fn with_fallbacks() -> Rig {
-        Rig { record: Arc::new(record(6)), ..Rig::without_ring() }.introduced(Version::TWO)
+        Rig { record: Arc::new(record(6)), ..Rig::without_ring() }.introduced()
     }
 
     /// A coordinator that sends a latency probe with every get.
     pub fn probing() -> Rig {
-        Rig::exploring(1).introduced(Version::TWO)
+        Rig::exploring(1).introduced()
     }
 
     /// A coordinator that admits `inflight_max` operations.
     pub fn with_capacity(inflight_max: usize) -> Rig {
         let mut config = Config::new(node(1), dc(), 4, 1);
         config.inflight_max = inflight_max;
-        Rig { machine: Coordinator::new(config), ..Rig::without_ring() }.introduced(Version::THREE)
+        Rig { machine: Coordinator::new(config), ..Rig::without_ring() }.introduced()
     }
 
     /// A coordinator of `record`, whose members are all alive.
     pub fn serving(record: Record, value_bytes_max: usize) -> Rig {
         let config = Config { explore_one_in: 0, value_bytes_max, ..Config::new(node(1), dc(), 4, 1) };
         Rig { machine: Coordinator::new(config), record: Arc::new(record), ..Rig::without_ring() }
-            .introduced(Version::THREE)
+            .introduced()
     }
 
-    fn introduced(mut self, version: Version) -> Rig {
-        self.handle(Event::Fact(Fact::ClusterProtocol(version)));
+    fn introduced(mut self) -> Rig {
         self.adopt(Record::clone(&self.record));
         let members = u8::try_from(self.record.roster.len()).unwrap();
         self.peers(&(2..=members).map(|n| (n, PeerState::Alive)).collect::<Vec<_>>());

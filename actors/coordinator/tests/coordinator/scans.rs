@@ -16,16 +16,12 @@ use anser_proto::scan::{
     KeyContent, KeyFingerprint, KeyListing, KeySelection, ListKeys, ListedKey, ScanReply, ScanRequest,
     WantedStates,
 };
-use anser_proto::{Body, Envelope, Refusal, Version};
+use anser_proto::{Body, Envelope, Refusal};
 use bytes::Bytes;
 use std::sync::Arc;
 
 /// A stored key: its position, name and state.
 type Stored = (u32, &'static str, KeyState);
-
-fn rig() -> Rig {
-    Rig::with_protocol(Version::THREE)
-}
 
 fn request() -> ScanRequest {
     let keys = KeySelection {
@@ -111,7 +107,7 @@ fn superseded(body: Value, expires: Option<u64>) -> KeyState {
 
 #[test]
 fn equal_replicas_need_one_round_trip() {
-    let mut rig = rig();
+    let mut rig = Rig::new();
     let [states, fingerprints] = asked(scan(&mut rig, request()), [true, false]);
     let keys = [(4, "a", old()), (9, "b", old())];
     assert_eq!(list(&mut rig, &fingerprints, &keys, None), []);
@@ -122,7 +118,7 @@ fn equal_replicas_need_one_round_trip() {
 
 #[test]
 fn differing_keys_are_fetched_and_merged() {
-    let mut rig = rig();
+    let mut rig = Rig::new();
     let [states, fingerprints] = asked(scan(&mut rig, request()), [true, false]);
     let new = || Value::Value(Bytes::from_static(b"new"));
     let stale = [(1, "same", old()), (2, "updated", old()), (3, "deleted", old()), (3, "conflict", old())];
@@ -147,7 +143,7 @@ fn differing_keys_are_fetched_and_merged() {
 #[test]
 fn a_page_ends_where_the_shortest_listing_ends() {
     for ends in [(Some(20), Some(9)), (None, Some(9))] {
-        let mut rig = rig();
+        let mut rig = Rig::new();
         let [states, fingerprints] = asked(scan(&mut rig, request()), [true, false]);
         list(&mut rig, &states, &[(8, "a", old()), (9, "maybe deleted", old())], ends.0);
         let page = page(&list(&mut rig, &fingerprints, &[(8, "a", old())], ends.1));
@@ -158,7 +154,7 @@ fn a_page_ends_where_the_shortest_listing_ends() {
 #[test]
 fn a_refusing_or_silent_replica_is_replaced() {
     for refusal in [Some(Refusal::NotServing), Some(Refusal::Busy), None] {
-        let mut rig = rig();
+        let mut rig = Rig::new();
         let [first, second] = asked(scan(&mut rig, request()), [true, false]);
         let keys = [(4, "a", old())];
         list(&mut rig, &second, &keys, None);
@@ -175,7 +171,7 @@ fn a_refusing_or_silent_replica_is_replaced() {
 
 #[test]
 fn a_page_without_its_quorum_fails() {
-    let mut rig = rig();
+    let mut rig = Rig::new();
     let [states, _] = asked(scan(&mut rig, request()), [true, false]);
     list(&mut rig, &states, &[(4, "a", old())], None);
     assert_eq!(outcome(&rig.pass(TIMEOUT_US)), Outcome::Failed(Failure::Unknown { acked: 1, needed: 2 }));
@@ -188,7 +184,7 @@ fn a_page_without_its_quorum_fails() {
 
 #[test]
 fn a_newer_gc_generation_discards_earlier_answers() {
-    let mut rig = rig();
+    let mut rig = Rig::new();
     let [states, fingerprints] = asked(scan(&mut rig, request()), [true, false]);
     let stale = [(4, "erased", old())];
     list(&mut rig, &states, &stale, None);
@@ -214,7 +210,7 @@ fn a_new_epoch_or_a_local_loss_restarts_the_page() {
         (Fact::ReplicasChanged { shard: 0, copies: Arc::new(lost) }, 1),
     ];
     for (fact, epoch) in facts {
-        let mut rig = rig();
+        let mut rig = Rig::new();
         let [states, fingerprints] = asked(scan(&mut rig, request()), [true, false]);
         list(&mut rig, &states, &[], None);
         let again = asked(rig.handle(Event::Fact(fact)), [true, false]);
@@ -227,7 +223,7 @@ fn a_new_epoch_or_a_local_loss_restarts_the_page() {
 #[test]
 fn all_reachable_replicas_are_read_and_the_others_reported() {
     let started = || {
-        let mut rig = rig();
+        let mut rig = Rig::new();
         let sent = scan(&mut rig, ScanRequest { all_reachable: true, ..request() });
         let [first, second, third] = asked(sent, [true, false, false]);
         list(&mut rig, &first, &[], None);
@@ -259,10 +255,8 @@ fn invalid_pages_reach_no_replica() {
         (with(KeySelection { last: 0, ..request().keys }), outside()),
     ];
     for (request, failure) in cases {
-        assert_eq!(outcome(&scan(&mut rig(), request)), Outcome::Failed(failure));
+        assert_eq!(outcome(&scan(&mut Rig::new(), request)), Outcome::Failed(failure));
     }
-    let with_old_members = scan(&mut Rig::with_protocol(Version::TWO), request());
-    assert_eq!(outcome(&with_old_members), Outcome::Failed(Failure::NotReady));
 }
 
 #[test]

@@ -143,7 +143,7 @@ impl Boot {
                 random_seed: rng.u64(),
                 replace_after_ms: None,
                 protocol: Version::NEWEST,
-                cluster_version: Version::ONE,
+                cluster_version: Version::OLDEST,
             })),
             COORDINATOR => {
                 let dc = self.entry.dc.clone();

@@ -18,7 +18,6 @@ use alloc::vec::Vec;
 use anser_model::ring::Record;
 use anser_model::{NodeId, RingVersion};
 use anser_proto::gossip::Gossip;
-use anser_proto::{Capability, Version};
 use bytes::Bytes;
 
 /// The most records of one push that are examined.
@@ -92,12 +91,12 @@ impl Consensus {
     }
 
     /// Answers a pull with a delta if there is one for the sender's record, and else with the adopted record.
-    pub fn on_pull(&self, cx: &mut Context, from: Sender, have: RingVersion, cluster: Version) {
-        let is_possible = cluster.supports(Capability::RingDeltas) && cx.is_member(&from.node());
+    pub fn on_pull(&self, cx: &mut Context, from: Sender, have: RingVersion) {
+        let is_member = cx.is_member(&from.node());
         match self
             .store
             .delta_base()
-            .filter(|base| is_possible && *base == have)
+            .filter(|base| is_member && *base == have)
             .and_then(|_| self.store.delta())
         {
             Some(delta) => cx.reply(from, delta),
@@ -106,12 +105,10 @@ impl Consensus {
     }
 
     /// Passes on the record that was just adopted. `is_proposer` if this node has decided it.
-    pub fn broadcast_record(&self, cx: &mut Context, peers: &PeerTable, is_proposer: bool, cluster: Version) {
+    pub fn broadcast_record(&self, cx: &mut Context, peers: &PeerTable, is_proposer: bool) {
         let (Some(record), Some(bytes)) = (cx.record(), self.store.adopted()) else { return };
-        // Older members neither forward records nor read deltas.
-        let is_supported = cluster.supports(Capability::RingDeltas);
         let mut nodes = Vec::new();
-        if is_supported && record.roster.len() > DIRECT_MEMBERS_MAX {
+        if record.roster.len() > DIRECT_MEMBERS_MAX {
             nodes = recipients(&record, cx.me(), is_proposer, |node| peers.is_alive(node));
             nodes.retain(|node| {
                 peers.get(node).is_some() && !self.propagation.has_reached(node, record.ring_version)
@@ -120,7 +117,7 @@ impl Consensus {
             nodes.extend(peers.nodes());
         }
         for node in nodes {
-            let delta = is_supported.then(|| self.store.delta()).flatten();
+            let delta = self.store.delta();
             cx.send(node, delta.unwrap_or_else(|| Gossip::PushRing { records: vec![bytes.clone()] }));
         }
     }
@@ -201,10 +198,8 @@ impl Consensus {
     }
 
     /// Sends a proof of removal to a removed node that has connected. All members that it knows may be gone.
-    pub fn notify_if_removed(cx: &mut Context, node: NodeId, version: Version) {
-        if version.supports(Capability::RemovalProof)
-            && let Some(proof) = cx.record().and_then(|record| record.removal_proof(&node))
-        {
+    pub fn notify_if_removed(cx: &mut Context, node: NodeId) {
+        if let Some(proof) = cx.record().and_then(|record| record.removal_proof(&node)) {
             cx.send(node, Gossip::RemovedWithProof { proof });
         }
     }

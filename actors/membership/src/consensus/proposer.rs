@@ -141,7 +141,7 @@ impl Proposer<'_> {
         if cx
             .record()
             .is_some_and(|record| record.entry(&member.node).is_some_and(|own| own.member != member))
-            && self.can_initiate(cx)
+            && !cx.local.disk_failed
             && self.state.queue.iter().all(|request| request.operator.is_some())
         {
             let id = ChangeId(cx.local.random.below(u64::MAX));
@@ -157,7 +157,7 @@ impl Proposer<'_> {
         let is_idle =
             self.state.attempt.is_none() && !self.state.needs_ballot && cx.now >= self.state.not_before;
         if first_live_voter(&record, self.peers) == Some(cx.me())
-            && self.can_initiate(cx)
+            && !cx.local.disk_failed
             && is_idle
             && self.eligibility(cx).election_record(&record).is_some()
         {
@@ -361,15 +361,8 @@ impl Proposer<'_> {
         voters.iter().filter(|voter| self.peers.is_up(voter)).count()
     }
 
-    /// Whether this node may start a change that no operator has requested.
-    fn can_initiate(&self, cx: &Context) -> bool {
-        self.versions.allows_ring_changes() && !cx.local.disk_failed
-    }
-
     fn has_topology_change(&self, cx: &Context, base: &Record) -> bool {
-        self.versions.allows_ring_changes()
-            && self.topology.is_proposal_due(cx.now)
-            && self.topology.next_record(cx, self.peers, base).is_some()
+        self.topology.is_proposal_due(cx.now) && self.topology.next_record(cx, self.peers, base).is_some()
     }
 
     fn eligibility(&self, cx: &Context) -> Eligibility<'_> {

@@ -50,9 +50,17 @@ impl Components {
             Gossip::PullRing { have: RingVersion(0) } if self.proposer().has_unresolved_vote(cx) => {
                 self.proposer().force_ballot(cx);
             }
-            Gossip::PullRing { have } => self.consensus.on_pull(cx, from, have, self.versions.cluster()),
+            Gossip::PullRing { have } => self.consensus.on_pull(cx, from, have),
             // The delta is not for this node's record.
             Gossip::PushRingDelta { .. } => {}
+            // The pull is repeated, and succeeds once the peer has reported a supported cluster version.
+            Gossip::PushRing { records }
+                if cx.record().is_none()
+                    && !records.is_empty()
+                    && self.versions.may_have_retired_members(&node) =>
+            {
+                self.clock_skew.poll(cx, [node]);
+            }
             Gossip::PushRing { records } => self.consensus.on_records(cx, node, records),
             Gossip::Prepare { ring_version, ballot } => {
                 self.consensus.on_prepare(cx, from, ring_version, ballot, trusted)
@@ -66,7 +74,7 @@ impl Components {
                 self.topology.on_report(node, ring_version, complete_moves, failed_moves)
             }
             Gossip::ReadyToLeave { ring_version } => self.topology.on_drained(node, ring_version),
-            Gossip::QueryClock => self.clock_skew.on_poll(cx, from, self.versions.cluster()),
+            Gossip::QueryClock => self.clock_skew.on_poll(cx, from, self.versions.report(cx)),
             Gossip::QueryClockReply { wall_ms, cluster } => {
                 self.versions.on_report(cx, node, cluster);
                 self.clock_skew.on_reply(cx, from, wall_ms);

@@ -135,7 +135,7 @@ impl Components {
         ReplicasDescription { member: cx.local.config.member, lost: lost.collect(), gone: gone.collect() }
     }
 
-    /// The record in the format that clients of protocol version 1 read, and the members' addresses.
+    /// The record in format 1, which clients of every release read, and the members' addresses.
     fn describe_ring(&self, cx: &Context, record: &Record) -> RingReply {
         let mut addresses = self.swim.peers().addresses();
         addresses.push((cx.me(), cx.local.config.address));

@@ -71,7 +71,7 @@ pub fn config(n: usize, seed: u64) -> Config {
         random_seed: seed * 1000 + n as u64,
         replace_after_ms: None,
         protocol: Version::NEWEST,
-        cluster_version: Version::ONE,
+        cluster_version: Version::OLDEST,
     }
 }
 
@@ -192,7 +192,7 @@ impl Cluster {
                 ring: None,
                 records: 0,
                 trust: None,
-                protocol: Version::ONE,
+                protocol: Version::OLDEST,
                 clock_ms: 0,
                 disk_us: DISK_US,
                 clocks: Arc::default(),

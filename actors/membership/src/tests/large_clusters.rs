@@ -4,10 +4,9 @@ use super::harness::{Cluster, genesis, member, probe};
 use super::single_node::{SingleNode, rumour, sent_gossip};
 use super::steps::RING;
 use crate::consensus::inspect::recipients;
-use anser_machine::{Effect, Event, Fact};
+use anser_machine::{Effect, Fact};
 use anser_model::ring::Record;
 use anser_model::{NodeId, RingVersion};
-use anser_proto::Version;
 use anser_proto::gossip::{Gossip, PeerState};
 use std::collections::BTreeSet;
 
@@ -51,17 +50,15 @@ fn pushed_record_is_not_pulled_again() {
 }
 
 #[test]
-fn delta_is_sent_only_if_all_members_read_it_and_applied_only_to_its_base() {
+fn delta_is_applied_only_to_its_base() {
     let complete = Gossip::PushRing { records: vec![second_record().encode()] };
     let mut sender = SingleNode::active(MEMBERS);
     sender.receive_at(1, RingVersion(2), complete.clone());
     let forwarded = messages(&sender.own(RING));
-    assert!(matches!(forwarded[..], [Gossip::Probe { .. }]), "the proposer of an old cluster sends to all");
+    assert!(matches!(forwarded[..], [Gossip::Probe { .. }]), "the record is only acknowledged");
     let pull = |sender: &mut SingleNode, have| {
         messages(&sender.receive(2, Gossip::PullRing { have: RingVersion(have) })).remove(0)
     };
-    assert_eq!(pull(&mut sender, 1), complete);
-    sender.event(Event::Fact(Fact::ClusterProtocol(Version::THREE)));
     assert_eq!(pull(&mut sender, 0), complete);
     let Gossip::PushRingDelta { base, delta } = pull(&mut sender, 1) else { panic!("no delta") };
     assert!(delta.size_bytes() < complete.record_bytes() / 20, "{} bytes", delta.size_bytes());

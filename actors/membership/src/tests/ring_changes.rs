@@ -6,7 +6,7 @@ use crate::Membership;
 use anser_machine::{Event, Fact, Random};
 use anser_model::ring::{
     AccessAction, AccessChange, CertificateName, Change, ChangeError, ChangeId, MemberChange, MemberChanges,
-    NodeName, Properties, Record, Replicas, ReplicationChange, Rights,
+    NodeName, Properties, Record, Rights,
 };
 use anser_model::{DirectoryId, KeyspaceName, Member, NodeId, RingVersion};
 use anser_proto::admin::{AdminReply, AdminRequest, NotChanged};
@@ -20,11 +20,6 @@ fn cluster(n: usize, seed: u64) -> Cluster {
     cluster.meet();
     cluster.run_ms(200);
     cluster
-}
-
-/// A cluster of three, whose last member is down and was last seen at protocol 2.
-pub(super) fn cluster_with_an_outdated_member() -> Cluster {
-    cluster_with_a_member_at(Version::TWO)
 }
 
 /// A cluster of three, whose last member is down and was last seen at protocol `last_seen`.
@@ -259,12 +254,8 @@ fn a_node_with_another_directory_gets_its_vote_back() {
 }
 
 #[test]
-fn change_is_refused_with_the_list_of_outdated_members() {
+fn operator_cannot_request_a_rejoin() {
     let mut cluster = Cluster::initialized(3, 1);
-    cluster.request_change(0, 7, create("logs"));
-    let others = [cluster.ids[1], cluster.ids[2]];
-    let Some(AdminReply::NotChanged(NotChanged::OldMembers(old))) = cluster.answer(7) else { panic!() };
-    assert!(others.iter().all(|node| old.contains(node)));
     let take = Change::Rejoin { member: member(1) };
     cluster.request_change(0, 8, take);
     assert_eq!(
@@ -277,7 +268,6 @@ fn change_is_refused_with_the_list_of_outdated_members() {
 #[test]
 fn member_is_old_only_for_the_versions_that_it_lacks() {
     for (last_seen, request, is_old) in [
-        (Version::TWO, ClientRequest::DescribeDifferences, true),
         (Version::THREE, ClientRequest::DescribeDifferences, false),
         (Version::THREE, ClientRequest::DescribeDifferencesFrom(Version::FOUR), true),
         (Version::FOUR, ClientRequest::DescribeDifferencesFrom(Version::FOUR), false),
@@ -302,29 +292,9 @@ fn access_is_restored_only_once_no_member_runs_protocol_3() {
         cluster.run_ms(1000);
         cluster.answer(7).cloned()
     };
-    assert!(matches!(answer(Version::THREE), Some(AdminReply::NotChanged(NotChanged::OldMembers(_)))));
+    let old = NotChanged::OldMembers(vec![member(2).node]);
+    assert_eq!(answer(Version::THREE), Some(AdminReply::NotChanged(old)));
     assert_eq!(answer(Version::FOUR), changed(2));
-}
-
-#[test]
-fn replication_changes_only_once_no_member_runs_protocol_2() {
-    let mut cluster = cluster_with_an_outdated_member();
-    let ids = cluster.ids.clone();
-    let properties = Properties { replicas: Some(Replicas::PerDc(2)), ..Properties::default() };
-    let asked = ReplicationChange { name: named("logs"), properties, since: None, fewer_replicas: true };
-    let alter = Change::Replication(Box::new(asked));
-    cluster.request_change(0, 7, create("logs"));
-    cluster.request_change(0, 8, alter.clone());
-    cluster.run_ms(1000);
-    assert_eq!(cluster.answer(7).cloned(), changed(2));
-    assert_eq!(cluster.answer(8), Some(&AdminReply::NotChanged(NotChanged::OldMembers(vec![ids[2]]))));
-
-    cluster.resume(ids[2]);
-    cluster.meet();
-    cluster.run_ms(1000);
-    cluster.request_change(0, 9, alter);
-    cluster.run_ms(1000);
-    assert!(matches!(cluster.answer(9), Some(AdminReply::Changed { .. })), "{:?}", cluster.answer(9));
 }
 
 #[test]

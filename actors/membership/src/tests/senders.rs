@@ -201,7 +201,7 @@ fn node_removed_with_all_its_peers_learns_of_it_from_a_new_member() {
     let greet = |n: usize, version| {
         sent_gossip(&node(3).event(Event::Fact(Fact::PeerProtocol { node: member(n).node, version })))
     };
-    assert!(greet(UNKNOWN, Version::NEWEST).is_empty() && greet(REMOVED, Version::TWO).is_empty());
+    assert!(greet(UNKNOWN, Version::NEWEST).is_empty());
     let [(_, _, Gossip::RemovedWithProof { proof })] = greet(REMOVED, Version::NEWEST)[..] else { panic!() };
     assert!(genesis(4).verifies_removal(&member(REMOVED).node, &proof));
 

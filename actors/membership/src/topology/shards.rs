@@ -68,10 +68,10 @@ impl LocalShards {
             && self.hint_free_at.values().all(|version| *version == Some(record.ring_version))
     }
 
-    /// This node's progress on the record's moves. The report is empty unless `moves_allowed`.
-    pub(super) fn move_report(&self, record: &Record, moves_allowed: bool) -> MoveReport {
+    /// This node's progress on the record's moves.
+    pub(super) fn move_report(&self, record: &Record) -> MoveReport {
         let mut report = MoveReport { version: record.ring_version, ..MoveReport::default() };
-        for (index, one) in (0..).zip(&record.moves).filter(|_| moves_allowed) {
+        for (index, one) in (0..).zip(&record.moves) {
             let key = (one.partition, one.profile.clone());
             let transfer = self.replicas().find_map(|replicas| replicas.arrivals.get(&key));
             match transfer

@@ -27,13 +27,12 @@ pub(super) fn admit_operation(shard: &Shard, hints: &Hints, operation: &Operatio
     }
     check_sender(&operation.requester, ring.epoch(keyspace, partition), ring)?;
     let is_intact = || shard.status.serves_tree(tree);
-    let is_fallback = || shard.cluster_supports_sync() && ring.accepts_hints(keyspace, partition);
+    let is_fallback = || ring.accepts_hints(keyspace, partition);
     let is_local = || operation.requester.from.node == shard.node();
     let is_responsible = match &operation.action {
         Action::Mint(_) | Action::Update(_) if !is_local() || ring.is_linearizable(keyspace) => {
             return Err(Refusal::NotAllowed);
         }
-        Action::Update(_) if !shard.cluster_supports_types() => false,
         Action::Register(request) => takes_part(shard, ring, &operation.requester, request)?,
         Action::Mint(_) | Action::Update(_) => {
             (is_intact() && ring.is_current_replica(keyspace, partition)) || is_fallback()
@@ -149,15 +148,12 @@ pub(super) fn admit_transfer(
     if requester.from.role != Role::Replica {
         return Err(Refusal::NotAllowed);
     }
-    let is_source = match keyspace {
-        Some(keyspace) => {
-            ring.is_current_replica(keyspace, partition)
-                || (shard.cluster_supports_sync() && ring.is_hinted(keyspace, partition))
+    let is_source = keyspace.is_none_or(|keyspace| {
+        ring.is_current_replica(keyspace, partition)
+                || ring.is_hinted(keyspace, partition)
                 // A joining replica reads its own keys to compare them with a source's.
                 || (requester.from == requester.to && ring.accepts_writes(keyspace, partition))
-        }
-        None => shard.cluster_supports_sync() || ring.holds(partition),
-    };
+    });
     if !is_source {
         return Err(Refusal::NotServing);
     }

@@ -115,7 +115,7 @@ impl Hints {
     }
 
     pub fn report_due_at(&self, shard: &Shard) -> Option<Tick> {
-        let is_due = !self.is_reported && shard.cluster_supports_sync() && shard.assignment.is_some();
+        let is_due = !self.is_reported && shard.assignment.is_some();
         is_due.then_some(self.next_report_at)
     }
 

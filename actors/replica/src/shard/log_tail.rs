@@ -9,7 +9,7 @@ use crate::requester::Requester;
 use anser_machine::{DiskRequest, LogRecord, Lsn, Now, Outbox};
 use anser_model::RingVersion;
 use anser_proto::replicate::ReplicaReply;
-use anser_proto::{Refusal, Role, Version};
+use anser_proto::{Refusal, Role};
 use bytes::Bytes;
 
 /// The unsynced end of the log. Records are opaque here.
@@ -103,10 +103,10 @@ impl LogTail {
         self.durable = self.durable.max(Some(through));
     }
 
-    /// Sends the replies that the last sync covers. Acknowledgements to coordinators are batched if every
-    /// member supports that. A waiting `Minted` also stands for the `Durable` that follows it, so that a
-    /// request takes one place in the budget.
-    pub fn release(&mut self, now: Now, cluster_version: Version, out: &mut Outbox) {
+    /// Sends the replies that the last sync covers. Acknowledgements to coordinators are batched. A waiting
+    /// `Minted` also stands for the `Durable` that follows it, so that a request takes one place in the
+    /// budget.
+    pub fn release(&mut self, now: Now, out: &mut Outbox) {
         let Some(through) = self.durable else { return };
         let mut acks = AckBatch::default();
         while let Some(PendingReply { requester, mut reply }) =
@@ -118,7 +118,7 @@ impl LogTail {
             if matches!(reply, ReplicaReply::Minted { .. }) {
                 requester.reply(core::mem::replace(&mut reply, ReplicaReply::Durable), out);
             }
-            let may_batch = cluster_version >= Version::TWO && requester.from.role == Role::Coordinator;
+            let may_batch = requester.from.role == Role::Coordinator;
             if may_batch && reply == ReplicaReply::Durable {
                 acks.add(requester, out);
             } else {

@@ -29,7 +29,7 @@ use anser_model::merkle::{Fingerprint, Tree, TreeId};
 use anser_model::ring::Record;
 use anser_model::{DotAuthor, GcGeneration, KeyState, NodeId, PartitionId, RingVersion};
 use anser_proto::replicate::ReplicaRequest;
-use anser_proto::{Address, Body, Capability, Envelope, OpId, Refusal, Role, Tick, Version};
+use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
 use anser_storage::{Engine, StoreKey, fingerprint_of, record};
 use assignment::Assignment;
 use bytes::Bytes;
@@ -132,7 +132,6 @@ pub(crate) struct Shard {
     /// The encoded state of a key that does not exist.
     pub empty_state: Bytes,
     early_flush: EarlyFlush,
-    cluster_version: Version,
     notices: VecDeque<Notice>,
 }
 
@@ -152,7 +151,6 @@ impl Shard {
             reports: Reports::new(config.shard),
             empty_state: KeyState::default().encode(),
             early_flush: EarlyFlush::default(),
-            cluster_version: Version::ONE,
             notices: VecDeque::new(),
             config,
         }
@@ -187,16 +185,6 @@ impl Shard {
             return Err(refusal);
         }
         self.assignment.as_ref().filter(|_| self.is_serving()).ok_or(Refusal::NotServing)
-    }
-
-    /// Whether every member supports anti-entropy, hints, tombstone GC and keyspace deletion.
-    pub fn cluster_supports_sync(&self) -> bool {
-        self.cluster_version >= Version::TWO
-    }
-
-    /// Whether every member can store states with cells, and the data directory may contain writer IDs.
-    pub fn cluster_supports_types(&self) -> bool {
-        self.cluster_version.supports(Capability::Types)
     }
 
     /// The adopted ring version, or 0 without a ring.
@@ -284,12 +272,9 @@ impl Shard {
         self.notify(Notice::Reassigned);
     }
 
-    pub fn set_cluster_version(&mut self, version: Version, out: &mut Outbox) {
-        self.cluster_version = version;
-        if self.cluster_supports_sync() {
-            self.engine.index_tombstones();
-        }
-        self.drop_deleted_keyspaces(out);
+    /// Enables the stored formats of the cluster protocol version. Every version has tombstone indexes.
+    pub fn set_cluster_version(&mut self, _version: Version) {
+        self.engine.index_tombstones();
     }
 
     /// Adopts a member's GC generation if it is newer. Not during recovery, which would overwrite it.
@@ -364,7 +349,7 @@ impl Shard {
         if self.is_serving() {
             self.log.mark_synced(through);
             self.reports.log_length_if_due(now, self.log.synced_records(), out);
-            self.log.release(now, self.cluster_version, out);
+            self.log.release(now, out);
             self.reports.storage(&self.engine, out);
         }
     }
@@ -407,11 +392,10 @@ impl Shard {
     /// Drops a batch of trees whose keyspaces are not in the ring record. Compaction reclaims the space.
     ///
     /// Keyspace IDs are never reused, so this also works on a node that was down during the deletion. No
-    /// request for such a keyspace is admitted. Nothing is dropped from a data directory that may be stale,
-    /// or before every member supports the data format that records drops.
+    /// request for such a keyspace is admitted. Nothing is dropped from a data directory that may be stale.
     pub fn drop_deleted_keyspaces(&mut self, out: &mut Outbox) {
         let Ok(ring) = self.serving() else { return };
-        if self.cluster_supports_sync() && !self.log.is_closed() {
+        if !self.log.is_closed() {
             let deleted = self.engine.trees().filter(|tree| !ring.has_keyspace(tree.keyspace));
             let trees: BTreeSet<TreeId> = deleted.take(DROP_BATCH_MAX).collect();
             if !trees.is_empty() {

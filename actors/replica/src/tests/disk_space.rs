@@ -198,7 +198,7 @@ fn overwritten_log_records_cause_a_flush_once_writes_subside() {
     }
     write_keys(&mut bench, 0..1, false);
     assert!(is_flushed_within(&mut bench, 10), "a few writes do not postpone the flush");
-    assert_eq!(bench.replica.next_timeout(), None);
+    assert_eq!(bench.timer("disk space"), None);
 }
 
 #[test]

@@ -170,11 +170,10 @@ fn record(ring_version: u64) -> Arc<Record> {
 }
 
 /// A shard recovered from `store`.
-fn started(store: &mut Store, instance_id: u64, step: u64, protocol: Version) -> Bench {
+fn started(store: &mut Store, instance_id: u64, step: u64) -> Bench {
     let mut config = config(instance_id);
     config.limits.engine = EngineLimits { memtable_bytes: 30_000, frozen_max: 2, cache_bytes: 1 << 20 };
     let mut bench = Bench::cold(config, FakeDisk::default());
-    bench.step(Event::Fact(Fact::ClusterProtocol(protocol)));
     bench.step(Event::Fact(Fact::RingAdopted(record(step))));
     bench.timeout();
     store.serve(&mut bench);
@@ -206,7 +205,7 @@ fn noise(seed: u64) -> String {
 
 /// Writes the same keys to both keyspaces, so that some are in SSTables and some in the log.
 fn filled(store: &mut Store) -> Bench {
-    let mut bench = started(store, 1, 1, Version::TWO);
+    let mut bench = started(store, 1, 1);
     for number in 0..KEYS {
         for keyspace in [KEYSPACE, SECOND] {
             let name = number.to_string();
@@ -277,7 +276,7 @@ fn a_deleted_keyspace_is_dropped_and_its_space_is_reclaimed() {
     store.serve(&mut bench);
     check(&mut store, &mut bench, before);
     let dropped = store.dropped;
-    let mut bench = started(&mut store, 2, 2, Version::TWO);
+    let mut bench = started(&mut store, 2, 2);
     check(&mut store, &mut bench, before);
     assert_eq!(store.dropped, dropped, "a restart drops nothing again");
 }
@@ -287,18 +286,6 @@ fn a_node_that_was_down_drops_the_keyspace_at_startup() {
     let mut store = Store::default();
     drop(filled(&mut store));
     let before = store.table_bytes();
-    let mut bench = started(&mut store, 2, 2, Version::TWO);
-    check(&mut store, &mut bench, before);
-}
-
-#[test]
-fn nothing_is_dropped_before_every_member_supports_it() {
-    let mut store = Store::default();
-    drop(filled(&mut store));
-    let before = store.table_bytes();
-    let mut bench = started(&mut store, 2, 2, Version::ONE);
-    assert_eq!((store.dropped, held(&mut store, &mut bench, SECOND)), (0, KEYS as usize));
-    bench.step(Event::Fact(Fact::ClusterProtocol(Version::TWO)));
-    store.serve(&mut bench);
+    let mut bench = started(&mut store, 2, 2);
     check(&mut store, &mut bench, before);
 }

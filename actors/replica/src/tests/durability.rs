@@ -16,22 +16,21 @@ fn a_minted_state_is_returned_immediately_and_acknowledged_after_its_sync() {
 }
 
 #[test]
-fn acknowledgements_are_batched_once_every_member_supports_it() {
+fn acknowledgements_are_batched() {
     let all = |seqs: &[u64]| Body::Replicated(ReplicaReply::DurableAll { seqs: seqs.to_vec() });
     let mut bench = Bench::new();
-    bench.step(Event::Fact(Fact::ClusterProtocol(Version::TWO)));
     let (first, _) = bench.mint("k", write(1, "a", Supersedes::Present));
     let (second, _) = bench.mint("j", write(2, "b", Supersedes::Present));
     let (others, answers) = bench.store("i", &KeyState::default());
     assert_eq!(answers, [(others, DURABLE)], "nothing had to be written");
-    assert_eq!(bench.sync(), [(first, all(&[first, second]))]);
+    assert_eq!(bench.sync_batched(), [(first, all(&[first, second]))]);
     let (alone, _) = bench.mint("k", write(3, "c", Supersedes::Present));
-    assert_eq!(bench.sync(), [(alone, DURABLE)]);
+    assert_eq!(bench.sync_batched(), [(alone, DURABLE)]);
 
     // A batch is bounded, since its receiver handles it in one step.
     let many = u64::try_from(DURABLE_ALL_MAX).unwrap() + 2;
     (0..many).for_each(|n| drop(bench.mint("k", write(10 + n, "d", Supersedes::Present))));
-    let sent = bench.sync().into_iter().map(|(_, body)| match body {
+    let sent = bench.sync_batched().into_iter().map(|(_, body)| match body {
         Body::Replicated(ReplicaReply::DurableAll { seqs }) => seqs.len(),
         other => panic!("{other:?}"),
     });
@@ -63,7 +62,7 @@ fn a_read_waits_only_for_the_state_that_it_returns() {
     let answers = bench.own(through);
     let digest_reply =
         Body::Replicated(ReplicaReply::Digest { digest: state.digest(), gc_generation: GcGeneration(0) });
-    assert_eq!(answers[1..], [(full, state_reply(&state)), (digest, digest_reply)]);
+    assert_eq!(answers[..2], [(full, state_reply(&state)), (digest, digest_reply)]);
 
     // An unsynced write to another key does not delay a read.
     assert_answered(bench.read("never", ReadMode::Full), state_reply(&KeyState::default()));
@@ -129,7 +128,7 @@ fn concurrent_writes_of_two_replicas_become_siblings() {
     bench.store("k", &foreign(2, "there"));
     let (read, _) = bench.read("k", ReadMode::Full);
     let answers = bench.sync();
-    let Some((seq, Body::Replicated(ReplicaReply::State { state, .. }))) = answers.last() else {
+    let Some((seq, Body::Replicated(ReplicaReply::State { state, .. }))) = answers.first() else {
         panic!("{answers:?}")
     };
     assert_eq!((*seq, values(state)), (read, vec!["here".to_string(), "there".to_string()]));

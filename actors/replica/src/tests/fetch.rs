@@ -41,14 +41,15 @@ fn operations_on_a_key_run_in_order_and_do_not_block_other_keys() {
     let (after, _) = bench.read("k", ReadMode::Full);
     let (retry, _) = bench.mint("k", write(2, "b", Supersedes::Present));
     assert_eq!(bench.disk.asked.len(), 1, "one block read serves all");
-    assert_eq!(bench.mint("other", write(3, "c", Supersedes::Present)).1.len(), 1);
+    let (other, answers) = bench.mint("other", write(3, "c", Supersedes::Present));
+    assert_eq!(answers.len(), 1);
 
     let answers = bench.serve_disk();
     let order: Vec<u64> = answers.iter().map(|(seq, _)| *seq).collect();
     assert_eq!(order, [before, mint, retry]);
     assert_eq!(values(&minted_state(&answers[1..])), ["b"]);
     let durable: Vec<u64> = bench.sync().iter().map(|(seq, _)| *seq).collect();
-    assert_eq!(durable[1..], [mint, after, retry]);
+    assert_eq!(durable, [after, other, mint, retry]);
     assert!(bench.replica.shard.log.budget.is_unused());
 }
 

@@ -146,7 +146,6 @@ fn another_epoch_an_old_gc_generation_and_a_fallback_node_are_refused() {
     assert_eq!(ask(&mut bench, &request)[0].1, refused(Refusal::StaleGcGeneration(GcGeneration(2))));
 
     let mut bench = Bench::with_ring(config(1), FakeDisk::default(), ring_of(5));
-    bench.step(Event::Fact(Fact::ClusterProtocol(Version::THREE)));
     let ring = bench.replica.shard.assignment.as_ref().unwrap();
     let partition = (0..8).map(PartitionId).find(|at| ring.accepts_hints(KEYSPACE, *at)).unwrap();
     let request = ListKeys { keys: KeySelection { partition, ..request.keys.clone() }, ..request };

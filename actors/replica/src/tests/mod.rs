@@ -15,6 +15,7 @@ mod rebuild;
 mod refusals;
 mod registers;
 mod repair;
+mod rings;
 mod scans;
 mod slow_pages;
 mod sole_replicas;
@@ -43,10 +44,11 @@ use anser_proto::replicate::{
     DURABLE_ALL_MAX, KeyLocation, PageEntry, PageKey, ReadMode, ReplicaReply, ReplicaRequest,
 };
 use anser_proto::sync::SyncRequest;
-use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
+use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 use answers::{assert_answered, assert_refused, minted_state, read_state, state_reply};
 use bytes::Bytes;
 use disk::FakeDisk;
+pub use rings::{ring, ring_in, ring_of, ring_with_factor};
 use std::sync::Arc;
 
 pub const KEYSPACE: KeyspaceId = KeyspaceId(1);
@@ -62,46 +64,6 @@ pub fn member(node: u8) -> Member {
 
 pub fn actor(node: u8, instance: u64) -> DotAuthor {
     DotAuthor { node: member(node).node, life: InstanceId(instance) }
-}
-
-/// Nodes 1 to 3, each a replica of all 8 partitions.
-pub fn ring() -> Record {
-    ring_of(3)
-}
-
-/// A ring of `nodes` nodes with 8 partitions and 3 replicas.
-pub fn ring_of(nodes: u8) -> Record {
-    ring_in(&vec!["dc1"; nodes.into()])
-}
-
-/// A ring whose keyspace has this replication factor.
-pub fn ring_with_factor(nodes: u8, factor: u8) -> Record {
-    let mut ring = ring_of(nodes);
-    ring.keyspaces[0].replicas = Replicas::PerDc(factor);
-    ring.placement =
-        Placement::compute(ring.ring_version, 8, &[Replicas::PerDc(factor)], &ring.roster, None).unwrap();
-    ring
-}
-
-/// A ring whose nodes are in these data centres.
-pub fn ring_in(dcs: &[&str]) -> Record {
-    let entry = |(node, dc): (u8, &&str)| RosterEntry {
-        member: member(node),
-        name: NodeName::new(format!("n{node}")).unwrap(),
-        dc: DcName::new(*dc).unwrap(),
-        zone: ZoneName::new("z1").unwrap(),
-        weight: Weight::default(),
-        state: MemberState::Serving,
-    };
-    Record::genesis(ClusterSpec {
-        cluster: ClusterId([9; 16]),
-        cluster_name: "test".into(),
-        roster: (1..).zip(dcs).map(entry).collect(),
-        partitions: 8,
-        seed: 7,
-        mac_key: [1; 32],
-    })
-    .unwrap()
 }
 
 pub fn config(instance_id: u64) -> ReplicaConfig {
@@ -351,8 +313,24 @@ impl Bench {
         self.step(Event::Fact(Fact::DirectoryChecked(trust)))
     }
 
-    /// Syncs the log.
+    /// When the timer with this reason is due.
+    pub fn timer(&self, reason: &str) -> Option<Tick> {
+        self.replica.timers().into_iter().find(|(_, name)| *name == reason).unwrap().0
+    }
+
+    /// Syncs the log, and returns one answer per request. Acknowledgements come last.
     pub fn sync(&mut self) -> Vec<Answer> {
+        let split = |answer: Answer| match answer {
+            (_, Body::Replicated(ReplicaReply::DurableAll { seqs })) => {
+                seqs.into_iter().map(|seq| (seq, DURABLE)).collect()
+            }
+            single => vec![single],
+        };
+        self.sync_batched().into_iter().flat_map(split).collect()
+    }
+
+    /// Syncs the log, and returns the answers as they are sent.
+    pub fn sync_batched(&mut self) -> Vec<Answer> {
         self.disk.sync().map_or(Vec::new(), |feedback| self.own(feedback))
     }
 

@@ -50,7 +50,11 @@ pub fn answer_with_empty_pages(bench: &mut Bench, but: impl Fn(&Envelope) -> boo
             if but(&envelope) {
                 kept.push(envelope);
             } else {
-                bench.answer(&envelope, page(vec![], false));
+                let reply = match envelope.body {
+                    Body::Replicate(ReplicaRequest::ReadRange { .. }) => super::repair::range(vec![], None),
+                    _ => page(vec![], false),
+                };
+                bench.answer(&envelope, reply);
                 bench.run_until_idle();
             }
         }
@@ -98,7 +102,7 @@ fn a_lost_replica_accepts_writes_but_serves_no_reads_until_both_peers_are_read()
     let (_, answers) = bench.read("k", ReadMode::Full);
     let state = read_state(&answers);
     assert_eq!(BTreeSet::from_iter(values(state)), BTreeSet::from(["older".into(), "stored".into()]));
-    assert_eq!(bench.replica.next_timeout(), None);
+    assert_eq!(bench.timer("transfer"), None);
 
     // The result survives a restart, although the ring still names the lost directory.
     let bench = Bench::warm(replacement_config(2), bench.disk);
@@ -248,12 +252,8 @@ fn an_unreachable_peer_is_skipped_after_the_grace_period() {
 
 #[test]
 fn a_slow_peer_is_abandoned_after_the_grace_period() {
-    let mut bench = Bench::with_ring(
-        replacement_config(1),
-        FakeDisk::default(),
-        ring_of(["dc1", "dc1", "dc2", "dc2"], 8),
-    );
-    // Every partition reads its local peer first. The last peer that it asks always has another page.
+    let mut bench = Bench::with_ring(replacement_config(1), FakeDisk::default(), ring_with_factor(4, 4));
+    // The last peer that a partition asks always has another page.
     let mut slow: BTreeMap<u32, BTreeSet<_>> = BTreeMap::new();
     for _ in 0..1_000 {
         bench.pass_ms(100);

@@ -216,10 +216,10 @@ fn low_disk_space_flushes_small_memtables_periodically() {
     let mut bench = Bench::new();
     let tell = |bench: &mut Bench, level| {
         bench.set_space(level);
-        bench.replica.next_timeout()
+        bench.timer("disk space")
     };
     let later = |bench: &mut Bench| {
-        let (at, _) = bench.replica.next_timeout().unwrap();
+        let at = bench.timer("disk space").unwrap();
         bench.timeout();
         assert!(bench.disk.asked.is_empty(), "called early");
         bench.now.tick = at;

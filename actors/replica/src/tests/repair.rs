@@ -149,7 +149,6 @@ fn roots_are_not_reported_without_a_ring() {
     let mut bench = Bench::cold(config(1), FakeDisk::default());
     bench.timeout();
     bench.recover();
-    bench.step(Event::Fact(Fact::ClusterProtocol(Version::TWO)));
     assert_eq!(bench.replica.next_timeout(), None);
 }
 

@@ -86,12 +86,12 @@ fn stalled_page_times_out_and_is_cancelled_when_it_resumes() {
 fn notices_of_another_node_or_actor_generation_extend_nothing() {
     let (mut bench, request) = repairing();
     bench.pass_ms(1_000);
-    let timeout = bench.replica.next_timeout();
+    let timeout = bench.timer("transfer");
     let to = Address { node: member(3).node, ..request.to };
     let op = OpId { generation: 77, ..request.op };
     assert_notice_is_cancelled(&mut bench, &Envelope { to, ..request.clone() });
     assert_notice_is_cancelled(&mut bench, &Envelope { op, ..request });
-    assert_eq!(bench.replica.next_timeout(), timeout);
+    assert_eq!(bench.timer("transfer"), timeout);
     assert!(accepts_fence(&mut bench, 0, 1));
 }
 

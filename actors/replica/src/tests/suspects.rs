@@ -91,5 +91,5 @@ fn a_ring_change_cancels_running_and_queued_verifications() {
     Arc::make_mut(&mut bench.ring).ring_version = RingVersion(2);
     bench.adopt_ring();
     running.iter().for_each(|request| assert_eq!(bench.answer(request, page(vec![], false)), []));
-    assert_eq!((bench.asked(), bench.replica.next_timeout()), (vec![], None));
+    assert_eq!((bench.asked(), bench.timer("transfer")), (vec![], None));
 }

@@ -10,10 +10,9 @@ use anser_model::operation::{Command, Expiry, KeyCommand, Reply, SetCommand};
 use anser_model::state::Executor;
 use anser_proto::update::{Applied, ApplyCommands, Batch};
 
-/// A shard with this ring, recovered from `disk`, in a cluster that supports merged types.
+/// A shard with this ring, recovered from `disk`.
 fn started(config: ReplicaConfig, disk: FakeDisk, ring: Record) -> Bench {
     let mut bench = Bench::with_ring(config, disk, ring);
-    bench.step(Event::Fact(Fact::ClusterProtocol(Version::THREE)));
     bench.serve_disk();
     bench
 }

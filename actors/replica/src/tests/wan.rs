@@ -5,10 +5,9 @@ use super::repair::{range, request_repair_from};
 use super::*;
 use core::num::NonZeroU64;
 
-fn in_two_dcs(config: ReplicaConfig, version: Version) -> Bench {
+fn in_two_dcs(config: ReplicaConfig) -> Bench {
     let mut bench = Bench::cold(config, FakeDisk::default());
     bench.ring = Arc::new(ring_in(&["dc1", "dc1", "dc1", "dc2", "dc2", "dc2"]));
-    bench.step(Event::Fact(Fact::ClusterProtocol(version)));
     bench.adopt_ring();
     bench.timeout();
     bench.recover();
@@ -16,8 +15,8 @@ fn in_two_dcs(config: ReplicaConfig, version: Version) -> Bench {
 }
 
 /// Rebuilds the shard from peers that all hold key "k". Returns the nodes that sent it, in order.
-fn senders_of_a_rebuilt_key(version: Version) -> Vec<u8> {
-    let mut bench = in_two_dcs(replacement_config(1), version);
+fn senders_of_a_rebuilt_key() -> Vec<u8> {
+    let mut bench = in_two_dcs(replacement_config(1));
     let slot = u32::from(bench.place(&key("k")).partition.0);
     let entry = bench.entry("k", &foreign(1, "v"));
     let mut senders = Vec::new();
@@ -46,13 +45,12 @@ fn senders_of_a_rebuilt_key(version: Version) -> Vec<u8> {
 
 #[test]
 fn a_rebuild_reads_remote_replicas_without_fetching_keys_that_local_ones_had() {
-    assert!(matches!(senders_of_a_rebuilt_key(Version::TWO)[..], [2, 3] | [3, 2]));
-    assert_eq!(senders_of_a_rebuilt_key(Version::ONE).len(), 5, "protocol 1 has only full reads");
+    assert!(matches!(senders_of_a_rebuilt_key()[..], [2, 3] | [3, 2]));
 }
 
 #[test]
 fn a_lost_replica_lists_its_keys_only_to_itself() {
-    let mut bench = in_two_dcs(replacement_config(1), Version::TWO);
+    let mut bench = in_two_dcs(replacement_config(1));
     let range =
         anser_proto::sync::KeyRange { keyspace: KEYSPACE, from: 0, to: u32::MAX, after: None, until: None };
     let KeyLocation { partition, gc_generation, .. } = bench.place(&key("k"));
@@ -63,7 +61,7 @@ fn a_lost_replica_lists_its_keys_only_to_itself() {
 
 #[test]
 fn a_tree_is_fetched_from_one_remote_source_at_a_time() {
-    let mut bench = in_two_dcs(config(1), Version::TWO);
+    let mut bench = in_two_dcs(config(1));
     assert_eq!(request_repair_from(&mut bench, "k", 1, 4), []);
     assert_eq!(request_repair_from(&mut bench, "k", 1, 5), [(99, refused(Refusal::Busy))]);
     assert_eq!(request_repair_from(&mut bench, "k", 1, 2), []);
@@ -73,7 +71,7 @@ fn a_tree_is_fetched_from_one_remote_source_at_a_time() {
 fn the_wan_cap_delays_the_next_page_from_a_remote_source_only() {
     for (source, is_delayed) in [(4, true), (2, false)] {
         let limits = Limits { wan_bytes_per_second: NonZeroU64::new(100_000), ..Limits::default() };
-        let mut bench = in_two_dcs(ReplicaConfig { limits, ..config(1) }, Version::TWO);
+        let mut bench = in_two_dcs(ReplicaConfig { limits, ..config(1) });
         request_repair_from(&mut bench, "k", 1, source);
         bench.run_until_idle();
         let request = bench.asked().remove(0);
@@ -90,7 +88,7 @@ fn the_wan_cap_delays_the_next_page_from_a_remote_source_only() {
 #[test]
 fn a_pause_for_the_wan_cap_does_not_count_towards_the_deadline() {
     let limits = Limits { wan_bytes_per_second: NonZeroU64::new(1_000), ..Limits::default() };
-    let mut bench = in_two_dcs(ReplicaConfig { limits, ..config(1) }, Version::TWO);
+    let mut bench = in_two_dcs(ReplicaConfig { limits, ..config(1) });
     request_repair_from(&mut bench, "k", 1, 4);
     bench.run_until_idle();
     let request = bench.asked().remove(0);

@@ -48,8 +48,7 @@ pub(crate) struct TombstoneScan {
 
 impl TombstoneScan {
     pub(super) fn wakes_at(&self, shard: &Shard) -> Option<Tick> {
-        let is_needed =
-            shard.tombstones.is_low() && shard.assignment.is_some() && shard.cluster_supports_sync();
+        let is_needed = shard.tombstones.is_low() && shard.assignment.is_some();
         is_needed.then(|| match shard.tombstones.has_overflowed() {
             true => self.next_page_at.min(self.next_memtable_scan_at),
             false => self.next_page_at,
@@ -148,7 +147,6 @@ fn seek_own_partition(config: &ReplicaConfig, key: Bytes) -> Option<(PartitionId
 mod tests {
     use super::*;
     use crate::tests::{Bench, KEYSPACE, key};
-    use anser_proto::Version;
 
     #[test]
     fn passes_back_off_while_they_find_nothing_and_resume_after_an_overflow() {
@@ -156,7 +154,6 @@ mod tests {
         let shard = &mut replica.shard;
         let scans = &mut Scans::default();
         let out = &mut Outbox::new();
-        shard.set_cluster_version(Version::TWO, out);
         let mut scan = TombstoneScan::default();
         assert_eq!(scan.wakes_at(shard), Some(Tick(0)));
 

@@ -143,7 +143,7 @@ impl Jobs {
                 fallbacks.retain(|node| !self.unavailable_fallbacks.contains(node));
                 let sources = Sources::of_rebuild(ring, shard.node(), partition, self.intact.get(&partition));
                 // A verification must prove that the sources can read all their data.
-                let may_diff = matches!(id, JobId::Rebuild(_)) && shard.cluster_supports_sync();
+                let may_diff = matches!(id, JobId::Rebuild(_));
                 Some(if may_diff { sources.with_remote_diffs(ring) } else { sources })
             }
             None => {

@@ -28,8 +28,7 @@ impl RootsReport {
     pub fn due_at(&self, shard: &Shard) -> Option<Tick> {
         let is_stale = self.log_records != Some(shard.log.synced_records())
             || self.tombstones != shard.tombstones.version();
-        (is_stale && shard.cluster_supports_sync() && shard.assignment.is_some())
-            .then(|| self.sent_at.plus_ms(INTERVAL_MS))
+        (is_stale && shard.assignment.is_some()).then(|| self.sent_at.plus_ms(INTERVAL_MS))
     }
 
     /// Reports the roots of all serving replicas, and the age of the oldest candidate for tombstone GC.

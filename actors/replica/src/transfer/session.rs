@@ -1,8 +1,7 @@
 //! A transfer session: reads one tree or partition from one source, and merges it page by page.
 //!
 //! A session either compares Merkle trees and fetches the differences ([`MerkleDiff`]), or reads every key
-//! with `ReadPage`. The full read works with peers of protocol version 1, covers all keyspaces, and proves
-//! that the source can read all its data.
+//! with `ReadPage`. The full read covers all keyspaces, and proves that the source can read all its data.
 //!
 //! Invariant: fetched states pass the same admission as a coordinator's writes, under the GC generation in
 //! which they were requested. A page is durable before the next is requested. Merged pages stay, however the

@@ -19,7 +19,7 @@ const LIMITS: Limits = Limits { memtable_bytes: 12_000, frozen_max: 2, cache_byt
 /// Runs all checks. `fresh` must return an empty disk with two shards.
 pub fn check<P: DiskUnderTest>(mut fresh: impl FnMut() -> P) {
     format_upgrade_is_permanent(fresh());
-    for version in [Version::ONE, Version::TWO] {
+    for version in [Version::THREE, Version::FOUR] {
         check_format(|| {
             let mut disk = fresh();
             assert_eq!(upgrade_format(&mut disk, version), version);
@@ -119,11 +119,11 @@ fn slots_survive_restarts<P: DiskUnderTest>(mut disk: P) {
 }
 
 fn format_upgrade_is_permanent<P: DiskUnderTest>(mut disk: P) {
-    assert_eq!(upgrade_format(&mut disk, Version::ONE), Version::ONE);
-    assert_eq!(upgrade_format(&mut disk, Version::TWO), Version::TWO);
+    assert_eq!(upgrade_format(&mut disk, Version::THREE), Version::THREE);
+    assert_eq!(upgrade_format(&mut disk, Version::FOUR), Version::FOUR);
     for restart in [P::killed, P::reopened] {
         disk = restart(disk);
-        assert_eq!(upgrade_format(&mut disk, Version::ONE), Version::TWO, "an upgrade is irreversible");
+        assert_eq!(upgrade_format(&mut disk, Version::THREE), Version::FOUR, "an upgrade is irreversible");
     }
 }
 

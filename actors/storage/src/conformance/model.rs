@@ -33,7 +33,7 @@ enum Step {
     Compaction,
     Get(u32),
     Reopen,
-    /// Upgrade the data directory to protocol 2.
+    /// Upgrade the data directory to protocol 4.
     UpgradeFormat,
     /// Kill the process, with requests in flight.
     Kill,
@@ -134,7 +134,7 @@ impl<P: DiskUnderTest> Model<P> {
                 self.restart(P::reopened);
             }
             Step::UpgradeFormat => {
-                upgrade_format(&mut self.shard().disk, Version::TWO);
+                upgrade_format(&mut self.shard().disk, Version::FOUR);
             }
             Step::Kill => self.restart(P::killed),
             Step::Drop(partitions, moment) => self.drop_trees(partitions, moment),

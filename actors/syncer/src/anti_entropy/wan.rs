@@ -40,8 +40,6 @@ struct Backlog {
 
 #[derive(Debug, Default)]
 pub(super) struct Wan {
-    /// Whether every member understands the notices.
-    pub sends_notices: bool,
     /// Trees that are left to another local replica until some time. Bounded by the trees of this node.
     holds: BTreeMap<TreeId, Tick>,
     /// Whether this node itself receives late writes.
@@ -106,7 +104,7 @@ impl Wan {
     /// Sends a notice about a tree to its other replicas in this data centre.
     pub fn announce(&self, cx: &mut Context, tree: TreeId, notice: &SyncReply) {
         let me = cx.local.id;
-        for node in local_replicas(cx, tree).into_iter().filter(|node| self.sends_notices && *node != me) {
+        for node in local_replicas(cx, tree).into_iter().filter(|node| *node != me) {
             cx.notify(node, notice.clone());
         }
     }
@@ -134,9 +132,7 @@ impl Wan {
         in_flight.for_each(|tree| self.claim(cx, tree));
         if self.is_receiving_backlog {
             self.on_backlog(now);
-            local_peers
-                .filter(|_| self.sends_notices)
-                .for_each(|node| cx.notify(node, SyncReply::BacklogArriving));
+            local_peers.for_each(|node| cx.notify(node, SyncReply::BacklogArriving));
         }
     }
 

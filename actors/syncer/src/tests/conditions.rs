@@ -1,7 +1,7 @@
 //! The exchange of the members' conditions.
 
 use super::*;
-use anser_machine::{DiskSpace, ReplicaSummary};
+use anser_machine::ReplicaSummary;
 use anser_proto::sync::Condition;
 
 /// A syncer with one live peer, and the last conditions that it has published.
@@ -11,11 +11,10 @@ struct Rig {
 }
 
 impl Rig {
-    fn new(version: Version) -> Rig {
+    fn new() -> Rig {
         let syncer = Syncer::new(SyncerConfig { me: ME, shards: 1, gc_schedule: None }, 3);
         // As if the actor had restarted.
         let mut rig = Rig { syncer, published: [(OTHER, full_disk())].into() };
-        rig.fact(0, Fact::ClusterProtocol(version));
         rig.fact(0, Fact::RingAdopted(ring()));
         rig.step(0, Some(peers(PeerState::Alive)));
         assert!(rig.published.is_empty());
@@ -67,7 +66,7 @@ fn rebuilding(partitions: &[PartitionId]) -> Fact {
 
 #[test]
 fn problem_is_repeated_while_it_lasts_and_its_end_is_reported_once() {
-    let mut rig = Rig::new(Version::THREE);
+    let mut rig = Rig::new();
     let partitions = vec![PartitionId(2), PartitionId(5)];
     rig.fact(0, rebuilding(&partitions));
     let expected = [Condition { rebuilding: 2, rebuilding_partitions: partitions, ..Condition::default() }];
@@ -82,7 +81,7 @@ fn problem_is_repeated_while_it_lasts_and_its_end_is_reported_once() {
 
 #[test]
 fn normal_start_is_not_reported_but_a_stopped_shard_is() {
-    let mut rig = Rig::new(Version::THREE);
+    let mut rig = Rig::new();
     rig.fact(0, Fact::ShardChanged { shard: 0, serving: false });
     rig.fact(500, Fact::ShardChanged { shard: 0, serving: true });
     assert_eq!(rig.step(1_000, None), []);
@@ -91,16 +90,8 @@ fn normal_start_is_not_reported_but_a_stopped_shard_is() {
 }
 
 #[test]
-fn older_release_receives_no_notice() {
-    let mut rig = Rig::new(Version::TWO);
-    rig.fact(0, Fact::DiskSpaceChanged(DiskSpace { level: SpaceLevel::Full, free_bytes: 0 }));
-    assert_eq!(rig.step(1_000, None), []);
-    assert_eq!(rig.published, [(ME, full_disk())].into());
-}
-
-#[test]
 fn report_of_a_member_holds_until_it_is_withdrawn_or_expires() {
-    let mut rig = Rig::new(Version::THREE);
+    let mut rig = Rig::new();
     rig.notice(0, NodeId([9; 16]), full_disk());
     assert!(rig.published.is_empty(), "the sender is not a member");
     rig.notice(0, OTHER, full_disk());

@@ -17,7 +17,6 @@ fn member(me: NodeId, state: PeerState, dead_from_ms: Option<u64>) -> (Syncer, A
         Fact::PeersChanged(Arc::new(nodes().filter(|node| *node != me).map(|node| (node, view)).collect())),
         Fact::RingAdopted(ring.clone()),
         Fact::RootsChanged { shard: 0, roots, dead_from_ms },
-        Fact::ClusterProtocol(Version::THREE),
     ];
     let gc_schedule = Some(GcSchedule { every_ms: 30_000, after_ms: 0 });
     let mut syncer = Syncer::new(SyncerConfig { me, shards: 1, gc_schedule }, 3);

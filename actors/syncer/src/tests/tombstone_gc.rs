@@ -27,8 +27,7 @@ fn late_reply_to_an_earlier_fence_does_not_confirm_the_raise() {
     const HIGH: u64 = 1 << 32;
     let mut syncer = syncer(1);
     let tombstones = Fact::RootsChanged { shard: 0, roots: Arc::default(), dead_from_ms: Some(0) };
-    step(&mut syncer, 0, Some(Event::Fact(tombstones)));
-    let first = step(&mut syncer, 0, Some(Event::Fact(Fact::ClusterProtocol(Version::TWO))));
+    let first = step(&mut syncer, 0, Some(Event::Fact(tombstones)));
     let mut deliver = |event| {
         let mut sent = step(&mut syncer, 1, event);
         sent.retain(|sent| !matches!(sent.body, Body::Sync(SyncRequest::CompareRoots { .. })));
@@ -111,8 +110,7 @@ fn run(syncer: &mut Syncer, ms: u64, mut fruitful: u64) -> Vec<u64> {
 #[test]
 fn values_that_have_not_expired_start_no_run() {
     let mut syncer = syncer(1);
-    step(&mut syncer, 0, dead_from(5_000));
-    assert_eq!(step(&mut syncer, 0, Some(Event::Fact(Fact::ClusterProtocol(Version::TWO)))), []);
+    assert_eq!(step(&mut syncer, 0, dead_from(5_000)), []);
     assert_eq!(run(&mut syncer, 4_000, 0), []);
     assert_eq!(run(&mut syncer, 5_000, 0), [5_000]);
 }
@@ -121,7 +119,6 @@ fn values_that_have_not_expired_start_no_run() {
 fn consecutive_runs_keep_their_floor_so_that_steady_deletes_let_them_end() {
     let mut syncer = syncer(1);
     step(&mut syncer, 0, dead_from(500));
-    step(&mut syncer, 0, Some(Event::Fact(Fact::ClusterProtocol(Version::TWO))));
     assert_eq!(run(&mut syncer, 1_000, 2), [1_000; 3]);
     assert_eq!(run(&mut syncer, 3_000, 0), [3_000]);
 }

@@ -33,7 +33,7 @@ struct Rig {
 }
 
 impl Rig {
-    fn new(version: Version, differing: &[u16]) -> Rig {
+    fn new(differing: &[u16]) -> Rig {
         let mut rig = Rig {
             syncer: Syncer::new(SyncerConfig { me: ME, shards: 1, gc_schedule: None }, 3),
             ms: 0,
@@ -47,12 +47,11 @@ impl Rig {
         rig.fact(Fact::RingAdopted(ring_with(members.collect(), PARTITIONS)));
         rig.set_states(&[], PeerState::Alive);
         rig.deliver(Some(roots(&Vec::from_iter((0..PARTITIONS).map(|partition| (partition, 1))))));
-        rig.fact(Fact::ClusterProtocol(version));
         rig
     }
 
     fn all_differing() -> Rig {
-        Rig::new(Version::THREE, &Vec::from_iter(0..PARTITIONS))
+        Rig::new(&Vec::from_iter(0..PARTITIONS))
     }
 
     fn fact(&mut self, fact: Fact) {
@@ -157,11 +156,11 @@ fn fetched(partition: u16, by: u8) -> SyncReply {
 
 #[test]
 fn replicas_take_turns_and_fetch_each_tree_from_one_source() {
-    let mut rig = Rig::new(Version::THREE, &[0, 1, 2]);
+    let mut rig = Rig::new(&[0, 1, 2]);
     rig.pass(30_000);
     assert_eq!(rig.starts(), [(2_000, 0), (3_000, 2), (4_000, 1)]);
 
-    let mut rig = Rig::new(Version::THREE, &[2]);
+    let mut rig = Rig::new(&[2]);
     rig.set_states(&[3], PeerState::Dead);
     rig.pass(30_000);
     assert_eq!(rig.starts(), [(2_000, 2)], "a dead gateway gets no turn");
@@ -169,7 +168,7 @@ fn replicas_take_turns_and_fetch_each_tree_from_one_source() {
 
 #[test]
 fn a_tree_is_claimed_while_it_is_fetched_and_announced_afterwards() {
-    let mut rig = Rig::new(Version::THREE, &[0]);
+    let mut rig = Rig::new(&[0]);
     rig.pass(2_000);
     assert_eq!(rig.recipients(&claim(0)), [2, 3]);
     rig.set_states(&[rig.started[0].source], PeerState::Suspect);
@@ -184,19 +183,9 @@ fn a_tree_is_claimed_while_it_is_fetched_and_announced_afterwards() {
 }
 
 #[test]
-fn older_members_get_no_notices() {
-    let mut rig = Rig::new(Version::TWO, &[0]);
-    rig.pass(3_000);
-    rig.finish(0, 1);
-    rig.fact(Fact::BacklogArriving(true));
-    rig.pass(3_000);
-    assert_eq!(rig.notices, []);
-}
-
-#[test]
 fn a_claimed_tree_waits_until_its_claim_lapses() {
     for (partition, turn_ms) in [(0, 0), (1, 2_000)] {
-        let mut rig = Rig::new(Version::THREE, &[partition]);
+        let mut rig = Rig::new(&[partition]);
         rig.keep_notifying(2, &claim(partition), 40);
         rig.pass(10_000);
         assert_eq!(rig.starts(), [(42_000 + turn_ms, partition)]);
@@ -206,7 +195,7 @@ fn a_claimed_tree_waits_until_its_claim_lapses() {
 #[test]
 fn notices_from_another_data_centre_delay_nothing() {
     for notice in [claim(0), SyncReply::BacklogArriving, fetched(0, 5)] {
-        let mut rig = Rig::new(Version::THREE, &[0]);
+        let mut rig = Rig::new(&[0]);
         rig.keep_notifying(4, &notice, 5);
         assert_eq!(rig.starts(), [(2_000, 0)], "{notice:?}");
     }
@@ -214,7 +203,7 @@ fn notices_from_another_data_centre_delay_nothing() {
 
 #[test]
 fn a_tree_that_a_neighbour_has_fetched_is_repaired_from_it() {
-    let mut rig = Rig::new(Version::THREE, &[1]);
+    let mut rig = Rig::new(&[1]);
     rig.pass(2_000);
     rig.notify(2, fetched(1, 2));
     assert_eq!(rig.starts(), [(2_000, 1)]);
@@ -225,7 +214,7 @@ fn a_tree_that_a_neighbour_has_fetched_is_repaired_from_it() {
 
 #[test]
 fn a_local_source_comes_first_even_if_its_comparison_is_not_due() {
-    let mut rig = Rig::new(Version::THREE, &[]);
+    let mut rig = Rig::new(&[]);
     rig.pass(5_000);
     rig.differing = (2..=6).map(|n| (n, vec![0])).collect();
     rig.set_states(&[4], PeerState::Dead);
@@ -241,7 +230,7 @@ fn a_local_source_comes_first_even_if_its_comparison_is_not_due() {
 
 #[test]
 fn a_backlog_postpones_repairs_in_the_whole_data_centre_but_not_for_ever() {
-    let mut rig = Rig::new(Version::THREE, &[0]);
+    let mut rig = Rig::new(&[0]);
     rig.fact(Fact::BacklogArriving(true));
     rig.pass(30_000);
     assert_eq!((rig.starts(), rig.recipients(&SyncReply::BacklogArriving).len()), (vec![], 2 * 31));
@@ -249,7 +238,7 @@ fn a_backlog_postpones_repairs_in_the_whole_data_centre_but_not_for_ever() {
     rig.pass(10_000);
     assert_eq!(rig.starts(), [(33_000, 0)]);
 
-    let mut rig = Rig::new(Version::THREE, &[0]);
+    let mut rig = Rig::new(&[0]);
     rig.keep_notifying(2, &SyncReply::BacklogArriving, 200);
     assert_eq!(rig.starts(), [(180_000, 0)]);
 }
@@ -295,7 +284,7 @@ fn a_manual_repair_checks_every_remote_replica_without_pauses() {
 #[test]
 fn a_replica_that_receives_no_page_leaves_the_tree_to_its_neighbours() {
     for (dead, is_yielding) in [(vec![], true), (vec![2, 3], false)] {
-        let mut rig = Rig::new(Version::THREE, &[0]);
+        let mut rig = Rig::new(&[0]);
         rig.set_states(&dead, PeerState::Dead);
         rig.pass(12_000);
         rig.fail(0);
@@ -311,7 +300,7 @@ fn a_local_peer_that_delivers_nothing_does_not_block_repairs_over_the_wan() {
     // One tree whose repairs keep failing, or many that wait behind repairs that never end.
     for (trees, fails_after_ms) in [(1, 10_000), (PARTITIONS, 60_000)] {
         let all = Vec::from_iter(0..trees);
-        let mut rig = Rig::new(Version::THREE, &all);
+        let mut rig = Rig::new(&all);
         rig.differing.insert(2, all);
         let mut failed = 0;
         while !rig.sources().iter().any(|source| REMOTE.contains(source)) {

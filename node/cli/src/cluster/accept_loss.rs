@@ -58,7 +58,7 @@ struct LossesJson {
     away: Vec<String>,
     /// The nodes that the operator abandons with `--without`.
     given_up: Vec<String>,
-    /// Nodes of an older release, which cannot report the state of their replicas.
+    /// Always empty; part of the released JSON.
     old: Vec<String>,
     votes_lost: bool,
     accepted: bool,
@@ -159,7 +159,7 @@ fn check_abandoned(
         let name = name_of(cluster, up);
         return Err(Failure::usage(format!("node {name} is up; stop it first, or do not abandon it")));
     }
-    if given_up.is_empty() || losses.votes_lost || !losses.away.is_empty() || !losses.old.is_empty() {
+    if given_up.is_empty() || losses.votes_lost || !losses.away.is_empty() {
         return Ok(());
     }
     let removals =
@@ -170,19 +170,13 @@ fn check_abandoned(
     )))
 }
 
-/// Refuses to accept a loss while a node that is down, or too old to ask, may hold the missing data.
+/// Refuses to accept a loss while a node that is down may hold the missing data.
 fn check_all_members_reported(cluster: &ClusterReply, losses: &Losses) -> Result<(), Failure> {
-    let [away, old] = [&losses.away, &losses.old].map(|nodes| names(cluster, nodes));
+    let away = names(cluster, &losses.away);
     if !away.is_empty() {
         let all = [names(cluster, &losses.given_up), away.clone()].concat();
         let line =
             format!("{} may hold the missing data; {}", away.join(", "), start_or_abandon_advice(&all));
-        return Err(Failure::usage(line));
-    }
-    if !old.is_empty() {
-        let old = old.join(", ");
-        let line =
-            format!("an older release, which cannot report its replicas, runs on {old}; upgrade first");
         return Err(Failure::usage(line));
     }
     Ok(())
@@ -216,7 +210,7 @@ fn gone(losses: &Losses) -> Vec<GoneJson> {
 }
 
 fn text(report: &LossesJson) -> String {
-    let LossesJson { waiting, gone, away, given_up, old, votes_lost, accepted, .. } = report;
+    let LossesJson { waiting, gone, away, given_up, votes_lost, accepted, .. } = report;
     let mut lines: Vec<String> = Vec::new();
     for BlockedJson { whole, partitions } in waiting {
         lines.push(match whole.as_slice() {
@@ -243,18 +237,12 @@ fn text(report: &LossesJson) -> String {
     if !away.is_empty() {
         lines.push(format!("down, and may hold the missing data: {}", away.join(", ")));
     }
-    if !old.is_empty() {
-        lines.push(format!("running an older release, which cannot report its replicas: {}", old.join(", ")));
-    }
     lines.push(match (lines.is_empty(), accepted) {
         (true, _) => "no replicas are lost or blocked from rebuilding".to_owned(),
         (false, true) => {
             "loss accepted: lost replicas will serve again once rebuilt from the surviving data, or empty \
              if none survives"
                 .to_owned()
-        }
-        (false, false) if away.is_empty() && !old.is_empty() => {
-            "upgrade the nodes that run an older release first".to_owned()
         }
         (false, false) if away.is_empty() && given_up.is_empty() => {
             "to resume with the surviving data, run: anser cluster accept-loss --yes".to_owned()
@@ -268,19 +256,4 @@ fn text(report: &LossesJson) -> String {
         (false, false) => start_or_abandon_advice(&[given_up.as_slice(), away].concat()),
     });
     lines.join("\n")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn nodes_of_an_older_release_are_not_reported_as_down() {
-        let old = vec!["n1".to_owned()];
-        let output = text(&LossesJson { old, ..LossesJson::default() });
-        assert!(
-            output.contains("older release") && output.contains(": n1\n") && !output.contains("down"),
-            "{output}"
-        );
-    }
 }

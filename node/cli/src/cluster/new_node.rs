@@ -106,9 +106,6 @@ async fn can_join(version: Version, endpoint: &ClientEndpoint, cluster: &Cluster
     if version == Version::NEWEST {
         return true;
     }
-    if version == Version::ONE {
-        return false;
-    }
     let alive = cluster.members.iter().filter(|member| member.state == PeerState::Alive);
     for address in alive.filter_map(|member| member.address) {
         if endpoint.connect(address, CONNECT_TIMEOUT).await.is_ok_and(|member| member.version() <= version) {

@@ -39,7 +39,7 @@ impl StatusArgs {
                 }
                 None => (Vec::new(), Vec::new()),
             };
-            // The differences are optional: a node of an older release cannot report them.
+            // The differences are optional: the status is useful without them.
             Ok((cluster, client.differences().await.ok().flatten(), ring, blockers, centres))
         };
         let (cluster, differences, ring, blockers, centres) =

@@ -20,7 +20,7 @@ pub struct StatusJson {
     step: u64,
     partitions: u16,
     members: Vec<MemberJson>,
-    /// `None` if only nodes of an older release answered.
+    /// `None` if no node reported them.
     differences: Option<DifferencesJson>,
     /// Partition replicas left to move; `None` if the ring is not known.
     moving: Option<usize>,

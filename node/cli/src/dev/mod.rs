@@ -156,9 +156,10 @@ impl Cluster {
         }
     }
 
+    /// Whether every node has started its actors. `/live` also answers before a data directory is converted.
     async fn all_answer(&self) -> bool {
         for process in &self.processes {
-            if http::status_of(process.plan().http, "/live").await.is_err() {
+            if !matches!(http::status_of(process.plan().http, "/api/v1/actors").await, Ok(200)) {
                 return false;
             }
         }

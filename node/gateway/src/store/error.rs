@@ -42,7 +42,7 @@ pub enum StoreError {
     NotReady,
     /// The node serves, but the key's replicas do not, or the cluster protocol version lacks typed commands.
     #[error(
-        "the key's replicas are not serving, or a member runs an older release; nothing was changed; see `anser \
+        "the key's replicas are not serving; nothing was changed; see `anser \
          cluster status`"
     )]
     ReplicasNotReady,

@@ -87,7 +87,7 @@ impl OpenError {
         }
     }
 
-    pub(super) fn io(dir: &Path, error: &io::Error) -> OpenError {
+    pub(in crate::disk) fn io(dir: &Path, error: &io::Error) -> OpenError {
         let dir = dir.to_path_buf();
         let reason = error.to_string();
         match error.kind() {

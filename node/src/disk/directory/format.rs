@@ -1,13 +1,12 @@
 //! Data directory formats, and the protocol version that each requires.
 //!
-//! A new directory starts in the oldest format, so that the previous release can still open it. The format is
+//! A new directory starts in the format of the previous release, which can then still open it. The format is
 //! raised once the whole cluster has been upgraded.
 
 use anser_proto::Version;
 
 /// The newest data directory format. Format 7, which was never released, kept the log in sled.
 pub const FORMAT: u32 = 10;
-/// The formats that this build opens, each with the protocol version whose encodings it may contain. Of
-/// several formats with the same version, the last is written.
+/// The formats that this build opens, each with the protocol version whose encodings it may contain.
 pub(super) const FORMATS: [(u32, Version); 5] =
     [(6, Version::ONE), (7, Version::TWO), (8, Version::TWO), (9, Version::THREE), (FORMAT, Version::FOUR)];

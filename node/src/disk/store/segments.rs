@@ -5,7 +5,6 @@ use super::{Store, lock};
 use crate::disk::config::CommitLog;
 use crate::disk::jobs::CommitJob;
 use anser_machine::{LogRecord, Lsn};
-use anser_proto::Version;
 use anser_storage::store::{Manifest, Part, Segments, StoreError, TreeName, TreeStore as _, log, recovery};
 use std::sync::MutexGuard;
 
@@ -67,19 +66,16 @@ impl Store {
         Ok(())
     }
 
-    /// Creates the next segment, unless a usable one is prepared.
+    /// Creates the next segment, unless one is prepared.
     pub fn prepare_segment(&self) -> Result<(), StoreError> {
         let mut prepared = lock(&self.prepared);
-        if let Some(segment) = *prepared {
-            if !self.is_outdated(segment) {
-                return Ok(());
-            }
-            self.segments().entry(segment).sealed = true;
+        if prepared.is_some() {
+            return Ok(());
         }
         let segment = self.manifest().next_segment;
         // A segment must exist before the manifest lists it, and be listed before it is written, since
         // unlisted trees are obsolete.
-        if self.logs_in_files() {
+        if self.config.commit_log == CommitLog::Files {
             self.trees.segments.begin(segment)?;
         } else {
             log::begin(&self.trees, segment)?;
@@ -92,17 +88,6 @@ impl Store {
         self.segments().entry(segment);
         *prepared = Some(segment);
         Ok(())
-    }
-
-    /// Whether new segments are files. Not while 0.1.0 may still open the directory: it reads the log from
-    /// sled only.
-    fn logs_in_files(&self) -> bool {
-        self.config.commit_log == CommitLog::Files && lock(&self.identity).required_version >= Version::TWO
-    }
-
-    /// Whether `segment` is in sled although new segments are now files.
-    pub fn is_outdated(&self, segment: u64) -> bool {
-        !self.trees.segments.has(segment) && self.logs_in_files()
     }
 
     /// Closes a segment for writes. It is dropped once SSTables hold all its records.

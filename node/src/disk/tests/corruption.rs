@@ -11,8 +11,6 @@ use crate::disk::sled_trees::{DATABASES, SledTrees};
 use crate::disk::store_trees::{SEGMENTS, StoreTrees};
 use crate::disk::{CommitLog, DiskConfig};
 use anser_machine::Superseded;
-use anser_proto::Version;
-use anser_storage::conformance::disk::upgrade_format;
 use anser_storage::conformance::shard::{key, noise, state};
 use anser_storage::store::{Manifest, TableEntry, TreeName, TreeStore};
 use anser_storage::{Limits, StoreKey, record};
@@ -51,12 +49,13 @@ static ORIGINAL: LazyLock<Original> = LazyLock::new(|| {
     let mut slots = [Bytes::new(), Bytes::new()];
     // Two rounds make sled write a snapshot and several segments. The third writes the log to files.
     for round in 0..3 {
-        let mut shard = open_shard(&dir, &config_for(CommitLog::Files), LIMITS).unwrap();
+        let mut shard = open_shard(&dir, &config_for(CommitLog::Sled), LIMITS).unwrap();
         if round == 2 {
             // The other shard never flushes this record, so a segment in sled stays live beside the files.
             shard.disk.node.append(1, 1, record::encode(&key(0), &state(0, 6000), Superseded::NOTHING).bytes);
             shard.disk.node.answers.durable(1, 1);
-            upgrade_format(&mut shard.disk, Version::TWO);
+            shard.disk.node.close();
+            shard = open_shard(&dir, &config_for(CommitLog::Files), LIMITS).unwrap();
         }
         for number in 0..KEYS {
             let seed = u64::from(round * KEYS + number);

@@ -196,7 +196,7 @@ fn unknown_format_or_bad_identity_is_refused() {
         open_with(&dir, &config()).err().unwrap()
     };
     let newer = format!("format {}", FORMAT + 1);
-    assert!(matches!(refusal(&text.replace("format 6", &newer)), OpenError::UnknownFormat { .. }));
+    assert!(matches!(refusal(&text.replace("format 9", &newer)), OpenError::UnknownFormat { .. }));
     assert!(matches!(refusal(&text.replace("shards 2", "shards 3")), OpenError::Corrupt { .. }));
     assert!(matches!(refusal(""), OpenError::Corrupt { .. }));
     std::fs::remove_file(&identity).unwrap();

@@ -17,14 +17,14 @@ fn raising_the_format_keeps_identity_and_data() {
     let identity = node.opened.directory;
     let required_version = node.opened.required_version;
     let text = || std::fs::read_to_string(dir.join("identity")).unwrap();
-    assert_eq!(required_version, Version::ONE);
-    assert!(text().contains("\nformat 6\n"), "the previous release can open it");
-    assert_eq!(upgrade_format(&node, Version::TWO), Version::TWO);
-    assert!(text().contains("\nformat 8\n"), "older releases refuse it");
+    assert_eq!(required_version, Version::THREE);
+    assert!(text().contains("\nformat 9\n"), "the previous release can open it");
+    assert_eq!(upgrade_format(&node, Version::FOUR), Version::FOUR);
+    assert!(text().contains("\nformat 10\n"), "older releases refuse it");
     node.save(SlotName::Peers, Bytes::from_static(b"peers"));
     node.close();
     let node = open(&dir);
-    assert_eq!((node.opened.directory, node.opened.required_version), (identity, Version::TWO));
+    assert_eq!((node.opened.directory, node.opened.required_version), (identity, Version::FOUR));
     assert_eq!(node.load(SlotName::Peers).as_deref(), Some(&b"peers"[..]));
     node.close();
 }
@@ -35,26 +35,28 @@ fn failed_format_upgrade_can_be_retried() {
     let node = open(&dir);
     // Block the temporary file with a directory of the same name.
     std::fs::create_dir(dir.join("identity.next")).unwrap();
-    assert_eq!(upgrade_format(&node, Version::TWO), Version::ONE);
+    assert_eq!(upgrade_format(&node, Version::FOUR), Version::THREE);
     node.save(SlotName::Peers, Bytes::from_static(b"peers"));
     std::fs::remove_dir(dir.join("identity.next")).unwrap();
-    assert_eq!(upgrade_format(&node, Version::TWO), Version::TWO);
+    assert_eq!(upgrade_format(&node, Version::FOUR), Version::FOUR);
     node.close();
 }
 
 #[test]
 fn log_moves_to_files_and_is_replayed_from_both_backends() {
     let (guard, dir) = directory();
-    let node = open_with(&dir, &config_for(CommitLog::Files)).unwrap();
+    let node = open_with(&dir, &config_for(CommitLog::Sled)).unwrap();
     let lot = noise(1, 1 << 20);
-    let append = |range: std::ops::RangeInclusive<u64>| {
+    let append = |node: &Node, range: std::ops::RangeInclusive<u64>| {
         range.clone().for_each(|lsn| node.append(0, lsn, lot.clone()));
         node.answers.durable(0, *range.end());
     };
-    append(1..=10);
-    assert!(node.trees().segments.segments().is_empty(), "0.1.0 reads the log from sled only");
-    assert_eq!(upgrade_format(&node, Version::TWO), Version::TWO);
-    append(11..=100);
+    append(&node, 1..=10);
+    assert!(node.trees().segments.segments().is_empty());
+    node.close();
+    let node = open_with(&dir, &config_for(CommitLog::Files)).unwrap();
+    node.recover(0);
+    append(&node, 11..=100);
     assert!(node.trees().segments.segments().len() >= 3);
     let killed = guard.path().join("killed");
     node.copy(&dir, &killed);

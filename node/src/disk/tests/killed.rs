@@ -137,7 +137,7 @@ impl Shard {
             Feedback::Flushed { tables, through } => self.engine.flushed(tables, through).unwrap(),
             Feedback::TablesReplaced { removed, added } => self.engine.replaced(&removed, added).unwrap(),
             Feedback::Compacted { .. } => self.merging = false,
-            Feedback::FormatUpgraded(version) => assert_eq!(version, Version::TWO),
+            Feedback::FormatUpgraded(version) => assert_eq!(version, Version::FOUR),
             Feedback::Fetched { ticket, blocks } => return Some((ticket, blocks.into_iter().next())),
             Feedback::TableGone { ticket } => return Some((ticket, None)),
             other => panic!("{other:?}"),
@@ -147,7 +147,7 @@ impl Shard {
 
     fn write(&mut self) {
         if self.next.is_multiple_of(LEFT_AT) {
-            self.ask(DiskClient::Control, DiskRequest::UpgradeFormat(Version::TWO));
+            self.ask(DiskClient::Control, DiskRequest::UpgradeFormat(Version::FOUR));
         }
         let key = key_of(self.next);
         let lsn = Lsn(self.next);

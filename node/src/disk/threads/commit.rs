@@ -223,7 +223,7 @@ fn seal_early(store: &Store, open: &mut Option<OpenSegment>) -> Result<(), Store
 /// Appends a group to the open segment, or to the next if that is full. Returns the segment and its piece
 /// count.
 fn write(store: &Store, open: &mut Option<OpenSegment>, group: &Group) -> Result<(u64, u64), StoreError> {
-    let before = open.take_if(|open| open.tail.is_full() || store.is_outdated(open.tail.segment()));
+    let before = open.take_if(|open| open.tail.is_full());
     let OpenSegment { tail, next_requested } = match open {
         Some(open) => open,
         None => {

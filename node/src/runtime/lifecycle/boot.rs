@@ -1,6 +1,7 @@
 //! The entry point of `anser node`: loads the configuration, sets up logging, runs the node and reports why
 //! it stopped.
 
+use super::conversion;
 use super::node::Node;
 use super::restart;
 use super::signals;
@@ -20,6 +21,9 @@ pub fn run(config_path: &Path, supervised: bool) -> Result<()> {
     let data_dir = config.data_dir.clone();
     match System::new().block_on(serve(config, supervised))? {
         StopReason::Requested => Ok(()),
+        StopReason::Converted => {
+            Err(restart::in_place()).context("cannot restart with the converted data directory")
+        }
         StopReason::StaleDirectory => {
             let quarantined = disk::quarantine(&data_dir)?;
             tracing::error!(
@@ -44,6 +48,8 @@ pub fn run(config_path: &Path, supervised: bool) -> Result<()> {
 enum StopReason {
     /// A stop signal, or the end of standard input under a supervisor.
     Requested,
+    /// The data directory was converted from a retired format. A restart frees the ports for the node proper.
+    Converted,
     /// The data directory is stale and must be quarantined.
     StaleDirectory,
     /// The network can no longer receive. The supervisor should restart the node.
@@ -71,8 +77,16 @@ fn start_log(config: &Config) -> Result<()> {
 
 async fn serve(config: Config, supervised: bool) -> Result<StopReason> {
     // Install the handlers first, so that a signal during startup causes an orderly shutdown.
-    let stop_requested = signals::stop(supervised)?;
+    let mut stop_requested = std::pin::pin!(signals::stop(supervised)?);
     tokio::task::spawn_local(signals::ignore_reload_signals()?);
+    let is_converted = tokio::select! {
+        biased;
+        converted = conversion::convert_if_retired(&config) => converted?,
+        () = &mut stop_requested => return Ok(StopReason::Requested),
+    };
+    if is_converted {
+        return Ok(StopReason::Converted);
+    }
     let node = Node::start(config).await?;
     let disk = node.disk.handle();
     let network = node.network.handle();

@@ -1,6 +1,7 @@
 //! Starting and stopping a node: configuration, signals, the data directory and the order of startup.
 
 pub(super) mod boot;
+mod conversion;
 mod data_directory;
 mod gateway;
 mod node;

@@ -27,7 +27,6 @@ use anyhow::{Context, Result, anyhow};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::net::TcpListener;
 use tokio::task::{JoinHandle, JoinSet};
 
 /// The time for in-flight requests to finish at shutdown.
@@ -57,9 +56,7 @@ impl Node {
         let credentials = Credentials::load(&config.ca, &config.cert, &config.key)?;
         let identity = credentials.identity().clone();
         check_name(&config, &identity)?;
-        let listener = TcpListener::bind(config.http)
-            .await
-            .with_context(|| format!("cannot listen on {}/tcp (HTTP); is the port in use?", config.http))?;
+        let listener = http::bind(config.http).await?;
         let own = Arc::new(Advertised::find(&config).await);
         let page = metrics::install()?;
         let gateway = Bound::open(&config, &identity.cluster)?;

@@ -130,7 +130,7 @@ impl Disk {
     /// Creates a disk with an empty store.
     pub fn create(rng: SimRng, health: Health) -> Disk {
         let disk = Disk {
-            min_version: Version::ONE,
+            min_version: Version::OLDEST,
             health,
             sync_delay_us: 0,
             rng,

@@ -5,8 +5,8 @@
 
 use anser_model::ring::{AccessAction, Change, Permission, Record, Rights};
 use anser_model::{KeyspaceName, NodeId};
+use anser_proto::Body;
 use anser_proto::client::ClientRequest;
-use anser_proto::{Body, Capability, Version};
 
 /// The names in the operators' certificates.
 pub(crate) const OPERATORS: [&str; 2] = ["alice", "bob"];
@@ -70,14 +70,8 @@ pub(crate) fn check_node(
     Err(format!("{} from node {}; member: {is_member}, allowed: {is_allowed}", body.name(), sender.short()))
 }
 
-/// Checks a record that is adopted while its oldest member runs protocol version `oldest`.
-pub(crate) fn check_record(record: &Record, oldest: Version) -> Result<(), String> {
-    if !record.access.is_empty() && !oldest.supports(Capability::AccessControl) {
-        return Err(format!(
-            "ring version {} has an access list while a member runs protocol version {oldest}",
-            record.ring_version.0
-        ));
-    }
+/// Checks an adopted record.
+pub(crate) fn check_record(record: &Record) -> Result<(), String> {
     if OPERATORS.iter().all(|name| record.access.is_revoked(name)) {
         return Err(format!("ring version {} revokes every operator", record.ring_version.0));
     }

@@ -12,8 +12,7 @@ pub(crate) fn check(oracle: &Oracle, read: &Read<'_>) -> Result<(), String> {
     let slot = &oracle.slots[read.start.slot];
     // Below a majority, the quorums of two writes need not intersect.
     let replicas = slot.nodes.len();
-    let judged = |write: &usize| oracle.by_timestamp_from.is_some_and(|from| *write >= from);
-    if !oracle.clocks_agree || 2 * read.start.needed <= replicas || !read.shown.iter().all(judged) {
+    if !oracle.clocks_agree || 2 * read.start.needed <= replicas {
         return Ok(());
     }
     if let [one, other, ..] = read.shown.as_slice() {

@@ -74,8 +74,6 @@ pub(crate) struct Oracle {
     pub registers: Registers,
     /// The history of the typed keys. Their batches are also among `writes`.
     pub types: Types,
-    /// The first write after all nodes began to supersede by timestamp; `None` until they have.
-    pub by_timestamp_from: Option<usize>,
     /// Whether clock skew has always stayed within the nodes' tolerance.
     pub clocks_agree: bool,
     /// Whether an operator has asked for a single replica of a keyspace under test.
@@ -167,7 +165,6 @@ impl Oracle {
             writes: Vec::new(),
             registers: Registers::default(),
             types: Types::default(),
-            by_timestamp_from: None,
             clocks_agree: true,
             may_have_sole_replicas: false,
             dots: HashMap::new(),
@@ -182,7 +179,7 @@ impl Oracle {
         assert!(self.writes.is_empty(), "the history of the writes would be lost");
         let fresh = Oracle::new(Arc::clone(&self.newest), keys, self.ids.clone());
         let rings = std::mem::take(&mut self.rings);
-        *self = Oracle { rings, by_timestamp_from: self.by_timestamp_from, ..fresh };
+        *self = Oracle { rings, ..fresh };
     }
 
     /// The slots whose keys hold only strings, which precede all others.

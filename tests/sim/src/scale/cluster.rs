@@ -91,7 +91,7 @@ impl Cluster {
             machine: None,
             boot: 0,
             slots: BTreeMap::new(),
-            cluster_version: Version::ONE,
+            cluster_version: Version::OLDEST,
             record: None,
             wakes_at: u64::MAX,
             disk_until: 0,

@@ -10,7 +10,7 @@ use crate::invariants::access_is_enforced::{self, OPERATORS};
 use crate::rng::SimRng;
 use anser_model::ring::{AccessAction, AccessChange, CertificateName, Change, Permission, Record, Rights};
 use anser_proto::access::{Denial, Sender, authorize};
-use anser_proto::{Capability, Envelope, Version};
+use anser_proto::{Capability, Envelope};
 use std::sync::Arc;
 
 /// The certificate name of client 0 while faults last. Operators change only this client's rights, so the
@@ -24,11 +24,10 @@ const TIMEOUT_MS: u64 = 2_000;
 impl World {
     /// An operator at node `n` changes the rights of a client or an operator.
     pub(crate) fn change_access(&mut self, n: usize, rng: &mut SimRng) {
-        let has_capability = |n: usize| self.nodes[n].protocol.supports(Capability::AccessControl);
-        if !self.nodes[n].up || !has_capability(n) {
+        if !self.nodes[n].up {
             return;
         }
-        if !self.members().into_iter().all(has_capability) {
+        if !self.all_are_upgraded() {
             self.coverage.sometimes(Situation::AccessChangeInUpgrade);
         }
         self.coverage.inject(Injected::AccessChange);
@@ -55,9 +54,7 @@ impl World {
     /// Makes node `n` authorize messages by a new ring record.
     pub(super) fn enforce(&mut self, n: usize, record: &Arc<Record>) {
         self.nodes[n].enforced = Some(Arc::clone(record));
-        let members = self.nodes.iter().filter(|node| record.entry(&node.id()).is_some());
-        let oldest = members.map(|node| node.protocol).min().unwrap_or(Version::NEWEST);
-        self.verify(Invariant::AccessIsEnforced, access_is_enforced::check_record(record, oldest));
+        self.verify(Invariant::AccessIsEnforced, access_is_enforced::check_record(record));
     }
 
     /// Whether node `to` lets a frame from a node or a client through. Answers a denied request.

@@ -45,6 +45,7 @@ use crate::schedule::Schedule;
 use crate::{Options, setup};
 use anser_machine::Outbox;
 use anser_model::ring::ChangeId;
+use anser_proto::Version;
 use bytes::{Bytes, BytesMut};
 use host::Mail;
 use mints::Mints;
@@ -147,12 +148,10 @@ const OLD_NODES: u64 = 600_000;
 
 /// Sometimes puts initial members on an older protocol version. Spare nodes always run the newest, since
 /// older builds cannot be told to join.
-fn begin_upgrade(nodes: &mut [Node], profile: &Profile, rng: &mut SimRng) {
+fn begin_upgrade(nodes: &mut [Node], rng: &mut SimRng) {
     if rng.chance(UPGRADES) {
-        let released = profile.released_protocols();
-        let old = released[rng.index(released.len())];
         for node in nodes.iter_mut().filter(|_| rng.chance(OLD_NODES)) {
-            node.protocol = old;
+            node.protocol = Version::OLDEST;
         }
     }
 }
@@ -185,7 +184,7 @@ impl World {
         };
         let mut nodes: Vec<Node> = roster.iter().enumerate().map(node).collect();
         if profile.faults.iter().any(|(kind, _)| *kind == Kind::Upgrade) {
-            begin_upgrade(&mut nodes[..founders], &profile, &mut SimRng::new(seed, "builds"));
+            begin_upgrade(&mut nodes[..founders], &mut SimRng::new(seed, "builds"));
         }
         let dc_of = |node: &Node| setup::dc_index(&node.entry.dc);
         // Half of all runs have a hot key, which gets enough writes to overflow its request ID history.

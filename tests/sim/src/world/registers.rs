@@ -23,12 +23,11 @@ use crate::schedule::{MS, SECOND};
 use anser_model::operation::{Command, Condition, Expiry};
 use anser_model::ring::{Change, DcName, Properties, Replicas, ReplicationChange};
 use anser_model::{Hlc, KeyspaceName};
-use anser_proto::Version;
 use std::collections::BTreeMap;
 
 /// The linearizable keyspaces of a run, with their initial numbers of replicas.
 pub(crate) const KEYSPACES: [(&str, u64); 2] = [("bank", 3), ("wide", 5)];
-/// Time limit for creating a keyspace. It includes the adoption of the newest protocol version.
+/// Time limit for creating a keyspace.
 const CREATION_US: u64 = 10 * SECOND;
 /// Timeout of an operation on a healed cluster.
 const HEALED_TIMEOUT_US: u64 = 4 * SECOND;
@@ -38,19 +37,12 @@ const COLLECTION_US: u64 = 60 * SECOND;
 impl World {
     /// Creates linearizable keyspaces in a new cluster, and puts their keys under test.
     pub(crate) fn create_linearizable(&mut self, keyspaces: &[(&str, u64)]) {
-        self.await_upgrade();
         for (name, replicas) in keyspaces {
             let name = KeyspaceName::new(*name).expect("a valid name");
             let properties = self.spread(*replicas);
             self.create_keyspace(&name, Change::CreateLinearizable { name: name.clone(), properties });
         }
         self.oracle.test_new_keyspaces(self.profile.keys);
-    }
-
-    /// Waits until a new cluster has adopted the protocol version that registers and data types need.
-    pub(super) fn await_upgrade(&mut self) {
-        let upgraded = self.wait_for(CREATION_US, |world| world.all_have_adopted(Version::THREE));
-        self.verify(Invariant::UpgradesComplete, upgraded);
     }
 
     /// Requests a change that creates a keyspace, and waits until all nodes have it.

@@ -66,7 +66,6 @@ impl World {
 
     /// Creates available keyspaces in a new cluster, and puts their keys under test.
     pub(crate) fn create_available(&mut self, keyspaces: Vec<(&str, Properties)>) {
-        self.await_upgrade();
         for (name, properties) in keyspaces {
             let name = KeyspaceName::new(name).expect("a valid name");
             self.create_keyspace(&name, Change::CreateKeyspace { name: name.clone(), properties });

@@ -32,12 +32,10 @@ impl World {
         self.log(|| format!("node {n} adopts cluster protocol version {version}"));
         self.coverage.sometimes(Situation::Upgraded);
         let durable = self.nodes[n].disk.min_version() >= version;
-        let oldest = self.members().into_iter().map(|n| self.nodes[n].protocol).min().unwrap_or(Version::ONE);
+        let oldest =
+            self.members().into_iter().map(|n| self.nodes[n].protocol).min().unwrap_or(Version::OLDEST);
         let result = protocol_version_is_respected::check_adoption(version, oldest, durable);
         self.verify(Invariant::ProtocolVersionIsRespected, result);
-        if self.all_have_adopted(Version::TWO) && self.oracle.by_timestamp_from.is_none() {
-            self.oracle.by_timestamp_from = Some(self.oracle.writes.len());
-        }
     }
 
     /// Whether every member has adopted the newest protocol version.

@@ -9,9 +9,9 @@ use crate::transport::peer::Peer;
 use crate::transport::shared::Shared;
 use anser_model::NodeId;
 use anser_model::ring::DcName;
+use anser_proto::Role;
 use anser_proto::client::{ClientRequest, ClusterReply, Outcome, WanLinkReport};
 use anser_proto::gossip::PeerState;
-use anser_proto::{Capability, Role};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -136,7 +136,7 @@ async fn reports(shared: &Arc<Shared>, cluster: &ClusterReply) -> Vec<(NodeId, V
 async fn ask(shared: &Shared, peer: &Arc<Peer>) -> Option<Vec<WanLinkReport>> {
     let peer = Some(Arc::clone(peer));
     let request = ClientRequest::DescribeWanLinks;
-    match survey::ask(shared, peer, Capability::WanStatus, Role::Membership, request).await? {
+    match survey::ask(shared, peer, Role::Membership, request).await? {
         Outcome::WanLinks(reports) => Some(reports),
         _ => None,
     }

@@ -5,8 +5,8 @@ use crate::error::{ClusterError, GetError, RingError};
 use crate::operations::versions::{confirmed_old_members, differences_request};
 use crate::transport::routing::route;
 use anser_model::NodeId;
+use anser_proto::Version;
 use anser_proto::client::{DifferencesReply, Outcome};
-use anser_proto::{Capability, Version};
 
 /// Protocol version and clock differences between members, as seen by one node. Both lists are empty in a
 /// healthy cluster. Returned by [`Client::differences`](crate::Client::differences).
@@ -32,14 +32,13 @@ impl From<DifferencesReply> for Differences {
 
 impl Client {
     /// Returns the members with an older protocol version or a skewed clock, as seen by one node. Returns
-    /// `None` if no node of release 0.2.0 or later is reachable.
+    /// `None` if no node is reachable.
     ///
     /// # Errors
     /// The same as for [`Client::cluster`].
     pub async fn differences(&self) -> Result<Option<Differences>, ClusterError> {
         for peer in route::any_order(&self.shared.view(), &mut self.shared.random()) {
-            let version = peer.version(&self.shared.endpoint).await;
-            if let Some(version) = version.filter(|version| *version >= Version::TWO) {
+            if let Some(version) = peer.version(&self.shared.endpoint).await {
                 return match self.describe(&[peer], differences_request(version, Version::NEWEST)).await? {
                     Outcome::Differences(reply) => Ok(Some(reply.into())),
                     other => Err(GetError::Nonsense(format!("{other:?}")).into()),
@@ -56,6 +55,6 @@ impl Client {
     /// # Errors
     /// [`RingError::Unreachable`] or [`RingError::NotAllowed`].
     pub async fn members_without_replace(&self) -> Result<Vec<NodeId>, RingError> {
-        confirmed_old_members(&self.shared, Capability::Replace).await
+        confirmed_old_members(&self.shared, Version::THREE).await
     }
 }

@@ -21,8 +21,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 impl Client {
     /// Returns those of `members` that refuse writes because their disk is full or read-only.
     ///
-    /// Omits members that do not reply within a second, or joined in the last few seconds. A node of release
-    /// 0.2.0 reports its disk only after a repair has run into it.
+    /// Omits members that do not reply within a second, or joined in the last few seconds.
     pub async fn full_disks(&self, members: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let mut requests = JoinSet::new();
         for peer in self.shared.view().peers.iter().filter(|peer| members.contains(&peer.node)) {
@@ -38,9 +37,6 @@ impl Client {
 }
 
 async fn is_full(shared: &Shared, peer: &Arc<Peer>) -> bool {
-    if peer.is_first_release(&shared.endpoint).await {
-        return false;
-    }
     let request = ClientRequest::Repair { begin: false, keyspace: None };
     let reply = shared.send(peer, Role::Syncer, request, REPLY_TIMEOUT).await;
     matches!(reply, Attempt::Done(Outcome::Repair(status)) if status.is_full)

@@ -4,8 +4,8 @@ use super::survey::ask_members;
 use crate::client::Client;
 use anser_model::KeyspaceName;
 use anser_model::ring::NodeName;
+use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Outcome};
-use anser_proto::{Capability, Role};
 
 /// The result of [`Client::undelivered_hints`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,7 +13,7 @@ use anser_proto::{Capability, Role};
 pub struct UndeliveredHints {
     /// The number of hints, each of one keyspace and partition, that no live replica has fetched completely.
     pub count: u64,
-    /// The members that did not reply or run a release before 0.3.0, sorted. They may hold further hints.
+    /// The members that did not reply, sorted. They may hold further hints.
     pub silent: Vec<NodeName>,
 }
 
@@ -21,9 +21,7 @@ impl Client {
     /// Counts the hints in `keyspaces` that no live replica has fetched. A scan reads only replicas, so it
     /// misses the acknowledged writes in these hints.
     pub async fn undelivered_hints(&self, keyspaces: &[KeyspaceName]) -> UndeliveredHints {
-        let replies =
-            ask_members(&self.shared, Capability::HintStatus, Role::Hints, &ClientRequest::DescribeHints)
-                .await;
+        let replies = ask_members(&self.shared, Role::Hints, &ClientRequest::DescribeHints).await;
         let mut total = UndeliveredHints::default();
         for (name, reply) in replies {
             match reply {

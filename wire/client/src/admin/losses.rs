@@ -13,7 +13,7 @@ use anser_model::ring::{Change, Record, intersects_majorities};
 use anser_model::{KeyspaceName, Member, NodeId, PartitionId};
 use anser_proto::admin::{AdminReply, AdminRequest, ReplicasDescription};
 use anser_proto::sync::TreeName;
-use anser_proto::{Body, Refusal, Role, Version};
+use anser_proto::{Body, Refusal, Role};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ pub struct Losses {
     pub away: BTreeSet<NodeId>,
     /// Members that did not reply, and that the caller declared permanently lost.
     pub given_up: BTreeSet<NodeId>,
-    /// Members of release 0.1.0, which cannot report their replicas.
+    /// Always empty: a member that is too old for this client counts as `away`.
     pub old: BTreeSet<NodeId>,
     /// Whether a majority of the voters was lost too. The ring cannot change until the loss is accepted.
     pub votes_lost: bool,
@@ -73,15 +73,9 @@ impl Client {
     pub async fn losses_without(&self, given_up: &BTreeSet<NodeId>) -> Result<Losses, RingError> {
         let mut reports: BTreeMap<NodeId, ReplicasDescription> = BTreeMap::new();
         let view = self.shared.view();
-        let mut old = BTreeSet::new();
         for peer in &view.peers {
-            match peer.version(&self.shared.endpoint).await {
-                Some(version) if version < Version::TWO => {
-                    old.insert(peer.node);
-                    continue;
-                }
-                Some(_) => {}
-                None => continue,
+            if peer.version(&self.shared.endpoint).await.is_none() {
+                continue;
             }
             let body = Body::Admin(AdminRequest::DescribeReplicas);
             match peer.call(&self.shared.endpoint, Role::Membership, body, REQUEST_TIMEOUT).await {
@@ -96,16 +90,12 @@ impl Client {
         let ring = self.ring().await?;
         let record = &ring.record;
         let roster = record.roster.iter().map(|entry| entry.member.node);
-        let mut losses = Losses {
-            members: reports.values().map(|copies| copies.member).collect(),
-            old,
-            ..Losses::default()
-        };
-        let unreachable = roster.filter(|node| !reports.contains_key(node) && !losses.old.contains(node));
+        let mut losses =
+            Losses { members: reports.values().map(|copies| copies.member).collect(), ..Losses::default() };
+        let unreachable = roster.filter(|node| !reports.contains_key(node));
         (losses.given_up, losses.away) = unreachable.partition(|node| given_up.contains(node));
         let votes = record.voters.iter().filter(|voter| losses.members.contains(voter)).count();
-        losses.votes_lost =
-            votes <= record.voters.len() / 2 && losses.away.is_empty() && losses.old.is_empty();
+        losses.votes_lost = votes <= record.voters.len() / 2 && losses.away.is_empty();
         losses.waiting = waiting(record, &reports, &losses.given_up);
         if !losses.given_up.is_empty() {
             let members = record.roster.iter().map(|entry| entry.member);

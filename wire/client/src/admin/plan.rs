@@ -8,7 +8,7 @@ use anser_model::ring::{
 };
 use anser_model::{KeyspaceName, NodeId, PartitionId};
 use anser_proto::admin::{AdminReply, AdminRequest};
-use anser_proto::{Body, Refusal, Role, Version};
+use anser_proto::{Body, Refusal, Role};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -153,7 +153,7 @@ impl Client {
     pub async fn stored(&self) -> Result<BTreeMap<NodeId, u64>, RingError> {
         let mut stored = BTreeMap::new();
         for peer in &self.shared.view().peers {
-            if peer.version(&self.shared.endpoint).await.is_none_or(|version| version < Version::TWO) {
+            if peer.version(&self.shared.endpoint).await.is_none() {
                 continue;
             }
             let body = Body::Admin(AdminRequest::DescribeStored);

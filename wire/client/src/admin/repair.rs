@@ -67,9 +67,6 @@ impl Client {
     ) -> Result<Repair, RepairError> {
         let mut nodes = Vec::new();
         for peer in &self.shared.view().peers {
-            if peer.is_first_release(&self.shared.endpoint).await {
-                return Err(RepairError::OldMembers);
-            }
             nodes.push(NodeProgress::of(Arc::clone(peer)));
         }
         loop {

@@ -3,9 +3,9 @@
 use crate::transport::peer::Peer;
 use crate::transport::shared::Shared;
 use anser_model::ring::NodeName;
+use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::retry::Attempt;
-use anser_proto::{Capability, Role};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -15,10 +15,9 @@ const DIAL_WAITS_MAX: u32 = 4;
 /// Time for a connected member to reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Asks all members concurrently. The outcome is `None` for a member that did not reply or lacks `needed`.
+/// Asks all members concurrently. The outcome is `None` for a member that did not reply.
 pub(crate) async fn ask_members(
     shared: &Arc<Shared>,
-    needed: Capability,
     role: Role,
     request: &ClientRequest,
 ) -> Vec<(NodeName, Option<Outcome>)> {
@@ -29,16 +28,15 @@ pub(crate) async fn ask_members(
         let name = entry.name.clone();
         let request = request.clone();
         let peer = view.peer(&entry.member.node).cloned();
-        requests.spawn(async move { (name, ask(&shared, peer, needed, role, request).await) });
+        requests.spawn(async move { (name, ask(&shared, peer, role, request).await) });
     }
     requests.join_all().await
 }
 
-/// Asks one member. `None` if it does not reply or lacks `needed`.
+/// Asks one member. `None` if it does not reply.
 pub(super) async fn ask(
     shared: &Shared,
     peer: Option<Arc<Peer>>,
-    needed: Capability,
     role: Role,
     request: ClientRequest,
 ) -> Option<Outcome> {
@@ -49,7 +47,7 @@ pub(super) async fn ask(
             version = peer.version(&shared.endpoint).await;
         }
     }
-    version.filter(|version| version.supports(needed))?;
+    version?;
     match shared.send(&peer, role, request, REPLY_TIMEOUT).await {
         Attempt::Done(outcome) => Some(outcome),
         _ => None,

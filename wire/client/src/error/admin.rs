@@ -55,7 +55,7 @@ pub enum RepairError {
     /// The keyspace does not exist.
     #[error("there is no such keyspace")]
     UnknownKeyspace,
-    /// Some members run release 0.1.0, which has no repair, or no node was ready to start one.
+    /// No node was ready to start a repair.
     #[error("some members run an older release that does not support repair")]
     OldMembers,
     /// The certificate is revoked, or lacks the write permission.

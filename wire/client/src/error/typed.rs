@@ -80,14 +80,4 @@ impl Error {
         );
         Error::new(ErrorKind::InvalidInput, message)
     }
-
-    /// The error for a cluster in which these members, or unknown ones, run an older release.
-    pub(crate) fn types_unsupported(old: &[String]) -> Error {
-        let old = if old.is_empty() { "the older members".to_owned() } else { old.join(", ") };
-        let message = format!(
-            "counters and collections need release 0.3.0 or later on every member; nothing was written; \
-             upgrade or start {old}"
-        );
-        Error::new(ErrorKind::InvalidInput, message)
-    }
 }

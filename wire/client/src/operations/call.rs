@@ -12,7 +12,7 @@ use anser_proto::client::{ClientRequest, Failure};
 use anser_proto::register::ExecuteRequest;
 use anser_proto::retry::{Attempt, Driver, Patience};
 use anser_proto::update::needs_probe;
-use anser_proto::{Body, Capability, Role};
+use anser_proto::{Body, Role};
 use anser_quic::CallError;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -123,19 +123,13 @@ impl<'a> Call<'a> {
         overdue.race(Box::pin(call), || patience.left(sent.elapsed(), self.peer.silence())).await
     }
 
-    /// Connects to the node, checks that it can decode commands, and waits for its throttle.
+    /// Connects to the node, and waits for its throttle.
     async fn prepare(&self) -> Result<Slot<'a>, Attempt> {
         let Call { shared, peer, slice, limit, .. } = *self;
         match peer.version_within(&shared.endpoint, slice).await {
-            Some(version) if version.supports(Capability::Linearizable) => {
-                peer.throttle(self.kind()).enter(slice, limit).await.ok_or(Attempt::Overloaded)
-            }
-            // No keyspace is linearizable while a member runs an older release.
-            Some(_) if shared.view().record.linearizable.is_empty() => {
-                Err(Attempt::Denied(Failure::NotLinearizable))
-            }
+            Some(_) => peer.throttle(self.kind()).enter(slice, limit).await.ok_or(Attempt::Overloaded),
             None if peer.is_revoked() => Err(Attempt::Denied(Failure::NotAllowed)),
-            Some(_) | None => Err(Attempt::NotSent),
+            None => Err(Attempt::NotSent),
         }
     }
 

@@ -8,21 +8,16 @@
 use crate::error::{Error, PutError, Result, unexpected};
 use crate::operations::delivery::{Delivery, Subject};
 use crate::operations::trace::Span;
-use crate::operations::versions::old_members;
 use crate::options::{Options, TIMEOUT_MAX};
 use crate::transport::shared::Shared;
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::operation::{Command, Reply};
 use anser_model::state::register::Request;
 use anser_model::{Hlc, Key, KeyspaceName, RequestId};
-use anser_proto::Capability;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::register::ExecuteRequest;
 use anser_proto::retry::{Cause, OpError};
-use std::time::{Duration, Instant};
-
-/// How long a refused request spends on finding the members that run an older release.
-const SURVEY_TIMEOUT: Duration = Duration::from_millis(500);
+use std::time::Instant;
 
 /// The parts of a request that are the same in every attempt.
 struct Commands<'a> {
@@ -35,6 +30,18 @@ struct Commands<'a> {
 }
 
 impl Commands<'_> {
+    /// Converts the final error.
+    fn explain(&self, last: OpError) -> Error {
+        let Commands { keyspace, is_write, .. } = *self;
+        let is_definite = !(is_write && last.maybe_applied);
+        match last.cause {
+            Cause::Denied(Failure::SupersedeNeeded) if is_definite => Error::supersede_needed(keyspace),
+            Cause::Denied(Failure::NotLinearizable) if is_definite => Error::not_linearizable(keyspace),
+            _ if is_write => Error::of_update(PutError::of(last), keyspace),
+            _ => Error::of_read(last, keyspace),
+        }
+    }
+
     fn request(&self, rid: RequestId, issued: Hlc, retry: bool) -> ClientRequest {
         ClientRequest::Execute(Box::new(ExecuteRequest {
             keyspace: self.keyspace.clone(),
@@ -67,7 +74,7 @@ impl Shared {
         match done {
             Ok(Outcome::Executed(done)) if done.replies.len() == commands.len() => Ok(done.replies),
             Ok(other) => Err(unexpected(&other, is_write)),
-            Err(last) => Err(Box::pin(self.explain(last, &request)).await),
+            Err(last) => Err(request.explain(last)),
         }
     }
 
@@ -91,38 +98,5 @@ impl Shared {
         }
         let subject = Subject::Linearizable { keyspace, key, is_write };
         self.execute(Delivery { subject, bytes, timeout }, attempt).await
-    }
-
-    /// Converts the final error. Nodes refuse updates as not ready until every member supports them.
-    async fn explain(&self, last: OpError, request: &Commands<'_>) -> Error {
-        let Commands { keyspace, commands, is_write, .. } = *request;
-        let is_definite = !(is_write && last.maybe_applied);
-        match &last.cause {
-            Cause::Denied(Failure::SupersedeNeeded) if is_definite => {
-                return Error::supersede_needed(keyspace);
-            }
-            Cause::Denied(Failure::NotLinearizable) if is_definite => {
-                return match commands.iter().any(Command::needs_register) {
-                    true => Error::not_linearizable(keyspace),
-                    false => Error::types_unsupported(&self.members_without_types().await),
-                };
-            }
-            Cause::NotReady if is_definite => {
-                let old = self.members_without_types().await;
-                if !old.is_empty() {
-                    return Error::types_unsupported(&old);
-                }
-            }
-            _ => {}
-        }
-        if is_write { Error::of_update(PutError::of(last), keyspace) } else { Error::of_read(last, keyspace) }
-    }
-
-    /// The names of the members that are not known to support typed commands; none if no node replies.
-    async fn members_without_types(&self) -> Vec<String> {
-        let old = tokio::time::timeout(SURVEY_TIMEOUT, old_members(self, Capability::Types)).await;
-        let old = old.ok().and_then(Result::ok).unwrap_or_default();
-        let view = self.view();
-        old.iter().filter_map(|node| view.record.entry(node)).map(|entry| entry.name.to_string()).collect()
     }
 }

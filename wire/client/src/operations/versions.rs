@@ -1,4 +1,4 @@
-//! Asks which members run a release that lacks a capability.
+//! Asks which members run a release that lacks a protocol version.
 
 use super::changes::{MEMBERS_KNOWN_WITHIN, PAUSE, older_than, order};
 use crate::error::RingError;
@@ -23,7 +23,7 @@ pub(crate) fn differences_request(node: Version, needed: Version) -> ClientReque
 /// Like [`old_members`], but gives nodes that have just started the time to learn the members' versions.
 pub(crate) async fn confirmed_old_members(
     shared: &Shared,
-    needed: Capability,
+    needed: Version,
 ) -> Result<Vec<NodeId>, RingError> {
     let started = Instant::now();
     loop {
@@ -36,15 +36,15 @@ pub(crate) async fn confirmed_old_members(
 }
 
 /// The members that are not known to support `needed`, according to the first node that replies.
-pub(crate) async fn old_members(shared: &Shared, needed: Capability) -> Result<Vec<NodeId>, RingError> {
+async fn old_members(shared: &Shared, needed: Version) -> Result<Vec<NodeId>, RingError> {
     for peer in order(shared) {
         let Some(version) = peer.version(&shared.endpoint).await else { continue };
-        if !version.supports(needed) {
-            let mut old = older_than(shared, needed.since()).await;
+        if version < needed {
+            let mut old = older_than(shared, needed).await;
             old.extend(Some(peer.node).filter(|node| !old.contains(node)));
             return Ok(old);
         }
-        let request = differences_request(version, needed.since());
+        let request = differences_request(version, needed);
         match shared.send(&peer, Role::Membership, request, REPLY_TIMEOUT).await {
             Attempt::Done(Outcome::Differences(reply)) => return Ok(reply.old),
             Attempt::Denied(Failure::NotAllowed) => return Err(RingError::NotAllowed),

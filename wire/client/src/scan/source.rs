@@ -5,10 +5,8 @@ use super::window::Fetch;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, Result, RingError};
 use crate::operations::delivery::{Delivery, Subject};
-use crate::operations::versions::confirmed_old_members;
 use anser_model::ring::Record;
 use anser_model::{KeyspaceName, Level, NodeId};
-use anser_proto::Capability;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::retry::{Cause, OpError};
 use anser_proto::scan::{KeySelection, ScanReply, ScanRequest};
@@ -40,26 +38,12 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Looks up the keyspace, and checks that every member supports scans. Retries until the timeout.
+    /// Looks up the keyspace. Retries until the timeout.
     pub async fn open(client: Client, name: KeyspaceName, options: PageOptions) -> Result<Source> {
         let started = Instant::now();
         let record = loop {
-            let survey = async {
-                Ok((
-                    client.ring().await?.record,
-                    confirmed_old_members(&client.shared, Capability::Scan).await?,
-                ))
-            };
-            match survey.await {
-                Ok((record, old)) if old.is_empty() => break record,
-                Ok((record, old)) => {
-                    let names: Vec<String> = old.iter().map(|node| name_in(&record, node)).collect();
-                    let message = format!(
-                        "scans need release 0.3.0 or later on every member; upgrade or start {}",
-                        names.join(", ")
-                    );
-                    return Err(Error::new(ErrorKind::InvalidInput, message));
-                }
+            match client.ring().await {
+                Ok(ring) => break ring.record,
                 Err(RingError::Unreachable) if started.elapsed() < options.timeout => {}
                 Err(error) => return Err(of_ring(error, &name)),
             }

@@ -268,6 +268,7 @@ fn dial_error(error: DialError) -> AddressError {
         DialError::RefusedByUs { why, .. } => {
             (format!("this client rejected the node: {why}"), why.is_certificate_error())
         }
+        DialError::RetiredRelease { version, .. } => (anser_quic::upgrade_advice(version).to_owned(), false),
         DialError::TimedOut { .. } => ("unreachable: timed out".to_owned(), false),
         DialError::Closed { why, .. } | DialError::Socket { why, .. } => (why, false),
     };

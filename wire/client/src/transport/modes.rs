@@ -3,9 +3,9 @@
 use crate::transport::peer::Peer;
 use crate::transport::shared::Shared;
 use anser_model::ring::{Keyspace, QuorumKind, Record};
+use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::retry::Attempt;
-use anser_proto::{Capability, Role};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub(crate) async fn with_modes(
     mut record: Record,
     timeout: Duration,
 ) -> Option<Record> {
-    if !may_lack_modes(&record) || !peer.version(&shared.endpoint).await?.supports(Capability::Linearizable) {
+    if !may_lack_modes(&record) {
         return Some(record);
     }
     let reply = shared.send(peer, Role::Membership, ClientRequest::DescribeModes, timeout).await;

@@ -220,11 +220,6 @@ impl Peer {
         }
     }
 
-    /// Whether the node is reachable and runs release 0.1.0, which supports only the initial ring record.
-    pub async fn is_first_release(self: &Arc<Self>, endpoint: &ClientEndpoint) -> bool {
-        self.version(endpoint).await.is_some_and(|version| version < Version::TWO)
-    }
-
     /// Whether the node refused the latest dial because of the client's certificate.
     pub fn has_refused_certificate(&self) -> bool {
         self.rejection().is_some_and(Rejection::is_certificate_error)

@@ -24,7 +24,7 @@
 //! |---|---|
 //! | [`WrongType`](crate::ErrorKind::WrongType) | The key has another type, or an increment found no number |
 //! | [`exceeds_limit`](crate::Error::exceeds_limit) | The collection would grow beyond 1 MiB |
-//! | [`InvalidInput`](crate::ErrorKind::InvalidInput) | An overflow, an old member, or an unfit keyspace |
+//! | [`InvalidInput`](crate::ErrorKind::InvalidInput) | An overflow or an unfit keyspace |
 //! | [`is_unknown`](crate::Error::is_unknown) | The update may take effect, even later |
 //!
 //! An update takes effect at most once. In an available keyspace, the client therefore never resends one that

@@ -1,5 +1,4 @@
-//! Requests in linearizable keyspaces against nodes that lose replies, answer late, refuse timestamps or run
-//! an older release.
+//! Requests in linearizable keyspaces against nodes that lose replies, answer late or refuse timestamps.
 
 use crate::nodes::{Nodes, stored};
 use crate::{FULL_ROTATION, SHORT};
@@ -9,7 +8,6 @@ use anser_model::operation::{Command, Reply, Revision};
 use anser_model::state::register::{Proposer, Register, Request, Step, Verdict};
 use anser_model::token::RevisionToken;
 use anser_model::{Hlc, Key, KeyspaceId, KeyspaceName, Level, RingVersion, proposer_rank};
-use anser_proto::Version;
 use anser_proto::client::{ClientRequest, Failure, GetReceipt, GetReply, Outcome};
 use anser_proto::register::ExecuteReply;
 use std::sync::{Arc, Mutex};
@@ -242,21 +240,4 @@ async fn hold_ends_with_the_validity_if_renewals_are_not_answered() {
     let mut lease = locks.lease("k", Duration::from_millis(500)).try_acquire().await.unwrap().unwrap();
     let error = lease.hold(tokio::time::sleep(SHORT)).await.unwrap_err();
     assert!(error.kind() == ErrorKind::LeaseLost && lease.remaining().is_zero(), "{error}");
-}
-
-#[tokio::test]
-async fn older_node_is_never_sent_a_request_that_it_cannot_decode() {
-    let nodes = Nodes::start_as(1, &[Version::TWO, Version::ONE], |record| {
-        record.keyspaces[0].quorum = QuorumKind::Strict;
-    });
-    let seen = Arc::new(Mutex::new(Vec::new()));
-    let requests = Arc::clone(&seen);
-    nodes.script_others(move |request| {
-        requests.lock().unwrap().push(request.clone());
-        None
-    });
-    let keys = nodes.client("client").await.unwrap().keyspace("default").with_timeout(SHORT);
-    assert_eq!(keys.put("k", "v").if_absent().await.unwrap_err().kind(), ErrorKind::NotLinearizable);
-    assert_eq!(keys.put("k", "v").await.unwrap().revision, None);
-    assert_eq!(*seen.lock().unwrap(), []);
 }

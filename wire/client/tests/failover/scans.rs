@@ -1,22 +1,19 @@
-//! Scans against old members, invalid pages and a stalled runtime.
+//! Scans against invalid pages and a stalled runtime.
 
 use crate::nodes::Nodes;
 use anser_client::ErrorKind;
-use anser_proto::client::{ClientRequest, DifferencesReply, Failure, Outcome};
+use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::scan::ScanReply;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// Three nodes that report the nodes with these indices as old, and answer pages with `page`.
-fn nodes(old: &[usize], page: impl Fn() -> Option<ScanReply> + Clone + Send + Sync + 'static) -> Nodes {
+/// Three nodes that answer pages with `page`.
+fn nodes(page: impl Fn() -> Option<ScanReply> + Clone + Send + Sync + 'static) -> Nodes {
     let nodes = Nodes::start(3);
-    let old = old.iter().map(|at| nodes.id(*at)).collect();
-    let differences = DifferencesReply { old, clocks_ahead_ms: Vec::new(), clocks_agreed: true };
     let record = nodes.ring().record;
     nodes.script_others(move |request| match request {
         ClientRequest::DescribeRecord => Some(Outcome::Record(record.clone())),
-        ClientRequest::DescribeDifferences => Some(Outcome::Differences(differences.clone())),
         ClientRequest::Scan(_) => page().map(Outcome::Scan),
         _ => None,
     });
@@ -28,23 +25,13 @@ fn empty_page(next: Option<u32>) -> ScanReply {
 }
 
 #[tokio::test]
-async fn old_members_are_named() {
-    let nodes = nodes(&[0, 2], || Some(empty_page(None)));
-    let client = nodes.client("client").await.unwrap();
-    let error = client.keyspace("default").scan().next().await.unwrap().unwrap_err();
-    assert!(error.to_string().ends_with("upgrade or start n0, n2") && !error.is_retryable(), "{error}");
-}
-
-#[tokio::test]
 async fn a_scan_waits_for_nodes_that_are_starting() {
     let nodes = Nodes::start(1);
     let record = nodes.ring().record;
     let is_ready = Arc::new(AtomicBool::new(false));
-    let differences = DifferencesReply { old: Vec::new(), clocks_ahead_ms: Vec::new(), clocks_agreed: true };
     nodes.script_others(move |request| match request {
         _ if !is_ready.swap(true, Ordering::Relaxed) => Some(Outcome::Failed(Failure::NotReady)),
         ClientRequest::DescribeRecord => Some(Outcome::Record(record.clone())),
-        ClientRequest::DescribeDifferences => Some(Outcome::Differences(differences.clone())),
         _ => Some(Outcome::Scan(empty_page(None))),
     });
     let mut scan = nodes.client("client").await.unwrap().keyspace("default").scan();
@@ -53,7 +40,7 @@ async fn a_scan_waits_for_nodes_that_are_starting() {
 
 #[tokio::test]
 async fn a_page_that_does_not_advance_ends_the_scan() {
-    let nodes = nodes(&[], || Some(empty_page(Some(0))));
+    let nodes = nodes(|| Some(empty_page(Some(0))));
     let mut scan = nodes.client("client").await.unwrap().keyspace("default").scan();
     assert_eq!(scan.next().await.unwrap().unwrap_err().kind(), ErrorKind::Internal);
     assert!(scan.next().await.is_none() && !scan.is_complete());
@@ -64,7 +51,7 @@ async fn a_runtime_that_blocks_beyond_the_timeout_does_not_fail_the_scan() {
     const TIMEOUT: Duration = Duration::from_secs(3);
     let is_asked = Arc::new(AtomicBool::new(false));
     let was_asked = Arc::clone(&is_asked);
-    let nodes = nodes(&[], move || was_asked.swap(true, Ordering::Relaxed).then(|| empty_page(None)));
+    let nodes = nodes(move || was_asked.swap(true, Ordering::Relaxed).then(|| empty_page(None)));
     let mut scan = nodes.client("client").await.unwrap().keyspace("default").scan().timeout(TIMEOUT);
     let block = async {
         while !is_asked.load(Ordering::Relaxed) {

@@ -2,7 +2,6 @@
 
 use crate::SHORT;
 use crate::nodes::Nodes;
-use anser_client::ErrorKind;
 use anser_client::types::Counter;
 use anser_model::RingVersion;
 use anser_model::operation::Reply;
@@ -55,10 +54,8 @@ async fn refused_update_and_unanswered_read_are_resent() {
 }
 
 #[tokio::test]
-async fn older_nodes_get_no_typed_command() {
+async fn client_names_the_release_that_older_nodes_need() {
     let nodes = Nodes::start_as(3, &[Version::TWO, Version::ONE], |_| {});
-    let counter = nodes.client("client").await.unwrap().counter("default", "k").with_timeout(SHORT);
-    let error = counter.add(1).await.unwrap_err();
-    assert_eq!((error.kind(), error.is_unknown()), (ErrorKind::InvalidInput, false));
-    assert!(error.to_string().contains("release 0.3.0"), "{error}");
+    let error = nodes.client("client").await.err().unwrap();
+    assert!(error.to_string().contains("first install 0.3.0"), "{error}");
 }

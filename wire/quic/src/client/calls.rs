@@ -6,7 +6,7 @@ use crate::stream::outbox::Outbox;
 use crate::stream::writer::Handler;
 use anser_model::{NodeId, RingVersion};
 use anser_proto::frame::{self, FrameError};
-use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
+use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 use foldhash::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
@@ -181,8 +181,8 @@ impl Handler for Calls {
 
     fn wrote(&self, _messages: usize, _bytes: usize) {}
 
-    fn inbound_bytes_max(&self, version: Version) -> usize {
-        frame::bytes_max(version)
+    fn inbound_bytes_max(&self) -> usize {
+        frame::MERGED_FRAME_BYTES_MAX
     }
 
     fn awaits(&self, op: OpId) -> bool {

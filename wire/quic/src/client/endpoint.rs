@@ -118,7 +118,7 @@ impl ClientEndpoint {
             cluster_name: &identity.cluster,
             cluster: None,
             me: identity.node,
-            min_version: Version::ONE,
+            min_version: credentials.oldest_node_version(),
         };
         let target = Target { address, expected: None, timeout };
         let dialled = dial(&endpoint, config, target, &hello, validator).await?;

@@ -6,6 +6,7 @@ use crate::rejection::{ConnectError, Rejection};
 use crate::tls::identity::Identity;
 use crate::tls::verify::{SERVER_NAME, identity_of, version_of};
 use anser_model::NodeId;
+use anser_proto::Version;
 use anser_proto::hello::Hello;
 use quinn::{ClientConfig, Connection, Endpoint, RecvStream, SendStream};
 use std::net::SocketAddr;
@@ -63,7 +64,15 @@ async fn attempt(
         ConnectError::RefusedByUs { address, why }
     };
     let identity = identity_of(&connection).map_err(refuse)?;
-    validator.check_version(&identity, version_of(&connection)).map_err(refuse)?;
+    let version = version_of(&connection);
+    if let Err(why) = validator.check_version(&identity, version) {
+        let error = refuse(why);
+        return Err(if version < Version::OLDEST {
+            ConnectError::RetiredRelease { address, version }
+        } else {
+            error
+        });
+    }
     if target.expected.is_some_and(|expected| expected != identity.node) {
         return Err(refuse(Rejection::OtherNode));
     }

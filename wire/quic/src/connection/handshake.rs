@@ -176,7 +176,7 @@ mod tests {
             cluster_name: "prod",
             cluster: Some(ClusterId([1; 16])),
             me: node(1),
-            min_version: Version::ONE,
+            min_version: Version::OLDEST,
         };
         use Purpose::{Control, Session};
         let cases = [

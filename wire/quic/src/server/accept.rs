@@ -11,11 +11,13 @@ use crate::rejection::{Rejection, reason_of};
 use crate::server::authorization::Remote;
 use crate::server::peer::duplicates;
 use crate::server::peer::install;
+use crate::server::peer::retired;
 use crate::server::session;
 use crate::server::shared::Shared;
 use crate::server::workers::Assignment;
 use crate::tls::identity::{Identity, Kind};
 use crate::tls::verify::{identity_of, version_of};
+use anser_proto::Version;
 use anser_proto::hello::{Hello, Purpose};
 use quinn::{Connecting, Connection, Incoming};
 use std::net::SocketAddr;
@@ -105,7 +107,13 @@ async fn admit(
         why.words()
     };
     let identity = identity_of(&connection).map_err(refuse)?;
-    shared.validator().check_version(&identity, version_of(&connection)).map_err(refuse)?;
+    let version = version_of(&connection);
+    if let Err(why) = shared.validator().check_version(&identity, version) {
+        if version < Version::OLDEST && !bulk {
+            retired::report(shared, connection.remote_address(), version);
+        }
+        return Err(refuse(why));
+    }
     let (send, mut recv) = connection.accept_bi().await.map_err(|error| reason_of(&error))?;
     let hello = match handshake::receive_hello(&mut recv).await {
         Ok(hello) => hello,

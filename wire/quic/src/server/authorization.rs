@@ -4,12 +4,13 @@
 //! (`anser_proto::access`).
 
 use crate::rejection::Rejection;
+use crate::server::old_clients;
 use crate::server::shared::Shared;
 use crate::tls::identity::Identity;
 use crate::tls::verify::version_of;
 use anser_proto::access::Denial;
 use anser_proto::client::ClientRequest;
-use anser_proto::{Body, Capability, Envelope, Refusal};
+use anser_proto::{Body, Envelope, Refusal};
 use quinn::Connection;
 use std::net::SocketAddr;
 
@@ -39,9 +40,7 @@ impl Remote {
             return Ok(());
         }
         self.report(shared, Denial::Revoked, None);
-        // Older releases report an unknown reason as "unreachable" instead of "not allowed".
-        let knows_revocation = version_of(connection).supports(Capability::AccessControl);
-        Err(if knows_revocation { Rejection::Revoked } else { Rejection::BadCertificate })
+        Err(old_clients::revocation(version_of(connection)))
     }
 
     /// Counts and logs the denial of a message or, without one, of the connection.

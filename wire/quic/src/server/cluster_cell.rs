@@ -21,7 +21,7 @@ impl Default for ClusterCell {
 impl ClusterCell {
     /// Creates a cell with the lowest protocol version.
     pub fn new(cluster: Option<ClusterId>) -> ClusterCell {
-        ClusterCell { id: RwLock::new(cluster), protocol_version: RwLock::new(Version::ONE) }
+        ClusterCell { id: RwLock::new(cluster), protocol_version: RwLock::new(Version::OLDEST) }
     }
 
     /// The cluster ID, if known.

@@ -80,6 +80,7 @@ pub(crate) fn run(
         arrivals: Default::default(),
         rejection_log: Default::default(),
         denial_log: Default::default(),
+        retired_log: Default::default(),
         fence: Default::default(),
         main,
         bulk,

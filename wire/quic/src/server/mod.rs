@@ -10,6 +10,7 @@ pub(crate) mod config;
 pub(crate) mod inbound_sink;
 pub(crate) mod lifecycle;
 pub(crate) mod network;
+mod old_clients;
 pub(crate) mod peer;
 pub(crate) mod peer_bytes;
 pub(crate) mod route;

@@ -9,6 +9,7 @@ use crate::connection::handshake::{self, failure_reason};
 use crate::rejection::{CLOSE_REPLACED, Rejection};
 use crate::server::authorization::Remote;
 use crate::server::inbound_sink::Source;
+use crate::server::old_clients;
 use crate::server::route::refusal;
 use crate::server::shared::Shared;
 use crate::server::shared::sessions::Session;
@@ -112,6 +113,10 @@ impl SessionHandler {
 impl Handler for SessionHandler {
     fn yields_budget(&self) -> bool {
         true
+    }
+
+    fn outbound_bytes_max(&self) -> usize {
+        old_clients::reply_bytes_max(self.session.version)
     }
 
     fn now(&self) -> Tick {

@@ -9,7 +9,7 @@ mod large;
 
 use crate::stream::queue::Queue;
 use anser_proto::frame::{self, FrameError, LANE_FRAME_BYTES_MAX};
-use anser_proto::{Envelope, OpId, Refusal, Tick, Version, batch};
+use anser_proto::{Envelope, OpId, Refusal, Tick, batch};
 use bytes::{Bytes, BytesMut};
 use large::StreamWriter;
 use quinn::{Connection, SendStream};
@@ -40,8 +40,12 @@ pub(crate) trait Handler: Send + Sync + 'static {
     fn unsent(&self, batch: Vec<Envelope>, why: Refusal);
     /// Counts the messages and bytes passed to QUIC.
     fn wrote(&self, messages: usize, bytes: usize);
+    /// The largest frame that the other end accepts from a node.
+    fn outbound_bytes_max(&self) -> usize {
+        frame::MERGED_FRAME_BYTES_MAX
+    }
     /// The largest frame accepted from the other end.
-    fn inbound_bytes_max(&self, _version: Version) -> usize {
+    fn inbound_bytes_max(&self) -> usize {
         frame::FRAME_BYTES_MAX
     }
     /// Whether the remote side's slow frames give up their share of the receive budget when it runs out.

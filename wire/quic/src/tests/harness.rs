@@ -131,6 +131,8 @@ pub(super) struct Events {
     /// The nodes in other data centres; set by the test.
     pub remote: Vec<NodeId>,
     pub backlog_arriving: Vec<bool>,
+    /// Replaces the reply to the next request; set by the test.
+    pub next_reply: Option<Body>,
 }
 
 impl RecordingSink {
@@ -181,7 +183,11 @@ impl InboundSink for RecordingSink {
                     body if body.is_request() => {
                         events.requests += 1;
                         events.taken.push(mark(&envelope));
-                        answers.extend(self.answer(&envelope).filter(|_| !self.mute));
+                        let answer = self.answer(&envelope).filter(|_| !self.mute);
+                        answers.extend(answer.map(|usual| Envelope {
+                            body: events.next_reply.take().unwrap_or(usual.body),
+                            ..usual
+                        }));
                     }
                     _ => events.answers.push((from, envelope)),
                 }
@@ -325,7 +331,7 @@ fn mark(request: &Envelope) -> u64 {
     request.op.seq
 }
 
-fn reply_with(value: Bytes) -> ClientReply {
+pub(super) fn reply_with(value: Bytes) -> ClientReply {
     let dot = anser_model::Dot {
         actor: anser_model::DotAuthor { node: NodeId([0; 16]), life: anser_model::InstanceId(1) },
         counter: 1,

@@ -33,7 +33,7 @@ pub(super) async fn dial_with(
         purpose: Purpose::Session,
         bulk_port: None,
     };
-    let min_version = anser_proto::Version::ONE;
+    let min_version = anser_proto::Version::OLDEST;
     let validator =
         HelloValidator { cluster_name: &identity.cluster, cluster: None, me: identity.node, min_version };
     let target = Target { address, expected: None, timeout: TIMEOUT };

@@ -1,26 +1,28 @@
 //! Version negotiation: each connection uses the newest protocol version that both sides support.
 
-use super::harness::{Node, Settings, TIMEOUT, TestCa, put, value_of};
+use super::harness::{LOOPBACK, Node, Settings, TIMEOUT, TestCa, put, value_of};
+use crate::connection::{handshake, settings};
+use crate::server::shared::tls_context::TlsContext;
+use crate::tls::verify::SERVER_NAME;
 use crate::{ClientEndpoint, Kind, Rejection};
+use anser_model::{DirectoryId, Member};
+use anser_proto::hello::{Hello, Purpose};
 use anser_proto::{Role, Version};
 
 /// The protocol versions of release 0.1.0.
 const FIRST: &[Version] = &[Version::ONE];
 /// The protocol versions of release 0.2.0.
 const SECOND: &[Version] = &[Version::TWO, Version::ONE];
+/// The protocol versions of release 0.3.0.
+const THIRD: &[Version] = &[Version::THREE, Version::TWO, Version::ONE];
 const ALL: &[Version] = &Version::ALL;
 
 #[tokio::test]
 async fn nodes_negotiate_the_newest_common_version_in_either_direction() {
     let ca = TestCa::new("prod");
-    for (ours, theirs, expected) in [
-        (ALL, ALL, Version::NEWEST),
-        (ALL, SECOND, Version::TWO),
-        (SECOND, ALL, Version::TWO),
-        (ALL, FIRST, Version::ONE),
-        (FIRST, ALL, Version::ONE),
-        (FIRST, FIRST, Version::ONE),
-    ] {
+    for (ours, theirs, expected) in
+        [(ALL, ALL, Version::NEWEST), (ALL, THIRD, Version::THREE), (THIRD, ALL, Version::THREE)]
+    {
         let node = |name, versions| {
             Node::start(Settings::patient(ca.credentials(Kind::Node, name).with_versions(versions)))
         };
@@ -42,9 +44,9 @@ async fn clients_and_nodes_of_different_releases_interoperate() {
     let ca = TestCa::new("prod");
     for (client, node, expected) in [
         (ALL, ALL, Version::NEWEST),
-        (ALL, SECOND, Version::TWO),
+        (ALL, THIRD, Version::THREE),
+        (THIRD, ALL, Version::THREE),
         (SECOND, ALL, Version::TWO),
-        (ALL, FIRST, Version::ONE),
         (FIRST, ALL, Version::ONE),
     ] {
         let credentials = ca.credentials(Kind::Node, "a").with_versions(node);
@@ -61,9 +63,9 @@ async fn clients_and_nodes_of_different_releases_interoperate() {
 async fn cluster_protocol_version_excludes_older_nodes_but_not_older_clients() {
     let ca = TestCa::new("prod");
     let settings = Settings::new(ca.credentials(Kind::Node, "a"));
-    settings.cluster.set_protocol_version(Version::TWO);
+    settings.cluster.set_protocol_version(Version::FOUR);
     let a = Node::start(settings);
-    let old = Node::start(Settings::new(ca.credentials(Kind::Node, "b").with_versions(FIRST)));
+    let old = Node::start(Settings::new(ca.credentials(Kind::Node, "b").with_versions(THIRD)));
     let words = Rejection::OtherProtocol.words();
     old.add_peer(&a);
     old.handle.send(vec![old.request(a.id, 1, 10)]);
@@ -75,4 +77,45 @@ async fn cluster_protocol_version_excludes_older_nodes_but_not_older_clients() {
     assert_eq!(old.sink.inspect(|events| events.requests), 0, "the old node receives no requests either");
     let client = ClientEndpoint::new(ca.credentials(Kind::Client, "someone").with_versions(FIRST));
     assert_eq!(client.connect(a.address(), TIMEOUT).await.unwrap().version(), Version::ONE);
+}
+
+/// Accepts connections as an old node does. Returns the close reason of the first that exchanges hellos.
+async fn logged_close_reason(endpoint: &quinn::Endpoint, member: Member) -> String {
+    loop {
+        let Ok(connection) = endpoint.accept().await.unwrap().await else { continue };
+        let Ok((mut send, mut recv)) = connection.accept_bi().await else { continue };
+        let hello = handshake::receive_hello(&mut recv).await.ok().unwrap();
+        assert_eq!(
+            hello.purpose,
+            Purpose::Data,
+            "a control connection could raise the old cluster's version"
+        );
+        assert!(handshake::send_hello(&mut send, &Hello { member: Some(member), ..hello }).await.is_ok());
+        return connection.closed().await.to_string();
+    }
+}
+
+#[tokio::test]
+async fn retired_node_is_refused_and_told_what_to_install_whichever_side_dials() {
+    let ca = TestCa::new("prod");
+    for (versions, advice) in [(FIRST, "first install 0.2.0"), (SECOND, "first install 0.3.0")] {
+        for old_node_dials in [false, true] {
+            let node = ca.node("a");
+            let credentials = ca.credentials(Kind::Node, "b").with_versions(versions);
+            let member = Member { node: credentials.identity().node, folder: DirectoryId([1; 16]) };
+            let tls = TlsContext::new(credentials.clone(), member.node).unwrap();
+            let old =
+                settings::open_endpoint(LOOPBACK, &credentials, 1, Some(tls.acceptor().unwrap())).unwrap();
+            if old_node_dials {
+                let connecting = old.connect_with(tls.dialler.clone(), node.address(), SERVER_NAME).unwrap();
+                let refusal = connecting.await.unwrap().closed().await.to_string();
+                assert!(refusal.contains("other protocol"), "{refusal}");
+            } else {
+                node.handle.dial_seed(old.local_addr().unwrap());
+            }
+            let reason = tokio::time::timeout(TIMEOUT, logged_close_reason(&old, member)).await.unwrap();
+            assert!(reason.contains(advice), "{reason}");
+            assert_eq!(node.sink.inspect(|events| events.up.len()), 0);
+        }
+    }
 }

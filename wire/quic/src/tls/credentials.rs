@@ -112,6 +112,12 @@ impl Credentials {
         Ok(Credentials(Arc::new(inner), &Version::ALL))
     }
 
+    /// The oldest protocol version to accept from a node. It precedes [`Version::OLDEST`] only if these
+    /// credentials imitate a release without that version.
+    pub(crate) fn oldest_node_version(&self) -> Version {
+        self.versions().first().map_or(Version::OLDEST, |newest| Version::OLDEST.min(*newest))
+    }
+
     /// Restricts the protocol versions, so that tests can imitate an older release.
     #[doc(hidden)]
     pub fn with_versions(self, versions: &'static [Version]) -> Credentials {

@@ -3,10 +3,10 @@
 use crate::rig::*;
 use anser_model::state::{Supersedes, Write};
 use anser_model::{Hlc, KeyspaceId, Token};
+use anser_proto::Body;
 use anser_proto::client::{Failure, Outcome, PutRequest};
 use anser_proto::replace::{self, EXPIRES_NEVER};
 use anser_proto::replicate::ReplicaRequest;
-use anser_proto::{Body, Version};
 
 /// A replacing put in the keyspace that rejects blind writes, a millisecond after the sample states.
 fn replacing(read: Option<&str>) -> PutRequest {
@@ -20,7 +20,7 @@ fn token(mac_key: &[u8; 32]) -> String {
 }
 
 fn first_message(request: PutRequest) -> Body {
-    Rig::with_protocol(Version::THREE).put(request).remove(0).body
+    Rig::new().put(request).remove(0).body
 }
 
 fn mint_of(request: PutRequest) -> Write {
@@ -38,13 +38,12 @@ fn replacing_put_supersedes_older_versions_that_its_read_missed() {
 }
 
 #[test]
-fn replacing_put_needs_a_valid_token_a_later_timestamp_and_protocol_3() {
-    let refusal = |version, request| outcome(&Rig::with_protocol(version).put(request));
+fn replacing_put_needs_a_valid_token_and_a_later_timestamp() {
+    let refusal = |request| outcome(&Rig::new().put(request));
     let behind = PutRequest { issued: Hlc::from_ms(WALL_MS), ..replacing(Some(&token(&MAC_KEY))) };
-    assert_eq!(refusal(Version::THREE, behind), Outcome::Failed(Failure::BadClock { node_ms: WALL_MS + 1 }));
-    let forged = refusal(Version::THREE, replacing(Some(&token(&[8; 32]))));
+    assert_eq!(refusal(behind), Outcome::Failed(Failure::BadClock { node_ms: WALL_MS + 1 }));
+    let forged = refusal(replacing(Some(&token(&[8; 32]))));
     assert!(matches!(forged, Outcome::Failed(Failure::BadContext(_))), "{forged:?}");
-    assert_eq!(refusal(Version::TWO, replacing(None)), Outcome::Failed(Failure::NotReady));
 }
 
 #[test]

@@ -26,7 +26,7 @@ fn adopt(rig: &mut Rig, members: u8, version: u64) -> Vec<Envelope> {
 }
 
 fn rig() -> Rig {
-    let mut rig = super::rig();
+    let mut rig = Rig::new();
     adopt(&mut rig, 3, 2);
     rig
 }

@@ -253,10 +253,6 @@ fn invalid_updates_are_refused_before_any_replica_is_asked() {
         assert!(matches!(too_many, Failure::BadContext(_)));
     }
     assert!(matches!(refusal(&|it| it.read_level = Some(Level::Count(4))), Failure::UnmeetableLevel { .. }));
-
-    store.rig = Rig::with_protocol(Version::TWO);
-    assert_eq!(failure(&store.start(INCREMENT)), Failure::NotReady);
-    assert_eq!(store.execute(GET), Reply::Nil, "reads need no new protocol");
 }
 
 #[test]

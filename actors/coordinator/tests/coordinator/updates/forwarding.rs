@@ -143,7 +143,7 @@ fn local_levels_keep_the_executor_in_the_data_centre() {
     let mut store = store();
     let mut executors = |level| {
         let first = |n| {
-            store.rig = Rig::two_data_centres(Version::THREE);
+            store.rig = Rig::two_data_centres();
             store.key = Key::new(format!("k{n}")).unwrap();
             let request = ExecuteRequest { write_level: Some(level), ..store.request(vec![INCREMENT]) };
             label(&store.send(request)[0]).0

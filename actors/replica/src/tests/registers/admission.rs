@@ -51,7 +51,6 @@ fn an_incoming_replica_only_votes_and_a_node_outside_the_replica_set_does_nothin
         |ring: &Record| ring.placement.replicas(&profile, partition).all(|other| other != member(1));
     let mut ring = linearizable((4..20).map(ring_of).find(lacks_it).unwrap());
     let mut bench = Bench::with_ring(config(1), FakeDisk::default(), ring.clone());
-    bench.step(Event::Fact(Fact::ClusterProtocol(Version::NEWEST)));
     let not_serving = Some(Refusal::NotServing);
     assert_eq!(refusals(&mut bench, Header::default), [not_serving; 5]);
     let (_, stored) = bench.store("k", &Register::promise(ballot(5)).into());

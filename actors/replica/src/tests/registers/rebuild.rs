@@ -28,8 +28,7 @@ struct Rebuild {
 
 impl Rebuild {
     fn new(ring: Record, peers: &[(u8, Peer)]) -> Rebuild {
-        let mut bench = Bench::with_ring(replacement_config(1), FakeDisk::default(), ring);
-        bench.step(Event::Fact(Fact::ClusterProtocol(Version::NEWEST)));
+        let bench = Bench::with_ring(replacement_config(1), FakeDisk::default(), ring);
         Rebuild { bench, peers: peers.iter().cloned().collect(), started: Vec::new() }
     }
 

@@ -98,7 +98,7 @@ fn pages_include_registers_without_a_value_once_they_are_synced() {
         assert_eq!(bench.ask_page("k", None).1, []);
         let entries = vec![bench.entry("k", &state)];
         let pages = [range(entries.clone(), None), crate::tests::rebuild::page(entries, false)];
-        assert_eq!(bodies(bench.sync())[1..], pages);
+        assert_eq!(bodies(bench.sync())[..2], pages);
     }
 }
 

@@ -63,7 +63,7 @@ fn every_read_returns_cells_and_waits_for_their_sync() {
             let (role, request) = readers(&bench).remove(reader);
             let (read, immediate) = bench.ask(Header { role, ..Header::default() }, request.clone());
             assert_eq!(immediate, [], "{request:?}");
-            let answers = bench.sync();
+            let answers = bench.sync_batched();
             let (_, body) = answers.iter().find(|(seq, _)| *seq == read).unwrap();
             assert_eq!(returned_state(body), decoded(&applied(&answers[..1]).state), "{request:?}");
         }
@@ -79,7 +79,7 @@ fn a_put_on_a_key_with_cells_is_replicated_only_after_the_sync() {
             assert_eq!(bench.mint("k", put.clone()).1, []);
         }
         assert_eq!(bench.replica.waiting(), 3, "each request takes one place");
-        let answers = bench.sync();
+        let answers = bench.sync_batched();
         assert_eq!(values(&minted_state(&answers[1..])), ["v"]);
         assert!(matches!(answers.last(), Some((_, Body::Replicated(ReplicaReply::DurableAll { .. })))));
     }

@@ -72,14 +72,13 @@ fn a_refused_batch_is_not_executed() {
     let newer_fence = |bench: &mut Bench, _: &mut Header, _: &mut ApplyCommands| {
         bench.replica.shard.status.raise_fence(Fence { gc_generation: GcGeneration(1), ..Fence::default() });
     };
-    let table: [(Spoil, Refusal); 9] = [
+    let table: [(Spoil, Refusal); 8] = [
         (|_, header, _| header.from = 2, Refusal::NotAllowed),
         (|_, header, _| header.ring_version = RingVersion(0), Refusal::StaleStep(RingVersion(1))),
         (newer_fence, Refusal::StaleGcGeneration(GcGeneration(1))),
         (register, Refusal::NotAllowed),
         (|_, _, request| request.learned = Some("garbage".into()), Refusal::NotAllowed),
         (|_, _, it| it.batch = Batch::Requests(vec![vec![add(&["a"]), Command::Get]]), Refusal::NotAllowed),
-        (|bench, _, _| _ = bench.step(Event::Fact(Fact::ClusterProtocol(Version::TWO))), Refusal::NotServing),
         (|bench, _, _| bench.set_space(SpaceLevel::Low), Refusal::DiskFull),
         (|bench, _, _| bench.replica.shard.log.budget.acquire(usize::MAX / 2), Refusal::Busy),
     ];

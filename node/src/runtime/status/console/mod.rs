@@ -15,7 +15,6 @@ use anser_model::NodeId;
 use anser_model::ring::{
     Blocker, Conflicts, Durability, Keyspace, MemberState, QuorumKind, Record, Replicas, RosterEntry,
 };
-use anser_proto::Capability;
 use anser_proto::gossip::PeerState;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,7 +66,6 @@ impl ClusterOverview {
             "keyspaces": keyspaces.collect::<Vec<_>>(),
             "moves": meter.rebalancing().map(|progress| moves(progress, record)),
             "blockers": survey.blockers.iter().map(Blocker::to_string).collect::<Vec<_>>(),
-            "has_conditions": facts.cluster_version.is_some_and(|version| version.supports(Capability::Conditions)),
             "clock_skews": skews.collect::<Vec<_>>(),
             "gc_waits_for": facts.gc_waits_for.iter().map(|node| facts.name_of(node)).collect::<Vec<_>>(),
         }))

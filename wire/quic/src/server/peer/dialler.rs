@@ -9,6 +9,7 @@ use crate::connection::settings::{self, Side};
 use crate::rejection::{ConnectError, Rejection};
 use crate::server::peer::duplicates;
 use crate::server::peer::install;
+use crate::server::peer::retired;
 use crate::server::shared::Shared;
 use crate::server::shared::link::{BACKOFF_MIN_MS, Link};
 use crate::server::shared::peer::Peer;
@@ -163,6 +164,11 @@ fn finish(
         Ok(dialled) => return install::dialled(shared, purpose, dialled),
         Err(error) => error,
     };
+    if let ConnectError::RetiredRelease { version, .. } = error
+        && purpose == Purpose::Control
+    {
+        retired::report(shared, address, version);
+    }
     match error.rejection() {
         // A seed list may include the node itself.
         Some(Rejection::Oneself) => {}

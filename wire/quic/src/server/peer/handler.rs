@@ -11,7 +11,7 @@ use crate::server::stats::{Direction, Traffic};
 use crate::stream::writer::Handler;
 use anser_proto::frame::{self, FrameError};
 use anser_proto::relay::BACKLOG_MS_MAX;
-use anser_proto::{Capability, Envelope, Refusal, Tick, Version};
+use anser_proto::{Envelope, Refusal, Tick};
 use quinn::Connection;
 use std::sync::Arc;
 
@@ -30,7 +30,6 @@ pub(crate) async fn read_datagrams(connection: Connection, handler: Arc<PeerHand
 pub(crate) struct PeerHandler {
     pub shared: Arc<Shared>,
     pub peer: Arc<Peer>,
-    pub version: Version,
     pub remote: Remote,
     pub traffic: Traffic,
 }
@@ -85,11 +84,11 @@ impl Handler for PeerHandler {
     }
 
     fn accepts_batches(&self) -> bool {
-        self.version.supports(Capability::Batches)
+        true
     }
 
     fn compresses(&self) -> bool {
-        self.peer.is_remote() && self.accepts_batches()
+        self.peer.is_remote()
     }
 
     fn large(&self, envelope: Envelope) {
@@ -100,9 +99,9 @@ impl Handler for PeerHandler {
         self.shared.unsent(batch, why);
     }
 
-    fn inbound_bytes_max(&self, version: Version) -> usize {
+    fn inbound_bytes_max(&self) -> usize {
         if self.shared.inbound.is_member(&self.peer.node) {
-            frame::bytes_max(version)
+            frame::MERGED_FRAME_BYTES_MAX
         } else {
             frame::FRAME_BYTES_MAX
         }

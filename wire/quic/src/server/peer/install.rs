@@ -109,7 +109,6 @@ fn handler(
     PeerHandler {
         shared: Arc::clone(shared),
         peer: Arc::clone(peer),
-        version: version_of(connection),
         remote: Remote::new(identity.clone(), connection),
         traffic: traffic(purpose),
     }

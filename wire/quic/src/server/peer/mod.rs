@@ -4,4 +4,5 @@ pub(crate) mod dialler;
 pub(crate) mod duplicates;
 pub(crate) mod handler;
 pub(crate) mod install;
+pub(crate) mod retired;
 pub(crate) mod stalls;

@@ -62,6 +62,8 @@ pub(crate) struct Shared {
     pub rejection_log: LogLimiter<(IpAddr, &'static str)>,
     /// Limits the log of denials, per certificate key.
     pub denial_log: LogLimiter<(NodeId, &'static str)>,
+    /// Limits the reports of nodes that run a retired release.
+    pub retired_log: LogLimiter<SocketAddr>,
     pub fence: Fence,
     /// For control, data and session connections.
     pub main: BoundEndpoint,

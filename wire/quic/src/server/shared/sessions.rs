@@ -7,7 +7,8 @@ use crate::server::shared::in_flight::InFlight;
 use crate::server::stats::Stats;
 use crate::stream::outbox::Outbox;
 use crate::stream::queue::Queue;
-use anser_proto::{Envelope, Tick};
+use crate::tls::verify::version_of;
+use anser_proto::{Envelope, Tick, Version};
 use foldhash::HashMap;
 use quinn::Connection;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -35,6 +36,7 @@ pub(crate) struct Sessions {
 pub(crate) struct Session {
     pub number: u32,
     pub connection: Connection,
+    pub version: Version,
     pub outbox: Outbox,
     in_flight: Mutex<InFlight>,
     /// Notified when the session should close as soon as it is idle.
@@ -66,6 +68,7 @@ impl Sessions {
         let queue = || Queue::new(limits.lane_messages_max, limits.session_bytes_max);
         let session = Arc::new(Session {
             number,
+            version: version_of(&connection),
             connection,
             outbox: Outbox::new(queue(), queue()),
             in_flight: Mutex::default(),

@@ -5,8 +5,6 @@
 
 use super::{PERMIT_BYTES, close_malformed, decode, length};
 use crate::stream::writer::Handler;
-use crate::tls::verify::version_of;
-use anser_proto::Capability;
 use anser_proto::frame::{self, FRAME_BYTES_MAX, FrameError, LENGTH_BYTES};
 use bytes::BytesMut;
 use quinn::{Connection, RecvStream};
@@ -50,12 +48,10 @@ async fn read_frame(
     handler: &dyn Handler,
     budget: &Semaphore,
 ) -> Result<(), ReadError> {
-    let version = version_of(connection);
     let mut prefix = [0; LENGTH_BYTES];
     // No timeout: cancelling a later stream opens this one before its turn. It holds no memory yet.
     stream.read_exact(&mut prefix).await.map_err(|_| ReadError::Incomplete)?;
-    let length =
-        length(&prefix, handler.inbound_bytes_max(version)).map_err(ReadError::Malformed)?.unwrap_or(0);
+    let length = length(&prefix, handler.inbound_bytes_max()).map_err(ReadError::Malformed)?.unwrap_or(0);
     // A merged state can exceed the whole budget.
     let permits = u32::try_from(length.min(FRAME_BYTES_MAX).div_ceil(PERMIT_BYTES)).unwrap_or(u32::MAX);
     let _held = tokio::select! {
@@ -63,16 +59,13 @@ async fn read_frame(
         held = budget.acquire_many(permits) => held.map_err(|_| ReadError::Incomplete)?,
         _ = connection.closed() => return Err(ReadError::Incomplete),
     };
-    // An older peer mistakes a stopped stream for a closed connection, and sends no large message on it
-    // again.
-    let can_cancel = version.supports(Capability::TransferProgress);
     let started = handler.now();
     let mut content = BytesMut::new();
     let mut progress_bytes = 0;
     let mut stalls_at = Instant::now() + STALL_TIMEOUT;
     while content.len() < length {
         if content.len() >= progress_bytes + PROGRESS_BYTES {
-            if can_cancel && frame::peek_op(&content).is_some_and(|op| !handler.awaits(op)) {
+            if frame::peek_op(&content).is_some_and(|op| !handler.awaits(op)) {
                 return Err(ReadError::Incomplete);
             }
             // Waiting frames claim all free permits.

@@ -5,7 +5,6 @@
 //! it, and reports acknowledgements only for finished streams.
 
 use super::{DRAIN_MS, Writer, is_late, oldest_first};
-use crate::tls::verify::version_of;
 use anser_proto::{Envelope, Refusal, batch, frame};
 use bytes::{Bytes, BytesMut};
 use quinn::{Connection, SendStream};
@@ -49,7 +48,7 @@ pub(super) async fn run(writer: &Writer, connection: &Connection) {
         }
         let weight = writer.queue.take(BATCH_BYTES, &mut messages);
         // Without a frame the stream ends empty, which readers ignore.
-        let Some(frame) = encode(writer, connection, &mut messages, weight) else { continue };
+        let Some(frame) = encode(writer, &mut messages, weight) else { continue };
         let bytes = frame.len() as u64;
         oldest_first(&stream);
         if stream.write_chunk(frame).await.is_ok() && stream.finish().is_ok() {
@@ -79,14 +78,9 @@ async fn has_messages(writer: &Writer) -> bool {
 }
 
 /// Encodes the messages that are still within their deadline as one frame.
-fn encode(
-    writer: &Writer,
-    connection: &Connection,
-    messages: &mut Vec<Envelope>,
-    weight: usize,
-) -> Option<Bytes> {
+fn encode(writer: &Writer, messages: &mut Vec<Envelope>, weight: usize) -> Option<Bytes> {
     let now = writer.handler.now();
-    let bytes_max = frame::bytes_max(version_of(connection));
+    let bytes_max = writer.handler.outbound_bytes_max();
     let mut frames = BytesMut::with_capacity(weight);
     let all = messages.len();
     let is_unsent = |envelope: &Envelope| {

@@ -5,10 +5,9 @@
 
 use super::{Writer, is_late, oldest_first};
 use crate::stream::queue::{Header, weight};
-use crate::tls::verify::version_of;
 use anser_proto::frame::{self, FrameError};
 use anser_proto::sync::{PAGE_NOTICE_INTERVAL_MS, SyncReply};
-use anser_proto::{Body, Capability, Envelope, Refusal, Role, Tick, Version};
+use anser_proto::{Body, Envelope, Refusal, Role, Tick};
 use bytes::{Bytes, BytesMut};
 use quinn::{Connection, ConnectionError, SendStream, VarInt};
 use std::collections::VecDeque;
@@ -46,7 +45,6 @@ enum Event {
 pub(super) struct StreamWriter<'a> {
     writer: &'a Writer,
     connection: &'a Connection,
-    version: Version,
     /// Oldest first; bounded by the peer's stream limit. Only the newest can have unwritten bytes.
     open: VecDeque<Outgoing>,
     /// When the oldest stream got the link to itself.
@@ -67,7 +65,6 @@ impl<'a> StreamWriter<'a> {
         StreamWriter {
             writer,
             connection,
-            version: version_of(connection),
             open: VecDeque::new(),
             oldest_since: Tick(0),
             next_check: Instant::now(),
@@ -152,7 +149,8 @@ impl<'a> StreamWriter<'a> {
             return Err(Refusal::NotSent);
         }
         let from_client = envelope.from.role == Role::Session;
-        let bytes_max = if from_client { frame::FRAME_BYTES_MAX } else { frame::bytes_max(self.version) };
+        let bytes_max =
+            if from_client { frame::FRAME_BYTES_MAX } else { self.writer.handler.outbound_bytes_max() };
         let mut buffer = BytesMut::with_capacity(weight(envelope));
         match frame::encode_within(envelope, now, bytes_max, &mut buffer) {
             Ok(()) => {}
@@ -179,7 +177,7 @@ impl<'a> StreamWriter<'a> {
     fn expiry(&self, envelope: &Envelope) -> Option<Tick> {
         let outlives_deadline = [envelope.from.role, envelope.to.role].contains(&Role::Session)
             || matches!(envelope.body, Body::Gossip(_))
-            || (envelope.body.is_page() && self.version.supports(Capability::TransferProgress));
+            || envelope.body.is_page();
         (!outlives_deadline).then_some(envelope.deadline)
     }
 
@@ -240,7 +238,7 @@ impl<'a> StreamWriter<'a> {
 
     /// Asks the requesters of slow pages to keep waiting.
     fn send_notices(&mut self, now: Tick) {
-        if now < self.next_notice || !self.version.supports(Capability::TransferProgress) {
+        if now < self.next_notice {
             return;
         }
         self.next_notice = now.plus_ms(PAGE_NOTICE_INTERVAL_MS);

@@ -1,0 +1,72 @@
+//! Decides when a data directory of a retired protocol version may be converted. No actor runs until then.
+//!
+//! Invariant: the roll call ends only once every member has been seen at [`Version::OLDEST`] or later, by
+//! this node or by a member that reports such a cluster version. The network refuses older nodes, so a
+//! connection is the proof. It counts only while it lasts, since the peer may be rolled back.
+
+use crate::slots::{self, PeersSlot, RingSlot};
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use anser_model::ring::{Record, RosterEntry};
+use anser_model::{ClusterId, NodeId};
+use anser_proto::Version;
+use core::net::SocketAddr;
+
+/// The other members in a data directory's ring record, and what is known of their releases.
+#[derive(Debug, Default)]
+pub struct RollCall {
+    /// The cluster's ID; `None` if the node belongs to no cluster.
+    pub cluster: Option<ClusterId>,
+    /// The saved addresses of the peers.
+    pub addresses: Vec<(NodeId, SocketAddr)>,
+    members: Vec<RosterEntry>,
+    connected: BTreeSet<NodeId>,
+    is_confirmed: bool,
+}
+
+impl RollCall {
+    /// Starts from the saved slots of node `me`. Returns `None` if the ring slot is corrupt.
+    pub fn new(me: NodeId, ring: Option<&[u8]>, peers: Option<&[u8]>) -> Option<RollCall> {
+        let ring = ring.map(RingSlot::decode).transpose().ok()?.unwrap_or_default();
+        let Some(bytes) = ring.newest.filter(|_| !ring.removed) else { return Some(RollCall::default()) };
+        let record = Record::decode(&bytes).ok()?;
+        // Without the saved addresses, the seeds connect the members.
+        let peers: PeersSlot = peers.and_then(|bytes| slots::decode(bytes).ok()).unwrap_or_default();
+        Some(RollCall {
+            cluster: Some(record.cluster),
+            addresses: peers.addresses,
+            members: record.roster.iter().filter(|entry| entry.member.node != me).cloned().collect(),
+            ..RollCall::default()
+        })
+    }
+
+    /// The other members.
+    pub fn members(&self) -> impl Iterator<Item = NodeId> {
+        self.members.iter().map(|entry| entry.member.node)
+    }
+
+    /// Records that a node has connected.
+    pub fn on_connected(&mut self, node: NodeId) {
+        self.connected.insert(node);
+    }
+
+    /// Records that a node's connection has ended.
+    pub fn on_disconnected(&mut self, node: NodeId) {
+        self.connected.remove(&node);
+    }
+
+    /// Records the cluster version that a node has reported.
+    pub fn on_report(&mut self, node: NodeId, cluster: Version) {
+        let is_member = self.members().any(|member| member == node);
+        self.is_confirmed |= is_member && cluster >= Version::OLDEST;
+    }
+
+    /// The names of the members that may run a retired release. Once there is none, the roll call is over.
+    pub fn missing(&self) -> Vec<&str> {
+        if self.is_confirmed {
+            return Vec::new();
+        }
+        let missing = self.members.iter().filter(|entry| !self.connected.contains(&entry.member.node));
+        missing.map(|entry| entry.name.as_str()).collect()
+    }
+}

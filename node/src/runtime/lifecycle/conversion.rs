@@ -1,0 +1,171 @@
+//! Holds a node with a data directory of formats 6 to 8 until its [`RollCall`] ends, then converts it.
+//!
+//! Invariant: meanwhile only the network and the HTTP probes run. The node refuses all requests and changes
+//! no file, so the previous release can take over again.
+
+use super::spawn::random_u64;
+use crate::config::Config;
+use crate::disk::RetiredDirectory;
+use crate::http;
+use crate::runtime::actors::clock::Clock;
+use anser_membership::RollCall;
+use anser_model::{NodeId, RingVersion};
+use anser_proto::gossip::Gossip;
+use anser_proto::hello::Hello;
+use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
+use anser_quic::{
+    ClusterCell, Credentials, HostPort, Identity, InboundSink, Limits, LogLimiter, NetworkConfig,
+    NetworkHandle, NodeNetwork, Source,
+};
+use anyhow::{Context, Result};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// The interval between polls of the members.
+const POLL_INTERVAL_MS: u64 = 500;
+/// The interval between dials of a seed, and the timeout of its DNS lookup.
+const SEED_INTERVAL: Duration = Duration::from_secs(2);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+const UNREADABLE: &str =
+    "cannot read the members from the data directory of an older release; nothing changed";
+
+/// Converts the data directory if it has a retired format, and returns whether it had. Waits for as long as a
+/// member may run a retired release.
+pub(super) async fn convert_if_retired(config: &Config) -> Result<bool> {
+    let credentials = Credentials::load(&config.ca, &config.cert, &config.key)?;
+    let me = credentials.identity().node;
+    let Some(directory) = RetiredDirectory::find(&config.data_dir, me)? else { return Ok(false) };
+    let [ring, peers] = directory.membership_slots().context(UNREADABLE)?;
+    let roll_call = RollCall::new(me, ring.as_deref(), peers.as_deref()).context(UNREADABLE)?;
+    let listener = http::bind(config.http).await?;
+    let clock = Clock::new();
+    let now: anser_quic::Clock = Arc::new(move || clock.tick());
+    let wanted = NetworkConfig {
+        credentials,
+        quic: config.quic,
+        bulk: config.bulk,
+        member: directory.member(),
+        cluster: Arc::new(ClusterCell::new(roll_call.cluster)),
+        boot: random_u64(),
+        clock: now.clone(),
+        limits: Limits::default(),
+    };
+    let addresses = roll_call.addresses.clone();
+    let node = Arc::new(WaitingNode { roll_call: Mutex::new(roll_call), network: OnceLock::new() });
+    let network = NodeNetwork::start(wanted, node.clone())?;
+    let handle = node.network.get_or_init(|| network.handle());
+    for (peer, address) in addresses {
+        handle.set_address(peer, address);
+    }
+    // Dropping the set aborts its tasks.
+    let mut tasks = JoinSet::new();
+    let probed = node.clone();
+    tasks.spawn(http::serve_probes(listener, move || probed.reason()));
+    for seed in &config.seeds {
+        tasks.spawn(dial_seed(seed.clone(), handle.clone()));
+    }
+    let warnings = LogLimiter::default();
+    while !node.roll_call().missing().is_empty() {
+        if warnings.admit(()).is_some() {
+            tracing::warn!("{}", node.reason());
+        }
+        let polls = node.roll_call().members().map(|member| poll(me, member, now())).collect();
+        handle.send(polls);
+        tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
+    }
+    directory.convert()?;
+    tracing::info!("every member runs 0.3.0 or later; converted the data directory to format 9");
+    network.close().await;
+    Ok(true)
+}
+
+/// Asks a member for its cluster protocol version, and so makes the network dial it.
+fn poll(me: NodeId, member: NodeId, now: Tick) -> Envelope {
+    let membership = |node| Address { node, role: Role::Membership, slot: 0 };
+    Envelope {
+        from: membership(me),
+        to: membership(member),
+        op: OpId { generation: 0, seq: 0 },
+        // This node offers no record.
+        ring_version: RingVersion(0),
+        deadline: now.plus_ms(POLL_INTERVAL_MS),
+        body: Body::Gossip(Gossip::QueryClock),
+    }
+}
+
+/// Dials until the task is aborted. The members' saved addresses may all be outdated.
+async fn dial_seed(seed: HostPort, network: NetworkHandle) {
+    let warnings = LogLimiter::default();
+    loop {
+        match seed.resolve(LOOKUP_TIMEOUT).await {
+            Ok(addresses) => addresses.into_iter().for_each(|address| network.dial_seed(address)),
+            Err(error) if warnings.admit(()).is_some() => tracing::warn!("[cluster] seeds: {error}"),
+            Err(_) => {}
+        }
+        tokio::time::sleep(SEED_INTERVAL).await;
+    }
+}
+
+/// Passes the network's events to the roll call.
+struct WaitingNode {
+    roll_call: Mutex<RollCall>,
+    network: OnceLock<NetworkHandle>,
+}
+
+impl WaitingNode {
+    fn roll_call(&self) -> MutexGuard<'_, RollCall> {
+        self.roll_call.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Why the node does not serve.
+    fn reason(&self) -> String {
+        let missing = self.roll_call().missing().join(", ");
+        if missing.is_empty() {
+            return "converting the data directory".to_owned();
+        }
+        format!(
+            "the data directory has the format of 0.1.0 or 0.2.0, and stays unchanged until every member runs 0.3.0 or \
+             later; waiting for {missing}; upgrade or start them, or reinstall the previous release on this node"
+        )
+    }
+}
+
+impl InboundSink for WaitingNode {
+    fn is_member(&self, node: &NodeId) -> bool {
+        self.roll_call().members().any(|member| member == *node)
+    }
+
+    fn deliver(&self, _from: Source, batch: Vec<Envelope>) {
+        for envelope in batch {
+            if let Body::Gossip(Gossip::QueryClockReply { cluster, .. }) = envelope.body {
+                self.roll_call().on_report(envelope.from.node, cluster);
+            } else if envelope.body.is_request()
+                && let Some(network) = self.network.get()
+            {
+                network.send(vec![envelope.refusal(Refusal::NotServing)]);
+            }
+        }
+    }
+
+    fn peer_up(&self, node: NodeId, _rtt: Duration) {
+        self.roll_call().on_connected(node);
+    }
+
+    fn peer_down(&self, node: NodeId) {
+        self.roll_call().on_disconnected(node);
+    }
+
+    fn peer_discovered(&self, node: NodeId, address: SocketAddr, _version: Version, _hello: &Hello) {
+        if let Some(network) = self.network.get() {
+            network.set_address(node, address);
+        }
+    }
+
+    fn session_opened(&self, _session: u32, _identity: &Identity) {}
+
+    fn session_closed(&self, _session: u32) {}
+
+    fn rejected(&self, _why: &'static str) {}
+}
