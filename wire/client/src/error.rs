@@ -261,6 +261,7 @@ impl PutError {
             Failure::UnknownKeyspace => PutError::UnknownKeyspace,
             Failure::UnmeetableLevel { asked, there } => PutError::UnmeetableLevel { asked, there },
             Failure::BadContext(why) => PutError::BadContext(why),
+            Failure::RevisionMismatch(mismatch) => PutError::BadContext(mismatch.to_string()),
             Failure::ContextNeeded => PutError::ContextNeeded,
             Failure::ValueTooLarge { limit } => PutError::ValueTooLarge { limit },
             Failure::TooManySiblings => PutError::TooManySiblings,
@@ -388,7 +389,8 @@ impl GetError {
             | Failure::ValueTooLarge { .. }
             | Failure::DiskFull
             | Failure::NotLinearizable
-| Failure::SupersedeNeeded
+            | Failure::SupersedeNeeded
+            | Failure::RevisionMismatch(_)
             | Failure::BadClock { .. }
             | Failure::TooOld => GetError::Nonsense(format!("{failure:?}")),
         }

@@ -28,6 +28,7 @@ impl Client {
         self.shared
             .write(keyspace, key, Value::Value(value.into()), &options.context, (&options).into())
             .await
+            .map_err(|failed| failed.error)
     }
 
     /// Deletes a key by writing a tombstone. Succeeds even if the key does not exist.
@@ -42,7 +43,10 @@ impl Client {
         key: &Key,
         options: PutOptions,
     ) -> Result<Written, PutError> {
-        self.shared.write(keyspace, key, Value::Tombstone, &options.context, (&options).into()).await
+        self.shared
+            .write(keyspace, key, Value::Tombstone, &options.context, (&options).into())
+            .await
+            .map_err(|failed| failed.error)
     }
 
     /// Reads all current versions of a key. A missing key is not an error: [`Found::versions`] is empty.

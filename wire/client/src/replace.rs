@@ -114,5 +114,5 @@ async fn write(target: &Target, key: &Key, version: &StoredValue, context: &Cont
     let expiry = version.expires_at_ms.map(Expiry::AtMs).or(target.options.expiry);
     let options = Options { expiry: expiry.or(Some(Expiry::AtMs(EXPIRES_NEVER))), ..target.options };
     let written = target.client.shared.write(name, key, value, context, options).await;
-    written.map(drop).map_err(|error| Error::of_write(error, name))
+    written.map(drop).map_err(|failed| Error::of_write(failed.error, name))
 }

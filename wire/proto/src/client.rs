@@ -3,6 +3,7 @@
 
 use crate::Version;
 use crate::gossip::PeerState;
+use crate::mismatch::Mismatch;
 use crate::register::{ExecuteReply, ExecuteRequest};
 use crate::scan::{ScanReply, ScanRequest};
 pub use crate::shown_version::ShownVersion;
@@ -355,6 +356,20 @@ pub enum Failure {
     /// Typed commands that write need a keyspace with `blind = supersede`. No effect. Only a reply to
     /// [`ClientRequest::Execute`].
     SupersedeNeeded,
+    /// The put's context names another revision than its linearizable key has. No effect. Needs
+    /// [`crate::Capability::RevisionMismatch`].
+    RevisionMismatch(Mismatch),
+}
+
+impl Failure {
+    /// The revision mismatch that this failure reports. It is text while any member runs release 0.3.0.
+    pub fn mismatch(&self) -> Option<Mismatch> {
+        match self {
+            Failure::RevisionMismatch(mismatch) => Some(*mismatch),
+            Failure::BadContext(text) => Mismatch::parse(text),
+            _ => None,
+        }
+    }
 }
 
 impl PutRequest {

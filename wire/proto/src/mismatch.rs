@@ -1,10 +1,11 @@
 //! The refusal of a put whose context names another revision than its linearizable key has.
 //!
-//! Released clients must be able to decode it, so it travels as the text of
-//! [`Failure::BadContext`](crate::client::Failure::BadContext). Newer clients parse that text.
+//! Before protocol 4 it travels as the text of [`Failure::BadContext`](crate::client::Failure::BadContext).
+//! Release 0.3.0 writes and parses that text, so it must not change.
 
 use anser_model::operation::Revision;
 use core::fmt;
+use serde::{Deserialize, Serialize};
 
 const PREFIX: &str = "the revision does not match: the key ";
 const ABSENT: &str = "does not exist";
@@ -12,12 +13,12 @@ const PRESENT: &str = "has revision ";
 const SUFFIX: &str = "; nothing was written; read the key again";
 
 /// The key's current revision; `None` if it does not exist.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mismatch(pub Option<Revision>);
 
 impl Mismatch {
     /// Reads the text of a `BadContext`; `None` if the context was refused for another reason.
-    pub fn parse(text: &str) -> Option<Mismatch> {
+    pub(crate) fn parse(text: &str) -> Option<Mismatch> {
         match text.strip_prefix(PREFIX)?.split(';').next()? {
             ABSENT => Some(Mismatch(None)),
             state => Some(Mismatch(Some(state.strip_prefix(PRESENT)?.parse().ok()?))),

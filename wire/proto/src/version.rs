@@ -44,15 +44,18 @@ pub enum Capability {
     AccessBackup,
     /// Puts that stand for a `Set` command are [ordered](crate::replace::ordered_context) by the executor.
     OrderedSets,
+    /// [`Failure::RevisionMismatch`](crate::client::Failure::RevisionMismatch).
+    RevisionMismatch,
 }
 
 impl Capability {
     /// The first protocol version with this capability.
     pub const fn since(self) -> Version {
         match self {
-            Capability::VersionDifferences | Capability::AccessBackup | Capability::OrderedSets => {
-                Version::FOUR
-            }
+            Capability::VersionDifferences
+            | Capability::AccessBackup
+            | Capability::OrderedSets
+            | Capability::RevisionMismatch => Version::FOUR,
         }
     }
 }

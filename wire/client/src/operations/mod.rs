@@ -6,7 +6,7 @@ mod call;
 pub(crate) mod changes;
 pub(crate) mod delivery;
 mod overdue;
-mod plain;
+pub(crate) mod plain;
 mod send;
 pub(crate) mod trace;
 mod typed;

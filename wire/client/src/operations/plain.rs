@@ -8,8 +8,32 @@ use crate::transport::shared::Shared;
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::{Body as Value, Key, KeyspaceName, Level};
 use anser_proto::client::{ClientRequest, ContextArg, GetRequest, Outcome, PutRequest, body_bytes};
-use anser_proto::retry::OpError;
+use anser_proto::mismatch::Mismatch;
+use anser_proto::retry::{Cause, OpError};
 use std::time::Duration;
+
+/// A failed put or delete.
+pub(crate) struct WriteError {
+    pub error: PutError,
+    /// Set if the context named another revision. The released [`PutError`] has no variant for that.
+    pub mismatch: Option<Mismatch>,
+}
+
+impl WriteError {
+    fn of(last: OpError) -> WriteError {
+        let mismatch = match &last.cause {
+            Cause::Denied(failure) if !last.maybe_applied => failure.mismatch(),
+            _ => None,
+        };
+        WriteError { error: PutError::of(last), mismatch }
+    }
+}
+
+impl From<PutError> for WriteError {
+    fn from(error: PutError) -> WriteError {
+        WriteError { error, mismatch: None }
+    }
+}
 
 impl Shared {
     /// Reads all versions of a key. `convert` turns the driver's final error into the caller's type.
@@ -46,10 +70,10 @@ impl Shared {
         value: Value,
         context: &ContextArg,
         options: Options,
-    ) -> Result<Written, PutError> {
+    ) -> Result<Written, WriteError> {
         let span = match &value {
             Value::Value(bytes) if bytes.len() > VALUE_BYTES_MAX => {
-                return Err(PutError::ValueTooLarge { limit: VALUE_BYTES_MAX as u64 });
+                return Err(PutError::ValueTooLarge { limit: VALUE_BYTES_MAX as u64 }.into());
             }
             Value::Value(bytes) => {
                 self.rotation.carried(bytes.len());
@@ -86,10 +110,11 @@ impl Shared {
         let delivery = Delivery { subject, bytes, timeout: options.timeout };
         let result = span.instrument(self.execute(delivery, request)).await;
         span.finish(&result, true);
-        match result.map_err(PutError::of)? {
+        match result.map_err(WriteError::of)? {
             Outcome::Put(reply) => Ok(Written { context: reply.context, receipt: reply.receipt }),
             other => {
-                Err(PutError::Unknown { acked: 0, needed: 0, why: format!("a node answered {other:?}") })
+                Err(PutError::Unknown { acked: 0, needed: 0, why: format!("a node answered {other:?}") }
+                    .into())
             }
         }
     }

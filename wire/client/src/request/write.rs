@@ -3,9 +3,10 @@
 use super::parse_key;
 use crate::codec::{Codec, Encode, IntoBytes};
 use crate::entry::Stored;
-use crate::error::{Error, PutError, Result};
+use crate::error::{Error, Result};
 use crate::handle::{KeyspaceHandle, Target};
 use crate::linearizable::execute::write_if;
+use crate::operations::plain::WriteError;
 use crate::options::{Options, Written};
 use crate::revision::Revision;
 use anser_model::operation::Condition;
@@ -198,16 +199,14 @@ pub(super) async fn write(
     };
     let shared = &target.client.shared;
     let name = target.name()?;
-    let error = match shared.write(name, key, body, context, options).await {
+    let WriteError { error, mismatch } = match shared.write(name, key, body, context, options).await {
         Ok(Written { context, receipt }) => {
             let revision = RevisionToken::peek(&context).and_then(|token| token.0).map(Revision::of);
             return Ok(Stored { context, receipt, revision });
         }
         Err(error) => error,
     };
-    if let PutError::BadContext(why) = &error
-        && let Some(Mismatch(current)) = Mismatch::parse(why)
-    {
+    if let Some(Mismatch(current)) = mismatch {
         Err(Error::condition_failed(name, key, current.map(Revision::of)))
     } else if shared.view().is_linearizable(name) {
         Err(Error::of_linearizable_write(error, name))

@@ -3,7 +3,6 @@
 //! Invariant (I-7): an attempt counts as possibly applied unless it is known to have had no effect.
 
 use crate::client::{ClientReply, Failure, Outcome};
-use crate::mismatch::Mismatch;
 use crate::{Body, Refusal};
 use anser_model::Hlc;
 
@@ -48,7 +47,7 @@ impl Attempt {
     /// condition of a put with a context. No other attempt can then have another effect.
     pub fn is_decided(&self) -> bool {
         matches!(self, Attempt::Done(_))
-            || matches!(self, Attempt::Denied(Failure::BadContext(text)) if Mismatch::parse(text).is_some())
+            || matches!(self, Attempt::Denied(failure) if failure.mismatch().is_some())
     }
 
     /// Returns the attempt's result, and the node's clock if the reply carries it.
@@ -73,6 +72,7 @@ fn of_outcome(outcome: Outcome) -> Attempt {
             Failure::UnknownKeyspace
             | Failure::UnmeetableLevel { .. }
             | Failure::BadContext(_)
+            | Failure::RevisionMismatch(_)
             | Failure::ContextNeeded
             | Failure::ValueTooLarge { .. }
             | Failure::TooManySiblings

@@ -91,5 +91,5 @@ fn samples_cover_every_variant_once() {
     let distinct: BTreeSet<&String> = names.iter().collect();
     assert_eq!(distinct.len(), names.len());
     // The number of names that `name` can return, so a variant without a sample fails here.
-    assert_eq!(names.len(), 188);
+    assert_eq!(names.len(), 189);
 }

@@ -250,6 +250,7 @@ fn failure_name(failure: &Failure) -> &'static str {
         Failure::Unknown { .. } => "unknown",
         Failure::NotLinearizable => "not linearizable",
         Failure::SupersedeNeeded => "supersede needed",
+        Failure::RevisionMismatch(_) => "revision mismatch",
         Failure::DiskFull => "disk full",
     }
 }

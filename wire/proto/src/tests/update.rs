@@ -3,6 +3,7 @@
 use super::samples::{key, place};
 use crate::Body;
 use crate::client::{ClientReply, ClientRequest, Failure, Outcome};
+use crate::mismatch::Mismatch;
 use crate::register::ExecuteRequest;
 use crate::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
 use crate::update::{Applied, ApplyCommands, Batch};
@@ -46,5 +47,11 @@ pub(super) fn samples() -> Vec<Body> {
         Body::Replicate(ReplicaRequest::ReadState { place: place(), key: key(), want: ReadMode::Stamp }),
         Body::Replicated(ReplicaReply::Stamp { newest, has_cells: true, gc_generation }),
         Body::ClientReply(ClientReply { clock: Hlc(9), outcome: Outcome::Failed(Failure::SupersedeNeeded) }),
+        Body::ClientReply(ClientReply {
+            clock: Hlc(9),
+            outcome: Outcome::Failed(Failure::RevisionMismatch(Mismatch(Some(
+                anser_model::operation::Revision(7),
+            )))),
+        }),
     ]
 }

@@ -5,9 +5,11 @@ use crate::connection::{handshake, settings};
 use crate::server::shared::tls_context::TlsContext;
 use crate::tls::verify::SERVER_NAME;
 use crate::{ClientEndpoint, Kind, Rejection};
-use anser_model::{DirectoryId, Member};
+use anser_model::{DirectoryId, Hlc, Member};
+use anser_proto::client::{ClientReply, Failure, Outcome};
 use anser_proto::hello::{Hello, Purpose};
-use anser_proto::{Role, Version};
+use anser_proto::mismatch::Mismatch;
+use anser_proto::{Body, Role, Version};
 
 /// The protocol versions of release 0.1.0.
 const FIRST: &[Version] = &[Version::ONE];
@@ -117,5 +119,23 @@ async fn retired_node_is_refused_and_told_what_to_install_whichever_side_dials()
             assert!(reason.contains(advice), "{reason}");
             assert_eq!(node.sink.inspect(|events| events.up.len()), 0);
         }
+    }
+}
+
+#[tokio::test]
+async fn revision_mismatch_is_text_only_for_older_clients() {
+    let ca = TestCa::new("prod");
+    let node = ca.node("a");
+    let reply = |failure: &Failure| {
+        Body::ClientReply(ClientReply { clock: Hlc(1), outcome: Outcome::Failed(failure.clone()) })
+    };
+    let typed = Failure::RevisionMismatch(Mismatch(None));
+    let text = Failure::BadContext(Mismatch(None).to_string());
+    assert_eq!(text.mismatch(), typed.mismatch());
+    for (versions, expected) in [(ALL, &typed), (THIRD, &text), (FIRST, &text)] {
+        node.sink.inspect(|events| events.next_reply = Some(reply(&typed)));
+        let client = ClientEndpoint::new(ca.credentials(Kind::Client, "someone").with_versions(versions));
+        let connection = client.connect(node.address(), TIMEOUT).await.unwrap();
+        assert_eq!(connection.call(Role::Coordinator, put(vec![7]), TIMEOUT).await.unwrap(), reply(expected));
     }
 }

@@ -13,6 +13,7 @@ use anser_machine::{Count, RegisterCount};
 use anser_model::Level;
 use anser_model::operation::{Kind, Reply, Revision};
 use anser_model::token::RevisionToken;
+use anser_proto::Capability;
 use anser_proto::client::{Failure, GetReceipt, GetReply, Outcome, PutReceipt, PutReply, ShownVersion};
 use anser_proto::mismatch::Mismatch;
 
@@ -60,7 +61,12 @@ fn outcome(call: &Call, mut replies: Vec<Reply>, view: &View) -> Result<Outcome,
         (Form::Put, [Reply::Written { revision }]) => written(call, Some(*revision), view),
         (Form::Put, [Reply::Deleted { .. }]) => written(call, None, view),
         (Form::Put, [Reply::ConditionFailed { current }]) => {
-            Err(Failure::BadContext(Mismatch(*current).to_string()))
+            let mismatch = Mismatch(*current);
+            // The reply may pass through another member.
+            Err(match view.supports(Capability::RevisionMismatch) {
+                true => Failure::RevisionMismatch(mismatch),
+                false => Failure::BadContext(mismatch.to_string()),
+            })
         }
         // The recorded replies of another request, whose ID the client has used again.
         (Form::Get | Form::Put, _) => Err(call.unknown()),

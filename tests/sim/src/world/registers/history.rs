@@ -79,9 +79,9 @@ fn read_of(versions: &[ShownVersion]) -> Option<Reply> {
 }
 
 /// Whether an outcome is the result of a command, as opposed to an error. A released put reports a failed
-/// condition as a bad context.
+/// condition as a failure.
 pub(crate) fn is_result(outcome: &client::Outcome) -> bool {
-    !matches!(outcome, client::Outcome::Failed(failure) if !matches!(failure, Failure::BadContext(_)))
+    !matches!(outcome, client::Outcome::Failed(failure) if !matches!(failure, Failure::BadContext(_) | Failure::RevisionMismatch(_)))
 }
 
 impl World {
@@ -115,11 +115,9 @@ impl World {
             }),
             client::Outcome::Get(get) => read_of(&get.versions)
                 .filter(|_| open(&get.context) == Some(get.versions.first().map(|shown| shown.dot.counter))),
-            client::Outcome::Failed(Failure::BadContext(text)) => {
-                Mismatch::parse(text).map(|Mismatch(current)| Reply::ConditionFailed {
-                    current: current.map(|revision| revision.0),
-                })
-            }
+            client::Outcome::Failed(failure) => failure.mismatch().map(|Mismatch(current)| {
+                Reply::ConditionFailed { current: current.map(|revision| revision.0) }
+            }),
             _ => None,
         };
         match reply {

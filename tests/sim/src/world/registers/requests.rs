@@ -144,7 +144,9 @@ impl World {
     pub(in crate::world) fn observe_register_reply(&mut self, c: usize, attempt: &Attempt) -> Option<u64> {
         let outcome = match attempt {
             Attempt::Done(outcome) => outcome,
-            Attempt::Denied(failure @ Failure::BadContext(_)) => &Outcome::Failed(failure.clone()),
+            Attempt::Denied(failure @ (Failure::BadContext(_) | Failure::RevisionMismatch(_))) => {
+                &Outcome::Failed(failure.clone())
+            }
             _ => return None,
         };
         let RegisterOperation { event, rid, .. } = *self.operation(c);
@@ -183,8 +185,9 @@ impl World {
     /// Ends an operation, with an error unless it has a result, and schedules the next one.
     pub(in crate::world) fn end_on_register(&mut self, c: usize, error: Option<OpError>) {
         // A failed condition is a result, and is already recorded.
-        let error =
-            error.as_ref().filter(|error| !matches!(error.cause, Cause::Denied(Failure::BadContext(_))));
+        let error = error.as_ref().filter(|error| {
+            !matches!(error.cause, Cause::Denied(Failure::BadContext(_) | Failure::RevisionMismatch(_)))
+        });
         let operation = self.register_client(c).current.take().expect("an operation in flight");
         let event = operation.event;
         let intent = &operation.intent;

@@ -51,7 +51,7 @@ fn steps(kind: Kind, answers: Vec<Attempt>) -> String {
 
 #[test]
 fn steps_follow_from_the_kind_and_the_replies() {
-    let mismatch = || Attempt::Denied(Failure::BadContext(Mismatch(None).to_string()));
+    let mismatch = || Attempt::Denied(Failure::RevisionMismatch(Mismatch(None)));
     let malformed = Attempt::Denied(Failure::BadContext("the context is malformed".into()));
     for (kind, answers, expected) in [
         (Read, vec![LOST, DONE], "try 0, retry 1, done"),

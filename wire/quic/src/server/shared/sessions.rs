@@ -3,6 +3,7 @@
 //! Invariant: the number of sessions is bounded.
 
 use crate::server::config::Limits;
+use crate::server::old_clients;
 use crate::server::shared::in_flight::InFlight;
 use crate::server::stats::Stats;
 use crate::stream::outbox::Outbox;
@@ -96,7 +97,8 @@ impl Session {
         self.in_flight.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn send_reply(&self, envelope: Envelope, now: Tick, stats: &Stats) {
+    fn send_reply(&self, mut envelope: Envelope, now: Tick, stats: &Stats) {
+        old_clients::translate_reply(self.version, &mut envelope.body);
         self.lock().finish(envelope.op);
         let queue = self.outbox.queue_for(&envelope.body);
         match queue.push(envelope, now) {
