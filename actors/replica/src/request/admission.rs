@@ -27,7 +27,7 @@ pub(super) fn admit_operation(shard: &Shard, hints: &Hints, operation: &Operatio
     }
     check_sender(&operation.requester, ring.epoch(keyspace, partition), ring)?;
     let is_intact = || shard.status.serves_tree(tree);
-    let is_fallback = || ring.accepts_hints(keyspace, partition);
+    let is_fallback = || shard.config.owns(partition) && ring.accepts_hints(keyspace, partition);
     let is_local = || operation.requester.from.node == shard.node();
     let is_responsible = match &operation.action {
         Action::Mint(_) | Action::Update(_) if !is_local() || ring.is_linearizable(keyspace) => {
