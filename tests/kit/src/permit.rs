@@ -1,14 +1,17 @@
 //! Limits the number of tests that run clusters at the same time.
 //!
-//! One test runs per CPU. Not more, since unoptimised nodes under load are limited by the CPU, and then miss
-//! their deadlines. A test that measures time or resources runs alone.
+//! Two tests run per CPU, since a test waits for timers about half of the time. With more, nodes under load
+//! miss their deadlines. A test that measures time or resources runs alone.
 
 use std::cell::RefCell;
 use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
 
-/// Most concurrent tests on any machine, since they also share the disk.
+/// Most concurrent tests on any machine, since they also share the disk. `RUST_TEST_THREADS` in
+/// `.cargo/config.toml` provides as many threads.
 const PERMITS_MAX: usize = 4;
 
+/// Held by the next test to start, so that no later test overtakes one that waits to run alone.
+static TURN: Mutex<()> = Mutex::new(());
 static TAKEN: Mutex<usize> = Mutex::new(0);
 static FREED: Condvar = Condvar::new();
 
@@ -36,8 +39,9 @@ impl ClusterPermit {
 
 impl Share {
     fn take(alone: bool) -> Share {
-        let permits = std::thread::available_parallelism().map_or(1, usize::from).min(PERMITS_MAX);
+        let permits = std::thread::available_parallelism().map_or(1, |cpus| 2 * cpus.get()).min(PERMITS_MAX);
         let wanted = if alone { permits } else { 1 };
+        let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
         let taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
         let mut taken = FREED
             .wait_while(taken, |taken| *taken + wanted > permits)
