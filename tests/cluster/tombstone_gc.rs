@@ -3,10 +3,16 @@
 use anser_client::{GetOptions, Level, PutOptions};
 use anser_testkit::ledger::{keyspace, name};
 use anser_testkit::load::concurrently;
-use anser_testkit::{SOON, TestCluster, block_on, wait_for};
+use anser_testkit::{SOON, Setup, TestCluster, block_on, wait_for};
 use serde_json::json;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
+
+/// With this setting, tombstones are collected after 72 s. That leaves a test the time to count them first.
+pub const SHORT_RETRY_WINDOW: (&str, &str) = ("ANSER_TESTING_RETRY_WINDOW", "1m");
+/// A cluster with that setting, whose killed nodes stay down.
+pub const QUICK_GC: Setup =
+    Setup { words: &["--no-restart"], settings: &[SHORT_RETRY_WINDOW], alone: false, confined: false };
 
 fn tombstones(cluster: &TestCluster, node: usize) -> f64 {
     cluster.nodes[node].metric("anser_tombstones", &[])
@@ -14,7 +20,7 @@ fn tombstones(cluster: &TestCluster, node: usize) -> f64 {
 
 #[test]
 fn dead_member_blocks_tombstone_gc_and_is_reported() {
-    let cluster = TestCluster::start_with(&["--no-restart"]);
+    let cluster = TestCluster::start_as(QUICK_GC);
     // Succeeds once all members have announced a protocol version that supports keyspaces.
     wait_for("the keyspace is created", SOON, || cluster.anser(&["keyspace", "create", "logs"]).code == 0);
     cluster.anser(&["put", "a", "1"]).exits(0);
@@ -35,9 +41,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const CONCURRENCY: usize = 64;
 
 #[test]
-#[ignore = "takes ten minutes: tombstones are kept while clients may still retry"]
+#[ignore = "takes minutes: tombstones are kept while clients may still retry"]
 fn deletes_missed_by_a_node_are_collected_and_never_resurrected() {
-    let mut cluster = TestCluster::start_with(&["--no-restart"]);
+    let mut cluster = TestCluster::start_as(QUICK_GC);
     let write = |cluster: &TestCluster, delete: bool| {
         block_on(async {
             let client = cluster.client().await;

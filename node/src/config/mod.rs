@@ -11,10 +11,12 @@ mod raw;
 mod redis;
 mod size;
 mod threads;
+mod timers;
 
 pub use anser_gateway::config::{Conditional, Config as RedisConfig};
 pub use paths::{locate, locate_argument};
 pub use size::ByteSize;
+pub use timers::Timers;
 
 use crate::disk::CommitLog;
 use crate::http::AllowedHosts;
@@ -97,7 +99,9 @@ pub struct Config {
     pub log_level: String,
     /// The format of log lines.
     pub log_format: LogFormat,
-    /// Warnings about environment variables that look like settings but are not.
+    /// The timers that tests shorten.
+    pub timers: Timers,
+    /// Warnings about the settings, and about environment variables that only look like settings.
     pub warnings: Vec<String>,
 }
 
@@ -158,6 +162,7 @@ impl Config {
             Ok(Config { redis: redis.transpose()?, ..config })
         });
         let config = config.map_err(|error| ConfigError(format!("{}: {error}", path.display())))?;
+        warnings.extend(config.timers.warning());
         Ok(Config { warnings, ..config })
     }
 
@@ -228,6 +233,7 @@ impl Config {
             redis: None,
             log_level: raw.log.level.unwrap_or_else(|| "info".to_owned()),
             log_format: raw.log.format.unwrap_or(LogFormat::Text),
+            timers: Timers::from_raw(raw.testing)?,
             warnings: Vec::new(),
         })
     }

@@ -64,9 +64,10 @@ section!(Redis {
     development: bool
 });
 section!(Log { level: String, format: LogFormat });
+section!(Testing { retry_window: String, disk_timeout: String });
 
 /// The names of all sections and their keys.
-pub(super) const SETTINGS: [(&str, &[&str]); 8] = [
+pub(super) const SETTINGS: [(&str, &[&str]); 9] = [
     ("node", Node::KEYS),
     ("listen", Listen::KEYS),
     ("cluster", Cluster::KEYS),
@@ -75,6 +76,7 @@ pub(super) const SETTINGS: [(&str, &[&str]); 8] = [
     ("storage", Storage::KEYS),
     ("redis", Redis::KEYS),
     ("log", Log::KEYS),
+    ("testing", Testing::KEYS),
 ];
 
 /// All sections of the file.
@@ -89,6 +91,7 @@ pub(super) struct Raw {
     pub(super) storage: Storage,
     pub(super) redis: Redis,
     pub(super) log: Log,
+    pub(super) testing: Testing,
 }
 
 impl Raw {
@@ -121,6 +124,7 @@ impl Raw {
         self.storage.overlay(over.storage);
         self.redis.overlay(over.redis);
         self.log.overlay(over.log);
+        self.testing.overlay(over.testing);
         Ok(())
     }
 }

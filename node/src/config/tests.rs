@@ -168,3 +168,15 @@ fn unsafe_or_invalid_redis_settings_are_rejected() {
     let public = parse(&format!("{GOOD}[redis]\n{TLS}"), &[("ANSER_LISTEN_REDIS", "0.0.0.0:6379")]);
     assert!(public.unwrap().redis.unwrap().requires_login());
 }
+
+#[test]
+fn timers_can_only_be_shortened_and_cause_a_warning() {
+    let config = parse(GOOD, &[("ANSER_TESTING_RETRY_WINDOW", "30s")]).unwrap();
+    assert_eq!(config.timers.retry_window, Duration::from_secs(30));
+    assert_eq!(config.timers.disk_timeout, Duration::from_secs(60));
+    assert_eq!(config.warnings, ["[testing] shortens timers; remove it in production"]);
+    for invalid in ["1s", "2m", "off"] {
+        let error = parse(GOOD, &[("ANSER_TESTING_DISK_TIMEOUT", invalid)]).unwrap_err();
+        assert!(error.ends_with("[testing] disk_timeout: must be from 5s to 1m"), "{error}");
+    }
+}

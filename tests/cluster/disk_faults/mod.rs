@@ -9,7 +9,7 @@ use anser_client::{Client, GetOptions, Level};
 use anser_testkit::commit_log::{CommitLog, FILES, SLED};
 use anser_testkit::ledger::{Load, Plan, keyspace, name};
 use anser_testkit::{
-    READY_WITHIN, Setup, TestCluster, TestNode, block_on, http_get, node_command, run, wait_for,
+    READY_WITHIN, SOON, Setup, TestCluster, TestNode, block_on, http_get, node_command, run, wait_for,
 };
 use std::collections::BTreeSet;
 use std::fs;
@@ -36,8 +36,8 @@ const VALUE_BYTES: usize = 60_000;
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Writes that must succeed before and after the fault.
 const WRITES: u64 = 200;
-/// A node reports a hanging disk after a minute, and exits soon afterwards.
-const HANG_SEEN_WITHIN: Duration = Duration::from_secs(90);
+/// A node reports a hanging disk after this time, and exits soon afterwards.
+const DISK_TIMEOUT: &str = "8s";
 
 /// Controls the fault injection library.
 struct Faulty {
@@ -60,7 +60,7 @@ impl Faulty {
     }
 
     /// The environment variables that a node needs for fault injection.
-    fn settings(&self) -> [(&'static str, String); 4] {
+    fn settings(&self) -> [(&'static str, String); 5] {
         let (log_variable, log) = self.commit_log.setting();
         let text = |path: &Path| path.to_str().unwrap().to_owned();
         let library = text(&self.directory.path().join(LIBRARY));
@@ -68,6 +68,7 @@ impl Faulty {
             ("LD_PRELOAD", library),
             ("FAULTY_RULES", text(&self.rules)),
             ("ANSER_LIMITS_MEMORY", MEMORY.to_owned()),
+            ("ANSER_TESTING_DISK_TIMEOUT", DISK_TIMEOUT.to_owned()),
             (log_variable, log.to_owned()),
         ]
     }
@@ -217,7 +218,7 @@ fn node_reports_a_hanging_sled_log_and_exits() {
 }
 
 #[test]
-#[ignore = "takes over a minute"]
+#[ignore = "takes half a minute, and differs only in the commit log"]
 fn node_reports_a_hanging_file_log_and_exits() {
     syncs_hang(FILES);
 }
@@ -225,7 +226,7 @@ fn node_reports_a_hanging_file_log_and_exits() {
 fn syncs_hang(commit_log: CommitLog) {
     syncs_fail(commit_log, HANGS, |node| {
         let live = || http_get(node.http, "/live");
-        wait_for("the node reports the hanging disk", HANG_SEEN_WITHIN, || {
+        wait_for("the node reports the hanging disk", SOON, || {
             live().is_some_and(|(status, text)| {
                 status == 503 && text.contains("the disk has not responded for")
             })

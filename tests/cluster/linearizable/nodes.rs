@@ -3,6 +3,7 @@
 //! Invariant: every process is killed on drop, paused or not.
 
 use super::KEYSPACE;
+use crate::tombstone_gc::SHORT_RETRY_WINDOW;
 use anser_client::Profile;
 use anser_testkit::standalone::{Site, StandaloneNode};
 use anser_testkit::{CommandOutput, READY_WITHIN, SOON, Signal, http_get, run, samples, wait_for};
@@ -82,7 +83,7 @@ impl Nodes {
         let config = format!("{}[cluster]\nseeds = {seeds:?}\n", self.site.config(node));
         self.site.write(&format!("n{node}.toml"), &config);
         let mut command = self.site.node_command(node);
-        command.env("ANSER_LIMITS_MEMORY", "256MiB");
+        command.env("ANSER_LIMITS_MEMORY", "256MiB").envs([SHORT_RETRY_WINDOW]);
         self.running.insert(node, self.site.start(node, command));
     }
 

@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 /// The number of keys of each kind.
 const KEYS: u64 = 200;
 /// An expired value waits twice: until GC turns it into a tombstone, and until that is old enough.
-const COLLECTED_WITHIN: Duration = Duration::from_secs(1_200);
+const COLLECTED_WITHIN: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 #[test]
-#[ignore = "takes a quarter of an hour: tombstones are kept while clients may still retry"]
+#[ignore = "takes minutes: tombstones are kept while clients may still retry"]
 fn deleted_and_expired_registers_are_collected() {
     let mut nodes = Nodes::start(3, 0);
     let put = |condition, expires| Command::Put { value: 1, condition, expires };

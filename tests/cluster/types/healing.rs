@@ -2,6 +2,7 @@
 //! handoff and tombstone GC.
 
 use crate::redis::{AVAILABLE, Connection, Gateways, Reply};
+use crate::tombstone_gc::QUICK_GC;
 use anser_client::{GetOptions, Level};
 use anser_testkit::ledger::{keyspace, name};
 use anser_testkit::{SOON, Setup, TestCluster, block_on, program, run, wait_for};
@@ -133,13 +134,13 @@ fn updates_at_fallback_nodes_add_up_over_several_handoffs() {
 }
 
 /// An expired collection waits twice: until GC purges it, and until the purge is old enough.
-const COLLECTED_WITHIN: Duration = Duration::from_secs(1_200);
+const COLLECTED_WITHIN: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 #[test]
-#[ignore = "takes a quarter of an hour: tombstones are kept while clients may still retry"]
+#[ignore = "takes minutes: tombstones are kept while clients may still retry"]
 fn absent_collections_are_collected_and_never_return() {
-    let mut gateways = start(&["--no-restart"]);
+    let mut gateways = Gateways::start_as(QUICK_GC);
     grow(&gateways, 0);
     let writes = ["SADD emptied# old", "SADD expired# old", "HINCRBY deleted# old 5", "INCRBY limiter# 5"];
     run_all(&mut gateways.connect(0, AVAILABLE), &writes);

@@ -33,9 +33,16 @@ pub struct GcSchedule {
     pub after_ms: u64,
 }
 
+impl GcSchedule {
+    /// Ten runs per retry window, and a margin of a fifth of the window.
+    pub fn for_retry_window(window_ms: u64) -> GcSchedule {
+        GcSchedule { every_ms: window_ms / 10, after_ms: window_ms + window_ms / 5 }
+    }
+}
+
 impl Default for GcSchedule {
     fn default() -> GcSchedule {
-        GcSchedule { every_ms: 30_000, after_ms: 6 * 60_000 }
+        GcSchedule::for_retry_window(5 * 60_000)
     }
 }
 

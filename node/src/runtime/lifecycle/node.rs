@@ -68,7 +68,8 @@ impl Node {
         let member = Member { node: identity.node, folder: opened.directory };
         switchboard.meter().set_shards(opened.shards);
         switchboard.set_disk(disk.handle());
-        disk_hang::watch(disk.handle()).context("cannot start the disk watchdog thread")?;
+        disk_hang::watch(disk.handle(), config.timers.disk_timeout)
+            .context("cannot start the disk watchdog thread")?;
         let arbiters = Arbiters::start(opened.shards, config.request_threads);
         let network = start_network(&config, &credentials, member, clock, &switchboard, &arbiters).await?;
         switchboard.peers().set_network(network.handle());
@@ -87,6 +88,7 @@ impl Node {
             name: identity.name.clone(),
             address: own.clone(),
             switchboard: switchboard.clone(),
+            disk_timeout: config.timers.disk_timeout,
             draining: AtomicBool::new(false),
             quarantined: disk::quarantined_directories(&config.data_dir),
             overview: ClusterOverview::default(),

@@ -54,8 +54,8 @@ pub(crate) fn start(
     let membership = membership(config, cluster_name, member, own, shards, cluster_version);
     let scrub_within_ms = config.scrub_within.map(millis);
     let compactor: Factory = Arc::new(move |_| Box::new(Compactor::new(scrub_within_ms)));
+    let gc_schedule = Some(GcSchedule::for_retry_window(millis(config.timers.retry_window)));
     let syncer: Factory = Arc::new(move |generation| {
-        let gc_schedule = Some(GcSchedule::default());
         Box::new(Syncer::new(SyncerConfig { me: member.node, shards, gc_schedule }, generation))
     });
     let hints: Factory = Arc::new(move |generation| Box::new(HintStore::new(member.node, generation)));
@@ -145,6 +145,7 @@ fn replica(config: &Config, member: Member, shard: u32, shards: u32, budget: Bud
     let limits = Limits {
         pending_bytes_max: budget.shard_requests,
         value_bytes_max: config.max_value_bytes,
+        retry_window_ms: millis(config.timers.retry_window),
         wan_bytes_per_second,
         engine,
         ..Limits::default()

@@ -8,8 +8,6 @@ use std::sync::mpsc;
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
-/// No working disk takes this long for one call.
-const HUNG_AFTER: Duration = Duration::from_secs(60);
 /// How long `/live` reports the hang before the process exits.
 const EXIT_AFTER: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -17,22 +15,22 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const LOG_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Fails with a reason if a disk call has been pending for too long.
-pub(crate) fn check(pending_for: Duration) -> Result<(), String> {
-    if pending_for < HUNG_AFTER {
+pub(crate) fn check(pending_for: Duration, timeout: Duration) -> Result<(), String> {
+    if pending_for < timeout {
         return Ok(());
     }
     Err(format!("the disk has not responded for {} s", pending_for.as_secs()))
 }
 
 /// Spawns the watchdog thread, which runs for the life of the process.
-pub(crate) fn watch(disk: DiskHandle) -> io::Result<JoinHandle<()>> {
+pub(crate) fn watch(disk: DiskHandle, timeout: Duration) -> io::Result<JoinHandle<()>> {
     Builder::new().name("disk-watchdog".to_owned()).spawn(move || {
         let mut hung_for = Duration::ZERO;
         // Count polls rather than elapsed time, so that a process that was suspended gets the full grace
         // period.
         while hung_for < EXIT_AFTER {
             std::thread::sleep(POLL_INTERVAL);
-            hung_for = if check(disk.oldest_call_age()).is_err() {
+            hung_for = if check(disk.oldest_call_age(), timeout).is_err() {
                 hung_for + POLL_INTERVAL
             } else {
                 Duration::ZERO
@@ -64,8 +62,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn disk_is_hung_after_a_minute() {
-        assert_eq!(check(Duration::from_millis(59_999)), Ok(()));
-        assert_eq!(check(HUNG_AFTER), Err("the disk has not responded for 60 s".to_owned()));
+    fn disk_is_hung_after_the_timeout() {
+        let timeout = Duration::from_secs(60);
+        assert_eq!(check(Duration::from_millis(59_999), timeout), Ok(()));
+        assert_eq!(check(timeout, timeout), Err("the disk has not responded for 60 s".to_owned()));
     }
 }

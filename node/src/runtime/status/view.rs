@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 /// Implements [`View`] for a running node.
 pub(crate) struct NodeView {
@@ -25,6 +26,7 @@ pub(crate) struct NodeView {
     pub(crate) name: String,
     pub(crate) address: Arc<Advertised>,
     pub(crate) switchboard: Arc<Switchboard>,
+    pub(crate) disk_timeout: Duration,
     /// Whether shutdown has begun.
     pub(crate) draining: AtomicBool,
     /// The data directories quarantined at this or an earlier start.
@@ -34,7 +36,7 @@ pub(crate) struct NodeView {
 
 impl View for NodeView {
     fn live(&self) -> Result<(), String> {
-        disk_hang::check(self.switchboard.oldest_disk_call_age())?;
+        disk_hang::check(self.switchboard.oldest_disk_call_age(), self.disk_timeout)?;
         let actors = self.switchboard.actors().ok_or("this node is starting")?;
         if self.switchboard.peers().is_unresponsive() {
             return Err("the network task is stuck or has exited, so this node receives nothing; if that persists, it exits to be restarted".to_owned());
