@@ -364,7 +364,5 @@ fn flipped_bit_in_every_copy_of_a_live_value_is_reported() {
 }
 
 fn find_all(content: &[u8], value: &[u8]) -> Vec<usize> {
-    let first = value[0];
-    let starts = (0..content.len().saturating_sub(value.len())).filter(|at| content[*at] == first);
-    starts.filter(|at| content[*at..].starts_with(value)).collect()
+    memchr::memmem::find_iter(content, value).collect()
 }
