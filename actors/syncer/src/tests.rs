@@ -8,6 +8,7 @@ mod wan;
 
 use crate::anti_entropy::inspect::COMPARE_INTERVAL_MS;
 use crate::anti_entropy::name_of;
+use crate::context::syncer_of;
 use crate::{Syncer, SyncerConfig};
 use anser_machine::{Count, Effect, Event, Fact, Machine, Now, Outbox, PeerView, SpaceLevel};
 use anser_model::merkle::TreeId;
@@ -22,6 +23,8 @@ use std::sync::Arc;
 
 const ME: NodeId = NodeId([1; 16]);
 const OTHER: NodeId = NodeId([2; 16]);
+const REPAIRED: Body = Body::Synced(SyncReply::TreeRepaired { keys: 1, bytes: 9 });
+const FRUITLESS: Body = Body::Synced(SyncReply::TreeRepaired { keys: 0, bytes: 0 });
 
 fn tree(partition: u16) -> TreeId {
     TreeId { partition: PartitionId(partition), keyspace: KeyspaceId(1) }
@@ -101,6 +104,19 @@ fn comparing_in(ring: Arc<Record>, of: &[(u16, u64)]) -> (Syncer, Envelope) {
     (syncer, request)
 }
 
+/// Like `comparing`, after the peer has answered at 1 ms that these partitions differ.
+fn compared(differing: &[u16]) -> Syncer {
+    let (mut syncer, request) = comparing();
+    step(&mut syncer, 1, differ(&request, differing));
+    syncer
+}
+
+/// Answers the comparison that is due at `ms` immediately, and returns the messages that follow.
+fn compare(syncer: &mut Syncer, ms: u64, differing: &[u16]) -> Vec<Envelope> {
+    let request = step(syncer, ms, None).remove(0);
+    step(syncer, ms, differ(&request, differing))
+}
+
 fn answer(request: &Envelope, body: Body) -> Option<Event> {
     let Envelope { from, to, .. } = *request;
     Some(Event::Message(Envelope { from: to, to: from, body, ..request.clone() }))
@@ -132,8 +148,7 @@ fn tree_is_repaired_after_differing_twice_and_equal_trees_cost_one_message() {
 
 #[test]
 fn returning_peer_is_compared_immediately() {
-    let (mut syncer, request) = comparing();
-    step(&mut syncer, 1, differ(&request, &[]));
+    let mut syncer = compared(&[]);
     assert!(step(&mut syncer, 500, Some(peers(PeerState::Dead))).is_empty());
     assert!(step(&mut syncer, 60_000, None).is_empty(), "a dead peer is not compared");
     assert_eq!(step(&mut syncer, 60_001, Some(peers(PeerState::Alive))).len(), 1);
@@ -150,13 +165,11 @@ fn repairs_from_a_returning_peer_are_throttled_until_one_fetches_keys() {
     let request = step(&mut syncer, 2_200, None).remove(0);
     let started = step(&mut syncer, 2_201, differ(&request, &all));
     assert_eq!(started.len(), 1, "throttled while the peer repairs its own replicas");
-    let fruitless = Body::Synced(SyncReply::TreeRepaired { keys: 0, bytes: 0 });
-    assert!(step(&mut syncer, 2_210, answer(&started[0], fruitless)).is_empty());
+    assert!(step(&mut syncer, 2_210, answer(&started[0], FRUITLESS)).is_empty());
     let started = step(&mut syncer, 3_300, None);
     assert_eq!(started.len(), 1);
-    let some = Body::Synced(SyncReply::TreeRepaired { keys: 1, bytes: 9 });
     assert_eq!(
-        step(&mut syncer, 3_310, answer(&started[0], some)).len(),
+        step(&mut syncer, 3_310, answer(&started[0], REPAIRED)).len(),
         2,
         "fetching a key lifts the throttle"
     );
@@ -170,8 +183,7 @@ fn fruitless_repairs_back_off_exponentially() {
     for _ in 0..40 {
         for sent in step(&mut syncer, ms, differ(&request, &[1])) {
             repairs += 1;
-            let fruitless = Body::Synced(SyncReply::TreeRepaired { keys: 0, bytes: 0 });
-            assert!(step(&mut syncer, ms, answer(&sent, fruitless)).is_empty());
+            assert!(step(&mut syncer, ms, answer(&sent, FRUITLESS)).is_empty());
         }
         ms += 1500;
         request = step(&mut syncer, ms, None).remove(0);
@@ -183,11 +195,10 @@ fn fruitless_repairs_back_off_exponentially() {
 fn comparison_reply_lists_the_differing_trees_of_serving_replicas() {
     let (mut syncer, _) = comparing();
     let ask = |from: NodeId, roots: &[(u16, u64)]| {
-        let address = |node| Address { node, role: Role::Syncer, slot: 0 };
         let roots = roots.iter().map(|(partition, root)| (name_of(tree(*partition)), *root)).collect();
         Some(Event::Message(Envelope {
-            from: address(from),
-            to: address(ME),
+            from: syncer_of(from),
+            to: syncer_of(ME),
             op: OpId { generation: 9, seq: 9 },
             ring_version: RingVersion(1),
             deadline: Tick(u64::MAX),
@@ -223,8 +234,7 @@ fn repair(syncer: &mut Syncer, ms: u64, begin: bool, event: Option<Event>) -> (V
 
 #[test]
 fn manual_repair_reports_progress() {
-    let (mut syncer, request) = comparing();
-    step(&mut syncer, 1, differ(&request, &[]));
+    let mut syncer = compared(&[]);
     let mut repair = |ms, begin, event: Option<Event>| repair(&mut syncer, ms, begin, event);
     let (_, started) = repair(10, true, None);
     assert_eq!(started.left, [OTHER]);
@@ -262,19 +272,15 @@ fn manual_repair_ignores_comparisons_that_started_before_it() {
 
 #[test]
 fn manual_repair_repeats_a_repair_that_started_before_it() {
-    let (mut syncer, request) = comparing();
-    step(&mut syncer, 1, differ(&request, &[1]));
-    let request = step(&mut syncer, 2_000, None).remove(0);
-    let earlier = step(&mut syncer, 2_000, differ(&request, &[1])).remove(0);
+    let mut syncer = compared(&[1]);
+    let earlier = compare(&mut syncer, 2_000, &[1]).remove(0);
     repair(&mut syncer, 2_100, true, None);
     for ms in [4_000, 6_000] {
-        let request = step(&mut syncer, ms, None).remove(0);
-        assert_eq!(step(&mut syncer, ms, differ(&request, &[1])), []);
+        assert_eq!(compare(&mut syncer, ms, &[1]), []);
     }
-    let done = Body::Synced(SyncReply::TreeRepaired { keys: 1, bytes: 9 });
-    let (sent, reply) = repair(&mut syncer, 6_100, false, answer(&earlier, done.clone()));
+    let (sent, reply) = repair(&mut syncer, 6_100, false, answer(&earlier, REPAIRED));
     assert_eq!(reply.left, [OTHER], "the earlier repair may have passed a key before it was written");
-    assert_eq!(repair(&mut syncer, 6_200, false, answer(&sent[0], done)).1.left, []);
+    assert_eq!(repair(&mut syncer, 6_200, false, answer(&sent[0], REPAIRED)).1.left, []);
 }
 
 #[test]
@@ -296,8 +302,7 @@ fn repeated_manual_repairs_do_not_starve_anti_entropy() {
 
 #[test]
 fn manual_repair_waits_for_a_busy_replica() {
-    let (mut syncer, request) = comparing();
-    step(&mut syncer, 1, differ(&request, &[]));
+    let mut syncer = compared(&[]);
     let mut ms = 10;
     let mut refused = 0;
     let (mut sent, _) = repair(&mut syncer, ms, true, None);
@@ -316,7 +321,7 @@ fn manual_repair_waits_for_a_busy_replica() {
                 }
                 Body::Sync(SyncRequest::RepairTree { .. }) => {
                     refused += 1;
-                    answer(&request, Body::Synced(SyncReply::TreeRepaired { keys: 1, bytes: 9 }))
+                    answer(&request, REPAIRED)
                 }
                 _ => differ(&request, if refused > 3 { &[] } else { &[1] }),
             };

@@ -293,8 +293,7 @@ fn read_repair_uses_the_lowest_gc_generation_read() {
     rig.answer(&full, Body::Replicated(reply(&old, GcGeneration(4))));
     let fetch = rig.digest(&digest, &new);
     let sent = rig.answer(&fetch[0], Body::Replicated(reply(&new, GcGeneration(3))));
-    let Body::Replicate(ReplicaRequest::StoreState { place, .. }) = &sent[0].body else { panic!() };
-    assert_eq!(place.gc_generation, GcGeneration(3));
+    assert_eq!(stored_at(&sent[0]).gc_generation, GcGeneration(3));
 }
 
 #[test]

@@ -9,9 +9,7 @@ use anser_model::state::Supersedes;
 use anser_model::{
     Body as Value, GcGeneration, Hlc, KeyspaceId, Level, NodeId, RingVersion, Token, minter_order,
 };
-use anser_proto::client::{
-    ClientReply, ClientRequest, ContextArg, Failure, Outcome, PutReceipt, PutReply, PutRequest,
-};
+use anser_proto::client::{ClientReply, ClientRequest, ContextArg, Failure, Outcome, PutReply, PutRequest};
 use anser_proto::gossip::PeerState;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, Refusal, Role};
@@ -50,16 +48,12 @@ fn put_succeeds_once_a_quorum_is_durable() {
 
     let state = minted(&request);
     let stores = rig.minted(&sent[0], &state);
-    let mut nodes = brief(&stores);
-    nodes.sort_unstable();
-    assert_eq!(nodes, [(2, "store"), (3, "store")]);
+    assert_eq!(sorted(&stores), [(2, "store"), (3, "store")]);
     assert!(rig.durable(&stores[0]).is_empty(), "one is not enough");
     assert!(rig.durable(&stores[0]).is_empty(), "a duplicate does not count");
     rig.tick = rig.tick.plus_us(200);
     let reply = done(outcome(&rig.durable(&sent[0])));
-    let receipt =
-        PutReceipt { replicas: 3, durable: 2, fallbacks: 0, step: RingVersion(1), level: Level::Quorum };
-    assert_eq!(reply.receipt, receipt);
+    assert_eq!(reply.receipt, majority_receipt(Level::Quorum));
     let token = Token::open(&reply.context, &[MAC_KEY], KeyspaceId(1), &request.key).unwrap();
     assert_eq!(token, Token::of(&state));
     assert!(rig.durable(&stores[1]).is_empty(), "late");
@@ -115,12 +109,11 @@ fn invalid_put_is_refused_before_any_replica_is_asked() {
         outcome(&sent)
     };
     let long = Value::Value(bytes::Bytes::from_static(&[0; 11]));
-    let level = |level| Some(level);
     let table = [
         (PutRequest { keyspace: name_of("other"), ..put(1, "v") }, Failure::UnknownKeyspace),
         (PutRequest { body: long, ..put(1, "v") }, Failure::ValueTooLarge { limit: 10 }),
         (
-            PutRequest { level: level(Level::Count(4)), ..put(1, "v") },
+            PutRequest { level: Some(Level::Count(4)), ..put(1, "v") },
             Failure::UnmeetableLevel { asked: 4, there: 3 },
         ),
         (PutRequest { keyspace: name_of("careful"), ..put(1, "v") }, Failure::ContextNeeded),
@@ -198,20 +191,17 @@ fn a_busy_replica_is_asked_again_and_a_failed_one_is_not() {
 #[test]
 fn newer_gc_generation_reloads_and_resends_the_state() {
     let mut rig = Rig::new();
-    let request = put_minted_by(true);
-    let mint = rig.put(request.clone()).remove(0);
-    let stores = rig.minted(&mint, &minted(&request));
+    let (mint, stores) = minted_put(&mut rig);
     rig.durable(&mint);
     let reload = rig.refuse(&stores[0], Refusal::StaleGcGeneration(GcGeneration(3)));
     assert_eq!(brief(&reload), [(1, "full")]);
     assert!(rig.refuse(&stores[1], Refusal::StaleGcGeneration(GcGeneration(3))).is_empty(), "once");
-    let state = minted(&request).encode();
+    let state = minted(&put_minted_by(true)).encode();
     let again = rig
         .answer(&reload[0], Body::Replicated(ReplicaReply::State { state, gc_generation: GcGeneration(3) }));
     assert_eq!(again.len(), 2);
     for store in &again {
-        let Body::Replicate(ReplicaRequest::StoreState { place, .. }) = &store.body else { panic!() };
-        assert_eq!(place.gc_generation, GcGeneration(3));
+        assert_eq!(stored_at(store).gc_generation, GcGeneration(3));
     }
     assert_eq!(done(outcome(&rig.durable(&again[1]))).receipt.durable, 2);
 }
@@ -228,8 +218,7 @@ fn state_is_replicated_in_the_gc_generation_of_its_mint() {
     let stores = rig.answer(&mint, Body::Replicated(reply));
     assert_eq!(stores.len(), 2);
     for store in stores {
-        let Body::Replicate(ReplicaRequest::StoreState { place, .. }) = store.body else { panic!() };
-        assert_eq!(place.gc_generation, GcGeneration(3));
+        assert_eq!(stored_at(&store).gc_generation, GcGeneration(3));
     }
 }
 
@@ -279,9 +268,7 @@ fn another_minter_takes_over_with_the_same_request_id() {
         other => panic!("{other:?}"),
     }
     // A late success of the first attempt still completes the put.
-    let receipt =
-        PutReceipt { replicas: 3, durable: 2, fallbacks: 0, step: RingVersion(1), level: Level::Quorum };
-    let reply = PutReply { context: "c".into(), receipt };
+    let reply = PutReply { context: "c".into(), receipt: majority_receipt(Level::Quorum) };
     let sent = rig.answer(&forward[0], forward_reply(Outcome::Put(reply.clone())));
     assert_eq!(outcome(&sent), Outcome::Put(reply));
 }
@@ -291,8 +278,7 @@ fn mint_reply_from_an_unasked_node_is_ignored() {
     let mut rig = Rig::new();
     let request = put_minted_by(false);
     let forward = rig.put(request.clone()).remove(0);
-    let receipt =
-        PutReceipt { replicas: 3, durable: 2, fallbacks: 0, step: RingVersion(1), level: Level::Quorum };
+    let receipt = majority_receipt(Level::Quorum);
     let reply = forward_reply(Outcome::Put(PutReply { context: "c".into(), receipt }));
     let other = Envelope { to: coordinator_of(5 - forward.to.node.0[0]), ..forward.clone() };
     assert!(rig.answer(&other, reply.clone()).is_empty());
@@ -306,7 +292,7 @@ fn blind_write_supersedes_by_age() {
     for retry in [false, true] {
         let mut rig = Rig::new();
         let sent = rig.put(PutRequest { retry, ..put_minted_by(true) });
-        let Body::Replicate(ReplicaRequest::MintVersion { write, .. }) = &sent[0].body else { panic!() };
+        let write = write_of(&sent[0]);
         assert_eq!((&write.seen, write.retry), (&Supersedes::Older, retry));
     }
 }

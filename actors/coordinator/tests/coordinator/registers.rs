@@ -65,15 +65,13 @@ impl Bank {
         };
         let key = (0..10_000).map(|n| Key::new(format!("k{n}")).unwrap()).find(has_proposers).unwrap();
         let rig = Rig::serving(record, VALUE_BYTES_MAX);
-        let gc_generation = GcGeneration(0);
-        let floor = Hlc::default();
         Bank {
             rig,
             key,
             registers: BTreeMap::new(),
             owner: 1,
-            gc_generation,
-            floor,
+            gc_generation: GcGeneration(0),
+            floor: Hlc::default(),
             log: Vec::new(),
             requests: 0,
         }
@@ -108,10 +106,21 @@ impl Bank {
         self.rig.ask(from, body)
     }
 
+    /// Starts a command, and lets all replicas answer. Returns the remaining messages.
+    fn run_command(&mut self, command: Command) -> Vec<Envelope> {
+        let sent = self.start(command);
+        self.finish(sent)
+    }
+
+    /// Like [`Bank::run_command`], for a whole request.
+    fn run_request(&mut self, request: ExecuteRequest) -> Vec<Envelope> {
+        let sent = self.send(request);
+        self.finish(sent)
+    }
+
     /// Executes a command without faults.
     fn execute(&mut self, command: Command) -> Reply {
-        let sent = self.start(command);
-        reply(&self.finish(sent))
+        reply(&self.run_command(command))
     }
 
     /// Starts a command, and serves its messages except those of one kind, which it returns.

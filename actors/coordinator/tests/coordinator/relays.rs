@@ -44,12 +44,6 @@ impl Minted {
     }
 }
 
-fn sorted(sent: &[Envelope]) -> Vec<(u8, &'static str)> {
-    let mut brief = brief(sent);
-    brief.sort_unstable();
-    brief
-}
-
 const DIRECT: [(u8, &str); 3] = [(4, "store"), (5, "store"), (6, "store")];
 
 #[test]

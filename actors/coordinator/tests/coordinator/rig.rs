@@ -11,9 +11,11 @@ use anser_model::{
     Body as Value, ClusterId, DirectoryId, DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyState,
     KeyspaceId, KeyspaceName, Level, Member, NodeId, RequestId, RingVersion,
 };
-use anser_proto::client::{ClientRequest, ContextArg, GetRequest, Outcome, PutRequest};
+use anser_proto::client::{
+    ClientReply, ClientRequest, ContextArg, GetRequest, Outcome, PutReceipt, PutRequest,
+};
 use anser_proto::gossip::PeerState;
-use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
+use anser_proto::replicate::{KeyLocation, ReplicaReply, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -174,8 +176,7 @@ impl Rig {
 
     /// A coordinator that admits `inflight_max` operations.
     pub fn with_capacity(inflight_max: usize) -> Rig {
-        let mut config = Config::new(node(1), dc(), 4, 1);
-        config.inflight_max = inflight_max;
+        let config = Config { inflight_max, ..Config::new(node(1), dc(), 4, 1) };
         Rig { machine: Coordinator::new(config), ..Rig::without_ring() }.introduced()
     }
 
@@ -198,11 +199,14 @@ impl Rig {
     }
 
     fn exploring(one_in: u32) -> Rig {
-        let mut config = Config::new(node(1), dc(), 4, 1);
-        config.explore_one_in = one_in;
-        config.hedge_per_mille = if one_in > 0 { 1000 } else { config.hedge_per_mille };
-        config.inflight_max = 4;
-        config.value_bytes_max = 10;
+        let defaults = Config::new(node(1), dc(), 4, 1);
+        let config = Config {
+            explore_one_in: one_in,
+            hedge_per_mille: if one_in > 0 { 1000 } else { defaults.hedge_per_mille },
+            inflight_max: 4,
+            value_bytes_max: 10,
+            ..defaults
+        };
         Rig {
             machine: Coordinator::new(config),
             record: Arc::new(record(3)),
@@ -310,6 +314,11 @@ impl Rig {
         self.handle(Event::Message(envelope))
     }
 
+    /// Answers a request that was forwarded to another coordinator.
+    pub fn answer_forward(&mut self, request: &Envelope, clock: Hlc, outcome: Outcome) -> Vec<Envelope> {
+        self.answer(request, Body::ForwardPutReply(ClientReply { clock, outcome }))
+    }
+
     pub fn refuse(&mut self, request: &Envelope, refusal: Refusal) -> Vec<Envelope> {
         self.answer(request, Body::Refused(refusal))
     }
@@ -363,6 +372,13 @@ pub fn brief(sent: &[Envelope]) -> Vec<(u8, &'static str)> {
     sent.iter().map(|envelope| (envelope.to.node.0[0], what(&envelope.body))).collect()
 }
 
+/// Like [`brief`], in order of destination.
+pub fn sorted(sent: &[Envelope]) -> Vec<(u8, &'static str)> {
+    let mut brief = brief(sent);
+    brief.sort_unstable();
+    brief
+}
+
 /// The outcome in the last message, which must be the reply to the requester.
 pub fn outcome(sent: &[Envelope]) -> Outcome {
     let last = sent.last().expect("nothing was sent");
@@ -374,6 +390,27 @@ pub fn outcome(sent: &[Envelope]) -> Outcome {
         }
         other => panic!("expected a reply to the requester: {other:?}"),
     }
+}
+
+/// The write in a mint request.
+pub fn write_of(mint: &Envelope) -> &Write {
+    match &mint.body {
+        Body::Replicate(ReplicaRequest::MintVersion { write, .. }) => write,
+        other => panic!("expected a mint request: {other:?}"),
+    }
+}
+
+/// The location in a store request.
+pub fn stored_at(store: &Envelope) -> KeyLocation {
+    match &store.body {
+        Body::Replicate(ReplicaRequest::StoreState { place, .. }) => *place,
+        other => panic!("expected a store request: {other:?}"),
+    }
+}
+
+/// The receipt of a put that is durable on two of three replicas.
+pub fn majority_receipt(level: Level) -> PutReceipt {
+    PutReceipt { replicas: 3, durable: 2, fallbacks: 0, step: RingVersion(1), level }
 }
 
 pub const LEVEL_ALL: Option<Level> = Some(Level::All);

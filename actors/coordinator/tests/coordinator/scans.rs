@@ -47,6 +47,13 @@ fn asked<const N: usize>(sent: Vec<Envelope>, for_states: [bool; N]) -> [Envelop
     sent.try_into().unwrap()
 }
 
+/// A coordinator that has started a page, and its requests for states and for fingerprints.
+fn scanning() -> (Rig, [Envelope; 2]) {
+    let mut rig = Rig::new();
+    let requests = asked(scan(&mut rig, request()), [true, false]);
+    (rig, requests)
+}
+
 fn list_request(sent: &Envelope) -> &ListKeys {
     match &sent.body {
         Body::Replicate(ReplicaRequest::ListKeys(request)) => request,
@@ -107,8 +114,7 @@ fn superseded(body: Value, expires: Option<u64>) -> KeyState {
 
 #[test]
 fn equal_replicas_need_one_round_trip() {
-    let mut rig = Rig::new();
-    let [states, fingerprints] = asked(scan(&mut rig, request()), [true, false]);
+    let (mut rig, [states, fingerprints]) = scanning();
     let keys = [(4, "a", old()), (9, "b", old())];
     assert_eq!(list(&mut rig, &fingerprints, &keys, None), []);
     let page = page(&list(&mut rig, &states, &keys, None));
@@ -118,8 +124,7 @@ fn equal_replicas_need_one_round_trip() {
 
 #[test]
 fn differing_keys_are_fetched_and_merged() {
-    let mut rig = Rig::new();
-    let [states, fingerprints] = asked(scan(&mut rig, request()), [true, false]);
+    let (mut rig, [states, fingerprints]) = scanning();
     let new = || Value::Value(Bytes::from_static(b"new"));
     let stale = [(1, "same", old()), (2, "updated", old()), (3, "deleted", old()), (3, "conflict", old())];
     let newer = [
@@ -143,8 +148,7 @@ fn differing_keys_are_fetched_and_merged() {
 #[test]
 fn a_page_ends_where_the_shortest_listing_ends() {
     for ends in [(Some(20), Some(9)), (None, Some(9))] {
-        let mut rig = Rig::new();
-        let [states, fingerprints] = asked(scan(&mut rig, request()), [true, false]);
+        let (mut rig, [states, fingerprints]) = scanning();
         list(&mut rig, &states, &[(8, "a", old()), (9, "maybe deleted", old())], ends.0);
         let page = page(&list(&mut rig, &fingerprints, &[(8, "a", old())], ends.1));
         assert_eq!((shown(&page), page.next), (vec!["a=old".into()], Some(9)));
@@ -154,8 +158,7 @@ fn a_page_ends_where_the_shortest_listing_ends() {
 #[test]
 fn a_refusing_or_silent_replica_is_replaced() {
     for refusal in [Some(Refusal::NotServing), Some(Refusal::Busy), None] {
-        let mut rig = Rig::new();
-        let [first, second] = asked(scan(&mut rig, request()), [true, false]);
+        let (mut rig, [first, second]) = scanning();
         let keys = [(4, "a", old())];
         list(&mut rig, &second, &keys, None);
         let sent = match refusal {
@@ -171,8 +174,7 @@ fn a_refusing_or_silent_replica_is_replaced() {
 
 #[test]
 fn a_page_without_its_quorum_fails() {
-    let mut rig = Rig::new();
-    let [states, _] = asked(scan(&mut rig, request()), [true, false]);
+    let (mut rig, [states, _]) = scanning();
     list(&mut rig, &states, &[(4, "a", old())], None);
     assert_eq!(outcome(&rig.pass(TIMEOUT_US)), Outcome::Failed(Failure::Unknown { acked: 1, needed: 2 }));
 
@@ -184,8 +186,7 @@ fn a_page_without_its_quorum_fails() {
 
 #[test]
 fn a_newer_gc_generation_discards_earlier_answers() {
-    let mut rig = Rig::new();
-    let [states, fingerprints] = asked(scan(&mut rig, request()), [true, false]);
+    let (mut rig, [states, fingerprints]) = scanning();
     let stale = [(4, "erased", old())];
     list(&mut rig, &states, &stale, None);
     let again = asked(rig.refuse(&fingerprints, Refusal::StaleGcGeneration(GcGeneration(2))), [true, false]);
@@ -210,8 +211,7 @@ fn a_new_epoch_or_a_local_loss_restarts_the_page() {
         (Fact::ReplicasChanged { shard: 0, copies: Arc::new(lost) }, 1),
     ];
     for (fact, epoch) in facts {
-        let mut rig = Rig::new();
-        let [states, fingerprints] = asked(scan(&mut rig, request()), [true, false]);
+        let (mut rig, [states, fingerprints]) = scanning();
         list(&mut rig, &states, &[], None);
         let again = asked(rig.handle(Event::Fact(fact)), [true, false]);
         assert!(again.iter().all(|sent| sent.ring_version == RingVersion(epoch)));

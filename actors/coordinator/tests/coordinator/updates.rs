@@ -14,7 +14,7 @@ use anser_model::operation::{Command, Expiry, Presence, Reply, SetCommand, Strin
 use anser_model::state::Executor;
 use anser_model::state::register::Request;
 use anser_model::{DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyState, RequestId, RingVersion};
-use anser_proto::client::{ClientReply, ClientRequest, Failure, Outcome};
+use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::gossip::PeerState;
 use anser_proto::register::{ExecuteReply, ExecuteRequest};
 use anser_proto::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
@@ -92,14 +92,24 @@ impl Store {
     }
 
     fn start(&mut self, command: Command) -> Vec<Envelope> {
-        let request = self.request(vec![command]);
+        self.start_all(vec![command])
+    }
+
+    /// Starts one request with these commands.
+    fn start_all(&mut self, commands: Vec<Command>) -> Vec<Envelope> {
+        let request = self.request(commands);
         self.send(request)
+    }
+
+    /// Starts a command, and lets all replicas answer. Returns the remaining messages.
+    fn run_command(&mut self, command: Command) -> Vec<Envelope> {
+        let sent = self.start(command);
+        self.finish(sent)
     }
 
     /// Executes a command without faults.
     fn execute(&mut self, command: Command) -> Reply {
-        let sent = self.start(command);
-        reply(&self.finish(sent))
+        reply(&self.run_command(command))
     }
 
     /// Starts a command, and runs it until only messages of this kind are left.

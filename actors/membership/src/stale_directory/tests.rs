@@ -22,12 +22,16 @@ fn mark(directory: DirectoryId, records: u64) -> DirectoryMark {
 #[test]
 fn history_keeps_the_highest_mark_and_replaced_directories() {
     let mut directories = PeerDirectories::default();
-    assert_eq!(directories.observe(node(1), &mark(DIRECTORY, 5)), RememberedMark::Nothing);
-    assert_eq!(directories.observe(node(1), &mark(DIRECTORY, 9)), RememberedMark::Records(5));
-    assert_eq!(directories.observe(node(1), &mark(DIRECTORY, 3)), RememberedMark::Records(9));
-    assert_eq!(directories.observe(node(1), &mark(OTHER, 1)), RememberedMark::Nothing, "a new directory");
-    assert_eq!(directories.observe(node(1), &mark(DIRECTORY, 100)), RememberedMark::Replaced);
-    assert_eq!(directories.observe(node(1), &mark(OTHER, 2)), RememberedMark::Records(1));
+    for (case, seen, remembered) in [
+        ("the first mark", mark(DIRECTORY, 5), RememberedMark::Nothing),
+        ("a higher mark", mark(DIRECTORY, 9), RememberedMark::Records(5)),
+        ("a lower mark", mark(DIRECTORY, 3), RememberedMark::Records(9)),
+        ("a new directory", mark(OTHER, 1), RememberedMark::Nothing),
+        ("the replaced directory", mark(DIRECTORY, 100), RememberedMark::Replaced),
+        ("the new directory again", mark(OTHER, 2), RememberedMark::Records(1)),
+    ] {
+        assert_eq!(directories.observe(node(1), &seen), remembered, "{case}");
+    }
     assert!(directories.is_unsaved());
     let saved = directories.begin_save();
     assert!(!directories.is_unsaved() && directories.durable(&node(1)).is_none(), "the save is in flight");

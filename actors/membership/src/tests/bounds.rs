@@ -1,6 +1,6 @@
 //! No input from peers makes state or messages grow without bound.
 
-use super::harness::{Cluster, address, addresses_slot, config, member, membership, probe};
+use super::harness::{Cluster, address, gossip_event, member, probe};
 use super::single_node::{SingleNode, rumour, sent_gossip};
 use crate::slots::RingSlot;
 use crate::swim::inspect::{PROBES_MAX, RUMOURS_PER_PUSH_PULL_MAX, UNLISTED_PEERS_MAX};
@@ -8,7 +8,7 @@ use anser_machine::Effect;
 use anser_model::{NodeId, RingVersion};
 use anser_proto::frame::{self, DATAGRAM_BYTES_MAX, LANE_FRAME_BYTES_MAX};
 use anser_proto::gossip::{Gossip, PeerState, RUMOURS_PER_DATAGRAM_MAX, Rumour};
-use anser_proto::{Body, Envelope, Tick, TrafficClass};
+use anser_proto::{OpId, Tick, TrafficClass};
 use bytes::BytesMut;
 use std::net::SocketAddr;
 
@@ -83,16 +83,10 @@ fn relayed_probes_are_limited() {
 
 #[test]
 fn push_pull_in_a_large_cluster_fits_a_lane_frame() {
-    let mut alone = SingleNode { machine: crate::Membership::new(config(0, 1)), now_ms: 1000 };
-    alone.timeout();
+    let mut alone = SingleNode::fresh();
     let ring = RingSlot::with_genesis(super::harness::genesis(700).encode()).encode();
     let peers: Vec<_> = (1..700).map(|n| (member(n).node, large(0).address)).collect();
-    use anser_machine::{Feedback, SlotName};
-    alone.own(Feedback::Loaded { slot: SlotName::Ring, bytes: Some(ring) });
-    alone.own(Feedback::Loaded { slot: SlotName::Incarnation, bytes: None });
-    let bytes = Some(addresses_slot(&peers));
-    alone.own(Feedback::Loaded { slot: SlotName::Peers, bytes });
-    alone.own(Feedback::Saved { slot: SlotName::Incarnation });
+    alone.load(Some(ring), &peers);
     let effects = alone.receive_at(1, RingVersion(1), Gossip::PushPull { rumours: vec![] });
     assert_fits(&effects);
     let Gossip::PushPullReply { rumours } = &sent_gossip(&effects)[0].2 else { panic!("no reply") };
@@ -113,15 +107,7 @@ fn false_death_rumours_kill_no_responsive_node() {
             state: PeerState::Dead,
         };
         let rumours = victims.map(lie).collect();
-        let envelope = Envelope {
-            from: membership(liar),
-            to: membership(to),
-            op: Default::default(),
-            ring_version: RingVersion(1),
-            deadline: Tick(u64::MAX),
-            body: Body::Gossip(probe(rumours)),
-        };
-        cluster.step(to, Some(anser_machine::Event::Message(envelope)));
+        cluster.step(to, Some(gossip_event(liar, to, OpId::default(), probe(rumours))));
         cluster.run_ms(100);
     }
     assert_eq!(cluster.transitions_to(PeerState::Dead, 0), 0);

@@ -9,11 +9,6 @@ fn off_ms(cluster: &Cluster) -> Vec<i64> {
     cluster.ids.iter().map(|id| cluster.hosts[id].corrected_error_ms(cluster.now_us)).collect()
 }
 
-fn set_clock_error(cluster: &mut Cluster, n: usize, clock_ms: i64) {
-    let node = cluster.ids[n];
-    cluster.hosts.get_mut(&node).unwrap().clock_ms = clock_ms;
-}
-
 /// Runs the cluster, and checks throughout that every corrected clock is right.
 fn assert_time_stays_right(cluster: &mut Cluster, ms: u64) {
     for _ in 0..ms / 50 {
@@ -35,7 +30,7 @@ fn glitch_never_reaches_the_wall_clock() {
     for nodes in [1, 2, 3, 5] {
         let mut cluster = running_cluster(nodes);
         for clock_ms in [HOUR_MS, 0, -HOUR_MS, 0, 700, 0, -3000, HOUR_MS, 0] {
-            set_clock_error(&mut cluster, 0, clock_ms);
+            cluster.host(0).clock_ms = clock_ms;
             assert_time_stays_right(&mut cluster, 3000);
         }
         let clocks = &cluster.hosts[&cluster.ids[0]].clocks;
@@ -46,8 +41,8 @@ fn glitch_never_reaches_the_wall_clock() {
 #[test]
 fn one_right_clock_outweighs_jumps_that_have_no_majority() {
     let mut cluster = running_cluster(3);
-    set_clock_error(&mut cluster, 0, HOUR_MS);
-    set_clock_error(&mut cluster, 1, -HOUR_MS);
+    cluster.host(0).clock_ms = HOUR_MS;
+    cluster.host(1).clock_ms = -HOUR_MS;
     assert_time_stays_right(&mut cluster, 30_000);
 }
 
@@ -56,7 +51,7 @@ fn clocks_that_are_set_together_take_effect_at_once() {
     for nodes in [2, 3, 5] {
         let mut cluster = running_cluster(nodes);
         for clock_ms in [HOUR_MS, -HOUR_MS] {
-            (0..nodes).for_each(|n| set_clock_error(&mut cluster, n, clock_ms));
+            (0..nodes).for_each(|n| cluster.host(n).clock_ms = clock_ms);
             cluster.run_ms(600);
             assert_eq!(off_ms(&cluster), vec![clock_ms; nodes]);
         }
@@ -66,7 +61,7 @@ fn clocks_that_are_set_together_take_effect_at_once() {
 #[test]
 fn single_node_follows_a_lasting_jump() {
     let mut cluster = running_cluster(1);
-    set_clock_error(&mut cluster, 0, -HOUR_MS);
+    cluster.host(0).clock_ms = -HOUR_MS;
     assert_time_stays_right(&mut cluster, 9000);
     cluster.run_ms(2000);
     assert_eq!(off_ms(&cluster), [-HOUR_MS]);
@@ -76,7 +71,7 @@ fn single_node_follows_a_lasting_jump() {
 fn drift_does_not_add_up_to_a_jump() {
     let mut cluster = running_cluster(1);
     for clock_ms in (0..2000).step_by(80) {
-        set_clock_error(&mut cluster, 0, clock_ms);
+        cluster.host(0).clock_ms = clock_ms;
         cluster.run_ms(1000);
         assert_eq!(off_ms(&cluster), [clock_ms]);
     }
@@ -85,14 +80,14 @@ fn drift_does_not_add_up_to_a_jump() {
 #[test]
 fn node_that_starts_with_a_wrong_clock_adopts_the_time_of_the_majority() {
     let mut cluster = Cluster::new(3, 1);
-    set_clock_error(&mut cluster, 0, HOUR_MS);
+    cluster.host(0).clock_ms = HOUR_MS;
     cluster.run_ms(50);
     (0..3).for_each(|n| cluster.initialize(n, 3));
     cluster.run_ms(3000);
     cluster.meet();
     cluster.run_ms(2000);
     assert_time_stays_right(&mut cluster, 1000);
-    set_clock_error(&mut cluster, 0, 0);
+    cluster.host(0).clock_ms = 0;
     assert_time_stays_right(&mut cluster, 3000);
 }
 
@@ -101,7 +96,7 @@ fn skewed_clock_follows_the_majority_until_it_is_fixed() {
     let mut cluster = Cluster::initialized(3, 1);
     cluster.meet();
     for clock_ms in [HOUR_MS, -HOUR_MS, 5000] {
-        set_clock_error(&mut cluster, 1, clock_ms);
+        cluster.host(1).clock_ms = clock_ms;
         assert!(cluster.run_until(4000, |cluster| off_ms(cluster).iter().all(|off_ms| off_ms.abs() < 100)));
         cluster.run_ms(5000);
         let off = cluster.ids[1];
@@ -112,7 +107,7 @@ fn skewed_clock_follows_the_majority_until_it_is_fixed() {
                 "{ahead:?}"
             );
         }
-        set_clock_error(&mut cluster, 1, 0);
+        cluster.host(1).clock_ms = 0;
         cluster.run_ms(6000);
         assert!(
             cluster
@@ -126,7 +121,7 @@ fn skewed_clock_follows_the_majority_until_it_is_fixed() {
 #[test]
 fn two_disagreeing_nodes_keep_their_time_and_report_the_skew() {
     let mut cluster = running_cluster(2);
-    set_clock_error(&mut cluster, 1, HOUR_MS);
+    cluster.host(1).clock_ms = HOUR_MS;
     assert_time_stays_right(&mut cluster, 15_000);
     assert!(cluster.hosts.values().all(|host| !host.clocks.agreed && host.clocks.ahead_ms.len() == 1));
 }
@@ -138,7 +133,7 @@ fn small_skew_and_a_slow_network_cause_no_correction() {
     cluster.loss_percent = 10;
     cluster.delay_us_max = 900_000;
     for (n, clock_ms) in [(0, 450), (1, -450), (2, 90), (3, -300)] {
-        set_clock_error(&mut cluster, n, clock_ms);
+        cluster.host(n).clock_ms = clock_ms;
     }
     for _ in 0..60 {
         cluster.run_ms(1000);

@@ -1,11 +1,10 @@
 //! Failure detection and stale-directory detection in whole clusters, in virtual time.
 
-use super::harness::{Cluster, address, genesis, member, membership, probe};
+use super::harness::{Cluster, address, genesis, gossip_event, member, probe};
 use anser_machine::{DirectoryTrust, Event, Fact, ReplicaSummary, SlotName};
 use anser_model::PartitionId;
-use anser_model::RingVersion;
+use anser_proto::OpId;
 use anser_proto::gossip::PeerState;
-use anser_proto::{Body, Envelope, OpId, Tick};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
@@ -25,9 +24,8 @@ fn stopped_node_is_detected_in_3_s_and_its_return_in_2_s() {
             assert!(cluster.run_until(3000, detected_by_all), "{n} nodes, seed {seed}: not detected");
             assert!(cluster.run_until(3000, |c| c.all_agree(PeerState::Dead, &[victim])), "{n} {seed}: dead");
             cluster.run_ms(20_000 + seed * 1000);
-            let everybody = cluster.ids.clone();
             cluster.resume(victim);
-            let back = cluster.run_until(2000, |c| c.all_agree(PeerState::Alive, &everybody));
+            let back = cluster.run_until(2000, Cluster::all_alive);
             assert!(back, "{n} nodes, seed {seed}: not back");
             let since = cluster.now_us;
             cluster.run_ms(20_000);
@@ -60,20 +58,11 @@ fn restarted_node_refutes_a_death_rumour_with_a_higher_incarnation() {
         incarnation: 100,
         state: PeerState::Dead,
     };
-    let envelope = Envelope {
-        from: membership(cluster.ids[2]),
-        to: membership(other),
-        op: OpId::default(),
-        ring_version: RingVersion(1),
-        deadline: Tick(u64::MAX),
-        body: Body::Gossip(probe(vec![rumour])),
-    };
-    cluster.step(other, Some(Event::Message(envelope)));
+    cluster.step(other, Some(gossip_event(cluster.ids[2], other, OpId::default(), probe(vec![rumour]))));
     assert!(cluster.run_until(5000, |c| c.all_agree(PeerState::Dead, &[victim])
         && c.hosts[&other].peers[&victim].incarnation == 100));
     cluster.restart(0);
-    let everybody = cluster.ids.clone();
-    assert!(cluster.run_until(2000, |c| c.all_agree(PeerState::Alive, &everybody)));
+    assert!(cluster.run_until(2000, Cluster::all_alive));
     assert!(cluster.hosts[&other].peers[&victim].incarnation > 100);
     let saved = &cluster.hosts[&victim].slots[&SlotName::Incarnation];
     assert_eq!(*saved, crate::slots::encode(&101u64), "durable before it is announced");
@@ -87,8 +76,7 @@ fn one_way_link_failure_causes_no_flapping() {
             let since = cluster.now_us;
             cluster.cut.insert((cluster.ids[0], cluster.ids[1]));
             cluster.run_ms(120_000);
-            let everybody = cluster.ids.clone();
-            assert!(cluster.all_agree(PeerState::Alive, &everybody));
+            assert!(cluster.all_alive());
             assert_eq!(cluster.transitions_to(PeerState::Dead, since), 0, "{n} nodes, seed {seed}");
             assert_eq!(cluster.transitions_to(PeerState::Suspect, since), 0, "{n} nodes, seed {seed}");
         }
@@ -110,8 +98,7 @@ fn node_that_can_send_but_not_receive_stays_dead() {
     assert!(seen_by_others(&cluster, PeerState::Dead));
     assert_eq!(cluster.transitions_to(PeerState::Alive, since), 0, "no flapping");
     cluster.cut.clear();
-    let everybody = cluster.ids.clone();
-    assert!(cluster.run_until(4000, |c| c.all_agree(PeerState::Alive, &everybody)));
+    assert!(cluster.run_until(4000, Cluster::all_alive));
 }
 
 #[test]
@@ -157,8 +144,7 @@ fn cluster_recovers_from_a_network_partition() {
     );
     cluster.cut.clear();
     let since = cluster.now_us;
-    let everybody = cluster.ids.clone();
-    assert!(cluster.run_until(6000, |c| c.all_agree(PeerState::Alive, &everybody)));
+    assert!(cluster.run_until(6000, Cluster::all_alive));
     cluster.run_ms(10_000);
     assert_eq!(cluster.transitions_to(PeerState::Dead, since), 0, "old death rumours kill no node");
 }
@@ -174,8 +160,7 @@ fn full_cluster_restart_uses_the_saved_addresses() {
         host.ring = None;
         host.peers = Default::default();
     }
-    let everybody = cluster.ids.clone();
-    assert!(cluster.run_until(2000, |c| c.all_agree(PeerState::Alive, &everybody)));
+    assert!(cluster.run_until(2000, Cluster::all_alive));
     assert!(cluster.hosts.values().all(|host| host.ring.as_deref() == Some(&genesis(5))));
     assert!(cluster.hosts.values().all(|h| h.slots[&SlotName::Incarnation] == crate::slots::encode(&2u64)));
 }
@@ -190,10 +175,7 @@ fn genesis_record_spreads_from_one_node_to_all_members() {
         cluster.step(cluster.ids[n], Some(Event::Fact(seen)));
     }
     cluster.run_ms(2000);
-    assert!(
-        cluster.all_agree(PeerState::Alive, &cluster.ids.clone()),
-        "without a record, all nodes are admitted"
-    );
+    assert!(cluster.all_alive(), "without a record, all nodes are admitted");
     cluster.initialize(2, 5);
     let members: BTreeSet<_> = cluster.ids[..5].iter().copied().collect();
     let adopted = |c: &Cluster| members.iter().all(|id| c.hosts[id].ring.is_some());
@@ -225,8 +207,7 @@ fn a_hundred_nodes_agree() {
     let each_s = (cluster.messages - messages) / 100 / (idle_ms / 1000);
     assert!(each_s <= 12, "{each_s} messages per second and node in an idle cluster");
     cluster.resume(victim);
-    let everybody = cluster.ids.clone();
-    assert!(cluster.run_until(2500, |c| c.all_agree(PeerState::Alive, &everybody)));
+    assert!(cluster.run_until(2500, Cluster::all_alive));
 }
 
 #[test]
@@ -262,14 +243,11 @@ fn grown() -> Cluster {
 #[test]
 fn stale_directory_is_detected_from_the_peers_marks() {
     let mut cluster = grown();
-    let node = cluster.ids[1];
-    cluster.hosts.get_mut(&node).unwrap().records = 99;
-    cluster.restart(1);
+    cluster.restore(1, 99);
     let old = Some(DirectoryTrust::Stale { replaceable: true });
     assert_eq!(trusts(&mut cluster, 1000), [SOUND, old, SOUND]);
     // The current directory is accepted again.
-    cluster.hosts.get_mut(&node).unwrap().records = 100;
-    cluster.restart(1);
+    cluster.restore(1, 100);
     assert_eq!(trusts(&mut cluster, 1000), [SOUND; 3]);
 }
 
@@ -282,9 +260,7 @@ fn no_directory_is_quarantined_if_all_are_stale() {
     assert_eq!(trusts(&mut cluster, 1000), [SOUND; 3], "after a plain restart");
     // Backups from different times: each remembers more records of its peers than they have.
     for n in 0..3 {
-        let node = cluster.ids[n];
-        cluster.hosts.get_mut(&node).unwrap().records = 90;
-        cluster.restart(n);
+        cluster.restore(n, 90);
     }
     assert_eq!(trusts(&mut cluster, 5000), [Some(DirectoryTrust::Stale { replaceable: false }); 3]);
 }
@@ -294,9 +270,7 @@ fn directory_is_trusted_after_a_timeout_if_all_peers_are_down() {
     let mut cluster = grown();
     let others = [cluster.ids[0], cluster.ids[2]];
     others.iter().for_each(|node| cluster.stop(*node));
-    let node = cluster.ids[1];
-    cluster.hosts.get_mut(&node).unwrap().records = 50;
-    cluster.restart(1);
+    cluster.restore(1, 50);
     assert_eq!(trusts(&mut cluster, 2500)[1], None);
     assert_eq!(trusts(&mut cluster, 1000)[1], SOUND, "no peer answers");
     // It is detected as soon as the peers return.
@@ -308,9 +282,7 @@ fn directory_is_trusted_after_a_timeout_if_all_peers_are_down() {
 fn two_stale_directories_of_three_wait_for_an_operator() {
     let mut cluster = grown();
     for n in 0..2 {
-        let node = cluster.ids[n];
-        cluster.hosts.get_mut(&node).unwrap().records = 80 + n as u64;
-        cluster.restart(n);
+        cluster.restore(n, 80 + n as u64);
     }
     let waits = Some(DirectoryTrust::Stale { replaceable: false });
     assert_eq!(trusts(&mut cluster, 10_000), [waits, waits, SOUND]);
@@ -319,11 +291,9 @@ fn two_stale_directories_of_three_wait_for_an_operator() {
 #[test]
 fn stale_directory_is_not_quarantined_while_a_member_is_down_or_rebuilding() {
     let mut cluster = grown();
-    let old = cluster.ids[0];
     let other = cluster.ids[1];
-    cluster.hosts.get_mut(&old).unwrap().records = 80;
     cluster.stop(other);
-    cluster.restart(0);
+    cluster.restore(0, 80);
     let waits = Some(DirectoryTrust::Stale { replaceable: false });
     assert_eq!(trusts(&mut cluster, 10_000)[0], waits, "a member is down");
     cluster.restart(1);

@@ -41,6 +41,18 @@ pub fn session(node: NodeId) -> Address {
     Address { node, role: Role::Session, slot: 9 }
 }
 
+/// The arrival of gossip at ring version 1, without a deadline.
+pub fn gossip_event(from: NodeId, to: NodeId, op: OpId, gossip: Gossip) -> Event {
+    Event::Message(Envelope {
+        from: membership(from),
+        to: membership(to),
+        op,
+        ring_version: RingVersion(1),
+        deadline: Tick(u64::MAX),
+        body: Body::Gossip(gossip),
+    })
+}
+
 /// A peers slot that holds only addresses.
 pub fn addresses_slot(addresses: &[(NodeId, SocketAddr)]) -> Bytes {
     encode(&PeersSlot { addresses: addresses.to_vec(), directories: Vec::new() })
@@ -213,7 +225,7 @@ impl Cluster {
             cluster.initialize(i, n);
         }
         cluster.run_ms(3000);
-        assert!(cluster.all_agree(PeerState::Alive, &cluster.ids.clone()), "all nodes are alive");
+        assert!(cluster.all_alive(), "all nodes are alive");
         cluster
     }
 
@@ -279,9 +291,19 @@ impl Cluster {
         self.grow(n, 0);
     }
 
+    /// Restarts a node from a copy of its data directory whose log has `records` records.
+    pub fn restore(&mut self, n: usize, records: u64) {
+        self.host(n).records = records;
+        self.restart(n);
+    }
+
+    pub fn host(&mut self, n: usize) -> &mut Host {
+        self.hosts.get_mut(&self.ids[n]).unwrap()
+    }
+
     /// Appends `by` records to a node's log.
     pub fn grow(&mut self, n: usize, by: u64) {
-        let host = self.hosts.get_mut(&self.ids[n]).unwrap();
+        let host = self.host(n);
         host.records += by;
         let fact = Fact::LogGrown { shard: 0, records: Some(host.records) };
         self.step(self.ids[n], Some(Event::Fact(fact)));
@@ -331,6 +353,11 @@ impl Cluster {
     /// Whether every running node sees the nodes `of`, other than itself, in `state`.
     pub fn all_agree(&self, state: PeerState, of: &[NodeId]) -> bool {
         self.all_see(of, |seen| seen == state)
+    }
+
+    /// Whether every running node sees all other nodes alive.
+    pub fn all_alive(&self) -> bool {
+        self.all_agree(PeerState::Alive, &self.ids)
     }
 
     /// Like `all_agree`, with a predicate on the state.

@@ -105,12 +105,11 @@ fn news_of_many_members_is_published_together_and_starts_few_exchanges() {
 fn member_that_was_dead_when_the_probe_rounds_began_is_probed_after_its_return() {
     let mut cluster = Cluster::initialized(40, 1);
     let victim = cluster.ids[7];
-    let everybody = cluster.ids.clone();
     cluster.stop(victim);
     // All members begin their second round of 15 s in this time.
     cluster.run_ms(14_000);
     cluster.resume(victim);
-    assert!(cluster.run_until(2000, |c| c.all_agree(PeerState::Alive, &everybody)));
+    assert!(cluster.run_until(2000, Cluster::all_alive));
     cluster.stop(victim);
     assert!(cluster.run_until(5000, |c| c.all_agree(PeerState::Dead, &[victim])));
 }

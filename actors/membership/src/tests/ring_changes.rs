@@ -2,7 +2,7 @@
 //! harness asserts that each ring version has one record.
 
 use super::harness::{Cluster, config, member};
-use crate::Membership;
+use crate::{Config, Membership};
 use anser_machine::{Event, Fact, Random};
 use anser_model::ring::{
     AccessAction, AccessChange, CertificateName, Change, ChangeError, ChangeId, MemberChange, MemberChanges,
@@ -61,6 +61,13 @@ impl Cluster {
         }
     }
 
+    /// Requests a change at node `at`, runs for `ms`, and returns the reply, if any.
+    fn run_change(&mut self, at: usize, id: u64, change: Change, ms: u64) -> Option<AdminReply> {
+        self.request_change(at, id, change);
+        self.run_ms(ms);
+        self.answer(id).cloned()
+    }
+
     fn all_know(&self, name: &str) -> bool {
         let knows = |record: &Record| record.keyspace(&named(name)).is_some();
         self.hosts.values().filter(|host| host.running).all(|host| host.ring.as_deref().is_some_and(knows))
@@ -75,9 +82,7 @@ fn changed(ring_version: u64) -> Option<AdminReply> {
 fn change_reaches_all_nodes_and_is_confirmed_within_250_ms() {
     for (n, seed) in [(1, 1), (2, 2), (3, 3), (5, 4), (9, 5)] {
         let mut cluster = cluster(n, seed);
-        cluster.request_change(n - 1, 7, create("logs"));
-        cluster.run_ms(250);
-        assert_eq!(cluster.answer(7).cloned(), changed(2), "{n} nodes");
+        assert_eq!(cluster.run_change(n - 1, 7, create("logs"), 250), changed(2), "{n} nodes");
         assert!(cluster.all_know("logs"));
         cluster.request_change(0, 7, create("logs"));
         cluster.request_change(0, 8, create("logs"));
@@ -123,10 +128,8 @@ fn change_needs_two_of_three_voters() {
     assert!(cluster.run_until(1000, |cluster| cluster.answer(7).is_some()));
     assert_eq!(cluster.answer(7).cloned(), changed(2));
     cluster.stop(one);
-    cluster.request_change(0, 8, create("more"));
-    cluster.run_ms(5000);
     let none = NotChanged::NoMajority { alive: 1, voters: 3 };
-    assert_eq!(cluster.answer(8), Some(&AdminReply::NotChanged(none)));
+    assert_eq!(cluster.run_change(0, 8, create("more"), 5000), Some(AdminReply::NotChanged(none)));
     cluster.resume(one);
     cluster.resume(two);
     cluster.run_ms(6000);
@@ -191,14 +194,11 @@ fn concurrent_changes_survive_restarts_and_message_loss() {
 
 /// Restarts node `n` with an empty data directory.
 fn lose_directory(cluster: &mut Cluster, n: usize, directory: DirectoryId) {
-    let node = cluster.ids[n];
-    cluster.hosts.get_mut(&node).unwrap().slots.clear();
+    cluster.host(n).slots.clear();
     cluster.restart(n);
-    let mut fresh = config(n, 77);
-    fresh.member.folder = directory;
-    fresh.cluster_version = cluster.hosts[&node].protocol;
-    let host = cluster.hosts.get_mut(&node).unwrap();
-    host.machine = Membership::new(fresh);
+    let host = cluster.host(n);
+    let member = Member { folder: directory, ..member(n) };
+    host.machine = Membership::new(Config { member, cluster_version: host.protocol, ..config(n, 77) });
     host.ring = None;
     host.records = 0;
     cluster.grow(n, 0);
@@ -216,22 +216,16 @@ fn votes_that_were_lost_with_their_directories_are_restored_by_all_members() {
     let seats =
         [member(0), Member { folder: directory, ..member(1) }, Member { folder: directory, ..member(2) }];
     let restore = Change::RestoreVotes { members: seats.to_vec() };
-    cluster.request_change(0, 8, create("vain"));
-    cluster.run_ms(5000);
-    assert!(matches!(cluster.answer(8), Some(AdminReply::NotChanged(_))));
+    let answer = cluster.run_change(0, 8, create("vain"), 5000);
+    assert!(matches!(answer, Some(AdminReply::NotChanged(_))));
     let away = cluster.ids[2];
     cluster.stop(away);
-    cluster.request_change(1, 9, restore.clone());
-    cluster.run_ms(5000);
-    assert!(matches!(cluster.answer(9), Some(AdminReply::NotChanged(_))), "all members must vote");
+    let answer = cluster.run_change(1, 9, restore.clone(), 5000);
+    assert!(matches!(answer, Some(AdminReply::NotChanged(_))), "all members must vote");
     cluster.resume(away);
     cluster.run_ms(1000);
-    cluster.request_change(1, 10, restore);
-    cluster.run_ms(2000);
-    assert_eq!(cluster.answer(10).cloned(), changed(1_000_000_000));
-    cluster.request_change(2, 11, create("more"));
-    cluster.run_ms(1000);
-    assert_eq!(cluster.answer(11).cloned(), changed(1_000_000_001));
+    assert_eq!(cluster.run_change(1, 10, restore, 2000), changed(1_000_000_000));
+    assert_eq!(cluster.run_change(2, 11, create("more"), 1000), changed(1_000_000_001));
     assert!(cluster.all_know("logs") && cluster.all_know("more"));
 }
 
@@ -248,9 +242,7 @@ fn a_node_with_another_directory_gets_its_vote_back() {
         (RingVersion(2), directory, true)
     );
     cluster.stop(cluster.ids[0]);
-    cluster.request_change(1, 7, create("logs"));
-    cluster.run_ms(2000);
-    assert_eq!(cluster.answer(7).cloned(), changed(3), "node 2 is part of the majority");
+    assert_eq!(cluster.run_change(1, 7, create("logs"), 2000), changed(3), "node 2 is part of the majority");
 }
 
 #[test]
@@ -302,22 +294,17 @@ fn stale_directory_has_no_vote() {
     let mut cluster = cluster(3, 8);
     (0..3).for_each(|n| cluster.grow(n, 100));
     cluster.run_ms(10_000);
-    let old = cluster.ids[1];
     let away = cluster.ids[2];
     let restore_backup = |cluster: &mut Cluster, records| {
-        cluster.hosts.get_mut(&old).unwrap().records = records;
-        cluster.restart(1);
+        cluster.restore(1, records);
         cluster.run_ms(1000);
     };
     restore_backup(&mut cluster, 90);
     cluster.stop(away);
-    cluster.request_change(0, 7, create("logs"));
-    cluster.run_ms(6000);
-    assert!(matches!(cluster.answer(7), Some(AdminReply::NotChanged(_))), "it may have forgotten promises");
+    let answer = cluster.run_change(0, 7, create("logs"), 6000);
+    assert!(matches!(answer, Some(AdminReply::NotChanged(_))), "it may have forgotten promises");
     restore_backup(&mut cluster, 100);
-    cluster.request_change(0, 8, create("logs"));
-    cluster.run_ms(1000);
-    assert_eq!(cluster.answer(8).cloned(), changed(2));
+    assert_eq!(cluster.run_change(0, 8, create("logs"), 1000), changed(2));
 }
 
 #[test]

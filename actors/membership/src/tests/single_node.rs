@@ -8,6 +8,8 @@ use anser_model::ring::{MemberState, Record};
 use anser_model::{NodeId, RingVersion};
 use anser_proto::gossip::{Gossip, PeerState, Rumour};
 use anser_proto::{Body, Envelope, OpId, Tick};
+use bytes::Bytes;
+use std::net::SocketAddr;
 
 /// The machine of node 0. The test plays the other nodes.
 pub struct SingleNode {
@@ -42,22 +44,26 @@ impl SingleNode {
 
     /// Loads `record`, and receives gossip from the nodes below `of`.
     pub fn join(mut self, of: usize, record: Option<&Record>) -> SingleNode {
-        let alone = &mut self;
         let ring = record.map(|record| RingSlot::with_genesis(record.encode()).encode());
         let addresses: Vec<_> = (1..of).map(|n| (member(n).node, address(n))).collect();
-        alone.own(Feedback::Loaded { slot: SlotName::Ring, bytes: ring });
-        alone.own(Feedback::Loaded { slot: SlotName::Incarnation, bytes: None });
-        let bytes = Some(addresses_slot(&addresses));
-        alone.own(Feedback::Loaded { slot: SlotName::Peers, bytes });
-        alone.own(Feedback::Saved { slot: SlotName::Incarnation });
+        self.load(ring, &addresses);
         let is_away = |n: usize| {
             let entry = record.and_then(|record| record.entry(&member(n).node));
             entry.is_some_and(|entry| entry.state == MemberState::Replaced)
         };
         for n in (1..of).filter(|n| !is_away(*n)) {
-            alone.receive(n, Gossip::PushPullReply { rumours: vec![rumour(n, 1, PeerState::Alive)] });
+            self.receive(n, Gossip::PushPullReply { rumours: vec![rumour(n, 1, PeerState::Alive)] });
         }
         self
+    }
+
+    /// Completes the startup with this ring slot and these saved addresses.
+    pub fn load(&mut self, ring: Option<Bytes>, addresses: &[(NodeId, SocketAddr)]) {
+        self.own(Feedback::Loaded { slot: SlotName::Ring, bytes: ring });
+        self.own(Feedback::Loaded { slot: SlotName::Incarnation, bytes: None });
+        let bytes = Some(addresses_slot(addresses));
+        self.own(Feedback::Loaded { slot: SlotName::Peers, bytes });
+        self.own(Feedback::Saved { slot: SlotName::Incarnation });
     }
 
     pub fn timeout(&mut self) -> Vec<Effect> {

@@ -1,7 +1,8 @@
 //! The exact effects of single events.
 
 use super::harness::{
-    WALL_MS, ack, address, addresses_slot, config, genesis, genesis_of, member, membership, probe, session,
+    WALL_MS, ack, address, addresses_slot, config, genesis, genesis_of, gossip_event, member, membership,
+    probe, session,
 };
 use super::single_node::{SingleNode, rumour, sent_gossip};
 use crate::Membership;
@@ -132,15 +133,7 @@ fn silent_peer_is_probed_indirectly_then_suspected_then_declared_dead() {
                 let silent = to == member(1).node;
                 match gossip {
                     Gossip::Probe { .. } if !silent => {
-                        let envelope = Envelope {
-                            from: membership(to),
-                            to: membership(member(0).node),
-                            op,
-                            ring_version: RingVersion(1),
-                            deadline: Tick(u64::MAX),
-                            body: Body::Gossip(ack(vec![])),
-                        };
-                        alone.event(Event::Message(envelope));
+                        alone.event(gossip_event(to, member(0).node, op, ack(vec![])));
                     }
                     Gossip::IndirectProbe { target, .. } => {
                         assert_eq!((to, target), (member(2).node, member(1).node));

@@ -26,7 +26,7 @@ impl Rig {
     }
 
     fn notice(&mut self, ms: u64, from: NodeId, condition: Condition) {
-        let [from, to] = [from, ME].map(crate::context::syncer_of);
+        let [from, to] = [from, ME].map(syncer_of);
         let body = Body::Synced(SyncReply::Condition(Box::new(condition)));
         let notice =
             Envelope { from, to, op: OpId::default(), ring_version: RingVersion(1), deadline: Tick(0), body };

@@ -2,8 +2,6 @@
 
 use super::*;
 
-const REPAIRED: Body = Body::Synced(SyncReply::TreeRepaired { keys: 1, bytes: 9 });
-
 fn lag_ms(syncer: &mut Syncer, ms: u64) -> u64 {
     let mut out = Outbox::new();
     syncer.anti_entropy().make_lag_report_due();
@@ -16,11 +14,9 @@ fn lag_ms(syncer: &mut Syncer, ms: u64) -> u64 {
 
 /// A syncer that scheduled the repair of tree 1 at 2 s, and its request.
 fn repairing() -> (Syncer, Envelope) {
-    let (mut syncer, comparison) = comparing();
-    step(&mut syncer, 1, differ(&comparison, &[1]));
+    let mut syncer = compared(&[1]);
     assert_eq!(lag_ms(&mut syncer, 1_000), 0, "a write may be in flight");
-    let comparison = step(&mut syncer, 2_000, None).remove(0);
-    let repair = step(&mut syncer, 2_000, differ(&comparison, &[1])).remove(0);
+    let repair = compare(&mut syncer, 2_000, &[1]).remove(0);
     (syncer, repair)
 }
 
@@ -60,14 +56,12 @@ fn lag_grows_while_the_peer_is_silent_or_down() {
 
 #[test]
 fn lag_outlasts_an_outage_until_the_missed_writes_are_repaired() {
-    let (mut syncer, comparison) = comparing();
-    step(&mut syncer, 1, differ(&comparison, &[]));
+    let mut syncer = compared(&[]);
     step(&mut syncer, 1_000, Some(peers(PeerState::Dead)));
     let comparison = step(&mut syncer, 61_000, Some(peers(PeerState::Alive))).remove(0);
     step(&mut syncer, 61_000, differ(&comparison, &[1]));
     assert_eq!(lag_ms(&mut syncer, 62_000), 61_000);
-    let comparison = step(&mut syncer, 63_000, None).remove(0);
-    let repair = step(&mut syncer, 63_000, differ(&comparison, &[1])).remove(0);
+    let repair = compare(&mut syncer, 63_000, &[1]).remove(0);
     assert_eq!(lag_ms(&mut syncer, 64_000), 63_000);
     step(&mut syncer, 64_000, answer(&repair, REPAIRED));
     assert_eq!(lag_ms(&mut syncer, 64_000), 0);
@@ -81,8 +75,7 @@ fn queued_trees_count_as_lag_only_while_repairs_find_missing_keys() {
         let roots: Vec<_> = all.iter().map(|partition| (*partition, 1)).collect();
         let (mut syncer, comparison) = comparing_in(ring_of(16), &roots);
         step(&mut syncer, 1, differ(&comparison, &all));
-        let comparison = step(&mut syncer, 2_000, None).remove(0);
-        let mut repairs = step(&mut syncer, 2_000, differ(&comparison, &all));
+        let mut repairs = compare(&mut syncer, 2_000, &all);
         for (ms, keys) in (2_100..).step_by(100).zip(pattern) {
             let repaired =
                 answer(&repairs.remove(0), Body::Synced(SyncReply::TreeRepaired { keys, bytes: 0 }));

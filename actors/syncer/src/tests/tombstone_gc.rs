@@ -26,8 +26,7 @@ fn fenced(request: &Envelope, gc_generation: u64, generation: u64) -> Option<Eve
 fn late_reply_to_an_earlier_fence_does_not_confirm_the_raise() {
     const HIGH: u64 = 1 << 32;
     let mut syncer = syncer(1);
-    let tombstones = Fact::RootsChanged { shard: 0, roots: Arc::default(), dead_from_ms: Some(0) };
-    let first = step(&mut syncer, 0, Some(Event::Fact(tombstones)));
+    let first = step(&mut syncer, 0, dead_from(0));
     let mut deliver = |event| {
         let mut sent = step(&mut syncer, 1, event);
         sent.retain(|sent| !matches!(sent.body, Body::Sync(SyncRequest::CompareRoots { .. })));
@@ -59,10 +58,9 @@ fn late_reply_to_an_earlier_fence_does_not_confirm_the_raise() {
 fn fence_reply_is_independent_of_the_order_of_the_shards_replies() {
     let mut syncer = syncer(3);
     let mut fence = |order: [usize; 3], instances: [u64; 3]| {
-        let address = |node| Address { node, role: Role::Syncer, slot: 0 };
         let request = Envelope {
-            from: address(OTHER),
-            to: address(ME),
+            from: syncer_of(OTHER),
+            to: syncer_of(ME),
             op: OpId::default(),
             ring_version: RingVersion(1),
             deadline: at(1_000).tick,

@@ -114,10 +114,9 @@ impl Rig {
     }
 
     fn notify(&mut self, from: u8, notice: SyncReply) {
-        let address = |node| Address { node, role: Role::Syncer, slot: 0 };
         self.deliver(Some(Event::Message(Envelope {
-            from: address(node(from)),
-            to: address(ME),
+            from: syncer_of(node(from)),
+            to: syncer_of(ME),
             op: OpId { generation: 9, seq: 0 },
             ring_version: RingVersion(1),
             deadline: Tick(u64::MAX),

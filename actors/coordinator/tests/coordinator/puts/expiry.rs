@@ -2,9 +2,7 @@
 
 use crate::rig::*;
 use anser_model::Hlc;
-use anser_proto::Body;
 use anser_proto::client::PutRequest;
-use anser_proto::replicate::ReplicaRequest;
 
 #[test]
 fn keyspace_ttl_counts_from_the_timestamp_unless_that_is_far_ahead() {
@@ -13,9 +11,6 @@ fn keyspace_ttl_counts_from_the_timestamp_unless_that_is_far_ahead() {
         record.keyspaces[0].ttl_ms = Some(5000);
         let mut rig = Rig::serving(record, 10);
         let sent = rig.put(PutRequest { issued: Hlc::from_ms(issued_ms), ..put_minted_by(true) });
-        let Body::Replicate(ReplicaRequest::MintVersion { write, .. }) = &sent[0].body else {
-            panic!("{sent:?}")
-        };
-        assert_eq!(write.expires, Some(start_ms + 5000));
+        assert_eq!(write_of(&sent[0]).expires, Some(start_ms + 5000));
     }
 }

@@ -6,7 +6,6 @@ use anser_model::{Hlc, KeyspaceId, Token};
 use anser_proto::Body;
 use anser_proto::client::{Failure, Outcome, PutRequest};
 use anser_proto::replace::{self, EXPIRES_NEVER};
-use anser_proto::replicate::ReplicaRequest;
 
 /// A replacing put in the keyspace that rejects blind writes, a millisecond after the sample states.
 fn replacing(read: Option<&str>) -> PutRequest {
@@ -24,10 +23,7 @@ fn first_message(request: PutRequest) -> Body {
 }
 
 fn mint_of(request: PutRequest) -> Write {
-    match first_message(request) {
-        Body::Replicate(ReplicaRequest::MintVersion { write, .. }) => *write,
-        other => panic!("{other:?}"),
-    }
+    write_of(&Rig::new().put(request)[0]).clone()
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! The choice of a proposer: forwarding, failover, and the marking of retries.
 
 use super::*;
-use anser_proto::client::ClientReply;
 use anser_proto::register::ExecuteReply;
 
 pub(super) const FORWARD: &str = "forward_execute";
@@ -14,7 +13,7 @@ pub(super) fn outsider() -> Bank {
 }
 
 pub(super) fn answer(bank: &mut Bank, forward: &Envelope, outcome: Outcome) -> Vec<Envelope> {
-    bank.rig.answer(forward, Body::ForwardPutReply(ClientReply { clock: Hlc::from_ms(WALL_MS), outcome }))
+    bank.rig.answer_forward(forward, Hlc::from_ms(WALL_MS), outcome)
 }
 
 pub(super) fn deleted() -> Outcome {

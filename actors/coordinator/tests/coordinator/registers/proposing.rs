@@ -49,8 +49,7 @@ fn prepare_learns_a_write_that_the_local_replica_missed() {
 fn rejected_write_backs_off_and_is_proposed_again_as_a_retry() {
     let mut bank = owned();
     bank.rival_writes(&[2, 3], write("10", Expiry::Never));
-    let sent = bank.start(INCREMENT);
-    assert!(bank.finish(sent).is_empty());
+    assert!(bank.run_command(INCREMENT).is_empty());
     assert!(bank.rig.pass(1_999).is_empty());
     let again = bank.rig.pass(2_001);
     assert!(attempts(&again[0])[0].retry);
@@ -242,8 +241,7 @@ fn retry_returns_the_recorded_result() {
     let mut bank = owned();
     let mut request = bank.request(INCREMENT);
     for _ in 0..2 {
-        let sent = bank.send(request.clone());
-        assert_eq!(number(reply(&bank.finish(sent))), 2);
+        assert_eq!(number(reply(&bank.run_request(request.clone()))), 2);
         request.request.retry = true;
     }
 }
@@ -261,8 +259,7 @@ fn refused_timestamp_invites_a_new_request_only_after_a_first_attempt() {
         let mut request = bank.request(INCREMENT);
         request.request.issued = Hlc::from_ms(issued_ms);
         request.request.retry = retry;
-        let sent = bank.send(request);
-        assert_eq!(outcome(&bank.finish(sent)), expected, "{issued_ms} {retry}");
+        assert_eq!(outcome(&bank.run_request(request)), expected, "{issued_ms} {retry}");
     }
 }
 

@@ -29,8 +29,7 @@ fn equal_states_are_read_locally_then_compared_then_confirmed() {
 fn stale_local_replica_makes_the_read_slow() {
     let mut bank = owned();
     bank.rival_writes(&[2, 3], INCREMENT);
-    let sent = bank.start(Command::Get);
-    assert!(bank.finish(sent).is_empty());
+    assert!(bank.run_command(Command::Get).is_empty());
     assert_eq!((number(reply(&bank.pass(4_000))), paths(&bank)), (2, (0, 1)));
 }
 

@@ -20,8 +20,7 @@ fn fast_read_evaluates_each_command() {
         .request
         .commands
         .extend([KeyCommand::Kind, KeyCommand::Require(None), KeyCommand::Kind].map(Command::Key));
-    let sent = bank.send(request);
-    let Outcome::Executed(executed) = outcome(&bank.finish(sent)) else { panic!("the read failed") };
+    let Outcome::Executed(executed) = outcome(&bank.run_request(request)) else { panic!("the read failed") };
     assert!(matches!(
         executed.replies.as_slice(),
         [Reply::Integer(1), Reply::Kind(Some(Kind::Set)), Reply::ConditionFailed { .. }, Reply::Skipped]

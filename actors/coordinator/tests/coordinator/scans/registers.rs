@@ -5,7 +5,7 @@ use crate::rig::*;
 use anser_model::operation::{Command, Condition, Entry, Expiry, Reply, Revision, Value};
 use anser_model::state::register::{Ballot, Proposer, Register, Request};
 use anser_model::{Hlc, KeyState, KeyspaceId, Level, RequestId, RingVersion};
-use anser_proto::client::{ClientReply, Failure, Outcome};
+use anser_proto::client::{Failure, Outcome};
 use anser_proto::gossip::PeerState;
 use anser_proto::register::{ExecuteReply, RegisterAction, RegisterReply};
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
@@ -95,7 +95,13 @@ fn confirm(rig: &mut Rig, sent: &Envelope) -> Vec<Envelope> {
 
 /// Starts a page, and lists two replicas. Returns the request for the confirmation.
 fn listed(rig: &mut Rig, first: &[Stored], second: &[Stored]) -> Envelope {
-    let [anchor] = asked(scan(rig, bank()), [true]);
+    let sent = scan(rig, bank());
+    list_two(rig, sent, first, second)
+}
+
+/// Lists the anchor that `sent` asks, and then a second replica. Returns the request for the confirmation.
+fn list_two(rig: &mut Rig, sent: Vec<Envelope>, first: &[Stored], second: &[Stored]) -> Envelope {
+    let [anchor] = asked(sent, [true]);
     let [other] = asked(list(rig, &anchor, first, None), [true]);
     confirmation(list(rig, &other, second, None), &anchor)
 }
@@ -108,7 +114,7 @@ fn read_key(sent: &Envelope) -> String {
 }
 
 fn reply(rig: &mut Rig, read: &Envelope, outcome: Outcome) -> Vec<Envelope> {
-    rig.answer(read, Body::ForwardPutReply(ClientReply { clock: WRITTEN, outcome }))
+    rig.answer_forward(read, WRITTEN, outcome)
 }
 
 fn decide(rig: &mut Rig, read: &Envelope, value: Option<Bytes>) -> Vec<Envelope> {
@@ -187,9 +193,8 @@ fn a_page_restarts_unless_its_anchor_confirms() {
         let mut rig = rig();
         let keys = [(4, "lost", value("undecided"))];
         let first = listed(&mut rig, &keys, &keys);
-        let [anchor] = asked(interrupt(&mut rig, &first), [true]);
-        let [other] = asked(list(&mut rig, &anchor, &[], None), [true]);
-        let second = confirmation(list(&mut rig, &other, &[], None), &anchor);
+        let restarted = interrupt(&mut rig, &first);
+        let second = list_two(&mut rig, restarted, &[], &[]);
         assert_eq!(confirm(&mut rig, &first), [], "the confirmation of the earlier attempt");
         assert_eq!(page(&confirm(&mut rig, &second)).entries, []);
     }
@@ -218,15 +223,10 @@ fn a_coordinator_without_a_replica_uses_a_remote_anchor_and_leaves_it_if_it_dies
     let partition = (0..16).map(anser_model::PartitionId).find(is_remote).unwrap();
     let request = ScanRequest { keys: KeySelection { partition, ..bank().keys }, ..bank() };
     let keys = [(4, "a", value("1"))];
-    let list_two = |rig: &mut Rig, sent| {
-        let [anchor] = asked(sent, [true]);
-        let [other] = asked(list(rig, &anchor, &keys, None), [true]);
-        confirmation(list(rig, &other, &keys, None), &anchor)
-    };
     let sent = scan(&mut rig, request);
-    let first = list_two(&mut rig, sent);
+    let first = list_two(&mut rig, sent, &keys, &keys);
     let sent = rig.peers(&[(first.to.node.0[0], PeerState::Dead)]);
-    let second = list_two(&mut rig, sent);
+    let second = list_two(&mut rig, sent, &keys, &keys);
     assert_eq!(shown(&page(&confirm(&mut rig, &second))), ["a=1"]);
 }
 

@@ -64,8 +64,7 @@ fn batch_takes_few_requests_whose_replies_may_be_large() {
     let mut store = Store::new();
     let first = store.start(add("x"));
     for _ in 0..11 {
-        let request = store.request(vec![add("x"), Command::Set(SetCommand::Members)]);
-        store.send(request);
+        store.start_all(vec![add("x"), Command::Set(SetCommand::Members)]);
     }
     assert_eq!(store.finish(first).len(), 12);
     assert_eq!([1, 8, 3].map(|size| store.counted(UpdateCount::Batch(size))), [1; 3]);
@@ -183,8 +182,7 @@ fn strict_batch_is_as_durable_as_a_read_at_its_level() {
 fn conditional_commands_count_no_fallbacks() {
     let mut store = Store::with_executors("default", 4, [1, 2, 3]);
     store.rig.peers(&[(2, PeerState::Dead), (3, PeerState::Dead)]);
-    let sent = store.start(add("x"));
-    let ExecuteReply { durable, fallbacks, .. } = executed(&store.finish(sent));
+    let ExecuteReply { durable, fallbacks, .. } = executed(&store.run_command(add("x")));
     assert_eq!((durable, fallbacks), (1, 1));
     assert!(is_unavailable(&store.start(POP)));
     assert_eq!(store.applies(), 1);

@@ -10,7 +10,7 @@ fn store() -> Store {
 }
 
 fn answer(store: &mut Store, sent: &Envelope, outcome: Outcome) -> Vec<Envelope> {
-    store.rig.answer(sent, Body::ForwardPutReply(ClientReply { clock: Hlc::from_ms(WALL_MS + 9), outcome }))
+    store.rig.answer_forward(sent, Hlc::from_ms(WALL_MS + 9), outcome)
 }
 
 fn succeed(store: &mut Store, sent: &Envelope) -> Vec<Envelope> {

@@ -2,7 +2,7 @@
 
 use super::*;
 use anser_model::state::Supersedes;
-use anser_proto::client::{PutReceipt, PutReply, PutRequest};
+use anser_proto::client::{PutReply, PutRequest};
 use anser_proto::replace::ordered_context;
 
 const PATIENCE_US: u64 = 100_000;
@@ -16,6 +16,17 @@ fn start_set(store: &mut Store) -> Vec<Envelope> {
     store.start(set("v", Expiry::Never))
 }
 
+/// Runs a `Set` until it is forwarded to its executor.
+fn forward_set(store: &mut Store) -> Vec<Envelope> {
+    store.run_command(set("v", Expiry::Never))
+}
+
+/// Starts a `Set`, and returns its messages to node 3 undelivered.
+fn start_set_with_silent_executor(store: &mut Store) -> Vec<Envelope> {
+    let read = start_set(store);
+    store.run(read, |(to, _)| to == 3)
+}
+
 fn put_of(sent: &[Envelope]) -> &PutRequest {
     match sent {
         [Envelope { body: Body::ForwardPut(put), .. }] => put,
@@ -23,20 +34,19 @@ fn put_of(sent: &[Envelope]) -> &PutRequest {
     }
 }
 
-fn answer(store: &mut Store, sent: &Envelope, clock: Hlc, outcome: Outcome) -> Vec<Envelope> {
-    store.rig.answer(sent, Body::ForwardPutReply(ClientReply { clock, outcome }))
-}
-
 fn succeed(store: &mut Store, sent: &[Envelope]) -> Vec<Envelope> {
     let put = put_of(sent);
-    let receipt =
-        PutReceipt { replicas: 3, durable: 2, fallbacks: 0, step: RingVersion(1), level: put.level.unwrap() };
-    answer(store, &sent[0], put.issued, Outcome::Put(PutReply { context: String::new(), receipt }))
+    let receipt = majority_receipt(put.level.unwrap());
+    store.rig.answer_forward(&sent[0], put.issued, Outcome::Put(PutReply { context: String::new(), receipt }))
 }
 
 /// Refuses a put as the executor does if it has run a command at `newest`.
 fn overtake(store: &mut Store, sent: &[Envelope], newest: Hlc) -> Vec<Envelope> {
-    answer(store, &sent[0], newest, Outcome::Failed(Failure::BadClock { node_ms: newest.ms() + 1 }))
+    store.rig.answer_forward(
+        &sent[0],
+        newest,
+        Outcome::Failed(Failure::BadClock { node_ms: newest.ms() + 1 }),
+    )
 }
 
 #[test]
@@ -57,8 +67,7 @@ fn executor_is_read_and_then_mints_without_a_probe() {
 fn hedged_read_does_not_replace_the_executor() {
     let mut store = store();
     store.write_to(&[3], set("not yet replicated", Expiry::Never), 700);
-    let read = start_set(&mut store);
-    let late = store.run(read, |(to, _)| to == 3);
+    let late = start_set_with_silent_executor(&mut store);
     let hedge = store.rig.pass(PATIENCE_US - 1);
     assert_eq!(labels(&hedge), [(2, "stamp")]);
     assert_eq!(store.finish(hedge), []);
@@ -70,10 +79,7 @@ fn hedged_read_does_not_replace_the_executor() {
 fn forwarded_set_is_minted_in_order() {
     let mut store = store();
     let mint = store.rig.forwarded(PutRequest { context: ordered_context(), ..put(1, "v") });
-    let Body::Replicate(ReplicaRequest::MintVersion { write, .. }) = &mint[0].body else {
-        panic!("{mint:?}")
-    };
-    assert_eq!(write.seen, Supersedes::Ordered);
+    assert_eq!(write_of(&mint[0]).seen, Supersedes::Ordered);
     let newest = Hlc::from_ms(WALL_MS + 5);
     let sent = store.rig.refuse(&mint[0], Refusal::ClockBehind(newest));
     assert!(matches!(failure(&sent), Failure::BadClock { .. }));
@@ -83,8 +89,7 @@ fn forwarded_set_is_minted_in_order() {
 #[test]
 fn overtaken_set_gets_later_stamps_and_finally_joins_a_batch() {
     let mut store = store();
-    let read = start_set(&mut store);
-    let mut sent = store.finish(read);
+    let mut sent = forward_set(&mut store);
     for ahead_ms in 1..4 {
         let newest = Hlc::from_ms(WALL_MS + 100 * ahead_ms);
         sent = overtake(&mut store, &sent, newest);
@@ -104,8 +109,7 @@ fn set_survives_a_crash_of_its_executor_as_the_same_write() {
     ];
     for end in endings {
         let mut store = store();
-        let read = start_set(&mut store);
-        let sent = store.finish(read);
+        let sent = forward_set(&mut store);
         let again = end(&mut store, &sent[0]);
         assert_eq!(labels(&again), [(2, "forward_put")]);
         assert_eq!(put_of(&again), &PutRequest { retry: true, ..put_of(&sent).clone() });
@@ -116,8 +120,7 @@ fn set_survives_a_crash_of_its_executor_as_the_same_write() {
 #[test]
 fn silent_executor_is_skipped_and_then_avoided() {
     let mut store = store();
-    let read = start_set(&mut store);
-    store.run(read, |(to, _)| to == 3);
+    start_set_with_silent_executor(&mut store);
     let sent = store.rig.pass(PATIENCE_US);
     let mut sent = store.run(sent, |(to, _)| to == 3);
     sent.retain(|message| label(message).0 != 3);
@@ -129,11 +132,9 @@ fn silent_executor_is_skipped_and_then_avoided() {
 #[test]
 fn executor_that_answers_other_sets_is_awaited() {
     let mut store = store();
-    let read = start_set(&mut store);
-    let late = store.run(read, |(to, _)| to == 3);
+    let late = start_set_with_silent_executor(&mut store);
     store.rig.pass(PATIENCE_US - 1);
-    let read = start_set(&mut store);
-    store.finish(read);
+    forward_set(&mut store);
     assert_eq!(store.rig.pass(PATIENCE_US - 1), []);
     assert_eq!(labels(&store.finish(late)), [(3, "forward_put")]);
 }

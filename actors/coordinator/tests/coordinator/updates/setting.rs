@@ -3,7 +3,7 @@
 
 use super::*;
 use anser_model::operation::KeyCommand;
-use anser_proto::client::{PutReceipt, PutReply};
+use anser_proto::client::PutReply;
 
 fn store() -> Store {
     Store::with_executors("default", 3, [2, 3, 1])
@@ -34,17 +34,13 @@ fn sets_of_one_key_do_not_wait_for_each_other() {
 fn set_is_minted_again_elsewhere_after_a_crash() {
     let mut store = store();
     let mint = store.start_until(set("v", Expiry::Never), "mint");
-    let Body::Replicate(ReplicaRequest::MintVersion { write, .. }) = &mint[0].body else {
-        panic!("{mint:?}")
-    };
+    let write = write_of(&mint[0]);
     let again = store.rig.refuse(&mint[0], Refusal::Crashed);
     let Body::ForwardPut(put) = &again[0].body else { panic!("{again:?}") };
     assert_eq!((put.rid, put.issued, put.retry), (write.rid, write.issued, true));
-    let ring_version = RingVersion(1);
-    let level = put.level.unwrap();
-    let receipt = PutReceipt { replicas: 3, durable: 2, fallbacks: 0, step: ring_version, level };
+    let receipt = majority_receipt(put.level.unwrap());
     let outcome = Outcome::Put(PutReply { context: String::new(), receipt });
-    let sent = store.rig.answer(&again[0], Body::ForwardPutReply(ClientReply { clock: put.issued, outcome }));
+    let sent = store.rig.answer_forward(&again[0], put.issued, outcome);
     assert_eq!(reply(&sent), Reply::Done);
 }
 
@@ -72,8 +68,7 @@ fn other_sets_are_updates() {
         vec![set("v", Expiry::Never), GET],
     ] {
         let mut store = store();
-        let request = store.request(commands);
-        assert_eq!(labels(&store.send(request)), [(2, "probe")]);
+        assert_eq!(labels(&store.start_all(commands)), [(2, "probe")]);
     }
 }
 

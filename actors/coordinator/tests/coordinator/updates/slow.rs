@@ -17,8 +17,8 @@ fn time_out(store: &mut Store) {
         fallbacks: 0,
         ring_version: RingVersion(1),
     };
-    let reply = ClientReply { clock: Hlc::default(), outcome: Outcome::Executed(reply) };
-    assert_eq!(labels(&store.rig.answer(&probe[0], Body::ForwardPutReply(reply))), [(2, "forward_execute")]);
+    let sent = store.rig.answer_forward(&probe[0], Hlc::default(), Outcome::Executed(reply));
+    assert_eq!(labels(&sent), [(2, "forward_execute")]);
     assert!(is_unknown(&store.rig.pass(ANSWER_US)));
 }
 
@@ -108,8 +108,7 @@ fn executor_that_reports_slowness_gets_the_update_only_if_all_do() {
     let mut sent = store.start(INCREMENT);
     for executor in [2, 3, 4, 2] {
         assert_eq!(labels(&sent), [(executor, "probe")]);
-        let reply = ClientReply { clock: Hlc::default(), outcome: Outcome::Failed(Failure::Overloaded) };
-        sent = store.rig.answer(&sent[0], Body::ForwardPutReply(reply));
+        sent = store.rig.answer_forward(&sent[0], Hlc::default(), Outcome::Failed(Failure::Overloaded));
     }
     assert_eq!(labels(&sent), [(2, "forward_execute")]);
 }
