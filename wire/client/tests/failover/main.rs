@@ -20,6 +20,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+/// Starts `count` nodes, and connects a client to them.
+async fn connected(count: usize) -> (Nodes, Client) {
+    let nodes = Nodes::start(count);
+    let client = nodes.client("client").await.unwrap();
+    (nodes, client)
+}
+
 async fn put(client: &Client, timeout: Duration) -> Result<Written, PutError> {
     let keyspace = KeyspaceName::new("default").unwrap();
     let key = Key::new("k").unwrap();
@@ -40,10 +47,9 @@ fn counter() -> (Arc<AtomicUsize>, impl Fn() -> usize + Clone + Send + Sync) {
 
 #[tokio::test]
 async fn put_fails_over_from_an_unresponsive_node_with_the_same_request_id() {
-    let nodes = Nodes::start(3);
+    let (nodes, client) = connected(3).await;
     let (_counter, next_write) = counter();
     nodes.script(move |_, _| if next_write() == 0 { None } else { stored() });
-    let client = nodes.client("client").await.unwrap();
     let written = put(&client, SHORT).await.unwrap();
     assert_eq!(written.receipt.durable, 2);
     let writes = nodes.writes();
@@ -58,14 +64,13 @@ async fn put_fails_over_from_an_unresponsive_node_with_the_same_request_id() {
 
 #[tokio::test]
 async fn attempts_after_refusals_are_not_marked_as_retries() {
-    let nodes = Nodes::start(3);
+    let (nodes, client) = connected(3).await;
     let (_counter, next_write) = counter();
     nodes.script(move |_, _| match next_write() {
         0 => Some(Outcome::Failed(Failure::NotReady)),
         1 => Some(Outcome::Failed(Failure::Overloaded)),
         _ => stored(),
     });
-    let client = nodes.client("client").await.unwrap();
     put(&client, SHORT).await.unwrap();
     let writes = nodes.writes();
     assert_eq!(writes.len(), 3);
@@ -76,9 +81,8 @@ async fn attempts_after_refusals_are_not_marked_as_retries() {
 #[tokio::test]
 async fn overloaded_nodes_receive_few_retries() {
     const PUTS: usize = 200;
-    let nodes = Nodes::start(3);
+    let (nodes, client) = connected(3).await;
     nodes.script(|_, _| Some(Outcome::Failed(Failure::Overloaded)));
-    let client = nodes.client("client").await.unwrap();
     let results =
         futures_util::future::join_all((0..PUTS).map(|_| put(&client, Duration::from_secs(3)))).await;
     assert!(results.iter().all(|result| *result == Err(PutError::Overloaded)), "{results:?}");
@@ -89,9 +93,8 @@ async fn overloaded_nodes_receive_few_retries() {
 
 #[tokio::test]
 async fn put_without_any_reply_is_unknown_and_respects_its_timeout() {
-    let nodes = Nodes::start(3);
+    let (nodes, client) = connected(3).await;
     nodes.script(|_, _| None);
-    let client = nodes.client("client").await.unwrap();
     let started = Instant::now();
     let error = put(&client, SHORT).await.unwrap_err();
     assert_eq!(error.certainty(), Certainty::Unknown, "{error}");
@@ -100,8 +103,7 @@ async fn put_without_any_reply_is_unknown_and_respects_its_timeout() {
 
 #[tokio::test]
 async fn repeated_timeouts_lengthen_the_attempts_of_later_requests() {
-    let nodes = Nodes::start(1);
-    let client = nodes.client("client").await.unwrap();
+    let (nodes, client) = connected(1).await;
     put(&client, SHORT).await.unwrap();
     nodes.script(|_, _| None);
     put(&client, Duration::from_secs(1)).await.unwrap_err();
@@ -113,37 +115,30 @@ async fn repeated_timeouts_lengthen_the_attempts_of_later_requests() {
 
 #[tokio::test]
 async fn refusal_after_an_unanswered_attempt_is_still_unknown() {
-    let nodes = Nodes::start(3);
+    let (nodes, client) = connected(3).await;
     let (_counter, next_write) = counter();
     nodes.script(move |_, _| (next_write() > 0).then_some(Outcome::Failed(Failure::TooManySiblings)));
-    let client = nodes.client("client").await.unwrap();
     let error = put(&client, SHORT).await.unwrap_err();
     assert_eq!(error.certainty(), Certainty::Unknown, "{error}");
 }
 
 #[tokio::test]
 async fn permanent_refusal_is_not_retried() {
-    let nodes = Nodes::start(3);
-    let (counter, next_write) = counter();
-    nodes.script(move |_, _| {
-        next_write();
-        Some(Outcome::Failed(Failure::UnmeetableLevel { asked: 9, there: 3 }))
-    });
-    let client = nodes.client("client").await.unwrap();
+    let (nodes, client) = connected(3).await;
+    nodes.script(|_, _| Some(Outcome::Failed(Failure::UnmeetableLevel { asked: 9, there: 3 })));
     let error = put(&client, SHORT).await.unwrap_err();
     assert_eq!(error, PutError::UnmeetableLevel { asked: 9, there: 3 });
-    assert_eq!(counter.load(Ordering::Relaxed), 1);
+    assert_eq!(nodes.writes().len(), 1);
 }
 
 #[tokio::test]
 async fn client_adopts_the_nodes_clock_after_a_rejected_timestamp() {
     const NODE_MS: u64 = 1_000_000;
-    let nodes = Nodes::start(1);
+    let (nodes, client) = connected(1).await;
     nodes.script(|_, put| {
         let near = put.issued.ms().abs_diff(NODE_MS) < 1000;
         if near { stored() } else { Some(Outcome::Failed(Failure::BadClock { node_ms: NODE_MS })) }
     });
-    let client = nodes.client("client").await.unwrap();
     put(&client, SHORT).await.unwrap();
     let writes = nodes.writes();
     assert_ne!(writes[0].1.rid, writes[1].1.rid);
@@ -153,8 +148,7 @@ async fn client_adopts_the_nodes_clock_after_a_rejected_timestamp() {
 
 #[tokio::test]
 async fn consecutive_puts_share_a_node_and_rotate_over_all_nodes() {
-    let nodes = Nodes::start(3);
-    let client = nodes.client("client").await.unwrap();
+    let (nodes, client) = connected(3).await;
     for _ in 0..FULL_ROTATION {
         put(&client, SHORT).await.unwrap();
     }
@@ -168,8 +162,7 @@ async fn consecutive_puts_share_a_node_and_rotate_over_all_nodes() {
 
 #[tokio::test]
 async fn client_survives_a_killed_node_and_lists_the_addresses_when_all_are_down() {
-    let mut nodes = Nodes::start(3);
-    let client = nodes.client("client").await.unwrap();
+    let (mut nodes, client) = connected(3).await;
     for _ in 0..FULL_ROTATION {
         put(&client, SHORT).await.unwrap();
     }
@@ -200,7 +193,6 @@ async fn certificate_from_another_ca_is_not_allowed() {
 
 #[tokio::test]
 async fn repair_fails_if_no_node_can_run_it() {
-    let nodes = Nodes::start(3);
-    let client = nodes.client("client").await.unwrap();
+    let (_nodes, client) = connected(3).await;
     assert_eq!(client.repair(None, |_| {}).await, Err(RepairError::OldMembers));
 }

@@ -108,10 +108,14 @@ mod tests {
     #[test]
     fn sums_beyond_fixed_point_use_floating_point() {
         let add = |left: &str, right: &str| add(left.as_bytes(), right.as_bytes());
-        assert_eq!(add("0.1", "0.2"), Ok("0.3".into()));
-        assert_eq!(add("1e21", "1e21"), Ok("2000000000000000000000".into()));
-        assert_eq!(add("1e30", "-1e30"), Ok("0".into()));
-        assert_eq!(add("1", "inf"), Err(Rejection::DecimalOverflow));
-        assert_eq!(add("inf", "nan"), Err(Rejection::NotADecimal));
+        for (left, right, sum) in [
+            ("0.1", "0.2", Ok("0.3".into())),
+            ("1e21", "1e21", Ok("2000000000000000000000".into())),
+            ("1e30", "-1e30", Ok("0".into())),
+            ("1", "inf", Err(Rejection::DecimalOverflow)),
+            ("inf", "nan", Err(Rejection::NotADecimal)),
+        ] {
+            assert_eq!(add(left, right), sum, "{left} + {right}");
+        }
     }
 }

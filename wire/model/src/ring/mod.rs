@@ -15,6 +15,8 @@ mod names;
 mod placement;
 mod record;
 mod roster;
+#[cfg(test)]
+mod samples;
 mod secret;
 mod sources;
 mod transitional;

@@ -18,6 +18,17 @@ fn write(seq: u64, value: &str, seen: Supersedes) -> Write {
     Write { rid: rid(seq), issued: Hlc::from_ms(1_000 + seq), expires: None, body, seen, retry: false }
 }
 
+fn delete(seq: u64, seen: Supersedes) -> Write {
+    Write { body: Body::Tombstone, ..write(seq, "", seen) }
+}
+
+/// The state of a new key after its author's first write.
+fn minted(author: DotAuthor, write: &Write) -> KeyState {
+    let mut state = KeyState::default();
+    state.mint(author, 1, write).unwrap();
+    state
+}
+
 fn values(state: &KeyState) -> Vec<Bytes> {
     let value = |(_, version): &(RequestId, Version)| match &version.body {
         Body::Value(value) => value.clone(),
@@ -43,8 +54,7 @@ fn blind_write_supersedes_the_current_version() {
 
 #[test]
 fn a_retry_is_not_minted_again() {
-    let mut state = KeyState::default();
-    state.mint(actor(1), 1, &write(1, "a", Supersedes::Present)).unwrap();
+    let mut state = minted(actor(1), &write(1, "a", Supersedes::Present));
     let live = state.clone();
     assert_eq!(state.mint(actor(1), 2, &write(1, "a", Supersedes::Present)), Ok(Minted::Known));
     assert_eq!(state, live);
@@ -56,8 +66,7 @@ fn a_retry_is_not_minted_again() {
 
 #[test]
 fn writes_with_one_context_become_siblings_and_their_joint_context_supersedes_both() {
-    let mut state = KeyState::default();
-    state.mint(actor(1), 1, &write(1, "base", Supersedes::Present)).unwrap();
+    let mut state = minted(actor(1), &write(1, "base", Supersedes::Present));
     let context = seen(&state);
     let stale = context.clone();
     state.mint(actor(1), 2, &write(2, "x", context.clone())).unwrap();
@@ -72,10 +81,8 @@ fn writes_with_one_context_become_siblings_and_their_joint_context_supersedes_bo
 
 #[test]
 fn two_mints_of_one_request_are_one_version() {
-    let mut a = KeyState::default();
-    let mut b = KeyState::default();
-    a.mint(actor(1), 1, &write(1, "v", Supersedes::Nothing)).unwrap();
-    b.mint(actor(2), 1, &write(1, "v", Supersedes::Nothing)).unwrap();
+    let mut a = minted(actor(1), &write(1, "v", Supersedes::Nothing));
+    let b = minted(actor(2), &write(1, "v", Supersedes::Nothing));
     let merged = a.merge(&b);
     assert_eq!(merged, MergeOutcome { changed: true, clashes: 0 });
     assert_eq!(a.live()[0].1.dots.len(), 2);
@@ -84,13 +91,10 @@ fn two_mints_of_one_request_are_one_version() {
 
 #[test]
 fn token_supersedes_a_request_that_the_replica_receives_later() {
-    let mut a = KeyState::default();
-    a.mint(actor(1), 1, &write(1, "old", Supersedes::Nothing)).unwrap();
+    let a = minted(actor(1), &write(1, "old", Supersedes::Nothing));
     // A second replica mints the retry, and a third has received neither attempt.
-    let mut b = KeyState::default();
-    b.mint(actor(2), 1, &write(1, "old", Supersedes::Nothing)).unwrap();
-    let mut c = KeyState::default();
-    c.mint(actor(3), 1, &write(2, "new", seen(&a))).unwrap();
+    let mut b = minted(actor(2), &write(1, "old", Supersedes::Nothing));
+    let mut c = minted(actor(3), &write(2, "new", seen(&a)));
     c.merge(&b);
     assert_eq!(values(&c), ["new"]);
     b.merge(&c);
@@ -99,10 +103,8 @@ fn token_supersedes_a_request_that_the_replica_receives_later() {
 
 #[test]
 fn write_is_not_superseded_by_its_own_token() {
-    let mut a = KeyState::default();
-    a.mint(actor(1), 1, &write(1, "v", Supersedes::Nothing)).unwrap();
-    let mut b = KeyState::default();
-    b.mint(actor(2), 1, &write(1, "v", seen(&a))).unwrap();
+    let a = minted(actor(1), &write(1, "v", Supersedes::Nothing));
+    let mut b = minted(actor(2), &write(1, "v", seen(&a)));
     assert_eq!(values(&b), ["v"]);
     b.merge(&a);
     assert_eq!(values(&b), ["v"]);
@@ -110,14 +112,10 @@ fn write_is_not_superseded_by_its_own_token() {
 
 #[test]
 fn tombstones_and_expired_values_are_not_visible() {
-    let mut state = KeyState::default();
-    let mut expiring = write(1, "v", Supersedes::Present);
-    expiring.expires = Some(500);
-    state.mint(actor(1), 1, &expiring).unwrap();
+    let expiring = Write { expires: Some(500), ..write(1, "v", Supersedes::Present) };
+    let mut state = minted(actor(1), &expiring);
     assert_eq!((state.visible(499).count(), state.visible(500).count()), (1, 0));
-    let mut delete = write(2, "", Supersedes::Present);
-    delete.body = Body::Tombstone;
-    state.mint(actor(1), 2, &delete).unwrap();
+    state.mint(actor(1), 2, &delete(2, Supersedes::Present)).unwrap();
     assert_eq!((state.live().len(), state.visible(0).count()), (1, 0));
 }
 
@@ -125,9 +123,7 @@ fn tombstones_and_expired_values_are_not_visible() {
 /// values that they deleted are gone, and newer writes have later timestamps and dots outside their context.
 #[test]
 fn returning_tombstones_do_not_delete_newer_writes() {
-    let delete = |seq, seen| Write { body: Body::Tombstone, ..write(seq, "", seen) };
-    let mut dead = KeyState::default();
-    dead.mint(actor(1), 1, &write(1, "v", Supersedes::Nothing)).unwrap();
+    let mut dead = minted(actor(1), &write(1, "v", Supersedes::Nothing));
     let token = seen(&dead);
     dead.mint(actor(1), 2, &delete(2, token)).unwrap();
     let mut two = dead.clone();
@@ -181,8 +177,7 @@ fn superseded_set_keeps_the_latest_requests() {
 /// If the retry had superseded the current version, the merge would lose both.
 #[test]
 fn retry_of_an_evicted_request_supersedes_nothing() {
-    let mut behind = KeyState::default();
-    behind.mint(actor(1), 1, &write(1, "early", Supersedes::Present)).unwrap();
+    let mut behind = minted(actor(1), &write(1, "early", Supersedes::Present));
     behind.mint(actor(1), 2, &write(2, "later", Supersedes::Present)).unwrap();
     let mut ahead = behind.clone();
     for counter in 3..=100 {
@@ -202,8 +197,7 @@ fn retry_of_an_evicted_request_supersedes_nothing() {
 fn two_writes_minted_in_both_orders_never_supersede_each_other() {
     for (retried, left) in [(Supersedes::Present, 1), (Supersedes::Older, 1), (Supersedes::Nothing, 2)] {
         let mint = |actor, first: &Write, second: &Write| {
-            let mut state = KeyState::default();
-            state.mint(actor, 1, first).unwrap();
+            let mut state = minted(actor, first);
             state.mint(actor, 2, second).unwrap();
             state
         };
@@ -216,10 +210,8 @@ fn two_writes_minted_in_both_orders_never_supersede_each_other() {
 
 #[test]
 fn reused_request_id_resolves_equally_in_both_merge_orders() {
-    let mut a = KeyState::default();
-    let mut b = KeyState::default();
-    a.mint(actor(1), 1, &write(1, "one", Supersedes::Nothing)).unwrap();
-    b.mint(actor(2), 1, &write(1, "two", Supersedes::Nothing)).unwrap();
+    let a = minted(actor(1), &write(1, "one", Supersedes::Nothing));
+    let b = minted(actor(2), &write(1, "two", Supersedes::Nothing));
     let mut left = a.clone();
     let mut right = b.clone();
     assert_eq!((left.merge(&b).clashes, right.merge(&a).clashes), (1, 1));
@@ -236,15 +228,11 @@ fn minting_a_known_dot_panics() {
 
 /// A state with two siblings (one with two dots), a superseded request, an expiry and a tombstone.
 fn rich() -> KeyState {
-    let mut a = KeyState::default();
-    let mut b = KeyState::default();
-    a.mint(actor(1), 1, &write(1, "first", Supersedes::Present)).unwrap();
+    let mut a = minted(actor(1), &write(1, "first", Supersedes::Present));
     a.mint(actor(1), 300, &write(2, "second", Supersedes::Present)).unwrap();
-    b.mint(actor(2), 1, &write(2, "second", Supersedes::Nothing)).unwrap();
-    let mut delete = write(3, "", Supersedes::Nothing);
-    delete.body = Body::Tombstone;
-    delete.expires = Some(5_000);
-    b.mint(actor(2), 2, &delete).unwrap();
+    let mut b = minted(actor(2), &write(2, "second", Supersedes::Nothing));
+    let expiring = Write { expires: Some(5_000), ..delete(3, Supersedes::Nothing) };
+    b.mint(actor(2), 2, &expiring).unwrap();
     a.merge(&b);
     a
 }
@@ -296,8 +284,7 @@ fn corrupt_bytes_are_rejected() {
 
 #[test]
 fn a_dot_on_two_requests_is_refused() {
-    let mut state = KeyState::default();
-    state.mint(actor(1), 1, &write(1, "a", Supersedes::Nothing)).unwrap();
+    let mut state = minted(actor(1), &write(1, "a", Supersedes::Nothing));
     state.mint(actor(1), 2, &write(2, "b", Supersedes::Nothing)).unwrap();
     state.live[1].1.dots = state.live[0].1.dots.clone();
     assert_eq!(KeyState::decode(&state.encode()), Err(BadState::Malformed));
@@ -329,12 +316,10 @@ fn request_superseded_by_a_write_token_is_recorded_by_a_replica_that_never_recei
 /// sibling, from a replica that missed more writes than the set holds. No data is lost.
 #[test]
 fn version_superseded_only_by_id_can_return_after_eviction() {
-    let mut offline = KeyState::default();
-    offline.mint(actor(1), 1, &write(1, "unseen", Supersedes::Nothing)).unwrap();
+    let mut offline = minted(actor(1), &write(1, "unseen", Supersedes::Nothing));
     offline.mint(actor(1), 2, &write(2, "old", Supersedes::Nothing)).unwrap();
     let receipt = crate::Token::of_write(&offline, &rid(2)).into_supersedes();
-    let mut state = KeyState::default();
-    state.mint(actor(2), 1, &write(3, "new", receipt)).unwrap();
+    let mut state = minted(actor(2), &write(3, "new", receipt));
     let early = {
         let mut merged = state.clone();
         merged.merge(&offline);

@@ -67,9 +67,7 @@ async fn session_requests_are_authorized_by_certificate_kind() {
 #[tokio::test]
 async fn failed_calls_report_whether_they_were_sent() {
     let ca = TestCa::new("prod");
-    let mut settings = Settings::new(ca.credentials(Kind::Node, "a"));
-    settings.mute = true;
-    let node = Node::start(settings);
+    let node = Node::start(Settings { mute: true, ..Settings::new(ca.credentials(Kind::Node, "a")) });
     let connection = ca.client(Kind::Client).connect(node.address(), TIMEOUT).await.unwrap();
     let started = Instant::now();
     let late = connection.call(Role::Coordinator, put(vec![1]), Duration::from_millis(100)).await;
@@ -93,10 +91,8 @@ const REFUSED_WITHIN: Duration = Duration::from_secs(10);
 #[tokio::test]
 async fn outstanding_calls_are_bounded() {
     let ca = TestCa::new("prod");
-    let mut settings = Settings::new(ca.credentials(Kind::Node, "a"));
-    settings.mute = true;
-    settings.limits = Limits { session_requests_max: 100, ..Limits::default() };
-    let node = Node::start(settings);
+    let limits = Limits { session_requests_max: 100, ..Limits::default() };
+    let node = Node::start(Settings { mute: true, limits, ..Settings::new(ca.credentials(Kind::Node, "a")) });
     let connection = ca.client(Kind::Client).connect(node.address(), TIMEOUT).await.unwrap();
     let mut calls = JoinSet::new();
     for _ in 0..OUTSTANDING_MAX + 10 {
@@ -121,9 +117,7 @@ async fn outstanding_calls_are_bounded() {
 #[tokio::test]
 async fn sessions_are_bounded() {
     let ca = TestCa::new("prod");
-    let mut settings = Settings::new(ca.credentials(Kind::Node, "a"));
-    settings.limits = Limits { sessions_max: 1, ..Limits::default() };
-    let node = Node::start(settings);
+    let node = ca.limited_node("a", Limits { sessions_max: 1, ..Limits::default() });
     let client = ca.client(Kind::Client);
     let first = client.connect(node.address(), TIMEOUT).await.unwrap();
     let second = client.connect(node.address(), TIMEOUT).await.err().unwrap();
@@ -137,9 +131,7 @@ async fn sessions_are_bounded() {
 #[tokio::test]
 async fn calls_over_the_session_byte_limit_are_answered_or_refused() {
     let ca = TestCa::new("prod");
-    let mut settings = Settings::new(ca.credentials(Kind::Node, "a"));
-    settings.limits = Limits { session_bytes_max: 1 << 20, ..Limits::default() };
-    let node = Node::start(settings);
+    let node = ca.limited_node("a", Limits { session_bytes_max: 1 << 20, ..Limits::default() });
     let connection = ca.client(Kind::Client).connect(node.address(), TIMEOUT).await.unwrap();
     let value = vec![7; 900_000];
     let mut calls = JoinSet::new();

@@ -61,6 +61,11 @@ impl TestCa {
         Node::start(Settings::patient(self.credentials(Kind::Node, name)))
     }
 
+    /// A node with these limits.
+    pub fn limited_node(&self, name: &str, limits: Limits) -> Node {
+        Node::start(Settings { limits, ..Settings::new(self.credentials(Kind::Node, name)) })
+    }
+
     /// A node with the production limit on waiting for a connection.
     pub fn impatient_node(&self, name: &str) -> Node {
         Node::start(Settings::new(self.credentials(Kind::Node, name)))
@@ -269,6 +274,12 @@ impl Node {
 
     pub fn add_peer(&self, other: &Node) {
         self.handle.set_address(other.id, other.address());
+    }
+
+    /// Adds a peer, and waits for its reply to one request.
+    pub async fn connect_to(&self, other: &Node) {
+        self.add_peer(other);
+        self.round_trips(other.id, 1).await;
     }
 
     /// A replica request of `bytes` bytes to another node.

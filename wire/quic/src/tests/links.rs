@@ -52,11 +52,8 @@ async fn restarted_node_takes_over_once_the_old_process_has_stopped() {
     let a = ca.node("a");
     let credentials = ca.credentials(Kind::Node, "b");
     let first = Node::start(Settings::new(credentials.clone()));
-    a.add_peer(&first);
-    a.round_trips(first.id, 1).await;
-    let mut settings = Settings::patient(credentials);
-    settings.boot = 2;
-    let second = Node::start(settings);
+    a.connect_to(&first).await;
+    let second = Node::start(Settings { boot: 2, ..Settings::patient(credentials) });
     second.add_peer(&a);
     first.network.close().await;
     second.round_trips(a.id, 1).await;

@@ -141,7 +141,7 @@ async fn unexpected_node_receives_no_messages() {
     let ca = TestCa::new("prod");
     // The first request expires after this time. The second must connect within it, even on a busy machine.
     let limits = Limits { unconnected_wait_ms: 3_000, ..Limits::default() };
-    let a = Node::start(Settings { limits, ..Settings::new(ca.credentials(Kind::Node, "a")) });
+    let a = ca.limited_node("a", limits);
     let b = ca.node("b");
     let c = ca.node("c");
     a.handle.set_address(c.id, b.address());
@@ -157,9 +157,8 @@ async fn unexpected_node_receives_no_messages() {
 async fn hello_separates_clusters_with_the_same_name() {
     let ca = TestCa::new("prod");
     let node = |name, cluster| {
-        let mut settings = Settings::new(ca.credentials(Kind::Node, name));
-        settings.cluster = ClusterCell::new(cluster);
-        Node::start(settings)
+        let cluster = ClusterCell::new(cluster);
+        Node::start(Settings { cluster, ..Settings::new(ca.credentials(Kind::Node, name)) })
     };
     let one = node("a", Some(ClusterId([1; 16])));
     let two = node("b", Some(ClusterId([2; 16])));

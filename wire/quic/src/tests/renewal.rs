@@ -97,6 +97,5 @@ async fn renewal_rejects_credentials_of_another_node_or_cluster() {
     }
     assert_eq!(a.handle.certificate_expires_at_s(), expires);
     let b = authority.node("b");
-    a.add_peer(&b);
-    a.round_trips(b.id, 1).await;
+    a.connect_to(&b).await;
 }

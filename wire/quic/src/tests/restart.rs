@@ -15,9 +15,7 @@ struct Killable {
 
 fn start(credentials: Credentials, quic: SocketAddr, boot: u64) -> Killable {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let mut settings = Settings::new(credentials);
-    settings.quic = quic;
-    settings.boot = boot;
+    let settings = Settings { quic, boot, ..Settings::new(credentials) };
     let node = {
         let _inside = runtime.enter();
         Node::start(settings)
@@ -94,8 +92,7 @@ async fn duplicate_of_a_running_node_is_rejected_and_fenced() {
     let credentials = ca.credentials(Kind::Node, "b");
     let a = ca.node("a");
     let original = Node::start(Settings::patient(credentials.clone()));
-    a.add_peer(&original);
-    a.round_trips(original.id, 1).await;
+    a.connect_to(&original).await;
     let duplicate = Node::start(Settings { boot: 2, ..Settings::patient(credentials) });
 
     a.handle.dial_seed(duplicate.address());
@@ -124,10 +121,8 @@ async fn node_that_restarts_at_another_address_is_not_a_duplicate() {
     let a = ca.node("a");
     let b = start(credentials.clone(), super::harness::LOOPBACK, 1);
     let moved = Node::start(Settings { boot: 2, ..Settings::patient(credentials) });
-    a.add_peer(&b.node);
-    a.round_trips(b.node.id, 1).await;
+    a.connect_to(&b.node).await;
     tokio::task::spawn_blocking(move || kill(b)).await.unwrap();
-    moved.add_peer(&a);
-    moved.round_trips(a.id, 1).await;
+    moved.connect_to(&a).await;
     assert_eq!(moved.handle.fenced(), None);
 }

@@ -25,8 +25,7 @@ async fn all_links_from_a_removed_ca_are_closed() {
     let stale = start(&b, &old);
     let current = start(&c, &new);
     for peer in [&stale, &current] {
-        peer.add_peer(&node);
-        peer.round_trips(node.id, 1).await;
+        peer.connect_to(&node).await;
     }
     stale.handle.send(vec![stale.request(node.id, 1, 100_000)]);
     stale.sink.until(|events| events.answers.len() == 1).await;
@@ -66,8 +65,7 @@ async fn expiry_closes_sessions_and_keeps_links() {
     };
     let node = authority.node("a");
     let peer = Node::start(Settings::patient(short_lived(Kind::Node)));
-    peer.add_peer(&node);
-    peer.round_trips(node.id, 1).await;
+    peer.connect_to(&node).await;
     let expiring =
         ClientEndpoint::new(short_lived(Kind::Client)).connect(node.address(), TIMEOUT).await.unwrap();
     let valid = authority.client(Kind::Client).connect(node.address(), TIMEOUT).await.unwrap();
@@ -86,8 +84,7 @@ async fn revocation_closes_connections_and_rejects_new_ones_with_a_reason_known_
     let authority = TestCa::new("prod");
     let node = authority.node("a");
     let peer = authority.node("leaked");
-    peer.add_peer(&node);
-    peer.round_trips(node.id, 1).await;
+    peer.connect_to(&node).await;
     let connect = async |versions| {
         let credentials = authority.credentials(Kind::Operator, "leaked").with_versions(versions);
         ClientEndpoint::new(credentials).connect(node.address(), TIMEOUT).await

@@ -47,9 +47,7 @@ async fn request_to_a_silent_node_is_refused_after_the_wait_limit() {
 #[tokio::test]
 async fn full_queue_refuses_requests_as_busy() {
     let ca = TestCa::new("prod");
-    let mut settings = Settings::new(ca.credentials(Kind::Node, "a"));
-    settings.limits = Limits { lane_messages_max: 10, ..Limits::default() };
-    let node = Node::start(settings);
+    let node = ca.limited_node("a", Limits { lane_messages_max: 10, ..Limits::default() });
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let absent = NodeId([9; 16]);
     node.handle.set_address(absent, silent.local_addr().unwrap());
@@ -71,9 +69,7 @@ async fn queued_request_is_sent_once_the_node_is_up() {
     let id = late.identity().node;
     node.handle.set_address(id, address);
     node.handle.send(vec![node.request(id, 1, 10)]);
-    let mut settings = Settings::new(late);
-    settings.quic = address;
-    let late = Node::start(settings);
+    let late = Node::start(Settings { quic: address, ..Settings::new(late) });
     node.sink.until(|events| events.answers.len() == 1).await;
     node.sink.inspect(|events| assert_eq!(events.answers[0].0, Source::Node(late.id)));
 }

@@ -52,18 +52,24 @@ fn commands_and_replies_have_their_golden_bytes() {
 
 #[test]
 fn invalid_collections_and_scores_are_not_decoded() {
-    let decode = |kind: Kind, elements: &[(&[u8], &[u8])]| {
+    type Elements<'a> = &'a [(&'a [u8], &'a [u8])];
+    let decode = |kind: Kind, elements: Elements<'_>| {
         postcard::from_bytes::<Collection>(&postcard::to_allocvec(&(kind, elements)).unwrap()).ok()
     };
     let set = Collection::set(words("b a"));
     assert_eq!(hex(&set), "0202016100016200");
     assert_eq!(decode(Kind::Set, &[(b"a", b""), (b"b", b"")]), Some(set));
-    assert_eq!(decode(Kind::Set, &[(b"b", b""), (b"a", b"")]), None);
-    assert_eq!(decode(Kind::Map, &[(b"a", b"1"), (b"a", b"2")]), None);
-    assert_eq!(decode(Kind::Set, &[(b"a", b"content")]), None);
-    assert_eq!(decode(Kind::SortedSet, &[(b"a", b"short")]), None);
-    assert_eq!(decode(Kind::SortedSet, &[(b"a", &f64::NAN.to_be_bytes())]), None);
-    assert_eq!(decode(Kind::String, &[]), None);
+    let invalid: [(Kind, Elements<'_>); _] = [
+        (Kind::Set, &[(b"b", b""), (b"a", b"")]),
+        (Kind::Map, &[(b"a", b"1"), (b"a", b"2")]),
+        (Kind::Set, &[(b"a", b"content")]),
+        (Kind::SortedSet, &[(b"a", b"short")]),
+        (Kind::SortedSet, &[(b"a", &f64::NAN.to_be_bytes())]),
+        (Kind::String, &[]),
+    ];
+    for (kind, elements) in invalid {
+        assert_eq!(decode(kind, elements), None, "{kind:?} {elements:?}");
+    }
     assert!(postcard::from_bytes::<Score>(&f64::NAN.to_le_bytes()).is_err());
 }
 

@@ -1,23 +1,11 @@
 //! The rules of access changes, and record format 3.
 
 use super::*;
-use crate::id::{ClusterId, DirectoryId, Member, NodeId};
+use crate::ring::samples::{entry, genesis};
 use crate::ring::{
-    BadRecord, Change, ChangeError, ChangeId, ClusterSpec, DcName, MemberChange, MemberChanges, MemberState,
-    NodeName, Properties, Record, Weight, ZoneName,
+    BadRecord, Change, ChangeError, ChangeId, MemberChange, MemberChanges, Properties, Record,
 };
 use proptest::prelude::*;
-
-fn entry(node: u8) -> RosterEntry {
-    RosterEntry {
-        member: Member { node: NodeId([node; 16]), folder: DirectoryId([node; 16]) },
-        name: NodeName::new(format!("n{node}")).unwrap(),
-        dc: DcName::new("dc1").unwrap(),
-        zone: ZoneName::new("a").unwrap(),
-        weight: Weight::default(),
-        state: MemberState::Serving,
-    }
-}
 
 fn logs() -> KeyspaceName {
     KeyspaceName::new("logs").unwrap()
@@ -45,15 +33,8 @@ fn grant(name: &str, permission: Permission) -> Change {
 
 /// The record of a cluster with member n1 and keyspaces `default` and `logs`, after these changes.
 fn after(changes: &[Change]) -> Record {
-    let spec = ClusterSpec {
-        cluster: ClusterId([9; 16]),
-        cluster_name: "test".into(),
-        roster: vec![entry(1)],
-        partitions: 2,
-        seed: 7,
-        mac_key: [5; 32],
-    };
-    [create_logs()].iter().chain(changes).fold(Record::genesis(spec).unwrap(), |record, change| {
+    let first = genesis(vec![entry(1, "dc1")], 2);
+    [create_logs()].iter().chain(changes).fold(first, |record, change| {
         let next = record.next(ChangeId(record.ring_version.0), change).unwrap().unwrap();
         assert!(next.follows(&record));
         assert_eq!(Record::decode(&next.encode()).as_ref(), Ok(&next));
@@ -135,7 +116,7 @@ fn a_grant_needs_an_existing_keyspace_and_lifts_no_revocation() {
 fn no_member_has_a_revoked_name() {
     let mut record = after(&[revoke("n2")]);
     assert_eq!(refusal(&record, &revoke("n1")), AccessError::Member(named("n1")).into());
-    let RosterEntry { member, name, dc, zone, weight, .. } = entry(2);
+    let RosterEntry { member, name, dc, zone, weight, .. } = entry(2, "dc1");
     let changes = vec![(name, MemberChange::Join { member, dc, zone, weight })];
     let join = Change::Members(MemberChanges { changes, since: None, fewer_replicas: false });
     assert!(matches!(refusal(&record, &join), ChangeError::Other(text) if text.contains("n2 is revoked")));

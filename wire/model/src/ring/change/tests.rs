@@ -1,33 +1,13 @@
 //! Tests of the validation of ring changes, and of the records that they produce.
 
 use super::*;
-use crate::id::{ClusterId, DirectoryId, KeyspaceId, NodeId, PartitionId};
-use crate::ring::{ClusterSpec, MemberState, NodeName, RosterEntry, Weight, ZoneName};
-use std::format;
-
-fn entry(node: u8, dc: &str) -> RosterEntry {
-    RosterEntry {
-        member: Member { node: NodeId([node; 16]), folder: DirectoryId([node; 16]) },
-        name: NodeName::new(format!("n{node}")).unwrap(),
-        dc: DcName::new(dc).unwrap(),
-        zone: ZoneName::new("a").unwrap(),
-        weight: Weight::default(),
-        state: MemberState::Serving,
-    }
-}
+use crate::id::{DirectoryId, KeyspaceId, NodeId, PartitionId};
+use crate::ring::samples::{entry, genesis, some};
 
 /// Nodes 1, 2, …, with one letter per node naming its data centre.
 fn cluster(dcs: &str) -> Record {
     let roster = (1..).zip(dcs.chars()).map(|(node, dc)| entry(node, &dc.to_string())).collect();
-    let spec = ClusterSpec {
-        cluster: ClusterId([9; 16]),
-        cluster_name: "test".to_string(),
-        roster,
-        partitions: 8,
-        seed: 7,
-        mac_key: [5; 32],
-    };
-    Record::genesis(spec).unwrap()
+    genesis(roster, 8)
 }
 
 fn named(name: &str) -> KeyspaceName {
@@ -47,12 +27,6 @@ fn made(record: &Record, change: &Change) -> Record {
     assert!(next.follows(record) && !record.follows(&next));
     assert_eq!(Record::decode(&next.encode()), Ok(next.clone()));
     next
-}
-
-fn some(set: impl FnOnce(&mut Properties)) -> Properties {
-    let mut properties = Properties::default();
-    set(&mut properties);
-    properties
 }
 
 #[test]
@@ -212,15 +186,16 @@ fn restoring_lost_votes_starts_a_new_reign() {
 
 #[test]
 fn voters_are_odd_in_number_and_spread_over_data_centres() {
-    let elected = |dcs: &str| {
+    for (dcs, elected) in [
+        ("a", vec![1]),
+        ("aa", vec![1]),
+        ("aaa", vec![1, 2, 3]),
+        ("aaab", vec![1, 2, 4]),
+        ("aaabbb", vec![1, 2, 3, 4, 5]),
+        ("aaaaaaabc", vec![1, 2, 3, 8, 9]),
+    ] {
         let record = made(&cluster(dcs), &create("x", Properties::default()));
         let nodes: Vec<u8> = record.voters.iter().map(|voter| voter.node.0[0]).collect();
-        nodes
-    };
-    assert_eq!(elected("a"), [1]);
-    assert_eq!(elected("aa"), [1]);
-    assert_eq!(elected("aaa"), [1, 2, 3]);
-    assert_eq!(elected("aaab"), [1, 2, 4]);
-    assert_eq!(elected("aaabbb"), [1, 2, 3, 4, 5]);
-    assert_eq!(elected("aaaaaaabc"), [1, 2, 3, 8, 9]);
+        assert_eq!(nodes, elected, "{dcs}");
+    }
 }

@@ -1,12 +1,11 @@
 //! The rules of linearizable keyspaces in the ring record, and record format 4.
 
 use super::*;
-use crate::id::{ClusterId, DirectoryId, Member, NodeId};
 use crate::key::KeyspaceName;
+use crate::ring::samples::{self, genesis, some};
 use crate::ring::{
-    AccessAction, AccessChange, BadRecord, CertificateName, Change, ChangeError, ChangeId, ClusterSpec,
-    Compression, DcName, MemberChange, MemberChanges, MemberState, NodeName, Properties, Replicas,
-    ReplicationChange, RosterEntry, Warning, Weight, ZoneName,
+    AccessAction, AccessChange, BadRecord, CertificateName, Change, ChangeError, ChangeId, Compression,
+    MemberChange, MemberChanges, Properties, Replicas, ReplicationChange, RosterEntry, Warning,
 };
 use proptest::prelude::*;
 
@@ -15,14 +14,7 @@ const BANK: KeyspaceId = KeyspaceId(2);
 
 /// Nodes 1 to 3 are in dc1, and node 4 is in dc2.
 fn entry(node: u8) -> RosterEntry {
-    RosterEntry {
-        member: Member { node: NodeId([node; 16]), folder: DirectoryId([node; 16]) },
-        name: NodeName::new(format!("n{node}")).unwrap(),
-        dc: DcName::new(if node < 4 { "dc1" } else { "dc2" }).unwrap(),
-        zone: ZoneName::new("a").unwrap(),
-        weight: Weight::default(),
-        state: MemberState::Serving,
-    }
+    samples::entry(node, if node < 4 { "dc1" } else { "dc2" })
 }
 
 fn bank() -> KeyspaceName {
@@ -38,23 +30,10 @@ fn replicate(properties: Properties) -> Change {
     Change::Replication(Box::new(change))
 }
 
-fn some(set: impl FnOnce(&mut Properties)) -> Properties {
-    let mut properties = Properties::default();
-    set(&mut properties);
-    properties
-}
-
 /// A new cluster's record after the changes. Every record on the way must survive encoding.
 fn after(changes: &[Change]) -> Record {
-    let spec = ClusterSpec {
-        cluster: ClusterId([9; 16]),
-        cluster_name: "test".to_string(),
-        roster: [1, 2, 3, 4].map(entry).to_vec(),
-        partitions: 2,
-        seed: 7,
-        mac_key: [5; 32],
-    };
-    changes.iter().fold(Record::genesis(spec).unwrap(), |record, change| {
+    let roster = [1, 2, 3, 4].map(entry).to_vec();
+    changes.iter().fold(genesis(roster, 2), |record, change| {
         let next = record.next(ChangeId(record.ring_version.0), change).unwrap().unwrap();
         assert_eq!(Record::decode(&next.encode()), Ok(next.clone()));
         next

@@ -1,12 +1,9 @@
 //! Tests of the warning about quorums that are disjoint only while replicas move.
 
 use super::*;
-use crate::id::{ClusterId, DirectoryId, Member};
 use crate::level::Level;
-use crate::ring::{
-    Change, ChangeId, ClusterSpec, MemberState, Properties, Replicas, ReplicationChange, RosterEntry, Weight,
-    ZoneName,
-};
+use crate::ring::samples::{entry, genesis};
+use crate::ring::{Change, ChangeId, Properties, Replicas, ReplicationChange};
 use std::format;
 
 fn dc(id: u8) -> DcName {
@@ -15,23 +12,8 @@ fn dc(id: u8) -> DcName {
 
 /// Five nodes in each of `dc1` and `dc2`.
 fn cluster() -> Record {
-    let entry = |node: u8| RosterEntry {
-        member: Member { node: NodeId([node; 16]), folder: DirectoryId([node; 16]) },
-        name: NodeName::new(format!("n{node}")).unwrap(),
-        dc: dc(1 + node % 2),
-        zone: ZoneName::new("a").unwrap(),
-        weight: Weight::default(),
-        state: MemberState::Serving,
-    };
-    let spec = ClusterSpec {
-        cluster: ClusterId([9; 16]),
-        cluster_name: "test".into(),
-        roster: (1..=10).map(entry).collect(),
-        partitions: 4,
-        seed: 7,
-        mac_key: [5; 32],
-    };
-    Record::genesis(spec).unwrap()
+    let roster = (1..=10).map(|node| entry(node, dc(1 + node % 2).as_str())).collect();
+    genesis(roster, 4)
 }
 
 /// Replicas in one data centre, with the same level for reads and writes.
@@ -58,10 +40,14 @@ fn fixed_counts_are_checked_against_the_largest_replica_set() {
     let two = Level::Count(2);
     let three = Level::Count(3);
     let quorum = Level::Quorum;
-    assert_eq!(warned_size(setting(1, 3, two), setting(2, 3, two)), Some(6));
-    assert_eq!(warned_size(setting(1, 5, three), setting(1, 3, two)), Some(5));
-    assert_eq!(warned_size(setting(1, 5, three), setting(1, 3, quorum)), None);
-    assert_eq!(warned_size(setting(1, 3, two), setting(2, 3, quorum)), None);
-    assert_eq!(warned_size(setting(1, 3, two), setting(1, 2, two)), None);
+    for (before, after, size) in [
+        (setting(1, 3, two), setting(2, 3, two), Some(6)),
+        (setting(1, 5, three), setting(1, 3, two), Some(5)),
+        (setting(1, 5, three), setting(1, 3, quorum), None),
+        (setting(1, 3, two), setting(2, 3, quorum), None),
+        (setting(1, 3, two), setting(1, 2, two), None),
+    ] {
+        assert_eq!(warned_size(before.clone(), after.clone()), size, "from {before:?} to {after:?}");
+    }
     assert_eq!(warned_size(setting(1, 5, two), setting(1, 3, two)), None, "they did not intersect before");
 }

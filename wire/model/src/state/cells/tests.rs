@@ -43,6 +43,17 @@ fn replicas<const N: usize>() -> [Replica; N] {
     })
 }
 
+/// Replicas that have all received a request which the first one ran at `now_ms`.
+fn replicas_after<const N: usize>(now_ms: u64, script: &str) -> [Replica; N] {
+    let mut all = replicas();
+    let (first, others) = all.split_first_mut().unwrap();
+    first.run(now_ms, script);
+    for other in others {
+        other.merge(&first.state);
+    }
+    all
+}
+
 impl Replica {
     fn update(&mut self, now_ms: u64, requests: &[Vec<Command>]) -> Updated {
         let before = self.state.clone();

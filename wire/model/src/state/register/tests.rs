@@ -71,6 +71,14 @@ fn samples() -> [Register; 5] {
     ]
 }
 
+/// A new register after a put of the collection.
+fn holding(collection: Collection, expiry: Expiry) -> Register {
+    let mut register = Register::default();
+    let put = Command::Put { value: Value::Collection(collection), expiry, condition: Condition::None };
+    run(&mut register, &proposer(1, NOW_MS), request(1, put));
+    register
+}
+
 /// A register for each type of collection.
 fn collections() -> [Register; 4] {
     let names = || ["", "b"].map(Bytes::from).into_iter();
@@ -80,13 +88,7 @@ fn collections() -> [Register; 4] {
         Collection::set(names()),
         Collection::list(names()),
     ]
-    .map(|collection| {
-        let mut register = Register::default();
-        let value = Value::Collection(collection);
-        let put = Command::Put { value, expiry: Expiry::AfterMs(500), condition: Condition::None };
-        run(&mut register, &proposer(1, NOW_MS), request(1, put));
-        register
-    })
+    .map(|collection| holding(collection, Expiry::AfterMs(500)))
 }
 
 #[test]
@@ -106,11 +108,7 @@ fn retried_pop_returns_its_item_and_pops_no_other() {
 #[test]
 fn collections_with_long_elements_round_trip() {
     let items = [127, 128, 16_383, 16_384].map(|length| Bytes::from(vec![1; length]));
-    let mut register = Register::default();
-    let value = Value::Collection(Collection::set(items));
-    let put = Command::Put { value, expiry: Expiry::Never, condition: Condition::None };
-    run(&mut register, &proposer(1, NOW_MS), request(1, put));
-    let state = KeyState::from(register);
+    let state = KeyState::from(holding(Collection::set(items), Expiry::Never));
     assert!(KeyState::decode(&state.encode()) == Ok(state));
 }
 

@@ -19,8 +19,7 @@ fn arrived(seed: u64, faults: Faults) -> usize {
         // With heavy loss, the bulk connection can take long to come up.
         let limits = Limits { unconnected_wait_ms: 20_000, ..Limits::default() };
         let a = sim.start_with(1, Settings { limits, ..Settings::new(credentials(Kind::Node, 1)) });
-        a.add_peer(&b);
-        a.round_trips(b.id, 1).await;
+        a.connect_to(&b).await;
         // Until the peer is up, gossip is queued for the control lane.
         a.sink.until(|events| !events.up.is_empty()).await;
         b.sink.inspect(|events| events.taken.clear());

@@ -3,8 +3,8 @@
 
 use super::network::{Delivery, Faults};
 use super::{Process, Simulation, advance, ms, simulate};
-use crate::CallError;
 use crate::tests::harness::{now, put, value_of};
+use crate::{CallError, ClientConnection, ClientEndpoint};
 use anser_model::{Key, KeyspaceId};
 use anser_proto::frame::FRAME_BYTES_MAX;
 use anser_proto::replicate::{PageEntry, PageKey, ReplicaReply};
@@ -31,6 +31,14 @@ async fn slow_pair(sim: &Simulation) -> (Process, Process) {
     advance(secs(30)).await;
     sim.wire.throttle(RATE);
     (a, b)
+}
+
+/// A node and a client whose link slows down once they are connected.
+async fn slow_session(sim: &Simulation) -> (Process, ClientEndpoint, ClientConnection) {
+    let node = sim.start(1, 1);
+    let (client, connection) = sim.connect(&node).await;
+    sim.wire.throttle(RATE);
+    (node, client, connection)
 }
 
 async fn within(limit: Duration, expected: &str, is_done: impl Fn() -> bool) {
@@ -234,9 +242,7 @@ fn only_members_may_send_oversized_frames_or_hold_an_exhausted_budget() {
 #[test]
 fn client_call_lasts_while_its_value_makes_progress() {
     simulate(7, Faults::NONE, async |sim| {
-        let node = sim.start(1, 1);
-        let (_client, connection) = sim.connect(&node).await;
-        sim.wire.throttle(RATE);
+        let (_node, _client, connection) = slow_session(&sim).await;
         let echo =
             connection.call_while_progressing(Role::Coordinator, put(vec![1; 15 * RATE]), ms(800), secs(60));
         assert_eq!(value_of(echo.await.unwrap()).len(), 15 * RATE);
@@ -246,9 +252,7 @@ fn client_call_lasts_while_its_value_makes_progress() {
 #[test]
 fn client_cancels_the_transfer_of_a_call_that_timed_out() {
     simulate(8, Faults::NONE, async |sim| {
-        let node = sim.start(1, 1);
-        let (_client, connection) = sim.connect(&node).await;
-        sim.wire.throttle(RATE);
+        let (node, _client, connection) = slow_session(&sim).await;
         let echo = |bytes, limit| {
             connection.call_while_progressing(Role::Coordinator, put(vec![1; bytes]), ms(800), limit)
         };
@@ -266,9 +270,7 @@ fn client_cancels_the_transfer_of_a_call_that_timed_out() {
 #[test]
 fn client_call_ends_soon_after_progress_stops() {
     simulate(9, Faults::NONE, async |sim| {
-        let node = sim.start(1, 1);
-        let (_client, connection) = sim.connect(&node).await;
-        sim.wire.throttle(RATE);
+        let (node, _client, connection) = slow_session(&sim).await;
         let call =
             connection.call_while_progressing(Role::Coordinator, put(vec![1; HUGE]), ms(800), secs(300));
         let (result, ()) = tokio::join!(call, async {

@@ -1,6 +1,6 @@
 //! The documented outcomes of concurrent commands.
 
-use super::{Replica, bytes, command, heal, items, replicas};
+use super::{Replica, bytes, command, heal, items, replicas, replicas_after};
 use crate::operation::{Command, KeyCommand, Kind, Rejection, Reply};
 use crate::state::{Batch, Stamp, Supersedes};
 use crate::{Hlc, KeyState, RequestId};
@@ -51,9 +51,7 @@ fn concurrent_commands_merge_as_documented() {
 
 #[test]
 fn executor_that_missed_an_add_removes_it_after_its_read() {
-    let [mut a, mut c] = replicas();
-    a.run(10, "SADD x");
-    c.merge(&a.state);
+    let [mut a, mut c] = replicas_after(10, "SADD x");
     assert_eq!(c.run(5, "SREM x"), Reply::Integer(1), "a slow clock does not matter");
     heal(&mut a, &mut c);
     assert_eq!((a.get(20), a.state.cells().count()), (String::new(), 0));
@@ -63,9 +61,7 @@ fn executor_that_missed_an_add_removes_it_after_its_read() {
 #[test]
 fn writer_that_lost_a_write_destroys_it_unless_it_changes_its_id() {
     for (writer, expected) in [(1, "y"), (3, "x y")] {
-        let [mut a, mut b] = replicas();
-        a.run(10, "SADD x");
-        b.merge(&a.state);
+        let [mut a, mut b] = replicas_after(10, "SADD x");
         a.state = KeyState::default();
         a.executor.writer = writer;
         a.run(20, "SADD y");
@@ -111,9 +107,7 @@ fn swept_increments_do_not_return_when_their_writer_adds_again() {
         },
     ];
     for sweep in sweeps {
-        let [mut a, mut b] = replicas();
-        a.run(10, "INCRBY 10");
-        b.merge(&a.state);
+        let [mut a, mut b] = replicas_after(10, "INCRBY 10");
         sweep(&mut b);
         a.run(30, "INCRBY 1");
         heal(&mut a, &mut b);
@@ -147,8 +141,7 @@ fn revision_is_the_digest_also_within_a_batch() {
 #[test]
 fn commands_follow_the_clock_the_floor_and_the_state() {
     for (clock, floor, newest) in [(90, 0, 1), (0, 90, 1), (0, 0, 90)] {
-        let [mut a] = replicas();
-        a.run(newest, "SADD x");
+        let [mut a] = replicas_after(newest, "SADD x");
         a.executor.clock = Hlc::from_ms(clock);
         a.executor.floor = Hlc::from_ms(floor);
         let updated = a.update(10, &[vec![command("SADD y"), command("SMEMBERS")]]);

@@ -1,6 +1,6 @@
 //! Commands on plain versions, and plain puts, gets and tokens on keys with cells.
 
-use super::{MAC_KEY, bytes, heal, items, key, replicas};
+use super::{MAC_KEY, bytes, heal, items, key, replicas, replicas_after};
 use crate::operation::Reply;
 use crate::state::{Body, SIBLING_BYTES_MAX, Supersedes, Write};
 use crate::token::BadToken;
@@ -79,16 +79,14 @@ fn token_is_read_only_while_a_counter_or_collection_is_visible() {
         ("SADD x; EXPIREAT 20", false),
         ("SET v; EXPIREAT 99", false),
     ] {
-        let [mut a] = replicas();
-        a.run(10, script);
+        let [a] = replicas_after(10, script);
         assert_eq!(a.context(20).err(), is_read_only.then_some(BadToken::ReadOnly), "{script}");
     }
 }
 
 #[test]
 fn read_only_token_has_its_golden_text_and_the_newest_timestamp() {
-    let [mut a] = replicas();
-    a.run(10, "SADD x");
+    let [a] = replicas_after(10, "SADD x");
     let text = Token::of_read(&a.state, 20).seal(&MAC_KEY, KeyspaceId(1), &key());
     assert_eq!(Token::open_newest(&text, &[MAC_KEY], KeyspaceId(1), &key()), Ok(Hlc::from_ms(10)));
     assert_eq!(Token::open_newest(&text, &[MAC_KEY], KeyspaceId(2), &key()), Err(BadToken::Forged));
@@ -110,8 +108,7 @@ fn token_carries_the_expiry_that_its_read_saw_but_covers_no_cell() {
 
 #[test]
 fn cells_count_towards_the_size_limit_of_siblings() {
-    let [mut a] = replicas();
-    a.run(10, "SADD x");
+    let [mut a] = replicas_after(10, "SADD x");
     let body = Body::Value(vec![0; SIBLING_BYTES_MAX].into());
     for (seen, is_accepted) in [(Supersedes::Nothing, false), (Supersedes::Older, true)] {
         let rid = RequestId { writer: 9, seq: 1 };

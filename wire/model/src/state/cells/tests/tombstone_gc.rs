@@ -1,6 +1,6 @@
 //! Tombstone GC of keys with cells, and the bounds on their metadata.
 
-use super::{heal, items, replicas};
+use super::{heal, items, replicas, replicas_after};
 use crate::KeyState;
 
 #[test]
@@ -55,9 +55,7 @@ fn purge_keeps_a_write_that_it_has_not_seen() {
 
 #[test]
 fn spent_share_stays_until_its_own_writer_writes() {
-    let [mut a, mut b] = replicas();
-    a.run(10, "HINCRBY f 1");
-    b.merge(&a.state);
+    let [mut a, mut b] = replicas_after(10, "HINCRBY f 1");
     b.run(20, "HDEL f");
     assert_eq!(
         (b.state.cells().count(), b.state.needs_purge(), b.state.dead_from_ms()),
@@ -71,8 +69,7 @@ fn spent_share_stays_until_its_own_writer_writes() {
 
 #[test]
 fn restarts_do_not_grow_a_key_with_cells() {
-    let [mut a] = replicas();
-    a.run(1, "INCRBY 1");
+    let [mut a] = replicas_after(1, "INCRBY 1");
     let sizes = (1..10).map(|round| {
         a.restart();
         a.run(100 + round, "SET 5; INCRBY 1; EXPIREAT 999");
