@@ -223,39 +223,48 @@ mod tests {
 
     #[test]
     fn every_failed_put_has_its_exit_status() {
-        assert_eq!(status(PutError::ValueTooLarge { limit: 1 }), 2);
-        assert_eq!(status(PutError::UnknownKeyspace), 2);
-        assert_eq!(status(PutError::UnmeetableLevel { asked: 9, there: 3 }), 2);
-        assert_eq!(status(PutError::BadContext("damaged".to_owned())), 2);
-        assert_eq!(status(PutError::Unavailable { needed: 2, alive: 1 }), 3);
-        assert_eq!(status(PutError::Overloaded), 3);
-        assert_eq!(status(PutError::DiskFull), 3);
-        assert_eq!(status(PutError::NotReady), 3);
-        assert_eq!(status(PutError::Unknown { acked: 1, needed: 2, why: "silence".to_owned() }), 4);
-        assert_eq!(status(PutError::TooManySiblings), 5);
-        assert_eq!(status(PutError::NotAllowed), 6);
-        assert_eq!(status(PutError::Unreachable { tried: 3 }), 7);
+        for (error, expected) in [
+            (PutError::ValueTooLarge { limit: 1 }, 2),
+            (PutError::UnknownKeyspace, 2),
+            (PutError::UnmeetableLevel { asked: 9, there: 3 }, 2),
+            (PutError::BadContext("damaged".to_owned()), 2),
+            (PutError::Unavailable { needed: 2, alive: 1 }, 3),
+            (PutError::Overloaded, 3),
+            (PutError::DiskFull, 3),
+            (PutError::NotReady, 3),
+            (PutError::Unknown { acked: 1, needed: 2, why: "silence".to_owned() }, 4),
+            (PutError::TooManySiblings, 5),
+            (PutError::NotAllowed, 6),
+            (PutError::Unreachable { tried: 3 }, 7),
+        ] {
+            assert_eq!(status(error.clone()), expected, "{error:?}");
+        }
     }
 
     #[test]
     fn every_failed_get_has_its_exit_status() {
-        assert_eq!(status(GetError::UnknownKeyspace), 2);
-        assert_eq!(status(GetError::Unavailable { needed: 2, alive: 1 }), 3);
-        assert_eq!(status(GetError::NotAnswered { answered: 1, needed: 2, why: "silence".to_owned() }), 4);
-        assert_eq!(status(GetError::NotAllowed), 6);
-        assert_eq!(status(GetError::Unreachable { tried: 3 }), 7);
-        assert_eq!(status(GetError::Nonsense("a ring".to_owned())), 70);
+        for (error, expected) in [
+            (GetError::UnknownKeyspace, 2),
+            (GetError::Unavailable { needed: 2, alive: 1 }, 3),
+            (GetError::NotAnswered { answered: 1, needed: 2, why: "silence".to_owned() }, 4),
+            (GetError::NotAllowed, 6),
+            (GetError::Unreachable { tried: 3 }, 7),
+            (GetError::Nonsense("a ring".to_owned()), 70),
+        ] {
+            assert_eq!(status(error.clone()), expected, "{error:?}");
+        }
     }
 
     #[test]
     fn every_failed_connection_has_its_exit_status() {
-        assert_eq!(status(ConnectError::NoAddress), 2);
-        assert_eq!(status(ConnectError::Credentials("no such file".to_owned())), 2);
-        assert_eq!(
-            status(ConnectError::NotAllowed { why: "another authority".to_owned(), tried: vec![] }),
-            6
-        );
-        assert_eq!(status(ConnectError::Unreachable { tried: vec![] }), 7);
+        for (error, expected) in [
+            (ConnectError::NoAddress, 2),
+            (ConnectError::Credentials("no such file".to_owned()), 2),
+            (ConnectError::NotAllowed { why: "another authority".to_owned(), tried: vec![] }, 6),
+            (ConnectError::Unreachable { tried: vec![] }, 7),
+        ] {
+            assert_eq!(status(error.clone()), expected, "{error:?}");
+        }
     }
 
     #[test]

@@ -107,20 +107,27 @@ mod tests {
 
     #[test]
     fn the_first_slash_ends_the_keyspace() {
-        let pair = |keyspace: &str, key: &str| Ok((keyspace.to_owned(), key.to_owned()));
-        assert_eq!(key("k"), pair("default", "k"));
-        assert_eq!(key("users/1"), pair("users", "1"));
-        assert_eq!(key("default/a/b"), pair("default", "a/b"));
-        assert_eq!(key("default//etc"), pair("default", "/etc"));
+        for (text, keyspace, rest) in [
+            ("k", "default", "k"),
+            ("users/1", "users", "1"),
+            ("default/a/b", "default", "a/b"),
+            ("default//etc", "default", "/etc"),
+        ] {
+            assert_eq!(key(text), Ok((keyspace.to_owned(), rest.to_owned())), "{text}");
+        }
     }
 
     #[test]
     fn invalid_keys_are_refused_with_advice() {
-        assert!(key("").unwrap_err().contains("empty"));
-        assert!(key("users/").unwrap_err().contains("empty"));
-        assert!(key("Users/1").unwrap_err().contains("default/KEY"));
-        assert!(key("/etc").unwrap_err().contains("default/KEY"));
-        assert!(key(&"k".repeat(16 * 1024 + 1)).unwrap_err().contains("16384"));
+        for (text, advice) in [
+            ("", "empty"),
+            ("users/", "empty"),
+            ("Users/1", "default/KEY"),
+            ("/etc", "default/KEY"),
+            (&"k".repeat(16 * 1024 + 1), "16384"),
+        ] {
+            assert!(key(text).unwrap_err().contains(advice), "{text:.20}");
+        }
     }
 
     #[test]

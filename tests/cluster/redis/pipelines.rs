@@ -29,9 +29,15 @@ fn commands_on_one_key_never_overtake(connection: &mut Connection) {
 }
 
 fn multi_key_commands_keep_their_place(connection: &mut Connection) {
-    let lines = ["SET a 1", "MSET b 2 a 3 b 4", "INCR a", "MGET a b a", "DEL a a b c", "GET b", "PING"];
-    let replies = Reply::Array(connection.pipeline(&lines));
-    assert_eq!(replies, r#"[OK, OK, 4, ["4", "4", "4"], 2, nil, PONG]"#);
+    connection.expect_pipeline(&[
+        ("SET a 1", "OK"),
+        ("MSET b 2 a 3 b 4", "OK"),
+        ("INCR a", "4"),
+        ("MGET a b a", r#"["4", "4", "4"]"#),
+        ("DEL a a b c", "2"),
+        ("GET b", "nil"),
+        ("PING", "PONG"),
+    ]);
     let keys: Vec<_> = (0..1500).map(|index| format!("wide:{index}")).collect();
     connection.expect("SET wide:1499 1", "OK");
     connection.expect(&format!("EXISTS {}", keys.join(" ")), "1");
@@ -55,8 +61,12 @@ fn oversized_command_does_not_affect_its_neighbours(connection: &mut Connection)
 }
 
 fn pops_take_from_the_first_key_that_exists(connection: &mut Connection) {
-    let lines = ["RPUSH second a b", "RPUSH third c", "LMPOP 3 first second third LEFT", "LLEN second"];
-    assert_eq!(Reply::Array(connection.pipeline(&lines)), r#"[2, 1, ["second", ["a"]], 1]"#);
+    connection.expect_pipeline(&[
+        ("RPUSH second a b", "2"),
+        ("RPUSH third c", "1"),
+        ("LMPOP 3 first second third LEFT", r#"["second", ["a"]]"#),
+        ("LLEN second", "1"),
+    ]);
     connection.expect("LMPOP 1 first LEFT", "nil");
     connection.run("BZPOPMIN first third 0").is_error("WRONGTYPE", "");
     let started = Instant::now();
@@ -74,8 +84,15 @@ fn blocking_pop_waits_for_a_push(gateways: &Gateways, database: u32) {
 }
 
 fn select_and_keyspace_commands_are_barriers(connection: &mut Connection) {
-    let lines = ["SET bar 0", "SELECT 2", "GET bar", "SET bar 2", "KEYS ba?", "SELECT 0", "GET bar"];
-    assert_eq!(Reply::Array(connection.pipeline(&lines)), r#"[OK, OK, nil, OK, ["bar"], OK, "0"]"#);
+    connection.expect_pipeline(&[
+        ("SET bar 0", "OK"),
+        ("SELECT 2", "OK"),
+        ("GET bar", "nil"),
+        ("SET bar 2", "OK"),
+        ("KEYS ba?", r#"["bar"]"#),
+        ("SELECT 0", "OK"),
+        ("GET bar", r#""0""#),
+    ]);
 }
 
 fn disconnected_client_pops_nothing(gateways: &Gateways) {

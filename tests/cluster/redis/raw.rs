@@ -122,6 +122,13 @@ impl Connection {
         lines.iter().map(|_| self.reply()).collect()
     }
 
+    /// Sends lines in one write, and asserts the short form of each reply.
+    #[track_caller]
+    pub fn expect_pipeline(&mut self, exchanges: &[(&str, &str)]) {
+        let (lines, replies): (Vec<&str>, Vec<&str>) = exchanges.iter().copied().unzip();
+        assert_eq!(self.pipeline(&lines), replies, "{lines:?}");
+    }
+
     #[track_caller]
     pub fn reply(&mut self) -> Reply {
         self.try_reply().expect("the connection is open")

@@ -35,8 +35,12 @@ fn cache_holds_scripts_until_flush(connection: &mut Connection) {
     assert_eq!(load(connection, "return 1"), sha);
     let run = format!("EVALSHA {sha} 0");
     let exists = format!("SCRIPT EXISTS {sha} other");
-    let replies = connection.pipeline(&[run.as_str(), &exists, "SCRIPT FLUSH", &exists]);
-    assert_eq!(Reply::Array(replies), "[1, [1, 0], OK, [0, 0]]");
+    connection.expect_pipeline(&[
+        (&run, "1"),
+        (&exists, "[1, 0]"),
+        ("SCRIPT FLUSH", "OK"),
+        (&exists, "[0, 0]"),
+    ]);
     connection.call(&["SCRIPT", "LOAD", "return ("]).is_error("ERR", "compil");
 }
 
@@ -49,8 +53,13 @@ fn scripts_see_the_server_and_their_grant(gateways: &Gateways) {
 
 fn scripts_keep_their_place_in_pipelines_and_transactions(connection: &mut Connection) {
     let script = format!("EVALSHA {} 1 n", load(connection, INCREMENT));
-    let replies = connection.pipeline(&["SET n 1", &script, "INCR n", &script, "GET n"]);
-    assert_eq!(Reply::Array(replies), r#"[OK, 2, 3, 4, "4"]"#);
+    connection.expect_pipeline(&[
+        ("SET n 1", "OK"),
+        (&script, "2"),
+        ("INCR n", "3"),
+        (&script, "4"),
+        ("GET n", r#""4""#),
+    ]);
     let lines = ["MULTI", "INCR n", &script, "INCR m", "EVAL return(7) 0", &script, "EXPIRE n 99", "EXEC"];
     assert_eq!(connection.pipeline(&lines)[7], "[5, 6, 1, 7, 7, 1]");
     assert_eq!(connection.pipeline(&["WATCH n", "INCR n", "MULTI", &script, "EXEC"])[4], "nil");

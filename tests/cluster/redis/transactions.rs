@@ -45,8 +45,14 @@ fn exec(connection: &mut Connection, lines: &[&str]) -> Reply {
 }
 
 fn exec_returns_each_reply(connection: &mut Connection) {
-    let replies = connection.pipeline(&["SET a 1", "MULTI", "INCR a", "MULTI", "EXEC", "GET a"]);
-    assert_eq!(Reply::Array(replies), r#"[OK, OK, QUEUED, -ERR MULTI calls can not be nested, [2], "2"]"#);
+    connection.expect_pipeline(&[
+        ("SET a 1", "OK"),
+        ("MULTI", "OK"),
+        ("INCR a", "QUEUED"),
+        ("MULTI", "-ERR MULTI calls can not be nested"),
+        ("EXEC", "[2]"),
+        ("GET a", r#""2""#),
+    ]);
     let lines = ["MSET a 5 b 6", "PING", "SET a 1 BAD", "INCR a", "MGET b a", "CLIENT GETNAME", "UNWATCH"];
     assert_eq!(exec(connection, &lines), r#"[OK, PONG, -ERR syntax error, 6, ["6", "6"], nil, OK]"#);
     let lines = ["RPUSH queue x", "BLPOP queue 0", "BLPOP queue 0"];

@@ -176,17 +176,16 @@ mod tests {
     fn changes_are_parsed() {
         let name = |text| NodeName::new(text).unwrap();
         let read = |text: &str| text.parse::<ChangeRequest>();
-        assert_eq!(read("weight=n3:200"), Ok(ChangeRequest::Weight(name("n3"), Weight::new(200).unwrap())));
-        assert_eq!(read("remove=n2"), Ok(ChangeRequest::Remove(name("n2"))));
-        assert_eq!(read("remove-dead=n2"), Ok(ChangeRequest::RemoveDead(name("n2"))));
-        assert_eq!(
-            read("join=n4.shop.test:7400"),
-            Ok(ChangeRequest::Join("n4.shop.test:7400".parse().unwrap()))
-        );
-        assert_eq!(
-            (read("drain=n2"), read("keep=n2")),
-            (Ok(ChangeRequest::Drain(name("n2"))), Ok(ChangeRequest::Keep(name("n2"))))
-        );
+        for (text, expected) in [
+            ("weight=n3:200", ChangeRequest::Weight(name("n3"), Weight::new(200).unwrap())),
+            ("remove=n2", ChangeRequest::Remove(name("n2"))),
+            ("remove-dead=n2", ChangeRequest::RemoveDead(name("n2"))),
+            ("join=n4.shop.test:7400", ChangeRequest::Join("n4.shop.test:7400".parse().unwrap())),
+            ("drain=n2", ChangeRequest::Drain(name("n2"))),
+            ("keep=n2", ChangeRequest::Keep(name("n2"))),
+        ] {
+            assert_eq!(read(text), Ok(expected), "{text}");
+        }
         for wrong in ["n2", "weight=n3", "weight=n3:0", "stop=n2", "join=n4", "remove="] {
             assert!(read(wrong).is_err(), "{wrong}");
         }

@@ -243,12 +243,10 @@ mod tests {
 
     #[test]
     fn unrelated_directory_is_left_alone() {
-        let dir = std::env::temp_dir().join(format!("anser-layout-{}", std::process::id()));
-        fs::create_dir_all(&dir).unwrap();
-        fs::write(dir.join("thesis.txt"), "years of work").unwrap();
-        let error = Layout::plan(&dir, None, None, 7400, true).unwrap_err();
+        let directory = tempfile::tempdir().unwrap();
+        fs::write(directory.path().join("thesis.txt"), "years of work").unwrap();
+        let error = Layout::plan(directory.path(), None, None, 7400, true).unwrap_err();
         assert!(error.to_string().contains("not empty"), "{error}");
-        assert!(dir.join("thesis.txt").exists());
-        fs::remove_dir_all(&dir).unwrap();
+        assert!(directory.path().join("thesis.txt").exists());
     }
 }

@@ -165,8 +165,7 @@ mod tests {
 
     #[test]
     fn binary_value_is_given_as_base64_only() {
-        let json = serde_json::to_value(found(&[version(&[0xff])]));
-        let json = json.unwrap();
+        let json = serde_json::to_value(found(&[version(&[0xff])])).unwrap();
         assert_eq!(json["versions"][0]["value"], serde_json::Value::Null);
         assert_eq!(json["versions"][0]["value_base64"], "/w==");
     }

@@ -202,6 +202,7 @@ fn rate(ops: u64, seconds: f64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     #[test]
     fn json_report_has_the_documented_fields() {
@@ -212,21 +213,26 @@ mod tests {
         recorder.record(Op::Get, Duration::from_millis(2500), 50, true);
         recorder.record(Op::Get, Duration::from_millis(2400), 0, false);
         let json = serde_json::to_value(recorder.report(2.0, 3, 4)).unwrap();
-        assert_eq!(json["ops"], 1001);
-        assert_eq!((&json["errors"], &json["refused"], &json["verified"]), (&1.into(), &3.into(), &4.into()));
-        assert_eq!((&json["seconds"], &json["ops_per_second"]), (&2.0.into(), &500.5.into()));
+        for (field, expected) in [
+            ("/ops", json!(1001)),
+            ("/errors", json!(1)),
+            ("/refused", json!(3)),
+            ("/verified", json!(4)),
+            ("/seconds", json!(2.0)),
+            ("/ops_per_second", json!(500.5)),
+            ("/by_op/put/ops", json!(1000)),
+            ("/by_op/get/errors", json!(1)),
+            ("/each_second/2/errors", json!(1)),
+            ("/each_second/2/max", json!(50)),
+        ] {
+            assert_eq!(json.pointer(field), Some(&expected), "{field}");
+        }
         for (field, latency_us) in [("p50", 500), ("p99", 991), ("p999", 1000), ("max", 1000)] {
             let shown = json["latency_us"][field].as_u64().unwrap();
             assert!(shown.abs_diff(latency_us) <= 10, "{field}: {shown}");
         }
-        assert_eq!(json["by_op"]["put"]["ops"], 1000);
-        assert_eq!(json["by_op"]["get"]["errors"], 1);
         let seconds: Vec<_> = json["each_second"].as_array().unwrap().iter().map(|one| &one["ops"]).collect();
         assert_eq!(seconds, [1000, 0, 1]);
-        assert_eq!(
-            (&json["each_second"][2]["errors"], &json["each_second"][2]["max"]),
-            (&1.into(), &50.into())
-        );
     }
 
     #[test]

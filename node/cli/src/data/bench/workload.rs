@@ -127,13 +127,20 @@ mod tests {
 
     #[test]
     fn mixes_match_ycsb() {
-        assert_eq!(share(Workload::Put, Op::Put), 100);
-        assert_eq!(share(Workload::Get, Op::Get), 100);
-        assert_eq!((share(Workload::A, Op::Get), share(Workload::A, Op::Put)), (50, 50));
-        assert_eq!((share(Workload::B, Op::Get), share(Workload::B, Op::Put)), (95, 5));
-        assert_eq!(share(Workload::C, Op::Get), 100);
-        assert_eq!((share(Workload::D, Op::Get), share(Workload::D, Op::Insert)), (95, 5));
-        assert_eq!(share(Workload::F, Op::ReadModifyWrite), 50);
+        for (workload, op, percent) in [
+            (Workload::Put, Op::Put, 100),
+            (Workload::Get, Op::Get, 100),
+            (Workload::A, Op::Get, 50),
+            (Workload::A, Op::Put, 50),
+            (Workload::B, Op::Get, 95),
+            (Workload::B, Op::Put, 5),
+            (Workload::C, Op::Get, 100),
+            (Workload::D, Op::Get, 95),
+            (Workload::D, Op::Insert, 5),
+            (Workload::F, Op::ReadModifyWrite, 50),
+        ] {
+            assert_eq!(share(workload, op), percent, "{workload:?} {op:?}");
+        }
     }
 
     fn counts(distribution: Distribution, keys: u64, draws: u64) -> Vec<u64> {

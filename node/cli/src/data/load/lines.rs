@@ -142,11 +142,9 @@ mod tests {
     fn all(text: &str) -> Vec<(u64, String)> {
         let mut source = text.as_bytes();
         let mut lines = Lines::of(&mut source);
-        let mut all = Vec::new();
-        while let Some(line) = lines.next_non_blank().unwrap() {
-            all.push((line.number, String::from_utf8(line.bytes).unwrap()));
-        }
-        all
+        std::iter::from_fn(|| lines.next_non_blank().unwrap())
+            .map(|line| (line.number, String::from_utf8(line.bytes).unwrap()))
+            .collect()
     }
 
     #[test]

@@ -204,13 +204,14 @@ mod tests {
 
     #[test]
     fn strings_are_stored_as_text_and_other_values_verbatim() {
-        assert_eq!(pair(of_json(r#"{"key":"a","value":"h\u00e9"}"#, None)), expect("a", "hé"));
-        assert_eq!(
-            pair(of_json(r#"{"key":"a","value":{"x" : 1.50}}"#, None)),
-            expect("a", r#"{"x" : 1.50}"#)
-        );
-        assert_eq!(pair(of_json(r#"{"value":null,"key":7}"#, None)), expect("7", "null"));
-        assert_eq!(pair(of_json(r#"{"key":"a","value_base64":"aGk="}"#, None)), expect("a", "hi"));
+        for (text, key, value) in [
+            (r#"{"key":"a","value":"h\u00e9"}"#, "a", "hé"),
+            (r#"{"key":"a","value":{"x" : 1.50}}"#, "a", r#"{"x" : 1.50}"#),
+            (r#"{"value":null,"key":7}"#, "7", "null"),
+            (r#"{"key":"a","value_base64":"aGk="}"#, "a", "hi"),
+        ] {
+            assert_eq!(pair(of_json(text, None)), expect(key, value), "{text}");
+        }
     }
 
     #[test]
