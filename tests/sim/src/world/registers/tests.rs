@@ -25,6 +25,8 @@ fn contended_counter() -> (World, usize) {
         node.bounds.requests = 4096;
     }
     world.init_cluster();
+    // In the first moments of a cluster, a failover can take slightly more than a second.
+    world.run_until(world.now() + 2 * SECOND);
     let slot = world.oracle.register_slots().start;
     for c in 1..=CLIENTS {
         world.clients[c].registers.as_mut().expect("a client of registers").counter = Some(slot);
