@@ -6,33 +6,34 @@
 //! timing.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // A panic is how the simulator reports a bug.
 
+mod actor;
 pub mod args;
-mod checks;
 mod clients;
-mod coverage;
 mod disk;
-mod event_log;
 mod faults;
 pub mod idle_sync;
 mod invariants;
+mod kernel;
 pub mod linearizability;
+mod network;
+mod node;
 mod oracle;
 mod phases;
 mod profile;
+mod recorder;
 mod rng;
 pub mod runner;
 pub mod scale;
 pub mod scenario;
-mod schedule;
 mod setup;
 mod shrink;
 pub mod twin;
 mod world;
 
-pub use checks::Violation;
 pub use disk::{CrashKeeps, Disk, DiskTask, FIRST_SHARD, Health, Origin, Outcome};
 pub use phases::{run, situations};
 pub use profile::{PROFILES, Profile, profile};
+pub use recorder::checks::Violation;
 pub use rng::SimRng;
 pub use setup::{genesis, roster};
 use std::collections::BTreeSet;

@@ -1,8 +1,8 @@
 //! The initial configuration of a simulated cluster: members, first ring record, keyspaces and actor limits.
 
+use crate::node::Bounds;
 use crate::profile::Profile;
 use crate::rng::SimRng;
-use crate::world::node::Bounds;
 use anser_model::ring::{
     Blind, ClusterSpec, DcName, Durability, Keyspace, MemberState, NodeName, QuorumKind, Record, RosterEntry,
     Weight, ZoneName,

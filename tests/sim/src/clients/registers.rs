@@ -4,8 +4,8 @@
 //! make writes conditional.
 
 use super::Client;
+use crate::kernel::MS;
 use crate::profile::Profile;
-use crate::schedule::MS;
 use anser_model::operation::{
     Command, Condition, Expiry, KeyCommand, Presence, Revision, StringCommand, Value,
 };

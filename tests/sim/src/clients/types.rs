@@ -5,9 +5,9 @@
 //! results.
 
 use super::{Client, ContextKind, Intent, OpKind};
+use crate::kernel::MS;
+use crate::node::true_wall_ms;
 use crate::rng::SimRng;
-use crate::schedule::MS;
-use crate::world::node::true_wall_ms;
 use anser_model::Level;
 use anser_model::operation::{
     Command, Comparison, End, Expiry, KeyCommand, Kind, ListCommand, MapCommand, Presence, Reply, Revision,

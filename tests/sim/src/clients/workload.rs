@@ -2,7 +2,7 @@
 //! level.
 
 use super::{Client, ContextKind, Intent, OpKind};
-use crate::schedule::MS;
+use crate::kernel::MS;
 use anser_model::Level;
 
 /// Padding byte that follows the write number in a value.

@@ -1,9 +1,9 @@
 //! Network partitions: symmetric, one-way, and between a client and a node.
 
 use super::{Kind, Undo};
-use crate::coverage::Injected;
+use crate::kernel::SECOND;
+use crate::recorder::coverage::Injected;
 use crate::rng::SimRng;
-use crate::schedule::SECOND;
 use crate::world::World;
 
 /// Mean duration of a long partition, and the duration of the rare longest ones.

@@ -4,9 +4,9 @@
 //! waits for the next relayed write.
 
 use super::Undo;
-use crate::coverage::{Injected, Situation};
+use crate::kernel::{MS, SECOND};
+use crate::recorder::coverage::{Injected, Situation};
 use crate::rng::SimRng;
-use crate::schedule::{MS, SECOND};
 use crate::world::{Job, SYNC_US, World};
 use anser_proto::Body;
 

@@ -4,9 +4,9 @@
 //! `Prepare` or `Accept`, delays some of its messages, and strikes a participant meanwhile.
 
 use super::Kind;
-use crate::coverage::{Injected, Situation};
+use crate::kernel::{MS, SECOND};
+use crate::recorder::coverage::{Injected, Situation};
 use crate::rng::SimRng;
-use crate::schedule::{MS, SECOND};
 use crate::world::{Job, SYNC_US, World};
 use anser_proto::Body;
 use anser_proto::register::RegisterAction;

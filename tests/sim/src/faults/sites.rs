@@ -1,9 +1,9 @@
 //! Faults of entire data centres, and of the links between them.
 
 use super::{Kind, Undo};
-use crate::coverage::Injected;
+use crate::kernel::{MS, SECOND};
+use crate::recorder::coverage::Injected;
 use crate::rng::SimRng;
-use crate::schedule::{MS, SECOND};
 use crate::world::World;
 
 /// The range of the bandwidth that an overload leaves, in bytes per second: less than the clients write.

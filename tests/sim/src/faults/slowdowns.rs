@@ -4,11 +4,11 @@
 //! fault, or a request at level `all`, would make failures legitimate.
 
 use super::Undo;
-use crate::checks::Invariant;
-use crate::coverage::Injected;
 use crate::invariants::slow_is_not_down::{self, Tally};
+use crate::kernel::{MS, SECOND};
+use crate::recorder::checks::Invariant;
+use crate::recorder::coverage::Injected;
 use crate::rng::SimRng;
-use crate::schedule::{MS, SECOND};
 use crate::world::World;
 
 /// The timeout of every request in a profile with slowdowns: the default of the SDK and the gateway.

@@ -4,10 +4,10 @@
 //! fault waits for the next batch that changes a key, and strikes its executor.
 
 use super::{Kind, Undo};
-use crate::coverage::Injected;
+use crate::kernel::MS;
 use crate::oracle::TYPED_KEYSPACE;
+use crate::recorder::coverage::Injected;
 use crate::rng::SimRng;
-use crate::schedule::MS;
 use crate::world::operators::TIMEOUT_MS;
 use crate::world::{Job, SYNC_US, World};
 use anser_model::KeyspaceName;

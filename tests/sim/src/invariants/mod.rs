@@ -2,7 +2,7 @@
 //! describes any violation in an `Err`.
 //!
 //! They are called where the event occurs (mostly `world::observe`) or at the end of a run (`phases`), and
-//! counted by [`Checks`](crate::checks::Checks).
+//! counted by [`Checks`](crate::recorder::checks::Checks).
 
 pub(crate) mod access_is_enforced;
 pub(crate) mod acked_write_survives;

@@ -1,6 +1,6 @@
 //! A record gives a new vote only to a node of this cluster that has adopted a ring record.
 
-use crate::world::node::Node;
+use crate::node::Node;
 use anser_model::RingVersion;
 use anser_model::ring::Record;
 

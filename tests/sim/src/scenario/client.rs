@@ -2,10 +2,10 @@
 //! automatically.
 
 use super::{Category, Scenario};
+use crate::kernel::MS;
+use crate::node::true_wall_ms;
 use crate::oracle::TYPED_KEYSPACE;
-use crate::schedule::MS;
 use crate::world::Job;
-use crate::world::node::true_wall_ms;
 use anser_model::operation::Condition;
 use anser_model::{
     Body as Value, Hlc, Key, KeyspaceId, Level, NodeId, PartitionId, RequestId, RingVersion, minter_order,

@@ -20,10 +20,10 @@ pub(crate) use trace::TraceEvent;
 
 use crate::Options;
 use crate::disk::{DiskTask, FIRST_SHARD, Health, shard_of};
+use crate::kernel::MS;
+use crate::node::replica_actor;
 use crate::oracle::{NodeStore, TYPED_KEYSPACE};
 use crate::profile::Profile;
-use crate::schedule::MS;
-use crate::world::node::replica_actor;
 use crate::world::route::OPERATOR;
 use crate::world::{Job, World};
 use anser_machine::{DiskRequest, Fact, Feedback, Peers};

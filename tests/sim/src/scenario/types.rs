@@ -9,7 +9,7 @@ use super::Scenario;
 use super::client::RequestOptions;
 use super::commands::ms;
 use super::names::{Names, ordinal, text, value};
-use crate::world::node::true_wall_ms;
+use crate::node::true_wall_ms;
 use anser_model::operation::{
     Command, Comparison, End, Expiry, KeyCommand, Kind, ListCommand, MapCommand, Presence, Reply, SetCommand,
     StringCommand,

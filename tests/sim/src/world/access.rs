@@ -4,9 +4,9 @@
 //! its author's revocation.
 
 use super::World;
-use crate::checks::Invariant;
-use crate::coverage::{Injected, Situation};
 use crate::invariants::access_is_enforced::{self, OPERATORS};
+use crate::recorder::checks::Invariant;
+use crate::recorder::coverage::{Injected, Situation};
 use crate::rng::SimRng;
 use anser_model::ring::{AccessAction, AccessChange, CertificateName, Change, Permission, Record, Rights};
 use anser_proto::access::{Denial, Sender, authorize};

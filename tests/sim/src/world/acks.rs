@@ -1,9 +1,9 @@
 //! Checks the acknowledgements of puts and of batches of typed commands, and records their guarantees.
 
 use super::World;
-use crate::checks::Invariant;
-use crate::coverage::Situation;
 use crate::invariants::{acks_are_durable, acks_survive_replica_loss, receipts_are_accurate};
+use crate::recorder::checks::Invariant;
+use crate::recorder::coverage::Situation;
 use anser_model::Level;
 use anser_proto::client::PutReceipt;
 

@@ -1,9 +1,9 @@
 //! Applies and checks the nodes' wall clock corrections.
 
 use super::World;
-use super::node::true_wall_ms;
-use crate::coverage::Situation;
 use crate::invariants::clocks_are_corrected;
+use crate::node::true_wall_ms;
+use crate::recorder::coverage::Situation;
 use anser_machine::ClockOffsets;
 
 impl World {

@@ -5,8 +5,8 @@
 
 use super::{Job, World};
 use crate::clients::{Awaited, Client, Delivery, Plan, Workload};
-use crate::coverage::Situation;
-use crate::schedule::MS;
+use crate::kernel::MS;
+use crate::recorder::coverage::Situation;
 use anser_model::RingVersion;
 use anser_proto::client::Outcome;
 use anser_proto::retry::{Attempt, OpError, Patience, Step};

@@ -1,16 +1,16 @@
 //! Data loss and rebuilds: updates the oracle from the state that the shards publish.
 
 use super::World;
-use super::host::{Actor, Mail};
-use super::node::{MEMBERSHIP, SHARDS};
-use crate::checks::Invariant;
-use crate::coverage::Situation;
+use crate::actor::{Actor, Mail};
 use crate::disk::{Disk, FIRST_SHARD};
 use crate::invariants::incarnations_grow::Announcement;
 use crate::invariants::{rebuilding_replicas_are_silent, rebuilds_keep_acked_writes};
+use crate::kernel::{MS, SECOND};
+use crate::node::{MEMBERSHIP, SHARDS};
 use crate::oracle::{DirectoryState, Loss};
+use crate::recorder::checks::Invariant;
+use crate::recorder::coverage::Situation;
 use crate::rng::SimRng;
-use crate::schedule::{MS, SECOND};
 use crate::world::{Job, SYNC_US};
 use anser_machine::{Fact, ReplicaSummary};
 use anser_model::{DirectoryId, PartitionId, RingVersion};

@@ -1,11 +1,11 @@
 //! Compares the replicas' Merkle trees with the oracle's model of their data.
 
 use super::World;
-use super::host::Actor;
-use super::node::{SHARDS, replica_actor};
-use crate::checks::Invariant;
+use crate::actor::Actor;
 use crate::invariants::merkle_trees_match_data::{check, check_roots};
+use crate::node::{SHARDS, replica_actor};
 use crate::oracle::{DirectoryState, KeyHistory};
+use crate::recorder::checks::Invariant;
 use anser_model::merkle::{Fingerprint, HashSum, Tree, TreeId};
 use anser_model::ring::KeyPosition;
 use std::collections::{BTreeMap, BTreeSet};

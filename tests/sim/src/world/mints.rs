@@ -1,10 +1,10 @@
 //! Tracks coordinators' mint requests, and those whose outcome is in doubt.
 
 use super::World;
-use super::node::is_coordinator;
-use crate::checks::Invariant;
 use crate::clients::{Awaited, Operation};
 use crate::invariants::in_doubt_mints_are_unknown;
+use crate::node::is_coordinator;
+use crate::recorder::checks::Invariant;
 use anser_model::RequestId;
 use anser_proto::client::{ClientReply, ClientRequest};
 use anser_proto::replicate::ReplicaRequest;

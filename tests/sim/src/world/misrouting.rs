@@ -4,10 +4,10 @@
 mod impostors;
 
 use super::World;
-use super::host::Mail;
-use super::node::replica_actor;
+use crate::actor::Mail;
+use crate::kernel::SECOND;
+use crate::node::replica_actor;
 use crate::rng::SimRng;
-use crate::schedule::SECOND;
 use anser_model::state::{Supersedes, Write};
 use anser_model::{Body as Value, GcGeneration, Hlc, KeyState, PartitionId, RequestId};
 use anser_proto::replicate::{KeyLocation, ReadMode, ReplicaRequest};

@@ -1,13 +1,10 @@
 //! Observes the machines' effects: updates the oracle, counts coverage, and checks the safety invariants.
 
 use super::World;
-use super::host::Actor;
 use super::misrouting::MISROUTED_GENERATION;
-use super::node::{MAILBOX_MAX, MEMBERSHIP, SHARDS, is_coordinator, true_wall_ms};
 use super::unflushed::UnflushedLog;
-use crate::checks::Invariant;
+use crate::actor::Actor;
 use crate::clients::Client;
-use crate::coverage::Situation;
 use crate::disk::{FIRST_SHARD, shard_of};
 use crate::invariants::incarnations_grow::Announcement;
 use crate::invariants::{
@@ -17,7 +14,10 @@ use crate::invariants::{
     queues_are_bounded, ring_versions_grow, sole_replicas_are_kept, superseded_ids_need_context,
     supersession_is_acyclic, synced_log_is_recovered, voters_can_vote,
 };
+use crate::node::{MAILBOX_MAX, MEMBERSHIP, SHARDS, is_coordinator, true_wall_ms};
 use crate::oracle::{Appended, Mint};
+use crate::recorder::checks::Invariant;
+use crate::recorder::coverage::Situation;
 use crate::scenario::TraceEvent;
 use anser_machine::{Count, DiskRequest, Fact, Feedback, Lsn, RegisterCount, SlotName, UpdateCount};
 use anser_model::merkle::TreeId;

@@ -1,13 +1,13 @@
 //! Simulated operators, who change keyspaces and members, and intervene after data loss.
 
-use super::host::Mail;
-use super::node::MEMBERSHIP;
 use super::route::OPERATOR;
 use super::{Job, World};
-use crate::coverage::{Injected, Situation};
+use crate::actor::Mail;
+use crate::kernel::{MS, SECOND};
+use crate::node::MEMBERSHIP;
 use crate::oracle::Removal;
+use crate::recorder::coverage::{Injected, Situation};
 use crate::rng::SimRng;
-use crate::schedule::{MS, SECOND};
 use anser_model::merkle::TreeId;
 use anser_model::ring::{
     Blocker, Change, ChangeId, Compression, DcName, Keyspace, MemberChange, MemberChanges, MemberState,

@@ -1,12 +1,12 @@
 //! Starts and kills node processes.
 
 use super::World;
-use super::node::MEMBERSHIP;
-use crate::checks::Invariant;
-use crate::coverage::Situation;
 use crate::disk::CrashKeeps;
 use crate::invariants::corruption_is_detected;
-use crate::schedule::{MS, SECOND};
+use crate::kernel::{MS, SECOND};
+use crate::node::MEMBERSHIP;
+use crate::recorder::checks::Invariant;
+use crate::recorder::coverage::Situation;
 use crate::world::Job;
 use anser_proto::OpId;
 use anser_proto::admin::AdminRequest;

@@ -1,13 +1,13 @@
 //! Checks each completed read against the read invariants.
 
 use super::World;
-use crate::checks::Invariant;
 use crate::clients::owner;
 use crate::invariants::{
     Read, blind_writes_supersede_older, one_writer_one_version, quorums_intersect, reads_are_durable,
     reads_see_acked_writes, retries_are_idempotent, sessions_are_monotonic, siblings_are_concurrent,
     strict_reads_are_monotonic, superseded_stays_hidden,
 };
+use crate::recorder::checks::Invariant;
 use anser_model::Level;
 
 /// Whether a level involves only one data centre.

@@ -12,14 +12,14 @@ mod tests;
 pub(super) use consensus::Consensus;
 
 use super::World;
-use super::node::true_wall_ms;
 use super::operators::TIMEOUT_MS;
-use crate::checks::Invariant;
 use crate::clients::{RegisterIntent, put, unique_value};
-use crate::coverage::Injected;
 use crate::invariants::registers_make_progress;
+use crate::kernel::{MS, SECOND};
+use crate::node::true_wall_ms;
+use crate::recorder::checks::Invariant;
+use crate::recorder::coverage::Injected;
 use crate::rng::SimRng;
-use crate::schedule::{MS, SECOND};
 use anser_model::operation::{Command, Condition, Expiry};
 use anser_model::ring::{Change, DcName, Properties, Replicas, ReplicationChange};
 use anser_model::{Hlc, KeyspaceName};

@@ -1,16 +1,16 @@
 //! Builds the clients' gets, puts and deletes, and checks the client-visible invariants.
 
 use super::World;
-use super::node::true_wall_ms;
-use crate::checks::Invariant;
 use crate::clients::{ContextKind, Intent, OpKind, Operation, Plan, Session, Token, Workload};
-use crate::coverage::Situation;
 use crate::faults::DEFAULT_TIMEOUT_US;
 use crate::invariants::{
     Read, ReadStart, failed_writes_are_absent, no_phantom_values, receipts_are_accurate, short_id,
 };
+use crate::kernel::MS;
+use crate::node::true_wall_ms;
 use crate::oracle::{WriteOutcome, min_required};
-use crate::schedule::MS;
+use crate::recorder::checks::Invariant;
+use crate::recorder::coverage::Situation;
 use anser_model::{Body as Value, Hlc, NodeId, RequestId, minter_order};
 use anser_proto::client::{ClientRequest, ContextArg, GetReply, GetRequest, Outcome, PutReply, PutRequest};
 use anser_proto::retry::{Attempt, Cause, Kind, OpError};

@@ -1,13 +1,13 @@
 //! Routes messages: to a local actor, over the network, or to a client. Every frame is encoded and decoded as
 //! on the wire.
 
-use super::host::Mail;
-use super::network::Delivery;
-use super::node::{HINTS, MEMBERSHIP, Node, SYNCER, coordinator_actor, replica_actor};
 use super::{Job, World};
-use crate::coverage::{Injected, Situation};
+use crate::actor::Mail;
+use crate::kernel::SECOND;
+use crate::network::Delivery;
+use crate::node::{HINTS, MEMBERSHIP, Node, SYNCER, coordinator_actor, replica_actor};
+use crate::recorder::coverage::{Injected, Situation};
 use crate::scenario::TraceEvent;
-use crate::schedule::SECOND;
 use anser_model::{Key, KeyspaceId};
 use anser_proto::frame::{self, LENGTH_BYTES};
 use anser_proto::replicate::ReplicaRequest;

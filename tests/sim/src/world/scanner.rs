@@ -4,13 +4,13 @@
 //! Its endpoint and session follow those of the other clients.
 
 use super::World;
-use crate::checks::Invariant;
 use crate::clients::{Client, Plan, Workload};
-use crate::coverage::Situation;
 use crate::invariants::scans_are_complete;
+use crate::kernel::MS;
 use crate::profile::Profile;
+use crate::recorder::checks::Invariant;
+use crate::recorder::coverage::Situation;
 use crate::rng::SimRng;
-use crate::schedule::MS;
 use anser_model::{Level, PartitionId, RingVersion};
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::retry::{Kind, OpError};

@@ -1,15 +1,15 @@
 //! Restores data directories from stale snapshots, and checks that their nodes detect this.
 
-use super::host::Actor;
-use super::node::{MEMBERSHIP, Node};
 use super::{Job, World};
-use crate::checks::Invariant;
-use crate::coverage::Situation;
+use crate::actor::Actor;
 use crate::disk::Backup as DirectoryBackup;
 use crate::invariants::incarnations_grow::Announcement;
 use crate::invariants::{removed_nodes_stay_out, stale_directories_are_detected};
+use crate::kernel::MS;
+use crate::node::{MEMBERSHIP, Node};
 use crate::oracle::{Backup, DirectoryState};
-use crate::schedule::MS;
+use crate::recorder::checks::Invariant;
+use crate::recorder::coverage::Situation;
 use anser_machine::DirectoryTrust;
 use anser_model::RingVersion;
 use anser_proto::{Envelope, Role};

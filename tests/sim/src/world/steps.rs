@@ -1,14 +1,14 @@
 //! Steps the machines and executes their effects, as the real host does, but in virtual time.
 
-use super::host::{Actor, Mail};
-use super::node::{MEMBERSHIP, SHARDS, is_coordinator, true_wall_ms};
 use super::{Job, World};
-use crate::checks::Invariant;
-use crate::coverage::{Injected, Situation};
+use crate::actor::{Actor, Mail};
 use crate::disk::{FIRST_SHARD, Outcome, shard_of};
 use crate::faults::Undo;
+use crate::kernel::MS;
+use crate::node::{MEMBERSHIP, SHARDS, is_coordinator, true_wall_ms};
+use crate::recorder::checks::Invariant;
+use crate::recorder::coverage::{Injected, Situation};
 use crate::scenario::TraceEvent;
-use crate::schedule::MS;
 use crate::twin::Twin;
 use anser_machine::{Effect, Event, Fact, Feedback, Now, Outbox};
 use anser_proto::{Body, Refusal, Tick};
@@ -290,7 +290,7 @@ impl World {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::schedule::SECOND;
+    use crate::kernel::SECOND;
     use crate::{Options, profile};
 
     #[test]

@@ -7,13 +7,13 @@
 //! as soon as the write is in an SSTable; data in a memtable would survive.
 
 use super::World;
-use super::network::Delivery;
-use super::node::SHARDS;
 use super::route::replicated_write;
-use crate::coverage::Injected;
 use crate::faults::Undo;
+use crate::kernel::{MS, SECOND};
+use crate::network::Delivery;
+use crate::node::SHARDS;
+use crate::recorder::coverage::Injected;
 use crate::rng::SimRng;
-use crate::schedule::{MS, SECOND};
 use anser_machine::Lsn;
 use anser_proto::Envelope;
 use anser_storage::group_of;

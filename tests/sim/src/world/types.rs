@@ -13,13 +13,13 @@ mod writers;
 pub(super) use batches::ReplicaRequests;
 
 use super::World;
-use super::node::true_wall_ms;
-use crate::checks::Invariant;
 use crate::clients::{TypedClient, TypedIntent, availability_probe};
 use crate::invariants::metadata_is_bounded;
+use crate::kernel::SECOND;
+use crate::node::true_wall_ms;
 use crate::oracle::TYPED_KEYSPACE;
+use crate::recorder::checks::Invariant;
 use crate::rng::SimRng;
-use crate::schedule::SECOND;
 use anser_model::ring::{Change, Durability, Properties, QuorumKind};
 use anser_model::{Hlc, KeyspaceName};
 

@@ -2,9 +2,9 @@
 //! result.
 
 use super::World;
-use crate::checks::Invariant;
-use crate::coverage::Situation;
 use crate::invariants::protocol_version_is_respected;
+use crate::recorder::checks::Invariant;
+use crate::recorder::coverage::Situation;
 use anser_machine::Fact;
 use anser_proto::{Body, Version};
 

@@ -1,11 +1,11 @@
 //! Membership messages from non-members: a node that never joined, and an empty clone of a member.
 
-use crate::coverage::Situation;
+use crate::actor::Mail;
+use crate::kernel::SECOND;
+use crate::node::MEMBERSHIP;
+use crate::recorder::coverage::Situation;
 use crate::rng::SimRng;
-use crate::schedule::SECOND;
 use crate::world::World;
-use crate::world::host::Mail;
-use crate::world::node::MEMBERSHIP;
 use anser_model::ring::{NodeName, Record, RosterEntry};
 use anser_model::{DirectoryId, Member, NodeId, RingVersion};
 use anser_proto::gossip::{DirectoryCheck, DirectoryMark, Gossip};

@@ -1,16 +1,16 @@
 //! Observes the consensus on registers: follows proposals and votes in the replicas' messages and appends,
 //! and checks their invariants.
 
-use crate::checks::Invariant;
-use crate::coverage::Situation;
 use crate::invariants::{
     decided_proposals_are_extended, gc_collects_clean_tombstones, proposal_ids_are_unique, quorums_are_valid,
     requests_apply_once, revisions_grow, short_proposal,
 };
+use crate::kernel::SECOND;
+use crate::node::SHARDS;
 use crate::oracle::{Phase, Round, Subject};
-use crate::schedule::SECOND;
+use crate::recorder::checks::Invariant;
+use crate::recorder::coverage::Situation;
 use crate::world::World;
-use crate::world::node::SHARDS;
 use anser_model::state::register::{Proposal, ProposalId, Register, Request, Verdict};
 use anser_model::{GcGeneration, Hlc, InstanceId, KeyState, RingVersion};
 use anser_proto::register::{RegisterAction, RegisterReply, RegisterRequest};

@@ -1,9 +1,9 @@
 //! Translates the commands and replies of linearizable keyspaces into the checker's history.
 
-use crate::checks::Invariant;
-use crate::coverage::Situation;
 use crate::invariants::{histories_are_linearizable, quorums_are_valid, requests_apply_once};
 use crate::linearizability::{Command, Condition, Event, Outcome, Reply};
+use crate::recorder::checks::Invariant;
+use crate::recorder::coverage::Situation;
 use crate::world::World;
 use anser_model::RequestId;
 use anser_model::operation::{self, Expiry, Value};

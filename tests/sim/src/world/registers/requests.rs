@@ -1,13 +1,13 @@
 //! Builds the clients' operations on registers, and checks their results.
 
-use crate::checks::Invariant;
 use crate::clients::{Plan, RegisterClient, RegisterIntent, RegisterOperation, Seen, Workload, typed_form};
-use crate::coverage::Situation;
 use crate::faults::DEFAULT_TIMEOUT_US;
 use crate::invariants::{registers_make_progress, short_id};
 use crate::linearizability::{Command as Invoked, Outcome as Ended, Reply};
+use crate::node::true_wall_ms;
+use crate::recorder::checks::Invariant;
+use crate::recorder::coverage::Situation;
 use crate::world::World;
-use crate::world::node::true_wall_ms;
 use anser_model::operation::{Command, Condition, Expiry, Revision, Value};
 use anser_model::state::register::Request;
 use anser_model::{Hlc, RequestId, proposer_rank};

@@ -2,8 +2,8 @@
 
 use crate::clients::RegisterIntent;
 use crate::faults::Undo;
+use crate::kernel::{MS, SECOND};
 use crate::linearizability::{Command as Invoked, Outcome, Reply};
-use crate::schedule::{MS, SECOND};
 use crate::world::World;
 use crate::{Options, Profile, profile};
 use anser_model::operation::Command;

@@ -3,15 +3,15 @@
 //! A change is recognized when it is appended, not by its reply: it may survive a crash that prevents the
 //! reply.
 
-use crate::checks::Invariant;
-use crate::coverage::Situation;
 use crate::invariants::{
     metadata_is_bounded, replies_match_plain_values, requests_are_atomic, updates_execute_once,
     updates_survive,
 };
+use crate::node::{SHARDS, replica_actor, true_wall_ms};
 use crate::oracle::{Bounds, Change, Execution, Fate, Mark, Replay, Step};
+use crate::recorder::checks::Invariant;
+use crate::recorder::coverage::Situation;
 use crate::world::World;
-use crate::world::node::{SHARDS, replica_actor, true_wall_ms};
 use anser_machine::{Lsn, Now};
 use anser_model::operation::{Command, Reply};
 use anser_model::state::Write;

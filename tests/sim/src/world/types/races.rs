@@ -1,11 +1,11 @@
 //! Races a plain `Set` against another command on one key, while the cluster has no faults.
 
 use super::HEALED_TIMEOUT_US;
-use crate::checks::Invariant;
 use crate::clients::TypedIntent;
 use crate::invariants::commands_have_one_order;
+use crate::kernel::MS;
+use crate::recorder::checks::Invariant;
 use crate::rng::SimRng;
-use crate::schedule::MS;
 use crate::world::World;
 use anser_model::operation::{Command, Expiry, KeyCommand, Presence, StringCommand};
 use anser_proto::Capability;

@@ -1,13 +1,13 @@
 //! Builds the clients' requests on typed keys, and checks their replies.
 
-use crate::checks::Invariant;
 use crate::clients::{Plan, TypedClient, TypedIntent, TypedOperation, Workload};
-use crate::coverage::Situation;
 use crate::faults::DEFAULT_TIMEOUT_US;
 use crate::invariants::{replies_match_plain_values, updates_execute_once};
+use crate::node::true_wall_ms;
 use crate::oracle::{Change, Expected, Fate, Likelihood, Mark, WriteOutcome};
+use crate::recorder::checks::Invariant;
+use crate::recorder::coverage::Situation;
 use crate::world::World;
-use crate::world::node::true_wall_ms;
 use anser_model::Level;
 use anser_model::operation::{Command, Reply};
 use anser_model::state::register::Request;

@@ -1,15 +1,15 @@
 //! Checks the states of typed keys that replicas store, send and erase.
 
 use super::batches::Append;
-use crate::checks::Invariant;
-use crate::coverage::Situation;
 use crate::invariants::{
     merges_are_lawful, metadata_is_bounded, removals_are_final, requests_are_atomic, stamps_are_durable,
     updates_survive,
 };
+use crate::node::true_wall_ms;
 use crate::oracle::Expected;
+use crate::recorder::checks::Invariant;
+use crate::recorder::coverage::Situation;
 use crate::world::World;
-use crate::world::node::true_wall_ms;
 use crate::world::route::replicated_write;
 use anser_machine::Lsn;
 use anser_model::KeyState;

@@ -1,12 +1,12 @@
 //! Follows the syncs of the changes of typed keys, and the events that end a writer ID.
 
-use crate::checks::Invariant;
-use crate::coverage::Situation;
 use crate::disk::shard_of;
 use crate::invariants::{metadata_is_bounded, updates_survive};
+use crate::node::SHARDS;
 use crate::oracle::{Fate, Mark, WriterHistory};
+use crate::recorder::checks::Invariant;
+use crate::recorder::coverage::Situation;
 use crate::world::World;
-use crate::world::node::SHARDS;
 use anser_machine::{DirectoryTrust, DiskRequest, Fact, Feedback, Lsn};
 use anser_model::PartitionId;
 use anser_storage::group_of;

@@ -1,8 +1,8 @@
 //! Reports to a node that a replication backlog is arriving, as its transport does. Anti-entropy then avoids
 //! fetching the same writes.
 
-use crate::coverage::Situation;
-use crate::schedule::SECOND;
+use crate::kernel::SECOND;
+use crate::recorder::coverage::Situation;
 use crate::world::{Job, World};
 use anser_machine::Fact;
 

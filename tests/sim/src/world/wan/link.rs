@@ -3,7 +3,7 @@
 //! Each connection has its own queue, and the connections take turns to send one packet. Deliberately absent:
 //! congestion control and retransmission, which the tests of `wire/quic` have.
 
-use crate::schedule::SECOND;
+use crate::kernel::SECOND;
 use std::collections::VecDeque;
 
 /// The bytes that a connection sends per turn.
@@ -100,7 +100,7 @@ impl<M> Link<M> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::schedule::MS;
+    use crate::kernel::MS;
 
     const DATA: ConnectionId = (0, 1, Purpose::Data);
     const BULK: ConnectionId = (0, 1, Purpose::Bulk);

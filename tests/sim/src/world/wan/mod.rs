@@ -12,9 +12,9 @@ mod slow_link;
 mod tests;
 
 use super::{Job, World};
-use crate::coverage::Situation;
+use crate::kernel::MS;
+use crate::recorder::coverage::Situation;
 use crate::rng::SimRng;
-use crate::schedule::MS;
 use anser_proto::frame::LANE_FRAME_BYTES_MAX;
 use anser_proto::sync::{PAGE_NOTICE_INTERVAL_MS, SyncReply};
 use anser_proto::{Body, Envelope, Refusal, TrafficClass};

@@ -6,8 +6,8 @@
 //! Large keys take no bandwidth from other messages. A cancelled page still arrives, as it may in a race.
 
 use super::{NOTICE_US, notice_of};
-use crate::coverage::Injected;
-use crate::schedule::SECOND;
+use crate::kernel::SECOND;
+use crate::recorder::coverage::Injected;
 use crate::world::route::replicated_write;
 use crate::world::{Job, World};
 use anser_model::{Key, KeyspaceId};

@@ -1,8 +1,8 @@
 //! Tests the bytes that writes cost on the links.
 
 use crate::clients::{ContextKind, Intent, OpKind};
+use crate::kernel::SECOND;
 use crate::profile::Profile;
-use crate::schedule::SECOND;
 use crate::world::World;
 use crate::{Options, profile};
 use anser_model::Level;

@@ -1,20 +1,20 @@
 //! The phases of a run: initialize the cluster, inject faults, heal, require convergence and availability
 //! within bounded virtual time, and check the final state. Safety invariants are checked throughout.
 
-use crate::checks::{Invariant, Violation};
+use crate::actor::{Actor, ActorHost};
 use crate::clients::{ContextKind, Intent, OpKind};
-use crate::coverage::Situation;
 use crate::invariants::{
     acked_write_survives, hints_are_delivered, no_leaked_requests, removed_nodes_stay_out, replicas_agree,
     stale_directories_are_detected, tombstones_are_collected, updates_survive, views_agree,
 };
+use crate::kernel::{MS, SECOND};
+use crate::node::true_wall_ms;
 use crate::oracle::DirectoryState;
 use crate::profile::Profile;
+use crate::recorder::checks::{Invariant, Violation};
+use crate::recorder::coverage::Situation;
 use crate::rng::SimRng;
-use crate::schedule::{MS, SECOND};
 use crate::world::World;
-use crate::world::host::{Actor, ActorHost};
-use crate::world::node::true_wall_ms;
 use crate::world::registers::KEYSPACES;
 use crate::{Options, Report};
 use anser_model::ring::MemberState;

@@ -1,6 +1,6 @@
 //! Counts the evaluations of each invariant, and records the first violation, which ends the run.
 
-use crate::coverage::names;
+use crate::recorder::coverage::names;
 
 names! {
     /// A checked invariant. Most have a file of the same name in `invariants`.

@@ -1,11 +1,11 @@
 //! A simulated node: its identity, clocks, actors and disk.
 
-use super::Job;
-use super::host::{Actor, ActorHost};
-use super::unflushed::UnflushedLog;
+use crate::actor::{Actor, ActorHost};
 use crate::disk::{Disk, FIRST_SHARD};
 use crate::invariants::incarnations_grow::Announcement;
 use crate::rng::SimRng;
+use crate::world::Job;
+use crate::world::unflushed::UnflushedLog;
 use anser_compactor::Compactor;
 use anser_coordinator::{Coordinator, Group};
 use anser_hints::HintStore;

@@ -10,13 +10,13 @@ mod sites;
 mod slowdowns;
 mod updates;
 
-use crate::coverage::{Injected, Situation};
+use crate::actor::Mail;
 use crate::disk::{FIRST_SHARD, FreeSpace};
+use crate::kernel::{MS, SECOND};
+use crate::node::SHARDS;
 use crate::oracle::DirectoryState;
+use crate::recorder::coverage::{Injected, Situation};
 use crate::rng::SimRng;
-use crate::schedule::{MS, SECOND};
-use crate::world::host::Mail;
-use crate::world::node::SHARDS;
 use crate::world::stale_directories::StaleDirectory;
 use crate::world::targeted_loss::TargetedLoss;
 use crate::world::wan::LinkId;

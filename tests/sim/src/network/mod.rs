@@ -1,8 +1,8 @@
 //! The network between nodes and clients: long-tailed latency, distance between data centres, loss,
-//! duplication, and cuts in either direction. Bandwidth is in [`super::wan`].
+//! duplication, and cuts in either direction. Bandwidth is in [`crate::world::wan`].
 
+use crate::kernel::MS;
 use crate::rng::SimRng;
-use crate::schedule::MS;
 use anser_proto::TrafficClass;
 
 /// The latency of every message in a steady network.
