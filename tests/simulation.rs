@@ -1,4 +1,4 @@
-//! Checks that simulations are deterministic and independent of extra timeouts, and runs regression seeds.
+//! Checks that simulations are deterministic and independent of extra timeouts, and that they can fail.
 //!
 //! This build is not optimized, so it uses a sample of the profiles. In optimized builds, `.ci/run` simulates
 //! every profile, and `.ci/nightly` runs the ignored test.
@@ -84,24 +84,4 @@ fn disks_that_skip_syncs_are_detected() {
     let options = Options { lying_disks: true, ..Options::default() };
     let broken = |seed| run(seed, &profile, &options).violation.is_some();
     assert!((0..10).any(broken), "no seed detected the lying disks");
-}
-
-#[test]
-fn oracle_restores_an_incoming_replica_whose_loss_a_crash_undid() {
-    passes(&run(263, &profile("ring").expect("a known profile"), &Options::default()));
-}
-
-#[test]
-fn operator_restores_the_votes_after_the_sole_voter_lost_the_newest_ring_record() {
-    passes(&run(305, &profile("scans").expect("a known profile"), &Options::default()));
-}
-
-#[test]
-fn oracle_allows_for_a_client_that_keeps_the_clock_error_of_a_node() {
-    passes(&run(1158, &profile("types").expect("a known profile"), &Options::default()));
-}
-
-#[test]
-fn oracle_prefers_a_pending_batch_to_an_expired_one_with_the_same_result() {
-    passes(&run(1437, &profile("types").expect("a known profile"), &Options::default()));
 }

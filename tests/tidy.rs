@@ -127,10 +127,6 @@ const LONG_FUNCTIONS: [(&str, &str); 0] = [];
 /// Maximum width of a comment line: rustfmt's `max_width`, which it does not apply to comments.
 const COMMENT_COLUMNS_MAX: usize = 110;
 
-/// The libraries whose modules may import each other in a cycle, and why.
-const CYCLIC: &[(&str, &str)] =
-    &[("tests/sim", "workloads, faults and oracles all extend one `World`, and share its state")];
-
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
@@ -309,9 +305,6 @@ fn sibling_modules_have_no_import_cycles() {
     let mut problems = Vec::new();
     for lib in sources().iter().map(|path| relative(path)) {
         let Some(library) = lib.strip_suffix("/src/lib.rs") else { continue };
-        if CYCLIC.iter().any(|(excepted, _)| *excepted == library) {
-            continue;
-        }
         let src = root().join(library).join("src");
         let imports = imports::of_library(|file| fs::read_to_string(src.join(file)).ok());
         assert!(!imports.is_empty(), "no imports were found in {library}");

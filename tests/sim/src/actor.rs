@@ -1,6 +1,8 @@
-//! The simulated host of one actor. Like the real host, it tracks the machine's generation, its unanswered
-//! requests, and the latest facts to replay after a restart.
+//! The actors of a node: their indices, and their hosts. Like the real one, a host tracks the machine's
+//! generation, its unanswered requests, and the latest facts to replay after a restart.
 
+use crate::disk::FIRST_SHARD;
+use crate::kernel::Timer;
 use crate::twin::Twin;
 use anser_compactor::Compactor;
 use anser_coordinator::Coordinator;
@@ -14,6 +16,17 @@ use anser_replica::Replica;
 use anser_syncer::Syncer;
 use std::collections::BTreeMap;
 
+/// The number of shards per node.
+pub(crate) const SHARDS: u32 = 2;
+/// Actor indices within a node.
+pub(crate) const MEMBERSHIP: usize = 0;
+pub(crate) const COORDINATOR: usize = 1;
+/// These actors follow the shards.
+pub(crate) const COMPACTOR: usize = FIRST_SHARD + SHARDS as usize;
+pub(crate) const SYNCER: usize = COMPACTOR + 1;
+pub(crate) const HINTS: usize = SYNCER + 1;
+/// Any coordinators after the first follow all other actors.
+pub(crate) const SECOND_COORDINATOR: usize = HINTS + 1;
 /// Interval between sweeps for expired requests, as in the real host.
 const EXPIRE_EVERY_MS: u64 = 1000;
 
@@ -79,8 +92,7 @@ pub(crate) struct ActorHost {
     /// The machine's twin, with `--eager-timers`.
     pub twin: Option<Twin>,
     pub generation: u32,
-    /// The virtual time at which its timer fires.
-    pub wake: Option<u64>,
+    pub timer: Timer,
     /// The number of items in its mailbox.
     pub queued: usize,
     /// Mail that arrived while there was no machine.
@@ -99,11 +111,11 @@ impl ActorHost {
     /// Stores a fact, replacing the previous one of its kind.
     pub fn learn(&mut self, fact: &Fact) {
         self.facts.learn(fact.clone());
-        self.facts.forget_events();
     }
 
     /// The facts to replay to a restarted machine.
-    pub fn facts(&self) -> Vec<Event> {
+    pub fn facts(&mut self) -> Vec<Event> {
+        self.facts.forget_events();
         self.facts.all().into_iter().map(Event::Fact).collect()
     }
 
@@ -173,4 +185,19 @@ impl ActorHost {
         };
         waiting.into_iter().map(answer).collect()
     }
+}
+
+/// The index of the coordinator with this number.
+pub(crate) fn coordinator_actor(number: u32) -> usize {
+    if number == 0 { COORDINATOR } else { HINTS + number as usize }
+}
+
+/// Whether an actor is a coordinator.
+pub(crate) fn is_coordinator(actor: usize) -> bool {
+    matches!(actor, COORDINATOR | SECOND_COORDINATOR..)
+}
+
+/// The index of the replica actor that serves a partition.
+pub(crate) fn replica_actor(partition: u16) -> usize {
+    FIRST_SHARD + (u32::from(partition) % SHARDS) as usize
 }

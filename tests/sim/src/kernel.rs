@@ -1,4 +1,5 @@
-//! The event queue, in virtual time. Jobs run in order of due time, and ties in order of scheduling.
+//! The virtual-time kernel: the clock, the event queue and timers. Jobs run in order of due time, and ties in
+//! order of scheduling. Deliberately absent: any knowledge of nodes or messages.
 //!
 //! Half of all jobs are mailbox deliveries due in the next microsecond. They are scheduled in order, so they
 //! bypass the heap through a FIFO queue.
@@ -14,6 +15,34 @@ pub(crate) const SECOND: u64 = 1_000_000;
 /// Only jobs due within this time may join the FIFO queue. A later one would keep all subsequent jobs out.
 const SOON_US: u64 = 1;
 
+/// The wall clock at the start of a run.
+const WALL_START_MS: u64 = 1_700_000_000_000;
+
+/// The true wall clock at virtual time `at`.
+pub(crate) fn true_wall_ms(at: u64) -> u64 {
+    WALL_START_MS + at / 1000
+}
+
+/// A machine's timer. Jobs cannot be cancelled, so it recognizes the one that is still wanted.
+#[derive(Debug, Default)]
+pub(crate) struct Timer(Option<u64>);
+
+impl Timer {
+    /// Sets the timer, unless it fires by `at` anyway. Returns whether a job must be scheduled.
+    pub fn arm(&mut self, at: u64) -> bool {
+        let is_earlier = self.0.is_none_or(|armed| armed > at);
+        if is_earlier {
+            self.0 = Some(at);
+        }
+        is_earlier
+    }
+
+    /// Returns whether the job that was scheduled for `at` is still wanted, and if so clears the timer.
+    pub fn fire(&mut self, at: u64) -> bool {
+        self.0.take_if(|armed| *armed == at).is_some()
+    }
+}
+
 /// The scheduled jobs, and the virtual clock.
 #[derive(Debug)]
 pub(crate) struct Schedule<J> {
@@ -28,15 +57,15 @@ pub(crate) struct Schedule<J> {
 }
 
 impl<J> Schedule<J> {
-    /// An empty schedule at time 1, so that time 0 precedes every event.
-    pub fn new() -> Schedule<J> {
+    /// An empty schedule whose clock reads `now`.
+    pub fn starting_at(now: u64) -> Schedule<J> {
         Schedule {
             heap: BinaryHeap::new(),
             queue: VecDeque::new(),
             jobs: Vec::new(),
             free: Vec::new(),
             planned: 0,
-            now: 1,
+            now,
         }
     }
 
@@ -101,7 +130,7 @@ mod tests {
 
     #[test]
     fn jobs_run_by_due_time_then_scheduling_order() {
-        let mut schedule = Schedule::new();
+        let mut schedule = Schedule::starting_at(1);
         for (us, job) in [(5, 'a'), (3, 'b'), (5, 'c'), (0, 'd'), (9, 'e')] {
             schedule.after(us, job);
         }
@@ -112,7 +141,7 @@ mod tests {
 
     #[test]
     fn fifo_queue_and_heap_keep_one_order() {
-        let mut schedule = Schedule::new();
+        let mut schedule = Schedule::starting_at(1);
         for (us, job) in [(2, 'c'), (1, 'a'), (1, 'b'), (0, '0'), (9, 'z')] {
             schedule.after(us, job);
         }

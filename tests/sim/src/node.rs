@@ -1,11 +1,12 @@
 //! A simulated node: its identity, clocks, actors and disk.
 
-use crate::actor::{Actor, ActorHost};
+use crate::actor::{
+    Actor, ActorHost, COMPACTOR, COORDINATOR, HINTS, MEMBERSHIP, SECOND_COORDINATOR, SHARDS, SYNCER,
+};
 use crate::disk::{Disk, FIRST_SHARD};
-use crate::invariants::incarnations_grow::Announcement;
+use crate::job::Job;
+use crate::kernel::true_wall_ms;
 use crate::rng::SimRng;
-use crate::world::Job;
-use crate::world::unflushed::UnflushedLog;
 use anser_compactor::Compactor;
 use anser_coordinator::{Coordinator, Group};
 use anser_hints::HintStore;
@@ -21,24 +22,14 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-/// The number of shards per node.
-pub(crate) const SHARDS: u32 = 2;
-/// Actor indices within a node.
-pub(crate) const MEMBERSHIP: usize = 0;
-pub(crate) const COORDINATOR: usize = 1;
-/// These actors follow the shards.
-pub(crate) const COMPACTOR: usize = FIRST_SHARD + SHARDS as usize;
-pub(crate) const SYNCER: usize = COMPACTOR + 1;
-pub(crate) const HINTS: usize = SYNCER + 1;
-/// Any coordinators after the first follow all other actors.
-pub(crate) const SECOND_COORDINATOR: usize = HINTS + 1;
 /// The period within which a node rewrites all its SSTables.
 const SCRUB_WITHIN_MS: u64 = 20_000;
-/// The wall clock at the start of a run.
-const WALL_START_MS: u64 = 1_700_000_000_000;
-
 /// Bound on a mailbox: there are few clients and peers, and each waits for its replies.
 pub(crate) const MAILBOX_MAX: usize = 1024;
+/// Bound on a shard's disk requests for its rebuild state and for wiping SSTables.
+const REBUILD_REQUESTS: usize = 8;
+/// Bound on the disk requests of two generations of the membership actor.
+const SLOT_REQUESTS: usize = 12;
 
 /// The limits of a node's actors.
 #[derive(Clone, Copy, Debug)]
@@ -73,18 +64,6 @@ impl Bounds {
         let of_shard = self.replica.pending_max + self.replica.engine.frozen_max;
         SHARDS as usize * 2 * (of_shard + REBUILD_REQUESTS) + SLOT_REQUESTS
     }
-}
-
-/// Bound on a shard's disk requests for its rebuild state and for wiping SSTables.
-const REBUILD_REQUESTS: usize = 8;
-/// Bound on the disk requests of two generations of the membership actor.
-const SLOT_REQUESTS: usize = 12;
-
-/// The number of saves that a shard has started and completed since its process started.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Saves {
-    pub started: u64,
-    pub done: u64,
 }
 
 /// One simulated node, running or not.
@@ -126,18 +105,12 @@ pub(crate) struct Node {
     pub serving: BTreeMap<u32, bool>,
     /// Each shard's last summary of its lost and rebuilding partitions.
     pub summaries: BTreeMap<u32, Arc<ReplicaSummary>>,
-    /// The saves of each shard's rebuild state.
-    pub saves: Vec<Saves>,
-    /// Each shard's unflushed log entries.
-    pub unflushed: Vec<UnflushedLog>,
     /// Until this time, a read fault that has ended may still cause data loss.
     pub unsound_until: u64,
     /// Whether its directory was restored from a stale snapshot.
     pub is_stale: bool,
-    pub step_sent: RingVersion,
     /// The ring version that it adopted last.
     pub ring_version: RingVersion,
-    pub announced: Announcement,
     /// The newest protocol version that its build supports.
     pub protocol: Version,
     /// For each peer, the boot whose handshake this node has received.
@@ -174,13 +147,9 @@ impl Node {
             view: None,
             serving: BTreeMap::new(),
             summaries: BTreeMap::new(),
-            saves: Vec::new(),
-            unflushed: Vec::new(),
             unsound_until: 0,
             is_stale: false,
-            step_sent: RingVersion(0),
             ring_version: RingVersion(0),
-            announced: Announcement::default(),
             protocol: Version::NEWEST,
             handshakes: BTreeMap::new(),
             born: 0,
@@ -209,8 +178,6 @@ impl Node {
         self.summaries.clear();
         self.handshakes.clear();
         self.clocks = ClockOffsets::default();
-        self.saves = vec![Saves::default(); SHARDS as usize];
-        self.unflushed = vec![UnflushedLog::default(); SHARDS as usize];
         self.last_local = at;
         self.instances = vec![InstanceId(0); SHARDS as usize];
         let actors = SECOND_COORDINATOR + self.coordinators.size() as usize - 1;
@@ -243,6 +210,29 @@ impl Node {
     /// The monotonic and system clocks at virtual time `at`.
     pub fn system_now(&self, at: u64) -> Now {
         Now { tick: self.tick(at), wall_ms: true_wall_ms(at).saturating_add_signed(self.wall_offset_ms) }
+    }
+
+    /// The machine of an actor, if that is a running replica.
+    pub fn replica(&self, actor: usize) -> Option<&Replica> {
+        match &self.hosts.get(actor)?.actor {
+            Some(Actor::Replica(machine)) => Some(machine),
+            _ => None,
+        }
+    }
+
+    /// Whether any shard reports that it is not serving.
+    pub fn has_stopped_shard(&self) -> bool {
+        self.serving.values().any(|serving| !serving)
+    }
+
+    /// Whether it runs, and none of its shards has stopped.
+    pub fn serves(&self) -> bool {
+        self.up && !self.has_stopped_shard()
+    }
+
+    /// Whether it handles events late. It might then lose data only after another replica has lost the same.
+    pub fn is_delayed(&self) -> bool {
+        self.paused || self.grey_us > 0
     }
 
     /// Ends all clock faults.
@@ -320,21 +310,6 @@ impl Node {
     }
 }
 
-/// The index of the coordinator with this number.
-pub(crate) fn coordinator_actor(number: u32) -> usize {
-    if number == 0 { COORDINATOR } else { HINTS + number as usize }
-}
-
-/// Whether an actor is a coordinator.
-pub(crate) fn is_coordinator(actor: usize) -> bool {
-    matches!(actor, COORDINATOR | SECOND_COORDINATOR..)
-}
-
-/// The index of the replica actor that serves a partition.
-pub(crate) fn replica_actor(partition: u16) -> usize {
-    FIRST_SHARD + (u32::from(partition) % SHARDS) as usize
-}
-
 /// Computes `value * by / of`, saturating on overflow.
 fn scaled(value: u64, by: u64, of: u64) -> u64 {
     match value.checked_mul(by) {
@@ -342,9 +317,4 @@ fn scaled(value: u64, by: u64, of: u64) -> u64 {
         // A 128-bit division takes ten times as long.
         None => u64::try_from(u128::from(value) * u128::from(by) / u128::from(of)).unwrap_or(u64::MAX),
     }
-}
-
-/// The true wall clock at virtual time `at`.
-pub(crate) fn true_wall_ms(at: u64) -> u64 {
-    WALL_START_MS + at / 1000
 }

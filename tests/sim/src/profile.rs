@@ -1,9 +1,14 @@
 //! Fault profiles: the cluster size, workload and faults with which a seed runs.
 
+mod kind;
 mod mixes;
 
 use crate::Options;
-use crate::faults::Kind;
+use crate::kernel::SECOND;
+pub(crate) use kind::Kind;
+
+/// The timeout of every request in a profile with slowdowns: the default of the SDK and the gateway.
+pub(crate) const DEFAULT_TIMEOUT_US: u64 = 2 * SECOND;
 
 /// A cluster size, a workload and a mix of faults.
 #[derive(Clone, Debug)]

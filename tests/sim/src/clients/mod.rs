@@ -7,6 +7,8 @@ mod types;
 mod workload;
 
 use crate::invariants::ReadStart;
+use crate::invariants::sessions_are_monotonic::SessionHistory;
+use crate::invariants::slow_is_not_down::Tally;
 use crate::profile::Profile;
 use crate::rng::SimRng;
 use anser_model::{Context, Hlc, Level};
@@ -15,9 +17,9 @@ pub(crate) use delivery::{Awaited, Delivery, Plan, Workload};
 pub(crate) use registers::{
     RegisterClient, RegisterIntent, RegisterOperation, Seen, put, typed_form, unique_value,
 };
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 pub(crate) use types::{TypedClient, TypedIntent, TypedOperation, availability_probe};
-pub(crate) use workload::{FILL, owner};
+pub(crate) use workload::owner;
 
 /// The context that a write carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,15 +75,12 @@ pub(crate) struct Token {
     pub seen: Option<(Context, Vec<u64>)>,
 }
 
-/// A client's history on one key, for checking session guarantees.
+/// A client's state of one key.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Session {
     /// The most recent context.
     pub token: Option<Token>,
-    /// The last acknowledged write, by the number of replicas that its level required.
-    pub wrote: BTreeMap<usize, usize>,
-    /// The writes returned by the last strict read.
-    pub saw: Vec<usize>,
+    pub history: SessionHistory,
 }
 
 /// The state of one simulated client.
@@ -116,6 +115,8 @@ pub(crate) struct Client {
     pub stopping: bool,
     /// Incremented for each new wait, which invalidates older timers.
     pub generation: u64,
+    /// The results of its requests since the last slowdown began.
+    pub tally: Tally,
     /// Set if the client works on linearizable keyspaces instead of available ones.
     pub registers: Option<RegisterClient>,
     /// Set if the client works on typed keys. Its plain operations are then only scripted blind writes.
@@ -143,9 +144,16 @@ impl Client {
             hot,
             stopping: false,
             generation: 0,
+            tally: Tally::default(),
             registers: None,
             typed: None,
         }
+    }
+
+    /// Counts a request that has ended.
+    pub fn count_request(&mut self, has_succeeded: bool) {
+        self.tally.requests += 1;
+        self.tally.failures += u64::from(!has_succeeded);
     }
 
     /// Whether no operation is running or scripted.

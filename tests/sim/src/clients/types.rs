@@ -6,7 +6,7 @@
 
 use super::{Client, ContextKind, Intent, OpKind};
 use crate::kernel::MS;
-use crate::node::true_wall_ms;
+use crate::kernel::true_wall_ms;
 use crate::rng::SimRng;
 use anser_model::Level;
 use anser_model::operation::{

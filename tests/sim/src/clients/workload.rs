@@ -2,11 +2,9 @@
 //! level.
 
 use super::{Client, ContextKind, Intent, OpKind};
+use crate::invariants::FILL;
 use crate::kernel::MS;
 use anser_model::Level;
-
-/// Padding byte that follows the write number in a value.
-pub(crate) const FILL: u8 = b'.';
 
 /// One in this many keys has a single writer, which never reads it and writes without contexts.
 const OWNED_ONE_IN: usize = 4;

@@ -1,10 +1,12 @@
 //! Network partitions: symmetric, one-way, and between a client and a node.
 
-use super::{Kind, Undo};
+use super::Faults;
+use crate::cluster::Cluster;
+use crate::job::Undo;
 use crate::kernel::SECOND;
-use crate::recorder::coverage::Injected;
+use crate::profile::Kind;
+use crate::recorder::Injected;
 use crate::rng::SimRng;
-use crate::world::World;
 
 /// Mean duration of a long partition, and the duration of the rare longest ones.
 const LONG_US: u64 = 25 * SECOND;
@@ -12,32 +14,20 @@ const HALF_HOUR_US: u64 = 1800 * SECOND;
 /// Probability, per million, that a long partition lasts half an hour.
 const HALF_HOUR: u64 = 5_000;
 
-impl World {
-    /// Whether no active fault hinders communication between running nodes.
-    pub(crate) fn all_are_reachable(&self) -> bool {
-        let separates = |undo: &Undo| match undo {
-            Undo::Cuts(_)
-            | Undo::Grey(_)
-            | Undo::Slowdown
-            | Undo::Pause(_)
-            | Undo::LossBurst
-            | Undo::Overload(..) => true,
-            Undo::Disk(_) | Undo::FullDisk(_) | Undo::LowDiskSpace(_) | Undo::Restart(_) | Undo::Clock(_) => {
-                false
-            }
-        };
-        !self.faults.active.values().any(separates)
-    }
-
+impl Faults {
     /// Injects a network partition of the given kind.
-    pub(super) fn cut(&mut self, kind: Kind, n: usize, rng: &mut SimRng) {
-        let nodes = self.nodes.len();
+    pub(super) fn cut(&mut self, cluster: &mut Cluster, kind: Kind, n: usize, rng: &mut SimRng) {
+        let nodes = cluster.nodes.len();
         let mut cuts = Vec::new();
         let mut lasts_us = rng.wait(2 * SECOND);
         match kind {
             Kind::Partition | Kind::LongPartition => {
                 let long = kind == Kind::LongPartition;
-                self.coverage.inject(if long { Injected::LongPartition } else { Injected::Partition });
+                cluster.recorder.count_fault(if long {
+                    Injected::LongPartition
+                } else {
+                    Injected::Partition
+                });
                 if long {
                     lasts_us = if rng.chance(HALF_HOUR) {
                         HALF_HOUR_US
@@ -45,31 +35,52 @@ impl World {
                         LONG_US / 2 + rng.wait(LONG_US / 2)
                     };
                     // Extend the fault phase, so that the partition heals while other faults continue.
-                    self.faults_until = self.faults_until.max(self.now() + lasts_us + 5 * SECOND);
+                    self.until = self.until.max(cluster.now() + lasts_us + 5 * SECOND);
                 }
                 // Sometimes clients reach both sides, and can read on one and write on the other.
-                let ends = if rng.chance(400_000) { nodes } else { nodes + self.clients.len() };
+                let ends = if rng.chance(400_000) { nodes } else { nodes + cluster.clients.len() };
                 let sides: Vec<bool> = (0..ends).map(|_| rng.chance(500_000)).collect();
                 for from in 0..sides.len() {
                     cuts.extend((0..sides.len()).filter(|to| sides[from] != sides[*to]).map(|to| (from, to)));
                 }
             }
             Kind::OneWay => {
-                self.coverage.inject(Injected::OneWay);
+                cluster.recorder.count_fault(Injected::OneWay);
                 cuts.push((n, rng.index(nodes)));
             }
             _ => {
-                self.coverage.inject(Injected::ClientCut);
-                let client = nodes + rng.index(self.clients.len());
+                cluster.recorder.count_fault(Injected::ClientCut);
+                let client = nodes + rng.index(cluster.clients.len());
                 cuts.push((n, client));
                 if rng.chance(400_000) {
                     cuts.push((client, n));
                 }
             }
         }
-        for (from, to) in &cuts {
-            self.network.cut(*from, *to, true);
-        }
-        self.undo_after(lasts_us, Undo::Cuts(cuts));
+        cluster.cut_for(lasts_us, cuts);
     }
+}
+
+/// Whether no active fault hinders communication between running nodes.
+pub(super) fn all_are_reachable(cluster: &Cluster) -> bool {
+    let separates = |undo: &Undo| match undo {
+        Undo::Cuts(_)
+        | Undo::Grey(_)
+        | Undo::Slowdown
+        | Undo::Pause(_)
+        | Undo::LossBurst
+        | Undo::Overload(..) => true,
+        Undo::Disk(_) | Undo::FullDisk(_) | Undo::LowDiskSpace(_) | Undo::Restart(_) | Undo::Clock(_) => {
+            false
+        }
+    };
+    !cluster.impairments.values().any(separates)
+}
+
+/// Cuts some nodes off from the others. Clients reach both sides.
+pub(super) fn isolate(cluster: &mut Cluster, nodes: &[usize], us: u64) {
+    let others = (0..cluster.nodes.len()).filter(|other| !nodes.contains(other));
+    let pairs = others.flat_map(|other| nodes.iter().map(move |n| (*n, other)));
+    let cuts: Vec<(usize, usize)> = pairs.flat_map(|(n, other)| [(n, other), (other, n)]).collect();
+    cluster.cut_for(us, cuts);
 }

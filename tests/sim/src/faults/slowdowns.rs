@@ -3,16 +3,14 @@
 //! Only one occurs at a time, and none is so severe that a request needs more than its timeout. Any other
 //! fault, or a request at level `all`, would make failures legitimate.
 
-use super::Undo;
+use crate::cluster::Cluster;
 use crate::invariants::slow_is_not_down::{self, Tally};
+use crate::job::Undo;
 use crate::kernel::{MS, SECOND};
-use crate::recorder::checks::Invariant;
-use crate::recorder::coverage::Injected;
+use crate::profile::DEFAULT_TIMEOUT_US;
+use crate::recorder::{Injected, Invariant};
 use crate::rng::SimRng;
-use crate::world::World;
 
-/// The timeout of every request in a profile with slowdowns: the default of the SDK and the gateway.
-pub(crate) const DEFAULT_TIMEOUT_US: u64 = 2 * SECOND;
 /// The duration of a slowdown, in which a client can see several timeouts.
 const DURATION_US: u64 = 4 * DEFAULT_TIMEOUT_US + SECOND;
 /// The range of a single slow disk's syncs. It extends beyond the timeout, since no quorum needs that disk.
@@ -33,16 +31,15 @@ enum Cause {
 /// The state of a run's slowdowns.
 #[derive(Debug, Default)]
 pub(crate) struct Slowdowns {
-    /// The slowdown in progress, with each client's results.
-    current: Option<(Cause, Vec<Tally>)>,
+    current: Option<Cause>,
     rests_until: u64,
 }
 
-impl World {
+impl Slowdowns {
     /// Slows down all disks, the disk of node `node`, or that node itself.
-    pub(super) fn slow_down(&mut self, node: usize, rng: &mut SimRng) {
-        let Some(sync_ms_max) = self.profile.slow_sync_ms else { return };
-        if self.faults.slowdowns.current.is_some() || self.now() < self.faults.slowdowns.rests_until {
+    pub(super) fn inject(&mut self, cluster: &mut Cluster, node: usize, rng: &mut SimRng) {
+        let Some(sync_ms_max) = cluster.profile.slow_sync_ms else { return };
+        if self.current.is_some() || cluster.now() < self.rests_until {
             return;
         }
         let cause = match rng.below(3) {
@@ -50,48 +47,44 @@ impl World {
             1 => Cause::OneDisk { node, sync_ms: rng.between(LONE_SYNC_MS.0, LONE_SYNC_MS.1) },
             _ => Cause::StarvedNode { node, delay_ms: rng.between(STARVED_MS.0, STARVED_MS.1) },
         };
-        self.begin_slowdown(cause);
+        self.begin(cluster, cause);
     }
 
-    fn begin_slowdown(&mut self, cause: Cause) {
-        self.log(|| format!("slowdown: {cause:?}"));
-        self.coverage.inject(Injected::Slowdown);
+    fn begin(&mut self, cluster: &mut Cluster, cause: Cause) {
+        cluster.recorder.log(|| format!("slowdown: {cause:?}"));
+        cluster.recorder.count_fault(Injected::Slowdown);
         match cause {
             Cause::AllDisks { sync_ms } => {
-                self.nodes.iter_mut().for_each(|node| node.disk.sync_delay_us = sync_ms * MS);
+                cluster.nodes.iter_mut().for_each(|node| node.disk.sync_delay_us = sync_ms * MS);
             }
-            Cause::OneDisk { node, sync_ms } => self.nodes[node].disk.sync_delay_us = sync_ms * MS,
-            Cause::StarvedNode { node, delay_ms } => self.nodes[node].grey_us = delay_ms * MS,
+            Cause::OneDisk { node, sync_ms } => cluster.nodes[node].disk.sync_delay_us = sync_ms * MS,
+            Cause::StarvedNode { node, delay_ms } => cluster.nodes[node].grey_us = delay_ms * MS,
         }
-        self.faults.slowdowns.current = Some((cause, vec![Tally::default(); self.clients.len()]));
-        self.undo_after(DURATION_US, Undo::Slowdown);
-    }
-
-    /// Counts a request of client `c` that has ended, if a slowdown is in progress.
-    pub(crate) fn tally_request(&mut self, c: usize, has_succeeded: bool) {
-        if let Some((_, tallies)) = &mut self.faults.slowdowns.current {
-            tallies[c].requests += 1;
-            tallies[c].failures += u64::from(!has_succeeded);
-        }
+        self.current = Some(cause);
+        cluster.clients.iter_mut().for_each(|client| client.tally = Tally::default());
+        cluster.undo_after(DURATION_US, Undo::Slowdown);
     }
 
     /// Ends the slowdown, and checks the clients' results.
-    pub(super) fn end_slowdown(&mut self) {
-        let Some((cause, tallies)) = self.faults.slowdowns.current.take() else { return };
-        for node in &mut self.nodes {
+    pub(super) fn end(&mut self, cluster: &mut Cluster) {
+        let Some(cause) = self.current.take() else { return };
+        for node in &mut cluster.nodes {
             node.disk.sync_delay_us = 0;
             node.grey_us = 0;
         }
-        self.faults.slowdowns.rests_until = self.now() + REST_US;
+        self.rests_until = cluster.now() + REST_US;
+        let tallies: Vec<Tally> = cluster.clients.iter().map(|client| client.tally).collect();
         let result = slow_is_not_down::check(&tallies).map_err(|why| format!("{why} during {cause:?}"));
-        self.verify(Invariant::SlowIsNotDown, result);
+        cluster.recorder.verify(Invariant::SlowIsNotDown, result);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Options, profile};
+    use crate::phases::init;
+    use crate::world::World;
+    use crate::{Options, operator, profile};
     use anser_model::KeyspaceName;
     use anser_model::ring::{Change, Properties};
 
@@ -101,13 +94,13 @@ mod tests {
     /// Runs the clients of a profile through one slowdown.
     fn assert_served(name: &str, cause: Cause) {
         let mut world = World::new(SEED, profile(name).expect("a known profile"), Options::default());
-        world.init_cluster();
-        (0..world.clients.len()).for_each(|client| world.begin(client));
-        world.run_until(world.now() + SECOND);
-        world.begin_slowdown(cause);
-        world.run_until(world.now() + DURATION_US + MS);
-        assert_eq!(world.checks.violation(), None);
-        assert!(world.checks.evaluated().any(|check| check == (Invariant::SlowIsNotDown.name(), 1)));
+        init::init_cluster(&mut world);
+        (0..world.cluster.clients.len()).for_each(|client| world.begin(client));
+        world.run_for(SECOND);
+        world.faults.slowdowns.begin(&mut world.cluster, cause);
+        world.run_for(DURATION_US + MS);
+        assert_eq!(world.cluster.recorder.violation(), None);
+        assert!(world.cluster.recorder.checks().contains(&(Invariant::SlowIsNotDown.name(), 1)));
     }
 
     #[test]
@@ -123,13 +116,13 @@ mod tests {
     #[test]
     fn ring_changes_with_syncs_that_outlast_the_first_ballot() {
         let mut world = World::new(SEED, profile("slow").expect("a known profile"), Options::default());
-        world.init_cluster();
-        world.run_until(world.now() + 5 * SECOND);
-        world.nodes.iter_mut().for_each(|node| node.disk.sync_delay_us = 1_200 * MS);
+        init::init_cluster(&mut world);
+        world.run_for(5 * SECOND);
+        world.cluster.nodes.iter_mut().for_each(|node| node.disk.sync_delay_us = 1_200 * MS);
         let name = KeyspaceName::new("late").expect("a valid name");
         let change = Change::CreateKeyspace { name: name.clone(), properties: Properties::default() };
-        world.request_change(0, 10_000, change);
-        let created = world.wait_for(10 * SECOND, |world| world.oracle.newest.keyspace(&name).is_some());
-        assert_eq!((created, world.checks.violation()), (Ok(()), None));
+        operator::request_change(&mut world.cluster, 0, 10_000, change);
+        let created = world.wait_for(10 * SECOND, |cluster| cluster.oracle.newest.keyspace(&name).is_some());
+        assert_eq!((created, world.cluster.recorder.violation()), (Ok(()), None));
     }
 }

@@ -1,8 +1,8 @@
 //! The invariants, one per file. Each is a pure function that compares an observation with the oracle, and
 //! describes any violation in an `Err`.
 //!
-//! They are called where the event occurs (mostly `world::observe`) or at the end of a run (`phases`), and
-//! counted by [`Checks`](crate::recorder::checks::Checks).
+//! They are called where the event occurs (`observers`, `workloads`) or at the end of a run (`phases`), and
+//! counted by the [`Recorder`](crate::recorder::Recorder).
 
 pub(crate) mod access_is_enforced;
 pub(crate) mod acked_write_survives;
@@ -77,6 +77,9 @@ use crate::oracle::{Oracle, WriteHistory, WriteOutcome};
 use anser_model::state::register::ProposalId;
 use anser_model::{Context, RequestId};
 use anser_proto::client::GetReply;
+
+/// Padding byte that follows the write number in a value.
+pub(crate) const FILL: u8 = b'.';
 
 /// The oracle's state at the start of a read.
 #[derive(Clone, Debug, Default)]

@@ -1,7 +1,6 @@
 //! A read returns only values that a client wrote to that key, unmodified, and never a tombstone.
 
-use super::number_of;
-use crate::clients::FILL;
+use super::{FILL, number_of};
 use crate::oracle::Oracle;
 use anser_proto::client::GetReply;
 

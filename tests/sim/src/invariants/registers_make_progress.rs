@@ -2,14 +2,14 @@
 //! and bare promises are collected. Registers with future timestamps, from a skewed clock, are exempt from
 //! collection.
 
-use crate::clients::RegisterIntent;
 use crate::oracle::Oracle;
 use anser_model::Hlc;
 use anser_model::state::register::Register;
 use anser_proto::retry::OpError;
+use std::fmt::Debug;
 
 /// Checks the end of an operation on a healed cluster.
-pub(crate) fn check_request(intent: &RegisterIntent, error: Option<&OpError>) -> Result<(), String> {
+pub(crate) fn check_request(intent: &impl Debug, error: Option<&OpError>) -> Result<(), String> {
     error.map_or(Ok(()), |error| Err(format!("{intent:?} ended with {error:?}")))
 }
 

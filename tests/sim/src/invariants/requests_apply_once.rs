@@ -3,8 +3,8 @@
 
 use super::{short_id, short_proposal};
 use crate::linearizability::Reply;
+use crate::oracle::translation::reply_of;
 use crate::oracle::{ProposalHistory, RequestHistory};
-use crate::world::registers::history::reply_of;
 use anser_model::RequestId;
 use std::collections::HashMap;
 

@@ -2,11 +2,20 @@
 //! its reads are monotonic. A superseding write satisfies both.
 
 use super::{Read, is_known, short_id};
-use crate::clients::Session;
 use crate::oracle::{Oracle, WriteOutcome};
+use std::collections::BTreeMap;
+
+/// A client's earlier operations on one key.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SessionHistory {
+    /// The last acknowledged write, by the number of replicas that its level required.
+    pub wrote: BTreeMap<usize, usize>,
+    /// The writes returned by the last strict read.
+    pub saw: Vec<usize>,
+}
 
 /// Checks a read against the client's earlier operations.
-pub(crate) fn check(oracle: &Oracle, read: &Read<'_>, session: &Session) -> Result<(), String> {
+pub(crate) fn check(oracle: &Oracle, read: &Read<'_>, session: &SessionHistory) -> Result<(), String> {
     let slot = &oracle.slots[read.start.slot];
     let replicas = slot.nodes.len();
     // `needed` is lower than at the acknowledgement if a write below a majority has lost holders since.

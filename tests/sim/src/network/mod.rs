@@ -1,12 +1,24 @@
 //! The network between nodes and clients: long-tailed latency, distance between data centres, loss,
-//! duplication, and cuts in either direction. Bandwidth is in [`crate::world::wan`].
+//! duplication, and cuts in either direction. Bandwidth is in [`wan`].
+
+pub(crate) mod link;
+pub(crate) mod wan;
 
 use crate::kernel::MS;
 use crate::rng::SimRng;
-use anser_proto::TrafficClass;
+use anser_model::{Key, KeyspaceId};
+use anser_proto::frame::{self, LENGTH_BYTES};
+use anser_proto::replicate::ReplicaRequest;
+use anser_proto::{Body, Envelope, Role, Tick, TrafficClass};
+use bytes::{Buf, Bytes, BytesMut};
 
 /// The latency of every message in a steady network.
 const STEADY_US: u64 = 100;
+/// Nearly all frames are smaller than this.
+const FRAME_BYTES_MOSTLY: usize = 512;
+/// The size of the buffer from which frames are split. Allocating each frame would take longer than encoding
+/// it.
+const FRAMES_BYTES: usize = 16 * 1024;
 
 /// The fate of one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +46,7 @@ pub(crate) struct Network {
     pub not_sent: u64,
     /// Whether all messages have the same latency.
     pub steady: bool,
+    buffer: BytesMut,
 }
 
 impl Network {
@@ -41,7 +54,27 @@ impl Network {
     pub fn new(mut rng: SimRng, dcs: Vec<usize>, loss: u64, late: u64) -> Network {
         let distance_us = rng.between(5, 60) * MS;
         let cuts = vec![vec![0; dcs.len()]; dcs.len()];
-        Network { rng, dcs, distance_us, cuts, loss, late, not_sent: 500_000, steady: false }
+        Network {
+            rng,
+            dcs,
+            distance_us,
+            cuts,
+            loss,
+            late,
+            not_sent: 500_000,
+            steady: false,
+            buffer: BytesMut::new(),
+        }
+    }
+
+    /// Encodes a message as a frame, without its length.
+    pub fn encode(&mut self, envelope: &Envelope, now: Tick) -> Bytes {
+        if self.buffer.capacity() < FRAME_BYTES_MOSTLY {
+            self.buffer.reserve(FRAMES_BYTES);
+        }
+        frame::encode(envelope, now, &mut self.buffer).expect("a machine's message encodes");
+        self.buffer.advance(LENGTH_BYTES);
+        self.buffer.split().freeze()
     }
 
     /// Adds a cut to a directed link, or removes one.
@@ -90,5 +123,17 @@ impl Network {
         let far = if self.in_same_dc(from, to) { 0 } else { self.distance_us };
         let tail = if late { self.rng.wait(60 * MS).min(1500 * MS) } else { 0 };
         far + 40 + self.rng.wait(120) + tail
+    }
+}
+
+/// The keyspace, key and state of a write that a coordinator replicates, directly or through a relay.
+pub(crate) fn replicated_write(envelope: &Envelope) -> Option<(KeyspaceId, &Key, &Bytes)> {
+    match &envelope.body {
+        _ if envelope.from.role != Role::Coordinator => None,
+        Body::Replicate(ReplicaRequest::StoreState { place, key, state }) => {
+            Some((place.keyspace, key, state))
+        }
+        Body::Relay(relay) => Some((relay.place.keyspace, &relay.key, &relay.state)),
+        _ => None,
     }
 }

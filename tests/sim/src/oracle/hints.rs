@@ -2,7 +2,7 @@
 
 use super::losses::Remaining;
 use super::{NodeStore, Oracle};
-use crate::node::SHARDS;
+use crate::actor::SHARDS;
 use anser_machine::Group;
 use anser_model::merkle::TreeId;
 use anser_storage::group_of;

@@ -16,6 +16,7 @@ mod supersession;
 #[cfg(test)]
 mod tests;
 mod tokens;
+pub(crate) mod translation;
 mod types;
 
 use anser_machine::Lsn;
@@ -210,6 +211,11 @@ impl Oracle {
     /// Whether the newest ring record lists a node.
     pub fn is_member(&self, node: usize) -> bool {
         self.newest.entry(&self.ids[node]).is_some()
+    }
+
+    /// The indices of the members in the newest ring record.
+    pub fn members(&self) -> Vec<usize> {
+        (0..self.ids.len()).filter(|node| self.is_member(*node)).collect()
     }
 
     /// The replicas of a key that are intact and not rebuilding.

@@ -1,14 +1,14 @@
 //! Tests how the oracle judges data loss: which guarantees remain, and when a fault may cause more.
 
 use super::*;
-use crate::world::World;
+use crate::cluster::Cluster;
 use crate::{Options, profile};
 use anser_model::ring::{ChangeId, Move};
 
 /// The oracle of a cluster with fallback nodes that has adopted its first record.
 fn initialized() -> Oracle {
     let profile = profile("fallbacks").expect("a known profile");
-    let mut oracle = World::new(1, profile, Options::default()).oracle;
+    let mut oracle = Cluster::new(1, profile, Options::default()).oracle;
     oracle.rings.adopt(&oracle.initial);
     oracle
 }
@@ -64,7 +64,7 @@ fn a_joining_node_that_lost_the_partition_replies_as_a_fallback_at_earlier_epoch
 #[test]
 fn write_lost_before_its_ack_arrives_is_guaranteed_only_at_a_majority() {
     let profile = profile("losses").expect("a known profile");
-    let mut oracle = World::new(1, profile, Options::default()).oracle;
+    let mut oracle = Cluster::new(1, profile, Options::default()).oracle;
     let slot = oracle.slots.iter().position(|slot| !slot.interval).expect("a keyspace with durability fsync");
     let nodes = oracle.slots[slot].nodes.clone();
     for needed in 1..=nodes.len() {
@@ -75,4 +75,16 @@ fn write_lost_before_its_ack_arrives_is_guaranteed_only_at_a_majority() {
         let guaranteed = if 2 * needed > nodes.len() { needed } else { 0 };
         assert_eq!(oracle.writes[write].outcome, WriteOutcome::Acked { needed: guaranteed, at: 1 });
     }
+}
+
+#[test]
+fn incoming_replica_is_restored_when_a_crash_undoes_its_loss() {
+    let mut oracle = initialized();
+    let slot = 0;
+    let node = (0..oracle.ids.len()).find(|node| !oracle.slots[slot].nodes.contains(node)).expect("a node");
+    oracle.stores[node].recover(Lsn(1), slot, Rc::default());
+    oracle.stores[node].lose(0, slot, None, false);
+    assert_eq!(oracle.stores[node].position(slot), None);
+    oracle.undo_loss(node, oracle.slots[slot].partition(), true, Lsn(1));
+    assert_eq!(oracle.stores[node].position(slot), Some(Lsn(1)));
 }

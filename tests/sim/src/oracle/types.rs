@@ -13,7 +13,7 @@ use anser_model::operation::{Command, Entry, Reply, StringCommand};
 use anser_model::{Hlc, Key, KeyState, KeyspaceId, PartitionId, RequestId, RingVersion};
 use bytes::Bytes;
 pub(crate) use effects::{Change, Fate, Mark, TypedHistory};
-pub(crate) use expectation::{Expected, Likelihood};
+pub(crate) use expectation::Expected;
 pub(crate) use replay::{Replay, Step, comparable, comparable_replies};
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -87,6 +87,15 @@ pub(crate) struct ClockRange {
     /// The greatest lag of any clock, and the true time at which an unusual one was last seen.
     lag_ms: u64,
     lagged_at_ms: u64,
+}
+
+/// Whether an effect or an element is part of a value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Likelihood {
+    #[default]
+    Absent,
+    Possible,
+    Certain,
 }
 
 /// The oracle's record of all typed keys.

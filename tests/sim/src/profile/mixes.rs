@@ -1,6 +1,6 @@
 //! The mixes of faults that profiles inject: each kind with its mean interval in milliseconds.
 
-use crate::faults::Kind;
+use super::Kind;
 
 pub(super) const ALL: &[(Kind, u64)] = &[
     (Kind::Crash, 4_000),

@@ -1,6 +1,6 @@
-//! Counts the evaluations of each invariant, and records the first violation, which ends the run.
+//! The names of the invariants, and the description of a violation.
 
-use crate::recorder::coverage::names;
+use super::coverage::names;
 
 names! {
     /// A checked invariant. Most have a file of the same name in `invariants`.
@@ -93,37 +93,4 @@ pub struct Violation {
     pub at_us: u64,
     /// A description of the observation that violated it.
     pub message: String,
-}
-
-/// The evaluation counts and first violation of one run.
-#[derive(Debug)]
-pub(crate) struct Checks {
-    evaluated: [u64; Invariant::ALL.len()],
-    violation: Option<Violation>,
-}
-
-impl Default for Checks {
-    fn default() -> Checks {
-        Checks { evaluated: [0; Invariant::ALL.len()], violation: None }
-    }
-}
-
-impl Checks {
-    /// Records the result of one evaluation.
-    pub fn verify(&mut self, invariant: Invariant, at_us: u64, result: Result<(), String>) {
-        self.evaluated[invariant as usize] += 1;
-        if let (Err(message), None) = (result, &self.violation) {
-            self.violation = Some(Violation { invariant: invariant.name(), at_us, message });
-        }
-    }
-
-    /// The first violation, if any.
-    pub fn violation(&self) -> Option<&Violation> {
-        self.violation.as_ref()
-    }
-
-    /// The number of evaluations of each invariant.
-    pub fn evaluated(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
-        Invariant::ALL.iter().map(|invariant| (invariant.name(), self.evaluated[*invariant as usize]))
-    }
 }

@@ -12,6 +12,11 @@ macro_rules! names {
             /// All variants, in declaration order.
             pub const ALL: &[$set] = &[$($set::$name),*];
 
+            /// The names of all variants, in declaration order.
+            pub fn names() -> impl Iterator<Item = &'static str> {
+                Self::ALL.iter().map(|variant| variant.name())
+            }
+
             /// The name used in reports.
             pub fn name(self) -> &'static str {
                 match self { $($set::$name => $text),* }
@@ -204,40 +209,5 @@ names! {
         TypedKeyRecreated = "a collected typed key was written again",
         WriterKept = "a writer ID was used again after a restart",
         WriterDiscarded = "a replica wrote under a new writer ID",
-    }
-}
-
-/// The counters of one run.
-#[derive(Clone, Debug)]
-pub(crate) struct Coverage {
-    injected: Vec<u64>,
-    situations: Vec<u64>,
-}
-
-impl Default for Coverage {
-    fn default() -> Coverage {
-        Coverage { injected: vec![0; Injected::ALL.len()], situations: vec![0; Situation::ALL.len()] }
-    }
-}
-
-impl Coverage {
-    /// Counts an injected fault.
-    pub fn inject(&mut self, variant: Injected) {
-        self.injected[variant as usize] += 1;
-    }
-
-    /// Counts an occurrence of a situation.
-    pub fn sometimes(&mut self, variant: Situation) {
-        self.situations[variant as usize] += 1;
-    }
-
-    /// The number of injections of each fault.
-    pub fn injected(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
-        Injected::ALL.iter().map(|variant| (variant.name(), self.injected[*variant as usize]))
-    }
-
-    /// The number of occurrences of each situation.
-    pub fn situations(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
-        Situation::ALL.iter().map(|variant| (variant.name(), self.situations[*variant as usize]))
     }
 }

@@ -7,6 +7,7 @@ use super::layout::{self, index_of};
 use super::network::Network;
 use super::views::Views;
 use crate::SimRng;
+use crate::kernel::{Schedule, Timer};
 use anser_machine::{
     DiskRequest, Effect, Event, Fact, Feedback, Machine, Now, Outbox, ReplicaSummary, SlotName,
 };
@@ -17,8 +18,7 @@ use anser_proto::admin::{AdminReply, AdminRequest};
 use anser_proto::gossip::{Gossip, PeerState};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick, Version};
 use bytes::Bytes;
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const WALL_MS: u64 = 1_800_000_000_000;
@@ -44,8 +44,7 @@ struct Host {
     slots: BTreeMap<SlotName, Bytes>,
     cluster_version: Version,
     record: Option<Arc<Record>>,
-    /// The earliest timeout in the queue.
-    wakes_at: u64,
+    timer: Timer,
     /// The time until which the disk is busy. It completes requests in order.
     disk_until: u64,
 }
@@ -66,7 +65,6 @@ pub enum Blackout {
 }
 
 pub struct Cluster {
-    pub now_us: u64,
     pub network: Network,
     pub views: Views,
     pub blackout: Blackout,
@@ -74,11 +72,7 @@ pub struct Cluster {
     pub replies: Vec<AdminReply>,
     pub rng: SimRng,
     hosts: Vec<Host>,
-    /// Time, sequence number, and index into `scheduled`.
-    queue: BinaryHeap<Reverse<(u64, u64, usize)>>,
-    scheduled: Vec<Option<Scheduled>>,
-    free: Vec<usize>,
-    sequence: u64,
+    queue: Schedule<Scheduled>,
     outbox: Outbox,
 }
 
@@ -93,21 +87,17 @@ impl Cluster {
             slots: BTreeMap::new(),
             cluster_version: Version::OLDEST,
             record: None,
-            wakes_at: u64::MAX,
+            timer: Timer::default(),
             disk_until: 0,
         };
         let mut cluster = Cluster {
-            now_us: 0,
             network: Network::new(seed, members + 1, round_trip_us),
             views: Views::new(members + 1),
             blackout: Blackout::Off,
             replies: Vec::new(),
             rng: SimRng::new(seed, "cluster"),
             hosts: (0..=members).map(host).collect(),
-            queue: BinaryHeap::new(),
-            scheduled: Vec::new(),
-            free: Vec::new(),
-            sequence: 0,
+            queue: Schedule::starting_at(0),
             outbox: Outbox::new(),
         };
         (0..members).for_each(|node| cluster.boot(node));
@@ -122,6 +112,10 @@ impl Cluster {
         }
         cluster.settle();
         cluster
+    }
+
+    pub fn now_us(&self) -> u64 {
+        self.queue.now()
     }
 
     /// The indexes of the running nodes.
@@ -180,7 +174,7 @@ impl Cluster {
         host.machine = None;
         host.record = None;
         host.boot += 1;
-        host.wakes_at = u64::MAX;
+        host.timer = Timer::default();
         self.network.crash(node);
         self.views.on_crash(node);
     }
@@ -193,7 +187,7 @@ impl Cluster {
             to: address(Role::Membership),
             op: OpId::default(),
             ring_version: RingVersion(0),
-            deadline: Tick(self.now_us).plus_ms(10_000),
+            deadline: Tick(self.now_us()).plus_ms(10_000),
             body: Body::Admin(request),
         };
         self.step(node, Some(Event::Message(envelope)));
@@ -210,48 +204,36 @@ impl Cluster {
 
     /// Runs until `is_done`, or for `ms`. Returns whether it is done.
     pub fn run_until(&mut self, ms: u64, mut is_done: impl FnMut(&Cluster) -> bool) -> bool {
-        let end_us = self.now_us + ms * 1000;
+        let end_us = self.now_us() + ms * 1000;
         while !is_done(self) {
-            if self.now_us >= end_us {
+            if self.now_us() >= end_us {
                 return false;
             }
-            self.run_to(self.now_us + CHECK_US);
+            self.run_to(self.now_us() + CHECK_US);
         }
         true
     }
 
     pub fn run_ms(&mut self, ms: u64) {
-        self.run_to(self.now_us + ms * 1000);
+        self.run_to(self.now_us() + ms * 1000);
     }
 
     fn run_to(&mut self, end_us: u64) {
-        while let Some(&Reverse((at, _, slot))) = self.queue.peek().filter(|next| next.0.0 <= end_us) {
-            self.queue.pop();
-            self.free.push(slot);
-            self.now_us = at;
-            let Scheduled { node, boot, event } = self.scheduled[slot].take().unwrap();
+        while let Some(Scheduled { node, boot, event }) = self.queue.next(end_us) {
             let host = &mut self.hosts[node];
-            if host.boot == boot && (event.is_some() || host.wakes_at == at) {
-                host.wakes_at = if event.is_some() { host.wakes_at } else { u64::MAX };
+            if host.boot == boot && (event.is_some() || host.timer.fire(self.queue.now())) {
                 self.step(node, event);
             }
         }
-        self.now_us = end_us;
     }
 
     fn schedule(&mut self, at: u64, node: usize, event: Option<Event>) {
-        let slot = self.free.pop().unwrap_or_else(|| {
-            self.scheduled.push(None);
-            self.scheduled.len() - 1
-        });
-        self.scheduled[slot] = Some(Scheduled { node, boot: self.hosts[node].boot, event });
-        self.sequence += 1;
-        self.queue.push(Reverse((at, self.sequence, slot)));
+        self.queue.at(at, Scheduled { node, boot: self.hosts[node].boot, event });
     }
 
     /// Gives a machine an event or its timeout, and carries out the effects.
     fn step(&mut self, node: usize, event: Option<Event>) {
-        let now = Now { tick: Tick(self.now_us), wall_ms: WALL_MS + self.now_us / 1000 };
+        let now = Now { tick: Tick(self.now_us()), wall_ms: WALL_MS + self.now_us() / 1000 };
         let host = &mut self.hosts[node];
         let Some(machine) = &mut host.machine else { return };
         let mut outbox = std::mem::take(&mut self.outbox);
@@ -262,9 +244,10 @@ impl Cluster {
             timer = Some(label);
             machine.handle_timeout(now, &mut outbox);
         }
-        let due = machine.next_timeout().map_or(u64::MAX, |(at, _)| at.0.max(self.now_us));
-        if due < host.wakes_at {
-            host.wakes_at = due;
+        let due = machine.next_timeout().map(|(at, _)| at.max(now.tick).0);
+        if let Some(due) = due
+            && host.timer.arm(due)
+        {
             self.schedule(due, node, None);
         }
         for effect in outbox.drain() {
@@ -297,12 +280,12 @@ impl Cluster {
             _ => {}
         }
         if to == from {
-            return self.schedule(self.now_us, to, Some(Event::Message(envelope)));
+            return self.schedule(self.now_us(), to, Some(Event::Message(envelope)));
         }
         if self.hosts[to].machine.is_none() {
             return;
         }
-        let transit = self.network.send(self.now_us, from, to, &envelope);
+        let transit = self.network.send(self.now_us(), from, to, &envelope);
         if let Some(at) = transit.connects_at {
             for (here, there) in [(from, to), (to, from)] {
                 let node = self.entry(there).member.node;
@@ -334,7 +317,7 @@ impl Cluster {
             }
             other => panic!("unexpected disk request: {other:?}"),
         };
-        host.disk_until = host.disk_until.max(self.now_us) + self.rng.between(DISK_US.0, DISK_US.1);
+        host.disk_until = host.disk_until.max(self.queue.now()) + self.rng.between(DISK_US.0, DISK_US.1);
         let done_at = host.disk_until;
         self.schedule(done_at, node, Some(Event::Own(feedback)));
     }
@@ -348,7 +331,7 @@ impl Cluster {
                 self.transfer_replicas(node, &record);
                 self.hosts[node].record = Some(record);
             }
-            Fact::ClocksCompared(_) => self.schedule(self.now_us, node, Some(Event::Fact(fact))),
+            Fact::ClocksCompared(_) => self.schedule(self.now_us(), node, Some(Event::Fact(fact))),
             _ => {}
         }
     }
@@ -362,7 +345,7 @@ impl Cluster {
         }
         if !summary.arrivals.is_empty() {
             let fact = Fact::ReplicasChanged { shard: 0, copies: Arc::new(summary) };
-            self.schedule(self.now_us + TRANSFER_US, node, Some(Event::Fact(fact)));
+            self.schedule(self.now_us() + TRANSFER_US, node, Some(Event::Fact(fact)));
         }
     }
 }

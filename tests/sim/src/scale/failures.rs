@@ -104,12 +104,12 @@ impl Detection {
     /// Crashes the victims together, and runs until every running member counts them as dead.
     fn measure(&mut self, cluster: &mut Cluster, victims: &[usize]) {
         victims.iter().for_each(|victim| cluster.crash(*victim));
-        let crashed_us = cluster.now_us;
+        let crashed_us = cluster.now_us();
         let observers = cluster.running().len();
         let mut unnoticed = victims.to_vec();
         let mut incomplete = victims.to_vec();
         let is_detected = cluster.run_until(DETECTION_MS_MAX, |cluster| {
-            let seconds = (cluster.now_us - crashed_us) as f64 / 1e6;
+            let seconds = (cluster.now_us() - crashed_us) as f64 / 1e6;
             let verdicts = |victim: &mut usize| cluster.views.count(*victim, PeerState::Dead);
             self.first_s.extend(unnoticed.extract_if(.., |one| verdicts(one) > 0).map(|_| seconds));
             self.last_s.extend(incomplete.extract_if(.., |one| verdicts(one) == observers).map(|_| seconds));

@@ -116,7 +116,7 @@ fn measure(command: &Command, members: usize, on_stage: impl Fn(&str)) -> Measur
     let sync = idle_sync::measure(&genesis, wire::stream_bytes);
     on_stage("start");
     let cluster = &mut Cluster::start(command.seed, &genesis, command.round_trip_ms * 1000);
-    cluster.run_ms(START_MS.saturating_sub(cluster.now_us / 1000));
+    cluster.run_ms(START_MS.saturating_sub(cluster.now_us() / 1000));
     let start_bytes = cluster.network.sent_bytes.iter().sum::<u64>() / members as u64;
     on_stage("idle");
     // At least ten node-hours' worth, if the options allow, so that the CPU time is measurable.

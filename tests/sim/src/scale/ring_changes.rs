@@ -47,7 +47,7 @@ pub fn join(cluster: &mut Cluster) -> Cost {
 /// Requests a change, and runs until every member has the record in which the ring has reached its target.
 fn measure(cluster: &mut Cluster, change: Change, on_decided: impl FnOnce(&mut Cluster)) -> Cost {
     let started = ThreadTime::now();
-    let started_us = cluster.now_us;
+    let started_us = cluster.now_us();
     let before = cluster.record(0).unwrap().ring_version;
     cluster.network.sent_bytes.fill(0);
     cluster.replies.clear();
@@ -66,7 +66,7 @@ fn measure(cluster: &mut Cluster, change: Change, on_decided: impl FnOnce(&mut C
         record.target.is_none() && cluster.all_have(last)
     });
     assert!(is_complete, "the change is stuck at ring version {}", last.0);
-    let seconds = (cluster.now_us - started_us) as f64 / 1e6;
+    let seconds = (cluster.now_us() - started_us) as f64 / 1e6;
     cluster.run_ms(TAIL_MS);
     let records = last.0 - before.0;
     let sent = &cluster.network.sent_bytes;

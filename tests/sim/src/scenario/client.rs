@@ -2,10 +2,10 @@
 //! automatically.
 
 use super::{Category, Scenario};
+use crate::job::Job;
 use crate::kernel::MS;
-use crate::node::true_wall_ms;
+use crate::kernel::true_wall_ms;
 use crate::oracle::TYPED_KEYSPACE;
-use crate::world::Job;
 use anser_model::operation::Condition;
 use anser_model::{
     Body as Value, Hlc, Key, KeyspaceId, Level, NodeId, PartitionId, RequestId, RingVersion, minter_order,
@@ -61,7 +61,7 @@ impl Scenario {
     /// Locates a key in the named keyspace, or by default in the linearizable or typed one, or else in the
     /// first.
     pub(super) fn locate(&self, keyspace: Option<&str>, key: &Key) -> Result<Location, String> {
-        let record = &self.world.oracle.newest;
+        let record = &self.world.cluster.oracle.newest;
         let known = match keyspace {
             Some(name) => record.keyspaces.iter().find(|known| known.name.as_str() == name),
             None => record.keyspaces.iter().min_by_key(|known| {
@@ -87,19 +87,19 @@ impl Scenario {
         let at = options.at.unwrap_or_else(|| self.names.nodes()[0]);
         let own = found.replicas.iter().copied().find(|n| *n == at);
         let minter = options.minter.or(own).unwrap_or(found.replicas[0]);
-        let dc = &self.world.nodes[minter].entry.dc;
+        let dc = &self.world.cluster.nodes[minter].entry.dc;
         let near: Vec<NodeId> = found
             .replicas
             .iter()
-            .map(|n| &self.world.nodes[*n])
+            .map(|n| &self.world.cluster.nodes[*n])
             .filter(|node| node.entry.dc == *dc)
             .map(|node| node.id())
             .collect();
-        let wanted = self.world.nodes[minter].id();
+        let wanted = self.world.cluster.nodes[minter].id();
         if !near.contains(&wanted) {
             return Err("the minter is not a replica of the key".into());
         }
-        let wall_ms = true_wall_ms(self.world.now());
+        let wall_ms = true_wall_ms(self.world.cluster.now());
         let client = &mut self.clients[c];
         loop {
             client.seq += 1;
@@ -152,16 +152,16 @@ impl Scenario {
 
     /// Sends a request from client `c` to node `n`.
     pub(super) fn ask(&mut self, c: usize, n: usize, request: ClientRequest, timeout_ms: Option<u64>) {
-        let now = self.world.now();
+        let now = self.world.cluster.now();
         let client = &mut self.clients[c];
         client.requests_sent += 1;
         if let ClientRequest::Execute(execute) = &request
-            && !self.world.profile.has_types
+            && !self.world.cluster.profile.has_types
         {
             client.executed.insert(client.requests_sent, execute.request.rid);
         }
-        let end = self.world.nodes.len() + c;
-        let id = self.world.nodes[n].id();
+        let end = self.world.cluster.nodes.len() + c;
+        let id = self.world.cluster.nodes[n].id();
         let slot = u32::try_from(c).expect("few clients");
         let envelope = Envelope {
             from: Address { node: id, role: Role::Session, slot },
@@ -176,14 +176,14 @@ impl Scenario {
         let to = self.names.address(&envelope.to);
         let body = self.names.body(&envelope.body);
         self.line(Category::Clients, format!("{from} -> {to} {body}{mark}"));
-        let node = &self.world.nodes[n];
-        if !node.up || self.world.network.is_cut(end, n) {
+        let node = &self.world.cluster.nodes[n];
+        if !node.up || self.world.cluster.network.is_cut(end, n) {
             return;
         }
         let mut buffer = BytesMut::new();
         frame::encode(&envelope, Tick(now), &mut buffer).expect("a request can be encoded");
         let bytes = buffer.freeze().slice(LENGTH_BYTES..);
         let boot = node.boot;
-        self.world.schedule.after(MS / 10, Job::Frame { from: end, to: n, boot, bytes });
+        self.world.cluster.schedule.after(MS / 10, Job::Frame { from: end, to: n, boot, bytes });
     }
 }

@@ -56,13 +56,13 @@
 
 use super::client::RequestOptions;
 use super::network::{Filter, HeldMessage};
-use super::{CLIENTS, COMMAND_US, Category, ClusterOptions, KEYS_MAX, Scenario};
+use super::{CLIENTS, COMMAND_US, Category, ClusterOptions, KEYS_MAX, Scenario, ms};
+use crate::actor::{COORDINATOR, MEMBERSHIP, replica_actor};
 use crate::disk::{CrashKeeps, DiskTask};
-use crate::faults::Undo;
+use crate::job::{Job, Undo};
 use crate::kernel::MS;
-use crate::node::{COORDINATOR, MEMBERSHIP, replica_actor};
+use crate::operator;
 use crate::oracle::NodeStore;
-use crate::world::Job;
 use anser_model::ring::MemberChange;
 use anser_model::{Body as Value, Key};
 use anser_proto::client::ContextArg;
@@ -104,16 +104,6 @@ fn cluster(named: &[&str]) -> Result<Scenario, String> {
 
 fn number(text: &str) -> Result<usize, String> {
     text.parse().map_err(|_| format!("invalid number {text}"))
-}
-
-pub(super) fn ms(text: &str) -> Result<u64, String> {
-    let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
-    let count: u64 = digits.parse().map_err(|_| format!("invalid duration {text}"))?;
-    match unit {
-        "ms" => Ok(count),
-        "s" => Ok(count * 1000),
-        _ => Err(format!("invalid duration {text}")),
-    }
 }
 
 fn key(text: &str) -> Result<Key, String> {
@@ -178,7 +168,7 @@ impl Scenario {
             ("ring", keyspaces) => self.print_ring(keyspaces),
             ("advance", [text]) => {
                 us = ms(text)? * MS;
-                self.since = Some(self.world.now());
+                self.since = Some(self.world.cluster.now());
             }
             ("replicas", [text]) => self.print_replicas(text)?,
             ("proposers", []) => self.print_proposers()?,
@@ -201,7 +191,7 @@ impl Scenario {
             && let Some(names) = word.strip_prefix("without=")
         {
             let without = names.split(',').map(|name| self.node(name)).collect::<Result<Vec<_>, _>>()?;
-            self.world.request_recovery(at, &without);
+            operator::request_recovery(&mut self.world.cluster, at, &without);
             return Ok(());
         }
         let change = |word: &&str| match word.split_once('=') {
@@ -212,7 +202,7 @@ impl Scenario {
             _ => Err(format!("unknown argument {word}")),
         };
         let changes = named.iter().map(change).collect::<Result<Vec<_>, String>>()?;
-        self.world.request_member_changes(at, changes);
+        operator::request_member_changes(&mut self.world.cluster, at, changes);
         Ok(())
     }
 
@@ -272,7 +262,7 @@ impl Scenario {
         if name == "*" {
             return Ok(None);
         }
-        let clients = client(name).map(|c| self.world.nodes.len() + c);
+        let clients = client(name).map(|c| self.world.cluster.nodes.len() + c);
         self.node(name).or(clients).map(Some).map_err(|_| format!("unknown node or client {name}"))
     }
 
@@ -347,8 +337,8 @@ impl Scenario {
             _ => return Err("expected one of: n1, n1 -> n2, n1 n2 | n3".to_owned()),
         }
         for (from, to) in links {
-            if cut != self.world.network.is_cut(from, to) {
-                self.world.network.cut(from, to, cut);
+            if cut != self.world.cluster.network.is_cut(from, to) {
+                self.world.cluster.network.cut(from, to, cut);
             }
         }
         Ok(())
@@ -410,24 +400,24 @@ impl Scenario {
                     ["directory=lost"] => CrashKeeps::Nothing,
                     _ => return Err("expected no argument, keep=all or directory=lost".to_owned()),
                 };
-                self.world.kill_keeping(n, stays);
+                self.world.cluster.kill_keeping(n, stays);
                 self.stores[n].crash();
                 (0..KEYS_MAX).for_each(|slot| self.stores[n].reset_memory(slot));
                 self.take_tasks(n, |_| true);
                 if named == ["directory=lost"] {
-                    self.world.lose_directory(n);
+                    self.world.cluster.lose_directory(n);
                     self.stores[n] = NodeStore::new(KEYS_MAX);
                 }
             }
-            "start" => self.world.start_after(n, 0),
-            "pause" => self.world.nodes[n].paused = true,
-            _ => self.world.undo(Undo::Pause(n)),
+            "start" => self.world.cluster.start_after(n, 0),
+            "pause" => self.world.cluster.nodes[n].paused = true,
+            _ => self.world.faults.undo(&mut self.world.cluster, Undo::Pause(n)),
         }
         Ok(())
     }
 
     fn set_clock(&mut self, n: usize, error_ms: i64, is_system_clock: bool) {
-        let node = &mut self.world.nodes[n];
+        let node = &mut self.world.cluster.nodes[n];
         node.repair_clock();
         match is_system_clock {
             true => node.wall_offset_ms = error_ms,
@@ -444,7 +434,7 @@ impl Scenario {
             ("replica", [text]) => replica_actor(self.locate(None, &key(text)?)?.partition.0),
             _ => return Err("expected one of: n1.membership, n1.coordinator, n1.replica KEY".to_owned()),
         };
-        let hosts = &mut self.world.nodes[n].hosts;
+        let hosts = &mut self.world.cluster.nodes[n].hosts;
         hosts.get_mut(index).ok_or("the node is down")?.panics = true;
         Ok(())
     }
@@ -462,12 +452,12 @@ impl Scenario {
         let key = key(text)?;
         let keyspace = named.iter().find_map(|word| word.strip_prefix("keyspace="));
         let found = self.locate(keyspace, &key)?;
-        let slot = self.slot(StoreKey::of(&self.world.oracle.initial, found.id, &key).as_bytes());
+        let slot = self.slot(StoreKey::of(&self.world.cluster.oracle.initial, found.id, &key).as_bytes());
         for n in self.names.nodes().into_iter().filter(|n| found.replicas.contains(n)) {
             let durable = self.stores[n].durable(slot).clone();
             let memory = self.stores[n].memory(slot).clone();
             let state = self.names.state(&durable);
-            let more = match self.world.nodes[n].up {
+            let more = match self.world.cluster.nodes[n].up {
                 false => ", down".to_owned(),
                 true if memory != durable => format!(", in memory {}", self.names.state(&memory)),
                 true => String::new(),
@@ -479,7 +469,7 @@ impl Scenario {
     }
 
     fn print_membership(&mut self) {
-        for n in self.names.nodes().into_iter().filter(|n| self.world.nodes[*n].up) {
+        for n in self.names.nodes().into_iter().filter(|n| self.world.cluster.nodes[*n].up) {
             let Some(peers) = self.views.get(&n) else { continue };
             let mut words: Vec<String> = peers
                 .iter()

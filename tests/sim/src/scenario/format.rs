@@ -3,8 +3,8 @@
 use super::names::{Names, text, value};
 use super::registers::{action_kind, reply_kind};
 use super::types::format_request;
+use crate::actor::{COMPACTOR, COORDINATOR, HINTS, MEMBERSHIP, SECOND_COORDINATOR, SYNCER};
 use crate::disk::FIRST_SHARD;
-use crate::node::{COMPACTOR, COORDINATOR, HINTS, MEMBERSHIP, SECOND_COORDINATOR, SYNCER};
 use anser_machine::{CompactionInputs, DirectoryTrust, DiskRequest, Fact, Feedback, SlotName};
 use anser_proto::client::{ClientReply, ClientRequest, ContextArg, Failure, GetRequest, Outcome, PutRequest};
 use anser_proto::gossip::{Gossip, Rumour};

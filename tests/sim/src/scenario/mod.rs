@@ -12,20 +12,21 @@ mod network;
 mod registers;
 mod script;
 mod topology;
-mod trace;
 mod types;
 
 pub use script::{CommandRun, rewritten, run_script};
-pub(crate) use trace::TraceEvent;
 
 use crate::Options;
+use crate::actor::replica_actor;
 use crate::disk::{DiskTask, FIRST_SHARD, Health, shard_of};
+use crate::job::Job;
 use crate::kernel::MS;
-use crate::node::replica_actor;
+use crate::operator::OPERATOR;
 use crate::oracle::{NodeStore, TYPED_KEYSPACE};
+use crate::phases::init;
 use crate::profile::Profile;
-use crate::world::route::OPERATOR;
-use crate::world::{Job, World};
+use crate::recorder::TraceEvent;
+use crate::world::World;
 use anser_machine::{DiskRequest, Fact, Feedback, Peers};
 use anser_model::ring::Properties;
 use anser_model::{KeyState, RequestId};
@@ -130,11 +131,11 @@ impl Scenario {
             faults: &[],
         };
         let mut world = World::new(SEED, profile, Options::default());
-        world.network.steady = true;
-        world.network.not_sent = 0;
+        world.cluster.network.steady = true;
+        world.cluster.network.not_sent = 0;
         let usual = EngineLimits::default();
         let engine = EngineLimits { memtable_bytes: memtable_bytes.unwrap_or(usual.memtable_bytes), ..usual };
-        for (node, seed) in world.nodes.iter_mut().zip(1..) {
+        for (node, seed) in world.cluster.nodes.iter_mut().zip(1..) {
             // Fixed, so that traces do not change when other code draws more or fewer random numbers.
             node.machine_seed = Some(seed);
             node.disk.health = Health { sync_us: 0, bad_blocks: 0, fails: false };
@@ -143,19 +144,19 @@ impl Scenario {
             node.bounds.inflight = 4096;
             node.bounds.requests = 4096;
         }
-        world.init_cluster();
+        init::init_cluster(&mut world);
         if let Some(replicas) = linearizable {
-            world.create_linearizable(&[("bank", replicas as u64)]);
+            init::create_linearizable(&mut world, &[("bank", replicas as u64)]);
         }
         if has_types {
-            world.create_available(vec![(TYPED_KEYSPACE, Properties::default())]);
-            world.profile.has_types = true;
+            init::create_available(&mut world, vec![(TYPED_KEYSPACE, Properties::default())]);
+            world.cluster.profile.has_types = true;
         }
-        let names = Names::of(&world);
-        let nodes = world.nodes.iter().enumerate();
+        let names = Names::of(&world.cluster);
+        let nodes = world.cluster.nodes.iter().enumerate();
         let views = nodes.filter_map(|(n, node)| Some((n, node.view.clone()?))).collect();
-        let stores = world.nodes.iter().map(|_| NodeStore::new(KEYS_MAX)).collect();
-        world.trace = Some(Vec::new());
+        let stores = world.cluster.nodes.iter().map(|_| NodeStore::new(KEYS_MAX)).collect();
+        world.cluster.recorder.traced = Some(Vec::new());
         Scenario {
             world,
             names,
@@ -177,8 +178,8 @@ impl Scenario {
 
     /// Advances virtual time, running all jobs that are not held.
     fn advance(&mut self, us: u64) {
-        let until = self.world.now() + us;
-        while let Some(job) = self.world.schedule.next(until) {
+        let until = self.world.cluster.now() + us;
+        while let Some(job) = self.world.cluster.next_job(until) {
             self.run_unless_held(job);
         }
     }
@@ -190,24 +191,7 @@ impl Scenario {
                 self.tasks.push((node, boot, task));
             }
             Job::Frame { .. } | Job::Reply { .. } => self.carry(job),
-            Job::Mail { .. }
-            | Job::Wake { .. }
-            | Job::RestartActor { .. }
-            | Job::Disk { .. }
-            | Job::Start { .. }
-            | Job::Client { .. }
-            | Job::ClientNotSent { .. }
-            | Job::Stop { .. }
-            | Job::LongCrash { .. }
-            | Job::Restore { .. }
-            | Job::Quarantine { .. }
-            | Job::RemovalExpires(_)
-            | Job::Seeds { .. }
-            | Job::Link(_)
-            | Job::BacklogEnds { .. }
-            | Job::Strike { .. }
-            | Job::Fault(_)
-            | Job::Undo(_) => self.run_traced(job),
+            _ => self.run_traced(job),
         }
     }
 
@@ -218,7 +202,7 @@ impl Scenario {
 
     /// Traces the events since the last call.
     fn trace_events(&mut self) {
-        let events = self.world.trace.as_mut().map(std::mem::take).unwrap_or_default();
+        let events = self.world.cluster.recorder.traced.as_mut().map(std::mem::take).unwrap_or_default();
         for event in events {
             match event {
                 TraceEvent::Sent { node, envelope } if envelope.to.slot != OPERATOR => {
@@ -239,7 +223,7 @@ impl Scenario {
                 }
             }
         }
-        if let Some(violation) = self.world.checks.violation() {
+        if let Some(violation) = self.world.cluster.recorder.violation() {
             let line = format!("VIOLATION {}: {}", violation.invariant, violation.message);
             self.line(Category::Clients, line);
         }
@@ -294,22 +278,7 @@ impl Scenario {
                     }
                 }
             }
-            Feedback::RecoveredTables { .. }
-            | Feedback::Fetched { .. }
-            | Feedback::FetchFailed { .. }
-            | Feedback::BlockUnreadable { .. }
-            | Feedback::TableGone { .. }
-            | Feedback::TablesReplaced { .. }
-            | Feedback::Compacted { .. }
-            | Feedback::FormatUpgraded(_)
-            | Feedback::GroupCorrupt { .. }
-            | Feedback::GroupUnreadable { .. }
-            | Feedback::Wiped { .. }
-            | Feedback::TreesDropped { .. }
-            | Feedback::Saved { .. }
-            | Feedback::Loaded { .. }
-            | Feedback::ReadOnly
-            | Feedback::DiskFailed => {}
+            _ => {}
         }
         if let Some(text) = format::feedback(feedback) {
             let shard = if actor < FIRST_SHARD { "" } else { ".replica" };
@@ -350,7 +319,7 @@ impl Scenario {
     }
 
     fn add_line(&mut self, line: &str) {
-        let passed = self.since.map(|since| (self.world.now() - since + 50 * MS) / (100 * MS));
+        let passed = self.since.map(|since| (self.world.cluster.now() - since + 50 * MS) / (100 * MS));
         let passed = passed.map(|tenths| format!("+{}.{}s ", tenths / 10, tenths % 10));
         self.lines.push(passed.unwrap_or_default() + line);
     }
@@ -367,4 +336,14 @@ impl Scenario {
 
 fn partition_of(store_key: &Bytes) -> u16 {
     u16::from_be_bytes([store_key[0], store_key[1]])
+}
+
+fn ms(text: &str) -> Result<u64, String> {
+    let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    let count: u64 = digits.parse().map_err(|_| format!("invalid duration {text}"))?;
+    match unit {
+        "ms" => Ok(count),
+        "s" => Ok(count * 1000),
+        _ => Err(format!("invalid duration {text}")),
+    }
 }

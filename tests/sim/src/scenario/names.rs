@@ -3,7 +3,7 @@
 //! The version `c1.1@n1a:1 "bread"` is the first write of client 1, with counter 1 of the first observed
 //! replica instance of node 1. After its versions, a state lists only the metadata that they do not imply.
 
-use crate::world::World;
+use crate::cluster::Cluster;
 use anser_model::operation::Revision;
 use anser_model::state::register::Ballot;
 use anser_model::{Body as Value, Context, Dot, Hlc, InstanceId, KeyState, NodeId, RequestId};
@@ -32,13 +32,13 @@ pub(super) struct Names {
 }
 
 impl Names {
-    /// Names the nodes of a world.
-    pub fn of(world: &World) -> Names {
-        let mut order: Vec<usize> = (0..world.nodes.len()).collect();
-        order.sort_by_key(|n| (world.nodes[*n].entry.dc.clone(), *n));
-        let ids = world.nodes.iter().map(|node| node.id()).collect();
+    /// Names the nodes of a cluster.
+    pub fn of(cluster: &Cluster) -> Names {
+        let mut order: Vec<usize> = (0..cluster.nodes.len()).collect();
+        order.sort_by_key(|n| (cluster.nodes[*n].entry.dc.clone(), *n));
+        let ids = cluster.nodes.iter().map(|node| node.id()).collect();
         let digests = [(KeyState::default().digest(), "nothing".to_owned())].into();
-        Names { order, ids, digests, has_types: world.profile.has_types, ..Names::default() }
+        Names { order, ids, digests, has_types: cluster.profile.has_types, ..Names::default() }
     }
 
     /// All node indices, in name order.

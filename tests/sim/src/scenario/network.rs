@@ -1,7 +1,7 @@
 //! The scripted network: delivers a message unless it is held, its link is cut or its destination is down.
 
 use super::{Scenario, format};
-use crate::world::Job;
+use crate::job::Job;
 use anser_proto::frame;
 use anser_proto::{Body, Envelope, Role, Tick};
 use bytes::Bytes;
@@ -46,7 +46,7 @@ impl Scenario {
     /// The trace suffix of a message that will not be delivered normally; otherwise empty.
     pub(super) fn mark(&self, from: usize, envelope: &Envelope) -> &'static str {
         let to = match envelope.to.role {
-            Role::Session => self.world.nodes.len() + envelope.to.slot as usize,
+            Role::Session => self.world.cluster.nodes.len() + envelope.to.slot as usize,
             _ => self.names.index_of(&envelope.to.node).unwrap_or(from),
         };
         self.mark_between(from, to, &envelope.body)
@@ -57,13 +57,13 @@ impl Scenario {
         if from == to {
             return "";
         }
-        let down = self.world.nodes.get(to).is_some_and(|node| !node.up);
+        let down = self.world.cluster.nodes.get(to).is_some_and(|node| !node.up);
         let is_gossip = matches!(body, Body::Gossip(_));
         let held =
             || self.filters.iter().any(|filter| filter.matches(from, to, &format::kind(body), is_gossip));
         if down {
             " [node down]"
-        } else if self.world.network.is_cut(from, to) {
+        } else if self.world.cluster.network.is_cut(from, to) {
             " [link cut]"
         } else if held() {
             " [held]"
@@ -76,7 +76,9 @@ impl Scenario {
     pub(super) fn carry(&mut self, job: Job) {
         let (from, to, boot, bytes) = match &job {
             Job::Frame { from, to, boot, bytes } => (*from, *to, *boot, bytes.clone()),
-            Job::Reply { client, from, bytes } => (*from, self.world.nodes.len() + client, 0, bytes.clone()),
+            Job::Reply { client, from, bytes } => {
+                (*from, self.world.cluster.nodes.len() + client, 0, bytes.clone())
+            }
             _ => return self.run_traced(job),
         };
         let envelope = self.decode(from, to, &bytes);
@@ -91,7 +93,7 @@ impl Scenario {
 
     fn arrive(&mut self, from: usize, to: usize, boot: u32, bytes: Bytes) {
         // A scripted client does not process replies: they were traced when sent.
-        if to < self.world.nodes.len() {
+        if to < self.world.cluster.nodes.len() {
             self.run_traced(Job::Frame { from, to, boot, bytes });
         }
     }
@@ -99,7 +101,7 @@ impl Scenario {
     /// Delivers a held message.
     pub(super) fn deliver(&mut self, held: &HeldMessage) {
         self.lines.push(format!("> {}", held.text));
-        if self.world.nodes.get(held.to).is_some_and(|node| node.boot != held.boot) {
+        if self.world.cluster.nodes.get(held.to).is_some_and(|node| node.boot != held.boot) {
             self.lines.push("  (addressed to a process that has exited)".into());
         }
         self.arrive(held.from, held.to, held.boot, held.bytes.clone());
@@ -116,14 +118,14 @@ impl Scenario {
     }
 
     fn decode(&self, from: usize, to: usize, bytes: &[u8]) -> Envelope {
-        let nodes = &self.world.nodes;
+        let nodes = &self.world.cluster.nodes;
         let end = nodes.get(to).or(nodes.get(from)).expect("one end is a node").id();
         let sender = nodes.get(from).map_or(end, |node| node.id());
-        frame::decode(bytes, sender, end, Tick(self.world.now())).expect("a held frame decodes")
+        frame::decode(bytes, sender, end, Tick(self.world.cluster.now())).expect("a held frame decodes")
     }
 
     fn text(&mut self, from: usize, to: usize, envelope: &Envelope) -> String {
-        let nodes = self.world.nodes.len();
+        let nodes = self.world.cluster.nodes.len();
         let name = |scenario: &Scenario, end: usize, role: Role| match end.checked_sub(nodes) {
             Some(client) => format!("c{}", client + 1),
             None => format!("{}.{}", scenario.names.node(end), role.name()),

@@ -8,10 +8,13 @@ use super::Scenario;
 use super::client::RequestOptions;
 use super::names::{Names, ordinal, text};
 use super::types::{format_replies, format_request};
+use crate::actor::SHARDS;
 use crate::clients::put;
+use crate::cluster::Cluster;
 use crate::kernel::MS;
-use crate::node::{SHARDS, true_wall_ms};
-use crate::world::registers::history::is_result;
+use crate::kernel::true_wall_ms;
+use crate::oracle::translation::is_result;
+use crate::workloads::history;
 use anser_model::operation::{Command, Condition, Entry, Expiry, Reply, Revision, Value};
 use anser_model::state::register::{Ballot, ProposalId, Register, Request};
 use anser_model::{RequestId, proposer_rank};
@@ -26,8 +29,8 @@ const REPETITION_US: u64 = 2 * MS;
 impl Scenario {
     /// The slot of the register, or of the typed key.
     pub(super) fn special_slot(&self) -> Result<usize, String> {
-        let slot = self.world.oracle.plain_slots().end;
-        (slot < self.world.oracle.slots.len())
+        let slot = self.world.cluster.oracle.plain_slots().end;
+        (slot < self.world.cluster.oracle.slots.len())
             .then_some(slot)
             .ok_or("the cluster has no such keyspace".into())
     }
@@ -61,10 +64,15 @@ impl Scenario {
     }
 
     fn execute_once(&mut self, c: usize, slot: usize, command: Command, options: &RequestOptions) {
-        let event = self.world.record_invocation(slot, &command);
+        let event = history::record_invocation(
+            &mut self.world.cluster.oracle,
+            &self.world.cluster.recorder,
+            slot,
+            &command,
+        );
         let client = &mut self.clients[c];
         client.seq += 1;
-        client.clock = client.clock.tick(true_wall_ms(self.world.now()) - options.behind_ms);
+        client.clock = client.clock.tick(true_wall_ms(self.world.cluster.now()) - options.behind_ms);
         let rid = RequestId { writer: c as u128 + 1, seq: client.seq };
         let issued = client.clock;
         if !command.is_read() {
@@ -72,7 +80,7 @@ impl Scenario {
             self.names.register(rid, format!("c{}.{}", c + 1, client.writes));
         }
         self.events.insert(rid, event);
-        let known = &self.world.oracle.slots[slot];
+        let known = &self.world.cluster.oracle.slots[slot];
         let request = ClientRequest::Execute(Box::new(ExecuteRequest {
             keyspace: known.keyspace_name.clone(),
             key: known.key.clone(),
@@ -93,15 +101,16 @@ impl Scenario {
             return;
         };
         let event = self.events[&rid];
-        if let Some(reply) = self.world.verify_result(event, rid, &reply.outcome) {
-            self.world.record_reply(event, reply);
-            self.world.check_history();
+        let Cluster { oracle, recorder, .. } = &mut self.world.cluster;
+        if let Some(reply) = history::verify_result(oracle, recorder, event, rid, &reply.outcome) {
+            history::record_reply(oracle, recorder, event, reply);
+            history::check(oracle, recorder);
         }
     }
 
     /// Prints the register's replicas, in their order of preference as proposers.
     pub(super) fn print_proposers(&mut self) -> Result<(), String> {
-        let oracle = &self.world.oracle;
+        let oracle = &self.world.cluster.oracle;
         let known = &oracle.slots[self.special_slot()?];
         let mut replicas = known.nodes.clone();
         let rank = proposer_rank(&known.key);
@@ -113,8 +122,8 @@ impl Scenario {
 
     /// Reports the SSTables that hold the register on node `n` as corrupt.
     pub(super) fn corrupt_register(&mut self, n: usize) -> Result<(), String> {
-        let partition = self.world.oracle.slots[self.special_slot()?].partition();
-        self.world.report_corrupt_group(n, u32::from(partition.0) % SHARDS, group_of(partition));
+        let partition = self.world.cluster.oracle.slots[self.special_slot()?].partition();
+        self.world.cluster.report_corrupt_group(n, u32::from(partition.0) % SHARDS, group_of(partition));
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! Scenario commands that create keyspaces and inspect the ring.
 
 use super::Scenario;
-use crate::world::operators::TIMEOUT_MS;
+use crate::operator::{self, TIMEOUT_MS};
 use anser_model::ring::{Change, DcName, Properties, Replicas};
 use anser_model::{KeyspaceName, PartitionId};
 use std::collections::BTreeMap;
@@ -16,13 +16,18 @@ impl Scenario {
         let factors = named.iter().map(factor).collect::<Option<_>>().ok_or("write replicas as dc1=2")?;
         let name = KeyspaceName::new(name).map_err(|error| error.to_string())?;
         let properties = Properties { replicas: Some(Replicas::Table(factors)), ..Properties::default() };
-        self.world.request_change(at, TIMEOUT_MS.1, Change::CreateKeyspace { name, properties });
+        operator::request_change(
+            &mut self.world.cluster,
+            at,
+            TIMEOUT_MS.1,
+            Change::CreateKeyspace { name, properties },
+        );
         Ok(())
     }
 
     /// Prints the number of replicas per node for each named keyspace, and the state of rebalancing.
     pub(super) fn print_ring(&mut self, keyspaces: &[&str]) {
-        let record = &self.world.oracle.newest;
+        let record = &self.world.cluster.oracle.newest;
         for name in keyspaces {
             let Some(keyspace) = record.keyspaces.iter().find(|keyspace| keyspace.name.as_str() == *name)
             else {

@@ -5,11 +5,10 @@
 //! `w1` added at the timestamp `t1`, a share of `w2` that has added 3 of which 1 was reset, and a deadline.
 //! Writers and timestamps are numbered in order of appearance.
 
-use super::Scenario;
 use super::client::RequestOptions;
-use super::commands::ms;
 use super::names::{Names, ordinal, text, value};
-use crate::node::true_wall_ms;
+use super::{Scenario, ms};
+use crate::kernel::true_wall_ms;
 use anser_model::operation::{
     Command, Comparison, End, Expiry, KeyCommand, Kind, ListCommand, MapCommand, Presence, Reply, SetCommand,
     StringCommand,
@@ -123,16 +122,16 @@ impl Scenario {
         let commands = line.split(',').map(|command| parse(&command.split_whitespace().collect::<Vec<_>>()));
         let commands = commands.collect::<Result<Vec<_>, _>>()?;
         let slot = self.special_slot()?;
-        let number = self.world.oracle.types.begin(slot, commands);
+        let number = self.world.cluster.oracle.types.begin(slot, commands);
         let client = &mut self.clients[c];
         client.seq += 1;
         client.writes += 1;
-        client.clock = client.clock.tick(true_wall_ms(self.world.now()));
+        client.clock = client.clock.tick(true_wall_ms(self.world.cluster.now()));
         let rid = RequestId { writer: c as u128 + 1, seq: client.seq };
         let issued = client.clock;
         self.names.register(rid, format!("c{}.{}", c + 1, client.writes));
-        let known = &self.world.oracle.slots[slot];
-        let commands = &self.world.oracle.types.requests[number].commands;
+        let known = &self.world.cluster.oracle.slots[slot];
+        let commands = &self.world.cluster.oracle.types.requests[number].commands;
         let request = ClientRequest::Execute(Box::new(ExecuteRequest {
             keyspace: known.keyspace_name.clone(),
             key: known.key.clone(),

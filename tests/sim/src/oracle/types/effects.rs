@@ -3,8 +3,7 @@
 //! A *change* is a batch that edited the key, a purge, or the mint of a blind write. An *effect* is one
 //! entry, increment or deadline. A change removes exactly the effects that its replica had received.
 
-use super::Bounds;
-use super::{Likelihood, Step};
+use super::{Bounds, Likelihood, Step};
 use anser_machine::Lsn;
 use anser_model::operation::Kind;
 use anser_model::state::Stamp;

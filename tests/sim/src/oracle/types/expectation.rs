@@ -4,9 +4,9 @@
 //! timestamp is too close to a sweep, or if it is an increment that a sweep has passed while its writer kept
 //! adding to the share.
 
-use super::Bounds;
 use super::effects::{Change, Content, Effect, Horizon, TypedHistory};
 use super::replay::number_in;
+use super::{Bounds, Likelihood};
 use anser_model::Hlc;
 use anser_model::operation::{Kind, Value};
 use bytes::Bytes;
@@ -14,15 +14,6 @@ use std::collections::BTreeMap;
 
 /// Up to this many possible increments, a sum must match one of their subsets. Beyond, only its range counts.
 const SUBSET_INCREMENTS_MAX: usize = 10;
-
-/// Whether an effect or an element is part of a value.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Likelihood {
-    #[default]
-    Absent,
-    Possible,
-    Certain,
-}
 
 /// The allowed contents of one element.
 #[derive(Clone, Debug, Default)]

@@ -1,0 +1,208 @@
+//! The simulated cluster: the state on which the host, the transport, faults and workloads act.
+//!
+//! It is passive: it calls none of them, and steps no machine.
+
+mod directories;
+mod processes;
+
+use crate::actor::Mail;
+use crate::clients::{Client, RegisterClient};
+use crate::disk::{Disk, Health};
+use crate::job::{Job, Undo};
+use crate::kernel::Schedule;
+use crate::network::Network;
+use crate::network::wan::Wan;
+use crate::node::Node;
+use crate::observers::View;
+use crate::oracle::Oracle;
+use crate::profile::{Kind, Profile};
+use crate::recorder::{Recorder, TraceEvent};
+use crate::rng::SimRng;
+use crate::{Options, setup};
+use anser_machine::Fact;
+use anser_proto::Version;
+use std::collections::BTreeMap;
+
+/// Mean duration of a sync on a healthy disk.
+pub(crate) const SYNC_US: u64 = 600;
+/// In profiles with spare nodes, a member is replaced after being dead this long.
+const REPLACE_AFTER_MS: u64 = 3_000;
+/// Probabilities, per million, that a run with upgrade faults starts mid-upgrade, and that a node then runs
+/// the older version.
+const UPGRADES: u64 = 600_000;
+const OLD_NODES: u64 = 600_000;
+/// The virtual time at the start of a run. Time 0 precedes every event.
+const START_US: u64 = 1;
+
+/// The nodes, clients and network of one run, with its event queue and its record.
+pub(crate) struct Cluster {
+    pub seed: u64,
+    pub profile: Profile,
+    pub options: Options,
+    pub schedule: Schedule<Job>,
+    pub recorder: Recorder,
+    pub oracle: Oracle,
+    pub nodes: Vec<Node>,
+    pub network: Network,
+    pub wan: Wan,
+    pub clients: Vec<Client>,
+    /// The scanning client, whose number follows those of the others.
+    pub scan_client: Client,
+    /// Which nodes have completed cluster initialization. Spare nodes count as complete.
+    pub initialized: Vec<bool>,
+    /// The actions that end the lasting faults, by activation number.
+    pub impairments: BTreeMap<u64, Undo>,
+    activated: u64,
+    /// Whether the fault phase has ended.
+    pub is_healed: bool,
+}
+
+/// Sometimes puts initial members on an older protocol version. Spare nodes always run the newest, since
+/// older builds cannot be told to join.
+fn begin_upgrade(nodes: &mut [Node], rng: &mut SimRng) {
+    if rng.chance(UPGRADES) {
+        for node in nodes.iter_mut().filter(|_| rng.chance(OLD_NODES)) {
+            node.protocol = Version::OLDEST;
+        }
+    }
+}
+
+impl Cluster {
+    /// Creates a cluster in which no process has started yet.
+    pub fn new(seed: u64, mut profile: Profile, options: Options) -> Cluster {
+        profile.dcs += SimRng::new(seed, "data centres").index(profile.extra_dcs + 1);
+        let mut rng = SimRng::new(seed, "world");
+        let dcs = profile.dcs;
+        let per_dc =
+            usize::try_from(rng.between(profile.nodes_per_dc.0, profile.nodes_per_dc.1)).unwrap_or(3);
+        let mut roster = setup::roster(&mut rng, dcs, per_dc);
+        let record = setup::genesis(&mut rng, &roster, profile.partitions);
+        let founders = roster.len();
+        let spares = SimRng::new(seed, "spares").below(profile.spares + 1);
+        roster.extend(setup::spares(seed, founders, spares));
+        let mut bounds = setup::bounds(&mut rng, &profile);
+        bounds.replace_after_ms = (profile.spares > 0).then_some(REPLACE_AFTER_MS);
+        let node = |(number, entry): (usize, &anser_model::ring::RosterEntry)| {
+            let health = Health { sync_us: SYNC_US, bad_blocks: 0, fails: false };
+            let disk = Disk::create(SimRng::new(seed, &format!("disk-{number}")), health);
+            if options.lying_disks {
+                disk.lie();
+            }
+            let mut node =
+                Node::new(number, entry.clone(), bounds, SimRng::new(seed, &format!("node-{number}")), disk);
+            node.coordinators = options.coordinators.unwrap_or(node.coordinators);
+            node
+        };
+        let mut nodes: Vec<Node> = roster.iter().enumerate().map(node).collect();
+        if profile.faults.iter().any(|(kind, _)| *kind == Kind::Upgrade) {
+            begin_upgrade(&mut nodes[..founders], &mut SimRng::new(seed, "builds"));
+        }
+        let dc_of = |node: &Node| setup::dc_index(&node.entry.dc);
+        // Half of all runs have a hot key, which gets enough writes to overflow its request ID history.
+        let hot = rng.chance(500_000).then(|| rng.index(profile.keys * record.keyspaces.len()));
+        let client = |number: usize| {
+            Client::new(number % dcs, hot, &profile, SimRng::new(seed, &format!("client-{number}")))
+        };
+        let mut clients: Vec<Client> = (0..profile.clients).map(client).collect();
+        for (number, client) in clients.iter_mut().enumerate().skip(1).filter(|_| profile.has_registers) {
+            client.registers = Some(RegisterClient::new(number, nodes.len(), &profile));
+        }
+        // The last endpoint is the scanning client's.
+        let ends = nodes.iter().map(dc_of).chain(clients.iter().map(|client| client.dc)).chain([0]).collect();
+        Cluster {
+            network: Network::new(SimRng::new(seed, "network"), ends, profile.loss, profile.late),
+            wan: if profile.has_links { Wan::limited(SimRng::new(seed, "wan"), dcs) } else { Wan::default() },
+            initialized: nodes.iter().map(|node| record.entry(&node.id()).is_none()).collect(),
+            oracle: Oracle::new(record, profile.keys, nodes.iter().map(Node::id).collect()),
+            scan_client: Client::new(0, None, &profile, SimRng::new(seed, "scanner")),
+            impairments: BTreeMap::new(),
+            activated: 0,
+            is_healed: false,
+            recorder: Recorder::new(START_US, options.log),
+            schedule: Schedule::starting_at(START_US),
+            seed,
+            profile,
+            options,
+            nodes,
+            clients,
+        }
+    }
+
+    /// The virtual time, in microseconds.
+    pub fn now(&self) -> u64 {
+        self.schedule.now()
+    }
+
+    /// Removes the next job due by `until`, and advances the clock.
+    pub fn next_job(&mut self, until: u64) -> Option<Job> {
+        let job = self.schedule.next(until);
+        self.recorder.advance_to(self.now());
+        job
+    }
+
+    /// Lends the parts that observers need.
+    pub fn view(&mut self) -> View<'_> {
+        View {
+            oracle: &mut self.oracle,
+            recorder: &mut self.recorder,
+            nodes: &self.nodes,
+            clients: &self.clients,
+            profile: &self.profile,
+        }
+    }
+
+    /// The members in the newest ring record.
+    pub fn member_nodes(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(|node| self.oracle.newest.entry(&node.id()).is_some())
+    }
+
+    /// The client with this number. The scanning client follows the others.
+    pub fn client(&mut self, c: usize) -> &mut Client {
+        self.clients.get_mut(c).unwrap_or(&mut self.scan_client)
+    }
+
+    /// Replaces a client's timer.
+    pub fn wake_client_after(&mut self, c: usize, us: u64) {
+        self.client(c).generation += 1;
+        let generation = self.client(c).generation;
+        self.schedule.after(us, Job::Client { client: c, generation });
+    }
+
+    /// Appends an item to an actor's mailbox, preserving order.
+    pub fn post(&mut self, n: usize, actor: usize, mail: Mail) {
+        let now = self.now();
+        let node = &mut self.nodes[n];
+        let at = (now + 1 + node.grey_us).max(node.last_local);
+        node.last_local = at;
+        self.post_at(n, actor, at, mail);
+    }
+
+    /// Schedules the delivery of an item to an actor at a given time.
+    pub fn post_at(&mut self, n: usize, actor: usize, at: u64, mail: Mail) {
+        let node = &mut self.nodes[n];
+        let boot = node.boot;
+        node.hosts[actor].queued += 1;
+        self.schedule.at(at, Job::Mail { node: n, boot, actor, mail });
+    }
+
+    /// Publishes a fact to all actors of a node.
+    pub fn publish(&mut self, n: usize, fact: &Fact) {
+        self.recorder.trace(|| TraceEvent::Published { node: n, fact: fact.clone() });
+        for to in 0..self.nodes[n].hosts.len() {
+            self.post(n, to, Mail::Fact(fact.clone()));
+        }
+    }
+
+    /// Schedules the end of a lasting fault.
+    pub fn undo_after(&mut self, us: u64, undo: Undo) {
+        self.activated += 1;
+        self.impairments.insert(self.activated, undo);
+        self.schedule.after(us, Job::Undo(self.activated));
+    }
+
+    /// Cuts directed links for `us` microseconds.
+    pub fn cut_for(&mut self, us: u64, cuts: Vec<(usize, usize)>) {
+        cuts.iter().for_each(|(from, to)| self.network.cut(*from, *to, true));
+        self.undo_after(us, Undo::Cuts(cuts));
+    }
+}

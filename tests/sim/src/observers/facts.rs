@@ -1,0 +1,112 @@
+//! Observes the facts that actors publish.
+
+use super::types::writers;
+use super::{View, merkle};
+use crate::invariants::{
+    access_is_enforced, moves_keep_acked_writes, one_record_per_version, protocol_version_is_respected,
+    removed_nodes_stay_out, stale_directories_are_detected, voters_can_vote,
+};
+use crate::node::Node;
+use crate::oracle::Oracle;
+use crate::recorder::{Invariant, Recorder, Situation};
+use anser_machine::{ClockOffsets, DirectoryTrust, Fact};
+use anser_model::ring::{MemberState, Record, RosterEntry};
+use anser_proto::Version;
+use anser_proto::gossip::PeerState;
+use std::sync::Arc;
+
+/// Observes a published fact.
+pub(crate) fn observe(view: &mut View<'_>, n: usize, fact: &Fact) {
+    writers::observe_loss_report(view.oracle, n, fact);
+    match fact {
+        Fact::PeersChanged(peers) => {
+            if peers.values().any(|peer| peer.state == PeerState::Dead) {
+                view.recorder.sometimes(Situation::PeerDead);
+            }
+            view.recorder.log(|| {
+                let seen = peers
+                    .iter()
+                    .map(|(id, peer)| format!("{} {} {}", id.short(), peer.state.name(), peer.incarnation));
+                format!("node {n} sees peers {:?}", seen.collect::<Vec<_>>())
+            });
+        }
+        Fact::ShardChanged { shard, serving } => {
+            view.recorder.log(|| format!("node {n} shard {shard} serves: {serving}"));
+            if *serving {
+                merkle::find_undropped(view, n, *shard);
+                merkle::check_shard_trees(view, n, *shard);
+            }
+        }
+        Fact::DirectoryChecked(trust) => follow_directory(view, n, *trust),
+        Fact::ClusterProtocol(version) => observe_adoption(view, n, *version),
+        Fact::ClocksCompared(clocks) => observe_clocks(view.recorder, n, clocks),
+        Fact::RingAdopted(record) => {
+            let result = one_record_per_version::check(&mut view.oracle.rings, record);
+            view.recorder.verify(Invariant::OneRecordPerVersion, result);
+            let founders = &view.oracle.initial;
+            let has_moved = |entry: &RosterEntry| {
+                founders.entry(&entry.member.node).is_some_and(|founder| founder.member != entry.member)
+            };
+            view.recorder.sometimes_if(Situation::Rejoined, record.roster.iter().any(has_moved));
+            if record.roster.iter().any(|entry| entry.state == MemberState::Replaced) {
+                view.recorder.sometimes(Situation::Replaced);
+            }
+            if record.roster.iter().any(|entry| founders.entry(&entry.member.node).is_none()) {
+                view.recorder.sometimes(Situation::NodeJoined);
+            }
+            if record.ring_version > view.oracle.newest.ring_version {
+                follow_replica_sets(view, record);
+            }
+            view.recorder.verify(Invariant::AccessIsEnforced, access_is_enforced::check_record(record));
+        }
+        _ => {}
+    }
+}
+
+/// Observes the first adoption of a new ring record, which may change replica sets.
+fn follow_replica_sets(view: &mut View<'_>, record: &Arc<Record>) {
+    let result = voters_can_vote::check(&view.oracle.newest, record, view.nodes);
+    view.recorder.verify(Invariant::VotersCanVote, result);
+    view.recorder.sometimes_if(Situation::MoveBegan, !record.moves.is_empty());
+    view.recorder.log(|| view.oracle.summarize(record));
+    for slot in view.oracle.follow(record) {
+        view.recorder.sometimes(Situation::ReplicaSetChanged);
+        view.recorder.log(|| format!("key {slot} is on nodes {:?}", view.oracle.slots[slot].nodes));
+        view.recorder
+            .verify(Invariant::MovesKeepAckedWrites, moves_keep_acked_writes::check(view.oracle, slot));
+        view.oracle.rebase_guarantees(slot);
+    }
+}
+
+/// Observes a node's verdict on its own directory.
+fn follow_directory(view: &mut View<'_>, n: usize, trust: DirectoryTrust) {
+    view.recorder.log(|| format!("node {n} classifies its directory as {trust:?}"));
+    let result = stale_directories_are_detected::check_trust(view.nodes[n].is_stale, trust);
+    view.recorder.verify(Invariant::StaleDirectoriesAreDetected, result);
+    if trust == DirectoryTrust::Removed {
+        view.recorder.sometimes(Situation::NodeRemoved);
+        let result = removed_nodes_stay_out::check_report(&view.oracle.newest, &view.nodes[n].id());
+        view.recorder.verify(Invariant::RemovedNodesStayOut, result);
+    }
+}
+
+/// Observes the correction that a node has computed from its peers' clocks.
+fn observe_clocks(recorder: &mut Recorder, n: usize, clocks: &ClockOffsets) {
+    recorder.log(|| format!("node {n} compared clocks: {clocks:?}"));
+    recorder.sometimes_if(Situation::ClockCorrected, clocks.correction.offset_ms != 0);
+}
+
+/// Checks a node's adoption of a cluster protocol version: no member may run an older one.
+fn observe_adoption(view: &mut View<'_>, n: usize, version: Version) {
+    view.recorder.log(|| format!("node {n} adopts cluster protocol version {version}"));
+    view.recorder.sometimes(Situation::Upgraded);
+    let durable = view.nodes[n].disk.min_version() >= version;
+    let oldest =
+        view.oracle.members().into_iter().map(|n| view.nodes[n].protocol).min().unwrap_or(Version::OLDEST);
+    let result = protocol_version_is_respected::check_adoption(version, oldest, durable);
+    view.recorder.verify(Invariant::ProtocolVersionIsRespected, result);
+}
+
+pub(crate) fn all_have_adopted(oracle: &Oracle, nodes: &[Node], version: Version) -> bool {
+    oracle.members().into_iter().all(|n| nodes[n].disk.min_version() >= version)
+}

@@ -1,0 +1,143 @@
+//! Observes the machines' effects: updates the oracle, counts coverage, and checks the safety invariants.
+//!
+//! Observers borrow a [`View`], so they can neither schedule a job nor change a node.
+
+mod consensus;
+pub(crate) mod facts;
+mod gossip;
+mod losses;
+pub(crate) mod merkle;
+mod mints;
+pub(crate) mod queues;
+pub(crate) mod storage;
+pub(crate) mod types;
+mod unflushed;
+
+use crate::actor::{MEMBERSHIP, is_coordinator};
+use crate::clients::Client;
+use crate::invariants::{failed_disks_stop_shards, misrouting_is_refused, stale_directories_are_detected};
+use crate::node::Node;
+use crate::oracle::Oracle;
+use crate::profile::Profile;
+use crate::recorder::{Invariant, Recorder, Situation};
+use anser_machine::{Count, RegisterCount, UpdateCount};
+use anser_model::{Key, KeyspaceId};
+use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
+use anser_proto::{Body, Envelope, Refusal, Role};
+use consensus::Consensus;
+use gossip::Announcements;
+use losses::Losses;
+use mints::Mints;
+use queues::Queues;
+use types::TypedKeys;
+
+/// Marks misrouted requests. No actor has this generation.
+pub(crate) const MISROUTED_GENERATION: u32 = u32::MAX;
+
+/// The parts of a cluster that observers borrow.
+pub(crate) struct View<'a> {
+    pub oracle: &'a mut Oracle,
+    pub recorder: &'a mut Recorder,
+    pub nodes: &'a [Node],
+    pub clients: &'a [Client],
+    pub profile: &'a Profile,
+}
+
+/// The observers that have state of their own.
+#[derive(Default)]
+pub(crate) struct Observers {
+    consensus: Consensus,
+    gossip: Announcements,
+    pub losses: Losses,
+    pub mints: Mints,
+    pub queues: Queues,
+    pub typed_keys: TypedKeys,
+    /// Whether the next `StoreState` message is a read repair.
+    repairing: bool,
+}
+
+impl Observers {
+    /// Observes the start of a process.
+    pub fn observe_start(&mut self, n: usize) {
+        self.mints.forget(n);
+        self.losses.forget_saves(n);
+    }
+
+    /// Observes a message that an actor sends.
+    pub fn observe_send(&mut self, view: &mut View<'_>, n: usize, actor: usize, envelope: &Envelope) {
+        if std::mem::take(&mut self.repairing)
+            && let Body::Replicate(ReplicaRequest::StoreState { place, key, .. }) = &envelope.body
+        {
+            cover_repair(view, place.keyspace, key);
+        }
+        losses::observe_rebuilding_replica(view, n, envelope);
+        if !view.oracle.initial.linearizable.is_empty() {
+            self.consensus.observe_message(view, n, envelope);
+        }
+        if view.profile.has_types {
+            self.typed_keys.observe_message(view, n, envelope);
+        }
+        if is_coordinator(actor) {
+            self.mints.observe_coordinator(view, n, envelope);
+        }
+        if envelope.op.generation == MISROUTED_GENERATION {
+            view.recorder.verify(Invariant::MisroutingIsRefused, misrouting_is_refused::check(envelope));
+        }
+        if view.nodes[n].hosts[actor].disk_failed && envelope.from.role == Role::Replica {
+            view.recorder
+                .verify(Invariant::FailedDisksStopShards, failed_disks_stop_shards::check_sent(envelope));
+        }
+        if let Body::Refused(Refusal::DiskFull) = envelope.body {
+            view.recorder.sometimes(Situation::RefusedLowSpace);
+        }
+        if let Body::Replicated(ReplicaReply::State { .. }) = envelope.body
+            && !view.nodes[n].disk.takes_writes()
+        {
+            view.recorder.sometimes(Situation::ReadWhenFull);
+        }
+        observe_stale_replica(view, n, envelope);
+        if actor == MEMBERSHIP && envelope.to.role == Role::Membership {
+            self.gossip.observe(view, n, envelope);
+        }
+    }
+
+    /// Observes a metric event.
+    pub fn observe_count(&mut self, view: &mut View<'_>, count: &Count) {
+        match count {
+            Count::RelayBypassed => view.recorder.sometimes(Situation::RelayBypassed),
+            Count::RetryKnown => view.recorder.sometimes(Situation::RetryKnown),
+            Count::Register(RegisterCount::FastRead) => view.recorder.sometimes(Situation::FastRead),
+            Count::Register(RegisterCount::SlowRead) => view.recorder.sometimes(Situation::SlowRead),
+            Count::Register(RegisterCount::BallotRejected) => {
+                view.recorder.sometimes(Situation::BallotRejected)
+            }
+            Count::Register(RegisterCount::Failover) => view.recorder.sometimes(Situation::ProposerFailover),
+            Count::Update(UpdateCount::Failover) => view.recorder.sometimes(Situation::ExecutorSkipped),
+            Count::ReadRepair => {
+                view.recorder.sometimes(Situation::ReadRepair);
+                self.repairing = true;
+            }
+            _ => {}
+        }
+    }
+}
+
+fn cover_repair(view: &mut View<'_>, keyspace: KeyspaceId, key: &Key) {
+    let Some(slot) = view.oracle.find_slot(keyspace, key) else { return };
+    view.recorder.sometimes_if(Situation::StrictRepair, view.oracle.slots[slot].strict);
+    let writes = |client: &Client| {
+        client
+            .current
+            .as_ref()
+            .is_some_and(|operation| operation.write.is_some() && operation.intent.slot == slot)
+    };
+    view.recorder.sometimes_if(Situation::RepairRacesWrite, view.clients.iter().any(writes));
+}
+
+/// Checks a message if it comes from a replica in a stale directory.
+fn observe_stale_replica(view: &mut View<'_>, n: usize, envelope: &Envelope) {
+    if view.nodes[n].is_stale && envelope.from.role == Role::Replica {
+        let result = stale_directories_are_detected::check_sent(envelope);
+        view.recorder.verify(Invariant::StaleDirectoriesAreDetected, result);
+    }
+}

@@ -1,0 +1,168 @@
+//! The simulated operator, who sends administrative requests and intervenes after data loss.
+
+use crate::actor::{MEMBERSHIP, Mail};
+use crate::cluster::Cluster;
+use crate::kernel::{MS, SECOND};
+use crate::oracle::Oracle;
+use crate::recorder::Situation;
+use anser_model::merkle::TreeId;
+use anser_model::ring::{
+    Change, ChangeId, DcName, MemberChange, MemberChanges, MemberState, Properties, Replicas,
+};
+use anser_model::{NodeId, RingVersion};
+use anser_proto::admin::{AdminReply, AdminRequest, NotChanged};
+use anser_proto::sync::TreeName;
+use anser_proto::{Address, Body, Envelope, OpId, Role};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+/// The minimum and maximum timeout of an operator's request.
+pub(crate) const TIMEOUT_MS: (u64, u64) = (120, 4_000);
+/// The session slot of the simulated operator.
+pub(crate) const OPERATOR: u32 = u32::MAX;
+/// The linearizable keyspaces of a run, with their initial numbers of replicas.
+pub(crate) const LINEARIZABLE_KEYSPACES: [(&str, u64); 2] = [("bank", 3), ("wide", 5)];
+
+/// The number of serving members in each data centre that has any.
+pub(crate) fn serving_nodes(oracle: &Oracle) -> BTreeMap<DcName, u64> {
+    let mut serving = BTreeMap::new();
+    for entry in oracle.newest.roster.iter().filter(|entry| entry.state == MemberState::Serving) {
+        *serving.entry(entry.dc.clone()).or_default() += 1;
+    }
+    serving
+}
+
+/// Requests the given member changes at node `at`.
+pub(crate) fn request_member_changes(cluster: &mut Cluster, at: usize, changes: Vec<(usize, MemberChange)>) {
+    let name = |n: usize| cluster.nodes[n].entry.name.clone();
+    let changes = changes.into_iter().map(|(n, change)| (name(n), change)).collect();
+    let change = Change::Members(MemberChanges { changes, since: None, fewer_replicas: true });
+    request_change(cluster, at, TIMEOUT_MS.1, change);
+}
+
+/// Requests a ring change at node `at`, and returns its ID.
+pub(crate) fn request_change(cluster: &mut Cluster, at: usize, timeout_ms: u64, change: Change) -> ChangeId {
+    let id = ChangeId(cluster.oracle.rings.asked + 1);
+    send_admin(cluster, at, timeout_ms, AdminRequest::ChangeRing { id, change });
+    id
+}
+
+/// Asks node `at` to continue without the given nodes and their votes. With none, restores the lost
+/// votes.
+pub(crate) fn request_recovery(cluster: &mut Cluster, at: usize, without: &[usize]) {
+    let is_left = |n: &usize| !without.contains(n);
+    let members =
+        cluster.oracle.members().into_iter().filter(is_left).map(|n| cluster.nodes[n].entry.member).collect();
+    let nodes: Vec<NodeId> = without.iter().map(|n| cluster.nodes[*n].id()).collect();
+    let change = match nodes.is_empty() {
+        true => Change::RestoreVotes { members },
+        false => Change::ForceRemove { nodes, members },
+    };
+    request_change(cluster, at, TIMEOUT_MS.1, change);
+}
+
+/// Sends a node the addresses of all members.
+pub(crate) fn introduce(cluster: &mut Cluster, n: usize) {
+    if cluster.nodes[n].up {
+        send_admin(cluster, n, TIMEOUT_MS.1, AdminRequest::Introduce { addresses: addresses(cluster) });
+    }
+}
+
+/// Introduces every member that has no ring record yet.
+pub(crate) fn introduce_all(cluster: &mut Cluster) {
+    for n in cluster.oracle.members() {
+        if cluster.nodes[n].ring_version == RingVersion(0) {
+            introduce(cluster, n);
+        }
+    }
+}
+
+/// Accepts the loss of all data whose only replica is gone.
+pub(crate) fn accept_losses(cluster: &mut Cluster) {
+    for n in 0..cluster.nodes.len() {
+        let gone = cluster.nodes[n].summaries.values().flat_map(|summary| summary.gone.iter());
+        let name = |tree: &TreeId| TreeName { partition: tree.partition, keyspace: tree.keyspace };
+        let gone: Vec<TreeName> = gone.map(name).collect();
+        if !gone.is_empty() {
+            send_admin(cluster, n, TIMEOUT_MS.1, AdminRequest::AcceptLoss { whole: Vec::new(), gone });
+        }
+    }
+}
+
+/// Gives the votes to the current members if the majority is lost.
+pub(crate) fn restore_votes(cluster: &mut Cluster) {
+    let at =
+        cluster.nodes.iter().position(|node| node.up && cluster.oracle.newest.entry(&node.id()).is_some());
+    if let Some(at) = at.filter(|_| cluster.has_lost_most_votes()) {
+        request_recovery(cluster, at, &[]);
+    }
+}
+
+/// Sends an operator's request to node `n`.
+fn send_admin(cluster: &mut Cluster, n: usize, timeout_ms: u64, request: AdminRequest) {
+    cluster.oracle.rings.asked += 1;
+    let seq = cluster.oracle.rings.asked;
+    cluster.recorder.log(|| format!("operator at node {n}: {seq} {request:?}"));
+    cluster.post(
+        n,
+        MEMBERSHIP,
+        admin_mail(cluster, n, OpId { generation: 1, seq }, timeout_ms * MS, request),
+    );
+}
+
+/// Addresses an operator's request to the membership actor of node `n`.
+fn admin_mail(cluster: &Cluster, n: usize, op: OpId, timeout_us: u64, request: AdminRequest) -> Mail {
+    let node = &cluster.nodes[n];
+    Mail::Message(Box::new(Envelope {
+        from: Address { node: node.id(), role: Role::Session, slot: OPERATOR },
+        to: Address { node: node.id(), role: Role::Membership, slot: 0 },
+        op,
+        ring_version: RingVersion(0),
+        deadline: node.tick(cluster.now() + timeout_us),
+        body: Body::Admin(request),
+    }))
+}
+
+/// The addresses of all members.
+fn addresses(cluster: &Cluster) -> Vec<(NodeId, SocketAddr)> {
+    cluster.member_nodes().map(|node| (node.id(), node.address)).collect()
+}
+
+/// Observes the reply to an operator.
+pub(crate) fn observe_reply(cluster: &mut Cluster, n: usize, envelope: &Envelope) {
+    match &envelope.body {
+        Body::AdminReply(AdminReply::Initialized) => cluster.initialized[n] = true,
+        Body::AdminReply(AdminReply::Changed { .. }) => {
+            cluster.recorder.sometimes(Situation::RingChanged);
+        }
+        Body::AdminReply(AdminReply::NotChanged(why)) => match why {
+            NotChanged::Unknown => cluster.recorder.sometimes(Situation::RingUnknown),
+            NotChanged::NoMajority { .. } | NotChanged::OldMembers(_) | NotChanged::Refused(_) => {
+                cluster.oracle.rings.record_failed(ChangeId(envelope.op.seq));
+            }
+        },
+        _ => {}
+    }
+}
+
+/// Asks a node to initialize the cluster. Repeated at each start until it succeeds.
+pub(crate) fn request_init(cluster: &mut Cluster, n: usize) {
+    let request =
+        AdminRequest::InitCluster { record: cluster.oracle.initial.encode(), addresses: addresses(cluster) };
+    let mail = admin_mail(cluster, n, OpId { generation: 0, seq: 1 }, 10 * SECOND, request);
+    // The slots have been loaded by then, unless the disk is very slow; the node's next start repeats the
+    // request.
+    let at = cluster.now() + SECOND;
+    cluster.post_at(n, MEMBERSHIP, at, mail);
+}
+
+/// The properties of a keyspace with up to `replicas` replicas, spread evenly over the data centres.
+pub(crate) fn spread(oracle: &Oracle, replicas: u64) -> Properties {
+    let serving = serving_nodes(oracle);
+    let mut counts: BTreeMap<DcName, u8> = BTreeMap::new();
+    let places = (0..replicas).flat_map(|turn| serving.iter().filter(move |(_, nodes)| turn < **nodes));
+    for (dc, _) in places.take(usize::try_from(replicas).expect("few")) {
+        *counts.entry(dc.clone()).or_default() += 1;
+    }
+    Properties { replicas: Some(Replicas::Table(counts.into_iter().collect())), ..Properties::default() }
+}

@@ -1,0 +1,108 @@
+//! The first phase: initializes the cluster, and creates the keyspaces of the profile's workloads.
+
+use super::{conditions, races};
+use crate::clients::TypedClient;
+use crate::kernel::{MS, SECOND};
+use crate::operator::{self, LINEARIZABLE_KEYSPACES, TIMEOUT_MS};
+use crate::oracle::TYPED_KEYSPACE;
+use crate::recorder::Invariant;
+use crate::rng::SimRng;
+use crate::world::World;
+use anser_model::KeyspaceName;
+use anser_model::ring::{Change, Durability, Properties, QuorumKind};
+
+/// Time limit for creating a keyspace.
+const CREATION_US: u64 = 10 * SECOND;
+/// The clients that each have a key to themselves, counted after the first client.
+const SEQUENTIAL_CLIENTS: usize = 2;
+/// The strict keyspace, which has the keys of those clients.
+const STRICT_KEYSPACE: &str = "typed_strict";
+/// Time limit for initializing the cluster.
+const INIT_US: u64 = 10 * SECOND;
+
+/// Starts all processes, and initializes the cluster on each.
+pub(crate) fn init_cluster(world: &mut World) {
+    for n in 0..world.cluster.nodes.len() {
+        world.cluster.start_after(n, 1 + n as u64 * MS);
+    }
+    let loss = world.cluster.network.loss;
+    let late = world.cluster.network.late;
+    world.cluster.network.loss = 0;
+    world.cluster.network.late = 0;
+    world.require(Invariant::ViewsAgree, INIT_US, |cluster| {
+        cluster.initialized.iter().all(|initialized| *initialized) && conditions::views_agree(cluster).is_ok()
+    });
+    if world.cluster.profile.has_registers {
+        create_linearizable(world, &LINEARIZABLE_KEYSPACES);
+    }
+    if world.cluster.profile.has_types {
+        create_typed_keyspaces(world);
+        races::race_commands(world);
+    }
+    world.cluster.network.loss = loss;
+    world.cluster.network.late = late;
+}
+
+/// Creates linearizable keyspaces in a new cluster, and puts their keys under test.
+pub(crate) fn create_linearizable(world: &mut World, keyspaces: &[(&str, u64)]) {
+    for (name, replicas) in keyspaces {
+        let name = KeyspaceName::new(*name).expect("a valid name");
+        let properties = operator::spread(&world.cluster.oracle, *replicas);
+        create_keyspace(world, &name, Change::CreateLinearizable { name: name.clone(), properties });
+    }
+    world.cluster.oracle.test_new_keyspaces(world.cluster.profile.keys);
+}
+
+/// Requests a change that creates a keyspace, and waits until all nodes have it.
+fn create_keyspace(world: &mut World, name: &KeyspaceName, change: Change) {
+    operator::request_change(&mut world.cluster, 0, TIMEOUT_MS.1, change);
+    world.require(Invariant::HealedClusterIsAvailable, CREATION_US, |cluster| {
+        cluster.oracle.newest.keyspace(name).is_some() && conditions::ring_versions_agree(cluster)
+    });
+}
+
+/// Creates the keyspaces of typed keys in a new cluster, and gives the clients their keys.
+fn create_typed_keyspaces(world: &mut World) {
+    let mut rng = SimRng::new(world.cluster.seed, "typed keyspaces");
+    let strict = Properties { quorum: Some(QuorumKind::Strict), ..Properties::default() };
+    // With two replicas, every quorum would need a slow disk.
+    let replicas_min = if world.cluster.profile.has_slowdowns() { 3 } else { 2 };
+    let expiring = Properties {
+        ttl_ms: Some(rng.between(300, 2500)),
+        quorum: strict.quorum,
+        ..operator::spread(&world.cluster.oracle, rng.between(replicas_min, 5))
+    };
+    let quick = Properties { durability: Some(Durability::Interval), ..Properties::default() };
+    create_available(
+        world,
+        vec![
+            (TYPED_KEYSPACE, Properties::default()),
+            (STRICT_KEYSPACE, strict),
+            ("typed_ttl", expiring),
+            ("typed_quick", quick),
+        ],
+    );
+    let is_strict =
+        |slot: &usize| world.cluster.oracle.slots[*slot].keyspace_name.as_str() == STRICT_KEYSPACE;
+    let own: Vec<usize> =
+        world.cluster.oracle.typed_slots().filter(is_strict).take(SEQUENTIAL_CLIENTS).collect();
+    let mut shared: Vec<usize> =
+        world.cluster.oracle.typed_slots().filter(|slot| !own.contains(slot)).collect();
+    rng.shuffle(&mut shared);
+    for (index, client) in world.cluster.clients.iter_mut().skip(1).enumerate() {
+        client.typed = Some(match own.get(index) {
+            Some(slot) => TypedClient::sequential(*slot),
+            None => TypedClient::concurrent(shared.clone()),
+        });
+    }
+    world.cluster.oracle.types.sequential.extend(own.into_iter().map(|slot| (slot, vec![None])));
+}
+
+/// Creates available keyspaces in a new cluster, and puts their keys under test.
+pub(crate) fn create_available(world: &mut World, keyspaces: Vec<(&str, Properties)>) {
+    for (name, properties) in keyspaces {
+        let name = KeyspaceName::new(name).expect("a valid name");
+        create_keyspace(world, &name, Change::CreateKeyspace { name: name.clone(), properties });
+    }
+    world.cluster.oracle.test_new_keyspaces(world.cluster.profile.keys);
+}

@@ -1,0 +1,270 @@
+//! Performs the steps of the SDK's request driver on the simulated network. Each workload only builds
+//! requests and checks their results.
+//!
+//! Deliberately absent: retry decisions and the classification of replies, which the simulator must test
+//! rather than copy.
+
+mod acks;
+mod env;
+pub(crate) mod history;
+mod plain;
+mod reads;
+mod registers;
+mod scans;
+#[cfg(test)]
+mod tests;
+mod types;
+
+use crate::clients::{Awaited, Delivery, Plan, Workload};
+use crate::cluster::Cluster;
+use crate::faults::Faults;
+use crate::job::Job;
+use crate::kernel::MS;
+use crate::recorder::Situation;
+use crate::transport;
+use anser_model::RingVersion;
+use anser_proto::client::Outcome;
+use anser_proto::retry::{Attempt, OpError, Patience, Step};
+use anser_proto::{Address, Body, Envelope, OpId, Role, Tick, frame};
+use env::Env;
+use scans::Scanner;
+use std::time::Duration;
+
+/// Probability, per million, that a client learns that an attempt was not sent.
+const NOTIFIED: u64 = 700_000;
+
+fn micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// Drives the requests of all clients.
+#[derive(Default)]
+pub(crate) struct Workloads {
+    scanner: Scanner,
+}
+
+impl Workloads {
+    /// Starts a client's next request, if it has one.
+    pub fn begin(&mut self, cluster: &mut Cluster, faults: &mut Faults, c: usize) {
+        let Some(plan) = self.next_plan(cluster, c) else { return };
+        let at = cluster.now();
+        let client = cluster.client(c);
+        client.delivery = Some(Delivery::new(plan, at, client.requests_sent + 1));
+        self.proceed(cluster, faults, c);
+    }
+
+    /// Takes the next step of a client's request.
+    fn proceed(&mut self, cluster: &mut Cluster, faults: &mut Faults, c: usize) {
+        let at = cluster.now();
+        let client = cluster.client(c);
+        let jitter = client.rng.below(1000) as f64 / 1000.0;
+        let single_attempt = client.current.as_ref().is_some_and(|operation| operation.intent.single_attempt);
+        let delivery = in_flight(cluster, c);
+        match delivery.driver.next(delivery.elapsed(at), jitter) {
+            Step::Try { .. } | Step::Wait(_) if single_attempt && delivery.attempts > 0 => {
+                let error = delivery.driver.error().clone();
+                self.end_request(cluster, c, Err(error));
+            }
+            Step::Try { candidate, slice, retry } => {
+                self.send_attempt(cluster, faults, c, candidate, slice, retry)
+            }
+            Step::Wait(pause) | Step::AwaitOverdue(pause) => await_event(cluster, c, Awaited::Pause, pause),
+            Step::Reroute(pause) => await_event(cluster, c, Awaited::Reroute, pause),
+            Step::Reissue { node_ms } if delivery.plan.workload == Workload::Registers => {
+                registers::restamp(&mut Env::of(cluster, c), node_ms);
+                self.proceed(cluster, faults, c);
+            }
+            Step::Reissue { node_ms } => {
+                let delay = plain::abandon_write(&mut Env::of(cluster, c), node_ms);
+                in_flight(cluster, c).driver.delay_reissue(delay);
+                self.proceed(cluster, faults, c);
+            }
+            Step::GiveUp(error) => self.end_request(cluster, c, Err(error)),
+        }
+    }
+
+    fn send_attempt(
+        &self,
+        cluster: &mut Cluster,
+        faults: &mut Faults,
+        c: usize,
+        candidate: usize,
+        slice: Duration,
+        retry: bool,
+    ) {
+        let at = cluster.now();
+        cluster.client(c).requests_sent += 1;
+        let seq = cluster.client(c).requests_sent;
+        let delivery = in_flight(cluster, c);
+        delivery.attempts += 1;
+        let n = delivery.plan.candidates[candidate];
+        let delay_us = std::mem::take(&mut delivery.plan.delay_us);
+        let workload = delivery.plan.workload;
+        let env = &mut Env::of(cluster, c);
+        let request = match workload {
+            Workload::Plain => plain::next_attempt(env, retry),
+            Workload::Registers => registers::next_attempt(env, retry),
+            Workload::Types => types::next_attempt(env.client),
+            Workload::Scans => self.scanner.next_attempt(),
+        };
+        let timeout = await_reply(cluster, c, Awaited::Reply { node: n, seq }, slice);
+        let node = cluster.nodes[n].id();
+        let envelope = Envelope {
+            from: Address { node, role: Role::Session, slot: c as u32 },
+            to: Address { node, role: Role::Coordinator, slot: 0 },
+            op: OpId { generation: c as u32, seq },
+            ring_version: RingVersion(0),
+            deadline: Tick(at + micros(timeout)),
+            body: Body::Client(request),
+        };
+        if transport::propagate(cluster, faults, cluster.nodes.len() + c, n, &envelope, Tick(at), delay_us) {
+            return;
+        }
+        // A client of typed keys probes an idle connection, so it notices a node that is down.
+        let is_probed = workload == Workload::Types && !cluster.nodes[n].up;
+        if is_probed || workload == Workload::Scans || cluster.client(c).rng.chance(NOTIFIED) {
+            let generation = cluster.client(c).generation;
+            cluster.schedule.after(MS, Job::ClientNotSent { client: c, generation });
+        }
+    }
+
+    /// Handles the end of a client's think time, backoff or timeout.
+    pub fn client_wakes(&mut self, cluster: &mut Cluster, faults: &mut Faults, c: usize, generation: u64) {
+        let at = cluster.now();
+        let is_scanner = c == cluster.clients.len();
+        if cluster.client(c).generation != generation || (is_scanner && cluster.clients[0].stopping) {
+            return;
+        }
+        let Some(delivery) = &mut cluster.client(c).delivery else {
+            return self.begin(cluster, faults, c);
+        };
+        match delivery.awaited {
+            Awaited::Reply { .. } if delivery.keeps_open => delivery.driver.record_overdue(),
+            Awaited::Reply { .. } => return self.end_attempt(cluster, faults, c, Attempt::TIMED_OUT),
+            Awaited::Pause => {}
+            Awaited::Reroute => {
+                let env = &mut Env::of(cluster, c);
+                let candidates = if is_scanner { scans::candidates(env) } else { plain::reissue_write(env) };
+                in_flight(cluster, c).reroute(candidates, at);
+            }
+        }
+        self.proceed(cluster, faults, c);
+    }
+
+    /// Handles a request that could not be sent.
+    pub fn client_not_sent(&mut self, cluster: &mut Cluster, faults: &mut Faults, c: usize, generation: u64) {
+        if cluster.client(c).generation == generation {
+            self.end_attempt(cluster, faults, c, Attempt::NotSent);
+        }
+    }
+
+    /// Handles a frame that arrives at a client.
+    pub fn client_receives(
+        &mut self,
+        cluster: &mut Cluster,
+        faults: &mut Faults,
+        c: usize,
+        from: usize,
+        bytes: &[u8],
+    ) {
+        let id = cluster.nodes[from].id();
+        let Envelope { op: OpId { seq, .. }, body, .. } =
+            frame::decode(bytes, id, id, Tick(cluster.now())).expect("a machine's message decodes");
+        cluster
+            .recorder
+            .log(|| format!("node {from} -> client {c}: op {seq} {body:?}").chars().take(200).collect());
+        let client = cluster.client(c);
+        let Some(delivery) = &client.delivery else { return };
+        let workload = delivery.plan.workload;
+        let is_current = delivery.awaited == Awaited::Reply { node: from, seq };
+        let is_open = workload == Workload::Registers && seq >= delivery.first_seq;
+        if !is_current && !is_open {
+            return;
+        }
+        let (attempt, clock) = Attempt::of_reply(body);
+        client.clock = client.clock.max(clock.unwrap_or_default());
+        let env = &mut Env::of(cluster, c);
+        let lost_us = match workload {
+            Workload::Plain => plain::drops_ack(env, &attempt).then_some(0),
+            Workload::Registers => registers::observe_reply(env, &attempt),
+            Workload::Types | Workload::Scans => None,
+        };
+        if let Some(us) = lost_us {
+            in_flight(cluster, c).driver.record(Attempt::LOST);
+            await_event(cluster, c, Awaited::Pause, Duration::from_micros(us));
+        } else if is_current || attempt.is_decided() {
+            self.end_attempt(cluster, faults, c, attempt);
+        }
+    }
+
+    fn end_attempt(&mut self, cluster: &mut Cluster, faults: &mut Faults, c: usize, attempt: Attempt) {
+        if in_flight(cluster, c).plan.workload == Workload::Plain
+            && matches!(attempt, Attempt::Unavailable { .. })
+        {
+            cluster.recorder.sometimes(Situation::Unavailable);
+        }
+        match in_flight(cluster, c).driver.record(attempt) {
+            Some(outcome) => self.end_request(cluster, c, Ok(outcome)),
+            None => self.proceed(cluster, faults, c),
+        }
+    }
+
+    /// Passes the driver's result to the workload, which checks it, and schedules the next request.
+    fn end_request(&mut self, cluster: &mut Cluster, c: usize, result: Result<Outcome, OpError>) {
+        let delivery = cluster.client(c).delivery.take().expect("a request in flight");
+        let env = &mut Env::of(cluster, c);
+        let pause_us = match delivery.plan.workload {
+            Workload::Plain => plain::end(env, result),
+            Workload::Registers => registers::end(env, result.err()),
+            Workload::Types => types::end(env, result),
+            Workload::Scans => self.scanner.end(env, result),
+        };
+        cluster.wake_client_after(c, pause_us);
+    }
+
+    /// Asks a client's workload for its next request.
+    fn next_plan(&mut self, cluster: &mut Cluster, c: usize) -> Option<Plan> {
+        let env = &mut Env::of(cluster, c);
+        if c == env.profile.clients {
+            return Some(self.scanner.begin(env));
+        }
+        if env.client.registers.is_some() {
+            return registers::begin(env);
+        }
+        if env.client.typed.is_some() {
+            let plan = types::begin(env);
+            if plan.is_some() || env.client.script.is_empty() {
+                return plan;
+            }
+        }
+        plain::begin(env)
+    }
+}
+
+fn in_flight(cluster: &mut Cluster, c: usize) -> &mut Delivery {
+    cluster.client(c).delivery.as_mut().expect("a request in flight")
+}
+
+/// Sets the timer of an attempt. Returns the timeout that is sent to the node.
+fn await_reply(cluster: &mut Cluster, c: usize, reply: Awaited, slice: Duration) -> Duration {
+    let at = cluster.now();
+    let client = cluster.client(c);
+    let delivery = client.delivery.as_mut().expect("a request in flight");
+    let left = delivery.driver.left(delivery.elapsed(at));
+    let (wait, timeout) = match &client.registers {
+        Some(registers) if registers.gateway.is_some() => (left, left),
+        Some(registers) if !registers.is_released => {
+            delivery.keeps_open = true;
+            let patience = Patience::new(delivery.plan.bytes, slice, left);
+            (patience.left(Duration::ZERO, Duration::MAX), patience.timeout)
+        }
+        _ => (slice, slice),
+    };
+    await_event(cluster, c, reply, wait);
+    timeout
+}
+
+fn await_event(cluster: &mut Cluster, c: usize, awaited: Awaited, wait: Duration) {
+    in_flight(cluster, c).awaited = awaited;
+    cluster.wake_client_after(c, micros(wait));
+}
