@@ -1,0 +1,87 @@
+//! The phases of a run: initialize the cluster, inject faults, heal, require convergence and availability
+//! within bounded virtual time, and check the final state. Safety invariants are checked throughout.
+
+pub(crate) mod availability;
+mod conditions;
+pub(crate) mod init;
+mod races;
+mod recovery;
+
+use crate::kernel::{MS, SECOND};
+use crate::observers::merkle;
+use crate::profile::Profile;
+use crate::recorder::{Invariant, Situation};
+use crate::world::World;
+use crate::{Options, Report, faults};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+/// Timeout of an operation on a healed cluster.
+const HEALED_TIMEOUT_US: u64 = 4 * SECOND;
+
+/// Runs one seed to its end, or to the first violation.
+pub fn run(seed: u64, profile: &Profile, options: &Options) -> Report {
+    let mut world = World::new(seed, profile.with(options), options.clone());
+    let ran = catch_unwind(AssertUnwindSafe(|| run_phases(&mut world)));
+    if let Err(panic) = ran {
+        let message = panic.downcast_ref::<String>().cloned();
+        let message = message.or_else(|| panic.downcast_ref::<&str>().map(|message| (*message).to_owned()));
+        world.cluster.recorder.verify(Invariant::MachinesDontPanic, Err(message.unwrap_or_default()));
+    } else {
+        world.cluster.recorder.verify(Invariant::MachinesDontPanic, Ok(()));
+    }
+    report(world)
+}
+
+fn report(World { cluster, faults, .. }: World) -> Report {
+    let recorder = cluster.recorder;
+    Report {
+        seed: cluster.seed,
+        profile: cluster.profile.name,
+        hash: recorder.event_log.hash(),
+        events: recorder.event_log.events(),
+        virtual_us: recorder.now(),
+        faults: recorder.faults(),
+        checks: recorder.checks(),
+        situations: recorder.situations(),
+        wan_bytes: cluster.wan.bytes.into_iter().collect(),
+        occurred: faults.occurred,
+        violation: recorder.violation().cloned(),
+        lines: recorder.event_log.into_lines(),
+    }
+}
+
+/// The names of all coverage situations.
+pub fn situations() -> impl Iterator<Item = &'static str> {
+    Situation::names()
+}
+
+fn run_phases(world: &mut World) {
+    let phases: [fn(&mut World); 5] = [
+        init::init_cluster,
+        run_faults,
+        recovery::recover,
+        availability::check_availability,
+        availability::check_final_state,
+    ];
+    for phase in phases {
+        phase(world);
+        if world.cluster.recorder.violation().is_some() {
+            return;
+        }
+    }
+}
+
+fn run_faults(world: &mut World) {
+    faults::plan(&mut world.cluster);
+    if world.cluster.profile.has_scanner {
+        world.cluster.wake_client_after(world.cluster.clients.len(), 0);
+    }
+    for c in 0..world.cluster.clients.len() {
+        world.begin(c);
+    }
+    merkle::check_trees(&mut world.cluster.view());
+    world.faults.until = world.cluster.now() + world.cluster.profile.faults_ms * MS;
+    while world.cluster.now() < world.faults.until && world.cluster.recorder.violation().is_none() {
+        world.run_until(world.faults.until);
+    }
+}
