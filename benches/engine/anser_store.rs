@@ -215,7 +215,11 @@ impl AnserStore {
             Lookup::Corrupt { table, block } => panic!("{table:?}, block {block} is corrupt"),
             Lookup::Fetch(search) => {
                 self.ticket += 1;
-                self.queued.push(search.request(Ticket(self.ticket)));
+                let request = search.request(Ticket(self.ticket));
+                match self.handle.fetch_inline(&request) {
+                    Some(fetched) => self.take(fetched),
+                    None => self.queued.push(request),
+                }
                 Err((self.ticket, search))
             }
         }

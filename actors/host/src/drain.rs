@@ -1,4 +1,5 @@
 //! A drain: runs machine steps up to the budget, then hands over their effects in one batch per kind.
+//! Only block reads that need no waiting are carried out earlier, right after their step.
 //!
 //! Invariant: whenever a step may panic, `done` marks the end of the completed steps' effects.
 
@@ -13,6 +14,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 /// Interval between scans for requests that are past their deadline.
 const EXPIRE_EVERY_MS: u64 = 1000;
+/// Most block reads attempted inline after one event: enough for a lookup with Bloom filter false positives.
+/// They do not count against the budget, which would split the batch and its replies.
+pub(crate) const INLINE_FETCHES_MAX: usize = 4;
 
 impl Host {
     /// Runs steps up to the budget, with due timeouts before and after. Returns the next wake-up time.
@@ -78,6 +82,32 @@ impl Host {
 
     fn step(&mut self, now: Now, event: Event) {
         self.budget = self.budget.saturating_sub(1);
+        let first_effect = self.out.len();
+        self.handle_event(now, event);
+        self.fetch_inline(now, first_effect);
+    }
+
+    /// Completes the block reads among the effects from position `from` on, as far as they need no waiting.
+    fn fetch_inline(&mut self, now: Now, mut from: usize) {
+        let mut attempts = 0;
+        while attempts < INLINE_FETCHES_MAX
+            && let Some((position, request)) = self.out.disk_request_from(from)
+        {
+            from = position + 1;
+            if !matches!(request, DiskRequest::Fetch { .. }) {
+                continue;
+            }
+            attempts += 1;
+            if let Some(fetched) = self.shared.node.fetch_inline(request) {
+                self.out.remove(position);
+                self.done = self.out.len();
+                from = position;
+                self.handle_event(now, Event::Own(fetched));
+            }
+        }
+    }
+
+    fn handle_event(&mut self, now: Now, event: Event) {
         self.meter.note(meter::kind(&event));
         if let Some(machine) = &mut self.machine {
             machine.handle(now, event, &mut self.out);

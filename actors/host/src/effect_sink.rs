@@ -1,6 +1,6 @@
 //! The interface through which a hosted actor reaches the node: effects and the clock.
 
-use anser_machine::{Count, DiskRequest, Fact, Now};
+use anser_machine::{Count, DiskRequest, Fact, Feedback, Now};
 use anser_proto::{Envelope, Role};
 
 /// Receives the effects of machines. Its methods run on arbiter threads, and must never block.
@@ -12,6 +12,12 @@ pub trait EffectSink: Send + Sync + 'static {
     /// Submits the disk requests of one drain, in order. Completions return through [`crate::Handle::feed`]
     /// with the same `generation`.
     fn disk(&self, role: Role, slot: u32, generation: u32, batch: Vec<DiskRequest>);
+
+    /// Completes a `Fetch` on the calling thread, if that takes no waiting. Otherwise the request is passed
+    /// to [`EffectSink::disk`] at the end of the drain.
+    fn fetch_inline(&self, _request: &DiskRequest) -> Option<Feedback> {
+        None
+    }
 
     /// Broadcasts a fact to the node's actors, through [`crate::Handle::publish_fact`].
     fn publish(&self, fact: Fact);

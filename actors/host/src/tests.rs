@@ -3,12 +3,15 @@
 
 mod admission;
 mod flow;
+mod inline_fetches;
 mod restart;
 mod timing;
 
 use crate::{EffectSink, Factory, Handle, HostConfig, spawn};
 use actix_rt::{Arbiter, System};
-use anser_machine::{Count, DiskRequest, Event, Fact, Feedback, Machine, Now, Outbox, SlotName};
+use anser_machine::{
+    Count, DiskRequest, Event, Fact, Feedback, Machine, Now, Outbox, SlotName, TableId, Ticket,
+};
 use anser_model::{GcGeneration, Key, KeyspaceName, NodeId, RingVersion};
 use anser_proto::admin::AdminReply;
 use anser_proto::client::{ClientRequest, GetRequest};
@@ -22,6 +25,16 @@ use tokio::time::Instant;
 
 /// Timeout for a condition that a test waits for. In most tests this is virtual time.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The only SSTable whose blocks [`RecordingSink`] reads inline.
+const CACHED: TableId = TableId(1);
+/// [`Toy`] panics on receiving the block with this ticket.
+const POISONED: Ticket = Ticket(u64::MAX);
+
+/// A block read. [`Toy`] follows it with as many more as its ticket says.
+fn fetch(table: TableId, ticket: Ticket) -> DiskRequest {
+    DiskRequest::Fetch { ticket, table, block: 0, count: 1 }
+}
 
 /// A message from a coordinator to the actor under test.
 pub(crate) fn message(seq: u64, body: Body) -> Envelope {
@@ -85,6 +98,13 @@ struct Toy {
 impl Machine for Toy {
     fn handle(&mut self, now: Now, event: Event, out: &mut Outbox) {
         match event {
+            Event::Own(Feedback::Fetched { ticket, .. }) => {
+                self.log.note(self.generation, "fetched", now);
+                if let Some(left) = ticket.0.checked_sub(1) {
+                    out.disk(fetch(CACHED, Ticket(left)));
+                }
+                assert_ne!(ticket, POISONED);
+            }
             Event::Own(_) => self.log.note(self.generation, "feedback", now),
             Event::Fact(fact) => self.log.note(self.generation, format!("{fact:?}"), now),
             Event::Message(envelope) => {
@@ -151,6 +171,9 @@ impl Toy {
                 self.timeout = Some(now.tick.plus_ms(ms.parse().expect("milliseconds")));
                 answer(Body::AdminReply(AdminReply::Initialized));
             }
+            ("cached", more) => out.disk(fetch(CACHED, Ticket(more.parse().expect("a count")))),
+            ("uncached", _) => out.disk(fetch(TableId(2), Ticket(0))),
+            ("poisoned-block", _) => out.disk(fetch(CACHED, POISONED)),
             ("save", _) => {
                 out.disk(DiskRequest::Load { slot: SlotName::Ring });
                 out.publish(Fact::ShardChanged { shard: 3, serving: true });
@@ -181,6 +204,11 @@ impl EffectSink for RecordingSink {
     fn disk(&self, _: Role, _: u32, _: u32, batch: Vec<DiskRequest>) {
         assert!(!batch.is_empty());
         self.disk_calls.fetch_add(1, SeqCst);
+    }
+
+    fn fetch_inline(&self, request: &DiskRequest) -> Option<Feedback> {
+        let DiskRequest::Fetch { ticket, table, .. } = *request else { panic!("{request:?}") };
+        (table == CACHED).then(|| Feedback::Fetched { ticket, blocks: Vec::new() })
     }
 
     fn publish(&self, _: Fact) {

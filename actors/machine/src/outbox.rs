@@ -65,6 +65,19 @@ impl Outbox {
         self.effects.is_empty()
     }
 
+    /// The first disk request at or after position `from`, with its position.
+    pub fn disk_request_from(&self, from: usize) -> Option<(usize, &DiskRequest)> {
+        self.effects.iter().enumerate().skip(from).find_map(|(position, effect)| match effect {
+            Effect::Disk(request) => Some((position, request)),
+            _ => None,
+        })
+    }
+
+    /// Removes an effect that the host has carried out ahead of the others.
+    pub fn remove(&mut self, position: usize) {
+        self.effects.remove(position);
+    }
+
     /// Discards all but the first `len` effects, to roll back a step that panicked.
     pub fn truncate(&mut self, len: usize) {
         self.effects.truncate(len);

@@ -1,5 +1,5 @@
-//! The handle through which actors submit disk requests. Requests become jobs for the disk threads, except
-//! reads of blocks in the OS page cache, which are served on the calling thread.
+//! The handle through which actors submit disk requests. Requests become jobs for the disk threads.
+//! Blocks in the OS page cache can also be read on the calling thread.
 
 use super::jobs::{CommitJob, FetchJob, Origin, TableJob};
 use super::port::Port;
@@ -7,9 +7,6 @@ use anser_machine::{DiskClient, DiskRequest, Feedback};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
-
-/// Maximum number of blocks read on the calling thread per submit. Each takes a few microseconds.
-const INLINE_FETCHES_MAX: usize = 16;
 
 /// A thread-safe handle to an open data directory.
 #[derive(Clone, Debug)]
@@ -60,6 +57,14 @@ impl DiskHandle {
         self.port.is_near_table_limit.load(Ordering::Relaxed)
     }
 
+    /// Completes a request on the calling thread, if it fetches one small block that is in the OS page cache.
+    /// Never blocks.
+    pub fn fetch_inline(&self, request: &DiskRequest) -> Option<Feedback> {
+        let DiskRequest::Fetch { ticket, table, block, count: 1 } = *request else { return None };
+        let blocks = self.port.read_cached(table, block)?;
+        Some(Feedback::Fetched { ticket, blocks })
+    }
+
     /// Submits requests without blocking. An actor's appends and saves are executed in order, and a recovery
     /// runs after them.
     pub fn submit(&self, client: DiskClient, generation: u32, requests: Vec<DiskRequest>) {
@@ -69,7 +74,6 @@ impl DiskHandle {
         let mut commits = Vec::with_capacity(appends);
         let mut flushes = Vec::new();
         let mut fetches = Vec::new();
-        let mut fetched = Vec::new();
         for request in requests {
             match request {
                 DiskRequest::Append(_)
@@ -86,17 +90,9 @@ impl DiskHandle {
                     flushes.push(TableJob::Compaction { origin, shard, inputs, plain, duty });
                 }
                 DiskRequest::Fetch { ticket, table, block, count } => {
-                    let job = FetchJob { origin, ticket, table, block, count };
-                    let inline = fetched.len() < INLINE_FETCHES_MAX;
-                    match inline.then(|| self.port.fetch_inline(&job)).flatten() {
-                        Some(answer) => fetched.push(answer),
-                        None => fetches.push(job),
-                    }
+                    fetches.push(FetchJob { origin, ticket, table, block, count });
                 }
             }
-        }
-        if !fetched.is_empty() {
-            self.port.feed(origin, fetched);
         }
         // Queue flushes first: those of one actor generation must precede the recovery of the next.
         let written = (flushes.is_empty() || self.port.tables.push(flushes))

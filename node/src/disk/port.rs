@@ -6,7 +6,8 @@ use super::jobs::{CommitJob, FetchJob, Origin, TableJob};
 use super::probes::Probes;
 use super::queue::Queue;
 use super::sled_trees::block_reader::{BlockReader, Wait};
-use anser_machine::{DiskClient, Feedback};
+use anser_machine::{DiskClient, Feedback, TableId};
+use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -77,14 +78,13 @@ impl Port {
         *self.block_reader.write().unwrap_or_else(PoisonError::into_inner) = block_reader;
     }
 
-    /// Serves a fetch on the calling thread, if it is for a single block that is in the OS page cache.
-    pub fn fetch_inline(&self, job: &FetchJob) -> Option<Feedback> {
-        if job.count != 1 || self.probes.is_delayed() || self.has_failed() {
+    /// Reads one block on the calling thread, if it is in the OS page cache.
+    pub fn read_cached(&self, table: TableId, block: u32) -> Option<Vec<Bytes>> {
+        if self.probes.is_delayed() || self.has_failed() {
             return None;
         }
         let block_reader = self.block_reader.try_read().ok()?;
-        let blocks = block_reader.as_ref()?.blocks(job.table, job.block, 1, Wait::Never)?;
-        Some(Feedback::Fetched { ticket: job.ticket, blocks })
+        block_reader.as_ref()?.blocks(table, block, 1, Wait::Never)
     }
 
     pub fn feed(&self, origin: Origin, feedback: Vec<Feedback>) {

@@ -165,6 +165,9 @@ impl Node {
 
     fn fetch(&self, table: TableId, number: u32) -> Option<Bytes> {
         let request = DiskRequest::Fetch { ticket: Ticket(9), table, block: number, count: 1 };
+        if let Some(Feedback::Fetched { blocks, .. }) = self.handle.fetch_inline(&request) {
+            return blocks.first().cloned();
+        }
         self.handle.submit(DiskClient::Shard(0), 2, vec![request]);
         self.answers.wait(DiskClient::Shard(0), |feedback| match feedback {
             Feedback::Fetched { blocks, .. } => Some(blocks.first().cloned()),

@@ -197,6 +197,10 @@ impl EffectSink for Switchboard {
         self.disk.wait().submit(client, generation, batch);
     }
 
+    fn fetch_inline(&self, request: &DiskRequest) -> Option<Feedback> {
+        self.disk.get()?.fetch_inline(request)
+    }
+
     fn publish(&self, fact: Fact) {
         if let Fact::ClocksCompared(clocks) = &fact {
             self.clock.correct(clocks.correction);
