@@ -1,8 +1,8 @@
 //! A scan-resistant cache of verified, decompressed SSTable blocks, bounded in bytes.
 //!
-//! Source: Yang et al., "FIFO queues are all you need for cache eviction" (S3-FIFO, 2023). A new block enters
-//! a small queue, and is promoted to the main queue only if it is read again while there, or soon after its
-//! eviction.
+//! A block is admitted on its second miss, as in 2Q (Johnson and Shasha, 1994). Most blocks of a large data
+//! set are read once, and caching one costs an eviction and keeps its buffer from being reused. Eviction is
+//! CLOCK with a small hit counter.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use anser_machine::TableId;
@@ -11,16 +11,12 @@ use bytes::Bytes;
 /// An SSTable and a block number.
 type BlockId = (TableId, u32);
 
-/// Bytes charged per entry in addition to its block.
-const ENTRY_OVERHEAD_BYTES: usize = 128;
-/// The small queue's share of the capacity (one in n).
-const SMALL_SHARE: usize = 10;
+/// Bytes charged per entry in addition to its block, including one remembered miss.
+const ENTRY_OVERHEAD_BYTES: usize = 192;
 /// Blocks larger than this share of the capacity (one in n) are not cached.
 const LARGEST_SHARE: usize = 8;
 /// Cap on a block's hit counter.
 const HITS_MAX: u8 = 3;
-/// Minimum capacity of the ghost queue, which remembers blocks evicted from the small queue.
-const GHOSTS_MIN: usize = 64;
 
 #[derive(Debug)]
 struct CachedBlock {
@@ -28,23 +24,30 @@ struct CachedBlock {
     hits: u8,
 }
 
-/// A FIFO queue of blocks, with their total weight.
+/// The blocks that were recently missed once.
 #[derive(Debug, Default)]
-struct Queue {
-    ids: VecDeque<BlockId>,
+struct RecentMisses {
+    /// Each block with its weight, oldest first.
+    queue: VecDeque<(BlockId, usize)>,
+    ids: BTreeSet<BlockId>,
     bytes: usize,
 }
 
-impl Queue {
-    fn push(&mut self, id: BlockId, bytes: usize) {
-        self.ids.push_back(id);
+impl RecentMisses {
+    /// Records a miss, and returns whether it repeats one among the last `bytes_max` of blocks.
+    fn repeats(&mut self, id: BlockId, bytes: usize, bytes_max: usize) -> bool {
+        if !self.ids.insert(id) {
+            return true;
+        }
+        self.queue.push_back((id, bytes));
         self.bytes += bytes;
-    }
-
-    fn pop(&mut self, blocks: &BTreeMap<BlockId, CachedBlock>) -> Option<BlockId> {
-        let id = self.ids.pop_front()?;
-        self.bytes = self.bytes.saturating_sub(blocks.get(&id).map_or(0, |cached| weight(&cached.block)));
-        Some(id)
+        while self.bytes > bytes_max
+            && let Some((oldest, bytes)) = self.queue.pop_front()
+        {
+            self.ids.remove(&oldest);
+            self.bytes -= bytes;
+        }
+        false
     }
 }
 
@@ -52,11 +55,12 @@ impl Queue {
 #[derive(Debug, Default)]
 pub(crate) struct Cache {
     bytes_max: usize,
+    /// The total weight of the blocks.
+    bytes: usize,
     blocks: BTreeMap<BlockId, CachedBlock>,
-    small: Queue,
-    main: Queue,
-    ghosts: VecDeque<BlockId>,
-    ghost_set: BTreeSet<BlockId>,
+    /// The cached blocks, the next candidate for eviction first.
+    queue: VecDeque<BlockId>,
+    misses: RecentMisses,
 }
 
 fn weight(block: &Bytes) -> usize {
@@ -78,7 +82,7 @@ impl Cache {
     /// Changes the capacity, evicting blocks if necessary.
     pub fn resize(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
-        self.shrink();
+        self.shrink_to(bytes_max);
     }
 
     /// Returns a cached block and counts the hit.
@@ -93,56 +97,33 @@ impl Cache {
         self.blocks.get(&(table, block)).map(|cached| &cached.block)
     }
 
-    /// Caches a block, unless it is too large or already present.
+    /// Caches a block that was read after a miss, if it was recently missed before and is not too large.
     pub fn insert(&mut self, table: TableId, number: u32, block: Bytes) {
         let id = (table, number);
         let bytes = weight(&block);
-        if bytes > self.bytes_max / LARGEST_SHARE || self.blocks.contains_key(&id) {
+        if bytes > self.bytes_max / LARGEST_SHARE
+            || !self.misses.repeats(id, bytes, self.bytes_max)
+            || self.blocks.contains_key(&id)
+        {
             return;
         }
-        if self.ghost_set.remove(&id) {
-            self.main.push(id, bytes);
-        } else {
-            self.small.push(id, bytes);
-        }
+        self.shrink_to(self.bytes_max - bytes);
         self.blocks.insert(id, CachedBlock { block, hits: 0 });
-        self.shrink();
+        self.queue.push_back(id);
+        self.bytes += bytes;
     }
 
-    fn shrink(&mut self) {
-        // Terminates: each eviction removes a block, promotes one, or consumes one of at most HITS_MAX hits.
-        while self.bytes() > self.bytes_max {
-            self.evict();
-        }
-    }
-
-    /// The size of all cached blocks, including overhead.
-    pub fn bytes(&self) -> usize {
-        self.small.bytes + self.main.bytes
-    }
-
-    fn evict(&mut self) {
-        let from_small = self.small.bytes > self.bytes_max / SMALL_SHARE || self.main.ids.is_empty();
-        let queue = if from_small { &mut self.small } else { &mut self.main };
-        let Some(id) = queue.pop(&self.blocks) else { return };
-        if let Some(cached) = self.blocks.get_mut(&id).filter(|cached| cached.hits > 0) {
-            cached.hits = if from_small { 0 } else { cached.hits - 1 };
-            self.main.push(id, weight(&cached.block));
-        } else {
-            self.blocks.remove(&id);
-            if from_small {
-                self.add_ghost(id);
+    fn shrink_to(&mut self, bytes_max: usize) {
+        // Terminates: each turn removes a block, or consumes one of its at most HITS_MAX hits.
+        while self.bytes > bytes_max
+            && let Some(id) = self.queue.pop_front()
+        {
+            if let Some(cached) = self.blocks.get_mut(&id).filter(|cached| cached.hits > 0) {
+                cached.hits -= 1;
+                self.queue.push_back(id);
+            } else if let Some(evicted) = self.blocks.remove(&id) {
+                self.bytes -= weight(&evicted.block);
             }
-        }
-    }
-
-    fn add_ghost(&mut self, id: BlockId) {
-        if self.ghost_set.insert(id) {
-            self.ghosts.push_back(id);
-        }
-        while self.ghosts.len() > GHOSTS_MIN.max(self.blocks.len()) {
-            let Some(oldest) = self.ghosts.pop_front() else { return };
-            self.ghost_set.remove(&oldest);
         }
     }
 }
@@ -153,51 +134,63 @@ mod tests {
 
     const TABLE: TableId = TableId(1);
 
-    fn block() -> Bytes {
-        Bytes::from(alloc::vec![0; 1000 - ENTRY_OVERHEAD_BYTES])
+    fn miss(cache: &mut Cache, number: u32) {
+        cache.insert(TABLE, number, Bytes::from(alloc::vec![0; 1000 - ENTRY_OVERHEAD_BYTES]));
+    }
+
+    fn admit(cache: &mut Cache, number: u32) {
+        miss(cache, number);
+        miss(cache, number);
+    }
+
+    #[test]
+    fn block_is_cached_on_its_second_recent_miss() {
+        let mut cache = Cache::new(20_000);
+        (0..=20).for_each(|number| miss(&mut cache, number));
+        assert_eq!(cache.bytes, 0);
+        miss(&mut cache, 1);
+        assert!(cache.get(TABLE, 1).is_some());
+        miss(&mut cache, 0);
+        assert_eq!(cache.get(TABLE, 0), None, "its first miss is too long ago");
     }
 
     #[test]
     fn cache_stays_within_its_capacity() {
         let mut cache = Cache::new(20_000);
         for number in 0..1000 {
-            cache.insert(TABLE, number, block());
-            assert!(cache.bytes() <= 20_000);
+            admit(&mut cache, number);
+            assert!(cache.bytes <= 20_000);
             if number % 3 == 0 {
                 assert!(cache.get(TABLE, number).is_some());
             }
         }
-        assert_eq!(cache.bytes(), 20_000);
-        assert!(cache.ghosts.len() <= GHOSTS_MIN && cache.ghost_set.len() <= GHOSTS_MIN);
-        cache.insert(TABLE, 5000, Bytes::from(alloc::vec![0; 10_000]));
+        assert_eq!(cache.bytes, 20_000);
+        assert_eq!([cache.misses.queue.len(), cache.misses.ids.len()], [20, 20]);
+        for _ in 0..2 {
+            cache.insert(TABLE, 5000, Bytes::from(alloc::vec![0; 10_000]));
+        }
         assert_eq!(cache.get(TABLE, 5000), None, "too large to cache");
     }
 
     #[test]
-    fn shrinking_evicts_blocks() {
+    fn shrinking_evicts_blocks_without_hits_first() {
         let mut cache = Cache::new(20_000);
-        for number in 0..20 {
-            cache.insert(TABLE, number, block());
-            cache.get(TABLE, number);
-        }
+        (0..20).for_each(|number| admit(&mut cache, number));
+        cache.get(TABLE, 0);
         cache.resize(5_000);
-        assert_eq!(cache.bytes(), 5_000);
+        assert_eq!(cache.bytes, 5_000);
+        assert!(cache.get(TABLE, 0).is_some());
         cache.resize(0);
-        assert_eq!(cache.bytes(), 0);
-        cache.insert(TABLE, 100, block());
-        assert_eq!(cache.bytes(), 0);
+        assert_eq!(cache.bytes, 0);
+        admit(&mut cache, 100);
+        assert_eq!(cache.bytes, 0);
     }
 
     #[test]
     fn scan_does_not_evict_hot_blocks() {
         let mut cache = Cache::new(20_000);
-        for number in 0..10 {
-            cache.insert(TABLE, number, block());
-            cache.get(TABLE, number);
-        }
-        for number in 100..1000 {
-            cache.insert(TABLE, number, block());
-        }
+        (0..10).for_each(|number| admit(&mut cache, number));
+        (100..1000).for_each(|number| miss(&mut cache, number));
         let kept = (0..10).filter(|number| cache.get(TABLE, *number).is_some()).count();
         assert_eq!(kept, 10);
     }

@@ -362,8 +362,13 @@ impl Engine {
 
     /// Continues a lookup with the block that it requested.
     pub fn resume(&mut self, search: Search, content: Bytes, out: &mut Outbox) -> Lookup {
+        self.cache.insert(search.table, search.block, content.clone());
+        self.resume_for_write(search, content, out)
+    }
+
+    /// Like [`Engine::resume`], but does not cache the block: the key's next state will be in the memtable.
+    pub fn resume_for_write(&mut self, search: Search, content: Bytes, out: &mut Outbox) -> Lookup {
         let Search { key, table, block, position, generation } = search;
-        self.cache.insert(table, block, content.clone());
         // A write since the fetch began is newer than any SSTable.
         if let Some(found) = self.in_memory(&key) {
             return found;

@@ -24,6 +24,11 @@ impl Fetches {
         !self.queues.is_empty() && self.queues.contains_key(key)
     }
 
+    /// Whether an operation that may change the key is queued.
+    pub fn has_write(&self, key: &StoreKey) -> bool {
+        self.queues.get(key).is_some_and(|queue| queue.iter().any(Operation::may_write))
+    }
+
     /// Queues an operation. Refuses it and returns `false` if too many requests are pending.
     pub fn enqueue(
         &mut self,

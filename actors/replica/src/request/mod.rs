@@ -258,6 +258,7 @@ impl Requests {
         };
         let key = search.key().clone();
         let mut lookup = match blocks.into_iter().next() {
+            Some(block) if self.fetches.has_write(&key) => shard.engine.resume_for_write(search, block, out),
             Some(block) => shard.engine.resume(search, block, out),
             None => shard.engine.again(&search, out),
         };

@@ -7,7 +7,7 @@ use anser_model::merkle::TreeId;
 use anser_model::state::Write;
 use anser_model::{Key, KeyState};
 use anser_proto::Refusal;
-use anser_proto::register::RegisterRequest;
+use anser_proto::register::{RegisterAction, RegisterRequest};
 use anser_proto::replicate::{KeyLocation, ReadMode};
 use anser_proto::update::ApplyCommands;
 use bytes::Bytes;
@@ -61,6 +61,14 @@ impl From<Refusal> for OperationError {
 impl Operation {
     pub(super) fn tree(&self) -> TreeId {
         TreeId { partition: self.place.partition, keyspace: self.place.keyspace }
+    }
+
+    pub(super) fn may_write(&self) -> bool {
+        match &self.action {
+            Action::Read(_) => false,
+            Action::Register(request) => !matches!(request.action, RegisterAction::Read),
+            Action::Mint(_) | Action::Store(_) | Action::Erase(_) | Action::Update(_) => true,
+        }
     }
 
     /// The approximate memory that the operation occupies while it waits.

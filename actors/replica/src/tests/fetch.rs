@@ -28,10 +28,22 @@ fn a_read_is_answered_once_its_block_arrives() {
     };
     assert_eq!((*seq, values(state)), (read, vec!["a".to_string()]));
     assert!(bench.replica.shard.log.budget.is_unused());
-    // The block is cached now.
+    assert_eq!(bench.read("k", ReadMode::Full).1, [], "one miss does not cache the block");
+    bench.serve_disk();
     assert_eq!(bench.read("k", ReadMode::Full).1.len(), 1);
     assert!(bench.counts.contains(&Count::Cache { hit: true }));
     assert!(bench.counts.contains(&Count::Cache { hit: false }));
+}
+
+#[test]
+fn a_write_does_not_cache_its_block() {
+    let mut bench = in_a_table();
+    for _ in 0..3 {
+        // A known retry changes nothing, so the key stays out of the memtable.
+        assert_eq!(bench.mint("k", write(1, "a", Supersedes::Present)).1, []);
+        assert_eq!(values(&minted_state(&bench.serve_disk())), ["a"]);
+    }
+    assert!(!bench.counts.contains(&Count::Cache { hit: true }));
 }
 
 #[test]

@@ -132,7 +132,9 @@ fn a_listing_leaves_the_block_cache_alone() {
     assert_eq!(list(&mut bench, &request).entries.len(), 1);
     assert_eq!(bench.read("k", ReadMode::Full).1, [], "the block is not cached");
     assert_eq!(bench.serve_disk().len(), 1);
-    assert_eq!(bench.read("k", ReadMode::Full).1.len(), 1, "a get caches it");
+    assert_eq!(bench.read("k", ReadMode::Full).1, [], "the listing did not count as a miss");
+    bench.serve_disk();
+    assert_eq!(bench.read("k", ReadMode::Full).1.len(), 1, "two gets cache it");
 }
 
 #[test]

@@ -113,7 +113,7 @@ impl FetchedBlocks {
         self.bytes = self.blocks.values().map(Bytes::len).sum();
     }
 
-    /// Moves all blocks into the cache.
+    /// Offers all blocks to the cache, and releases them.
     pub fn cache(&mut self, cache: &mut Cache) {
         for ((table, block), content) in core::mem::take(self).blocks {
             cache.insert(table, block, content);

@@ -160,7 +160,9 @@ fn partly_cached_page_fetches_only_the_rest() {
     let mut model = flushed_model(300, 200_000);
     let mut ordered: Vec<u16> = (0..300).map(|number| number * 3).collect();
     ordered.sort_by_key(|number| key(*number));
-    batch(&mut model, &ordered[..40], &mut |_, _| ());
+    for _miss in 0..2 {
+        batch(&mut model, &ordered[..40], &mut |_, _| ());
+    }
     let rest = fetched(&mut model);
     assert!(rest.needed.len() == 1 && 2 * rest.needed[0] <= all.needed[0], "{rest:?} of {all:?}");
 }
@@ -238,7 +240,9 @@ fn batch_of_adjacent_keys_is_one_fetch_and_then_cached() {
     ordered.sort_by_key(|number| key(*number));
     let numbers: Vec<u16> = ordered[100..140].iter().rev().chain([&ordered[120]]).copied().collect();
     let expected: Vec<Option<Bytes>> = numbers.iter().map(|number| Some(state(*number, 400))).collect();
-    assert_eq!(batch(&mut model, &numbers, &mut |_, _| ()), (expected.clone(), 1));
+    for _miss in 0..2 {
+        assert_eq!(batch(&mut model, &numbers, &mut |_, _| ()), (expected.clone(), 1));
+    }
     assert_eq!(batch(&mut model, &numbers, &mut |_, _| ()), (expected, 0));
     // Distant keys, and one that does not exist.
     let (found, fetches) = batch(&mut model, &[ordered[0], ordered[150], ordered[299], 900], &mut |_, _| ());
