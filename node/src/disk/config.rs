@@ -1,6 +1,7 @@
 //! Settings for opening a data directory.
 
 use anser_model::NodeId;
+use anser_storage::store::log;
 use std::time::Duration;
 
 /// Where new segments of the commit log are written. Existing segments are read from either place.
@@ -25,6 +26,8 @@ pub struct DiskConfig {
     pub cache_bytes: u64,
     /// Where the commit log is written.
     pub commit_log: CommitLog,
+    /// Size at which a log segment is sealed.
+    pub log_segment_bytes: u64,
     /// Log size above which the live records of the oldest segment are appended again, so that it can be
     /// dropped.
     pub log_bytes_max: u64,
@@ -44,6 +47,7 @@ impl DiskConfig {
             shards,
             cache_bytes: 16 << 20,
             commit_log: CommitLog::default(),
+            log_segment_bytes: log::SEGMENT_BYTES_MAX,
             log_bytes_max: 512 << 20,
             compaction_free_bytes_min: 64 << 20,
             reserve_bytes: 0,

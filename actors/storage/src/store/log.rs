@@ -25,8 +25,10 @@ use core::ops::{ControlFlow, Range};
 const PIECE_BYTES: usize = 60 * 1024;
 /// A segment with this many pieces accepts no further group.
 const SEGMENT_KEYS: u64 = 4096;
-/// The same limit, in bytes.
-const SEGMENT_BYTES: u64 = 32 << 20;
+/// The smallest limit on a segment's bytes that is worthwhile: each segment costs a manifest write.
+pub const SEGMENT_BYTES_MIN: u64 = 4 << 20;
+/// The largest such limit. A tree store may need as much memory to drop a segment.
+pub const SEGMENT_BYTES_MAX: u64 = 32 << 20;
 /// Keys preallocated at a time.
 const PREALLOCATED_KEYS: u64 = 128;
 const VERSION: u8 = 1;
@@ -87,6 +89,7 @@ pub struct SegmentWriter {
     next: u64,
     allocated: u64,
     bytes: u64,
+    bytes_max: u64,
 }
 
 /// Creates a segment's tree, so that the manifest can list it before it contains records.
@@ -99,9 +102,9 @@ fn preallocate(trees: &impl TreeStore, segment: u64, mut keys: Range<u64>) -> Re
 }
 
 impl SegmentWriter {
-    /// A writer for an empty segment that [`begin`] has created.
-    pub fn new(segment: u64) -> SegmentWriter {
-        SegmentWriter { segment, next: 0, allocated: PREALLOCATED_KEYS, bytes: 0 }
+    /// A writer for an empty segment that [`begin`] has created. It is full at `bytes_max`.
+    pub fn new(segment: u64, bytes_max: u64) -> SegmentWriter {
+        SegmentWriter { segment, next: 0, allocated: PREALLOCATED_KEYS, bytes: 0, bytes_max }
     }
 
     /// The segment number.
@@ -116,12 +119,12 @@ impl SegmentWriter {
 
     /// Whether the segment accepts no further group.
     pub fn is_full(&self) -> bool {
-        self.next >= SEGMENT_KEYS || self.bytes >= SEGMENT_BYTES
+        self.next >= SEGMENT_KEYS || self.bytes >= self.bytes_max
     }
 
     /// Whether the next segment should be prepared.
     pub fn is_half_full(&self) -> bool {
-        self.next > SEGMENT_KEYS / 2 || self.bytes > SEGMENT_BYTES / 2
+        self.next > SEGMENT_KEYS / 2 || self.bytes > self.bytes_max / 2
     }
 
     /// Writes a group, and returns its stored size. The group is durable after the next sync.

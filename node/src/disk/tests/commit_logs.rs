@@ -39,3 +39,18 @@ fn switching_logs_after_a_kill_keeps_every_record_and_leaves_no_files() {
     assert_eq!(segment_files(&dir), 0, "not even a spare one");
     node.close();
 }
+
+#[test]
+fn segment_is_sealed_at_its_configured_size_and_dropped_by_a_flush() {
+    let (_guard, dir) = directory();
+    let node = open_with(&dir, &DiskConfig { log_segment_bytes: 200_000, ..config() }).unwrap();
+    for lsn in 1..=7 {
+        node.append(0, lsn, noise(lsn, 100_000));
+        node.answers.durable(0, lsn);
+    }
+    let sealed = || node.opened.disk.store.as_ref().unwrap().segments().sealed().len();
+    assert_eq!(sealed(), 3);
+    node.flush(0, &[("k".to_owned(), noise(0, 1))], 5);
+    assert_eq!(sealed(), 1);
+    node.close();
+}

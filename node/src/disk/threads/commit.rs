@@ -228,7 +228,8 @@ fn write(store: &Store, open: &mut Option<OpenSegment>, group: &Group) -> Result
         Some(open) => open,
         None => {
             let segment = store.next_segment(before.map(|full| full.tail.segment()))?;
-            open.insert(OpenSegment { tail: log::SegmentWriter::new(segment), next_requested: false })
+            let tail = log::SegmentWriter::new(segment, store.config.log_segment_bytes);
+            open.insert(OpenSegment { tail, next_requested: false })
         }
     };
     store.logs_grew(group.shards.keys());

@@ -6,6 +6,7 @@
 //! writes in memory.
 
 use anser_storage::LOG_PER_MEMTABLE;
+use anser_storage::store::log::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 
 /// Memtables per shard: the active one, and two awaiting a flush.
 const MEMTABLES: u64 = 3;
@@ -37,6 +38,9 @@ pub(crate) struct Budget {
     /// The commit log on disk: twice what all memtables can pin, so that only the records of mostly idle
     /// shards are ever appended again.
     pub(crate) log: u64,
+    /// A log segment: one memtable of each shard. Flushed records stay in sled's memory until their whole
+    /// segment is dropped.
+    pub(crate) log_segment: u64,
 }
 
 /// The most shards that `memory` bytes can support.
@@ -63,6 +67,7 @@ impl Budget {
             shard_requests: part((memory / 16 / shards).clamp(REQUESTS_BYTES_MIN, 1 << 30)),
             sled: (memory / 32).clamp(8 << 20, SLED_BYTES_MAX),
             log: kept.saturating_mul(2).max(LOG_BYTES_MIN),
+            log_segment: (memtable * shards).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX),
         }
     }
 

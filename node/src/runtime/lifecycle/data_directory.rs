@@ -26,6 +26,7 @@ pub(super) fn open(config: &Config, node: NodeId, switchboard: &Arc<Switchboard>
     let wanted = DiskConfig {
         cache_bytes: budget.sled,
         commit_log: config.commit_log,
+        log_segment_bytes: budget.log_segment,
         log_bytes_max: budget.log,
         compaction_free_bytes_min: disk_space::compaction_free_bytes_min(reserve(config, shards)),
         reserve_bytes: reserve(config, shards),

@@ -87,7 +87,7 @@ impl Disk {
     fn write(&mut self, batch: &Batch) -> Result<(), StoreError> {
         let mut tail = match self.tail.take() {
             Some(tail) if !tail.is_full() => tail,
-            before => log::SegmentWriter::new(self.next_segment(before)?),
+            before => log::SegmentWriter::new(self.next_segment(before)?, log::SEGMENT_BYTES_MIN),
         };
         batch.last.keys().for_each(|shard| self.unflushed.forget(*shard));
         let bytes = tail.append(&self.trees, &batch.content)?;
