@@ -17,12 +17,14 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 use anser_machine::Lsn;
-use anser_model::encoding::{ByteReader, put_length_prefixed, put_varint};
+use anser_model::encoding::{ByteReader, put_length, put_varint};
 use bytes::Bytes;
 use core::ops::{ControlFlow, Range};
 
 /// Maximum content per piece.
 const PIECE_BYTES: usize = 60 * 1024;
+/// The size of a piece beyond its content.
+const PIECE_OVERHEAD_BYTES: usize = 1 + 1 + 8 + 4;
 /// A segment with this many pieces accepts no further group.
 const SEGMENT_KEYS: u64 = 4096;
 /// The smallest limit on a segment's bytes that is worthwhile: each segment costs a manifest write.
@@ -50,23 +52,72 @@ pub struct Entry<B = Bytes> {
 /// Receives each replayed record.
 pub type VisitEntry<'a> = dyn FnMut(Entry<&[u8]>) + 'a;
 
-/// Appends a record to a group's content.
-pub fn put_entry(content: &mut Vec<u8>, shard: u32, lsn: Lsn, record: &[u8]) {
-    put_varint(content, u64::from(shard));
-    put_varint(content, lsn.0);
-    put_length_prefixed(content, record);
+/// The content of a group. Its records are shared with the memtables, and copied only into pieces.
+#[derive(Debug, Default)]
+pub struct Content {
+    /// The entries without their records.
+    headers: Vec<u8>,
+    /// Each record, with the location of its header.
+    records: Vec<(Range<usize>, Bytes)>,
+    record_bytes: usize,
+}
+
+impl Content {
+    /// Appends a record.
+    pub fn push(&mut self, shard: u32, lsn: Lsn, record: Bytes) {
+        let start = self.headers.len();
+        put_varint(&mut self.headers, u64::from(shard));
+        put_varint(&mut self.headers, lsn.0);
+        put_length(&mut self.headers, record.len());
+        self.record_bytes += record.len();
+        self.records.push((start..self.headers.len(), record));
+    }
+
+    /// Appends a sync marker, so that a commit without log records, such as a slot write, still leaves a
+    /// group in the log.
+    pub fn push_marker(&mut self) {
+        self.push(SYNC_MARKER, Lsn(0), Bytes::new());
+    }
+
+    /// The encoded size.
+    pub fn len(&self) -> usize {
+        self.headers.len() + self.record_bytes
+    }
+
+    /// Whether there are no entries.
+    pub fn is_empty(&self) -> bool {
+        self.records.is_empty()
+    }
+
+    /// The encoding, in consecutive parts.
+    fn parts(&self) -> impl Iterator<Item = &[u8]> {
+        self.records.iter().flat_map(|(header, record)| {
+            let header = self.headers.get(header.clone()).unwrap_or_default();
+            [header, record.as_ref()]
+        })
+    }
 }
 
 /// Splits a group's content into pieces, numbered from `first`. One at a time, so that each reuses the memory
 /// of the previous one.
-pub(super) fn pieces(segment: u64, first: u64, content: &[u8]) -> impl ExactSizeIterator<Item = Vec<u8>> {
-    let last = content.len().div_ceil(PIECE_BYTES).saturating_sub(1);
-    content.chunks(PIECE_BYTES).enumerate().map(move |(index, part)| {
-        let mut out = Vec::with_capacity(part.len() + 14);
+pub(super) fn pieces(segment: u64, first: u64, content: &Content) -> impl ExactSizeIterator<Item = Vec<u8>> {
+    let count = content.len().div_ceil(PIECE_BYTES);
+    let mut parts = content.parts();
+    let mut unfinished = None;
+    (0..count).map(move |index| {
+        let mut missing = PIECE_BYTES.min(content.len() - index * PIECE_BYTES);
+        let mut out = Vec::with_capacity(missing + PIECE_OVERHEAD_BYTES);
         out.push(VERSION);
-        out.push(if index == last { LAST } else { 0 });
+        out.push(if index + 1 == count { LAST } else { 0 });
         out.extend_from_slice(&first.to_le_bytes());
-        out.extend_from_slice(part);
+        while missing > 0
+            && let Some(part) = unfinished.take().or_else(|| parts.next())
+        {
+            let (taken, rest) = part.split_at(missing.min(part.len()));
+            out.extend_from_slice(taken);
+            missing -= taken.len();
+            unfinished = (!rest.is_empty()).then_some(rest);
+        }
         let checksum = checksum(segment, first + index as u64, &out);
         out.extend_from_slice(&checksum.to_le_bytes());
         out
@@ -128,7 +179,7 @@ impl SegmentWriter {
     }
 
     /// Writes a group, and returns its stored size. The group is durable after the next sync.
-    pub fn append(&mut self, trees: &impl TreeStore, content: &[u8]) -> Result<u64, StoreError> {
+    pub fn append(&mut self, trees: &impl TreeStore, content: &Content) -> Result<u64, StoreError> {
         let mut bytes = 0;
         let pieces = pieces(self.segment, self.next, content);
         let after = self.next + u64::try_from(pieces.len()).unwrap_or(u64::MAX);
@@ -145,12 +196,6 @@ impl SegmentWriter {
         self.bytes += bytes;
         Ok(bytes)
     }
-}
-
-/// Appends a sync marker, so that a commit without log records, such as a slot write, still leaves a group in
-/// the log.
-pub fn put_mark(content: &mut Vec<u8>) {
-    put_entry(content, SYNC_MARKER, Lsn(0), &[]);
 }
 
 /// Statistics of a replayed segment.

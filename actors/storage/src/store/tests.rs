@@ -306,9 +306,9 @@ fn recovery_returns_each_shards_unflushed_records() {
     };
     Manifest::CELL.write(&trees, &manifest.encode()).unwrap().sweep(&trees).unwrap();
     let put = |segment: u64, entries: &[(u32, u64)]| {
-        let mut group = Vec::new();
+        let mut group = log::Content::default();
         for (shard, lsn) in entries {
-            log::put_entry(&mut group, *shard, Lsn(*lsn), &lsn.to_le_bytes());
+            group.push(*shard, Lsn(*lsn), Bytes::copy_from_slice(&lsn.to_le_bytes()));
         }
         let piece = &log::pieces(segment, 0, &group).next().unwrap();
         trees.put(TreeName::Log(segment), &0_u64.to_be_bytes(), piece).unwrap();
@@ -360,8 +360,8 @@ fn shard_recovers_while_other_shards_write() {
     let manifest = Manifest { next_segment: 4, segments: vec![1, 2, 3], ..Manifest::default() };
     Manifest::CELL.write(&trees, &manifest.encode()).unwrap().sweep(&trees).unwrap();
     let put = |segment: u64, at: u64, lsn: u64| {
-        let mut group = Vec::new();
-        log::put_entry(&mut group, 0, Lsn(lsn), b"record");
+        let mut group = log::Content::default();
+        group.push(0, Lsn(lsn), Bytes::copy_from_slice(b"record"));
         trees
             .put(TreeName::Log(segment), &at.to_be_bytes(), &log::pieces(segment, at, &group).next().unwrap())
             .unwrap();

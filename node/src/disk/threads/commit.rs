@@ -8,6 +8,7 @@ use crate::disk::store::Store;
 use anser_machine::{DiskClient, DiskRequest, Feedback, Lsn, SlotName};
 use anser_storage::store::cell::{DurableCell, StalePieces};
 use anser_storage::store::{Part, StoreError, TreeStore as _, log};
+use bytes::Bytes;
 use pacing::{BATCH_JOBS, GROUP_BYTES, LastCommit, backlog_pause};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -15,8 +16,6 @@ use std::time::{Duration, Instant};
 
 /// Maximum number of jobs in a group.
 const GROUP_JOBS_MAX: usize = 16_384;
-/// The largest buffer that is kept for the next group.
-const BUFFER_KEPT_BYTES_MAX: usize = 2 * GROUP_BYTES;
 /// A smaller segment is not worth sealing early to reclaim its space.
 const RECLAIMED_SEGMENT_BYTES_MIN: u64 = 1 << 20;
 
@@ -38,7 +37,7 @@ struct OpenSegment {
 /// The writes that one sync makes durable, and their replies.
 #[derive(Default)]
 struct Group {
-    content: Vec<u8>,
+    content: log::Content,
     records: u32,
     /// Each shard's last LSN, and the size of its records.
     shards: BTreeMap<u32, (Lsn, u64)>,
@@ -55,7 +54,6 @@ struct Group {
 /// Runs until the queue is closed and empty, or writes stop.
 pub(super) fn run(store: &Store) {
     let mut open = None;
-    let mut buffer = Vec::new();
     let mut pause = Duration::ZERO;
     let mut enough = BATCH_JOBS;
     loop {
@@ -73,7 +71,7 @@ pub(super) fn run(store: &Store) {
             if !store.port.accepts_writes() {
                 return;
             }
-            match commit(store, &mut open, &mut jobs, &mut buffer) {
+            match commit(store, &mut open, &mut jobs) {
                 Ok(bytes) => load.bytes += bytes,
                 Err(error) => {
                     store.write_failed(&error);
@@ -86,25 +84,23 @@ pub(super) fn run(store: &Store) {
     }
 }
 
-/// Commits one group from the front of `jobs`, and returns its size in bytes. `buffer` is reused for each
-/// group's content: growing a new one would copy a large group again, and fault in its pages.
+/// Commits one group from the front of `jobs`, and returns its size in bytes.
 fn commit(
     store: &Store,
     open: &mut Option<OpenSegment>,
     jobs: &mut std::vec::IntoIter<CommitJob>,
-    buffer: &mut Vec<u8>,
 ) -> Result<usize, StoreError> {
     let _call = store.port.probes.begin();
     let _committing = store.begin_commit();
     let began = Instant::now();
-    let mut group = Group { content: std::mem::take(buffer), ..Group::default() };
+    let mut group = Group::default();
     while group.content.len() < GROUP_BYTES
         && let Some(job) = jobs.next()
     {
         group.add(store, job)?;
     }
     if group.saves && group.content.is_empty() {
-        log::put_mark(&mut group.content);
+        group.content.push_marker();
     }
     if !group.content.is_empty() {
         let written = write(store, open, &group)?;
@@ -123,10 +119,6 @@ fn commit(
         seal_early(store, open)?;
     }
     let bytes = group.content.len();
-    if group.content.capacity() <= BUFFER_KEPT_BYTES_MAX {
-        *buffer = std::mem::take(&mut group.content);
-        buffer.clear();
-    }
     group.answer(store)?;
     Ok(bytes)
 }
@@ -137,7 +129,7 @@ impl Group {
             CommitJob::Request(origin, request) => self.add_request(store, origin, request),
             CommitJob::Relocate { segment, rest } => {
                 for entry in rest {
-                    self.put(entry.shard, entry.lsn, &entry.bytes);
+                    self.put(entry.shard, entry.lsn, entry.bytes);
                 }
                 self.relocated.push(segment);
                 Ok(())
@@ -158,7 +150,7 @@ impl Group {
     fn add_request(&mut self, store: &Store, origin: Origin, request: DiskRequest) -> Result<(), StoreError> {
         match request {
             DiskRequest::Append(record) => {
-                self.put(shard_of(origin)?, record.lsn, &record.bytes);
+                self.put(shard_of(origin)?, record.lsn, record.bytes);
                 self.records += 1;
                 self.durable.insert(origin, record.lsn);
             }
@@ -191,11 +183,11 @@ impl Group {
         Ok(())
     }
 
-    fn put(&mut self, shard: u32, lsn: Lsn, record: &[u8]) {
-        log::put_entry(&mut self.content, shard, lsn, record);
+    fn put(&mut self, shard: u32, lsn: Lsn, record: Bytes) {
         let (last, bytes) = self.shards.entry(shard).or_default();
         *last = lsn.max(*last);
         *bytes += record.len() as u64;
+        self.content.push(shard, lsn, record);
     }
 
     /// Sends the replies and follow-up jobs. Call it after the sync.

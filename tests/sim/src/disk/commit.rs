@@ -13,7 +13,7 @@ const BATCH_MAX: usize = 256;
 /// Requests that become durable with one sync.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
-    content: Vec<u8>,
+    content: log::Content,
     last: BTreeMap<u32, Lsn>,
     durable: BTreeMap<Origin, Lsn>,
     answers: Vec<(Origin, Feedback)>,
@@ -37,7 +37,7 @@ impl Disk {
             self.add(&mut batch, origin, request)?;
         }
         if batch.saves && batch.content.is_empty() {
-            log::put_mark(&mut batch.content);
+            batch.content.push_marker();
         }
         if !batch.content.is_empty() {
             self.write(&batch)?;
@@ -51,7 +51,7 @@ impl Disk {
         match request {
             DiskRequest::Append(record) => {
                 let shard = shard_of(origin.0);
-                log::put_entry(&mut batch.content, shard, record.lsn, &record.bytes);
+                batch.content.push(shard, record.lsn, record.bytes);
                 let last = batch.last.entry(shard).or_default();
                 *last = record.lsn.max(*last);
                 batch.durable.insert(origin, record.lsn);

@@ -70,7 +70,7 @@ fn store() -> (Memory, Manifest) {
     for segment in [1, 2] {
         let mut next = 0;
         for group in 0..4_u32 {
-            let mut content = Vec::new();
+            let mut content = log::Content::default();
             for shard in [0, 1, 1] {
                 lsn[shard as usize] += 1;
                 let length = if group == 2 { 50_000 } else { 100 };
@@ -78,7 +78,7 @@ fn store() -> (Memory, Manifest) {
                 let fingerprint = fingerprint_of(key(group).as_bytes(), &state(group, length)).unwrap();
                 let replaces = Superseded { fingerprint, bytes: 7 };
                 let encoded = record::encode(&key(group), &state(group, length), replaces);
-                log::put_entry(&mut content, shard, Lsn(lsn[shard as usize]), &encoded.bytes);
+                content.push(shard, Lsn(lsn[shard as usize]), encoded.bytes);
             }
             for piece in log::pieces(segment, next, &content) {
                 trees.put(TreeName::Log(segment), &next.to_be_bytes(), &piece).unwrap();
@@ -398,8 +398,8 @@ fn wrong_previous_fingerprint_in_a_record_is_reported() {
     let (trees, manifest) = store();
     let append = |key: &StoreKey, fingerprint: Fingerprint| {
         let bytes = record::encode(key, &state(1, 10), Superseded { fingerprint, bytes: 7 }).bytes;
-        let mut content = Vec::new();
-        log::put_entry(&mut content, 0, Lsn(9), &bytes);
+        let mut content = log::Content::default();
+        content.push(0, Lsn(9), bytes);
         let pieces: Vec<_> = log::pieces(9, 0, &content).collect();
         trees.put(TreeName::Log(9), &0_u64.to_be_bytes(), &pieces[0]).unwrap();
         let mut manifest = manifest.clone();

@@ -4,15 +4,21 @@ use super::*;
 use crate::store::memory::Memory;
 
 fn write(trees: &Memory, segment: u64, first: u64, entries: &[(u32, u64, Vec<u8>)]) -> u64 {
-    let mut content = Vec::new();
+    let mut content = Content::default();
     for (shard, lsn, record) in entries {
-        put_entry(&mut content, *shard, Lsn(*lsn), record);
+        content.push(*shard, Lsn(*lsn), Bytes::copy_from_slice(record));
     }
     let cut: Vec<_> = pieces(segment, first, &content).collect();
     for (sequence, piece) in (first..).zip(&cut) {
         trees.put(TreeName::Log(segment), &sequence.to_be_bytes(), piece).unwrap();
     }
     first + cut.len() as u64
+}
+
+fn one_record(bytes: usize) -> Content {
+    let mut content = Content::default();
+    content.push(0, Lsn(1), vec![0; bytes].into());
+    content
 }
 
 /// Shard, LSN and length of each record.
@@ -28,9 +34,9 @@ fn read(trees: &Memory, segment: u64) -> Result<(Records, bool), StoreError> {
 
 #[test]
 fn piece_matches_golden_bytes() {
-    let mut content = Vec::new();
-    put_entry(&mut content, 3, Lsn(300), b"record");
-    assert_eq!(content, b"\x03\xac\x02\x06record");
+    let mut content = Content::default();
+    content.push(3, Lsn(300), Bytes::copy_from_slice(b"record"));
+    assert_eq!(content.parts().collect::<Vec<_>>().concat(), b"\x03\xac\x02\x06record");
     let piece = &pieces(1, 2, &content).next().unwrap();
     assert_eq!(
         piece.as_slice(),
@@ -38,6 +44,19 @@ fn piece_matches_golden_bytes() {
         "{}",
         piece.escape_ascii()
     );
+}
+
+#[test]
+fn pieces_are_full_wherever_their_boundary_falls_in_an_entry() {
+    for bytes in PIECE_BYTES - 20..=PIECE_BYTES {
+        let mut content = one_record(bytes);
+        content.push(3, Lsn(300), Bytes::from_static(b"record"));
+        let encoded = content.parts().collect::<Vec<_>>().concat();
+        let stored: Vec<_> = pieces(1, 0, &content).collect();
+        let parts = stored.iter().map(|piece| &piece[10..piece.len() - 4]);
+        assert!(parts.eq(encoded.chunks(PIECE_BYTES)), "{bytes} bytes");
+        assert_eq!(stored.iter().position(|piece| piece[1] == LAST), Some(stored.len() - 1));
+    }
 }
 
 #[test]
@@ -106,8 +125,8 @@ fn corruption_is_an_error() {
     moved.put(tree, &key(0), &piece).unwrap();
     assert!(is_damaged(&moved), "valid piece at the wrong position");
     let unfinished = trees();
-    let group: Vec<_> = pieces(1, 1, &[0; 100_000]).collect();
-    unfinished.put(tree, &key(2), &pieces(1, 2, &[0; 10]).next().unwrap()).unwrap();
+    let group: Vec<_> = pieces(1, 1, &one_record(100_000)).collect();
+    unfinished.put(tree, &key(2), &pieces(1, 2, &one_record(10)).next().unwrap()).unwrap();
     unfinished.put(tree, &key(1), &group[0]).unwrap();
     assert!(is_damaged(&unfinished), "incomplete group before another");
 }
