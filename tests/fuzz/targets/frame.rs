@@ -8,10 +8,13 @@ use anser_model::ring::Record;
 use anser_proto::gossip::Gossip;
 use anser_proto::hello::Hello;
 use anser_proto::{Body, Tick, batch, frame};
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let decode = |content: &[u8]| frame::decode(content, NodeId([1; 16]), NodeId([2; 16]), Tick(0));
+    let shared =
+        frame::decode_shared(&Bytes::copy_from_slice(input), NodeId([1; 16]), NodeId([2; 16]), Tick(0));
+    assert_eq!(shared, decode(input));
     let op = frame::peek_op(input);
     if let Ok(envelope) = decode(input) {
         assert_eq!(op, Some(envelope.op));
@@ -20,6 +23,10 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
         }
         let mut encoded = BytesMut::new();
         frame::encode(&envelope, Tick(0), &mut encoded).unwrap();
+        assert_eq!(
+            frame::encode_shared(&envelope, Tick(0), frame::FRAME_BYTES_MAX).unwrap().concat(),
+            encoded
+        );
         assert_eq!(decode(&encoded[frame::LENGTH_BYTES..]), Ok(envelope));
     }
     let _ = batch::unpack(input, frame::FRAME_BYTES_MAX, |content| decode(content).map(drop));

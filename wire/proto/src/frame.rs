@@ -4,6 +4,10 @@
 //! postcard. It contains no node IDs: the receiver knows its own, and takes the sender's from its
 //! certificate. The deadline is sent as the remaining time, since clocks differ between nodes.
 
+mod shared;
+
+pub use shared::{decode_shared, encode_shared};
+
 use crate::address::{Address, Role};
 use crate::envelope::{Body, Envelope, Tick};
 use crate::op_id::OpId;
@@ -60,6 +64,34 @@ struct WireEnvelope<B> {
     body: B,
 }
 
+impl WireEnvelope<&Body> {
+    #[inline]
+    fn of(envelope: &Envelope, now: Tick) -> WireEnvelope<&Body> {
+        WireEnvelope {
+            from: (envelope.from.role, envelope.from.slot),
+            to: (envelope.to.role, envelope.to.slot),
+            op: envelope.op,
+            ring_version: envelope.ring_version,
+            left_us: envelope.deadline.since_us(now),
+            body: &envelope.body,
+        }
+    }
+}
+
+impl WireEnvelope<Body> {
+    #[inline]
+    fn received(self, from: NodeId, me: NodeId, now: Tick) -> Envelope {
+        Envelope {
+            from: Address { node: from, role: self.from.0, slot: self.from.1 },
+            to: Address { node: me, role: self.to.0, slot: self.to.1 },
+            op: self.op,
+            ring_version: self.ring_version,
+            deadline: now.plus_us(self.left_us),
+            body: self.body,
+        }
+    }
+}
+
 /// The largest frame that a node may send on a connection of this protocol version.
 pub fn bytes_max(version: Version) -> usize {
     if version.supports(Capability::LargeStates) { MERGED_FRAME_BYTES_MAX } else { FRAME_BYTES_MAX }
@@ -89,14 +121,7 @@ fn append(envelope: &Envelope, now: Tick, bytes_max: usize, out: &mut BytesMut) 
     let start = out.len();
     out.put_u32_le(0);
     out.put_u8(FRAME_VERSION);
-    let wire = WireEnvelope {
-        from: (envelope.from.role, envelope.from.slot),
-        to: (envelope.to.role, envelope.to.slot),
-        op: envelope.op,
-        ring_version: envelope.ring_version,
-        left_us: envelope.deadline.since_us(now),
-        body: &envelope.body,
-    };
+    let wire = WireEnvelope::of(envelope, now);
     let written = postcard::serialize_with_flavor(&wire, Appender(out));
     let length = out.len() - start - LENGTH_BYTES;
     let checked = match u32::try_from(length) {
@@ -118,14 +143,7 @@ pub fn decode(content: &[u8], from: NodeId, me: NodeId, now: Tick) -> Result<Env
         return Err(FrameError::TooLong(content.len()));
     }
     let wire: WireEnvelope<Body> = decode_versioned(content)?;
-    Ok(Envelope {
-        from: Address { node: from, role: wire.from.0, slot: wire.from.1 },
-        to: Address { node: me, role: wire.to.0, slot: wire.to.1 },
-        op: wire.op,
-        ring_version: wire.ring_version,
-        deadline: now.plus_us(wire.left_us),
-        body: wire.body,
-    })
+    Ok(wire.received(from, me, now))
 }
 
 /// Decodes a version byte followed by exactly one postcard value.

@@ -9,6 +9,6 @@ mod notices;
 mod register;
 mod relay;
 mod round_trip;
-mod samples;
+pub(crate) mod samples;
 mod scan_samples;
 mod update;

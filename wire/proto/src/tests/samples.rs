@@ -27,11 +27,11 @@ use anser_model::{
 use bytes::Bytes;
 use std::net::SocketAddr;
 
-pub(super) fn node(id: u8) -> NodeId {
+pub(crate) fn node(id: u8) -> NodeId {
     NodeId([id; 16])
 }
 
-pub(super) fn envelope(body: Body) -> Envelope {
+pub(crate) fn envelope(body: Body) -> Envelope {
     Envelope {
         from: Address { node: node(1), role: Role::Coordinator, slot: 0 },
         to: Address { node: node(2), role: Role::Replica, slot: 300 },
@@ -451,7 +451,7 @@ fn refusals() -> Vec<Body> {
 }
 
 /// A sample of every variant that a body can hold.
-pub(super) fn bodies() -> Vec<Body> {
+pub(crate) fn bodies() -> Vec<Body> {
     [
         super::gossip_samples::gossip(),
         replicate(),

@@ -2,6 +2,7 @@
 //!
 //! Invariant: every call ends exactly once: answered, definitely not sent, or lost.
 
+use crate::stream::content::Content;
 use crate::stream::outbox::Outbox;
 use crate::stream::writer::Handler;
 use anser_model::{NodeId, RingVersion};
@@ -153,8 +154,8 @@ impl Handler for Calls {
         Tick(u64::try_from(self.created.elapsed().as_micros()).unwrap_or(u64::MAX))
     }
 
-    fn decode(&self, content: &[u8], now: Tick) -> Result<Envelope, FrameError> {
-        frame::decode(content, self.node, self.me, now)
+    fn decode(&self, content: Content<'_>, now: Tick) -> Result<Envelope, FrameError> {
+        content.decode(self.node, self.me, now)
     }
 
     fn deliver(&self, batch: Vec<Envelope>, _bytes: usize) {

@@ -13,11 +13,12 @@ use crate::server::route::refusal;
 use crate::server::shared::Shared;
 use crate::server::shared::sessions::Session;
 use crate::server::stats::{Direction, Traffic};
+use crate::stream::content::Content;
 use crate::stream::queue::weight;
 use crate::stream::reader;
 use crate::stream::writer::Handler;
 use crate::tls::identity::Identity;
-use anser_proto::frame::{self, FrameError};
+use anser_proto::frame::FrameError;
 use anser_proto::hello::Purpose;
 use anser_proto::{Address, Envelope, Refusal, Role, Tick};
 use quinn::{Connection, RecvStream};
@@ -118,9 +119,9 @@ impl Handler for SessionHandler {
         self.shared.now()
     }
 
-    fn decode(&self, content: &[u8], now: Tick) -> Result<Envelope, FrameError> {
+    fn decode(&self, content: Content<'_>, now: Tick) -> Result<Envelope, FrameError> {
         let me = self.shared.me;
-        let envelope = frame::decode(content, me, me, now)?;
+        let envelope = content.decode(me, me, now)?;
         Ok(Envelope {
             from: Address { node: me, role: Role::Session, slot: self.session.number },
             to: Address { slot: 0, ..envelope.to },

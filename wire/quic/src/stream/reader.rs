@@ -6,6 +6,7 @@
 mod large;
 
 use crate::rejection::CLOSE_MALFORMED;
+use crate::stream::content::Content;
 use crate::stream::writer::Handler;
 use anser_proto::frame::{FrameError, LANE_FRAME_BYTES_MAX, LENGTH_BYTES};
 use anser_proto::{Envelope, Tick, batch};
@@ -116,7 +117,7 @@ pub(crate) async fn read_lane(mut stream: RecvStream, connection: Connection, ha
                     if batch.len() >= batch::FRAMES_MAX {
                         handler.deliver(std::mem::take(&mut batch), 0);
                     }
-                    decode(handler.as_ref(), content, LANE_FRAME_BYTES_MAX, now, &mut batch)
+                    decode(handler.as_ref(), Content::Part(content), LANE_FRAME_BYTES_MAX, now, &mut batch)
                 })
             });
         }
@@ -135,14 +136,15 @@ pub(crate) async fn read_lane(mut stream: RecvStream, connection: Connection, ha
 /// Decodes a frame's message, or the messages of a batch that is at most `bytes_max` when uncompressed.
 fn decode(
     handler: &dyn Handler,
-    content: &[u8],
+    content: Content<'_>,
     bytes_max: usize,
     now: Tick,
     into: &mut Vec<Envelope>,
 ) -> Result<(), FrameError> {
-    let mut decode_one = |content: &[u8]| handler.decode(content, now).map(|envelope| into.push(envelope));
-    if batch::is_batch(content) && handler.accepts_batches() {
-        batch::unpack(content, bytes_max, decode_one)
+    let mut decode_one =
+        |content: Content<'_>| handler.decode(content, now).map(|envelope| into.push(envelope));
+    if batch::is_batch(content.bytes()) && handler.accepts_batches() {
+        batch::unpack(content.bytes(), bytes_max, |part| decode_one(Content::Part(part)))
     } else {
         decode_one(content)
     }

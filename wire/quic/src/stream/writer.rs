@@ -7,6 +7,7 @@
 mod backlog;
 mod large;
 
+use crate::stream::content::Content;
 use crate::stream::queue::Queue;
 use anser_proto::frame::{self, FrameError, LANE_FRAME_BYTES_MAX};
 use anser_proto::{Envelope, OpId, Refusal, Tick, Version, batch};
@@ -31,7 +32,7 @@ pub(crate) trait Handler: Send + Sync + 'static {
     /// The owner's clock.
     fn now(&self) -> Tick;
     /// Decodes a frame's content, and fills in the authenticated sender.
-    fn decode(&self, content: &[u8], now: Tick) -> Result<Envelope, FrameError>;
+    fn decode(&self, content: Content<'_>, now: Tick) -> Result<Envelope, FrameError>;
     /// Delivers the messages that were read in one wakeup.
     fn deliver(&self, batch: Vec<Envelope>, bytes: usize);
     /// Sends a message that is too large for a lane.

@@ -8,6 +8,7 @@ use crate::server::route::refusal;
 use crate::server::shared::Shared;
 use crate::server::shared::peer::Peer;
 use crate::server::stats::{Direction, Traffic};
+use crate::stream::content::Content;
 use crate::stream::writer::Handler;
 use anser_proto::frame::{self, FrameError};
 use anser_proto::relay::BACKLOG_MS_MAX;
@@ -19,7 +20,7 @@ use std::sync::Arc;
 pub(crate) async fn read_datagrams(connection: Connection, handler: Arc<PeerHandler>) {
     while let Ok(datagram) = connection.read_datagram().await {
         handler.shared.stats.count(Traffic::Datagram, Direction::Received, 1, datagram.len());
-        match handler.decode(&datagram, handler.now()) {
+        match handler.decode(Content::Part(&datagram), handler.now()) {
             Ok(envelope) => handler.deliver_authorized(vec![envelope]),
             Err(_) => handler.shared.stats.count_dropped(1),
         }
@@ -64,8 +65,8 @@ impl Handler for PeerHandler {
         self.shared.now()
     }
 
-    fn decode(&self, content: &[u8], now: Tick) -> Result<Envelope, FrameError> {
-        frame::decode(content, self.peer.node, self.shared.me, now)
+    fn decode(&self, content: Content<'_>, now: Tick) -> Result<Envelope, FrameError> {
+        content.decode(self.peer.node, self.shared.me, now)
     }
 
     fn deliver(&self, batch: Vec<Envelope>, bytes: usize) {

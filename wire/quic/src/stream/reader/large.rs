@@ -4,11 +4,12 @@
 //! releases its memory.
 
 use super::{PERMIT_BYTES, close_malformed, decode, length};
+use crate::stream::content::Content;
 use crate::stream::writer::Handler;
 use crate::tls::verify::version_of;
 use anser_proto::Capability;
 use anser_proto::frame::{self, FRAME_BYTES_MAX, FrameError, LENGTH_BYTES};
-use bytes::BytesMut;
+use bytes::Bytes;
 use quinn::{Connection, RecvStream};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +21,8 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 const PROGRESS_BYTES: usize = 4096;
 /// How long a frame of a client or non-member may keep other frames waiting for the budget.
 const CONTENDED_HOLD_MS_MAX: u64 = 30_000;
+/// A frame gets a buffer of its full length once this share of it (one in n) has arrived.
+const RECEIVED_SHARE_MIN: usize = 32;
 
 enum ReadError {
     /// Cancelled by either end, stalled, or lost with its connection.
@@ -67,7 +70,7 @@ async fn read_frame(
     // again.
     let can_cancel = version.supports(Capability::TransferProgress);
     let started = handler.now();
-    let mut content = BytesMut::new();
+    let mut content = Vec::new();
     let mut progress_bytes = 0;
     let mut stalls_at = Instant::now() + STALL_TIMEOUT;
     while content.len() < length {
@@ -89,11 +92,38 @@ async fn read_frame(
         }
         let read = timeout_at(stalls_at, stream.read_chunk(length - content.len(), true)).await;
         let Ok(Ok(Some(chunk))) = read else { return Err(ReadError::Incomplete) };
-        content.extend_from_slice(&chunk.bytes);
+        extend(&mut content, &chunk.bytes, length);
     }
+    let content = Bytes::from(content);
     let mut messages = Vec::new();
-    decode(handler, &content, FRAME_BYTES_MAX, handler.now(), &mut messages).map_err(ReadError::Malformed)?;
+    decode(handler, Content::Whole(&content), FRAME_BYTES_MAX, handler.now(), &mut messages)
+        .map_err(ReadError::Malformed)?;
     drop(content);
     handler.deliver(messages, length + LENGTH_BYTES);
     Ok(())
+}
+
+/// Appends a chunk of a frame of `length` bytes. Doubling the buffer up to that length would copy the frame
+/// again, and leave unused capacity for its value to pin.
+fn extend(content: &mut Vec<u8>, chunk: &[u8], length: usize) {
+    if content.len() + chunk.len() >= length / RECEIVED_SHARE_MIN {
+        content.reserve_exact(length.saturating_sub(content.len()));
+    }
+    content.extend_from_slice(chunk);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn buffer_follows_the_bytes_received_and_ends_without_spare_capacity() {
+        const LENGTH: usize = 1_100_000;
+        let mut content = Vec::new();
+        while content.len() < LENGTH {
+            extend(&mut content, &[7; 1000], LENGTH);
+            assert!(content.capacity() <= content.len() * RECEIVED_SHARE_MIN);
+        }
+        assert_eq!(content.capacity(), LENGTH);
+    }
 }

@@ -4,12 +4,12 @@
 //! meets its deadline. Deliberately absent: resuming a message on another connection.
 
 use super::{Writer, is_late, oldest_first};
-use crate::stream::queue::{Header, weight};
+use crate::stream::queue::Header;
 use crate::tls::verify::version_of;
 use anser_proto::frame::{self, FrameError};
 use anser_proto::sync::{PAGE_NOTICE_INTERVAL_MS, SyncReply};
 use anser_proto::{Body, Capability, Envelope, Refusal, Role, Tick, Version};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use quinn::{Connection, ConnectionError, SendStream, VarInt};
 use std::collections::VecDeque;
 use std::future::pending;
@@ -27,8 +27,8 @@ const CANCELLED: VarInt = VarInt::from_u32(0);
 struct Outgoing {
     header: Header,
     stream: SendStream,
-    /// The part of the frame that flow control has not admitted yet.
-    unwritten: Bytes,
+    /// The parts of the frame that flow control has not admitted yet.
+    unwritten: [Bytes; 3],
     /// `None` if only the requester can cancel the message.
     expires: Option<Tick>,
 }
@@ -105,7 +105,7 @@ impl<'a> StreamWriter<'a> {
             return None;
         }
         let oldest_ended = self.open.front().map(|oldest| oldest.stream.stopped());
-        let writing = self.open.back_mut().filter(|newest| !newest.unwritten.is_empty());
+        let writing = self.open.back_mut().filter(|newest| !newest.is_written());
         let can_open = has_next && writing.is_none();
         Some(tokio::select! {
             biased;
@@ -135,7 +135,7 @@ impl<'a> StreamWriter<'a> {
                 }
             };
             oldest_first(&stream);
-            handler.wrote(1, unwritten.len());
+            handler.wrote(1, unwritten.iter().map(Bytes::len).sum());
             if self.open.is_empty() {
                 self.oldest_since = now;
             }
@@ -147,15 +147,14 @@ impl<'a> StreamWriter<'a> {
 
     /// The message's frame, or the reason not to send it. A reply that is too large for the peer becomes a
     /// refusal.
-    fn encode(&mut self, envelope: &Envelope, now: Tick) -> Result<Bytes, Refusal> {
+    fn encode(&mut self, envelope: &Envelope, now: Tick) -> Result<[Bytes; 3], Refusal> {
         if self.is_expired(envelope, now) || !self.writer.handler.awaits(envelope.op) {
             return Err(Refusal::NotSent);
         }
         let from_client = envelope.from.role == Role::Session;
         let bytes_max = if from_client { frame::FRAME_BYTES_MAX } else { frame::bytes_max(self.version) };
-        let mut buffer = BytesMut::with_capacity(weight(envelope));
-        match frame::encode_within(envelope, now, bytes_max, &mut buffer) {
-            Ok(()) => {}
+        let parts = match frame::encode_shared(envelope, now, bytes_max) {
+            Ok(parts) => parts,
             Err(_) if from_client => return Err(Refusal::NotSent),
             Err(FrameError::TooLong(bytes)) => {
                 if !std::mem::replace(&mut self.logged_oversized, true) {
@@ -166,12 +165,18 @@ impl<'a> StreamWriter<'a> {
                     return Err(Refusal::TooManySiblings);
                 }
                 let refusal = Header::of(envelope).with(Body::Refused(Refusal::TooManySiblings));
-                buffer = BytesMut::new();
-                frame::encode(&refusal, now, &mut buffer).map_err(|_| Refusal::NotSent)?;
+                frame::encode_shared(&refusal, now, bytes_max).map_err(|_| Refusal::NotSent)?
             }
             Err(_) => return Err(Refusal::NotSent),
+        };
+        if !self.writer.handler.compresses() {
+            return Ok(parts);
         }
-        Ok(self.writer.compressed(buffer.freeze(), frame::FRAME_BYTES_MAX))
+        let whole = match parts {
+            [whole, value, _] if value.is_empty() => whole,
+            parts => parts.concat().into(),
+        };
+        Ok([self.writer.compressed(whole, frame::FRAME_BYTES_MAX), Bytes::new(), Bytes::new()])
     }
 
     /// When the requester stops waiting. Clients and requesters of pages wait while there is progress, and
@@ -254,10 +259,14 @@ impl<'a> StreamWriter<'a> {
 }
 
 impl Outgoing {
+    fn is_written(&self) -> bool {
+        self.unwritten.iter().all(Bytes::is_empty)
+    }
+
     /// Writes as much as flow control admits. Cancel-safe.
     async fn write(&mut self) -> Result<(), quinn::WriteError> {
-        self.stream.write_chunks(std::slice::from_mut(&mut self.unwritten)).await?;
-        if self.unwritten.is_empty() {
+        self.stream.write_chunks(&mut self.unwritten).await?;
+        if self.is_written() {
             self.stream.finish()?;
         }
         Ok(())
