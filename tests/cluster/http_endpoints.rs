@@ -42,6 +42,9 @@ const REASONS: &[&str] = &[
     "handshake failed",
 ];
 const COUNTERS: &[(&str, Labels)] = &[
+    ("anser_user_bytes_total", &[]),
+    ("anser_log_bytes_total", &[]),
+    ("anser_flush_bytes_total", &[]),
     ("anser_flushes_total", &[]),
     ("anser_compactions_total", &[]),
     ("anser_actor_messages_total", &[("actor", ACTORS), ("message", MESSAGES)]),

@@ -110,7 +110,14 @@ impl Meter {
             me,
         };
         gauge!("anser_ring_step").set(0.0);
-        counter!("anser_flushes_total").absolute(0);
+        for name in [
+            "anser_user_bytes_total",
+            "anser_log_bytes_total",
+            "anser_flushes_total",
+            "anser_flush_bytes_total",
+        ] {
+            counter!(name).absolute(0);
+        }
         for reason in Rejection::ALL.map(Rejection::words).into_iter().chain(["handshake failed"]) {
             counter!("anser_wire_rejected_total", "reason" => reason).absolute(0);
         }

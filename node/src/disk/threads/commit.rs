@@ -38,7 +38,9 @@ struct OpenSegment {
 #[derive(Default)]
 struct Group {
     content: log::Content,
+    /// The number and size of the new records, as opposed to relocated ones.
     records: u32,
+    record_bytes: u64,
     /// Each shard's last LSN, and the size of its records.
     shards: BTreeMap<u32, (Lsn, u64)>,
     durable: BTreeMap<Origin, Lsn>,
@@ -150,6 +152,7 @@ impl Group {
     fn add_request(&mut self, store: &Store, origin: Origin, request: DiskRequest) -> Result<(), StoreError> {
         match request {
             DiskRequest::Append(record) => {
+                self.record_bytes += record.bytes.len() as u64;
                 self.put(shard_of(origin)?, record.lsn, record.bytes);
                 self.records += 1;
                 self.durable.insert(origin, record.lsn);
@@ -227,6 +230,8 @@ fn write(store: &Store, open: &mut Option<OpenSegment>, group: &Group) -> Result
     store.logs_grew(group.shards.keys());
     let bytes = tail.append(&store.trees, &group.content)?;
     store.logged_bytes.fetch_add(bytes, Ordering::Relaxed);
+    metrics::counter!("anser_user_bytes_total").increment(group.record_bytes);
+    metrics::counter!("anser_log_bytes_total").increment(bytes);
     let mut segments = store.segments();
     let known = segments.entry(tail.segment());
     known.bytes += bytes;

@@ -187,6 +187,7 @@ fn flush(
     let written = install::write_frozen(&store.background(), &mut || store.next_table(), shard, frozen)?;
     store.trees.sync_part(Part::Tables)?;
     let (entries, tables) = listed(written);
+    metrics::counter!("anser_flush_bytes_total").increment(entries.iter().map(|entry| entry.bytes).sum());
     store.update_and_drop_segments(|manifest| manifest.install(shard, entries, through))?;
     store.tables_added(&tables);
     metrics::counter!("anser_flushes_total").increment(1);
