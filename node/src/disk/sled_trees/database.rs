@@ -210,7 +210,9 @@ impl Database {
 
     /// The pieces of `tree`, in order.
     pub fn pieces_of(&self, tree: TreeName) -> Vec<Piece> {
-        self.pieces().into_iter().filter(|piece| piece.tree == tree).collect()
+        let open = self.open.read().unwrap_or_else(PoisonError::into_inner);
+        let from_first = open.range(Piece::of(tree, &[])..).map(|(piece, _)| *piece);
+        from_first.take_while(|piece| piece.tree == tree).collect()
     }
 
     pub fn drop_piece(&self, piece: Piece) -> Result<(), StoreError> {
