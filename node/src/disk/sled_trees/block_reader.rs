@@ -35,7 +35,7 @@ const NAMES: u64 = 0;
 const LEVELS_MAX: usize = 16;
 /// A bound on the leaves of a [`Piece`].
 const PIECE_LEAVES_MAX: usize = 1 << 14;
-/// One leaf is tracked per this many bytes of sled's cache, so that the index is no larger than that cache.
+/// One leaf is tracked per this many bytes of the index's budget.
 /// The leaf takes half of these bytes, and its pages the rest.
 const CACHE_BYTES_PER_LEAF: usize = 64;
 /// Pages tracked per leaf. The extra ones cover unread SSTables, index nodes and free pages.

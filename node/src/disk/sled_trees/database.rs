@@ -29,6 +29,9 @@ use std::time::{Duration, Instant};
 /// Approximate bytes per tree in the page of tree names, which must fit into a quarter segment.
 const NAME_BYTES: usize = 24;
 
+/// A larger cache would only hold leaves that were just written or compacted. Hot blocks have their own.
+const CACHE_BYTES_MAX: u64 = 64 << 20;
+
 /// The timeout and polling interval for the lock on sled's file.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -127,7 +130,7 @@ impl Database {
             .path(dir)
             .mode(sled::Mode::HighThroughput)
             .segment_size(segment_bytes)
-            .cache_capacity(cache_bytes)
+            .cache_capacity(cache_bytes.min(CACHE_BYTES_MAX))
             // Disable the background thread. Once half the file is free, it relocates the file's tail
             // endlessly, because each move creates a new tail. sled also cleans during writes.
             .flush_every_ms(None);

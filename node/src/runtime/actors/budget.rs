@@ -19,9 +19,6 @@ const REQUESTS_BYTES_MIN: u64 = 20 << 20;
 /// The minimum memory per shard.
 const SHARD_BYTES_MIN: u64 = 128 << 20;
 
-/// A larger sled cache would only hold the log, which is never read. Hot blocks have their own cache.
-const SLED_BYTES_MAX: u64 = 64 << 20;
-
 /// The limit of each component, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Budget {
@@ -33,7 +30,7 @@ pub(crate) struct Budget {
     pub(crate) requests: usize,
     /// The requests in a shard's mailbox, and as much again in its machine.
     pub(crate) shard_requests: usize,
-    /// sled's cache.
+    /// The block locations of direct reads, and sled's cache.
     pub(crate) sled: u64,
     /// The commit log on disk: twice what all memtables can pin, so that only the records of mostly idle
     /// shards are ever appended again.
@@ -65,7 +62,7 @@ impl Budget {
             cache: part(memory / 8 / shards),
             requests: part((memory / 16).clamp(REQUESTS_BYTES_MIN, 1 << 30)),
             shard_requests: part((memory / 16 / shards).clamp(REQUESTS_BYTES_MIN, 1 << 30)),
-            sled: (memory / 32).clamp(8 << 20, SLED_BYTES_MAX),
+            sled: (memory / 32).max(8 << 20),
             log: kept.saturating_mul(2).max(LOG_BYTES_MIN),
             log_segment: (memtable * shards).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX),
         }
