@@ -16,7 +16,7 @@ use anser_proto::{Body, OpId, Tick};
 use anser_storage::StoreKey;
 use bytes::Bytes;
 
-/// Interval between passes over the SSTables. It doubles after each pass that finds nothing.
+/// Interval between passes over the SSTables. It doubles after each pass that finds no new dead key.
 const PASS_INTERVAL_MS: u64 = 60_000;
 const PASS_INTERVAL_MS_MAX: u64 = 24 * 3_600_000;
 /// Interval after a pass that could not read every partition.
@@ -109,8 +109,10 @@ impl TombstoneScan {
             for PageEntry { place, state } in entries {
                 let key = ring.store_key(partition, place.keyspace, &place.key);
                 if let Some(dead_from_ms) = KeyState::encoded_dead_from_ms(&state) {
+                    // A key that already awaits GC is no reason to read all listed blocks again soon.
+                    let is_new = shard.tombstones.get(&key).is_none();
+                    pass.has_found_keys |= is_new && dead_from_ms <= now.wall_ms;
                     shard.tombstones.add_scanned(&key, dead_from_ms, dead_from_ms > now.wall_ms);
-                    pass.has_found_keys |= dead_from_ms <= now.wall_ms;
                 }
                 next = more.then(|| key.behind());
             }
@@ -147,8 +149,30 @@ fn seek_own_partition(config: &ReplicaConfig, key: Bytes) -> Option<(PartitionId
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::{Bench, KEYSPACE, key};
+    use crate::tests::{Bench, KEYSPACE, key, write};
+    use anser_model::state::{Supersedes, Write};
     use anser_proto::Version;
+    use anser_proto::replicate::PageKey;
+
+    #[test]
+    fn passes_back_off_while_they_find_only_indexed_tombstones() {
+        let Bench { replica, now, .. } = &mut Bench::new();
+        let shard = &mut replica.shard;
+        let delete = Write { body: anser_model::Body::Tombstone, ..write(1, "", Supersedes::Nothing) };
+        let mut state = KeyState::default();
+        state.mint(shard.minter.author, 1, &delete).unwrap();
+        now.wall_ms = state.dead_from_ms().unwrap();
+        let entry = PageEntry { place: PageKey { keyspace: KEYSPACE, key: key("k") }, state: state.encode() };
+        let mut scan = TombstoneScan::default();
+        for interval_ms in [PASS_INTERVAL_MS, 2 * PASS_INTERVAL_MS, 4 * PASS_INTERVAL_MS] {
+            let op = *scan.op.insert(shard.ids.op(OpTag::TombstoneScan));
+            let page = ReplicaReply::Page { entries: vec![entry.clone()], more: false };
+            scan.on_page(shard, *now, op, PartitionId(1), Body::Replicated(page));
+            scan.end_pass(now.tick);
+            assert_eq!(scan.interval_ms(), interval_ms);
+            assert_eq!(shard.tombstones.len(), 1);
+        }
+    }
 
     #[test]
     fn passes_back_off_while_they_find_nothing_and_resume_after_an_overflow() {
