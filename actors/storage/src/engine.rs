@@ -22,7 +22,7 @@ use crate::memtable::Memtable;
 use crate::merkle_deltas::fingerprint_of;
 use crate::record::{self, BadRecord};
 use crate::store_key::{StoreKey, group_of_key};
-use crate::table::{BadTable, block};
+use crate::table::{BadTable, block, bloom};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -435,14 +435,19 @@ impl Engine {
 
     /// Searches the key's SSTables from newest to oldest, skipping the first `from`.
     fn in_tables(&mut self, key: &StoreKey, from: usize, out: &mut Outbox) -> Lookup {
+        let hash = bloom::hash(key.as_bytes());
         for (position, open) in self.tables.of(key.as_bytes()).iter().enumerate().skip(from) {
             let table = &open.table;
-            let Some((_, block)) = open.locate(key.as_bytes()) else { continue };
-            let ruled_out = !table.may_contain(key.as_bytes());
+            if !open.covers(key.as_bytes()) {
+                continue;
+            }
+            // The filter comes first, since a search of the index has several times its CPU cache misses.
+            let ruled_out = !table.may_contain_hash(hash);
             out.count(Count::Bloom { ruled_out });
             if ruled_out {
                 continue;
             }
+            let Some(block) = table.block_of(key.as_bytes()) else { continue };
             let cached = self.cache.get(table.id(), block);
             out.count(Count::Cache { hit: cached.is_some() });
             let table = table.id();

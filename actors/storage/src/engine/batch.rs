@@ -9,7 +9,7 @@
 use super::Engine;
 use super::block_range::{BlockRange, FetchedBlocks, Missing, ranges};
 use crate::store_key::StoreKey;
-use crate::table::block;
+use crate::table::{block, bloom};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_machine::{Count, Lsn, Outbox, TableId};
@@ -103,16 +103,17 @@ impl Engine {
         mut out: Option<&mut Outbox>,
     ) -> Result<Option<Found>, (TableId, u32)> {
         let key = key.as_bytes();
-        for open in self.tables.of(key) {
+        let hash = bloom::hash(key);
+        for open in self.tables.of(key).iter().filter(|open| open.covers(key)) {
             let table = &open.table;
-            let Some((position, number)) = open.locate(key) else { continue };
-            let ruled_out = !table.may_contain(key);
+            let ruled_out = !table.may_contain_hash(hash);
             if let Some(out) = &mut out {
                 out.count(Count::Bloom { ruled_out });
             }
             if ruled_out {
                 continue;
             }
+            let Some((position, number)) = table.locate(key) else { continue };
             let cached =
                 fetched.get(table.id(), number).cloned().or_else(|| self.cache.get(table.id(), number));
             if let Some(out) = &mut out {

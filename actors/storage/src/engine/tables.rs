@@ -61,9 +61,10 @@ impl OpenTable {
         }
     }
 
-    /// The index position and number of the block that would contain a key, unless the key is dropped.
-    pub fn locate(&self, key: &[u8]) -> Option<(usize, u32)> {
-        if self.hidden.hides(key) { None } else { self.table.locate(key) }
+    /// Whether a key is within the SSTable's range, and not dropped.
+    pub fn covers(&self, key: &[u8]) -> bool {
+        let (smallest, greatest) = self.table.range();
+        smallest <= key && key <= greatest && !self.hidden.hides(key)
     }
 }
 

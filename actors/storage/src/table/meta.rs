@@ -206,7 +206,12 @@ impl Table {
 
     /// Whether the Bloom filter admits a key.
     pub fn may_contain(&self, key: &[u8]) -> bool {
-        self.bloom.may_contain(bloom::hash(key))
+        self.may_contain_hash(bloom::hash(key))
+    }
+
+    /// Whether the Bloom filter admits a key with this [`bloom::hash`].
+    pub(crate) fn may_contain_hash(&self, hash: u64) -> bool {
+        self.bloom.may_contain(hash)
     }
 
     /// The number of the block that would contain a key; `None` if the key is outside the SSTable's range.

@@ -9,7 +9,7 @@
 //! Deliberately absent: where chunks are stored, and multiple entries per key.
 
 pub mod block;
-mod bloom;
+pub(crate) mod bloom;
 pub mod chunk;
 mod meta;
 mod writer;
