@@ -12,6 +12,8 @@ extern crate alloc;
 mod scrub;
 #[cfg(test)]
 mod tests;
+#[cfg(any(test, feature = "workload"))]
+pub mod workload;
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -23,7 +25,7 @@ use anser_machine::{
 use anser_model::backoff;
 use anser_proto::Tick;
 use anser_storage::compaction::choice::runs;
-use anser_storage::compaction::{Choice, Conditions, SortedRun, choose};
+use anser_storage::compaction::{Activity, Choice, Conditions, SortedRun, choose};
 use core::cmp::Reverse;
 use scrub::Scrub;
 
@@ -34,8 +36,10 @@ const PAUSE_MS: u64 = 20;
 /// repair.
 const BACKOFF_MS: u64 = 500;
 const BACKOFF_MS_MAX: u64 = 600_000;
-/// A shard without a flush for this long is idle, which lowers the thresholds for compaction.
-const IDLE_AFTER_MS: u64 = 10_000;
+/// A shard without a flush for this long has time for merges that only speed up lookups.
+const QUIET_AFTER_MS: u64 = 10_000;
+/// A shard without writes for this long is idle, which lowers the thresholds for compaction.
+const IDLE_AFTER_MS: u64 = 600_000;
 /// Interval between checks for idle shards.
 const CHECK_INTERVAL_MS: u64 = 5_000;
 /// Duty cycle of a normal compaction, in percent.
@@ -48,6 +52,24 @@ struct Shard {
     tables: Arc<[TableSummary]>,
     /// When the shard last flushed a memtable.
     last_flush: Tick,
+    /// When the shard's commit log last grew.
+    last_write: Tick,
+}
+
+impl Shard {
+    fn new(now: Tick) -> Shard {
+        Shard { tables: Arc::default(), last_flush: now, last_write: now }
+    }
+
+    fn activity(&self, now: Tick) -> Activity {
+        if now < self.last_flush.plus_ms(QUIET_AFTER_MS) {
+            Activity::Busy
+        } else if now < self.last_write.plus_ms(IDLE_AFTER_MS) {
+            Activity::Quiet
+        } else {
+            Activity::Idle
+        }
+    }
 }
 
 /// A shard and one of its partition groups.
@@ -116,15 +138,14 @@ impl Compactor {
     }
 
     fn learn(&mut self, now: Now, shard: u32, tables: Arc<[TableSummary]>) {
-        let before = self.shards.get(&shard);
-        let last_flush = match before {
-            Some(before) if newest(&before.tables) >= newest(&tables) => before.last_flush,
-            Some(_) | None => now.tick,
-        };
+        let shard = self.shards.entry(shard).or_insert_with(|| Shard::new(now.tick));
+        if newest(&tables) > newest(&shard.tables) {
+            shard.last_flush = now.tick;
+        }
         if !tables.is_empty() {
             self.scrub.begin(now.tick);
         }
-        self.shards.insert(shard, Shard { tables, last_flush });
+        shard.tables = tables;
         self.next_check = Some(self.not_before.max(now.tick));
     }
 
@@ -201,21 +222,21 @@ impl Compactor {
     }
 
     /// The conditions under which to choose for a group with this many consecutive failures.
-    fn conditions(&self, idle: bool, failures: usize) -> Conditions {
+    fn conditions(&self, activity: Activity, failures: usize) -> Conditions {
         let low_space = self.is_space_low();
         // When space is low, each failure shrinks the space that the next attempt may use.
         let share = if low_space { u64::try_from(failures).unwrap_or(u64::MAX).saturating_add(1) } else { 1 };
-        Conditions { idle, low_space, free_bytes: self.space.free_bytes / share }
+        Conditions { activity, low_space, free_bytes: self.space.free_bytes / share }
     }
 
     /// The highest-ranked compaction among all groups.
     fn best(&self, now: Now) -> Option<Candidate> {
         let of_shard = |(&number, shard): (&u32, &Shard)| -> Vec<Candidate> {
-            let idle = now.tick.since_us(shard.last_flush) >= IDLE_AFTER_MS * 1000;
+            let activity = shard.activity(now.tick);
             let candidate = |(group, runs): (Group, Vec<SortedRun>)| {
                 let group_id = (number, group);
                 let failures = self.backoffs.get(&group_id).map_or(0, |backoff| backoff.failures);
-                let conditions = self.conditions(idle, failures);
+                let conditions = self.conditions(activity, failures);
                 let newer = runs.get(..runs.len() - failures % runs.len().max(1)).unwrap_or_default();
                 let choice = match choose(newer, conditions) {
                     Choice::Nothing => choose(&runs, conditions),
@@ -242,6 +263,9 @@ impl Machine for Compactor {
     fn handle(&mut self, now: Now, event: Event, out: &mut Outbox) {
         match event {
             Event::Fact(Fact::TablesChanged { shard, tables }) => self.learn(now, shard, tables),
+            Event::Fact(Fact::LogGrown { shard, .. }) => {
+                self.shards.entry(shard).and_modify(|shard| shard.last_write = now.tick);
+            }
             Event::Fact(Fact::DiskSpaceChanged(space)) => self.on_disk_space(now, space),
             Event::Fact(Fact::RingAdopted(record)) => self.plain = Arc::new(record.uncompressed_keyspaces()),
             Event::Own(Feedback::Compacted { bytes, .. }) => self.on_finished(now, bytes, out),

@@ -159,16 +159,16 @@ fn low_space_lowers_the_threshold_and_falls_back_to_pruning() {
     assert_eq!(pruned.unwrap(), [(0, 1, DUTY_URGENT)]);
 }
 
-/// The time of the idle compaction of a shard that flushed three SSTables at 1 ms, and reports `learned` at
+/// The time of the compaction of a shard that flushed three SSTables at 1 ms, and reports `learned` at
 /// `learned_ms`.
-fn idle_compaction_ms(learned_ms: u64, learned: Arc<[TableSummary]>) -> u64 {
+fn quiet_compaction_ms(learned_ms: u64, learned: Arc<[TableSummary]>) -> u64 {
     let mut compactor = Compactor::new(None);
     learn(&mut compactor, 1, 0, tables(0..3, 0));
     assert_eq!(wait(&mut compactor), (1, vec![]));
     learn(&mut compactor, learned_ms, 0, learned);
     loop {
         let (ms, requested) = wait(&mut compactor);
-        assert!(ms <= learned_ms + IDLE_AFTER_MS + CHECK_INTERVAL_MS);
+        assert!(ms <= learned_ms + QUIET_AFTER_MS + CHECK_INTERVAL_MS);
         if !requested.is_empty() {
             assert_eq!(requested, [(0, 3, DUTY)]);
             return ms;
@@ -177,11 +177,27 @@ fn idle_compaction_ms(learned_ms: u64, learned: Arc<[TableSummary]>) -> u64 {
 }
 
 #[test]
-fn idle_shard_is_compacted() {
-    let late = IDLE_AFTER_MS - 1000;
+fn quiet_shard_is_compacted() {
+    let late = QUIET_AFTER_MS - 1000;
     // Compaction output has the age of its inputs, so it does not count as a write.
-    assert_eq!(idle_compaction_ms(late, tables(0..3, 0)), late + CHECK_INTERVAL_MS);
-    assert_eq!(idle_compaction_ms(late, tables(1..4, 0)), late + IDLE_AFTER_MS);
+    assert_eq!(quiet_compaction_ms(late, tables(0..3, 0)), late + CHECK_INTERVAL_MS);
+    assert_eq!(quiet_compaction_ms(late, tables(1..4, 0)), late + QUIET_AFTER_MS);
+}
+
+#[test]
+fn shard_that_writes_without_flushing_is_not_idle() {
+    let mut compactor = Compactor::new(None);
+    // A quarter is obsolete.
+    learn(&mut compactor, 0, 0, tables(0..2, 5));
+    let written_ms = IDLE_AFTER_MS - CHECK_INTERVAL_MS;
+    for ms in (0..written_ms + IDLE_AFTER_MS).step_by(CHECK_INTERVAL_MS as usize) {
+        assert_eq!(wait(&mut compactor), (ms, vec![]));
+        if ms == written_ms {
+            let grown = Fact::LogGrown { shard: 0, records: Some(1) };
+            compactor.handle(at(ms), Event::Fact(grown), &mut Outbox::new());
+        }
+    }
+    assert_eq!(wait(&mut compactor).1, [(0, 2, DUTY)]);
 }
 
 /// The first `count` scrubs, as time in milliseconds and SSTable ID. A scrub gives its SSTable a new ID,

@@ -7,7 +7,7 @@ use anser_machine::{LogRecord, Lsn, TableId, UncompressedKeyspaces};
 use anser_model::KeyspaceName;
 use anser_model::ring::Keyspace;
 use anser_storage::compaction::choice::runs;
-use anser_storage::compaction::{Choice, Compaction, Conditions, choose};
+use anser_storage::compaction::{Activity, Choice, Compaction, Conditions, choose};
 use anser_storage::store::{Manifest, Part, StoreError, TreeName, TreeStore, Visit, install, recovery};
 use anser_storage::{Lookup, StoreKey};
 use std::cell::RefCell;
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 const SECOND: KeyspaceId = KeyspaceId(2);
 const KEYS: u64 = 80;
-const IDLE: Conditions = Conditions { idle: true, low_space: false, free_bytes: u64::MAX };
+const IDLE: Conditions = Conditions { activity: Activity::Idle, low_space: false, free_bytes: u64::MAX };
 
 #[derive(Default)]
 struct Trees(RefCell<BTreeMap<TreeName, BTreeMap<Vec<u8>, Bytes>>>);

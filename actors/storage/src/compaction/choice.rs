@@ -4,12 +4,15 @@
 //!
 //! - Adjacent runs of similar size are merged. Lookups then search few runs, and each byte is rewritten once
 //!   per size tier.
-//! - All runs are merged when much of the group is obsolete, or when the shard is idle. This includes a
-//!   single run whose Merkle deltas are too coarse, because only a pass over all keys can split leaves.
+//! - All runs are merged when much of the group is obsolete, or when the shard has time to spare and the
+//!   group has grown by half. An idle shard also rewrites a group whose Merkle deltas are too coarse, because
+//!   only a pass over all keys can split leaves.
 //! - A merge temporarily needs as much free space as its input. A group too large for that is *pruned* of
 //!   obsolete entries, one SSTable at a time.
 //! - An SSTable with enough dropped data is rewritten alone, which needs space only for its remaining data.
 //!   Merges that speed up lookups take priority. Smaller amounts wait for the next merge or scrub.
+//!
+//! Invariant: the bytes that compaction writes are proportional to the shard's writes, at any write rate.
 //!
 //! Source: size-tiered compaction in Cassandra, and RocksDB's universal compaction. The estimate of obsolete
 //! bytes is specific to Anser.
@@ -28,12 +31,17 @@ const SMALL_BYTES: u64 = 256 << 10;
 const RUNS_MAX: usize = 24;
 /// Percentage of obsolete bytes at which all runs are merged. Bounds space amplification.
 const OBSOLETE_PERCENT: u64 = 30;
-/// The threshold while the shard is idle.
-const OBSOLETE_PERCENT_IDLE: u64 = 8;
+/// The threshold while the shard is idle. Not lower, since bursts of writes would then each cause a merge:
+/// at 8 %, twelve bytes are written to reclaim one.
+const OBSOLETE_PERCENT_IDLE: u64 = 25;
+/// The threshold for dropped data while the shard is idle.
+const DROPPED_PERCENT_IDLE: u64 = 8;
 /// The threshold while disk space is low: up to fifty bytes are written to reclaim one.
 const OBSOLETE_PERCENT_LOW_SPACE: u64 = 2;
-/// While the shard is idle, a group with more runs than this is merged completely.
-const RUNS_IDLE: usize = 2;
+/// Unless the shard is busy, a group with more runs than this is merged completely.
+const RUNS_QUIET: usize = 2;
+/// Such a merge waits until the newer runs total this share (one in n) of the oldest.
+const GROWTH_SHARE: u64 = 2;
 /// A merge uses at most this share of the free space (one in n), because other writes continue and the store
 /// has overhead. Pruning one SSTable may use all of it.
 const SPACE_SHARE: u64 = 2;
@@ -59,11 +67,22 @@ pub struct SortedRun {
     pub coarse: bool,
 }
 
+/// The recent write load of a shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Activity {
+    /// It has just flushed a memtable.
+    Busy,
+    /// It has not flushed for seconds, but may still receive writes.
+    Quiet,
+    /// It has had no writes for minutes.
+    Idle,
+}
+
 /// The load and disk space under which a compaction is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Conditions {
-    /// The shard has no recent writes.
-    pub idle: bool,
+    /// The shard's write load.
+    pub activity: Activity,
     /// Writes are refused for lack of disk space.
     pub low_space: bool,
     /// Bytes that a compaction may write before its inputs are freed.
@@ -112,7 +131,7 @@ pub fn choose(runs: &[SortedRun], conditions: Conditions) -> Choice {
     let within = |bytes_max: u64| move |candidate: &&[SortedRun]| bytes_of(candidate) <= bytes_max;
     let obsolete = is_obsolete_enough(runs, conditions);
     let full = Some(runs)
-        .filter(|_| obsolete || needs_idle_merge(runs, conditions))
+        .filter(|_| obsolete || needs_optional_merge(runs, conditions))
         .filter(within(conditions.free_bytes / SPACE_SHARE));
     let crowded = || if runs.len() > RUNS_MAX { smallest_neighbours(runs) } else { None };
     let partial =
@@ -153,16 +172,20 @@ fn bytes_of(runs: &[SortedRun]) -> u64 {
 fn obsolete_percent(conditions: Conditions) -> u64 {
     match conditions {
         Conditions { low_space: true, .. } => OBSOLETE_PERCENT_LOW_SPACE,
-        Conditions { idle: true, .. } => OBSOLETE_PERCENT_IDLE,
+        Conditions { activity: Activity::Idle, .. } => OBSOLETE_PERCENT_IDLE,
         Conditions { .. } => OBSOLETE_PERCENT,
     }
 }
 
 /// The SSTable with the most dropped data, among those above the threshold whose remaining data fits on disk.
 fn most_dropped(runs: &[SortedRun], conditions: Conditions) -> Option<&TableSummary> {
+    let percent = match conditions.activity {
+        Activity::Idle => obsolete_percent(conditions).min(DROPPED_PERCENT_IDLE),
+        Activity::Busy | Activity::Quiet => obsolete_percent(conditions),
+    };
     let is_enough = |table: &&TableSummary| {
         let dropped = table.dropped.saturating_mul(100);
-        dropped >= table.bytes.saturating_mul(obsolete_percent(conditions)).max(1)
+        dropped >= table.bytes.saturating_mul(percent).max(1)
     };
     let fits = |table: &&TableSummary| table.bytes.saturating_sub(table.dropped) <= conditions.free_bytes;
     let tables = runs.iter().flat_map(|run| &run.tables);
@@ -183,9 +206,17 @@ fn is_obsolete_enough(runs: &[SortedRun], conditions: Conditions) -> bool {
     runs.len() > 1 && obsolete.saturating_mul(100) >= data_bytes.saturating_mul(percent).max(1)
 }
 
-/// Whether idle time should be used to speed up lookups or to refine Merkle trees.
-fn needs_idle_merge(runs: &[SortedRun], conditions: Conditions) -> bool {
-    conditions.idle && !conditions.low_space && (runs.len() > RUNS_IDLE || runs.iter().any(|run| run.coarse))
+/// Whether spare time should be used to speed up lookups or to refine Merkle trees.
+fn needs_optional_merge(runs: &[SortedRun], conditions: Conditions) -> bool {
+    let Some((oldest, newer)) = runs.split_last().filter(|_| !conditions.low_space) else { return false };
+    let has_grown = bytes_of(newer).saturating_mul(GROWTH_SHARE) >= oldest.bytes;
+    let has_many_runs = runs.len() > RUNS_QUIET;
+    let is_coarse = runs.iter().any(|run| run.coarse);
+    match conditions.activity {
+        Activity::Busy => false,
+        Activity::Quiet => has_grown && (has_many_runs || is_coarse),
+        Activity::Idle => (has_grown && has_many_runs) || is_coarse,
+    }
 }
 
 /// The next SSTable to prune: the least recently pruned, and among those the largest.
@@ -234,8 +265,9 @@ mod tests {
     use super::*;
     use anser_machine::TableId;
 
-    const BUSY: Conditions = Conditions { idle: false, low_space: false, free_bytes: u64::MAX };
-    const IDLE: Conditions = Conditions { idle: true, ..BUSY };
+    const BUSY: Conditions = Conditions { activity: Activity::Busy, low_space: false, free_bytes: u64::MAX };
+    const IDLE: Conditions = Conditions { activity: Activity::Idle, ..BUSY };
+    const QUIET: Conditions = Conditions { activity: Activity::Quiet, ..BUSY };
     const LOW_SPACE: Conditions = Conditions { low_space: true, ..BUSY };
 
     fn within(conditions: Conditions, free_bytes: u64) -> Conditions {
@@ -370,10 +402,13 @@ mod tests {
     }
 
     #[test]
-    fn idle_group_is_merged_into_few_runs() {
-        let runs = sized(&[1000, 1000, 1 << 20]);
+    fn group_is_merged_for_its_run_count_only_after_growing_by_half() {
+        let runs = sized(&[1000, 1000, 4000]);
         assert!(inputs(choose(&runs, BUSY)).is_empty());
-        assert_eq!(inputs(choose(&runs, IDLE)), [0, 1, 2]);
+        for conditions in [QUIET, IDLE] {
+            assert_eq!(inputs(choose(&runs, conditions)), [0, 1, 2]);
+            assert!(inputs(choose(&sized(&[1000, 1000, 4001]), conditions)).is_empty());
+        }
         assert!(inputs(choose(&runs[1..], IDLE)).is_empty());
         assert!(inputs(choose(&runs[2..], IDLE)).is_empty());
     }
@@ -383,6 +418,7 @@ mod tests {
         let mut runs = sized(&[1000]);
         runs[0].coarse = true;
         assert!(inputs(choose(&runs, BUSY)).is_empty());
+        assert!(inputs(choose(&runs, QUIET)).is_empty());
         assert_eq!(inputs(choose(&runs, IDLE)), [0]);
         assert!(inputs(choose(&runs, within(IDLE, 999))).is_empty(), "not enough free space");
     }

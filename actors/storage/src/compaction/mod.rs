@@ -8,5 +8,5 @@ pub mod merge;
 #[cfg(test)]
 mod tests;
 
-pub use choice::{Choice, Conditions, SortedRun, choose};
+pub use choice::{Activity, Choice, Conditions, SortedRun, choose};
 pub use merge::{Compacted, Compaction};

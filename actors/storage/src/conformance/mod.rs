@@ -2,7 +2,7 @@
 //! simulator's disk. They panic at the first violation.
 //!
 //! [`trees`] checks the ordered trees beneath a store, [`disk`] the replies to disk requests, and [`model`] a
-//! complete shard against a map.
+//! complete shard against a map. [`table_store`] stands in for a disk in the tests of other crates.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -13,5 +13,6 @@
 pub mod disk;
 pub mod model;
 pub mod shard;
+pub mod table_store;
 pub mod trees;
 mod under_test;

@@ -2,7 +2,7 @@
 
 use super::under_test::DiskUnderTest;
 use crate::compaction::choice::runs;
-use crate::compaction::{Choice, Conditions, choose};
+use crate::compaction::{Activity, Choice, Conditions, choose};
 use crate::{Engine, Limits, Lookup, Scan, ScanStep, StoreKey, fingerprint_of, record};
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -26,7 +26,7 @@ const PAGE_ENTRIES: usize = 3;
 const FETCHES_MAX: usize = 1000;
 
 /// An idle shard with unlimited disk space.
-const IDLE: Conditions = Conditions { idle: true, low_space: false, free_bytes: u64::MAX };
+const IDLE: Conditions = Conditions { activity: Activity::Idle, low_space: false, free_bytes: u64::MAX };
 
 /// The number of partitions that [`key`] uses.
 pub const PARTITIONS: u16 = 5;

@@ -118,6 +118,11 @@ impl Manifest {
         self.tables.iter().filter(move |table| table.shard == shard)
     }
 
+    /// The total size of all tables.
+    pub fn table_bytes(&self) -> u64 {
+        self.tables.iter().map(|table| table.bytes).sum()
+    }
+
     /// Records a flush: the SSTables become live, and the shard's log up to `through` obsolete.
     pub fn install(&mut self, shard: u32, tables: impl IntoIterator<Item = TableEntry>, through: Lsn) {
         let flushed = self.flushed.entry(shard).or_default();

@@ -104,7 +104,7 @@ impl Survey {
         let mut verified = 0;
         match finding {
             Finding::Manifest(manifest, bytes) => {
-                bar.inc_length(manifest.tables.iter().map(|table| table.bytes).sum());
+                bar.inc_length(manifest.table_bytes());
                 self.manifest = manifest;
                 self.bytes += bytes;
             }

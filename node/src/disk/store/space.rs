@@ -44,7 +44,7 @@ impl Store {
         let manifest = self.manifest();
         match part {
             Part::Log => self.segments().unflushed_bytes(&manifest),
-            Part::Tables => manifest.tables.iter().map(|table| table.bytes).sum(),
+            Part::Tables => manifest.table_bytes(),
         }
     }
 

@@ -9,7 +9,7 @@ use anser_machine::{CompactionInputs, UncompressedKeyspaces};
 use anser_model::merkle::{HashSum, Tree};
 use anser_model::ring::KeyPosition;
 use anser_model::{Body, Key, KeyState, KeyspaceId, PartitionId};
-use anser_storage::compaction::choice::{self, Choice, Conditions};
+use anser_storage::compaction::choice::{self, Activity, Choice, Conditions};
 use anser_storage::conformance::shard::whole_state;
 use anser_storage::{Engine, Limits, Lookup, StoreKey, fingerprint_of, record};
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ const KEYS: u64 = 3_000;
 /// With more SSTables than this, they are compacted between rounds.
 const TABLES_MAX: usize = 60;
 /// The compaction conditions during writes.
-const BUSY: Conditions = Conditions { idle: false, low_space: false, free_bytes: u64::MAX };
+const BUSY: Conditions = Conditions { activity: Activity::Busy, low_space: false, free_bytes: u64::MAX };
 /// Maximum number of writes that are not yet durable.
 const AHEAD: u64 = 500;
 /// The format is raised at this LSN, and again at its multiples in case a kill intervened.
