@@ -1,13 +1,18 @@
 //! Decides when a part of the store has enough unused space to return it to the file system.
 //!
-//! Invariant: shrinking is due only once the unused space has grown by the size of the live data. Moving all
-//! of that data is then proportional to the writes and removals that freed the space, and a file that cannot
-//! shrink is not tried again.
+//! Invariant: shrinking is due only once the unused space has grown by a fixed share of the live data. Moving
+//! all of that data is then proportional to the writes and removals that freed the space, and a file that
+//! cannot shrink is not tried again.
 
 /// Less unused space is not worth the syncs of a new database.
 const UNUSED_BYTES_MIN: u64 = 32 << 20;
 /// The unused space must equal the writes of this many check intervals. A busier node soon reuses it.
 const INTERVALS_OF_WRITES: u64 = 64;
+/// A node is idle after this many consecutive intervals in which it logged no more than its own bookkeeping.
+const IDLE_INTERVALS: u32 = 48;
+const IDLE_LOGGED_BYTES_MAX: u64 = 4 << 10;
+/// An idle node returns this share (one in n) of its live data. Other nodes wait for the full size.
+const IDLE_SHARE: u64 = 8;
 
 /// The disk use of the log or the SSTables.
 #[derive(Clone, Copy, Debug)]
@@ -30,6 +35,7 @@ pub(super) struct Surplus {
     baseline_bytes: u64,
     /// The live data when shrinking last became due.
     live_bytes: u64,
+    idle_intervals: u32,
 }
 
 impl Surplus {
@@ -38,7 +44,11 @@ impl Surplus {
         self.baseline_bytes = self.baseline_bytes.min(usage.unused_bytes());
         self.live_bytes = usage.live_bytes;
         let growth = usage.unused_bytes() - self.baseline_bytes;
-        growth >= usage.live_bytes.max(UNUSED_BYTES_MIN) && growth / INTERVALS_OF_WRITES >= recent_bytes
+        let has_written = recent_bytes > IDLE_LOGGED_BYTES_MAX;
+        self.idle_intervals = if has_written { 0 } else { self.idle_intervals.saturating_add(1) };
+        let share = if self.idle_intervals >= IDLE_INTERVALS { IDLE_SHARE } else { 1 };
+        growth >= (usage.live_bytes / share).max(UNUSED_BYTES_MIN)
+            && growth / INTERVALS_OF_WRITES >= recent_bytes
     }
 
     /// Records the result of shrinking. Data removed meanwhile counts towards the next time.
@@ -70,6 +80,15 @@ mod tests {
         for (usage, recent_bytes, expected) in table {
             assert_eq!(Surplus::default().check(usage, recent_bytes), expected, "{usage:?} {recent_bytes}");
         }
+    }
+
+    #[test]
+    fn idle_node_returns_an_eighth() {
+        let mut surplus = Surplus::default();
+        assert!((1..IDLE_INTERVALS).all(|_| !surplus.check(usage(900, 800), 0)));
+        assert!(surplus.check(usage(900, 800), 0));
+        assert!(!surplus.check(usage(899, 800), 0));
+        assert!(!surplus.check(usage(900, 800), IDLE_LOGGED_BYTES_MAX + 1));
     }
 
     #[test]
