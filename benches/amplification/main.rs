@@ -34,15 +34,17 @@ fn main() {
         Mode::Test => &[10],
         Mode::Skip => return,
     };
-    println!("| stored | value | rate | load | overwrites | peak space | final space |");
-    println!("|---|---|---|---|---|---|---|");
+    println!("| stored | value | rate | load | overwrites | peak space | final space | peak tables |");
+    println!("|---|---|---|---|---|---|---|---|");
     let mut highest: f64 = 0.0;
     for stored_mb in sizes_mb {
         for value_bytes in VALUE_BYTES {
             for (rate, workload) in workloads(*stored_mb, value_bytes) {
-                let Amplification { load, overwrites, peak_space, final_space } = workload.run();
+                let Amplification { load, overwrites, peak_space, final_space, peak_tables } = workload.run();
                 print!("| {stored_mb} MB | {} kB | {rate} ", value_bytes / 1_000);
-                println!("| {load:.2} | {overwrites:.2} | {peak_space:.2} | {final_space:.2} |");
+                println!(
+                    "| {load:.2} | {overwrites:.2} | {peak_space:.2} | {final_space:.2} | {peak_tables} |"
+                );
                 highest = highest.max(load).max(overwrites);
             }
         }

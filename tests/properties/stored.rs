@@ -1,7 +1,7 @@
 //! Stored formats round-trip. Modified bytes decode to an error or to a different value, even with a valid
 //! checksum.
 
-use anser_machine::Superseded;
+use anser_machine::{Superseded, TableId};
 use anser_model::merkle::Fingerprint;
 use anser_model::ring::{
     ClusterSpec, DcName, KeyPosition, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName,
@@ -32,6 +32,11 @@ fn manifests() -> impl Strategy<Value = Manifest> {
                 meta_at,
                 chunks,
                 bytes,
+                // Sets that overlap, and are often empty.
+                value_tables: (0..3)
+                    .filter(|bit| id >> bit & 1 != 0)
+                    .map(|bit| (TableId(9 * bit), 500))
+                    .collect(),
             }
         },
     );
@@ -105,7 +110,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_bytes_with_a_valid_checksum_decode_or_fail(content in prop::collection::vec(any::<u8>(), 0..200), version in 0..4_u8) {
+    fn arbitrary_bytes_with_a_valid_checksum_decode_or_fail(content in prop::collection::vec(any::<u8>(), 0..200), version in 0..6_u8) {
         let content = [&[version][..], &content].concat();
         let bytes = sealed(&content);
         if let Ok(manifest) = Manifest::decode(&bytes) {

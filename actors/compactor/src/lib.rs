@@ -1,7 +1,8 @@
 //! The compactor: a state machine that schedules and throttles SSTable compaction for all shards of a node.
 //!
 //! [`choose`] proposes a compaction for each partition group, and the disk executes it. The node runs one
-//! compaction at a time, the most useful first. Between compactions it scrubs SSTables (`scrub.rs`).
+//! compaction at a time, the most useful first. Vacating value tables (`value_gc.rs`) precedes all but urgent
+//! compactions, or steady writes would starve it. Between compactions the node scrubs (`scrub.rs`).
 //!
 //! The compactor has no durable state. Compaction never changes the result of a read, so a restarted
 //! compactor needs only the latest facts. Deliberately absent: SSTable I/O and tombstone GC.
@@ -12,6 +13,7 @@ extern crate alloc;
 mod scrub;
 #[cfg(test)]
 mod tests;
+mod value_gc;
 #[cfg(any(test, feature = "workload"))]
 pub mod workload;
 
@@ -28,6 +30,7 @@ use anser_storage::compaction::choice::runs;
 use anser_storage::compaction::{Activity, Choice, Conditions, SortedRun, choose};
 use core::cmp::Reverse;
 use scrub::Scrub;
+use value_gc::ValueGc;
 
 /// Pause between two compactions, so that the SSTable changes of the first are known before the next choice.
 const PAUSE_MS: u64 = 20;
@@ -54,11 +57,12 @@ struct Shard {
     last_flush: Tick,
     /// When the shard's commit log last grew.
     last_write: Tick,
+    value_gc: ValueGc,
 }
 
 impl Shard {
     fn new(now: Tick) -> Shard {
-        Shard { tables: Arc::default(), last_flush: now, last_write: now }
+        Shard { tables: Arc::default(), last_flush: now, last_write: now, value_gc: ValueGc::default() }
     }
 
     fn activity(&self, now: Tick) -> Activity {
@@ -86,6 +90,23 @@ struct Backoff {
     failures: usize,
 }
 
+/// The work that the disk is doing for the compactor.
+#[derive(Clone, Copy, Debug)]
+enum Job {
+    /// A compaction or scrub of this group.
+    Group(GroupId),
+    /// A relocation for this shard's [`ValueGc`].
+    ValueGc(u32),
+}
+
+impl Job {
+    fn shard(self) -> u32 {
+        match self {
+            Job::Group((shard, _)) | Job::ValueGc(shard) => shard,
+        }
+    }
+}
+
 /// A compaction that could be started.
 struct Candidate {
     group_id: GroupId,
@@ -102,8 +123,7 @@ pub struct Compactor {
     space: DiskSpace,
     /// Keyspaces whose SSTables are not compressed.
     plain: UncompressedKeyspaces,
-    /// The group that is being compacted.
-    busy: Option<GroupId>,
+    busy: Option<Job>,
     backoffs: BTreeMap<GroupId, Backoff>,
     /// Earliest start of the next compaction.
     not_before: Tick,
@@ -158,6 +178,9 @@ impl Compactor {
             let threshold = |backoff: &Backoff| backoff.free_bytes.saturating_add(backoff.free_bytes / 4);
             self.backoffs.retain(|_, backoff| space.free_bytes <= threshold(backoff));
         }
+        if level_changed && space.level == SpaceLevel::Low {
+            self.shards.values_mut().for_each(|shard| shard.value_gc.on_low_space());
+        }
         if (level_changed || has_more) && !self.shards.is_empty() {
             self.next_check = Some(self.not_before.max(now.tick));
         }
@@ -165,16 +188,17 @@ impl Compactor {
     }
 
     fn on_finished(&mut self, now: Now, bytes: Option<u64>, out: &mut Outbox) {
-        if let Some(group_id) = self.busy.take() {
-            let before = self.backoffs.remove(&group_id);
-            if bytes.is_none() {
-                let failures = before.map_or(0, |before| before.failures);
-                let delay_ms =
-                    backoff(BACKOFF_MS, BACKOFF_MS_MAX, u32::try_from(failures).unwrap_or(u32::MAX));
-                let until = now.tick.plus_ms(delay_ms);
-                let free_bytes = self.space.free_bytes;
-                self.backoffs.insert(group_id, Backoff { until, free_bytes, failures: failures + 1 });
+        match self.busy.take() {
+            Some(Job::Group(group_id)) if bytes.is_some() => {
+                self.backoffs.remove(&group_id);
             }
+            Some(Job::Group(group_id)) => self.back_off(now, group_id),
+            Some(Job::ValueGc(shard)) => {
+                self.shards
+                    .entry(shard)
+                    .and_modify(|shard| shard.value_gc.on_finished(now.tick, bytes.is_some()));
+            }
+            None => {}
         }
         self.not_before = now.tick.plus_ms(PAUSE_MS);
         self.next_check = Some(self.not_before);
@@ -183,22 +207,32 @@ impl Compactor {
         }
     }
 
-    /// Starts the best compaction or a due scrub, unless the disk is busy with one.
+    fn back_off(&mut self, now: Now, group_id: GroupId) {
+        let failures = self.backoffs.get(&group_id).map_or(0, |before| before.failures);
+        let delay_ms = backoff(BACKOFF_MS, BACKOFF_MS_MAX, u32::try_from(failures).unwrap_or(u32::MAX));
+        let until = now.tick.plus_ms(delay_ms);
+        let free_bytes = self.space.free_bytes;
+        self.backoffs.insert(group_id, Backoff { until, free_bytes, failures: failures + 1 });
+    }
+
+    /// Starts a relocation, the best compaction or a due scrub, unless the disk is busy with one.
     fn start_next(&mut self, now: Now, out: &mut Outbox) {
         self.next_check = None;
         if self.busy.is_some() {
             return;
         }
         let best = self.best(now);
-        let urgent = self.is_space_low() || best.as_ref().is_some_and(|best| best.urgent);
-        let waits = urgent || (self.has_scrubbed && best.is_some());
+        let is_crowded = best.as_ref().is_some_and(|best| best.urgent);
+        let urgent = self.is_space_low() || is_crowded;
+        let relocation = if is_crowded { None } else { self.start_relocation(now) };
+        let waits = urgent || relocation.is_some() || (self.has_scrubbed && best.is_some());
         let scrubbed = if waits { None } else { self.scrub(now) };
         self.has_scrubbed = scrubbed.is_some();
-        let best = best.map(|best| (best.group_id, best.inputs));
-        if let Some((group_id, inputs)) = scrubbed.or(best) {
-            self.busy = Some(group_id);
+        let best = best.map(|best| (Job::Group(best.group_id), best.inputs));
+        if let Some((job, inputs)) = relocation.or(scrubbed).or(best) {
+            self.busy = Some(job);
             let duty = if urgent { DUTY_URGENT } else { DUTY };
-            out.disk(DiskRequest::Compaction { shard: group_id.0, inputs, plain: self.plain.clone(), duty });
+            out.disk(DiskRequest::Compaction { shard: job.shard(), inputs, plain: self.plain.clone(), duty });
         } else if !self.shards.is_empty() {
             let next_check = now.tick.plus_ms(CHECK_INTERVAL_MS);
             let scrubs = self.scrub.due().filter(|due| *due > now.tick);
@@ -206,14 +240,25 @@ impl Compactor {
         }
     }
 
+    /// Starts the next relocation of any shard. A batch in progress goes first, since it holds disk space.
+    fn start_relocation(&mut self, now: Now) -> Option<(Job, CompactionInputs)> {
+        let mut numbers: Vec<u32> = self.shards.keys().copied().collect();
+        numbers.sort_by_key(|number| self.shards.get(number).is_none_or(|shard| !shard.value_gc.has_batch()));
+        numbers.into_iter().find_map(|number| {
+            let conditions = self.conditions(self.shards.get(&number)?.activity(now.tick), 0);
+            let Shard { tables, value_gc, .. } = self.shards.get_mut(&number)?;
+            Some((Job::ValueGc(number), value_gc.start(now.tick, tables, conditions)?))
+        })
+    }
+
     /// Selects the SSTable to scrub, if a scrub is due.
-    fn scrub(&mut self, now: Now) -> Option<(GroupId, CompactionInputs)> {
+    fn scrub(&mut self, now: Now) -> Option<(Job, CompactionInputs)> {
         let all = self.shards.iter().flat_map(with_groups);
         let backoffs = &self.backoffs;
         let ready = all.clone().filter(|(group_id, _)| !is_backing_off(backoffs, *group_id, now));
         let (group_id, table) = self.scrub.choose(now.tick, ready)?;
-        self.scrub.on_started(now.tick, table, all.map(|(_, table)| table));
-        Some((group_id, CompactionInputs::Single(table.id)))
+        let inputs = self.scrub.start(now.tick, table, all.map(|(_, table)| table));
+        Some((Job::Group(group_id), inputs))
     }
 
     /// Whether writes are refused for lack of disk space that compaction could reclaim.

@@ -4,15 +4,21 @@
 //! The oldest SSTable goes first, and the pause after it is proportional to its size, so one pass takes the
 //! configured period. SSTable IDs only grow, so no state has to survive a restart. The first scrub comes soon
 //! after startup, so a node that restarts often still makes progress.
+//!
+//! An SSTable counts as being as old as its oldest value table, since compaction does not read those. Its
+//! scrub relocates its oldest values, so an SSTable with many values takes several turns.
 
 use alloc::collections::BTreeMap;
-use anser_machine::{TableId, TableSummary};
+use alloc::vec::Vec;
+use anser_machine::{CompactionInputs, TableId, TableSummary};
 use anser_proto::Tick;
 
 /// Delay from the first known SSTable to the first scrub.
 const FIRST_DELAY_MS: u64 = 600_000;
 /// Limits that delay to this fraction (one in n) of the scrub period.
 const FIRST_DELAY_SHARE: u64 = 8;
+/// One scrub relocates about this many bytes of values, or the size of its SSTable if that is more.
+const RELOCATED_BYTES: u64 = 16 << 20;
 
 /// Decides which SSTable to scrub next, and when.
 #[derive(Debug, Default)]
@@ -50,26 +56,51 @@ impl Scrub {
         tables: impl Iterator<Item = (P, &'a TableSummary)>,
     ) -> Option<(P, &'a TableSummary)> {
         let is_due = self.due.is_some_and(|due| due <= now);
-        let turn = |id: TableId| match self.attempted.get(&id) {
-            None => (id, false, id),
-            Some(behind) => (*behind, true, id),
+        let turn = |table: &TableSummary| match self.attempted.get(&table.id) {
+            None => {
+                (table.values.first().map_or(table.id, |oldest| oldest.table.min(table.id)), false, table.id)
+            }
+            Some(behind) => (*behind, true, table.id),
         };
-        if is_due { tables.min_by_key(|(_, table)| turn(table.id)) } else { None }
+        if is_due { tables.min_by_key(|(_, table)| turn(table)) } else { None }
     }
 
-    /// Records that the scrub of `table` has started, and schedules the next by its share of `all` SSTables.
-    pub(crate) fn on_started<'a>(
+    /// Returns the scrub of `table`, and schedules the next by its share of `all` SSTables and their values.
+    pub(crate) fn start<'a>(
         &mut self,
         now: Tick,
         table: &TableSummary,
         all: impl Iterator<Item = &'a TableSummary> + Clone,
-    ) {
+    ) -> CompactionInputs {
         self.attempted.retain(|id, _| all.clone().any(|table| table.id == *id));
         let newest = all.clone().map(|table| table.id).max();
         self.attempted.insert(table.id, newest.unwrap_or(table.id));
-        let bytes: u64 = all.map(|table| table.bytes).sum();
-        let pause_ms = u128::from(self.period_ms.unwrap_or(u64::MAX)) * u128::from(table.bytes)
-            / u128::from(bytes.max(1));
-        self.due = Some(now.plus_ms(u64::try_from(pause_ms).unwrap_or(u64::MAX)));
+        let (inputs, scrubbed_bytes) = inputs_for(table);
+        let bytes: u64 = all.map(|table| table.bytes + table.value_bytes()).sum();
+        self.due = Some(now.plus_ms(share_of(self.period_ms.unwrap_or(u64::MAX), scrubbed_bytes, bytes)));
+        inputs
     }
+}
+
+/// The next scrub of an SSTable, and the bytes by which it advances the pass.
+fn inputs_for(table: &TableSummary) -> (CompactionInputs, u64) {
+    if table.values.is_empty() {
+        return (CompactionInputs::Single(table.id), table.bytes);
+    }
+    let mut value_tables = Vec::new();
+    let mut bytes = 0;
+    for reference in table.values.iter() {
+        value_tables.push(reference.table);
+        bytes += reference.bytes;
+        if bytes >= RELOCATED_BYTES.max(table.bytes) {
+            break;
+        }
+    }
+    let head_bytes = share_of(table.bytes, bytes, table.value_bytes());
+    (CompactionInputs::Relocation { table: table.id, value_tables }, bytes + head_bytes)
+}
+
+/// `amount` times `part` divided by `whole`.
+fn share_of(amount: u64, part: u64, whole: u64) -> u64 {
+    u64::try_from(u128::from(amount) * u128::from(part) / u128::from(whole.max(1))).unwrap_or(u64::MAX)
 }

@@ -1,5 +1,7 @@
 //! Step-by-step tests of which compaction the compactor starts, and when.
 
+mod value_tables;
+
 use super::*;
 use anser_machine::{Effect, TableId};
 use anser_model::ring::{
@@ -23,6 +25,8 @@ fn tables(ids: core::ops::Range<u64>, obsoletes: u64) -> Arc<[TableSummary]> {
         obsoletes,
         pruned: id,
         dropped: 0,
+        values: [].into(),
+        dropped_values: 0,
         coarse: false,
     })
     .collect()

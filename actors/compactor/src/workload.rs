@@ -10,12 +10,15 @@
 use crate::{Compactor, IDLE_AFTER_MS};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::{DiskRequest, Effect, Event, Fact, Feedback, Lsn, Machine, Now, Outbox, Superseded};
+use anser_machine::{
+    DiskRequest, Effect, Event, Fact, Feedback, Lsn, Machine, Now, Outbox, Separation, Superseded,
+};
 use anser_model::ring::KeyPosition;
 use anser_model::{Key, KeyspaceId, PartitionId};
 use anser_proto::Tick;
 use anser_storage::conformance::shard::{fingerprint, whole_state};
 use anser_storage::conformance::table_store::{Replacement, TableStore};
+use anser_storage::store::TreeStore as _;
 use anser_storage::{Engine, Limits, StoreKey};
 
 /// The most bytes that compaction may write per byte of user data.
@@ -55,6 +58,8 @@ pub struct Amplification {
     pub peak_space: f64,
     /// The same at the end.
     pub final_space: f64,
+    /// The greatest number of SSTables and value tables.
+    pub peak_tables: usize,
 }
 
 impl Workload {
@@ -67,6 +72,7 @@ impl Workload {
         Amplification {
             load: loaded as f64 / data_bytes,
             overwrites: overwritten as f64 / (2.0 * data_bytes),
+            peak_tables: shard.peak_tables,
             peak_space: shard.peak_bytes as f64 / data_bytes,
             final_space: shard.store.manifest.table_bytes() as f64 / data_bytes,
         }
@@ -100,6 +106,7 @@ struct VirtualShard {
     writes: u64,
     compacted_bytes: u64,
     peak_bytes: u64,
+    peak_tables: usize,
 }
 
 impl VirtualShard {
@@ -107,6 +114,9 @@ impl VirtualShard {
         let compactor = Compactor { plain: Arc::new([KEYSPACE].into()), ..Compactor::new(None) };
         let mut engine = Engine::new(Limits { memtable_bytes: workload.memtable_bytes, ..Limits::default() });
         engine.set_uncompressed(compactor.plain.clone());
+        // The minimum shrinks with the memtables of a scaled-down workload.
+        let table_bytes_min = Separation::default().table_bytes_min.min(workload.memtable_bytes / 2);
+        engine.separate_values(Separation { table_bytes_min, ..Separation::default() });
         VirtualShard {
             workload,
             engine,
@@ -118,6 +128,7 @@ impl VirtualShard {
             writes: 0,
             compacted_bytes: 0,
             peak_bytes: 0,
+            peak_tables: 0,
         }
     }
 
@@ -156,6 +167,7 @@ impl VirtualShard {
     }
 
     fn report_tables(&mut self) {
+        self.peak_tables = self.peak_tables.max(self.store.trees.names().unwrap().len());
         self.peak_bytes = self.peak_bytes.max(self.store.manifest.table_bytes());
         self.deliver(Event::Fact(Fact::TablesChanged { shard: 0, tables: self.engine.tables() }));
     }
@@ -229,6 +241,20 @@ mod tests {
     #[test]
     fn fast_writes_cause_proportional_compaction() {
         check(Workload { bytes_per_second: 8_000_000, ..TRICKLE });
+    }
+
+    #[test]
+    fn large_values_are_rewritten_only_to_collect_garbage() {
+        let cost = check(Workload { keys: 1_200, value_bytes: 10_000, ..TRICKLE });
+        assert!(cost.load < 0.1 && cost.overwrites < 2.0, "{cost:?}");
+    }
+
+    #[test]
+    fn inserts_do_not_accumulate_small_value_tables() {
+        // Each write is flushed to a value table of its own.
+        let mut shard = VirtualShard::new(Workload { value_bytes: 5_000, memtable_bytes: 1, ..TRICKLE });
+        shard.write_all(0..1_000);
+        assert!((500..600).contains(&shard.peak_tables), "{}", shard.peak_tables);
     }
 
     #[test]

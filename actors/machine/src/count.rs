@@ -134,6 +134,8 @@ pub enum Count {
     Update(UpdateCount),
     /// A retried write had already been minted.
     RetryKnown,
+    /// An operation was executed on a head, without reading the state from its value table.
+    ValueReadAvoided,
     /// Two writes with one request ID had different bodies, which indicates a client bug.
     BodyClash,
     /// A Bloom filter was consulted.

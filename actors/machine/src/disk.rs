@@ -59,12 +59,12 @@ pub enum DiskRequest {
     Recover,
     /// Append to this shard's commit log. Reply: one `Durable` per group commit.
     Append(LogRecord),
-    /// Read adjacent blocks of an SSTable. Reply: `Fetched` or `TableGone`; `FetchFailed` or
+    /// Read adjacent blocks of an SSTable or value table. Reply: `Fetched` or `TableGone`; `FetchFailed` or
     /// `BlockUnreadable` if the first block cannot be read.
     Fetch {
         /// Returned in the reply.
         ticket: Ticket,
-        /// The SSTable.
+        /// The SSTable or value table.
         table: TableId,
         /// The number of the first block.
         block: u32,
@@ -172,7 +172,7 @@ pub enum Feedback {
         /// The ticket of the fetch.
         ticket: Ticket,
     },
-    /// The SSTable of a fetch was compacted away. The shard has already been notified of its replacement.
+    /// The table of a fetch was compacted away. The shard has already been notified of its replacement.
     TableGone {
         /// The ticket of the fetch.
         ticket: Ticket,

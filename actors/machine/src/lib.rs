@@ -30,12 +30,12 @@ pub use event::{
 pub use facts::Facts;
 pub use lsn::Lsn;
 pub use memtable::{
-    Depths, FrozenMemtable, MemtableEntry, MemtableIter, MemtableKey, MemtableMap, Superseded,
+    Depths, FrozenMemtable, MemtableEntry, MemtableIter, MemtableKey, MemtableMap, Separation, Superseded,
     UncompressedKeyspaces,
 };
 pub use outbox::{Effect, Outbox};
 pub use random::Random;
-pub use table::{CompactionInputs, Group, GroupTrees, StoredTable, TableId, TableSummary};
+pub use table::{CompactionInputs, Group, GroupTrees, StoredTable, TableId, TableSummary, ValueReference};
 
 /// Re-exported for [`DiskRequest::UpgradeFormat`], so that a disk need not depend on `anser-proto`.
 pub use anser_proto::Version;

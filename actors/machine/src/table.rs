@@ -2,11 +2,12 @@
 //! and one partition group.
 
 use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_model::KeyspaceId;
 use bytes::Bytes;
 
-/// Identifies an SSTable within a node. Never reused.
+/// Identifies an SSTable or a value table within a node. Never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TableId(pub u64);
 
@@ -30,7 +31,7 @@ pub struct StoredTable {
     pub age: u64,
     /// Size on disk, in bytes.
     pub bytes: u64,
-    /// Uncompressed size of its keys and states, in bytes.
+    /// Uncompressed size of its keys and states, including the states in value tables, in bytes.
     pub data_bytes: u64,
     /// Estimated uncompressed bytes that it makes obsolete in older SSTables of its group.
     pub obsoletes: u64,
@@ -49,6 +50,13 @@ pub enum CompactionInputs {
     Adjacent(Vec<TableId>),
     /// One SSTable, to be rewritten without dropped entries and those superseded by newer SSTables.
     Single(TableId),
+    /// Like `Single`, and the SSTable's live states in some value tables are copied to new ones.
+    Relocation {
+        /// The SSTable.
+        table: TableId,
+        /// The value tables that its replacement no longer references.
+        value_tables: Vec<TableId>,
+    },
 }
 
 impl CompactionInputs {
@@ -56,13 +64,26 @@ impl CompactionInputs {
     pub fn tables(&self) -> &[TableId] {
         match self {
             CompactionInputs::Adjacent(tables) => tables,
-            CompactionInputs::Single(table) => core::slice::from_ref(table),
+            CompactionInputs::Single(table) | CompactionInputs::Relocation { table, .. } => {
+                core::slice::from_ref(table)
+            }
         }
     }
 }
 
-/// The statistics of an SSTable from which compactions are chosen.
+/// The part of one value table that the heads of an SSTable reference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ValueReference {
+    /// The value table.
+    pub table: TableId,
+    /// Its size on disk.
+    pub table_bytes: u64,
+    /// The size on disk of the referenced blocks.
+    pub bytes: u64,
+}
+
+/// The statistics of an SSTable from which compactions are chosen.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TableSummary {
     /// The SSTable's ID.
     pub id: TableId,
@@ -72,7 +93,7 @@ pub struct TableSummary {
     pub age: u64,
     /// Size on disk, in bytes.
     pub bytes: u64,
-    /// Uncompressed size of its keys and states, in bytes.
+    /// Uncompressed size of its keys and states, including the states in value tables, in bytes.
     pub data_bytes: u64,
     /// Estimated uncompressed bytes that it makes obsolete in older SSTables of its group.
     pub obsoletes: u64,
@@ -82,4 +103,15 @@ pub struct TableSummary {
     pub dropped: u64,
     /// Whether a Merkle tree has outgrown the depth of this SSTable's deltas.
     pub coarse: bool,
+    /// The value tables that it references, in the order of their IDs.
+    pub values: Arc<[ValueReference]>,
+    /// The referenced bytes that belong to dropped trees.
+    pub dropped_values: u64,
+}
+
+impl TableSummary {
+    /// The size on disk of the blocks that it references in value tables.
+    pub fn value_bytes(&self) -> u64 {
+        self.values.iter().map(|reference| reference.bytes).sum()
+    }
 }

@@ -1,5 +1,6 @@
 //! The identity and resource limits of a shard.
 
+use anser_machine::Separation;
 use anser_model::{InstanceId, Member, PartitionId};
 use core::num::NonZeroU64;
 
@@ -48,6 +49,8 @@ pub struct Limits {
     pub wan_bytes_per_second: Option<NonZeroU64>,
     /// Limits of the memtables and the block cache.
     pub engine: anser_storage::Limits,
+    /// Which states go to value tables, once every member supports those.
+    pub separation: Separation,
 }
 
 impl Default for Limits {
@@ -61,6 +64,7 @@ impl Default for Limits {
             page_bytes: 128 << 10,
             wan_bytes_per_second: None,
             engine: anser_storage::Limits::default(),
+            separation: Separation::default(),
         }
     }
 }

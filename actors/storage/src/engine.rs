@@ -1,16 +1,13 @@
 //! One shard's LSM tree: the active memtable, frozen memtables and SSTables, searched in that order. Each
 //! entry is a key's complete state, so a lookup ends at the first hit.
 //!
-//! A lookup that needs an uncached block returns [`Lookup::Fetch`], and continues in [`Engine::resume`].
-//!
-//! Invariant: a lookup never returns a state older than one inserted before the lookup finished.
-//!
 //! Deliberately absent: tracking of durability. A state from a memtable comes with its LSN, which the machine
 //! compares with the last synced one.
 
 mod batch;
 mod block_range;
 mod dropping;
+mod lookup;
 mod merkle;
 mod scan;
 mod tables;
@@ -22,22 +19,23 @@ use crate::memtable::Memtable;
 use crate::merkle_deltas::fingerprint_of;
 use crate::record::{self, BadRecord};
 use crate::store_key::{StoreKey, group_of_key};
-use crate::table::{BadTable, block, bloom};
+use crate::table::BadTable;
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{
-    Count, DiskRequest, FrozenMemtable, Group, LogRecord, Lsn, MemtableEntry, MemtableKey, Outbox,
-    StoredTable, Superseded, TableId, TableSummary, Ticket, UncompressedKeyspaces,
+    FrozenMemtable, Group, LogRecord, Lsn, MemtableEntry, MemtableKey, Separation, StoredTable, Superseded,
+    TableId, TableSummary, UncompressedKeyspaces,
 };
 use anser_model::KeyState;
 use anser_model::merkle::{Fingerprint, TreeId};
 pub use batch::{BATCH_KEYS_MAX, Batch, BatchStep, Found};
-pub use block_range::BlockRange;
+pub use block_range::{BlockId, BlockRange};
 use bytes::Bytes;
 use dropping::{DROPS_MAX, is_dropped, trees_in};
+pub use lookup::{Lookup, Search};
 use merkle::MerkleTrees;
-pub use scan::{Page, Scan, ScanStep};
+pub use scan::{NeedsValues, Page, Scan, ScanStep};
 use tables::Tables;
 
 /// A memtable is frozen once it pins this multiple of its size limit in the commit log. Overwrites grow the
@@ -73,68 +71,6 @@ impl Limits {
 impl Default for Limits {
     fn default() -> Limits {
         Limits { memtable_bytes: 8 << 20, frozen_max: 2, cache_bytes: 16 << 20 }
-    }
-}
-
-/// The result of a lookup.
-#[derive(Clone, Debug)]
-pub enum Lookup {
-    /// Found in a memtable. The state is durable once the log is synced up to `lsn`.
-    Memory {
-        /// The complete encoded state.
-        state: Bytes,
-        /// The LSN of the state's log record.
-        lsn: Lsn,
-        /// The state's fingerprint in its Merkle tree.
-        fingerprint: Fingerprint,
-    },
-    /// Found in an SSTable, and therefore durable.
-    Table {
-        /// The complete encoded state.
-        state: Bytes,
-    },
-    /// The key has no state.
-    Absent,
-    /// A block is needed: submit [`Search::request`], then call [`Engine::resume`].
-    Fetch(Search),
-    /// A block is malformed, so the replica is corrupt.
-    Corrupt {
-        /// The SSTable.
-        table: TableId,
-        /// The block number.
-        block: u32,
-    },
-}
-
-/// A lookup that waits for a block.
-#[derive(Clone, Debug)]
-pub struct Search {
-    key: StoreKey,
-    table: TableId,
-    block: u32,
-    position: usize,
-    generation: u64,
-}
-
-impl Search {
-    /// The key being looked up.
-    pub fn key(&self) -> &StoreKey {
-        &self.key
-    }
-
-    /// The SSTable to read.
-    pub fn table(&self) -> TableId {
-        self.table
-    }
-
-    /// The SSTable and the number of the block to read.
-    pub fn place(&self) -> (TableId, u32) {
-        (self.table, self.block)
-    }
-
-    /// The disk request for the block.
-    pub fn request(&self, ticket: Ticket) -> DiskRequest {
-        DiskRequest::Fetch { ticket, table: self.table, block: self.block, count: 1 }
     }
 }
 
@@ -177,6 +113,7 @@ pub struct Engine {
     /// Whether new SSTables get a tombstone index.
     indexes_tombstones: bool,
     plain: UncompressedKeyspaces,
+    separation: Option<Separation>,
     /// Incremented when `tables` changes, which invalidates the position of a suspended lookup.
     generation: u64,
     /// The total size of the keys and states ever inserted.
@@ -196,6 +133,7 @@ impl Engine {
             dropping: VecDeque::new(),
             indexes_tombstones: false,
             plain: UncompressedKeyspaces::default(),
+            separation: None,
             generation: 0,
             inserted_bytes: 0,
             cache: Cache::new(limits.cache_bytes),
@@ -255,6 +193,11 @@ impl Engine {
         self.indexes_tombstones = true;
     }
 
+    /// Has flushes write large states to value tables. Requires data format 10.
+    pub fn separate_values(&mut self, separation: Separation) {
+        self.separation = Some(separation);
+    }
+
     /// Sets the keyspaces that new SSTables store uncompressed.
     pub fn set_uncompressed(&mut self, plain: UncompressedKeyspaces) {
         self.plain = plain;
@@ -299,7 +242,12 @@ impl Engine {
         }
         let bytes = self.active.bytes();
         let through = self.active.through();
-        let frozen = self.active.freeze(self.trees.depths(), self.indexes_tombstones, self.plain.clone());
+        let frozen = self.active.freeze(
+            self.trees.depths(),
+            self.indexes_tombstones,
+            self.plain.clone(),
+            self.separation,
+        );
         self.flushing.push_back(PendingFlush {
             frozen: frozen.clone(),
             bytes,
@@ -350,42 +298,9 @@ impl Engine {
         self.tables.group_of(table)
     }
 
-    /// Looks up a key.
-    pub fn lookup(&mut self, key: &StoreKey, out: &mut Outbox) -> Lookup {
-        self.in_memory(key).unwrap_or_else(|| self.in_tables(key, 0, out))
-    }
-
     /// Loads the active memtable's entries for these prefixes ([`StoreKey::first_word`]) into the CPU cache.
     pub fn prefetch(&self, prefixes: &[u64]) {
         self.active.entries().prefetch(prefixes);
-    }
-
-    /// Continues a lookup with the block that it requested.
-    pub fn resume(&mut self, search: Search, content: Bytes, out: &mut Outbox) -> Lookup {
-        self.cache.insert(search.table, search.block, content.clone());
-        self.resume_for_write(search, content, out)
-    }
-
-    /// Like [`Engine::resume`], but does not cache the block: the key's next state will be in the memtable.
-    pub fn resume_for_write(&mut self, search: Search, content: Bytes, out: &mut Outbox) -> Lookup {
-        let Search { key, table, block, position, generation } = search;
-        // A write since the fetch began is newer than any SSTable.
-        if let Some(found) = self.in_memory(&key) {
-            return found;
-        }
-        if generation != self.generation {
-            return self.in_tables(&key, 0, out);
-        }
-        match block::search(&content, key.as_bytes()) {
-            Ok(Some(state)) => Lookup::Table { state },
-            Ok(None) => self.in_tables(&key, position + 1, out),
-            Err(block::BadBlock) => Lookup::Corrupt { table, block },
-        }
-    }
-
-    /// Restarts a lookup whose SSTable no longer exists.
-    pub fn again(&mut self, search: &Search, out: &mut Outbox) -> Lookup {
-        self.lookup(&search.key, out)
     }
 
     /// The total size of the active and frozen memtables.
@@ -426,41 +341,5 @@ impl Engine {
     /// A key's state and LSN, if the key is in a memtable.
     pub fn remembered(&self, key: &StoreKey) -> Option<(Bytes, Lsn)> {
         self.stored(key).map(|stored| (stored.state.clone(), stored.lsn))
-    }
-
-    fn in_memory(&self, key: &StoreKey) -> Option<Lookup> {
-        let MemtableEntry { state, lsn, fingerprint, .. } = self.stored(key)?;
-        Some(Lookup::Memory { state: state.clone(), lsn: *lsn, fingerprint: *fingerprint })
-    }
-
-    /// Searches the key's SSTables from newest to oldest, skipping the first `from`.
-    fn in_tables(&mut self, key: &StoreKey, from: usize, out: &mut Outbox) -> Lookup {
-        let hash = bloom::hash(key.as_bytes());
-        for (position, open) in self.tables.of(key.as_bytes()).iter().enumerate().skip(from) {
-            let table = &open.table;
-            if !open.covers(key.as_bytes()) {
-                continue;
-            }
-            // The filter comes first, since a search of the index has several times its CPU cache misses.
-            let ruled_out = !table.may_contain_hash(hash);
-            out.count(Count::Bloom { ruled_out });
-            if ruled_out {
-                continue;
-            }
-            let Some(block) = table.block_of(key.as_bytes()) else { continue };
-            let cached = self.cache.get(table.id(), block);
-            out.count(Count::Cache { hit: cached.is_some() });
-            let table = table.id();
-            let Some(content) = cached else {
-                let generation = self.generation;
-                return Lookup::Fetch(Search { key: key.clone(), table, block, position, generation });
-            };
-            match block::search(&content, key.as_bytes()) {
-                Ok(Some(state)) => return Lookup::Table { state },
-                Ok(None) => {}
-                Err(block::BadBlock) => return Lookup::Corrupt { table, block },
-            }
-        }
-        Lookup::Absent
     }
 }

@@ -2,7 +2,7 @@
 //! compaction and recovery.
 //!
 //! Every entry is a key's complete state. Writers read and merge before they write, so reads need only the
-//! newest entry.
+//! newest entry. Large states are stored in value tables, which compaction does not rewrite.
 //!
 //! Deliberately absent: the disk itself (the machine that owns an [`Engine`] reaches it through effects),
 //! threads, and the merging of key states.
@@ -25,9 +25,10 @@ mod store_key;
 pub mod table;
 
 pub use engine::{
-    BATCH_KEYS_MAX, Batch, BatchStep, BlockRange, Engine, Found, LOG_PER_MEMTABLE, Limits, Lookup, Page,
-    Scan, ScanStep, Search,
+    BATCH_KEYS_MAX, Batch, BatchStep, BlockId, BlockRange, Engine, Found, LOG_PER_MEMTABLE, Limits, Lookup,
+    NeedsValues, Page, Scan, ScanStep, Search,
 };
 pub use memtable::Memtable;
 pub use merkle_deltas::{MerkleDeltas, fingerprint_of};
 pub use store_key::{StoreKey, group_of, partitions_of};
+pub use table::Stored;

@@ -7,7 +7,8 @@ use crate::store_key::StoreKey;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use anser_machine::{
-    Depths, FrozenMemtable, Lsn, MemtableEntry, MemtableKey, MemtableMap, Superseded, UncompressedKeyspaces,
+    Depths, FrozenMemtable, Lsn, MemtableEntry, MemtableKey, MemtableMap, Separation, Superseded,
+    UncompressedKeyspaces,
 };
 use anser_model::merkle::{Fingerprint, TreeId};
 use bytes::Bytes;
@@ -152,6 +153,7 @@ impl Memtable {
         depths: Depths,
         indexes_tombstones: bool,
         plain: UncompressedKeyspaces,
+        separation: Option<Separation>,
     ) -> Arc<FrozenMemtable> {
         self.reset_counters();
         Arc::new(FrozenMemtable {
@@ -159,6 +161,7 @@ impl Memtable {
             depths,
             indexes_tombstones,
             plain,
+            separation,
         })
     }
 }

@@ -44,7 +44,7 @@ pub(super) struct Store {
     prepared: Mutex<Option<u64>>,
     /// Locked while it is written and synced.
     manifest: Mutex<Manifest>,
-    /// The existing SSTables. Read-locked during a block read, so that the table is not dropped meanwhile.
+    /// The existing tables. Read-locked during a block read, so that the table is not dropped meanwhile.
     live: RwLock<BTreeSet<TableId>>,
     /// The next SSTable ID. It runs ahead of the manifest while tables are being written.
     next_table: AtomicU64,

@@ -45,6 +45,7 @@ const COUNTERS: &[(&str, &str)] = &[
     ("anser_update_purges_total", "Purges of expired or emptied keys, executed for tombstone GC"),
     ("anser_retries_known_total", "Retried writes that a replica deduplicated by request ID"),
     ("anser_body_clashes_total", "Writes that reused a request ID with a different body (a client bug)"),
+    ("anser_value_reads_avoided_total", "Operations on a large value that did not have to read it"),
     ("anser_bloom_total", "Bloom filter lookups, by whether they ruled out the SSTable"),
     ("anser_cache_total", "Block cache lookups, by result"),
     ("anser_user_bytes_total", "Bytes of keys, values and version metadata written to this node's replicas"),

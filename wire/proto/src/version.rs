@@ -76,6 +76,8 @@ pub enum Capability {
     AccessBackup,
     /// Puts that stand for a `Set` command are [ordered](crate::replace::ordered_context) by the executor.
     OrderedSets,
+    /// Data directories keep large values in value tables.
+    ValueTables,
 }
 
 impl Capability {
@@ -98,9 +100,10 @@ impl Capability {
             | Capability::WanTransfers
             | Capability::Relay
             | Capability::Batches => Version::THREE,
-            Capability::VersionDifferences | Capability::AccessBackup | Capability::OrderedSets => {
-                Version::FOUR
-            }
+            Capability::VersionDifferences
+            | Capability::AccessBackup
+            | Capability::OrderedSets
+            | Capability::ValueTables => Version::FOUR,
         }
     }
 }

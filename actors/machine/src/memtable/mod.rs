@@ -31,7 +31,12 @@ impl Superseded {
 
     /// Describes an encoded state with the given fingerprint.
     pub fn of(state: &[u8], fingerprint: Fingerprint) -> Superseded {
-        Superseded { fingerprint, bytes: u32::try_from(state.len()).unwrap_or(u32::MAX) }
+        Superseded::sized(state.len(), fingerprint)
+    }
+
+    /// Describes a state with the given encoded length and fingerprint.
+    pub fn sized(state_bytes: usize, fingerprint: Fingerprint) -> Superseded {
+        Superseded { fingerprint, bytes: u32::try_from(state_bytes).unwrap_or(u32::MAX) }
     }
 }
 
@@ -58,6 +63,22 @@ impl MemtableEntry {
 /// The depth of each Merkle tree.
 pub type Depths = BTreeMap<TreeId, u8>;
 
+/// Decides which states a flush writes to a value table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Separation {
+    /// A state whose encoded values take at most this many bytes stays in the SSTable.
+    pub inline_bytes_max: usize,
+    /// So do the larger states, if they total less than this.
+    pub table_bytes_min: usize,
+}
+
+impl Default for Separation {
+    /// Not lower: at 1 kB, the second read makes gets slower, and puts gain nothing.
+    fn default() -> Separation {
+        Separation { inline_bytes_max: 4 << 10, table_bytes_min: 1 << 20 }
+    }
+}
+
 /// An immutable memtable that awaits its flush.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FrozenMemtable {
@@ -69,6 +90,8 @@ pub struct FrozenMemtable {
     pub indexes_tombstones: bool,
     /// Keyspaces whose blocks are not compressed.
     pub plain: UncompressedKeyspaces,
+    /// `None` if all states stay in the SSTables, as data formats before 10 require.
+    pub separation: Option<Separation>,
 }
 
 /// Keyspaces whose blocks are stored uncompressed; see

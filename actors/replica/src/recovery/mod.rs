@@ -9,12 +9,12 @@
 mod corruption;
 mod suspects;
 
-use crate::shard::{BlockId, Notice, Phase, ReplicaStatus, Shard};
+use crate::shard::{Notice, Phase, ReplicaStatus, Shard};
 use alloc::vec::Vec;
 use anser_machine::{DirectoryTrust, DiskRequest, Group, LogRecord, Lsn, Now, Outbox, SlotName, StoredTable};
 use anser_model::KeyState;
 use anser_proto::Refusal;
-use anser_storage::StoreKey;
+use anser_storage::{BlockId, StoreKey};
 use bytes::Bytes;
 use corruption::Wipes;
 pub(crate) use corruption::{discard_group, discard_table};
@@ -150,16 +150,16 @@ impl Recovery {
         &mut self,
         shard: &mut Shard,
         now: Now,
-        block @ (table, _): BlockId,
+        block: BlockId,
         is_corrupt: bool,
         out: &mut Outbox,
     ) -> bool {
-        match shard.engine.group_of_table(table) {
+        match shard.engine.group_of_table(block.sstable) {
             Some(group) if is_corrupt => discard_group(shard, group, out),
             Some(group) => self.suspects.add(shard, now, group, Some(block), out),
             None => {}
         }
-        shard.engine.group_of_table(table).is_none()
+        shard.engine.group_of_table(block.sstable).is_none()
     }
 
     pub fn on_group_lost(&mut self, shard: &Shard, group: Group) {

@@ -9,12 +9,12 @@
 //! Deliberately absent: persistence. A restart clears all suspicions.
 
 use super::corruption::{discard_group, may_discard};
-use crate::shard::{BlockId, Notice, Shard};
+use crate::shard::{Notice, Shard};
 use alloc::collections::{BTreeMap, BTreeSet};
-use anser_machine::{DiskRequest, Group, Now, Outbox, Ticket};
+use anser_machine::{Group, Now, Outbox, Ticket};
 use anser_model::PartitionId;
 use anser_proto::Tick;
-use anser_storage::{group_of, partitions_of};
+use anser_storage::{BlockId, group_of, partitions_of};
 
 /// How long a full read of the other replicas remains valid as evidence.
 const VERIFIED_MS: u64 = 600_000;
@@ -78,9 +78,9 @@ impl Suspects {
             return;
         }
         suspect.verified_at = now.tick;
-        if let Some((table, block)) = suspect.block {
+        if let Some(block) = suspect.block {
             let ticket = *suspect.retry.insert(shard.ids.ticket());
-            out.disk(DiskRequest::Fetch { ticket, table, block, count: 1 });
+            out.disk(block.request(ticket));
         }
     }
 

@@ -9,14 +9,13 @@
 use super::footprint;
 use super::merge::merge;
 use super::mint::mint;
-use super::operation::{Action, Operation, OperationError, decode, encoded};
+use super::operation::{Action, Operation, OperationError, complete, decode_metadata, encoded};
 use super::register::RegisterStep;
 use super::update::UpdateStep;
 use crate::shard::disk_space::Footprint;
 use crate::shard::tombstones::{is_covered, is_dead};
 use crate::shard::{Shard, StoredState};
 use anser_machine::{Count, Now, Outbox};
-use anser_model::state::Minted;
 use anser_model::{Body, KeyState};
 use anser_proto::replicate::{ReadMode, ReplicaReply};
 use anser_proto::{Refusal, Role};
@@ -37,12 +36,11 @@ impl Operation {
         match &self.action {
             Action::Mint(write) => {
                 shard.check_capacity(|| write.body == Body::Tombstone)?;
-                let mut state = decode(stored)?;
-                match mint(shard, now, &mut state, write)? {
-                    Minted::New(_) => shard.append(key, &state, &state.encode(), stored, out),
-                    Minted::Known => out.count(Count::RetryKnown),
+                match mint(shard, now, stored, write)? {
+                    Some(state) => shard.append(key, &state, &state.encode(), stored, out),
+                    None => out.count(Count::RetryKnown),
                 }
-                let minted = ReplicaReply::Minted { state: encoded(shard, stored), gc_generation };
+                let minted = ReplicaReply::Minted { state: encoded(shard, stored)?, gc_generation };
                 if stored.has_cells() && !shard.log.is_durable(stored.lsn) {
                     shard.log.reply_when_synced(&self.requester, minted, stored.lsn, out);
                     return Ok(());
@@ -51,9 +49,11 @@ impl Operation {
                 self.requester.reply(minted, out);
             }
             Action::Store(sent) => {
-                shard.check_capacity_for(|| self.footprint(stored, sent, now))?;
+                // The footprint is computed only while space is low.
+                let known = if shard.disk_space.is_enough() { None } else { complete(stored)? };
+                shard.check_capacity_for(|| self.footprint(known, sent, now))?;
                 let is_linearizable = shard.serving()?.is_linearizable(self.place.keyspace);
-                let merged = merge(stored.encoded.as_ref(), sent, shard.minter, is_linearizable, out)?;
+                let merged = merge(stored, sent, shard.minter, is_linearizable, out)?;
                 if let Some((state, bytes)) = merged {
                     shard.append(key, &state, &bytes, stored, out);
                 }
@@ -79,8 +79,8 @@ impl Operation {
     }
 
     /// The footprint of storing `sent`. Tombstone GC waits for all hints, so their data is a prerequisite.
-    fn footprint(&self, stored: &StoredState, sent: &Bytes, now: Now) -> Footprint {
-        match footprint::of_state(stored.encoded.as_ref(), sent, now.wall_ms) {
+    fn footprint(&self, stored: Option<&Bytes>, sent: &Bytes, now: Now) -> Footprint {
+        match footprint::of_state(stored, sent, now.wall_ms) {
             Footprint::Data if self.is_handoff => Footprint::GcPrerequisite,
             footprint => footprint,
         }
@@ -96,10 +96,12 @@ impl Operation {
         let gc_generation = shard.gc_generation();
         let has_cells = stored.has_cells();
         let reply = match want {
-            ReadMode::Full => ReplicaReply::State { state: encoded(shard, stored), gc_generation },
-            ReadMode::Digest => ReplicaReply::Digest { digest: decode(stored)?.digest(), gc_generation },
+            ReadMode::Full => ReplicaReply::State { state: encoded(shard, stored)?, gc_generation },
+            ReadMode::Digest => {
+                ReplicaReply::Digest { digest: decode_metadata(stored)?.digest(), gc_generation }
+            }
             ReadMode::Stamp => {
-                ReplicaReply::Stamp { newest: decode(stored)?.newest(), has_cells, gc_generation }
+                ReplicaReply::Stamp { newest: decode_metadata(stored)?.newest(), has_cells, gc_generation }
             }
         };
         // A timestamp without its writer covers no cell.
@@ -134,7 +136,7 @@ fn erase(
     out: &mut Outbox,
 ) -> Result<(), OperationError> {
     let dead = KeyState::decode(dead).map_err(|_| Refusal::NotAllowed)?;
-    let state = decode(stored)?;
+    let state = decode_metadata(stored)?;
     if state != KeyState::default() && is_covered(&state, &dead) {
         let floor = shard.status.fence().unwrap_or_default().floor;
         if state.register().is_some_and(|register| !register.is_collectable(floor)) {

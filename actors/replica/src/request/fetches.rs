@@ -5,12 +5,12 @@
 
 use super::operation::Operation;
 use crate::requester::Requester;
-use crate::shard::{BlockId, Shard};
+use crate::shard::Shard;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::{Outbox, Ticket};
 use anser_proto::Refusal;
-use anser_storage::{Search, StoreKey};
+use anser_storage::{BlockId, Search, StoreKey};
 
 /// The lookups in flight, and the operations queued behind each.
 #[derive(Default)]
@@ -46,6 +46,12 @@ impl Fetches {
         true
     }
 
+    /// Queues dequeued operations again, since the first of them needs another block.
+    pub fn requeue(&mut self, shard: &mut Shard, key: StoreKey, operations: Vec<Operation>) {
+        operations.iter().for_each(|operation| shard.log.budget.acquire(operation.payload_bytes()));
+        self.queues.insert(key, operations);
+    }
+
     /// Requests the next block that a lookup needs.
     pub fn read_block(&mut self, shard: &mut Shard, search: Search, out: &mut Outbox) {
         let ticket = shard.ids.ticket();
@@ -54,7 +60,7 @@ impl Fetches {
     }
 
     pub fn block_of(&self, ticket: Ticket) -> Option<BlockId> {
-        self.searches.get(&ticket).map(Search::place)
+        self.searches.get(&ticket).map(Search::block_id)
     }
 
     pub fn take_search(&mut self, ticket: Ticket) -> Option<Search> {

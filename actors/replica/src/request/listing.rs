@@ -4,36 +4,32 @@
 //! expired keys are listed too, since they may supersede a value on another replica.
 
 use alloc::vec::Vec;
-use anser_model::KeyState;
 use anser_model::merkle::{Fingerprint, short};
 use anser_model::state::BadState;
+use anser_model::{Key, KeyState};
 use anser_proto::scan::{KeyFingerprint, KeyListing, LARGE_STATE_BYTES, ListKeys, ListedKey, WantedStates};
-use anser_storage::Page;
+use anser_storage::{Page, StoreKey, Stored};
 
 /// Lists the selected keys of a stored page, which must end after a complete position.
-pub(super) fn list(request: &ListKeys, page: Page, owner: u64) -> Result<KeyListing, BadState> {
-    let ListKeys { keys, states, .. } = request;
+pub(super) fn list(request: &ListKeys, page: Page<Stored>, owner: u64) -> Result<KeyListing, BadState> {
+    let keys = &request.keys;
     let last = page.entries.last().filter(|_| page.more);
     let mut next = last.and_then(|(stored, _)| stored.position().0.checked_add(1));
     let mut entries: Vec<ListedKey> = Vec::with_capacity(page.entries.len());
-    for (stored, encoded) in page.entries {
-        let Some((_, _, key)) = stored.parts().filter(|(.., key)| key.as_bytes().starts_with(&keys.prefix))
-        else {
-            continue;
-        };
-        let metadata = KeyState::decode_without_values(&encoded)?;
+    for (stored, entry) in page.entries {
+        let Some(key) = selected(request, &stored) else { continue };
+        let metadata = entry.without_values()?;
         if metadata == KeyState::default() {
             // Erased by tombstone GC, and so the same as an absent key.
             continue;
         }
         let position = stored.position().0;
-        let fingerprint =
-            KeyFingerprint { position, hash: short(Fingerprint::of(stored.as_bytes(), &metadata).0) };
-        let is_wanted = match states {
-            WantedStates::None => false,
-            WantedStates::Except(known) => known.binary_search(&fingerprint).is_err(),
+        let fingerprint = fingerprint_of(&stored, &metadata);
+        let state = match is_wanted(request, fingerprint) {
+            true if keys.has_values => Some(entry.state().cloned().ok_or(BadState::Malformed)?),
+            true => Some(metadata.encode()),
+            false => None,
         };
-        let state = is_wanted.then(|| if keys.has_values { encoded } else { metadata.encode() });
         if keys.defers_large && state.as_ref().is_some_and(|state| state.len() > LARGE_STATE_BYTES) {
             entries.retain(|entry| entry.fingerprint.position < position);
             next = Some(position);
@@ -42,4 +38,32 @@ pub(super) fn list(request: &ListKeys, page: Page, owner: u64) -> Result<KeyList
         entries.push(ListedKey { fingerprint, state: state.map(|state| (key, state)) });
     }
     Ok(KeyListing { entries, next, owner })
+}
+
+/// Whether the listing includes the values of a key.
+pub(super) fn needs_values(request: &ListKeys, stored: &StoreKey, entry: &Stored) -> bool {
+    request.keys.has_values
+        && selected(request, stored).is_some()
+        && entry.without_values().is_ok_and(|metadata| is_wanted(request, fingerprint_of(stored, &metadata)))
+}
+
+/// The user's key, if it has the requested prefix.
+fn selected(request: &ListKeys, stored: &StoreKey) -> Option<Key> {
+    let (_, _, key) = stored.parts()?;
+    key.as_bytes().starts_with(&request.keys.prefix).then_some(key)
+}
+
+fn fingerprint_of(stored: &StoreKey, metadata: &KeyState) -> KeyFingerprint {
+    KeyFingerprint {
+        position: stored.position().0,
+        hash: short(Fingerprint::of(stored.as_bytes(), metadata).0),
+    }
+}
+
+/// Whether the coordinator asks for the state with this fingerprint.
+fn is_wanted(request: &ListKeys, fingerprint: KeyFingerprint) -> bool {
+    match &request.states {
+        WantedStates::None => false,
+        WantedStates::Except(known) => known.binary_search(&fingerprint).is_err(),
+    }
 }

@@ -1,30 +1,37 @@
 //! Merges a key state from another replica into the stored state.
 
-use super::operation::OperationError;
-use crate::shard::Minter;
+use super::operation::{OperationError, complete, updated};
+use crate::shard::{Minter, StoredState};
 use anser_machine::{Count, Outbox};
 use anser_model::KeyState;
+use anser_model::state::MergeOutcome;
 use anser_proto::Refusal;
+use anser_storage::Stored;
 use bytes::Bytes;
 
 /// Returns the merged state and its encoding, or `None` if `sent` adds nothing to `stored`.
 pub(super) fn merge(
-    stored: Option<&Bytes>,
+    stored: &StoredState,
     sent: &Bytes,
     minter: Minter,
     is_linearizable: bool,
     out: &mut Outbox,
 ) -> Result<Option<(KeyState, Bytes)>, OperationError> {
     // The encoding is canonical.
-    if stored == Some(sent) {
+    if stored.entry.as_ref().and_then(Stored::state) == Some(sent) {
         return Ok(None);
     }
     let other = decode_sent(sent, minter, is_linearizable)?;
-    let Some(stored) = stored else {
+    if stored.entry.is_none() {
         return Ok((other != KeyState::default()).then(|| (other, sent.clone())));
-    };
-    let mut state = KeyState::decode_shared(stored).map_err(|_| OperationError::CorruptState)?;
-    Ok(merge_into(&mut state, &other, out).then(|| {
+    }
+    if other.has_cells() {
+        // Cells may build on the stored values.
+        complete(stored)?;
+    }
+    let (state, merged) = updated(stored, |state| state.merge(&other))?;
+    count_clashes(merged, out);
+    Ok(merged.changed.then(|| {
         // Usually the sender had seen the whole stored state, and its encoding can be reused.
         let encoded = if state == other { sent.clone() } else { state.encode() };
         (state, encoded)
@@ -48,8 +55,12 @@ pub(super) fn decode_sent(
 /// Merges `other` into `state`, and returns whether that changed it.
 pub(super) fn merge_into(state: &mut KeyState, other: &KeyState, out: &mut Outbox) -> bool {
     let merged = state.merge(other);
-    (0..merged.clashes).for_each(|_| out.count(Count::BodyClash));
+    count_clashes(merged, out);
     merged.changed
+}
+
+fn count_clashes(merged: MergeOutcome, out: &mut Outbox) {
+    (0..merged.clashes).for_each(|_| out.count(Count::BodyClash));
 }
 
 /// Whether a keyspace of this mode may store the state. The empty state fits both modes.

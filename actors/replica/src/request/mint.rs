@@ -3,16 +3,36 @@
 //! Invariant (I-1): each counter value is used once, under an instance ID that no other shard has, and a
 //! known request ID is never minted again. The caller appends the new state before it sends any reply.
 
-use super::operation::OperationError;
-use crate::shard::{Minter, Shard};
+use super::operation::{OperationError, complete, updated};
+use crate::shard::{Minter, Shard, StoredState};
 use anser_machine::Now;
-use anser_model::state::{MintError, Minted, Stamp, Supersedes, Write};
+use anser_model::state::{MintError, Minted, SIBLING_BYTES_MAX, Stamp, Supersedes, Write, body_bytes};
 use anser_model::{Hlc, KeyState};
 use anser_proto::Refusal;
+use anser_storage::Stored;
 
-/// Adds `write` to `state` as a new version, unless the state knows it already.
+/// Returns the stored state with `write` as a new version, or `None` if the state knows the write already.
 pub(super) fn mint(
     shard: &mut Shard,
+    now: Now,
+    stored: &StoredState,
+    write: &Write,
+) -> Result<Option<KeyState>, OperationError> {
+    if stored.entry.as_ref().map_or(0, Stored::state_bytes) + body_bytes(&write.body) > SIBLING_BYTES_MAX {
+        // The limit on siblings depends on the size of each value.
+        complete(stored)?;
+    }
+    let (state, minted) = updated(stored, |state| add_version(shard, now, state, write))?;
+    if minted? == Minted::Known {
+        return Ok(None);
+    }
+    shard.minter.counter += 1;
+    Ok(Some(state))
+}
+
+/// Checks `write`, and adds it to `state` with the shard's next dot.
+fn add_version(
+    shard: &Shard,
     now: Now,
     state: &mut KeyState,
     write: &Write,
@@ -51,11 +71,7 @@ pub(super) fn mint(
         return Err(OperationError::DuplicateInstance);
     }
     let minted = state.mint(author, counter.saturating_add(1), write);
-    let minted = minted.map_err(|MintError::TooManySiblings| Refusal::TooManySiblings)?;
-    if matches!(minted, Minted::New(_)) {
-        shard.minter.counter += 1;
-    }
-    Ok(minted)
+    minted.map_err(|MintError::TooManySiblings| Refusal::TooManySiblings.into())
 }
 
 /// Refuses the first attempt of a `Set` that a command has overtaken, so that it gets a later timestamp

@@ -2,7 +2,7 @@
 //!
 //! A request for a key passes [`admission`], has its key looked up (waiting in [`fetches`] if a block must be
 //! read), and is executed by [`execution`], by [`update`] if it has typed commands, or by [`register`] in a
-//! linearizable keyspace.
+//! linearizable keyspace. If the state is in a value table, the request is first attempted on its head.
 //!
 //! Other replicas also read pages of keys ([`scans`]) and Merkle
 //! tree nodes ([`merkle_nodes`]), and quorum scans list keys ([`listing`]). Writes accepted as a fallback
@@ -25,13 +25,13 @@ mod update;
 
 use crate::recovery::{discard_group, discard_table};
 use crate::requester::Requester;
-use crate::shard::{BlockId, Notice, Shard, StoredState};
+use crate::shard::{Notice, Shard, StoredState};
 use alloc::vec::Vec;
-use anser_machine::{Now, Outbox, Ticket};
+use anser_machine::{Count, Now, Outbox, Ticket};
 use anser_proto::register::RegisterAction;
 use anser_proto::replicate::ReplicaRequest;
 use anser_proto::{Body, Envelope, Refusal, Role};
-use anser_storage::{Lookup, Search, StoreKey, group_of};
+use anser_storage::{BlockId, Lookup, Search, StoreKey, Stored, group_of};
 use bytes::Bytes;
 use fetches::Fetches;
 pub(crate) use hints::Hints;
@@ -53,7 +53,8 @@ pub(crate) struct Requests {
 
 /// The outcome of one step of a key lookup.
 enum LookupStep {
-    Found(StoredState),
+    /// The entry of the key. If it is a head, the search continues to the complete state.
+    Found(StoredState, Option<Search>),
     NeedsBlock(Search),
     /// An SSTable was corrupt. If its group was discarded, a new lookup succeeds without it.
     Corrupt {
@@ -63,18 +64,34 @@ enum LookupStep {
 
 impl LookupStep {
     fn new(shard: &mut Shard, lookup: Lookup, out: &mut Outbox) -> LookupStep {
-        LookupStep::Found(match lookup {
-            Lookup::Memory { state, lsn, fingerprint } => {
-                StoredState { encoded: Some(state), lsn: Some(lsn), fingerprint: Some(fingerprint) }
-            }
-            Lookup::Table { state } => StoredState { encoded: Some(state), ..StoredState::default() },
+        let stored = match lookup {
+            Lookup::Memory { state, lsn, fingerprint } => StoredState {
+                entry: Some(Stored::State(state)),
+                lsn: Some(lsn),
+                fingerprint: Some(fingerprint),
+            },
+            Lookup::Table { state } => StoredState::flushed(Stored::State(state)),
             Lookup::Absent => StoredState::default(),
-            Lookup::Fetch(search) => return LookupStep::NeedsBlock(search),
+            Lookup::Fetch(search) => {
+                let Some(head) = search.head().cloned() else { return LookupStep::NeedsBlock(search) };
+                return LookupStep::Found(StoredState::flushed(Stored::Head(head)), Some(search));
+            }
             Lookup::Corrupt { table, .. } => {
                 return LookupStep::Corrupt { is_discarded: discard_table(shard, table, out) };
             }
-        })
+        };
+        LookupStep::Found(stored, None)
     }
+}
+
+/// The outcome of an attempt to execute an operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use]
+enum Execution {
+    /// The operation was applied or refused.
+    Finished,
+    /// Nothing happened, since the head does not suffice.
+    NeedsValues,
 }
 
 /// Warms the CPU cache for the key lookups of a batch of messages.
@@ -172,17 +189,23 @@ impl Requests {
             return;
         }
         let lookup = shard.engine.lookup(&key, out);
-        match LookupStep::new(shard, lookup, out) {
-            LookupStep::Found(mut stored) => self.execute(shard, now, &operation, &key, &mut stored, out),
-            LookupStep::NeedsBlock(search) => {
-                if self.fetches.enqueue(shard, key, operation, out) {
-                    self.fetches.read_block(shard, search, out);
+        let search = match LookupStep::new(shard, lookup, out) {
+            LookupStep::Found(mut stored, rest) => {
+                match self.execute(shard, now, &operation, &key, &mut stored, out) {
+                    Execution::Finished => return,
+                    Execution::NeedsValues => rest,
                 }
             }
-            LookupStep::Corrupt { is_discarded: true } => self.submit(shard, now, operation, out),
+            LookupStep::NeedsBlock(search) => Some(search),
+            LookupStep::Corrupt { is_discarded: true } => return self.submit(shard, now, operation, out),
             LookupStep::Corrupt { is_discarded: false } => {
-                shard.refuse(&operation.requester, Refusal::DiskFailed, out);
+                return shard.refuse(&operation.requester, Refusal::DiskFailed, out);
             }
+        };
+        if let Some(search) = search
+            && self.fetches.enqueue(shard, key, operation, out)
+        {
+            self.fetches.read_block(shard, search, out);
         }
     }
 
@@ -203,9 +226,10 @@ impl Requests {
         key: &StoreKey,
         stored: &mut StoredState,
         out: &mut Outbox,
-    ) {
+    ) -> Execution {
         let Operation { requester, place, action, .. } = operation;
         let old_lsn = stored.lsn;
+        let is_head = matches!(stored.entry, Some(Stored::Head(_)));
         let result = operation.execute(shard, now, key, stored, out);
         if let Some(lsn) = stored.lsn.filter(|_| stored.lsn != old_lsn) {
             let tree = operation.tree();
@@ -217,7 +241,9 @@ impl Requests {
             }
         }
         match result {
+            Ok(()) if is_head => out.count(Count::ValueReadAvoided),
             Ok(()) => {}
+            Err(OperationError::NeedsValues) => return Execution::NeedsValues,
             Err(OperationError::Refused(refusal)) => requester.refuse(refusal, requester.ring_version, out),
             Err(OperationError::CorruptState) => {
                 match stored.lsn {
@@ -231,6 +257,7 @@ impl Requests {
                 shard.refuse(requester, Refusal::NotServing, out);
             }
         }
+        Execution::Finished
     }
 
     /// The block that a lookup or scan reads with `ticket`.
@@ -262,19 +289,25 @@ impl Requests {
             Some(block) => shard.engine.resume(search, block, out),
             None => shard.engine.again(&search, out),
         };
-        let mut stored = loop {
+        let (mut stored, rest) = loop {
             lookup = match LookupStep::new(shard, lookup, out) {
-                LookupStep::Found(stored) => break stored,
+                LookupStep::Found(stored, rest) => break (stored, rest),
                 LookupStep::NeedsBlock(search) => return self.fetches.read_block(shard, search, out),
                 // The key's group has no SSTables left, so the second lookup is the last.
                 LookupStep::Corrupt { is_discarded: true } => shard.engine.lookup(&key, out),
                 LookupStep::Corrupt { is_discarded: false } => return self.fetches.fail(shard, &key, out),
             };
         };
-        for operation in self.fetches.dequeue(shard, &key) {
-            if self.admit(shard, now, &operation, out) {
-                self.execute(shard, now, &operation, &key, &mut stored, out);
-            }
+        let operations = self.fetches.dequeue(shard, &key).into_iter();
+        let finishes = |operation: &Operation| {
+            !self.admit(shard, now, operation, out)
+                || self.execute(shard, now, operation, &key, &mut stored, out) == Execution::Finished
+        };
+        // The operations behind one that needs the values wait with it, which keeps their order.
+        let waiting: Vec<Operation> = operations.skip_while(finishes).collect();
+        if let Some(search) = rest.filter(|_| !waiting.is_empty()) {
+            self.fetches.requeue(shard, key, waiting);
+            self.fetches.read_block(shard, search, out);
         }
     }
 

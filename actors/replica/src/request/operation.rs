@@ -10,6 +10,7 @@ use anser_proto::Refusal;
 use anser_proto::register::{RegisterAction, RegisterRequest};
 use anser_proto::replicate::{KeyLocation, ReadMode};
 use anser_proto::update::ApplyCommands;
+use anser_storage::Stored;
 use bytes::Bytes;
 
 /// A request for one key.
@@ -45,6 +46,8 @@ pub(crate) enum Action {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OperationError {
     Refused(Refusal),
+    /// Only the head of the key's state has been read. The operation must be repeated on the complete state.
+    NeedsValues,
     /// The key's stored state cannot be decoded.
     CorruptState,
     /// The operation contains a dot with this shard's instance ID that the shard never minted. Another
@@ -84,11 +87,38 @@ impl Operation {
     }
 }
 
+/// The complete encoded state, or `None` if the key does not exist.
+pub(super) fn complete(stored: &StoredState) -> Result<Option<&Bytes>, OperationError> {
+    stored.entry.as_ref().map(|entry| entry.state().ok_or(OperationError::NeedsValues)).transpose()
+}
+
 pub(super) fn decode(stored: &StoredState) -> Result<KeyState, OperationError> {
-    let Some(bytes) = &stored.encoded else { return Ok(KeyState::default()) };
+    let Some(bytes) = complete(stored)? else { return Ok(KeyState::default()) };
     KeyState::decode_shared(bytes).map_err(|_| OperationError::CorruptState)
 }
 
-pub(super) fn encoded(shard: &Shard, stored: &StoredState) -> Bytes {
-    stored.encoded.as_ref().unwrap_or(&shard.empty_state).clone()
+/// Decodes the state for inspection only: its values may be empty.
+pub(super) fn decode_metadata(stored: &StoredState) -> Result<KeyState, OperationError> {
+    match &stored.entry {
+        Some(head @ Stored::Head(_)) => head.without_values().map_err(|_| OperationError::CorruptState),
+        Some(Stored::State(_)) | None => decode(stored),
+    }
+}
+
+/// Applies `change`, which must have no other effect, and returns the new state. A head suffices if the
+/// change supersedes all its values (I-53).
+pub(super) fn updated<T>(
+    stored: &StoredState,
+    change: impl FnOnce(&mut KeyState) -> T,
+) -> Result<(KeyState, T), OperationError> {
+    let Some(entry) = &stored.entry else {
+        let mut state = KeyState::default();
+        let result = change(&mut state);
+        return Ok((state, result));
+    };
+    entry.update(change).map_err(|_| OperationError::CorruptState)?.ok_or(OperationError::NeedsValues)
+}
+
+pub(super) fn encoded(shard: &Shard, stored: &StoredState) -> Result<Bytes, OperationError> {
+    Ok(complete(stored)?.unwrap_or(&shard.empty_state).clone())
 }

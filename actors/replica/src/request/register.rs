@@ -58,7 +58,7 @@ impl RegisterStep<'_> {
                 self.propose(now, requests, learned.as_ref(), *prepared)?;
             }
             RegisterAction::Read => {
-                let state = encoded(self.shard, self.stored);
+                let state = encoded(self.shard, self.stored)?;
                 let gc_generation = self.shard.gc_generation();
                 let owner = self.shard.owner(self.operation.tree());
                 self.return_when_synced(RegisterReply::State { state, owner, gc_generation });
@@ -92,7 +92,7 @@ impl RegisterStep<'_> {
         let reply = match step {
             Step::Preparing(ballot) => RegisterReply::Preparing { ballot, known: id, gc_generation },
             Step::Proposed(verdicts) => {
-                let state = encoded(self.shard, self.stored);
+                let state = encoded(self.shard, self.stored)?;
                 RegisterReply::Proposed { state, id, verdicts, gc_generation }
             }
         };
@@ -128,8 +128,7 @@ impl RegisterStep<'_> {
         // Deletes and reads need promises too, and must work while disk space is low.
         self.shard.check_capacity(|| true)?;
         let register = decode(self.stored)?.into_register();
-        self.vote(register, &promise, known, None);
-        Ok(())
+        self.vote(register, &promise, known, None)
     }
 
     fn accept(&mut self, state: &Bytes) -> Result<(), OperationError> {
@@ -139,13 +138,18 @@ impl RegisterStep<'_> {
         let keeps_value = || register.accepted().map(Proposal::revision) >= Some(proposal.revision());
         let stored = register.accepted().and_then(Proposal::entry);
         self.shard.check_capacity(|| is_removal(stored, proposal.entry()) || keeps_value())?;
-        self.vote(register, &sent, proposal.id(), Some(state));
-        Ok(())
+        self.vote(register, &sent, proposal.id(), Some(state))
     }
 
     /// Merges a promise or a proposal, and reports the result once it is durable. The proposer has the
     /// proposal `known`.
-    fn vote(&mut self, mut register: Register, sent: &Register, known: ProposalId, encoding: Option<&Bytes>) {
+    fn vote(
+        &mut self,
+        mut register: Register,
+        sent: &Register,
+        known: ProposalId,
+        encoding: Option<&Bytes>,
+    ) -> Result<(), OperationError> {
         let has_changed = register.merge(sent);
         let promised = register.promised();
         let accepted = register.accepted_id();
@@ -153,8 +157,9 @@ impl RegisterStep<'_> {
             let equals_sent = (promised, accepted) == (sent.promised(), sent.accepted_id());
             self.append(register, encoding.filter(|_| equals_sent));
         }
-        let newer = (accepted > known).then(|| encoded(self.shard, self.stored));
+        let newer = (accepted > known).then(|| encoded(self.shard, self.stored)).transpose()?;
         self.return_when_synced(RegisterReply::Voted { promised, newer });
+        Ok(())
     }
 
     /// Stores a register. Its `encoding` is reused if it is known.

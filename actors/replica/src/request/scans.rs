@@ -10,8 +10,8 @@ use super::listing;
 use super::throttle::Throttle;
 use crate::recovery::discard_table;
 use crate::requester::Requester;
+use crate::shard::Shard;
 use crate::shard::assignment::Assignment;
-use crate::shard::{BlockId, Shard};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -24,7 +24,7 @@ use anser_proto::replicate::{PageEntry, PageKey, ReplicaReply};
 use anser_proto::scan::{KeySelection, ListKeys};
 use anser_proto::sync::KeyRange;
 use anser_proto::{Refusal, Tick};
-use anser_storage::{BlockRange, Page, Scan, ScanStep, StoreKey, fingerprint_of};
+use anser_storage::{BlockId, BlockRange, Page, Scan, ScanStep, StoreKey, Stored};
 use bytes::Bytes;
 
 /// Maximum number of pages assembled concurrently.
@@ -125,7 +125,7 @@ impl Scans {
         }
     }
 
-    /// Reads a page for the shard itself, starting at the stored key `from`.
+    /// Reads a page for the shard itself, starting at the stored key `from`. Large values are omitted.
     pub fn read_from(
         &mut self,
         shard: &mut Shard,
@@ -180,14 +180,14 @@ impl Scans {
             return shard.refuse(&requester, refusal, out);
         }
         let stays_open = loop {
-            match shard.engine.scan(&mut open.scan) {
+            match shard.engine.scan_heads(&mut open.scan, &|key, head| request.needs_values(key, head)) {
                 ScanStep::Page(page) => {
                     self.throttle.on_page_read(now.tick, &page);
                     let is_too_large =
                         request.is_listing() && open.scan.held_bytes() > IDLE_LISTING_BYTES_MAX;
                     let lsn = page.lsn;
                     let continues = page.more && !is_too_large;
-                    let Ok(reply) = request.filter.reply(page, shard) else {
+                    let Ok(reply) = request.reply(page, shard) else {
                         return shard.refuse(&requester, Refusal::DiskFailed, out);
                     };
                     shard.log.return_when_synced(&requester, reply, lsn, out);
@@ -218,7 +218,7 @@ impl Scans {
 
     /// The first block that `ticket` reads, if it belongs to a scan.
     pub(super) fn block_of(&self, ticket: Ticket) -> Option<BlockId> {
-        self.reads.get(&ticket).map(|(_, range)| range.place())
+        self.reads.get(&ticket).map(|(_, range)| range.first())
     }
 
     pub(super) fn on_fetched(
@@ -268,7 +268,7 @@ impl PageRequest {
             }
         };
         // A rebuild lists the keys that it already has, to ask a remote source only for the rest.
-        if keyspace.is_none() || self.requester.from != self.requester.to {
+        if keyspace.is_none() || !self.is_from_self() {
             check_intact(shard, &self.requester, keyspace)?;
         }
         admit_transfer(shard, &self.requester, keyspace, self.gc_generation)
@@ -301,38 +301,61 @@ impl PageRequest {
             }
         }
     }
-}
 
-impl PageFilter {
-    fn reply(self, page: Page, shard: &Shard) -> Result<ReplicaReply, BadState> {
-        let entry = |(key, state): (StoreKey, Bytes)| {
-            let (_, keyspace, key) = key.parts()?;
-            Some(PageEntry { place: PageKey { keyspace, key }, state })
-        };
-        Ok(match self {
+    /// Whether the shard reads its own keys. It does so only for fingerprints and expiry times, and never
+    /// merges such a page.
+    fn is_from_self(&self) -> bool {
+        self.requester.from == self.requester.to
+    }
+
+    /// Whether the reply includes the values of a key.
+    fn needs_values(&self, key: &StoreKey, entry: &Stored) -> bool {
+        match &self.filter {
+            PageFilter::After(_) => !self.is_from_self(),
+            PageFilter::Range { except, .. } => !self.is_from_self() && is_missing(except, key, entry),
+            PageFilter::Listing(request) => listing::needs_values(request, key, entry),
+        }
+    }
+
+    fn page_entries(
+        &self,
+        stored: impl Iterator<Item = (StoreKey, Stored)>,
+    ) -> Result<Vec<PageEntry>, BadState> {
+        let mut entries = Vec::new();
+        for (key, entry) in stored {
+            let Some((_, keyspace, key)) = key.parts() else { continue };
+            let state = match entry {
+                Stored::State(state) => state,
+                Stored::Head(_) if self.is_from_self() => entry.without_values()?.encode(),
+                Stored::Head(_) => return Err(BadState::Malformed),
+            };
+            entries.push(PageEntry { place: PageKey { keyspace, key }, state });
+        }
+        Ok(entries)
+    }
+
+    fn reply(&self, page: Page<Stored>, shard: &Shard) -> Result<ReplicaReply, BadState> {
+        Ok(match &self.filter {
             PageFilter::After(_) => {
-                let entries = page.entries.into_iter().filter_map(entry).collect();
-                ReplicaReply::Page { entries, more: page.more }
+                ReplicaReply::Page { entries: self.page_entries(page.entries.into_iter())?, more: page.more }
             }
             PageFilter::Range { except, .. } => {
                 let last = page.entries.last().filter(|_| page.more);
                 let more = last.and_then(|(key, _)| key.parts()).map(|(_, _, key)| key);
-                let is_missing = |(key, state): &(StoreKey, Bytes)| {
-                    // A key without versions or cells is not in the Merkle tree, so no replica lacks it.
-                    let fingerprint = fingerprint_of(key.as_bytes(), state).unwrap_or_default();
-                    fingerprint != Fingerprint::NONE && !except.contains(&short(fingerprint.0))
-                };
-                let entries = page.entries.into_iter().filter(is_missing).filter_map(entry).collect();
-                ReplicaReply::Range { entries, more }
+                let missing = page.entries.into_iter().filter(|(key, entry)| is_missing(except, key, entry));
+                ReplicaReply::Range { entries: self.page_entries(missing)?, more }
             }
             PageFilter::Listing(request) => {
                 let KeySelection { keyspace, partition, .. } = request.keys;
-                ReplicaReply::Keys(listing::list(
-                    &request,
-                    page,
-                    shard.owner(TreeId { partition, keyspace }),
-                )?)
+                ReplicaReply::Keys(listing::list(request, page, shard.owner(TreeId { partition, keyspace }))?)
             }
         })
     }
+}
+
+/// Whether a replica that has the fingerprints `known` lacks a state.
+fn is_missing(known: &BTreeSet<u64>, key: &StoreKey, entry: &Stored) -> bool {
+    // A key without versions or cells is not in the Merkle tree, so no replica lacks it.
+    let fingerprint = entry.fingerprint(key.as_bytes()).unwrap_or_default();
+    fingerprint != Fingerprint::NONE && !known.contains(&short(fingerprint.0))
 }

@@ -8,7 +8,7 @@
 //! pages of other coordinators.
 
 use anser_proto::Tick;
-use anser_storage::Page;
+use anser_storage::{Page, Stored};
 
 /// Each put or get extends the throttling by this time, so that rare requests barely slow a scan.
 const YIELD_US: u64 = 20_000;
@@ -49,8 +49,8 @@ impl Throttle {
         self.paused_until = now.plus_us(PAUSE_US_MAX);
     }
 
-    pub fn on_page_read(&mut self, now: Tick, page: &Page) {
-        let bytes: usize = page.entries.iter().map(|(_, state)| state.len()).sum();
+    pub fn on_page_read(&mut self, now: Tick, page: &Page<Stored>) {
+        let bytes: usize = page.entries.iter().filter_map(|(_, entry)| Some(entry.state()?.len())).sum();
         let pause_us =
             PAUSE_US + page.entries.len() as u64 * KEY_PAUSE_US + bytes as u64 / BYTES_PER_PAUSE_US;
         self.paused_until = now.plus_us(pause_us.min(PAUSE_US_MAX));

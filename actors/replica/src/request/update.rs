@@ -9,7 +9,7 @@
 //! Deliberately absent: the quorum read, batching and replication, which belong to the coordinator.
 
 use super::merge::{decode_sent, merge_into};
-use super::operation::{OperationError, decode, encoded};
+use super::operation::{OperationError, complete, decode, encoded};
 use crate::requester::Requester;
 use crate::shard::{Minter, Shard, StoredState};
 use alloc::boxed::Box;
@@ -41,7 +41,7 @@ impl UpdateStep<'_> {
         shard.check_capacity(|| !commands(&request.batch).any(Command::stores_data))?;
         let mut state = decode(stored)?;
         let has_learned = match &request.learned {
-            Some(learned) if stored.encoded.as_ref() != Some(learned) => {
+            Some(learned) if complete(stored)? != Some(learned) => {
                 merge_into(&mut state, &decode_sent(learned, shard.minter, false)?, out)
             }
             Some(_) | None => false,
@@ -64,7 +64,7 @@ impl UpdateStep<'_> {
             shard.append(key, &state, &state.encode(), stored, out);
         }
         let applied = Applied {
-            state: encoded(shard, stored),
+            state: encoded(shard, stored)?,
             is_edited,
             replies: updated.replies,
             newest: updated.newest,

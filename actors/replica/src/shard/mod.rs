@@ -30,7 +30,7 @@ use anser_model::ring::Record;
 use anser_model::{DotAuthor, GcGeneration, KeyState, NodeId, PartitionId, RingVersion};
 use anser_proto::replicate::ReplicaRequest;
 use anser_proto::{Address, Body, Capability, Envelope, OpId, Refusal, Role, Tick, Version};
-use anser_storage::{Engine, StoreKey, fingerprint_of, record};
+use anser_storage::{Engine, StoreKey, Stored, record};
 use assignment::Assignment;
 use bytes::Bytes;
 use disk_space::{DiskSpace, Footprint};
@@ -44,9 +44,6 @@ use tombstones::TombstoneIndex;
 
 /// Maximum number of trees of deleted keyspaces dropped in one step, during which no request is served.
 const DROP_BATCH_MAX: usize = 512;
-
-/// An SSTable and the number of one of its blocks.
-pub(crate) type BlockId = (TableId, u32);
 
 /// The life cycle of a shard, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,7 +81,7 @@ pub(crate) enum Notice {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StoredState {
     /// `None` if the key does not exist.
-    pub encoded: Option<Bytes>,
+    pub entry: Option<Stored>,
     /// The log position of the state. `None` if it is in an SSTable or absent, and so needs no sync.
     pub lsn: Option<Lsn>,
     /// The key's contribution to its Merkle tree, if already computed.
@@ -92,9 +89,15 @@ pub(crate) struct StoredState {
 }
 
 impl StoredState {
+    /// The entry of a key in an SSTable.
+    pub fn flushed(entry: Stored) -> StoredState {
+        StoredState { entry: Some(entry), ..StoredState::default() }
+    }
+
     /// Whether the state has cells, and so must not leave the shard before it is durable (I-45).
     pub fn has_cells(&self) -> bool {
-        self.encoded.as_deref().is_some_and(KeyState::encoded_has_cells)
+        // A state with cells never has a head.
+        self.entry.as_ref().and_then(Stored::state).is_some_and(|state| KeyState::encoded_has_cells(state))
     }
 }
 
@@ -289,6 +292,9 @@ impl Shard {
         if self.cluster_supports_sync() {
             self.engine.index_tombstones();
         }
+        if version.supports(Capability::ValueTables) {
+            self.engine.separate_values(self.config.limits.separation);
+        }
         self.drop_deleted_keyspaces(out);
     }
 
@@ -328,15 +334,17 @@ impl Shard {
     ) {
         self.tombstones.update(key, state.dead_from_ms(), state.has_value());
         // The caller has decoded the old state, so its fingerprint can be computed.
-        let compute = || fingerprint_of(key.as_bytes(), stored.encoded.as_ref()?).ok();
+        let compute = || stored.entry.as_ref()?.fingerprint(key.as_bytes()).ok();
         let old_fingerprint = stored.fingerprint.or_else(compute).unwrap_or(Fingerprint::NONE);
-        let replaces = Superseded::of(stored.encoded.as_deref().unwrap_or_default(), old_fingerprint);
+        let replaces =
+            Superseded::sized(stored.entry.as_ref().map_or(0, Stored::state_bytes), old_fingerprint);
         let fingerprint = Fingerprint::of(key.as_bytes(), state);
         let record::Encoded { bytes, state } = record::encode(key, encoded, replaces);
         let lsn = self.log.append(bytes, out);
         self.engine.insert(key, state.clone(), fingerprint, lsn, replaces);
         self.flush_if_due(out);
-        *stored = StoredState { encoded: Some(state), lsn: Some(lsn), fingerprint: Some(fingerprint) };
+        *stored =
+            StoredState { entry: Some(Stored::State(state)), lsn: Some(lsn), fingerprint: Some(fingerprint) };
     }
 
     /// Flushes the memtable if it is full.

@@ -21,6 +21,7 @@ mod stopping;
 mod suspects;
 mod tombstone_gc;
 mod updates;
+mod value_tables;
 mod wan;
 
 use crate::shard::fence::Fence;

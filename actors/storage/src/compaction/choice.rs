@@ -38,13 +38,16 @@ const OBSOLETE_PERCENT_IDLE: u64 = 25;
 const DROPPED_PERCENT_IDLE: u64 = 8;
 /// The threshold while disk space is low: up to fifty bytes are written to reclaim one.
 const OBSOLETE_PERCENT_LOW_SPACE: u64 = 2;
+/// The threshold for a group with value tables, provided that the obsolete bytes also exceed the size of its
+/// SSTables. The merge copies only heads, and reveals which value tables hold the garbage.
+const OBSOLETE_PERCENT_HEADS: u64 = 5;
 /// Unless the shard is busy, a group with more runs than this is merged completely.
 const RUNS_QUIET: usize = 2;
 /// Such a merge waits until the newer runs total this share (one in n) of the oldest.
 const GROWTH_SHARE: u64 = 2;
 /// A merge uses at most this share of the free space (one in n), because other writes continue and the store
 /// has overhead. Pruning one SSTable may use all of it.
-const SPACE_SHARE: u64 = 2;
+pub(super) const SPACE_SHARE: u64 = 2;
 /// The share while space is low, for a merge that reclaims nothing.
 const SPACE_SHARE_LOW: u64 = 8;
 /// Such a merge may always use this many bytes: deletes continue, and their SSTables must not pile up.
@@ -112,7 +115,7 @@ pub fn runs(tables: &[TableSummary]) -> BTreeMap<Group, Vec<SortedRun>> {
     let mut by_age: BTreeMap<(Group, core::cmp::Reverse<u64>), SortedRun> = BTreeMap::new();
     for table in tables {
         let run = by_age.entry((table.group, core::cmp::Reverse(table.age))).or_default();
-        run.tables.push(*table);
+        run.tables.push(table.clone());
         run.age = table.age;
         run.bytes += table.bytes;
         run.data_bytes += table.data_bytes;
@@ -169,7 +172,7 @@ fn bytes_of(runs: &[SortedRun]) -> u64 {
 }
 
 /// The percentage of obsolete bytes that justifies a rewrite.
-fn obsolete_percent(conditions: Conditions) -> u64 {
+pub(super) fn obsolete_percent(conditions: Conditions) -> u64 {
     match conditions {
         Conditions { low_space: true, .. } => OBSOLETE_PERCENT_LOW_SPACE,
         Conditions { activity: Activity::Idle, .. } => OBSOLETE_PERCENT_IDLE,
@@ -184,17 +187,20 @@ fn most_dropped(runs: &[SortedRun], conditions: Conditions) -> Option<&TableSumm
         Activity::Busy | Activity::Quiet => obsolete_percent(conditions),
     };
     let is_enough = |table: &&TableSummary| {
-        let dropped = table.dropped.saturating_mul(100);
-        dropped >= table.bytes.saturating_mul(percent).max(1)
+        // The rewrite costs only the SSTable's size, however large its values are.
+        dropped_bytes(table).saturating_mul(100) >= table.bytes.saturating_mul(percent).max(1)
     };
     let fits = |table: &&TableSummary| table.bytes.saturating_sub(table.dropped) <= conditions.free_bytes;
     let tables = runs.iter().flat_map(|run| &run.tables);
-    tables.filter(is_enough).filter(fits).max_by_key(|table| table.dropped)
+    tables.filter(is_enough).filter(fits).max_by_key(|table| dropped_bytes(table))
+}
+
+fn dropped_bytes(table: &TableSummary) -> u64 {
+    table.dropped.saturating_add(table.dropped_values)
 }
 
 /// Whether the group's obsolete bytes reach the threshold.
 fn is_obsolete_enough(runs: &[SortedRun], conditions: Conditions) -> bool {
-    let percent = obsolete_percent(conditions);
     let data_bytes: u64 = runs.iter().map(|run| run.data_bytes).sum();
     let mut obsolete: u64 = 0;
     // All older SSTables are pruned up to this age.
@@ -202,6 +208,11 @@ fn is_obsolete_enough(runs: &[SortedRun], conditions: Conditions) -> bool {
     for run in runs.iter().rev() {
         obsolete = obsolete.saturating_add(if run.age > pruned { run.obsoletes } else { 0 });
         pruned = run.tables.iter().map(|table| table.pruned).min().unwrap_or(u64::MAX).min(pruned);
+    }
+    let has_heads = runs.iter().flat_map(|run| &run.tables).any(|table| !table.values.is_empty());
+    let mut percent = obsolete_percent(conditions);
+    if has_heads && obsolete > bytes_of(runs) {
+        percent = percent.min(OBSOLETE_PERCENT_HEADS);
     }
     runs.len() > 1 && obsolete.saturating_mul(100) >= data_bytes.saturating_mul(percent).max(1)
 }
@@ -284,6 +295,8 @@ mod tests {
             obsoletes: 0,
             pruned: age,
             dropped: 0,
+            values: [].into(),
+            dropped_values: 0,
             coarse: false,
         }
     }

@@ -9,10 +9,12 @@
 //! write replaces the inputs with the outputs. Data dropped before the compaction starts is omitted; data
 //! dropped while it runs is obsolete in the output too.
 
-use crate::merkle_deltas::{MerkleDeltas, count, fingerprint_of, tree_of};
+use super::relocation::Relocation;
+use crate::merkle_deltas::{MerkleDeltas, count, tree_of};
 use crate::store::install::TableInstaller;
 use crate::store::merge_iterator::{MergeIterator, MergedEntry};
-use crate::store::{Manifest, StoreError, TableEntry, TreeStore};
+use crate::store::{Manifest, StoreError, TableEntry, TreeStore, value_tables_of};
+use crate::table::Stored;
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::vec::Vec;
@@ -47,6 +49,7 @@ pub struct Compaction {
     indexes_tombstones: bool,
     plain: UncompressedKeyspaces,
     inputs: MergeIterator,
+    relocation: Relocation,
     /// The SSTables that the outputs replace.
     replaced: Vec<TableId>,
     /// Whether this is pruning: only the oldest input is rewritten.
@@ -77,12 +80,14 @@ pub struct Compacted {
     pub added: Vec<(TableEntry, Bytes)>,
     /// The new SSTables contain no data covered by drop markers up to this number.
     pub clear_through: u64,
+    /// The total size of the new value tables.
+    pub relocated_bytes: u64,
 }
 
 impl Compacted {
-    /// The total size of the new SSTables.
+    /// The total size of the new SSTables and value tables.
     pub fn bytes(&self) -> u64 {
-        self.added.iter().map(|(entry, _)| entry.bytes).sum()
+        self.added.iter().map(|(entry, _)| entry.bytes).sum::<u64>() + self.relocated_bytes
     }
 }
 
@@ -114,9 +119,17 @@ impl Compaction {
     ) -> Result<Option<Compaction>, StoreError> {
         let started = match inputs {
             CompactionInputs::Adjacent(tables) => Compaction::begin_merge(trees, manifest, shard, tables),
-            CompactionInputs::Single(table) => Compaction::begin_prune(trees, manifest, shard, *table),
+            CompactionInputs::Single(table) | CompactionInputs::Relocation { table, .. } => {
+                Compaction::begin_prune(trees, manifest, shard, *table)
+            }
         };
-        Ok(started?.map(|merge| Compaction { plain: plain.clone(), ..merge }))
+        let vacated = match inputs {
+            CompactionInputs::Relocation { value_tables, .. } => value_tables.as_slice(),
+            CompactionInputs::Adjacent(_) | CompactionInputs::Single(_) => &[],
+        };
+        let entries = manifest.tables_of(shard).filter(|entry| inputs.tables().contains(&TableId(entry.id)));
+        let relocation = Relocation::new(value_tables_of(entries), vacated, plain);
+        Ok(started?.map(|merge| Compaction { plain: plain.clone(), relocation, ..merge }))
     }
 
     fn begin_prune(
@@ -189,6 +202,7 @@ impl Compaction {
             plain: UncompressedKeyspaces::default(),
             replaced: inputs.tables().collect(),
             inputs,
+            relocation: Relocation::default(),
             is_prune: false,
             obsoletes: 0,
             obsoleting_inputs: 0,
@@ -213,7 +227,9 @@ impl Compaction {
     /// The outputs started so far, which must be dropped if the compaction is abandoned.
     pub fn written(&self) -> impl Iterator<Item = TableId> + '_ {
         let whole = self.written.iter().map(|(entry, _)| TableId(entry.id));
-        whole.chain(self.writing.as_ref().map(TableInstaller::id))
+        whole
+            .chain(self.writing.as_ref().map(TableInstaller::id))
+            .chain(self.relocation.written.iter().copied())
     }
 
     /// Processes about `bytes` of entries, and returns whether the compaction is complete. `next_id`
@@ -227,24 +243,24 @@ impl Compaction {
         self.keep_first(trees, next_id)?;
         let mut left = bytes;
         while left > 0 {
-            let ended = self.is_prune && self.inputs.next_of_last().is_none();
+            let ended = self.is_prune && self.inputs.has_last_ended();
             let next = if ended { None } else { self.inputs.pop(trees)? };
             let Some(MergedEntry { key, state, index, superseded_bytes }) = next else {
                 self.keep_dropped(trees, next_id)?;
                 self.end_table(trees, None)?;
                 return Ok(true);
             };
-            left = left.saturating_sub(key.len() + state.len());
+            left = left.saturating_sub(key.len() + self.relocation.cost_of(&state));
             if self.is_prune && (index < self.inputs.last_index() || key == self.last) {
                 continue;
             }
             if index < self.obsoleting_inputs {
                 self.obsoletes = self.obsoletes.saturating_sub(superseded_bytes);
             }
-            if self.is_oldest && state == PURGED_STATE {
+            if self.is_oldest && state.state().is_some_and(|state| state == PURGED_STATE) {
                 continue;
             }
-            self.push(trees, key, &state, next_id)?;
+            self.push(trees, key, state, next_id)?;
         }
         Ok(false)
     }
@@ -256,9 +272,14 @@ impl Compaction {
         trees: &impl TreeStore,
         next_id: &mut dyn FnMut() -> TableId,
     ) -> Result<(), StoreError> {
-        let first = self.inputs.next_of_last().filter(|_| self.is_prune && self.last.is_empty());
-        match first.map(|(key, state)| (key.to_vec(), state.share())) {
-            Some((key, state)) => self.push(trees, key, &state, next_id),
+        if !self.is_prune || !self.last.is_empty() {
+            return Ok(());
+        }
+        match self.inputs.next_of_last()? {
+            Some((key, state)) if self.inputs.is_next_of_newer(&key) => {
+                self.push(trees, key, placeholder(state), next_id)
+            }
+            Some((key, state)) => self.push(trees, key, state, next_id),
             None => Ok(()),
         }
     }
@@ -279,7 +300,7 @@ impl Compaction {
         match self.inputs.first_of(trees, index)? {
             Some((key, state)) => {
                 self.clear_through = 0;
-                self.push(trees, key, &state, next_id)
+                self.push(trees, key, placeholder(state), next_id)
             }
             None => Ok(()),
         }
@@ -289,17 +310,18 @@ impl Compaction {
         &mut self,
         trees: &impl TreeStore,
         key: Vec<u8>,
-        state: &Bytes,
+        state: Stored,
         next_id: &mut dyn FnMut() -> TableId,
     ) -> Result<(), StoreError> {
         if self.is_full_for(&key) {
             self.end_table(trees, tree_of(&key).map(|(tree, _)| tree))?;
         }
-        self.count(&key, state)?;
+        self.count(&key, &state)?;
+        let state = self.relocation.apply(trees, &key, state, next_id)?;
         let Compaction { shard, group, age, indexes_tombstones, plain, writing, .. } = self;
         let begin = || TableInstaller::new(next_id(), *shard, *group, *age, *indexes_tombstones, plain);
         let table = writing.get_or_insert_with(begin);
-        table.push(trees, &key, state)?;
+        table.push(trees, &key, &state)?;
         self.last = key;
         Ok(())
     }
@@ -307,7 +329,13 @@ impl Compaction {
     /// Returns the result. The outputs must be synced before it is recorded in the manifest.
     pub fn finish(self) -> Compacted {
         let clear_through = self.clear_through;
-        Compacted { shard: self.shard, removed: self.replaced, added: self.written, clear_through }
+        Compacted {
+            shard: self.shard,
+            removed: self.replaced,
+            added: self.written,
+            clear_through,
+            relocated_bytes: self.relocation.bytes,
+        }
     }
 
     /// Whether the current output should end before this key.
@@ -318,11 +346,11 @@ impl Compaction {
     }
 
     /// Adds a key to its tree's delta, if that delta is being recomputed.
-    fn count(&mut self, key: &[u8], state: &Bytes) -> Result<(), StoreError> {
+    fn count(&mut self, key: &[u8], state: &Stored) -> Result<(), StoreError> {
         let Some((tree, within)) = tree_of(key).filter(|(tree, _)| self.finer.contains(tree)) else {
             return Ok(());
         };
-        let fingerprint = fingerprint_of(key, state).map_err(|error| {
+        let fingerprint = state.fingerprint(key).map_err(|error| {
             StoreError::Corrupt(format!("invalid key state in a compaction input: {error}"))
         })?;
         // The tree is already present, so the depth argument is ignored.
@@ -334,14 +362,23 @@ impl Compaction {
     /// in which the tree ends.
     fn end_table(&mut self, trees: &impl TreeStore, next: Option<TreeId>) -> Result<(), StoreError> {
         if let Some(table) = self.writing.take() {
+            let sizes = self.relocation.end_table(trees)?;
             // The first SSTable of a run carries the obsolete bytes of the entire run.
-            let (entry, meta) = table.finish(trees, 0, &self.deltas.take_before(next))?;
+            let (entry, meta) = table.finish(trees, 0, &self.deltas.take_before(next), sizes)?;
             self.written.push((TableEntry { pruned: self.pruned, may_lack: self.may_lack, ..entry }, meta));
         }
         if let Some((first, _)) = self.written.first_mut() {
             first.obsoletes = self.obsoletes;
         }
         Ok(())
+    }
+}
+
+/// The entry to write for an obsolete or dropped key that must stay. A head would keep its value on disk.
+fn placeholder(obsolete: Stored) -> Stored {
+    match obsolete {
+        Stored::State(_) => obsolete,
+        Stored::Head(_) => Stored::State(Bytes::from_static(PURGED_STATE)),
     }
 }
 

@@ -1,9 +1,11 @@
-//! SSTable compaction: the strategy ([`choice`]) and its execution ([`merge`]).
+//! SSTable compaction: the strategies ([`choice`], [`value_gc`]) and their execution ([`merge`]).
 //!
 //! Deliberately absent: scheduling and throttling, which belong to the compactor actor.
 
 pub mod choice;
 pub mod merge;
+mod relocation;
+pub mod value_gc;
 
 #[cfg(test)]
 mod tests;

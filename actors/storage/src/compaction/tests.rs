@@ -100,7 +100,7 @@ impl Fixture {
         let merged = merge.finish();
         self.list(|manifest| {
             let added = merged.added.into_iter().map(|(entry, _)| entry);
-            manifest.replace(&merged.removed, added, merged.clear_through)
+            manifest.replace(&merged.removed, added, merged.clear_through);
         });
         true
     }

@@ -5,7 +5,7 @@ pub use super::under_test::DiskUnderTest;
 use crate::{Limits, StoreKey};
 use alloc::vec::Vec;
 use anser_machine::{
-    DiskClient, DiskRequest, Feedback, LogRecord, Lsn, SlotName, StoredTable, TableId, Ticket,
+    DiskClient, DiskRequest, Feedback, LogRecord, Lsn, Separation, SlotName, StoredTable, TableId, Ticket,
     UncompressedKeyspaces, Version,
 };
 use anser_model::ring::KeyPosition;
@@ -19,6 +19,7 @@ const LIMITS: Limits = Limits { memtable_bytes: 12_000, frozen_max: 2, cache_byt
 /// Runs all checks. `fresh` must return an empty disk with two shards.
 pub fn check<P: DiskUnderTest>(mut fresh: impl FnMut() -> P) {
     format_upgrade_is_permanent(fresh());
+    value_table_lasts_until_its_last_reference(fresh());
     for version in [Version::ONE, Version::TWO] {
         check_format(|| {
             let mut disk = fresh();
@@ -154,7 +155,10 @@ fn recovery_follows_earlier_appends(mut disk: impl DiskUnderTest) {
 
 /// A shard with SSTables in several groups.
 fn with_tables<P: DiskUnderTest>(disk: P) -> Shard<P> {
-    let mut shard = Shard::over(disk, LIMITS).unwrap();
+    filled(Shard::over(disk, LIMITS).unwrap())
+}
+
+fn filled<P: DiskUnderTest>(mut shard: Shard<P>) -> Shard<P> {
     for number in 0..60_u16 {
         let partition = PartitionId(number % 3 * 16);
         let name = Key::new(number.to_be_bytes().to_vec()).unwrap();
@@ -217,5 +221,26 @@ fn drop_is_durable_and_reclaims_space<P: DiskUnderTest>(disk: P) {
         while shard.merge() > 0 {}
         assert_eq!(keys(&mut shard), [1, 20, 0]);
         assert!(shard.table_bytes() < before / 2, "{} of {before} bytes are left", shard.table_bytes());
+    }
+}
+
+fn value_table_lasts_until_its_last_reference<P: DiskUnderTest>(mut disk: P) {
+    upgrade_format(&mut disk, Version::NEWEST);
+    let mut shard = Shard::over(disk, LIMITS).unwrap();
+    shard.separate_values(Separation { inline_bytes_max: 500, table_bytes_min: 0 });
+    let mut shard = filled(shard);
+    let table = shard.value_tables().pop_first().unwrap();
+    let states = shard.scan(PartitionId(32)).unwrap();
+    for group in 0..3 {
+        shard = Shard::over(shard.disk.killed(), LIMITS).unwrap();
+        assert_eq!(shard.scan(PartitionId(32)).unwrap(), states, "the last group keeps its values");
+        shard.disk.ask(SHARD, DiskRequest::Wipe { group });
+        assert!(matches!(shard.disk.answer(SHARD), Feedback::Wiped { .. }));
+        shard.disk.ask(SHARD, DiskRequest::Fetch { ticket: Ticket(7), table, block: 0, count: 1 });
+        match shard.disk.answer(SHARD) {
+            Feedback::Fetched { .. } if group < 2 => {}
+            Feedback::TableGone { .. } if group == 2 => {}
+            other => panic!("after the wipe of group {group}: {other:?}"),
+        }
     }
 }

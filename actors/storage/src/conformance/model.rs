@@ -1,5 +1,5 @@
-//! A model-based test of a shard on a disk. Random writes, flushes, compactions, drops, reads, restarts and
-//! kills are checked against a map.
+//! A model-based test of a shard on a disk. Random writes, flushes, compactions, relocations, drops, reads,
+//! restarts and kills are checked against a map.
 
 use super::disk::upgrade_format;
 use super::shard::{PARTITIONS, Shard, fingerprint, key, state, tree, within};
@@ -7,7 +7,7 @@ use super::under_test::DiskUnderTest;
 use crate::{Limits, StoreKey};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use anser_machine::Version;
+use anser_machine::{Separation, Version};
 use anser_model::PartitionId;
 use anser_model::merkle::{HashSum, Tree};
 use bytes::Bytes;
@@ -15,6 +15,8 @@ use bytes::Bytes;
 const KEYS: u32 = 40;
 /// Small, so that a few writes fill a memtable.
 const LIMITS: Limits = Limits { memtable_bytes: 12_000, frozen_max: 2, cache_bytes: 20_000 };
+/// Low, so that most flushes write both inline states and a value table.
+const SEPARATION: Separation = Separation { inline_bytes_max: 500, table_bytes_min: 3_000 };
 /// Maximum length of a value.
 const VALUE_BYTES_MAX: u32 = 90_000;
 
@@ -90,6 +92,7 @@ pub fn check<P: DiskUnderTest>(disk: P, steps: impl IntoIterator<Item = [u32; 3]
         durable: 0,
         dropped: Vec::new(),
     };
+    model.shard().separate_values(SEPARATION);
     steps.into_iter().for_each(|numbers| model.take(step(numbers)));
     model.compare();
     model.shard.take().unwrap().disk
@@ -136,7 +139,10 @@ impl<P: DiskUnderTest> Model<P> {
             Step::UpgradeFormat => {
                 upgrade_format(&mut self.shard().disk, Version::TWO);
             }
-            Step::Kill => self.restart(P::killed),
+            Step::Kill => {
+                self.shard().begin_relocation();
+                self.restart(P::killed);
+            }
             Step::Drop(partitions, moment) => self.drop_trees(partitions, moment),
         }
     }
@@ -180,11 +186,15 @@ impl<P: DiskUnderTest> Model<P> {
 
     fn reopen(&mut self, restart: impl FnOnce(P) -> P) {
         let disk = restart(self.shard.take().unwrap().disk);
-        let shard = Shard::over(disk, LIMITS).unwrap();
+        let mut shard = Shard::over(disk, LIMITS).unwrap();
         let last = usize::try_from(shard.last()).unwrap();
         assert!((self.durable..=self.written.len()).contains(&last), "{last} of {}..", self.durable);
         self.written.truncate(last);
         self.durable = last;
+        // Otherwise large states stay inline, as in older data formats.
+        if !last.is_multiple_of(4) {
+            shard.separate_values(SEPARATION);
+        }
         self.shard = Some(shard);
     }
 

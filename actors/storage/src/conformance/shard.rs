@@ -9,7 +9,8 @@ use alloc::format;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{
-    DiskClient, DiskRequest, Feedback, LogRecord, Lsn, Outbox, Superseded, Ticket, UncompressedKeyspaces,
+    CompactionInputs, DiskClient, DiskRequest, Feedback, LogRecord, Lsn, Outbox, Separation, Superseded,
+    TableId, Ticket, UncompressedKeyspaces,
 };
 use anser_model::merkle::{Fingerprint, Tree, TreeId};
 use anser_model::ring::KeyPosition;
@@ -208,7 +209,7 @@ impl<P: DiskUnderTest> Shard<P> {
         }
     }
 
-    /// Runs the compactions chosen for an idle shard, and returns their number.
+    /// Runs the compactions chosen for an idle shard, and returns their number. Also relocates some values.
     pub fn merge(&mut self) -> usize {
         self.merge_while(|_| ())
     }
@@ -221,24 +222,55 @@ impl<P: DiskUnderTest> Shard<P> {
         self.settle();
         for group in runs(&self.engine.tables()).into_values() {
             let Choice::Compaction { inputs, .. } = choose(&group, IDLE) else { continue };
-            let request = DiskRequest::Compaction {
-                shard: 0,
-                inputs,
-                plain: UncompressedKeyspaces::default(),
-                duty: 100,
-            };
-            let before = self.replaced;
-            self.disk.ask(DiskClient::Compactor, request);
-            meanwhile(self);
-            let answer = self.disk.answer(DiskClient::Compactor);
-            assert!(matches!(answer, Feedback::Compacted { bytes: Some(_), .. }), "{answer:?}");
-            // Process replies up to the replacement, so that a replaced SSTable is not chosen again.
-            while self.replaced == before {
-                self.process_reply();
-            }
+            self.compact(inputs, &mut meanwhile);
             merges += 1;
         }
+        if let Some(inputs) = self.relocation() {
+            self.compact(inputs, &mut meanwhile);
+        }
         merges
+    }
+
+    /// Has flushes write large states to value tables.
+    pub fn separate_values(&mut self, separation: Separation) {
+        self.engine.separate_values(separation);
+    }
+
+    /// Requests a relocation if there are value tables. The disk must be killed next.
+    pub fn begin_relocation(&mut self) {
+        if let Some(inputs) = self.relocation() {
+            self.request_compaction(inputs);
+        }
+    }
+
+    /// A relocation out of every second value table of the oldest SSTable with heads.
+    fn relocation(&self) -> Option<CompactionInputs> {
+        let tables = self.engine.tables();
+        let sstable = tables.iter().rfind(|table| !table.values.is_empty())?;
+        let value_tables = sstable.values.iter().step_by(2).map(|reference| reference.table).collect();
+        Some(CompactionInputs::Relocation { table: sstable.id, value_tables })
+    }
+
+    fn request_compaction(&mut self, inputs: CompactionInputs) {
+        let plain = UncompressedKeyspaces::default();
+        self.disk.ask(DiskClient::Compactor, DiskRequest::Compaction { shard: 0, inputs, plain, duty: 100 });
+    }
+
+    fn compact(&mut self, inputs: CompactionInputs, meanwhile: &mut impl FnMut(&mut Shard<P>)) {
+        let before = self.replaced;
+        self.request_compaction(inputs);
+        meanwhile(self);
+        let answer = self.disk.answer(DiskClient::Compactor);
+        assert!(matches!(answer, Feedback::Compacted { bytes: Some(_), .. }), "{answer:?}");
+        // Process replies up to the replacement, so that a replaced SSTable is not chosen again.
+        while self.replaced == before {
+            self.process_reply();
+        }
+    }
+
+    /// The value tables that the SSTables reference.
+    pub fn value_tables(&self) -> BTreeSet<TableId> {
+        self.engine.tables().iter().flat_map(|table| table.values.iter()).map(|used| used.table).collect()
     }
 
     /// Looks up a key.

@@ -115,9 +115,8 @@ impl TableStore {
         let mut added: Vec<StoredTable> =
             compacted.added.iter().map(|(entry, meta)| entry.with(meta.clone())).collect();
         let entries = compacted.added.into_iter().map(|(entry, _)| entry);
-        self.manifest.replace(&compacted.removed, entries, compacted.clear_through);
-        for table in &compacted.removed {
-            self.trees.drop_tree(TreeName::Table(*table))?;
+        for table in self.manifest.replace(&compacted.removed, entries, compacted.clear_through) {
+            self.trees.drop_tree(TreeName::Table(table))?;
         }
         self.manifest.fill_dropped(&mut added);
         Ok(Replacement { removed: compacted.removed, added, bytes })

@@ -9,7 +9,7 @@
 use super::Engine;
 use super::block_range::{BlockRange, FetchedBlocks, Missing, ranges};
 use crate::store_key::StoreKey;
-use crate::table::{block, bloom};
+use crate::table::{Stored, ValueLocation, bloom};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_machine::{Count, Lsn, Outbox, TableId};
@@ -120,14 +120,24 @@ impl Engine {
                 out.count(Count::Cache { hit: cached.is_some() });
             }
             let Some(content) = cached else {
-                missing.insert((table.id(), position, number));
+                missing.insert(Missing::entries(table.id(), position, number));
                 return Ok(None);
             };
-            match block::search(&content, key) {
-                Ok(Some(state)) => return Ok(Some(Found { state: Some(state), lsn: None })),
-                Ok(None) => {}
-                Err(block::BadBlock) => return Err((table.id(), number)),
-            }
+            let state = match table.search(&content, key).map_err(|_| (table.id(), number))? {
+                None => continue,
+                Some(Stored::State(state)) => state,
+                Some(Stored::Head(head)) => {
+                    let ValueLocation { table: values, block, .. } = head.location;
+                    let cached =
+                        fetched.get(values, block).cloned().or_else(|| self.cache.get(values, block));
+                    let Some(content) = cached else {
+                        missing.insert(Missing::value(table.id(), &head));
+                        return Ok(None);
+                    };
+                    head.state_in(&content, key).map_err(|_| (table.id(), block))?
+                }
+            };
+            return Ok(Some(Found { state: Some(state), lsn: None }));
         }
         Ok(Some(Found { state: None, lsn: None }))
     }

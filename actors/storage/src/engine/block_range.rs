@@ -2,6 +2,7 @@
 //! blocks while they are needed.
 
 use crate::cache::Cache;
+use crate::table::Head;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_machine::{DiskRequest, FETCH_BYTES_MAX, TableId, Ticket};
@@ -14,66 +15,116 @@ pub(super) const RANGE_BLOCKS_MAX: usize = FETCH_BYTES_MAX / crate::table::BLOCK
 /// split.
 const SPLIT_BLOCKS_MIN: usize = 16;
 
-/// One or more adjacent blocks of an SSTable, fetched by one request.
+/// A block of an SSTable or of a value table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BlockId {
+    /// The SSTable that contains or references the block, and counts as corrupt if the block is.
+    pub sstable: TableId,
+    /// The table that contains the block.
+    pub table: TableId,
+    /// The block number.
+    pub number: u32,
+}
+
+impl BlockId {
+    /// The block that a head in `sstable` references.
+    pub(super) fn of_value(sstable: TableId, head: &Head) -> BlockId {
+        BlockId { sstable, table: head.location.table, number: head.location.block }
+    }
+
+    /// The disk request for the block.
+    pub fn request(self, ticket: Ticket) -> DiskRequest {
+        DiskRequest::Fetch { ticket, table: self.table, block: self.number, count: 1 }
+    }
+}
+
+/// One or more adjacent blocks of a table, fetched by one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlockRange {
+    sstable: TableId,
     table: TableId,
     blocks: Vec<u32>,
 }
 
 impl BlockRange {
-    fn new(table: TableId, blocks: Vec<u32>) -> Option<BlockRange> {
-        (!blocks.is_empty()).then_some(BlockRange { table, blocks })
-    }
-
     /// Splits a long range in two, so that two threads read it.
     pub(super) fn halves(mut self) -> impl Iterator<Item = BlockRange> {
         let half = self.blocks.len() / 2;
-        let rest =
-            if self.blocks.len() < SPLIT_BLOCKS_MIN { Vec::new() } else { self.blocks.split_off(half) };
-        let rest = BlockRange::new(self.table, rest);
+        let rest = (self.blocks.len() >= SPLIT_BLOCKS_MIN).then(|| self.blocks.split_off(half));
+        let rest = rest.map(|blocks| BlockRange { blocks, ..self });
         core::iter::once(self).chain(rest)
     }
 
-    /// The SSTable and number of each block.
+    /// The table and number of each block.
     pub(super) fn block_ids(&self) -> impl Iterator<Item = (TableId, u32)> {
         self.blocks.iter().map(|block| (self.table, *block))
     }
 
-    /// The SSTable to read.
+    /// The table to read.
     pub fn table(&self) -> TableId {
         self.table
     }
 
-    /// The SSTable and the number of the first block.
-    pub fn place(&self) -> (TableId, u32) {
-        (self.table, self.blocks.first().copied().unwrap_or_default())
+    /// The first block.
+    pub fn first(&self) -> BlockId {
+        BlockId {
+            sstable: self.sstable,
+            table: self.table,
+            number: self.blocks.first().copied().unwrap_or_default(),
+        }
     }
 
     /// The disk request for the range.
     pub fn request(&self, ticket: Ticket) -> DiskRequest {
-        let (table, block) = self.place();
         let count = u32::try_from(self.blocks.len()).unwrap_or(u32::MAX);
-        DiskRequest::Fetch { ticket, table, block, count }
+        DiskRequest::Fetch { ticket, table: self.table, block: self.first().number, count }
     }
 }
 
-/// A block to fetch: its SSTable, index position and number.
-pub(super) type Missing = (TableId, usize, u32);
+/// A block to fetch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Missing {
+    block: BlockId,
+    /// The number of blocks before it in its table.
+    position: usize,
+}
 
-/// Coalesces blocks into ranges. The input must be grouped by SSTable and ordered by index position.
+impl Missing {
+    /// A block of an SSTable.
+    pub fn entries(sstable: TableId, position: usize, number: u32) -> Missing {
+        Missing { block: BlockId { sstable, table: sstable, number }, position }
+    }
+
+    /// The block that a head in `sstable` references.
+    pub fn value(sstable: TableId, head: &Head) -> Missing {
+        Missing { block: BlockId::of_value(sstable, head), position: head.location.position as usize }
+    }
+
+    /// The table and the block number.
+    pub fn place(&self) -> (TableId, u32) {
+        (self.block.table, self.block.number)
+    }
+
+    fn follows(&self, previous: Missing) -> bool {
+        self.block.sstable == previous.block.sstable
+            && self.block.table == previous.block.table
+            && self.position == previous.position + 1
+    }
+}
+
+/// Coalesces blocks into ranges. The input must be grouped by table and ordered by position.
 pub(super) fn ranges(missing: impl IntoIterator<Item = Missing>) -> Vec<BlockRange> {
-    let mut ranges: Vec<(TableId, usize, Vec<u32>)> = Vec::new();
-    for (table, place, block) in missing {
+    let mut ranges: Vec<BlockRange> = Vec::new();
+    let mut previous = None;
+    for next in missing {
+        let BlockId { sstable, table, number } = next.block;
+        let is_adjacent = previous.replace(next).is_some_and(|previous| next.follows(previous));
         match ranges.last_mut() {
-            Some((of, next, blocks)) if (*of, *next) == (table, place) && blocks.len() < RANGE_BLOCKS_MAX => {
-                *next += 1;
-                blocks.push(block);
-            }
-            Some(_) | None => ranges.push((table, place + 1, alloc::vec![block])),
+            Some(range) if is_adjacent && range.blocks.len() < RANGE_BLOCKS_MAX => range.blocks.push(number),
+            Some(_) | None => ranges.push(BlockRange { sstable, table, blocks: alloc::vec![number] }),
         }
     }
-    ranges.into_iter().filter_map(|(table, _, blocks)| BlockRange::new(table, blocks)).collect()
+    ranges
 }
 
 /// The blocks fetched for one scan or batch.

@@ -6,14 +6,17 @@
 //! Once a page's blocks have arrived, the scan requests those of the next page, so the disk works while the
 //! page is merged and sent. Between pages a scan keeps only its position and those blocks. Neither is
 //! essential: a new scan that starts after the last key returns the same page.
+//!
+//! Value tables are not read ahead. A page fetches all its values at once, when its keys are known.
 
 mod merge;
 mod source;
 
 use super::block_range::{BlockRange, FetchedBlocks, Missing, RANGE_BLOCKS_MAX, ranges};
 use super::{Engine, PendingFlush};
+use crate::cache::Cache;
 use crate::store_key::{StoreKey, group_of_key};
-use crate::table::BLOCK_BYTES;
+use crate::table::{BLOCK_BYTES, Stored};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_machine::{FETCH_BYTES_MAX, Lsn, MemtableKey, TableId};
@@ -32,6 +35,9 @@ const FILLED_BYTES: usize = BLOCK_BYTES / 4 * 3;
 const HELD_PAGES_MAX: usize = 3;
 /// Bound on how often the minimum request size doubles within one page.
 const DOUBLINGS_MAX: u32 = 6;
+
+/// Decides from a key and its head whether a page needs the complete state.
+pub type NeedsValues<'a> = dyn Fn(&StoreKey, &Stored) -> bool + 'a;
 
 /// The state of a scan through one partition.
 #[derive(Debug, Default)]
@@ -55,11 +61,11 @@ pub struct Scan {
     has_read_ahead: bool,
 }
 
-/// Consecutive entries of a partition, in key order.
+/// Consecutive entries of a partition, in key order. By default, they are complete encoded states.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Page {
-    /// Keys with their complete encoded states. The keys share one allocation.
-    pub entries: Vec<(StoreKey, Bytes)>,
+pub struct Page<S = Bytes> {
+    /// Keys with their states. The keys share one allocation.
+    pub entries: Vec<(StoreKey, S)>,
     /// The page is durable once the log is synced up to this LSN; `None` if it is known to be durable.
     pub lsn: Option<Lsn>,
     /// Whether more keys follow.
@@ -68,15 +74,15 @@ pub struct Page {
 
 /// The result of [`Engine::scan`].
 #[derive(Debug)]
-pub enum ScanStep {
+pub enum ScanStep<S = Bytes> {
     /// The next page. The scan has advanced past it.
-    Page(Page),
+    Page(Page<S>),
     /// Fetch these ranges and pass each to [`Scan::hold`]. Call [`Engine::scan`] again once
     /// [`Scan::is_ready`], which may be immediately.
     Fetch(Vec<BlockRange>),
     /// A block is malformed, so the replica is corrupt.
     Corrupt {
-        /// The SSTable.
+        /// The SSTable that contains or references the block.
         table: TableId,
         /// The block number.
         block: u32,
@@ -137,10 +143,21 @@ impl Scan {
         self.to.as_ref().is_some_and(|to| key >= to.as_ref())
     }
 
+    /// A block that is held or cached.
+    fn content_of<'a>(&'a self, place: (TableId, u32), cache: &'a Cache) -> Option<&'a Bytes> {
+        let (table, block) = place;
+        self.fetched.get(table, block).or_else(|| cache.peek(table, block))
+    }
+
+    /// Like [`Scan::request`], for blocks that the current page waits for.
+    fn require(&mut self, missing: Vec<Missing>) -> Vec<BlockRange> {
+        self.needs.extend(missing.iter().map(Missing::place));
+        self.request(missing)
+    }
+
     /// The ranges to request for the wanted blocks, excluding blocks in flight.
     fn request(&mut self, wanted: Vec<Missing>) -> Vec<BlockRange> {
-        let mut ranges =
-            ranges(wanted.into_iter().filter(|(table, _, block)| self.in_flight.insert((*table, *block))));
+        let mut ranges = ranges(wanted.into_iter().filter(|block| self.in_flight.insert(block.place())));
         match (ranges.pop(), ranges.is_empty()) {
             (Some(only), true) => only.halves().collect(),
             (last, _) => ranges.into_iter().chain(last).collect(),
@@ -170,6 +187,21 @@ impl Scan {
 impl Engine {
     /// Returns the next page in the current state, or lists the blocks to fetch first.
     pub fn scan(&mut self, scan: &mut Scan) -> ScanStep {
+        let complete = |(key, stored)| match stored {
+            Stored::State(state) => (key, state),
+            Stored::Head(_) => unreachable!("the page has a head whose values are needed"),
+        };
+        match self.scan_heads(scan, &|_, _| true) {
+            ScanStep::Page(Page { entries, lsn, more }) => {
+                ScanStep::Page(Page { entries: entries.into_iter().map(complete).collect(), lsn, more })
+            }
+            ScanStep::Fetch(ranges) => ScanStep::Fetch(ranges),
+            ScanStep::Corrupt { table, block } => ScanStep::Corrupt { table, block },
+        }
+    }
+
+    /// Like [`Engine::scan`], but returns a head instead of reading its state, unless `needs_values`.
+    pub fn scan_heads(&mut self, scan: &mut Scan, needs_values: &NeedsValues<'_>) -> ScanStep<Stored> {
         if !scan.is_ready() {
             return ScanStep::Fetch(Vec::new());
         }
@@ -186,7 +218,7 @@ impl Engine {
                 return ScanStep::Fetch(ranges);
             }
         }
-        match fill_page(&mut sources, scan, &self.cache) {
+        match fill_page(&mut sources, scan, &self.cache, needs_values) {
             Ok(page) => {
                 if let Some((last, _)) = page.entries.last().filter(|_| page.more) {
                     let useful = table_cursors(&sources).flat_map(TableCursor::next_blocks).collect();
@@ -195,6 +227,7 @@ impl Engine {
                 ScanStep::Page(page)
             }
             Err(PageError::Missing { bytes }) => ScanStep::Fetch(self.needed(&sources, bytes, scan)),
+            Err(PageError::MissingValues(missing)) => ScanStep::Fetch(scan.require(missing)),
             Err(PageError::Malformed(table, block)) => ScanStep::Corrupt { table, block },
         }
     }
@@ -224,8 +257,7 @@ impl Engine {
         let share = shares(sources, bytes, scan);
         let next = |cursor: &TableCursor<'_>| 0..share(cursor).max(least).min(RANGE_BLOCKS_MAX);
         let missing = self.missing(sources, scan, next);
-        scan.needs.extend(missing.iter().map(|(table, _, block)| (*table, *block)));
-        scan.request(missing)
+        scan.require(missing)
     }
 
     /// The ranges to read ahead: as many blocks again, after those of the current page.

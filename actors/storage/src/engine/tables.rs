@@ -54,6 +54,8 @@ impl OpenTable {
         }
         self.trees.retain(|(tree, ..)| !self.hidden.has(*tree));
         self.deltas.retain(|tree, _| !self.hidden.has(tree));
+        let values = self.table.references().trees.iter().filter(|(tree, _)| self.hidden.has(**tree));
+        self.summary.dropped_values = values.map(|(_, bytes)| bytes).sum();
         let TableSummary { bytes, dropped, .. } = &mut self.summary;
         *dropped = dropped.saturating_add(*bytes / wide(all) * wide(blocks)).min(*bytes);
         if self.hidden.keyspaces() >= DROPPED_KEYSPACES_MAX {
@@ -104,6 +106,8 @@ impl Tables {
                 pruned,
                 dropped: 0,
                 coarse: false,
+                values: table.references().tables.clone(),
+                dropped_values: 0,
             };
             let mut open = OpenTable { table, summary, trees, deltas, hidden: DroppedTrees::default() };
             let hidden = DroppedTrees::of(hidden);
@@ -215,8 +219,10 @@ impl Tables {
             let coarse = |(id, depth, _): &(TreeId, u8, i64)| {
                 is_too_coarse(*depth, count(keys.get(id).copied().unwrap_or_default()))
             };
-            let summary =
-                |open: &OpenTable| TableSummary { coarse: open.trees.iter().any(coarse), ..open.summary };
+            let summary = |open: &OpenTable| TableSummary {
+                coarse: open.trees.iter().any(coarse),
+                ..open.summary.clone()
+            };
             tables.iter().map(summary).collect()
         };
         self.groups.iter().flat_map(of_group).collect()

@@ -11,7 +11,7 @@ use crate::merkle_deltas::fingerprint_of;
 use crate::record;
 use crate::store::memory::Memory;
 use crate::store::{Manifest, TableEntry, TreeName, TreeStore, install, recovery};
-use anser_machine::CompactionInputs;
+use anser_machine::{CompactionInputs, DiskRequest, Outbox, Ticket};
 use anser_model::ring::KeyPosition;
 use anser_model::state::{Supersedes, Write};
 use anser_model::{
@@ -164,7 +164,7 @@ fn get(
             Lookup::Absent => return None,
             Lookup::Fetch(search) => {
                 meanwhile(engine);
-                let block = store.fetch(search.table(), search.block);
+                let block = store.fetch(search.table(), search.place().1);
                 lookup = engine.resume(search, block, &mut out);
             }
             Lookup::Corrupt { table, block } => panic!("{table:?} {block}"),
@@ -325,7 +325,7 @@ impl Model {
             Step::GetMeanwhile { key: number, length } => {
                 let mut out = Outbox::new();
                 let Lookup::Fetch(search) = self.engine.lookup(&key(number), &mut out) else { return };
-                let block = self.store.fetch(search.table(), search.block);
+                let block = self.store.fetch(search.table(), search.place().1);
                 self.insert(number, length);
                 self.insert(number + 1, length);
                 self.flush();

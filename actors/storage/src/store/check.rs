@@ -1,5 +1,5 @@
-//! Offline, read-only verification of a store: the manifest, the slots, every log record and every SSTable
-//! block.
+//! Offline, read-only verification of a store: the manifest, the slots, every log record, every SSTable
+//! block and every referenced block of a value table.
 //!
 //! The check continues after corruption, and skips only the data that it makes unreachable.
 //!
@@ -23,7 +23,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
-use anser_machine::{Group, Lsn};
+use anser_machine::{Group, Lsn, ValueReference};
 use anser_model::merkle::Fingerprint;
 use anser_model::{KeyState, PartitionId};
 use bytes::Bytes;
@@ -70,6 +70,15 @@ pub enum Location {
         /// The block number.
         block: u32,
     },
+    /// One block of a value table.
+    Value {
+        /// The value table's ID.
+        table: u64,
+        /// The shard that owns it.
+        shard: u32,
+        /// The block number.
+        block: u32,
+    },
 }
 
 impl Location {
@@ -89,7 +98,7 @@ impl Location {
                  from other replicas"
             }
             Location::MerkleDeltas { .. } => "anti-entropy may miss differences or report false ones",
-            Location::Block { .. } => {
+            Location::Block { .. } | Location::Value { .. } => {
                 "its keys cannot be read from this replica; when a read or compaction reaches the block, \
                  the node drops the partition group and rebuilds it from other replicas"
             }
@@ -108,6 +117,9 @@ impl fmt::Display for Location {
             Location::Table { table, shard } => write!(f, "SSTable {table} of shard {shard}"),
             Location::MerkleDeltas { shard, group } => {
                 write!(f, "the Merkle trees of partition group {group} of shard {shard}")
+            }
+            Location::Value { table, shard, block } => {
+                write!(f, "value table {table} of shard {shard}, block {block}")
             }
             Location::Block { table, shard, block } => {
                 write!(f, "SSTable {table} of shard {shard}, block {block}")
@@ -128,6 +140,8 @@ pub struct TableStats {
     pub blocks: u64,
     /// The number of keys in those blocks.
     pub keys: u64,
+    /// Its references to value tables.
+    pub values: Vec<ValueReference>,
     /// The smallest of those keys.
     pub first: Bytes,
     /// The greatest of those keys.
@@ -172,7 +186,7 @@ pub enum Finding {
     },
     /// An intact log segment.
     Segment(SegmentStats),
-    /// An intact SSTable block, or an SSTable's intact metadata.
+    /// An intact block of an SSTable or value table, or an SSTable's intact metadata.
     Block {
         /// Its size on disk.
         bytes: u64,
@@ -207,9 +221,7 @@ pub fn check(trees: &impl TreeStore, shards: u32, report: &mut Reporter<'_>) {
         Err(description) => return report(Finding::Corruption { place: Location::Manifest, description }),
     };
     match trees.names() {
-        Ok(names) => {
-            report(Finding::Unlisted(count(names.iter().filter(|name| !manifest.lists(**name)).count())))
-        }
+        Ok(names) => report(Finding::Unlisted(count(manifest.unlisted(&names).len()))),
         Err(error) => {
             report(Finding::Corruption { place: Location::Manifest, description: message_of(error) })
         }

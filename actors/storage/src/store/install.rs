@@ -1,15 +1,19 @@
 //! Writes SSTables into a [`TreeStore`], for flushes and compactions. An SSTable is live once it has been
-//! synced and then listed in the manifest.
+//! synced, together with its value tables, and then listed in the manifest (I-50).
 //!
 //! Chunks are stored in rows (`row.rs`). Rows are preallocated as empty values, so that the tree's leaves
 //! split while they are still small.
 
 use super::manifest::TableEntry;
-use super::row::{ROW_CHUNKS, preallocate, put_chunk};
-use super::tree_store::{StoreError, TreeName, TreeStore};
+use super::row::{PREALLOCATED_CHUNKS, RowWriter};
+use super::tree_store::{StoreError, TreeStore};
+use super::value_table::ValueTableWriter;
 use crate::merkle_deltas::{MerkleDeltas, tree_of};
 use crate::store_key::group_of_key;
-use crate::table::{Finished, Writer};
+use crate::table::references::{ReferenceCounter, ValueTableSizes};
+use crate::table::{Finished, Head, Stored, Writer};
+use alloc::collections::BTreeMap;
+use alloc::format;
 use alloc::vec::Vec;
 use anser_machine::{
     FrozenMemtable, Group, GroupTrees, MemtableEntry, StoredTable, Superseded, TableId, UncompressedKeyspaces,
@@ -19,24 +23,14 @@ use bytes::Bytes;
 
 /// Chunks stored per batch: one row, because background work can yield only between batches.
 const BATCH_CHUNKS: usize = 8;
-/// Chunks for which rows are preallocated at a time. Unused rows stay empty.
-const PREALLOCATED_CHUNKS: u32 = 256;
 
 /// An SSTable that is being written to the store.
 #[derive(Debug)]
 pub struct TableInstaller {
     writer: Writer,
     rows: RowWriter,
-}
-
-/// Packs an SSTable's chunks into rows and stores them.
-#[derive(Debug)]
-struct RowWriter {
     entry: TableEntry,
-    /// The number of chunks whose rows are preallocated.
-    allocated: u32,
-    /// The row being filled.
-    row: Vec<u8>,
+    references: ReferenceCounter,
 }
 
 impl TableInstaller {
@@ -52,13 +46,19 @@ impl TableInstaller {
         let entry =
             TableEntry { id: id.0, shard, group, age, pruned: age, may_lack: age, ..TableEntry::default() };
         let writer = Writer::new(id, indexes_tombstones, plain.clone());
-        TableInstaller { writer, rows: RowWriter { entry, allocated: 0, row: Vec::new() } }
+        TableInstaller { writer, rows: RowWriter::new(id), entry, references: ReferenceCounter::default() }
     }
 
     /// Adds an entry. Keys must be strictly ascending.
-    pub fn push(&mut self, trees: &impl TreeStore, key: &[u8], state: &[u8]) -> Result<(), StoreError> {
-        self.writer.push(key, state);
-        self.rows.entry.data_bytes += entry_bytes(key, state.len());
+    pub fn push(&mut self, trees: &impl TreeStore, key: &[u8], stored: &Stored) -> Result<(), StoreError> {
+        match stored {
+            Stored::State(state) => self.writer.push(key, state),
+            Stored::Head(head) => {
+                self.writer.push_head(key, head);
+                self.references.add(key, head.location);
+            }
+        }
+        self.entry.data_bytes += entry_bytes(key, stored.state_bytes());
         if self.writer.ready() < BATCH_CHUNKS {
             return Ok(());
         }
@@ -67,61 +67,35 @@ impl TableInstaller {
 
     /// The SSTable's ID.
     pub fn id(&self) -> TableId {
-        TableId(self.rows.entry.id)
+        self.rows.table
     }
 
     /// Bytes stored so far.
     pub fn bytes(&self) -> u64 {
-        self.rows.entry.bytes
+        self.rows.bytes
     }
 
     /// Stores the remaining chunks, and returns the manifest entry and the encoded metadata. The arguments
-    /// are the bytes that the SSTable makes obsolete, and its Merkle deltas.
+    /// are the bytes that the SSTable makes obsolete, its Merkle deltas, and the sizes of its value tables.
     pub fn finish(
         self,
         trees: &impl TreeStore,
         obsoletes: u64,
         deltas: &MerkleDeltas,
+        sizes: &ValueTableSizes,
     ) -> Result<(TableEntry, Bytes), StoreError> {
-        let TableInstaller { writer, mut rows } = self;
-        let Finished { chunks, meta_at, meta } = writer.finish(deltas);
+        let TableInstaller { writer, mut rows, entry, references } = self;
+        let references = references.totals(sizes).ok_or_else(|| {
+            StoreError::Corrupt(format!("the heads for SSTable {} do not match their value tables", entry.id))
+        })?;
+        let Finished { chunks, meta_at, meta } = writer.finish_with(deltas, &references);
         rows.store(trees, &chunks, 0)?;
         rows.end_row(trees)?;
-        Ok((TableEntry { meta_at, obsoletes, ..rows.entry }, meta))
-    }
-}
-
-impl RowWriter {
-    /// Stores chunks. If the preallocated rows run out, preallocates rows for at least `ahead` more chunks.
-    fn store(&mut self, trees: &impl TreeStore, chunks: &[Vec<u8>], ahead: u32) -> Result<(), StoreError> {
-        let after = self.entry.chunks.saturating_add(u32::try_from(chunks.len()).unwrap_or(u32::MAX));
-        if after > self.allocated {
-            let until = after.max(self.allocated.saturating_add(ahead));
-            while self.allocated < until {
-                preallocate(trees, TableId(self.entry.id), self.allocated)?;
-                self.allocated = self.allocated.saturating_add(ROW_CHUNKS);
-            }
-        }
-        for chunk in chunks {
-            put_chunk(&mut self.row, chunk);
-            self.entry.bytes += u64::try_from(chunk.len()).unwrap_or(u64::MAX);
-            self.entry.chunks = self.entry.chunks.saturating_add(1);
-            if self.entry.chunks.is_multiple_of(ROW_CHUNKS) {
-                self.end_row(trees)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Stores the current row.
-    fn end_row(&mut self, trees: &impl TreeStore) -> Result<(), StoreError> {
-        if self.row.is_empty() {
-            return Ok(());
-        }
-        let first = self.entry.chunks.saturating_sub(1) / ROW_CHUNKS * ROW_CHUNKS;
-        trees.put(TreeName::Table(TableId(self.entry.id)), &first.to_be_bytes(), &self.row)?;
-        self.row.clear();
-        Ok(())
+        let value_tables = references.tables.iter().map(|used| (used.table, used.table_bytes)).collect();
+        Ok((
+            TableEntry { meta_at, obsoletes, chunks: rows.chunks, bytes: rows.bytes, value_tables, ..entry },
+            meta,
+        ))
     }
 }
 
@@ -149,28 +123,68 @@ fn superseded_bytes(key: &[u8], stored: &MemtableEntry) -> u64 {
     }
 }
 
-/// Flushes a frozen memtable as one SSTable per partition group, with IDs from `next_id`.
+/// The value table of a flush, if it has one.
+#[derive(Default)]
+struct Separated<'a> {
+    /// The heads of its states, by key.
+    heads: BTreeMap<&'a [u8], Head>,
+    sizes: ValueTableSizes,
+}
+
+/// Writes the large states of a memtable to a value table, if there are enough of them.
+fn separate<'a>(
+    trees: &impl TreeStore,
+    next_id: &mut dyn FnMut() -> TableId,
+    frozen: &'a FrozenMemtable,
+) -> Result<Separated<'a>, StoreError> {
+    let mut separated = Separated::default();
+    let Some(separation) = frozen.separation else { return Ok(separated) };
+    let mut large = Vec::new();
+    for (key, MemtableEntry { state, .. }) in frozen.entries.iter() {
+        if let Some(metadata) = Head::metadata_of(state, separation.inline_bytes_max) {
+            large.push((key.as_bytes(), state, metadata));
+        }
+    }
+    let large_bytes: usize = large.iter().map(|(_, state, _)| state.len()).sum();
+    if large.is_empty() || large_bytes < separation.table_bytes_min {
+        return Ok(separated);
+    }
+    let mut writer = ValueTableWriter::new(next_id(), &frozen.plain);
+    for (key, state, metadata) in large {
+        let location = writer.push(trees, key, state)?;
+        separated.heads.insert(key, Head { location, state_bytes: state.len(), metadata });
+    }
+    separated.sizes.insert(writer.id(), writer.finish(trees)?);
+    Ok(separated)
+}
+
+/// Flushes a frozen memtable as one SSTable per partition group and at most one value table, with IDs from
+/// `next_id`.
 pub fn write_frozen(
     trees: &impl TreeStore,
     next_id: &mut dyn FnMut() -> TableId,
     shard: u32,
     frozen: &FrozenMemtable,
 ) -> Result<Vec<(TableEntry, Bytes)>, StoreError> {
+    let Separated { mut heads, sizes } = separate(trees, next_id, frozen)?;
+    let indexes_tombstones = frozen.indexes_tombstones || !heads.is_empty();
     let mut tables = Vec::new();
     let mut writing: Option<GroupFlush> = None;
     for (key, stored) in frozen.entries.iter() {
         let key = key.as_bytes();
         let group = group_of_key(key).unwrap_or_default();
-        if let Some(before) = writing.take_if(|writing| writing.table.rows.entry.group != group) {
-            tables.push(before.finish(trees)?);
+        if let Some(before) = writing.take_if(|writing| writing.table.entry.group != group) {
+            tables.push(before.finish(trees, &sizes)?);
         }
         let into = writing.get_or_insert_with(|| {
             let id = next_id();
             // Its ID serves as its age, which makes it newer than all earlier SSTables.
-            let table = TableInstaller::new(id, shard, group, id.0, frozen.indexes_tombstones, &frozen.plain);
+            let table = TableInstaller::new(id, shard, group, id.0, indexes_tombstones, &frozen.plain);
             GroupFlush { table, obsoletes: 0, deltas: MerkleDeltas::default() }
         });
-        into.table.push(trees, key, &stored.state)?;
+        let entry =
+            heads.remove(key.as_ref()).map_or_else(|| Stored::State(stored.state.clone()), Stored::Head);
+        into.table.push(trees, key, &entry)?;
         into.obsoletes += superseded_bytes(key, stored);
         if let Some((tree, within)) = tree_of(key) {
             let depth = frozen.depths.get(&tree).copied().unwrap_or_default();
@@ -178,7 +192,7 @@ pub fn write_frozen(
         }
     }
     if let Some(last) = writing {
-        tables.push(last.finish(trees)?);
+        tables.push(last.finish(trees, &sizes)?);
     }
     Ok(tables)
 }
@@ -191,7 +205,11 @@ struct GroupFlush {
 }
 
 impl GroupFlush {
-    fn finish(self, trees: &impl TreeStore) -> Result<(TableEntry, Bytes), StoreError> {
-        self.table.finish(trees, self.obsoletes, &self.deltas)
+    fn finish(
+        self,
+        trees: &impl TreeStore,
+        sizes: &ValueTableSizes,
+    ) -> Result<(TableEntry, Bytes), StoreError> {
+        self.table.finish(trees, self.obsoletes, &self.deltas, sizes)
     }
 }

@@ -1,23 +1,29 @@
-//! The manifest: lists the live SSTables and log segments, and how far each shard's log is flushed. Any tree
-//! that it does not list is obsolete.
+//! The manifest: lists the live SSTables, value tables and log segments, and how far each shard's log is
+//! flushed. Any tree that it does not list is obsolete.
 //!
-//! Encoding: version (1 byte), fields (postcard), CRC-32C. While drop markers exist, the version is 4 and
-//! they follow the fields. Without them the manifest keeps the format that older releases read.
+//! Encoding: version (1 byte), fields (postcard), CRC-32C. In version 4 the drop markers follow the fields,
+//! and in version 5 the drop markers and the value tables. A manifest has the lowest version that can hold
+//! it, so that older releases can read it.
 
 pub(super) mod drop_markers;
+pub(super) mod value_tables;
 
 use super::cell::DurableCell;
 use super::tree_store::TreeName;
 use crate::checksum::{checked, put_checksum};
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{Group, Lsn, TableId};
 use drop_markers::Drops;
 use serde::{Deserialize, Serialize};
+use value_tables::{ValueTableList, total_bytes};
 
 const VERSION: u8 = 3;
 /// The version in which drop markers follow the fields.
 const VERSION_WITH_DROPS: u8 = 4;
+/// The version in which value tables follow the drop markers, from data format 10.
+const VERSION_WITH_VALUE_TABLES: u8 = 5;
 
 /// The manifest's description of one SSTable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,7 +36,7 @@ pub struct TableEntry {
     pub group: Group,
     /// Orders the SSTables of a group: a *greater* age means newer data.
     pub age: u64,
-    /// Uncompressed size of its keys and states, in bytes.
+    /// Uncompressed size of its keys and states, including the states in value tables, in bytes.
     pub data_bytes: u64,
     /// Estimated uncompressed bytes that it makes obsolete in older SSTables of its group.
     pub obsoletes: u64,
@@ -44,6 +50,9 @@ pub struct TableEntry {
     pub chunks: u32,
     /// The total size of the chunks.
     pub bytes: u64,
+    /// The ID and size of each value table that its heads reference, in order.
+    #[serde(skip)]
+    pub value_tables: Arc<[(TableId, u64)]>,
 }
 
 /// The live SSTables and log segments of a store.
@@ -84,11 +93,19 @@ impl Manifest {
 
     /// Encodes the manifest with its version and checksum.
     pub fn encode(&self) -> Vec<u8> {
-        let is_plain = self.drops.is_empty();
-        let mut out = alloc::vec![if is_plain { VERSION } else { VERSION_WITH_DROPS }];
+        let value_tables = ValueTableList::of(&self.tables);
+        let version = match value_tables {
+            Some(_) => VERSION_WITH_VALUE_TABLES,
+            None if self.drops.is_empty() => VERSION,
+            None => VERSION_WITH_DROPS,
+        };
+        let mut out = alloc::vec![version];
         put_fields(&mut out, self);
-        if !is_plain {
+        if version >= VERSION_WITH_DROPS {
             put_fields(&mut out, &self.drops);
+        }
+        if let Some(value_tables) = value_tables {
+            put_fields(&mut out, &value_tables);
         }
         put_checksum(&mut out);
         out
@@ -97,11 +114,19 @@ impl Manifest {
     /// Decodes and verifies a manifest. Never panics.
     pub fn decode(bytes: &[u8]) -> Result<Manifest, BadManifest> {
         let (version, fields) = checked(bytes).and_then(<[u8]>::split_first).ok_or(BadManifest)?;
-        let (manifest, rest): (Manifest, _) = postcard::take_from_bytes(fields).map_err(|_| BadManifest)?;
+        let (mut manifest, rest): (Manifest, _) =
+            postcard::take_from_bytes(fields).map_err(|_| BadManifest)?;
         match *version {
             VERSION if rest.is_empty() => Ok(manifest),
             VERSION_WITH_DROPS => match postcard::take_from_bytes::<Drops>(rest) {
                 Ok((drops, [])) if !drops.is_empty() => Ok(Manifest { drops, ..manifest }),
+                Ok(_) | Err(_) => Err(BadManifest),
+            },
+            VERSION_WITH_VALUE_TABLES => match postcard::take_from_bytes::<(Drops, ValueTableList)>(rest) {
+                Ok(((drops, value_tables), [])) => {
+                    value_tables.assign_to(&mut manifest.tables).ok_or(BadManifest)?;
+                    Ok(Manifest { drops, ..manifest })
+                }
                 Ok(_) | Err(_) => Err(BadManifest),
             },
             _ => Err(BadManifest),
@@ -118,9 +143,9 @@ impl Manifest {
         self.tables.iter().filter(move |table| table.shard == shard)
     }
 
-    /// The total size of all tables.
+    /// The total size of the SSTables and value tables.
     pub fn table_bytes(&self) -> u64 {
-        self.tables.iter().map(|table| table.bytes).sum()
+        total_bytes(&self.tables)
     }
 
     /// Records a flush: the SSTables become live, and the shard's log up to `through` obsolete.
@@ -131,34 +156,48 @@ impl Manifest {
         self.remove_unused_markers();
     }
 
-    /// Records a compaction whose outputs omit the data of all drop markers up to `clear_through`.
+    /// Records a compaction whose outputs omit the data of all drop markers up to `clear_through`. Returns
+    /// the SSTables and value tables that are no longer listed.
     pub fn replace(
         &mut self,
         removed: &[TableId],
         added: impl IntoIterator<Item = TableEntry>,
         clear_through: u64,
-    ) {
-        self.tables.retain(|table| !removed.contains(&TableId(table.id)));
+    ) -> Vec<TableId> {
+        let is_removed = |table: &mut TableEntry| removed.contains(&TableId(table.id));
+        let removed: Vec<TableEntry> = self.tables.extract_if(.., is_removed).collect();
         for table in added {
             self.note_clear(TableId(table.id), clear_through);
             self.add([table]);
         }
         self.remove_unused_markers();
+        self.unlisted_with(&removed)
     }
 
-    /// Removes all SSTables of one of a shard's partition groups, and returns their IDs.
+    /// Removes all SSTables of one of a shard's partition groups. Returns the SSTables and value tables that
+    /// are no longer listed.
     pub fn wipe(&mut self, shard: u32, group: Group) -> Vec<TableId> {
         let of_group = |table: &mut TableEntry| table.shard == shard && table.group == group;
-        let wiped = self.tables.extract_if(.., of_group).map(|table| TableId(table.id)).collect();
+        let wiped: Vec<TableEntry> = self.tables.extract_if(.., of_group).collect();
         self.remove_unused_markers();
-        wiped
+        self.unlisted_with(&wiped)
     }
 
     fn add(&mut self, tables: impl IntoIterator<Item = TableEntry>) {
         for table in tables {
-            self.next_table = self.next_table.max(table.id + 1);
+            self.next_table = table.ids().map(|id| id.0 + 1).fold(self.next_table, u64::max);
             self.tables.push(table);
         }
+    }
+
+    /// The trees among `names` that are not live.
+    pub fn unlisted(&self, names: &[TreeName]) -> Vec<TreeName> {
+        let tables: BTreeSet<TableId> = self.tables.iter().flat_map(TableEntry::ids).collect();
+        let is_listed = |name: &TreeName| match name {
+            TreeName::Table(id) => tables.contains(id),
+            other => self.lists(*other),
+        };
+        names.iter().copied().filter(|name| !is_listed(name)).collect()
     }
 
     /// Whether a tree is live.
@@ -166,7 +205,7 @@ impl Manifest {
         match tree {
             TreeName::Manifest | TreeName::Slots => true,
             TreeName::Log(segment) => self.segments.contains(&segment),
-            TreeName::Table(TableId(id)) => self.tables.iter().any(|table| table.id == id),
+            TreeName::Table(id) => self.tables.iter().any(|table| table.id == id.0 || table.references(id)),
         }
     }
 }

@@ -8,11 +8,10 @@ use crate::store::install::entry_bytes;
 use crate::store::recovery::{corrupt, meta_of, read_block_of};
 use crate::store::row::RowReader;
 use crate::store::{Manifest, StoreError, TableEntry, TreeStore};
-use crate::table::Table;
 use crate::table::block::{BlockCursor, StateRef};
+use crate::table::{Stored, Table};
 use alloc::vec::Vec;
 use anser_machine::TableId;
-use bytes::Bytes;
 
 /// Iterates over several SSTables in key order.
 #[derive(Debug)]
@@ -25,7 +24,7 @@ pub(crate) struct MergeIterator {
 #[derive(Debug)]
 pub(crate) struct MergedEntry {
     pub key: Vec<u8>,
-    pub state: Bytes,
+    pub state: Stored,
     /// Index of the input that contains the state.
     pub index: usize,
     /// Total size of the key's older entries in the other inputs.
@@ -92,9 +91,20 @@ impl MergeIterator {
         self.inputs.len().saturating_sub(1)
     }
 
+    /// Whether the oldest input has no entries left.
+    pub fn has_last_ended(&self) -> bool {
+        self.inputs.last().and_then(Input::entry).is_none()
+    }
+
     /// The next entry of the oldest input.
-    pub fn next_of_last(&self) -> Option<(&[u8], StateRef<'_>)> {
-        self.inputs.last().and_then(Input::entry)
+    pub fn next_of_last(&self) -> Result<Option<(Vec<u8>, Stored)>, StoreError> {
+        let Some(input) = self.inputs.last() else { return Ok(None) };
+        input.entry().map(|(key, state)| Ok((key.to_vec(), input.decode(state)?))).transpose()
+    }
+
+    /// Whether the next entry of an input other than the oldest has this key.
+    pub fn is_next_of_newer(&self, key: &[u8]) -> bool {
+        self.inputs.iter().take(self.last_index()).filter_map(Input::entry).any(|(next, _)| next == key)
     }
 
     /// Whether any input has a tombstone index.
@@ -112,38 +122,31 @@ impl MergeIterator {
         &self,
         trees: &impl TreeStore,
         index: usize,
-    ) -> Result<Option<(Vec<u8>, Bytes)>, StoreError> {
+    ) -> Result<Option<(Vec<u8>, Stored)>, StoreError> {
         let Some(input) = self.inputs.get(index) else { return Ok(None) };
         let Some(block) = input.table.block_at(0) else { return Ok(None) };
         let (content, _) = read_block_of(trees, &mut RowReader::of(input.table.id()), block)?;
         let cursor = BlockCursor::of(content).map_err(|error| input.corrupt(&error))?;
-        Ok(cursor.entry().map(|(key, state)| (key.to_vec(), state.share())))
+        cursor.entry().map(|(key, state)| Ok((key.to_vec(), input.decode(state)?))).transpose()
     }
 
     /// Returns the smallest remaining key with its newest state, and skips its older states.
     pub fn pop(&mut self, trees: &impl TreeStore) -> Result<Option<MergedEntry>, StoreError> {
-        let mut smallest: Option<(usize, &[u8], StateRef<'_>)> = None;
-        for (index, input) in self.inputs.iter().enumerate() {
-            // Among equal keys the first input wins, since it is the newest.
-            if let Some((key, state)) = input.entry()
-                && smallest.is_none_or(|(_, other, _)| key < other)
-            {
-                smallest = Some((index, key, state));
-            }
-        }
-        let Some((index, key, state)) =
-            smallest.map(|(index, key, state)| (index, key.to_vec(), state.share()))
-        else {
-            return Ok(None);
-        };
+        let smallest = self.inputs.iter().filter_map(Input::entry).map(|(key, _)| key).min();
+        let Some(key) = smallest.map(<[u8]>::to_vec) else { return Ok(None) };
+        let mut newest = None;
         let mut superseded_bytes = 0;
-        for (other, input) in self.inputs.iter_mut().enumerate().skip(index) {
-            let holds = |(found, state): (&[u8], StateRef<'_>)| (found == key).then_some(state.length());
-            let Some(state_bytes) = input.entry().and_then(holds) else { continue };
-            superseded_bytes += if other == index { 0 } else { entry_bytes(&key, state_bytes) };
+        for (index, input) in self.inputs.iter_mut().enumerate() {
+            let Some((_, entry)) = input.entry().filter(|(found, _)| *found == key) else { continue };
+            let state = input.decode(entry)?;
+            // Among equal keys the first input wins, since it is the newest.
+            match newest {
+                None => newest = Some((index, state)),
+                Some(_) => superseded_bytes += entry_bytes(&key, state.state_bytes()),
+            }
             input.advance(trees)?;
         }
-        Ok(Some(MergedEntry { key, state, index, superseded_bytes }))
+        Ok(newest.map(|(index, state)| MergedEntry { key, state, index, superseded_bytes }))
     }
 }
 
@@ -193,6 +196,10 @@ impl Input {
 
     fn entry(&self) -> Option<(&[u8], StateRef<'_>)> {
         self.cursor.as_ref().and_then(BlockCursor::entry)
+    }
+
+    fn decode(&self, entry: StateRef<'_>) -> Result<Stored, StoreError> {
+        self.table.decode_entry(entry.share()).map_err(|error| self.corrupt(&error))
     }
 
     fn next_block(&mut self, trees: &impl TreeStore) -> Result<(), StoreError> {

@@ -1,4 +1,5 @@
-//! The persistent layout of a node's data: commit log segments, SSTables, slots and the manifest.
+//! The persistent layout of a node's data: commit log segments, SSTables, value tables, slots and
+//! the manifest.
 //!
 //! It is built on a few operations on ordered trees ([`TreeStore`]), so the real and the simulated disk share
 //! it.
@@ -16,6 +17,7 @@ pub mod recovery;
 pub mod row;
 mod segments;
 mod tree_store;
+pub(crate) mod value_table;
 
 #[cfg(test)]
 pub(crate) mod memory;
@@ -23,6 +25,7 @@ pub(crate) mod memory;
 mod tests;
 
 pub use manifest::drop_markers::{DropMarker, Drops, TreeSet};
+pub use manifest::value_tables::{total_bytes, value_tables_of};
 pub use manifest::{BadManifest, Manifest, TableEntry};
 pub use segments::{Segment, Segments};
 pub use tree_store::{Part, StoreError, TreeName, TreeStore, VALUE_BYTES_MAX, Visit};

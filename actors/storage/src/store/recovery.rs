@@ -127,8 +127,8 @@ pub fn open_with_progress(
             TreeName::Manifest | TreeName::Slots => {}
         }
     }
-    for name in names.iter().filter(|name| !manifest.lists(**name)) {
-        trees.drop_tree(*name)?;
+    for name in manifest.unlisted(&names) {
+        trees.drop_tree(name)?;
     }
     cell::sweep_tree(trees, TreeName::Manifest)?;
     cell::sweep_tree(trees, TreeName::Slots)?;
@@ -316,5 +316,5 @@ impl From<chunk::BadChunk> for ReadError {
 }
 
 pub(crate) fn corrupt(table: u64, error: &dyn core::fmt::Display) -> StoreError {
-    StoreError::Corrupt(format!("SSTable {table}: {error}"))
+    StoreError::Corrupt(format!("table {table}: {error}"))
 }

@@ -18,6 +18,8 @@ pub const ROW_CHUNKS: u32 = 8;
 /// with ascending inserts every leaf has nine. Descending inserts would need only seven, but take nearly
 /// twice as long.
 const FILLERS: u8 = 8;
+/// Chunks for which rows are preallocated at a time. Unused rows stay empty.
+pub(super) const PREALLOCATED_CHUNKS: u32 = 256;
 
 /// Preallocates an empty row for the chunks from `first`. Rows must be preallocated in ascending order.
 pub fn preallocate(trees: &impl TreeStore, table: TableId, first: u32) -> Result<(), StoreError> {
@@ -59,6 +61,62 @@ pub fn chunk_at(row: &Bytes, index: u32) -> Option<Bytes> {
 fn split_chunk(rest: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = rest.split_first_chunk()?;
     rest.split_at_checked(usize::try_from(u32::from_le_bytes(*length)).ok()?)
+}
+
+/// Packs a table's chunks into rows and stores them.
+#[derive(Debug)]
+pub(super) struct RowWriter {
+    pub table: TableId,
+    /// The number of chunks so far, and their total size.
+    pub chunks: u32,
+    pub bytes: u64,
+    /// The number of chunks whose rows are preallocated.
+    allocated: u32,
+    /// The row being filled.
+    row: Vec<u8>,
+}
+
+impl RowWriter {
+    pub fn new(table: TableId) -> RowWriter {
+        RowWriter { table, chunks: 0, bytes: 0, allocated: 0, row: Vec::new() }
+    }
+
+    /// Stores chunks. If the preallocated rows run out, preallocates rows for at least `ahead` more chunks.
+    pub fn store(
+        &mut self,
+        trees: &impl TreeStore,
+        chunks: &[Vec<u8>],
+        ahead: u32,
+    ) -> Result<(), StoreError> {
+        let after = self.chunks.saturating_add(u32::try_from(chunks.len()).unwrap_or(u32::MAX));
+        if after > self.allocated {
+            let until = after.max(self.allocated.saturating_add(ahead));
+            while self.allocated < until {
+                preallocate(trees, self.table, self.allocated)?;
+                self.allocated = self.allocated.saturating_add(ROW_CHUNKS);
+            }
+        }
+        for chunk in chunks {
+            put_chunk(&mut self.row, chunk);
+            self.bytes += u64::try_from(chunk.len()).unwrap_or(u64::MAX);
+            self.chunks = self.chunks.saturating_add(1);
+            if self.chunks.is_multiple_of(ROW_CHUNKS) {
+                self.end_row(trees)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores the current row.
+    pub fn end_row(&mut self, trees: &impl TreeStore) -> Result<(), StoreError> {
+        if self.row.is_empty() {
+            return Ok(());
+        }
+        let first = self.chunks.saturating_sub(1) / ROW_CHUNKS * ROW_CHUNKS;
+        trees.put(TreeName::Table(self.table), &first.to_be_bytes(), &self.row)?;
+        self.row.clear();
+        Ok(())
+    }
 }
 
 /// Reads an SSTable's chunks, caching the last row.

@@ -150,6 +150,7 @@ fn wipe_removes_only_its_group() {
         meta_at: 0,
         chunks: 1,
         bytes: 1,
+        value_tables: [].into(),
     };
     let tables = vec![entry(1, 0, 0), entry(2, 0, 1), entry(3, 1, 1), entry(4, 0, 1)];
     let mut manifest = Manifest { tables, ..Manifest::default() };
@@ -177,6 +178,7 @@ fn manifest_matches_golden_bytes() {
             meta_at: 4,
             chunks: 5,
             bytes: 6,
+            value_tables: [].into(),
         }],
         segments: vec![299],
         drops: Drops::default(),

@@ -34,7 +34,7 @@ pub enum TreeName {
     Slots,
     /// A commit log segment.
     Log(u64),
-    /// An SSTable.
+    /// An SSTable or a value table.
     Table(TableId),
 }
 
@@ -44,7 +44,7 @@ pub enum TreeName {
 pub enum Part {
     /// The commit log and the slots.
     Log,
-    /// The SSTables and the manifest.
+    /// The SSTables, the value tables and the manifest.
     Tables,
 }
 

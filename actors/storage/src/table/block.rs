@@ -169,11 +169,6 @@ impl<'a> StateRef<'a> {
         StateRef { within: state, state }
     }
 
-    /// The length of the encoded state.
-    pub fn length(&self) -> usize {
-        self.state.len()
-    }
-
     /// An owned handle that shares the underlying buffer.
     pub fn share(self) -> Bytes {
         self.within.slice_ref(self.state)

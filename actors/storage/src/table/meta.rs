@@ -4,15 +4,17 @@
 //!
 //! 1. Version (1 byte).
 //! 2. Merkle deltas ([`MerkleDeltas`]), length-prefixed.
-//! 3. In version 3, the tombstone index ([`TombstoneIndex`]).
+//! 3. From version 3, the tombstone index ([`TombstoneIndex`]). In version 4, [`References`] follow it.
 //! 4. The number of entries and of blocks.
 //! 5. The greatest key and the Bloom filter's bits, each length-prefixed.
 //! 6. For each block, its number (as the difference from the previous one) and a length-prefixed separator:
 //!    a key that is at most the block's first key, and greater than all keys of earlier blocks.
 //! 7. CRC-32C of all preceding bytes.
 
-use super::block::shared_prefix;
+use super::block::{self, BadBlock, shared_prefix};
 use super::bloom::{self, Bloom};
+use super::head::Stored;
+use super::references::References;
 use crate::checksum::{checked, put_checksum};
 use crate::merkle_deltas::MerkleDeltas;
 use alloc::vec::Vec;
@@ -22,6 +24,8 @@ use anser_model::encoding::{ByteReader, put_length, put_length_prefixed, put_var
 use bytes::Bytes;
 
 const VERSION: u8 = 3;
+/// The version of an SSTable with heads, from data format 10.
+const VERSION_WITH_HEADS: u8 = 4;
 /// The version without a tombstone index, written while releases of protocol 1 may open the data directory.
 const VERSION_NO_TOMBSTONE_INDEX: u8 = 2;
 /// Minimum encoded size of an index entry.
@@ -101,6 +105,7 @@ pub struct Table {
     deltas: MerkleDeltas,
     /// `None` in version 2, where any block may contain tombstones.
     tombstones: Option<TombstoneIndex>,
+    references: References,
     entries: u64,
     greatest: Bytes,
     bloom: Bloom,
@@ -112,8 +117,9 @@ impl Table {
     pub fn open(id: TableId, meta: Bytes) -> Result<Table, BadTable> {
         let body = checked(&meta).ok_or(BadTable::Checksum)?;
         let mut reader = ByteReader::new(body);
-        let indexes_tombstones = match reader.byte() {
-            Some(VERSION) => true,
+        let version = reader.byte();
+        let indexes_tombstones = match version {
+            Some(VERSION | VERSION_WITH_HEADS) => true,
             Some(VERSION_NO_TOMBSTONE_INDEX) => false,
             Some(version) => return Err(BadTable::UnknownVersion(version)),
             None => return Err(BadTable::Malformed),
@@ -124,8 +130,34 @@ impl Table {
         } else {
             None
         };
+        let references = match version {
+            Some(VERSION_WITH_HEADS) => References::read(&mut reader).ok_or(BadTable::Malformed)?,
+            _ => References::default(),
+        };
         let index_bytes = Bytes::copy_from_slice(reader.rest());
-        read(id, deltas, tombstones, &index_bytes).ok_or(BadTable::Malformed)
+        read(id, deltas, tombstones, references, &index_bytes).ok_or(BadTable::Malformed)
+    }
+
+    /// Decodes one of the SSTable's entries. A head may refer only to value tables that the metadata lists,
+    /// since others may no longer exist.
+    pub(crate) fn decode_entry(&self, entry: Bytes) -> Result<Stored, BadBlock> {
+        if self.references.is_empty() {
+            return Ok(Stored::State(entry));
+        }
+        match Stored::decode(entry)? {
+            Stored::Head(head) if !self.references.includes(head.location.table) => Err(BadBlock),
+            stored => Ok(stored),
+        }
+    }
+
+    /// Looks up a key in one of the SSTable's blocks.
+    pub(crate) fn search(&self, content: &Bytes, key: &[u8]) -> Result<Option<Stored>, BadBlock> {
+        block::search(content, key)?.map(|entry| self.decode_entry(entry)).transpose()
+    }
+
+    /// The references of its heads.
+    pub(crate) fn references(&self) -> &References {
+        &self.references
     }
 
     /// Removes and returns the Merkle deltas.
@@ -152,7 +184,10 @@ impl Table {
     pub fn index_bytes(&self) -> usize {
         let tombstones =
             self.tombstones.as_ref().map_or(0, |index| index.positions.capacity() * size_of::<u32>());
-        self.index_bytes.len() + self.index.capacity() * size_of::<IndexEntry>() + tombstones
+        self.index_bytes.len()
+            + self.index.capacity() * size_of::<IndexEntry>()
+            + tombstones
+            + self.references.memory_bytes()
     }
 
     /// The smallest and the greatest key.
@@ -239,6 +274,7 @@ fn read(
     id: TableId,
     deltas: MerkleDeltas,
     tombstones: Option<TombstoneIndex>,
+    references: References,
     bytes: &Bytes,
 ) -> Option<Table> {
     let mut reader = ByteReader::new(bytes);
@@ -270,6 +306,7 @@ fn read(
         index_bytes: bytes.clone(),
         deltas,
         tombstones,
+        references,
         entries,
         greatest,
         bloom,
@@ -316,16 +353,24 @@ impl MetaWriter {
         self.last.extend_from_slice(key);
     }
 
-    /// Encodes the metadata with the given Merkle deltas.
-    pub fn finish(self, deltas: &MerkleDeltas) -> Vec<u8> {
+    /// Encodes the metadata with the given Merkle deltas and references.
+    pub fn finish(self, deltas: &MerkleDeltas, references: &References) -> Vec<u8> {
         let bloom = Bloom::over(&self.hashes);
         let deltas = deltas.encode();
         let known = deltas.len() + self.index.len() + bloom.bits().len() + self.last.len();
         let mut out = Vec::with_capacity(known + 32);
-        out.push(if self.tombstones.is_some() { VERSION } else { VERSION_NO_TOMBSTONE_INDEX });
+        out.push(match (&self.tombstones, references.is_empty()) {
+            (None, true) => VERSION_NO_TOMBSTONE_INDEX,
+            (Some(_), true) => VERSION,
+            (Some(_), false) => VERSION_WITH_HEADS,
+            (None, false) => unreachable!("an SSTable with heads has a tombstone index"),
+        });
         put_length_prefixed(&mut out, &deltas);
         if let Some(tombstones) = &self.tombstones {
             tombstones.encode(&mut out);
+        }
+        if !references.is_empty() {
+            references.encode(&mut out);
         }
         put_length(&mut out, self.hashes.len());
         put_length(&mut out, self.blocks);

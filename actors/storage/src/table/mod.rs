@@ -1,4 +1,4 @@
-//! The SSTable format: an immutable, sorted map from keys to complete key states.
+//! The SSTable format: an immutable, sorted map from keys to complete key states, or to their [`Head`]s.
 //!
 //! An SSTable consists of blocks of about [`BLOCK_BYTES`] before compression ([`block`]), followed by its
 //! metadata ([`Table`]): key range, counts, block index and Bloom filter. Each block, and the metadata, is
@@ -11,12 +11,16 @@
 pub mod block;
 pub(crate) mod bloom;
 pub mod chunk;
+mod head;
 mod meta;
+pub(crate) mod references;
 mod writer;
 
 #[cfg(test)]
 mod tests;
 
 pub use block::BLOCK_BYTES;
+pub use head::{Head, Stored, ValueLocation};
 pub use meta::{BadTable, Table};
+pub(crate) use writer::compression_of;
 pub use writer::{Finished, Writer, write};

@@ -2,7 +2,9 @@
 
 use super::block::{BlockWriter, pack};
 use super::chunk;
+use super::head::Head;
 use super::meta::MetaWriter;
+use super::references::References;
 use crate::merkle_deltas::{MerkleDeltas, tree_of};
 use alloc::vec::Vec;
 use anser_machine::{TableId, UncompressedKeyspaces};
@@ -55,23 +57,27 @@ impl Writer {
 
     /// Adds an entry. Keys must be strictly ascending.
     pub fn push(&mut self, key: &[u8], state: &[u8]) {
-        let compression = self.compression_of(key);
+        self.push_entry(key, state);
+        self.meta.push(key, state);
+    }
+
+    /// Like [`Writer::push`], for a state in a value table.
+    pub(crate) fn push_head(&mut self, key: &[u8], head: &Head) {
+        self.push_entry(key, &head.encode());
+        self.meta.push(key, &head.metadata);
+    }
+
+    fn push_entry(&mut self, key: &[u8], entry: &[u8]) {
+        let compression = compression_of(&self.plain, key);
         let is_other = compression != self.compression && !self.block.is_empty();
-        if is_other || self.block.is_full_for(key, state) {
+        if is_other || self.block.is_full_for(key, entry) {
             self.end_block();
         }
         self.compression = compression;
         if self.block.is_empty() {
             self.meta.begin_block(self.next_number(), key);
         }
-        self.block.push(key, state);
-        self.meta.push(key, state);
-    }
-
-    fn compression_of(&self, key: &[u8]) -> Compression {
-        let is_plain = !self.plain.is_empty()
-            && tree_of(key).is_some_and(|(tree, _)| self.plain.contains(&tree.keyspace));
-        if is_plain { Compression::Off } else { Compression::Lz4 }
+        self.block.push(key, entry);
     }
 
     fn end_block(&mut self) {
@@ -91,16 +97,27 @@ impl Writer {
         core::mem::take(&mut self.chunks)
     }
 
-    /// Completes the SSTable with the given Merkle deltas.
-    pub fn finish(mut self, deltas: &MerkleDeltas) -> Finished {
+    /// Completes an SSTable without heads, with the given Merkle deltas.
+    pub fn finish(self, deltas: &MerkleDeltas) -> Finished {
+        self.finish_with(deltas, &References::default())
+    }
+
+    /// Completes the SSTable with the given Merkle deltas, and the references of its heads.
+    pub(crate) fn finish_with(mut self, deltas: &MerkleDeltas, references: &References) -> Finished {
         if !self.block.is_empty() {
             self.end_block();
         }
         let meta_at = self.next_number();
-        let meta = Bytes::from(self.meta.finish(deltas));
+        let meta = Bytes::from(self.meta.finish(deltas, references));
         self.chunks.extend(chunk::cut(self.table, meta_at, &meta));
         Finished { chunks: self.chunks, meta_at, meta }
     }
+}
+
+/// The compression of a key's block.
+pub(crate) fn compression_of(plain: &UncompressedKeyspaces, key: &[u8]) -> Compression {
+    let is_plain = !plain.is_empty() && tree_of(key).is_some_and(|(tree, _)| plain.contains(&tree.keyspace));
+    if is_plain { Compression::Off } else { Compression::Lz4 }
 }
 
 /// Encodes a small SSTable in one call, without Merkle deltas or a tombstone index.

@@ -5,6 +5,7 @@ use super::survey::{ProblemJson, Survey};
 use crate::failure::Failure;
 use crate::output;
 use anser_node::config::ByteSize;
+use anser_storage::store::value_tables_of;
 use serde::Serialize;
 
 /// Arguments of `anser store check`.
@@ -15,8 +16,8 @@ Examples:
   anser store check /var/lib/anser --scratch /mnt/spare --json
 
 The node must be stopped. Verifies the identity, witness, manifest and slots, every commit log
-record, and the blocks, index and filter of every SSTable. Prints one line per problem, with its
-location, cause and consequence.
+record, the blocks, index and filter of every SSTable, and the values that they reference in value
+tables. Prints one line per problem, with its location, cause and consequence.
 
 Exits with status 0 if the directory is intact, and with 2 if it is corrupt or cannot be inspected.
 In the last case, --json prints nothing.
@@ -39,6 +40,7 @@ struct CheckJson<'a> {
     #[serde(rename = "folder")]
     directory: Option<String>,
     tables: usize,
+    value_tables: usize,
     blocks: u64,
     log_segments: usize,
     log_records: u64,
@@ -68,6 +70,7 @@ fn json(survey: &Survey) -> CheckJson<'_> {
         node: survey.whose.map(|whose| whose.node.to_string()),
         directory: survey.whose.map(|whose| whose.directory.to_string()),
         tables: survey.tables.len(),
+        value_tables: value_tables_of(&survey.manifest.tables).len(),
         blocks: survey.blocks,
         log_segments: survey.segments.len(),
         log_records: survey.log_records(),
@@ -89,9 +92,11 @@ fn text(survey: &Survey) -> String {
         lines.push(format!("and {more} more"));
     }
     lines.push(format!(
-        "{}: {} SSTables with {} blocks, {} log records in {} segments, {} slots, {} verified in {:.1} s",
+        "{}: {} SSTables and {} value tables with {} blocks, {} log records in {} segments, {} slots, \
+         {} verified in {:.1} s",
         if survey.is_intact() { "intact" } else { "corrupt" },
         survey.tables.len(),
+        value_tables_of(&survey.manifest.tables).len(),
         survey.blocks,
         survey.log_records(),
         survey.segments.len(),

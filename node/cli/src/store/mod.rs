@@ -16,7 +16,7 @@ use std::path::PathBuf;
 pub enum StoreCommand {
     /// Verify all checksums in a data directory
     Check(check::CheckArgs),
-    /// List the SSTables, commit log segments and largest partitions in a data directory
+    /// List the SSTables, value tables, commit log segments and largest partitions in a data directory
     Stat(stat::StatArgs),
 }
 

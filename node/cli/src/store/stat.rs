@@ -48,6 +48,7 @@ struct StatJson {
     /// Merkle trees (one per partition and keyspace) that were dropped, but whose data is still on disk.
     dropped_hash_trees: usize,
     tables: Vec<TableJson>,
+    value_tables: Vec<ValueTableJson>,
     segments: Vec<SegmentJson>,
     slots: Vec<SlotJson>,
     partitions: usize,
@@ -64,6 +65,15 @@ struct TableJson {
     bytes: u64,
     first: String,
     last: String,
+}
+
+#[derive(Debug, Serialize)]
+struct ValueTableJson {
+    table: u64,
+    shard: u32,
+    bytes: u64,
+    /// The part that SSTables reference. The rest is garbage.
+    referenced_bytes: u64,
 }
 
 #[derive(Debug, Serialize)]
@@ -123,6 +133,7 @@ impl StatJson {
                 .flat_map(|mark| mark.trees.iter())
                 .count(),
             tables,
+            value_tables: value_tables(&survey.tables),
             segments: survey.segments.iter().map(SegmentJson::of).collect(),
             slots: survey.slots.iter().map(|(slot, bytes)| SlotJson { slot: *slot, bytes: *bytes }).collect(),
             partitions: by_partition.len(),
@@ -151,6 +162,21 @@ impl SegmentJson {
         let SegmentStats { segment, pieces, records, unflushed, bytes, torn, by_partition: _ } = *seen;
         SegmentJson { segment, pieces, records, unflushed, bytes, torn }
     }
+}
+
+/// The value tables that some SSTables reference, by shard and ID.
+fn value_tables(sstables: &[TableStats]) -> Vec<ValueTableJson> {
+    let mut all = BTreeMap::new();
+    for sstable in sstables {
+        let shard = sstable.entry.shard;
+        for reference in &sstable.values {
+            let table = reference.table.0;
+            let unreferenced =
+                ValueTableJson { table, shard, bytes: reference.table_bytes, referenced_bytes: 0 };
+            all.entry((shard, table)).or_insert(unreferenced).referenced_bytes += reference.bytes;
+        }
+    }
+    all.into_values().collect()
 }
 
 /// Formats a store key as `partition/keyspace ID/key`.
@@ -211,6 +237,13 @@ fn text(stat: &StatJson) -> String {
         &["SHARD", "SSTABLE", "KEYS", "BLOCKS", "SIZE", "FIRST KEY", "LAST KEY"],
         tables,
     ));
+    if !stat.value_tables.is_empty() {
+        let rows = stat.value_tables.iter().map(|table| {
+            let sizes = [table.bytes, table.referenced_bytes].map(|bytes| ByteSize(bytes).to_string());
+            [table.shard.to_string(), table.table.to_string()].into_iter().chain(sizes)
+        });
+        parts.push(output::table(&["SHARD", "VALUE TABLE", "SIZE", "REFERENCED"], rows));
+    }
     let segments = stat.segments.iter().map(|segment| {
         let numbers = [segment.segment, segment.pieces, segment.records, segment.unflushed];
         numbers.map(|number| number.to_string()).into_iter().chain([ByteSize(segment.bytes).to_string()])

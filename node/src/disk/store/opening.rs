@@ -7,7 +7,6 @@ use crate::disk::port::Port;
 use crate::disk::sled_trees::DATABASES;
 use crate::disk::store_trees::{SEGMENTS, StoreTrees};
 use crate::disk::witness::Witness;
-use anser_machine::TableId;
 use anser_storage::store::{StoreError, TreeStore as _, recovery};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, RwLock};
@@ -57,7 +56,7 @@ impl Store {
                 "log segment {segment} ends in an incomplete group, which was never acknowledged and is discarded"
             );
         }
-        let live = opened.manifest.tables.iter().map(|entry| TableId(entry.id)).collect();
+        let live = opened.manifest.tables.iter().flat_map(|entry| entry.ids()).collect();
         let store = Store {
             port,
             live: RwLock::new(live),

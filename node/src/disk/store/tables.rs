@@ -1,4 +1,5 @@
-//! Tracks the live SSTables. A table is live from its listing in the manifest until it is dropped.
+//! Tracks the live SSTables and value tables. A table is live from its listing in the manifest until it is
+//! dropped.
 
 use super::Store;
 use crate::disk::sled_trees::SledTrees;
@@ -9,15 +10,15 @@ use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 impl Store {
-    /// Allocates an ID for a new SSTable.
+    /// Allocates an ID for a new table.
     pub fn next_table(&self) -> TableId {
         TableId(self.next_table.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Makes `tables` readable.
-    pub fn tables_added(&self, tables: &[StoredTable]) {
+    /// Makes SSTables and their value tables readable.
+    pub fn tables_added(&self, tables: &[TableEntry]) {
         let mut live = self.live.write().unwrap_or_else(PoisonError::into_inner);
-        live.extend(tables.iter().map(|table| table.id));
+        live.extend(tables.iter().flat_map(TableEntry::ids));
     }
 
     /// Drops tables that the manifest no longer lists.

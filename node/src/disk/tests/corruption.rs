@@ -10,7 +10,7 @@ use super::{NODE, SlotName, TableId, WAIT, config, config_for, copy, open_with};
 use crate::disk::sled_trees::{DATABASES, SledTrees};
 use crate::disk::store_trees::{SEGMENTS, StoreTrees};
 use crate::disk::{CommitLog, DiskConfig};
-use anser_machine::Superseded;
+use anser_machine::{Separation, Superseded};
 use anser_proto::Version;
 use anser_storage::conformance::disk::upgrade_format;
 use anser_storage::conformance::shard::{key, noise, state};
@@ -36,7 +36,7 @@ const SLOT_EVERY: u32 = 150;
 const CASES: u32 = 12;
 const CASES_BY: &str = "ANSER_DAMAGE_CASES";
 
-/// A cleanly closed directory with SSTables, log records and slots.
+/// A cleanly closed directory with SSTables, value tables, log records and slots.
 struct Original {
     _guard: tempfile::TempDir,
     dir: PathBuf,
@@ -56,7 +56,9 @@ static ORIGINAL: LazyLock<Original> = LazyLock::new(|| {
             // The other shard never flushes this record, so a segment in sled stays live beside the files.
             shard.disk.node.append(1, 1, record::encode(&key(0), &state(0, 6000), Superseded::NOTHING).bytes);
             shard.disk.node.answers.durable(1, 1);
-            upgrade_format(&mut shard.disk, Version::TWO);
+            upgrade_format(&mut shard.disk, Version::NEWEST);
+            // The larger values go to value tables, and the others stay inline.
+            shard.separate_values(Separation { inline_bytes_max: 10_000, table_bytes_min: 0 });
         }
         for number in 0..KEYS {
             let seed = u64::from(round * KEYS + number);
@@ -66,12 +68,14 @@ static ORIGINAL: LazyLock<Original> = LazyLock::new(|| {
                 shard.disk.node.save(SlotName::Peers, slots[1].clone());
             }
             let key = key(number);
-            let state = state(seed, if number % 30 == 7 { 20_000 } else { 6000 });
+            let state =
+                state(seed, if number % 30 == 7 || (round == 2 && number % 4 == 0) { 20_000 } else { 6000 });
             shard.put(&key, &state);
             states.insert(key, state);
         }
         shard.settle();
         assert!(shard.tables() > 3);
+        assert_eq!(shard.value_tables().is_empty(), round < 2);
         shard.disk.node.close();
     }
     for database in DATABASES {

@@ -1,15 +1,16 @@
-//! Repeatedly kills a process while it appends, flushes, compacts and drops, and checks that everything
-//! acknowledged as durable is intact.
+//! Repeatedly kills a process while it appends, flushes, compacts, relocates and drops, and checks that
+//! everything acknowledged as durable is intact.
 //!
 //! The process is this test binary, selected by an environment variable. Run more rounds with
 //! `ANSER_KILL_ROUNDS=200 cargo test -p anser-node killed`.
 
 use super::*;
-use anser_machine::{CompactionInputs, UncompressedKeyspaces};
+use anser_machine::{CompactionInputs, Separation, UncompressedKeyspaces};
 use anser_model::merkle::{HashSum, Tree};
 use anser_model::ring::KeyPosition;
 use anser_model::{Body, Key, KeyState, KeyspaceId, PartitionId};
 use anser_storage::compaction::choice::{self, Activity, Choice, Conditions};
+use anser_storage::compaction::value_gc::choose_batch;
 use anser_storage::conformance::shard::whole_state;
 use anser_storage::{Engine, Limits, Lookup, StoreKey, fingerprint_of, record};
 use std::collections::BTreeMap;
@@ -33,6 +34,8 @@ const KEYS: u64 = 3_000;
 const TABLES_MAX: usize = 60;
 /// The compaction conditions during writes.
 const BUSY: Conditions = Conditions { activity: Activity::Busy, low_space: false, free_bytes: u64::MAX };
+/// Low, so that about half of the states go to value tables.
+const SEPARATION: Separation = Separation { inline_bytes_max: 450, table_bytes_min: 0 };
 /// Maximum number of writes that are not yet durable.
 const AHEAD: u64 = 500;
 /// The format is raised at this LSN, and again at its multiples in case a kill intervened.
@@ -107,6 +110,7 @@ impl Shard {
             merging: false,
             written: BTreeMap::new(),
         };
+        shard.engine.separate_values(SEPARATION);
         shard.ask(DiskClient::Shard(0), DiskRequest::Recover);
         while shard.next == 0 {
             shard.process_reply();
@@ -173,7 +177,7 @@ impl Shard {
     }
 
     /// Starts a compaction unless one is running: the policy's choice, or else a group's oldest tables, or
-    /// only the oldest if `alone`.
+    /// only the oldest if `alone`. In that case a due relocation goes first.
     fn merge(&mut self, alone: bool) {
         if self.merging {
             return;
@@ -190,7 +194,7 @@ impl Shard {
                 first => CompactionInputs::Adjacent(first.into_iter().chain(oldest).collect()),
             }
         });
-        if let Some(inputs) = worth.or(some) {
+        if let Some(inputs) = self.relocation().filter(|_| alone).or(worth).or(some) {
             self.merging = true;
             self.ask(
                 DiskClient::Compactor,
@@ -202,6 +206,15 @@ impl Shard {
                 },
             );
         }
+    }
+
+    /// The first relocation that garbage collection would choose.
+    fn relocation(&self) -> Option<CompactionInputs> {
+        let tables = self.engine.tables();
+        let batch = choose_batch(&tables, |_| true, BUSY);
+        let sstable =
+            tables.iter().find(|table| table.values.iter().any(|used| batch.contains(&used.table)))?;
+        Some(CompactionInputs::Relocation { table: sstable.id, value_tables: batch.into_iter().collect() })
     }
 
     /// Compacts the SSTables that accumulate because kills interrupt most compactions.
@@ -327,7 +340,7 @@ fn acknowledged_writes_survive_kills() {
         let mut shard = Shard::open(&guard.path().join("data"), log_of(round + 1));
         longest = longest.max(began.elapsed());
         check(&mut shard, acked);
-        tables += shard.engine.tables().len();
+        tables += shard.engine.tables().iter().filter(|table| !table.values.is_empty()).count();
         shard.compact_backlog();
         println!(
             "round {round}: all {acked} acknowledged writes found; {} tables",
@@ -335,6 +348,6 @@ fn acknowledged_writes_survive_kills() {
         );
         shard.opened.disk.close();
     }
-    assert!(tables > 0, "nothing was ever flushed");
+    assert!(tables > 0, "no value table was ever flushed");
     println!("the longest open and recovery took {longest:?}");
 }

@@ -154,12 +154,15 @@ impl ActiveCompaction {
         let clear_through = merged.clear_through;
         let removed = merged.removed;
         let (entries, mut added) = listed(merged.added);
-        store.change_manifest(|manifest| manifest.replace(&removed, entries, clear_through))?;
+        let mut unlisted = Vec::new();
+        store.change_manifest(|manifest| {
+            unlisted = manifest.replace(&removed, entries.clone(), clear_through)
+        })?;
         store.manifest().fill_dropped(&mut added);
-        store.tables_added(&added);
+        store.tables_added(&entries);
         // Notify the shard before dropping the inputs, so that it can retry a read that finds one gone.
-        store.port.notify_shard(self.shard, Feedback::TablesReplaced { removed: removed.clone(), added });
-        store.drop_tables(&removed)?;
+        store.port.notify_shard(self.shard, Feedback::TablesReplaced { removed, added });
+        store.drop_tables(&unlisted)?;
         store.publish_size();
         store.port.feed(self.origin, vec![Feedback::Compacted { shard: self.shard, bytes: Some(bytes) }]);
         Ok(())

@@ -8,7 +8,7 @@ use crate::disk::jobs::{DroppedTrees, Origin, TableJob, shard_of};
 use crate::disk::sled_trees::database::Cleaning;
 use crate::disk::store::{Store, listed};
 use anser_machine::{Feedback, FrozenMemtable, Group, LogRecord, Lsn};
-use anser_storage::store::{Part, StoreError, TreeStore as _, install, recovery};
+use anser_storage::store::{Part, StoreError, TreeStore as _, install, recovery, total_bytes};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -187,9 +187,9 @@ fn flush(
     let written = install::write_frozen(&store.background(), &mut || store.next_table(), shard, frozen)?;
     store.trees.sync_part(Part::Tables)?;
     let (entries, tables) = listed(written);
-    metrics::counter!("anser_flush_bytes_total").increment(entries.iter().map(|entry| entry.bytes).sum());
-    store.update_and_drop_segments(|manifest| manifest.install(shard, entries, through))?;
-    store.tables_added(&tables);
+    metrics::counter!("anser_flush_bytes_total").increment(total_bytes(&entries));
+    store.update_and_drop_segments(|manifest| manifest.install(shard, entries.clone(), through))?;
+    store.tables_added(&entries);
     metrics::counter!("anser_flushes_total").increment(1);
     store.port.feed(origin, vec![Feedback::Flushed { tables, through }]);
     Ok(())

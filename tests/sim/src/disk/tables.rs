@@ -160,14 +160,15 @@ impl Disk {
         let clear_through = merged.clear_through;
         let removed = merged.removed;
         let (entries, mut added) = listed(merged.added);
-        self.change_manifest(|manifest| manifest.replace(&removed, entries, clear_through))?;
+        let mut unlisted = Vec::new();
+        self.change_manifest(|manifest| unlisted = manifest.replace(&removed, entries, clear_through))?;
         self.manifest.fill_dropped(&mut added);
         let index = FIRST_SHARD + shard as usize;
         if let Some(generation) = self.requesters.get(&index) {
-            let feedback = Feedback::TablesReplaced { removed: removed.clone(), added };
+            let feedback = Feedback::TablesReplaced { removed, added };
             outcome.answers.push(((index, *generation), feedback));
         }
-        for table in removed {
+        for table in unlisted {
             self.trees.drop_tree(TreeName::Table(table))?;
         }
         outcome.answers.push((origin, Feedback::Compacted { shard, bytes: Some(bytes) }));

@@ -237,9 +237,10 @@ impl Names {
             DiskRequest::Compaction { inputs: CompactionInputs::Adjacent(tables), .. } => {
                 format!("compacts {} SSTables", tables.len())
             }
-            DiskRequest::Compaction { inputs: CompactionInputs::Single(_), .. } => {
-                "rewrites an SSTable".to_owned()
-            }
+            DiskRequest::Compaction {
+                inputs: CompactionInputs::Single(_) | CompactionInputs::Relocation { .. },
+                ..
+            } => "rewrites an SSTable".to_owned(),
             DiskRequest::Wipe { group } => format!("drops the SSTables of partition group {}", group),
             DiskRequest::DropTrees { trees, .. } => format!("drops the data of {} Merkle trees", trees.len()),
             DiskRequest::Recover => "recovers its log and SSTables".into(),

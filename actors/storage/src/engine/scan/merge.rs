@@ -1,9 +1,14 @@
 //! Fills a scan page by merging memtables and SSTables in key order, keeping the newest state of each key.
+//!
+//! A head counts with the size of its complete state, so replicas end their pages at the same key however
+//! each has stored it.
 
-use super::source::{PageError, Source};
-use super::{Page, Scan};
+use super::source::{PageError, Source, TableCursor};
+use super::{NeedsValues, Page, Scan};
 use crate::cache::Cache;
+use crate::engine::block_range::Missing;
 use crate::store_key::{StoreKey, position_prefix};
+use crate::table::Stored;
 use crate::table::block::StateRef;
 use alloc::vec::Vec;
 use anser_machine::Lsn;
@@ -11,29 +16,57 @@ use bytes::Bytes;
 use core::cmp::Ordering;
 
 /// A page under construction: the concatenated keys, and each key's end offset and state.
-#[derive(Default)]
-struct PageBuilder {
+struct PageBuilder<'a> {
+    scan: &'a Scan,
+    cache: &'a Cache,
+    needs_values: &'a NeedsValues<'a>,
     keys: Vec<u8>,
-    entries: Vec<(usize, Bytes)>,
+    /// The offset of the last key.
+    last_at: usize,
+    entries: Vec<(usize, Stored)>,
     bytes: usize,
+    missing_values: Vec<Missing>,
 }
 
-impl PageBuilder {
-    fn push(&mut self, key: &[u8], state: Bytes) {
-        self.bytes += key.len() + state.len();
+impl PageBuilder<'_> {
+    fn push_key(&mut self, key: &[u8]) {
+        self.bytes += key.len();
+        self.last_at = self.keys.len();
         self.keys.extend_from_slice(key);
+    }
+
+    /// Adds the state of the last key.
+    fn push_state(&mut self, state: Stored) {
+        self.bytes += state.state_bytes();
         self.entries.push((self.keys.len(), state));
     }
 
     fn last_key(&self) -> &[u8] {
-        let before = self.entries.len().checked_sub(2).and_then(|index| self.entries.get(index));
-        self.keys.get(before.map_or(0, |(end, _)| *end)..).unwrap_or_default()
+        self.keys.get(self.last_at..).unwrap_or_default()
     }
 
-    fn into_entries(self) -> Vec<(StoreKey, Bytes)> {
+    /// Decodes the last key's entry in an SSTable. If it is a head and the values are needed, returns the
+    /// complete state, or notes that its block is missing.
+    fn resolve(&mut self, cursor: &TableCursor<'_>, entry: Bytes) -> Result<Stored, PageError> {
+        let stored = cursor.decode(entry)?;
+        let Stored::Head(head) = &stored else { return Ok(stored) };
+        let key = StoreKey::parse(Bytes::copy_from_slice(self.last_key()));
+        if key.is_some_and(|key| !(self.needs_values)(&key, &stored)) {
+            return Ok(stored);
+        }
+        let block = Missing::value(cursor.table(), head);
+        let Some(content) = self.scan.content_of(block.place(), self.cache) else {
+            self.missing_values.push(block);
+            return Ok(stored);
+        };
+        let state = head.state_in(content, self.last_key());
+        state.map(Stored::State).map_err(|_| PageError::Malformed(cursor.table(), head.location.block))
+    }
+
+    fn into_entries(self) -> Vec<(StoreKey, Stored)> {
         let keys = Bytes::from(self.keys);
         let mut start = 0;
-        let entry = |(end, state): (usize, Bytes)| {
+        let entry = |(end, state): (usize, Stored)| {
             let key = keys.slice(core::mem::replace(&mut start, end)..end);
             // Invalid store keys are never written.
             Some((StoreKey::parse(key)?, state))
@@ -68,14 +101,28 @@ fn smallest<'a>(sources: &'a mut [Source<'_>]) -> Option<Smallest<'a>> {
 }
 
 /// Merges the sources until the page is full or the scan ends.
-pub(super) fn fill_page(sources: &mut [Source<'_>], scan: &Scan, cache: &Cache) -> Result<Page, PageError> {
+pub(super) fn fill_page(
+    sources: &mut [Source<'_>],
+    scan: &Scan,
+    cache: &Cache,
+    needs_values: &NeedsValues<'_>,
+) -> Result<Page<Stored>, PageError> {
     for source in &mut *sources {
         if let Source::Table(cursor) = source {
             cursor.load(scan, cache)?;
         }
     }
-    let mut page = Page::default();
-    let mut builder = PageBuilder::default();
+    let mut page = Page { entries: Vec::new(), lsn: None, more: false };
+    let mut builder = PageBuilder {
+        scan,
+        cache,
+        needs_values,
+        keys: Vec::new(),
+        last_at: 0,
+        entries: Vec::new(),
+        bytes: 0,
+        missing_values: Vec::new(),
+    };
     while let Some(next) = smallest(sources).filter(|next| !scan.is_past(next.key)) {
         let is_full = builder.entries.len() >= scan.entries_max || builder.bytes >= scan.bytes_max;
         let splits_position =
@@ -84,10 +131,16 @@ pub(super) fn fill_page(sources: &mut [Source<'_>], scan: &Scan, cache: &Cache) 
             page.more = true;
             break;
         }
-        builder.push(next.key, next.state.share());
+        builder.push_key(next.key);
+        let entry = next.state.share();
         page.lsn = page.lsn.max(next.lsn);
         let source = next.source;
         let is_shared = next.is_shared;
+        let state = match sources.get(source) {
+            Some(Source::Table(cursor)) => builder.resolve(cursor, entry)?,
+            Some(Source::Memory(_)) | None => Stored::State(entry),
+        };
+        builder.push_state(state);
         // Only this source and older ones can be at the key.
         for (index, other) in sources.iter_mut().enumerate().skip(source) {
             let has_it = |other: &mut Source<'_>| {
@@ -97,6 +150,10 @@ pub(super) fn fill_page(sources: &mut [Source<'_>], scan: &Scan, cache: &Cache) 
                 other.advance(scan, cache).map_err(|stop| stop.after(builder.bytes))?;
             }
         }
+    }
+    if !builder.missing_values.is_empty() {
+        builder.missing_values.sort_unstable();
+        return Err(PageError::MissingValues(builder.missing_values));
     }
     page.entries = builder.into_entries();
     Ok(page)

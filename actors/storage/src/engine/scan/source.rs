@@ -6,7 +6,9 @@ use crate::engine::DropSet;
 use crate::engine::block_range::{Missing, RANGE_BLOCKS_MAX};
 use crate::engine::dropping::is_dropped;
 use crate::engine::tables::OpenTable;
+use crate::table::Stored;
 use crate::table::block::{BlockCursor, StateRef};
+use alloc::vec::Vec;
 use anser_machine::{Lsn, MemtableEntry, MemtableIter, MemtableKey, TableId};
 use bytes::Bytes;
 use core::iter::Peekable;
@@ -47,7 +49,9 @@ pub(super) struct TableCursor<'a> {
 pub(super) enum PageError {
     /// A block is missing; the page had `bytes` so far.
     Missing { bytes: usize },
-    /// This block is malformed.
+    /// Only these blocks of value tables are missing.
+    MissingValues(Vec<Missing>),
+    /// A block that this SSTable contains or references is malformed.
     Malformed(TableId, u32),
 }
 
@@ -56,7 +60,7 @@ impl PageError {
     pub fn after(self, bytes: usize) -> PageError {
         match self {
             PageError::Missing { .. } => PageError::Missing { bytes },
-            PageError::Malformed(..) => self,
+            PageError::MissingValues(_) | PageError::Malformed(..) => self,
         }
     }
 }
@@ -99,13 +103,24 @@ impl<'a> TableCursor<'a> {
         let id = self.open.table.id();
         while !self.is_at_entry() {
             let Some(block) = self.block_at(self.position) else { return Ok(()) };
-            let fetched = scan.fetched.get(id, block).or_else(|| cache.peek(id, block));
+            let fetched = scan.content_of((id, block), cache);
             let content = fetched.ok_or(PageError::Missing { bytes: 0 })?.clone();
             let entries =
                 BlockCursor::from(content, &self.from).map_err(|_| PageError::Malformed(id, block))?;
             self.entries = Some(entries);
         }
         Ok(())
+    }
+
+    pub fn table(&self) -> TableId {
+        self.open.table.id()
+    }
+
+    /// Decodes an entry of the current block.
+    pub fn decode(&self, entry: Bytes) -> Result<Stored, PageError> {
+        let malformed =
+            |_| PageError::Malformed(self.table(), self.block_at(self.position).unwrap_or_default());
+        self.open.table.decode_entry(entry).map_err(malformed)
     }
 
     /// The number of remaining blocks, including the current one.
@@ -131,11 +146,9 @@ impl<'a> TableCursor<'a> {
         let id = self.open.table.id();
         let block = move |ahead: usize| {
             let position = self.position.saturating_add(ahead);
-            Some((id, position, self.block_at(position)?))
+            Some(Missing::entries(id, position, self.block_at(position)?))
         };
-        let is_here =
-            move |block: u32| scan.fetched.get(id, block).is_some() || cache.peek(id, block).is_some();
-        ahead.map_while(block).filter(move |(.., block)| !is_here(*block))
+        ahead.map_while(block).filter(move |block| scan.content_of(block.place(), cache).is_none())
     }
 }
 

@@ -2,7 +2,7 @@
 //! log record must name the fingerprint that it really replaces.
 
 use super::{Finding, Location, Reporter};
-use crate::merkle_deltas::{MerkleDeltas, fingerprint_of, tree_of};
+use crate::merkle_deltas::{MerkleDeltas, tree_of};
 use crate::store::manifest::{Manifest, TableEntry};
 use crate::store::merge_iterator::{MergeIterator, MergedEntry};
 use crate::store::tree_store::{StoreError, TreeStore};
@@ -92,7 +92,7 @@ fn of_group(
     let mut wrong = None;
     while let Some(MergedEntry { key, state, .. }) = walk.pop(trees)? {
         let Some((tree, within)) = tree_of(&key) else { continue };
-        let Ok(fingerprint) = fingerprint_of(&key, &state) else { continue };
+        let Ok(fingerprint) = state.fingerprint(&key) else { continue };
         let depth = stored.of(tree).map_or(0, |delta| delta.depth());
         found.push(tree, depth, within, HashSum::of(fingerprint));
         if replaced.remove(key.as_slice()).is_some_and(|replaces| replaces != fingerprint) {

@@ -1,14 +1,17 @@
-//! Verifies one SSTable: its chunks, its metadata, and that its blocks agree with the metadata and the
-//! manifest.
+//! Verifies one SSTable: its chunks, its metadata, that its blocks agree with the metadata and the manifest,
+//! and that each head resolves to its state (I-51).
 
 use super::{Finding, Location, Reporter, TableStats, count, message_of, partition_in_table};
 use crate::dropped_trees::DroppedTrees;
+use crate::store::manifest::value_tables::value_tables_of;
 use crate::store::manifest::{Manifest, TableEntry};
 use crate::store::recovery::ReadError;
 use crate::store::row::RowReader;
 use crate::store::tree_store::TreeStore;
+use crate::store::value_table::ValueReader;
 use crate::store_key::group_of_key;
-use crate::table::{Table, block, chunk};
+use crate::table::references::ReferenceCounter;
+use crate::table::{Head, Stored, Table, ValueLocation, block, chunk};
 use alloc::format;
 use alloc::string::{String, ToString as _};
 use anser_machine::TableId;
@@ -74,6 +77,8 @@ struct Reader<'a, T> {
     entry: &'a TableEntry,
     table: &'a Table,
     rows: RowReader,
+    values: ValueReader,
+    references: ReferenceCounter,
     seen: TableStats,
     /// Dropped trees, whose keys are excluded from the partition counts.
     hidden: DroppedTrees,
@@ -86,15 +91,31 @@ struct Reader<'a, T> {
 
 impl<'a, T: TreeStore> Reader<'a, T> {
     fn new(trees: &'a T, entry: &'a TableEntry, table: &'a Table, hidden: DroppedTrees) -> Reader<'a, T> {
-        let seen = TableStats { entry: entry.clone(), ..TableStats::default() };
+        let seen = TableStats {
+            entry: entry.clone(),
+            values: table.references().tables.to_vec(),
+            ..TableStats::default()
+        };
         let rows = RowReader::of(table.id());
-        Reader { trees, entry, table, rows, seen, hidden, next: Some(0), bytes: 0, corrupt: false }
+        Reader {
+            trees,
+            entry,
+            table,
+            rows,
+            values: ValueReader::default(),
+            references: ReferenceCounter::default(),
+            seen,
+            hidden,
+            next: Some(0),
+            bytes: 0,
+            corrupt: false,
+        }
     }
 
     fn read(mut self, meta_bytes: u64, report: &mut Reporter<'_>) {
         self.bytes = meta_bytes;
         for block in self.table.blocks() {
-            match self.block(block) {
+            match self.block(block, report) {
                 Ok(bytes) => report(Finding::Block { bytes }),
                 Err(description) => {
                     self.corrupt = true;
@@ -114,7 +135,7 @@ impl<'a, T: TreeStore> Reader<'a, T> {
     }
 
     /// Verifies a block, and returns its size on disk.
-    fn block(&mut self, number: u32) -> Result<u64, String> {
+    fn block(&mut self, number: u32, report: &mut Reporter<'_>) -> Result<u64, String> {
         let expected = self.next.take();
         let joined = join(self.trees, &mut self.rows, number)?;
         self.next = number.checked_add(joined.chunks);
@@ -126,22 +147,43 @@ impl<'a, T: TreeStore> Reader<'a, T> {
         if entries.is_empty() {
             return Err("the block is empty".into());
         }
-        for (key, state) in entries {
-            self.entry(number, &content, &key, &state)?;
+        for (key, entry) in entries {
+            let stored = self.table.decode_entry(entry).map_err(|error| error.to_string())?;
+            self.entry(number, &content, &key, &stored)?;
+            if let Stored::Head(head) = &stored {
+                self.references.add(&key, head.location);
+                report(self.value(&key, head));
+            }
         }
         self.seen.blocks += 1;
         self.bytes += joined.bytes;
         Ok(joined.bytes)
     }
 
-    fn entry(&mut self, number: u32, content: &Bytes, key: &Bytes, state: &Bytes) -> Result<(), String> {
+    /// Verifies the block that a head references.
+    fn value(&mut self, key: &[u8], head: &Head) -> Finding {
+        let ValueLocation { table, block, bytes, .. } = head.location;
+        let description = match self.values.read(self.trees, key, head) {
+            Ok(state) if Head::metadata_of(&state, 0).as_ref() == Some(&head.metadata) => {
+                return Finding::Block { bytes: u64::from(bytes) };
+            }
+            Ok(_) => "the state differs from its head".into(),
+            Err(error) => message_of(error),
+        };
+        Finding::Corruption {
+            place: Location::Value { table: table.0, shard: self.entry.shard, block },
+            description,
+        }
+    }
+
+    fn entry(&mut self, number: u32, content: &Bytes, key: &Bytes, stored: &Stored) -> Result<(), String> {
         if self.seen.keys > 0 && *key <= self.seen.last {
             return Err("the keys are out of order".into());
         }
         if self.table.block_of(key) != Some(number) {
             return Err("a key is outside the block's range in the index".into());
         }
-        let dead_from = KeyState::encoded_dead_from_ms(state);
+        let dead_from = KeyState::encoded_dead_from_ms(stored.metadata());
         let is_indexed =
             |from| self.table.dead_from(key, from).is_some_and(|indexed| indexed <= key.as_ref());
         if !dead_from.is_none_or(is_indexed) {
@@ -150,14 +192,14 @@ impl<'a, T: TreeStore> Reader<'a, T> {
         if !self.table.may_contain(key) {
             return Err("a key is missing from the Bloom filter".into());
         }
-        match block::search(content, key) {
-            Ok(Some(found)) if found == *state => {}
+        match self.table.search(content, key) {
+            Ok(Some(found)) if found == *stored => {}
             Ok(_) | Err(_) => return Err("a search of the block does not find one of its keys".into()),
         }
         if group_of_key(key) != Some(self.entry.group) {
             return Err("a key belongs to another partition group".into());
         }
-        let partition = partition_in_table(key, state)?;
+        let partition = partition_in_table(key, stored.metadata())?;
         if self.seen.keys == 0 {
             self.seen.first = key.clone();
         }
@@ -181,6 +223,11 @@ impl<'a, T: TreeStore> Reader<'a, T> {
         }
         if self.seen.last != self.table.range().1 {
             return Err("the last key differs from the metadata's greatest key".into());
+        }
+        let listed = value_tables_of([self.entry]);
+        let counted = self.references.totals(&listed).filter(|counted| counted.tables.len() == listed.len());
+        if counted.as_ref() != Some(self.table.references()) {
+            return Err("the heads, the metadata and the manifest disagree about the value tables".into());
         }
         if self.bytes != self.entry.bytes {
             return Err(format!("found {} bytes, but the manifest lists {}", self.bytes, self.entry.bytes));

@@ -257,6 +257,7 @@ mod tests {
             meta_at: 0,
             chunks: 1,
             bytes: 1,
+            value_tables: [].into(),
         }
     }
 

@@ -1,0 +1,86 @@
+//! When the compactor merges heads, and vacates and scrubs value tables.
+
+use super::*;
+use anser_machine::ValueReference;
+
+const MIB: u64 = 1 << 20;
+
+/// An SSTable that references `bytes` of each of four value tables of 20 MiB, numbered from 0.
+fn with_heads(group: Group, bytes: u64) -> TableSummary {
+    let id = 100 + u64::from(group);
+    let values =
+        (0..4).map(|id| ValueReference { table: TableId(id), table_bytes: 20 * MIB, bytes }).collect();
+    TableSummary { group, values, data_bytes: 4 * bytes, ..tables(id..id + 1, 0)[0].clone() }
+}
+
+/// Advances to the next request, if there is one within a minute of the start.
+fn next_request(compactor: &mut Compactor) -> Option<(u64, CompactionInputs)> {
+    loop {
+        let ms = compactor.next_timeout().map(|(tick, _)| tick.0 / 1000).filter(|ms| *ms < 60_000)?;
+        let mut out = Outbox::new();
+        compactor.handle_timeout(at(ms), &mut out);
+        if let Some(Effect::Disk(DiskRequest::Compaction { inputs, .. })) = out.drain().next() {
+            return Some((ms, inputs));
+        }
+    }
+}
+
+fn first_request(scrub_period_ms: Option<u64>, sstables: &[TableSummary]) -> Option<CompactionInputs> {
+    let mut compactor = Compactor::new(scrub_period_ms);
+    learn(&mut compactor, 0, 0, sstables.into());
+    next_request(&mut compactor).map(|(_, inputs)| inputs)
+}
+
+#[test]
+fn heads_are_merged_once_a_twentieth_of_the_values_is_obsolete() {
+    let is_merged = |obsoletes, bytes| {
+        let older = TableSummary { bytes, ..with_heads(0, 20 * MIB) };
+        first_request(None, &[older, tables(200..201, obsoletes)[0].clone()]).is_some()
+    };
+    assert!(!is_merged(4 * MIB, SMALL));
+    assert!(is_merged(4 * MIB + 1, SMALL));
+    assert!(!is_merged(4 * MIB + 1, 4 * MIB), "the merge would write more than it reveals");
+}
+
+#[test]
+fn relocation_precedes_all_but_urgent_merges() {
+    let beside =
+        |runs: u64| first_request(None, &[&[with_heads(1, MIB)][..], &tables(10..10 + runs, 0)].concat());
+    assert!(matches!(beside(24), Some(CompactionInputs::Relocation { .. })));
+    assert!(matches!(beside(25), Some(CompactionInputs::Adjacent(_))));
+}
+
+#[test]
+fn unreadable_value_table_does_not_block_the_others() {
+    for unreadable in (0..4).map(TableId) {
+        let mut sstables = [with_heads(0, MIB), with_heads(1, MIB)];
+        let mut compactor = Compactor::new(None);
+        learn(&mut compactor, 0, 0, sstables.clone().into());
+        let mut failures = 0;
+        while let Some((ms, CompactionInputs::Relocation { table, value_tables })) =
+            next_request(&mut compactor)
+        {
+            let succeeds = !value_tables.contains(&unreadable);
+            if succeeds {
+                let sstable = sstables.iter_mut().find(|sstable| sstable.id == table).unwrap();
+                let kept = sstable.values.iter().filter(|used| !value_tables.contains(&used.table));
+                sstable.values = kept.copied().collect();
+                learn(&mut compactor, ms, 0, sstables.clone().into());
+            } else {
+                failures += 1;
+            }
+            let finished = Feedback::Compacted { shard: 0, bytes: succeeds.then_some(1) };
+            compactor.handle(at(ms), Event::Own(finished), &mut Outbox::new());
+        }
+        assert_eq!(failures, 3, "with four tables, two, and one");
+        assert_eq!(sstables.map(|sstable| sstable.values.len()), [1, 1]);
+    }
+}
+
+#[test]
+fn scrub_relocates_the_oldest_values_before_it_reaches_newer_sstables() {
+    let sstables = [tables(50..51, 0)[0].clone(), with_heads(1, 10 * MIB), with_heads(2, 10 * MIB)];
+    let oldest =
+        CompactionInputs::Relocation { table: TableId(101), value_tables: vec![TableId(0), TableId(1)] };
+    assert_eq!(first_request(Some(8_000), &sstables), Some(oldest));
+}

@@ -1,0 +1,211 @@
+//! The lookup of one key.
+//!
+//! A lookup that needs an uncached block returns [`Lookup::Fetch`], and continues in [`Engine::resume`]. It
+//! always ends with the complete state. A caller that needs no values may stop early, at [`Search::head`].
+//!
+//! Invariant: a lookup never returns a state older than one inserted before the lookup finished.
+
+use super::Engine;
+use super::block_range::BlockId;
+use crate::store_key::StoreKey;
+use crate::table::block::BadBlock;
+use crate::table::{Head, Stored, bloom};
+use alloc::boxed::Box;
+use anser_machine::{Count, DiskRequest, Lsn, MemtableEntry, Outbox, TableId, Ticket};
+use anser_model::merkle::Fingerprint;
+use bytes::Bytes;
+
+/// The result of a lookup.
+#[derive(Clone, Debug)]
+pub enum Lookup {
+    /// Found in a memtable. The state is durable once the log is synced up to `lsn`.
+    Memory {
+        /// The complete encoded state.
+        state: Bytes,
+        /// The LSN of the state's log record.
+        lsn: Lsn,
+        /// The state's fingerprint in its Merkle tree.
+        fingerprint: Fingerprint,
+    },
+    /// Found in an SSTable, and therefore durable.
+    Table {
+        /// The complete encoded state.
+        state: Bytes,
+    },
+    /// The key has no state.
+    Absent,
+    /// A block is needed: submit [`Search::request`], then call [`Engine::resume`].
+    Fetch(Search),
+    /// A block is malformed, so the replica is corrupt.
+    Corrupt {
+        /// The SSTable that contains or references the block.
+        table: TableId,
+        /// The block number.
+        block: u32,
+    },
+}
+
+/// A lookup that waits for a block.
+#[derive(Clone, Debug)]
+pub struct Search {
+    key: StoreKey,
+    block: BlockId,
+    stage: Stage,
+    generation: u64,
+}
+
+/// What a lookup expects in its block.
+#[derive(Clone, Debug)]
+enum Stage {
+    /// The key's entry, if the SSTable at this position in its group has one.
+    Entry { position: usize },
+    /// The state of this head.
+    Value(Box<Head>),
+}
+
+impl Search {
+    /// The key being looked up.
+    pub fn key(&self) -> &StoreKey {
+        &self.key
+    }
+
+    /// The table to read.
+    pub fn table(&self) -> TableId {
+        self.block.table
+    }
+
+    /// The table and the number of the block to read.
+    pub fn place(&self) -> (TableId, u32) {
+        (self.block.table, self.block.number)
+    }
+
+    /// The block to read, with the SSTable that leads to it.
+    pub fn block_id(&self) -> BlockId {
+        self.block
+    }
+
+    /// The head of the key's state, if only the values remain to be read. It is current until the next
+    /// change to the engine.
+    pub fn head(&self) -> Option<&Head> {
+        match &self.stage {
+            Stage::Entry { .. } => None,
+            Stage::Value(head) => Some(head),
+        }
+    }
+
+    /// The disk request for the block.
+    pub fn request(&self, ticket: Ticket) -> DiskRequest {
+        self.block.request(ticket)
+    }
+}
+
+impl Lookup {
+    fn corrupt(block: BlockId) -> Lookup {
+        Lookup::Corrupt { table: block.sstable, block: block.number }
+    }
+
+    fn of_value(state: Result<Bytes, BadBlock>, block: BlockId) -> Lookup {
+        state.map_or(Lookup::corrupt(block), |state| Lookup::Table { state })
+    }
+}
+
+impl Engine {
+    /// Looks up a key.
+    pub fn lookup(&mut self, key: &StoreKey, out: &mut Outbox) -> Lookup {
+        self.in_memory(key).unwrap_or_else(|| self.in_tables(key, 0, out))
+    }
+
+    /// Continues a lookup with the block that it requested.
+    pub fn resume(&mut self, search: Search, content: Bytes, out: &mut Outbox) -> Lookup {
+        self.cache.insert(search.block.table, search.block.number, content.clone());
+        self.resume_for_write(search, content, out)
+    }
+
+    /// Like [`Engine::resume`], but does not cache the block: the key's next state will be in the memtable.
+    pub fn resume_for_write(&mut self, search: Search, content: Bytes, out: &mut Outbox) -> Lookup {
+        let Search { key, block, stage, generation } = search;
+        // A write since the fetch began is newer than any SSTable.
+        if let Some(found) = self.in_memory(&key) {
+            return found;
+        }
+        let is_unchanged = generation == self.generation;
+        match stage {
+            Stage::Entry { position } if is_unchanged => {
+                let open = self.tables.of(key.as_bytes()).get(position);
+                match open.map_or(Ok(None), |open| open.table.search(&content, key.as_bytes())) {
+                    Ok(Some(stored)) => self.resolve(&key, block.sstable, stored),
+                    Ok(None) => self.in_tables(&key, position + 1, out),
+                    Err(BadBlock) => Lookup::corrupt(block),
+                }
+            }
+            // Unrelated flushes and compactions must not make a large value be read again and again.
+            Stage::Value(head) if is_unchanged || self.is_newest_for(block.sstable, &key) => {
+                Lookup::of_value(head.state_in(&content, key.as_bytes()), block)
+            }
+            Stage::Entry { .. } | Stage::Value(_) => self.in_tables(&key, 0, out),
+        }
+    }
+
+    /// Restarts a lookup whose table no longer exists.
+    pub fn again(&mut self, search: &Search, out: &mut Outbox) -> Lookup {
+        self.lookup(&search.key, out)
+    }
+
+    fn in_memory(&self, key: &StoreKey) -> Option<Lookup> {
+        let MemtableEntry { state, lsn, fingerprint, .. } = self.stored(key)?;
+        Some(Lookup::Memory { state: state.clone(), lsn: *lsn, fingerprint: *fingerprint })
+    }
+
+    /// Whether an SSTable is the newest that may have a visible entry for the key.
+    fn is_newest_for(&self, sstable: TableId, key: &StoreKey) -> bool {
+        let key = key.as_bytes();
+        let newest = self.tables.of(key).iter().find(|open| open.covers(key) && open.table.may_contain(key));
+        newest.is_some_and(|open| open.table.id() == sstable)
+    }
+
+    /// Searches the key's SSTables from newest to oldest, skipping the first `from`.
+    fn in_tables(&mut self, key: &StoreKey, from: usize, out: &mut Outbox) -> Lookup {
+        let hash = bloom::hash(key.as_bytes());
+        for (position, open) in self.tables.of(key.as_bytes()).iter().enumerate().skip(from) {
+            let table = &open.table;
+            if !open.covers(key.as_bytes()) {
+                continue;
+            }
+            // The filter comes first, since a search of the index has several times its CPU cache misses.
+            let ruled_out = !table.may_contain_hash(hash);
+            out.count(Count::Bloom { ruled_out });
+            if ruled_out {
+                continue;
+            }
+            let Some(number) = table.block_of(key.as_bytes()) else { continue };
+            let block = BlockId { sstable: table.id(), table: table.id(), number };
+            let cached = self.cache.get(block.table, number);
+            out.count(Count::Cache { hit: cached.is_some() });
+            let Some(content) = cached else { return self.suspend(key, block, Stage::Entry { position }) };
+            match table.search(&content, key.as_bytes()) {
+                Ok(Some(stored)) => return self.resolve(key, block.sstable, stored),
+                Ok(None) => {}
+                Err(BadBlock) => return Lookup::corrupt(block),
+            }
+        }
+        Lookup::Absent
+    }
+
+    /// Continues from the key's entry in an SSTable to its complete state. The cache metric omits the blocks
+    /// of value tables, since the caller may not need them.
+    fn resolve(&mut self, key: &StoreKey, sstable: TableId, stored: Stored) -> Lookup {
+        let head = match stored {
+            Stored::State(state) => return Lookup::Table { state },
+            Stored::Head(head) => head,
+        };
+        let block = BlockId::of_value(sstable, &head);
+        match self.cache.get(block.table, block.number) {
+            Some(content) => Lookup::of_value(head.state_in(&content, key.as_bytes()), block),
+            None => self.suspend(key, block, Stage::Value(Box::new(head))),
+        }
+    }
+
+    fn suspend(&self, key: &StoreKey, block: BlockId, stage: Stage) -> Lookup {
+        Lookup::Fetch(Search { key: key.clone(), block, stage, generation: self.generation })
+    }
+}

@@ -1,0 +1,93 @@
+//! Value tables: immutable sequences of large states, which SSTables reference through their heads.
+//!
+//! Each state is one block with a single entry, in the same chunks and rows as an SSTable's blocks. A value
+//! table has no index or metadata, since only heads lead to it. One flush writes one value table for all
+//! partition groups: a table per group would be small, and would soon have to be rewritten.
+//!
+//! Source: Lu et al., "WiscKey" (2016). As in RocksDB's BlobDB, values are separated at flush. Not at commit,
+//! since log segments would then have to be retained, and sled keeps those in memory.
+
+#[cfg(test)]
+mod tests;
+
+use super::recovery::read_block_of;
+use super::row::{PREALLOCATED_CHUNKS, RowReader, RowWriter};
+use super::tree_store::{StoreError, TreeStore};
+use crate::table::block::{BlockWriter, pack};
+use crate::table::{Head, ValueLocation, chunk, compression_of};
+use alloc::collections::BTreeMap;
+use alloc::format;
+use anser_machine::{TableId, UncompressedKeyspaces};
+use bytes::Bytes;
+
+/// A reader keeps the last row of at most this many value tables, about 5 MB in all.
+const CACHED_ROWS_MAX: usize = 128;
+
+/// A value table that is being written to the store.
+#[derive(Debug)]
+pub(crate) struct ValueTableWriter {
+    rows: RowWriter,
+    blocks: u32,
+    plain: UncompressedKeyspaces,
+}
+
+impl ValueTableWriter {
+    pub fn new(id: TableId, plain: &UncompressedKeyspaces) -> ValueTableWriter {
+        ValueTableWriter { rows: RowWriter::new(id), blocks: 0, plain: plain.clone() }
+    }
+
+    pub fn id(&self) -> TableId {
+        self.rows.table
+    }
+
+    /// The size on disk so far.
+    pub fn bytes(&self) -> u64 {
+        self.rows.bytes
+    }
+
+    /// Appends a complete state.
+    pub fn push(
+        &mut self,
+        trees: &impl TreeStore,
+        key: &[u8],
+        state: &[u8],
+    ) -> Result<ValueLocation, StoreError> {
+        let mut writer = BlockWriter::default();
+        writer.push(key, state);
+        let packed = pack(&writer.finish(), compression_of(&self.plain, key));
+        let block = self.rows.chunks;
+        let bytes_before = self.bytes();
+        self.rows.store(trees, &chunk::cut(self.id(), block, &packed), PREALLOCATED_CHUNKS)?;
+        let bytes = u32::try_from(self.bytes() - bytes_before).unwrap_or(u32::MAX);
+        let location = ValueLocation { table: self.id(), position: self.blocks, block, bytes };
+        self.blocks += 1;
+        Ok(location)
+    }
+
+    /// Stores the last row, and returns the table's size on disk.
+    pub fn finish(mut self, trees: &impl TreeStore) -> Result<u64, StoreError> {
+        self.rows.end_row(trees)?;
+        Ok(self.bytes())
+    }
+}
+
+/// Reads the states of heads. Heads in key order traverse each value table sequentially.
+#[derive(Debug, Default)]
+pub(crate) struct ValueReader {
+    rows: BTreeMap<TableId, RowReader>,
+}
+
+impl ValueReader {
+    /// Reads and verifies the complete state of a head.
+    pub fn read(&mut self, trees: &impl TreeStore, key: &[u8], head: &Head) -> Result<Bytes, StoreError> {
+        let ValueLocation { table, block, .. } = head.location;
+        if self.rows.len() >= CACHED_ROWS_MAX && !self.rows.contains_key(&table) {
+            self.rows.pop_last();
+        }
+        let rows = self.rows.entry(table).or_insert_with(|| RowReader::of(table));
+        let (content, _) = read_block_of(trees, rows, block)?;
+        head.state_in(&content, key).map_err(|_| {
+            StoreError::Corrupt(format!("value table {}: block {block} does not match its head", table.0))
+        })
+    }
+}
