@@ -79,6 +79,8 @@ names! {
         PanicInFlight = "an actor panicked with requests in flight",
         FormerBoot = "a message arrived for an exited process",
         LostAnswer = "a write was retried after a lost reply",
+        ValuesRelocated = "a relocation out of value tables was started",
+        ExecutedOnHead = "an operation was executed on the head of a separated state",
         RetryKnown = "a retry found its write already minted",
         MintedTwice = "a write was minted twice",
         ForgottenRetry = "a retry was minted beside the write that had superseded it",

@@ -112,6 +112,8 @@ pub(crate) fn bounds(rng: &mut SimRng, profile: &Profile) -> Bounds {
                 frozen_max: 2,
                 cache_bytes: 16 << 10,
             },
+            // Any value counts as large, but a flush of few values keeps them inline.
+            separation: anser_machine::Separation { inline_bytes_max: 0, table_bytes_min: 300 },
             retry_window_ms: if has_gc { RETRY_WINDOW_MS } else { usual.retry_window_ms },
             wan_bytes_per_second: std::num::NonZeroU64::new(20_000).filter(|_| narrow),
             ..usual

@@ -37,6 +37,12 @@ impl World {
         if let DiskRequest::Save { slot: SlotName::ReplicaStatus, .. } = request {
             self.observe_rebuild_save(n, actor - FIRST_SHARD, false);
         }
+        if let DiskRequest::Compaction {
+            inputs: anser_machine::CompactionInputs::Relocation { .. }, ..
+        } = request
+        {
+            self.coverage.sometimes(Situation::ValuesRelocated);
+        }
         if let DiskRequest::Wipe { group } = request {
             let result = sole_replicas_are_kept::check(&self.oracle, n, *group);
             self.verify(Invariant::SoleReplicasAreKept, result);
@@ -438,6 +444,7 @@ impl World {
     pub(super) fn observe_count(&mut self, count: &Count) {
         match count {
             Count::RelayBypassed => self.coverage.sometimes(Situation::RelayBypassed),
+            Count::ValueReadAvoided => self.coverage.sometimes(Situation::ExecutedOnHead),
             Count::RetryKnown => self.coverage.sometimes(Situation::RetryKnown),
             Count::Register(RegisterCount::FastRead) => self.coverage.sometimes(Situation::FastRead),
             Count::Register(RegisterCount::SlowRead) => self.coverage.sometimes(Situation::SlowRead),
