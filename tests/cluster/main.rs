@@ -64,3 +64,4 @@ mod tombstone_gc;
 mod twenty_nodes;
 mod types;
 mod udp_garbage;
+mod value_tables;

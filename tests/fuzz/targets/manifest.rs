@@ -1,0 +1,11 @@
+//! Fuzzes the decoder of the manifest, behind its checksum.
+#![no_main]
+
+use anser_storage::store::Manifest;
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| {
+    let with_checksum = [input, &crc32c::crc32c(input).to_le_bytes()].concat();
+    if let Ok(manifest) = Manifest::decode(&with_checksum) {
+        assert_eq!(Manifest::decode(&manifest.encode()), Ok(manifest));
+    }
+});
