@@ -14,6 +14,7 @@ mod registers;
 mod sdk;
 mod settings;
 mod types;
+mod values;
 
 use std::fs;
 use std::path::PathBuf;
