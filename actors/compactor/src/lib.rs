@@ -1,8 +1,9 @@
 //! The compactor: a state machine that schedules and throttles SSTable compaction for all shards of a node.
 //!
 //! [`choose`] proposes a compaction for each partition group, and the disk executes it. The node runs one
-//! compaction at a time, the most useful first. Vacating value tables (`value_gc.rs`) precedes all but urgent
-//! compactions, or steady writes would starve it. Between compactions the node scrubs (`scrub.rs`).
+//! compaction at a time, the most useful first. Vacating value tables (`value_gc.rs`) precedes other
+//! compactions and alternates with urgent ones, or steady writes would starve it. Between compactions the
+//! node scrubs (`scrub.rs`).
 //!
 //! The compactor has no durable state. Compaction never changes the result of a read, so a restarted
 //! compactor needs only the latest facts. Deliberately absent: SSTable I/O and tombstone GC.
@@ -132,6 +133,8 @@ pub struct Compactor {
     scrub: Scrub,
     /// Whether the last job was a scrub. If so, a pending compaction goes before the next scrub.
     has_scrubbed: bool,
+    /// Whether the last job was a relocation. If so, an urgent compaction goes before the next one.
+    has_relocated: bool,
 }
 
 /// The age of a shard's newest SSTable. Only a flush increases it.
@@ -224,7 +227,8 @@ impl Compactor {
         let best = self.best(now);
         let is_crowded = best.as_ref().is_some_and(|best| best.urgent);
         let urgent = self.is_space_low() || is_crowded;
-        let relocation = if is_crowded { None } else { self.start_relocation(now) };
+        let relocation = if is_crowded && self.has_relocated { None } else { self.start_relocation(now) };
+        self.has_relocated = relocation.is_some();
         let waits = urgent || relocation.is_some() || (self.has_scrubbed && best.is_some());
         let scrubbed = if waits { None } else { self.scrub(now) };
         self.has_scrubbed = scrubbed.is_some();

@@ -43,11 +43,18 @@ fn heads_are_merged_once_a_twentieth_of_the_values_is_obsolete() {
 }
 
 #[test]
-fn relocation_precedes_all_but_urgent_merges() {
-    let beside =
-        |runs: u64| first_request(None, &[&[with_heads(1, MIB)][..], &tables(10..10 + runs, 0)].concat());
-    assert!(matches!(beside(24), Some(CompactionInputs::Relocation { .. })));
-    assert!(matches!(beside(25), Some(CompactionInputs::Adjacent(_))));
+fn relocation_precedes_merges_and_alternates_with_urgent_ones() {
+    for (runs, relocations) in [(24, [true; 4]), (25, [true, false, true, false])] {
+        let sstables = [&[with_heads(1, MIB)][..], &tables(10..10 + runs, 0)].concat();
+        let mut compactor = Compactor::new(None);
+        learn(&mut compactor, 0, 0, sstables.into());
+        for is_relocation in relocations {
+            let (ms, inputs) = next_request(&mut compactor).unwrap();
+            assert_eq!(matches!(inputs, CompactionInputs::Relocation { .. }), is_relocation, "{runs} runs");
+            let finished = Feedback::Compacted { shard: 0, bytes: Some(1) };
+            compactor.handle(at(ms), Event::Own(finished), &mut Outbox::new());
+        }
+    }
 }
 
 #[test]
