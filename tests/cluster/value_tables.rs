@@ -36,12 +36,15 @@ fn nearly_full_disk_reclaims_deleted_values() {
     cluster.stop();
     assert_eq!(stored_values(&cluster), u64::from(VALUES));
 
+    cluster.run_dev();
     let space = rustix::fs::statvfs(&cluster.dir).unwrap();
     let reserve = space.f_bavail * space.f_frsize / 2 * 3;
     let path = cluster.nodes[0].directory.join("node.toml");
     let config = fs::read_to_string(&path).unwrap();
     fs::write(&path, format!("{config}\n[limits]\ndisk_reserve = {reserve}\n")).unwrap();
-    cluster.run_dev();
+    let node = &cluster.nodes[0];
+    let killed = node.kill();
+    wait_for("the node has restarted", PATIENCE, || node.pid() != killed && node.is_ready());
     wait_for("writes are refused", PATIENCE, || {
         cluster.anser(&["put", "k", "v"]).err.contains("nearly full")
     });
