@@ -22,8 +22,8 @@ pub struct DiskConfig {
     pub node: NodeId,
     /// Shard count of a new directory. An existing one keeps its own.
     pub shards: u32,
-    /// Memory for the block locations of direct reads. sled's cache gets as much, up to 64 MiB, and exceeds it
-    /// somewhat. The shards cache hot blocks themselves.
+    /// Memory for the block locations of direct reads. sled's cache gets as much, up to 64 MiB, and exceeds
+    /// it somewhat. The shards cache hot blocks themselves.
     pub cache_bytes: u64,
     /// Where the commit log is written.
     pub commit_log: CommitLog,
