@@ -1,7 +1,9 @@
 //! The compactor: a state machine that schedules and throttles SSTable compaction for all shards of a node.
 //!
 //! [`choose`] proposes a compaction for each partition group, and the disk executes it. The node runs one
-//! compaction at a time, the most useful first. Between compactions it scrubs SSTables (`scrub.rs`).
+//! compaction at a time, the most useful first. Vacating value tables (`value_gc.rs`) precedes other
+//! compactions and alternates with urgent ones, or steady writes would starve it. Between compactions the
+//! node scrubs (`scrub.rs`).
 //!
 //! The compactor has no durable state. Compaction never changes the result of a read, so a restarted
 //! compactor needs only the latest facts. Deliberately absent: SSTable I/O and tombstone GC.
@@ -12,6 +14,9 @@ extern crate alloc;
 mod scrub;
 #[cfg(test)]
 mod tests;
+mod value_gc;
+#[cfg(any(test, feature = "workload"))]
+pub mod workload;
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -23,9 +28,10 @@ use anser_machine::{
 use anser_model::backoff;
 use anser_proto::Tick;
 use anser_storage::compaction::choice::runs;
-use anser_storage::compaction::{Choice, Conditions, SortedRun, choose};
+use anser_storage::compaction::{Activity, Choice, Conditions, SortedRun, choose};
 use core::cmp::Reverse;
 use scrub::Scrub;
+use value_gc::ValueGc;
 
 /// Pause between two compactions, so that the SSTable changes of the first are known before the next choice.
 const PAUSE_MS: u64 = 20;
@@ -34,8 +40,10 @@ const PAUSE_MS: u64 = 20;
 /// repair.
 const BACKOFF_MS: u64 = 500;
 const BACKOFF_MS_MAX: u64 = 600_000;
-/// A shard without a flush for this long is idle, which lowers the thresholds for compaction.
-const IDLE_AFTER_MS: u64 = 10_000;
+/// A shard without a flush for this long has time for merges that only speed up lookups.
+const QUIET_AFTER_MS: u64 = 10_000;
+/// A shard without writes for this long is idle, which lowers the thresholds for compaction.
+const IDLE_AFTER_MS: u64 = 600_000;
 /// Interval between checks for idle shards.
 const CHECK_INTERVAL_MS: u64 = 5_000;
 /// Duty cycle of a normal compaction, in percent.
@@ -48,6 +56,25 @@ struct Shard {
     tables: Arc<[TableSummary]>,
     /// When the shard last flushed a memtable.
     last_flush: Tick,
+    /// When the shard's commit log last grew.
+    last_write: Tick,
+    value_gc: ValueGc,
+}
+
+impl Shard {
+    fn new(now: Tick) -> Shard {
+        Shard { tables: Arc::default(), last_flush: now, last_write: now, value_gc: ValueGc::default() }
+    }
+
+    fn activity(&self, now: Tick) -> Activity {
+        if now < self.last_flush.plus_ms(QUIET_AFTER_MS) {
+            Activity::Busy
+        } else if now < self.last_write.plus_ms(IDLE_AFTER_MS) {
+            Activity::Quiet
+        } else {
+            Activity::Idle
+        }
+    }
 }
 
 /// A shard and one of its partition groups.
@@ -62,6 +89,23 @@ struct Backoff {
     /// Consecutive failures. Each one excludes another old run, provided that the remaining runs are worth
     /// compacting, so that a corrupt run does not block the rest.
     failures: usize,
+}
+
+/// The work that the disk is doing for the compactor.
+#[derive(Clone, Copy, Debug)]
+enum Job {
+    /// A compaction or scrub of this group.
+    Group(GroupId),
+    /// A relocation for this shard's [`ValueGc`].
+    ValueGc(u32),
+}
+
+impl Job {
+    fn shard(self) -> u32 {
+        match self {
+            Job::Group((shard, _)) | Job::ValueGc(shard) => shard,
+        }
+    }
 }
 
 /// A compaction that could be started.
@@ -80,8 +124,7 @@ pub struct Compactor {
     space: DiskSpace,
     /// Keyspaces whose SSTables are not compressed.
     plain: UncompressedKeyspaces,
-    /// The group that is being compacted.
-    busy: Option<GroupId>,
+    busy: Option<Job>,
     backoffs: BTreeMap<GroupId, Backoff>,
     /// Earliest start of the next compaction.
     not_before: Tick,
@@ -90,6 +133,8 @@ pub struct Compactor {
     scrub: Scrub,
     /// Whether the last job was a scrub. If so, a pending compaction goes before the next scrub.
     has_scrubbed: bool,
+    /// Whether the last job was a relocation. If so, an urgent compaction goes before the next one.
+    has_relocated: bool,
 }
 
 /// The age of a shard's newest SSTable. Only a flush increases it.
@@ -116,15 +161,14 @@ impl Compactor {
     }
 
     fn learn(&mut self, now: Now, shard: u32, tables: Arc<[TableSummary]>) {
-        let before = self.shards.get(&shard);
-        let last_flush = match before {
-            Some(before) if newest(&before.tables) >= newest(&tables) => before.last_flush,
-            Some(_) | None => now.tick,
-        };
+        let shard = self.shards.entry(shard).or_insert_with(|| Shard::new(now.tick));
+        if newest(&tables) > newest(&shard.tables) {
+            shard.last_flush = now.tick;
+        }
         if !tables.is_empty() {
             self.scrub.begin(now.tick);
         }
-        self.shards.insert(shard, Shard { tables, last_flush });
+        shard.tables = tables;
         self.next_check = Some(self.not_before.max(now.tick));
     }
 
@@ -137,6 +181,9 @@ impl Compactor {
             let threshold = |backoff: &Backoff| backoff.free_bytes.saturating_add(backoff.free_bytes / 4);
             self.backoffs.retain(|_, backoff| space.free_bytes <= threshold(backoff));
         }
+        if level_changed && space.level == SpaceLevel::Low {
+            self.shards.values_mut().for_each(|shard| shard.value_gc.on_low_space());
+        }
         if (level_changed || has_more) && !self.shards.is_empty() {
             self.next_check = Some(self.not_before.max(now.tick));
         }
@@ -144,16 +191,17 @@ impl Compactor {
     }
 
     fn on_finished(&mut self, now: Now, bytes: Option<u64>, out: &mut Outbox) {
-        if let Some(group_id) = self.busy.take() {
-            let before = self.backoffs.remove(&group_id);
-            if bytes.is_none() {
-                let failures = before.map_or(0, |before| before.failures);
-                let delay_ms =
-                    backoff(BACKOFF_MS, BACKOFF_MS_MAX, u32::try_from(failures).unwrap_or(u32::MAX));
-                let until = now.tick.plus_ms(delay_ms);
-                let free_bytes = self.space.free_bytes;
-                self.backoffs.insert(group_id, Backoff { until, free_bytes, failures: failures + 1 });
+        match self.busy.take() {
+            Some(Job::Group(group_id)) if bytes.is_some() => {
+                self.backoffs.remove(&group_id);
             }
+            Some(Job::Group(group_id)) => self.back_off(now, group_id),
+            Some(Job::ValueGc(shard)) => {
+                self.shards
+                    .entry(shard)
+                    .and_modify(|shard| shard.value_gc.on_finished(now.tick, bytes.is_some()));
+            }
+            None => {}
         }
         self.not_before = now.tick.plus_ms(PAUSE_MS);
         self.next_check = Some(self.not_before);
@@ -162,22 +210,33 @@ impl Compactor {
         }
     }
 
-    /// Starts the best compaction or a due scrub, unless the disk is busy with one.
+    fn back_off(&mut self, now: Now, group_id: GroupId) {
+        let failures = self.backoffs.get(&group_id).map_or(0, |before| before.failures);
+        let delay_ms = backoff(BACKOFF_MS, BACKOFF_MS_MAX, u32::try_from(failures).unwrap_or(u32::MAX));
+        let until = now.tick.plus_ms(delay_ms);
+        let free_bytes = self.space.free_bytes;
+        self.backoffs.insert(group_id, Backoff { until, free_bytes, failures: failures + 1 });
+    }
+
+    /// Starts a relocation, the best compaction or a due scrub, unless the disk is busy with one.
     fn start_next(&mut self, now: Now, out: &mut Outbox) {
         self.next_check = None;
         if self.busy.is_some() {
             return;
         }
         let best = self.best(now);
-        let urgent = self.is_space_low() || best.as_ref().is_some_and(|best| best.urgent);
-        let waits = urgent || (self.has_scrubbed && best.is_some());
+        let is_crowded = best.as_ref().is_some_and(|best| best.urgent);
+        let urgent = self.is_space_low() || is_crowded;
+        let relocation = if is_crowded && self.has_relocated { None } else { self.start_relocation(now) };
+        self.has_relocated = relocation.is_some();
+        let waits = urgent || relocation.is_some() || (self.has_scrubbed && best.is_some());
         let scrubbed = if waits { None } else { self.scrub(now) };
         self.has_scrubbed = scrubbed.is_some();
-        let best = best.map(|best| (best.group_id, best.inputs));
-        if let Some((group_id, inputs)) = scrubbed.or(best) {
-            self.busy = Some(group_id);
+        let best = best.map(|best| (Job::Group(best.group_id), best.inputs));
+        if let Some((job, inputs)) = relocation.or(scrubbed).or(best) {
+            self.busy = Some(job);
             let duty = if urgent { DUTY_URGENT } else { DUTY };
-            out.disk(DiskRequest::Compaction { shard: group_id.0, inputs, plain: self.plain.clone(), duty });
+            out.disk(DiskRequest::Compaction { shard: job.shard(), inputs, plain: self.plain.clone(), duty });
         } else if !self.shards.is_empty() {
             let next_check = now.tick.plus_ms(CHECK_INTERVAL_MS);
             let scrubs = self.scrub.due().filter(|due| *due > now.tick);
@@ -185,14 +244,25 @@ impl Compactor {
         }
     }
 
+    /// Starts the next relocation of any shard. A batch in progress goes first, since it holds disk space.
+    fn start_relocation(&mut self, now: Now) -> Option<(Job, CompactionInputs)> {
+        let mut numbers: Vec<u32> = self.shards.keys().copied().collect();
+        numbers.sort_by_key(|number| self.shards.get(number).is_none_or(|shard| !shard.value_gc.has_batch()));
+        numbers.into_iter().find_map(|number| {
+            let conditions = self.conditions(self.shards.get(&number)?.activity(now.tick), 0);
+            let Shard { tables, value_gc, .. } = self.shards.get_mut(&number)?;
+            Some((Job::ValueGc(number), value_gc.start(now.tick, tables, conditions)?))
+        })
+    }
+
     /// Selects the SSTable to scrub, if a scrub is due.
-    fn scrub(&mut self, now: Now) -> Option<(GroupId, CompactionInputs)> {
+    fn scrub(&mut self, now: Now) -> Option<(Job, CompactionInputs)> {
         let all = self.shards.iter().flat_map(with_groups);
         let backoffs = &self.backoffs;
         let ready = all.clone().filter(|(group_id, _)| !is_backing_off(backoffs, *group_id, now));
         let (group_id, table) = self.scrub.choose(now.tick, ready)?;
-        self.scrub.on_started(now.tick, table, all.map(|(_, table)| table));
-        Some((group_id, CompactionInputs::Single(table.id)))
+        let inputs = self.scrub.start(now.tick, table, all.map(|(_, table)| table));
+        Some((Job::Group(group_id), inputs))
     }
 
     /// Whether writes are refused for lack of disk space that compaction could reclaim.
@@ -201,21 +271,21 @@ impl Compactor {
     }
 
     /// The conditions under which to choose for a group with this many consecutive failures.
-    fn conditions(&self, idle: bool, failures: usize) -> Conditions {
+    fn conditions(&self, activity: Activity, failures: usize) -> Conditions {
         let low_space = self.is_space_low();
         // When space is low, each failure shrinks the space that the next attempt may use.
         let share = if low_space { u64::try_from(failures).unwrap_or(u64::MAX).saturating_add(1) } else { 1 };
-        Conditions { idle, low_space, free_bytes: self.space.free_bytes / share }
+        Conditions { activity, low_space, free_bytes: self.space.free_bytes / share }
     }
 
     /// The highest-ranked compaction among all groups.
     fn best(&self, now: Now) -> Option<Candidate> {
         let of_shard = |(&number, shard): (&u32, &Shard)| -> Vec<Candidate> {
-            let idle = now.tick.since_us(shard.last_flush) >= IDLE_AFTER_MS * 1000;
+            let activity = shard.activity(now.tick);
             let candidate = |(group, runs): (Group, Vec<SortedRun>)| {
                 let group_id = (number, group);
                 let failures = self.backoffs.get(&group_id).map_or(0, |backoff| backoff.failures);
-                let conditions = self.conditions(idle, failures);
+                let conditions = self.conditions(activity, failures);
                 let newer = runs.get(..runs.len() - failures % runs.len().max(1)).unwrap_or_default();
                 let choice = match choose(newer, conditions) {
                     Choice::Nothing => choose(&runs, conditions),
@@ -242,6 +312,9 @@ impl Machine for Compactor {
     fn handle(&mut self, now: Now, event: Event, out: &mut Outbox) {
         match event {
             Event::Fact(Fact::TablesChanged { shard, tables }) => self.learn(now, shard, tables),
+            Event::Fact(Fact::LogGrown { shard, .. }) => {
+                self.shards.entry(shard).and_modify(|shard| shard.last_write = now.tick);
+            }
             Event::Fact(Fact::DiskSpaceChanged(space)) => self.on_disk_space(now, space),
             Event::Fact(Fact::RingAdopted(record)) => self.plain = Arc::new(record.uncompressed_keyspaces()),
             Event::Own(Feedback::Compacted { bytes, .. }) => self.on_finished(now, bytes, out),

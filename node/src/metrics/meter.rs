@@ -35,6 +35,7 @@ pub struct Meter {
     updates: UpdateMeter,
     retries_known: Counter,
     body_clashes: Counter,
+    value_reads_avoided: Counter,
     bloom: [Counter; 2],
     cache: [Counter; 2],
     compactions: Counter,
@@ -96,6 +97,7 @@ impl Meter {
             updates: UpdateMeter::new(),
             retries_known: counter!("anser_retries_known_total"),
             body_clashes: counter!("anser_body_clashes_total"),
+            value_reads_avoided: counter!("anser_value_reads_avoided_total"),
             bloom: ["maybe", "ruled_out"].map(|result| counter!("anser_bloom_total", "result" => result)),
             cache: ["miss", "hit"].map(|result| counter!("anser_cache_total", "result" => result)),
             compactions: counter!("anser_compactions_total"),
@@ -110,7 +112,14 @@ impl Meter {
             me,
         };
         gauge!("anser_ring_step").set(0.0);
-        counter!("anser_flushes_total").absolute(0);
+        for name in [
+            "anser_user_bytes_total",
+            "anser_log_bytes_total",
+            "anser_flushes_total",
+            "anser_flush_bytes_total",
+        ] {
+            counter!(name).absolute(0);
+        }
         for reason in Rejection::ALL.map(Rejection::words).into_iter().chain(["handshake failed"]) {
             counter!("anser_wire_rejected_total", "reason" => reason).absolute(0);
         }
@@ -174,6 +183,7 @@ impl Meter {
             Count::Register(count) => self.registers.count(count),
             Count::Update(count) => self.updates.count(count),
             Count::RetryKnown => self.retries_known.increment(1),
+            Count::ValueReadAvoided => self.value_reads_avoided.increment(1),
             Count::BodyClash => self.body_clashes.increment(1),
             Count::Bloom { ruled_out } => pick(&self.bloom, ruled_out).increment(1),
             Count::Cache { hit } => pick(&self.cache, hit).increment(1),

@@ -46,6 +46,8 @@ pub enum Capability {
     OrderedSets,
     /// [`Failure::RevisionMismatch`](crate::client::Failure::RevisionMismatch).
     RevisionMismatch,
+    /// Data directories keep large values in value tables.
+    ValueTables,
 }
 
 impl Capability {
@@ -55,7 +57,8 @@ impl Capability {
             Capability::VersionDifferences
             | Capability::AccessBackup
             | Capability::OrderedSets
-            | Capability::RevisionMismatch => Version::FOUR,
+            | Capability::RevisionMismatch
+            | Capability::ValueTables => Version::FOUR,
         }
     }
 }

@@ -5,12 +5,12 @@
 
 use super::operation::Operation;
 use crate::requester::Requester;
-use crate::shard::{BlockId, Shard};
+use crate::shard::Shard;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::{Outbox, Ticket};
 use anser_proto::Refusal;
-use anser_storage::{Search, StoreKey};
+use anser_storage::{BlockId, Search, StoreKey};
 
 /// The lookups in flight, and the operations queued behind each.
 #[derive(Default)]
@@ -22,6 +22,11 @@ pub(super) struct Fetches {
 impl Fetches {
     pub fn is_pending(&self, key: &StoreKey) -> bool {
         !self.queues.is_empty() && self.queues.contains_key(key)
+    }
+
+    /// Whether an operation that may change the key is queued.
+    pub fn has_write(&self, key: &StoreKey) -> bool {
+        self.queues.get(key).is_some_and(|queue| queue.iter().any(Operation::may_write))
     }
 
     /// Queues an operation. Refuses it and returns `false` if too many requests are pending.
@@ -41,6 +46,12 @@ impl Fetches {
         true
     }
 
+    /// Queues dequeued operations again, since the first of them needs another block.
+    pub fn requeue(&mut self, shard: &mut Shard, key: StoreKey, operations: Vec<Operation>) {
+        operations.iter().for_each(|operation| shard.log.budget.acquire(operation.payload_bytes()));
+        self.queues.insert(key, operations);
+    }
+
     /// Requests the next block that a lookup needs.
     pub fn read_block(&mut self, shard: &mut Shard, search: Search, out: &mut Outbox) {
         let ticket = shard.ids.ticket();
@@ -49,7 +60,7 @@ impl Fetches {
     }
 
     pub fn block_of(&self, ticket: Ticket) -> Option<BlockId> {
-        self.searches.get(&ticket).map(Search::place)
+        self.searches.get(&ticket).map(Search::block_id)
     }
 
     pub fn take_search(&mut self, ticket: Ticket) -> Option<Search> {

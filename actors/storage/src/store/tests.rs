@@ -150,6 +150,7 @@ fn wipe_removes_only_its_group() {
         meta_at: 0,
         chunks: 1,
         bytes: 1,
+        value_tables: [].into(),
     };
     let tables = vec![entry(1, 0, 0), entry(2, 0, 1), entry(3, 1, 1), entry(4, 0, 1)];
     let mut manifest = Manifest { tables, ..Manifest::default() };
@@ -177,6 +178,7 @@ fn manifest_matches_golden_bytes() {
             meta_at: 4,
             chunks: 5,
             bytes: 6,
+            value_tables: [].into(),
         }],
         segments: vec![299],
         drops: Drops::default(),
@@ -306,9 +308,9 @@ fn recovery_returns_each_shards_unflushed_records() {
     };
     Manifest::CELL.write(&trees, &manifest.encode()).unwrap().sweep(&trees).unwrap();
     let put = |segment: u64, entries: &[(u32, u64)]| {
-        let mut group = Vec::new();
+        let mut group = log::Content::default();
         for (shard, lsn) in entries {
-            log::put_entry(&mut group, *shard, Lsn(*lsn), &lsn.to_le_bytes());
+            group.push(*shard, Lsn(*lsn), Bytes::copy_from_slice(&lsn.to_le_bytes()));
         }
         let piece = &log::pieces(segment, 0, &group).next().unwrap();
         trees.put(TreeName::Log(segment), &0_u64.to_be_bytes(), piece).unwrap();
@@ -360,8 +362,8 @@ fn shard_recovers_while_other_shards_write() {
     let manifest = Manifest { next_segment: 4, segments: vec![1, 2, 3], ..Manifest::default() };
     Manifest::CELL.write(&trees, &manifest.encode()).unwrap().sweep(&trees).unwrap();
     let put = |segment: u64, at: u64, lsn: u64| {
-        let mut group = Vec::new();
-        log::put_entry(&mut group, 0, Lsn(lsn), b"record");
+        let mut group = log::Content::default();
+        group.push(0, Lsn(lsn), Bytes::copy_from_slice(b"record"));
         trees
             .put(TreeName::Log(segment), &at.to_be_bytes(), &log::pieces(segment, at, &group).next().unwrap())
             .unwrap();

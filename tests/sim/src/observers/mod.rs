@@ -105,6 +105,7 @@ impl Observers {
     pub fn observe_count(&mut self, view: &mut View<'_>, count: &Count) {
         match count {
             Count::RelayBypassed => view.recorder.sometimes(Situation::RelayBypassed),
+            Count::ValueReadAvoided => view.recorder.sometimes(Situation::ExecutedOnHead),
             Count::RetryKnown => view.recorder.sometimes(Situation::RetryKnown),
             Count::Register(RegisterCount::FastRead) => view.recorder.sometimes(Situation::FastRead),
             Count::Register(RegisterCount::SlowRead) => view.recorder.sometimes(Situation::SlowRead),

@@ -14,7 +14,7 @@ use crate::invariants::{
 use crate::kernel::true_wall_ms;
 use crate::oracle::{Appended, Mint};
 use crate::recorder::{Invariant, Situation, TraceEvent};
-use anser_machine::{DiskRequest, Feedback, Lsn, SlotName};
+use anser_machine::{CompactionInputs, DiskRequest, Feedback, Lsn, SlotName};
 use anser_model::KeyState;
 use anser_model::merkle::TreeId;
 use anser_storage::record;
@@ -26,6 +26,9 @@ impl Observers {
         view.recorder.trace(|| TraceEvent::DiskRequested { node: n, actor, request: request.clone() });
         if let DiskRequest::Save { slot: SlotName::ReplicaStatus, .. } = request {
             self.losses.observe_rebuild_save(view, n, actor - FIRST_SHARD, false);
+        }
+        if let DiskRequest::Compaction { inputs: CompactionInputs::Relocation { .. }, .. } = request {
+            view.recorder.sometimes(Situation::ValuesRelocated);
         }
         if let DiskRequest::Wipe { group } = request {
             let result = sole_replicas_are_kept::check(view.oracle, n, *group);
