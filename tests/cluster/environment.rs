@@ -1,7 +1,7 @@
 //! A node's process environment: unrelated variables, home directory expansion and signals.
 
 use anser_testkit::standalone::Site;
-use anser_testkit::{SOON, Signal, run, wait_for};
+use anser_testkit::{SOON, Setup, Signal, TestCluster, run, wait_for};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 
@@ -80,4 +80,21 @@ fn node_ignores_reload_signals() {
     }
     assert!(node.answers("/live"));
     node.stop();
+}
+
+#[test]
+fn small_node_shortens_the_purge_delay_unless_one_is_set() {
+    const DELAY: &str = "MIMALLOC_PURGE_DELAY";
+    let cases: [(&[_], _); 3] = [
+        (&[("ANSER_LIMITS_MEMORY", "128MiB")], Some("=10")),
+        (&[("ANSER_LIMITS_MEMORY", "128MiB"), (DELAY, "7")], Some("=7")),
+        (&[("ANSER_LIMITS_MEMORY", "512MiB")], None),
+    ];
+    for (settings, expected) in cases {
+        let cluster = TestCluster::start_as(Setup { words: &["--nodes", "1"], settings, ..Setup::default() });
+        let pid = cluster.nodes[0].pid();
+        let read = |file: &str| std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap();
+        assert_eq!(read("environ").split('\0').find_map(|variable| variable.strip_prefix(DELAY)), expected);
+        assert_eq!(read("comm"), "anser\n");
+    }
 }

@@ -1,6 +1,7 @@
 //! The entry point of `anser node`: loads the configuration, sets up logging, runs the node and reports why
 //! it stopped.
 
+use super::allocator;
 use super::conversion;
 use super::node::Node;
 use super::restart;
@@ -17,6 +18,11 @@ use tracing_subscriber::prelude::*;
 pub fn run(config_path: &Path, supervised: bool) -> Result<()> {
     let config = Config::load(config_path)?;
     start_log(&config)?;
+    if let Err(error) = allocator::fit_to(config.memory_bytes, config_path) {
+        tracing::warn!(
+            "cannot restart with MIMALLOC_PURGE_DELAY set, so memory may exceed its target: {error}"
+        );
+    }
     config.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let data_dir = config.data_dir.clone();
     match System::new().block_on(serve(config, supervised))? {

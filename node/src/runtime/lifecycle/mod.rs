@@ -1,5 +1,6 @@
 //! Starting and stopping a node: configuration, signals, the data directory and the order of startup.
 
+mod allocator;
 pub(super) mod boot;
 mod conversion;
 mod data_directory;

@@ -2,11 +2,26 @@
 
 use std::io;
 use std::os::unix::process::CommandExt as _;
+use std::path::Path;
 use std::process::Command;
 
 /// Returns only on failure.
 pub(super) fn in_place() -> io::Error {
+    command(Path::new("/proc/self/exe")).exec()
+}
+
+/// Adds an environment variable, right after startup. It runs the program by its path, which keeps the name
+/// of the process. Returns only on failure.
+pub(super) fn with_variable(name: &str, value: &str) -> io::Error {
+    match std::env::current_exe() {
+        Ok(program) => command(&program).env(name, value).exec(),
+        Err(error) => error,
+    }
+}
+
+fn command(program: &Path) -> Command {
     let mut args = std::env::args_os();
-    let name = args.next().unwrap_or_default();
-    Command::new("/proc/self/exe").arg0(name).args(args).exec()
+    let mut command = Command::new(program);
+    command.arg0(args.next().unwrap_or_default()).args(args);
+    command
 }
