@@ -1,10 +1,11 @@
 //! Divides the memory target among memtables, caches and request queues.
 //!
-//! About a quarter is left for untracked memory: code, stacks, allocator slack, QUIC buffers and 20 MB of
-//! unused histograms in sled. The replication backlog, which is empty unless a link between data centres is
-//! overloaded, comes out of that quarter. The live commit log also counts, because sled keeps most recent
-//! writes in memory.
+//! About a quarter is left for untracked memory: code, stacks, allocator slack, and the buffers of QUIC and
+//! sled. The replication backlog, which is empty unless a link between data centres is overloaded, comes out
+//! of that quarter. The live commit log also counts, because sled keeps most recent writes in memory.
 
+use crate::config::ByteSize;
+use anser_proto::frame::FRAME_BYTES_MAX;
 use anser_storage::LOG_PER_MEMTABLE;
 use anser_storage::store::log::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 
@@ -18,6 +19,15 @@ const REQUESTS_BYTES_MIN: u64 = 20 << 20;
 
 /// The minimum memory per shard.
 const SHARD_BYTES_MIN: u64 = 128 << 20;
+
+/// A stream of large writes needs this many times the size of a value. Each stage holds at least one: the
+/// network, the mailboxes, every memtable with its log segment, the flush and compaction.
+const MEMORY_PER_VALUE_BYTE: u64 = 32;
+/// The memory that such a stream cannot use.
+const FIXED_BYTES: u64 = 96 << 20;
+
+/// More queued large messages would not make any link faster.
+const BULK_BYTES_MAX: usize = 256 << 20;
 
 /// The limit of each component, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +60,30 @@ pub(crate) fn backlog_bytes_max(memory: u64) -> usize {
     usize::try_from((memory / 16).min(1 << 30)).unwrap_or(usize::MAX)
 }
 
+/// The bound on the large messages that wait for one peer, and on those being received. The largest frame
+/// must fit.
+pub(crate) fn bulk_bytes_max(memory: u64) -> usize {
+    usize::try_from(memory / 8).unwrap_or(usize::MAX).clamp(FRAME_BYTES_MAX, BULK_BYTES_MAX)
+}
+
+/// A warning if writes of the largest permitted values would exceed the memory target.
+pub(crate) fn value_size_warning(memory: u64, value_bytes_max: usize) -> Option<String> {
+    const MIB: u64 = 1 << 20;
+    let value_bytes = value_bytes_max as u64;
+    let needed = FIXED_BYTES + value_bytes * MEMORY_PER_VALUE_BYTE;
+    let fitting = memory.saturating_sub(FIXED_BYTES) / MEMORY_PER_VALUE_BYTE;
+    (memory < needed).then(|| {
+        format!(
+            "values of {} can take this node far beyond its memory target of {}; raise [limits] memory to {}, \
+             or lower [limits] max_value to {}",
+            ByteSize(value_bytes),
+            ByteSize(memory),
+            ByteSize(needed.next_multiple_of(MIB)),
+            ByteSize(fitting / MIB * MIB)
+        )
+    })
+}
+
 impl Budget {
     /// Divides `memory` bytes for a node with `shards` shards.
     pub(crate) fn of(memory: u64, shards: u32) -> Budget {
@@ -78,6 +112,20 @@ impl Budget {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn either_setting_in_the_value_size_warning_silences_it() {
+        let warning = value_size_warning(128 << 20, 16 << 20).unwrap();
+        assert!(warning.contains("memory to 608MiB") && warning.contains("max_value to 1MiB"), "{warning}");
+        assert_eq!(value_size_warning(608 << 20, 16 << 20), None);
+        assert_eq!(value_size_warning(128 << 20, 1 << 20), None);
+    }
+
+    #[test]
+    fn bulk_limit_follows_the_target_and_fits_a_frame() {
+        let limits = [128 << 20, 1 << 30, 64 << 30].map(bulk_bytes_max);
+        assert_eq!(limits, [FRAME_BYTES_MAX, 128 << 20, BULK_BYTES_MAX]);
+    }
 
     #[test]
     fn budget_leaves_a_quarter_for_untracked_memory() {

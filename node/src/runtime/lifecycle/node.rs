@@ -104,6 +104,9 @@ impl Node {
             http = %config.http, request_threads = config.request_threads.size(), "node started"
         );
         udp_buffers::warn_if_capped();
+        if let Some(warning) = budget::value_size_warning(config.memory_bytes, config.max_value_bytes) {
+            tracing::warn!("{warning}");
+        }
         let reserve = data_directory::reserve(&config, opened.shards);
         ::metrics::gauge!("anser_disk_reserve_bytes").set(reserve as f64);
         ::metrics::gauge!("anser_memory_target_bytes").set(config.memory_bytes as f64);
@@ -170,6 +173,8 @@ async fn start_network(
         limits: Limits {
             session_requests_max: config.max_inflight,
             backlog_bytes_max: budget::backlog_bytes_max(config.memory_bytes),
+            bulk_bytes_max: budget::bulk_bytes_max(config.memory_bytes),
+            bulk_receive_bytes_max: budget::bulk_bytes_max(config.memory_bytes),
             ..Limits::default()
         },
     };
