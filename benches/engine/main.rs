@@ -230,7 +230,7 @@ fn take_turn(
         measured.settling += working.elapsed();
         measured.written.add_since(before.0, report::quiet());
         measured.filters(before.1, store.filters());
-        measured.on_disk = store::bytes_on_disk(store.dir());
+        measured.on_disk = anser_benches::disk::used_bytes(store.dir());
     }
 }
 

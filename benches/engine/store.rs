@@ -2,8 +2,6 @@
 
 use anser_storage::StoreKey;
 use bytes::Bytes;
-use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// A key-value store under benchmark.
@@ -28,17 +26,4 @@ pub trait Store {
     fn filters(&self) -> (u64, u64);
     /// The store's data directory.
     fn dir(&self) -> &Path;
-}
-
-/// Disk space allocated to the files below `dir`.
-pub fn bytes_on_disk(dir: &Path) -> u64 {
-    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    entries
-        .map(|entry| match entry.metadata() {
-            Ok(metadata) if metadata.is_dir() => bytes_on_disk(&entry.path()),
-            Ok(metadata) => metadata.blocks() * 512,
-            // The file was deleted after it was listed.
-            Err(_) => 0,
-        })
-        .sum()
 }

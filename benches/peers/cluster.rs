@@ -1,6 +1,7 @@
 //! A common interface to the servers and clients of the compared available stores.
 
 use crate::dynomite::{Dynomite, DynomiteClient};
+use crate::kvrocks;
 use crate::redis::{self, Redis, RedisClient};
 use crate::resp::Connection;
 use anser_benches::cpu::Cpu;
@@ -8,12 +9,14 @@ use anser_benches::load::key;
 use anser_benches::servers::Servers;
 use anser_client::{KeyspaceHandle, Level};
 use bytes::Bytes;
+use std::path::Path;
 
 /// The running servers of a store, which are stopped on drop.
 pub enum Cluster {
     Anser(Servers),
     Redis(Redis),
     Dynomite(Dynomite),
+    Kvrocks(Redis),
 }
 
 /// A client that shares no connection or socket with another, like a separate process.
@@ -24,7 +27,7 @@ pub enum Client {
 }
 
 impl Cluster {
-    /// Starts Anser and every installed peer.
+    /// Starts Anser and every installed in-memory peer.
     pub async fn all() -> Vec<Cluster> {
         let anser = Cluster::Anser(Servers::start());
         [Some(anser), Cluster::redis().await, Cluster::dynomite().await].into_iter().flatten().collect()
@@ -50,12 +53,31 @@ impl Cluster {
         Some(Cluster::Dynomite(Dynomite::start(&program, &redis).await))
     }
 
+    /// Starts Kvrocks with this much memory per server, or prints a note if it is not installed.
+    pub async fn kvrocks(memory_bytes: u64) -> Option<Cluster> {
+        let Some(program) = kvrocks::program() else {
+            eprintln!("skipping Kvrocks: install conda-forge's `kvrocks`, and set BENCH_KVROCKS to its path");
+            return None;
+        };
+        Some(Cluster::Kvrocks(kvrocks::start(&program, memory_bytes).await))
+    }
+
+    /// The directory of all servers, for a store that serves its data from disk.
+    pub fn data_directory(&self) -> Option<&Path> {
+        match self {
+            Cluster::Anser(servers) => Some(servers.directory()),
+            Cluster::Kvrocks(kvrocks) => Some(kvrocks.directory()),
+            Cluster::Redis(_) | Cluster::Dynomite(_) => None,
+        }
+    }
+
     /// The display name.
     pub fn name(&self) -> &'static str {
         match self {
             Cluster::Anser(_) => "Anser",
             Cluster::Redis(_) => "Redis",
             Cluster::Dynomite(_) => "Dynomite",
+            Cluster::Kvrocks(_) => "Kvrocks",
         }
     }
 
@@ -63,7 +85,7 @@ impl Cluster {
     pub fn pids(&self) -> Vec<u32> {
         match self {
             Cluster::Anser(servers) => servers.pids().to_vec(),
-            Cluster::Redis(redis) => redis.pids(),
+            Cluster::Redis(redis) | Cluster::Kvrocks(redis) => redis.pids(),
             Cluster::Dynomite(dynomite) => dynomite.pids(),
         }
     }
@@ -77,21 +99,23 @@ impl Cluster {
     pub fn monitors(&self) -> &[Connection] {
         match self {
             Cluster::Anser(_) => &[],
-            Cluster::Redis(redis) => &redis.monitors,
+            Cluster::Redis(redis) | Cluster::Kvrocks(redis) => &redis.monitors,
             Cluster::Dynomite(dynomite) => &dynomite.monitors,
         }
     }
 
     /// Whether a child process rewrites an append-only file. Its CPU time counts only once it has exited.
     pub async fn is_rewriting(&self) -> bool {
-        redis::persistence(self.monitors(), "aof_rewrite_in_progress").await.is_some_and(|count| count > 0.0)
+        redis::info(self.monitors(), "persistence", "aof_rewrite_in_progress")
+            .await
+            .is_some_and(|count| count > 0.0)
     }
 
     /// The port on which a node serves the Redis protocol. Any number selects a node.
     pub fn redis_port(&self, node: usize) -> u16 {
         match self {
             Cluster::Anser(servers) => servers.redis_port(node),
-            Cluster::Redis(redis) => redis.port,
+            Cluster::Redis(redis) | Cluster::Kvrocks(redis) => redis.port,
             Cluster::Dynomite(dynomite) => dynomite.port(node),
         }
     }
@@ -107,7 +131,7 @@ impl Cluster {
                     .with_timeout(crate::REQUEST_TIMEOUT);
                 Client::Anser(client, keyspace)
             }
-            Cluster::Redis(redis) => Client::Redis(redis.client().await),
+            Cluster::Redis(redis) | Cluster::Kvrocks(redis) => Client::Redis(redis.client().await),
             Cluster::Dynomite(dynomite) => Client::Dynomite(dynomite.client().await),
         }
     }

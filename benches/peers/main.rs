@@ -1,5 +1,5 @@
 //! Compares Anser with other stores by running the same workloads on each in turn, on this machine: an
-//! available keyspace with Redis and Dynomite, and a linearizable keyspace with etcd.
+//! available keyspace with Redis, Dynomite and Kvrocks, and a linearizable keyspace with etcd.
 //!
 //! Run with `cargo measure peers`, optionally with the filter `available` or the name of one of its
 //! rows, `linearizable`, `throughput`, `failover`, `gateway`, `strings`, `collections` or `overload`. Each
@@ -14,6 +14,7 @@ mod etcd;
 mod failover;
 mod gateway;
 mod grpc;
+mod kvrocks;
 mod ledger;
 mod linearizable;
 mod overload;

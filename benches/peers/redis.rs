@@ -9,6 +9,7 @@ use crate::program;
 use crate::resp::{Connection, Reply};
 use anser_testkit::{Running, free_port};
 use bytes::Bytes;
+use futures_util::future::{Either, Ready, ready};
 use std::cell::RefCell;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -22,14 +23,22 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The most puts that share a `WAIT`.
 const BATCH_MAX: usize = 1_024;
 
-/// Three servers.
+/// Three servers of Redis, or of a store with its commands.
 pub struct Redis {
     servers: Vec<Running>,
     /// A connection to each server, for `INFO`.
     pub monitors: Vec<Connection>,
     /// The port of the primary.
     pub port: u16,
-    _directory: TempDir,
+    wait: Wait,
+    directory: TempDir,
+}
+
+/// When a client sends the `WAIT` for a batch of puts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Wait {
+    Pipelined,
+    AfterReplies,
 }
 
 /// A client of the primary. Puts have their own connection, since `WAIT` blocks later commands.
@@ -60,13 +69,23 @@ impl Redis {
             server(program, directory.path(), port + 1, &["--replicaof", &primary]),
             server(program, directory.path(), port + 2, &["--replicaof", &primary]),
         ];
+        Redis::once_replicating(servers, port, directory, Wait::Pipelined).await
+    }
+
+    /// Waits until a write to the primary at `port` reaches the replicas at the next two ports.
+    pub async fn once_replicating(servers: Vec<Running>, port: u16, directory: TempDir, wait: Wait) -> Redis {
         let monitors = vec![connect(port).await, connect(port + 1).await, connect(port + 2).await];
         until("both replicas are online", async || {
-            let output = monitors[0].ask(&[b"INFO", b"replication"]).await.unwrap().unwrap();
-            String::from_utf8_lossy(&output).matches("state=online").count() == 2
+            stored(monitors[0].ask(&[b"SET", b"probe", b""]).await).unwrap();
+            monitors[0].ask(&[b"WAIT", b"2", b"100"]).await == Ok(Some("2".into()))
         })
         .await;
-        Redis { servers, monitors, port, _directory: directory }
+        Redis { servers, monitors, port, wait, directory }
+    }
+
+    /// The directory that holds the files of all servers.
+    pub fn directory(&self) -> &Path {
+        self.directory.path()
     }
 
     /// The IDs of the server processes.
@@ -77,7 +96,7 @@ impl Redis {
     /// Connects a new client.
     pub async fn client(&self) -> RedisClient {
         let (puts, waiting) = mpsc::unbounded_channel();
-        tokio::task::spawn_local(write_batches(connect(self.port).await, waiting));
+        tokio::task::spawn_local(write_batches(connect(self.port).await, waiting, self.wait));
         RedisClient { gets: connect(self.port).await, puts }
     }
 }
@@ -95,12 +114,15 @@ impl RedisClient {
     }
 }
 
-/// Sends all waiting puts and one `WAIT` as a pipeline, until the client is dropped.
-async fn write_batches(connection: Connection, mut waiting: mpsc::UnboundedReceiver<Put>) {
+/// Sends all waiting puts as a pipeline, followed by one `WAIT`, until the client is dropped.
+async fn write_batches(connection: Connection, mut waiting: mpsc::UnboundedReceiver<Put>, wait: Wait) {
     let mut batch = Vec::new();
     while waiting.recv_many(&mut batch, BATCH_MAX).await > 0 {
         let set = |put: &Put| connection.ask(&[b"SET", put.key.as_bytes(), &put.value]);
-        let replies: Vec<_> = batch.iter().map(set).collect();
+        let mut replies: Vec<_> = batch.iter().map(set).map(Either::<_, Ready<Reply>>::Left).collect();
+        if let Some(last) = replies.pop_if(|_| wait == Wait::AfterReplies) {
+            replies.push(Either::Right(ready(last.await)));
+        }
         let replicated = match connection.ask(&[b"WAIT", b"1", b"0"]).await {
             Ok(Some(replicas)) if *replicas != *b"0" => Ok(()),
             other => Err(format!("unexpected reply to WAIT: {other:?}")),
@@ -116,11 +138,11 @@ async fn write_batches(connection: Connection, mut waiting: mpsc::UnboundedRecei
     }
 }
 
-/// The sum of a field of `INFO persistence` over several servers, or `None` if their version lacks it.
-pub async fn persistence(monitors: &[Connection], field: &str) -> Option<f64> {
+/// The sum of a field of `INFO` over several servers, or `None` if their version lacks it.
+pub async fn info(monitors: &[Connection], section: &str, field: &str) -> Option<f64> {
     let mut sum = 0.0;
     for monitor in monitors {
-        let output = monitor.ask(&[b"INFO", b"persistence"]).await.unwrap().unwrap();
+        let output = monitor.ask(&[b"INFO", section.as_bytes()]).await.unwrap().unwrap();
         let output = String::from_utf8_lossy(&output);
         sum += output
             .lines()

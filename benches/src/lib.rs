@@ -2,6 +2,7 @@
 
 pub mod commit_log;
 pub mod cpu;
+pub mod disk;
 pub mod load;
 pub mod mode;
 pub mod servers;

@@ -1,5 +1,5 @@
-//! Compares an available keyspace with Redis and Dynomite: all stores hold the same data, and take turns at
-//! each row. Tables go to stdout, and progress to stderr.
+//! Compares an available keyspace with Redis, Dynomite and Kvrocks: all stores hold the same data, and take
+//! turns at each row. Tables go to stdout, and progress to stderr.
 //!
 //! An error or a wrong value in a turn fails the run, but only after the tables are complete.
 
@@ -21,6 +21,8 @@ use subject::{Clients, Length, Subject};
 
 /// The unmeasured start of a row, which opens the connections.
 const WARM_UP: Duration = Duration::from_millis(300);
+/// The warm-up of a row that runs at a share of each store's capacity, which it measures.
+const CAPACITY_PROBE: Duration = Duration::from_secs(3);
 /// From this size, a Redis without pipelines can be the faster one, since it overlaps transfers and syncs.
 const LARGE_VALUE_BYTES: usize = 64 << 10;
 /// A replica takes up to this multiple of its values on disk, during a compaction or a rewrite.
@@ -58,21 +60,27 @@ pub async fn compare() {
 }
 
 /// Starts a cluster for each store, and loads the data into one after the other.
-async fn load(data: &DataSet, with_peers: bool, settings: &Settings) -> Vec<Subject> {
+async fn load(data: &DataSet, with_in_memory: bool, settings: &Settings) -> Vec<Subject> {
     let mut clusters = Vec::new();
     for variant in &settings.variants {
         let servers = Servers::start_with(variant.command(data.memory_bytes));
         clusters.push((variant.name.as_str(), Cluster::Anser(servers)));
     }
-    if with_peers && settings.has_redis {
+    if with_in_memory && settings.has_redis {
         clusters.extend(Cluster::redis().await.map(|cluster| (cluster.name(), cluster)));
     }
-    if with_peers && settings.has_dynomite {
+    if with_in_memory && settings.has_dynomite {
         clusters.extend(Cluster::dynomite().await.map(|cluster| (cluster.name(), cluster)));
     }
+    if let (true, (_, Cluster::Anser(anser))) = (settings.has_kvrocks, &clusters[0]) {
+        let [targets] = anser.metrics(["anser_memory_target_bytes"]);
+        let memory_bytes = targets.expect("the nodes report their memory target") as u64 / u64::from(NODES);
+        clusters.extend(Cluster::kvrocks(memory_bytes).await.map(|cluster| (cluster.name(), cluster)));
+    }
+    let in_memory = clusters.iter().filter(|(_, cluster)| cluster.data_directory().is_none()).count();
     let keys = if settings.is_test { TEST_SIZE } else { data.keys.min(settings.keys_max) };
     let cluster_bytes = keys * data.value_bytes as u64 * u64::from(NODES);
-    check_space(cluster_bytes, clusters.len() as u64, (clusters.len() - settings.variants.len()) as u64);
+    check_space(cluster_bytes, clusters.len() as u64, in_memory as u64);
     let mut subjects = Vec::new();
     for (name, cluster) in clusters {
         subjects.push(Subject::load(name, cluster, keys, data.value_bytes, data.load_in_flight).await);
@@ -83,12 +91,12 @@ async fn load(data: &DataSet, with_peers: bool, settings: &Settings) -> Vec<Subj
     subjects
 }
 
-/// Panics unless the data of all stores fits on the disk, and that of the peers in memory.
-fn check_space(cluster_bytes: u64, stores: u64, peers: u64) {
+/// Panics unless the data of all stores fits on the disk, and that of the in-memory stores in memory.
+fn check_space(cluster_bytes: u64, stores: u64, in_memory: u64) {
     let disk = rustix::fs::statvfs(env!("CARGO_TARGET_TMPDIR")).unwrap();
     for (resource, needed, free) in [
         ("disk space", cluster_bytes * stores * DISK_FACTOR, disk.f_bavail * disk.f_frsize),
-        ("memory", cluster_bytes * peers * 5 / 4, memory::available_bytes()),
+        ("memory", cluster_bytes * in_memory * 5 / 4, memory::available_bytes()),
     ] {
         assert!(
             needed <= free,
@@ -108,33 +116,37 @@ fn strategies(cluster: &Cluster, data: &DataSet, row: &Row) -> &'static [(&'stat
         _ if row.has_many_clients || row.in_flight == 1 => &[("", false)],
         Cluster::Anser(_) => &[("", true)],
         Cluster::Redis(_) if data.value_bytes < LARGE_VALUE_BYTES => &BOTH[..1],
-        Cluster::Redis(_) | Cluster::Dynomite(_) => BOTH,
+        Cluster::Redis(_) | Cluster::Dynomite(_) | Cluster::Kvrocks(_) => BOTH,
     }
 }
 
 /// Runs the turns of one row.
 async fn measure(data: &DataSet, row: &Row, subjects: &[Subject], settings: &Settings) -> Vec<Line> {
     let time = settings.turn.unwrap_or(Duration::from_secs_f64(row.seconds));
-    let length = Length { time, requests: if settings.is_test { TEST_SIZE } else { u64::MAX } };
+    let length = Length::at_full_speed(time, if settings.is_test { TEST_SIZE } else { u64::MAX });
     let in_flight = row.in_flight.min(length.requests);
     let mut contenders = Vec::new();
     for subject in subjects {
         for (suffix, is_shared) in strategies(&subject.cluster, data, row) {
             let clients = Clients::connect(&subject.cluster, in_flight, *is_shared).await;
+            let mut length = length;
             if !settings.is_test {
-                let (run, _) = subject.run_mix(&clients, Length { time: WARM_UP, ..length }, row.mix).await;
+                let time = if row.capacity_share.is_some() { CAPACITY_PROBE } else { WARM_UP };
+                let (run, _) = subject.run_mix(&clients, Length { time, ..length }, row.mix).await;
+                let capacity = run.latency_us.len() as f64 / run.elapsed.as_secs_f64();
+                length.per_second = row.capacity_share.map(|share| share * capacity);
                 assert_eq!(run.failed, 0, "{}: the warm-up failed: {:?}", subject.name, run.failure);
                 subject.settle().await;
             }
             let name = format!("{}{suffix}", subject.name);
             let store = subject.cluster.name();
             let line = Line { name, store, is_unpipelined: !is_shared, turns: Vec::new() };
-            contenders.push((subject, clients, line));
+            contenders.push((subject, clients, length, line));
         }
     }
     for round in 1..=settings.turns {
-        for (subject, clients, line) in &mut contenders {
-            let turn = subject.turn(clients, length, row, !settings.is_test).await;
+        for (subject, clients, length, line) in &mut contenders {
+            let turn = subject.turn(clients, *length, row, !settings.is_test).await;
             let name = &line.name;
             let turns = settings.turns;
             eprintln!("{}, turn {round} of {turns}, {name}: {:.0} operations/s", row.name, turn.per_second());
@@ -142,7 +154,7 @@ async fn measure(data: &DataSet, row: &Row, subjects: &[Subject], settings: &Set
         }
     }
     let mut lines = Vec::new();
-    for (_, clients, line) in contenders {
+    for (_, clients, _, line) in contenders {
         clients.close().await;
         lines.push(line);
     }

@@ -13,6 +13,9 @@ pub struct Turn {
     pub client: Cpu,
     /// The sum of the servers' peak resident sizes.
     pub peak_bytes: u64,
+    pub largest_peak_bytes: u64,
+    /// The size of all servers' files after the turn, for a store that serves its data from disk.
+    pub disk_bytes: Option<u64>,
     pub background: Background,
     /// Errors and wrong values, and the first of them.
     pub failed: u64,
@@ -32,7 +35,7 @@ pub struct Background {
 /// The turns of one store with one client strategy.
 pub struct Line {
     pub name: String,
-    /// `Anser`, `Redis` or `Dynomite`.
+    /// `Anser`, `Redis`, `Dynomite` or `Kvrocks`.
     pub store: &'static str,
     /// Whether each request in flight has its own connection.
     pub is_unpipelined: bool,
@@ -88,8 +91,9 @@ impl Line {
 
 pub fn print_head() {
     println!(
-        "| row | store | operations/s | range | p99, ms | server CPU, us | client CPU, us | memory, MB | flushes | \
-         compactions | disk reads, kB |\n|---|---|---|---|---|---|---|---|---|---|---|"
+        "| row | store | operations/s | range | p99, ms | server CPU, us | client CPU, us | memory, MB | \
+         largest server, MiB | disk, MB | flushes | compactions | disk reads, kB |\n\
+         |---|---|---|---|---|---|---|---|---|---|---|---|---|"
     );
 }
 
@@ -102,6 +106,8 @@ pub fn print(row: &Row, lines: &[Line]) {
             line.per_operation(|turn| Some(turn.servers.total_us())),
             line.per_operation(|turn| Some(turn.client.total_us())),
             Some(line.spread(|turn| turn.peak_bytes as f64 / 1e6)[2]),
+            Some(line.spread(|turn| (turn.largest_peak_bytes >> 20) as f64)[2]),
+            line.turns.last().and_then(|turn| Some(turn.disk_bytes? as f64 / 1e6)),
         ];
         let counts =
             [line.total(|turn| turn.background.flushes), line.total(|turn| turn.background.compactions)];
@@ -119,12 +125,13 @@ pub fn print(row: &Row, lines: &[Line]) {
 
 /// Prints the median throughput of each Anser variant relative to the peers, for the rows that have peers.
 pub fn print_ratios(results: &[(Row, Vec<Line>)]) {
+    let at_full_speed = results.iter().filter(|(row, _)| row.capacity_share.is_none());
     let mut compared =
-        results.iter().filter(|(_, lines)| lines.iter().any(|line| line.store != "Anser")).peekable();
+        at_full_speed.filter(|(_, lines)| lines.iter().any(|line| line.store != "Anser")).peekable();
     if compared.peek().is_some() {
         println!(
             "\n| row | store | relative to Dynomite without pipelines | target | to Dynomite's best | \
-             to Redis's best |\n|---|---|---|---|---|---|"
+             to Redis's best | to Kvrocks's best |\n|---|---|---|---|---|---|---|"
         );
     }
     for (row, lines) in compared {
@@ -133,16 +140,17 @@ pub fn print_ratios(results: &[(Row, Vec<Line>)]) {
             best(|line| line.store == "Dynomite" && line.is_unpipelined),
             best(|line| line.store == "Dynomite"),
             best(|line| line.store == "Redis"),
+            best(|line| line.store == "Kvrocks"),
         ];
         for (place, line) in lines.iter().filter(|line| line.store == "Anser").enumerate() {
-            let [baseline, dynomite, redis] =
+            let [baseline, dynomite, redis, kvrocks] =
                 peers.map(|peer| cell(peer, |peer| format!("{:.2}", line.per_second() / peer)));
             let (name, target) = match place {
                 0 => (format!(" `{}`", row.name), row.target),
                 _ => (String::new(), None),
             };
             let target = cell(target, |target| format!("{target:.2}"));
-            println!("|{name} | {} | {baseline} | {target} | {dynomite} | {redis} |", line.name);
+            println!("|{name} | {} | {baseline} | {target} | {dynomite} | {redis} | {kvrocks} |", line.name);
         }
     }
 }

@@ -28,8 +28,10 @@ pub struct Row {
     pub in_flight: u64,
     /// Whether each request in flight has its own client.
     pub has_many_clients: bool,
-    /// Whether the files are evicted from the page cache before each turn. Only Anser runs such a row.
+    /// Whether the files are evicted from the page cache before each turn. In-memory stores skip such a row.
     pub is_evicted: bool,
+    /// The share of each store's capacity at which requests are sent, unless it is all of it.
+    pub capacity_share: Option<f64>,
     /// The default duration of a turn.
     pub seconds: f64,
     /// Anser's target throughput, relative to Dynomite with one connection per request in flight.
@@ -56,7 +58,7 @@ pub enum Request {
     Insert,
 }
 
-pub const DATA_SETS: [DataSet; 4] = [
+pub const DATA_SETS: [DataSet; 7] = [
     DataSet {
         value_bytes: 100,
         keys: 100_000,
@@ -99,11 +101,48 @@ pub const DATA_SETS: [DataSet; 4] = [
             Row { is_evicted: true, ..Row::new("ycsb/evicted", Mix::Ycsb { get_percent: 95 }, 64, 2.0) },
         ],
     },
+    DataSet::on_disk(
+        1_000,
+        512,
+        &[
+            Row::new("disk/1kb/get", Mix::Get, 64, 1.0),
+            Row::new("disk/1kb/mixed", Mix::Ycsb { get_percent: 50 }, 64, 3.0),
+            Row::new("disk/1kb/put", Mix::Overwrite, 64, 3.0),
+            Row { capacity_share: Some(0.1), ..Row::new("disk/tenth", Mix::Overwrite, 64, 20.0) },
+        ],
+    ),
+    DataSet::on_disk(
+        10_000,
+        128,
+        &[
+            Row::new("disk/10kb/get", Mix::Get, 64, 1.0),
+            Row::new("disk/10kb/mixed", Mix::Ycsb { get_percent: 50 }, 64, 3.0),
+            Row::new("disk/10kb/put", Mix::Overwrite, 64, 3.0),
+        ],
+    ),
+    DataSet::on_disk(1_000_000, 8, &[Row::new("disk/1mb/put", Mix::Overwrite, 8, 3.0)]),
 ];
+
+impl DataSet {
+    /// Five times as much data as the smallest memory limit.
+    const fn on_disk(value_bytes: usize, load_in_flight: u64, rows: &'static [Row]) -> DataSet {
+        let keys = (5 * MEMORY_BYTES_MIN).div_ceil(value_bytes as u64);
+        DataSet { value_bytes, keys, memory_bytes: Some(MEMORY_BYTES_MIN), load_in_flight, rows }
+    }
+}
 
 impl Row {
     const fn new(name: &'static str, mix: Mix, in_flight: u64, seconds: f64) -> Row {
-        Row { name, mix, in_flight, has_many_clients: false, is_evicted: false, seconds, target: None }
+        Row {
+            name,
+            mix,
+            in_flight,
+            has_many_clients: false,
+            is_evicted: false,
+            capacity_share: None,
+            seconds,
+            target: None,
+        }
     }
 
     const fn many_clients(self) -> Row {

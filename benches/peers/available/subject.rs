@@ -8,7 +8,8 @@ use crate::cluster::{Client, Cluster};
 use crate::ledger::Ledger;
 use crate::{REPLY_TIMEOUT, redis};
 use anser_benches::cpu::Cpu;
-use anser_benches::load::{self, Run};
+use anser_benches::disk;
+use anser_benches::load::{self, Pace, Run};
 use anser_testkit::memory;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -25,6 +26,8 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// After a turn, its last writes and an even sample of the rest are read back, each this many per request in
 /// flight.
 const READ_BACK_EACH: usize = 2;
+/// Kvrocks is loaded through many clients, since it is much slower with one pipeline.
+const KVROCKS_LOADERS_MAX: u64 = 128;
 /// Half of the time without writes after which a shard starts its idle compaction.
 const TRICKLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Enough keys to reach every shard, far above those of the ledger.
@@ -42,11 +45,19 @@ pub struct Subject {
     _trickle: JoinSet<()>,
 }
 
-/// The end of a turn, whichever comes first.
+/// The end of a turn, whichever comes first, and its rate.
 #[derive(Clone, Copy)]
 pub struct Length {
     pub time: Duration,
     pub requests: u64,
+    /// `None` if each request follows the previous reply.
+    pub per_second: Option<f64>,
+}
+
+impl Length {
+    pub fn at_full_speed(time: Duration, requests: u64) -> Length {
+        Length { time, requests, per_second: None }
+    }
 }
 
 /// The clients of a row, with one entry for each request in flight.
@@ -88,9 +99,14 @@ impl Subject {
         let ledger = Rc::new(Ledger::new(value_bytes));
         let subject =
             Subject { name: name.into(), cluster, ledger, keys, position: Cell::new(0), _trickle: tasks };
-        let clients = Clients::connect(&subject.cluster, in_flight, true).await;
+        let clients = match &subject.cluster {
+            Cluster::Kvrocks(_) => {
+                Clients::connect(&subject.cluster, in_flight.min(KVROCKS_LOADERS_MAX), false).await
+            }
+            cluster => Clients::connect(cluster, in_flight, true).await,
+        };
         while subject.ledger.keys() < keys {
-            let length = Length { time: Duration::from_secs(10), requests: keys - subject.ledger.keys() };
+            let length = Length::at_full_speed(Duration::from_secs(10), keys - subject.ledger.keys());
             let (run, _) = subject.run(&clients, length, |_| Request::Insert).await;
             assert_eq!(run.failed, 0, "{name}: loading failed: {:?}", run.failure);
             let loaded = subject.ledger.keys();
@@ -112,8 +128,8 @@ impl Subject {
 
     /// Measures one turn. With `settles`, its CPU time includes the background work after the last reply.
     pub async fn turn(&self, clients: &Clients, length: Length, row: &Row, settles: bool) -> Turn {
-        if let (true, Cluster::Anser(servers)) = (row.is_evicted, &self.cluster) {
-            memory::evict(servers.directory());
+        if let Some(directory) = self.cluster.data_directory().filter(|_| row.is_evicted) {
+            memory::evict(directory);
         }
         let pids = self.cluster.pids();
         pids.iter().copied().for_each(memory::reset_peak);
@@ -127,7 +143,7 @@ impl Subject {
         }
         let servers = self.cluster.cpu().since(&before);
         let background = self.background().await.since(&background);
-        let peak_bytes = pids.into_iter().map(memory::peak_bytes).sum();
+        let peaks: Vec<u64> = pids.into_iter().map(memory::peak_bytes).collect();
         let read_back = self.read_back(clients, written).await;
         Turn {
             succeeded: run.latency_us.len() - run.failed,
@@ -135,7 +151,9 @@ impl Subject {
             p99_us: run.latency_us.value_at_quantile(0.99),
             servers,
             client,
-            peak_bytes,
+            peak_bytes: peaks.iter().sum(),
+            largest_peak_bytes: peaks.into_iter().max().unwrap(),
+            disk_bytes: self.cluster.data_directory().map(disk::used_bytes),
             background,
             failed: run.failed + read_back.failed,
             failure: run.failure.or(read_back.failure),
@@ -160,7 +178,7 @@ impl Subject {
         let count = READ_BACK_EACH * clients.in_flight as usize;
         let sample = written.iter().step_by(written.len() / count + 1);
         let keys: Rc<[u64]> = sample.chain(written.iter().rev().take(count)).copied().collect();
-        let length = Length { time: REPLY_TIMEOUT, requests: keys.len() as u64 };
+        let length = Length::at_full_speed(REPLY_TIMEOUT, keys.len() as u64);
         self.run(clients, length, move |n| Request::Get(keys[n as usize])).await.0
     }
 
@@ -176,12 +194,13 @@ impl Subject {
         let idle = clients.idle.clone();
         let ledger = self.ledger.clone();
         let keys = written.clone();
-        let load = load::run(clients.in_flight, more, async move |n| {
-            let client = idle.borrow_mut().pop().unwrap();
-            let result = execute(&client, &ledger, request(n)).await;
-            idle.borrow_mut().push(client);
-            result.map(|key| keys.borrow_mut().extend(key))
-        });
+        let load =
+            load::run_at(length.per_second.map(Pace::start), clients.in_flight, more, async move |n| {
+                let client = idle.borrow_mut().pop().unwrap();
+                let result = execute(&client, &ledger, request(n)).await;
+                idle.borrow_mut().push(client);
+                result.map(|key| keys.borrow_mut().extend(key))
+            });
         let run = tokio::time::timeout(length.time + REPLY_TIMEOUT, load).await;
         (run.unwrap_or_else(|_| panic!("{} stopped responding", self.name)), written.take())
     }
@@ -191,8 +210,12 @@ impl Subject {
         let [flushes, compactions] = match &self.cluster {
             Cluster::Anser(servers) => servers.metrics(["anser_flushes_total", "anser_compactions_total"]),
             Cluster::Redis(_) | Cluster::Dynomite(_) => {
-                [None, redis::persistence(self.cluster.monitors(), "aof_rewrites").await]
+                [None, redis::info(self.cluster.monitors(), "persistence", "aof_rewrites").await]
             }
+            Cluster::Kvrocks(kvrocks) => [
+                redis::info(&kvrocks.monitors, "rocksdb", "flush_count").await,
+                redis::info(&kvrocks.monitors, "rocksdb", "compaction_count").await,
+            ],
         };
         let read_bytes: Option<u64> = self.cluster.pids().into_iter().map(memory::device_read_bytes).sum();
         Background { flushes, compactions, read_bytes: read_bytes.map(|bytes| bytes as f64) }

@@ -29,6 +29,16 @@ pub async fn run(
     more: impl Fn(u64) -> bool + Clone + 'static,
     operation: impl AsyncFn(u64) -> Result<(), String> + Clone + 'static,
 ) -> Run {
+    run_at(None, outstanding, more, operation).await
+}
+
+/// Like [`run`], but with a `pace` each call waits until it is due, and its latency counts from then.
+pub async fn run_at(
+    pace: Option<Pace>,
+    outstanding: u64,
+    more: impl Fn(u64) -> bool + Clone + 'static,
+    operation: impl AsyncFn(u64) -> Result<(), String> + Clone + 'static,
+) -> Run {
     let next = Rc::new(Cell::new(0));
     let latency_us = Rc::new(RefCell::new(Histogram::new_with_bounds(1, LATENCY_US_MAX, 3).unwrap()));
     let mut failures = Vec::new();
@@ -43,7 +53,14 @@ pub async fn run(
             let mut failures = Vec::new();
             while more(next.get()) {
                 let n = next.replace(next.get() + 1);
-                let asked = Instant::now();
+                let asked = match pace {
+                    Some(pace) => {
+                        let n = u32::try_from(n).unwrap();
+                        pace.wait(n).await;
+                        pace.due(n)
+                    }
+                    None => Instant::now(),
+                };
                 failures.extend(operation(n).await.err());
                 latency_us
                     .borrow_mut()
