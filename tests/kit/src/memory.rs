@@ -1,4 +1,4 @@
-//! Reads the memory use and disk reads of processes from `/proc`, and evicts files from the page cache.
+//! Reads the memory use and disk I/O of processes from `/proc`, and evicts files from the page cache.
 
 use rustix::fs::{Advice, fadvise};
 use std::fs::{self, File};
@@ -36,6 +36,11 @@ pub fn available_bytes() -> u64 {
 /// not count them.
 pub fn device_read_bytes(pid: u32) -> Option<u64> {
     field(&format!("/proc/{pid}/io"), "read_bytes:")
+}
+
+/// The bytes that a process has passed to `write` and related calls, which excludes its UDP packets.
+pub fn written_bytes(pid: u32) -> Option<u64> {
+    field(&format!("/proc/{pid}/io"), "wchar:")
 }
 
 /// Drops the clean pages of all files under `path` from the page cache. Needs no privileges.
