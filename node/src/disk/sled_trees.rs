@@ -35,7 +35,7 @@ const LOG_CACHE_BYTES: u64 = 1 << 20;
 
 /// Extra accesses to a leaf after reading it. Each of sled's 256 cache shards evicts only after 64 accesses,
 /// so leaves that are read once would pile up to ten times the cache size.
-const EXTRA_ACCESSES: usize = 7;
+const EXTRA_ACCESSES: usize = 31;
 /// Leaves with smaller values are too small to need the extra accesses.
 const EXTRA_ACCESS_BYTES_MIN: usize = 4 << 10;
 

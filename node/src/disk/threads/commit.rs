@@ -4,6 +4,7 @@
 mod pacing;
 
 use crate::disk::jobs::{CommitJob, DroppedTrees, Origin, TableJob, shard_of};
+use crate::disk::sled_trees::garbage;
 use crate::disk::store::Store;
 use anser_machine::{DiskClient, DiskRequest, Feedback, Lsn, SlotName};
 use anser_storage::store::cell::{DurableCell, StalePieces};
@@ -16,6 +17,8 @@ use std::time::{Duration, Instant};
 
 /// Maximum number of jobs in a group.
 const GROUP_JOBS_MAX: usize = 16_384;
+/// sled's garbage, which includes its full write buffers, is collected after a group of this size.
+const COLLECT_AFTER_BYTES: usize = 256 << 10;
 /// A smaller segment is not worth sealing early to reclaim its space.
 const RECLAIMED_SEGMENT_BYTES_MIN: u64 = 1 << 20;
 
@@ -122,6 +125,9 @@ fn commit(
     }
     let bytes = group.content.len();
     group.answer(store)?;
+    if bytes >= COLLECT_AFTER_BYTES {
+        garbage::collect();
+    }
     Ok(bytes)
 }
 
