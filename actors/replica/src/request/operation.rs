@@ -106,7 +106,7 @@ pub(super) fn decode_metadata(stored: &StoredState) -> Result<KeyState, Operatio
 }
 
 /// Applies `change`, which must have no other effect, and returns the new state. A head suffices if the
-/// change supersedes all its values (I-93).
+/// change supersedes all its values (I-103).
 pub(super) fn updated<T>(
     stored: &StoredState,
     change: impl FnOnce(&mut KeyState) -> T,

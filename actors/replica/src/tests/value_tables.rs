@@ -1,4 +1,4 @@
-//! Operations on states in value tables: they have the same effects as on inline states (I-93, I-94), and
+//! Operations on states in value tables: they have the same effects as on inline states (I-103, I-104), and
 //! read the values only if they need them.
 
 use super::*;

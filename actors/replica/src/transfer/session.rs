@@ -290,7 +290,7 @@ impl Session {
                 match self.read(shard, reply) {
                     None => Some(Err(Failure::of(side, Refusal::NotServing))),
                     Some(entries) if entries.is_empty() => self.on_page_durable(shard, now, out),
-                    // The shard's own pages omit large values, so they must never be merged (I-94).
+                    // The shard's own pages omit large values, so they must never be merged (I-104).
                     Some(_) if from == shard.node() => Some(Err(Failure::ABORTED)),
                     // The states would be admitted as hints for a replica set that this node has left.
                     Some(_) if !self.has_target(shard) => Some(Err(Failure::ABORTED)),

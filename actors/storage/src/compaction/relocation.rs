@@ -1,7 +1,7 @@
 //! The value tables of a compaction. Heads are copied unchanged, unless their value table is to be vacated:
 //! those states move to new value tables.
 //!
-//! Invariant (I-95): relocation changes only the location in a head, so no read result or Merkle sum changes.
+//! Invariant (I-105): relocation changes only a head's location, so no read result or Merkle sum changes.
 
 use crate::store::value_table::{ValueReader, ValueTableWriter};
 use crate::store::{StoreError, TreeStore};

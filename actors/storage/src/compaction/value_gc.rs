@@ -5,7 +5,7 @@
 //! vacated in batches, so that each SSTable is rewritten once for many of them. Numerous small tables are
 //! vacated too, which merges them: sled limits the number of trees, and each reference is in the manifest.
 //!
-//! Invariant (I-96): a batch counts the SSTables that it rewrites as part of its cost, so a few large values
+//! Invariant (I-106): a batch counts the SSTables that it rewrites as part of its cost, so a few large values
 //! never cause rewrites of much other data.
 
 use super::choice::{Conditions, SPACE_SHARE, obsolete_percent};

@@ -1,5 +1,5 @@
 //! Writes SSTables into a [`TreeStore`], for flushes and compactions. An SSTable is live once it has been
-//! synced, together with its value tables, and then listed in the manifest (I-90).
+//! synced, together with its value tables, and then listed in the manifest (I-100).
 //!
 //! Chunks are stored in rows (`row.rs`). Rows are preallocated as empty values, so that the tree's leaves
 //! split while they are still small.

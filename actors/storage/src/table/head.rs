@@ -6,7 +6,7 @@
 //! Encoding: kind (1 byte: 128); the value table's ID, the block's position, number and size on disk, and the
 //! length of the complete state (LEB128 each); the state with empty values.
 //!
-//! Invariant (I-94): a head is never taken for a state. Readers receive it as [`Stored::Head`], and no key
+//! Invariant (I-104): a head is never taken for a state. Readers receive it as [`Stored::Head`], and no key
 //! state has its kind.
 
 use super::block::{self, BadBlock};

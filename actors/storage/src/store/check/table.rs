@@ -1,5 +1,5 @@
 //! Verifies one SSTable: its chunks, its metadata, that its blocks agree with the metadata and the manifest,
-//! and that each head resolves to its state (I-91).
+//! and that each head resolves to its state (I-101).
 
 use super::{Finding, Location, Reporter, TableStats, count, message_of, partition_in_table};
 use crate::dropped_trees::DroppedTrees;

@@ -1,6 +1,6 @@
 //! The value tables in the manifest.
 //!
-//! Invariant (I-92): a value table is listed exactly as long as a listed SSTable references it. The manifest
+//! Invariant (I-102): a value table is listed exactly as long as a listed SSTable references it. The manifest
 //! has no separate list in memory, so the two cannot disagree.
 
 use super::{Manifest, TableEntry};
