@@ -244,18 +244,24 @@ impl ModelActor {
     }
 }
 
-/// Removes one copy of a request from `waiting` if `answer` is its final reply.
+/// Removes one copy of each request from `waiting` to which `answer` is the final reply.
 fn answered(waiting: &mut BTreeMap<(Address, OpId), (Envelope, usize)>, answer: &Envelope) {
     let body = &answer.body;
     let more_follows = matches!(body, Body::Gossip(_) | Body::Replicated(ReplicaReply::Minted { .. }));
     if body.is_request() || more_follows {
         return;
     }
-    let pending = (answer.to, answer.op);
-    if let Some((_, copies)) = waiting.get_mut(&pending) {
-        *copies -= 1;
-        if *copies == 0 {
-            waiting.remove(&pending);
+    let seqs = match body {
+        Body::Replicated(ReplicaReply::DurableAll { seqs }) => seqs.to_vec(),
+        _ => vec![answer.op.seq],
+    };
+    for seq in seqs {
+        let pending = (answer.to, OpId { seq, ..answer.op });
+        if let Some((_, copies)) = waiting.get_mut(&pending) {
+            *copies -= 1;
+            if *copies == 0 {
+                waiting.remove(&pending);
+            }
         }
     }
 }
