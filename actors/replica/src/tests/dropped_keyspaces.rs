@@ -8,54 +8,17 @@ use anser_model::KeyspaceName;
 use anser_model::ring::Keyspace;
 use anser_storage::compaction::choice::runs;
 use anser_storage::compaction::{Activity, Choice, Compaction, Conditions, choose};
-use anser_storage::store::{Manifest, Part, StoreError, TreeName, TreeStore, Visit, install, recovery};
+use anser_storage::conformance::table_store::CompressedTrees;
+use anser_storage::store::{Manifest, install, recovery};
 use anser_storage::{Lookup, StoreKey};
-use std::cell::RefCell;
-use std::collections::BTreeMap;
 
 const SECOND: KeyspaceId = KeyspaceId(2);
 const KEYS: u64 = 80;
 const IDLE: Conditions = Conditions { activity: Activity::Idle, low_space: false, free_bytes: u64::MAX };
 
 #[derive(Default)]
-struct Trees(RefCell<BTreeMap<TreeName, BTreeMap<Vec<u8>, Bytes>>>);
-
-impl TreeStore for Trees {
-    fn get(&self, tree: TreeName, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        Ok(self.0.borrow().get(&tree).and_then(|tree| tree.get(key)).cloned())
-    }
-
-    fn put(&self, tree: TreeName, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        self.0.borrow_mut().entry(tree).or_default().insert(key.to_vec(), Bytes::copy_from_slice(value));
-        Ok(())
-    }
-
-    fn remove(&self, tree: TreeName, key: &[u8]) -> Result<(), StoreError> {
-        self.0.borrow_mut().entry(tree).or_default().remove(key);
-        Ok(())
-    }
-
-    fn walk(&self, _: TreeName, _: &mut Visit<'_>) -> Result<(), StoreError> {
-        unreachable!("these tests read no log or slot from the store")
-    }
-
-    fn names(&self) -> Result<Vec<TreeName>, StoreError> {
-        Ok(self.0.borrow().keys().copied().collect())
-    }
-
-    fn drop_tree(&self, tree: TreeName) -> Result<(), StoreError> {
-        self.0.borrow_mut().remove(&tree);
-        Ok(())
-    }
-
-    fn sync_part(&self, _: Part) -> Result<(), StoreError> {
-        Ok(())
-    }
-}
-
-#[derive(Default)]
 struct Store {
-    trees: Trees,
+    trees: CompressedTrees,
     manifest: Manifest,
     log: Vec<LogRecord>,
     next: u64,
