@@ -12,7 +12,8 @@ const FILE_LOG_EVERY: usize = 4;
 /// Minimum number of acknowledged writes before each kill.
 const WRITES: u64 = 400;
 /// A short timeout, since no node responds after the kill.
-const PLAN: Plan = Plan { writers: 16, timeout: Duration::from_secs(2), pause: Duration::ZERO };
+const PLAN: Plan =
+    Plan { writers: 16, timeout: Duration::from_secs(2), pause: Duration::ZERO, new_keys_max: u64::MAX };
 
 /// Kills every node, and optionally `anser dev`, then waits for the cluster to restart.
 fn kill_all(cluster: &mut TestCluster, dev_too: bool) {

@@ -30,6 +30,9 @@ const WARM: usize = 40;
 const COLD_READS: usize = 6;
 /// Writes that must succeed between steps.
 const WRITES: u64 = 100;
+/// The keys of each writer. A stream of new keys would queue a read for every false positive of a Bloom
+/// filter, which are more than the slow disk can serve.
+const KEYS_PER_WRITER: u64 = 10;
 /// Timeout for an operation that waits for the slow disk several times.
 const PATIENCE: Duration = Duration::from_secs(30);
 const FLUSHED_WITHIN: Duration = Duration::from_secs(60);
@@ -163,7 +166,7 @@ fn slow_disk_delays_only_requests_that_need_it() {
     let load = Load::start(
         cluster.profile(),
         "meanwhile",
-        Plan { writers: 4, timeout: PATIENCE, ..Plan::default() },
+        Plan { writers: 4, timeout: PATIENCE, new_keys_max: KEYS_PER_WRITER, ..Plan::default() },
     );
     load.await_writes(WRITES);
     let ended = AtomicBool::new(false);

@@ -38,11 +38,13 @@ pub struct Plan {
     pub timeout: Duration,
     /// A writer's pause after each two writes and one read. Without one, it saturates the cluster.
     pub pause: Duration,
+    /// The number of keys that a writer creates. After that it only overwrites its counter, and reads.
+    pub new_keys_max: u64,
 }
 
 impl Default for Plan {
     fn default() -> Plan {
-        Plan { writers: 8, timeout: ANSWERED_WITHIN, pause: Duration::ZERO }
+        Plan { writers: 8, timeout: ANSWERED_WITHIN, pause: Duration::ZERO, new_keys_max: u64::MAX }
     }
 }
 
@@ -133,9 +135,11 @@ impl Writer<'_> {
         let mut iteration = 0;
         let mut context = ContextArg::Blind;
         while !stop.load(Ordering::Relaxed) {
-            self.put(new_key(iteration), ContextArg::Blind).await;
+            if iteration < self.plan.new_keys_max {
+                self.put(new_key(iteration), ContextArg::Blind).await;
+            }
             context = self.put(COUNTER, context).await;
-            self.read_back(iteration).await;
+            self.read_back(iteration % self.plan.new_keys_max).await;
             iteration += 1;
             if !self.plan.pause.is_zero() {
                 tokio::time::sleep(self.plan.pause).await;
