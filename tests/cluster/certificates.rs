@@ -126,8 +126,9 @@ fn ca_is_rotated_while_the_cluster_serves() {
 
         // Phase 3: the nodes trust only the new CA.
         fs::write(certs.join("ca.pem"), &new).unwrap();
-        let old_client = || cluster.anser(&["get", "k", "--consistency", "one"]).code;
-        wait_for("clients of the old CA are refused", SOON, || old_client() == 6 || old_client() == 7);
+        // A client that connects just before the reload is disconnected, and retries until its timeout.
+        let old_client = || cluster.anser(&["get", "k", "--consistency", "one", "--timeout", "2s"]).code;
+        wait_for("clients of the old CA are refused", SOON, || matches!(old_client(), 6 | 7));
         assert!(profiles.iter().all(is_let_in));
         ends.store(true, Ordering::Relaxed);
         assert!(writes.join().unwrap() > 0);
