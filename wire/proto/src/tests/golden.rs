@@ -46,8 +46,12 @@ fn line(text: &mut String, name: &str, bytes: &[u8]) {
     text.push('\n');
 }
 
-#[test]
-fn every_message_encodes_to_its_golden_bytes() {
+fn is_update() -> bool {
+    std::env::var_os("UPDATE").is_some()
+}
+
+/// The current encodings, in the format of `golden.txt`.
+fn encoded_samples() -> String {
     let mut text = String::new();
     for (name, hello) in hellos() {
         line(&mut text, &name, &hello.encode().unwrap());
@@ -55,8 +59,14 @@ fn every_message_encodes_to_its_golden_bytes() {
     for body in bodies() {
         line(&mut text, &name(&body), &frame_of(&envelope(body)));
     }
+    text
+}
+
+#[test]
+fn every_message_encodes_to_its_golden_bytes() {
+    let text = encoded_samples();
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/tests/golden.txt");
-    if std::env::var_os("UPDATE").is_some() {
+    if is_update() {
         std::fs::write(path, &text).unwrap();
     }
     let golden = std::fs::read_to_string(path).unwrap();
@@ -68,7 +78,7 @@ fn every_message_encodes_to_its_golden_bytes() {
 
 #[test]
 fn golden_bytes_decode_to_their_messages() {
-    let golden = include_str!("golden.txt");
+    let golden = if is_update() { encoded_samples() } else { include_str!("golden.txt").to_owned() };
     let bytes_of = |name: &str| -> Vec<u8> {
         let line = golden.lines().find(|line| line.split_once(": ").is_some_and(|(known, _)| known == name));
         let hex = line.unwrap_or_else(|| panic!("no {name}")).split_once(": ").unwrap().1;
@@ -90,6 +100,6 @@ fn samples_cover_every_variant_once() {
     let names: Vec<String> = bodies().iter().map(name).collect();
     let distinct: BTreeSet<&String> = names.iter().collect();
     assert_eq!(distinct.len(), names.len());
-    // The number of names that `name` can return, so a variant without a sample fails here.
+    // The number of names that `name` can return. Raise it with every new name.
     assert_eq!(names.len(), 189);
 }
