@@ -62,7 +62,7 @@ impl TableInstaller {
         if self.writer.ready() < BATCH_CHUNKS {
             return Ok(());
         }
-        self.rows.store(trees, &self.writer.take(), PREALLOCATED_CHUNKS)
+        self.rows.store(trees, self.writer.take().into_iter(), PREALLOCATED_CHUNKS)
     }
 
     /// The SSTable's ID.
@@ -89,7 +89,7 @@ impl TableInstaller {
             StoreError::Corrupt(format!("the heads for SSTable {} do not match their value tables", entry.id))
         })?;
         let Finished { chunks, meta_at, meta } = writer.finish_with(deltas, &references);
-        rows.store(trees, &chunks, 0)?;
+        rows.store(trees, chunks.into_iter(), 0)?;
         rows.end_row(trees)?;
         let value_tables = references.tables.iter().map(|used| (used.table, used.table_bytes)).collect();
         Ok((

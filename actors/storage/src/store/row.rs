@@ -85,7 +85,7 @@ impl RowWriter {
     pub fn store(
         &mut self,
         trees: &impl TreeStore,
-        chunks: &[Vec<u8>],
+        chunks: impl ExactSizeIterator<Item = Vec<u8>>,
         ahead: u32,
     ) -> Result<(), StoreError> {
         let after = self.chunks.saturating_add(u32::try_from(chunks.len()).unwrap_or(u32::MAX));
@@ -97,7 +97,7 @@ impl RowWriter {
             }
         }
         for chunk in chunks {
-            put_chunk(&mut self.row, chunk);
+            put_chunk(&mut self.row, &chunk);
             self.bytes += u64::try_from(chunk.len()).unwrap_or(u64::MAX);
             self.chunks = self.chunks.saturating_add(1);
             if self.chunks.is_multiple_of(ROW_CHUNKS) {

@@ -17,11 +17,15 @@ use crate::table::block::{BlockWriter, pack};
 use crate::table::{Head, ValueLocation, chunk, compression_of};
 use alloc::collections::BTreeMap;
 use alloc::format;
+use alloc::vec::Vec;
 use anser_machine::{TableId, UncompressedKeyspaces};
 use bytes::Bytes;
+use core::mem::take;
 
 /// A reader keeps the last row of at most this many value tables, about 5 MB in all.
 const CACHED_ROWS_MAX: usize = 128;
+/// A writer keeps the buffers of a block up to this size.
+const REUSED_BYTES_MAX: usize = 2 << 20;
 
 /// A value table that is being written to the store.
 #[derive(Debug)]
@@ -29,11 +33,21 @@ pub(crate) struct ValueTableWriter {
     rows: RowWriter,
     blocks: u32,
     plain: UncompressedKeyspaces,
+    /// The memory of the last block, before and after packing. The allocator would return large buffers to
+    /// the operating system, and each new one would cost page faults.
+    content_buffer: Vec<u8>,
+    packed_buffer: Vec<u8>,
 }
 
 impl ValueTableWriter {
     pub fn new(id: TableId, plain: &UncompressedKeyspaces) -> ValueTableWriter {
-        ValueTableWriter { rows: RowWriter::new(id), blocks: 0, plain: plain.clone() }
+        ValueTableWriter {
+            rows: RowWriter::new(id),
+            blocks: 0,
+            plain: plain.clone(),
+            content_buffer: Vec::new(),
+            packed_buffer: Vec::new(),
+        }
     }
 
     pub fn id(&self) -> TableId {
@@ -52,12 +66,17 @@ impl ValueTableWriter {
         key: &[u8],
         state: &[u8],
     ) -> Result<ValueLocation, StoreError> {
-        let mut writer = BlockWriter::default();
+        let mut writer = BlockWriter::reusing(take(&mut self.content_buffer));
         writer.push(key, state);
-        let packed = pack(&writer.finish(), compression_of(&self.plain, key));
+        let content = writer.finish();
+        let packed = pack(&content, compression_of(&self.plain, key), take(&mut self.packed_buffer));
         let block = self.rows.chunks;
         let bytes_before = self.bytes();
-        self.rows.store(trees, &chunk::cut(self.id(), block, &packed), PREALLOCATED_CHUNKS)?;
+        self.rows.store(trees, chunk::cut(self.id(), block, &packed), PREALLOCATED_CHUNKS)?;
+        if content.len() <= REUSED_BYTES_MAX {
+            self.content_buffer = content;
+            self.packed_buffer = packed;
+        }
         let bytes = u32::try_from(self.bytes() - bytes_before).unwrap_or(u32::MAX);
         let location = ValueLocation { table: self.id(), position: self.blocks, block, bytes };
         self.blocks += 1;

@@ -19,6 +19,8 @@ use core::ops::Range;
 pub const BLOCK_BYTES: usize = 4096;
 /// Entries per restart point.
 const RESTART_INTERVAL: usize = 16;
+/// The size of a packed block beyond its content.
+const PACKED_HEADER_BYTES: usize = 1 + 4;
 /// Not compressed.
 const PLAIN: u8 = 0;
 /// LZ4, as a raw block.
@@ -41,6 +43,12 @@ pub struct BlockWriter {
 }
 
 impl BlockWriter {
+    /// An empty writer whose first block takes over the memory of `buffer`.
+    pub fn reusing(mut buffer: Vec<u8>) -> BlockWriter {
+        buffer.clear();
+        BlockWriter { out: buffer, ..BlockWriter::default() }
+    }
+
     /// Whether the block has no entries.
     pub fn is_empty(&self) -> bool {
         self.restarts.is_empty()
@@ -92,21 +100,33 @@ pub(super) fn shared_prefix(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
 
-/// Packs a block, compressing it if that is enabled and saves space.
-pub fn pack(block: &[u8], compression: Compression) -> Vec<u8> {
-    let compressed = match compression {
-        Compression::Lz4 => Some(lz4_flex::block::compress(block)),
+/// Packs a block, compressing it if that is enabled and saves space. The result takes over the memory of
+/// `buffer`, whose content is ignored.
+pub fn pack(block: &[u8], compression: Compression, mut buffer: Vec<u8>) -> Vec<u8> {
+    let compressed_bytes = match compression {
+        Compression::Lz4 => {
+            buffer.resize(PACKED_HEADER_BYTES + lz4_flex::block::get_maximum_output_size(block.len()), 0);
+            let (_, content) = buffer.split_at_mut(PACKED_HEADER_BYTES);
+            lz4_flex::block::compress_into(block, content).ok().filter(|bytes| *bytes < block.len())
+        }
         Compression::Off => None,
     };
-    let (kind, content) = match &compressed {
-        Some(compressed) if compressed.len() < block.len() => (LZ4, compressed.as_slice()),
-        Some(_) | None => (PLAIN, block),
+    let kind = match compressed_bytes {
+        Some(bytes) => {
+            buffer.truncate(PACKED_HEADER_BYTES + bytes);
+            LZ4
+        }
+        None => {
+            buffer.resize(PACKED_HEADER_BYTES, 0);
+            buffer.extend_from_slice(block);
+            PLAIN
+        }
     };
-    let mut out = Vec::with_capacity(content.len() + 5);
-    out.push(kind);
-    out.extend_from_slice(&u32::try_from(block.len()).unwrap_or(u32::MAX).to_le_bytes());
-    out.extend_from_slice(content);
-    out
+    if let Some([kind_field, length_field @ ..]) = buffer.first_chunk_mut::<PACKED_HEADER_BYTES>() {
+        *kind_field = kind;
+        *length_field = u32::try_from(block.len()).unwrap_or(u32::MAX).to_le_bytes();
+    }
+    buffer
 }
 
 /// Unpacks a block. Never panics, and uses memory bounded by the size of the input.

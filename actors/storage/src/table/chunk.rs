@@ -32,19 +32,18 @@ pub enum BadChunk {
     Misplaced(u32),
 }
 
-/// Splits a block or metadata into chunks, numbered from `first`.
-pub fn cut(table: TableId, first: u32, content: &[u8]) -> Vec<Vec<u8>> {
+/// Splits a block or metadata into chunks, numbered from `first`. One at a time, so that each can reuse the
+/// memory of the previous one.
+pub fn cut(table: TableId, first: u32, content: &[u8]) -> impl ExactSizeIterator<Item = Vec<u8>> {
     let count = content.len().div_ceil(CHUNK_BYTES).max(1);
     let size = content.len().div_ceil(count).max(1);
     let total = u32::try_from(count).unwrap_or(u32::MAX);
     let mut rest = content;
-    (0..total)
-        .map(|index| {
-            let (piece, after) = rest.split_at(size.min(rest.len()));
-            rest = after;
-            seal(table, first.saturating_add(index), index, total, piece)
-        })
-        .collect()
+    (0..total).map(move |index| {
+        let (piece, after) = rest.split_at(size.min(rest.len()));
+        rest = after;
+        seal(table, first.saturating_add(index), index, total, piece)
+    })
 }
 
 fn seal(table: TableId, number: u32, index: u32, count: u32, content: &[u8]) -> Vec<u8> {

@@ -39,6 +39,20 @@ fn lookup(finished: &Finished, table: &Table, key: &[u8]) -> Option<Bytes> {
 }
 
 #[test]
+fn packed_block_does_not_depend_on_its_buffer() {
+    let incompressible: Vec<u8> = (0..=255).collect();
+    for content in [incompressible, vec![7; 5000]] {
+        for compression in [Compression::Lz4, Compression::Off] {
+            let packed = block::pack(&content, compression, Vec::new());
+            for buffer_bytes in [3, 100, 10_000] {
+                assert_eq!(block::pack(&content, compression, vec![0xff; buffer_bytes]), packed);
+            }
+            assert_eq!(block::unpack(&packed.into()).unwrap(), content);
+        }
+    }
+}
+
+#[test]
 fn block_and_metadata_match_golden_bytes() {
     let entries = [("apple", "red"), ("apply", "now"), ("bee", "")];
     let entries = entries.map(|(key, state)| (key.into(), state.into()));
@@ -68,13 +82,13 @@ fn blocks_are_compressed_and_large_ones_split_into_chunks() {
     let mut block = block::BlockWriter::default();
     block.push(b"key", &[b'a'; 4000]);
     let content = block.finish();
-    let packed = Bytes::from(block::pack(&content, Compression::Lz4));
+    let packed = Bytes::from(block::pack(&content, Compression::Lz4, Vec::new()));
     assert!(packed.len() < 200 && packed[0] == 1);
     assert_eq!(block::unpack(&packed).unwrap(), content);
     let false_length = [&[1][..], &u32::MAX.to_le_bytes(), &packed[5..]].concat();
     assert_eq!(block::unpack(&false_length.into()), Err(block::BadBlock));
     for length in [0, 1, chunk::CHUNK_BYTES, chunk::CHUNK_BYTES + 1, 1 << 20] {
-        let chunks = chunk::cut(TABLE, 3, &vec![7; length]);
+        let chunks: Vec<_> = chunk::cut(TABLE, 3, &vec![7; length]).collect();
         assert!(chunks.iter().all(|chunk| chunk.len() <= chunk::CHUNK_BYTES + 13));
         let get =
             |number: u32| Ok::<_, chunk::BadChunk>(chunks.get(number as usize - 3).cloned().map(Bytes::from));

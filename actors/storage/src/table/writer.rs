@@ -81,7 +81,7 @@ impl Writer {
     }
 
     fn end_block(&mut self) {
-        let packed = pack(&self.block.finish(), self.compression);
+        let packed = pack(&self.block.finish(), self.compression, Vec::new());
         let number = self.next_number();
         self.chunks.extend(chunk::cut(self.table, number, &packed));
     }

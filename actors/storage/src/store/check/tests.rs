@@ -299,7 +299,9 @@ fn inconsistent_sstable_is_reported() {
         for (key, stored) in frozen(keys, false).entries.iter() {
             writer.push(key.as_bytes(), &stored.state);
         }
-        chunk::cut(TableId(1), 0, &table::block::pack(&writer.finish(), Compression::Lz4)).remove(0)
+        chunk::cut(TableId(1), 0, &table::block::pack(&writer.finish(), Compression::Lz4, Vec::new()))
+            .next()
+            .unwrap()
     };
     let errors = tampered(|chunks, _| chunks[0] = block_of(1000..1001));
     assert!(errors[0].1.contains("outside the block's range"), "{errors:?}");
