@@ -2,10 +2,10 @@
 //! available keyspace with Redis, Dynomite and Kvrocks, and a linearizable keyspace with etcd.
 //!
 //! Run with `cargo measure peers`, optionally with the filter `available` or the name of one of its
-//! rows, `linearizable`, `throughput`, `failover`, `gateway`, `strings`, `collections` or `overload`. Each
-//! store has three servers that sync their logs before replying, and acknowledges a put once two servers have
-//! it. Compare only ratios within one run; targets are printed but not enforced. `benches/README.md` lists
-//! the differences between the stores.
+//! rows, `linearizable`, `throughput`, `failover`, `gateway`, `strings`, `collections`, `overload` or
+//! `stutter`. Each store has three servers that sync their logs before replying, and acknowledges a put once
+//! two servers have it. Compare only ratios within one run; targets are printed but not enforced.
+//! `benches/README.md` lists the differences between the stores.
 
 mod available;
 mod cluster;
@@ -22,6 +22,7 @@ mod program;
 mod redis;
 mod resp;
 mod store;
+mod stutter;
 mod table;
 
 use anser_benches::cpu::{self, Cpu};
@@ -112,6 +113,11 @@ fn main() {
             Mode::Skip => {}
             Mode::Measure => overload::run(overload::Plan::FULL).await,
             Mode::Test => overload::run(overload::Plan::TEST).await,
+        }
+        match Mode::of("peers/stutter") {
+            Mode::Skip => {}
+            Mode::Measure => stutter::run(stutter::Plan::FULL).await,
+            Mode::Test => stutter::run(stutter::Plan::TEST).await,
         }
     });
 }
