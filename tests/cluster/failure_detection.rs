@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 const FOUND_WITHIN: Duration = Duration::from_secs(3);
 /// Limit for detecting that the node has resumed; also for the fastest round.
 const BACK_WITHIN: Duration = Duration::from_secs(5);
+/// Each pause of a stuttering node. It runs between the polls of `wait_for`.
+const STUTTER_PAUSE: Duration = Duration::from_millis(200);
 /// Writes that must succeed in each phase.
 const WRITES: u64 = 200;
 
@@ -46,6 +48,28 @@ fn paused_node_and_its_recovery_are_detected() {
         "fastest detection of failure and of recovery: {soonest:?}"
     );
     let ledger = load.end();
+    ledger.assert_no_errors();
+    cluster.assert_holds(&ledger, None);
+}
+
+#[test]
+fn stuttering_node_is_known_to_all_members_until_it_has_recovered() {
+    let cluster = TestCluster::start_as(Setup { alone: true, ..Setup::default() });
+    cluster.wait_healthy();
+    let load = Load::start(cluster.profile(), "meanwhile", Plan { writers: 2, ..Plan::default() });
+    let victim = &cluster.nodes[0];
+    let warning = format!("{} is paused most of the time", victim.name);
+    wait_for("all members warn of the stutter", READY_WITHIN, || {
+        let _paused = victim.pause();
+        std::thread::sleep(STUTTER_PAUSE);
+        cluster.nodes.iter().all(|node| node.log().contains(&warning))
+    });
+    assert!(cluster.nodes[1].metric("anser_stuttering_members", &[]) > 0.0);
+    load.await_writes(WRITES);
+    let ledger = load.end();
+    wait_for("the reports expire", READY_WITHIN, || {
+        cluster.nodes.iter().all(|node| node.metric("anser_stuttering_members", &[]) == 0.0)
+    });
     ledger.assert_no_errors();
     cluster.assert_holds(&ledger, None);
 }

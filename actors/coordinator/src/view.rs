@@ -7,6 +7,7 @@ use crate::probes::Probes;
 use crate::route::{KeyspaceInfo, Plan, Ring};
 use crate::shedding::Shedder;
 use crate::timers::OpNumber;
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use anser_machine::{Count, Outbox, Peers, Random};
 use anser_model::{GcGeneration, Hlc, Key, KeyspaceId, KeyspaceName, Level, NodeId, RingVersion};
@@ -28,6 +29,8 @@ pub(crate) struct View {
     pub config: Config,
     pub ring: Option<Ring>,
     pub peers: Arc<Peers>,
+    /// The members that are paused most of the time, which may include this node.
+    pub stuttering: Arc<BTreeSet<NodeId>>,
     pub latency: Latency,
     pub hedges: HedgeBudget,
     pub probes: Probes,
@@ -50,6 +53,7 @@ impl View {
         View {
             ring: None,
             peers: Arc::new(Peers::new()),
+            stuttering: Arc::default(),
             latency: Latency::default(),
             hedges: HedgeBudget::new(config.hedge_per_mille),
             probes: Probes::default(),
@@ -91,8 +95,17 @@ impl View {
         self.ring.as_ref().map_or(RingVersion(0), |ring| ring.record().ring_version)
     }
 
-    /// A node's gossip state. A member that gossip has not reported yet counts as suspect.
+    /// The state by which a node is ranked. A node that stutters counts as suspect, even for itself, so that
+    /// all coordinators choose the same executors and proposers.
     pub fn peer_state(&self, node: &NodeId) -> PeerState {
+        match self.gossip_state(node) {
+            PeerState::Alive if self.stuttering.contains(node) => PeerState::Suspect,
+            state => state,
+        }
+    }
+
+    /// A node's gossip state. A member that gossip has not reported yet counts as suspect.
+    fn gossip_state(&self, node: &NodeId) -> PeerState {
         if *node == self.config.me {
             return PeerState::Alive;
         }
@@ -109,7 +122,7 @@ impl View {
     }
 
     pub fn is_dead(&self, node: &NodeId) -> bool {
-        self.peer_state(node) == PeerState::Dead
+        self.gossip_state(node) == PeerState::Dead
     }
 
     /// The failure for a request whose level the live replicas cannot meet.

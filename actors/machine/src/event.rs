@@ -39,6 +39,8 @@ pub enum Fact {
     RingAdopted(Arc<Record>),
     /// The known peers or their liveness changed.
     PeersChanged(Arc<Peers>),
+    /// The members that are paused most of the time, which may include this node.
+    StutteringChanged(Arc<BTreeSet<NodeId>>),
     /// A shard started or stopped serving requests.
     ShardChanged {
         /// The shard.

@@ -12,6 +12,7 @@
 //!  |- stale_directory        detects a data directory restored from an old copy         -> swim
 //!  |- protocol_version       negotiates the cluster protocol version                    -> swim
 //!  |- peer_store             persists addresses and directory histories -> stale_directory, swim
+//!  |- stutter                reports that this node is paused most of the time          -> swim
 //!  |- clock_skew             compares wall clocks
 //!  '- swim                   probes, suspicion, rumours, incarnation
 //!
@@ -37,6 +38,7 @@ mod protocol_version;
 mod roll_call;
 mod slots;
 mod stale_directory;
+mod stutter;
 mod swim;
 mod topology;
 

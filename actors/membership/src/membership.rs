@@ -17,13 +17,14 @@ use crate::peer_store::PeerStore;
 use crate::protocol_version::ProtocolVersions;
 use crate::slots::{self, PeersSlot};
 use crate::stale_directory::{OwnDirectory, PeerDirectories};
+use crate::stutter::Stutter;
 use crate::swim::Swim;
 use crate::topology::{LocalShards, Topology};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::{DirectoryTrust, DiskRequest, Event, Fact, Feedback, Machine, Now, Outbox, SlotName};
 use anser_model::{DirectoryId, NodeId};
-use anser_proto::{Body, Envelope, Refusal, Tick};
+use anser_proto::{Body, Capability, Envelope, Refusal, Tick};
 use bytes::Bytes;
 use core::net::SocketAddr;
 use throttle::{Need, Throttle};
@@ -50,6 +51,7 @@ struct Components {
     peer_store: PeerStore,
     versions: ProtocolVersions,
     clock_skew: ClockSkew,
+    stutter: Stutter,
     throttle: Throttle,
     /// The members' addresses from cluster initialization, held until the genesis record is adopted.
     genesis_addresses: Vec<(NodeId, SocketAddr)>,
@@ -80,6 +82,7 @@ impl Membership {
             peer_store: PeerStore::default(),
             versions: ProtocolVersions::new(config.cluster_version),
             clock_skew: ClockSkew::default(),
+            stutter: Stutter::default(),
             throttle: Throttle::default(),
             genesis_addresses: Vec::new(),
         };
@@ -165,6 +168,7 @@ impl Components {
             }
             Fact::ClusterProtocol(version) => self.versions.restore(version),
             Fact::ClocksCompared(clocks) => self.clock_skew.restore(clocks),
+            Fact::StutteringChanged(nodes) => self.stutter.on_published(&nodes),
             Fact::LogGrown { shard, records } => self.own_directory.on_log_length(shard, records),
             Fact::TablesChanged { shard, tables } => {
                 self.shards.on_stored_bytes(shard, tables.iter().map(|table| table.data_bytes).sum());
@@ -311,6 +315,7 @@ impl Components {
             self.versions.next_timer(),
             self.consensus.next_timer(),
             self.topology.next_timer(),
+            self.stutter.next_timer(),
             self.throttle.next_timer(),
         ];
         timers.into_iter().flatten().min_by_key(|(at, _)| *at).filter(|_| self.is_active())
@@ -332,6 +337,12 @@ impl Components {
     /// The timers of `topology`, and the deadlines of checks and confirmations, need only
     /// [`Self::reconcile`].
     fn on_timeout(&mut self, cx: &mut Context) {
+        if self.versions.cluster().supports(Capability::StutterReports)
+            && let Some((due, _)) = self.swim.next_timer()
+        {
+            self.stutter.measure_if_late(due, cx.now);
+        }
+        self.stutter.on_timeout(cx, self.swim.peers());
         self.consensus.on_timeout(cx);
         self.swim.on_timeout(cx);
         if self.own_directory.on_timeout(cx.now) {
@@ -387,6 +398,7 @@ impl Components {
         if let Some(peers) = snapshot {
             cx.out.publish(Fact::PeersChanged(peers.into()));
         }
+        self.stutter.publish(cx);
         if self.is_active() {
             self.clock_skew.start(cx);
             self.proposer().call_election(cx);

@@ -14,3 +14,4 @@ mod roll_call;
 mod senders;
 mod single_node;
 mod steps;
+mod stutter;

@@ -194,6 +194,7 @@ impl Replica {
             | Fact::DiskSpaceChanged(_)
             | Fact::PeerSeen { .. }
             | Fact::ClocksCompared(_)
+            | Fact::StutteringChanged(_)
             | Fact::PeerProtocol { .. }
             | Fact::ShardChanged { .. }
             | Fact::ReplicasChanged { .. }

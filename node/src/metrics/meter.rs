@@ -371,6 +371,7 @@ impl Meter {
             | Fact::DirectoryChecked(_)
             | Fact::ClusterProtocol(_)
             | Fact::ClocksCompared(_)
+            | Fact::StutteringChanged(_)
             | Fact::PeerProtocol { .. }
             | Fact::PeerSeen { .. } => {}
         }

@@ -15,6 +15,8 @@ pub(crate) struct Facts {
     /// `None` until the node has joined a cluster.
     pub(crate) record: Option<Arc<Record>>,
     pub(crate) peers: Arc<Peers>,
+    /// The members that are paused most of the time, which may include this node.
+    pub(crate) stuttering: Arc<BTreeSet<NodeId>>,
     /// Whether each shard is serving.
     pub(crate) serving: BTreeMap<u32, bool>,
     /// The state of each shard's replicas.

@@ -7,6 +7,7 @@ use super::facts::Facts;
 use anser_machine::{ClockOffsets, DirectoryTrust, Peers, ReplicaSummary};
 use anser_model::NodeId;
 use anser_proto::gossip::PeerState;
+use std::collections::BTreeSet;
 
 /// Rebuild progress is logged once per this many partitions.
 const PROGRESS_PARTITIONS: usize = 16;
@@ -22,6 +23,20 @@ pub(crate) fn log_liveness(facts: &Facts, now: &Peers) {
             (Some(PeerState::Dead), PeerState::Alive) => tracing::info!("{} is back", facts.name_of(node)),
             (None | Some(_), PeerState::Alive | PeerState::Suspect | PeerState::Dead) => {}
         }
+    }
+}
+
+/// Logs the members that began or ceased to stutter.
+pub(crate) fn log_stuttering(facts: &Facts, now: &BTreeSet<NodeId>) {
+    for node in now.difference(&facts.stuttering) {
+        tracing::warn!(
+            "{} is paused most of the time, so requests prefer other replicas; check its machine for CPU \
+             limits, steal time and swapping",
+            facts.name_of(node)
+        );
+    }
+    for node in facts.stuttering.difference(now) {
+        tracing::info!("{} no longer reports pauses", facts.name_of(node));
     }
 }
 

@@ -125,6 +125,11 @@ pub(crate) enum Undo {
     Cuts(Vec<(usize, usize)>),
     Grey(usize),
     Pause(usize),
+    /// The end of one cycle of a stutter.
+    Stutter {
+        node: usize,
+        cycles_left: u64,
+    },
     Disk(usize),
     FullDisk(usize),
     LowDiskSpace(usize),

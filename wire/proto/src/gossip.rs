@@ -137,6 +137,12 @@ pub enum Gossip {
         /// Turns the encoding of the earlier record into that of the sender's.
         delta: RecordDelta,
     },
+    /// Reports that the sender is paused most of the time. Needs
+    /// [`StutterReports`](crate::Capability::StutterReports).
+    Stuttering {
+        /// How long the report holds, unless it is renewed.
+        ttl_ms: u64,
+    },
 }
 
 /// A Paxos ballot: one attempt to decide a ring record. The higher ballot wins.
@@ -245,6 +251,7 @@ impl Gossip {
             | Gossip::BallotRejected { .. }
             | Gossip::MoveReport { .. }
             | Gossip::ReadyToLeave { .. }
+            | Gossip::Stuttering { .. }
             | Gossip::Removed
             | Gossip::RemovedWithProof { .. } => false,
         }
@@ -273,6 +280,7 @@ impl Gossip {
             | Gossip::BallotRejected { .. }
             | Gossip::MoveReport { .. }
             | Gossip::ReadyToLeave { .. }
+            | Gossip::Stuttering { .. }
             | Gossip::Removed
             | Gossip::RemovedWithProof { .. } => 0,
         }

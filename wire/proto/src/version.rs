@@ -48,6 +48,8 @@ pub enum Capability {
     RevisionMismatch,
     /// Data directories keep large values in value tables.
     ValueTables,
+    /// [`Gossip::Stuttering`](crate::gossip::Gossip::Stuttering).
+    StutterReports,
 }
 
 impl Capability {
@@ -58,7 +60,8 @@ impl Capability {
             | Capability::AccessBackup
             | Capability::OrderedSets
             | Capability::RevisionMismatch
-            | Capability::ValueTables => Version::FOUR,
+            | Capability::ValueTables
+            | Capability::StutterReports => Version::FOUR,
         }
     }
 }

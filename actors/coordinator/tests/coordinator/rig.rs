@@ -280,6 +280,11 @@ impl Rig {
         self.handle(Event::Fact(Fact::PeersChanged(Arc::new(peers))))
     }
 
+    pub fn stuttering(&mut self, nodes: &[u8]) {
+        let nodes = nodes.iter().copied().map(node).collect();
+        self.handle(Event::Fact(Fact::StutteringChanged(Arc::new(nodes))));
+    }
+
     pub fn ask(&mut self, from: Address, body: Body) -> Vec<Envelope> {
         let envelope = Envelope {
             from,

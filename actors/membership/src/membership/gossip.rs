@@ -74,6 +74,7 @@ impl Components {
                 self.topology.on_report(node, ring_version, complete_moves, failed_moves)
             }
             Gossip::ReadyToLeave { ring_version } => self.topology.on_drained(node, ring_version),
+            Gossip::Stuttering { ttl_ms } => self.stutter.on_report(cx, node, ttl_ms),
             Gossip::QueryClock => self.clock_skew.on_poll(cx, from, self.versions.report(cx)),
             Gossip::QueryClockReply { wall_ms, cluster } => {
                 self.versions.on_report(cx, node, cluster);

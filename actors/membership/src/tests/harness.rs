@@ -125,6 +125,7 @@ pub struct Host {
     pub slots: BTreeMap<SlotName, Bytes>,
     pub running: bool,
     pub peers: Arc<Peers>,
+    pub stuttering: Arc<BTreeSet<NodeId>>,
     pub ring: Option<Arc<Record>>,
     /// The number of records in the node's log.
     pub records: u64,
@@ -201,6 +202,7 @@ impl Cluster {
                 slots: BTreeMap::new(),
                 running: true,
                 peers: Arc::default(),
+                stuttering: Arc::default(),
                 ring: None,
                 records: 0,
                 trust: None,
@@ -437,6 +439,11 @@ impl Cluster {
                 self.news = true;
                 self.hosts.get_mut(&node).unwrap().clocks = clocks.clone();
                 self.enqueue(self.now_us, Delivery::Fact(node, Fact::ClocksCompared(clocks)));
+            }
+            Effect::Publish(Fact::StutteringChanged(nodes)) => {
+                self.news = true;
+                self.hosts.get_mut(&node).unwrap().stuttering = nodes.clone();
+                self.enqueue(self.now_us, Delivery::Fact(node, Fact::StutteringChanged(nodes)));
             }
             Effect::Publish(Fact::ClusterProtocol(version)) => {
                 assert_eq!(self.hosts[&node].protocol, version, "durable before it is published");

@@ -88,7 +88,8 @@ fn every_kind(record: &Record) -> Vec<Gossip> {
                 let delta = RecordDelta::between(&own_record().encode(), &record.encode());
                 Gossip::PushRingDelta { base: own_record().ring_version, delta }
             }
-            Gossip::PushRingDelta { .. } => return None,
+            Gossip::PushRingDelta { .. } => Gossip::Stuttering { ttl_ms: 6000 },
+            Gossip::Stuttering { .. } => return None,
         })
     };
     std::iter::successors(Some(probe(rumours())), next).collect()

@@ -67,6 +67,10 @@ impl PeerTracker {
                 messages::log_liveness(&facts, peers);
                 facts.peers = peers.clone();
             }
+            Fact::StutteringChanged(nodes) => {
+                messages::log_stuttering(&facts, nodes);
+                facts.stuttering = nodes.clone();
+            }
             Fact::ShardChanged { shard, serving } => {
                 facts.serving.insert(*shard, *serving);
             }

@@ -68,6 +68,7 @@ pub(super) fn all_are_reachable(cluster: &Cluster) -> bool {
         | Undo::Grey(_)
         | Undo::Slowdown
         | Undo::Pause(_)
+        | Undo::Stutter { .. }
         | Undo::LossBurst
         | Undo::Overload(..) => true,
         Undo::Disk(_) | Undo::FullDisk(_) | Undo::LowDiskSpace(_) | Undo::Restart(_) | Undo::Clock(_) => {

@@ -13,6 +13,7 @@ mod rounds;
 mod sites;
 mod slowdowns;
 mod stale_directories;
+mod stutter;
 mod targeted_loss;
 mod updates;
 
@@ -93,6 +94,7 @@ impl Faults {
                 cluster.nodes[n].paused = true;
                 cluster.undo_after(rng.wait(1500 * MS), Undo::Pause(n));
             }
+            Kind::Stutter => stutter::inject(cluster, n, rng),
             Kind::Panic => {
                 let actor = rng.index(cluster.nodes[n].hosts.len());
                 cluster.nodes[n].hosts[actor].panics = true;
@@ -157,6 +159,7 @@ impl Faults {
                     cluster.schedule.after(0, job);
                 }
             }
+            Undo::Stutter { node, cycles_left } => stutter::start_cycle(cluster, node, cycles_left),
             Undo::Disk(n) => cluster.nodes[n].disk.health.sync_us = SYNC_US,
             Undo::Restart(n) => {
                 cluster.nodes[n].disk.health.bad_blocks = 0;

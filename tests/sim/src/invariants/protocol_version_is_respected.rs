@@ -1,6 +1,7 @@
 //! A node receives only messages of its protocol version. Features of a new version start only after all
 //! members are durably known to support it.
 
+use anser_proto::gossip::Gossip;
 use anser_proto::replace::ordered_context;
 use anser_proto::{Body, Version};
 
@@ -8,6 +9,7 @@ use anser_proto::{Body, Version};
 fn since(body: &Body) -> Version {
     match body {
         Body::ForwardPut(put) if put.context == ordered_context() => Version::FOUR,
+        Body::Gossip(Gossip::Stuttering { .. }) => Version::FOUR,
         _ => Version::OLDEST,
     }
 }

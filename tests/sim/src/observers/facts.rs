@@ -30,6 +30,10 @@ pub(crate) fn observe(view: &mut View<'_>, n: usize, fact: &Fact) {
                 format!("node {n} sees peers {:?}", seen.collect::<Vec<_>>())
             });
         }
+        Fact::StutteringChanged(nodes) => {
+            view.recorder.sometimes_if(Situation::StutterReported, !nodes.is_empty());
+            view.recorder.log(|| format!("node {n} sees {} stuttering members", nodes.len()));
+        }
         Fact::ShardChanged { shard, serving } => {
             view.recorder.log(|| format!("node {n} shard {shard} serves: {serving}"));
             if *serving {

@@ -22,6 +22,8 @@ pub(crate) enum Kind {
     Grey,
     /// A process is suspended for a while.
     Pause,
+    /// A process is suspended for most of several seconds, in short pauses.
+    Stutter,
     /// An actor panics.
     Panic,
     /// Many actors on all nodes panic simultaneously, as if handling a poison message.
@@ -114,6 +116,7 @@ impl Kind {
             | Kind::LongCrash
             | Kind::Grey
             | Kind::Pause
+            | Kind::Stutter
             | Kind::LinkCut
             | Kind::LinkOverload
             | Kind::RelayFailure
@@ -179,6 +182,7 @@ impl Kind {
             | Kind::ClientCut
             | Kind::Grey
             | Kind::Pause
+            | Kind::Stutter
             | Kind::Misrouted
             | Kind::SlowLink
             | Kind::LinkCut

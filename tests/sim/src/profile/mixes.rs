@@ -59,6 +59,7 @@ pub(super) const CHURN: &[(Kind, u64)] = &[
     (Kind::ClockJump, 4_000),
     (Kind::Swizzle, 5_000),
     (Kind::Upgrade, 2_000),
+    (Kind::Stutter, 20_000),
 ];
 pub(super) const LONG: &[(Kind, u64)] = &[
     (Kind::Crash, 4_000),
@@ -261,6 +262,7 @@ pub(super) const LINEARIZABLE: &[(Kind, u64)] = &[
     (Kind::LostDirectory, 15_000),
     (Kind::FullDisk, 25_000),
     (Kind::Upgrade, 2_000),
+    (Kind::Stutter, 20_000),
 ];
 /// Faults of typed keys in available keyspaces.
 pub(super) const TYPES: &[(Kind, u64)] = &[
@@ -285,6 +287,7 @@ pub(super) const TYPES: &[(Kind, u64)] = &[
     (Kind::DiskFailure, 25_000),
     (Kind::FullDisk, 25_000),
     (Kind::Upgrade, 2_000),
+    (Kind::Stutter, 20_000),
 ];
 /// Slowdowns admit no other fault.
 pub(super) const SLOWDOWNS: &[(Kind, u64)] = &[(Kind::Slowdown, 700)];

@@ -193,6 +193,7 @@ impl Names {
             }
             Gossip::PushRing { records } => format!("{} records", records.len()),
             Gossip::QueryClock | Gossip::Removed | Gossip::RemovedWithProof { .. } => String::new(),
+            Gossip::Stuttering { ttl_ms } => format!("for {ttl_ms} ms"),
             Gossip::ReadyToLeave { ring_version } => format!("at ring version {}", ring_version.0),
             Gossip::QueryClockReply { cluster, .. } => format!("cluster protocol version {cluster}"),
             Gossip::Prepare { ring_version, ballot } => {
@@ -346,6 +347,7 @@ pub(super) fn fact(fact: &Fact) -> Option<String> {
         }
         Fact::ClocksCompared(_)
         | Fact::PeersChanged(_)
+        | Fact::StutteringChanged(_)
         | Fact::PeerProtocol { .. }
         | Fact::TablesChanged { .. }
         | Fact::RootsChanged { .. }

@@ -157,6 +157,7 @@ fn gossip_senders(gossip: &Gossip) -> &'static [Identity] {
         | Gossip::ReadyToLeave { .. }
         | Gossip::Removed
         | Gossip::PushRingDelta { .. }
+        | Gossip::Stuttering { .. }
         | Gossip::RemovedWithProof { .. } => GOSSIPERS,
     }
 }

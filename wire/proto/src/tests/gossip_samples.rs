@@ -41,6 +41,7 @@ pub(super) fn gossip() -> Vec<Body> {
             base: RingVersion(300),
             delta: RecordDelta::between(&[7; 40], &[&b"new"[..], &[7; 40]].concat().into()),
         },
+        Gossip::Stuttering { ttl_ms: 6_000 },
     ];
     all.into_iter().map(Body::Gossip).collect()
 }

@@ -230,6 +230,7 @@ fn gossip_name(gossip: &Gossip) -> &'static str {
         Gossip::Removed => "removed",
         Gossip::RemovedWithProof { .. } => "removed with proof",
         Gossip::PushRingDelta { .. } => "push ring delta",
+        Gossip::Stuttering { .. } => "stuttering",
     }
 }
 

@@ -48,6 +48,15 @@ fn requests_go_to_the_first_proposer_that_gossip_trusts() {
 }
 
 #[test]
+fn stuttering_proposer_is_avoided_until_it_has_recovered() {
+    let mut bank = outsider();
+    bank.rig.stuttering(&[2]);
+    assert_eq!(attempt(&bank.start(INCREMENT)), (3, false));
+    bank.rig.stuttering(&[]);
+    assert_eq!(attempt(&bank.start(INCREMENT)), (2, false));
+}
+
+#[test]
 fn forwarded_request_makes_no_second_hop_but_a_local_actors_does() {
     let mut bank = Bank::with_proposers(3, [2, 3, 1]);
     let sent = bank.start_from(coordinator_of(3), INCREMENT);

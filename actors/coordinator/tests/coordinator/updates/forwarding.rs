@@ -56,6 +56,23 @@ fn crash_right_after_a_reply_does_not_make_the_next_update_unknown() {
 }
 
 #[test]
+fn stuttering_executor_is_avoided_until_it_has_recovered() {
+    let mut store = store();
+    let cases: [(&[u8], u8); 3] = [(&[2], 3), (&[], 2), (&[1, 2, 3], 2)];
+    for (stuttering, executor) in cases {
+        store.rig.stuttering(stuttering);
+        assert_eq!(labels(&store.start(INCREMENT)), [(executor, "probe")], "{stuttering:?}");
+    }
+}
+
+#[test]
+fn stuttering_coordinator_chooses_the_same_executor_as_its_peers() {
+    let mut store = Store::new();
+    store.rig.stuttering(&[1]);
+    assert_eq!(labels(&store.start(INCREMENT)), [(2, "probe")]);
+}
+
+#[test]
 fn busy_executor_is_probed_only_after_silence() {
     let mut store = store();
     forward(&mut store);
