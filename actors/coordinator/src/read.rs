@@ -22,7 +22,7 @@ use crate::view::{Attempt, RequestHeader, View};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_machine::Count;
-use anser_model::{Key, KeyspaceId, NodeId, PartitionId, Requirement};
+use anser_model::{GcGeneration, Key, KeyspaceId, NodeId, PartitionId, Requirement};
 use anser_proto::client::Failure;
 use anser_proto::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
 use anser_proto::{Address, Body, Refusal, Role, Tick};
@@ -50,6 +50,8 @@ pub(crate) struct QuorumRead {
     op: OpNumber,
     answer_by: Tick,
     attempt: Attempt,
+    /// The highest known GC generation when this attempt began.
+    gc_generation: GcGeneration,
     keyspace_info: KeyspaceInfo,
     key: Key,
     plan: Plan,
@@ -91,6 +93,7 @@ impl QuorumRead {
             op,
             answer_by,
             attempt: Attempt::default(),
+            gc_generation: GcGeneration(0),
             keyspace_info,
             key,
             plan,
@@ -228,6 +231,7 @@ impl QuorumRead {
             Ok(need) => need,
             Err(why) => return Progress::Failed(unmeetable(*why)),
         };
+        self.gc_generation = cx.view.gc_generation();
         self.candidates = candidates(cx.view, &plan);
         if !need.met_by(&self.candidates) && !self.add_fallbacks(need, cx.view) {
             return Progress::Failed(cx.view.unavailable(&self.plan));
@@ -334,6 +338,7 @@ impl QuorumRead {
                 }
                 Progress::Wait
             }
+            ReadChoice::Finish if self.answers.may_span_gc(self.gc_generation) => self.restart(cx),
             ReadChoice::Finish => self.finish(cx),
         }
     }

@@ -113,6 +113,17 @@ impl Answers {
         )
     }
 
+    /// Whether tombstone GC may have erased the key between two answers to a read that began in generation
+    /// `initial`. The earlier answer could then hold a deleted value, and no answer its tombstone (I-22).
+    pub fn may_span_gc(&self, initial: GcGeneration) -> bool {
+        let differs_from_earlier = |later: &Answer| {
+            self.0
+                .iter()
+                .any(|other| other.gc_generation < later.gc_generation && other.digest != later.digest)
+        };
+        self.0.iter().filter(|answer| answer.gc_generation > initial).any(differs_from_earlier)
+    }
+
     /// Takes and merges the full states. Returns `None` if there are none.
     pub fn merge(&mut self) -> Option<Merged> {
         let gc_generation =

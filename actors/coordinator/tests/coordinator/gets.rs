@@ -283,8 +283,28 @@ fn read_is_repeated_in_a_newer_gc_generation() {
 }
 
 #[test]
+fn read_that_spans_tombstone_gc_does_not_return_the_deleted_value() {
+    let mut rig = Rig::new();
+    let (full, digest) = asked(&mut rig, get());
+    // The local replica has missed the delete. GC then repairs it, and erases the key everywhere.
+    rig.full(&full, &state(&[(1, "deleted")]));
+    let gc_generation = GcGeneration(1);
+    let erased = KeyState::default();
+    let erased_digest = Body::Replicated(ReplicaReply::Digest { digest: erased.digest(), gc_generation });
+    let erased_state = Body::Replicated(ReplicaReply::State { state: erased.encode(), gc_generation });
+    let again = rig.refuse(&digest, Refusal::StaleGcGeneration(gc_generation));
+    let fetch = rig.answer(&again[0], erased_digest.clone());
+    let restarted = rig.answer(&fetch[0], erased_state.clone());
+    assert_eq!(brief(&restarted)[0], (1, "full"));
+    rig.answer(&restarted[0], erased_state);
+    assert!(got(outcome(&rig.answer(&restarted[1], erased_digest))).versions.is_empty());
+}
+
+#[test]
 fn read_repair_uses_the_lowest_gc_generation_read() {
     let mut rig = Rig::new();
+    let (earlier, _) = asked(&mut rig, get());
+    rig.refuse(&earlier, Refusal::StaleGcGeneration(GcGeneration(4)));
     let (full, digest) = asked(&mut rig, get());
     let old = state(&[(1, "a")]);
     let new = state(&[(1, "a"), (2, "b")]);

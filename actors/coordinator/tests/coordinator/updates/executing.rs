@@ -114,9 +114,13 @@ fn batch_is_fenced_by_its_read_and_read_again_in_a_newer_gc_generation() {
     store.write_to(&[2, 3], add("x"), 0);
     let local = store.start(add("y"));
     let local = store.run(local, |label| label == (1, "full"));
-    store.gc_generation = GcGeneration(4);
+    // Another request tells the coordinator of a new generation, while the last answer is on its way.
+    let other = store.start(GET);
+    store.rig.refuse(&other[0], Refusal::StaleGcGeneration(GcGeneration(4)));
+    store.finish(other);
     let apply = store.run(local, |(_, kind)| kind == "apply");
     assert_eq!(apply_of(&apply[0]).place.gc_generation, GcGeneration(0));
+    store.gc_generation = GcGeneration(4);
     assert_eq!(store.rig.refuse(&apply[0], Refusal::StaleGcGeneration(GcGeneration(4))), []);
     let read = store.rig.pass(4_000);
     assert_eq!(label(&read[0]), (1, "digest"));
