@@ -105,7 +105,6 @@ pub(crate) fn bounds(rng: &mut SimRng, profile: &Profile) -> Bounds {
         replica: Limits {
             // The smallest pages hold one key each.
             page_bytes: usize::try_from(rng.between(1, 4)).unwrap_or(1).pow(6),
-            // Must fit all keys of a page, which are merged together.
             pending_max: if narrow { 8 } else { 4096 },
             engine: EngineLimits {
                 memtable_bytes: usize::try_from(rng.between(1, 30)).unwrap_or(16) * 700,

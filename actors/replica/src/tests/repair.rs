@@ -61,6 +61,26 @@ fn repair_merges_missing_keys_page_by_page_and_counts_them() {
 }
 
 #[test]
+fn page_with_more_keys_than_may_be_pending_is_merged_completely() {
+    let mut config = config(1);
+    config.limits.pending_max = 2;
+    let mut bench = Bench::warm(config, FakeDisk::default());
+    let partition = bench.place(&key("k")).partition;
+    let names = (0..1000).map(|number| format!("k{number}"));
+    let names = names.filter(|name| bench.place(&key(name)).partition == partition);
+    let entries = names.take(5).map(|name| bench.entry(&name, &foreign(1, "v"))).collect();
+    assert_eq!(request_repair(&mut bench, "k", 1), []);
+    let (asked, _) = next_range_request(&mut bench);
+    bench.answer(&asked, range(entries, Some(key("k"))));
+    let (asked, _) = next_range_request(&mut bench);
+    let answers = bench.answer(&asked, range(Vec::new(), None));
+    assert!(
+        matches!(answers[..], [(_, Body::Synced(SyncReply::TreeRepaired { keys: 5, .. }))]),
+        "{answers:?}"
+    );
+}
+
+#[test]
 fn repair_waits_for_the_sync_of_keys_that_it_skipped_as_equal() {
     let mut bench = Bench::new();
     let partition = bench.place(&key("k")).partition;

@@ -12,6 +12,7 @@ use super::merkle_diff::{MerkleDiff, Side};
 use crate::ids::OpTag;
 use crate::request::{Action, Operation, Requests};
 use crate::shard::Shard;
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use anser_machine::{Lsn, Now, Outbox};
 use anser_model::merkle::TreeId;
@@ -102,7 +103,15 @@ enum State {
     /// Awaits the reply to a request that was sent in `gc_generation`.
     Reading { op: OpId, side: Side, gc_generation: GcGeneration, is_slow: bool },
     /// Awaits the acknowledgements of a page's keys, or the sync that ends a diff.
-    Merging { op: OpId, remaining: usize },
+    Merging { op: OpId, remaining: usize, unmerged: Option<Unmerged> },
+}
+
+/// The entries of a page that have not been submitted.
+#[derive(Debug)]
+struct Unmerged {
+    entries: VecDeque<PageEntry>,
+    /// The GC generation in which the page was requested.
+    gc_generation: GcGeneration,
 }
 
 /// One transfer from one source. Its event handlers return the outcome when the session has ended.
@@ -253,7 +262,7 @@ impl Session {
             return Some(Ok(()));
         }
         let op = shard.ids.op(OpTag::Transfer);
-        self.state = State::Merging { op, remaining: 1 };
+        self.state = State::Merging { op, remaining: 1, unmerged: None };
         self.due_at = now.tick.plus_ms(self.timeout_ms);
         let requester = shard.requester(self.scope.partition(), op, self.scope.epoch(shard), self.due_at);
         shard.log.reply_when_synced(&requester, ReplicaReply::Durable, lsn, out);
@@ -292,20 +301,27 @@ impl Session {
                     Some(entries) if entries.is_empty() => self.on_page_durable(shard, now, out),
                     // The shard's own pages omit large values, so they must never be merged (I-104).
                     Some(_) if from == shard.node() => Some(Err(Failure::ABORTED)),
-                    // The states would be admitted as hints for a replica set that this node has left.
-                    Some(_) if !self.has_target(shard) => Some(Err(Failure::ABORTED)),
-                    Some(entries) => {
-                        self.merge(shard, requests, now, entries, gc_generation, out);
-                        None
-                    }
+                    Some(entries) => self.merge(
+                        shard,
+                        requests,
+                        now,
+                        Unmerged { entries: entries.into(), gc_generation },
+                        out,
+                    ),
                 }
             }
-            (State::Merging { remaining, .. }, Body::Replicated(ReplicaReply::Durable)) => {
+            (State::Merging { remaining, unmerged, .. }, Body::Replicated(ReplicaReply::Durable)) => {
                 *remaining = remaining.saturating_sub(1);
-                if *remaining == 0 { self.on_page_durable(shard, now, out) } else { None }
+                if *remaining > 0 {
+                    return None;
+                }
+                match unmerged.take() {
+                    Some(page) => self.merge(shard, requests, now, page, out),
+                    None => self.on_page_durable(shard, now, out),
+                }
             }
             // Not a new session, since any member's GC run advances the generation: one that takes several
-            // round trips might never finish, and undelivered hints keep the runs coming.
+            // round trips might never finish.
             (State::Reading { .. } | State::Merging { .. }, Body::Refused(Refusal::StaleGcGeneration(_)))
                 if self.repeats < REPEATS_MAX =>
             {
@@ -346,28 +362,44 @@ impl Session {
     }
 
     /// Submits the entries of a page as writes from the shard to itself.
+    ///
+    /// Those beyond the limits on pending requests wait for the others. A refusal would end the session, and
+    /// every later one would fail at the same entry.
     fn merge(
         &mut self,
         shard: &mut Shard,
         requests: &mut Requests,
         now: Now,
-        entries: Vec<PageEntry>,
-        gc_generation: GcGeneration,
+        mut page: Unmerged,
         out: &mut Outbox,
-    ) {
+    ) -> Option<Outcome> {
+        // The states would be admitted as hints for a replica set that this node has left.
+        if !self.has_target(shard) {
+            return Some(Err(Failure::ABORTED));
+        }
         let partition = self.scope.partition();
         let op = shard.ids.op(OpTag::Transfer);
-        self.state = State::Merging { op, remaining: entries.len() };
         self.due_at = now.tick.plus_ms(self.timeout_ms);
-        for PageEntry { place: PageKey { keyspace, key }, state } in entries {
-            self.fetched_bytes += (key.as_bytes().len() + state.len()) as u64;
+        let mut submitted = 0;
+        while let Some(entry) = page.entries.pop_front() {
+            let bytes = entry.place.key.as_bytes().len() + entry.state.len();
+            if submitted > 0 && !shard.log.budget.admits(bytes) {
+                page.entries.push_front(entry);
+                break;
+            }
+            submitted += 1;
+            let PageEntry { place: PageKey { keyspace, key }, state } = entry;
+            self.fetched_bytes += bytes as u64;
             let requester =
                 shard.requester(partition, op, shard.epoch(TreeId { partition, keyspace }), self.due_at);
-            let place = KeyLocation { keyspace, partition, gc_generation };
+            let place = KeyLocation { keyspace, partition, gc_generation: page.gc_generation };
             let action = Action::Store(state);
             let operation = Operation { requester, place, key, action, is_handoff: self.is_handoff };
             requests.submit(shard, now, operation, out);
         }
+        let unmerged = (!page.entries.is_empty()).then_some(page);
+        self.state = State::Merging { op, remaining: submitted, unmerged };
+        None
     }
 
     fn on_page_durable(&mut self, shard: &mut Shard, now: Now, out: &mut Outbox) -> Option<Outcome> {
