@@ -92,6 +92,10 @@ impl Replica {
             Body::Sync(request) if tombstone_gc::starts_run(&request) && transfers.delays_gc(now) => {
                 shard.refuse(&requester(addressed), Refusal::Busy, out);
             }
+            // The run could not finish, but it would advance the GC generation, which delays the handoff.
+            Body::Sync(request) if tombstone_gc::starts_run(&request) && requests.hints.len() > 0 => {
+                shard.refuse(&requester(addressed), Refusal::NotServing, out);
+            }
             Body::Sync(request) => {
                 gc.on_request(shard, now, requester(addressed), request, out);
                 gc.acknowledge_fence(shard, &requests.hints, out);

@@ -114,6 +114,19 @@ fn tombstone_gc_starts_no_run_while_a_page_is_in_transit() {
 }
 
 #[test]
+fn tombstone_gc_starts_no_run_while_hints_await_their_handoff() {
+    let mut bench = Bench::with_ring(config(1), FakeDisk::default(), ring_of(5));
+    let ring = bench.replica.shard.assignment.as_ref().unwrap();
+    let mut names = (0..1000).map(|number| format!("k{number}"));
+    let hinted = names.find(|name| ring.is_hinted(KEYSPACE, bench.place(&key(name)).partition)).unwrap();
+    assert!(accepts_fence(&mut bench, 0, 1));
+    let (store, _) = bench.store(&hinted, &foreign(1, "hint"));
+    assert_eq!(bench.sync(), [(store, DURABLE)]);
+    assert!(!accepts_fence(&mut bench, 0, 1));
+    assert!(accepts_fence(&mut bench, 0, 0), "a rebuilt node may ask for the GC generation");
+}
+
+#[test]
 fn tombstone_gc_waits_for_a_replication_backlog_but_not_for_ever() {
     let mut bench = Bench::new();
     for (is_arriving, ms, is_accepted) in
