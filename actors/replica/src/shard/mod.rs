@@ -344,6 +344,7 @@ impl Shard {
     ) {
         // A wipe could delete the new SSTables. For log replay, see `Engine::recovered_log`.
         if !self.status.is_wiping()
+            && !self.status.is_saving_writers()
             && self.is_serving()
             && let Some((frozen, through)) = freeze(&mut self.engine)
         {

@@ -86,6 +86,8 @@ pub(crate) struct ReplicaStatus {
     wiping: BTreeMap<Group, WipeState>,
     /// They share the slot, so that one save records a loss and discards the affected IDs.
     pub writers: Writers,
+    /// The number of the last save that changed the writer IDs.
+    writers_save: u64,
     /// How often each group was lost since the actor started. An unfinished wipe from before counts once.
     losses: BTreeMap<Group, u32>,
     /// Saves complete in order.
@@ -346,6 +348,12 @@ impl ReplicaStatus {
         }
     }
 
+    /// Whether a change of the writer IDs is not durable yet. No memtable is flushed meanwhile: cells could
+    /// otherwise survive a crash without their ID, and the restart would add a writer (I-46).
+    pub fn is_saving_writers(&self) -> bool {
+        self.saves_done < self.writers_save
+    }
+
     /// Starts a save and returns the new contents of the slot.
     fn begin_save(&mut self) -> Bytes {
         self.saves_started = self.saves_started.saturating_add(1);
@@ -357,6 +365,9 @@ impl ReplicaStatus {
             wiping: self.discarded_groups().into_iter().collect(),
         };
         let lost_sole = self.lost_sole.begin_save(saves_started);
+        if self.writers.has_unsaved_change() {
+            self.writers_save = saves_started;
+        }
         let writers = self.writers.begin_save();
         self.has_unsaved_loss = false;
         self.fence_save.get_or_insert(saves_started);

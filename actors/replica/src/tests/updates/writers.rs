@@ -40,6 +40,15 @@ fn an_id_is_saved_once_per_partition_and_reused_after_a_restart() {
 }
 
 #[test]
+fn flush_does_not_overtake_the_save_of_a_new_id() {
+    let mut bench = started(flushing_config(), FakeDisk::default(), ring());
+    bench.submit(bench.batch("k", &[add(&["a"])]));
+    assert!(matches!(bench.disk.asked.make_contiguous(), [DiskRequest::Save { .. }]));
+    bench.serve_one();
+    assert!(matches!(bench.disk.asked.make_contiguous(), [DiskRequest::Flush { .. }]));
+}
+
+#[test]
 fn puts_and_replicated_cells_need_no_id() {
     let mut bench = empty();
     bench.store("k", &updated_elsewhere(KeyState::default(), &[add(&["a"])]));
