@@ -5,7 +5,7 @@
 use anser_client::{Client, GetOptions, PutOptions};
 use anser_testkit::ledger::{keyspace, name, scatter};
 use anser_testkit::load::concurrently;
-use anser_testkit::{Setup, TestCluster, block_on, descriptors, proc_entries, resident_bytes};
+use anser_testkit::{Setup, TestCluster, block_on, descriptors, resident_bytes, threads};
 use std::time::Duration;
 
 /// Default number of requests.
@@ -36,7 +36,7 @@ struct ResourceUsage {
 fn resource_usage(cluster: &TestCluster) -> Vec<ResourceUsage> {
     let of = |pid| ResourceUsage {
         descriptors: descriptors(pid),
-        threads: proc_entries(pid, "task"),
+        threads: threads(pid),
         resident: resident_bytes(pid),
     };
     cluster.nodes.iter().map(|node| of(node.pid())).collect()

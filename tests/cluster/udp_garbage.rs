@@ -2,7 +2,7 @@
 
 use anser_client::{Client, Profile};
 use anser_testkit::ledger::{Load, Plan, scatter};
-use anser_testkit::{SOON, TestCluster, block_on, descriptors, proc_entries, wait_for};
+use anser_testkit::{SOON, TestCluster, block_on, descriptors, threads, wait_for};
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
@@ -71,7 +71,7 @@ fn datagram(i: u64, real: &[Vec<u8>]) -> Vec<u8> {
 }
 
 fn counts(cluster: &TestCluster) -> Vec<(usize, usize)> {
-    let of = |pid| (descriptors(pid), proc_entries(pid, "task"));
+    let of = |pid| (descriptors(pid), threads(pid));
     cluster.nodes.iter().map(|node| of(node.pid())).collect()
 }
 

@@ -28,16 +28,19 @@ pub fn is_alive(pid: u32) -> bool {
     stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with(['Z', 'X']))
 }
 
-/// Counts the entries of a directory under `/proc/PID`: `fd` for descriptors, `task` for threads.
-pub fn proc_entries(pid: u32, what: &str) -> usize {
-    fs::read_dir(directory(pid).join(what)).expect("a directory under /proc").count()
-}
-
 /// Counts open descriptors. Takes the minimum of several samples, to ignore files that are open only briefly.
 pub fn descriptors(pid: u32) -> usize {
     let looks = (0..SAMPLES).map(|_| {
         std::thread::sleep(SAMPLE_INTERVAL);
-        proc_entries(pid, "fd")
+        fs::read_dir(directory(pid).join("fd")).expect("a directory under /proc").count()
     });
     looks.min().expect("at least one sample")
+}
+
+/// The number of a node's threads. Tokio's pool for blocking calls counts as at least one, since its first
+/// thread starts only when the node polls its certificates.
+pub fn threads(pid: u32) -> usize {
+    let tasks = fs::read_dir(directory(pid).join("task")).expect("a directory under /proc").flatten();
+    let names: Vec<_> = tasks.filter_map(|task| fs::read_to_string(task.path().join("comm")).ok()).collect();
+    names.len() + usize::from(!names.iter().any(|name| name.starts_with("tokio")))
 }
