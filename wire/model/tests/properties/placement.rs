@@ -78,6 +78,36 @@ fn compute(partitions: u16, replicas: u8, roster: &[RosterEntry], before: Option
     Placement::compute(RingVersion(1), partitions, &[Replicas::PerDc(replicas)], roster, before).unwrap()
 }
 
+/// Checks the number of moves after the member `at` gets a new weight.
+fn check_weight_change(weights: &[u16], at: usize, weight: u16, replicas: u8) {
+    let profile = Replicas::PerDc(replicas);
+    let roster: Vec<_> = (0..).zip(weights).map(|(id, weight)| entry(id, 0, 0, *weight)).collect();
+    let mut other = roster.clone();
+    other[at].weight = Weight::new(weight).unwrap();
+    let before = compute(256, replicas, &roster, None);
+    let after = compute(256, replicas, &other, Some(&before));
+    let old = rows(&before, &profile, 256);
+    let new = rows(&after, &profile, 256);
+    let had = counts(&old);
+    let have = counts(&new);
+    let gained: usize = have.iter().map(|(member, count)| count.saturating_sub(had[member])).sum();
+    // A member that must hold nearly every partition leaves few rows to choose from.
+    let spare = if have.values().all(|count| *count < 240) { 0 } else { 16 };
+    let moves = moved(&old, &new);
+    // A gain in a row without a shrinking member displaces another member, which takes a second move.
+    let shrinks = |member: &Member| have.get(member) < had.get(member);
+    let open_rows =
+        |member| old.iter().filter(|row| !row.contains(member) && row.iter().any(shrinks)).count();
+    let forced: usize =
+        have.iter().map(|(member, count)| count.saturating_sub(had[member] + open_rows(member))).sum();
+    assert!(moves <= gained + forced + spare, "{moves} moved, {gained} gained, {forced} forced");
+}
+
+#[test]
+fn weight_change_that_fills_two_members_needs_indirect_moves() {
+    check_weight_change(&[86, 137, 223, 237, 68], 0, 20, 3);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 32, failure_persistence: None, ..ProptestConfig::default() })]
 
@@ -145,21 +175,7 @@ proptest! {
         weights in prop::collection::vec(50..300_u16, 4..12), at in any::<prop::sample::Index>(),
         weight in 20..600_u16, replicas in 1..4_u8,
     ) {
-        let profile = Replicas::PerDc(replicas);
-        let roster: Vec<_> = (0..).zip(&weights).map(|(id, weight)| entry(id, 0, 0, *weight)).collect();
-        let mut other = roster.clone();
-        other[at.index(roster.len())].weight = Weight::new(weight).unwrap();
-        let before = compute(256, replicas, &roster, None);
-        let after = compute(256, replicas, &other, Some(&before));
-        let old = rows(&before, &profile, 256);
-        let new = rows(&after, &profile, 256);
-        let had = counts(&old);
-        let have = counts(&new);
-        let gained: usize = have.iter().map(|(member, count)| count.saturating_sub(had[member])).sum();
-        // A member that must hold nearly every partition leaves few rows to choose from.
-        let spare = if have.values().all(|count| *count < 240) { 0 } else { 16 };
-        let moves = moved(&old, &new);
-        prop_assert!(moves <= gained + spare, "{moves} moved, {gained} gained");
+        check_weight_change(&weights, at.index(weights.len()), weight, replicas);
     }
 
     #[test]
