@@ -8,6 +8,7 @@
 
 mod cleaning;
 mod io_threads;
+mod small_syncs;
 
 pub(in crate::disk) use cleaning::Cleaning;
 
@@ -18,6 +19,7 @@ use crate::disk::durable::drop_page_cache;
 use crate::disk::retry::backoff;
 use crate::disk::space::try_to_write;
 use anser_storage::store::{StoreError, TreeName};
+use small_syncs::SmallSyncs;
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
 use std::io::ErrorKind;
@@ -66,6 +68,7 @@ pub(in crate::disk) struct Database {
     /// Whether anything was written since the last sync.
     is_dirty: AtomicBool,
     broken: AtomicBool,
+    small_syncs: SmallSyncs,
     #[cfg(test)]
     pub sync_hook: Mutex<Option<SyncHook>>,
 }
@@ -157,6 +160,7 @@ impl Database {
             synced: AtomicI64::new(0),
             is_dirty: AtomicBool::new(true),
             broken: AtomicBool::new(false),
+            small_syncs: SmallSyncs::open(&dir.join("db"), segment_bytes).map_err(failed)?,
             #[cfg(test)]
             sync_hook: Mutex::default(),
         };
@@ -282,6 +286,7 @@ impl Database {
             let _shared = self.writing.read().unwrap_or_else(PoisonError::into_inner);
             self.end()?
         };
+        self.small_syncs.writing(end.unsigned_abs());
         if end - self.synced.load(Ordering::Acquire) >= segment_bytes / SYNCS_PER_SEGMENT {
             self.sync()?;
         }
@@ -315,9 +320,13 @@ impl Database {
         if synced.is_err() {
             self.disable_writes();
         }
-        self.synced.store(self.log().stable_offset(), Ordering::Release);
+        let end = self.log().stable_offset();
+        let previous_end = self.synced.swap(end, Ordering::AcqRel);
         self.is_dirty.store(false, Ordering::Release);
         self.call_hook(true);
+        if synced.is_ok() {
+            self.small_syncs.synced(&self.db, previous_end.unsigned_abs(), end.unsigned_abs());
+        }
         let dropped = std::mem::take(&mut *self.dropped.lock().unwrap_or_else(PoisonError::into_inner));
         drop(dropped);
         synced

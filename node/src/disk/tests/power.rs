@@ -161,6 +161,33 @@ fn durable_values_survive_power_cuts() {
     });
 }
 
+#[test]
+fn small_syncs_rarely_extend_the_file_and_survive_power_cuts() {
+    const SYNCS: u32 = 400;
+    recorder::for_each_seed(0..1, |seed| {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = Arc::new(Mutex::new(Disk::new(directory.path(), seed)));
+        for table in 0..OPENINGS {
+            let database = open(directory.path());
+            (0..SYNCS).for_each(|key| database.put(piece(table, key), &key.to_be_bytes(), &[]).unwrap());
+            database.sync().unwrap();
+            let watching = disk.clone();
+            *database.sync_hook.lock().unwrap() =
+                Some(Box::new(move |durable| watching.lock().unwrap().synced(durable)));
+            let mut extensions = 0;
+            for key in 0..SYNCS {
+                let before = database.bytes_on_disk();
+                database.put(piece(table, key), &key.to_be_bytes(), &[key as u8; VALUE_BYTES]).unwrap();
+                disk.lock().unwrap().written.insert((table, key), key as u8);
+                database.sync().unwrap();
+                extensions += u32::from(database.bytes_on_disk() > before);
+            }
+            assert!(extensions < SYNCS / 2, "{extensions} syncs extended the file");
+        }
+        assert!(disk.lock().unwrap().cuts > 20);
+    });
+}
+
 /// Replaces the conformance suite's kills with power failures.
 struct PowerCutDisk {
     disk: OnDisk,
