@@ -1,7 +1,7 @@
 //! A request that is dropped at any point leaks nothing, is not retried, and leaves the client working.
 
 use crate::nodes::{Nodes, stored};
-use crate::{FULL_ROTATION, SHORT, counter};
+use crate::{FULL_ROTATION, SHORT, VALUE, counter};
 use anser_client::keyspaces::DcName;
 use anser_client::{Client, KeyspaceHandle, Profile};
 use anser_proto::client::{ClientRequest, DifferencesReply, Failure, Outcome};
@@ -57,7 +57,7 @@ async fn client_works_after_cancellations_during_dials_and_calls() {
     let nodes = Nodes::start(3);
     let keys = keyspace(&nodes).await;
     for nth in 0..FULL_ROTATION {
-        let mut put = keys.put(format!("k{nth}"), "v").into_future();
+        let mut put = keys.put(format!("k{nth}"), VALUE).into_future();
         for _ in 0..nth % 5 {
             if (&mut put).now_or_never().is_some() {
                 break;
@@ -66,7 +66,7 @@ async fn client_works_after_cancellations_during_dials_and_calls() {
         }
     }
     for _ in 0..FULL_ROTATION {
-        keys.put("after", "v").await.unwrap();
+        keys.put("after", VALUE).await.unwrap();
     }
     let is_sent = |key: String| nodes.writes().iter().any(|(_, put)| *put.key.as_bytes() == key);
     assert!(!(0..FULL_ROTATION).step_by(5).any(|nth| is_sent(format!("k{nth}"))), "these were never polled");
@@ -102,7 +102,7 @@ async fn caller_that_always_cancels_still_fails_over_from_a_silent_node() {
             tokio::time::sleep(OVERDUE).await;
         };
         tokio::select! {
-            stored = keys.put("k", "v") => drop(stored.unwrap()),
+            stored = keys.put("k", VALUE) => drop(stored.unwrap()),
             () = impatience => {}
         }
     }

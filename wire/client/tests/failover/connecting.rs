@@ -1,7 +1,7 @@
 //! Connecting through the builder, and past dead addresses.
 
 use crate::nodes::Nodes;
-use crate::{FULL_ROTATION, SHORT};
+use crate::{FULL_ROTATION, SHORT, VALUE};
 use anser_client::{Client, ClientBuilder, ErrorKind};
 use std::fs::read;
 use std::net::UdpSocket;
@@ -25,7 +25,7 @@ async fn requests_avoid_a_member_that_was_dead_while_connecting() {
     let client = ClientBuilder::from(profile).timeout(SHORT).connect().await.unwrap();
     let keys = client.keyspace("default");
     for _ in 0..FULL_ROTATION {
-        keys.put("k", "v").await.unwrap();
+        keys.put("k", VALUE).await.unwrap();
     }
     assert_eq!(client.counts().attempts, FULL_ROTATION as u64);
 }

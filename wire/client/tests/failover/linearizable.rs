@@ -1,7 +1,7 @@
 //! Requests in linearizable keyspaces against nodes that lose replies, answer late or refuse timestamps.
 
 use crate::nodes::{Nodes, stored};
-use crate::{FULL_ROTATION, SHORT};
+use crate::{FULL_ROTATION, SHORT, VALUE};
 use anser_client::keyspaces::QuorumKind;
 use anser_client::{ErrorKind, KeyspaceHandle};
 use anser_model::operation::{Command, Reply, Revision};
@@ -89,7 +89,7 @@ async fn plain_puts_go_to_the_preferred_proposer_and_leave_it_with_a_retry() {
         assert!(started.elapsed() < SHORT * 4, "puts still rotate");
         let before = elsewhere();
         for _ in 0..FULL_ROTATION {
-            keys.put("k", "v").await.unwrap();
+            keys.put("k", VALUE).await.unwrap();
         }
         if elsewhere() == before {
             break;

@@ -30,11 +30,13 @@ async fn connected(count: usize) -> (Nodes, Client) {
 async fn put(client: &Client, timeout: Duration) -> Result<Written, PutError> {
     let keyspace = KeyspaceName::new("default").unwrap();
     let key = Key::new("k").unwrap();
-    client.put(&keyspace, &key, "v", PutOptions { timeout, ..PutOptions::default() }).await
+    client.put(&keyspace, &key, VALUE, PutOptions { timeout, ..PutOptions::default() }).await
 }
 
 const SHORT: Duration = Duration::from_secs(5);
-/// Enough consecutive puts for the rotation to reach each of three nodes.
+/// With smaller values, a client with one request in flight stays on a node for a thousand puts.
+const VALUE: &[u8] = &[7; 1024];
+/// Enough consecutive puts of [`VALUE`] for the rotation to reach each of three nodes.
 const FULL_ROTATION: usize = 200;
 
 /// A counter of the writes received by all nodes, and a function that increments it and returns the previous

@@ -10,9 +10,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// The number of small operations per run. With longer runs, 64 concurrent operations would keep one node
 /// busy while the other nodes idle.
 const RUN_OPERATIONS: usize = 32;
+/// The same with only one operation in flight. Such a client cannot keep a node busy, and each change of node
+/// costs it a separate acknowledgement.
+const LONE_RUN_OPERATIONS: usize = 1024;
 /// From this many operations in flight, runs are twice as long. There is still one run for each of three
 /// replicas.
 const BUSY_OPERATIONS: usize = 3 * 2 * RUN_OPERATIONS;
+/// The length of a run, in units that divide it evenly among any of those numbers of operations.
+const RUN_STEPS: usize = LONE_RUN_OPERATIONS;
 /// Each multiple of this size in a value counts as one more operation. Large values fill their own packets,
 /// and are better spread.
 const OPERATION_BYTES: usize = 1024;
@@ -23,8 +28,8 @@ const CYCLE_RUNS: usize = 12;
 /// The rotation state of one client.
 #[derive(Debug)]
 pub(crate) struct Rotation {
-    /// The operations so far, in halves. An operation counts as one half from [`BUSY_OPERATIONS`] in flight.
-    halves: AtomicUsize,
+    /// The progress so far. A run has [`RUN_STEPS`].
+    steps: AtomicUsize,
     in_flight: AtomicUsize,
 }
 
@@ -45,7 +50,7 @@ impl Rotation {
     /// Starts at a position derived from the client's random ID, so that clients with a single request are
     /// spread too.
     pub fn new(writer: u128) -> Rotation {
-        Rotation { halves: AtomicUsize::new(writer as usize), in_flight: AtomicUsize::new(0) }
+        Rotation { steps: AtomicUsize::new(writer as usize), in_flight: AtomicUsize::new(0) }
     }
 
     /// Counts an operation as in flight.
@@ -56,8 +61,12 @@ impl Rotation {
 
     /// Assigns an operation to the current run.
     pub fn next_run(&self) -> Run {
-        let halves = if self.in_flight.load(Ordering::Relaxed) < BUSY_OPERATIONS { 2 } else { 1 };
-        let run = self.halves.fetch_add(halves, Ordering::Relaxed) / (2 * RUN_OPERATIONS);
+        let operations = match self.in_flight.load(Ordering::Relaxed) {
+            1 => LONE_RUN_OPERATIONS,
+            BUSY_OPERATIONS.. => 2 * RUN_OPERATIONS,
+            _ => RUN_OPERATIONS,
+        };
+        let run = self.steps.fetch_add(RUN_STEPS / operations, Ordering::Relaxed) / RUN_STEPS;
         Run(Run(run / CYCLE_RUNS).mixed().0.wrapping_add(run))
     }
 
@@ -65,7 +74,8 @@ impl Rotation {
     pub fn carried(&self, bytes: usize) {
         if bytes >= OPERATION_BYTES {
             // Advance at most into the next run, or values of one size would always skip the same nodes.
-            self.halves.fetch_add(2 * (bytes / OPERATION_BYTES).min(RUN_OPERATIONS - 1), Ordering::Relaxed);
+            let operations = (bytes / OPERATION_BYTES).min(RUN_OPERATIONS - 1);
+            self.steps.fetch_add(operations * (RUN_STEPS / RUN_OPERATIONS), Ordering::Relaxed);
         }
     }
 }
@@ -108,6 +118,14 @@ mod tests {
         assert_eq!(lengths(), [64; 2]);
         in_flight.pop();
         assert_eq!(lengths(), [32; 4]);
+    }
+
+    #[test]
+    fn client_with_one_operation_in_flight_stays_on_one_node() {
+        let rotation = Rotation::new(0);
+        let _in_flight = rotation.track();
+        let runs = [(); 2048].map(|()| rotation.next_run());
+        assert!(runs.chunk_by(Run::eq).map(<[Run]>::len).eq([1024; 2]));
     }
 
     #[test]
