@@ -274,8 +274,12 @@ impl Coordinator {
         };
         let mut requester = Requester { kind, ..requester };
         self.view.learn_stamp(request.issued);
-        let demand =
-            Demand { keyspace: &request.keyspace, level: request.level, bytes: request.payload_bytes() };
+        let demand = Demand {
+            keyspace: &request.keyspace,
+            level: request.level,
+            bytes: request.payload_bytes(),
+            is_in_doubt: request.retry,
+        };
         let Some(admitted) = self.admit_to(&demand, &mut requester, now, out) else { return };
         let Admitted { answer_by, keyspace_info } = admitted;
         if keyspace_info.is_linearizable {
@@ -300,7 +304,8 @@ impl Coordinator {
     }
 
     fn get(&mut self, mut requester: Requester, request: GetRequest, now: Now, out: &mut Outbox) {
-        let demand = Demand { keyspace: &request.keyspace, level: request.level, bytes: 0 };
+        let demand =
+            Demand { keyspace: &request.keyspace, level: request.level, bytes: 0, is_in_doubt: false };
         let Some(admitted) = self.admit_to(&demand, &mut requester, now, out) else { return };
         let Admitted { answer_by, keyspace_info } = admitted;
         if keyspace_info.is_linearizable {
@@ -338,7 +343,9 @@ impl Coordinator {
     fn execute(&mut self, requester: Requester, request: ExecuteRequest, now: Now, out: &mut Outbox) {
         let mut requester = Requester { kind: kind(&request.request), ..requester };
         let level = if requester.kind == Op::Get { request.read_level } else { request.write_level };
-        let demand = Demand { keyspace: &request.keyspace, level, bytes: request.payload_bytes() };
+        let is_in_doubt = requester.kind != Op::Get && request.request.retry;
+        let demand =
+            Demand { keyspace: &request.keyspace, level, bytes: request.payload_bytes(), is_in_doubt };
         let Some(admitted) = self.admit_to(&demand, &mut requester, now, out) else { return };
         let Admitted { answer_by, keyspace_info } = admitted;
         let from = requester.address;

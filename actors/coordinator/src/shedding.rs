@@ -30,6 +30,9 @@ const QUICK_GROWTH_PARTS: u64 = 6;
 const SLOW_GROWTH_PARTS: u64 = 32;
 /// Shedding ends when the limit is this multiple of the load.
 const LIFTED_LOADS: u64 = 2;
+/// The retry of a write that may have been applied is admitted up to this multiple of the limit. Its refusal
+/// would leave the outcome unknown, whereas a new request fails cleanly.
+const IN_DOUBT_FACTOR: u64 = 2;
 /// A window closes when it has lasted this long, and has this many finished requests.
 const WINDOW_MS_MIN: u64 = 100;
 const WINDOW_REQUESTS_MIN: u64 = 8;
@@ -94,10 +97,11 @@ impl Shedder {
     }
 
     /// Admits a request with `bytes` of payload, unless its class is at the limit.
-    pub fn admit(&mut self, class: Class, bytes: usize) -> Option<Permit> {
+    pub fn admit(&mut self, class: Class, bytes: usize, is_in_doubt: bool) -> Option<Permit> {
         let weight = (1 + (bytes / BYTES_PER_WEIGHT) as u64).min(self.limit_min.div_ceil(LARGE_REQUESTS_MIN));
         let limiter = self.limiter(class);
-        if limiter.limit.is_some_and(|limit| limiter.load >= limit) {
+        let factor = if is_in_doubt { IN_DOUBT_FACTOR } else { 1 };
+        if limiter.limit.is_some_and(|limit| limiter.load >= limit * factor) {
             return None;
         }
         limiter.load += weight;

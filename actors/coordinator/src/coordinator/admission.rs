@@ -19,6 +19,8 @@ pub(super) struct Demand<'a> {
     /// `None` for the keyspace's default.
     pub level: Option<Level>,
     pub bytes: usize,
+    /// Whether it retries a write that may have been applied.
+    pub is_in_doubt: bool,
 }
 
 /// The time limit and the keyspace of an admitted request.
@@ -52,8 +54,8 @@ impl Coordinator {
             let keyspace_info = self.view.keyspace(demand.keyspace)?;
             if requester.is_client() {
                 let class = class(requester.kind, demand.level, &keyspace_info);
-                requester.permit =
-                    Some(self.view.shedder.admit(class, demand.bytes).ok_or(Failure::Overloaded)?);
+                let permit = self.view.shedder.admit(class, demand.bytes, demand.is_in_doubt);
+                requester.permit = Some(permit.ok_or(Failure::Overloaded)?);
             }
             Ok(Admitted { answer_by, keyspace_info })
         });

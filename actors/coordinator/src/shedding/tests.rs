@@ -45,7 +45,7 @@ impl Model {
         for _ in 0..load.per_second * seconds {
             self.now = self.now.plus_us(1_000_000 / load.per_second);
             self.finish_due(&mut outcomes);
-            let Some(permit) = self.shedder.admit(WRITES, load.bytes) else {
+            let Some(permit) = self.shedder.admit(WRITES, load.bytes, false) else {
                 outcomes.refused += 1;
                 continue;
             };
@@ -130,8 +130,16 @@ fn other_classes_are_not_limited() {
     let mut model = Model::new();
     model.run(Load { delay_ms: 60_000, ..HALF }, 10);
     let mut admitted =
-        |kind, level| (0..1000).filter_map(|_| model.shedder.admit(Class::of(kind, level), 0)).count();
+        |kind, level| (0..1000).filter_map(|_| model.shedder.admit(Class::of(kind, level), 0, false)).count();
     assert!(admitted(Op::Delete, Level::EachQuorum) <= LIMIT_MIN as usize);
     assert_eq!(admitted(Op::Put, Level::LocalQuorum), 1000);
     assert_eq!(admitted(Op::Get, Level::Quorum), 1000);
+}
+
+#[test]
+fn writes_in_doubt_have_a_bounded_reserve() {
+    let mut shedder = Shedder::new(LIMIT_MIN);
+    shedder.limiter(WRITES).limit = Some(40);
+    let admitted = |is_in_doubt| (0..1000).filter_map(|_| shedder.admit(WRITES, 0, is_in_doubt)).count();
+    assert_eq!([false, true, false].map(admitted), [40, 40, 0]);
 }

@@ -136,7 +136,8 @@ impl RetryPolicy {
             return Step::GiveUp(self.error.clone());
         }
         self.timeout = self.timeout.max(left);
-        if self.is_overloaded && left < ATTEMPT_FIRST_MAX.min(self.timeout / OVERLOADED_PARTS) {
+        let has_failed_so_far = self.is_overloaded && !self.error.maybe_applied;
+        if has_failed_so_far && left < ATTEMPT_FIRST_MAX.min(self.timeout / OVERLOADED_PARTS) {
             return Step::Wait(left);
         }
         if self.wait_due {

@@ -149,6 +149,16 @@ fn overloaded_nodes_get_long_attempts_and_none_that_would_time_out() {
 }
 
 #[test]
+fn unknown_outcome_is_retried_to_the_end_despite_overload() {
+    let mut policy = RetryPolicy::new(3, 0);
+    policy.next(SECOND * 2, 0.0);
+    policy.record(Attempt::TIMED_OUT);
+    policy.record(Attempt::Overloaded);
+    assert_eq!(policy.next(SECOND / 2, 0.0), Step::Wait(BACKOFF_FIRST / 2));
+    assert_eq!(candidate(policy.next(SECOND / 2, 0.0)), (2, true));
+}
+
+#[test]
 fn two_nodes_must_report_too_few_replicas() {
     let mut policy = RetryPolicy::new(3, 0);
     policy.record(Attempt::Unavailable { needed: 2, alive: 1 });
