@@ -71,6 +71,7 @@ const COUNTERS: &[(&str, &str)] = &[
         "Bytes of IP packets exchanged with the nodes of another data centre, by direction",
     ),
     ("anser_access_denied_total", "Messages and connections that access control denied, by reason"),
+    ("anser_wire_shed_total", "Client requests refused because the node lagged behind its packets"),
     ("anser_wire_rejected_total", "Rejected connections, by reason"),
     ("anser_redis_commands_total", "Commands received by the Redis gateway"),
     ("anser_redis_errors_total", "Error replies of the Redis gateway, by error code"),

@@ -15,7 +15,7 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let shared =
         frame::decode_shared(&Bytes::copy_from_slice(input), NodeId([1; 16]), NodeId([2; 16]), Tick(0));
     assert_eq!(shared, decode(input));
-    let op = frame::peek_op(input);
+    let op = frame::peek(input).map(|header| header.op);
     if let Ok(envelope) = decode(input) {
         assert_eq!(op, Some(envelope.op));
         if let Body::Gossip(Gossip::PushRingDelta { delta, .. }) = &envelope.body {

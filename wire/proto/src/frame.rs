@@ -153,11 +153,23 @@ pub(crate) fn decode_versioned<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Resul
     }
 }
 
-/// The operation ID in the first bytes of a frame's content; `None` if they are too few or malformed.
-pub fn peek_op(content: &[u8]) -> Option<OpId> {
+/// The fields of a frame that decide whether its body is worth receiving.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Header {
+    /// The receiving actor.
+    pub to: Role,
+    /// The operation that the message belongs to.
+    pub op: OpId,
+    /// The time until the deadline, when the frame was encoded.
+    pub left_us: u64,
+}
+
+/// The header in the first bytes of a frame's content; `None` if they are too few or malformed.
+pub fn peek(content: &[u8]) -> Option<Header> {
     let header = content.strip_prefix(&[FRAME_VERSION])?;
-    let ((_from, _to, op), _) = postcard::take_from_bytes::<((Role, u32), (Role, u32), OpId)>(header).ok()?;
-    Some(op)
+    let (wire, _) = postcard::take_from_bytes::<WireEnvelope<()>>(header).ok()?;
+    Some(Header { to: wire.to.0, op: wire.op, left_us: wire.left_us })
 }
 
 /// Lets postcard append to a buffer that already holds other frames.

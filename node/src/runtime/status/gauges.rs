@@ -24,6 +24,7 @@ pub(super) fn refresh(me: NodeId, peers: &PeerTracker) {
 fn refresh_wire(network: &NetworkHandle) {
     metrics::gauge!("anser_certificate_expiry_seconds").set(network.certificate_expires_at_s() as f64);
     metrics::gauge!("anser_ca_expiry_seconds").set(network.ca_expires_at_s() as f64);
+    metrics::counter!("anser_wire_shed_total").absolute(network.stats().shed());
     for direction in Direction::ALL {
         for class in Traffic::ALL {
             let labels = [("direction", direction.name()), ("class", class.name())];

@@ -110,8 +110,9 @@ fn a_truncated_frame_yields_its_own_operation_or_none() {
     let sent = envelope(crate::Body::Refused(crate::Refusal::Busy));
     let mut out = BytesMut::new();
     frame::encode(&sent, Tick(0), &mut out).unwrap();
-    let mut seen: Vec<_> =
-        (LENGTH_BYTES..out.len()).map(|end| frame::peek_op(&out[LENGTH_BYTES..end])).collect();
+    let mut seen: Vec<_> = (LENGTH_BYTES..out.len())
+        .map(|end| frame::peek(&out[LENGTH_BYTES..end]).map(|header| header.op))
+        .collect();
     seen.dedup();
     assert_eq!(seen, [None, Some(sent.op)]);
 }

@@ -145,7 +145,7 @@ impl ClientEndpoint {
         if let Some(endpoint) = cell.as_ref() {
             return Ok(endpoint.clone());
         }
-        let endpoint = settings::open_endpoint(from, &self.credentials(), self.0.boot, None)?;
+        let endpoint = settings::open_endpoint(from, &self.credentials(), self.0.boot, None, None)?;
         *cell = Some(endpoint.clone());
         Ok(endpoint)
     }
@@ -250,6 +250,12 @@ impl ClientConnection {
     /// The number of calls that await a reply.
     pub fn outstanding(&self) -> usize {
         self.0.calls.outstanding()
+    }
+
+    /// Whether the node has refused an abandoned call as busy, and answered no call in time since. Each such
+    /// refusal is reported once.
+    pub fn take_late_refusal(&self) -> bool {
+        self.0.calls.take_late_refusal()
     }
 
     /// Closes the connection. Outstanding calls fail.

@@ -9,6 +9,7 @@
 //!
 //! Deliberately absent: migration, resumption, 0-RTT, and BBR (Cubic performed better).
 
+use crate::connection::receive_delay::ReceiveDelay;
 use crate::connection::resets::{ConnectionIds, ResetKey};
 use crate::connection::socket::Socket;
 use crate::tls::credentials::Credentials;
@@ -92,15 +93,17 @@ pub(crate) fn transport_among(side: Side, peers: usize) -> Arc<TransportConfig> 
     Arc::new(config)
 }
 
-/// Opens an endpoint on the current runtime. Only nodes accept connections, and pass `accepts`.
+/// Opens an endpoint on the current runtime. Only nodes accept connections, and pass `accepts`. The
+/// socket reports its backlog to `delay`.
 pub(crate) fn open_endpoint(
     address: SocketAddr,
     credentials: &Credentials,
     boot: u64,
     accepts: Option<quinn::ServerConfig>,
+    delay: Option<Arc<ReceiveDelay>>,
 ) -> io::Result<quinn::Endpoint> {
     let config = endpoint_config(credentials, boot)?;
-    let socket = Arc::new(Socket::new(open_socket(address)?)?);
+    let socket = Arc::new(Socket::new(open_socket(address)?, delay)?);
     quinn::Endpoint::new_with_abstract_socket(config, accepts, socket, Arc::new(TokioRuntime))
 }
 

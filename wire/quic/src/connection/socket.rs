@@ -1,11 +1,13 @@
-//! The UDP socket of an endpoint. It differs from quinn's in one respect: a receive that does not fill its
-//! buffers has emptied the socket, so it is not followed by a second one that could only fail.
+//! The UDP socket of an endpoint. It differs from quinn's in two respects. A receive that does not fill its
+//! buffers has emptied the socket, so it is not followed by a second one that could only fail. And it can
+//! measure the [`ReceiveDelay`].
 
+use crate::connection::receive_delay::{Marker, ReceiveDelay};
 use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use std::fmt;
 use std::io::{self, IoSliceMut};
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -16,12 +18,43 @@ use tokio::io::Interest;
 pub(super) struct Socket {
     io: tokio::net::UdpSocket,
     state: UdpSocketState,
+    /// The address at which the socket reaches itself.
+    own_address: SocketAddr,
+    delay: Option<Arc<ReceiveDelay>>,
 }
 
 impl Socket {
-    pub fn new(socket: std::net::UdpSocket) -> io::Result<Socket> {
+    pub fn new(socket: std::net::UdpSocket, delay: Option<Arc<ReceiveDelay>>) -> io::Result<Socket> {
         let state = UdpSocketState::new((&socket).into())?;
-        Ok(Socket { io: tokio::net::UdpSocket::from_std(socket)?, state })
+        if let Some(delay) = &delay {
+            delay.set_buffer_bytes(socket2::SockRef::from(&socket).recv_buffer_size()?);
+        }
+        let mut own_address = socket.local_addr()?;
+        match own_address.ip() {
+            IpAddr::V4(Ipv4Addr::UNSPECIFIED) => own_address.set_ip(Ipv4Addr::LOCALHOST.into()),
+            IpAddr::V6(Ipv6Addr::UNSPECIFIED) => own_address.set_ip(Ipv6Addr::LOCALHOST.into()),
+            _ => {}
+        }
+        Ok(Socket { io: tokio::net::UdpSocket::from_std(socket)?, state, own_address, delay })
+    }
+
+    /// Passes the result of a receive to the measurement. quinn discards the markers as malformed packets.
+    fn measure(&self, buffers: &[IoSliceMut<'_>], received: &[RecvMeta]) {
+        let Some(delay) = &self.delay else { return };
+        if received.len() < buffers.len() {
+            return delay.socket_emptied();
+        }
+        for (buffer, meta) in buffers.iter().zip(received) {
+            if meta.addr == self.own_address
+                && let Some(Ok(marker)) = buffer.get(..meta.len).map(Marker::try_from)
+            {
+                delay.marker_received(marker);
+            }
+        }
+        if let Some(marker) = delay.socket_read(received.iter().map(|meta| meta.len)) {
+            // If it is lost, the delay grows until the next marker arrives or the socket is empty.
+            let _ = self.io.try_send_to(&marker, self.own_address);
+        }
     }
 }
 
@@ -49,6 +82,7 @@ impl AsyncUdpSocket for Socket {
                 count = self.state.recv((&self.io).into(), buffers, meta)?;
                 if count < buffers.len() { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
             });
+            self.measure(buffers, meta.get(..count).unwrap_or_default());
         }
         Poll::Ready(Ok(count))
     }
@@ -110,7 +144,7 @@ mod tests {
     async fn no_packet_is_left_behind_after_a_full_or_partial_batch() {
         let bind = || UdpSocket::bind("127.0.0.1:0").unwrap();
         let sender = bind();
-        let socket = Socket::new(bind()).unwrap();
+        let socket = Socket::new(bind(), None).unwrap();
         let mut storage = [[0; 16]; BATCH_SIZE];
         let mut meta = [RecvMeta::default(); BATCH_SIZE];
         let mut buffers = storage.each_mut().map(|buffer| IoSliceMut::new(buffer));
@@ -128,9 +162,31 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn marker_passes_through_a_backlogged_socket() {
+        let sender = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let delay = Arc::new(ReceiveDelay::new([]));
+        let socket = Socket::new(UdpSocket::bind("0.0.0.0:0").unwrap(), Some(Arc::clone(&delay))).unwrap();
+        socket.io.writable().await.unwrap();
+        tokio::time::pause();
+        let mut storage = [[0; 32]; BATCH_SIZE];
+        let mut meta = [RecvMeta::default(); BATCH_SIZE];
+        let mut buffers = storage.each_mut().map(|buffer| IoSliceMut::new(buffer));
+        for _ in 0..10 {
+            for _ in 0..BATCH_SIZE {
+                sender.send_to(b"packet", socket.own_address).unwrap();
+            }
+            tokio::time::advance(Duration::from_millis(100)).await;
+            poll_fn(|cx| socket.poll_recv(cx, &mut buffers, &mut meta)).await.unwrap();
+        }
+        assert_eq!(delay.current(None).unwrap().waited_us, 95_000, "the age of the previous read's marker");
+        poll_fn(|cx| socket.poll_recv(cx, &mut buffers, &mut meta)).await.unwrap();
+        assert_eq!(delay.current(None), None);
+    }
+
+    #[tokio::test]
     async fn every_waiting_sender_is_woken() {
         // A new socket is not known to be writable until the runtime has polled it.
-        let socket = Arc::new(Socket::new(UdpSocket::bind("127.0.0.1:0").unwrap()).unwrap());
+        let socket = Arc::new(Socket::new(UdpSocket::bind("127.0.0.1:0").unwrap(), None).unwrap());
         let mut senders = tokio::task::JoinSet::new();
         for _ in 0..3 {
             let mut poller = Arc::clone(&socket).create_io_poller();

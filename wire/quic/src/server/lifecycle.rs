@@ -3,6 +3,7 @@
 //! Invariant: a graceful shutdown takes bounded time. It stops accepting connections, sends the queued
 //! messages and notifies peers and clients.
 
+use crate::connection::receive_delay::ReceiveDelay;
 use crate::connection::settings;
 use crate::rejection::CLOSE_SHUTDOWN;
 use crate::server::accept::accept;
@@ -40,8 +41,9 @@ pub(crate) fn start(
     let bulk_error = |address, why| BindError::Socket { address, purpose: "bulk", why };
     let bulk_runtime =
         Builder::new_current_thread().enable_all().build().map_err(|why| bulk_error(config.bulk, why))?;
-    let bound = bind(&config, &tls, config.quic, "data", &Handle::current())
-        .and_then(|main| Ok((main, bind(&config, &tls, config.bulk, "bulk", bulk_runtime.handle())?)));
+    let bound = bind(&config, &tls, config.quic, "data", &Handle::current(), workers).and_then(|main| {
+        Ok((main, bind(&config, &tls, config.bulk, "bulk", bulk_runtime.handle(), Workers::default())?))
+    });
     let (main, bulk) = match bound {
         Ok(bound) => bound,
         Err(error) => {
@@ -50,7 +52,7 @@ pub(crate) fn start(
             return Err(error);
         }
     };
-    let shared = run(config, inbound, tls, BoundEndpoint { workers, ..main }, bulk);
+    let shared = run(config, inbound, tls, main, bulk);
     let stop = shared.stop_bulk.clone();
     let thread = std::thread::Builder::new().name("bulk".to_owned());
     thread
@@ -111,14 +113,22 @@ fn bind(
     address: SocketAddr,
     purpose: &'static str,
     runtime: &Handle,
+    workers: Workers,
 ) -> Result<BoundEndpoint, BindError> {
     let server = tls.acceptor()?;
     let socket = |why| BindError::Socket { address, purpose, why };
+    let delay = Arc::new(ReceiveDelay::new(workers.runtimes().cloned()));
     let _inside = runtime.enter();
-    let endpoint =
-        settings::open_endpoint(address, &config.credentials, config.boot, Some(server)).map_err(socket)?;
+    let endpoint = settings::open_endpoint(
+        address,
+        &config.credentials,
+        config.boot,
+        Some(server),
+        Some(Arc::clone(&delay)),
+    )
+    .map_err(socket)?;
     let address = endpoint.local_addr().map_err(socket)?;
-    Ok(BoundEndpoint { address, endpoint, runtime: runtime.clone(), workers: Workers::default() })
+    Ok(BoundEndpoint { address, endpoint, runtime: runtime.clone(), workers, delay })
 }
 
 async fn sweep(shared: Arc<Shared>) {

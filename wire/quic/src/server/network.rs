@@ -58,6 +58,7 @@ impl NodeNetwork {
             config.member.node,
         )?;
         let bound = |endpoint, address| crate::server::shared::BoundEndpoint {
+            delay: Arc::new(crate::connection::receive_delay::ReceiveDelay::new([])),
             endpoint,
             address,
             runtime: Handle::current(),
@@ -150,7 +151,7 @@ impl NetworkHandle {
     pub async fn failed(&self) {
         let Shared { watchdog, main, bulk, .. } = &*self.0;
         tokio::select! {
-            () = watchdog.failed([main.address, bulk.address]) => {}
+            () = watchdog.failed([(main.address, &main.delay), (bulk.address, &bulk.delay)]) => {}
             () = watchdog.worker_failed(&main.workers) => {}
         }
     }

@@ -2,12 +2,14 @@
 //! address as their sender, and replies are routed back by that address.
 //!
 //! Invariant: every request is authorized. In-flight requests and unsent replies are bounded in count and
-//! bytes; further requests are refused as busy. Deliberately absent: interpreting requests.
+//! bytes; further requests are refused as busy, and so are requests that have waited too long to be read.
+//! Deliberately absent: interpreting requests.
 
 use crate::connection::dial::Streams;
 use crate::connection::handshake::{self, failure_reason};
 use crate::rejection::{CLOSE_REPLACED, Rejection};
 use crate::server::authorization::Remote;
+use crate::server::early_refusal;
 use crate::server::inbound_sink::Source;
 use crate::server::old_clients;
 use crate::server::route::refusal;
@@ -19,9 +21,10 @@ use crate::stream::queue::weight;
 use crate::stream::reader;
 use crate::stream::writer::Handler;
 use crate::tls::identity::Identity;
-use anser_proto::frame::FrameError;
+use anser_model::RingVersion;
+use anser_proto::frame::{self, FrameError};
 use anser_proto::hello::Purpose;
-use anser_proto::{Address, Envelope, Refusal, Role, Tick};
+use anser_proto::{Address, Body, Envelope, Refusal, Role, Tick};
 use quinn::{Connection, RecvStream};
 use std::sync::Arc;
 
@@ -43,8 +46,13 @@ pub(crate) async fn open(
     }
     shared.inbound.session_opened(session.number, &identity);
     let remote = Remote::new(identity, connection);
-    let handler: Arc<dyn Handler> =
-        Arc::new(SessionHandler { shared: Arc::clone(shared), session: Arc::clone(&session), remote });
+    let worker = shared.main.delay.current_worker();
+    let handler: Arc<dyn Handler> = Arc::new(SessionHandler {
+        shared: Arc::clone(shared),
+        session: Arc::clone(&session),
+        remote,
+        worker,
+    });
     let [lane, large] = session.outbox.writers(&handler);
     shared.writers.spawn(lane.run_lane(streams.send));
     shared.writers.spawn(large.run_streams(connection.clone()));
@@ -77,6 +85,8 @@ struct SessionHandler {
     shared: Arc<Shared>,
     session: Arc<Session>,
     remote: Remote,
+    /// The worker that serves the connection, if any.
+    worker: Option<usize>,
 }
 
 impl SessionHandler {
@@ -96,18 +106,23 @@ impl SessionHandler {
             Refusal::Busy
         };
         match refusal(envelope, why) {
-            Some(refusal) => {
-                self.shared.stats.count_refused(1);
-                // Bypasses `Session::send_reply`, because an earlier request with the same ID may still be in
-                // flight.
-                match self.session.outbox.lane.push(refusal, now) {
-                    Ok(()) => self.session.outbox.lane.wake(),
-                    Err(_) => self.shared.stats.count_dropped(1),
-                }
-            }
+            Some(refusal) => self.refuse(refusal, now),
             None => self.shared.stats.count_dropped(1),
         }
         false
+    }
+
+    /// Bypasses `Session::send_reply`, because an earlier request with the same ID may still be in flight.
+    fn refuse(&self, refusal: Envelope, now: Tick) {
+        self.shared.stats.count_refused(1);
+        match self.session.outbox.lane.push(refusal, now) {
+            Ok(()) => self.session.outbox.lane.wake(),
+            Err(_) => self.shared.stats.count_dropped(1),
+        }
+    }
+
+    fn address(&self) -> Address {
+        Address { node: self.shared.me, role: Role::Session, slot: self.session.number }
     }
 }
 
@@ -124,14 +139,34 @@ impl Handler for SessionHandler {
         self.shared.now()
     }
 
+    fn shed(&self, start: &[u8], now: Tick) -> bool {
+        let Some(delay) = self.shared.main.delay.current(self.worker) else {
+            return false;
+        };
+        // Requests to other actors are few, and let operators and clients observe the overload.
+        let Some(header) = frame::peek(start).filter(|header| header.to == Role::Coordinator) else {
+            return false;
+        };
+        if fastrand::f64() >= early_refusal::probability(delay, header.left_us) {
+            return false;
+        }
+        let refusal = Envelope {
+            from: Address { node: self.shared.me, role: header.to, slot: 0 },
+            to: self.address(),
+            op: header.op,
+            ring_version: RingVersion::default(),
+            deadline: now.plus_us(header.left_us),
+            body: Body::Refused(Refusal::Busy),
+        };
+        self.shared.stats.count_shed();
+        self.refuse(refusal, now);
+        true
+    }
+
     fn decode(&self, content: Content<'_>, now: Tick) -> Result<Envelope, FrameError> {
         let me = self.shared.me;
         let envelope = content.decode(me, me, now)?;
-        Ok(Envelope {
-            from: Address { node: me, role: Role::Session, slot: self.session.number },
-            to: Address { slot: 0, ..envelope.to },
-            ..envelope
-        })
+        Ok(Envelope { from: self.address(), to: Address { slot: 0, ..envelope.to }, ..envelope })
     }
 
     fn deliver(&self, mut batch: Vec<Envelope>, bytes: usize) {

@@ -72,6 +72,7 @@ pub struct Stats {
     cells: [[Cell; 2]; Traffic::ALL.len()],
     dropped: AtomicU64,
     refused: AtomicU64,
+    shed: AtomicU64,
     /// The bytes exchanged with each peer.
     pub peers: PeerBytes,
 }
@@ -128,6 +129,15 @@ impl Stats {
 
     pub(crate) fn count_dropped(&self, messages: usize) {
         self.dropped.fetch_add(messages as u64, Ordering::Relaxed);
+    }
+
+    /// The number of client requests that were refused undecoded, because the node lagged behind its packets.
+    pub fn shed(&self) -> u64 {
+        self.shed.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn count_shed(&self) {
+        self.shed.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) fn count_refused(&self, messages: usize) {

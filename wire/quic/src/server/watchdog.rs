@@ -5,14 +5,18 @@
 //!
 //! Invariant: a failure that only a restart can fix is reported to the caller, which can end the process. An
 //! endpoint that has never replied is not considered failed, since a firewall may block the probes. Missed
-//! probes are counted instead of seconds, since the whole process may have been paused.
+//! probes are counted instead of seconds, since the whole process may have been paused. Overload is no
+//! failure: a thread that works through a long queue counts as responsive.
 
+use crate::connection::receive_delay::ReceiveDelay;
 use crate::server::workers::Workers;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tokio::net::UdpSocket;
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -26,6 +30,14 @@ const FAILED_PROBES: u32 = 10;
 const PROBE_BYTES: usize = 1200;
 /// A long header (RFC 9000, section 17.2) with a reserved version and empty connection IDs.
 const PROBE_HEADER: [u8; 7] = [0xc0, 0x1a, 0x2a, 0x3a, 0x4a, 0, 0];
+
+/// The evidence that a target is running.
+#[derive(PartialEq)]
+enum Sign {
+    Reply,
+    /// It does not show that probes can reach the target.
+    Progress,
+}
 
 /// The health of a node's two endpoints and its workers.
 #[derive(Default)]
@@ -44,11 +56,11 @@ impl Watchdog {
     }
 
     /// Probes the endpoints at these addresses until one has failed. Must not run on their threads.
-    pub async fn failed(&self, [main, bulk]: [SocketAddr; 2]) {
+    pub async fn failed(&self, [main, bulk]: [(SocketAddr, &ReceiveDelay); 2]) {
         let [of_main, of_bulk, _] = &self.unanswered;
         tokio::select! {
-            () = watch(|| probe(main), of_main) => {}
-            () = watch(|| probe(bulk), of_bulk) => {}
+            () = watch(|| probe_endpoint(main), of_main) => {}
+            () = watch(|| probe_endpoint(bulk), of_bulk) => {}
             () = self.ended.cancelled() => {}
         }
     }
@@ -56,18 +68,19 @@ impl Watchdog {
     /// Probes the workers until one has failed. Must not run on their threads.
     pub async fn worker_failed(&self, workers: &Workers) {
         let [_, _, of_workers] = &self.unanswered;
-        watch(|| probe_workers(workers), of_workers).await;
+        let tasks = Mutex::new(JoinSet::new());
+        watch(|| probe_workers(workers, &tasks), of_workers).await;
     }
 }
 
 /// Repeats a probe until its target has failed.
-async fn watch<F: Future<Output = io::Result<()>>>(probe: impl Fn() -> F, unanswered: &AtomicU32) {
+async fn watch<F: Future<Output = io::Result<Sign>>>(probe: impl Fn() -> F, unanswered: &AtomicU32) {
     let mut ever_answered = false;
     while unanswered.load(Ordering::Relaxed) < FAILED_PROBES {
         let started = tokio::time::Instant::now();
         match timeout(PROBE_INTERVAL, probe()).await {
-            Ok(Ok(())) => {
-                ever_answered = true;
+            Ok(Ok(sign)) => {
+                ever_answered |= sign == Sign::Reply;
                 unanswered.store(0, Ordering::Relaxed);
             }
             Ok(Err(_)) | Err(_) if ever_answered => {
@@ -79,12 +92,33 @@ async fn watch<F: Future<Output = io::Result<()>>>(probe: impl Fn() -> F, unansw
     }
 }
 
-async fn probe_workers(workers: &Workers) -> io::Result<()> {
-    let tasks: Vec<_> = workers.runtimes().map(|runtime| runtime.spawn(async {})).collect();
-    for task in tasks {
-        task.await?;
+/// Continues to wait for the `tasks` of a probe that timed out, so that a slow worker answers eventually.
+async fn probe_workers(workers: &Workers, tasks: &Mutex<JoinSet<()>>) -> io::Result<Sign> {
+    let mut tasks = tasks.lock().await;
+    if tasks.is_empty() {
+        for runtime in workers.runtimes() {
+            tasks.spawn_on(async {}, runtime);
+        }
     }
-    Ok(())
+    let mut result = Ok(());
+    while let Some(ended) = tasks.join_next().await {
+        result = result.and(ended);
+    }
+    result?;
+    Ok(Sign::Reply)
+}
+
+/// Succeeds if the endpoint replies, or reads a backlog, which can delay or displace the probe.
+async fn probe_endpoint((address, delay): (SocketAddr, &ReceiveDelay)) -> io::Result<Sign> {
+    let before = delay.backlog_progress();
+    let has_progressed = async {
+        tokio::time::sleep(PROBE_INTERVAL / 2).await;
+        delay.backlog_progress() != before
+    };
+    tokio::select! {
+        replied = probe(address) => replied.map(|()| Sign::Reply),
+        true = has_progressed => Ok(Sign::Progress),
+    }
 }
 
 async fn probe(endpoint: SocketAddr) -> io::Result<()> {

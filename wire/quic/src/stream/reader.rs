@@ -113,6 +113,9 @@ pub(crate) async fn read_lane(mut stream: RecvStream, connection: Connection, ha
             bytes += chunk.len();
             outcome = outcome.and_then(|()| {
                 frames.feed(&chunk, LANE_FRAME_BYTES_MAX, |content| {
+                    if handler.shed(content, now) {
+                        return Ok(());
+                    }
                     // A few compressed frames can hold many messages.
                     if batch.len() >= batch::FRAMES_MAX {
                         handler.deliver(std::mem::take(&mut batch), 0);

@@ -41,6 +41,11 @@ pub(crate) trait Handler: Send + Sync + 'static {
     fn unsent(&self, batch: Vec<Envelope>, why: Refusal);
     /// Counts the messages and bytes passed to QUIC.
     fn wrote(&self, messages: usize, bytes: usize);
+    /// Refuses a request by the first bytes of its frame's content, if it has waited too long. Returns
+    /// whether it did, in which case the rest of the frame is not needed.
+    fn shed(&self, _start: &[u8], _now: Tick) -> bool {
+        false
+    }
     /// The largest frame that the other end accepts from a node.
     fn outbound_bytes_max(&self) -> usize {
         frame::MERGED_FRAME_BYTES_MAX

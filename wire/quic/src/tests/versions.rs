@@ -106,8 +106,8 @@ async fn retired_node_is_refused_and_told_what_to_install_whichever_side_dials()
             let credentials = ca.credentials(Kind::Node, "b").with_versions(versions);
             let member = Member { node: credentials.identity().node, folder: DirectoryId([1; 16]) };
             let tls = TlsContext::new(credentials.clone(), member.node).unwrap();
-            let old =
-                settings::open_endpoint(LOOPBACK, &credentials, 1, Some(tls.acceptor().unwrap())).unwrap();
+            let old = settings::open_endpoint(LOOPBACK, &credentials, 1, Some(tls.acceptor().unwrap()), None)
+                .unwrap();
             if old_node_dials {
                 let connecting = old.connect_with(tls.dialler.clone(), node.address(), SERVER_NAME).unwrap();
                 let refusal = connecting.await.unwrap().closed().await.to_string();

@@ -4,9 +4,10 @@ use super::harness::{Node, Settings, TIMEOUT, TestCa, put, value_of};
 use crate::server::watchdog::Watchdog;
 use crate::server::workers::Workers;
 use crate::{ClientConnection, Kind, NodeNetwork};
-use anser_proto::Role;
+use anser_proto::{Body, Refusal, Role};
 use std::collections::HashSet;
 use std::thread::{self, ThreadId};
+use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
@@ -83,6 +84,56 @@ async fn data_connections_run_on_workers_whichever_side_dials() {
     }
 }
 
+/// Overloads a worker until the result is dropped. Tasks from other threads then wait for about 300 ms.
+fn overload(worker: &Worker) -> tokio::task::JoinSet<()> {
+    let mut feeders = tokio::task::JoinSet::new();
+    for _ in 0..60 {
+        let runtime = worker.runtime.clone();
+        feeders.spawn(async move {
+            while runtime.spawn(async { thread::sleep(Duration::from_millis(5)) }).await.is_ok() {}
+        });
+    }
+    feeders
+}
+
+#[tokio::test]
+async fn lagging_worker_refuses_requests_without_delivering_them_and_recovers() {
+    let ca = TestCa::new("prod");
+    let workers = [worker()];
+    let node = node(&ca, "a", &workers);
+    let (connection, _) = session(&ca, &node).await;
+    let call = async |role, bytes| connection.call(role, put(vec![7; bytes]), TIMEOUT).await.unwrap();
+    let delivered = || node.sink.inspect(|events| events.requests);
+    let mut load = overload(&workers[0]);
+    // The delay is measured only while packets arrive.
+    let sender = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    sender.connect(node.address()).await.unwrap();
+    load.spawn(async move {
+        while sender.send(b"noise").await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    });
+    let deadline = Instant::now() + TIMEOUT;
+    for bytes in [10, 100_000] {
+        let mut served = delivered();
+        while call(Role::Coordinator, bytes).await != Body::Refused(Refusal::Busy) {
+            served += 1;
+            assert!(Instant::now() < deadline, "no request of {bytes} bytes was refused");
+        }
+        assert_eq!(delivered(), served);
+    }
+    assert_eq!(value_of(call(Role::Membership, 1).await), vec![7]);
+    assert_eq!(node.handle.stats().shed(), 2);
+    while !connection.take_late_refusal() {
+        let _ = connection.call(Role::Coordinator, put(vec![7]), Duration::from_millis(50)).await;
+        assert!(Instant::now() < deadline, "no late refusal was reported");
+    }
+    load.shutdown().await;
+    workers[0].runtime.spawn(async {}).await.unwrap();
+    assert_eq!(value_of(call(Role::Coordinator, 100_000).await).len(), 100_000);
+    assert!(!connection.take_late_refusal());
+}
+
 #[tokio::test(start_paused = true)]
 async fn worker_that_stops_running_tasks_is_detected() {
     let stalling = Builder::new_current_thread().build().unwrap();
@@ -90,7 +141,7 @@ async fn worker_that_stops_running_tasks_is_detected() {
     let workers = Workers::new(vec![stalling.handle().clone()]);
     let mut failed = std::pin::pin!(watchdog.worker_failed(&workers));
     // The worker runs the first probe, and then nothing.
-    assert!(tokio::time::timeout(std::time::Duration::ZERO, &mut failed).await.is_err());
+    assert!(tokio::time::timeout(Duration::ZERO, &mut failed).await.is_err());
     thread::scope(|scope| scope.spawn(|| stalling.block_on(tokio::task::yield_now())).join().unwrap());
     let is_detected = tokio::time::timeout(TIMEOUT, failed).await.is_ok();
     stalling.shutdown_background();

@@ -10,6 +10,7 @@ pub(crate) mod sessions;
 pub(crate) mod tls_context;
 
 use crate::connection::handshake::HelloValidator;
+use crate::connection::receive_delay::ReceiveDelay;
 use crate::log_limiter::LogLimiter;
 use crate::server::backlog::Arrivals;
 use crate::server::cluster_cell::ClusterCell;
@@ -42,6 +43,7 @@ pub(crate) struct BoundEndpoint {
     pub address: SocketAddr,
     pub runtime: Handle,
     pub workers: Workers,
+    pub delay: Arc<ReceiveDelay>,
 }
 
 /// The state of a node's network.

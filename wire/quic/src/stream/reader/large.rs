@@ -23,7 +23,7 @@ const CONTENDED_HOLD_MS_MAX: u64 = 30_000;
 const RECEIVED_SHARE_MIN: usize = 32;
 
 enum ReadError {
-    /// Cancelled by either end, stalled, or lost with its connection.
+    /// Cancelled by either end, refused, stalled, or lost with its connection.
     Incomplete,
     Malformed(FrameError),
 }
@@ -68,7 +68,8 @@ async fn read_frame(
     let mut stalls_at = Instant::now() + STALL_TIMEOUT;
     while content.len() < length {
         if content.len() >= progress_bytes + PROGRESS_BYTES {
-            if frame::peek_op(&content).is_some_and(|op| !handler.awaits(op)) {
+            let is_abandoned = frame::peek(&content).is_some_and(|header| !handler.awaits(header.op));
+            if is_abandoned || (progress_bytes == 0 && handler.shed(&content, handler.now())) {
                 return Err(ReadError::Incomplete);
             }
             // Waiting frames claim all free permits.
