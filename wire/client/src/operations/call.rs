@@ -6,13 +6,13 @@ use super::overdue::Overdue;
 use crate::transport::attempt;
 use crate::transport::peer::{OpKind, Peer};
 use crate::transport::shared::Shared;
-use crate::transport::throttle::Slot;
+use crate::transport::throttle::{self, Slot};
 use anser_model::{Hlc, Key, KeyspaceName};
 use anser_proto::client::{ClientRequest, Failure};
 use anser_proto::register::ExecuteRequest;
 use anser_proto::retry::{Attempt, Driver, Patience};
 use anser_proto::update::needs_probe;
-use anser_proto::{Body, Role};
+use anser_proto::{Body, Refusal, Role};
 use anser_quic::CallError;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -46,7 +46,9 @@ impl<'a> Call<'a> {
         let measure = self.candidates.measure;
         let mut slot = None;
         let mut sent = self.started;
-        if let Some(throttle) = measure.map(|kind| peer.throttle(kind)) {
+        // Holding back a write that may have been applied would leave its outcome unknown.
+        let is_in_doubt = self.retry && measure == Some(OpKind::Write);
+        if let Some(throttle) = measure.filter(|_| !is_in_doubt).map(|kind| peer.throttle(kind)) {
             let may_wait = throttle.is_active();
             slot = throttle.enter(self.slice, self.limit).await;
             if slot.is_none() {
@@ -62,6 +64,9 @@ impl<'a> Call<'a> {
             peer.call_while_progressing(&shared.endpoint, to, Body::Client(request()), timeout, left).await;
         std::mem::forget(pending);
         let answer = self.receive(result, slot);
+        if answer == Attempt::Overloaded && measure.is_some() && !is_in_doubt {
+            Box::pin(tokio::time::sleep(throttle::backoff(sent.elapsed(), self.left()))).await;
+        }
         let is_sample = match answer {
             Attempt::Done(_) => true,
             // A second timeout suggests a slow cluster, whose latency no success might ever reveal.
@@ -157,8 +162,13 @@ impl<'a> Call<'a> {
 
     /// Classifies a result, and passes its reply to the throttle and the clock.
     fn receive(&self, result: Result<Body, CallError>, slot: Option<Slot<'_>>) -> Attempt {
-        if let (Some(slot), Ok(reply)) = (slot, &result) {
-            slot.finish(reply);
+        match (slot, &result) {
+            (Some(slot), Ok(reply)) => slot.finish(reply),
+            // The node's queue is longer than an attempt, so no refusal arrives in time.
+            (Some(slot), Err(CallError::TimedOut)) if self.peer.take_late_refusal() => {
+                slot.finish(&Body::Refused(Refusal::Busy))
+            }
+            _ => {}
         }
         let (answer, clock) = attempt::classify(result);
         if let Some(clock) = clock {

@@ -2,13 +2,13 @@
 //!
 //! A node spends CPU time on receiving a request even if it then refuses it. If every refusal led to a prompt
 //! retry, the retries would use up its capacity. So each refusal takes one from a window of concurrent
-//! requests, and each other reply adds one. If the window is down to one request, a refusal starts a pause.
+//! requests, and only a series of other replies widens it again.
 //!
-//! That pause is at least as long as the last interval between requests. An overload can consist of thousands
-//! of clients that each send little, and they too must slow down from the first refusal.
+//! An overload can also consist of thousands of clients that each send little. So if the window is down to
+//! one request, a refusal halves the rate: a pause follows each reply, and shrinks as requests are served.
 //!
 //! Invariant: requests that wait for the window are sent in order. Deliberately absent: throttling after
-//! timeouts, which would prolong every short outage by a pause.
+//! mere timeouts, which would prolong every short outage by a pause.
 
 use anser_proto::client::{ClientReply, Failure, Outcome};
 use anser_proto::{Body, Refusal};
@@ -23,7 +23,18 @@ const PAUSE_MIN: Duration = Duration::from_millis(4);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// An attempt waits for at most its operation's remaining time divided by this number.
 const WAIT_PARTS: u32 = 3;
-/// Throttling ends this long after the last refusal.
+/// A pause is at most this multiple of the last served request's latency. A prompt reply shows that the node
+/// has no queue.
+const PAUSE_LATENCIES_MAX: u32 = 32;
+/// The nth request served since the last refusal shortens the pause by n of this many parts. That halves it
+/// after eight requests, and ends any pause after about twenty.
+const PAUSE_PARTS: u32 = 48;
+/// The window grows from this many served requests since the last refusal.
+const GROWTH_SERVED_MIN: u32 = 6;
+/// A refused operation waits for this multiple of the refusal's latency before it tries another node.
+const BACKOFF_LATENCIES: u32 = 4;
+/// Throttling ends this long after the last refusal, or after requests last waited for a node that replies.
+/// Otherwise its end would release all waiting requests at once.
 const LASTS: Duration = Duration::from_secs(4);
 
 /// The throttle of one node's reads or writes. Without recent refusals it only counts requests.
@@ -44,7 +55,9 @@ pub(crate) struct Throttle {
 struct Window {
     /// The most concurrent requests; at least 1.
     size: u64,
-    /// The last pause. A refusal doubles it, and any other reply halves it.
+    /// The requests served since the last refusal.
+    served: u32,
+    /// The time between a reply and the next request.
     pause: Duration,
     paused_until: Instant,
     ends: Instant,
@@ -53,8 +66,11 @@ struct Window {
 /// Counts a request as in flight until it is dropped.
 pub(crate) struct Slot<'a> {
     throttle: &'a Throttle,
+    sent: Instant,
     /// The time since the previous request, or since the node became known.
     interval: Duration,
+    /// The longest wait that the request's operation can afford.
+    patience: Duration,
 }
 
 impl Throttle {
@@ -87,8 +103,7 @@ impl Throttle {
         // Boxed, because few operations wait and this future would enlarge all of them.
         let mut slot =
             if self.is_active() { Box::pin(self.wait(slice.min(patience))).await? } else { self.slot() };
-        // Otherwise the first refusal of an idle client would use up its operation's time.
-        slot.interval = slot.interval.min(patience);
+        slot.patience = patience;
         Some(slot)
     }
 
@@ -105,9 +120,10 @@ impl Throttle {
 
     fn slot(&self) -> Slot<'_> {
         self.in_flight.fetch_add(1, SeqCst);
-        let now_us = u64::try_from(self.created.elapsed().as_micros()).unwrap_or(u64::MAX);
+        let sent = Instant::now();
+        let now_us = u64::try_from((sent - self.created).as_micros()).unwrap_or(u64::MAX);
         let interval_us = now_us.saturating_sub(self.last_sent_us.swap(now_us, SeqCst));
-        Slot { throttle: self, interval: Duration::from_micros(interval_us) }
+        Slot { throttle: self, sent, interval: Duration::from_micros(interval_us), patience: PAUSE_MAX }
     }
 
     /// `None` if a request may be sent. Otherwise the time of the next check, unless a request ends sooner.
@@ -135,12 +151,27 @@ impl Slot<'_> {
     pub fn finish(self, reply: &Body) {
         if is_overloaded(reply) {
             self.narrow();
-        } else if self.throttle.is_active()
-            && let Some(window) = self.throttle.lock().as_mut()
-        {
-            window.size += 1;
-            window.pause /= 2;
-            window.paused_until = Instant::now();
+        } else if self.throttle.is_active() {
+            self.widen();
+        }
+    }
+
+    fn widen(&self) {
+        let mut guard = self.throttle.lock();
+        let Some(window) = guard.as_mut() else { return };
+        let now = Instant::now();
+        let has_waiting = self.throttle.queue.try_lock().is_err();
+        if has_waiting {
+            window.ends = now + LASTS;
+        }
+        window.served = (window.served + 1).min(PAUSE_PARTS);
+        let shortened = window.pause * (PAUSE_PARTS - window.served) / PAUSE_PARTS;
+        window.pause = shortened.min((now - self.sent).saturating_mul(PAUSE_LATENCIES_MAX));
+        if window.pause >= PAUSE_MIN {
+            window.paused_until = now + with_jitter(window.pause);
+        } else {
+            window.paused_until = now;
+            window.size += u64::from(window.served >= GROWTH_SERVED_MIN);
         }
     }
 
@@ -150,16 +181,21 @@ impl Slot<'_> {
         let in_flight = self.throttle.in_flight.load(SeqCst);
         let window = guard.get_or_insert(Window {
             size: in_flight,
+            served: 0,
             pause: Duration::ZERO,
             paused_until: now,
             ends: now,
         });
+        window.served = 0;
         window.ends = now + LASTS;
         window.size = window.size.min(in_flight) - 1;
         if window.size == 0 {
             window.size = 1;
-            window.pause = (window.pause * 2).max(self.interval).clamp(PAUSE_MIN, PAUSE_MAX);
-            window.paused_until = now + window.pause.mul_f64(0.5 + 0.5 * fastrand::f64());
+            // A prompt refusal of an idle client must not use up its operation's time.
+            let justified = self.patience.max((now - self.sent).saturating_mul(PAUSE_LATENCIES_MAX));
+            let halving_rate = (self.interval * 2).min(justified);
+            window.pause = (window.pause * 2).max(halving_rate).clamp(PAUSE_MIN, PAUSE_MAX);
+            window.paused_until = now + with_jitter(window.pause);
         }
         self.throttle.is_active.store(true, SeqCst);
     }
@@ -172,6 +208,16 @@ impl Drop for Slot<'_> {
             self.throttle.finished.notify_one();
         }
     }
+}
+
+/// How long an operation with `left` waits after a refusal that took `latency`. A slow refusal has crossed a
+/// long queue. The other replicas probably have one too, and trying each of them would multiply the load.
+pub(crate) fn backoff(latency: Duration, left: Duration) -> Duration {
+    latency.saturating_mul(BACKOFF_LATENCIES).min(left / 2)
+}
+
+fn with_jitter(pause: Duration) -> Duration {
+    pause.mul_f64(0.5 + 0.5 * fastrand::f64())
 }
 
 fn is_overloaded(reply: &Body) -> bool {
@@ -207,34 +253,61 @@ mod tests {
         assert!(free_slots(&throttle).is_empty());
         assert!(throttle.enter(Duration::from_millis(100), MINUTE).await.is_none());
         slots.into_iter().for_each(|slot| slot.finish(&OTHER));
-        assert_eq!(free_slots(&throttle).len(), 8);
+        assert_eq!(free_slots(&throttle).len(), 4);
+        free_slots(&throttle).into_iter().for_each(|slot| slot.finish(&OTHER));
+        assert_eq!(free_slots(&throttle).len(), 7);
         tokio::time::sleep(LASTS).await;
         assert_eq!(free_slots(&throttle).len(), 100);
         assert!(!throttle.is_active());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn pause_doubles_up_to_its_bound_and_only_follows_refusals() {
+    async fn pause_doubles_up_to_its_bound_and_a_prompt_reply_ends_it() {
         let throttle = Throttle::new();
         throttle.slot().finish(&REFUSED);
-        for pause_ms in [4, 8, 16, 32, 64, 128, 256, 512, 1024, 2000, 2000] {
+        for doubled_ms in [4, 8, 16, 32, 64, 128, 256, 512, 1024, 2000, 2000] {
+            // Timers round up, which lengthens the interval and thus the next pause.
+            let pause_ms = throttle.lock().unwrap().pause.as_millis();
+            assert!((doubled_ms..=2000.min(2 * doubled_ms)).contains(&pause_ms), "{pause_ms} ms");
             let started = Instant::now();
             throttle.enter(MINUTE, MINUTE).await.unwrap().finish(&REFUSED);
             let waited_ms = started.elapsed().as_millis();
             assert!((pause_ms / 2..=pause_ms + 1).contains(&waited_ms), "{waited_ms} of {pause_ms} ms");
         }
         throttle.enter(MINUTE, MINUTE).await.unwrap().finish(&OTHER);
-        assert_eq!(free_slots(&throttle).len(), 2);
+        assert_eq!(free_slots(&throttle).len(), 1);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn client_that_sends_little_pauses_for_about_its_interval() {
+    async fn client_that_sends_little_pauses_for_up_to_twice_its_interval() {
         let throttle = Throttle::new();
-        tokio::time::sleep(Duration::from_millis(600)).await;
+        tokio::time::sleep(Duration::from_millis(300)).await;
         throttle.slot().finish(&REFUSED);
         assert!(throttle.enter(MINUTE, Duration::from_millis(885)).await.is_none() && throttle.is_paused());
         tokio::time::sleep(Duration::from_millis(310)).await;
         assert!(!throttle.is_paused());
+    }
+
+    /// Sends a request that the node serves in 100 ms. Returns how long it waited for the throttle.
+    async fn serve_slowly(throttle: &Throttle) -> Duration {
+        let started = Instant::now();
+        let slot = throttle.enter(MINUTE, 3 * MINUTE).await.unwrap();
+        let waited = started.elapsed();
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        slot.finish(&OTHER);
+        waited
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn waiting_requests_are_released_gradually_even_long_after_the_refusal() {
+        let throttle = Throttle::new();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        throttle.slot().finish(&REFUSED);
+        let mut waited = join_all((0..30).map(|_| serve_slowly(&throttle))).await;
+        waited.sort_unstable();
+        let gaps: Vec<_> = waited.windows(2).map(|pair| (pair[1] - pair[0]).as_millis()).collect();
+        assert!(waited[8] > LASTS && gaps[..8].iter().all(|gap| *gap > 500), "{gaps:?}");
+        assert!(gaps[24..].iter().all(|gap| *gap <= 100), "{gaps:?}");
     }
 
     #[tokio::test(start_paused = true)]
