@@ -109,11 +109,7 @@ fn main() {
             Mode::Measure => failover::compare(Schedule::FULL).await,
             Mode::Test => failover::compare(Schedule::TEST).await,
         }
-        match Mode::of("peers/overload") {
-            Mode::Skip => {}
-            Mode::Measure => overload::run(overload::Plan::FULL).await,
-            Mode::Test => overload::run(overload::Plan::TEST).await,
-        }
+        overload::run_selected().await;
         match Mode::of("peers/stutter") {
             Mode::Skip => {}
             Mode::Measure => stutter::run(stutter::Plan::FULL).await,

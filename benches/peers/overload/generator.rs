@@ -1,19 +1,21 @@
-//! Puts new keys through many SDK clients with their default timeout and retries, and records every outcome.
+//! Sends the requests of a scenario through many clients, and records every outcome.
 
 use super::phase::{Outcome, Sample};
+use super::pool::Pool;
+use super::scenario::Scenario;
 use crate::ledger::{Ledger, mix};
 use anser_benches::load::{self, key};
-use anser_benches::servers::Servers;
-use anser_client::{Client, KeyspaceHandle};
+use anser_benches::servers::{NODES, Servers};
+use anser_client::{Client, KeyspaceHandle, Level};
 use futures_util::future::join_all;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-/// With 1 kB, a put costs the generator 40 % as much CPU time as the nodes, too much to overload them.
-const VALUE_BYTES: usize = 10_000;
-/// A put that cannot start within this time is omitted, or the generator's own backlog would prolong the
+/// The keys that gets choose from.
+const READ_KEYS: u64 = 2_000;
+/// A request that cannot start within this time is omitted, or the generator's own backlog would prolong the
 /// overload.
 const LATE_MAX: Duration = Duration::from_millis(250);
 /// The clients that connect concurrently.
@@ -22,18 +24,23 @@ const CONNECT_ATTEMPTS_MAX: usize = 5;
 /// The requests in flight of the final check.
 const VERIFYING_MAX: u64 = 128;
 
-/// Clients that share no connection or socket, and the record of their puts.
+/// Clients that share no connection or socket, and the record of their requests.
 pub struct Generator {
+    scenario: Scenario,
+    pool: Option<Pool>,
+    requests: Cell<u64>,
     clients: Vec<(Client, KeyspaceHandle)>,
     ledger: Ledger,
     pub samples: RefCell<Vec<Sample>>,
-    /// The scheduled times of the puts for which the generator was too late.
+    /// The scheduled times of the requests for which the generator was too late.
     pub omitted: RefCell<Vec<Instant>>,
 }
 
 impl Generator {
-    /// Connects each client to every node.
-    pub async fn connect(servers: &Servers, count: usize) -> Rc<Generator> {
+    /// Opens the connections, and writes the keys that gets need. Each SDK client connects to every node.
+    pub async fn connect(servers: &Servers, scenario: Scenario, connections: usize) -> Rc<Generator> {
+        let pool = if scenario.uses_gateway { Some(Pool::connect(servers, connections).await) } else { None };
+        let count = if scenario.uses_gateway { 1 } else { connections.div_ceil(usize::from(NODES)) };
         let mut clients = Vec::new();
         while clients.len() < count {
             let batch = (0..CONNECTING_MAX.min(count - clients.len())).map(|_| connect_fully(servers));
@@ -42,58 +49,101 @@ impl Generator {
                 clients.push((client, keyspace));
             }
         }
+        let ledger = Ledger::new(scenario.value_bytes);
+        if scenario.is_get {
+            for n in 0..READ_KEYS {
+                let (write, value) = ledger.write(n);
+                clients[0]
+                    .1
+                    .put(key(n), value)
+                    .level(Level::All)
+                    .timeout(crate::REQUEST_TIMEOUT)
+                    .await
+                    .unwrap();
+                ledger.acknowledged(write);
+            }
+        }
         Rc::new(Generator {
+            scenario,
+            pool,
+            requests: Cell::new(0),
             clients,
-            ledger: Ledger::new(VALUE_BYTES),
+            ledger,
             samples: RefCell::default(),
             omitted: RefCell::default(),
         })
     }
 
-    /// Keeps `in_flight` puts in flight for `time`, on random clients.
+    /// Keeps `in_flight` requests in flight for `time`, on random clients.
     pub async fn closed_loop(self: &Rc<Self>, in_flight: u64, time: Duration) {
         let generator = self.clone();
         let end = Instant::now() + time;
-        let put = async move |_: u64| {
-            generator.put(Instant::now()).await;
+        let send = async move |_: u64| {
+            generator.send(Instant::now()).await;
             Ok::<(), String>(())
         };
-        load::run(in_flight, move |n| n < in_flight || Instant::now() < end, put).await;
+        load::run(in_flight, move |n| n < in_flight || Instant::now() < end, send).await;
     }
 
-    /// Starts puts at a fixed rate for `time`, on random clients, however many are in flight. The SDK's
+    /// Starts requests at a fixed rate for `time`, on random clients, however many are in flight. The SDK's
     /// timeout bounds their number.
-    pub async fn open_loop(self: &Rc<Self>, per_second: f64, time: Duration, puts: &mut JoinSet<()>) {
+    pub async fn open_loop(self: &Rc<Self>, per_second: f64, time: Duration, tasks: &mut JoinSet<()>) {
         let pace = load::Pace::start(per_second);
         let end = pace.due(0) + time;
         for n in (0..).take_while(|n| pace.due(*n) < end) {
             pace.wait(n).await;
             let generator = self.clone();
-            puts.spawn_local(async move { generator.put(pace.due(n)).await });
-            while let Some(finished) = puts.try_join_next() {
+            tasks.spawn_local(async move { generator.send(pace.due(n)).await });
+            while let Some(finished) = tasks.try_join_next() {
                 finished.unwrap();
             }
         }
         tokio::time::sleep_until(end.into()).await;
     }
 
-    async fn put(&self, due: Instant) {
-        let n = self.ledger.keys();
+    async fn send(&self, due: Instant) {
         let sent = Instant::now();
         if sent - due > LATE_MAX {
             return self.omitted.borrow_mut().push(due);
         }
-        let (write, value) = self.ledger.write(n);
+        let n = self.requests.replace(self.requests.get() + 1);
         let (_, keyspace) = &self.clients[mix(n) as usize % self.clients.len()];
-        let outcome = match keyspace.put(key(n), value).send().await {
-            Ok(_) => {
-                self.ledger.acknowledged(write);
-                Outcome::Acknowledged
-            }
-            Err(error) if error.is_unknown() => Outcome::Unknown,
-            Err(error) => Outcome::Failed(error.kind()),
+        let outcome = if self.scenario.is_get {
+            self.get(keyspace, n % READ_KEYS).await
+        } else {
+            self.put(keyspace, n).await
         };
         self.samples.borrow_mut().push(Sample { key: n, due, sent, finished: Instant::now(), outcome });
+    }
+
+    async fn put(&self, keyspace: &KeyspaceHandle, n: u64) -> Outcome {
+        let Scenario { level, timeout, .. } = self.scenario;
+        let (write, value) = self.ledger.write(n);
+        let outcome = match &self.pool {
+            Some(pool) => pool.set(key(n).as_bytes(), &value, timeout).await,
+            None => match keyspace.put(key(n), value).level(level).timeout(timeout).send().await {
+                Ok(_) => Outcome::Acknowledged,
+                Err(error) if error.is_unknown() => Outcome::Unknown,
+                Err(error) => Outcome::Failed(error.kind()),
+            },
+        };
+        if outcome == Outcome::Acknowledged {
+            self.ledger.acknowledged(write);
+        }
+        outcome
+    }
+
+    /// Panics if the value is wrong.
+    async fn get(&self, keyspace: &KeyspaceHandle, n: u64) -> Outcome {
+        let Scenario { level, timeout, .. } = self.scenario;
+        let read = self.ledger.read(n);
+        match keyspace.get(key(n)).level(level).timeout(timeout).send().await {
+            Ok(found) => {
+                self.ledger.check(read, found.as_deref()).unwrap();
+                Outcome::Acknowledged
+            }
+            Err(error) => Outcome::Failed(error.kind()),
+        }
     }
 
     /// The attempts of all clients, and the number of them that nodes refused.
@@ -111,7 +161,9 @@ impl Generator {
         let check = async move |at: u64| {
             let Sample { key: n, outcome, .. } = generator.samples.borrow()[at as usize];
             let read = generator.ledger.read(n);
-            let get = generator.clients[0].1.get(key(n)).timeout(crate::REQUEST_TIMEOUT);
+            // The read must overlap the replicas that acknowledged the put.
+            let level = if generator.scenario.level == Level::Count(1) { Level::All } else { Level::Quorum };
+            let get = generator.clients[0].1.get(key(n)).level(level).timeout(crate::REQUEST_TIMEOUT);
             match (outcome, get.send().await.map_err(|error| error.to_string())?) {
                 (Outcome::Failed(kind), Some(_)) => {
                     Err(format!("key {n} exists, but its put failed as {kind:?}"))

@@ -9,17 +9,17 @@ const RECOVERED_LATENCY: Duration = Duration::from_millis(250);
 /// and that lasts this long.
 const RECOVERED_FOR: Duration = Duration::from_secs(2);
 
-/// The result of a put, after the SDK's retries.
+/// The result of a request, after the SDK's retries.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     Acknowledged,
-    /// The put was not applied.
+    /// The request had no effect.
     Failed(ErrorKind),
     /// The put may have been applied.
     Unknown,
 }
 
-/// One put.
+/// One request.
 pub struct Sample {
     pub key: u64,
     /// When the schedule called for it. Latency counts from here, even if the generator was late.
@@ -89,7 +89,7 @@ impl Phase {
         phases.iter().for_each(|phase| phase.print(samples));
     }
 
-    /// Prints a line of the table. Outcomes and latencies are those of the puts that were due in this phase.
+    /// Prints a line of the table. Outcomes and latencies are those of the requests due in this phase.
     fn print(&self, samples: &[Sample]) {
         let mut outcomes = BTreeMap::<String, u64>::new();
         let mut latencies = Vec::new();
