@@ -25,7 +25,8 @@ Examples:
   anser bench --workload b --rate 5000 --json
 
 Keys are named bench-000000000000, bench-000000000001 and so on. At the end, a sample of the written
-keys is read back and verified; a wrong value causes exit status 70.
+keys is read back and verified; a wrong value causes exit status 70. Concurrent runs that write need
+separate keyspaces.
 
 In a linearizable keyspace, consistency levels are ignored, and the read-modify-write of workload f is
 a compare-and-set. One that loses a race is not retried; it counts as an operation, and in
@@ -104,7 +105,7 @@ impl BenchArgs {
         bench.close().await;
         if let Some(wrong) = verification.wrong.first() {
             let line = format!(
-                "{} keys failed verification: {wrong}; this is a bug, please report it",
+                "{} keys failed verification: {wrong}; unless another client wrote them, this is a bug, please report it",
                 verification.wrong.len()
             );
             return Err(at(Failure::new(FailureKind::Bug, line)));
