@@ -9,8 +9,8 @@ WORKDIR /source
 COPY . .
 # For `anser --version`: --build-arg ANSER_COMMIT=$(git rev-parse --short=12 HEAD)
 ARG ANSER_COMMIT=unknown
-RUN cargo build --profile shipped --locked -p anser
-RUN deploy/image/files.sh target/shipped/anser /anser \
+RUN deploy/build_trained.sh
+RUN deploy/image/files.sh target/trained/anser /anser \
     && install -D -m 0644 deploy/image/node.toml /anser/etc/anser/node.toml \
     && mkdir /data
 
