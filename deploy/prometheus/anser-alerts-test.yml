@@ -21,6 +21,20 @@ tests:
       - {eval_time: 1h, alertname: AnserRequestsFail}
       - {eval_time: 1h, alertname: AnserActorDown}
 
+  - name: a lasting overload alerts, and a burst does not
+    interval: 1m
+    input_series:
+      - {series: 'anser_wire_shed_total{job="anser", instance="n1"}', values: '0+600x20'}
+      - {series: 'anser_wire_shed_total{job="anser", instance="n2"}', values: '0x5 9000x15'}
+    alert_rule_test:
+      - eval_time: 11m
+        alertname: AnserNodeOverloaded
+        exp_alerts:
+          - exp_labels: {severity: page, instance: n1}
+            exp_annotations:
+              summary: "n1 refuses 10 requests per second, because it lags behind its packets"
+              what_to_do: "The node is short of CPU time. Reduce the load, give it more CPUs or request threads, or add nodes."
+
   - name: a job whose targets have all disappeared alerts
     interval: 1m
     input_series:

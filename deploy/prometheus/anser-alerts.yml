@@ -36,6 +36,14 @@ groups:
           summary: "{{ $value | humanize }} {{ $labels.op }} requests per second end as {{ $labels.outcome }} on {{ $labels.instance }}"
           what_to_do: "refused: not applied, because the node is overloaded or low on disk space, or too few replicas are up. unknown: replicas are timing out."
 
+      - alert: AnserNodeOverloaded
+        expr: sum by (instance) (rate(anser_wire_shed_total{job="anser"}[2m])) > 1
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} refuses {{ $value | humanize }} requests per second, because it lags behind its packets"
+          what_to_do: "The node is short of CPU time. Reduce the load, give it more CPUs or request threads, or add nodes."
+
       - alert: AnserActorPanics
         expr: sum by (instance, actor) (increase(anser_actor_restarts_total{job="anser"}[15m])) > 0
         labels: {severity: ticket}
