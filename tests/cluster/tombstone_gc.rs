@@ -80,6 +80,8 @@ fn deletes_missed_by_a_node_are_collected_and_never_resurrected() {
     // The metric counts only the tombstones that the node tracks in memory.
     let has_all = || tombstones(&cluster, 2) > 0.8 * KEYS as f64;
     wait_for("the third node has the tombstones", Duration::from_secs(180), has_all);
+    // Until the node has the rest too, a read at level one may rightly return a stale value.
+    cluster.anser(&["repair"]).exits(0);
     println!("tombstones replicated {:?} after the restart", back.elapsed());
     while left() > 0.0 {
         assert_eq!(shown(Level::Count(1)), 0);
