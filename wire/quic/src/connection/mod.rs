@@ -5,4 +5,4 @@ pub(crate) mod handshake;
 pub(crate) mod receive_delay;
 pub(crate) mod resets;
 pub(crate) mod settings;
-mod socket;
+pub(crate) mod socket;

@@ -23,18 +23,23 @@ pub(super) struct Socket {
     delay: Option<Arc<ReceiveDelay>>,
 }
 
+/// The address at which this host reaches a socket that is bound to `address`.
+pub(crate) fn reachable_locally(mut address: SocketAddr) -> SocketAddr {
+    match address.ip() {
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => address.set_ip(Ipv4Addr::LOCALHOST.into()),
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => address.set_ip(Ipv6Addr::LOCALHOST.into()),
+        _ => {}
+    }
+    address
+}
+
 impl Socket {
     pub fn new(socket: std::net::UdpSocket, delay: Option<Arc<ReceiveDelay>>) -> io::Result<Socket> {
         let state = UdpSocketState::new((&socket).into())?;
         if let Some(delay) = &delay {
             delay.set_buffer_bytes(socket2::SockRef::from(&socket).recv_buffer_size()?);
         }
-        let mut own_address = socket.local_addr()?;
-        match own_address.ip() {
-            IpAddr::V4(Ipv4Addr::UNSPECIFIED) => own_address.set_ip(Ipv4Addr::LOCALHOST.into()),
-            IpAddr::V6(Ipv6Addr::UNSPECIFIED) => own_address.set_ip(Ipv6Addr::LOCALHOST.into()),
-            _ => {}
-        }
+        let own_address = reachable_locally(socket.local_addr()?);
         Ok(Socket { io: tokio::net::UdpSocket::from_std(socket)?, state, own_address, delay })
     }
 

@@ -9,6 +9,7 @@
 //! failure: a thread that works through a long queue counts as responsive.
 
 use crate::connection::receive_delay::ReceiveDelay;
+use crate::connection::socket::reachable_locally;
 use crate::server::workers::Workers;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -122,14 +123,10 @@ async fn probe_endpoint((address, delay): (SocketAddr, &ReceiveDelay)) -> io::Re
 }
 
 async fn probe(endpoint: SocketAddr) -> io::Result<()> {
-    let (any, loopback): (IpAddr, IpAddr) = match endpoint {
-        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED.into(), Ipv4Addr::LOCALHOST.into()),
-        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED.into(), Ipv6Addr::LOCALHOST.into()),
-    };
+    let any: IpAddr =
+        if endpoint.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
-    let target =
-        if endpoint.ip().is_unspecified() { SocketAddr::new(loopback, endpoint.port()) } else { endpoint };
-    socket.connect(target).await?;
+    socket.connect(reachable_locally(endpoint)).await?;
     let mut packet = PROBE_HEADER.to_vec();
     packet.resize(PROBE_BYTES, 0);
     socket.send(&packet).await?;
