@@ -3,6 +3,7 @@
 //! This crate connects the actors to each other, to the network and to the disk. Deliberately absent:
 //! protocol rules, which belong to the actors, and the command line, which is the `anser-cli` crate.
 
+pub mod api;
 pub mod config;
 pub mod disk;
 pub mod duration;

@@ -48,6 +48,8 @@ pub struct Config {
     pub value_bytes_max: usize,
     /// Most concurrent operations. The host's admission control bounds their bytes.
     pub inflight_max: usize,
+    /// The number of the node's coordinators, which share its limits on tickets.
+    pub coordinators: usize,
     /// Load shedding always admits this many small requests of a class. So few do not delay each other.
     pub shedding_limit_min: u32,
     /// Hedged reads allowed per thousand gets.
@@ -69,6 +71,7 @@ impl Config {
             generation,
             value_bytes_max: VALUE_BYTES_MAX,
             inflight_max: 16 * 1024,
+            coordinators: 1,
             shedding_limit_min: 32,
             hedge_per_mille: 20,
             explore_one_in: 64,

@@ -5,6 +5,7 @@
 //! operations is bounded.
 
 mod admission;
+mod pages;
 
 use crate::commands::{Receipt, executed, kind};
 use crate::config::Config;
@@ -17,10 +18,11 @@ use crate::register::request::Validated;
 use crate::relay::Relayed;
 use crate::requester::Requester;
 use crate::route::Ring;
-use crate::scan::{PAGES_MAX, ScanPage};
+use crate::scan::PageRequest;
+use crate::tickets::Tickets;
 use crate::timers::{OpNumber, Timers, earlier};
 use crate::update::{Update, Updates};
-use crate::validate::{expiry, validate_get, validate_put, validate_scan};
+use crate::validate::{expiry, validate_get, validate_put};
 use crate::view::{Attempt, View, split_seq};
 use admission::{Admitted, Demand};
 use alloc::boxed::Box;
@@ -34,7 +36,6 @@ use anser_model::state::Body as ValueBody;
 use anser_proto::client::{ClientRequest, Failure, GetRequest, Outcome, PutRequest};
 use anser_proto::register::ExecuteRequest;
 use anser_proto::replicate::ReplicaReply;
-use anser_proto::scan::ScanRequest;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 
 /// Runs puts, gets, deletes, updates and scans against a quorum of replicas.
@@ -45,6 +46,7 @@ pub struct Coordinator {
     timers: Timers,
     registers: Registers,
     updates: Updates,
+    tickets: Tickets,
     /// The scan pages that may still be in flight.
     pages: Vec<OpNumber>,
     /// The state of the local replicas, by shard.
@@ -83,7 +85,8 @@ impl Machine for Coordinator {
 
     fn next_timeout(&self) -> Option<(Tick, &'static str)> {
         let commands = earlier(self.registers.next_timeout(), self.updates.next_timeout());
-        earlier(self.timers.next(), commands).map(|at| (at, "operation"))
+        let others = earlier(self.timers.next(), self.tickets.next_timeout());
+        earlier(others, commands).map(|at| (at, "operation"))
     }
 
     fn handle_timeout(&mut self, now: Now, out: &mut Outbox) {
@@ -98,6 +101,7 @@ impl Machine for Coordinator {
         let mut cx = Cx { view: &mut self.view, now, out };
         self.registers.on_timeout(&mut cx);
         self.updates.on_timeout(&mut cx);
+        self.tickets.on_timeout(&mut cx);
     }
 }
 
@@ -110,6 +114,7 @@ impl Coordinator {
             timers: Timers::default(),
             registers: Registers::default(),
             updates: Updates::default(),
+            tickets: Tickets::default(),
             pages: Vec::new(),
             summaries: BTreeMap::new(),
         }
@@ -118,6 +123,11 @@ impl Coordinator {
     /// The number of operations in flight.
     pub fn inflight(&self) -> usize {
         self.operations.len() + self.registers.inflight() + self.updates.inflight()
+    }
+
+    /// The number of tickets of watches.
+    pub fn tickets(&self) -> usize {
+        self.tickets.len()
     }
 
     fn on_message(&mut self, now: Now, envelope: Envelope, out: &mut Outbox) {
@@ -132,23 +142,9 @@ impl Coordinator {
             permit: None,
         };
         match (from.role, body) {
-            (Role::Session, Body::Client(ClientRequest::Put(request))) => {
-                self.put(requester, Minters::Any, *request, now, out);
-            }
-            (Role::Session, Body::Client(ClientRequest::Get(request))) => {
-                self.get(requester, request, now, out)
-            }
-            (Role::Session, Body::Client(ClientRequest::Scan(request))) => {
-                self.scan(Requester { kind: Op::Scan, ..requester }, *request, now, out);
-            }
-            (Role::Session, Body::Client(ClientRequest::Execute(probe)))
-            | (Role::Coordinator, Body::ForwardExecute(probe))
-                if probe.is_probe() =>
-            {
-                self.answer_probe(requester, out);
-            }
-            (Role::Session, Body::Client(ClientRequest::Execute(request))) => {
-                self.execute(requester, *request, now, out);
+            (Role::Session, Body::Client(request)) => self.on_client_request(requester, request, now, out),
+            (Role::Coordinator, Body::ForwardExecute(probe)) if probe.is_probe() => {
+                self.answer_probe(requester, out)
             }
             (Role::Coordinator | Role::Replica, Body::ForwardPut(_) | Body::ForwardExecute(_))
                 if ring_version > self.view.ring_version() && self.view.ring.is_some() =>
@@ -192,6 +188,30 @@ impl Coordinator {
         }
     }
 
+    fn on_client_request(
+        &mut self,
+        requester: Requester,
+        request: ClientRequest,
+        now: Now,
+        out: &mut Outbox,
+    ) {
+        match request {
+            ClientRequest::Put(request) => self.put(requester, Minters::Any, *request, now, out),
+            ClientRequest::Get(request) => self.get(requester, request, now, out),
+            ClientRequest::Execute(probe) if probe.is_probe() => self.answer_probe(requester, out),
+            ClientRequest::Execute(request) => self.execute(requester, *request, now, out),
+            ClientRequest::Scan(request) => self.scan(requester, PageRequest::of_scan(*request), now, out),
+            ClientRequest::ScanGroups(request) => {
+                self.scan(requester, PageRequest::of_groups(*request), now, out)
+            }
+            ClientRequest::ScanRange(request) => self.range(requester, *request, now, out),
+            ClientRequest::Wait(request) => {
+                self.tickets.on_wait(requester, *request, &mut Cx { view: &mut self.view, now, out })
+            }
+            _ => requester.refuse(Refusal::NotAllowed, &self.view, out),
+        }
+    }
+
     fn on_answer(&mut self, from: Address, op: OpId, body: Body, now: Now, out: &mut Outbox) {
         let (number, attempt) = split_seq(op.seq);
         if op.generation != self.view.config.generation {
@@ -207,6 +227,9 @@ impl Coordinator {
             return;
         }
         let mut cx = Cx { view: &mut self.view, now, out };
+        if attempt == Attempt::ARMING {
+            return self.tickets.on_answer(from.node, number, &body, &mut cx);
+        }
         let Some(operation) = self.operations.get_mut(&number) else {
             return match self.updates.awaits(number, attempt) {
                 true => self.updates.on_answer(from, number, attempt, body, &mut cx),
@@ -227,7 +250,7 @@ impl Coordinator {
         let dc = record.entry(&config.me).map_or(&config.dc, |entry| &entry.dc).clone();
         self.view.ring = Some(Ring::new(record, dc));
         self.broadcast(&Input::Ring, now, out);
-        self.registers.on_cluster_change(&mut Cx { view: &mut self.view, now, out });
+        self.on_cluster_change(now, out);
     }
 
     fn on_peers(&mut self, now: Now, peers: Arc<Peers>, out: &mut Outbox) {
@@ -238,8 +261,14 @@ impl Coordinator {
         };
         if self.view.peers.iter().any(died) {
             self.broadcast(&Input::Deaths, now, out);
-            self.registers.on_cluster_change(&mut Cx { view: &mut self.view, now, out });
+            self.on_cluster_change(now, out);
         }
+    }
+
+    fn on_cluster_change(&mut self, now: Now, out: &mut Outbox) {
+        let mut cx = Cx { view: &mut self.view, now, out };
+        self.registers.on_cluster_change(&mut cx);
+        self.tickets.on_cluster_change(&mut cx);
     }
 
     fn on_summary(&mut self, now: Now, shard: u32, summary: Arc<ReplicaSummary>, out: &mut Outbox) {
@@ -398,25 +427,6 @@ impl Coordinator {
             Ok(request) => self.registers.start(requester, answer_by, request, &mut cx),
             Err(failure) => requester.answer(Outcome::Failed(failure), &mut cx),
         }
-    }
-
-    fn scan(&mut self, mut requester: Requester, request: ScanRequest, now: Now, out: &mut Outbox) {
-        let admitted =
-            self.admit(&requester, now).and_then(|by| Ok((by, validate_scan(&mut self.view, &request)?)));
-        let (answer_by, (keyspace_info, plan)) = match admitted {
-            Ok(valid) => valid,
-            Err(failure) => return self.answer(requester, Outcome::Failed(failure), now, out),
-        };
-        requester.keyspace = Some(request.keys.keyspace);
-        self.pages.retain(|page| self.operations.contains_key(page));
-        if self.pages.len() >= PAGES_MAX {
-            return self.answer(requester, Outcome::Failed(Failure::Overloaded), now, out);
-        }
-        let op = self.view.next_number();
-        self.pages.push(op);
-        let mut page = Box::new(ScanPage::new(op, now.tick, answer_by, request, keyspace_info, plan));
-        let progress = page.on(Input::Timeout, &mut Cx { view: &mut self.view, now, out });
-        self.add(op, requester, page, progress, now, out);
     }
 
     fn add(

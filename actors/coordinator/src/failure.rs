@@ -62,6 +62,7 @@ pub(crate) fn classify_forward_failure(failure: Failure) -> Setback {
         | Failure::BadClock { .. }
         | Failure::TooOld
         | Failure::NotLinearizable
+        | Failure::NotGrouped
         | Failure::SupersedeNeeded
         | Failure::NotAllowed => Setback::Final(failure),
     }
@@ -81,6 +82,7 @@ pub(crate) fn is_definite_for_retries(failure: &Failure) -> bool {
         | Failure::Overloaded
         | Failure::DiskFull
         | Failure::NotLinearizable
+        | Failure::NotGrouped
         | Failure::SupersedeNeeded
         | Failure::NotReady
         | Failure::Unavailable { .. }
@@ -146,6 +148,7 @@ pub(crate) fn outcome_kind(outcome: &Outcome) -> OutcomeKind {
             | Failure::BadContext(_)
             | Failure::RevisionMismatch(_)
             | Failure::ContextNeeded
+            | Failure::NotGrouped
             | Failure::ValueTooLarge { .. }
             | Failure::TooManySiblings
             | Failure::BadClock { .. }

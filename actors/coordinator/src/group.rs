@@ -44,6 +44,7 @@ impl Group {
     ///
     /// Scans all go to one coordinator, so that its limit on pages holds for the node. That is the last one,
     /// which receives each ring record last: the reads that it passes to the others are never ahead of them.
+    /// The foreground pages of a range go by their group.
     pub fn receiver(self, envelope: &Envelope) -> u32 {
         let last = self.0 - 1;
         if !envelope.body.is_request() {
@@ -65,6 +66,10 @@ fn key_of(body: &Body) -> Option<&Key> {
         Body::Client(ClientRequest::Get(get)) => Some(&get.key),
         Body::Client(ClientRequest::Put(put)) | Body::ForwardPut(put) => Some(&put.key),
         Body::Client(ClientRequest::Execute(execute)) | Body::ForwardExecute(execute) => Some(&execute.key),
+        Body::Client(ClientRequest::ScanRange(range)) if range.is_foreground => {
+            Some(range.keys.group().as_key())
+        }
+        Body::Client(ClientRequest::Wait(wait)) => Some(wait.selection.routing_key()),
         Body::Relay(relay) => Some(&relay.key),
         _ => None,
     }

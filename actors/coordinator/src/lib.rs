@@ -43,6 +43,7 @@ mod route;
 mod scan;
 mod shedding;
 mod table;
+mod tickets;
 mod timers;
 mod tracker;
 mod update;

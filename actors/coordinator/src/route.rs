@@ -28,6 +28,7 @@ pub(crate) struct KeyspaceInfo {
     pub blind: Blind,
     pub ttl_ms: Option<u64>,
     pub is_linearizable: bool,
+    pub is_grouped: bool,
     since: RingVersion,
 }
 
@@ -35,6 +36,11 @@ impl KeyspaceInfo {
     /// Whether fallback nodes may substitute for replicas.
     pub fn is_sloppy(&self) -> bool {
         self.quorum == QuorumKind::Sloppy
+    }
+
+    /// The consistency level of a read that asks for `level`.
+    pub fn read_level(&self, level: Option<Level>) -> Level {
+        if self.is_linearizable { Level::Quorum } else { level.unwrap_or(self.read) }
     }
 
     /// The epoch of this keyspace's keys in the plan's partition.
@@ -179,6 +185,7 @@ impl Ring {
                 blind: keyspace.blind,
                 ttl_ms: keyspace.ttl_ms,
                 is_linearizable: record.is_linearizable(keyspace.id),
+                is_grouped: record.is_grouped(keyspace.id),
                 since: keyspace.since,
             };
             keyspaces.insert(keyspace.name.clone(), keyspace_info);

@@ -1,4 +1,4 @@
-//! The state machine of one page of a quorum scan.
+//! The state machine of one page of a quorum scan or a range query.
 //!
 //! It asks the replicas that a get would ask: one for states, the others for fingerprints. It then fetches
 //! the states that differ, and merges them ([`states`]). A replica that refuses or is late is replaced.
@@ -15,6 +15,7 @@
 mod anchor;
 mod form;
 mod registers;
+mod request;
 mod states;
 
 use crate::config::{RESTARTS_MAX, retry_delay_us};
@@ -26,19 +27,19 @@ use crate::route::{KeyspaceInfo, Plan};
 use crate::timers::{OpNumber, take_due};
 use crate::validate::validate_scan;
 use crate::view::{Attempt, RequestHeader};
-use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anchor::Phase;
 use anser_model::{GcGeneration, NodeId, PartitionId};
-use anser_proto::client::{Failure, Outcome};
-use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
-use anser_proto::scan::{KeyListing, ListKeys, ScanReply, ScanRequest, WantedStates};
+use anser_proto::client::Failure;
+use anser_proto::range::{Boundary, RangeReply};
+use anser_proto::replicate::ReplicaReply;
+use anser_proto::scan::WantedStates;
 use anser_proto::{Address, Body, Refusal, Role, Tick};
-use form::Form;
+pub(crate) use request::PageRequest;
 use states::{Listing, States};
 
-/// Most pages in flight.
+/// Most pages in flight, apart from foreground ones.
 pub(crate) const PAGES_MAX: usize = 64;
 /// A replica is late after the page's timeout divided by this number. It may still answer.
 const LATE_PARTS: u64 = 8;
@@ -51,7 +52,7 @@ const SURPLUS_WAIT_PARTS: u64 = 4;
 pub(crate) struct ScanPage {
     op: OpNumber,
     answer_by: Tick,
-    request: ScanRequest,
+    request: PageRequest,
     keyspace_info: KeyspaceInfo,
     plan: Plan,
     late_after_us: u64,
@@ -96,12 +97,12 @@ impl ScanPage {
         op: OpNumber,
         starts_at: Tick,
         answer_by: Tick,
-        mut request: ScanRequest,
+        mut request: PageRequest,
         keyspace_info: KeyspaceInfo,
         plan: Plan,
     ) -> ScanPage {
         // A majority of a linearizable keyspace's replicas has every acknowledged write.
-        request.all_reachable &= !keyspace_info.is_linearizable;
+        request.scan.all_reachable &= !keyspace_info.is_linearizable;
         let timeout_us = answer_by.since_us(starts_at);
         let stops_waiting_at = starts_at.plus_us(timeout_us - timeout_us / SURPLUS_WAIT_PARTS);
         ScanPage {
@@ -110,13 +111,13 @@ impl ScanPage {
             keyspace_info,
             plan,
             late_after_us: timeout_us / LATE_PARTS,
-            awaits_all_until: request.all_reachable.then_some(stops_waiting_at),
+            awaits_all_until: request.scan.all_reachable.then_some(stops_waiting_at),
+            states: States::new(request.form().order),
             request,
             starts_at: Some(starts_at),
             attempt: Attempt::default(),
             gc_generation: GcGeneration(0),
             sources: Vec::new(),
-            states: States::default(),
             phase: Phase::Listing,
         }
     }
@@ -167,8 +168,8 @@ impl ScanPage {
         if let Body::Refused(refusal) = body {
             return self.on_refused(at, refusal, cx);
         }
-        if let Body::Replicated(ReplicaReply::Keys(listing)) = body {
-            self.on_listing(at, listing);
+        if let Body::Replicated(reply) = body {
+            self.on_listing(at, reply);
         }
         self.advance(cx)
     }
@@ -215,7 +216,7 @@ impl ScanPage {
     /// Restarts the page if the new ring record changed its epoch.
     fn on_ring(&mut self, cx: &mut Cx<'_>) -> Progress {
         let epoch = self.keyspace_info.epoch(&self.plan);
-        match validate_scan(cx.view, &self.request) {
+        match validate_scan(cx.view, &self.request.scan) {
             Ok((keyspace_info, plan)) if keyspace_info.epoch(&plan) == epoch => Progress::Wait,
             Ok(_) | Err(_) => self.start(cx),
         }
@@ -229,7 +230,7 @@ impl ScanPage {
         if self.attempt > Attempt(RESTARTS_MAX) {
             return Progress::Failed(self.timed_out());
         }
-        (self.keyspace_info, self.plan) = match validate_scan(cx.view, &self.request) {
+        (self.keyspace_info, self.plan) = match validate_scan(cx.view, &self.request.scan) {
             Ok(route) => route,
             Err(failure) => return Progress::Failed(failure),
         };
@@ -245,7 +246,7 @@ impl ScanPage {
         self.gc_generation = cx.view.place(self.keyspace_info.id, &self.plan).gc_generation;
         self.attempt = self.attempt.next();
         self.starts_at = None;
-        self.states = States::default();
+        self.states = States::new(self.request.form().order);
         self.phase = Phase::Listing;
         self.advance(cx)
     }
@@ -258,18 +259,22 @@ impl ScanPage {
         Progress::Wait
     }
 
-    fn on_listing(&mut self, at: usize, listing: KeyListing) {
+    fn on_listing(&mut self, at: usize, reply: ReplicaReply) {
+        let listing = match reply {
+            ReplicaReply::Keys(listing) => self.states.add_keys(listing),
+            ReplicaReply::Listed(listing) => self.states.add_range(*listing),
+            _ => return,
+        };
         let awaits_anchor = self.awaits_anchor();
-        let owner = listing.owner;
         let Some(source) = self.sources.get_mut(at) else { return };
         let is_for_states = matches!(source.status, Status::Asked { for_states: true, .. });
-        match self.states.add(listing) {
+        match listing {
             // A duplicate of the replica's earlier reply.
             Ok(listing) if is_for_states && !self.states.cover(&listing, None) => {}
             Ok(listing) => source.status = Status::Listed(listing),
             Err(_) => source.status = Status::Unusable,
         }
-        if awaits_anchor && source.listing().is_some() {
+        if awaits_anchor && let Some(&Listing { owner, .. }) = source.listing() {
             let anchor = source.node;
             self.set_anchor(anchor, owner);
         }
@@ -301,7 +306,8 @@ impl ScanPage {
         if self.starts_at.is_some() || matches!(self.phase, Phase::Confirming { .. } | Phase::Reading(_)) {
             return Progress::Wait;
         }
-        let next = self.next_position();
+        let end = self.end().cloned();
+        let next = end.as_ref();
         let is_finished = |source: &Source| self.is_read(source, next) || !source.is_usable();
         let awaits_more = self.awaits_all_until.is_some() && !self.sources.iter().all(is_finished);
         if !awaits_more && self.meets_level(|source| self.is_read(source, next)) {
@@ -319,11 +325,11 @@ impl ScanPage {
 
     /// A replica to ask: an unasked one if the level needs it, or one whose listing differs. States are
     /// fetched from one replica at a time, since they often cover the other listings too.
-    fn next_to_ask(&self, next: Option<u32>) -> Option<usize> {
+    fn next_to_ask(&self, next: Option<&Boundary>) -> Option<usize> {
         if self.awaits_anchor() {
             return self.next_anchor();
         }
-        let needs_more = self.request.all_reachable || !self.meets_level(Source::is_expected);
+        let needs_more = self.request.scan.all_reachable || !self.meets_level(Source::is_expected);
         let may_fetch = !self.expects_states();
         self.sources.iter().position(|source| match &source.status {
             Status::Unasked => needs_more,
@@ -339,8 +345,7 @@ impl ScanPage {
         let late_at = Some(cx.now.tick.plus_us(self.late_after_us));
         source.status = Status::Asked { for_states, late_at };
         let states = if for_states { WantedStates::Except(self.states.known()) } else { WantedStates::None };
-        let request = ListKeys { keys: self.request.keys.clone(), gc_generation: self.gc_generation, states };
-        cx.view.ask(source.node, header, ReplicaRequest::ListKeys(Box::new(request)), cx.out);
+        cx.view.ask(source.node, header, self.request.listing(self.gc_generation, states), cx.out);
     }
 
     fn header(&self) -> RequestHeader {
@@ -348,26 +353,29 @@ impl ScanPage {
         RequestHeader { op: self.op, attempt: self.attempt, epoch, deadline: self.answer_by }
     }
 
-    fn finish(&mut self, next: Option<u32>, cx: &mut Cx<'_>) -> Progress {
+    fn finish(&mut self, next: Option<&Boundary>, cx: &mut Cx<'_>) -> Progress {
         if let Phase::Anchored { anchor, owner } = self.phase {
             return self.confirm(anchor, owner, next, cx);
         }
         let is_read = |node: &NodeId| {
             self.sources.iter().any(|source| source.node == *node && self.is_read(source, next))
         };
-        let is_reported = |node: &NodeId| self.request.all_reachable && !is_read(node);
+        let is_reported = |node: &NodeId| self.request.scan.all_reachable && !is_read(node);
         let unread = self.plan.current_replicas().copied().filter(is_reported).collect();
-        let entries = core::mem::take(&mut self.states).merge(next, Form::of(&self.request), cx.now.wall_ms);
-        Progress::Done(Outcome::Scan(ScanReply { entries, next, unread }))
+        let form = self.request.form();
+        let entries = self.states.merge(next, form, cx.now.wall_ms);
+        Progress::Done(form.reply(RangeReply { entries, next: next.cloned(), unread }))
     }
 
-    /// The end of the page: the lowest position that a listing has not reached.
-    fn next_position(&self) -> Option<u32> {
-        self.sources.iter().filter_map(|source| source.listing()?.next).min()
+    /// The end of the page: the nearest end of a listing. Beyond it, that replica may hold a tombstone.
+    fn end(&self) -> Option<&Boundary> {
+        let order = self.request.form().order;
+        let ends = self.sources.iter().filter_map(|source| source.listing()?.next.as_ref());
+        ends.min_by(|a, b| order.compare(a, b))
     }
 
     /// Whether all of a replica's states before `next` are known.
-    fn is_read(&self, source: &Source, next: Option<u32>) -> bool {
+    fn is_read(&self, source: &Source, next: Option<&Boundary>) -> bool {
         source.listing().is_some_and(|listing| self.states.cover(listing, next))
     }
 
@@ -383,7 +391,7 @@ impl ScanPage {
     }
 
     fn timed_out(&self) -> Failure {
-        let next = self.next_position();
+        let next = self.end();
         let acked = count_u32(self.sources.iter().filter(|source| self.is_read(source, next)).count());
         Failure::Unknown { acked, needed: self.plan.needed() }
     }

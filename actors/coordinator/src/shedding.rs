@@ -51,7 +51,10 @@ pub(crate) struct Class {
 
 impl Class {
     pub fn of(kind: Op, level: Level) -> Class {
-        Class { is_read: kind == Op::Get, is_local: matches!(level, Level::LocalOne | Level::LocalQuorum) }
+        Class {
+            is_read: matches!(kind, Op::Get | Op::Range),
+            is_local: matches!(level, Level::LocalOne | Level::LocalQuorum),
+        }
     }
 }
 

@@ -6,11 +6,11 @@ use crate::route::{KeyspaceInfo, Plan, Ring};
 use crate::view::View;
 use alloc::string::ToString;
 use anser_model::Body;
+use anser_model::Token;
 use anser_model::operation::Command;
 use anser_model::ring::{Blind, Conflicts};
 use anser_model::state::Supersedes;
 use anser_model::token::BadToken;
-use anser_model::{Level, Token};
 use anser_proto::client::{ContextArg, Failure, GetRequest, PutRequest, body_bytes};
 use anser_proto::replace;
 use anser_proto::scan::ScanRequest;
@@ -92,12 +92,7 @@ pub(crate) fn validate_scan(view: &mut View, request: &ScanRequest) -> Result<(K
     if keys.partition.0 >= ring.record().partitions || keys.first > keys.last {
         return Err(Failure::BadContext("the scan's range is outside the ring".to_string()));
     }
-    let level = if keyspace_info.is_linearizable {
-        Level::Quorum
-    } else {
-        request.level.unwrap_or(keyspace_info.read)
-    };
-    let plan = ring.partition_plan(&keyspace_info, keys.partition, level);
+    let plan = ring.partition_plan(&keyspace_info, keys.partition, keyspace_info.read_level(request.level));
     match &plan.need {
         Ok(_) => Ok((keyspace_info, plan)),
         Err(why) => Err(unmeetable(*why)),

@@ -265,6 +265,8 @@ impl Attempt {
     pub const RELAYED: Attempt = Attempt(u8::MAX - 1);
     /// Marks the probes that precede updates.
     pub const PRESENCE: Attempt = Attempt(u8::MAX - 2);
+    /// Marks the requests that arm a ticket.
+    pub const ARMING: Attempt = Attempt(u8::MAX - 3);
 
     /// Never saturates in practice, since mint attempts, retries and restarts are bounded.
     pub fn next(self) -> Attempt {

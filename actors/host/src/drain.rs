@@ -9,7 +9,7 @@ use crate::meter;
 use crate::shared::Shared;
 use crate::supervision::Cause;
 use anser_machine::{DiskRequest, Effect, Event, Fact, Now};
-use anser_proto::{Body, Envelope, Refusal, Tick};
+use anser_proto::{Envelope, Refusal, Tick};
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Interval between scans for requests that are past their deadline.
@@ -65,10 +65,7 @@ impl Host {
                     self.meter.note(meter::kind(&event));
                     return;
                 }
-                // A relay is forwarded in one step, and gets no reply that would free its capacity.
-                MessageKind::Request if matches!(envelope.body, Body::Relay(_)) => {
-                    self.free_request(envelope)
-                }
+                MessageKind::Request if !envelope.body.holds_capacity() => self.free_request(envelope),
                 MessageKind::Request => self.inflight.note(envelope, self.shared.admission.charge(envelope)),
             }
         }

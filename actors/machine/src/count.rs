@@ -13,11 +13,13 @@ pub enum Op {
     Delete,
     /// Reads a page of a scan.
     Scan,
+    /// Reads a page of a range.
+    Range,
 }
 
 impl Op {
     /// Every operation.
-    pub const ALL: [Op; 4] = [Op::Put, Op::Get, Op::Delete, Op::Scan];
+    pub const ALL: [Op; 5] = [Op::Put, Op::Get, Op::Delete, Op::Scan, Op::Range];
 
     /// The metric label value.
     pub fn name(self) -> &'static str {
@@ -26,6 +28,7 @@ impl Op {
             Op::Get => "get",
             Op::Delete => "delete",
             Op::Scan => "scan",
+            Op::Range => "range",
         }
     }
 }
@@ -55,6 +58,35 @@ impl OutcomeKind {
             OutcomeKind::Invalid => "invalid",
             OutcomeKind::Refused => "refused",
             OutcomeKind::Unknown => "unknown",
+        }
+    }
+}
+
+/// The end of a watch's ticket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TicketEnd {
+    /// A replica reported a change.
+    Changed,
+    /// The ticket or a watched value expired.
+    Expired,
+    /// The replica set changed, or a replica was declared dead.
+    Rerouted,
+    /// No ticket was armed, because the node holds too many.
+    Refused,
+}
+
+impl TicketEnd {
+    /// Every end.
+    pub const ALL: [TicketEnd; 4] =
+        [TicketEnd::Changed, TicketEnd::Expired, TicketEnd::Rerouted, TicketEnd::Refused];
+
+    /// The metric label value.
+    pub fn name(self) -> &'static str {
+        match self {
+            TicketEnd::Changed => "changed",
+            TicketEnd::Expired => "expired",
+            TicketEnd::Rerouted => "rerouted",
+            TicketEnd::Refused => "refused",
         }
     }
 }
@@ -128,6 +160,8 @@ pub enum Count {
     RelayBypassed,
     /// A local replica refused an asynchronous write that this node relayed.
     RelayRefused,
+    /// A watch's ticket fired, or was refused.
+    Ticket(TicketEnd),
     /// An event in a linearizable keyspace.
     Register(RegisterCount),
     /// An event in an update.

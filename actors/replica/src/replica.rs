@@ -45,6 +45,11 @@ impl Replica {
         self.shard.log.budget.count()
     }
 
+    /// The number of waiters of watches.
+    pub fn waiters(&self) -> usize {
+        self.shard.waiters.len()
+    }
+
     /// The total size of the memtables.
     pub fn memtable_bytes(&self) -> usize {
         self.shard.engine.memtable_bytes()
@@ -247,7 +252,7 @@ impl Replica {
     }
 
     /// The timers of a serving shard, each with its reason.
-    pub(crate) fn timers(&self) -> [(Option<Tick>, &'static str); 6] {
+    pub(crate) fn timers(&self) -> [(Option<Tick>, &'static str); 7] {
         let shard = &self.shard;
         [
             (self.transfers.wakes_at(shard), "transfer"),
@@ -256,6 +261,7 @@ impl Replica {
             (self.requests.listings.due_at(), "scan"),
             (self.gc.wakes_at(shard), "tombstone gc"),
             (shard.frees_space_at(), "disk space"),
+            (shard.waiters.due_at(), "waiters"),
         ]
     }
 }
@@ -298,6 +304,7 @@ impl Machine for Replica {
             requests.listings.start_due(shard, now, out);
             gc.on_timeout(shard, &mut requests.scans, now, out);
             shard.flush_to_free_space(now, out);
+            shard.waiters.expire(now.tick);
         }
         self.deliver_notices(now, out);
     }

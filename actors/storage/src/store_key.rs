@@ -68,7 +68,12 @@ impl StoreKey {
 
     /// The lower bound of all keys at a hash position, which sorts after all keys at earlier positions.
     pub fn before(partition: PartitionId, keyspace: KeyspaceId, within: KeyPosition) -> Bytes {
-        let parts = [&partition.0.to_be_bytes()[..], &keyspace.0.to_be_bytes(), &within.0.to_be_bytes()];
+        StoreKey::bound(partition, keyspace, within, &[])
+    }
+
+    /// The stored form of a bound on the users' keys at a hash position.
+    pub fn bound(partition: PartitionId, keyspace: KeyspaceId, within: KeyPosition, key: &[u8]) -> Bytes {
+        let parts = [&partition.0.to_be_bytes()[..], &keyspace.0.to_be_bytes(), &within.0.to_be_bytes(), key];
         Bytes::from(parts.concat())
     }
 

@@ -54,6 +54,7 @@ impl Syncer {
             Body::Synced(
                 notice @ (SyncReply::FetchingTree { .. }
                 | SyncReply::TreeFetched { .. }
+                | SyncReply::GroupsListed { .. }
                 | SyncReply::BacklogArriving),
             ) => self.anti_entropy.on_notice(cx, address.node, &notice),
             Body::Synced(SyncReply::Condition(condition)) => {

@@ -4,10 +4,11 @@ use crate::failure::Failure;
 use crate::output;
 use crate::ring_error::explain;
 use anser_client::keyspaces::{
-    Blind, ChangeError, Compression, Conflicts, Durability, Keyspace, QuorumKind, Replicas,
+    Blind, ChangeError, Compression, Conflicts, Durability, Keyspace, Properties, QuorumKind, Replicas,
 };
 use anser_client::linearizable::Mode;
-use anser_client::{Client, KeyspaceName};
+use anser_client::ring::Ring;
+use anser_client::{Client, KeyspaceName, RingError};
 use anser_node::duration;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -26,25 +27,28 @@ pub const BLINDS: [(&str, Blind); 3] =
 /// The properties without effect in a linearizable keyspace. JSON keeps them, so that it has one shape.
 const AVAILABLE_ONLY: [&str; 2] = ["blind", "conflicts"];
 
-/// A keyspace and its mode.
+/// A keyspace, its mode and its grouping.
 #[derive(Clone, Debug)]
 pub struct Definition {
     pub keyspace: Keyspace,
     pub mode: Mode,
+    pub is_grouped: bool,
 }
 
 impl Definition {
     /// Fetches all keyspaces.
     pub async fn all(client: &Client) -> Result<Vec<Definition>, Failure> {
-        // In this order, a keyspace that is created in between is omitted and never shown with a wrong mode.
-        let keyspaces = explain(client, client.keyspaces().await).await?;
-        let linearizable = explain(client, client.linearizable_keyspaces().await).await?;
-        let define = |keyspace: Keyspace| {
-            let mode =
-                if linearizable.contains(&keyspace.name) { Mode::Linearizable } else { Mode::Available };
-            Definition { keyspace, mode }
+        Ok(Definition::all_in(&explain(client, client.ring().await).await?))
+    }
+
+    /// All keyspaces of a ring.
+    pub fn all_in(ring: &Ring) -> Vec<Definition> {
+        let define = |(keyspace, mode): (Keyspace, Mode)| Definition {
+            is_grouped: ring.is_grouped(&keyspace.name),
+            keyspace,
+            mode,
         };
-        Ok(keyspaces.into_iter().map(define).collect())
+        ring.keyspaces().into_iter().map(define).collect()
     }
 
     /// Fetches one keyspace.
@@ -58,6 +62,7 @@ impl Definition {
         let mut document = document(&self.keyspace);
         if let Value::Object(fields) = &mut document {
             fields.insert("mode".to_owned(), choice_name(&MODES, &self.mode).into());
+            fields.insert("grouped".to_owned(), self.is_grouped.into());
         }
         document
     }
@@ -67,7 +72,8 @@ impl Definition {
         let document = self.document();
         let applies = |name: &str| self.mode == Mode::Available || !AVAILABLE_ONLY.contains(&name);
         let pairs = document.as_object().into_iter().flatten();
-        let pairs = pairs.filter(|(name, value)| *name != "name" && !value.is_null() && applies(name));
+        let pairs = pairs
+            .filter(|(name, value)| *name != "name" && !value.is_null() && **value != false && applies(name));
         let pairs = pairs.map(|(name, value)| match value {
             Value::String(text) => format!("{name}={text}"),
             Value::Object(counts) => {
@@ -81,6 +87,21 @@ impl Definition {
 
     pub fn print(&self, json: bool) -> Result<(), Failure> {
         if json { output::json(&self.document()) } else { output::line(&self.summary()) }
+    }
+}
+
+/// Creates a keyspace of any kind.
+pub async fn create(
+    client: &Client,
+    name: &KeyspaceName,
+    mode: Mode,
+    is_grouped: bool,
+    properties: Properties,
+) -> Result<(), RingError> {
+    match mode {
+        _ if is_grouped => client.create_grouped_keyspace(name, mode, properties).await,
+        Mode::Linearizable => client.create_linearizable_keyspace(name, properties).await,
+        _ => client.create_keyspace(name, properties).await,
     }
 }
 

@@ -3,7 +3,7 @@
 mod replication;
 
 use crate::cluster::failover_advice;
-use crate::definition::{BLINDS, COMPRESSIONS, CONFLICTS, DURABILITIES, Definition, MODES, QUORUMS};
+use crate::definition::{self, BLINDS, COMPRESSIONS, CONFLICTS, DURABILITIES, Definition, MODES, QUORUMS};
 use crate::failure::Failure;
 use crate::output::warnings::PauseArgs;
 use crate::ring_error::explain;
@@ -28,12 +28,13 @@ Examples:
   anser keyspace create accounts --quorum strict
   anser keyspace create counters --replicas dc1=3,dc2=2 --conflicts last_write_wins
   anser keyspace create bank --mode linearizable
+  anser keyspace create events --grouped
 
 Defaults: --mode available --replicas 3 --read quorum --write quorum --quorum sloppy
 --conflicts siblings --durability fsync --blind supersede --ttl off --compression lz4
 
-A linearizable keyspace takes only --replicas, --ttl and --compression. Each of its requests needs a
-majority of the key's replicas over all data centres.
+A linearizable keyspace takes only --replicas, --ttl, --compression and --grouped. Each of its
+requests needs a majority of the key's replicas over all data centres.
 
 Address a key in the keyspace logs as logs/KEY.")]
     Create {
@@ -44,6 +45,10 @@ Address a key in the keyspace logs as logs/KEY.")]
         /// conditional writes); it cannot be changed later
         #[arg(long, value_name = "MODE", value_parser = |text: &str| parse_choice(&MODES, text))]
         mode: Option<Mode>,
+        /// Store the keys {GROUP}REST of each group together and in order, for `anser range`; it cannot be
+        /// changed later
+        #[arg(long)]
+        grouped: bool,
         #[command(flatten)]
         properties: PropertyArgs,
         #[command(flatten)]
@@ -61,7 +66,7 @@ Address a key in the keyspace logs as logs/KEY.")]
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Change a keyspace's properties, except `conflicts` and `mode`
+    /// Change a keyspace's properties, except `conflicts`, `mode` and `grouped`
     #[command(after_help = "\
 Examples:
   anser keyspace alter logs --ttl 7d --write all
@@ -77,6 +82,9 @@ the command to see the progress again.")]
         /// Always refused, with the remedy
         #[arg(long, hide = true)]
         mode: Option<String>,
+        /// Always refused, with the remedy
+        #[arg(long, hide = true)]
+        grouped: bool,
         #[command(flatten)]
         properties: PropertyArgs,
         #[command(flatten)]
@@ -132,17 +140,16 @@ pub struct PropertyArgs {
 impl KeyspaceCommand {
     pub async fn run(self) -> Result<(), Failure> {
         match self {
-            KeyspaceCommand::Create { name, mode, properties, client } => {
-                let create =
-                    async |client: &Client, _: &_| create(client, &name, mode, properties.into()).await;
+            KeyspaceCommand::Create { name, mode, grouped, properties, client } => {
+                let create = async |client: &Client, _: &_| {
+                    create(client, &name, mode.unwrap_or(Mode::Available), grouped, properties.into()).await
+                };
                 let created = client.run_as_operator(create).await;
                 created.map_err(|failure| failure.at("keyspace create"))?.print(client.json)
             }
-            KeyspaceCommand::Alter { mode: Some(_), .. } => Err(Failure::usage(
-                "keyspace alter: `mode` cannot be changed; create a new keyspace and copy the data into it with \
-                 `anser export` and `anser load`",
-            )),
-            KeyspaceCommand::Alter { name, mode: None, properties, replication, client } => {
+            KeyspaceCommand::Alter { mode: Some(_), .. } => Err(unalterable("mode")),
+            KeyspaceCommand::Alter { grouped: true, .. } => Err(unalterable("grouped")),
+            KeyspaceCommand::Alter { name, mode: None, grouped: false, properties, replication, client } => {
                 let properties = Properties::from(properties);
                 if properties == Properties::default() {
                     return Err(Failure::usage(
@@ -184,19 +191,25 @@ impl KeyspaceCommand {
     }
 }
 
+fn unalterable(property: &str) -> Failure {
+    Failure::usage(format!(
+        "keyspace alter: `{property}` cannot be changed; create a new keyspace and copy the data into it with \
+         `anser export` and `anser load`"
+    ))
+}
+
 async fn create(
     client: &Client,
     name: &KeyspaceName,
-    mode: Option<Mode>,
+    mode: Mode,
+    is_grouped: bool,
     properties: Properties,
 ) -> Result<Definition, Failure> {
-    if mode != Some(Mode::Linearizable) {
-        explain(client, client.create_keyspace(name, properties).await).await?;
-        return Definition::find(client, name).await;
-    }
-    explain(client, client.create_linearizable_keyspace(name, properties).await).await?;
+    explain(client, definition::create(client, name, mode, is_grouped, properties).await).await?;
     let created = Definition::find(client, name).await?;
-    failover_advice::print_about(client, std::slice::from_ref(&created)).await;
+    if mode == Mode::Linearizable {
+        failover_advice::print_about(client, std::slice::from_ref(&created)).await;
+    }
     Ok(created)
 }
 
@@ -276,7 +289,7 @@ mod tests {
     fn properties_are_printed_with_their_option_names_and_values() {
         let mut keyspace = Keyspace::first();
         assert_eq!(
-            Definition { keyspace: keyspace.clone(), mode: Mode::Available }.summary(),
+            Definition { keyspace: keyspace.clone(), mode: Mode::Available, is_grouped: false }.summary(),
             "default: blind=supersede compression=lz4 conflicts=siblings durability=fsync mode=available \
              quorum=sloppy read=quorum replicas=3 write=quorum"
         );

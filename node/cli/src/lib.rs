@@ -97,6 +97,10 @@ enum Cli {
     List(types::ListCommand),
     /// List or count the keys of a keyspace
     Scan(scan::ScanArgs),
+    /// List the keys of a group, in order
+    Range(data::range::RangeArgs),
+    /// Print a key or a group whenever it changes
+    Watch(data::watch::WatchArgs),
     /// Import JSON, CSV or TSV
     Load(load::LoadArgs),
     /// Print a keyspace as JSON lines, which `load` reads back
@@ -116,7 +120,7 @@ enum Cli {
     /// Revoke certificates and grant access to keyspaces
     #[command(subcommand)]
     Access(access::AccessCommand),
-    /// Manage the passwords of the Redis gateway
+    /// Manage the passwords of the Redis gateway and the HTTP API
     #[command(subcommand)]
     Password(password::PasswordCommand),
     /// Run anti-entropy repair now and wait for it to finish
@@ -156,6 +160,8 @@ impl Cli {
             Cli::SortedSet(command) => on_one_thread(command.run()),
             Cli::List(command) => on_one_thread(command.run()),
             Cli::Scan(args) => on_one_thread(args.run()),
+            Cli::Range(args) => on_one_thread(args.run()),
+            Cli::Watch(args) => on_one_thread(args.run()),
             Cli::Load(args) => on_one_thread(args.run()),
             Cli::Export(args) => on_one_thread(args.run()),
             Cli::Backup(args) => on_one_thread(args.run()),

@@ -15,8 +15,10 @@ const WAIT_MAX_DEFAULT: Duration = Duration::from_secs(2);
 /// The validated settings of a gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// The TCP listen address.
-    pub address: SocketAddr,
+    /// The listen address for Redis clients; `None` if they are not served.
+    pub redis_address: Option<SocketAddr>,
+    /// The listen address of the HTTP API; `None` if it is off.
+    pub api_address: Option<SocketAddr>,
     /// The keyspaces of the first `SELECT` indexes. A later index N means the keyspace `dbN`.
     pub keyspaces: Vec<KeyspaceName>,
     /// Whether the node belongs to a development cluster, where `SELECT` creates missing keyspaces.
@@ -61,11 +63,11 @@ pub struct TlsFiles {
     pub key: PathBuf,
 }
 
-impl Config {
-    /// The defaults for a listen address.
-    pub fn new(address: SocketAddr) -> Config {
+impl Default for Config {
+    fn default() -> Config {
         Config {
-            address,
+            redis_address: None,
+            api_address: None,
             keyspaces: vec![KeyspaceName::default()],
             is_development: false,
             conditional: Conditional::Refuse,
@@ -79,6 +81,13 @@ impl Config {
             wait_max: WAIT_MAX_DEFAULT,
         }
     }
+}
+
+impl Config {
+    /// The address that Redis commands report as the server's.
+    pub(crate) fn reported_address(&self) -> SocketAddr {
+        self.redis_address.unwrap_or(([0, 0, 0, 0], 0).into())
+    }
 
     /// The number of `SELECT` indexes that are in range even without a keyspace.
     pub(crate) fn databases(&self) -> usize {
@@ -87,7 +96,10 @@ impl Config {
 
     /// Whether only this machine can connect.
     pub fn is_loopback(&self) -> bool {
-        self.address.ip().to_canonical().is_loopback()
+        self.redis_address
+            .iter()
+            .chain(&self.api_address)
+            .all(|address| address.ip().to_canonical().is_loopback())
     }
 
     /// Whether clients must present a certificate or a password.

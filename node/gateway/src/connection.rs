@@ -151,7 +151,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         if self.session.service.clients.is_stopping() {
             self.closing.get_or_insert(CloseReason::Shutdown);
         }
-        self.session.is_ending.set(self.socket.has_ended() || self.closing.is_some());
+        if self.socket.has_ended() || self.closing.is_some() {
+            self.session.ending.cancel();
+        }
         if self.is_paused {
             // The client itself has caused this wait.
             self.session.waits.restart();

@@ -8,15 +8,14 @@ mod tests;
 mod walk;
 
 use crate::auth::Caller;
-use crate::store::{Keyspace, Store, StoreError};
+use crate::store::{Keyspace, Scope, Store, StoreError};
 use anser_model::Key;
 use anser_model::operation::{Command, KeyCommand, Kind};
 use anser_model::ring::Permission;
 use anser_proto::scan::KeyContent;
 use anser_resp::{Frame, KeyspaceAction, Pattern, Scan};
 use futures_util::future::join_all;
-use tokio::time::Instant;
-use walk::Walk;
+pub use walk::{Walk, Walked};
 
 /// `KEYS` fails beyond this number of matches, and `DBSIZE` estimates beyond this number of keys.
 const KEYS_MAX: usize = 10_000;
@@ -25,6 +24,8 @@ const REPLY_BYTES_MAX: usize = 16 << 20;
 /// `SCAN` returns after this many pages. One call thus covers a small keyspace of 256 partitions, as in
 /// Redis.
 const SCAN_PAGES_MAX: usize = 512;
+/// `SCAN` fails at a group with more matches, since its cursor cannot point into a group.
+const GROUP_KEYS_MAX: usize = 100_000;
 /// Most concurrent deletes of a flush.
 const DELETES_MAX: usize = 256;
 
@@ -36,13 +37,13 @@ pub(crate) fn is_write(action: &KeyspaceAction) -> bool {
 /// Runs a command on the keyspace of a `SELECT` index.
 pub async fn run(store: &Store, caller: &Caller, index: u32, action: KeyspaceAction) -> Frame {
     let result = async {
-        let scope = Scope { store, caller, keyspace: &store.keyspace(index)? };
+        let scope = Scope::new(store, caller, &store.keyspace(index)?);
         match action {
             KeyspaceAction::Scan(scan) => scope.scan(&scan).await,
             KeyspaceAction::Keys(pattern) => scope.keys(&pattern).await,
             KeyspaceAction::Size => scope.size().await,
             KeyspaceAction::RandomKey => scope.random_key().await,
-            KeyspaceAction::Flush => flush(store, caller, std::slice::from_ref(scope.keyspace)).await,
+            KeyspaceAction::Flush => flush(store, caller, std::slice::from_ref(&scope.keyspace)).await,
             KeyspaceAction::FlushAll => flush(store, caller, &store.keyspaces()?).await,
         }
     };
@@ -58,7 +59,7 @@ async fn flush(store: &Store, caller: &Caller, keyspaces: &[Keyspace]) -> Result
     }
     let mut has_deleted = false;
     for keyspace in keyspaces {
-        match (Scope { store, caller, keyspace }).delete_all(&mut has_deleted).await {
+        match Scope::new(store, caller, keyspace).delete_all(&mut has_deleted).await {
             Ok(()) => {}
             Err(error) if has_deleted && !error.is_unknown() => {
                 let why = format!("only some keys were deleted, so run it again (its last request: {error})");
@@ -70,16 +71,9 @@ async fn flush(store: &Store, caller: &Caller, keyspaces: &[Keyspace]) -> Result
     Ok(Frame::OK)
 }
 
-/// One caller's access to one keyspace.
-struct Scope<'a> {
-    store: &'a Store,
-    caller: &'a Caller,
-    keyspace: &'a Keyspace,
-}
-
-impl Scope<'_> {
+impl Scope {
     fn walk(&self, cursor: u64) -> Walk<'_> {
-        Walk::new(self.store, self.caller, self.keyspace, cursor)
+        Walk::new(self, cursor)
     }
 
     /// Returns whole pages until `COUNT` keys were examined. Not exactly `COUNT` keys, since the next call
@@ -93,21 +87,30 @@ impl Scope<'_> {
         let mut bytes = 0;
         while let Some(entries) = walk.step().await? {
             examined += entries.len();
-            for entry in entries {
+            for Walked { offset, entry } in entries {
                 // Without `TYPE`, the page has no types, and any one passes.
                 let kind = if let KeyContent::Kind(kind) = entry.content { kind } else { Kind::String };
                 if scan.accepts(entry.key.as_bytes(), kind) {
                     bytes += entry.key.as_bytes().len();
-                    found.push(entry.key.as_bytes().clone());
+                    found.push((offset, entry.key.as_bytes().clone()));
                 }
             }
+            let first_group = found.chunk_by(|(a, _), (b, _)| a == b).next().map_or(0, <[_]>::len);
+            let is_within_first = walk.cursor() == Some(scan.cursor);
+            if first_group > GROUP_KEYS_MAX || (is_within_first && bytes > REPLY_BYTES_MAX) {
+                return Err(StoreError::Refused(format!(
+                    "SCAN returns whole groups, and one has more than {GROUP_KEYS_MAX} matching keys, or {} MiB of them; use `anser scan` or `anser range`",
+                    REPLY_BYTES_MAX >> 20
+                )));
+            }
             let is_enough = examined >= count || bytes >= REPLY_BYTES_MAX || walk.pages() >= SCAN_PAGES_MAX;
-            // The cursor 0 would end the client's iteration.
-            if is_enough && walk.cursor() != Some(0) {
+            if is_enough && !is_within_first {
                 break;
             }
         }
-        Ok(Scan::frame(walk.cursor().unwrap_or(0), found))
+        // The next call returns the whole group at its cursor.
+        let complete = found.into_iter().filter(|(offset, _)| Some(*offset) != walk.cursor());
+        Ok(Scan::frame(walk.cursor().unwrap_or(0), complete.map(|(_, key)| key)))
     }
 
     async fn keys(&self, pattern: &Pattern) -> Result<Frame, StoreError> {
@@ -115,7 +118,9 @@ impl Scope<'_> {
         let mut found = Vec::new();
         let mut bytes = 0;
         while let Some(entries) = walk.step().await? {
-            for key in entries.iter().map(|entry| entry.key.as_bytes()).filter(|key| pattern.matches(key)) {
+            for key in
+                entries.iter().map(|walked| walked.entry.key.as_bytes()).filter(|key| pattern.matches(key))
+            {
                 bytes += key.len();
                 found.push(Frame::Bulk(key.clone()));
             }
@@ -129,15 +134,18 @@ impl Scope<'_> {
         Ok(Frame::Array(found))
     }
 
-    /// Counts the keys. Hashes are uniform, so a part of the hash space is a fair sample.
+    /// Counts the keys. Hashes are uniform, so a part of the hash space is a fair sample if it has enough
+    /// groups.
     async fn size(&self) -> Result<Frame, StoreError> {
         let mut walk = self.walk(0);
         let mut count = 0;
+        let mut groups = 0;
         while let Some(entries) = walk.step().await? {
             count += entries.len();
-            if let Some(covered) = walk.cursor().filter(|_| count > KEYS_MAX) {
+            groups += entries.chunk_by(|a, b| self.keyspace.is_grouped && a.offset == b.offset).count();
+            if let Some(covered) = walk.cursor().filter(|_| groups > KEYS_MAX) {
                 let estimate =
-                    count as u128 * u128::from(Walk::end(self.keyspace)) / u128::from(covered.max(1));
+                    count as u128 * u128::from(Walk::end(&self.keyspace)) / u128::from(covered.max(1));
                 return Ok(Frame::count(estimate));
             }
         }
@@ -146,12 +154,14 @@ impl Scope<'_> {
 
     /// Picks one of the first keys after a random position, wrapping around at the end.
     async fn random_key(&self) -> Result<Frame, StoreError> {
-        let start = self.store.random() % Walk::end(self.keyspace).max(1);
+        let start = self.store.random() % Walk::end(&self.keyspace).max(1);
         for (from, until) in [(start, u64::MAX), (0, start)] {
             let mut walk = self.walk(from);
             while walk.cursor().is_some_and(|cursor| cursor < until) {
                 let entries = walk.step().await?.unwrap_or_default();
-                if let Some(entry) = entries.get(self.store.random() as usize % entries.len().max(1)) {
+                if let Some(Walked { entry, .. }) =
+                    entries.get(self.store.random() as usize % entries.len().max(1))
+                {
                     return Ok(Frame::Bulk(entry.key.as_bytes().clone()));
                 }
             }
@@ -164,16 +174,16 @@ impl Scope<'_> {
         let mut walk = self.walk(0);
         let mut keys = Vec::<Key>::new();
         while let Some(entries) = walk.step().await? {
-            keys.extend(entries.into_iter().map(|entry| entry.key));
+            keys.extend(entries.into_iter().map(|walked| walked.entry.key));
             // The keys of a small keyspace are deleted together, so that they share one fsync.
             if keys.len() < DELETES_MAX && walk.cursor().is_some() {
                 continue;
             }
             for keys in std::mem::take(&mut keys).chunks(DELETES_MAX) {
-                let start_by = Instant::now() + self.store.config().wait_max;
+                let start_by = self.start_by();
                 let deletes = keys.iter().map(|key| {
                     let commands = vec![Command::Key(KeyCommand::Delete)];
-                    self.store.execute(self.caller, self.keyspace, key.clone(), commands, start_by)
+                    self.store.execute(&self.caller, &self.keyspace, key.clone(), commands, start_by)
                 });
                 let results = join_all(deletes).await;
                 *has_deleted |=

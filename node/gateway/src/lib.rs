@@ -6,7 +6,8 @@
 //! | `connection` | reading, pipelining and writing |
 //! | `session` | a connection's state, and the commands on it |
 //! | `transaction`, `script`, `pop`, [`keyspace`] | the commands that take several requests |
-//! | [`store`] | requests to the coordinator |
+//! | `blocked` | the queues of blocked pops |
+//! | [`store`] | requests to the coordinator, also those of the node's HTTP API |
 //! | [`auth`], [`tls`] | identifying clients |
 //!
 //! Everything runs on the network thread, one task per connection, so the gateway adds no thread switch. Only
@@ -14,6 +15,7 @@
 //! which are in `anser_resp`.
 
 pub mod auth;
+mod blocked;
 mod clients;
 pub mod config;
 mod connection;

@@ -9,6 +9,7 @@ mod key_locks;
 mod waits;
 
 use crate::auth::Caller;
+use crate::blocked::Blocked;
 use crate::clients::{Client, Clients};
 use crate::keyspace;
 use crate::store::{Keyspace, Store, StoreError};
@@ -22,6 +23,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use waits::Waits;
 
 /// The state that all connections of a gateway share.
@@ -30,6 +32,7 @@ pub(crate) struct Service {
     pub(crate) clients: Clients,
     pub(crate) scripts: Scripts,
     pub(crate) key_locks: KeyLocks,
+    pub(crate) blocked: Rc<Blocked>,
     /// Keyed by the message.
     pub(crate) warnings: LogLimiter<&'static str>,
     started: Instant,
@@ -41,6 +44,7 @@ impl Service {
             clients: Clients::new(store.config().buffer_bytes_max),
             scripts: Scripts::new(anser_script::Limits::default()),
             key_locks: KeyLocks::default(),
+            blocked: Rc::default(),
             warnings: LogLimiter::default(),
             started: Instant::now(),
             store,
@@ -81,8 +85,8 @@ pub(crate) struct Session {
     durable: Cell<Option<u8>>,
     /// The reply of the last `WAIT`.
     confirmed: Cell<u8>,
-    /// Whether the client has ended its input, or the node is stopping. Blocking pops then stop waiting.
-    pub(crate) is_ending: Cell<bool>,
+    /// Cancelled when the client ends its input, or the node stops. Blocking pops then stop waiting.
+    pub(crate) ending: CancellationToken,
     /// Whether the connection must close without starting another command.
     pub(crate) has_quit: Cell<bool>,
     /// The size of the running transaction's replies.
@@ -105,7 +109,7 @@ impl Session {
             writes: Cell::new(0),
             durable: Cell::new(None),
             confirmed: Cell::new(0),
-            is_ending: Cell::new(false),
+            ending: CancellationToken::new(),
             has_quit: Cell::new(false),
             transaction_bytes: Cell::new(0),
             script_turn: Mutex::new(()),

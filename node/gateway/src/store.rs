@@ -14,6 +14,7 @@ pub(crate) mod fake;
 mod identities;
 mod mailbox;
 mod request;
+mod scope;
 #[cfg(test)]
 mod tests;
 
@@ -21,6 +22,7 @@ pub use catalogue::{Keyspace, KeyspaceInfo};
 pub use error::StoreError;
 pub use mailbox::{Mailbox, Node};
 pub(crate) use request::transfer_time;
+pub use scope::{Scope, WatchLoop, Write};
 
 use crate::auth::{Authenticator, Caller, Secrets};
 use crate::config::{Conditional, Config, DATABASES};
@@ -32,7 +34,6 @@ use anser_model::{Key, KeyspaceName};
 use anser_proto::admin::AdminRequest;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::register::ExecuteRequest;
-use anser_proto::scan::{KeySelection, ScanReply, ScanRequest};
 use anser_proto::{Body, Role, Tick};
 use anser_quic::LogLimiter;
 use catalogue::Catalogue;
@@ -44,7 +45,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 /// Most scan pages in flight. A replica refuses more than about 40, from all nodes together.
 pub(crate) const PAGES_MAX: usize = 16;
@@ -149,6 +150,11 @@ impl Store {
         self.catalogue().find(index)
     }
 
+    /// The keyspace with a name, if there is one.
+    pub fn keyspace_named(&self, name: &KeyspaceName) -> Result<Option<Keyspace>, StoreError> {
+        Ok(Keyspace::of(self.catalogue().record()?, name))
+    }
+
     /// Whether Redis would reject a `SELECT` index too. False while the node does not know its keyspaces.
     pub(crate) fn is_out_of_range(&self, index: u32) -> bool {
         self.catalogue().is_out_of_range(index)
@@ -236,39 +242,17 @@ impl Store {
                 write_level: None,
             }))
         };
-        match self.run(Delivery { caller, keyspace, is_write, bytes, start_by }, request).await? {
+        match self
+            .run(
+                Delivery { caller, keyspace, is_write, bytes, start_by, is_put: false, timeout: None },
+                request,
+            )
+            .await?
+        {
             Outcome::Executed(done) if done.replies.len() == commands.len() => {
                 Ok(Executed { replies: done.replies, replicas: done.replicas, durable: done.durable })
             }
             _ => Err(StoreError::Unknown("the coordinator sent an unexpected reply".to_owned())),
-        }
-    }
-
-    /// Reads one page of a quorum scan.
-    pub(crate) async fn scan(
-        &self,
-        caller: &Caller,
-        keyspace: &Keyspace,
-        keys: KeySelection,
-        is_typed: bool,
-    ) -> Result<ScanReply, StoreError> {
-        let start_by = Instant::now() + self.0.config.wait_max;
-        let _turn =
-            timeout_at(start_by, self.0.pages.acquire()).await.map_err(|_| StoreError::WaitedTooLong)?;
-        let request = |_, _, _| {
-            let keyspace = keyspace.name.clone();
-            let keys = keys.clone();
-            ClientRequest::Scan(Box::new(ScanRequest {
-                keyspace,
-                keys,
-                level: None,
-                all_reachable: false,
-                is_typed,
-            }))
-        };
-        match self.run(Delivery { caller, keyspace, is_write: false, bytes: 0, start_by }, request).await? {
-            Outcome::Scan(page) => Ok(page),
-            _ => Err(StoreError::Refused("the coordinator sent an unexpected reply".to_owned())),
         }
     }
 

@@ -3,6 +3,7 @@
 //! Invariant: an unknown key, invalid value or unreadable file aborts startup with one line that names the
 //! file, line and key.
 
+mod api;
 mod disk_capacity;
 mod environment;
 mod memory;
@@ -13,7 +14,8 @@ mod size;
 mod threads;
 mod timers;
 
-pub use anser_gateway::config::{Conditional, Config as RedisConfig};
+pub use anser_gateway::config::{Conditional, Config as GatewayConfig};
+pub use api::ApiConfig;
 pub use paths::{locate, locate_argument};
 pub use size::ByteSize;
 pub use timers::Timers;
@@ -93,8 +95,10 @@ pub struct Config {
     pub wan_bytes_per_second: Option<u64>,
     /// Where the commit log is written.
     pub commit_log: CommitLog,
-    /// The settings of the Redis gateway; `None` if it is off.
-    pub redis: Option<RedisConfig>,
+    /// The settings of the gateway; `None` if it serves neither Redis clients nor the HTTP API.
+    pub gateway: Option<GatewayConfig>,
+    /// The settings of the HTTP API; `None` if it is off.
+    pub api: Option<ApiConfig>,
     /// A log level, or a filter such as `info,anser_quic=debug`.
     pub log_level: String,
     /// The format of log lines.
@@ -156,10 +160,14 @@ impl Config {
         }
         let directory = path.parent().unwrap_or(Path::new("."));
         let listener = raw.listen.redis.and_then(|at| at.0);
+        let api = api::ApiSettings::of(&raw);
         let section = std::mem::take(&mut raw.redis);
         let config = Config::from_raw(raw, directory).and_then(|config| {
-            let redis = listener.map(|address| redis::validate(address, section, &config, directory));
-            Ok(Config { redis: redis.transpose()?, ..config })
+            let api = api.validate(config.http, &config.advertise, &mut warnings)?;
+            let config = Config { api, ..config };
+            let has_gateway = listener.is_some() || config.api.is_some();
+            let gateway = has_gateway.then(|| redis::validate(listener, section, &config, directory));
+            Ok(Config { gateway: gateway.transpose()?, ..config })
         });
         let config = config.map_err(|error| ConfigError(format!("{}: {error}", path.display())))?;
         warnings.extend(config.timers.warning());
@@ -230,7 +238,8 @@ impl Config {
             scrub_within: raw.limits.scrub.map_or(Some(SCRUB_WITHIN_DEFAULT), |scrub| scrub.0),
             wan_bytes_per_second: raw.limits.wan_bandwidth.map(check_wan_bandwidth).transpose()?,
             commit_log: raw.storage.commit_log.unwrap_or_default(),
-            redis: None,
+            gateway: None,
+            api: None,
             log_level: raw.log.level.unwrap_or_else(|| "info".to_owned()),
             log_format: raw.log.format.unwrap_or(LogFormat::Text),
             timers: Timers::from_raw(raw.testing)?,

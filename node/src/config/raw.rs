@@ -38,7 +38,8 @@ section!(Listen {
     http: SocketAddr,
     http_hosts: Vec<HostPattern>,
     advertise: HostPort,
-    redis: Listener
+    redis: Listener,
+    api: ApiListener
 });
 section!(Cluster { seeds: Vec<HostPort>, replace_after: OrOff });
 section!(Tls { ca: PathBuf, cert: PathBuf, key: PathBuf });
@@ -63,11 +64,12 @@ section!(Redis {
     max_wait: OrOff,
     development: bool
 });
+section!(Api { max_connections: NonZeroUsize });
 section!(Log { level: String, format: LogFormat });
 section!(Testing { retry_window: String, disk_timeout: String });
 
 /// The names of all sections and their keys.
-pub(super) const SETTINGS: [(&str, &[&str]); 9] = [
+pub(super) const SETTINGS: [(&str, &[&str]); 10] = [
     ("node", Node::KEYS),
     ("listen", Listen::KEYS),
     ("cluster", Cluster::KEYS),
@@ -75,6 +77,7 @@ pub(super) const SETTINGS: [(&str, &[&str]); 9] = [
     ("limits", Limits::KEYS),
     ("storage", Storage::KEYS),
     ("redis", Redis::KEYS),
+    ("api", Api::KEYS),
     ("log", Log::KEYS),
     ("testing", Testing::KEYS),
 ];
@@ -90,6 +93,7 @@ pub(super) struct Raw {
     pub(super) limits: Limits,
     pub(super) storage: Storage,
     pub(super) redis: Redis,
+    pub(super) api: Api,
     pub(super) log: Log,
     pub(super) testing: Testing,
 }
@@ -123,6 +127,7 @@ impl Raw {
         self.limits.overlay(over.limits);
         self.storage.overlay(over.storage);
         self.redis.overlay(over.redis);
+        self.api.overlay(over.api);
         self.log.overlay(over.log);
         self.testing.overlay(over.testing);
         Ok(())
@@ -140,6 +145,27 @@ impl<'de> Deserialize<'de> for Listener {
         match String::deserialize(deserializer).map_err(|_| expected())?.as_str() {
             "off" => Ok(Listener(None)),
             text => text.parse().map(|address| Listener(Some(address))).map_err(|_| expected()),
+        }
+    }
+}
+
+/// The value of `[listen] api`.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum ApiListener {
+    Off,
+    Own(SocketAddr),
+    /// The address of `[listen] http`, which only a development cluster shares.
+    Http,
+}
+
+impl<'de> Deserialize<'de> for ApiListener {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ApiListener, D::Error> {
+        let expected =
+            || serde::de::Error::custom("expected an address such as \"127.0.0.1:7780\", or \"off\"");
+        match String::deserialize(deserializer).map_err(|_| expected())?.as_str() {
+            "off" => Ok(ApiListener::Off),
+            "http" => Ok(ApiListener::Http),
+            text => text.parse().map(ApiListener::Own).map_err(|_| expected()),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The settings of the Redis gateway.
+//! The settings of the gateway, which serves Redis clients and the HTTP API.
 //!
 //! Invariant: a listener beyond loopback has TLS, and therefore requires a login.
 
@@ -17,9 +17,9 @@ const BUFFER_BYTES_MAX: u64 = 4 << 30;
 const WAIT_MIN: Duration = Duration::from_millis(100);
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
-/// Validates the settings of a gateway on `address`. Its limits follow from those of the `node`.
+/// Validates the settings of a gateway. Its limits follow from those of the `node`.
 pub(super) fn validate(
-    address: SocketAddr,
+    redis_address: Option<SocketAddr>,
     raw: raw::Redis,
     node: &Config,
     directory: &Path,
@@ -33,10 +33,11 @@ pub(super) fn validate(
         (None, Some(_)) => return Err("[redis] cert is missing; TLS needs both cert and key".to_owned()),
         (None, None) => None,
     };
-    let usual = gateway::Config::new(address);
+    let usual = gateway::Config::default();
     let buffer_bytes = (node.memory_bytes / 8).clamp(BUFFER_BYTES_MIN, BUFFER_BYTES_MAX);
     let config = gateway::Config {
-        address,
+        redis_address,
+        api_address: node.api.as_ref().map(|api| api.address),
         keyspaces: raw.keyspaces.unwrap_or(usual.keyspaces),
         is_development: raw.development.unwrap_or(usual.is_development),
         conditional: raw.conditional.map_or(usual.conditional, |conditional| match conditional {
@@ -56,16 +57,26 @@ pub(super) fn validate(
     if config.keyspaces.is_empty() {
         return Err("[redis] keyspaces: the list is empty; name the keyspace of index 0".to_owned());
     }
-    if !config.is_loopback() && config.tls.is_none() {
+    check_exposure("redis", config.redis_address, &config)?;
+    check_exposure("api", config.api_address, &config)?;
+    Ok(config)
+}
+
+/// Checks the listener with this key in `[listen]`, if other machines can reach it.
+fn check_exposure(key: &str, address: Option<SocketAddr>, config: &gateway::Config) -> Result<(), String> {
+    let Some(address) = address.filter(|address| !address.ip().to_canonical().is_loopback()) else {
+        return Ok(());
+    };
+    if config.tls.is_none() {
         return Err(format!(
-            "[listen] redis: other machines can reach {address}, so it requires TLS; set [redis] cert and key, \
+            "[listen] {key}: other machines can reach {address}, so it requires TLS; set [redis] cert and key, \
              or listen on 127.0.0.1"
         ));
     }
-    if !config.is_loopback() && config.is_development {
+    if config.is_development {
         return Err(format!("[redis] development: allowed only on a loopback address, unlike {address}"));
     }
-    Ok(config)
+    Ok(())
 }
 
 fn validate_wait(OrOff(wait): OrOff) -> Result<Duration, String> {

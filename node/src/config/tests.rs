@@ -120,10 +120,10 @@ fn every_error_is_one_line_that_names_the_setting() {
 #[test]
 fn redis_gateway_is_off_and_strict_unless_configured() {
     let listen = ("ANSER_LISTEN_REDIS", "127.0.0.1:6379");
-    assert_eq!(parse(GOOD, &[("ANSER_REDIS_FLUSH", "true")]).unwrap().redis, None);
+    assert_eq!(parse(GOOD, &[("ANSER_REDIS_FLUSH", "true")]).unwrap().gateway, None);
     let on = GOOD.replace("[listen]", "[listen]\nredis = \"[::1]:6379\"");
-    assert_eq!(parse(&on, &[("ANSER_LISTEN_REDIS", "off")]).unwrap().redis, None);
-    let usual = parse(&on, &[]).unwrap().redis.unwrap();
+    assert_eq!(parse(&on, &[("ANSER_LISTEN_REDIS", "off")]).unwrap().gateway, None);
+    let usual = parse(&on, &[]).unwrap().gateway.unwrap();
     assert_eq!((usual.conditional, usual.flush, usual.is_development), (Conditional::Refuse, false, false));
     assert!(!usual.requires_login());
     let environment = [
@@ -136,7 +136,7 @@ fn redis_gateway_is_off_and_strict_unless_configured() {
         ("ANSER_REDIS_MAX_WAIT", "500ms"),
         ("ANSER_LIMITS_MAX_INFLIGHT", "1"),
     ];
-    let redis = parse(GOOD, &environment).unwrap().redis.unwrap();
+    let redis = parse(GOOD, &environment).unwrap().gateway.unwrap();
     assert_eq!(redis.keyspaces.iter().map(|name| name.as_str()).collect::<Vec<_>>(), ["sessions", "locks"]);
     assert_eq!((redis.conditional, redis.flush), (Conditional::BestEffort, true));
     assert_eq!((redis.connections_max, redis.requests_max), (7, 1));
@@ -166,7 +166,7 @@ fn unsafe_or_invalid_redis_settings_are_rejected() {
         assert!(parts.iter().all(|part| error.contains(part)), "{error}");
     }
     let public = parse(&format!("{GOOD}[redis]\n{TLS}"), &[("ANSER_LISTEN_REDIS", "0.0.0.0:6379")]);
-    assert!(public.unwrap().redis.unwrap().requires_login());
+    assert!(public.unwrap().gateway.unwrap().requires_login());
 }
 
 #[test]
@@ -179,4 +179,34 @@ fn timers_can_only_be_shortened_and_cause_a_warning() {
         let error = parse(GOOD, &[("ANSER_TESTING_DISK_TIMEOUT", invalid)]).unwrap_err();
         assert!(error.ends_with("[testing] disk_timeout: must be from 5s to 1m"), "{error}");
     }
+}
+
+#[test]
+fn api_is_off_unless_configured_and_needs_tls_beyond_loopback() {
+    assert!(parse(GOOD, &[]).unwrap().api.is_none());
+    let local =
+        parse(GOOD, &[("ANSER_LISTEN_API", "127.0.0.1:7780"), ("ANSER_API_MAX_CONNECTIONS", "8")]).unwrap();
+    assert_eq!(local.api.unwrap().watches_max(), 6);
+    assert_eq!(local.gateway.unwrap().redis_address, None);
+    let public = ("ANSER_LISTEN_API", "0.0.0.0:7780");
+    let error = parse(GOOD, &[public, ("ANSER_LISTEN_REDIS", "127.0.0.1:6379")]).unwrap_err();
+    assert!(error.contains("[listen] api") && error.contains("requires TLS"), "{error}");
+    let secured = parse(GOOD, &[public, ("ANSER_REDIS_CERT", "c"), ("ANSER_REDIS_KEY", "k")]);
+    assert!(secured.unwrap().gateway.unwrap().requires_login());
+}
+
+#[test]
+fn only_a_local_development_cluster_shares_the_address_of_the_console() {
+    let api = |api, http, development| {
+        let environment = [
+            ("ANSER_LISTEN_API", api),
+            ("ANSER_LISTEN_HTTP", http),
+            ("ANSER_REDIS_DEVELOPMENT", development),
+        ];
+        parse(GOOD, &environment).map(|config| config.api)
+    };
+    assert!(api("http", "127.0.0.1:80", "true").unwrap().unwrap().shares_console);
+    assert!(api("http", "127.0.0.1:80", "false").unwrap().is_none());
+    assert!(api("http", "0.0.0.0:80", "true").unwrap().is_none());
+    assert!(api("127.0.0.1:80", "127.0.0.1:80", "false").unwrap_err().contains("read-only"));
 }

@@ -4,6 +4,7 @@
 //! oldest connection is closed instead of refusing the newest, so that idle connections cannot lock out
 //! health probes.
 
+use super::handover::{Handover, is_for_api};
 use axum::Router;
 use axum::serve::Listener;
 use hyper::server::conn::http1;
@@ -12,6 +13,7 @@ use hyper_util::service::TowerToHyperService;
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 const CONNECTIONS_MAX: usize = 128;
@@ -22,12 +24,16 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Largest request head.
 const BUFFER_BYTES_MAX: usize = 64 * 1024;
 
-/// Serves until the task is aborted.
-pub(super) async fn accept(mut listener: TcpListener, router: Router) {
+/// Serves until the task is aborted. The connections of the data API go to `api`, if it shares the address.
+pub(super) async fn accept(mut listener: TcpListener, router: Router, api: Option<mpsc::Sender<Handover>>) {
     let mut open: VecDeque<JoinHandle<()>> = VecDeque::new();
     loop {
         // axum's `accept` pauses and retries after errors.
         let (stream, _) = Listener::accept(&mut listener).await;
+        if api.is_some() && open.len() >= CONNECTIONS_MAX {
+            // A burst of the API's connections must be handed over before it counts against this limit.
+            tokio::task::yield_now().await;
+        }
         open.retain(|connection| !connection.is_finished());
         if open.len() >= CONNECTIONS_MAX
             && let Some(oldest) = open.pop_front()
@@ -36,11 +42,23 @@ pub(super) async fn accept(mut listener: TcpListener, router: Router) {
             // The descriptor is released only once the task has been dropped.
             let _cancelled = oldest.await;
         }
-        open.push_back(tokio::spawn(serve(stream, router.clone())));
+        open.push_back(tokio::spawn(serve(stream, router.clone(), api.clone())));
     }
 }
 
-async fn serve(stream: TcpStream, router: Router) {
+async fn serve(stream: TcpStream, router: Router, api: Option<mpsc::Sender<Handover>>) {
+    if let Some(api) = api {
+        let Ok(Ok(is_for_api)) = tokio::time::timeout(REQUEST_TIMEOUT, is_for_api(&stream)).await else {
+            return;
+        };
+        if is_for_api {
+            if let Ok(socket) = stream.into_std() {
+                // It fails only while the node stops.
+                let _sent = api.send(Handover { socket, console: router }).await;
+            }
+            return;
+        }
+    }
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(REQUEST_TIMEOUT)

@@ -22,7 +22,7 @@ const LOCAL_NAMES: [&str; 6] = [
     "host.docker.internal",
     "host.containers.internal",
 ];
-const REFUSAL: &str = "this node does not answer under this host name; use its IP address or localhost, or \
+pub(crate) const HOST_REFUSAL: &str = "this node does not answer under this host name; use its IP address or localhost, or \
     add the name to [listen] http_hosts\n";
 
 /// A host name, `*.DOMAIN` for all subdomains of a domain, or `*` for every name. It is held in lower case,
@@ -80,6 +80,13 @@ impl AllowedHosts {
         name.is_empty() || is_ip_address(&name) || self.0.iter().any(|pattern| pattern.matches(&name))
     }
 
+    /// Whether every host that a request names is accepted.
+    pub(crate) fn allows_request(&self, request: &Request) -> bool {
+        let mut values = request.headers().get_all(header::HOST).into_iter();
+        values.all(|value| self.allows(&String::from_utf8_lossy(value.as_bytes())))
+            && request.uri().host().is_none_or(|host| self.allows(host))
+    }
+
     /// Makes the routes that `router` has so far answer 403 to a request for any other host.
     pub fn protect(self, router: Router) -> Router {
         router.layer(from_fn_with_state(self, check))
@@ -87,11 +94,12 @@ impl AllowedHosts {
 }
 
 async fn check(State(hosts): State<AllowedHosts>, request: Request, next: Next) -> Response {
-    let mut values = request.headers().get_all(header::HOST).into_iter();
-    let is_allowed = values.all(|value| hosts.allows(&String::from_utf8_lossy(value.as_bytes())))
-        && request.uri().host().is_none_or(|host| hosts.allows(host));
     // Not logged: any web page could fill the log.
-    if is_allowed { next.run(request).await } else { (StatusCode::FORBIDDEN, REFUSAL).into_response() }
+    if hosts.allows_request(&request) {
+        next.run(request).await
+    } else {
+        (StatusCode::FORBIDDEN, HOST_REFUSAL).into_response()
+    }
 }
 
 fn normalized(name: &str) -> String {

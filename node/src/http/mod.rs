@@ -5,9 +5,12 @@
 
 mod connections;
 mod console;
+mod handover;
 mod hosts;
 mod probe;
 
+pub(crate) use handover::{API_PATH_PREFIX, Handover};
+pub(crate) use hosts::HOST_REFUSAL;
 pub use hosts::{AllowedHosts, HostPattern};
 pub use probe::{get, get_within, status_of};
 
@@ -22,6 +25,7 @@ use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
+use tokio::sync::mpsc;
 
 /// The node state behind the endpoints. A failed check returns its reason.
 pub trait View: Send + Sync + 'static {
@@ -75,15 +79,16 @@ pub(crate) async fn serve_probes(
         std::future::ready(unavailable(page))
     };
     let probes = Router::new().route("/live", on_get(live)).route("/ready", on_get(ready));
-    connections::accept(listener, probes).await;
+    connections::accept(listener, probes, None).await;
 }
 
 /// Serves the endpoints until the task is aborted.
-pub async fn serve(
+pub(crate) async fn serve(
     listener: TcpListener,
     hosts: AllowedHosts,
     view: Arc<dyn View>,
     metrics: PrometheusHandle,
+    api: Option<mpsc::Sender<Handover>>,
 ) {
     let router = Router::new()
         .route("/metrics", on_get(metrics_page))
@@ -98,7 +103,7 @@ pub async fn serve(
     let router = hosts.protect(router.with_state(pages.clone()).merge(console));
     // A probe may send any `Host`, and a refusal would restart the node or take it out of service.
     let probes = Router::new().route("/live", on_get(live_page)).route("/ready", on_get(ready_page));
-    connections::accept(listener, router.merge(probes.with_state(pages))).await;
+    connections::accept(listener, router.merge(probes.with_state(pages)), api).await;
 }
 
 async fn metrics_page(State(pages): State<Pages>) -> Response {

@@ -6,7 +6,7 @@ use super::registers::RegisterMeter;
 use super::replication_lag::ReplicationLag;
 use super::updates::UpdateMeter;
 use super::wan::{self, WanTraffic};
-use anser_machine::{Count, Fact, Op, OutcomeKind, Peers};
+use anser_machine::{Count, Fact, Op, OutcomeKind, Peers, TicketEnd};
 use anser_model::ring::{Move, Record};
 use anser_model::{KeyspaceId, NodeId};
 use anser_proto::client::WanLinkReport;
@@ -31,6 +31,7 @@ pub struct Meter {
     read_repairs: Counter,
     relay_bypasses: Counter,
     relay_refusals: Counter,
+    tickets: [Counter; TicketEnd::ALL.len()],
     registers: RegisterMeter,
     updates: UpdateMeter,
     retries_known: Counter,
@@ -91,6 +92,7 @@ impl Meter {
             extra_requests: ["pace", "hedge"]
                 .map(|reason| counter!("anser_extra_requests_total", "reason" => reason)),
             relay_refusals: counter!("anser_relay_refusals_total"),
+            tickets: TicketEnd::ALL.map(|end| counter!("anser_watch_tickets_total", "end" => end.name())),
             relay_bypasses: counter!("anser_relay_bypasses_total"),
             read_repairs: counter!("anser_read_repairs_total"),
             registers: RegisterMeter::new(),
@@ -179,6 +181,9 @@ impl Meter {
             Count::ExtraRequest { hedge } => pick(&self.extra_requests, hedge).increment(1),
             Count::RelayBypassed => self.relay_bypasses.increment(1),
             Count::RelayRefused => self.relay_refusals.increment(1),
+            Count::Ticket(end) => {
+                self.tickets.get(end as usize).into_iter().for_each(|ended| ended.increment(1))
+            }
             Count::ReadRepair => self.read_repairs.increment(1),
             Count::Register(count) => self.registers.count(count),
             Count::Update(count) => self.updates.count(count),

@@ -73,6 +73,12 @@ const COUNTERS: &[(&str, &str)] = &[
     ("anser_access_denied_total", "Messages and connections that access control denied, by reason"),
     ("anser_wire_shed_total", "Client requests refused because the node lagged behind its packets"),
     ("anser_wire_rejected_total", "Rejected connections, by reason"),
+    (
+        "anser_watch_tickets_total",
+        "Tickets of watches and blocking pops that fired or were refused, by cause",
+    ),
+    ("anser_api_responses_total", "Responses of the HTTP API, by status"),
+    ("anser_api_connections_rejected_total", "HTTP API connections beyond the limit"),
     ("anser_redis_commands_total", "Commands received by the Redis gateway"),
     ("anser_redis_errors_total", "Error replies of the Redis gateway, by error code"),
     ("anser_redis_connections_closed_total", "Closed Redis connections, by reason"),
@@ -115,6 +121,8 @@ const GAUGES: &[(&str, &str)] = &[
     ("anser_clock_ahead_seconds", "Offset of this node's clock from the majority's; 0 if within a second"),
     ("anser_certificate_expiry_seconds", "Expiry of this node's certificate, as a Unix timestamp"),
     ("anser_ca_expiry_seconds", "Earliest expiry among the CAs that this node trusts, as a Unix timestamp"),
+    ("anser_api_connections", "Open connections of the HTTP API"),
+    ("anser_api_watches", "Open watches of the HTTP API"),
     ("anser_redis_connections", "Open Redis connections"),
     ("anser_redis_buffer_bytes", "Memory used by the buffers of Redis connections, in bytes"),
     (

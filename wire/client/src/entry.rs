@@ -66,3 +66,9 @@ impl From<ShownVersion> for Version {
         Version { value, dot, written_at_ms, expires_at_ms }
     }
 }
+
+impl From<Version> for ShownVersion {
+    fn from(Version { value, dot, written_at_ms, expires_at_ms }: Version) -> ShownVersion {
+        ShownVersion { value, dot, written_at_ms, expires_at_ms }
+    }
+}

@@ -270,7 +270,9 @@ impl PutError {
             Failure::Overloaded => PutError::Overloaded,
             Failure::DiskFull => PutError::DiskFull,
             // A put is never answered with the last two.
-            Failure::NotReady | Failure::NotLinearizable | Failure::SupersedeNeeded => PutError::NotReady,
+            Failure::NotReady | Failure::NotLinearizable | Failure::NotGrouped | Failure::SupersedeNeeded => {
+                PutError::NotReady
+            }
             Failure::Unavailable { needed, alive } => PutError::Unavailable { needed, alive },
             Failure::NotAllowed => PutError::NotAllowed,
             Failure::Unknown { acked, needed } => PutError::Unknown {
@@ -388,7 +390,7 @@ impl GetError {
             | Failure::ContextNeeded
             | Failure::ValueTooLarge { .. }
             | Failure::DiskFull
-            | Failure::NotLinearizable
+            | Failure::NotLinearizable | Failure::NotGrouped
             | Failure::SupersedeNeeded
             | Failure::RevisionMismatch(_)
             | Failure::BadClock { .. }

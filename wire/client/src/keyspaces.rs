@@ -22,6 +22,19 @@ use std::time::Duration;
 /// The timeout of a request to one node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
+impl Ring {
+    /// The keyspaces, with their properties and modes.
+    pub fn keyspaces(&self) -> Vec<(Keyspace, Mode)> {
+        let with_mode = |keyspace: &Keyspace| (keyspace.clone(), Mode::of(&self.record, keyspace));
+        self.record.keyspace_definitions().iter().map(with_mode).collect()
+    }
+
+    /// Whether a keyspace exists and is [grouped](Client::create_grouped_keyspace).
+    pub fn is_grouped(&self, name: &KeyspaceName) -> bool {
+        self.record.keyspace(name).is_some_and(|keyspace| self.record.is_grouped(keyspace.id))
+    }
+}
+
 impl Client {
     /// Returns the keyspaces and their properties, as known to the first node that replies.
     ///
@@ -51,6 +64,14 @@ impl Client {
     /// # Errors
     /// The same as for [`Client::keyspaces`].
     pub async fn newest_keyspaces(&self) -> Result<Vec<(Keyspace, Mode)>, RingError> {
+        Ok(self.newest_ring().await?.keyspaces())
+    }
+
+    /// Like [`Client::ring`], but asks every reachable member, and returns the newest ring version.
+    ///
+    /// # Errors
+    /// The same as for [`Client::ring`].
+    pub async fn newest_ring(&self) -> Result<Ring, RingError> {
         let request = ClientRequest::DescribeRecord;
         let replies = ask_members(&self.shared, Role::Membership, &request).await;
         let records = replies.into_iter().filter_map(|(name, reply)| match reply {
@@ -67,8 +88,7 @@ impl Client {
             }
             None => self.ring().await?.record,
         };
-        let with_mode = |keyspace: &Keyspace| (keyspace.clone(), Mode::of(&record, keyspace));
-        Ok(record.keyspace_definitions().iter().map(with_mode).collect())
+        Ok(Ring { record })
     }
 
     /// Creates a keyspace. Unset properties are copied from the keyspace `default`. Needs an operator's
@@ -84,6 +104,28 @@ impl Client {
     ) -> Result<(), RingError> {
         changes::change(&self.shared, Change::CreateKeyspace { name: name.clone(), properties }).await?;
         // Requests are routed to the keyspace's replicas only once the view has it.
+        crate::transport::monitor::refresh_soon(&self.shared);
+        Ok(())
+    }
+
+    /// Creates a grouped keyspace, in which the keys `{group}rest` are stored together and can be read as a
+    /// [range](crate::KeyspaceHandle::range). Needs an operator's certificate.
+    ///
+    /// # Errors
+    /// The same as for [`Client::create_keyspace`], and [`RingError::OldMembers`] while any member runs a
+    /// release before 0.4.0.
+    pub async fn create_grouped_keyspace(
+        &self,
+        name: &KeyspaceName,
+        mode: Mode,
+        properties: Properties,
+    ) -> Result<(), RingError> {
+        let is_linearizable = mode == Mode::Linearizable;
+        changes::change(
+            &self.shared,
+            Change::CreateGrouped { name: name.clone(), properties, is_linearizable },
+        )
+        .await?;
         crate::transport::monitor::refresh_soon(&self.shared);
         Ok(())
     }

@@ -33,6 +33,8 @@
 //! | see siblings, times and contexts | [`KeyspaceHandle::entry`] |
 //! | read and write many keys | [`KeyspaceHandle::get_many`], [`KeyspaceHandle::put_many`] |
 //! | list keys and values | [`KeyspaceHandle::scan`] |
+//! | read the keys of a group in order | [`KeyspaceHandle::range`] |
+//! | wait for changes | [`watch`] |
 //! | set a TTL, consistency level or timeout | the methods of a [`request`] or a [`KeyspaceHandle`] |
 //! | manage the cluster | [`keyspaces`], [`ring`], [`access`], [`Client::repair`] |
 //!
@@ -94,6 +96,7 @@ pub mod ring;
 pub mod scan;
 mod transport;
 pub mod types;
+pub mod watch;
 
 pub use admin::data_centres::{DataCentre, WanLink};
 pub use admin::differences::Differences;
@@ -125,6 +128,10 @@ mod manual {
 
     #[doc = include_str!("../../../node/docs/scan.md")]
     struct Scans;
+    #[doc = include_str!("../../../node/docs/groups.md")]
+    struct Groups;
+    #[doc = include_str!("../../../node/docs/watch.md")]
+    struct Watches;
 
     #[doc = include_str!("../../../node/docs/types.md")]
     struct Types;

@@ -10,6 +10,7 @@ extern crate alloc;
 mod backoff;
 pub mod context;
 pub mod encoding;
+pub mod group;
 pub mod hlc;
 pub mod id;
 pub mod key;

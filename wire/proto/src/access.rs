@@ -158,6 +158,9 @@ fn is_granted(name: &str, request: &ClientRequest, access: &AccessList) -> bool 
     match request {
         ClientRequest::Get(get) => has(&get.keyspace, Permission::Read),
         ClientRequest::Scan(scan) => has(&scan.keyspace, Permission::Read),
+        ClientRequest::ScanRange(range) => has(&range.keyspace, Permission::Read),
+        ClientRequest::ScanGroups(request) => has(&request.scan.keyspace, Permission::Read),
+        ClientRequest::Wait(wait) => has(&wait.keyspace, Permission::Read),
         ClientRequest::Put(put) => has(&put.keyspace, Permission::Write),
         ClientRequest::Execute(execute) if execute.request.is_read() => {
             has(&execute.keyspace, Permission::Read)
@@ -175,6 +178,7 @@ fn is_granted(name: &str, request: &ClientRequest, access: &AccessList) -> bool 
         | ClientRequest::DescribeWanLinks
         | ClientRequest::DescribeKeyspaces
         | ClientRequest::DescribeModes
+        | ClientRequest::DescribeGroups
         | ClientRequest::DescribeRecord => true,
     }
 }

@@ -61,6 +61,7 @@ pub fn required_version(change: &Change) -> Version {
             AccessAction::Revoke | AccessAction::Grant(..) | AccessAction::Reset => Version::OLDEST,
             AccessAction::Restore(_) => Capability::AccessBackup.since(),
         },
+        Change::CreateGrouped { .. } => Capability::Groups.since(),
         Change::CreateKeyspace { .. }
         | Change::AlterKeyspace { .. }
         | Change::DropKeyspace { .. }

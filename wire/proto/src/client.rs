@@ -4,9 +4,11 @@
 use crate::Version;
 use crate::gossip::PeerState;
 use crate::mismatch::Mismatch;
+use crate::range::{GroupScanRequest, RangeReply, RangeRequest};
 use crate::register::{ExecuteReply, ExecuteRequest};
 use crate::scan::{ScanReply, ScanRequest};
 pub use crate::shown_version::ShownVersion;
+use crate::watch::{Ticket, WaitRequest};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -56,6 +58,15 @@ pub enum ClientRequest {
     /// Like [`ClientRequest::DescribeDifferences`], but members before this version count as old. Needs
     /// [`crate::Capability::VersionDifferences`].
     DescribeDifferencesFrom(Version),
+    /// Asks for the grouped keyspaces. Sent to membership. This and the next two need
+    /// [`crate::Capability::Groups`].
+    DescribeGroups,
+    /// Reads a page of a range within one group. Sent to a coordinator.
+    ScanRange(Box<RangeRequest>),
+    /// Reads a page of the keys of a grouped keyspace. Sent to a coordinator.
+    ScanGroups(Box<GroupScanRequest>),
+    /// Waits for a change. Sent to a coordinator. Needs [`crate::Capability::Watch`].
+    Wait(Box<WaitRequest>),
 }
 
 /// A request to write or delete a key.
@@ -145,6 +156,12 @@ pub enum Outcome {
     Executed(ExecuteReply),
     /// The reply to [`ClientRequest::DescribeModes`]: the linearizable keyspaces.
     Modes(Vec<(KeyspaceId, KeyspaceName)>),
+    /// The reply to [`ClientRequest::DescribeGroups`]: the grouped keyspaces.
+    Groups(Vec<KeyspaceId>),
+    /// The page of a range, or of a grouped keyspace, met its consistency level.
+    Range(Box<RangeReply>),
+    /// The reply to [`ClientRequest::Wait`]. `None` if the node cannot arm a ticket, so the client must poll.
+    Ticket(Option<Ticket>),
 }
 
 /// The reply to a write that met its consistency level.
@@ -359,6 +376,8 @@ pub enum Failure {
     /// The put's context names another revision than its linearizable key has. No effect. Needs
     /// [`crate::Capability::RevisionMismatch`].
     RevisionMismatch(Mismatch),
+    /// The request needs a grouped keyspace. No effect. Only a reply to requests of protocol 4.
+    NotGrouped,
 }
 
 impl Failure {
@@ -380,6 +399,15 @@ impl PutRequest {
 }
 
 impl ClientRequest {
+    /// The request for a page of a scan. In a grouped keyspace, it starts at the key `from` of its first
+    /// position.
+    pub fn scan_page(scan: ScanRequest, is_grouped: bool, from: Bytes) -> ClientRequest {
+        match is_grouped {
+            true => ClientRequest::ScanGroups(Box::new(GroupScanRequest { scan, from })),
+            false => ClientRequest::Scan(Box::new(scan)),
+        }
+    }
+
     /// The approximate payload size, for admission control.
     pub fn payload_bytes(&self) -> usize {
         match self {
@@ -387,16 +415,31 @@ impl ClientRequest {
             ClientRequest::Get(get) => get.key.as_bytes().len(),
             ClientRequest::Scan(scan) => scan.keys.prefix.len(),
             ClientRequest::Execute(execute) => execute.payload_bytes(),
+            ClientRequest::ScanRange(range) => range.keys.payload_bytes(),
+            ClientRequest::ScanGroups(request) => request.scan.keys.prefix.len() + request.from.len(),
+            ClientRequest::Wait(wait) => wait.selection.payload_bytes(),
             ClientRequest::DescribeRing
             | ClientRequest::DescribeCluster
             | ClientRequest::DescribeDifferences
             | ClientRequest::DescribeDifferencesFrom(_)
             | ClientRequest::DescribeHints
             | ClientRequest::DescribeModes
+            | ClientRequest::DescribeGroups
             | ClientRequest::DescribeWanLinks
             | ClientRequest::DescribeKeyspaces
             | ClientRequest::DescribeRecord
             | ClientRequest::Repair { .. } => 0,
+        }
+    }
+}
+
+impl Outcome {
+    /// The page of a scan or a range, if this is one.
+    pub fn into_page(self) -> Option<RangeReply> {
+        match self {
+            Outcome::Scan(page) => Some(page.into()),
+            Outcome::Range(page) => Some(*page),
+            _ => None,
         }
     }
 }
@@ -407,6 +450,8 @@ impl ClientReply {
         match &self.outcome {
             Outcome::Put(put) => put.context.len(),
             Outcome::Scan(page) => page.payload_bytes(),
+            Outcome::Range(page) => page.payload_bytes(),
+            Outcome::Groups(keyspaces) => size_of_val(keyspaces.as_slice()),
             Outcome::Executed(executed) => executed.payload_bytes(),
             Outcome::Modes(keyspaces) => size_of_val(keyspaces.as_slice()),
             Outcome::Get(get) => {
@@ -416,7 +461,11 @@ impl ClientReply {
             Outcome::Keyspaces(keyspaces) => size_of_val(keyspaces.as_slice()),
             Outcome::Hints(hints) => size_of_val(hints.as_slice()),
             Outcome::WanLinks(links) => size_of_val(links.as_slice()),
-            Outcome::Cluster(_) | Outcome::Differences(_) | Outcome::Repair(_) | Outcome::Failed(_) => 0,
+            Outcome::Cluster(_)
+            | Outcome::Differences(_)
+            | Outcome::Repair(_)
+            | Outcome::Ticket(_)
+            | Outcome::Failed(_) => 0,
         }
     }
 }

@@ -165,6 +165,16 @@ impl Body {
         }
     }
 
+    /// Whether this is the wait of a watch. It lasts for seconds, so it has limits of its own.
+    pub fn is_wait(&self) -> bool {
+        matches!(self, Body::Client(client::ClientRequest::Wait(_)))
+    }
+
+    /// Whether a request counts against its actor's capacity until it is answered. A relay gets no reply.
+    pub fn holds_capacity(&self) -> bool {
+        !matches!(self, Body::Relay(_)) && !self.is_wait()
+    }
+
     /// The position of the message's kind in [`Body::NAMES`].
     pub fn index(&self) -> usize {
         match self {

@@ -23,6 +23,7 @@ pub mod keep_alive;
 mod key_location;
 pub mod mismatch;
 mod op_id;
+pub mod range;
 pub mod register;
 pub mod relay;
 pub mod replace;
@@ -37,6 +38,7 @@ mod tests;
 mod traffic_class;
 pub mod update;
 mod version;
+pub mod watch;
 
 pub use address::{Address, Role};
 pub use envelope::{Body, Envelope, Refusal, Tick};

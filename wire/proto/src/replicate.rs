@@ -7,10 +7,12 @@
 //! its key.
 
 pub use crate::key_location::KeyLocation;
+use crate::range::{ListRange, RangeListing};
 use crate::register::{RegisterReply, RegisterRequest};
 use crate::scan::{KeyListing, ListKeys};
 use crate::sync::KeyRange;
 use crate::update::{Applied, ApplyCommands};
+use crate::watch::Arm;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_model::state::{Write, body_bytes};
@@ -102,6 +104,10 @@ pub enum ReplicaRequest {
     Register(Box<RegisterRequest>),
     /// Executes a batch of updates. Sent only to a replica on the coordinator's own node. Reply: `Applied`.
     ApplyCommands(Box<ApplyCommands>),
+    /// Like `ListKeys`, in a grouped keyspace. Reply: `Listed`.
+    ListRange(Box<ListRange>),
+    /// Registers a waiter for a watch. Replies: `Armed`, and later at most one `Changed`.
+    Arm(Box<Arm>),
 }
 
 /// A key with its keyspace. A partition is ordered by keyspace, then key hash, then key.
@@ -212,6 +218,12 @@ pub enum ReplicaReply {
         /// The partition's GC generation on the replica.
         gc_generation: GcGeneration,
     },
+    /// A replica's part of a page of a grouped keyspace.
+    Listed(Box<RangeListing>),
+    /// The waiter is registered.
+    Armed,
+    /// A key that the waiter selects has changed. The waiter is removed.
+    Changed,
 }
 
 impl PageKey {
@@ -233,6 +245,8 @@ impl ReplicaRequest {
             | ReplicaRequest::ReadNodes { partition, .. }
             | ReplicaRequest::ReadRange { partition, .. } => *partition,
             ReplicaRequest::ListKeys(request) => request.keys.partition,
+            ReplicaRequest::ListRange(request) => request.list.keys.partition,
+            ReplicaRequest::Arm(request) => request.partition,
             ReplicaRequest::Register(request) => request.place.partition,
             ReplicaRequest::ApplyCommands(request) => request.place.partition,
         }
@@ -248,6 +262,8 @@ impl ReplicaRequest {
             ReplicaRequest::ReadState { key, .. } => key.as_bytes().len(),
             ReplicaRequest::ReadPage { after, .. } => after.as_ref().map_or(0, PageKey::bytes),
             ReplicaRequest::ListKeys(request) => request.payload_bytes(),
+            ReplicaRequest::ListRange(request) => request.payload_bytes(),
+            ReplicaRequest::Arm(request) => request.selection.payload_bytes(),
             ReplicaRequest::Register(request) => request.payload_bytes(),
             ReplicaRequest::ApplyCommands(request) => request.payload_bytes(),
             ReplicaRequest::ReadNodes { nodes, .. } => size_of_val(nodes.as_slice()),
@@ -270,6 +286,9 @@ impl ReplicaReply {
             | ReplicaReply::Page { .. }
             | ReplicaReply::Nodes { .. }
             | ReplicaReply::Keys(_)
+            | ReplicaReply::Listed(_)
+            | ReplicaReply::Armed
+            | ReplicaReply::Changed
             | ReplicaReply::Applied(_)
             | ReplicaReply::Stamp { .. }
             | ReplicaReply::Range { .. } => false,
@@ -283,10 +302,13 @@ impl ReplicaReply {
             ReplicaReply::Durable
             | ReplicaReply::InMemory
             | ReplicaReply::Digest { .. }
+            | ReplicaReply::Armed
+            | ReplicaReply::Changed
             | ReplicaReply::Stamp { .. } => 0,
             ReplicaReply::Applied(applied) => applied.payload_bytes(),
             ReplicaReply::DurableAll { seqs } => size_of_val(seqs.as_slice()),
             ReplicaReply::Keys(listing) => listing.payload_bytes(),
+            ReplicaReply::Listed(listing) => listing.payload_bytes(),
             ReplicaReply::Register(reply) => reply.payload_bytes(),
             ReplicaReply::Nodes { children } => size_of_val(children.as_slice()),
             ReplicaReply::Page { entries, .. } | ReplicaReply::Range { entries, .. } => {

@@ -148,6 +148,15 @@ pub enum SyncReply {
     /// The sender's problems, repeated while it has any and sent once more when they end. Goes to every
     /// member's syncer.
     Condition(Box<Condition>),
+    /// A repair has listed keys of a grouped keyspace. Sent only to the syncer of the replica's own node.
+    GroupsListed {
+        /// The tree that was repaired.
+        tree: TreeName,
+        /// The node that it was repaired from.
+        source: NodeId,
+        /// The number of local keys that were compared.
+        keys: u64,
+    },
 }
 
 /// The problems of a running member, which failure detection does not reveal. The default has none. Only
@@ -211,6 +220,7 @@ impl SyncReply {
         match self {
             SyncReply::PageInTransit
             | SyncReply::PageCancelled
+            | SyncReply::GroupsListed { .. }
             | SyncReply::FetchingTree { .. }
             | SyncReply::TreeFetched { .. }
             | SyncReply::BacklogArriving

@@ -50,6 +50,10 @@ pub enum Capability {
     ValueTables,
     /// [`Gossip::Stuttering`](crate::gossip::Gossip::Stuttering).
     StutterReports,
+    /// Grouped keyspaces, and the messages of [`range`](crate::range).
+    Groups,
+    /// The messages of [`watch`](crate::watch).
+    Watch,
 }
 
 impl Capability {
@@ -61,7 +65,9 @@ impl Capability {
             | Capability::OrderedSets
             | Capability::RevisionMismatch
             | Capability::ValueTables
-            | Capability::StutterReports => Version::FOUR,
+            | Capability::StutterReports
+            | Capability::Groups
+            | Capability::Watch => Version::FOUR,
         }
     }
 }

@@ -53,17 +53,28 @@ impl Coordinator {
         let admitted = self.admit(requester, now).and_then(|answer_by| {
             let keyspace_info = self.view.keyspace(demand.keyspace)?;
             if requester.is_client() {
-                let class = class(requester.kind, demand.level, &keyspace_info);
-                let permit = self.view.shedder.admit(class, demand.bytes, demand.is_in_doubt);
-                requester.permit = Some(permit.ok_or(Failure::Overloaded)?);
+                self.take_permit(demand, &keyspace_info, requester)?;
             }
             Ok(Admitted { answer_by, keyspace_info })
         });
         admitted.map_err(|failure| self.answer(*requester, Outcome::Failed(failure), now, out)).ok()
     }
+
+    /// Passes a client's request through load shedding.
+    pub(super) fn take_permit(
+        &mut self,
+        demand: &Demand<'_>,
+        keyspace_info: &KeyspaceInfo,
+        requester: &mut Requester,
+    ) -> Result<(), Failure> {
+        let class = class(requester.kind, demand.level, keyspace_info);
+        let permit = self.view.shedder.admit(class, demand.bytes, demand.is_in_doubt);
+        requester.permit = Some(permit.ok_or(Failure::Overloaded)?);
+        Ok(())
+    }
 }
 
 fn class(kind: Op, level: Option<Level>, keyspace_info: &KeyspaceInfo) -> Class {
-    let default = if kind == Op::Get { keyspace_info.read } else { keyspace_info.write };
+    let default = if matches!(kind, Op::Get | Op::Range) { keyspace_info.read } else { keyspace_info.write };
     Class::of(kind, if keyspace_info.is_linearizable { Level::Quorum } else { level.unwrap_or(default) })
 }

@@ -6,7 +6,6 @@
 //! peer just before that peer accepts and lists it; no quorum would ever have held the proposal. If a replica
 //! other than the anchor is lost, its rebuild reads the anchor.
 
-use super::form::Form;
 use super::registers::RegisterPage;
 use super::states::Listing;
 use super::{ScanPage, Source, Status};
@@ -14,6 +13,7 @@ use crate::operation::{Cx, Progress};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_model::{Key, NodeId};
+use anser_proto::range::Boundary;
 use anser_proto::register::{RegisterAction, RegisterReply, RegisterRequest};
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::{Body, Tick};
@@ -67,19 +67,19 @@ impl ScanPage {
         &mut self,
         anchor: NodeId,
         owner: u64,
-        next: Option<u32>,
+        next: Option<&Boundary>,
         cx: &mut Cx<'_>,
     ) -> Progress {
         // An owner belongs to a whole partition, so any key will do.
         let Ok(key) = Key::new("-") else { unreachable!("a key may have one byte") };
         let sources = core::mem::take(&mut self.sources);
-        let states = core::mem::take(&mut self.states);
+        let states = &mut self.states;
         let listings: Vec<&Listing> = sources
             .iter()
             .filter_map(Source::listing)
             .filter(|listing| states.cover(listing, next))
             .collect();
-        let page = RegisterPage::new(states, &listings, next, Form::of(&self.request), cx.now.wall_ms);
+        let page = RegisterPage::new(states, &listings, next, self.request.form(), cx.now.wall_ms);
         self.phase = Phase::Confirming { anchor, late_at: cx.now.tick.plus_us(self.late_after_us), page };
         let place = cx.view.place(self.keyspace_info.id, &self.plan);
         let request = RegisterRequest { place, key, action: RegisterAction::Confirm { owner } };
@@ -99,7 +99,7 @@ impl ScanPage {
         let Phase::Confirming { mut page, .. } = core::mem::take(&mut self.phase) else {
             return Progress::Wait;
         };
-        let progress = page.start_reads(&self.request.keyspace, self.header(), cx);
+        let progress = page.start_reads(&self.request.scan.keyspace, self.header(), cx);
         self.phase = Phase::Reading(page);
         progress
     }

@@ -1,20 +1,34 @@
-//! The form in which a page returns its keys: with or without values, and with or without types.
+//! The form in which a page returns its keys: their order and number, and whether they have values and types.
 
 use crate::get::shown;
+use alloc::boxed::Box;
 use alloc::vec;
 use anser_model::KeyState;
 use anser_model::operation::{Entry, Kind};
-use anser_proto::scan::{KeyContent, ScanRequest};
+use anser_proto::client::Outcome;
+use anser_proto::range::{PageOrder, RangeReply};
+use anser_proto::scan::KeyContent;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Form {
-    has_values: bool,
-    is_typed: bool,
+    pub has_values: bool,
+    pub is_typed: bool,
+    pub order: PageOrder,
+    /// Most keys to return.
+    pub limit: usize,
 }
 
 impl Form {
-    pub fn of(request: &ScanRequest) -> Form {
-        Form { has_values: request.keys.has_values, is_typed: request.is_typed }
+    /// The reply with a page. If the limit cuts the page, it ends at the last returned key.
+    pub fn reply(self, mut page: RangeReply) -> Outcome {
+        if page.entries.len() > self.limit {
+            page.entries.truncate(self.limit);
+            page.next = page.entries.last().and_then(|last| self.order.end_after(last.position, &last.key));
+        }
+        match self.order {
+            PageOrder::Positions => Outcome::Scan(page.into()),
+            PageOrder::Ascending | PageOrder::Descending => Outcome::Range(Box::new(page)),
+        }
     }
 
     /// The content of a key of an available keyspace; `None` if it does not exist at `now_ms`.

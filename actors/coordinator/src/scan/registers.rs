@@ -14,8 +14,9 @@ use anser_model::operation::{Entry, Reply};
 use anser_model::{Key, KeyState, KeyspaceName};
 use anser_proto::Body;
 use anser_proto::client::{Failure, Outcome};
+use anser_proto::range::{Boundary, PageOrder, RangeReply};
 use anser_proto::register::ExecuteRequest;
-use anser_proto::scan::{LARGE_STATE_BYTES, ScanReply, ScannedKey};
+use anser_proto::scan::{LARGE_STATE_BYTES, ScannedKey};
 
 /// Most keys of a page that are read on their own. The page ends before the next such key.
 const READS_MAX: usize = 64;
@@ -30,25 +31,25 @@ pub(super) struct RegisterPage {
     entries: Vec<ScannedKey>,
     /// The position and key of each read, until it is answered.
     reads: Vec<Option<(u32, Key)>>,
-    next: Option<u32>,
+    next: Option<Boundary>,
 }
 
 impl RegisterPage {
     /// Sorts the keys before `next` into decided and undecided ones. `listings` must be those of a quorum.
     pub fn new(
-        states: States,
+        states: &mut States,
         listings: &[&Listing],
-        next: Option<u32>,
+        next: Option<&Boundary>,
         form: Form,
         now_ms: u64,
     ) -> RegisterPage {
-        let mut page = RegisterPage { form, entries: Vec::new(), reads: Vec::new(), next };
+        let mut page = RegisterPage { form, entries: Vec::new(), reads: Vec::new(), next: next.cloned() };
         for (position, key, state) in states.unanimous(listings, next) {
             match state.map(KeyState::into_register).filter(|register| register.allows_fast_read(now_ms)) {
                 Some(register) => page.add(position, key, register.entry().cloned()),
                 None if page.reads.len() < READS_MAX => page.reads.push(Some((position, key))),
                 None => {
-                    page.end_before(position);
+                    page.end_at(form.order.end_before(position, &key));
                     break;
                 }
             }
@@ -100,10 +101,11 @@ impl RegisterPage {
         self.entries.extend(content.map(|content| ScannedKey { position, key, content }));
     }
 
-    fn end_before(&mut self, position: u32) {
-        self.entries.retain(|entry| entry.position < position);
-        self.reads.retain(|read| read.as_ref().is_some_and(|(at, _)| *at < position));
-        self.next = Some(position);
+    fn end_at(&mut self, end: Boundary) {
+        let includes = |position, key: &Key| self.form.order.includes(Some(&end), position, key.as_bytes());
+        self.entries.retain(|entry| includes(entry.position, &entry.key));
+        self.reads.retain(|read| read.as_ref().is_some_and(|(position, key)| includes(*position, key)));
+        self.next = Some(end);
     }
 
     /// Replies once every read is answered.
@@ -111,18 +113,21 @@ impl RegisterPage {
         if self.reads.iter().any(Option::is_some) {
             return Progress::Wait;
         }
-        self.entries.sort_by(|a, b| (a.position, &a.key).cmp(&(b.position, &b.key)));
+        let order = self.form.order;
+        self.entries.sort_by(|a, b| order.compare((a.position, &a.key), (b.position, &b.key)));
         // Values may have grown since they were listed, and the page must still fit into a frame.
         let mut bytes = 0;
-        let excess = self.entries.chunk_by(|a, b| a.position == b.position).find(|keys| {
+        let is_inseparable =
+            |a: &ScannedKey, b: &ScannedKey| order == PageOrder::Positions && a.position == b.position;
+        let excess = self.entries.chunk_by(is_inseparable).find(|keys| {
             let is_full = bytes > LARGE_STATE_BYTES;
             bytes += keys.iter().map(ScannedKey::payload_bytes).sum::<usize>();
             is_full
         });
-        if let Some(position) = excess.and_then(<[_]>::first).map(|entry| entry.position) {
-            self.end_before(position);
+        if let Some(first) = excess.and_then(<[_]>::first) {
+            self.end_at(order.end_before(first.position, &first.key));
         }
         let entries = core::mem::take(&mut self.entries);
-        Progress::Done(Outcome::Scan(ScanReply { entries, next: self.next, unread: Vec::new() }))
+        Progress::Done(self.form.reply(RangeReply { entries, next: self.next.take(), unread: Vec::new() }))
     }
 }

@@ -1,92 +1,147 @@
 //! Collects the key states of a page from its replicas, and merges them.
 
 use super::form::Form;
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_model::state::BadState;
 use anser_model::{Key, KeyState};
+use anser_proto::range::{Boundary, PageOrder, RangeEntry, RangeListing};
 use anser_proto::replicate::FINGERPRINTS_MAX;
 use anser_proto::scan::{KeyFingerprint, KeyListing, ListedKey, ScannedKey};
+use bytes::Bytes;
 
 /// The fingerprints that one replica has listed.
 #[derive(Debug)]
 pub(super) struct Listing {
-    fingerprints: Vec<KeyFingerprint>,
-    /// The first position that is not listed; `None` if the listing reached the end of the requested range.
-    pub next: Option<u32>,
+    /// Sorted. Each has its key, which is empty if the page can end only between positions.
+    fingerprints: Vec<(KeyFingerprint, Bytes)>,
+    /// The end of the listing; `None` if it reached the end of the requested range.
+    pub next: Option<Boundary>,
+    pub owner: u64,
 }
 
 impl Listing {
     fn contains(&self, fingerprint: &KeyFingerprint) -> bool {
-        let start = self.fingerprints.partition_point(|listed| listed.position < fingerprint.position);
-        let from_start = self.fingerprints.iter().skip(start);
-        from_start
-            .take_while(|listed| listed.position == fingerprint.position)
-            .any(|listed| listed == fingerprint)
+        self.fingerprints.binary_search_by_key(fingerprint, |(listed, _)| *listed).is_ok()
     }
 }
 
+/// A state that a replica has sent.
+#[derive(Debug)]
+struct Received {
+    fingerprint: KeyFingerprint,
+    key: Key,
+    state: KeyState,
+}
+
 /// The distinct states that the replicas have sent.
-#[derive(Debug, Default)]
-pub(super) struct States(BTreeMap<KeyFingerprint, (Key, KeyState)>);
+#[derive(Debug)]
+pub(super) struct States {
+    order: PageOrder,
+    /// In the order of arrival, which is the page's order if the replicas agree.
+    received: Vec<Received>,
+    /// The sorted fingerprints of `received`.
+    known: Vec<KeyFingerprint>,
+}
 
 impl States {
-    /// Keeps the states of a replica's reply, and returns the rest of it.
-    pub fn add(&mut self, KeyListing { entries, next, .. }: KeyListing) -> Result<Listing, BadState> {
-        let mut fingerprints = Vec::with_capacity(entries.len());
-        for ListedKey { fingerprint, state } in entries {
-            fingerprints.push(fingerprint);
-            if let Some((key, state)) = state {
-                self.0.insert(fingerprint, (key, KeyState::decode_shared(&state)?));
-            }
-        }
-        Ok(Listing { fingerprints, next })
+    pub fn new(order: PageOrder) -> States {
+        States { order, received: Vec::new(), known: Vec::new() }
     }
 
-    /// Whether every listed key before `next` has a known state.
-    pub fn cover(&self, listing: &Listing, next: Option<u32>) -> bool {
-        let mut in_page = listing.fingerprints.iter().filter(|listed| is_before(listed.position, next));
-        in_page.all(|listed| self.0.contains_key(listed))
+    /// Keeps the states of a replica's reply, and returns the rest of it.
+    pub fn add_keys(&mut self, KeyListing { entries, next, owner }: KeyListing) -> Result<Listing, BadState> {
+        let entries = entries.into_iter().map(|listed| (listed, Bytes::new()));
+        Ok(Listing { fingerprints: self.add(entries)?, next: next.map(Boundary::start_of), owner })
+    }
+
+    /// Like [`States::add_keys`], in a grouped keyspace.
+    pub fn add_range(
+        &mut self,
+        RangeListing { entries, next, owner }: RangeListing,
+    ) -> Result<Listing, BadState> {
+        let listed = |RangeEntry { fingerprint, key, state }| {
+            (ListedKey { fingerprint, state: state.map(|state| (key.clone(), state)) }, key.into())
+        };
+        Ok(Listing { fingerprints: self.add(entries.into_iter().map(listed))?, next, owner })
+    }
+
+    fn add(
+        &mut self,
+        entries: impl ExactSizeIterator<Item = (ListedKey, Bytes)>,
+    ) -> Result<Vec<(KeyFingerprint, Bytes)>, BadState> {
+        let mut fingerprints = Vec::with_capacity(entries.len());
+        let mut added = Vec::with_capacity(entries.len());
+        for (ListedKey { fingerprint, state }, listed_key) in entries {
+            fingerprints.push((fingerprint, listed_key));
+            if let Some((key, state)) = state.filter(|_| !self.has(&fingerprint)) {
+                added.push(Received { fingerprint, key, state: KeyState::decode_shared(&state)? });
+            }
+        }
+        self.known.extend(added.iter().map(|added| added.fingerprint));
+        self.known.sort_unstable();
+        self.received.append(&mut added);
+        fingerprints.sort_unstable_by_key(|(fingerprint, _)| *fingerprint);
+        Ok(fingerprints)
+    }
+
+    fn has(&self, fingerprint: &KeyFingerprint) -> bool {
+        self.known.binary_search(fingerprint).is_ok()
+    }
+
+    /// Whether every listed key up to `end` has a known state.
+    pub fn cover(&self, listing: &Listing, end: Option<&Boundary>) -> bool {
+        listing
+            .fingerprints
+            .iter()
+            .all(|(listed, key)| self.has(listed) || !self.order.includes(end, listed.position, key))
     }
 
     /// The sorted fingerprints of states that a replica need not send.
     pub fn known(&self) -> Vec<KeyFingerprint> {
-        self.0.keys().copied().take(FINGERPRINTS_MAX).collect()
+        self.known.iter().copied().take(FINGERPRINTS_MAX).collect()
     }
 
-    /// The position and key of each key before `next`, in order, with its state if all `listings` have the
-    /// same one.
-    pub fn unanimous(self, listings: &[&Listing], next: Option<u32>) -> Vec<(u32, Key, Option<KeyState>)> {
-        let mut keys = BTreeMap::new();
-        for (listed, (key, state)) in
-            self.0.into_iter().take_while(|(listed, _)| is_before(listed.position, next))
-        {
-            let state = listings.iter().all(|listing| listing.contains(&listed)).then_some(state);
-            keys.entry((listed.position, key)).and_modify(|first| *first = None).or_insert(state);
+    /// Removes all states, and returns those up to `end`, in the page's order.
+    fn take_page(&mut self, end: Option<&Boundary>) -> Vec<Received> {
+        let States { order, mut received, .. } = core::mem::replace(self, States::new(self.order));
+        received.retain(|one| order.includes(end, one.fingerprint.position, one.key.as_bytes()));
+        received.sort_by(|a, b| {
+            order.compare((a.fingerprint.position, &a.key), (b.fingerprint.position, &b.key))
+        });
+        received
+    }
+
+    /// Takes the position and key of each key up to `end`, in order, with its state if all `listings` have
+    /// the same one.
+    pub fn unanimous(
+        &mut self,
+        listings: &[&Listing],
+        end: Option<&Boundary>,
+    ) -> Vec<(u32, Key, Option<KeyState>)> {
+        let mut keys: Vec<(u32, Key, Option<KeyState>)> = Vec::new();
+        for Received { fingerprint, key, state } in self.take_page(end) {
+            let state = listings.iter().all(|listing| listing.contains(&fingerprint)).then_some(state);
+            match keys.last_mut() {
+                Some((_, previous, first)) if *previous == key => *first = None,
+                Some(_) | None => keys.push((fingerprint.position, key, state)),
+            }
         }
-        keys.into_iter().map(|((position, key), state)| (position, key, state)).collect()
+        keys
     }
 
-    /// Merges the states of each key before `next`, and returns the keys that have a value at `now_ms`.
-    pub fn merge(self, next: Option<u32>, form: Form, now_ms: u64) -> Vec<ScannedKey> {
-        let in_page = self.0.into_iter().take_while(|(listed, _)| is_before(listed.position, next));
-        let mut states: Vec<_> =
-            in_page.map(|(listed, (key, state))| ((listed.position, key), state)).collect();
-        states.sort_by(|(a, _), (b, _)| a.cmp(b));
-        states.dedup_by(|(key, other), (kept_key, kept)| {
-            let is_same_key = key == kept_key;
+    /// Takes and merges the states of each key up to `end`. Returns the keys that have a value at `now_ms`.
+    pub fn merge(&mut self, end: Option<&Boundary>, form: Form, now_ms: u64) -> Vec<ScannedKey> {
+        let mut states = self.take_page(end);
+        states.dedup_by(|other, kept| {
+            let is_same_key = other.key == kept.key;
             if is_same_key {
-                kept.merge(other);
+                kept.state.merge(&other.state);
             }
             is_same_key
         });
-        let scanned = |((position, key), state): ((u32, Key), KeyState)| {
-            Some(ScannedKey { position, key, content: form.of_state(&state, now_ms)? })
+        let scanned = |Received { fingerprint, key, state }| {
+            Some(ScannedKey { position: fingerprint.position, key, content: form.of_state(&state, now_ms)? })
         };
         states.into_iter().filter_map(scanned).collect()
     }
-}
-
-fn is_before(position: u32, next: Option<u32>) -> bool {
-    next.is_none_or(|next| position < next)
 }

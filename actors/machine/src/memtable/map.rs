@@ -1,12 +1,13 @@
 //! The memtable's ordered map from store keys to entries.
 //!
 //! Lookups are bound by memory latency, so they avoid a tree. A hash table maps the first eight bytes of a
-//! key (its *prefix*, which ends in bits of the key's hash) to a bucket of the few keys that share it.
+//! key (its *prefix*, which ends in bits of the key's hash) to a bucket of the keys that share it.
 //! [`PrefixSet`] keeps the prefixes in order for range scans.
 //!
 //! Invariant: the prefix set and the hash tables contain the same prefixes; buckets are sorted and never
 //! empty; no result depends on the iteration order of a hash table.
 
+use super::bucket::{Bucket, BucketIter};
 use super::prefix_set::{PrefixIter, PrefixSet};
 use super::{MemtableEntry, MemtableKey};
 use alloc::boxed::Box;
@@ -23,8 +24,6 @@ const HASH_TABLES: usize = 32;
 const PREFETCH_BYTES_MAX: usize = 256;
 const CACHE_LINE_BYTES: usize = 64;
 
-/// A boxed slice, because spare capacity would be memory that the memtable does not account for.
-type Bucket = Box<[(MemtableKey, MemtableEntry)]>;
 type HashTable = HashMap<u64, Bucket, FixedState>;
 
 /// An ordered map from store keys to memtable entries.
@@ -35,11 +34,12 @@ pub struct MemtableMap {
     len: usize,
 }
 
-/// An iterator over a map's entries, in key order.
+/// An iterator over a map's entries, in ascending or descending key order.
 #[derive(Clone, Debug)]
 pub struct MemtableIter<'a> {
-    bucket: core::slice::Iter<'a, (MemtableKey, MemtableEntry)>,
-    prefixes: PrefixIter<'a>,
+    bucket: BucketIter<'a>,
+    /// The prefixes of the later buckets. `None` in descending order, which stays within one bucket.
+    prefixes: Option<PrefixIter<'a>>,
     buckets: &'a Buckets,
 }
 
@@ -49,18 +49,13 @@ struct Buckets(Box<[HashTable; HASH_TABLES]>);
 
 #[expect(clippy::indexing_slicing, reason = "a remainder is less than its divisor")]
 impl Buckets {
-    fn get(&self, prefix: u64) -> &[(MemtableKey, MemtableEntry)] {
-        self.0[prefix as usize % HASH_TABLES].get(&prefix).map_or(&[], |bucket| bucket)
+    fn get(&self, prefix: u64) -> Option<&Bucket> {
+        self.0[prefix as usize % HASH_TABLES].get(&prefix)
     }
 
     fn table_of(&mut self, prefix: u64) -> &mut HashTable {
         &mut self.0[prefix as usize % HASH_TABLES]
     }
-}
-
-/// The index of a key in its bucket, or the index at which to insert it.
-fn find(bucket: &[(MemtableKey, MemtableEntry)], key: &MemtableKey) -> Result<usize, usize> {
-    bucket.binary_search_by(|(other, _)| other.cmp(key))
 }
 
 impl MemtableMap {
@@ -76,8 +71,7 @@ impl MemtableMap {
 
     /// The entry of a key.
     pub fn get(&self, key: &MemtableKey) -> Option<&MemtableEntry> {
-        let bucket = self.buckets.get(key.prefix());
-        bucket.get(find(bucket, key).ok()?).map(|(_, entry)| entry)
+        self.buckets.get(key.prefix())?.get(key)
     }
 
     /// Loads the entries of keys with these eight-byte prefixes (big endian) into the CPU cache.
@@ -86,7 +80,7 @@ impl MemtableMap {
     /// all keys before the next step overlaps those misses.
     pub fn prefetch(&self, prefixes: &[u64]) {
         let mut found = Vec::with_capacity(prefixes.len());
-        found.extend(prefixes.iter().filter_map(|prefix| self.buckets.get(*prefix).first()));
+        found.extend(prefixes.iter().filter_map(|prefix| self.buckets.get(*prefix)?.likely()));
         for (key, entry) in &found {
             black_box((key.prefix(), key.as_bytes().len(), entry.fingerprint, entry.state.len(), entry.lsn));
         }
@@ -102,37 +96,36 @@ impl MemtableMap {
     /// the key's first entry.
     pub fn insert(&mut self, key: MemtableKey, entry: MemtableEntry) -> Option<MemtableEntry> {
         let prefix = key.prefix();
-        let bucket = self.buckets.table_of(prefix).entry(prefix).or_default();
-        match find(bucket, &key) {
-            Ok(at) => {
-                let (_, previous) = bucket.get_mut(at)?;
-                Some(core::mem::replace(previous, MemtableEntry { replaces: previous.replaces, ..entry }))
-            }
-            Err(at) => {
-                if bucket.is_empty() {
-                    self.prefixes.add(prefix);
-                }
-                let mut grown = core::mem::take(bucket).into_vec();
-                grown.reserve_exact(1);
-                grown.insert(at, (key, entry));
-                *bucket = grown.into();
-                self.len += 1;
-                None
-            }
-        }
+        let bucket = self.buckets.table_of(prefix).entry(prefix).or_insert_with(|| {
+            self.prefixes.add(prefix);
+            Bucket::of(Vec::new())
+        });
+        let previous = bucket.insert(key, entry);
+        self.len += usize::from(previous.is_none());
+        previous
     }
 
     /// Iterates over all entries.
     pub fn iter(&self) -> MemtableIter<'_> {
-        MemtableIter { bucket: [].iter(), prefixes: self.prefixes.range(0), buckets: &self.buckets }
+        MemtableIter {
+            bucket: BucketIter::default(),
+            prefixes: Some(self.prefixes.range(0)),
+            buckets: &self.buckets,
+        }
     }
 
     /// Iterates over the entries from `from` onwards.
     pub fn range(&self, from: &MemtableKey) -> MemtableIter<'_> {
         let mut prefixes = self.prefixes.range(from.prefix());
-        let first = prefixes.next().map(|prefix| self.buckets.get(*prefix)).unwrap_or_default();
-        let (_, first) = first.split_at(first.partition_point(|(key, _)| key < from));
-        MemtableIter { bucket: first.iter(), prefixes, buckets: &self.buckets }
+        let first = prefixes.next().and_then(|prefix| self.buckets.get(*prefix));
+        let bucket = first.map(|first| first.starting_at(from)).unwrap_or_default();
+        MemtableIter { bucket, prefixes: Some(prefixes), buckets: &self.buckets }
+    }
+
+    /// Iterates in descending order over the entries below `to` that share its first eight bytes.
+    pub fn descend(&self, to: &MemtableKey) -> MemtableIter<'_> {
+        let bucket = self.buckets.get(to.prefix()).map(|bucket| bucket.below(to)).unwrap_or_default();
+        MemtableIter { bucket, prefixes: None, buckets: &self.buckets }
     }
 
     /// Applies `change` to the entries from `from` onwards, stopping at the first key that is not `within`.
@@ -143,8 +136,9 @@ impl MemtableMap {
         change: impl Fn(&mut MemtableEntry),
     ) {
         for prefix in self.prefixes.range(from.prefix()) {
-            let bucket = self.buckets.table_of(*prefix).get_mut(prefix).into_iter().flatten();
-            for (key, entry) in bucket.filter(|(key, _)| key >= from) {
+            let bucket =
+                self.buckets.table_of(*prefix).get_mut(prefix).into_iter().flat_map(Bucket::iter_mut);
+            for (key, entry) in bucket.filter(|(key, _)| *key >= from) {
                 if !within(key) {
                     return;
                 }
@@ -164,7 +158,7 @@ impl MemtableMap {
             let prefixes = self.prefixes.range(keys.start.prefix());
             for prefix in prefixes.take_while(|prefix| **prefix <= keys.end.prefix()) {
                 let table = self.buckets.table_of(*prefix);
-                let mut bucket = table.remove(prefix).unwrap_or_default().into_vec();
+                let mut bucket = table.remove(prefix).map(Bucket::into_pairs).unwrap_or_default();
                 for (key, entry) in bucket.extract_if(.., |(key, _)| keys.contains(key)) {
                     self.len -= 1;
                     removed(&key, &entry);
@@ -172,7 +166,7 @@ impl MemtableMap {
                 if bucket.is_empty() {
                     emptied.insert(*prefix);
                 } else {
-                    table.insert(*prefix, bucket.into());
+                    table.insert(*prefix, Bucket::of(bucket));
                 }
             }
         }
@@ -186,7 +180,7 @@ impl MemtableMap {
             .into_sorted()
             .into_iter()
             .filter_map(move |prefix| buckets.table_of(prefix).remove(&prefix))
-            .flatten()
+            .flat_map(Bucket::into_pairs)
     }
 }
 
@@ -194,10 +188,11 @@ impl<'a> Iterator for MemtableIter<'a> {
     type Item = (&'a MemtableKey, &'a MemtableEntry);
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.bucket.len() == 0 {
-            self.bucket = self.buckets.get(*self.prefixes.next()?).iter();
-        }
-        self.bucket.next().map(|(key, entry)| (key, entry))
+        let Some(prefixes) = &mut self.prefixes else { return self.bucket.next_back() };
+        self.bucket.next().or_else(|| {
+            self.bucket = self.buckets.get(*prefixes.next()?)?.iter();
+            self.bucket.next()
+        })
     }
 }
 
@@ -227,15 +222,29 @@ mod tests {
         )
     }
 
+    /// A key of one of two groups, whose buckets become trees.
+    fn grouped_key(random: &mut Random) -> MemtableKey {
+        MemtableKey::from(Bytes::from(alloc::format!("group {} {}", random.below(2), random.below(100))))
+    }
+
     #[test]
     fn map_matches_a_btree_map() {
+        compare_with_btree_map(any_key, 10);
+    }
+
+    #[test]
+    fn map_with_large_buckets_matches_a_btree_map() {
+        compare_with_btree_map(grouped_key, 200);
+    }
+
+    fn compare_with_btree_map(any_key: fn(&mut Random) -> MemtableKey, removes_one_in: u64) {
         let mut random = Random::new(1);
         let mut entries = MemtableMap::default();
         let mut map = BTreeMap::new();
         for lsn in (0..5_000).map(Lsn) {
             let key = any_key(&mut random);
             let other = any_key(&mut random);
-            if random.below(10) == 0 {
+            if random.below(removes_one_in) == 0 {
                 let ranges = [key..other.clone(), any_key(&mut random)..any_key(&mut random)];
                 let mut removed = Vec::new();
                 entries.remove(ranges.clone(), |key, entry| removed.push((key.clone(), entry.clone())));
@@ -254,6 +263,8 @@ mod tests {
             assert_eq!((entries.len(), entries.get(&other)), (map.len(), map.get(&other)));
             assert!(entries.iter().eq(&map));
             assert!(entries.range(&other).eq(map.range(&other..)));
+            let below = map.range(..&other).rev().filter(|(key, _)| key.prefix() == other.prefix());
+            assert!(entries.descend(&other).eq(below));
             let end = any_key(&mut random);
             entries.change(&other, |key| *key != end, |entry| entry.lsn = lsn);
             map.range_mut(other..).take_while(|(key, _)| **key != end).for_each(|(_, entry)| entry.lsn = lsn);

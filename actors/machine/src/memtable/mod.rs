@@ -3,6 +3,7 @@
 //! They live in this crate because a flush request carries a frozen memtable. The active memtable, with its
 //! size accounting, is in `anser-storage`.
 
+mod bucket;
 mod key;
 mod map;
 mod prefix_set;

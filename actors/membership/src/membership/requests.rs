@@ -72,6 +72,9 @@ impl Components {
                 | ClientRequest::DescribeHints
                 | ClientRequest::Execute(_)
                 | ClientRequest::Scan(_)
+                | ClientRequest::ScanRange(_)
+                | ClientRequest::ScanGroups(_)
+                | ClientRequest::Wait(_)
                 | ClientRequest::Repair { .. },
                 _,
             ) => {
@@ -91,6 +94,9 @@ impl Components {
             (ClientRequest::DescribeModes, Some(record)) => {
                 let linearizable = record.keyspaces.iter().filter(|one| record.is_linearizable(one.id));
                 Outcome::Modes(linearizable.map(|one| (one.id, one.name.clone())).collect())
+            }
+            (ClientRequest::DescribeGroups, Some(record)) => {
+                Outcome::Groups(record.grouped.iter().copied().collect())
             }
             (ClientRequest::DescribeDifferences, Some(_)) => {
                 Outcome::Differences(self.describe_differences(cx, Version::THREE))

@@ -1,21 +1,27 @@
-//! Builds a replica's part of a page of a quorum scan.
+//! Builds a replica's part of a page of a quorum scan or a range query.
 //!
-//! Invariant: a listing has a fingerprint for every selected key before its `next` position. Deleted and
+//! Invariant: a listing has a fingerprint for every selected key up to its end. Deleted and
 //! expired keys are listed too, since they may supersede a value on another replica.
 
 use alloc::vec::Vec;
 use anser_model::merkle::{Fingerprint, short};
 use anser_model::state::BadState;
 use anser_model::{Key, KeyState};
-use anser_proto::scan::{KeyFingerprint, KeyListing, LARGE_STATE_BYTES, ListKeys, ListedKey, WantedStates};
+use anser_proto::range::{PageOrder, RangeEntry, RangeListing};
+use anser_proto::scan::{KeyFingerprint, LARGE_STATE_BYTES, ListKeys, WantedStates};
 use anser_storage::{Page, StoreKey, Stored};
 
-/// Lists the selected keys of a stored page, which must end after a complete position.
-pub(super) fn list(request: &ListKeys, page: Page<Stored>, owner: u64) -> Result<KeyListing, BadState> {
+/// Lists the selected keys of a stored page, which must end where its `order` allows.
+pub(super) fn list(
+    request: &ListKeys,
+    order: PageOrder,
+    page: Page<Stored>,
+    owner: u64,
+) -> Result<RangeListing, BadState> {
     let keys = &request.keys;
     let last = page.entries.last().filter(|_| page.more);
-    let mut next = last.and_then(|(stored, _)| stored.position().0.checked_add(1));
-    let mut entries: Vec<ListedKey> = Vec::with_capacity(page.entries.len());
+    let mut next = last.and_then(|(stored, _)| order.end_after(stored.position().0, &stored.parts()?.2));
+    let mut entries: Vec<RangeEntry> = Vec::with_capacity(page.entries.len());
     for (stored, entry) in page.entries {
         let Some(key) = selected(request, &stored) else { continue };
         let metadata = entry.without_values()?;
@@ -31,13 +37,15 @@ pub(super) fn list(request: &ListKeys, page: Page<Stored>, owner: u64) -> Result
             false => None,
         };
         if keys.defers_large && state.as_ref().is_some_and(|state| state.len() > LARGE_STATE_BYTES) {
-            entries.retain(|entry| entry.fingerprint.position < position);
-            next = Some(position);
+            next = Some(order.end_before(position, &key));
+            entries.retain(|entry| {
+                order.includes(next.as_ref(), entry.fingerprint.position, entry.key.as_bytes())
+            });
             break;
         }
-        entries.push(ListedKey { fingerprint, state: state.map(|state| (key, state)) });
+        entries.push(RangeEntry { fingerprint, key, state });
     }
-    Ok(KeyListing { entries, next, owner })
+    Ok(RangeListing { entries, next, owner })
 }
 
 /// Whether the listing includes the values of a key.

@@ -18,6 +18,7 @@ mod merge;
 mod merkle_nodes;
 mod mint;
 mod operation;
+mod page;
 mod register;
 mod scans;
 mod throttle;
@@ -37,8 +38,9 @@ use fetches::Fetches;
 pub(crate) use hints::Hints;
 use operation::OperationError;
 pub(crate) use operation::{Action, Operation};
-use scans::{PageFilter, PageRequest};
-pub(crate) use scans::{Scans, partition_end};
+pub(crate) use page::partition_end;
+use page::{PageFilter, PageRequest};
+pub(crate) use scans::Scans;
 
 /// The requests in progress.
 #[derive(Default)]
@@ -47,6 +49,8 @@ pub(crate) struct Requests {
     /// Quorum scans have their own limits, so that they never crowd out transfers. Only they are throttled
     /// here: a transfer is throttled by its receiver.
     pub listings: Scans,
+    /// The foreground pages of range queries, which are not throttled.
+    ranges: Scans,
     pub hints: Hints,
     fetches: Fetches,
 }
@@ -155,13 +159,17 @@ impl Requests {
                 );
             }
             ReplicaRequest::ListKeys(list) => {
-                let request = PageRequest {
-                    requester,
-                    gc_generation: list.gc_generation,
-                    filter: PageFilter::Listing(list),
-                };
-                return self.listings.on_request(shard, now, request, out);
+                return self.list(shard, now, PageRequest::listing(requester, *list, None), out);
             }
+            ReplicaRequest::ListRange(range) => {
+                return self.list(
+                    shard,
+                    now,
+                    PageRequest::listing(requester, range.list, Some(range.bounds)),
+                    out,
+                );
+            }
+            ReplicaRequest::Arm(arm) => return shard.arm(now, requester, *arm, out),
             ReplicaRequest::ReadNodes { gc_generation, keyspace, level, nodes, .. } => {
                 shard.follow_gc_generation(&requester.from.node, gc_generation, out);
                 return match merkle_nodes::read(shard, &requester, keyspace, gc_generation, level, &nodes) {
@@ -175,6 +183,15 @@ impl Requests {
         }
         shard.follow_gc_generation(&requester.from.node, place.gc_generation, out);
         self.submit(shard, now, Operation { requester, place, key, action, is_handoff: false }, out);
+    }
+
+    fn list(&mut self, shard: &mut Shard, now: Now, request: PageRequest, out: &mut Outbox) {
+        if request.is_foreground() {
+            self.listings.throttle.on_foreground_request(now.tick);
+            self.ranges.on_request(shard, now, request, out);
+        } else {
+            self.listings.on_request(shard, now, request, out);
+        }
     }
 
     /// Admits an operation and executes it, immediately or once its key has been read from disk.
@@ -262,13 +279,15 @@ impl Requests {
 
     /// The block that a lookup or scan reads with `ticket`.
     pub fn block_of(&self, ticket: Ticket) -> Option<BlockId> {
-        let scanned = || self.scans.block_of(ticket).or_else(|| self.listings.block_of(ticket));
+        let scanned =
+            || [&self.scans, &self.listings, &self.ranges].iter().find_map(|scans| scans.block_of(ticket));
         self.fetches.block_of(ticket).or_else(scanned)
     }
 
     /// The scans among which one may have issued `ticket`.
     fn scans_of(&mut self, ticket: Ticket) -> &mut Scans {
-        if self.listings.block_of(ticket).is_some() { &mut self.listings } else { &mut self.scans }
+        let others = [&mut self.listings, &mut self.ranges];
+        others.into_iter().find(|scans| scans.block_of(ticket).is_some()).unwrap_or(&mut self.scans)
     }
 
     /// Resumes the lookup or scan that waited for `blocks`, which is empty if the SSTable no longer exists.
@@ -325,6 +344,7 @@ impl Requests {
             .abort(shard)
             .chain(self.scans.abort())
             .chain(self.listings.abort())
+            .chain(self.ranges.abort())
             .chain(self.hints.abort())
     }
 }

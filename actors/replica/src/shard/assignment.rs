@@ -290,6 +290,10 @@ impl Assignment {
         entries.is_some_and(|(other, me)| other.dc != me.dc)
     }
 
+    pub fn is_grouped(&self, keyspace: KeyspaceId) -> bool {
+        self.record.is_grouped(keyspace)
+    }
+
     pub fn has_keyspace(&self, keyspace: KeyspaceId) -> bool {
         self.keyspaces.contains_key(&keyspace)
     }

@@ -17,6 +17,7 @@ pub(crate) mod pending;
 mod reports;
 mod status;
 pub(crate) mod tombstones;
+mod waiters;
 
 use crate::config::ReplicaConfig;
 use crate::ids::Ids;
@@ -41,6 +42,7 @@ use pending::Budget;
 use reports::Reports;
 pub(crate) use status::ReplicaStatus;
 use tombstones::TombstoneIndex;
+use waiters::Waiters;
 
 /// Maximum number of trees of deleted keyspaces dropped in one step, during which no request is served.
 const DROP_BATCH_MAX: usize = 512;
@@ -129,6 +131,7 @@ pub(crate) struct Shard {
     pub log: LogTail,
     pub disk_space: DiskSpace,
     pub tombstones: TombstoneIndex,
+    pub waiters: Waiters,
     pub minter: Minter,
     pub ids: Ids,
     pub reports: Reports,
@@ -149,6 +152,7 @@ impl Shard {
             log: LogTail::new(Budget::new(config.limits.pending_max, config.limits.pending_bytes_max)),
             disk_space: DiskSpace::ENOUGH,
             tombstones: TombstoneIndex::default(),
+            waiters: Waiters::default(),
             minter: Minter { author, counter: 0 },
             ids: Ids::new(config.generation),
             reports: Reports::new(config.shard),
@@ -324,6 +328,9 @@ impl Shard {
         let replaces =
             Superseded::sized(stored.entry.as_ref().map_or(0, Stored::state_bytes), old_fingerprint);
         let fingerprint = Fingerprint::of(key.as_bytes(), state);
+        if self.waiters.len() > 0 && fingerprint != old_fingerprint {
+            self.waiters.notify(key, stored, state, out);
+        }
         let record::Encoded { bytes, state } = record::encode(key, encoded, replaces);
         let lsn = self.log.append(bytes, out);
         self.engine.insert(key, state.clone(), fingerprint, lsn, replaces);

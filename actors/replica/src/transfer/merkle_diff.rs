@@ -46,12 +46,25 @@ pub(super) struct MerkleDiff {
     /// Inclusive ranges of key hashes that must be compared key by key.
     ranges: Vec<(u32, u32)>,
     query: Option<Query>,
+    /// Whether the source is asked for all its keys in a differing range, without a list of the local ones.
+    pub skips_local_keys: bool,
+    /// The number of local keys listed so far.
+    pub listed_keys: u64,
 }
 
 impl MerkleDiff {
     pub fn new(tree: TreeId) -> MerkleDiff {
         let frontier = alloc::vec![0];
-        MerkleDiff { tree, level: 0, frontier, next_frontier: Vec::new(), ranges: Vec::new(), query: None }
+        MerkleDiff {
+            tree,
+            level: 0,
+            frontier,
+            next_frontier: Vec::new(),
+            ranges: Vec::new(),
+            query: None,
+            skips_local_keys: false,
+            listed_keys: 0,
+        }
     }
 
     /// The next request, or `None` if the diff is complete. Repeats the request until it is answered.
@@ -94,7 +107,11 @@ impl MerkleDiff {
             self.add_ranges(&nodes);
         }
         let (from, to) = self.ranges.pop()?;
-        Some(Query::LocalKeys(KeyRange { keyspace: self.tree.keyspace, from, to, after: None, until: None }))
+        let range = KeyRange { keyspace: self.tree.keyspace, from, to, after: None, until: None };
+        Some(match self.skips_local_keys {
+            true => Query::MissingKeys { range, except: Vec::new(), rest: None },
+            false => Query::LocalKeys(range),
+        })
     }
 
     /// Queues the key ranges of some nodes for comparison, and joins adjacent ranges.
@@ -122,6 +139,7 @@ impl MerkleDiff {
                     let key = ring.store_key(self.tree.partition, place.keyspace, &place.key);
                     fingerprint_of(key.as_bytes(), state).ok().map(|fingerprint| short(fingerprint.0))
                 };
+                self.listed_keys += entries.len() as u64;
                 let except = entries.iter().filter_map(fingerprint).collect();
                 let range = KeyRange { until: more.clone(), ..range };
                 self.query = Some(Query::MissingKeys { range, except, rest: more });

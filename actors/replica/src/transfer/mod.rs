@@ -30,7 +30,7 @@ use anser_machine::{AcceptedLoss, Group, Now, Outbox, Peers, ReplicaSummary};
 use anser_model::merkle::TreeId;
 use anser_model::{NodeId, PartitionId};
 use anser_proto::replicate::ReplicaReply;
-use anser_proto::sync::SyncReply;
+use anser_proto::sync::{SyncReply, TreeName};
 use anser_proto::{Body, OpId, Refusal, Role, Tick};
 use budget::{Budget, Link, Priority};
 use jobs::{JobId, Jobs};
@@ -113,17 +113,22 @@ impl Transfers {
         if !(is_from(Role::Syncer, shard.node()) || (is_from(Role::Hints, source) && is_peer)) {
             return shard.refuse(&requester, Refusal::NotAllowed, out);
         }
-        // A second session would fetch the same keys again. That matters over the WAN, and for a slow page.
+        // A second session would fetch the same keys again. That matters over the WAN, for a slow page, and for
+        // a large group.
         let link = link_to(shard, &source);
         let is_duplicate = |(_, session): &(Owner, Session)| {
             session.scope == Scope::Tree(tree)
-                && (session.awaits_slow_page() || (link, session.link) == (Link::Wan, Link::Wan))
+                && (session.awaits_slow_page()
+                    || session.scope.is_grouped(shard)
+                    || (link, session.link) == (Link::Wan, Link::Wan))
         };
         if self.sessions.iter().any(is_duplicate) || !self.has_slot(Priority::Repair, link) {
             return shard.refuse(&requester, Refusal::Busy, out);
         }
         let mut session = Session::merkle_diff(source, tree, false, now.tick, requester.deadline);
-        session.is_handoff = requester.from.role == Role::Hints;
+        if requester.from.role == Role::Hints {
+            session.read_hints(shard);
+        }
         self.start(shard, now, Owner::Requester(requester), session, out);
     }
 
@@ -197,6 +202,15 @@ impl Transfers {
         match (owner, outcome) {
             (Owner::Job(id), outcome) => self.jobs.on_session_end(shard, now.tick, &id, &session, outcome),
             (Owner::Requester(requester), Ok(())) => {
+                if let Scope::Tree(TreeId { partition, keyspace }) = session.scope
+                    && session.scope.is_grouped(shard)
+                    && requester.from.role == Role::Syncer
+                {
+                    let tree = TreeName { partition, keyspace };
+                    let notice =
+                        SyncReply::GroupsListed { tree, source: session.source, keys: session.listed_keys() };
+                    requester.respond(Body::Synced(notice), out);
+                }
                 let reply =
                     SyncReply::TreeRepaired { keys: session.repaired_keys, bytes: session.fetched_bytes };
                 requester.respond(Body::Synced(reply), out);

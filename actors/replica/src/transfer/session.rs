@@ -36,6 +36,12 @@ pub(super) enum Scope {
 }
 
 impl Scope {
+    /// Whether this is a tree of a grouped keyspace, whose leaves can be of any size.
+    pub fn is_grouped(self, shard: &Shard) -> bool {
+        let Scope::Tree(tree) = self else { return false };
+        shard.assignment.as_ref().is_some_and(|ring| ring.is_grouped(tree.keyspace))
+    }
+
     fn partition(self) -> PartitionId {
         match self {
             Scope::Tree(TreeId { partition, .. }) | Scope::Partition(partition) => partition,
@@ -127,7 +133,7 @@ pub(super) struct Session {
     /// The size of all keys and states fetched.
     pub fetched_bytes: u64,
     /// Whether the source holds the data as a hint.
-    pub is_handoff: bool,
+    is_handoff: bool,
     reader: Reader,
     /// The reader as it was before the page that is being merged.
     reader_before: Option<Reader>,
@@ -180,6 +186,19 @@ impl Session {
             checkpoint: None,
             compared_through: None,
         }
+    }
+
+    /// Makes a diff read hints. A few hinted keys of a group must not cost a listing of the whole group.
+    pub fn read_hints(&mut self, shard: &Shard) {
+        self.is_handoff = true;
+        if let Reader::Diff(diff) = &mut self.reader {
+            diff.skips_local_keys = self.scope.is_grouped(shard);
+        }
+    }
+
+    /// The number of local keys that a diff has listed.
+    pub fn listed_keys(&self) -> u64 {
+        if let Reader::Diff(diff) = &self.reader { diff.listed_keys } else { 0 }
     }
 
     pub fn awaits(&self, id: OpId) -> bool {
@@ -239,7 +258,8 @@ impl Session {
             )),
         };
         let Some((side, request)) = next else { return self.finish(shard, now, out) };
-        if self.deadline < now.tick {
+        // A new session would start at the beginning of the leaf, and might never reach the end of a large group.
+        if self.deadline < now.tick && !self.scope.is_grouped(shard) {
             return Some(Err(Failure::ABORTED));
         }
         if side == Side::Source && !is_admitted {

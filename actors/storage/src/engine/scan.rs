@@ -8,6 +8,8 @@
 //! essential: a new scan that starts after the last key returns the same page.
 //!
 //! Value tables are not read ahead. A page fetches all its values at once, when its keys are known.
+//!
+//! A foreground scan reads one page, as a get reads one key: with as few blocks as possible, through the cache.
 
 mod merge;
 mod source;
@@ -19,7 +21,7 @@ use crate::store_key::{StoreKey, group_of_key};
 use crate::table::{BLOCK_BYTES, Stored};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use anser_machine::{FETCH_BYTES_MAX, Lsn, MemtableKey, TableId};
+use anser_machine::{FETCH_BYTES_MAX, Lsn, MemtableKey, MemtableMap, TableId};
 use anser_model::PartitionId;
 use anser_model::ring::KeyPosition;
 use bytes::Bytes;
@@ -33,6 +35,8 @@ const SPARE_BLOCKS: usize = 2;
 const FILLED_BYTES: usize = BLOCK_BYTES / 4 * 3;
 /// Read-ahead stops while the scan holds this many pages' worth of blocks, as it may with large states.
 const HELD_PAGES_MAX: usize = 3;
+/// A foreground scan expects at most this many entries in a block.
+const BLOCK_ENTRIES_EXPECTED: usize = 32;
 /// Bound on how often the minimum request size doubles within one page.
 const DOUBLINGS_MAX: u32 = 6;
 
@@ -42,7 +46,7 @@ pub type NeedsValues<'a> = dyn Fn(&StoreKey, &Stored) -> bool + 'a;
 /// The state of a scan through one partition.
 #[derive(Debug, Default)]
 pub struct Scan {
-    /// Inclusive lower bound of the next page.
+    /// Inclusive lower bound of the remaining keys.
     from: Bytes,
     /// Exclusive upper bound; `None` if the scan runs to the end of the last possible partition.
     pub(super) to: Option<Bytes>,
@@ -50,6 +54,8 @@ pub struct Scan {
     bytes_max: usize,
     /// Whether keys with the same hash position stay on one page.
     has_whole_positions: bool,
+    is_reverse: bool,
+    is_foreground: bool,
     pub(super) fetched: FetchedBlocks,
     /// Blocks in flight.
     in_flight: BTreeSet<(TableId, u32)>,
@@ -61,7 +67,7 @@ pub struct Scan {
     has_read_ahead: bool,
 }
 
-/// Consecutive entries of a partition, in key order. By default, they are complete encoded states.
+/// Consecutive entries of a partition, in the scan's order. By default, they are complete encoded states.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page<S = Bytes> {
     /// Keys with their states. The keys share one allocation.
@@ -115,9 +121,27 @@ impl Scan {
         Scan { has_whole_positions: true, ..self }
     }
 
-    /// Whether the remaining range of the scan is exactly `from..to`.
-    pub fn is_between(&self, from: &Bytes, to: Option<&Bytes>) -> bool {
-        self.from == *from && self.to.as_ref() == to
+    /// Returns the keys in descending order. Both bounds must lie within one hash position.
+    #[must_use]
+    pub fn reversed(self) -> Scan {
+        Scan { is_reverse: true, ..self }
+    }
+
+    /// Reads nothing ahead, and offers the fetched blocks to the cache.
+    #[must_use]
+    pub fn in_foreground(self) -> Scan {
+        Scan { is_foreground: true, ..self }
+    }
+
+    /// Whether this new scan starts where an `earlier` one stopped.
+    pub fn continues(&self, earlier: &Scan) -> bool {
+        self.from == earlier.from && self.to == earlier.to && self.is_reverse == earlier.is_reverse
+    }
+
+    /// Takes over the blocks that an `earlier` scan holds or has requested.
+    #[must_use]
+    pub fn with_blocks_of(self, earlier: Scan) -> Scan {
+        Scan { fetched: earlier.fetched, in_flight: earlier.in_flight, ..self }
     }
 
     /// Stores the blocks fetched for a range: all of them, a prefix, or none if the SSTable no longer exists.
@@ -140,7 +164,16 @@ impl Scan {
     }
 
     fn is_past(&self, key: &[u8]) -> bool {
-        self.to.as_ref().is_some_and(|to| key >= to.as_ref())
+        if self.is_reverse {
+            key < self.from.as_ref()
+        } else {
+            self.to.as_ref().is_some_and(|to| key >= to.as_ref())
+        }
+    }
+
+    /// The bound at which the next page starts.
+    fn start(&self) -> &Bytes {
+        self.to.as_ref().filter(|_| self.is_reverse).unwrap_or(&self.from)
     }
 
     /// A block that is held or cached.
@@ -166,18 +199,20 @@ impl Scan {
 
     /// Whether the held blocks leave memory for another page.
     fn may_read_ahead(&self) -> bool {
-        self.fetched.bytes() < self.bytes_max.min(FETCH_BYTES_MAX).saturating_mul(HELD_PAGES_MAX)
+        !self.is_foreground
+            && self.fetched.bytes() < self.bytes_max.min(FETCH_BYTES_MAX).saturating_mul(HELD_PAGES_MAX)
     }
 
     /// Advances past a page, keeping only the blocks that the next page may need.
     fn advance_past(&mut self, last: &StoreKey, useful: &BTreeSet<(TableId, u32)>) {
         let next = last.position().0.checked_add(1).filter(|_| self.has_whole_positions);
-        self.from = match next.zip(last.parts()) {
+        match next.zip(last.parts()) {
+            _ if self.is_reverse => self.to = Some(last.as_bytes().clone()),
             Some((next, (partition, keyspace, _))) => {
-                StoreKey::before(partition, keyspace, KeyPosition(next))
+                self.from = StoreKey::before(partition, keyspace, KeyPosition(next))
             }
-            None => last.behind(),
-        };
+            None => self.from = last.behind(),
+        }
         self.rounds = 0;
         self.has_read_ahead = false;
         self.fetched.retain(useful);
@@ -206,7 +241,7 @@ impl Engine {
             return ScanStep::Fetch(Vec::new());
         }
         let mut sources = self.sources(scan);
-        if scan.rounds == 0 {
+        if scan.rounds == 0 && !scan.is_foreground {
             let ranges = self.needed(&sources, 0, scan);
             if !ranges.is_empty() || !scan.is_ready() {
                 return ScanStep::Fetch(ranges);
@@ -220,8 +255,17 @@ impl Engine {
         }
         match fill_page(&mut sources, scan, &self.cache, needs_values) {
             Ok(page) => {
+                let mut useful = BTreeSet::new();
+                if scan.is_foreground {
+                    let current = |cursor: &TableCursor<'_>| Some((cursor.table(), cursor.block()?));
+                    let used: Vec<(TableId, u32)> = table_cursors(&sources).filter_map(current).collect();
+                    // A hit protects a block from eviction.
+                    used.into_iter().for_each(|(table, block)| drop(self.cache.get(table, block)));
+                    scan.fetched.cache(&mut self.cache);
+                } else if page.more {
+                    useful.extend(table_cursors(&sources).flat_map(TableCursor::next_blocks));
+                }
                 if let Some((last, _)) = page.entries.last().filter(|_| page.more) {
-                    let useful = table_cursors(&sources).flat_map(TableCursor::next_blocks).collect();
                     scan.advance_past(last, &useful);
                 }
                 ScanStep::Page(page)
@@ -234,14 +278,15 @@ impl Engine {
 
     /// The memtables and SSTables of a scan, newest first.
     fn sources(&self, scan: &Scan) -> Vec<Source<'_>> {
-        let start = MemtableKey::from(scan.from.clone());
+        let start = MemtableKey::from(scan.start().clone());
+        let iterate = if scan.is_reverse { MemtableMap::descend } else { MemtableMap::range };
         let mut sources: Vec<Source<'_>> = Vec::new();
-        let range = self.active.entries().range(&start);
+        let range = iterate(self.active.entries(), &start);
         sources.push(Source::Memory(MemtableCursor { range, dropped: &[] }.peekable()));
         let group = group_of_key(&scan.from);
         let is_live = |flushing: &&PendingFlush| group.is_none_or(|group| !flushing.wiped.contains(&group));
         for flushing in self.flushing.iter().rev().filter(is_live) {
-            let range = flushing.frozen.entries.range(&start);
+            let range = iterate(&flushing.frozen.entries, &start);
             sources.push(Source::Memory(MemtableCursor { range, dropped: &flushing.dropped }.peekable()));
         }
         let table_cursors = self.tables.of(&scan.from).iter().filter_map(|open| TableCursor::new(open, scan));
@@ -252,7 +297,8 @@ impl Engine {
     /// The ranges needed to complete a page that has `bytes` so far. Each SSTable contributes its share of
     /// the remainder, with a minimum that doubles in each round.
     fn needed(&self, sources: &[Source<'_>], bytes: usize, scan: &mut Scan) -> Vec<BlockRange> {
-        let least = SPARE_BLOCKS << scan.rounds.min(DOUBLINGS_MAX);
+        let first = if scan.is_foreground { 1 } else { SPARE_BLOCKS };
+        let least = first << scan.rounds.min(DOUBLINGS_MAX);
         scan.rounds += 1;
         let share = shares(sources, bytes, scan);
         let next = |cursor: &TableCursor<'_>| 0..share(cursor).max(least).min(RANGE_BLOCKS_MAX);
@@ -285,5 +331,8 @@ fn shares(sources: &[Source<'_>], bytes: usize, scan: &Scan) -> impl Fn(&TableCu
     let left = table_cursors(sources).map(TableCursor::left).sum::<usize>().max(1);
     let block_bytes = scan.fetched.average().unwrap_or_default().max(FILLED_BYTES);
     let wanted = scan.bytes_max.saturating_sub(bytes).min(FETCH_BYTES_MAX).div_ceil(block_bytes);
-    move |cursor| ((wanted * cursor.left()).div_ceil(left) + SPARE_BLOCKS).min(RANGE_BLOCKS_MAX)
+    let wanted =
+        if scan.is_foreground { wanted.min(scan.entries_max / BLOCK_ENTRIES_EXPECTED) } else { wanted };
+    let spare = if scan.is_foreground { 0 } else { SPARE_BLOCKS };
+    move |cursor| ((wanted * cursor.left()).div_ceil(left) + spare).min(RANGE_BLOCKS_MAX)
 }

@@ -193,6 +193,14 @@ pub enum Finding {
     },
     /// An SSTable was read completely. Its corrupt blocks were reported earlier.
     Table(TableStats),
+    /// The hash position with the most keys in the SSTables of one partition group, if it has several. That
+    /// is a key group, and makes its Merkle leaf the largest.
+    LargestKeyGroup {
+        /// Its first store key.
+        first: Bytes,
+        /// The number of its keys, including tombstones.
+        keys: u64,
+    },
     /// Corruption was found.
     Corruption {
         /// The location.

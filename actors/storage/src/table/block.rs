@@ -7,12 +7,15 @@
 //! Packed block: compression (1 byte: 0 none, 1 LZ4), uncompressed length (4 bytes), content. The chunks that
 //! store a block provide its checksum.
 
+mod reverse;
+
 use super::chunk::CHUNK_BYTES;
 use alloc::vec::Vec;
 use anser_model::encoding::{ByteReader, put_length};
 use anser_model::ring::Compression;
 use bytes::Bytes;
 use core::ops::Range;
+pub use reverse::ReverseCursor;
 
 /// Maximum uncompressed size of a block with several entries. A larger entry gets its own block. Smaller
 /// blocks would make gets slightly cheaper, but scans, writes and the in-memory index more expensive.

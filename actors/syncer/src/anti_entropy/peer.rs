@@ -69,6 +69,8 @@ pub(super) struct Peer {
     has_new_differences: bool,
     is_confirming: bool,
     backoffs: BTreeMap<TreeId, Backoff>,
+    /// The trees that are not queued before a time, except for a manual repair.
+    resting: BTreeMap<TreeId, Tick>,
     /// The tree whose repair began last. Trees take turns, or on a saturated link the first few would starve
     /// the rest.
     last_started: Option<TreeId>,
@@ -238,6 +240,7 @@ impl Peer {
             .filter(|tree| differing.contains(tree))
             .for_each(|tree| self.lag.tree_differs(*tree));
         self.note_empty_queue(now);
+        self.resting.retain(|_, until| now < *until);
         let mut queued = Vec::new();
         for tree in &self.batch {
             if !differing.contains(tree) {
@@ -249,7 +252,7 @@ impl Peer {
                 self.lag.repair_done(*tree);
             } else if self.differing.insert(*tree) {
                 self.has_new_differences = true;
-            } else {
+            } else if !self.resting.contains_key(tree) || self.awaits_manual_repair(tree) {
                 match self.backoffs.get_mut(tree) {
                     Some(backoff) if backoff.rounds_to_skip > 0 => backoff.rounds_to_skip -= 1,
                     Some(_) | None => {
@@ -299,17 +302,37 @@ impl Peer {
     /// Queues a tree that has differed only once, because a remote peer has confirmed that it differs.
     pub fn queue_if_differing(&mut self, now: Tick, tree: TreeId) {
         self.note_empty_queue(now);
-        if self.differing.contains(&tree) && !self.backoffs.contains_key(&tree) {
+        if self.differing.contains(&tree)
+            && !self.backoffs.contains_key(&tree)
+            && !self.resting.contains_key(&tree)
+        {
             self.queued.insert(tree);
         }
     }
 
     /// Forgets that a tree differs, because its missing keys came from elsewhere. The next rounds check that.
     pub fn dismiss(&mut self, tree: TreeId) {
-        // A manual repair verifies every tree against every peer.
-        if !(self.manual_at.is_some() && (self.rounds < 2 || self.owed.contains(&tree))) {
+        if !self.awaits_manual_repair(&tree) {
             self.differing.remove(&tree);
             self.queued.remove(&tree);
+            self.lag.repair_done(tree);
+        }
+    }
+
+    /// Whether a manual repair has yet to verify a tree, which it does against every peer.
+    fn awaits_manual_repair(&self, tree: &TreeId) -> bool {
+        self.manual_at.is_some() && (self.rounds < 2 || self.owed.contains(tree))
+    }
+
+    pub fn differs(&self, tree: &TreeId) -> bool {
+        self.is_alive && self.differing.contains(tree)
+    }
+
+    /// Starts no automatic repair of a tree before `until`.
+    pub fn rest(&mut self, tree: TreeId, until: Tick) {
+        let rests_until = self.resting.entry(tree).or_default();
+        *rests_until = until.max(*rests_until);
+        if !self.awaits_manual_repair(&tree) && self.queued.remove(&tree) {
             self.lag.repair_done(tree);
         }
     }

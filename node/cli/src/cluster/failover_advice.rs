@@ -31,7 +31,7 @@ pub async fn print_about(client: &Client, keyspaces: &[Definition]) {
 
 /// Prints the advice for a new cluster, whose only keyspace is `default`.
 pub fn print_for_new_cluster<'a>(members: impl Iterator<Item = &'a DcName>) {
-    print(members, &[Definition { keyspace: Keyspace::first(), mode: Mode::Available }]);
+    print(members, &[Definition { keyspace: Keyspace::first(), mode: Mode::Available, is_grouped: false }]);
 }
 
 /// Prints the advice on stderr, if there is any. `members` has the data centre of each member.
@@ -113,7 +113,7 @@ mod tests {
         let dcs = dcs();
         let nodes = dcs.iter().zip([3, 3]).collect();
         let local = Keyspace { read: Level::LocalQuorum, write: Level::LocalQuorum, ..Keyspace::first() };
-        let available = |keyspace| Definition { keyspace, mode: Mode::Available };
+        let available = |keyspace| Definition { keyspace, mode: Mode::Available, is_grouped: false };
         assert!(lines(&nodes, &[available(local)]).is_empty());
         let many = lines(&nodes, &vec![available(Keyspace::first()); 10]);
         assert_eq!(many.len(), COMMANDS_MAX + 1);
@@ -123,7 +123,8 @@ mod tests {
     #[test]
     fn linearizable_keyspace_is_never_advised_a_local_level() {
         let dcs = dcs();
-        let linearizable = [Definition { keyspace: Keyspace::first(), mode: Mode::Linearizable }];
+        let linearizable =
+            [Definition { keyspace: Keyspace::first(), mode: Mode::Linearizable, is_grouped: false }];
         let advice = lines(&dcs.iter().zip([3, 3]).collect(), &linearizable).concat();
         assert!(advice.contains("while a or b is down") && !advice.contains("local_quorum"), "{advice}");
         assert!(lines(&dcs.iter().zip([3, 3, 1]).collect(), &linearizable).is_empty());

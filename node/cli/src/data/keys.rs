@@ -2,7 +2,7 @@
 
 use super::quorum_advice;
 use crate::failure::{Failure, FailureKind};
-use crate::output::json::{FoundJson, WrittenJson};
+use crate::output::json::{self, WrittenJson};
 use crate::parse::{self, KeyArg};
 use crate::{ClientArgs, output};
 use anser_client::{
@@ -162,7 +162,12 @@ impl WriteArgs {
 
     fn print(&self, done: &str, written: Stored, left: Option<usize>) -> Result<(), Failure> {
         if self.client.json {
-            return output::json(&WrittenJson::new(written.context, written.revision, written.receipt, left));
+            return output::json(&WrittenJson::new(
+                written.context,
+                written.revision.map(Revision::get),
+                written.receipt,
+                left,
+            ));
         }
         let done =
             written.revision.map_or(done.to_owned(), |revision| format!("{done} at revision {revision}"));
@@ -291,14 +296,7 @@ impl GetArgs {
 
     fn print(&self, key: &KeyArg, found: &Entry) -> Result<(), Failure> {
         if self.client.json {
-            let Entry { versions, context, receipt, .. } = found;
-            output::json(&FoundJson::new(
-                key.keyspace.as_str(),
-                key.key.as_bytes(),
-                versions,
-                context,
-                *receipt,
-            ))?;
+            output::json(&json::found(&key.keyspace, &key.key, found))?;
         }
         match found.versions.as_slice() {
             [] => Err(Failure::new(FailureKind::Missing, "the key does not exist")),

@@ -20,7 +20,7 @@ pub(super) async fn require_keyspace(client: &Client, name: &KeyspaceName) -> Re
 /// The definitions of all keyspaces.
 pub(super) async fn definitions(client: &Client) -> Result<Vec<Definition>, Failure> {
     let all = definition::Definition::all(client).await?;
-    Ok(all.iter().map(|one| Definition::new(&one.keyspace, one.mode)).collect())
+    Ok(all.iter().map(Definition::from).collect())
 }
 
 /// The failure for a keyspace that does not exist.

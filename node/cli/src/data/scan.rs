@@ -1,18 +1,13 @@
 //! `anser scan`: lists or counts the keys of a keyspace.
 
-use super::collections::CollectionJson;
+use super::lines::{Format, write_entry, write_failure};
 use crate::failure::Failure;
-use crate::output::json::VersionJson;
-use crate::output::{progress, write_escaped};
+use crate::output::progress;
 use crate::parse::{self, KEYSPACE_DEFAULT};
 use crate::{ClientArgs, output};
-use anser_client::scan::{Cursor, Scan, ScanEntry};
+use anser_client::scan::{Cursor, Scan};
 use anser_client::{Client, ErrorKind, KeyspaceName, Level};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
 use indicatif::ProgressBar;
-use serde::Serialize;
 use std::ffi::{OsStr, OsString};
 use std::io::{self, BufWriter, Write};
 use std::os::unix::ffi::OsStrExt;
@@ -70,31 +65,6 @@ pub struct ScanArgs {
     client: ClientArgs,
 }
 
-/// One line of `scan --json`.
-#[derive(Debug, Serialize)]
-struct EntryJson<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key_base64: Option<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    versions: Vec<VersionJson>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    collections: Vec<CollectionJson>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    revision: Option<String>,
-}
-
-/// The format of the lines.
-#[derive(Clone, Copy, Debug)]
-enum Format {
-    Json,
-    /// The stored bytes.
-    Raw,
-    /// Text with escapes, for a terminal.
-    Escaped,
-}
-
 /// Why the listing stopped early.
 enum Stopped {
     Scan(anser_client::Error),
@@ -118,11 +88,7 @@ impl ScanArgs {
 
     /// Prints the keys unless they are only counted, and returns their number.
     async fn list(&self, scan: &mut Scan) -> Result<u64, Stopped> {
-        let format = match (self.client.json, output::to_terminal()) {
-            (true, _) => Format::Json,
-            (false, true) => Format::Escaped,
-            (false, false) => Format::Raw,
-        };
+        let format = Format::choose(self.client.json);
         let mut out = BufWriter::with_capacity(BUFFER_BYTES, io::stdout());
         // A bar would garble the lines on a terminal, also those of a pager or filter.
         let bar = if self.count { progress::bar("counting", None, false) } else { ProgressBar::hidden() };
@@ -158,10 +124,7 @@ impl ScanArgs {
         let cursor = scan.cursor();
         let count = match listed {
             Ok(count) => count,
-            Err(Stopped::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
-            Err(Stopped::Output(error)) => {
-                return Err(Failure::usage(format!("cannot write to stdout: {error}")));
-            }
+            Err(Stopped::Output(error)) => return write_failure(&error),
             Err(Stopped::Scan(error)) => {
                 let advice = match error.kind() {
                     ErrorKind::UnknownKeyspace if !keys.as_bytes().contains(&b'/') => {
@@ -197,38 +160,6 @@ fn split(keys: &[u8]) -> Result<(KeyspaceName, &[u8]), Failure> {
     let keyspace = KeyspaceName::new(name)
         .map_err(|error| Failure::usage(format!("{error}; to list keys by prefix, write default/PREFIX")))?;
     Ok((keyspace, parts.next().unwrap_or_default()))
-}
-
-fn write_entry(out: &mut impl Write, entry: &ScanEntry, format: Format) -> io::Result<()> {
-    let key = entry.key.as_bytes();
-    let write_bytes = match format {
-        Format::Raw => Write::write_all,
-        Format::Escaped => write_escaped,
-        Format::Json => {
-            let text = std::str::from_utf8(key).ok();
-            let key_base64 = text.is_none().then(|| STANDARD.encode(key));
-            let versions = entry.versions.iter().map(VersionJson::from).collect();
-            let collections = entry.collections.iter().map(CollectionJson::new).collect::<Result<_, _>>()?;
-            let revision = entry.revision().map(|revision| revision.to_string());
-            serde_json::to_writer(
-                &mut *out,
-                &EntryJson { key: text, key_base64, versions, collections, revision },
-            )?;
-            return out.write_all(b"\n");
-        }
-    };
-    if entry.versions.is_empty() && entry.collections.is_empty() {
-        write_bytes(out, key)?;
-        out.write_all(b"\n")?;
-    }
-    let collections = entry.collections.iter().map(|collection| Bytes::from(collection.to_json()));
-    for value in collections.chain(entry.versions.iter().map(|version| version.value.clone())) {
-        write_bytes(out, key)?;
-        out.write_all(b"\t")?;
-        write_bytes(out, &value)?;
-        out.write_all(b"\n")?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

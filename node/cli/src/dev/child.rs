@@ -3,7 +3,7 @@
 use super::layout::NodePlan;
 use super::redis;
 use crate::files::replace;
-use anser_node::config::RedisConfig;
+use anser_node::config::GatewayConfig;
 use anyhow::{Context, Result};
 use std::fs;
 use std::io::{Read as _, Seek as _, SeekFrom};
@@ -27,7 +27,7 @@ const LAST_LINES: usize = 3;
 /// A node's process, which may be running or down.
 pub struct NodeProcess {
     plan: NodePlan,
-    gateway: Option<RedisConfig>,
+    gateway: Option<GatewayConfig>,
     running: Option<(Child, Instant)>,
     /// Restarts since the process was last stable.
     restarts: u32,
@@ -49,7 +49,7 @@ impl NodeProcess {
     }
 
     /// The settings of the node's Redis gateway; `None` if it is off, or its port was taken.
-    pub fn gateway(&self) -> Option<&RedisConfig> {
+    pub fn gateway(&self) -> Option<&GatewayConfig> {
         self.gateway.as_ref()
     }
 

@@ -23,7 +23,7 @@ const CERTIFICATE_DAYS: u32 = 3650;
 const REDIS_SETTINGS: &str = "[redis]\ndevelopment = true\nconditional = \"best_effort\"\nflush = true\n";
 /// Settings that are unique to a node. Several nodes must not inherit them from the environment, where they
 /// may point to the data directory of an unrelated node.
-const PER_NODE_SETTINGS: [&str; 9] = [
+const PER_NODE_SETTINGS: [&str; 10] = [
     "ANSER_NODE_NAME",
     "ANSER_NODE_DATA_DIR",
     "ANSER_LISTEN_QUIC",
@@ -31,6 +31,7 @@ const PER_NODE_SETTINGS: [&str; 9] = [
     "ANSER_LISTEN_HTTP",
     "ANSER_LISTEN_ADVERTISE",
     "ANSER_LISTEN_REDIS",
+    "ANSER_LISTEN_API",
     "ANSER_TLS_CERT",
     "ANSER_TLS_KEY",
 ];
@@ -177,7 +178,7 @@ impl Layout {
             writeln!(text, "data_dir = \"data\"\n")?;
             writeln!(
                 text,
-                "[listen]\nquic = \"{}\"\nbulk = \"{}\"\nhttp = \"{}\"\nredis = \"{}\"\n",
+                "[listen]\nquic = \"{}\"\nbulk = \"{}\"\nhttp = \"{}\"\nredis = \"{}\"\napi = \"http\"\n",
                 node.quic, node.bulk, node.http, node.quic
             )?;
             writeln!(text, "[cluster]\nseeds = {addresses:?}\n")?;
@@ -203,7 +204,7 @@ impl NodePlan {
     /// Whether the node gets this environment variable of `dev`.
     pub(super) fn inherits(&self, name: &OsStr, value: &OsStr) -> bool {
         self.is_only_node
-            || (name == "ANSER_LISTEN_REDIS" && value == "off")
+            || ((name == "ANSER_LISTEN_REDIS" || name == "ANSER_LISTEN_API") && value == "off")
             || !PER_NODE_SETTINGS.iter().any(|setting| name == *setting)
     }
 

@@ -1,45 +1,52 @@
-//! The Redis gateways of a development cluster: their ports, and the advice that `dev` prints on them.
+//! The gateways of a development cluster: their ports, and the advice that `dev` prints on them.
 
 use super::layout::NodePlan;
 use crate::output;
-use anser_node::config::{Conditional, Config, RedisConfig};
+use anser_node::config::{Conditional, Config, GatewayConfig};
 use std::net::TcpListener;
 
 /// The gateway settings of a node, with the environment's overrides. `None` if its gateway is off.
-fn config_of(node: &NodePlan) -> Option<RedisConfig> {
+fn config_of(node: &NodePlan) -> Option<GatewayConfig> {
     let path = node.directory.join("node.toml");
     let environment = std::env::vars_os().filter(|(name, value)| node.inherits(name, value));
-    Config::parse(&std::fs::read_to_string(&path).ok()?, &path, environment).ok()?.redis
+    Config::parse(&std::fs::read_to_string(&path).ok()?, &path, environment).ok()?.gateway
 }
 
-/// The gateway of a node that is about to start. `None` if it is off or, with a warning, if its port is
-/// taken.
-pub(super) fn gateway_of(node: &NodePlan) -> Option<RedisConfig> {
+/// The gateway of a node that is about to start. It lacks its Redis address, with a warning, if that port
+/// is taken.
+pub(super) fn gateway_of(node: &NodePlan) -> Option<GatewayConfig> {
     let config = config_of(node)?;
-    let Err(error) = TcpListener::bind(config.address) else { return Some(config) };
+    let Some(address) = config.redis_address else { return Some(config) };
+    let Err(error) = TcpListener::bind(address) else { return Some(config) };
     output::note(&format!(
         "warning: node {} runs without its Redis gateway, since it cannot listen on TCP port {} ({error}); \
          choose other ports with --port",
         node.name,
-        config.address.port()
+        address.port()
     ));
-    None
+    Some(GatewayConfig { redis_address: None, ..config })
 }
 
-/// The URL of a gateway.
-pub(super) fn url(config: &RedisConfig) -> String {
-    format!("{}://{}", if config.tls.is_some() { "rediss" } else { "redis" }, config.address)
+/// The URL for Redis clients.
+pub(super) fn url(config: &GatewayConfig) -> Option<String> {
+    Some(format!("{}://{}", if config.tls.is_some() { "rediss" } else { "redis" }, config.redis_address?))
+}
+
+/// The URL of the HTTP API.
+pub(super) fn api_url(config: &GatewayConfig) -> Option<String> {
+    Some(format!("{}://{}/v1", if config.tls.is_some() { "https" } else { "http" }, config.api_address?))
 }
 
 /// Explains how to connect to a gateway. `create` is the command line up to the name of a new keyspace.
-pub(super) fn advice(config: &RedisConfig, create: &str) -> String {
-    let host = config.address.ip().to_string();
+pub(super) fn advice(config: &GatewayConfig, create: &str) -> Option<String> {
+    let address = config.redis_address?;
+    let host = address.ip().to_string();
     let host = if host == "127.0.0.1" { String::new() } else { format!(" -h {host}") };
     let login = if config.requires_login() { "   # and the options for TLS or the password" } else { "" };
     let mut text = format!(
         "\nRedis clients connect to {}:\n  redis-cli{host} -p {}{login}\n",
-        url(config),
-        config.address.port()
+        url(config)?,
+        address.port()
     );
     match config.conditional {
         Conditional::BestEffort => text.push_str(
@@ -48,7 +55,9 @@ pub(super) fn advice(config: &RedisConfig, create: &str) -> String {
         ),
         Conditional::Refuse => text.push_str("conditional commands (SET NX, LPOP, WATCH, scripts) are refused.\n"),
     }
-    text + &format!(
-        "For locks and queues, run this before you SELECT 2:\n  {create} db2 --mode linearizable\n"
+    Some(
+        text + &format!(
+            "For locks and queues, run this before you SELECT 2:\n  {create} db2 --mode linearizable\n"
+        ),
     )
 }

@@ -35,6 +35,10 @@ pub(super) fn print(cluster: &Cluster, json: bool) -> Result<()> {
     for words in ["put{} greeting hello", "get{} greeting", "cluster status{}"] {
         writeln!(text, "  {program} {}", words.replace("{}", &option))?;
     }
+    let gateways = || cluster.processes.iter().filter_map(NodeProcess::gateway);
+    if let Some(api) = gateways().filter(|gateway| !gateway.requires_login()).find_map(redis::api_url) {
+        writeln!(text, "  curl {api}/kv/default/greeting")?;
+    }
     if let Some(process) = cluster.processes.first() {
         writeln!(
             text,
@@ -42,9 +46,8 @@ pub(super) fn print(cluster: &Cluster, json: bool) -> Result<()> {
             quoted(process.plan().directory.as_os_str())
         )?;
     }
-    if let Some(gateway) = cluster.processes.iter().find_map(NodeProcess::gateway) {
-        text += &redis::advice(gateway, &format!("{program} keyspace create{option}"));
-    }
+    let create = format!("{program} keyspace create{option}");
+    text.extend(gateways().find_map(|gateway| redis::advice(gateway, &create)));
     Ok(output::line(&text)?)
 }
 
@@ -52,7 +55,8 @@ fn row(process: &NodeProcess) -> serde_json::Value {
     let plan = process.plan();
     serde_json::json!({
         "node": plan.name, "dc": plan.dc, "pid": process.pid(), "quic": plan.quic, "http": plan.http,
-        "redis": process.gateway().map(redis::url), "console": console_url(process),
+        "redis": process.gateway().and_then(redis::url), "console": console_url(process),
+        "api": process.gateway().and_then(redis::api_url),
     })
 }
 

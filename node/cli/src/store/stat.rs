@@ -53,7 +53,15 @@ struct StatJson {
     slots: Vec<SlotJson>,
     partitions: usize,
     largest_partitions: Vec<PartitionJson>,
+    largest_group: Option<GroupJson>,
     damaged: usize,
+}
+
+/// The key group with the most keys in SSTables, which fills the largest Merkle leaf.
+#[derive(Debug, Serialize)]
+struct GroupJson {
+    first: String,
+    keys: u64,
 }
 
 #[derive(Debug, Serialize)]
@@ -138,6 +146,10 @@ impl StatJson {
             slots: survey.slots.iter().map(|(slot, bytes)| SlotJson { slot: *slot, bytes: *bytes }).collect(),
             partitions: by_partition.len(),
             largest_partitions: largest(by_partition),
+            largest_group: survey
+                .largest_group
+                .as_ref()
+                .map(|(keys, first)| GroupJson { first: format_key(first), keys: *keys }),
             damaged: survey.damaged,
         }
     }
@@ -252,6 +264,9 @@ fn text(stat: &StatJson) -> String {
     let partitions = stat.largest_partitions.iter();
     let partitions = partitions.map(|of| [of.partition.to_string(), of.keys.to_string()]);
     parts.push(output::table(&["PARTITION", "KEYS"], partitions));
+    if let Some(GroupJson { first, keys }) = &stat.largest_group {
+        parts.push(format!("largest group in one Merkle leaf: {keys} keys in SSTables, from {first}"));
+    }
     let slots = stat.slots.iter().map(|slot| [slot.slot.to_string(), ByteSize(slot.bytes).to_string()]);
     parts.push(output::table(&["SLOT", "SIZE"], slots));
     parts.join("\n\n")

@@ -35,6 +35,8 @@ pub struct Survey {
     pub on_disk: u64,
     pub manifest: Manifest,
     pub void_trees: u64,
+    /// The number of keys of the largest key group, and its first store key.
+    pub largest_group: Option<(u64, bytes::Bytes)>,
     /// The ID and size in bytes of each slot.
     pub slots: Vec<(u8, u64)>,
     pub segments: Vec<SegmentStats>,
@@ -121,6 +123,9 @@ impl Survey {
             Finding::Block { bytes } => {
                 verified = bytes;
                 self.blocks += 1;
+            }
+            Finding::LargestKeyGroup { first, keys } => {
+                self.largest_group = self.largest_group.take().max(Some((keys, first)))
             }
             Finding::Table(table) => self.tables.push(table),
             Finding::Corruption { place, description } => {

@@ -69,7 +69,10 @@ impl Group {
 /// Whether the failure of a request with several commands may be due to only some of them.
 pub(super) fn may_spare_some(error: &StoreError) -> bool {
     match error {
-        StoreError::DiskFull | StoreError::NoGrant { .. } | StoreError::Refused(_) => true,
+        StoreError::DiskFull
+        | StoreError::NoGrant { .. }
+        | StoreError::Refused(_)
+        | StoreError::Denied(..) => true,
         StoreError::Unavailable { .. }
         | StoreError::TimedOut { .. }
         | StoreError::WaitedTooLong

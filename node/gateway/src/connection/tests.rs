@@ -90,7 +90,7 @@ fn serve(is_logged_in: bool, input: &str, fault: Fault) -> Served {
     let mut served = Served::default();
     fake::run(coordinator(fault), async |store, caller, fake| {
         let service = Rc::new(Service::new(store.clone()));
-        let client = service.clients.add(store.config().address);
+        let client = service.clients.add(store.config().reported_address());
         let session = Session::new(service, client, is_logged_in.then(|| caller.clone()));
         let stream = tokio::io::join(input.as_bytes(), Writes(&mut served.writes));
         served.reason = Some(Connection::new(session, stream).run().await);
@@ -211,7 +211,7 @@ fn connection_without_a_valid_login_closes_at_its_deadline() {
                 Change::Access(Box::new(AccessChange { operator, name, action: AccessAction::Revoke }));
             let service = Rc::new(Service::new(store.clone()));
             let sessions = [None, Some(caller.clone())].map(|caller| {
-                Session::new(service.clone(), service.clients.add(store.config().address), caller)
+                Session::new(service.clone(), service.clients.add(store.config().reported_address()), caller)
             });
             fake.mailbox.set_record(fake::record().next(ChangeId(1), &change).unwrap().unwrap().into());
             for session in sessions {

@@ -3,8 +3,7 @@
 //! Invariant: consecutive steps cover the hash space without gap or overlap, so a key that exists throughout
 //! a walk is returned exactly once, also if the walk continues on another node.
 
-use crate::auth::Caller;
-use crate::store::{Keyspace, PAGES_MAX, Store, StoreError};
+use crate::store::{Keyspace, PAGES_MAX, Scope, StoreError};
 use anser_model::PartitionId;
 use anser_model::key::KEY_BYTES_MAX;
 use anser_proto::scan::{KeySelection, ScannedKey};
@@ -17,29 +16,62 @@ const SPARSE_KEYS: usize = 256;
 const WIDTH_GROWTH: usize = 4;
 
 /// A walk in progress.
-pub(super) struct Walk<'a> {
-    store: &'a Store,
-    caller: &'a Caller,
-    keyspace: &'a Keyspace,
+pub struct Walk<'a> {
+    scope: &'a Scope,
     prefix: Bytes,
     is_typed: bool,
-    /// The next position: the partition in the high 32 bits, and the position within it in the low ones.
+    has_values: bool,
+    /// The next *offset*: the partition in the high 32 bits, and the position within it in the low ones.
     cursor: u64,
+    /// The key at which the walk continues within that offset. Only a grouped keyspace has one.
+    from: Bytes,
+    /// The offset at which the walk ends.
+    until: u64,
     /// The number of partitions that the next step reads concurrently.
     width: usize,
     pages: usize,
 }
 
+/// A key that a walk has found.
+pub struct Walked {
+    /// The key's partition in the high 32 bits, and its position in the low ones.
+    pub offset: u64,
+    /// The key and its content.
+    pub entry: ScannedKey,
+}
+
 impl<'a> Walk<'a> {
-    /// Starts at a cursor. One beyond the last partition is at the end.
-    pub(super) fn new(store: &'a Store, caller: &'a Caller, keyspace: &'a Keyspace, cursor: u64) -> Walk<'a> {
-        Walk { store, caller, keyspace, prefix: Bytes::new(), is_typed: false, cursor, width: 1, pages: 0 }
+    /// Starts at an offset. One beyond the last partition is at the end.
+    pub fn new(scope: &'a Scope, cursor: u64) -> Walk<'a> {
+        Walk {
+            scope,
+            prefix: Bytes::new(),
+            is_typed: false,
+            has_values: false,
+            cursor,
+            from: Bytes::new(),
+            until: Walk::end(&scope.keyspace),
+            width: 1,
+            pages: 0,
+        }
     }
 
-    /// Selects only the keys with a prefix.
-    pub(super) fn with_prefix(self, mut prefix: Bytes) -> Walk<'a> {
+    /// Omits the keys below `from` at the first offset. Must precede [`Walk::with_prefix`].
+    pub fn starting_at(self, from: Bytes) -> Walk<'a> {
+        Walk { from, ..self }
+    }
+
+    /// Selects only the keys with a prefix. If that includes a whole group, only the group is read.
+    pub fn with_prefix(mut self, mut prefix: Bytes) -> Walk<'a> {
         // A pattern may be far longer than any key, and every page would carry it to the replicas.
         prefix.truncate(KEY_BYTES_MAX);
+        if let Some(group) = self.scope.group_offset(&prefix) {
+            self.until = group + 1;
+            if self.cursor < group {
+                self.cursor = group;
+                self.from.clear();
+            }
+        }
         Walk { prefix, ..self }
     }
 
@@ -48,47 +80,67 @@ impl<'a> Walk<'a> {
         Walk { is_typed, ..self }
     }
 
+    /// Returns each key's values or collection as its content, if `has_values`.
+    pub fn with_values(self, has_values: bool) -> Walk<'a> {
+        Walk { has_values, is_typed: has_values, ..self }
+    }
+
     /// The size of a keyspace's hash space.
     pub(super) fn end(keyspace: &Keyspace) -> u64 {
         u64::from(keyspace.partitions) << 32
     }
 
-    /// The next position; `None` at the end.
-    pub(super) fn cursor(&self) -> Option<u64> {
-        Some(self.cursor).filter(|cursor| *cursor < Walk::end(self.keyspace))
+    /// The next offset; `None` at the end. In a grouped keyspace, some of its keys may have been returned.
+    pub fn cursor(&self) -> Option<u64> {
+        Some(self.cursor).filter(|cursor| *cursor < self.until)
+    }
+
+    /// The key at which the walk continues within the next offset.
+    pub fn next_key(&self) -> &Bytes {
+        &self.from
     }
 
     /// The number of pages requested so far.
-    pub(super) fn pages(&self) -> usize {
+    pub fn pages(&self) -> usize {
         self.pages
     }
 
     /// The next keys, perhaps none; `None` at the end.
-    pub(super) async fn step(&mut self) -> Result<Option<Vec<ScannedKey>>, StoreError> {
+    pub async fn step(&mut self) -> Result<Option<Vec<Walked>>, StoreError> {
         let Some(cursor) = self.cursor() else { return Ok(None) };
         let start = (cursor >> 32) as u16;
-        let partitions = (start..self.keyspace.partitions).take(self.width);
+        let last = self.until - 1;
+        let partitions = (start..=(last >> 32) as u16).take(self.width);
         let pages = partitions.clone().map(|partition| {
+            let is_first = partition == start;
             let keys = KeySelection {
-                keyspace: self.keyspace.id,
+                keyspace: self.scope.keyspace.id,
                 partition: PartitionId(partition),
-                first: if partition == start { cursor as u32 } else { 0 },
-                last: u32::MAX,
+                first: if is_first { cursor as u32 } else { 0 },
+                last: last as u32,
                 prefix: self.prefix.clone(),
-                has_values: false,
-                defers_large: false,
+                has_values: self.has_values,
+                defers_large: self.has_values && !is_first,
             };
-            self.store.scan(self.caller, self.keyspace, keys, self.is_typed)
+            self.scope.scan_page(keys, if is_first { self.from.clone() } else { Bytes::new() }, self.is_typed)
         });
         let pages = join_all(pages).await;
         self.pages += pages.len();
+        let from = std::mem::take(&mut self.from);
         let mut keys = Vec::new();
         for (partition, page) in partitions.map(u64::from).zip(pages) {
             let page = page?;
-            keys.extend(page.entries);
+            let walked = page
+                .entries
+                .into_iter()
+                .map(|entry| Walked { offset: partition << 32 | u64::from(entry.position), entry });
+            keys.extend(
+                walked.filter(|walked| walked.offset > cursor || *walked.entry.key.as_bytes() >= from),
+            );
             if let Some(next) = page.next {
                 // The later pages do not adjoin this one, and are read again.
-                self.cursor = partition << 32 | u64::from(next);
+                self.cursor = partition << 32 | u64::from(next.position);
+                self.from = next.key;
                 self.width = 1;
                 return Ok(Some(keys));
             }

@@ -144,7 +144,7 @@ impl Session {
                  lib-ver={library_version}",
                 client.id,
                 client.address,
-                self.store().config().address,
+                self.store().config().reported_address(),
                 client.opened.elapsed().as_secs(),
                 client.bytes(),
                 number(*protocol),

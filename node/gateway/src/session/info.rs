@@ -29,7 +29,7 @@ impl Service {
     pub(crate) fn info(&self) -> Info {
         let config = self.store.config();
         Info {
-            port: config.address.port(),
+            port: config.reported_address().port(),
             uptime_s: self.started.elapsed().as_secs(),
             is_serving: self.store.is_serving(),
             connections: self.clients.count(),
@@ -91,7 +91,7 @@ pub(super) fn settings(config: &Config, patterns: &[Pattern]) -> Frame {
         ("maxmemory-clients", config.buffer_bytes_max.to_string()),
         ("maxmemory-policy", "noeviction".to_owned()),
         ("notify-keyspace-events", String::new()),
-        ("port", config.address.port().to_string()),
+        ("port", config.reported_address().port().to_string()),
         ("proto-max-bulk-len", config.value_bytes_max.to_string()),
         ("save", String::new()),
         ("timeout", "0".to_owned()),

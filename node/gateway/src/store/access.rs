@@ -22,22 +22,36 @@ impl Store {
             if error.kind() != io::ErrorKind::UnexpectedEof
                 && let Some(suppressed) = self.0.warnings.admit(("handshake", String::new()))
             {
-                tracing::warn!(%address, suppressed, "a Redis client's TLS handshake failed: {error}");
+                tracing::warn!(%address, suppressed, "a gateway client's TLS handshake failed: {error}");
             }
         })
     }
 
     /// Verifies the arguments of `AUTH`, on another thread. A connection must not run two at a time.
     pub async fn authenticate(&self, name: Option<&[u8]>, password: &[u8]) -> Result<Caller, Frame> {
+        let caller = self.verify(name, password).await;
+        self.0.metrics.login(caller.is_ok());
+        caller
+    }
+
+    /// Like [`Store::authenticate`], for other protocols. Returns `None` for a wrong name or password.
+    pub async fn log_in(&self, name: &[u8], password: &[u8]) -> Result<Option<Caller>, StoreError> {
+        match self.verify(Some(name), password).await {
+            Ok(caller) => Ok(Some(caller)),
+            Err(reply) if reply == WRONG_PASSWORD => Ok(None),
+            Err(_) => Err(StoreError::Overloaded),
+        }
+    }
+
+    async fn verify(&self, name: Option<&[u8]>, password: &[u8]) -> Result<Caller, Frame> {
         let caller = self.0.authenticator.log_in(name, password).await;
         let caller =
             caller.and_then(|caller| if self.is_revoked(&caller) { Err(WRONG_PASSWORD) } else { Ok(caller) });
-        self.0.metrics.login(caller.is_ok());
         if caller.is_err()
             && let Some(suppressed) = self.0.warnings.admit(("login", String::new()))
         {
             // The name is omitted, since users sometimes send their password in its place.
-            tracing::warn!(suppressed, "a Redis client failed to log in");
+            tracing::warn!(suppressed, "a gateway client failed to log in");
         }
         caller
     }

@@ -23,10 +23,27 @@ pub struct KeyspaceInfo {
     pub name: KeyspaceName,
     /// Whether its mode is `linearizable`.
     pub is_linearizable: bool,
+    /// Whether its keys are placed by their groups.
+    pub is_grouped: bool,
     /// The TTL of writes that specify none.
     pub ttl_ms: Option<u64>,
     /// The number of partitions.
     pub partitions: u16,
+}
+
+impl Keyspace {
+    /// Looks up a keyspace in a ring record.
+    pub(super) fn of(record: &Record, name: &KeyspaceName) -> Option<Keyspace> {
+        let definition = record.keyspace(name)?;
+        Some(Keyspace(Rc::new(KeyspaceInfo {
+            id: definition.id,
+            name: name.clone(),
+            is_linearizable: record.is_linearizable(definition.id),
+            is_grouped: record.is_grouped(definition.id),
+            ttl_ms: definition.ttl_ms,
+            partitions: record.partitions,
+        })))
+    }
 }
 
 impl Deref for Keyspace {
@@ -90,16 +107,8 @@ impl Catalogue {
         }
         let record = self.record()?;
         let name = self.name_of(index);
-        let definition = record
-            .keyspace(&name)
+        let keyspace = Keyspace::of(record, &name)
             .ok_or_else(|| StoreError::no_keyspace(&name, !self.is_out_of_range(index)))?;
-        let keyspace = Keyspace(Rc::new(KeyspaceInfo {
-            id: definition.id,
-            name,
-            is_linearizable: record.linearizable.contains(&definition.id),
-            ttl_ms: definition.ttl_ms,
-            partitions: record.partitions,
-        }));
         self.found.insert(index, keyspace.clone());
         Ok(keyspace)
     }

@@ -74,12 +74,20 @@ pub enum StoreError {
     /// The request exceeds a limit or is not possible. The text has the reason and the remedy.
     #[error("{0}")]
     Refused(String),
+    /// Like `Refused`, for a failure that the coordinator has reported.
+    #[error("{1}")]
+    Denied(Failure, String),
 }
 
 impl StoreError {
     /// Whether the request may have had an effect.
     pub fn is_unknown(&self) -> bool {
         matches!(self, StoreError::Unknown(_))
+    }
+
+    /// Whether the error concerns the caller, so that another one could succeed.
+    pub(crate) fn is_of_caller(&self) -> bool {
+        matches!(self, StoreError::LoginExpired | StoreError::Revoked(_) | StoreError::NoGrant { .. })
     }
 
     /// The reply, with the code that the command would get if it were sent alone.
@@ -92,7 +100,7 @@ impl StoreError {
             StoreError::DiskFull => "OOM",
             StoreError::LoginExpired => "NOAUTH",
             StoreError::Revoked(_) | StoreError::NoGrant { .. } => "NOPERM",
-            StoreError::Refused(_) => "ERR",
+            StoreError::Refused(_) | StoreError::Denied(..) => "ERR",
         };
         Frame::error(format!("{code} {self}"))
     }
@@ -121,13 +129,13 @@ impl StoreError {
     }
 
     fn of_failure(failure: Failure, keyspace: &KeyspaceName) -> StoreError {
-        StoreError::Refused(match failure {
+        let text = match failure.clone() {
             Failure::Overloaded => return StoreError::Overloaded,
             Failure::NotReady => return StoreError::NotReady,
             Failure::DiskFull => return StoreError::DiskFull,
             Failure::Unavailable { needed, alive } => return StoreError::Unavailable { needed, alive },
             Failure::Unknown { .. } => return StoreError::Unknown("too few replicas confirmed it".into()),
-            Failure::ValueTooLarge { limit } => return StoreError::too_large(limit),
+            Failure::ValueTooLarge { limit } => StoreError::too_large(limit).to_string(),
             Failure::UnknownKeyspace => format!("keyspace {keyspace} was dropped"),
             Failure::UnmeetableLevel { asked, there } => format!(
                 "the consistency level of keyspace {keyspace} requires {asked} replicas, but there are {there}; \
@@ -147,7 +155,11 @@ impl StoreError {
             Failure::NotLinearizable => {
                 format!("the command needs a linearizable keyspace, unlike {keyspace}")
             }
-        })
+            Failure::NotGrouped => format!(
+                "keyspace {keyspace} is not grouped, so it has no ranges; create one with `anser keyspace create NAME --grouped`"
+            ),
+        };
+        StoreError::Denied(failure, text)
     }
 }
 

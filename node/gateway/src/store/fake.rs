@@ -127,12 +127,8 @@ pub(crate) fn run_without_record(
     coordinator: impl FnMut(&ClientRequest) -> Option<Body> + 'static,
     test: impl AsyncFnOnce(&Store, &Caller, &Fake),
 ) {
-    let config = Config {
-        requests_max: 4,
-        flush: true,
-        conditional: Conditional::BestEffort,
-        ..Config::new(([127, 0, 0, 1], 0).into())
-    };
+    let config =
+        Config { requests_max: 4, flush: true, conditional: Conditional::BestEffort, ..Config::default() };
     let secrets = Secrets::load(&config, "test").unwrap();
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();

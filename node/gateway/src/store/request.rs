@@ -1,7 +1,7 @@
 //! Runs one request at the local coordinator: admission, authorization, and the steps of its [`Driver`].
 //!
 //! Invariant: every attempt is authorized by the rules of client sessions. A write that may have been applied
-//! is sent again only in a linearizable keyspace, where its request ID prevents a second effect.
+//! is sent again only if it is a put or is linearizable, since its request ID then prevents a second effect.
 //!
 //! Each attempt gets all the remaining time, since the coordinator itself fails over between replicas.
 
@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
-/// The time limit of a request, from its admission.
+/// The default time limit of a request, from its admission.
 const DEADLINE_MS: u64 = 2000;
 /// The additional time for each MiB of a request.
 const DEADLINE_MS_PER_MIB: u64 = 250;
@@ -32,12 +32,17 @@ pub(super) struct Delivery<'a> {
     pub bytes: usize,
     /// The end of the wait for admission.
     pub start_by: Instant,
+    /// Whether the request is a plain put or delete, instead of commands.
+    pub is_put: bool,
+    /// `None` for the default.
+    pub timeout: Option<Duration>,
 }
 
 impl Delivery<'_> {
     fn kind(&self) -> Kind {
         match (self.keyspace.is_linearizable, self.is_write) {
             (true, _) => Kind::Linearizable,
+            (false, true) if self.is_put => Kind::Put,
             (false, true) => Kind::Update,
             (false, false) => Kind::Read,
         }
@@ -65,7 +70,8 @@ impl Store {
         let node = &self.0.exchange.node;
         let identities = &self.0.identities;
         let started = node.tick();
-        let timeout_ms = DEADLINE_MS + transfer_ms(bytes);
+        let timeout_ms =
+            delivery.timeout.map_or(DEADLINE_MS + transfer_ms(bytes), |timeout| timeout.as_millis() as u64);
         let deadline = started.plus_ms(timeout_ms);
         let (mut rid, mut issued) = identities.issue(node.wall_ms());
         let route = Route::unmeasured(1);
@@ -92,9 +98,8 @@ impl Store {
                 Step::Reissue { node_ms } => {
                     (rid, issued) = identities.reissue(issued, node_ms, node.wall_ms())
                 }
-                Step::Reroute(_) | Step::AwaitOverdue(_) => {
-                    unreachable!("the gateway's requests have one pass, and leave no attempt open")
-                }
+                Step::Reroute(_) => driver.reroute(route, Duration::from_micros(now.since_us(started))),
+                Step::AwaitOverdue(_) => unreachable!("the gateway leaves no attempt open"),
                 Step::GiveUp(error) => {
                     return Err(self.diagnose(StoreError::of(error, is_write, &keyspace.name), has_timed_out));
                 }
@@ -128,7 +133,7 @@ impl Store {
     }
 
     /// Sends one attempt. Fails, without effect, if it is not authorized or its keyspace is gone.
-    async fn attempt(
+    pub(super) async fn attempt(
         &self,
         delivery: &Delivery<'_>,
         request: ClientRequest,

@@ -93,12 +93,14 @@ impl Node {
             quarantined: disk::quarantined_directories(&config.data_dir),
             overview: ClusterOverview::default(),
         });
+        let handovers = gateway.as_ref().and_then(|gateway| gateway.handovers.clone());
         let gateway = match gateway {
             Some(gateway) => Some(gateway.serve(view.clone(), &arbiters).await?),
             None => None,
         };
         let samples = tokio::spawn(metrics::run_upkeep(page.clone(), metrics::UPKEEP_INTERVAL));
-        let pages = tokio::spawn(http::serve(listener, config.http_hosts.clone(), view.clone(), page));
+        let pages =
+            tokio::spawn(http::serve(listener, config.http_hosts.clone(), view.clone(), page, handovers));
         tracing::info!(
             node = identity.name, id = %identity.node, directory = %member.folder, quic = %config.quic,
             http = %config.http, request_threads = config.request_threads.size(), "node started"

@@ -130,7 +130,13 @@ fn coordinator(config: &Config, member: Member, number: u32) -> Factory {
     Arc::new(move |generation| {
         let generation = group.generation(number, generation);
         let usual = anser_coordinator::Config::new(member.node, dc.clone(), generation, random_u64());
-        Box::new(Coordinator::new(anser_coordinator::Config { value_bytes_max, inflight_max, ..usual }))
+        let coordinators = group.size() as usize;
+        Box::new(Coordinator::new(anser_coordinator::Config {
+            value_bytes_max,
+            inflight_max,
+            coordinators,
+            ..usual
+        }))
     })
 }
 

@@ -65,8 +65,7 @@ impl Host {
                         cluster.recorder.sometimes(Situation::Busy);
                         return transport::send(cluster, faults, n, envelope.refusal(Refusal::Busy));
                     }
-                    // A relay is forwarded in one step, and gets no reply.
-                    if !matches!(envelope.body, Body::Relay(_)) {
+                    if envelope.body.holds_capacity() {
                         host.note(&envelope);
                     }
                 }

@@ -18,6 +18,12 @@ const QUOTED_CHARS_MAX: usize = 200;
 impl Error {
     /// Converts the final error of a read in `keyspace`.
     pub(crate) fn of_read(last: OpError, keyspace: &KeyspaceName) -> Error {
+        if last.cause == Cause::Denied(Failure::NotGrouped) {
+            let message = format!(
+                "keyspace {keyspace} is not grouped, so it has no ranges; create one with `anser keyspace create NAME --grouped`"
+            );
+            return Error::new(ErrorKind::InvalidInput, message);
+        }
         let is_too_large = last.cause == Cause::Denied(Failure::TooManySiblings);
         match GetError::of(last) {
             GetError::UnknownKeyspace => unknown_keyspace(keyspace),

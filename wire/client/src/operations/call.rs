@@ -12,7 +12,7 @@ use anser_proto::client::{ClientRequest, Failure};
 use anser_proto::register::ExecuteRequest;
 use anser_proto::retry::{Attempt, Driver, Patience};
 use anser_proto::update::needs_probe;
-use anser_proto::{Body, Refusal, Role};
+use anser_proto::{Body, Capability, Refusal, Role, Version};
 use anser_quic::CallError;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -81,6 +81,19 @@ impl<'a> Call<'a> {
         answer
     }
 
+    /// Sends a request to a coordinator. Returns `None` instead if the node lacks the capability.
+    pub async fn if_supported(
+        &self,
+        capability: Capability,
+        request: impl FnOnce() -> ClientRequest,
+    ) -> Option<Attempt> {
+        match self.connect().await {
+            Ok(version) if version.supports(capability) => Some(self.plain(Role::Coordinator, request).await),
+            Ok(_) => None,
+            Err(refusal) => Some(refusal),
+        }
+    }
+
     /// Sends commands for an available keyspace. An update may first probe the node, since one that is sent
     /// to a crashed node ends as unknown.
     pub async fn typed(
@@ -130,9 +143,15 @@ impl<'a> Call<'a> {
 
     /// Connects to the node, and waits for its throttle.
     async fn prepare(&self) -> Result<Slot<'a>, Attempt> {
-        let Call { shared, peer, slice, limit, .. } = *self;
+        self.connect().await?;
+        self.peer.throttle(self.kind()).enter(self.slice, self.limit).await.ok_or(Attempt::Overloaded)
+    }
+
+    /// Connects to the node, and returns its protocol version.
+    async fn connect(&self) -> Result<Version, Attempt> {
+        let Call { shared, peer, slice, .. } = *self;
         match peer.version_within(&shared.endpoint, slice).await {
-            Some(_) => peer.throttle(self.kind()).enter(slice, limit).await.ok_or(Attempt::Overloaded),
+            Some(version) => Ok(version),
             None if peer.is_revoked() => Err(Attempt::Denied(Failure::NotAllowed)),
             None => Err(Attempt::NotSent),
         }

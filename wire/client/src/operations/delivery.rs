@@ -1,6 +1,7 @@
 //! The kinds of request that the client sends, each with its retry rules and its order of nodes.
 
 use crate::transport::peer::{OpKind, Peer};
+use crate::transport::routing::rotation::Run;
 use crate::transport::routing::route;
 use crate::transport::shared::Shared;
 use anser_model::{Key, KeyspaceName, PartitionId, RequestId};
@@ -31,6 +32,10 @@ pub(crate) enum Subject<'a> {
     Linearizable { keyspace: &'a KeyspaceName, key: &'a Key, is_write: bool },
     /// A scan page. The pages of a segment go to one coordinator, whose replicas have read ahead.
     Page { keyspace: &'a KeyspaceName, partition: PartitionId, segment: usize, is_prefetch: bool },
+    /// A page of a range in this group.
+    Range { keyspace: &'a KeyspaceName, group: &'a Key, is_foreground: bool },
+    /// A watch's request for a ticket, when it has none.
+    Ticket(&'a KeyspaceName, &'a Key),
     /// The cluster's status, from the membership actor of one of these nodes.
     Status(&'a [Arc<Peer>]),
 }
@@ -48,6 +53,8 @@ impl Subject<'_> {
     pub(super) fn kind(self) -> Kind {
         match self {
             Subject::Get(..) | Subject::Query(..) | Subject::Status(_) => Kind::Read,
+            Subject::Range { is_foreground: true, .. } | Subject::Ticket(..) => Kind::Read,
+            Subject::Range { is_foreground: false, .. } => Kind::Page,
             Subject::Put(..) => Kind::Put,
             Subject::Update(..) => Kind::Update,
             Subject::Linearizable { .. } => Kind::Linearizable,
@@ -59,7 +66,11 @@ impl Subject<'_> {
     /// The number of request IDs to reserve; 0 if the request carries neither an ID nor a timestamp.
     pub(super) fn request_ids(self) -> u64 {
         match self {
-            Subject::Get(..) | Subject::Page { .. } | Subject::Status(_) => 0,
+            Subject::Get(..)
+            | Subject::Page { .. }
+            | Subject::Range { .. }
+            | Subject::Ticket(..)
+            | Subject::Status(_) => 0,
             Subject::Query(..) | Subject::Update(..) | Subject::Linearizable { .. } => 1,
             Subject::Put(..) => route::REQUEST_IDS_MAX,
         }
@@ -88,6 +99,13 @@ impl Subject<'_> {
             }
             Subject::Page { keyspace, partition, segment, .. } => {
                 (None, route::scan_order(&view, keyspace, partition, segment))
+            }
+            Subject::Range { keyspace, group, .. } => {
+                (None, route::get_order(&view, keyspace, group, run(), random).1)
+            }
+            // A watch stays with its node, so watches are spread at random.
+            Subject::Ticket(keyspace, key) => {
+                (None, route::get_order(&view, keyspace, key, Run(random.usize(..)), random).1)
             }
             Subject::Status(peers) => (None, peers.to_vec()),
         };

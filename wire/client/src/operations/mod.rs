@@ -7,6 +7,7 @@ pub(crate) mod changes;
 pub(crate) mod delivery;
 mod overdue;
 pub(crate) mod plain;
+mod range;
 mod send;
 pub(crate) mod trace;
 mod typed;

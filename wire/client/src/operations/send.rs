@@ -9,9 +9,9 @@ use super::trace;
 use crate::transport::monitor;
 use crate::transport::shared::Shared;
 use anser_model::{Hlc, RequestId};
-use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::retry::{Attempt, Cause, Driver, Kind, OpError, Step};
+use anser_proto::{Capability, Role};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -92,6 +92,14 @@ impl<'a> Sending<'a> {
                     let answer = match subject {
                         Subject::Get(..) | Subject::Put(..) | Subject::Page { .. } => {
                             Some(call.plain(Role::Coordinator, request).await)
+                        }
+                        Subject::Range { .. } => {
+                            let answer = Box::pin(call.if_supported(Capability::Groups, request)).await;
+                            Some(answer.unwrap_or(Attempt::Denied(Failure::NotGrouped)))
+                        }
+                        Subject::Ticket(..) => {
+                            let answer = Box::pin(call.if_supported(Capability::Watch, request)).await;
+                            Some(answer.unwrap_or(Attempt::Done(Outcome::Ticket(None))))
                         }
                         Subject::Status(_) => Some(call.plain(Role::Membership, request).await),
                         Subject::Query(keyspace, key) | Subject::Update(keyspace, key) => {

@@ -76,7 +76,7 @@ macro_rules! awaitable {
     };
 }
 
-mod get;
+pub(crate) mod get;
 mod many;
 pub(crate) mod operation;
 mod update;
@@ -88,6 +88,6 @@ pub use operation::Operation;
 pub use update::Update;
 pub use write::{Delete, Put};
 
-fn parse_key(key: impl IntoBytes) -> Result<Key> {
+pub(crate) fn parse_key(key: impl IntoBytes) -> Result<Key> {
     Ok(Key::new(key.into_bytes())?)
 }

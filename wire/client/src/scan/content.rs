@@ -1,11 +1,38 @@
-//! The content of a scanned key, before its values are decoded.
+//! The content of a scanned key, before and after its values are decoded.
 
+use crate::codec::Codec;
+use crate::entry::Version;
+use crate::error::{Error, ErrorKind, Result};
+use crate::handle::KeyspaceHandle;
 use crate::revision::{Revision, revision_of};
 use crate::types::StoredCollection;
 use anser_model::Key;
 use anser_model::operation::{Entry, Value};
 use anser_proto::client::ShownVersion;
 use anser_proto::scan::{KeyContent, ScannedKey};
+use bytes::Bytes;
+
+/// A key that a [`Scan`](super::Scan) or a [`Range`](super::Range) has found.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ScanEntry<V = Bytes> {
+    /// The key.
+    pub key: Key,
+    /// The key's value, or several siblings if concurrent writes conflict. Empty only with
+    /// `keys_only`, and for a collection of a [typed](super::Scan::typed) scan.
+    pub versions: Vec<Version<V>>,
+    /// The key's collection, in a [typed](super::Scan::typed) scan. If types were created concurrently, the first is
+    /// the one that commands see, and it hides the others and the `versions`.
+    pub collections: Vec<StoredCollection>,
+    revision: Option<Revision>,
+}
+
+impl<V> ScanEntry<V> {
+    /// The key's revision. `None` in an available keyspace, and with `keys_only`.
+    pub fn revision(&self) -> Option<Revision> {
+        self.revision
+    }
+}
 
 /// A key with its undecoded versions and its collections.
 pub(super) struct StoredKey {
@@ -31,5 +58,22 @@ impl StoredKey {
         let collections = all.map(|elements| StoredCollection::new(elements, expires_at_ms)).collect();
         // In an available keyspace the revision is a digest.
         StoredKey { key, versions, collections, revision: is_linearizable.then(|| Revision::of(revision)) }
+    }
+
+    /// Decodes all versions.
+    pub fn into_entry<C: Codec>(self, keyspace: &KeyspaceHandle<C>) -> Result<ScanEntry<C::Value>> {
+        let StoredKey { key, versions, collections, revision } = self;
+        Ok(ScanEntry { versions: keyspace.decode(&key, versions)?, key, collections, revision })
+    }
+
+    /// Merges the versions into one value, as a get does.
+    pub fn into_value<C: Codec>(self, keyspace: &KeyspaceHandle<C>) -> Result<(Key, C::Value)> {
+        let StoredKey { key, versions, collections, .. } = self;
+        if let Some(collection) = collections.first() {
+            return Err(Error::wrong_type(keyspace.target.name()?, &key, collection.elements().kind()));
+        }
+        let no_values = || Error::new(ErrorKind::InvalidInput, "a scan with `keys_only` has no values");
+        let value = keyspace.merge(&key, versions, None)?.ok_or_else(no_values)?;
+        Ok((key, value))
     }
 }

@@ -1,23 +1,24 @@
-//! Listing the keys of a keyspace, with their values. See [`KeyspaceHandle::scan`].
+//! Listing the keys of a keyspace, with their values. See [`KeyspaceHandle::scan`] and
+//! [`KeyspaceHandle::range`].
 
 mod content;
 mod cursor;
+mod range;
 mod reader;
 mod source;
 mod window;
 
 use crate::codec::{Codec, Raw};
-use crate::entry::Version;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::Result;
 use crate::handle::KeyspaceHandle;
-use crate::revision::Revision;
-use crate::types::StoredCollection;
 use anser_model::{Key, Level, NodeId};
 use bytes::Bytes;
+pub use content::ScanEntry;
 use content::StoredKey;
 pub use cursor::Cursor;
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
+pub use range::Range;
 use reader::Reader;
 use source::{PageOptions, Source};
 use std::future::poll_fn;
@@ -27,28 +28,6 @@ use std::time::Duration;
 
 /// The default of [`Scan::timeout`].
 const PAGE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
-
-/// A key that a [`Scan`] has found.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct ScanEntry<V = Bytes> {
-    /// The key.
-    pub key: Key,
-    /// The key's value, or several siblings if concurrent writes conflict. Empty only with
-    /// [`Scan::keys_only`], and for a collection of a [typed](Scan::typed) scan.
-    pub versions: Vec<Version<V>>,
-    /// The key's collection, in a [typed](Scan::typed) scan. If types were created concurrently, the first is
-    /// the one that commands see, and it hides the others and the `versions`.
-    pub collections: Vec<StoredCollection>,
-    revision: Option<Revision>,
-}
-
-impl<V> ScanEntry<V> {
-    /// The key's revision. `None` in an available keyspace, and with [`Scan::keys_only`].
-    pub fn revision(&self) -> Option<Revision> {
-        self.revision
-    }
-}
 
 /// A node whose replicas a scan of [all reachable replicas](Scan::all_reachable) could not read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,7 +49,7 @@ pub struct UnreadReplica {
 /// may or may not be returned. In a linearizable keyspace, each key is read as by a get: only decided values
 /// are returned, and [`level`](Scan::level) and [`all_reachable`](Scan::all_reachable) have no effect.
 ///
-/// An [`ErrorKind::Decode`], [`ErrorKind::WrongType`] or [`ErrorKind::Conflict`] concerns one key, and the
+/// An [`ErrorKind::Decode`](crate::ErrorKind::Decode), [`ErrorKind::WrongType`](crate::ErrorKind::WrongType) or [`ErrorKind::Conflict`](crate::ErrorKind::Conflict) concerns one key, and the
 /// scan continues. Any other error ends it; resume with [`after`](Scan::after) and the
 /// [`cursor`](Scan::cursor). Reading is cancel-safe.
 ///
@@ -123,7 +102,8 @@ impl<C: Codec> KeyspaceHandle<C> {
 }
 
 impl<C: Codec> Scan<C> {
-    /// Returns only the keys that start with `prefix`. This is a filter: the replicas still read every key.
+    /// Returns only the keys that start with `prefix`. This is a filter: the replicas still read every key,
+    /// unless the prefix includes the whole `{group}` of a grouped keyspace.
     pub fn prefix(mut self, prefix: impl AsRef<[u8]>) -> Self {
         self.options.prefix = Bytes::copy_from_slice(prefix.as_ref());
         self
@@ -147,7 +127,7 @@ impl<C: Codec> Scan<C> {
     }
 
     /// Ends after `keys` keys. In the rare case that the next key has the same hash as the last, it is
-    /// returned too, so that the cursor is exact.
+    /// returned too, so that the cursor is exact. In a grouped keyspace, that is the rest of its group.
     pub fn limit(self, keys: u64) -> Self {
         Scan { limit: keys, ..self }
     }
@@ -166,7 +146,7 @@ impl<C: Codec> Scan<C> {
 
     /// Returns maps, sets, sorted sets and lists as [`ScanEntry::collections`], instead of as versions that
     /// hold JSON. Use it to copy data, or to skip collections. For [`next_value`](Scan::next_value), a
-    /// collection is then an [`ErrorKind::WrongType`].
+    /// collection is then an [`ErrorKind::WrongType`](crate::ErrorKind::WrongType).
     pub fn typed(mut self) -> Self {
         self.options.is_typed = true;
         self
@@ -198,27 +178,16 @@ impl<C: Codec> Scan<C> {
     }
 
     /// Returns the next key with one value, as [`KeyspaceHandle::get`] would: siblings are merged by the
-    /// handle's resolver, and are otherwise an [`ErrorKind::Conflict`] without a context.
+    /// handle's resolver, and are otherwise an [`ErrorKind::Conflict`](crate::ErrorKind::Conflict) without a context.
     pub async fn next_value(&mut self) -> Option<Result<(Key, C::Value)>> {
         let stored = poll_fn(|cx| self.poll_stored(cx)).await?;
         self.has_ended |= !self.options.has_values;
-        Some(stored.and_then(|StoredKey { key, versions, collections, .. }| {
-            if let Some(collection) = collections.first() {
-                return Err(Error::wrong_type(
-                    self.keyspace.target.name()?,
-                    &key,
-                    collection.elements().kind(),
-                ));
-            }
-            let no_values = || Error::new(ErrorKind::InvalidInput, "a scan with `keys_only` has no values");
-            let value = self.keyspace.merge(&key, versions, None)?.ok_or_else(no_values)?;
-            Ok((key, value))
-        }))
+        Some(stored.and_then(|stored| stored.into_value(&self.keyspace)))
     }
 
     /// The place after the keys returned so far. A scan [`after`](Scan::after) it misses no key. It repeats
     /// one only if this scan was abandoned between two keys with the same hash, never after a limit or an
-    /// error that ended it.
+    /// error that ended it. In a grouped keyspace, it repeats the current group after an error too.
     pub fn cursor(&self) -> Cursor {
         self.reader.as_ref().map_or(self.after, Reader::cursor)
     }
@@ -292,10 +261,7 @@ impl<C: Codec> Stream for Scan<C> {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let stored = ready!(self.poll_stored(cx));
-        let decode = |StoredKey { key, versions, collections, revision }| {
-            Ok(ScanEntry { versions: self.keyspace.decode(&key, versions)?, key, collections, revision })
-        };
-        Poll::Ready(stored.map(|stored| stored.and_then(decode)))
+        Poll::Ready(stored.map(|stored| stored?.into_entry(&self.keyspace)))
     }
 }
 

@@ -6,7 +6,8 @@ use super::source::Source;
 use super::window::{Fetch, Window};
 use crate::error::{Error, ErrorKind, Result};
 use anser_model::NodeId;
-use anser_proto::scan::{ScanReply, ScannedKey};
+use anser_proto::range::RangeReply;
+use anser_proto::scan::ScannedKey;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
@@ -32,7 +33,7 @@ pub(super) struct Reader {
     /// The offsets of the scanned part, including those before the initial cursor.
     part: Range<u64>,
     window: Window<Page>,
-    fetches: JoinSet<(Fetch, Result<ScanReply>)>,
+    fetches: JoinSet<(Fetch, Result<RangeReply>)>,
     /// The page being returned.
     page: Page,
     /// The offset of the last key returned.
@@ -55,6 +56,11 @@ impl Reader {
                  scan without a cursor"
             ))
         })?;
+        // A prefix that includes a whole group selects one offset.
+        let part = source.group_offset().map_or(part.clone(), |group| {
+            group.clamp(part.start, part.end)..(group + 1).clamp(part.start, part.end)
+        });
+        let start = start.clamp(part.start, part.end);
         Ok(Reader {
             source: Arc::new(source),
             window: Window::new(start..part.end),
@@ -148,16 +154,17 @@ impl Reader {
     }
 
     /// Only the failure of the page that the reader needs ends the scan. A prefetch is repeated in its turn.
-    fn on_fetched(&mut self, fetch: &Fetch, reply: Result<ScanReply>) -> Result<()> {
+    fn on_fetched(&mut self, fetch: &Fetch, reply: Result<RangeReply>) -> Result<()> {
         let Range { start, end } = fetch.offsets;
         let base = start - start % PARTITION_WIDTH;
-        let next_of = |reply: &ScanReply| reply.next.map_or(end, |next| base + u64::from(next));
+        let boundary = reply.as_ref().ok().and_then(|reply| reply.next.as_ref());
+        let next = boundary.map_or(end, |next| base + u64::from(next.position));
+        let from = boundary.map(|next| next.key.clone()).unwrap_or_default();
         match reply {
-            Ok(reply) if next_of(&reply) > start => {
-                let next = next_of(&reply);
+            Ok(reply) if next > start || from > fetch.from => {
                 let bytes = reply.payload_bytes() + OVERHEAD_BYTES * (reply.entries.len() + 1);
                 let page = Page { base, entries: reply.entries.into(), next, unread: reply.unread };
-                self.window.add(fetch, next, page, bytes);
+                self.window.add(fetch, next, from, page, bytes);
             }
             Err(error) if !fetch.is_prefetch => return Err(error),
             Ok(_) | Err(_) => self.window.hold(fetch),

@@ -1,15 +1,17 @@
 //! A scan's requests to the cluster: the checks before it starts, and each page with its retries.
 
-use super::cursor::{HashSpace, locate};
+use super::cursor::{HashSpace, PARTITION_WIDTH, locate};
 use super::window::Fetch;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, Result, RingError};
 use crate::operations::delivery::{Delivery, Subject};
+use anser_model::group::KeyGroup;
 use anser_model::ring::Record;
 use anser_model::{KeyspaceName, Level, NodeId};
-use anser_proto::client::{ClientRequest, Failure, Outcome};
+use anser_proto::client::{ClientRequest, Failure};
+use anser_proto::range::{Boundary, InvalidPage, RangeReply};
 use anser_proto::retry::{Cause, OpError};
-use anser_proto::scan::{KeySelection, ScanReply, ScanRequest};
+use anser_proto::scan::{KeySelection, ScanRequest};
 use bytes::Bytes;
 use std::time::{Duration, Instant};
 
@@ -65,7 +67,7 @@ impl Source {
     }
 
     /// Fetches a page.
-    pub async fn page(&self, fetch: &Fetch) -> Result<ScanReply> {
+    pub async fn page(&self, fetch: &Fetch) -> Result<RangeReply> {
         let request = self.request(fetch);
         let subject = Subject::Page {
             keyspace: &self.name,
@@ -74,12 +76,20 @@ impl Source {
             is_prefetch: fetch.is_prefetch,
         };
         let delivery = Delivery { subject, bytes: 0, timeout: self.options.timeout };
-        let attempt = |_, _, _| ClientRequest::Scan(Box::new(request.clone()));
-        match self.client.shared.execute(delivery, attempt).await {
-            Ok(Outcome::Scan(page)) if is_valid(&page, &request.keys) => Ok(page),
-            Ok(_) => Err(Error::new(ErrorKind::Internal, "a node sent an invalid page; this is a bug")),
-            Err(last) => Err(Error::of_read(last, &self.name)),
-        }
+        let is_grouped = self.record.is_grouped(self.space.keyspace);
+        let attempt = |_, _, _| ClientRequest::scan_page(request.clone(), is_grouped, fetch.from.clone());
+        let outcome = self.client.shared.execute(delivery, attempt).await;
+        let page = outcome.map_err(|last| Error::of_read(last, &self.name))?.into_page();
+        page.filter(|page| is_valid(page, &request.keys, &fetch.from))
+            .ok_or_else(|| Error::new(ErrorKind::Internal, InvalidPage))
+    }
+
+    /// The offset of the only group that can have keys with the scan's prefix, if there is one.
+    pub fn group_offset(&self) -> Option<u64> {
+        let keyspace = self.space.keyspace;
+        let group = KeyGroup::of_prefix(&self.options.prefix).filter(|_| self.record.is_grouped(keyspace))?;
+        let (partition, position) = self.record.position_of(keyspace, group.as_key());
+        Some(u64::from(partition.0) * PARTITION_WIDTH + u64::from(position.0))
     }
 
     fn request(&self, fetch: &Fetch) -> ScanRequest {
@@ -94,9 +104,10 @@ impl Source {
 }
 
 /// Whether a page ends within its range, and advances unless it may defer a large value.
-fn is_valid(page: &ScanReply, keys: &KeySelection) -> bool {
-    let has_advanced = |next| next > keys.first || (next == keys.first && keys.defers_large);
-    page.next.is_none_or(|next| has_advanced(next) && next <= keys.last)
+fn is_valid(page: &RangeReply, keys: &KeySelection, from: &Bytes) -> bool {
+    let start = Boundary { position: keys.first, key: from.clone() };
+    let has_advanced = |next: &Boundary| *next > start || (*next == start && keys.defers_large);
+    page.next.as_ref().is_none_or(|next| has_advanced(next) && next.position <= keys.last)
 }
 
 fn name_in(record: &Record, node: &NodeId) -> String {

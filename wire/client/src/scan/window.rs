@@ -8,6 +8,7 @@
 //! a large value or exceed the budget.
 
 use super::cursor::PARTITION_WIDTH;
+use bytes::Bytes;
 use std::collections::VecDeque;
 use std::ops::Range;
 
@@ -27,6 +28,8 @@ pub(super) struct Fetch {
     pub segment: usize,
     /// The offsets that the page may cover, within one partition.
     pub offsets: Range<u64>,
+    /// The key at which it starts within the first offset. Only a grouped keyspace has one.
+    pub from: Bytes,
     /// Whether the reader needs another page first.
     pub is_prefetch: bool,
 }
@@ -36,6 +39,8 @@ struct Segment<P> {
     number: usize,
     /// The offsets that no fetched page covers yet.
     left: Range<u64>,
+    /// The [`Fetch::from`] of the next page.
+    from: Bytes,
     /// The fetched pages, with their sizes.
     pages: VecDeque<(P, usize)>,
     has_advanced: bool,
@@ -86,6 +91,7 @@ impl<P> Window<P> {
         Some(Fetch {
             segment: segment.number,
             offsets: segment.left.clone(),
+            from: segment.from.clone(),
             is_prefetch: !is_needed(at, segment),
         })
     }
@@ -102,6 +108,7 @@ impl<P> Window<P> {
         self.segments.push_back(Segment {
             number: self.segments_created,
             left: start..self.left.start,
+            from: Bytes::new(),
             pages: VecDeque::new(),
             has_advanced: false,
             is_fetching: false,
@@ -110,18 +117,20 @@ impl<P> Window<P> {
         Some(self.segments.len() - 1)
     }
 
-    /// Buffers a fetched page, which covers the offsets before `next`.
-    pub fn add(&mut self, fetch: &Fetch, next: u64, page: P, bytes: usize) {
+    /// Buffers a fetched page, which covers the offsets before `next`, and at `next` the keys before `from`.
+    pub fn add(&mut self, fetch: &Fetch, next: u64, from: Bytes, page: P, bytes: usize) {
         let is_last = self.segments_created == fetch.segment;
         let Some(segment) = self.segments.iter_mut().find(|segment| segment.number == fetch.segment) else {
             return;
         };
-        if next < fetch.offsets.end {
+        // A page within one group says nothing about the density of the groups.
+        if (fetch.offsets.start + 1..fetch.offsets.end).contains(&next) {
             self.width = ((next - fetch.offsets.start) * SEGMENT_PAGES).clamp(1, PARTITION_WIDTH);
-        } else if !segment.has_advanced {
+        } else if next == fetch.offsets.end && !segment.has_advanced {
             self.width = (self.width * 2).min(PARTITION_WIDTH);
         }
         segment.left.start = next;
+        segment.from = from;
         if is_last {
             // The first segment was cut before the density of the keys was known.
             segment.left.end = segment.left.end.min(next + self.width);
@@ -187,7 +196,7 @@ mod tests {
             assert_eq!(start / PARTITION_WIDTH, (end - 1) / PARTITION_WIDTH);
             fetches += 1;
             match serve(&fetch).map(|next| next.min(end)) {
-                Some(next) => window.add(&fetch, next, start..next, PAGE_BYTES),
+                Some(next) => window.add(&fetch, next, Bytes::new(), start..next, PAGE_BYTES),
                 None => window.hold(&fetch),
             }
         }

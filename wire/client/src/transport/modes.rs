@@ -1,16 +1,25 @@
-//! Asks a node which keyspaces of a ring record are linearizable.
+//! Asks a node which keyspaces of a ring record are linearizable, and which are grouped.
 
 use crate::transport::peer::Peer;
 use crate::transport::shared::Shared;
 use anser_model::ring::{Keyspace, QuorumKind, Record};
-use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::retry::Attempt;
+use anser_proto::{Capability, Role};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Whether a record has a keyspace that could be linearizable, but is not marked as such.
+/// Whether a record has a keyspace that could be linearizable or grouped, but is not marked as such.
 pub(crate) fn may_lack_modes(record: &Record) -> bool {
+    may_lack_linearizable(record) || may_lack_grouped(record)
+}
+
+/// The first keyspace, `default`, is never grouped.
+fn may_lack_grouped(record: &Record) -> bool {
+    record.keyspaces.iter().skip(1).any(|keyspace| !record.is_grouped(keyspace.id))
+}
+
+fn may_lack_linearizable(record: &Record) -> bool {
     let is_open =
         |keyspace: &Keyspace| keyspace.quorum == QuorumKind::Strict && !record.is_linearizable(keyspace.id);
     record.keyspaces.iter().any(is_open)
@@ -24,7 +33,13 @@ pub(crate) async fn with_modes(
     mut record: Record,
     timeout: Duration,
 ) -> Option<Record> {
-    if !may_lack_modes(&record) {
+    if may_lack_grouped(&record) && peer.version(&shared.endpoint).await?.supports(Capability::Groups) {
+        let reply = shared.send(peer, Role::Membership, ClientRequest::DescribeGroups, timeout).await;
+        let Attempt::Done(Outcome::Groups(grouped)) = reply else { return None };
+        let ids = record.keyspaces.iter().map(|keyspace| keyspace.id);
+        record.grouped.extend(ids.filter(|id| grouped.contains(id)));
+    }
+    if !may_lack_linearizable(&record) {
         return Some(record);
     }
     let reply = shared.send(peer, Role::Membership, ClientRequest::DescribeModes, timeout).await;

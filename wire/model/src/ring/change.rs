@@ -85,6 +85,15 @@ pub enum Change {
         /// The properties that differ from the defaults.
         properties: Properties,
     },
+    /// Creates a [grouped](crate::group) keyspace. Since protocol 4.
+    CreateGrouped {
+        /// The name of the new keyspace.
+        name: KeyspaceName,
+        /// The properties that differ from the defaults.
+        properties: Properties,
+        /// Whether the keyspace is also linearizable.
+        is_linearizable: bool,
+    },
 }
 
 /// Optional keyspace properties, for creating or altering a keyspace.
@@ -219,6 +228,13 @@ impl Record {
         match change {
             Change::CreateKeyspace { name, properties } => next.create_keyspace(name, properties)?,
             Change::CreateLinearizable { name, properties } => next.create_linearizable(name, properties)?,
+            Change::CreateGrouped { name, properties, is_linearizable } => {
+                next.grouped.insert(next.next_keyspace_id());
+                match is_linearizable {
+                    true => next.create_linearizable(name, properties)?,
+                    false => next.create_keyspace(name, properties)?,
+                }
+            }
             Change::AlterKeyspace { name, properties } => next.alter_keyspace(name, properties)?,
             Change::DropKeyspace { name } => {
                 if *name == KeyspaceName::default() {
@@ -242,6 +258,7 @@ impl Record {
         }
         next.reconcile_access()?;
         next.reconcile_linearizable();
+        next.reconcile_grouped();
         let is_by_voters = change.electorate() == Electorate::Voters;
         if next.keyspaces == self.keyspaces
             && next.roster == self.roster
@@ -418,6 +435,7 @@ impl Change {
             Change::ForceRemove { nodes, .. } => Electorate::AllBut(nodes.clone()),
             Change::CreateKeyspace { .. }
             | Change::CreateLinearizable { .. }
+            | Change::CreateGrouped { .. }
             | Change::AlterKeyspace { .. }
             | Change::DropKeyspace { .. }
             | Change::Members(_)

@@ -54,6 +54,7 @@ impl Record {
             mac_keys: alloc::vec![spec.mac_key],
             access: AccessList::default(),
             linearizable: BTreeSet::new(),
+            grouped: BTreeSet::new(),
             roster,
         };
         record.check()?;

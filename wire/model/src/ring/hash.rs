@@ -29,6 +29,16 @@ pub fn position_of(
     keyspace: KeyspaceId,
     key: &Key,
 ) -> (PartitionId, KeyPosition) {
+    position_of_bytes(seed, partitions, keyspace, key.as_bytes())
+}
+
+/// Like [`position_of`], for a key or its group.
+pub(super) fn position_of_bytes(
+    seed: u64,
+    partitions: u16,
+    keyspace: KeyspaceId,
+    key: &[u8],
+) -> (PartitionId, KeyPosition) {
     let bits = partitions.checked_ilog2().unwrap_or(0);
     let hash = key_hash(seed, keyspace, key);
     let partition = hash.checked_shr(64 - bits).unwrap_or(0);
@@ -36,9 +46,9 @@ pub fn position_of(
     (PartitionId(u16::try_from(partition).unwrap_or(0)), KeyPosition(u32::try_from(within).unwrap_or(0)))
 }
 
-fn key_hash(seed: u64, keyspace: KeyspaceId, key: &Key) -> u64 {
+fn key_hash(seed: u64, keyspace: KeyspaceId, key: &[u8]) -> u64 {
     let mut input = SmallVec::<[u8; 4 + SHORT_KEY_BYTES]>::from_slice(&keyspace.0.to_le_bytes());
-    input.extend_from_slice(key.as_bytes());
+    input.extend_from_slice(key);
     xxh3_64_with_seed(&input, seed)
 }
 

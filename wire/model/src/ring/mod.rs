@@ -9,6 +9,7 @@ mod catalogue;
 mod change;
 mod delta;
 mod genesis;
+mod grouped;
 mod hash;
 mod linearizable;
 mod names;

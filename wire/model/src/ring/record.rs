@@ -14,6 +14,7 @@ pub use moves::{Move, MoveProgress};
 pub(super) use validation::{CHANGES_MAX, KEYSPACES_MAX};
 
 use super::access::AccessList;
+use crate::group::leading_group;
 use crate::id::{ClusterId, KeyspaceId, Member, NodeId, PartitionId, RingVersion};
 use crate::key::{Key, KeyspaceName};
 use crate::ring::KeyPosition;
@@ -68,6 +69,9 @@ pub struct Record {
     /// The IDs of the linearizable keyspaces. Format 4 appends them to the fields of format 3.
     #[serde(skip)]
     pub linearizable: BTreeSet<KeyspaceId>,
+    /// The IDs of the [grouped](crate::group) keyspaces. Format 5 appends them to the fields of format 4.
+    #[serde(skip)]
+    pub grouped: BTreeSet<KeyspaceId>,
 }
 
 /// Why a ring record could not be decoded or created.
@@ -98,12 +102,13 @@ impl Record {
     }
 
     /// The record as clients receive it. A key of zeros replaces the MAC keys, since a record needs at least
-    /// one. The access list and the keyspace modes have requests of their own; without them the record
+    /// one. The access list, the modes and the grouping have requests of their own; without them the record
     /// encodes in format 1 or 2, which 0.2.0 clients read.
     pub fn redacted(&self) -> Record {
         let access = AccessList::default();
         let linearizable = BTreeSet::new();
-        Record { mac_keys: alloc::vec![[0; 32]], access, linearizable, ..self.clone() }
+        let grouped = BTreeSet::new();
+        Record { mac_keys: alloc::vec![[0; 32]], access, linearizable, grouped, ..self.clone() }
     }
 
     /// The partition of a key.
@@ -113,7 +118,8 @@ impl Record {
 
     /// The partition of a key, and its position within that partition.
     pub fn position_of(&self, keyspace: KeyspaceId, key: &Key) -> (PartitionId, KeyPosition) {
-        super::position_of(self.seed, self.partitions, keyspace, key)
+        let group = if self.is_grouped(keyspace) { leading_group(key.as_bytes()) } else { None };
+        super::hash::position_of_bytes(self.seed, self.partitions, keyspace, group.unwrap_or(key.as_bytes()))
     }
 
     /// Looks up a keyspace by name.

@@ -78,6 +78,7 @@ fn of_outcome(outcome: Outcome) -> Attempt {
             | Failure::TooManySiblings
             | Failure::DiskFull
             | Failure::NotLinearizable
+            | Failure::NotGrouped
             | Failure::SupersedeNeeded
             | Failure::BadClock { .. }
             | Failure::TooOld

@@ -7,13 +7,14 @@ use crate::stream::outbox::Outbox;
 use crate::stream::writer::Handler;
 use anser_model::{NodeId, RingVersion};
 use anser_proto::frame::{self, FrameError};
+use anser_proto::watch::TICKETS_MAX;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 use foldhash::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// Most calls outstanding on one connection.
+/// Most calls outstanding on one connection, apart from up to [`TICKETS_MAX`] waits of watches.
 pub const OUTSTANDING_MAX: usize = 8192;
 /// Only the progress of messages in flight for this long extends calls, so failover on a fast network is not
 /// delayed.
@@ -61,6 +62,8 @@ struct Pending {
     /// Refusals as busy of abandoned calls, since the last timely reply.
     late_refusals: usize,
     last_progress: Option<Tick>,
+    /// The number of calls that are waits of watches.
+    waits: usize,
     calls: HashMap<u64, oneshot::Sender<Outcome>>,
 }
 
@@ -68,6 +71,7 @@ struct Pending {
 pub(crate) struct Call {
     pub seq: u64,
     pub answer: oneshot::Receiver<Outcome>,
+    is_wait: bool,
     calls: Arc<Calls>,
 }
 
@@ -81,19 +85,24 @@ impl Calls {
     }
 
     /// Registers a call under the next sequence number.
-    pub fn register(self: &Arc<Calls>) -> Result<Call, CallError> {
+    pub fn register(self: &Arc<Calls>, is_wait: bool) -> Result<Call, CallError> {
         let (sender, answer) = oneshot::channel();
         let mut pending = self.lock();
         if pending.ended {
             return Err(CallError::NotSent);
         }
-        if pending.calls.len() >= OUTSTANDING_MAX {
+        let is_full = match is_wait {
+            true => pending.waits >= TICKETS_MAX,
+            false => pending.calls.len() >= OUTSTANDING_MAX + pending.waits,
+        };
+        if is_full {
             return Err(CallError::Busy);
         }
+        pending.waits += usize::from(is_wait);
         pending.last_seq += 1;
         let seq = pending.last_seq;
         pending.calls.insert(seq, sender);
-        Ok(Call { seq, answer, calls: Arc::clone(self) })
+        Ok(Call { seq, answer, is_wait, calls: Arc::clone(self) })
     }
 
     /// Addresses a request to the node.
@@ -150,6 +159,9 @@ impl Calls {
 
 impl Drop for Call {
     fn drop(&mut self) {
+        if self.is_wait {
+            self.calls.lock().waits -= 1;
+        }
         // A call that has ended was already removed.
         if !self.answer.is_terminated() {
             self.calls.lock().calls.remove(&self.seq);

@@ -186,7 +186,7 @@ impl ClientConnection {
         let now = inner.calls.now();
         let until = now.plus_us(u64::try_from(deadline.as_micros()).unwrap_or(u64::MAX));
         let queue = inner.calls.outbox.queue_for(&body);
-        let mut call = inner.calls.register()?;
+        let mut call = inner.calls.register(body.is_wait())?;
         let envelope = inner.calls.envelope(call.seq, to, body, until);
         if queue.push(envelope, now).is_err() {
             return Err(CallError::Busy);

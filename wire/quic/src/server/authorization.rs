@@ -53,6 +53,11 @@ impl Remote {
             Some(Body::Client(ClientRequest::Put(put))) => ("write", Some(put.keyspace.as_str())),
             Some(Body::Client(ClientRequest::Get(get))) => ("read", Some(get.keyspace.as_str())),
             Some(Body::Client(ClientRequest::Scan(scan))) => ("scan", Some(scan.keyspace.as_str())),
+            Some(Body::Client(ClientRequest::ScanGroups(page))) => {
+                ("scan", Some(page.scan.keyspace.as_str()))
+            }
+            Some(Body::Client(ClientRequest::ScanRange(range))) => ("range", Some(range.keyspace.as_str())),
+            Some(Body::Client(ClientRequest::Wait(wait))) => ("watch", Some(wait.keyspace.as_str())),
             Some(other) => (other.name(), None),
             None => ("connect", None),
         };

@@ -97,6 +97,9 @@ impl SessionHandler {
             refusal
         } else if self.session.is_backlogged(&self.shared.limits) {
             Refusal::Busy
+        } else if envelope.body.is_wait() {
+            // The coordinator bounds the waits, which must not take the capacity for other requests.
+            return true;
         } else {
             let mut in_flight = self.session.lock();
             let limits = &self.shared.limits;

@@ -75,8 +75,8 @@ impl PageBuilder<'_> {
     }
 }
 
-/// The smallest current key among the sources, from the newest source that has it.
-struct Smallest<'a> {
+/// The first current key of the sources in the scan's direction, from the newest source that has it.
+struct Nearest<'a> {
     source: usize,
     key: &'a [u8],
     state: StateRef<'a>,
@@ -85,19 +85,20 @@ struct Smallest<'a> {
     is_shared: bool,
 }
 
-fn smallest<'a>(sources: &'a mut [Source<'_>]) -> Option<Smallest<'a>> {
-    let mut smallest: Option<Smallest<'a>> = None;
+fn nearest<'a>(sources: &'a mut [Source<'_>], is_reverse: bool) -> Option<Nearest<'a>> {
+    let mut nearest: Option<Nearest<'a>> = None;
     for (source, entry) in sources.iter_mut().map(Source::peek).enumerate() {
         let Some((key, state, lsn)) = entry else { continue };
-        match smallest.as_mut().map(|smallest| (key.cmp(smallest.key), smallest)) {
+        let compare = |other: &[u8]| if is_reverse { other.cmp(key) } else { key.cmp(other) };
+        match nearest.as_mut().map(|nearest| (compare(nearest.key), nearest)) {
             Some((Ordering::Greater, _)) => {}
-            Some((Ordering::Equal, smallest)) => smallest.is_shared = true,
+            Some((Ordering::Equal, nearest)) => nearest.is_shared = true,
             Some((Ordering::Less, _)) | None => {
-                smallest = Some(Smallest { source, key, state, lsn, is_shared: false });
+                nearest = Some(Nearest { source, key, state, lsn, is_shared: false });
             }
         }
     }
-    smallest
+    nearest
 }
 
 /// Merges the sources until the page is full or the scan ends.
@@ -123,7 +124,7 @@ pub(super) fn fill_page(
         bytes: 0,
         missing_values: Vec::new(),
     };
-    while let Some(next) = smallest(sources).filter(|next| !scan.is_past(next.key)) {
+    while let Some(next) = nearest(sources, scan.is_reverse).filter(|next| !scan.is_past(next.key)) {
         let is_full = builder.entries.len() >= scan.entries_max || builder.bytes >= scan.bytes_max;
         let splits_position =
             || scan.has_whole_positions && position_prefix(next.key) == position_prefix(builder.last_key());

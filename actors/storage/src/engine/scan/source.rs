@@ -7,11 +7,12 @@ use crate::engine::block_range::{Missing, RANGE_BLOCKS_MAX};
 use crate::engine::dropping::is_dropped;
 use crate::engine::tables::OpenTable;
 use crate::table::Stored;
-use crate::table::block::{BlockCursor, StateRef};
+use crate::table::block::{BadBlock, BlockCursor, ReverseCursor, StateRef};
 use alloc::vec::Vec;
 use anser_machine::{Lsn, MemtableEntry, MemtableIter, MemtableKey, TableId};
 use bytes::Bytes;
 use core::iter::Peekable;
+use core::ops::Range;
 
 /// A cursor over a memtable or an SSTable.
 pub(super) enum Source<'a> {
@@ -37,12 +38,34 @@ impl<'a> Iterator for MemtableCursor<'a> {
 /// A cursor over one SSTable.
 pub(super) struct TableCursor<'a> {
     open: &'a OpenTable,
-    /// Inclusive lower bound of the keys.
-    from: Bytes,
-    position: usize,
-    /// Index position after the last block in the scan's range.
-    end: usize,
-    entries: Option<BlockCursor>,
+    /// The key at which the cursor starts: its inclusive lower bound, or in reverse its exclusive upper one.
+    start: Bytes,
+    is_reverse: bool,
+    /// The index positions of the remaining blocks in the scan's range, including the current one.
+    positions: Range<usize>,
+    entries: Option<Entries>,
+}
+
+/// A cursor over the current block.
+enum Entries {
+    Ascending(BlockCursor),
+    Descending(ReverseCursor),
+}
+
+impl Entries {
+    fn entry(&self) -> Option<(&[u8], StateRef<'_>)> {
+        match self {
+            Entries::Ascending(cursor) => cursor.entry(),
+            Entries::Descending(cursor) => cursor.entry(),
+        }
+    }
+
+    fn advance(&mut self) -> Result<(), BadBlock> {
+        match self {
+            Entries::Ascending(cursor) => cursor.advance(),
+            Entries::Descending(cursor) => cursor.advance(),
+        }
+    }
 }
 
 /// The reason why a page could not be completed.
@@ -70,30 +93,42 @@ impl<'a> TableCursor<'a> {
     pub fn new(open: &'a OpenTable, scan: &Scan) -> Option<TableCursor<'a>> {
         let position = open.table.position_from(&scan.from)?;
         let end = scan.to.as_ref().map_or(open.table.block_count(), |to| open.table.position_after(to));
-        (position < end).then_some(TableCursor {
+        let is_reverse = scan.is_reverse;
+        (position < end).then(|| TableCursor {
             open,
-            from: scan.from.clone(),
-            position,
-            end,
+            start: scan.start().clone(),
+            is_reverse,
+            positions: position..end,
             entries: None,
         })
     }
 
-    fn block_at(&self, position: usize) -> Option<u32> {
-        if position < self.end { self.open.table.block_at(position) } else { None }
+    /// The index positions of the blocks in `ahead`, which counts from the current block in the scan's direction.
+    fn positions_of(&self, ahead: Range<usize>) -> Range<usize> {
+        let Range { start, end } = self.positions;
+        let near = ahead.start.min(self.left());
+        let far = ahead.end.min(self.left());
+        if self.is_reverse { end - far..end - near } else { start + near..start + far }
+    }
+
+    /// The number of the current block; `None` at the end.
+    pub fn block(&self) -> Option<u32> {
+        self.open.table.block_at(self.positions_of(0..1).next()?)
     }
 
     /// Whether the cursor is at a visible entry. If not, moves past the finished block or dropped tree.
     fn is_at_entry(&mut self) -> bool {
         let Some(entries) = &self.entries else { return false };
-        let Some((key, _)) = entries.entry() else {
-            self.entries = None;
-            self.position += 1;
-            return false;
-        };
-        let Some(end) = self.open.hidden.end_of(key) else { return true };
-        self.position = self.open.table.position_from(&end).unwrap_or(self.end);
-        self.from = end.into();
+        match entries.entry().map(|(key, _)| self.open.hidden.end_of(key)) {
+            None => self.positions = self.positions_of(1..usize::MAX),
+            Some(None) => return true,
+            // A reverse scan lies within one tree, so no visible key follows.
+            Some(Some(_)) if self.is_reverse => self.positions.end = self.positions.start,
+            Some(Some(end)) => {
+                self.positions.start = self.open.table.position_from(&end).unwrap_or(self.positions.end);
+                self.start = end.into();
+            }
+        }
         self.entries = None;
         false
     }
@@ -102,14 +137,20 @@ impl<'a> TableCursor<'a> {
     pub fn load(&mut self, scan: &Scan, cache: &Cache) -> Result<(), PageError> {
         let id = self.open.table.id();
         while !self.is_at_entry() {
-            let Some(block) = self.block_at(self.position) else { return Ok(()) };
+            let Some(block) = self.block() else { return Ok(()) };
             let fetched = scan.content_of((id, block), cache);
             let content = fetched.ok_or(PageError::Missing { bytes: 0 })?.clone();
-            let entries =
-                BlockCursor::from(content, &self.from).map_err(|_| PageError::Malformed(id, block))?;
-            self.entries = Some(entries);
+            let entries = match self.is_reverse {
+                false => BlockCursor::from(content, &self.start).map(Entries::Ascending),
+                true => ReverseCursor::below(content, &self.start).map(Entries::Descending),
+            };
+            self.entries = Some(entries.map_err(|_| self.malformed())?);
         }
         Ok(())
+    }
+
+    fn malformed(&self) -> PageError {
+        PageError::Malformed(self.table(), self.block().unwrap_or_default())
     }
 
     pub fn table(&self) -> TableId {
@@ -118,37 +159,29 @@ impl<'a> TableCursor<'a> {
 
     /// Decodes an entry of the current block.
     pub fn decode(&self, entry: Bytes) -> Result<Stored, PageError> {
-        let malformed =
-            |_| PageError::Malformed(self.table(), self.block_at(self.position).unwrap_or_default());
-        self.open.table.decode_entry(entry).map_err(malformed)
+        self.open.table.decode_entry(entry).map_err(|_| self.malformed())
     }
 
     /// The number of remaining blocks, including the current one.
     pub fn left(&self) -> usize {
-        self.end.saturating_sub(self.position)
+        self.positions.len()
     }
 
     /// The blocks that the next two pages may need. Includes the previous block, because the index cannot
     /// show that a page ended with a block's last key.
     pub fn next_blocks(&self) -> impl Iterator<Item = (TableId, u32)> {
-        (self.position.saturating_sub(1)..self.end)
-            .take(1 + 2 * RANGE_BLOCKS_MAX)
-            .filter_map(|position| Some((self.open.table.id(), self.open.table.block_at(position)?)))
+        let Range { start, end } = self.positions_of(0..2 * RANGE_BLOCKS_MAX);
+        let positions = if self.is_reverse { start..end + 1 } else { start.saturating_sub(1)..end };
+        positions.filter_map(|position| Some((self.open.table.id(), self.open.table.block_at(position)?)))
     }
 
     /// The blocks in `ahead`, relative to the cursor, that are neither held nor cached.
-    pub fn missing(
-        &self,
-        ahead: core::ops::Range<usize>,
-        scan: &Scan,
-        cache: &Cache,
-    ) -> impl Iterator<Item = Missing> {
+    pub fn missing(&self, ahead: Range<usize>, scan: &Scan, cache: &Cache) -> impl Iterator<Item = Missing> {
         let id = self.open.table.id();
-        let block = move |ahead: usize| {
-            let position = self.position.saturating_add(ahead);
-            Some(Missing::entries(id, position, self.block_at(position)?))
-        };
-        ahead.map_while(block).filter(move |block| scan.content_of(block.place(), cache).is_none())
+        let block = move |position| Some(Missing::entries(id, position, self.open.table.block_at(position)?));
+        self.positions_of(ahead)
+            .map_while(block)
+            .filter(move |block| scan.content_of(block.place(), cache).is_none())
     }
 }
 
@@ -170,10 +203,8 @@ impl Source<'_> {
                 range.next();
             }
             Source::Table(cursor) => {
-                let id = cursor.open.table.id();
-                let block = cursor.open.table.block_at(cursor.position).unwrap_or_default();
                 if let Some(entries) = &mut cursor.entries {
-                    entries.advance().map_err(|_| PageError::Malformed(id, block))?;
+                    entries.advance().map_err(|_| cursor.malformed())?;
                 }
                 cursor.load(scan, cache)?;
             }

@@ -6,7 +6,8 @@ use crate::merkle_deltas::{MerkleDeltas, tree_of};
 use crate::store::manifest::{Manifest, TableEntry};
 use crate::store::merge_iterator::{MergeIterator, MergedEntry};
 use crate::store::tree_store::{StoreError, TreeStore};
-use crate::store_key::group_of_key;
+use crate::store_key::{group_of_key, position_prefix};
+use alloc::borrow::ToOwned;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString as _};
@@ -59,6 +60,44 @@ impl Replaced {
     }
 }
 
+/// Finds the longest run of keys at one hash position.
+#[derive(Default)]
+struct KeyGroups {
+    current: Run,
+    largest: Run,
+}
+
+#[derive(Default)]
+struct Run {
+    first: Vec<u8>,
+    keys: u64,
+}
+
+impl KeyGroups {
+    fn push(&mut self, key: &[u8]) {
+        if position_prefix(key) != position_prefix(&self.current.first) {
+            self.end_run();
+            key.clone_into(&mut self.current.first);
+        }
+        self.current.keys += 1;
+    }
+
+    fn end_run(&mut self) {
+        if self.current.keys > self.largest.keys {
+            core::mem::swap(&mut self.current, &mut self.largest);
+        }
+        self.current.keys = 0;
+    }
+
+    fn report(mut self, report: &mut Reporter<'_>) {
+        self.end_run();
+        let Run { first, keys } = self.largest;
+        if keys > 1 {
+            report(Finding::LargestKeyGroup { first: first.into(), keys });
+        }
+    }
+}
+
 /// Checks every group that has SSTables. In other groups nothing is replaced, whatever the log says.
 /// Unreadable SSTables are reported elsewhere.
 pub(super) fn check(
@@ -73,7 +112,9 @@ pub(super) fn check(
     }
     for ((shard, group), mut tables) in groups {
         tables.sort_by_key(|entry| core::cmp::Reverse(entry.age));
-        let found = of_group(trees, manifest, &tables, replaced.of_group(shard, group));
+        let mut key_groups = KeyGroups::default();
+        let found = of_group(trees, manifest, &tables, replaced.of_group(shard, group), &mut key_groups);
+        key_groups.report(report);
         if let Ok(Some(description)) = found {
             report(Finding::Corruption { place: Location::MerkleDeltas { shard, group }, description });
         }
@@ -86,6 +127,7 @@ fn of_group(
     manifest: &Manifest,
     tables: &[TableEntry],
     mut replaced: BTreeMap<&[u8], Fingerprint>,
+    key_groups: &mut KeyGroups,
 ) -> Result<Option<String>, StoreError> {
     let (mut walk, stored) = MergeIterator::open(trees, manifest, tables)?;
     let mut found = MerkleDeltas::default();
@@ -93,6 +135,9 @@ fn of_group(
     while let Some(MergedEntry { key, state, .. }) = walk.pop(trees)? {
         let Some((tree, within)) = tree_of(&key) else { continue };
         let Ok(fingerprint) = state.fingerprint(&key) else { continue };
+        if fingerprint != Fingerprint::NONE {
+            key_groups.push(&key);
+        }
         let depth = stored.of(tree).map_or(0, |delta| delta.depth());
         found.push(tree, depth, within, HashSum::of(fingerprint));
         if replaced.remove(key.as_slice()).is_some_and(|replaces| replaces != fingerprint) {

@@ -107,6 +107,7 @@ fn corruptions(trees: &Memory) -> Vec<(Location, String)> {
         Finding::Corruption { place, description } => Some((place, description)),
         Finding::Manifest(..)
         | Finding::Unlisted(_)
+        | Finding::LargestKeyGroup { .. }
         | Finding::Slot { .. }
         | Finding::Segment(_)
         | Finding::Block { .. }

@@ -17,10 +17,9 @@ use super::sink::Sink;
 use crate::failure::Failure;
 use crate::interruption::interruptible;
 use crate::ring_error::explain;
-use crate::{ClientArgs, output, parse};
+use crate::{ClientArgs, definition, output, parse};
 use anser_client::access::AccessList;
 use anser_client::keyspaces::Keyspace;
-use anser_client::linearizable::Mode;
 use anser_client::{Client, KeyspaceName};
 use contents::{Contents, KeyCounts};
 use destination::Destination;
@@ -148,7 +147,8 @@ impl BackupArgs {
         let mut scan = FullScan::prepare(client, &self.scan, &header.keyspaces).await;
         let mut keys = Vec::new();
         let mut dropped_keyspaces = BTreeSet::new();
-        for (index, (definition, (keyspace, _))) in header.keyspaces.iter().zip(&keyspaces).enumerate() {
+        for (index, (definition, current)) in header.keyspaces.iter().zip(&keyspaces).enumerate() {
+            let keyspace = &current.keyspace;
             encoder.keyspace(index);
             let mut counts = KeyCounts::default();
             let mut has_write_failed = false;
@@ -175,22 +175,23 @@ impl BackupArgs {
     }
 
     /// The selected keyspaces.
-    async fn keyspaces(&self, client: &Client) -> Result<Vec<(Keyspace, Mode)>, Failure> {
-        let mut keyspaces = explain(client, client.newest_keyspaces().await).await?;
+    async fn keyspaces(&self, client: &Client) -> Result<Vec<definition::Definition>, Failure> {
+        let mut keyspaces =
+            definition::Definition::all_in(&explain(client, client.newest_ring().await).await?);
         let selected: Vec<&KeyspaceName> = self.keyspace.iter().chain(&self.more_keyspaces).collect();
         if let Some(name) =
-            selected.iter().find(|name| keyspaces.iter().all(|(known, _)| known.name != ***name))
+            selected.iter().find(|name| keyspaces.iter().all(|known| known.keyspace.name != ***name))
         {
             return Err(no_keyspace(name));
         }
-        keyspaces.retain(|(keyspace, _)| selected.is_empty() || selected.contains(&&keyspace.name));
+        keyspaces.retain(|known| selected.is_empty() || selected.contains(&&known.keyspace.name));
         Ok(keyspaces)
     }
 
     async fn header(
         &self,
         client: &Client,
-        keyspaces: &[(Keyspace, Mode)],
+        keyspaces: &[definition::Definition],
         access: AccessList,
     ) -> Result<Header, Failure> {
         let cluster = client.cluster().await?;
@@ -199,7 +200,7 @@ impl BackupArgs {
             cluster_name: cluster.name,
             cluster_id: cluster.id,
             part: self.scan.part,
-            keyspaces: keyspaces.iter().map(|(keyspace, mode)| Definition::new(keyspace, *mode)).collect(),
+            keyspaces: keyspaces.iter().map(Definition::from).collect(),
             access,
         })
     }

@@ -109,7 +109,7 @@ impl<R: Read> Reader<R> {
                 self.close_collection()?;
             }
             let complete = match record {
-                Record::Header(_) | Record::HeaderWithModes { .. } => {
+                Record::Header(_) | Record::HeaderWithModes { .. } | Record::HeaderWithGroups { .. } => {
                     return Err(self.corrupt("it has a second header"));
                 }
                 Record::Keyspace(index) if index < self.header.keyspaces.len() => {

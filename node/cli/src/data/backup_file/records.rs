@@ -3,6 +3,7 @@
 //! postcard is positional, so fields never change. New content, such as a new keyspace property,
 //! is an appended variant of [`Record`], which older releases refuse instead of dropping it.
 
+use crate::definition;
 use anser_client::access::AccessList;
 use anser_client::keyspaces::{Keyspace, Properties};
 use anser_client::linearizable::Mode;
@@ -44,6 +45,8 @@ pub(super) enum Record {
     Access(AccessList),
     /// This keyspace was dropped during the backup, so the file has at most some of its keys.
     Dropped(KeyspaceName),
+    /// Like `HeaderWithModes`, if any keyspace is grouped.
+    HeaderWithGroups { header: Header, linearizable: Vec<usize>, grouped: Vec<usize> },
 }
 
 /// The origin and scope of a backup.
@@ -70,6 +73,9 @@ pub struct Definition {
     /// Encoded apart, in [`Record::HeaderWithModes`].
     #[serde(skip)]
     pub is_linearizable: bool,
+    /// Encoded apart, in [`Record::HeaderWithGroups`].
+    #[serde(skip)]
+    pub is_grouped: bool,
 }
 
 /// The outcome of a backup.
@@ -97,10 +103,14 @@ pub struct Part {
 impl Header {
     /// The first record of a file.
     pub(super) fn into_record(self) -> Record {
-        let keyspaces = self.keyspaces.iter().enumerate();
-        let linearizable: Vec<usize> =
-            keyspaces.filter(|(_, keyspace)| keyspace.is_linearizable).map(|(index, _)| index).collect();
+        let indexes = |is_selected: fn(&Definition) -> bool| -> Vec<usize> {
+            let keyspaces = self.keyspaces.iter().enumerate();
+            keyspaces.filter(|(_, keyspace)| is_selected(keyspace)).map(|(index, _)| index).collect()
+        };
+        let linearizable = indexes(|keyspace| keyspace.is_linearizable);
+        let grouped = indexes(|keyspace| keyspace.is_grouped);
         match linearizable.is_empty() {
+            _ if !grouped.is_empty() => Record::HeaderWithGroups { header: self, linearizable, grouped },
             true => Record::Header(self),
             false => Record::HeaderWithModes { header: self, linearizable },
         }
@@ -111,6 +121,12 @@ impl Header {
         let (mut header, linearizable) = match record {
             Record::Header(header) => (header, Vec::new()),
             Record::HeaderWithModes { header, linearizable } => (header, linearizable),
+            Record::HeaderWithGroups { mut header, linearizable, grouped } => {
+                for index in grouped {
+                    header.keyspaces.get_mut(index)?.is_grouped = true;
+                }
+                (header, linearizable)
+            }
             Record::Keyspace(_)
             | Record::Key { .. }
             | Record::Sibling { .. }
@@ -181,7 +197,7 @@ impl Definition {
         if self.is_linearizable { Mode::Linearizable } else { Mode::Available }
     }
 
-    /// The definition of a keyspace.
+    /// The definition of a keyspace that is not grouped.
     pub fn new(keyspace: &Keyspace, mode: Mode) -> Definition {
         // Without `..`, so that a new property cannot be left out of backups by accident.
         let Keyspace {
@@ -209,6 +225,12 @@ impl Definition {
             ttl_ms: Some(ttl_ms.unwrap_or(0)),
             compression: Some(compression),
         };
-        Definition { name, properties, is_linearizable: mode == Mode::Linearizable }
+        Definition { name, properties, is_linearizable: mode == Mode::Linearizable, is_grouped: false }
+    }
+}
+
+impl From<&definition::Definition> for Definition {
+    fn from(current: &definition::Definition) -> Definition {
+        Definition { is_grouped: current.is_grouped, ..Definition::new(&current.keyspace, current.mode) }
     }
 }

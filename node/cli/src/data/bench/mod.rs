@@ -85,7 +85,7 @@ impl BenchArgs {
         let at = |failure: Failure| failure.at("bench");
         if self.workload == Workload::E {
             return Err(at(Failure::usage(
-                "workload e needs scans, which are not supported yet; choose another workload",
+                "workload e needs scans in key order across groups, which are not supported; choose another workload",
             )));
         }
         let client = self.client.connect().await.map_err(at)?;

@@ -21,7 +21,7 @@ pub enum Workload {
     C,
     /// YCSB D: 95 % gets of recent keys, 5 % inserts
     D,
-    /// YCSB E: scans (not supported yet)
+    /// YCSB E: ordered scans (not supported)
     E,
     /// YCSB F: 50 % gets, 50 % read-modify-writes
     F,

@@ -3,9 +3,8 @@
 //! `load` has always ignored unknown fields next to `key` and `value`, and must continue to. Expiry,
 //! siblings, collections and revisions therefore use a row without `value`, which no earlier release accepts.
 
-use crate::data::collections::CollectionJson;
 use crate::data::saved::SavedKey;
-use crate::output::json::content_type;
+use crate::output::json::{self, CollectionJson, content_type};
 use anser_client::StoredValue;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -81,8 +80,7 @@ pub(in crate::data) fn append(
             Content::Plain(version(only))
         }
         _ => {
-            let collections =
-                collections.iter().map(|one| CollectionJson::new(one).map(AnyVersion::Collection));
+            let collections = collections.iter().map(|one| json::collection(one).map(AnyVersion::Collection));
             let strings = versions.iter().map(|one| Ok(AnyVersion::String(version(one))));
             let versions = collections.chain(strings).collect::<Result<_, _>>()?;
             Content::Exact { versions, revision: revision.map(|revision| revision.to_string()) }

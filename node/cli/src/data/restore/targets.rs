@@ -158,9 +158,15 @@ async fn holds_keys(client: &Client, name: &KeyspaceName, level: Level) -> Resul
 /// restore has created it, which only `overwrite` allows.
 async fn create(client: &Client, definition: &Definition, overwrite: bool) -> Result<bool, Failure> {
     let mut properties = definition.properties.clone();
-    let create = async |properties: &Properties| match definition.is_linearizable {
-        true => client.create_linearizable_keyspace(&definition.name, properties.clone()).await,
-        false => client.create_keyspace(&definition.name, properties.clone()).await,
+    let create = async |properties: &Properties| {
+        definition::create(
+            client,
+            &definition.name,
+            definition.mode(),
+            definition.is_grouped,
+            properties.clone(),
+        )
+        .await
     };
     let mut result = create(&properties).await;
     for _ in 1..CREATE_ATTEMPTS_MAX {
@@ -235,8 +241,10 @@ fn adapt(properties: &mut Properties, refusal: &ChangeError) -> bool {
 
 /// The properties in which `actual` differs from `wanted`, if any.
 fn differences(actual: &Definition, wanted: &Definition) -> Option<String> {
-    let [actual, wanted] = [actual, wanted]
-        .map(|one| definition::Definition { keyspace: one.keyspace(), mode: one.mode() }.document());
+    let [actual, wanted] = [actual, wanted].map(|one| {
+        definition::Definition { keyspace: one.keyspace(), mode: one.mode(), is_grouped: one.is_grouped }
+            .document()
+    });
     let text = |value: &serde_json::Value| value.to_string().replace('"', "").replace("null", "off");
     let differences = wanted.as_object()?.iter().filter_map(|(name, wanted)| {
         let actual = actual.get(name).filter(|actual| *actual != wanted)?;

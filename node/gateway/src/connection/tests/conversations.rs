@@ -61,7 +61,7 @@ fn start(fault: Fault, test: impl AsyncFnOnce(&dyn Fn() -> Client, &Fake)) {
         let service = Rc::new(Service::new(store.clone()));
         let connect = || {
             let (near, far) = tokio::io::duplex(1 << 20);
-            let client = service.clients.add(store.config().address);
+            let client = service.clients.add(store.config().reported_address());
             let connection =
                 Connection::new(Session::new(service.clone(), client, Some(caller.clone())), far);
             let session = connection.session.clone();

@@ -35,6 +35,7 @@ impl View {
         }
         if let Some(before) = before {
             let ids = record.keyspaces.iter().map(|keyspace| keyspace.id);
+            record.grouped.extend(ids.clone().filter(|id| before.record.is_grouped(*id)));
             record.linearizable.extend(ids.filter(|id| before.record.is_linearizable(*id)));
         }
         let mut peers: Vec<Arc<Peer>> = reply

@@ -5,9 +5,10 @@
 //! - Format 2 encodes later records.
 //! - Format 3 encodes records with a non-empty access list.
 //! - Format 4 encodes records with linearizable keyspaces.
+//! - Format 5 encodes records with grouped keyspaces.
 //!
-//! The content alone decides the format, so all nodes compute the same hash, and 0.2.0 nodes can read every
-//! record until the first access change or linearizable keyspace.
+//! The content alone decides the format, so all nodes compute the same hash, and nodes of an older release
+//! can read every record until a newer feature is used.
 
 use super::{BadRecord, Record};
 use crate::id::{ClusterId, KeyspaceId, Member, NodeId, RingVersion};
@@ -32,6 +33,8 @@ const FORMAT_PLAIN: u8 = 2;
 const FORMAT_WITH_ACCESS: u8 = 3;
 /// Format 2 followed by the access list, which may be empty, and the IDs of the linearizable keyspaces.
 const FORMAT_WITH_MODES: u8 = 4;
+/// Format 4, whose IDs may be absent, followed by the IDs of the grouped keyspaces.
+const FORMAT_WITH_GROUPS: u8 = 5;
 
 /// A reserved field of format 1. No other variant was ever written.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -84,6 +87,8 @@ impl Record {
     pub fn encode(&self) -> Bytes {
         if self.ring_version == RingVersion(1) {
             self.encode_as_genesis()
+        } else if !self.grouped.is_empty() {
+            encode(FORMAT_WITH_GROUPS, &(self, &self.access, &self.linearizable, &self.grouped))
         } else if !self.linearizable.is_empty() {
             encode(FORMAT_WITH_MODES, &(self, &self.access, &self.linearizable))
         } else if self.access.is_empty() {
@@ -118,6 +123,13 @@ impl Record {
                     return Err(BadRecord::Malformed);
                 }
                 Record { access, linearizable, ..record }
+            }
+            Some((&FORMAT_WITH_GROUPS, content)) => {
+                let (record, access, linearizable, grouped): (Record, _, _, BTreeSet<_>) = decode(content)?;
+                if grouped.is_empty() || record.ring_version == RingVersion(1) {
+                    return Err(BadRecord::Malformed);
+                }
+                Record { access, linearizable, grouped, ..record }
             }
             Some((format, _)) => return Err(BadRecord::UnknownFormat(*format)),
             None => return Err(BadRecord::Malformed),
@@ -187,6 +199,7 @@ impl From<RecordOfFormat1> for Record {
             mac_keys: first.mac_keys,
             access: AccessList::default(),
             linearizable: BTreeSet::new(),
+            grouped: BTreeSet::new(),
         }
     }
 }

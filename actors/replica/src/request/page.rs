@@ -1,0 +1,196 @@
+//! A request for one page of key states: its admission, its bounds and its reply.
+
+use super::admission::{admit_listing, admit_transfer, check_intact};
+use super::listing;
+use crate::requester::Requester;
+use crate::shard::Shard;
+use crate::shard::assignment::Assignment;
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use anser_model::merkle::{Fingerprint, TreeId, short};
+use anser_model::ring::KeyPosition;
+use anser_model::state::BadState;
+use anser_model::{GcGeneration, Key, KeyspaceId, PartitionId};
+use anser_proto::Refusal;
+use anser_proto::range::{KeyBounds, LISTED_KEYS_MAX};
+use anser_proto::replicate::{PageEntry, PageKey, ReplicaReply};
+use anser_proto::scan::{KeySelection, ListKeys};
+use anser_proto::sync::KeyRange;
+use anser_storage::{Page, Scan, StoreKey, Stored};
+use bytes::Bytes;
+
+/// Maximum number of keys in a page. [`crate::Limits::page_bytes`] limits its size.
+const PAGE_ENTRIES_MAX: usize = LISTED_KEYS_MAX as usize;
+
+/// A request for a page of the requester's partition.
+#[derive(Debug)]
+pub(super) struct PageRequest {
+    pub requester: Requester,
+    pub gc_generation: GcGeneration,
+    pub filter: PageFilter,
+}
+
+/// Selects the keys of a page.
+#[derive(Debug)]
+pub(super) enum PageFilter {
+    /// All keys after the end of the previous page, or from the start of the partition.
+    After(Option<PageKey>),
+    /// The keys of a range, except those with these fingerprints.
+    Range { range: KeyRange, except: BTreeSet<u64> },
+    /// The keys that a quorum scan selects. In a grouped keyspace it has key bounds.
+    Listing(ListKeys, Option<KeyBounds>),
+}
+
+/// An inclusive lower and an exclusive upper bound on stored keys.
+pub(super) struct Bounds {
+    pub from: Bytes,
+    pub to: Option<Bytes>,
+}
+
+/// The first stored key after a partition, or `None` for the highest partition ID.
+pub(crate) fn partition_end(partition: PartitionId) -> Option<Bytes> {
+    partition.0.checked_add(1).map(|next| StoreKey::before(PartitionId(next), KeyspaceId(0), KeyPosition(0)))
+}
+
+impl PageRequest {
+    pub fn listing(requester: Requester, list: ListKeys, bounds: Option<KeyBounds>) -> PageRequest {
+        PageRequest {
+            requester,
+            gc_generation: list.gc_generation,
+            filter: PageFilter::Listing(list, bounds),
+        }
+    }
+
+    pub fn is_listing(&self) -> bool {
+        matches!(self.filter, PageFilter::Listing(..))
+    }
+
+    pub fn is_foreground(&self) -> bool {
+        matches!(self.filter, PageFilter::Listing(_, Some(KeyBounds { is_foreground: true, .. })))
+    }
+
+    /// A scan whose first page answers the request.
+    pub fn scan(&self, Bounds { from, to }: Bounds, page_bytes: usize) -> Scan {
+        let PageFilter::Listing(_, Some(keys)) = &self.filter else {
+            let scan = Scan::between(from, to, PAGE_ENTRIES_MAX, page_bytes);
+            return if self.is_listing() { scan.with_whole_positions() } else { scan };
+        };
+        let scan = Scan::between(from, to, PAGE_ENTRIES_MAX.min(keys.listed_max as usize), page_bytes);
+        let scan = if keys.is_reverse { scan.reversed() } else { scan };
+        if keys.is_foreground { scan.in_foreground() } else { scan }
+    }
+
+    pub fn admit(&self, shard: &Shard) -> Result<(), Refusal> {
+        let keyspace = match &self.filter {
+            PageFilter::After(_) => None,
+            PageFilter::Range { range, .. } => Some(range.keyspace),
+            PageFilter::Listing(request, _) => {
+                return admit_listing(shard, &self.requester, request.keys.keyspace, self.gc_generation);
+            }
+        };
+        // A rebuild lists the keys that it already has, to ask a remote source only for the rest.
+        if keyspace.is_none() || !self.is_from_self() {
+            check_intact(shard, &self.requester, keyspace)?;
+        }
+        admit_transfer(shard, &self.requester, keyspace, self.gc_generation)
+    }
+
+    pub fn bounds(&self, ring: &Assignment) -> Bounds {
+        let partition = self.requester.partition;
+        let at = |keyspace, within| StoreKey::before(partition, keyspace, KeyPosition(within));
+        let behind = |keyspace, key: &Key| ring.store_key(partition, keyspace, key).behind();
+        let past = |keyspace: KeyspaceId, last: u32| {
+            (last.checked_add(1).map(|next| at(keyspace, next)))
+                .or_else(|| keyspace.0.checked_add(1).map(|next| at(KeyspaceId(next), 0)))
+                .or_else(|| partition_end(partition))
+        };
+        match &self.filter {
+            PageFilter::After(None) => Bounds { from: at(KeyspaceId(0), 0), to: partition_end(partition) },
+            PageFilter::After(Some(last)) => {
+                Bounds { from: behind(last.keyspace, &last.key), to: partition_end(partition) }
+            }
+            PageFilter::Range { range: KeyRange { keyspace, from, to, after, until }, .. } => {
+                let start = after.as_ref().map_or_else(|| at(*keyspace, *from), |key| behind(*keyspace, key));
+                Bounds {
+                    from: start,
+                    to: until.as_ref().map(|key| behind(*keyspace, key)).or_else(|| past(*keyspace, *to)),
+                }
+            }
+            PageFilter::Listing(request, keys) => {
+                let KeySelection { keyspace, first, last, .. } = request.keys;
+                let Some(KeyBounds { from, to, .. }) = keys else {
+                    return Bounds { from: at(keyspace, first), to: past(keyspace, last) };
+                };
+                let bound =
+                    |within, key: &Bytes| StoreKey::bound(partition, keyspace, KeyPosition(within), key);
+                Bounds {
+                    from: bound(first, from),
+                    to: to.as_ref().map(|to| bound(last, to)).or_else(|| past(keyspace, last)),
+                }
+            }
+        }
+    }
+
+    /// Whether the shard reads its own keys. It does so only for fingerprints and expiry times, and never
+    /// merges such a page.
+    fn is_from_self(&self) -> bool {
+        self.requester.from == self.requester.to
+    }
+
+    /// Whether the reply includes the values of a key.
+    pub fn needs_values(&self, key: &StoreKey, entry: &Stored) -> bool {
+        match &self.filter {
+            PageFilter::After(_) => !self.is_from_self(),
+            PageFilter::Range { except, .. } => !self.is_from_self() && is_missing(except, key, entry),
+            PageFilter::Listing(request, _) => listing::needs_values(request, key, entry),
+        }
+    }
+
+    fn page_entries(
+        &self,
+        stored: impl Iterator<Item = (StoreKey, Stored)>,
+    ) -> Result<Vec<PageEntry>, BadState> {
+        let mut entries = Vec::new();
+        for (key, entry) in stored {
+            let Some((_, keyspace, key)) = key.parts() else { continue };
+            let state = match entry {
+                Stored::State(state) => state,
+                Stored::Head(_) if self.is_from_self() => entry.without_values()?.encode(),
+                Stored::Head(_) => return Err(BadState::Malformed),
+            };
+            entries.push(PageEntry { place: PageKey { keyspace, key }, state });
+        }
+        Ok(entries)
+    }
+
+    pub fn reply(&self, page: Page<Stored>, shard: &Shard) -> Result<ReplicaReply, BadState> {
+        Ok(match &self.filter {
+            PageFilter::After(_) => {
+                ReplicaReply::Page { entries: self.page_entries(page.entries.into_iter())?, more: page.more }
+            }
+            PageFilter::Range { except, .. } => {
+                let last = page.entries.last().filter(|_| page.more);
+                let more = last.and_then(|(key, _)| key.parts()).map(|(_, _, key)| key);
+                let missing = page.entries.into_iter().filter(|(key, entry)| is_missing(except, key, entry));
+                ReplicaReply::Range { entries: self.page_entries(missing)?, more }
+            }
+            PageFilter::Listing(request, keys) => {
+                let KeySelection { keyspace, partition, .. } = request.keys;
+                let owner = shard.owner(TreeId { partition, keyspace });
+                let listing = listing::list(request, KeyBounds::order(keys.as_ref()), page, owner)?;
+                match keys {
+                    Some(_) => ReplicaReply::Listed(Box::new(listing)),
+                    None => ReplicaReply::Keys(listing.into()),
+                }
+            }
+        })
+    }
+}
+
+/// Whether a replica that has the fingerprints `known` lacks a state.
+fn is_missing(known: &BTreeSet<u64>, key: &StoreKey, entry: &Stored) -> bool {
+    // A key without versions or cells is not in the Merkle tree, so no replica lacks it.
+    let fingerprint = entry.fingerprint(key.as_bytes()).unwrap_or_default();
+    fingerprint != Fingerprint::NONE && !known.contains(&short(fingerprint.0))
+}

@@ -1,0 +1,142 @@
+//! The waiters of watches: each gets one notice, at the next change of a key that it selects.
+//!
+//! Invariant (I-82): waiters are bounded in number, size and age. An append that readers cannot observe wakes
+//! none; otherwise a slow read of a register would wake its own watcher, without end.
+//!
+//! Deliberately absent: a check of the epoch, and any storage. A surplus notice costs one read, and a lost
+//! one only delays a report.
+
+use super::{Shard, StoredState};
+use crate::requester::Requester;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use anser_machine::{Now, Outbox};
+use anser_model::KeyState;
+use anser_model::group::KeyGroup;
+use anser_proto::replicate::ReplicaReply;
+use anser_proto::watch::{Arm, SELECTION_BYTES_MAX, Selection, TICKET_LIFE_MS, TICKETS_MAX};
+use anser_proto::{Refusal, Tick};
+use anser_storage::StoreKey;
+
+/// Expired waiters are removed this much later, so that one wake-up removes many.
+const SWEEP_DELAY_MS: u64 = 100;
+
+#[derive(Debug)]
+struct Waiter {
+    requester: Requester,
+    selection: Selection,
+    /// The watched key, or the group of the watched range.
+    indexed_by: StoreKey,
+    expires_at: Tick,
+}
+
+/// The waiters of a shard.
+#[derive(Debug, Default)]
+pub(crate) struct Waiters {
+    /// By number, which is also the order of expiry.
+    all: BTreeMap<u64, Waiter>,
+    index: BTreeMap<StoreKey, BTreeSet<u64>>,
+    last_number: u64,
+    selection_bytes: usize,
+}
+
+impl Waiters {
+    pub fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    /// When to call [`Waiters::expire`].
+    pub fn due_at(&self) -> Option<Tick> {
+        self.all.first_key_value().map(|(_, oldest)| oldest.expires_at.plus_ms(SWEEP_DELAY_MS))
+    }
+
+    pub fn expire(&mut self, now: Tick) {
+        while let Some((&number, _)) =
+            self.all.first_key_value().filter(|(_, oldest)| oldest.expires_at <= now)
+        {
+            self.remove(number);
+        }
+    }
+
+    /// Notifies and removes the waiters of a key whose fingerprint has changed.
+    pub(super) fn notify(&mut self, key: &StoreKey, old: &StoredState, new: &KeyState, out: &mut Outbox) {
+        let selecting = self.selecting(key);
+        if selecting.is_empty() || keeps_revision(old, new) {
+            return;
+        }
+        for waiter in selecting.into_iter().filter_map(|number| self.remove(number)) {
+            waiter.requester.reply(ReplicaReply::Changed, out);
+        }
+    }
+
+    /// The numbers of the waiters that select a key.
+    fn selecting(&self, stored: &StoreKey) -> Vec<u64> {
+        let Some((partition, keyspace, key)) = stored.parts() else { return Vec::new() };
+        let group = KeyGroup::of_prefix(key.as_bytes())
+            .map(|group| StoreKey::new(partition, keyspace, stored.position(), group.as_key()));
+        let indexed = group.iter().chain([stored]).filter_map(|by| self.index.get(by)).flatten().copied();
+        indexed
+            .filter(|number| self.all.get(number).is_some_and(|waiter| waiter.selection.contains(&key)))
+            .collect()
+    }
+
+    fn add(&mut self, waiter: Waiter) -> Result<(), Refusal> {
+        let selection_bytes = self.selection_bytes + waiter.selection.payload_bytes();
+        if self.all.len() >= TICKETS_MAX || selection_bytes > SELECTION_BYTES_MAX {
+            return Err(Refusal::Busy);
+        }
+        self.selection_bytes = selection_bytes;
+        self.last_number += 1;
+        self.index.entry(waiter.indexed_by.clone()).or_default().insert(self.last_number);
+        self.all.insert(self.last_number, waiter);
+        Ok(())
+    }
+
+    fn remove(&mut self, number: u64) -> Option<Waiter> {
+        let waiter = self.all.remove(&number)?;
+        self.selection_bytes -= waiter.selection.payload_bytes();
+        let numbers = self.index.get_mut(&waiter.indexed_by)?;
+        numbers.remove(&number);
+        if numbers.is_empty() {
+            self.index.remove(&waiter.indexed_by);
+        }
+        Some(waiter)
+    }
+}
+
+/// Whether `new` is a register that differs from the old one only in its ballots and request IDs.
+fn keeps_revision(old: &StoredState, new: &KeyState) -> bool {
+    let visible =
+        |state: &KeyState| state.register()?.entry().map(|entry| (entry.revision, entry.expires_at_ms));
+    let old_visible = || visible(&old.entry.as_ref()?.without_values().ok()?);
+    new.register().is_some() && old_visible() == visible(new)
+}
+
+impl Shard {
+    /// Registers a waiter, and replies.
+    pub fn arm(&mut self, now: Now, requester: Requester, arm: Arm, out: &mut Outbox) {
+        let expires_at = now.tick.plus_ms(TICKET_LIFE_MS);
+        let waiter = self.index_key(&requester, &arm).map(|indexed_by| Waiter {
+            requester,
+            selection: arm.selection,
+            indexed_by,
+            expires_at,
+        });
+        match waiter.and_then(|waiter| self.waiters.add(waiter)) {
+            Ok(()) => requester.reply(ReplicaReply::Armed, out),
+            Err(refusal) => self.refuse(&requester, refusal, out),
+        }
+    }
+
+    fn index_key(&self, requester: &Requester, arm: &Arm) -> Result<StoreKey, Refusal> {
+        let ring = self.serving()?;
+        // A key's position depends on whether its keyspace is grouped.
+        if !ring.has_keyspace(arm.keyspace) {
+            return Err(Refusal::FutureStep(ring.ring_version()));
+        }
+        if !ring.is_member(&requester.from.node) {
+            return Err(Refusal::NotAllowed);
+        }
+        Ok(ring.store_key(arm.partition, arm.keyspace, arm.selection.routing_key()))
+    }
+}

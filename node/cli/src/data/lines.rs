@@ -1,0 +1,83 @@
+//! The lines that `scan`, `range` and `watch` print.
+
+use crate::failure::Failure;
+use crate::output::json::{self, EntryJson};
+use crate::output::{self, write_escaped};
+use anser_client::scan::ScanEntry;
+use anser_client::{Key, Revision};
+use bytes::Bytes;
+use serde::Serialize;
+use std::io::{self, Write};
+
+/// The format of the lines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Format {
+    Json,
+    /// The stored bytes.
+    Raw,
+    /// Text with escapes, for a terminal.
+    Escaped,
+}
+
+impl Format {
+    pub fn choose(is_json: bool) -> Format {
+        match (is_json, output::to_terminal()) {
+            (true, _) => Format::Json,
+            (false, true) => Format::Escaped,
+            (false, false) => Format::Raw,
+        }
+    }
+
+    /// Writes a key or a value.
+    pub fn write(self, out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
+        if self == Format::Escaped { write_escaped(out, bytes) } else { out.write_all(bytes) }
+    }
+}
+
+pub(super) fn write_json(out: &mut impl Write, document: &impl Serialize) -> io::Result<()> {
+    serde_json::to_writer(&mut *out, document)?;
+    out.write_all(b"\n")
+}
+
+pub(super) fn write_entry(out: &mut impl Write, entry: &ScanEntry, format: Format) -> io::Result<()> {
+    if format == Format::Json {
+        let collections = entry.collections.iter().map(json::collection).collect::<Result<_, _>>()?;
+        let revision = entry.revision().map(Revision::get);
+        return write_json(
+            out,
+            &EntryJson::new(&entry.key, &json::shown(&entry.versions), collections, revision),
+        );
+    }
+    let collections = entry.collections.iter().map(|collection| Bytes::from(collection.to_json()));
+    let values = collections.chain(entry.versions.iter().map(|version| version.value.clone()));
+    write_values(out, &entry.key, values, format)
+}
+
+/// Writes the key, a tab and the value for each value. Without any, writes only the key.
+pub(super) fn write_values(
+    out: &mut impl Write,
+    key: &Key,
+    values: impl Iterator<Item = Bytes>,
+    format: Format,
+) -> io::Result<()> {
+    let mut values = values.peekable();
+    if values.peek().is_none() {
+        format.write(out, key.as_bytes())?;
+        out.write_all(b"\n")?;
+    }
+    for value in values {
+        format.write(out, key.as_bytes())?;
+        out.write_all(b"\t")?;
+        format.write(out, &value)?;
+        out.write_all(b"\n")?;
+    }
+    Ok(())
+}
+
+/// The result of a command whose output has failed. A closed pipe ends it successfully.
+pub(super) fn write_failure(error: &io::Error) -> Result<(), Failure> {
+    match error.kind() {
+        io::ErrorKind::BrokenPipe => Ok(()),
+        _ => Err(Failure::usage(format!("cannot write to stdout: {error}"))),
+    }
+}

@@ -1,0 +1,230 @@
+//! One caller's plain requests to one keyspace: gets, puts, pages and the waits of watches.
+
+use super::request::Delivery;
+use super::{Keyspace, Store, StoreError};
+use crate::auth::Caller;
+use anser_model::group::KeyGroup;
+use anser_model::operation::{Command, Condition, Expiry, Value};
+use anser_model::state::register::Request;
+use anser_model::{Body, Key, Level};
+use anser_proto::client::{
+    ClientRequest, ContextArg, GetReply, GetRequest, Outcome, PutReply, PutRequest, body_bytes,
+};
+use anser_proto::range::{RangeReply, RangeRequest};
+use anser_proto::register::{ExecuteReply, ExecuteRequest};
+use anser_proto::retry::Attempt;
+use anser_proto::scan::{KeySelection, ScanRequest};
+use anser_proto::watch::{WatchStep, Watcher};
+use bytes::Bytes;
+use std::time::Duration;
+use tokio::sync::SemaphorePermit;
+use tokio::time::{Instant, sleep, timeout_at};
+
+const UNEXPECTED_REPLY: &str = "the coordinator sent an unexpected reply";
+
+/// A caller, a keyspace, and the options of their requests. Cheap to clone.
+#[derive(Clone)]
+pub struct Scope {
+    /// The node.
+    pub store: Store,
+    /// The caller, whose grant is checked at every attempt.
+    pub caller: Caller,
+    /// The keyspace.
+    pub keyspace: Keyspace,
+    /// The consistency level; `None` for the keyspace's default.
+    pub level: Option<Level>,
+    /// The time limit of each request; `None` for the default.
+    pub timeout: Option<Duration>,
+}
+
+/// A put or a delete.
+pub struct Write {
+    /// The key.
+    pub key: Key,
+    /// The value, or a tombstone.
+    pub body: Body,
+    /// The expiry time, as Unix time in milliseconds; `None` for the keyspace's TTL.
+    pub expires_at_ms: Option<u64>,
+}
+
+impl Write {
+    fn bytes(&self) -> usize {
+        self.key.as_bytes().len() + body_bytes(&self.body)
+    }
+}
+
+impl Scope {
+    /// A scope with the default options.
+    pub fn new(store: &Store, caller: &Caller, keyspace: &Keyspace) -> Scope {
+        Scope {
+            store: store.clone(),
+            caller: caller.clone(),
+            keyspace: keyspace.clone(),
+            level: None,
+            timeout: None,
+        }
+    }
+
+    /// Reads all versions of a key.
+    pub async fn get(&self, key: &Key) -> Result<GetReply, StoreError> {
+        let request = |_, _, _| {
+            ClientRequest::Get(GetRequest {
+                keyspace: self.keyspace.name.clone(),
+                key: key.clone(),
+                level: self.level,
+            })
+        };
+        match self.store.run(self.read(), request).await? {
+            Outcome::Get(found) => Ok(found),
+            _ => Err(StoreError::Refused(UNEXPECTED_REPLY.to_owned())),
+        }
+    }
+
+    /// Writes a key with a causal context. Dropping the future does not cancel the write.
+    pub async fn put(&self, write: &Write, context: &ContextArg) -> Result<PutReply, StoreError> {
+        let request = |rid, issued, retry| {
+            ClientRequest::Put(Box::new(PutRequest {
+                keyspace: self.keyspace.name.clone(),
+                key: write.key.clone(),
+                rid,
+                issued,
+                expires: write.expires_at_ms,
+                body: write.body.clone(),
+                context: context.clone(),
+                level: self.level,
+                retry,
+            }))
+        };
+        let delivery = Delivery { is_write: true, is_put: true, bytes: write.bytes(), ..self.read() };
+        match self.store.run(delivery, request).await? {
+            Outcome::Put(written) => Ok(written),
+            _ => Err(StoreError::Unknown(UNEXPECTED_REPLY.to_owned())),
+        }
+    }
+
+    /// Writes a key of a linearizable keyspace if a condition holds.
+    pub async fn put_if(&self, write: &Write, condition: Condition) -> Result<ExecuteReply, StoreError> {
+        let expiry = write.expires_at_ms.map_or(Expiry::KeyspaceDefault, Expiry::AtMs);
+        let command = match write.body.clone() {
+            Body::Value(bytes) => Command::Put { value: Value::Bytes(bytes), expiry, condition },
+            Body::Tombstone => Command::Delete { condition },
+        };
+        let request = |rid, issued, retry| {
+            ClientRequest::Execute(Box::new(ExecuteRequest {
+                keyspace: self.keyspace.name.clone(),
+                key: write.key.clone(),
+                request: Request { rid, issued, retry, commands: vec![command.clone()] },
+                read_level: None,
+                write_level: None,
+            }))
+        };
+        match self
+            .store
+            .run(Delivery { is_write: true, bytes: write.bytes(), ..self.read() }, request)
+            .await?
+        {
+            Outcome::Executed(executed) => Ok(executed),
+            _ => Err(StoreError::Unknown(UNEXPECTED_REPLY.to_owned())),
+        }
+    }
+
+    /// Reads one page of a range.
+    pub async fn range_page(&self, request: &RangeRequest) -> Result<RangeReply, StoreError> {
+        let _turn = if request.is_foreground { None } else { Some(self.page_turn().await?) };
+        self.page(ClientRequest::ScanRange(Box::new(request.clone()))).await
+    }
+
+    /// Reads one page of a quorum scan. In a grouped keyspace, it starts at the key `from` of its first position.
+    pub(crate) async fn scan_page(
+        &self,
+        keys: KeySelection,
+        from: Bytes,
+        is_typed: bool,
+    ) -> Result<RangeReply, StoreError> {
+        let _turn = self.page_turn().await?;
+        let keyspace = self.keyspace.name.clone();
+        let scan = ScanRequest { keyspace, keys, level: self.level, all_reachable: false, is_typed };
+        self.page(ClientRequest::scan_page(scan, self.keyspace.is_grouped, from)).await
+    }
+
+    /// The partition and position, as one number, of the only group that can have keys with a prefix.
+    pub(crate) fn group_offset(&self, prefix: &Bytes) -> Option<u64> {
+        let group = KeyGroup::of_prefix(prefix).filter(|_| self.keyspace.is_grouped)?;
+        let (partition, position) =
+            self.store.catalogue().record().ok()?.position_of(self.keyspace.id, group.as_key());
+        Some(u64::from(partition.0) << u32::BITS | u64::from(position.0))
+    }
+
+    async fn page(&self, request: ClientRequest) -> Result<RangeReply, StoreError> {
+        let outcome = self.store.run(self.read(), |_, _, _| request.clone()).await?;
+        outcome.into_page().ok_or_else(|| StoreError::Refused(UNEXPECTED_REPLY.to_owned()))
+    }
+
+    async fn page_turn(&self) -> Result<SemaphorePermit<'_>, StoreError> {
+        let turn = timeout_at(self.start_by(), self.store.0.pages.acquire()).await;
+        turn.ok().and_then(Result::ok).ok_or(StoreError::WaitedTooLong)
+    }
+
+    /// The end of the wait for admission of a request that is due now.
+    pub(crate) fn start_by(&self) -> Instant {
+        Instant::now() + self.store.config().wait_max.min(self.timeout.unwrap_or(Duration::MAX))
+    }
+
+    fn read(&self) -> Delivery<'_> {
+        Delivery {
+            caller: &self.caller,
+            keyspace: &self.keyspace,
+            is_write: false,
+            is_put: false,
+            bytes: 0,
+            start_by: self.start_by(),
+            timeout: self.timeout,
+        }
+    }
+}
+
+/// Performs the steps of a [`Watcher`] between its reads. Its waits bypass the gateway's admission.
+pub struct WatchLoop {
+    watcher: Watcher,
+    started: Instant,
+}
+
+impl WatchLoop {
+    /// Starts the loop.
+    pub fn new(watcher: Watcher) -> WatchLoop {
+        WatchLoop { watcher, started: Instant::now() }
+    }
+
+    /// Returns when the caller must read.
+    pub async fn wait(&mut self, scope: &Scope) {
+        loop {
+            match self.watcher.next(self.started.elapsed()) {
+                WatchStep::Read => return,
+                WatchStep::Pause(pause) => sleep(pause).await,
+                WatchStep::Wait { request, timeout } => {
+                    let deadline = scope.store.0.exchange.node.tick().plus_ms(timeout.as_millis() as u64);
+                    match scope
+                        .store
+                        .attempt(&scope.read(), ClientRequest::Wait(Box::new(request)), deadline)
+                        .await
+                    {
+                        Ok(Attempt::Done(Outcome::Ticket(ticket))) => {
+                            self.watcher.on_ticket(ticket, self.started.elapsed())
+                        }
+                        Ok(_) | Err(_) => self.watcher.on_wait_failed(self.started.elapsed()),
+                    }
+                }
+            }
+        }
+    }
+
+    /// Reports a complete read, with the earliest expiry time in its result.
+    pub fn on_read(&mut self, expires_at_ms: Option<u64>) {
+        self.watcher.on_read(expires_at_ms);
+    }
+
+    /// Reports a failed read.
+    pub fn on_read_failed(&mut self) {
+        self.watcher.on_read_failed(self.started.elapsed());
+    }
+}

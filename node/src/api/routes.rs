@@ -1,0 +1,83 @@
+//! The routes, and their OpenAPI description.
+//!
+//! axum requires handlers that are `Send`, whereas the store belongs to the gateway's thread. All connections
+//! run on that thread, so sessions and handlers are only wrapped.
+
+use super::call::{Call, Session};
+use super::documents::ChangeJson;
+use super::problem::Problem;
+use super::{keys, openapi, pages, watches};
+use axum::Router;
+use axum::extract::Request;
+use axum::handler::Handler;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use bytes::Bytes;
+use send_wrapper::SendWrapper;
+use std::future::ready;
+use std::pin::Pin;
+use utoipa::OpenApi;
+
+#[derive(OpenApi)]
+#[openapi(
+    info(
+        title = "Anser",
+        description = "The data API of an Anser node. Every `GET` route also answers `HEAD`. A client \
+            certificate of the cluster can replace the password.",
+    ),
+    paths(keys::get_key, keys::put_key, keys::delete_key, pages::list_keys, watches::watch_key, watches::watch_range),
+    components(schemas(Problem, ChangeJson)),
+    security((), ("password" = [])),
+)]
+struct Description;
+
+/// A handler of an authorized [`Call`].
+#[derive(Clone)]
+struct Local<F>(F);
+
+impl<F, R> Handler<Call, ()> for Local<F>
+where
+    F: FnOnce(Call) -> R + Clone + Send + Sync + 'static,
+    R: Future<Output = Result<Response, Problem>>,
+{
+    type Future = SendWrapper<Pin<Box<dyn Future<Output = Response>>>>;
+
+    fn call(self, mut request: Request, (): ()) -> Self::Future {
+        let session = request.extensions_mut().remove::<SendWrapper<Session>>();
+        SendWrapper::new(Box::pin(async move {
+            let Some(session) = session else {
+                return Problem::bug("the request has no session").into_response();
+            };
+            match Call::begin(session.take(), request).await {
+                Ok(call) => self.0(call).await.into_response(),
+                Err(problem) => problem.into_response(),
+            }
+        }))
+    }
+}
+
+/// Attaches a connection's session to its request, for the handlers.
+pub(super) fn attach(session: &Session, request: &mut Request) {
+    request.extensions_mut().insert(SendWrapper::new(session.clone()));
+}
+
+pub(super) fn router() -> Router {
+    let description = Bytes::from(openapi::complete(Description::openapi()).to_json().unwrap_or_default());
+    let describe = move || ready(([(header::CONTENT_TYPE, "application/json")], description));
+    let key = get(Local(keys::get_key)).put(Local(keys::put_key)).delete(Local(keys::delete_key));
+    let no_route = "there is no such route; keys are at /v1/kv/KEYSPACE/KEY; see /v1/openapi.json";
+    let no_method = "this route has no such method; write a key with PUT /v1/kv/KEYSPACE/KEY";
+    Router::new()
+        .route("/v1/kv/{keyspace}/{*key}", key.clone())
+        // An empty key is a mistake, which must not look like a missing key.
+        .route("/v1/kv/{keyspace}/", key)
+        .route("/v1/kv/{keyspace}", get(Local(pages::list_keys)))
+        .route("/v1/watch/{keyspace}/{*key}", get(Local(watches::watch_key)))
+        .route("/v1/watch/{keyspace}", get(Local(watches::watch_range)))
+        .route("/v1/openapi.json", get(describe))
+        .fallback(move || ready(Problem::new(StatusCode::NOT_FOUND, no_route)))
+        .method_not_allowed_fallback(move || ready(Problem::new(StatusCode::METHOD_NOT_ALLOWED, no_method)))
+        // Turns the handlers into routes once, instead of for every request.
+        .with_state(())
+}

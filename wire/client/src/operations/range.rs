@@ -1,0 +1,46 @@
+//! Sends the page of a range, and the wait of a watch.
+
+use super::delivery::{Delivery, Subject};
+use crate::error::{Error, ErrorKind, Result};
+use crate::transport::shared::Shared;
+use anser_proto::Role;
+use anser_proto::client::{ClientRequest, Outcome};
+use anser_proto::range::{InvalidPage, RangeReply, RangeRequest};
+use anser_proto::retry::Attempt;
+use anser_proto::watch::WaitRequest;
+use std::time::Duration;
+
+impl Shared {
+    /// Reads one page of a range.
+    pub async fn range_page(&self, request: &RangeRequest, timeout: Duration) -> Result<RangeReply> {
+        let keyspace = &request.keyspace;
+        let group = request.keys.group().as_key();
+        let subject = Subject::Range { keyspace, group, is_foreground: request.is_foreground };
+        let attempt = |_, _, _| ClientRequest::ScanRange(Box::new(request.clone()));
+        let outcome = self.execute(Delivery { subject, bytes: 0, timeout }, attempt).await;
+        let page = outcome.map_err(|last| Error::of_read(last, keyspace))?.into_page();
+        let page = page.ok_or_else(|| Error::new(ErrorKind::Internal, InvalidPage))?;
+        self.rotation.carried(page.payload_bytes());
+        Ok(page)
+    }
+
+    /// Sends a wait, and returns its outcome if it succeeds. A parked wait counts neither as a request in
+    /// flight, nor in the node's latency.
+    pub async fn wait(&self, request: WaitRequest, timeout: Duration) -> Option<Outcome> {
+        let Some(ticket) = request.ticket else {
+            let subject = Subject::Ticket(&request.keyspace, request.selection.routing_key());
+            let attempt = |_, _, _| ClientRequest::Wait(Box::new(request.clone()));
+            // Boxed, so that it does not enlarge the future of every idle watch.
+            return Box::pin(self.execute(Delivery { subject, bytes: 0, timeout }, attempt)).await.ok();
+        };
+        let peer = self.view().peer(&ticket.node)?.clone();
+        let reply =
+            self.send(&peer, Role::Coordinator, ClientRequest::Wait(Box::new(request)), timeout).await;
+        let Attempt::Done(outcome) = reply else {
+            self.wake_monitor.notify_one();
+            return None;
+        };
+        // A ticket is renewed only in the home data centre, so that a watch returns there after a failover.
+        self.view().is_home(&ticket.node).then_some(outcome)
+    }
+}

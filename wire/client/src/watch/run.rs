@@ -1,0 +1,118 @@
+//! Performs the steps of a [`Watcher`] between its reads, and decides which failed reads are reported.
+
+use crate::error::{Error, Result};
+use crate::handle::Target;
+use anser_proto::client::Outcome;
+use anser_proto::watch::{Selection, WatchStep, Watcher};
+use futures_util::future::BoxFuture;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::time::{Instant, Sleep, sleep};
+
+/// Temporary failures are reported once in this time.
+const FAILURE_REPORT_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The loop of one watch, whose reads return a `T`.
+pub(super) struct Run<T> {
+    target: Arc<Target>,
+    watcher: Watcher,
+    started: Instant,
+    step: Step<T>,
+    /// When to report the next temporary failure; `None` while reads succeed.
+    reports_failure_at: Option<Instant>,
+}
+
+enum Step<T> {
+    Idle,
+    Pausing(Pin<Box<Sleep>>),
+    Waiting(BoxFuture<'static, Option<Outcome>>),
+    Reading(BoxFuture<'static, Result<T>>),
+    Ended,
+}
+
+/// The result of one read request.
+pub(super) enum Read<T> {
+    Succeeded(T),
+    /// The error, if the application must see it.
+    Failed(Option<Error>),
+}
+
+impl<T> Run<T> {
+    pub fn new(target: &Arc<Target>, selection: Selection) -> Result<Run<T>> {
+        let watcher = Watcher::new(target.name()?.clone(), selection, target.options.level);
+        let started = Instant::now();
+        Ok(Run {
+            target: Arc::clone(target),
+            watcher,
+            started,
+            step: Step::Idle,
+            reports_failure_at: Some(started),
+        })
+    }
+
+    /// Runs until a request from `read` has ended; `None` if the watch has. Further read requests follow at
+    /// once, until one fails or the caller reports [`Run::on_read`].
+    pub fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut read: impl FnMut(Arc<Target>) -> BoxFuture<'static, Result<T>>,
+    ) -> Poll<Option<Read<T>>> {
+        loop {
+            self.step = match &mut self.step {
+                Step::Ended => return Poll::Ready(None),
+                Step::Idle => match self.watcher.next(self.started.elapsed()) {
+                    WatchStep::Pause(pause) => Step::Pausing(Box::pin(sleep(pause))),
+                    WatchStep::Wait { request, timeout } => {
+                        let client = self.target.client.clone();
+                        Step::Waiting(Box::pin(async move { client.shared.wait(request, timeout).await }))
+                    }
+                    WatchStep::Read => Step::Reading(read(Arc::clone(&self.target))),
+                },
+                Step::Pausing(pause) => {
+                    ready!(pause.as_mut().poll(cx));
+                    Step::Idle
+                }
+                Step::Waiting(wait) => {
+                    match ready!(wait.as_mut().poll(cx)) {
+                        Some(Outcome::Ticket(ticket)) => {
+                            self.watcher.on_ticket(ticket, self.started.elapsed())
+                        }
+                        _ => self.watcher.on_wait_failed(self.started.elapsed()),
+                    }
+                    Step::Idle
+                }
+                Step::Reading(reading) => {
+                    let result = ready!(reading.as_mut().poll(cx));
+                    self.step = Step::Idle;
+                    return Poll::Ready(Some(
+                        result.map_or_else(|error| Read::Failed(self.on_error(error)), Read::Succeeded),
+                    ));
+                }
+            };
+        }
+    }
+
+    /// Reports that the whole selection was read.
+    pub fn on_read(&mut self, expires_at_ms: Option<u64>) {
+        self.watcher.on_read(expires_at_ms);
+        self.reports_failure_at = None;
+    }
+
+    pub fn end(&mut self) {
+        self.step = Step::Ended;
+    }
+
+    fn on_error(&mut self, error: Error) -> Option<Error> {
+        if !error.is_retryable() {
+            self.end();
+            return Some(error);
+        }
+        self.watcher.on_read_failed(self.started.elapsed());
+        let now = Instant::now();
+        let is_due = self.reports_failure_at.take_if(|at| *at <= now).is_some();
+        self.reports_failure_at.get_or_insert(now + FAILURE_REPORT_INTERVAL);
+        is_due.then_some(error)
+    }
+}

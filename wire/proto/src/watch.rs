@@ -1,0 +1,99 @@
+//! Watches: an ordinary read, repeated when a replica reports a change, and every five seconds regardless.
+//!
+//! A client obtains a [`Ticket`], reads, and then waits with the ticket. Notices carry no data and affect
+//! only latency, so levels, grants, ring changes and consensus need no rules of their own.
+//!
+//! Deliberately absent: a history of changes, which would need a replicated log on every write.
+
+mod marker;
+mod range_read;
+mod watcher;
+
+use anser_model::group::GroupRange;
+use anser_model::{Key, KeyspaceId, KeyspaceName, Level, NodeId, PartitionId};
+pub use marker::{Difference, Marker};
+pub use range_read::{RangeRead, RangeReadError, WATCHED_KEYS_MAX, earliest_expiry_ms};
+use serde::{Deserialize, Serialize};
+pub use watcher::{WatchStep, Watcher};
+
+/// The longest life of a ticket, and of its waiters on the replicas.
+pub const TICKET_LIFE_MS: u64 = 5_000;
+/// The interval between the reads of a watch that gets no notices.
+pub const POLL_INTERVAL_MS: u64 = 1_000;
+/// Most tickets of a node, and most waiters of a shard.
+pub const TICKETS_MAX: usize = 65_536;
+/// The limit on the size of their selections.
+pub const SELECTION_BYTES_MAX: usize = 16 << 20;
+
+/// The keys that a watch covers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Selection {
+    /// One key.
+    Key(Key),
+    /// A range within one group.
+    Range(GroupRange),
+}
+
+/// Names a coordinator's registration with the replicas of a selection. It *fires* at their first notice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ticket {
+    /// The node that holds the ticket.
+    pub node: NodeId,
+    /// The generation of its coordinator.
+    pub generation: u32,
+    /// The ticket's number within that generation.
+    pub number: u64,
+}
+
+/// A client's request for a new ticket, once its current one has fired.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WaitRequest {
+    /// The keyspace.
+    pub keyspace: KeyspaceName,
+    /// The watched keys.
+    pub selection: Selection,
+    /// The consistency level of the reads; `None` for the keyspace's default.
+    pub level: Option<Level>,
+    /// The ticket that preceded the last read. A missing or unknown one counts as fired.
+    pub ticket: Option<Ticket>,
+    /// The earliest expiry time in that read's result, as Unix time in milliseconds. The ticket fires then,
+    /// since an expiry causes no notice.
+    pub expires_at_ms: Option<u64>,
+}
+
+/// A coordinator's request for one notice of the next change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Arm {
+    /// The keyspace.
+    pub keyspace: KeyspaceId,
+    /// The partition of the keys.
+    pub partition: PartitionId,
+    /// The watched keys.
+    pub selection: Selection,
+}
+
+impl Selection {
+    /// The key, or the group of the range. It has the position of all selected keys.
+    pub fn routing_key(&self) -> &Key {
+        match self {
+            Selection::Key(key) => key,
+            Selection::Range(range) => range.group().as_key(),
+        }
+    }
+
+    /// Whether a key is selected.
+    pub fn contains(&self, key: &Key) -> bool {
+        match self {
+            Selection::Key(selected) => selected == key,
+            Selection::Range(range) => range.contains(key.as_bytes()),
+        }
+    }
+
+    /// The approximate payload size, for admission control.
+    pub fn payload_bytes(&self) -> usize {
+        match self {
+            Selection::Key(key) => key.as_bytes().len(),
+            Selection::Range(range) => range.payload_bytes(),
+        }
+    }
+}
