@@ -1,15 +1,31 @@
 //! Fuzzes the decoders of SSTable metadata, behind its checksum, and of blocks and the heads in them.
+//! Blocks are read in both directions.
 #![no_main]
 
 use anser_machine::TableId;
 use anser_storage::table::{Head, Stored, Table, block};
 use bytes::Bytes;
 
+/// Reads a block in descending order. Even a malformed one must end.
+fn descend(input: &[u8], below: &[u8]) -> Result<(), block::BadBlock> {
+    let mut cursor = block::ReverseCursor::below(Bytes::copy_from_slice(input), below)?;
+    for _ in 0..input.len() {
+        if cursor.entry().is_none() {
+            break;
+        }
+        cursor.advance()?;
+    }
+    assert!(cursor.entry().is_none(), "a block has more entries than bytes");
+    Ok(())
+}
+
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let with_checksum = [input, &crc32c::crc32c(input).to_le_bytes()].concat();
     if let Ok(table) = Table::open(TableId(1), with_checksum.into()) {
         assert!(table.blocks().is_sorted_by(|a, b| a < b));
     }
+    let _ = descend(input, &[u8::MAX; 16]);
+    let _ = descend(input, &input[input.len() / 2..]);
     for (key, entry) in block::entries(&Bytes::copy_from_slice(input)).unwrap_or_default() {
         let Some(head) = Head::decode(&entry) else { continue };
         assert_eq!(Head::decode(&head.encode().into()).as_ref(), Some(&head));

@@ -1,10 +1,13 @@
-//! Fuzzes the decoders of causal and revision tokens, both before and behind their MAC check.
+//! Fuzzes the decoders of causal and revision tokens, both before and behind their MAC check, and that of a
+//! watch's marker, before and behind its checksum.
 #![no_main]
 
 use anser_model::token::{BadToken, RevisionToken};
 use anser_model::{Key, KeyspaceId, Token};
+use anser_proto::watch::Marker;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use xxhash_rust::xxh3::xxh3_64;
 
 const SECRET: [u8; 32] = [7; 32];
 const KEYSPACE: KeyspaceId = KeyspaceId(1);
@@ -20,6 +23,11 @@ fn seal(version: u8, content: &[u8]) -> String {
 }
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
+    let with_checksum = [input, &xxh3_64(input).to_le_bytes()].concat();
+    for marker in [input, &with_checksum].into_iter().filter_map(Marker::decode) {
+        assert_eq!(Marker::decode(&marker.encode()), Some(marker));
+    }
+
     let key = Key::new(KEY).unwrap();
     let open = |text: &str| Token::open(text, &[SECRET], KEYSPACE, &key);
     assert!(open(&String::from_utf8_lossy(input)).is_err());

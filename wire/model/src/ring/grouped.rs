@@ -3,6 +3,9 @@
 //! Invariant (I-50): an ID enters [`Record::grouped`] only with the creation of its keyspace, and leaves only
 //! with the keyspace, so a key's position never changes.
 
+#[cfg(test)]
+mod tests;
+
 use super::record::Record;
 use crate::id::KeyspaceId;
 

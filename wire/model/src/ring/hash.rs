@@ -91,7 +91,7 @@ mod tests {
     #[test]
     fn position_is_the_32_bits_after_the_partition() {
         let key = Key::new(&b"user:1"[..]).unwrap();
-        let whole = key_hash(9, KeyspaceId(1), &key);
+        let whole = key_hash(9, KeyspaceId(1), key.as_bytes());
         for bits in 0..=15 {
             let (partition, within) = position_of(9, 1 << bits, KeyspaceId(1), &key);
             let joined = (u64::from(partition.0) << 32 | u64::from(within.0)) << (32 - bits);

@@ -74,7 +74,13 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
     match body {
         Body::Client(ClientRequest::Execute(it)) if it.request.is_read() => (Role::Coordinator, READERS),
         Body::Client(ClientRequest::Put(_) | ClientRequest::Execute(_)) => (Role::Coordinator, WRITERS),
-        Body::Client(ClientRequest::Get(_) | ClientRequest::Scan(_)) => (Role::Coordinator, READERS),
+        Body::Client(
+            ClientRequest::Get(_)
+            | ClientRequest::Scan(_)
+            | ClientRequest::ScanRange(_)
+            | ClientRequest::ScanGroups(_)
+            | ClientRequest::Wait(_),
+        ) => (Role::Coordinator, READERS),
         Body::Client(ClientRequest::DescribeHints) => (Role::Hints, SESSIONS),
         Body::Client(ClientRequest::Repair { begin: false, .. }) => (Role::Syncer, SESSIONS),
         Body::Client(ClientRequest::Repair { keyspace: Some(_), .. }) => (Role::Syncer, WRITERS),
@@ -87,6 +93,7 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
             | ClientRequest::DescribeWanLinks
             | ClientRequest::DescribeKeyspaces
             | ClientRequest::DescribeModes
+            | ClientRequest::DescribeGroups
             | ClientRequest::DescribeRecord,
         ) => (Role::Membership, SESSIONS),
         Body::Admin(AdminRequest::ChangeRing { change: Change::Access(_), .. }) => {
@@ -111,6 +118,8 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
             | ReplicaRequest::ReadNodes { .. }
             | ReplicaRequest::ReadRange { .. }
             | ReplicaRequest::ListKeys(_)
+            | ReplicaRequest::ListRange(_)
+            | ReplicaRequest::Arm(_)
             | ReplicaRequest::Register(_)
             | ReplicaRequest::ApplyCommands(_)
             | ReplicaRequest::PurgeState { .. },

@@ -6,6 +6,7 @@ mod gossip_samples;
 mod malformed;
 mod names;
 mod notices;
+mod range_samples;
 mod register;
 mod relay;
 mod round_trip;

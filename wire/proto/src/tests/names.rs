@@ -43,6 +43,8 @@ pub(super) fn name(body: &Body) -> String {
             ReplicaRequest::Register(request) => {
                 format!("replicate register {}", action_name(&request.action))
             }
+            ReplicaRequest::ListRange(_) => "replicate list range".into(),
+            ReplicaRequest::Arm(_) => "replicate arm".into(),
             ReplicaRequest::ReadNodes { .. } => "replicate read nodes".into(),
             ReplicaRequest::ReadRange { range, .. } => format!("replicate read {}", range_name(range)),
         },
@@ -58,6 +60,9 @@ pub(super) fn name(body: &Body) -> String {
             ReplicaReply::Applied(_) => "replicated applied".into(),
             ReplicaReply::Stamp { .. } => "replicated stamp".into(),
             ReplicaReply::Keys(_) => "replicated keys".into(),
+            ReplicaReply::Listed(_) => "replicated listed".into(),
+            ReplicaReply::Armed => "replicated armed".into(),
+            ReplicaReply::Changed => "replicated changed".into(),
             ReplicaReply::Register(reply) => format!("replicated register {}", reply_name(reply)),
             ReplicaReply::Nodes { .. } => "replicated nodes".into(),
             ReplicaReply::Range { more: Some(_), .. } => "replicated range".into(),
@@ -94,6 +99,10 @@ fn client_name(request: &ClientRequest) -> String {
         ClientRequest::Execute(_) => "client execute write".into(),
         ClientRequest::DescribeModes => "client describe modes".into(),
         ClientRequest::Scan(_) => "client scan".into(),
+        ClientRequest::ScanRange(_) => "client scan range".into(),
+        ClientRequest::ScanGroups(_) => "client scan groups".into(),
+        ClientRequest::Wait(_) => "client wait".into(),
+        ClientRequest::DescribeGroups => "client describe groups".into(),
         ClientRequest::DescribeRing => "client describe ring".into(),
         ClientRequest::DescribeCluster => "client describe cluster".into(),
         ClientRequest::DescribeDifferences => "client describe differences".into(),
@@ -113,6 +122,10 @@ fn client_reply_name(outcome: &Outcome) -> String {
         Outcome::Executed(_) => "client reply executed".into(),
         Outcome::Modes(_) => "client reply modes".into(),
         Outcome::Scan(_) => "client reply scan".into(),
+        Outcome::Groups(_) => "client reply groups".into(),
+        Outcome::Range(_) => "client reply range".into(),
+        Outcome::Ticket(Some(_)) => "client reply ticket".into(),
+        Outcome::Ticket(None) => "client reply no ticket".into(),
         Outcome::Ring(_) => "client reply ring".into(),
         Outcome::Cluster(_) => "client reply cluster".into(),
         Outcome::Differences(_) => "client reply differences".into(),
@@ -137,6 +150,7 @@ fn admin_name(request: &AdminRequest) -> &'static str {
         AdminRequest::ChangeRing { change, .. } => match change {
             Change::CreateKeyspace { .. } => "admin create keyspace",
             Change::CreateLinearizable { .. } => "admin create linearizable",
+            Change::CreateGrouped { .. } => "admin create grouped",
             Change::AlterKeyspace { .. } => "admin alter keyspace",
             Change::DropKeyspace { .. } => "admin drop keyspace",
             Change::Replication(_) => "admin alter replication",
@@ -200,6 +214,7 @@ fn sync_reply_name(reply: &SyncReply) -> &'static str {
         SyncReply::TreeFetched { .. } => "tree fetched",
         SyncReply::BacklogArriving => "backlog arriving",
         SyncReply::Condition(_) => "condition",
+        SyncReply::GroupsListed { .. } => "groups listed",
     }
 }
 
@@ -250,6 +265,7 @@ fn failure_name(failure: &Failure) -> &'static str {
         Failure::NotAllowed => "not allowed",
         Failure::Unknown { .. } => "unknown",
         Failure::NotLinearizable => "not linearizable",
+        Failure::NotGrouped => "not grouped",
         Failure::SupersedeNeeded => "supersede needed",
         Failure::RevisionMismatch(_) => "revision mismatch",
         Failure::DiskFull => "disk full",

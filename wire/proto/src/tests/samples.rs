@@ -466,6 +466,8 @@ pub(crate) fn bodies() -> Vec<Body> {
         super::register::samples(),
         super::update::samples(),
         super::notices::samples(),
+        super::range_samples::ranges(),
+        super::range_samples::watches(),
     ]
     .concat()
 }

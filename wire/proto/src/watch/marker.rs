@@ -145,7 +145,7 @@ mod tests {
         marker.record_key(&Key::new("k").unwrap(), &[version("1")]);
         let bytes = marker.encode();
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(hex, "GOLDENMARKER");
+        assert_eq!(hex, "0101016b9a86e7f4e1dda9d5d10186ba334a43206bcc");
         assert_eq!(Marker::decode(&bytes), Some(marker));
         for at in 0..bytes.len() {
             let mut damaged = bytes.clone();

@@ -1,0 +1,120 @@
+//! One sample of every message of grouped keyspaces and of watches.
+
+use super::samples::{key, node};
+use crate::admin::{AdminRequest, required_version};
+use crate::client::{ClientReply, ClientRequest, Failure, Outcome};
+use crate::range::{
+    Boundary, KeyBounds, ListRange, RangeEntry, RangeListing, RangeOptions, RangeReply, RangeRequest,
+};
+use crate::replicate::{ReplicaReply, ReplicaRequest};
+use crate::scan::{
+    KeyContent, KeyFingerprint, KeySelection, ListKeys, ScanRequest, ScannedKey, WantedStates,
+};
+use crate::sync::{SyncReply, TreeName};
+use crate::watch::{Arm, Selection, Ticket, WaitRequest};
+use crate::{Body, Version};
+use anser_model::group::{GroupRange, KeyGroup};
+use anser_model::ring::{Change, ChangeId, Properties};
+use anser_model::{GcGeneration, Hlc, KeyspaceId, KeyspaceName, Level, PartitionId};
+
+fn reply(outcome: Outcome) -> Body {
+    Body::ClientReply(ClientReply { clock: Hlc(9), outcome })
+}
+
+fn range() -> GroupRange {
+    let mut range = GroupRange::whole(KeyGroup::named(b"g").unwrap());
+    range.keep_prefix(b"a");
+    range
+}
+
+fn creation() -> Change {
+    Change::CreateGrouped {
+        name: KeyspaceName::default(),
+        properties: Properties::default(),
+        is_linearizable: true,
+    }
+}
+
+pub(super) fn ranges() -> Vec<Body> {
+    let keys = KeySelection {
+        keyspace: KeyspaceId(1),
+        partition: PartitionId(300),
+        first: 5,
+        last: 6,
+        prefix: "{".into(),
+        has_values: true,
+        defers_large: false,
+    };
+    let tree = TreeName { partition: keys.partition, keyspace: keys.keyspace };
+    let scan = ScanRequest {
+        keyspace: KeyspaceName::default(),
+        keys: keys.clone(),
+        level: None,
+        all_reachable: true,
+        is_typed: false,
+    };
+    let request = RangeRequest {
+        keyspace: KeyspaceName::default(),
+        keys: range(),
+        options: RangeOptions {
+            is_reverse: true,
+            has_values: false,
+            is_typed: true,
+            level: Some(Level::All),
+        },
+        limit: 20,
+        listed_max: 300,
+        is_foreground: true,
+    };
+    let next = Some(Boundary::above(6, &key()));
+    let scanned = ScannedKey { position: 6, key: key(), content: KeyContent::Omitted };
+    let page = RangeReply { entries: vec![scanned], next: next.clone(), unread: vec![node(2)] };
+    let list = ListKeys { keys, gc_generation: GcGeneration(2), states: WantedStates::None };
+    let bounds = KeyBounds {
+        from: "{g}a".into(),
+        to: Some("{g}b".into()),
+        is_reverse: true,
+        listed_max: 300,
+        is_foreground: false,
+    };
+    let fingerprint = KeyFingerprint { position: 6, hash: u64::MAX };
+    let entries = [None, Some("state".into())].map(|state| RangeEntry { fingerprint, key: key(), state });
+    let listing = RangeListing { entries: entries.into(), next, owner: 8 };
+    vec![
+        Body::Admin(AdminRequest::ChangeRing { id: ChangeId(300), change: creation() }),
+        Body::Client(ClientRequest::DescribeGroups),
+        reply(Outcome::Groups(vec![KeyspaceId(2), KeyspaceId(300)])),
+        Body::Client(ClientRequest::ScanRange(Box::new(request))),
+        Body::Client(ClientRequest::scan_page(scan, true, "{g}a".into())),
+        reply(Outcome::Range(Box::new(page))),
+        reply(Outcome::Failed(Failure::NotGrouped)),
+        Body::Replicate(ReplicaRequest::ListRange(Box::new(ListRange { list, bounds }))),
+        Body::Replicated(ReplicaReply::Listed(Box::new(listing))),
+        Body::Synced(SyncReply::GroupsListed { tree, source: node(3), keys: 1000 }),
+    ]
+}
+
+pub(super) fn watches() -> Vec<Body> {
+    let ticket = Some(Ticket { node: node(2), generation: 3, number: 300 });
+    let wait = WaitRequest {
+        keyspace: KeyspaceName::default(),
+        selection: Selection::Range(range()),
+        level: Some(Level::Quorum),
+        ticket,
+        expires_at_ms: Some(7),
+    };
+    let arm = Arm { keyspace: KeyspaceId(1), partition: PartitionId(300), selection: Selection::Key(key()) };
+    vec![
+        Body::Client(ClientRequest::Wait(Box::new(wait))),
+        reply(Outcome::Ticket(ticket)),
+        reply(Outcome::Ticket(None)),
+        Body::Replicate(ReplicaRequest::Arm(Box::new(arm))),
+        Body::Replicated(ReplicaReply::Armed),
+        Body::Replicated(ReplicaReply::Changed),
+    ]
+}
+
+#[test]
+fn grouped_keyspace_needs_protocol_4_on_every_member() {
+    assert_eq!(required_version(&creation()), Version::FOUR);
+}
