@@ -460,6 +460,8 @@ impl Shard {
         // Writes that await a sync have been applied, so their refusal must leave the outcome unknown.
         let unknown = if refusal == Refusal::DiskFailed { refusal } else { Refusal::Crashed };
         self.log.refuse(|_| true, unknown, self.ring_version(), out);
+        // A stopped shard has no timer that would expire them.
+        self.waiters = Waiters::default();
         self.notify(Notice::Stopped(refusal));
     }
 

@@ -51,6 +51,9 @@ impl Waiters {
     }
 
     pub fn expire(&mut self, now: Tick) {
+        if self.due_at().is_none_or(|due_at| now < due_at) {
+            return;
+        }
         while let Some((&number, _)) =
             self.all.first_key_value().filter(|(_, oldest)| oldest.expires_at <= now)
         {
@@ -61,7 +64,9 @@ impl Waiters {
     /// Notifies and removes the waiters of a key whose fingerprint has changed.
     pub(super) fn notify(&mut self, key: &StoreKey, old: &StoredState, new: &KeyState, out: &mut Outbox) {
         let selecting = self.selecting(key);
-        if selecting.is_empty() || keeps_revision(old, new) {
+        // Tombstone GC erases only absent keys. A read between the erasures of two replicas would find that
+        // they differ, and write the tombstone back.
+        if selecting.is_empty() || *new == KeyState::default() || keeps_revision(old, new) {
             return;
         }
         for waiter in selecting.into_iter().filter_map(|number| self.remove(number)) {

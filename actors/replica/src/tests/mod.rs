@@ -8,6 +8,7 @@ mod disk_space;
 mod dropped_keyspaces;
 mod durability;
 mod fetch;
+mod groups;
 mod interval;
 mod listings;
 mod rebalancing;
@@ -24,6 +25,7 @@ mod suspects;
 mod tombstone_gc;
 mod updates;
 mod value_tables;
+mod waiters;
 mod wan;
 
 use crate::shard::fence::Fence;

@@ -6,6 +6,7 @@ mod proposing;
 mod rebuild;
 mod tombstone_gc;
 mod voting;
+mod waiters;
 
 use super::rebuild::replacement_config;
 use super::*;

@@ -113,8 +113,8 @@ impl Transfers {
         if !(is_from(Role::Syncer, shard.node()) || (is_from(Role::Hints, source) && is_peer)) {
             return shard.refuse(&requester, Refusal::NotAllowed, out);
         }
-        // A second session would fetch the same keys again. That matters over the WAN, for a slow page, and for
-        // a large group.
+        // A second session would fetch the same keys again. That matters over the WAN, for a slow page, and
+        // for a large group.
         let link = link_to(shard, &source);
         let is_duplicate = |(_, session): &(Owner, Session)| {
             session.scope == Scope::Tree(tree)

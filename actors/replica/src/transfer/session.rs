@@ -258,7 +258,8 @@ impl Session {
             )),
         };
         let Some((side, request)) = next else { return self.finish(shard, now, out) };
-        // A new session would start at the beginning of the leaf, and might never reach the end of a large group.
+        // A new session would start at the beginning of the leaf, and might never reach the end of a large
+        // group.
         if self.deadline < now.tick && !self.scope.is_grouped(shard) {
             return Some(Err(Failure::ABORTED));
         }
