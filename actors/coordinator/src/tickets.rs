@@ -168,13 +168,13 @@ impl Tickets {
 
     /// Fires the tickets whose epoch has changed, or one of whose replicas is dead.
     pub fn on_cluster_change(&mut self, cx: &mut Cx<'_>) {
-        let is_outdated = |(_, armed): &(&OpNumber, &Box<Armed>)| {
+        let mut is_outdated = |armed: &Armed| {
             let epoch =
                 route(cx.view, &armed.request).map(|(keyspace_info, plan)| keyspace_info.epoch(&plan));
             epoch != Ok(armed.epoch) || armed.replicas.iter().any(|node| cx.view.is_dead(node))
         };
         let outdated: Vec<OpNumber> =
-            self.armed.iter().filter(is_outdated).map(|(number, _)| *number).collect();
+            self.armed.iter().filter(|(_, armed)| is_outdated(armed)).map(|(number, _)| *number).collect();
         for number in outdated {
             self.fire(number, TicketEnd::Rerouted, cx);
         }

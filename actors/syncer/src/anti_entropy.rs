@@ -47,8 +47,8 @@ const WAN_REPAIRS_MAX: usize = 16;
 /// The pause after a local repair that fetched nothing. Under heavy writes, trees differ constantly, and few
 /// of the differences need repair.
 const FRUITLESS_PAUSE_MS: u64 = 50;
-/// After a repair, a tree of a grouped keyspace rests this long for each listed key. A group lies in one leaf,
-/// so a single differing key costs a listing of the whole group.
+/// After a repair, a tree of a grouped keyspace rests this long for each listed key. A group lies in one
+/// leaf, so a single differing key costs a listing of the whole group.
 const REST_MS_PER_KEY: u64 = 1;
 /// The multiplier of Fibonacci hashing for 16 bits.
 const GOLDEN_RATIO: u16 = 40_503;
@@ -169,7 +169,8 @@ impl AntiEntropy {
         }
     }
 
-    /// Suspends the repairs of a tree. Its last `source` waits until the other differing peers have had a turn.
+    /// Suspends the repairs of a tree. Its last `source` waits until the other differing peers have had a
+    /// turn.
     fn rest(&mut self, now: Tick, tree: TreeId, source: NodeId, rest_ms: u64) {
         let others = self.peers.iter().filter(|(node, peer)| **node != source && peer.differs(&tree)).count();
         for (node, peer) in &mut self.peers {

@@ -1,6 +1,7 @@
 //! Tests of anti-entropy, one event at a time.
 
 mod conditions;
+mod groups;
 mod large_clusters;
 mod slow_links;
 mod tombstone_gc;

@@ -13,3 +13,4 @@ mod rig;
 mod scans;
 mod shedding;
 mod updates;
+mod watches;

@@ -1,5 +1,6 @@
 //! Single-step tests of the pages of a quorum scan.
 
+mod ranges;
 mod registers;
 
 use crate::rig::*;

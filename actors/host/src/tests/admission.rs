@@ -6,6 +6,7 @@ use anser_model::{KeyspaceId, PartitionId};
 use anser_proto::gossip::Gossip;
 use anser_proto::relay::Relay;
 use anser_proto::replicate::KeyLocation;
+use anser_proto::watch::{Selection, WaitRequest};
 
 #[test]
 fn full_mailbox_rejects_requests_as_busy_and_stays_bounded() {
@@ -147,6 +148,26 @@ fn relay_frees_its_capacity_without_a_reply() {
         advance_ms(10).await;
         assert_eq!(fixture.recorder.answers(), answers(&[(2, "Busy")]));
         assert_eq!(fixture.actor.requests_inside(), (0, 0));
+    });
+}
+
+#[test]
+fn parked_wait_holds_no_capacity() {
+    in_virtual_time(async {
+        let fixture = Fixture::new(HostConfig { requests_max: 1, ..config() });
+        let wait = WaitRequest {
+            keyspace: KeyspaceName::default(),
+            selection: Selection::Key(Key::new("k").expect("a key")),
+            level: None,
+            ticket: None,
+            expires_at_ms: None,
+        };
+        fixture.actor.deliver(vec![message(1, Body::Client(ClientRequest::Wait(Box::new(wait))))]);
+        advance_ms(10).await;
+        assert_eq!(fixture.actor.requests_inside(), (0, 0));
+        fixture.actor.deliver(vec![ask(2, "a")]);
+        fixture.sent(1).await;
+        assert_eq!(fixture.recorder.answers(), answers(&[(2, "ok")]));
     });
 }
 

@@ -1,4 +1,4 @@
-//! Linearizable keyspaces: clients learn the modes apart from the record.
+//! Linearizable and grouped keyspaces: clients learn these options apart from the record.
 
 use super::harness::Cluster;
 use anser_model::ring::{Change, Properties, Record};
@@ -38,4 +38,22 @@ fn modes_are_described_apart_from_the_record() {
     let Outcome::Record(bytes) = describe(&mut cluster, ClientRequest::DescribeRecord) else { panic!() };
     assert_eq!(bytes[0], 2, "0.2.0 clients cannot decode a later format");
     assert!(Record::decode(&bytes).unwrap().keyspace(&bank()).is_some());
+}
+
+#[test]
+fn grouping_is_described_apart_from_the_record() {
+    let mut cluster = Cluster::initialized(3, 1);
+    cluster.meet();
+    cluster.run_ms(1000);
+    cluster.request_change(
+        0,
+        8,
+        Change::CreateGrouped { name: bank(), properties: Properties::default(), is_linearizable: false },
+    );
+    cluster.run_ms(1000);
+    cluster.restart(1);
+    cluster.run_ms(1000);
+    assert_eq!(describe(&mut cluster, ClientRequest::DescribeGroups), Outcome::Groups(vec![KeyspaceId(2)]));
+    let Outcome::Record(bytes) = describe(&mut cluster, ClientRequest::DescribeRecord) else { panic!() };
+    assert_eq!(bytes[0], 2, "older clients cannot decode a later format");
 }

@@ -9,7 +9,8 @@
 //!
 //! Value tables are not read ahead. A page fetches all its values at once, when its keys are known.
 //!
-//! A foreground scan reads one page, as a get reads one key: with as few blocks as possible, through the cache.
+//! A foreground scan reads one page, as a get reads one key: with as few blocks as possible, through the
+//! cache.
 
 mod merge;
 mod source;

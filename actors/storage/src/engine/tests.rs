@@ -3,6 +3,7 @@
 mod dropping;
 mod fetches;
 mod merkle;
+mod ranges;
 mod tombstones;
 
 use super::*;
@@ -296,7 +297,7 @@ impl Model {
                 }
             };
             let last = page.entries.last().map(|(key, _)| key);
-            assert!(!page.more || last.is_some_and(|last| scan.is_between(&last.behind(), scan.to.as_ref())));
+            assert!(!page.more || begin(last).continues(&scan));
             assert!(page.entries.len() <= entries && (page.more || page.entries.len() < 100));
             assert!(!page.more || !page.entries.is_empty());
             shown.extend(page.entries);

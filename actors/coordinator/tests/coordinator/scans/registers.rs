@@ -245,7 +245,8 @@ fn a_page_fails_without_a_majority_or_if_a_read_fails() {
 fn a_page_ends_early_after_many_reads_or_a_value_that_has_grown() {
     for (value, returned) in [(vec![b'x'], 64), (vec![b'x'; LARGE_STATE_BYTES], 1)] {
         let mut rig = rig();
-        let mut keys: Vec<Stored> = (1..=70).map(|position| (position, "k", promise())).collect();
+        let undecided = |position| -> Stored { (position, format!("k{position}").leak(), promise()) };
+        let mut keys: Vec<Stored> = (1..=70).map(undecided).collect();
         keys.insert(64, (65, "agreed", self::value("1")));
         let asked = listed(&mut rig, &keys, &keys);
         let reads = confirm(&mut rig, &asked);

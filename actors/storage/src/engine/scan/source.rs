@@ -103,7 +103,8 @@ impl<'a> TableCursor<'a> {
         })
     }
 
-    /// The index positions of the blocks in `ahead`, which counts from the current block in the scan's direction.
+    /// The index positions of the blocks in `ahead`, which counts from the current block in the scan's
+    /// direction.
     fn positions_of(&self, ahead: Range<usize>) -> Range<usize> {
         let Range { start, end } = self.positions;
         let near = ahead.start.min(self.left());
