@@ -278,6 +278,7 @@ impl Node {
                 let config = anser_coordinator::Config {
                     inflight_max: self.bounds.inflight,
                     shedding_limit_min: 1,
+                    coordinators: self.coordinators.size() as usize,
                     ..usual
                 };
                 Actor::Coordinator(Box::new(Coordinator::new(config)))

@@ -28,7 +28,7 @@ pub struct Profile {
     pub(crate) partitions: u16,
     /// Total number of clients.
     pub(crate) clients: usize,
-    /// Keys per keyspace.
+    /// Keys per keyspace, unless it is grouped.
     pub(crate) keys: usize,
     /// Mean think time between a client's operations.
     pub(crate) think_ms: u64,
@@ -49,6 +49,9 @@ pub struct Profile {
     pub(crate) has_registers: bool,
     /// Whether the cluster has keyspaces for typed commands, on which all clients but the first work.
     pub(crate) has_types: bool,
+    /// Whether the cluster has grouped keyspaces, which additional clients query and watch. With
+    /// `has_registers`, they are the linearizable ones.
+    pub(crate) has_groups: bool,
     /// In a profile of slowdowns, the longest sync while all disks are slow. Such a profile has the limits of
     /// a real node, and its clients use the default timeout and consistency levels.
     pub(crate) slow_sync_ms: Option<u64>,
@@ -76,6 +79,7 @@ const FAULTS: Profile = Profile {
     has_scanner: false,
     has_registers: false,
     has_types: false,
+    has_groups: false,
     slow_sync_ms: None,
     faults: mixes::ALL,
 };
@@ -104,6 +108,18 @@ const TYPED: Profile = Profile {
     has_gc: true,
     has_types: true,
     faults: mixes::TYPES,
+    ..FAULTS
+};
+const GROUPS: Profile = Profile {
+    name: "groups",
+    spares: 2,
+    partitions: 4,
+    keys: 1,
+    faults_ms: 8_000,
+    has_gc: true,
+    has_scanner: true,
+    has_groups: true,
+    faults: mixes::GROUPS,
     ..FAULTS
 };
 const SLOW: Profile = Profile {
@@ -143,7 +159,7 @@ impl Profile {
 }
 
 /// All fault profiles.
-pub const PROFILES: [Profile; 28] = [
+pub const PROFILES: [Profile; 30] = [
     Profile { name: "calm", faults_ms: 5_000, loss: 0, late: 1_000, faults: &[], ..FAULTS },
     FAULTS,
     Profile { name: "disks", faults: mixes::DISKS, ..FAULTS },
@@ -248,6 +264,8 @@ pub const PROFILES: [Profile; 28] = [
     TYPED,
     // Each data centre executes its own updates at the local levels.
     Profile { name: "types_dcs", dcs: 2, nodes_per_dc: (2, 4), local_levels: 750_000, ..TYPED },
+    GROUPS,
+    Profile { name: "groups_linearizable", has_registers: true, faults: mixes::GROUPED_REGISTERS, ..GROUPS },
     SLOW,
     Profile { name: "slow_linearizable", keys: 8, has_registers: true, slow_sync_ms: Some(200), ..SLOW },
     Profile { name: "slow_types", keys: 3, has_types: true, slow_sync_ms: Some(150), ..SLOW },

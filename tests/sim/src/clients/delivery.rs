@@ -10,6 +10,10 @@ pub(crate) enum Workload {
     Registers,
     Types,
     Scans,
+    Ranges,
+    Watches,
+    /// The wait of a watch that has a ticket. It gets one attempt, with the whole timeout.
+    ParkedWait,
 }
 
 /// The properties of a request that its attempts depend on.

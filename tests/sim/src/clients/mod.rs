@@ -2,6 +2,7 @@
 //! until its deadline, and passes the contexts that it receives to later writes.
 
 mod delivery;
+mod groups;
 mod registers;
 mod types;
 mod workload;
@@ -14,6 +15,7 @@ use crate::rng::SimRng;
 use anser_model::{Context, Hlc, Level};
 use anser_proto::client::ClientRequest;
 pub(crate) use delivery::{Awaited, Delivery, Plan, Workload};
+pub(crate) use groups::{KeyRange, WatchClient};
 pub(crate) use registers::{
     RegisterClient, RegisterIntent, RegisterOperation, Seen, put, typed_form, unique_value,
 };
@@ -121,6 +123,8 @@ pub(crate) struct Client {
     pub registers: Option<RegisterClient>,
     /// Set if the client works on typed keys. Its plain operations are then only scripted blind writes.
     pub typed: Option<TypedClient>,
+    /// Set if the client watches a key or a range.
+    pub watch: Option<WatchClient>,
 }
 
 impl Client {
@@ -147,6 +151,7 @@ impl Client {
             tally: Tally::default(),
             registers: None,
             typed: None,
+            watch: None,
         }
     }
 

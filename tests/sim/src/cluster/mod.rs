@@ -15,6 +15,7 @@ use crate::network::wan::Wan;
 use crate::node::Node;
 use crate::observers::View;
 use crate::oracle::Oracle;
+use crate::oracle::keys::GROUPS_HASH_SEED;
 use crate::profile::{Kind, Profile};
 use crate::recorder::{Recorder, TraceEvent};
 use crate::rng::SimRng;
@@ -22,6 +23,7 @@ use crate::{Options, setup};
 use anser_machine::Fact;
 use anser_proto::Version;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Mean duration of a sync on a healthy disk.
 pub(crate) const SYNC_US: u64 = 600;
@@ -31,6 +33,8 @@ const REPLACE_AFTER_MS: u64 = 3_000;
 /// the older version.
 const UPGRADES: u64 = 600_000;
 const OLD_NODES: u64 = 600_000;
+/// The number of clients that only read, in a profile with groups.
+const GROUP_READERS: usize = 6;
 /// The virtual time at the start of a run. Time 0 precedes every event.
 const START_US: u64 = 1;
 
@@ -46,8 +50,9 @@ pub(crate) struct Cluster {
     pub network: Network,
     pub wan: Wan,
     pub clients: Vec<Client>,
-    /// The scanning client, whose number follows those of the others.
-    pub scan_client: Client,
+    /// The clients that only read, whose numbers follow those of the others. The first scans. In a profile
+    /// with groups, the second queries ranges, and the rest watch.
+    pub readers: Vec<Client>,
     /// Which nodes have completed cluster initialization. Spare nodes count as complete.
     pub initialized: Vec<bool>,
     /// The actions that end the lasting faults, by activation number.
@@ -67,6 +72,15 @@ fn begin_upgrade(nodes: &mut [Node], rng: &mut SimRng) {
     }
 }
 
+fn readers(seed: u64, profile: &Profile) -> Vec<Client> {
+    let reader = |name: &str| Client::new(0, None, profile, SimRng::new(seed, name));
+    let mut readers = vec![reader("scanner")];
+    if profile.has_groups {
+        readers.extend((1..GROUP_READERS).map(|number| reader(&format!("reader-{number}"))));
+    }
+    readers
+}
+
 impl Cluster {
     /// Creates a cluster in which no process has started yet.
     pub fn new(seed: u64, mut profile: Profile, options: Options) -> Cluster {
@@ -76,7 +90,10 @@ impl Cluster {
         let per_dc =
             usize::try_from(rng.between(profile.nodes_per_dc.0, profile.nodes_per_dc.1)).unwrap_or(3);
         let mut roster = setup::roster(&mut rng, dcs, per_dc);
-        let record = setup::genesis(&mut rng, &roster, profile.partitions);
+        let mut record = setup::genesis(&mut rng, &roster, profile.partitions);
+        if profile.has_groups {
+            Arc::make_mut(&mut record).seed = GROUPS_HASH_SEED;
+        }
         let founders = roster.len();
         let spares = SimRng::new(seed, "spares").below(profile.spares + 1);
         roster.extend(setup::spares(seed, founders, spares));
@@ -107,14 +124,15 @@ impl Cluster {
         for (number, client) in clients.iter_mut().enumerate().skip(1).filter(|_| profile.has_registers) {
             client.registers = Some(RegisterClient::new(number, nodes.len(), &profile));
         }
-        // The last endpoint is the scanning client's.
-        let ends = nodes.iter().map(dc_of).chain(clients.iter().map(|client| client.dc)).chain([0]).collect();
+        let readers = readers(seed, &profile);
+        let ends =
+            nodes.iter().map(dc_of).chain(clients.iter().chain(&readers).map(|client| client.dc)).collect();
         Cluster {
             network: Network::new(SimRng::new(seed, "network"), ends, profile.loss, profile.late),
             wan: if profile.has_links { Wan::limited(SimRng::new(seed, "wan"), dcs) } else { Wan::default() },
             initialized: nodes.iter().map(|node| record.entry(&node.id()).is_none()).collect(),
             oracle: Oracle::new(record, profile.keys, nodes.iter().map(Node::id).collect()),
-            scan_client: Client::new(0, None, &profile, SimRng::new(seed, "scanner")),
+            readers,
             impairments: BTreeMap::new(),
             activated: 0,
             is_healed: false,
@@ -156,9 +174,9 @@ impl Cluster {
         self.nodes.iter().filter(|node| self.oracle.newest.entry(&node.id()).is_some())
     }
 
-    /// The client with this number. The scanning client follows the others.
+    /// The client with this number. The readers follow the others.
     pub fn client(&mut self, c: usize) -> &mut Client {
-        self.clients.get_mut(c).unwrap_or(&mut self.scan_client)
+        self.clients.iter_mut().chain(&mut self.readers).nth(c).expect("a client")
     }
 
     /// Replaces a client's timer.

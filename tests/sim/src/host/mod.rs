@@ -13,7 +13,7 @@ use crate::recorder::{Injected, Invariant, Situation, TraceEvent};
 use crate::transport;
 use crate::twin::Twin;
 use anser_machine::{ClockOffsets, DirectoryTrust, Effect, Event, Fact, Feedback, Now, Outbox};
-use anser_proto::{Body, Refusal, Tick};
+use anser_proto::{Refusal, Tick};
 use std::sync::Arc;
 
 /// The minimum timer delay, as in the real host.

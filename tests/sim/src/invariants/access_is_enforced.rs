@@ -46,6 +46,9 @@ pub(crate) fn check_client(
         Body::Client(ClientRequest::Put(put)) => (&put.keyspace, Permission::Write),
         Body::Client(ClientRequest::Get(get)) => (&get.keyspace, Permission::Read),
         Body::Client(ClientRequest::Scan(scan)) => (&scan.keyspace, Permission::Read),
+        Body::Client(ClientRequest::ScanGroups(page)) => (&page.scan.keyspace, Permission::Read),
+        Body::Client(ClientRequest::ScanRange(range)) => (&range.keyspace, Permission::Read),
+        Body::Client(ClientRequest::Wait(wait)) => (&wait.keyspace, Permission::Read),
         _ => return Ok(()),
     };
     let expected = expected_permission(history, name, keyspace);

@@ -3,6 +3,8 @@
 
 use anser_proto::gossip::Gossip;
 use anser_proto::replace::ordered_context;
+use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
+use anser_proto::sync::SyncReply;
 use anser_proto::{Body, Version};
 
 /// The oldest protocol version at which a node may receive a message.
@@ -10,6 +12,9 @@ fn since(body: &Body) -> Version {
     match body {
         Body::ForwardPut(put) if put.context == ordered_context() => Version::FOUR,
         Body::Gossip(Gossip::Stuttering { .. }) => Version::FOUR,
+        Body::Replicate(ReplicaRequest::ListRange(_) | ReplicaRequest::Arm(_))
+        | Body::Replicated(ReplicaReply::Listed(_) | ReplicaReply::Armed | ReplicaReply::Changed)
+        | Body::Synced(SyncReply::GroupsListed { .. }) => Version::FOUR,
         _ => Version::OLDEST,
     }
 }

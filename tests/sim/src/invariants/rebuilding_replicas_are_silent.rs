@@ -14,6 +14,8 @@ pub(crate) fn check(sent: &Envelope) -> Result<(), String> {
         Body::Replicated(
             ReplicaReply::Durable | ReplicaReply::DurableAll { .. } | ReplicaReply::InMemory,
         ) => Ok(()),
+        // These carry no data.
+        Body::Replicated(ReplicaReply::Armed | ReplicaReply::Changed) => Ok(()),
         Body::Replicated(_) => Err(format!("a rebuilding replica sent {:?}", sent.body)),
         _ => Ok(()),
     }

@@ -11,40 +11,53 @@ use super::{
 use crate::oracle::{Oracle, min_required};
 use anser_model::{Context, Level, RingVersion};
 use anser_proto::client::{GetReceipt, GetReply, ShownVersion};
-use anser_proto::scan::{KeyContent, ScanReply, ScanRequest};
+use anser_proto::range::RangeReply;
+use anser_proto::scan::{KeyContent, KeySelection, ScannedKey};
+use bytes::Bytes;
 
 /// The slots within the range of a page, each with the versions that the page returns for it.
 pub(crate) type Contents = Vec<(usize, Vec<ShownVersion>)>;
 
-/// Checks a page of an available keyspace that was first requested at time `at`.
-pub(crate) fn check(oracle: &Oracle, request: &ScanRequest, page: &ScanReply, at: u64) -> Result<(), String> {
-    contents(oracle, request, page)?.into_iter().try_for_each(|(slot, versions)| {
-        let level = request.level.unwrap_or(oracle.slots[slot].read);
-        check_key(oracle, slot, level, versions, at).map_err(|why| format!("in a scan of key {slot}, {why}"))
-    })
-}
-
-/// Checks the range and the order of a page, and returns its contents.
-pub(crate) fn contents(oracle: &Oracle, request: &ScanRequest, page: &ScanReply) -> Result<Contents, String> {
-    let keys = &request.keys;
-    if page.next.is_some_and(|next| next <= keys.first || next > keys.last) {
+/// Checks the range and the order of a page that starts at the key `from` of its first position, and returns
+/// its contents.
+pub(crate) fn contents(
+    oracle: &Oracle,
+    keys: &KeySelection,
+    from: &Bytes,
+    page: &RangeReply,
+) -> Result<Contents, String> {
+    let start = (keys.first, from);
+    let end = page.next.as_ref().map(|next| (next.position, &next.key));
+    if end.is_some_and(|end| end <= start || end.0 > keys.last) {
         return Err(format!("the page of {keys:?} continues at {:?}", page.next));
     }
     let mut slots = Vec::new();
     for (slot, known) in oracle.slots.iter().enumerate().filter(|(_, known)| known.keyspace == keys.keyspace)
     {
         let (partition, position) = oracle.initial.position_of(known.keyspace, &known.key);
-        let is_in_range = (keys.first..=keys.last).contains(&position.0) && partition == keys.partition;
-        let is_in_page = is_in_range && page.next.is_none_or(|next| position.0 < next);
+        let place = (position.0, known.key.as_bytes());
+        let is_in_range = start <= place && position.0 <= keys.last && partition == keys.partition;
+        let is_in_page = is_in_range && end.is_none_or(|end| place < end);
         if is_in_page && known.key.as_bytes().starts_with(&keys.prefix) {
-            slots.push((position.0, &known.key, slot));
+            slots.push((place, slot));
         }
     }
     slots.sort_unstable();
-    let mut entries = page.entries.iter().peekable();
+    match_entries(oracle, slots.into_iter().map(|(_, slot)| slot), &page.entries)
+}
+
+/// Assigns the entries of a page to the slots that it covers. Both must be in the same order.
+pub(super) fn match_entries(
+    oracle: &Oracle,
+    slots: impl Iterator<Item = usize>,
+    entries: &[ScannedKey],
+) -> Result<Contents, String> {
+    let mut entries = entries.iter().peekable();
     let mut contents = Vec::new();
-    for (position, key, slot) in slots {
-        let versions = match entries.next_if(|entry| (entry.position, &entry.key) == (position, key)) {
+    for slot in slots {
+        let key = &oracle.slots[slot].key;
+        let (_, position) = oracle.initial.position_of(oracle.slots[slot].keyspace, key);
+        let versions = match entries.next_if(|entry| (entry.position, &entry.key) == (position.0, key)) {
             None => Vec::new(),
             Some(entry) => match &entry.content {
                 KeyContent::Values(versions) if !versions.is_empty() => versions.clone(),
@@ -55,20 +68,31 @@ pub(crate) fn contents(oracle: &Oracle, request: &ScanRequest, page: &ScanReply)
     }
     match entries.next() {
         None => Ok(contents),
-        Some(entry) => Err(format!("the page of {keys:?} repeats or misplaces {}", entry.key)),
+        Some(entry) => Err(format!("a page repeats or misplaces {}", entry.key)),
     }
 }
 
-/// Checks the versions of one key as the result of a get.
-fn check_key(
+/// The properties of a request that decide which writes it must reflect.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Requested {
+    /// The time of the first attempt.
+    pub at: u64,
+    /// `None` for the keyspace's default.
+    pub level: Option<Level>,
+    /// Whether fallback nodes counted towards the level, which they never do for a page.
+    pub has_fallbacks: bool,
+}
+
+/// Checks the versions of one key of an available keyspace as the result of a get.
+pub(crate) fn check_key(
     oracle: &Oracle,
     slot: usize,
-    level: Level,
     versions: Vec<ShownVersion>,
-    at: u64,
+    Requested { at, level, has_fallbacks }: Requested,
 ) -> Result<(), String> {
     let known = &oracle.slots[slot];
-    let needed = min_required(level, &known.sites).unwrap_or(0);
+    let level = level.unwrap_or(known.read);
+    let needed = if has_fallbacks { 0 } else { min_required(level, &known.sites).unwrap_or(0) };
     // Below a majority, the page may have been served only by a replica that has been replaced since.
     let is_lone = known.moved > oracle.initial.ring_version && 2 * needed <= known.nodes.len();
     let start = ReadStart { at, slot, needed: if is_lone { 0 } else { needed }, ..ReadStart::default() };

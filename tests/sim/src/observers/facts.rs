@@ -3,8 +3,8 @@
 use super::types::writers;
 use super::{View, merkle};
 use crate::invariants::{
-    access_is_enforced, moves_keep_acked_writes, one_record_per_version, protocol_version_is_respected,
-    removed_nodes_stay_out, stale_directories_are_detected, voters_can_vote,
+    access_is_enforced, groups_have_one_position, moves_keep_acked_writes, one_record_per_version,
+    protocol_version_is_respected, removed_nodes_stay_out, stale_directories_are_detected, voters_can_vote,
 };
 use crate::node::Node;
 use crate::oracle::Oracle;
@@ -71,6 +71,10 @@ pub(crate) fn observe(view: &mut View<'_>, n: usize, fact: &Fact) {
 fn follow_replica_sets(view: &mut View<'_>, record: &Arc<Record>) {
     let result = voters_can_vote::check(&view.oracle.newest, record, view.nodes);
     view.recorder.verify(Invariant::VotersCanVote, result);
+    if view.profile.has_groups {
+        let result = groups_have_one_position::check(view.oracle, record);
+        view.recorder.verify(Invariant::GroupsHaveOnePosition, result);
+    }
     view.recorder.sometimes_if(Situation::MoveBegan, !record.moves.is_empty());
     view.recorder.log(|| view.oracle.summarize(record));
     for slot in view.oracle.follow(record) {

@@ -15,12 +15,14 @@ mod unflushed;
 
 use crate::actor::{MEMBERSHIP, is_coordinator};
 use crate::clients::Client;
-use crate::invariants::{failed_disks_stop_shards, misrouting_is_refused, stale_directories_are_detected};
+use crate::invariants::{
+    failed_disks_stop_shards, misrouting_is_refused, pages_are_bounded, stale_directories_are_detected,
+};
 use crate::node::Node;
 use crate::oracle::Oracle;
 use crate::profile::Profile;
 use crate::recorder::{Invariant, Recorder, Situation};
-use anser_machine::{Count, RegisterCount, UpdateCount};
+use anser_machine::{Count, RegisterCount, TicketEnd, UpdateCount};
 use anser_model::{Key, KeyspaceId};
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::{Body, Envelope, Refusal, Role};
@@ -95,6 +97,10 @@ impl Observers {
         {
             view.recorder.sometimes(Situation::ReadWhenFull);
         }
+        if let Body::Replicated(ReplicaReply::Listed(listing)) = &envelope.body {
+            let result = pages_are_bounded::check_listing(listing, view.nodes[n].bounds.replica.page_bytes);
+            view.recorder.verify(Invariant::PagesAreBounded, result);
+        }
         observe_stale_replica(view, n, envelope);
         if actor == MEMBERSHIP && envelope.to.role == Role::Membership {
             self.gossip.observe(view, n, envelope);
@@ -114,6 +120,9 @@ impl Observers {
             }
             Count::Register(RegisterCount::Failover) => view.recorder.sometimes(Situation::ProposerFailover),
             Count::Update(UpdateCount::Failover) => view.recorder.sometimes(Situation::ExecutorSkipped),
+            Count::Ticket(TicketEnd::Changed) => view.recorder.sometimes(Situation::TicketChanged),
+            Count::Ticket(TicketEnd::Expired) => view.recorder.sometimes(Situation::TicketExpired),
+            Count::Ticket(TicketEnd::Rerouted) => view.recorder.sometimes(Situation::TicketRerouted),
             Count::ReadRepair => {
                 view.recorder.sometimes(Situation::ReadRepair);
                 self.repairing = true;

@@ -7,6 +7,7 @@ mod gc;
 mod guarantees;
 mod hints;
 mod history;
+pub(crate) mod keys;
 mod losses;
 mod registers;
 mod replica_sets;
@@ -71,6 +72,8 @@ pub(crate) struct Oracle {
     pub rings: RingHistory,
     pub slots: Vec<KeyHistory>,
     pub writes: Vec<WriteHistory>,
+    /// The number of states that replicas have appended.
+    pub appends: u64,
     /// The history of the linearizable keyspaces, whose operations are not among `writes`.
     pub registers: Registers,
     /// The history of the typed keys. Their batches are also among `writes`.
@@ -120,8 +123,7 @@ impl Oracle {
         let nodes = ids.len();
         let place = |site: &ReplicaSite| ids.iter().position(|id| *id == site.node);
         for keyspace in &record.keyspaces {
-            for number in 0..keys {
-                let key = Key::new(format!("key-{number}").into_bytes()).expect("a short key");
+            for key in keys::keys_of(&record, keyspace.id, keys) {
                 let partition = record.partition_of(keyspace.id, &key);
                 let sites = record.placement.sites(&keyspace.replicas, partition);
                 slots.push(KeyHistory {
@@ -164,6 +166,7 @@ impl Oracle {
             lost: vec![BTreeMap::new(); nodes],
             slots,
             writes: Vec::new(),
+            appends: 0,
             registers: Registers::default(),
             types: Types::default(),
             clocks_agree: true,
@@ -191,6 +194,11 @@ impl Oracle {
     /// The slots of the linearizable keyspaces, which follow all others.
     pub fn register_slots(&self) -> Range<usize> {
         self.slots.partition_point(|slot| !slot.is_register)..self.slots.len()
+    }
+
+    /// The slots of the grouped keyspaces, which follow all others.
+    pub fn grouped_slots(&self) -> Range<usize> {
+        self.slots.partition_point(|slot| !self.initial.is_grouped(slot.keyspace))..self.slots.len()
     }
 
     /// The slot of a store key, if the key is under test.
@@ -363,6 +371,7 @@ impl Oracle {
         state: &Bytes,
         mine: &dyn Fn(&Dot) -> bool,
     ) -> Appended {
+        self.appends += 1;
         let after = self.slots[slot].decode(state);
         let before = self.stores[node].append(shard, lsn, slot, after.clone());
         let mut mints = Vec::new();

@@ -1,7 +1,8 @@
 //! The first phase: initializes the cluster, and creates the keyspaces of the profile's workloads.
 
-use super::{conditions, races};
+use super::{conditions, races, watches};
 use crate::clients::TypedClient;
+use crate::invariants::groups_have_one_position;
 use crate::kernel::{MS, SECOND};
 use crate::operator::{self, LINEARIZABLE_KEYSPACES, TIMEOUT_MS};
 use crate::oracle::TYPED_KEYSPACE;
@@ -32,7 +33,10 @@ pub(crate) fn init_cluster(world: &mut World) {
     world.require(Invariant::ViewsAgree, INIT_US, |cluster| {
         cluster.initialized.iter().all(|initialized| *initialized) && conditions::views_agree(cluster).is_ok()
     });
-    if world.cluster.profile.has_registers {
+    if world.cluster.profile.has_groups {
+        create_grouped(world);
+        watches::assign(&mut world.cluster);
+    } else if world.cluster.profile.has_registers {
         create_linearizable(world, &LINEARIZABLE_KEYSPACES);
     }
     if world.cluster.profile.has_types {
@@ -51,6 +55,38 @@ pub(crate) fn create_linearizable(world: &mut World, keyspaces: &[(&str, u64)]) 
         create_keyspace(world, &name, Change::CreateLinearizable { name: name.clone(), properties });
     }
     world.cluster.oracle.test_new_keyspaces(world.cluster.profile.keys);
+}
+
+/// Creates two grouped keyspaces in a new cluster, and puts their keys under test.
+fn create_grouped(world: &mut World) {
+    world.require(Invariant::UpgradesComplete, INIT_US, conditions::all_are_upgraded);
+    let is_linearizable = world.cluster.profile.has_registers;
+    let keyspaces = if is_linearizable {
+        LINEARIZABLE_KEYSPACES
+            .map(|(name, replicas)| (name, operator::spread(&world.cluster.oracle, replicas)))
+    } else {
+        let strict = Properties { quorum: Some(QuorumKind::Strict), ..Properties::default() };
+        [("grouped", Properties::default()), ("grouped_strict", strict)]
+    };
+    for (name, properties) in keyspaces {
+        let name = KeyspaceName::new(name).expect("a valid name");
+        create_keyspace(
+            world,
+            &name,
+            Change::CreateGrouped { name: name.clone(), properties, is_linearizable },
+        );
+    }
+    let cluster = &mut world.cluster;
+    cluster.oracle.test_new_keyspaces(cluster.profile.keys);
+    let result = groups_have_one_position::check(&cluster.oracle, &cluster.oracle.newest);
+    cluster.recorder.verify(Invariant::GroupsHaveOnePosition, result);
+    // A hot key belongs in a group. The clients of registers already count from the first register.
+    if !is_linearizable {
+        let grouped = cluster.oracle.grouped_slots();
+        for hot in cluster.clients.iter_mut().filter_map(|client| client.hot.as_mut()) {
+            *hot = grouped.start + *hot % grouped.len();
+        }
+    }
 }
 
 /// Requests a change that creates a keyspace, and waits until all nodes have it.

@@ -6,6 +6,7 @@ mod conditions;
 pub(crate) mod init;
 mod races;
 mod recovery;
+mod watches;
 
 use crate::kernel::{MS, SECOND};
 use crate::observers::merkle;
@@ -56,10 +57,11 @@ pub fn situations() -> impl Iterator<Item = &'static str> {
 }
 
 fn run_phases(world: &mut World) {
-    let phases: [fn(&mut World); 5] = [
+    let phases: [fn(&mut World); 6] = [
         init::init_cluster,
         run_faults,
         recovery::recover,
+        watches::check_watches,
         availability::check_availability,
         availability::check_final_state,
     ];
@@ -74,7 +76,9 @@ fn run_phases(world: &mut World) {
 fn run_faults(world: &mut World) {
     faults::plan(&mut world.cluster);
     if world.cluster.profile.has_scanner {
-        world.cluster.wake_client_after(world.cluster.clients.len(), 0);
+        for reader in 0..world.cluster.readers.len() {
+            world.cluster.wake_client_after(world.cluster.clients.len() + reader, 0);
+        }
     }
     for c in 0..world.cluster.clients.len() {
         world.begin(c);

@@ -63,7 +63,9 @@ pub(super) fn recover(world: &mut World) {
     });
     world.require(Invariant::UpgradesComplete, UPGRADE_US, conditions::all_are_upgraded);
     skew_clock(world);
-    for client in &mut world.cluster.clients {
+    // The watches continue, since they must not hinder convergence or tombstone GC.
+    let readers = world.cluster.readers.iter_mut().filter(|reader| reader.watch.is_none());
+    for client in world.cluster.clients.iter_mut().chain(readers) {
         client.stopping = true;
     }
     world.require(Invariant::HealedClusterIsAvailable, 10 * SECOND, |cluster| {

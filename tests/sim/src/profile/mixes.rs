@@ -264,6 +264,38 @@ pub(super) const LINEARIZABLE: &[(Kind, u64)] = &[
     (Kind::Upgrade, 2_000),
     (Kind::Stutter, 20_000),
 ];
+/// Faults of grouped keyspaces. There are no upgrades, since their creation needs the newest protocol.
+pub(super) const GROUPS: &[(Kind, u64)] = &[
+    (Kind::ChangeMembers, 2_500),
+    (Kind::ChangeRing, 5_000),
+    (Kind::Crash, 2_500),
+    (Kind::PowerLoss, 20_000),
+    (Kind::Partition, 4_000),
+    (Kind::OneWay, 2_500),
+    (Kind::Pause, 6_000),
+    (Kind::Panic, 1_500),
+    (Kind::LossBurst, 4_000),
+    (Kind::SlowDisk, 5_000),
+    (Kind::CorruptTable, 6_000),
+    (Kind::UnreadableBlocks, 8_000),
+    (Kind::LostDirectory, 15_000),
+];
+/// The same for grouped keyspaces that are linearizable.
+pub(super) const GROUPED_REGISTERS: &[(Kind, u64)] = &[
+    (Kind::RoundFailure, 1_000),
+    (Kind::ChangeMembers, 4_000),
+    (Kind::ChangeRegisterReplicas, 5_000),
+    (Kind::Crash, 5_000),
+    (Kind::Partition, 6_000),
+    (Kind::OneWay, 2_500),
+    (Kind::Pause, 7_000),
+    (Kind::Panic, 1_500),
+    (Kind::LossBurst, 5_000),
+    (Kind::SlowDisk, 5_000),
+    (Kind::ClockJump, 5_000),
+    (Kind::CorruptTable, 6_000),
+    (Kind::LostDirectory, 15_000),
+];
 /// Faults of typed keys in available keyspaces.
 pub(super) const TYPES: &[(Kind, u64)] = &[
     (Kind::UpdateFailure, 500),

@@ -159,6 +159,8 @@ impl Names {
                 Some(after) => format!("of partition {} after {}", partition.0, after.key),
                 None => format!("of partition {}", partition.0),
             },
+            ReplicaRequest::ListRange(range) => format!("of partition {}", range.list.keys.partition.0),
+            ReplicaRequest::Arm(arm) => format!("in partition {}", arm.partition.0),
             ReplicaRequest::ListKeys(request) => format!("of partition {}", request.keys.partition.0),
             ReplicaRequest::Register(request) => self.action(&request.action),
             ReplicaRequest::ApplyCommands(apply) => match &apply.batch {

@@ -127,6 +127,7 @@ impl Scenario {
             has_scanner: false,
             has_registers: false,
             has_types: false,
+            has_groups: false,
             slow_sync_ms: None,
             faults: &[],
         };

@@ -26,7 +26,7 @@ impl Env<'_> {
     pub fn of(cluster: &mut Cluster, number: usize) -> Env<'_> {
         Env {
             number,
-            client: cluster.clients.get_mut(number).unwrap_or(&mut cluster.scan_client),
+            client: cluster.clients.iter_mut().chain(&mut cluster.readers).nth(number).expect("a client"),
             oracle: &mut cluster.oracle,
             recorder: &mut cluster.recorder,
             network: &cluster.network,

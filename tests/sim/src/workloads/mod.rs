@@ -7,13 +7,16 @@
 mod acks;
 mod env;
 pub(crate) mod history;
+mod pages;
 mod plain;
+mod ranges;
 mod reads;
 mod registers;
 mod scans;
 #[cfg(test)]
 mod tests;
 mod types;
+mod watches;
 
 use crate::clients::{Awaited, Delivery, Plan, Workload};
 use crate::cluster::Cluster;
@@ -27,6 +30,7 @@ use anser_proto::client::Outcome;
 use anser_proto::retry::{Attempt, OpError, Patience, Step};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick, frame};
 use env::Env;
+use ranges::Ranges;
 use scans::Scanner;
 use std::time::Duration;
 
@@ -41,6 +45,7 @@ fn micros(duration: Duration) -> u64 {
 #[derive(Default)]
 pub(crate) struct Workloads {
     scanner: Scanner,
+    ranges: Ranges,
 }
 
 impl Workloads {
@@ -60,6 +65,7 @@ impl Workloads {
         let jitter = client.rng.below(1000) as f64 / 1000.0;
         let single_attempt = client.current.as_ref().is_some_and(|operation| operation.intent.single_attempt);
         let delivery = in_flight(cluster, c);
+        let single_attempt = single_attempt || delivery.plan.workload == Workload::ParkedWait;
         match delivery.driver.next(delivery.elapsed(at), jitter) {
             Step::Try { .. } | Step::Wait(_) if single_attempt && delivery.attempts > 0 => {
                 let error = delivery.driver.error().clone();
@@ -105,7 +111,9 @@ impl Workloads {
             Workload::Plain => plain::next_attempt(env, retry),
             Workload::Registers => registers::next_attempt(env, retry),
             Workload::Types => types::next_attempt(env.client),
-            Workload::Scans => self.scanner.next_attempt(),
+            Workload::Scans => self.scanner.next_attempt(env),
+            Workload::Ranges => self.ranges.next_attempt(),
+            Workload::Watches | Workload::ParkedWait => watches::next_attempt(env.client),
         };
         let timeout = await_reply(cluster, c, Awaited::Reply { node: n, seq }, slice);
         let node = cluster.nodes[n].id();
@@ -122,7 +130,10 @@ impl Workloads {
         }
         // A client of typed keys probes an idle connection, so it notices a node that is down.
         let is_probed = workload == Workload::Types && !cluster.nodes[n].up;
-        if is_probed || workload == Workload::Scans || cluster.client(c).rng.chance(NOTIFIED) {
+        if is_probed
+            || matches!(workload, Workload::Scans | Workload::Ranges)
+            || cluster.client(c).rng.chance(NOTIFIED)
+        {
             let generation = cluster.client(c).generation;
             cluster.schedule.after(MS, Job::ClientNotSent { client: c, generation });
         }
@@ -131,8 +142,8 @@ impl Workloads {
     /// Handles the end of a client's think time, backoff or timeout.
     pub fn client_wakes(&mut self, cluster: &mut Cluster, faults: &mut Faults, c: usize, generation: u64) {
         let at = cluster.now();
-        let is_scanner = c == cluster.clients.len();
-        if cluster.client(c).generation != generation || (is_scanner && cluster.clients[0].stopping) {
+        let is_reader = c >= cluster.clients.len();
+        if cluster.client(c).generation != generation || (is_reader && cluster.client(c).stopping) {
             return;
         }
         let Some(delivery) = &mut cluster.client(c).delivery else {
@@ -144,7 +155,7 @@ impl Workloads {
             Awaited::Pause => {}
             Awaited::Reroute => {
                 let env = &mut Env::of(cluster, c);
-                let candidates = if is_scanner { scans::candidates(env) } else { plain::reissue_write(env) };
+                let candidates = if is_reader { pages::candidates(env) } else { plain::reissue_write(env) };
                 in_flight(cluster, c).reroute(candidates, at);
             }
         }
@@ -187,7 +198,7 @@ impl Workloads {
         let lost_us = match workload {
             Workload::Plain => plain::drops_ack(env, &attempt).then_some(0),
             Workload::Registers => registers::observe_reply(env, &attempt),
-            Workload::Types | Workload::Scans => None,
+            _ => None,
         };
         if let Some(us) = lost_us {
             in_flight(cluster, c).driver.record(Attempt::LOST);
@@ -218,6 +229,8 @@ impl Workloads {
             Workload::Registers => registers::end(env, result.err()),
             Workload::Types => types::end(env, result),
             Workload::Scans => self.scanner.end(env, result),
+            Workload::Ranges => self.ranges.end(env, result),
+            Workload::Watches | Workload::ParkedWait => watches::end(env, result),
         };
         cluster.wake_client_after(c, pause_us);
     }
@@ -227,6 +240,12 @@ impl Workloads {
         let env = &mut Env::of(cluster, c);
         if c == env.profile.clients {
             return Some(self.scanner.begin(env));
+        }
+        if env.client.watch.is_some() {
+            return Some(watches::begin(env));
+        }
+        if c > env.profile.clients {
+            return Some(self.ranges.begin(env));
         }
         if env.client.registers.is_some() {
             return registers::begin(env);
@@ -258,6 +277,7 @@ fn await_reply(cluster: &mut Cluster, c: usize, reply: Awaited, slice: Duration)
             let patience = Patience::new(delivery.plan.bytes, slice, left);
             (patience.left(Duration::ZERO, Duration::MAX), patience.timeout)
         }
+        None if delivery.plan.workload == Workload::ParkedWait => (left, left),
         _ => (slice, slice),
     };
     await_event(cluster, c, reply, wait);
