@@ -83,7 +83,7 @@ impl Groups {
 
     /// Drops a tree, and compares scans while the frozen memtables still hold its keys.
     fn drop_tree(&mut self, tree: TreeId, random: &mut Random) {
-        self.engine.drop_trees(Arc::new(BTreeSet::from([tree])), self.lsn);
+        let _request = self.engine.drop_trees(Arc::new(BTreeSet::from([tree])), self.lsn);
         self.map.retain(|key, _| key.parts().unwrap().1 != tree.keyspace);
         self.compare_scans(random);
         self.flush();
