@@ -31,6 +31,7 @@ clusterDomain: example.internal
 certificates: {days: 90, clients: [web, reports]}
 redis:
   enabled: true
+  httpApi: true
   tlsSecret: redis-tls
   passwordSecret: redis-passwords
   service: {type: LoadBalancer, annotations: {team: shop}}

@@ -93,6 +93,9 @@ spec:
             - {name: ANSER_PROFILE, value: /client/client.toml}
             {{- if $redis.enabled }}
             - {name: ANSER_LISTEN_REDIS, value: "0.0.0.0:6379"}
+            {{- if $redis.httpApi }}
+            - {name: ANSER_LISTEN_API, value: "0.0.0.0:7480"}
+            {{- end }}
             - {name: ANSER_REDIS_CERT, value: {{ empty $redis.tlsSecret | ternary "$(ANSER_TLS_CERT)" "/redis-tls/tls.crt" }}}
             - {name: ANSER_REDIS_KEY, value: {{ empty $redis.tlsSecret | ternary "$(ANSER_TLS_KEY)" "/redis-tls/tls.key" }}}
             {{- if $redis.passwordSecret }}
@@ -112,6 +115,9 @@ spec:
             - {name: http, containerPort: 7401, protocol: TCP}
             {{- if $redis.enabled }}
             - {name: redis, containerPort: 6379, protocol: TCP}
+            {{- if $redis.httpApi }}
+            - {name: api, containerPort: 7480, protocol: TCP}
+            {{- end }}
             {{- end }}
           # Startup takes minutes for 100 GB. This allows an hour.
           startupProbe:

@@ -27,4 +27,9 @@ spec:
     app.kubernetes.io/component: node
   ports:
     - {name: redis, port: 6379, targetPort: redis}
+    {{- if .Values.redis.httpApi }}
+    - {name: api, port: 7480, targetPort: api}
+    {{- end }}
+{{- else if .Values.redis.httpApi }}
+{{- fail "redis.httpApi needs redis.enabled, whose Service, certificate and passwords it shares" }}
 {{- end }}
