@@ -8,7 +8,7 @@ set -euo pipefail
 
 anser=${1:?usage: deploy/train.sh BINARY [PORT]}
 port=${2:-17400}
-readonly STARTUP_SECONDS_MAX=120 PHASE_SECONDS=4 CLIENTS=24 REDIS_ROUNDS=150 COMPACTION_ROUNDS_MAX=30
+readonly STARTUP_SECONDS_MAX=120 PHASE_SECONDS=4 CLIENTS=24 REDIS_ROUNDS=150 HTTP_ROUNDS=200 COMPACTION_ROUNDS_MAX=30
 
 work=$(mktemp -d)
 cluster=
@@ -89,6 +89,26 @@ encode() {
     printf %s "$text"
 }
 
+# Appends to a group, and reads its keys and its latest page, on one connection.
+http_client() {
+    local socket round request line path=/v1/kv/events
+    local head=$' HTTP/1.1\r\nHost: 127.0.0.1\r\nUser-Agent: train.sh\r\n'
+    exec {socket}<> "/dev/tcp/127.0.0.1/$((port + 1 + 2 * (client % 3)))"
+    for ((round = 0; round < HTTP_ROUNDS; round++)); do
+        request="PUT $path/{$client}$round$head"$'Content-Length: 5\r\n\r\nevent'
+        request+="GET $path/{$client}$round$head"$'\r\n'
+        request+="GET $path?group=$client&reverse=true&limit=12&values=true$head"$'\r\n'
+        request+="GET $path?group=$client&from=$round&limit=5$head"$'\r\n'
+        # The reply to this unknown route marks the end of the round.
+        printf %s "${request}HEAD /v1/end$head"$'\r\n' >&"$socket"
+        line=
+        while [[ $line != *'HTTP/1.1 404'* ]]; do
+            read -r -t 60 -u "$socket" line || fail "the HTTP API did not reply"
+            [[ $line != *'HTTP/1.1 400'* ]] || fail "the HTTP API refused a request"
+        done
+    done
+}
+
 has_compacted() {
     local socket metrics
     exec {socket}<> "/dev/tcp/127.0.0.1/$((port + 1))"
@@ -120,6 +140,11 @@ bench --keyspace db1 --keys 5000 --value-bytes 60 --workload f --concurrency 8
 echo "training: the Redis gateway, in both modes"
 concurrently "$CLIENTS" redis_client 0
 concurrently "$CLIENTS" redis_client 1
+
+echo "training: the HTTP API, ranges and a watch"
+"$anser" keyspace create events --grouped > /dev/null
+timeout "$PHASE_SECONDS" "$anser" watch events/0 --group > /dev/null &
+concurrently "$CLIENTS" http_client
 
 echo "training: flushes, compaction and large values"
 documents=(--keyspace documents --keys 50000 --value-bytes 1500 --workload a --distribution uniform --concurrency 48)
