@@ -61,6 +61,11 @@ impl Servers {
         self.cluster.nodes[node].pause()
     }
 
+    /// The port of a node's HTTP API. Any number selects a node.
+    pub fn http_port(&self, node: usize) -> u16 {
+        self.cluster.nodes[node % usize::from(NODES)].http.port()
+    }
+
     /// The port of a node's Redis gateway. Any number selects a node.
     pub fn redis_port(&self, node: usize) -> u16 {
         self.cluster.nodes[node % usize::from(NODES)].quic.port()
