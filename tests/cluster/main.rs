@@ -9,6 +9,7 @@
 
 mod accepted_loss;
 mod access;
+mod api;
 mod backup;
 mod certificate_expiry;
 mod certificates;
@@ -27,6 +28,7 @@ mod failure_detection;
 mod faults;
 mod first_use;
 mod graceful_shutdown;
+mod groups;
 mod hinted_handoff;
 mod host_names;
 mod http_endpoints;
@@ -65,3 +67,4 @@ mod twenty_nodes;
 mod types;
 mod udp_garbage;
 mod value_tables;
+mod watches;

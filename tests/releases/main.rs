@@ -10,6 +10,7 @@
 
 mod conversion;
 mod data;
+mod groups;
 mod interface;
 mod registers;
 mod sdk;

@@ -9,7 +9,7 @@ mod protocol;
 mod raw;
 mod redis_crate;
 mod scripts;
-mod security;
+pub mod security;
 mod startup;
 mod transactions;
 

@@ -7,17 +7,17 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-const TLS: [(&str, &str); 2] =
+pub const TLS: [(&str, &str); 2] =
     [("ANSER_REDIS_CERT", "../certs/n1.pem"), ("ANSER_REDIS_KEY", "../certs/n1.key")];
 
 /// Starts one node, under the system call filters of the systemd unit.
-fn start(settings: &[(&'static str, &str)]) -> TestCluster {
+pub fn start(settings: &[(&'static str, &str)]) -> TestCluster {
     let settings: Vec<_> = settings.iter().map(|(name, value)| (*name, &*value.to_string().leak())).collect();
     TestCluster::start_as(Setup {
         words: &["--nodes", "1"],
@@ -27,7 +27,7 @@ fn start(settings: &[(&'static str, &str)]) -> TestCluster {
     })
 }
 
-fn password(file: &Path, words: &str, input: &str) -> CommandOutput {
+pub fn password(file: &Path, words: &str, input: &str) -> CommandOutput {
     run(program().arg("password").args(words.split(' ')).arg("--file").arg(file), input.as_bytes())
 }
 
@@ -123,11 +123,16 @@ fn passwords_are_required_reloaded_and_revocable() {
 }
 
 /// A TLS connection that runs commands with one-line replies.
-struct Secure(BufReader<StreamOwned<ClientConnection, TcpStream>>);
+pub struct Secure(pub BufReader<StreamOwned<ClientConnection, TcpStream>>);
 
 impl Secure {
     /// Connects with the certificate `holder.pem` in the cluster's directory of certificates, if any.
     fn open(cluster: &TestCluster, holder: Option<&str>) -> Secure {
+        Secure::open_at(cluster, cluster.nodes[0].quic, holder)
+    }
+
+    /// The same for any listener of the first node.
+    pub fn open_at(cluster: &TestCluster, address: SocketAddr, holder: Option<&str>) -> Secure {
         let read =
             |name: &str| CertificateDer::from_pem_file(cluster.certs().join(format!("{name}.pem"))).unwrap();
         let mut roots = RootCertStore::empty();
@@ -144,7 +149,7 @@ impl Secure {
             }
         };
         let tls = ClientConnection::new(Arc::new(config), "n1.dev".try_into().unwrap()).unwrap();
-        let socket = TcpStream::connect(cluster.nodes[0].quic).unwrap();
+        let socket = TcpStream::connect(address).unwrap();
         socket.set_read_timeout(Some(SOON)).unwrap();
         Secure(BufReader::new(StreamOwned::new(tls, socket)))
     }

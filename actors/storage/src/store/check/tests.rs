@@ -210,6 +210,7 @@ fn intact_store_passes_with_correct_statistics() {
                 assert_eq!(seen.by_partition.values().sum::<u64>(), seen.keys);
                 assert!(seen.first < seen.last);
             }
+            Finding::LargestKeyGroup { .. } => unreachable!("no key of the store has a group"),
             Finding::Corruption { .. } => unreachable!("the store is intact"),
         }
     }
