@@ -46,7 +46,9 @@ pub(crate) fn check_limits(commands: &[Command], value_bytes_max: usize) -> Resu
     if commands.len() > COMMANDS_MAX {
         return Err(Failure::BadContext(alloc::format!("a request has at most {COMMANDS_MAX} commands")));
     }
-    if commands.iter().map(Command::payload_bytes).sum::<usize>() > value_bytes_max {
+    // The keys that a transaction names have their own limit.
+    let on_value = commands.iter().filter(|command| !matches!(command, Command::Transaction(_)));
+    if on_value.map(Command::payload_bytes).sum::<usize>() > value_bytes_max {
         return Err(too_large(value_bytes_max));
     }
     Ok(())
@@ -90,7 +92,7 @@ pub(crate) fn is_costly(request: &Request) -> bool {
 pub(crate) fn kind(request: &Request) -> Op {
     if request.is_read() {
         Op::Get
-    } else if stores_value(request) {
+    } else if stores_value(request) || request.transaction().is_some() {
         Op::Put
     } else {
         Op::Delete

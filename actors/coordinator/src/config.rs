@@ -4,6 +4,9 @@ use anser_model::NodeId;
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::ring::DcName;
 
+/// The additional room, in a coordinator and in a key's queue, for requests that continue a transaction. The
+/// requests that wait for its keys could otherwise keep it from ending.
+pub const FOLLOW_UP_RESERVE: usize = 256;
 /// Longest duration of an operation; later deadlines are shortened to it.
 pub(crate) const OPERATION_MS_MAX: u64 = 60_000;
 /// Upper bound on how long before the requester's deadline the reply is sent, so that it arrives in time.

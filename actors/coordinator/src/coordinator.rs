@@ -308,6 +308,7 @@ impl Coordinator {
             level: request.level,
             bytes: request.payload_bytes(),
             is_in_doubt: request.retry,
+            is_follow_up: false,
         };
         let Some(admitted) = self.admit_to(&demand, &mut requester, now, out) else { return };
         let Admitted { answer_by, keyspace_info } = admitted;
@@ -333,8 +334,13 @@ impl Coordinator {
     }
 
     fn get(&mut self, mut requester: Requester, request: GetRequest, now: Now, out: &mut Outbox) {
-        let demand =
-            Demand { keyspace: &request.keyspace, level: request.level, bytes: 0, is_in_doubt: false };
+        let demand = Demand {
+            keyspace: &request.keyspace,
+            level: request.level,
+            bytes: 0,
+            is_in_doubt: false,
+            is_follow_up: false,
+        };
         let Some(admitted) = self.admit_to(&demand, &mut requester, now, out) else { return };
         let Admitted { answer_by, keyspace_info } = admitted;
         if keyspace_info.is_linearizable {
@@ -373,8 +379,13 @@ impl Coordinator {
         let mut requester = Requester { kind: kind(&request.request), ..requester };
         let level = if requester.kind == Op::Get { request.read_level } else { request.write_level };
         let is_in_doubt = requester.kind != Op::Get && request.request.retry;
-        let demand =
-            Demand { keyspace: &request.keyspace, level, bytes: request.payload_bytes(), is_in_doubt };
+        let demand = Demand {
+            keyspace: &request.keyspace,
+            level,
+            bytes: request.payload_bytes(),
+            is_in_doubt,
+            is_follow_up: request.request.is_follow_up(),
+        };
         let Some(admitted) = self.admit_to(&demand, &mut requester, now, out) else { return };
         let Admitted { answer_by, keyspace_info } = admitted;
         let from = requester.address;

@@ -51,6 +51,6 @@ mod validate;
 mod view;
 mod write;
 
-pub use config::Config;
+pub use config::{Config, FOLLOW_UP_RESERVE};
 pub use coordinator::Coordinator;
 pub use group::Group;

@@ -3,6 +3,7 @@
 //! Invariant: a call leaves only through [`KeyQueue::take_returned`], with a result or a setback.
 
 use crate::commands::is_costly;
+use crate::config::FOLLOW_UP_RESERVE;
 use crate::failure::Setback;
 use crate::table::NEVER;
 use alloc::boxed::Box;
@@ -67,7 +68,8 @@ impl<C: Queued> KeyQueue<C> {
     }
 
     pub fn enqueue(&mut self, call: Box<C>) {
-        if self.waiting.len() >= C::WAITING_MAX {
+        let reserve = if call.request().is_follow_up() { FOLLOW_UP_RESERVE } else { 0 };
+        if self.waiting.len() >= C::WAITING_MAX + reserve {
             return self.returned.push((call, Err(Setback::Final(Failure::Overloaded))));
         }
         self.expires_at = self.expires_at.min(call.answer_by());
@@ -106,6 +108,22 @@ impl<C: Queued> KeyQueue<C> {
     /// The calls of the batch.
     pub fn batched(&self) -> impl Iterator<Item = &C> {
         self.batch.iter().flatten().map(|call| &**call)
+    }
+
+    /// The calls behind the batch.
+    pub fn waiting(&self) -> impl Iterator<Item = &C> {
+        self.waiting.iter().map(|call| &**call)
+    }
+
+    /// Moves the calls at the selected positions of the batch back to the front of the queue.
+    pub fn put_back(&mut self, is_selected: impl Fn(usize) -> bool) {
+        let slots = self.batch.iter_mut().enumerate().rev().filter(|(at, _)| is_selected(*at));
+        slots.filter_map(|(_, slot)| slot.take()).for_each(|call| self.waiting.push_front(call));
+    }
+
+    /// Orders the waiting calls. Those of equal rank keep their order.
+    pub fn sort_waiting<R: Ord>(&mut self, rank: impl Fn(&C) -> R) {
+        self.waiting.make_contiguous().sort_by_key(|call| rank(call));
     }
 
     /// The calls at the selected positions of the batch.

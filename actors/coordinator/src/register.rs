@@ -2,13 +2,16 @@
 //!
 //! A request is a [`call`]. It is answered by a fast [`read`], forwarded to the proposer that the key
 //! [prefers](preference), or queued at the local [`proposer`], which decides a batch of calls in one or two
-//! [rounds](round) of votes. [`request`] translates the messages of clients to commands.
+//! [rounds](round) of votes. [`request`] translates the messages of clients to commands. While a
+//! transaction holds a key, its calls are [parked](parking); [`cleanup`] ends what transactions leave behind.
 //!
 //! Invariants I-30, I-33 and I-35. Deliberately absent: a leader or lease. Any replica may propose at any
 //! time, and the preference only avoids contention.
 
 mod answer;
 mod call;
+mod cleanup;
+mod parking;
 mod preference;
 mod proposer;
 mod read;
@@ -19,13 +22,14 @@ mod target;
 use crate::dispatcher::Dispatcher;
 use crate::operation::Cx;
 use crate::requester::Requester;
-use crate::timers::OpNumber;
+use crate::timers::{OpNumber, earlier};
 use crate::view::Attempt;
 use alloc::boxed::Box;
 use anser_proto::client::{ClientReply, Outcome};
 use anser_proto::{Address, Body, Refusal, Tick};
 use answer::Answer;
 use call::Call;
+use cleanup::Cleanups;
 use proposer::Proposer;
 use request::Validated;
 
@@ -33,6 +37,7 @@ use request::Validated;
 #[derive(Debug, Default)]
 pub(crate) struct Registers {
     dispatcher: Dispatcher<Call, Proposer>,
+    cleanups: Cleanups,
 }
 
 impl Registers {
@@ -42,7 +47,7 @@ impl Registers {
     }
 
     pub fn next_timeout(&self) -> Option<Tick> {
-        self.dispatcher.next_timeout()
+        earlier(self.dispatcher.next_timeout(), self.cleanups.next_timeout())
     }
 
     /// Begins a request that must be answered by `answer_by`.
@@ -76,9 +81,13 @@ impl Registers {
                 self.dispatcher
                     .step_worker(proposer, cx, |proposer, cx| proposer.complete(op, executed.replies, cx));
             }
+        } else if self.cleanups.awaits(op) {
+            self.cleanups.on_answer(op, attempt, answer, cx);
         } else {
-            self.dispatcher
-                .step_worker(op, cx, |proposer, cx| proposer.on_answer(from.node, attempt, answer, cx));
+            self.dispatcher.step_worker(op, cx, |proposer, cx| {
+                proposer.on_answer(from.node, attempt, answer, cx);
+                proposer.start_cleanups(&mut self.cleanups, cx);
+            });
         }
         self.dispatcher.resume_returned(cx);
     }
@@ -88,8 +97,12 @@ impl Registers {
             self.dispatcher.step_call(op, cx, Call::on_timeout);
         }
         while let Some(op) = self.dispatcher.workers.pop_due(cx.now.tick) {
-            self.dispatcher.step_worker(op, cx, Proposer::on_timeout);
+            self.dispatcher.step_worker(op, cx, |proposer, cx| {
+                proposer.on_timeout(cx);
+                proposer.start_cleanups(&mut self.cleanups, cx);
+            });
         }
+        self.cleanups.on_timeout(cx);
         self.dispatcher.resume_returned(cx);
     }
 

@@ -110,6 +110,18 @@ pub enum RegisterCount {
     Forward,
     /// A proposer did not answer a forwarded request in time, and is avoided.
     Failover,
+    /// A client's transaction committed.
+    Committed,
+    /// A request of a client's transaction found that the transaction had lost its key.
+    Aborted,
+    /// A proposal found a request's key locked by a transaction.
+    Blocked,
+    /// A proposer began to resolve an intent whose lease had ended.
+    IntentExpired,
+    /// A proposer began to resolve an intent for the sake of an older transaction.
+    IntentWounded,
+    /// The cleanup of a transaction was left to a later request, or to tombstone GC.
+    CleanupDeferred,
 }
 
 /// An event in the coordination of updates: typed commands that write to an available keyspace.

@@ -1,4 +1,4 @@
-//! The series of linearizable keyspaces: read paths, ballots, batches and forwarding.
+//! The series of linearizable keyspaces: read paths, ballots, batches, forwarding and transactions.
 
 use anser_machine::RegisterCount;
 use metrics::{Counter, Histogram, counter, histogram};
@@ -13,6 +13,12 @@ pub(super) struct RegisterMeter {
     conditions_failed: Counter,
     forwards: Counter,
     failovers: Counter,
+    committed: Counter,
+    aborted: Counter,
+    blocked: Counter,
+    expired: Counter,
+    wounded: Counter,
+    cleanups_deferred: Counter,
 }
 
 impl RegisterMeter {
@@ -26,6 +32,12 @@ impl RegisterMeter {
             conditions_failed: counter!("anser_linearizable_conditions_failed_total"),
             forwards: counter!("anser_linearizable_forwards_total"),
             failovers: counter!("anser_linearizable_failovers_total"),
+            committed: counter!("anser_transaction_commits_total"),
+            aborted: counter!("anser_transaction_conflicts_total"),
+            blocked: counter!("anser_transaction_waits_total"),
+            expired: counter!("anser_transaction_resolutions_total", "reason" => "lease"),
+            wounded: counter!("anser_transaction_resolutions_total", "reason" => "priority"),
+            cleanups_deferred: counter!("anser_transaction_cleanups_deferred_total"),
         }
     }
 
@@ -39,6 +51,12 @@ impl RegisterMeter {
             RegisterCount::ConditionFailed => self.conditions_failed.increment(1),
             RegisterCount::Forward => self.forwards.increment(1),
             RegisterCount::Failover => self.failovers.increment(1),
+            RegisterCount::Committed => self.committed.increment(1),
+            RegisterCount::Aborted => self.aborted.increment(1),
+            RegisterCount::Blocked => self.blocked.increment(1),
+            RegisterCount::IntentExpired => self.expired.increment(1),
+            RegisterCount::IntentWounded => self.wounded.increment(1),
+            RegisterCount::CleanupDeferred => self.cleanups_deferred.increment(1),
         }
     }
 }

@@ -21,8 +21,9 @@ mod value;
 pub use apply::{REPLY_BYTES_MAX, apply, apply_mergeable, is_absent_delete};
 pub use collection::{COLLECTION_BYTES_MAX, Collection, ELEMENT_OVERHEAD_BYTES, MERGED_BYTES_MAX};
 pub use command::{
-    BitRange, Bound, Comparison, End, KeyCommand, ListCommand, MapCommand, MemberRange, Presence, SetCommand,
-    SortedSetCommand, StringCommand,
+    Age, BitRange, Bound, Claim, Comparison, End, KeyCommand, LEASE_MS_MAX, ListCommand, MapCommand,
+    MemberRange, Presence, SetCommand, SortedSetCommand, StringCommand, TRANSACTION_KEY_BYTES_MAX,
+    TRANSACTION_KEYS_MAX, TransactionCommand, TransactionId,
 };
 pub use edit::{Edit, Edits};
 pub use environment::Environment;
@@ -31,6 +32,7 @@ pub use kind::Kind;
 pub use score::Score;
 pub use value::Value;
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use command::{elements_bytes, items_bytes};
@@ -159,6 +161,8 @@ pub enum Command {
     SortedSet(SortedSetCommand),
     /// A command on a list.
     List(ListCommand),
+    /// A step of a transaction, in a linearizable keyspace. Every member must support transactions.
+    Transaction(Box<TransactionCommand>),
 }
 
 /// The result of a command.
@@ -220,6 +224,10 @@ pub enum Reply {
     Kind(Option<Kind>),
     /// The key's revision; `None` if it does not exist.
     Observed(Option<Revision>),
+    /// The transaction has committed.
+    Committed,
+    /// The transaction does not hold the key, and must start again. Nothing changed.
+    Aborted,
 }
 
 impl Reply {
@@ -253,7 +261,9 @@ impl Reply {
             | Reply::Score(_)
             | Reply::Rank(..)
             | Reply::Kind(_)
-            | Reply::Observed(_) => 0,
+            | Reply::Observed(_)
+            | Reply::Committed
+            | Reply::Aborted => 0,
         }
     }
 }

@@ -36,6 +36,7 @@ pub mod sync;
 #[cfg(test)]
 mod tests;
 mod traffic_class;
+pub mod transaction;
 pub mod update;
 mod version;
 pub mod watch;

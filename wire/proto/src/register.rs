@@ -168,7 +168,7 @@ impl RegisterReply {
     pub fn payload_bytes(&self) -> usize {
         let verdict_bytes = |verdict: &Verdict| match verdict {
             Verdict::Replied(replies) => replies_bytes(replies),
-            Verdict::TooOld { .. } | Verdict::TooNew => 0,
+            Verdict::TooOld { .. } | Verdict::TooNew | Verdict::Blocked => 0,
         };
         match self {
             RegisterReply::Proposed { state, verdicts, .. } => {

@@ -54,6 +54,8 @@ pub enum Capability {
     Groups,
     /// The messages of [`watch`](crate::watch).
     Watch,
+    /// The commands of [transactions](crate::transaction), and registers with intents or records.
+    Transactions,
 }
 
 impl Capability {
@@ -67,7 +69,8 @@ impl Capability {
             | Capability::ValueTables
             | Capability::StutterReports
             | Capability::Groups
-            | Capability::Watch => Version::FOUR,
+            | Capability::Watch
+            | Capability::Transactions => Version::FOUR,
         }
     }
 }

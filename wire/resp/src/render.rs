@@ -127,7 +127,9 @@ pub(crate) fn plain(reply: Reply) -> Frame {
         | Reply::ConditionFailed { .. }
         | Reply::Number { .. }
         | Reply::Skipped
-        | Reply::Observed(_) => unexpected(),
+        | Reply::Observed(_)
+        | Reply::Committed
+        | Reply::Aborted => unexpected(),
     }
 }
 

@@ -1,9 +1,10 @@
 //! Decides whether the coordinator begins a request.
 //!
 //! Invariant: only client requests are shed. A forwarded request has passed another coordinator's limit, and
-//! refusing it would waste the work done so far.
+//! refusing it would waste the work done so far. The same holds for the follow-ups of a transaction.
 
 use super::Coordinator;
+use crate::config::FOLLOW_UP_RESERVE;
 use crate::requester::Requester;
 use crate::route::KeyspaceInfo;
 use crate::shedding::Class;
@@ -21,6 +22,8 @@ pub(super) struct Demand<'a> {
     pub bytes: usize,
     /// Whether it retries a write that may have been applied.
     pub is_in_doubt: bool,
+    /// Whether it continues a transaction on a key that the transaction has locked.
+    pub is_follow_up: bool,
 }
 
 /// The time limit and the keyspace of an admitted request.
@@ -33,12 +36,16 @@ pub(super) struct Admitted {
 impl Coordinator {
     /// Checks that there is capacity and time for another operation, and returns the time by which to reply.
     pub(super) fn admit(&self, requester: &Requester, now: Now) -> Result<Tick, Failure> {
+        self.admit_with_reserve(requester, 0, now)
+    }
+
+    fn admit_with_reserve(&self, requester: &Requester, reserve: usize, now: Now) -> Result<Tick, Failure> {
         debug_assert!(self.inflight() > 0 || self.view.shedder.is_idle(), "a request was not answered");
         if self.view.ring.is_none() {
             return Err(Failure::NotReady);
         }
         let answer_by = answer_by(now.tick, requester.deadline);
-        let has_capacity = self.inflight() < self.view.config.inflight_max;
+        let has_capacity = self.inflight() < self.view.config.inflight_max.saturating_add(reserve);
         if has_capacity && answer_by > now.tick { Ok(answer_by) } else { Err(Failure::Overloaded) }
     }
 
@@ -50,9 +57,10 @@ impl Coordinator {
         now: Now,
         out: &mut Outbox,
     ) -> Option<Admitted> {
-        let admitted = self.admit(requester, now).and_then(|answer_by| {
+        let reserve = if demand.is_follow_up { FOLLOW_UP_RESERVE } else { 0 };
+        let admitted = self.admit_with_reserve(requester, reserve, now).and_then(|answer_by| {
             let keyspace_info = self.view.keyspace(demand.keyspace)?;
-            if requester.is_client() {
+            if requester.is_client() && !demand.is_follow_up {
                 self.take_permit(demand, &keyspace_info, requester)?;
             }
             Ok(Admitted { answer_by, keyspace_info })

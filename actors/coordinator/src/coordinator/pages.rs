@@ -44,7 +44,13 @@ impl Coordinator {
         request.check_grouping(keyspace_info.is_grouped)?;
         let op = self.view.next_number();
         if request.is_foreground() {
-            let demand = Demand { keyspace: &scan.keyspace, level: scan.level, bytes: 0, is_in_doubt: false };
+            let demand = Demand {
+                keyspace: &scan.keyspace,
+                level: scan.level,
+                bytes: 0,
+                is_in_doubt: false,
+                is_follow_up: false,
+            };
             self.take_permit(&demand, &keyspace_info, requester)?;
         } else {
             self.pages.retain(|page| self.operations.contains_key(page));

@@ -12,13 +12,17 @@
 //! generation discards it. Results leave only after `Confirm`: a replica that lost its proposal may have been
 //! rebuilt from a peer just before that peer voted.
 
+mod setbacks;
+
 use super::answer::Answer;
 use super::call::Call;
+use super::cleanup::Cleanups;
+use super::parking::Parking;
 use super::preference::Preference;
 use super::request::Form;
 use super::round::{RESEND_US_MIN, Round};
 use super::target::Target;
-use crate::commands::{COSTLY_PER_BATCH_MAX, stores_value};
+use crate::commands::COSTLY_PER_BATCH_MAX;
 use crate::config::{LAG_ROUNDS, LAG_US_MIN};
 use crate::dispatcher::{KeyId, Worker};
 use crate::failure::{Setback, behind, count_u32};
@@ -31,22 +35,14 @@ use alloc::vec::Vec;
 use anser_machine::{Count, RegisterCount};
 use anser_model::operation::Reply;
 use anser_model::state::register::{Ballot, Register, Verdict};
-use anser_model::{GcGeneration, KeyState, NodeId, backoff};
+use anser_model::{GcGeneration, KeyState, NodeId};
+use anser_proto::Tick;
 use anser_proto::client::Failure;
 use anser_proto::register::{RegisterAction, RegisterReply};
-use anser_proto::{Refusal, Tick};
 use bytes::Bytes;
 
 /// Most requests in a batch. A register remembers twice as many, so that a repeated batch finds its results.
 const BATCH_MAX: usize = 64;
-/// The shortest backoff.
-const BACKOFF_US_MIN: u64 = 2_000;
-/// Backoffs double up to this time, or up to the duration of a round if that is longer. It also bounds their
-/// jitter.
-const BACKOFF_US_MAX: u64 = 100_000;
-/// A round counts with at most the batch's remaining time divided by this number. Two more must follow the
-/// backoff, and a round may have been long because of an outage.
-const BACKOFF_PARTS: u64 = 3;
 /// After this attempt, the proposer continues under a new operation number.
 const ATTEMPT_LAST: Attempt = Attempt(200);
 
@@ -54,6 +50,8 @@ const ATTEMPT_LAST: Attempt = Attempt(200);
 enum Stage {
     /// There are no calls.
     Idle,
+    /// All calls wait for the transaction that holds the key.
+    Parked,
     /// `Propose` is unanswered, so the batch may have been applied.
     Proposing {
         expects_ownership: bool,
@@ -72,6 +70,7 @@ pub(super) struct Proposer {
     target: Target,
     queue: KeyQueue<Call>,
     stage: Stage,
+    parking: Parking,
     /// Whether the local replica has synced the result of the last `Propose`.
     is_durable: bool,
     /// The state to merge with the next `Propose`, and the GC generation in which it was learned.
@@ -95,6 +94,7 @@ impl Worker<Call> for Proposer {
             target,
             queue: KeyQueue::new(),
             stage: Stage::Idle,
+            parking: Parking::new(),
             is_durable: false,
             learned: None,
             restart_at: NEVER,
@@ -122,9 +122,14 @@ impl Worker<Call> for Proposer {
             Stage::Preparing(round) | Stage::Accepting(round, _) => round.wakes_at(),
             // A round follows. A spurious wake-up is cheaper than moving the timer then.
             Stage::Proposing { .. } => now.plus_us(RESEND_US_MIN),
+            Stage::Parked => self.parking.retry_at(),
             Stage::Idle | Stage::Confirming(_) | Stage::BackingOff => NEVER,
         };
-        stage.min(self.restart_at).min(self.lags_at).min(self.queue.expires_at())
+        stage
+            .min(self.restart_at)
+            .min(self.lags_at)
+            .min(self.queue.expires_at())
+            .min(self.parking.review_at())
     }
 
     fn queue(&mut self) -> &mut KeyQueue<Call> {
@@ -132,7 +137,8 @@ impl Worker<Call> for Proposer {
     }
 
     fn resume(&mut self, cx: &mut Cx<'_>) {
-        if self.is_idle() {
+        self.parking.on_arrival(cx.now.tick);
+        if matches!(self.stage, Stage::Idle | Stage::Parked) {
             self.propose(None, false, cx);
         }
     }
@@ -153,6 +159,13 @@ impl Proposer {
     /// Whether the key is about to change.
     pub fn has_writes(&self) -> bool {
         self.queue.has_writes()
+    }
+
+    /// Finishes the key's committed transactions, and resolves its intent if a call may no longer wait.
+    pub fn start_cleanups(&mut self, cleanups: &mut Cleanups, cx: &mut Cx<'_>) {
+        for task in self.parking.review(&self.queue, self.round_us, cx.now) {
+            cleanups.start(self.target.id(), task, self.round_us, cx);
+        }
     }
 
     /// Ends a call that another proposer has decided meanwhile.
@@ -226,9 +239,16 @@ impl Proposer {
         self.stage = Stage::Idle;
         self.restart_at = NEVER;
         self.is_durable = false;
-        self.queue.fill(|_| true, |size, _| size.requests < BATCH_MAX && size.costly < COSTLY_PER_BATCH_MAX);
+        self.parking.fill(&mut self.queue, cx.now.tick, |size, _| {
+            size.requests < BATCH_MAX && size.costly < COSTLY_PER_BATCH_MAX
+        });
         let requests = self.queue.batched().map(Call::next_attempt).collect();
-        let Some(deadline) = self.queue.answer_by() else { return };
+        let Some(deadline) = self.queue.answer_by() else {
+            if self.queue.waiting().next().is_some() {
+                self.stage = Stage::Parked;
+            }
+            return;
+        };
         if !self.target.plan.is_current_replica(&cx.view.config.me) {
             return self.give_up(Setback::Elsewhere(Failure::NotReady));
         }
@@ -269,6 +289,7 @@ impl Proposer {
             }
             (RegisterReply::Proposed { id, state, verdicts, gc_generation }, Stage::Proposing { .. }) => {
                 self.mark_proposed(|at| matches!(verdicts.get(at), Some(Verdict::Replied(_))));
+                self.parking.on_proposed(&state);
                 let round =
                     self.begin_round(id.ballot, gc_generation, RegisterAction::Accept { state }, now, cx);
                 self.stage = Stage::Accepting(round, verdicts);
@@ -276,6 +297,7 @@ impl Proposer {
             (RegisterReply::Confirmed, Stage::Confirming(verdicts)) => {
                 let verdicts = core::mem::take(verdicts);
                 cx.out.count(Count::Register(RegisterCount::Batch(count_u32(verdicts.len()))));
+                self.parking.on_decided(&mut self.queue, &verdicts, cx);
                 self.queue.finish(verdicts, |call, verdict| result(call, verdict, cx));
                 self.setbacks = 0;
                 self.decided_at = now;
@@ -344,77 +366,6 @@ impl Proposer {
         }
     }
 
-    fn on_remote_refusal(&mut self, node: NodeId, refusal: Refusal, cx: &mut Cx<'_>) {
-        let (Stage::Preparing(round) | Stage::Accepting(round, _)) = &mut self.stage else { return };
-        if matches!(refusal, Refusal::StaleStep(_) | Refusal::StaleGcGeneration(_)) {
-            self.back_off(cx);
-        } else {
-            round.on_refused(node, refusal, cx.now.tick);
-        }
-    }
-
-    fn on_local_refusal(&mut self, refusal: Refusal, cx: &mut Cx<'_>) {
-        let may_have_applied = matches!(refusal, Refusal::Crashed | Refusal::DiskFailed);
-        match self.stage {
-            Stage::Idle | Stage::BackingOff => return,
-            Stage::Proposing { .. } if may_have_applied => self.mark_proposed(|_| true),
-            Stage::Proposing { .. } | Stage::Preparing(_) | Stage::Accepting(..) => {}
-            // The replica may be intact under a new owner. If not, it refuses the next `Propose`.
-            Stage::Confirming(_) => return self.back_off(cx),
-        }
-        self.stage = Stage::BackingOff;
-        match refusal {
-            // A replica that stays busy is waiting for its disk.
-            Refusal::Busy => {
-                self.lags_at = self.lags_at.min(cx.now.tick.plus_us(LAG_US_MIN));
-                self.back_off(cx);
-            }
-            Refusal::StaleStep(_) | Refusal::FutureStep(_) | Refusal::StaleGcGeneration(_) => {
-                self.back_off(cx);
-            }
-            // Reads and deletes may still be accepted without the writes of values.
-            Refusal::DiskFull if self.queue.batched().any(|call| stores_value(&call.request)) => {
-                self.queue.give_up(|call, _| {
-                    stores_value(&call.request).then_some(Setback::Elsewhere(Failure::DiskFull))
-                });
-                self.restart(cx);
-            }
-            Refusal::DiskFull => self.give_up(Setback::Elsewhere(Failure::DiskFull)),
-            Refusal::NotServing
-            | Refusal::Lost
-            | Refusal::NotAllowed
-            | Refusal::NotSent
-            | Refusal::Crashed
-            | Refusal::DiskFailed
-            | Refusal::TooOld
-            | Refusal::BadClock
-            | Refusal::ClockBehind(_)
-            | Refusal::TooManySiblings => self.give_up(Setback::Elsewhere(Failure::NotReady)),
-        }
-    }
-
-    /// Discards the votes and all that they taught, and starts again after a backoff.
-    fn back_off(&mut self, cx: &mut Cx<'_>) {
-        self.stage = Stage::BackingOff;
-        self.learned = None;
-        self.restart_at = self.backoff_end(BACKOFF_US_MIN, BACKOFF_US_MAX, cx);
-    }
-
-    /// Counts a rejection, and returns the time at which to compete again. The rival needs up to two rounds,
-    /// but is safe after one, when its `Accept` has arrived.
-    fn on_rejected(&mut self, cx: &mut Cx<'_>) -> Tick {
-        cx.out.count(Count::Register(RegisterCount::BallotRejected));
-        let first_us = self.round_us.saturating_mul(2).max(BACKOFF_US_MIN);
-        let affordable_us = self.header.deadline.since_us(cx.now.tick) / BACKOFF_PARTS;
-        self.backoff_end(first_us, self.round_us.min(affordable_us).max(BACKOFF_US_MAX), cx)
-    }
-
-    fn backoff_end(&mut self, first_us: u64, max_us: u64, cx: &mut Cx<'_>) -> Tick {
-        let least_us = backoff(first_us, max_us, self.setbacks.into());
-        self.setbacks = self.setbacks.saturating_add(1);
-        cx.now.tick.plus_us(least_us + cx.view.random.below(least_us.min(BACKOFF_US_MAX)))
-    }
-
     /// Abandons the current stage, and proposes the remaining calls.
     fn restart(&mut self, cx: &mut Cx<'_>) {
         self.abandon();
@@ -450,9 +401,11 @@ impl Proposer {
     fn expire(&mut self, now: Tick) {
         let shortfall = match &self.stage {
             Stage::Preparing(round) | Stage::Accepting(round, _) => round.shortfall(&self.target),
-            Stage::Idle | Stage::Proposing { .. } | Stage::Confirming(_) | Stage::BackingOff => {
-                Failure::Overloaded
-            }
+            Stage::Idle
+            | Stage::Parked
+            | Stage::Proposing { .. }
+            | Stage::Confirming(_)
+            | Stage::BackingOff => Failure::Overloaded,
         };
         let is_proposing = matches!(self.stage, Stage::Proposing { .. });
         let decided_at = self.decided_at;
@@ -483,6 +436,7 @@ fn result(call: &Call, verdict: Verdict, cx: &mut Cx<'_>) -> Result<Vec<Reply>, 
             cx.view.learn_stamp(after);
             Err(Setback::Final(behind(after.max(cx.view.clock()))))
         }
+        Verdict::Blocked => unreachable!("a blocked call returns to the queue"),
         Verdict::TooNew => Err(Setback::Final(Failure::BadClock { node_ms: cx.now.wall_ms })),
     }
 }

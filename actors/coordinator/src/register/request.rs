@@ -9,14 +9,16 @@ use crate::route::{KeyspaceInfo, Ring};
 use crate::view::View;
 use alloc::string::ToString;
 use alloc::vec;
-use anser_model::operation::{Command, Condition, Expiry, Value};
+use anser_model::operation::{
+    Command, Condition, Expiry, TRANSACTION_KEY_BYTES_MAX, TRANSACTION_KEYS_MAX, TransactionCommand, Value,
+};
 use anser_model::state::register::Request;
 use anser_model::token::{BadToken, RevisionToken};
 use anser_model::{Body, Hlc, Key, KeyspaceId, RequestId};
-use anser_proto::Role;
 use anser_proto::client::{ContextArg, Failure, PutRequest};
 use anser_proto::register::ExecuteRequest;
 use anser_proto::replace::{self, EXPIRES_NEVER};
+use anser_proto::{Capability, Role};
 
 /// The message that a request came in, which determines its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +45,14 @@ impl Validated {
         execute: ExecuteRequest,
         from: Role,
     ) -> Result<Validated, Failure> {
+        check_transaction(&execute.request)?;
+        // Another node passes a step on only if it knows that every member supports it.
+        if execute.request.transaction().is_some()
+            && from == Role::Session
+            && !view.supports(Capability::Transactions)
+        {
+            return Err(Failure::NotReady);
+        }
         let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
         let form = if from == Role::Replica { Form::GcRead } else { Form::Execute };
         Validated { form, target: Target::new(ring, keyspace_info, execute.key)?, request: execute.request }
@@ -80,6 +90,27 @@ impl Validated {
         }
         view.learn_stamp(self.request.issued);
         Ok(self)
+    }
+}
+
+/// Refuses a step of a transaction that no driver sends.
+fn check_transaction(request: &Request) -> Result<(), Failure> {
+    let rest = request.commands.get(1..).unwrap_or_default();
+    let is_valid = match request.transaction() {
+        None | Some(TransactionCommand::Stage { .. }) => {
+            !rest.iter().any(|command| matches!(command, Command::Transaction(_)))
+        }
+        Some(step @ TransactionCommand::Commit { secondaries, .. }) => {
+            rest.is_empty()
+                && secondaries.len() < TRANSACTION_KEYS_MAX
+                && step.payload_bytes() <= TRANSACTION_KEY_BYTES_MAX
+        }
+        Some(TransactionCommand::Release { .. } | TransactionCommand::Forget { .. }) => rest.is_empty(),
+    };
+    if is_valid {
+        Ok(())
+    } else {
+        Err(Failure::BadContext("the request is no valid step of a transaction".to_string()))
     }
 }
 

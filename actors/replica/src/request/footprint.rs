@@ -5,7 +5,7 @@
 
 use crate::shard::disk_space::Footprint;
 use crate::shard::tombstones::is_dead;
-use anser_model::state::register::Register;
+use anser_model::state::register::{Proposal, Register};
 use anser_model::{Body, KeyState};
 use bytes::Bytes;
 
@@ -31,7 +31,8 @@ pub(super) fn of_state(stored: Option<&Bytes>, sent: &Bytes, now_ms: u64) -> Foo
 fn adds_value(stored: &KeyState, sent: &KeyState) -> bool {
     if let Some(register) = sent.register() {
         let known = stored.register().map(Register::accepted_id);
-        return register.entry().is_some() && known < Some(register.accepted_id());
+        let value = register.entry().or(register.accepted().and_then(Proposal::tentative_entry));
+        return value.is_some() && known < Some(register.accepted_id());
     }
     let mut values = sent.live().iter().filter(|(_, version)| version.body != Body::Tombstone);
     values.any(|(rid, version)| !stored.has_seen(rid, version.issued))

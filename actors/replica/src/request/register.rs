@@ -135,9 +135,11 @@ impl RegisterStep<'_> {
         let sent = decode_sent(state)?;
         let proposal = sent.accepted().filter(|_| sent.is_clean()).ok_or(Refusal::NotAllowed)?;
         let register = decode(self.stored)?.into_register();
-        let keeps_value = || register.accepted().map(Proposal::revision) >= Some(proposal.revision());
-        let stored = register.accepted().and_then(Proposal::entry);
-        self.shard.check_capacity(|| is_removal(stored, proposal.entry()) || keeps_value())?;
+        // A transaction needs space when it stages a value, and none to install or discard it.
+        let keeps_value =
+            || register.accepted().map(Proposal::tentative_revision) >= Some(proposal.tentative_revision());
+        let stored = register.accepted().and_then(Proposal::tentative_entry);
+        self.shard.check_capacity(|| is_removal(stored, proposal.tentative_entry()) || keeps_value())?;
         self.vote(register, &sent, proposal.id(), Some(state))
     }
 

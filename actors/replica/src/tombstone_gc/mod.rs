@@ -253,7 +253,7 @@ fn is_collectable(shard: &Shard, now: Now, state: &Bytes, floor: Hlc) -> bool {
 /// be erased.
 ///
 /// Cells need a purge. A register needs a read, if it is an expired value, a tombstone under a higher
-/// promise, or only a promise.
+/// promise, or only a promise. The read also finishes its transactions.
 fn preparation(shard: &Shard, candidate: &Candidate, state: &Bytes, floor: Hlc) -> Option<Body> {
     let state = KeyState::decode_without_values(state).ok().filter(|state| is_dead(state, floor.ms()))?;
     let keyspace = shard.assignment.as_ref()?.keyspace_name(candidate.tree.keyspace)?.clone();

@@ -85,6 +85,8 @@ fn evaluate(command: &Command, current: Option<&Entry>, environment: &Environmen
         Command::Set(command) => set::apply(command, current, environment),
         Command::SortedSet(command) => sorted_set::apply(command, current, environment),
         Command::List(command) => list::apply(command, current, environment),
+        // It acts on a register and not on its value, and only as the first command of a request.
+        Command::Transaction(_) => unchanged(Reply::Skipped),
     }
 }
 

@@ -6,6 +6,7 @@ mod map;
 mod set;
 mod sorted_set;
 mod string;
+mod transaction;
 
 pub use key::{Comparison, KeyCommand, Presence};
 pub use list::{End, ListCommand};
@@ -13,17 +14,28 @@ pub use map::MapCommand;
 pub use set::SetCommand;
 pub use sorted_set::{Bound, MemberRange, SortedSetCommand};
 pub use string::{BitRange, StringCommand};
+pub use transaction::{
+    Age, Claim, LEASE_MS_MAX, TRANSACTION_KEY_BYTES_MAX, TRANSACTION_KEYS_MAX, TransactionCommand,
+    TransactionId,
+};
 
 use super::{Command, Condition, ELEMENT_OVERHEAD_BYTES};
+use alloc::boxed::Box;
 use bytes::Bytes;
 
 /// The greatest effect that a command can have on its key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Effect {
     Reads,
-    /// Removes data or changes the expiry time.
+    /// Removes data, or changes only the expiry time or the state of a transaction.
     Removes,
     Stores,
+}
+
+impl From<TransactionCommand> for Command {
+    fn from(command: TransactionCommand) -> Command {
+        Command::Transaction(Box::new(command))
+    }
 }
 
 impl Command {
@@ -49,6 +61,7 @@ impl Command {
             Command::Set(command) => matches!(command, SetCommand::Pop(_)),
             Command::SortedSet(command) => command.is_conditional(),
             Command::List(command) => matches!(command, ListCommand::Pop { .. }),
+            Command::Transaction(_) => true,
         }
     }
 
@@ -61,6 +74,7 @@ impl Command {
                 | Command::Delete { .. }
                 | Command::Increment { .. }
                 | Command::Restore { .. }
+                | Command::Transaction(_)
         )
     }
 
@@ -82,13 +96,14 @@ impl Command {
             Command::Set(command) => command.payload_bytes(),
             Command::SortedSet(command) => command.payload_bytes(),
             Command::List(command) => command.payload_bytes(),
+            Command::Transaction(command) => command.payload_bytes(),
         }
     }
 
     fn effect(&self) -> Effect {
         match self {
             Command::Get => Effect::Reads,
-            Command::Delete { .. } => Effect::Removes,
+            Command::Delete { .. } | Command::Transaction(_) => Effect::Removes,
             Command::Put { .. } | Command::Increment { .. } | Command::Restore { .. } => Effect::Stores,
             Command::Key(command) => command.effect(),
             Command::String(command) => command.effect(),

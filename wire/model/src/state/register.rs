@@ -8,11 +8,13 @@
 //! proposal is known to be decided only when a quorum is seen to hold it.
 
 mod codec;
+mod pending;
 mod propose;
 mod recent;
 mod value;
 
 pub(super) use codec::KIND;
+pub use pending::{CommitRecord, Draft, Intent, Pending, RECORDS_MAX};
 pub use propose::{Proposer, Request, Step, Verdict};
 pub use recent::{RECENT_BYTES_MAX, RECENT_MAX, RECENT_MS};
 
@@ -50,6 +52,8 @@ pub struct Proposal {
     /// The revision of the last change. A tombstone keeps it, so that a new value gets a greater one.
     revision: Revision,
     recent: RecentRequests,
+    /// Never empty. Boxed, since most registers have none.
+    pending: Option<Box<Pending>>,
 }
 
 impl Proposal {
@@ -66,6 +70,30 @@ impl Proposal {
     /// The revision of the last change, including a delete; 0 if there was none.
     pub fn revision(&self) -> Revision {
         self.revision
+    }
+
+    /// The intent of the transaction that holds the key.
+    pub fn intent(&self) -> Option<&Intent> {
+        self.pending.as_ref()?.intent.as_ref()
+    }
+
+    /// The records of the transactions that this key has decided, and that may still have intents.
+    pub fn records(&self) -> &[CommitRecord] {
+        self.pending.as_ref().map_or(&[], |pending| &pending.records)
+    }
+
+    /// The key's content if its intent, if any, were installed.
+    pub fn tentative_entry(&self) -> Option<&Entry> {
+        self.draft().map_or(self.entry(), |draft| draft.entry.as_ref())
+    }
+
+    /// The key's revision if its intent, if any, were installed.
+    pub fn tentative_revision(&self) -> Revision {
+        self.draft().map_or(self.revision, |draft| draft.revision)
+    }
+
+    fn draft(&self) -> Option<&Draft> {
+        self.intent()?.draft.as_ref()
     }
 }
 
@@ -102,6 +130,11 @@ impl Register {
         self.accepted.as_ref()?.entry()
     }
 
+    /// The unfinished transactions of the accepted proposal, if it has any.
+    pub fn pending(&self) -> Option<&Pending> {
+        self.accepted.as_ref()?.pending.as_deref()
+    }
+
     /// Whether the replica has seen no ballot.
     pub fn is_empty(&self) -> bool {
         self.promised.time == Hlc::default()
@@ -122,8 +155,10 @@ impl Register {
 
     /// Whether a read may return [`Register::entry`] once a quorum has reported this state. Expiry must be
     /// decided like a write, or a replica with a slower clock could return the value afterwards.
+    /// An intent may belong to a transaction that has already committed.
     pub fn allows_fast_read(&self, now_ms: u64) -> bool {
-        self.is_clean() && self.entry().is_none_or(|entry| !entry.is_expired(now_ms))
+        let is_locked = self.accepted().and_then(Proposal::intent).is_some();
+        self.is_clean() && self.entry().is_none_or(|entry| !entry.is_expired(now_ms)) && !is_locked
     }
 
     /// Keeps the higher promise and, independently, the higher proposal. Returns whether anything changed.
@@ -153,21 +188,33 @@ impl Register {
     /// ballot and a revision above `floor`, and refuses requests up to it, so nothing that was removed is
     /// needed again.
     pub fn is_collectable(&self, floor: Hlc) -> bool {
-        !self.is_empty() && self.is_clean() && self.entry().is_none() && self.newest() <= floor
+        !self.is_empty()
+            && self.is_clean()
+            && self.entry().is_none()
+            && self.newest() <= floor
+            && self.pending().is_none()
     }
 
-    /// See [`KeyState::dead_from_ms`].
+    /// See [`KeyState::dead_from_ms`]. A register with unfinished transactions counts as dead, so that
+    /// tombstone GC reads it, which finishes them.
     pub(super) fn dead_from_ms(&self) -> Option<u64> {
+        if let Some(pending) = self.pending() {
+            return pending.oldest_ms();
+        }
         let expires_at_ms = self.entry().map_or(Some(0), |entry| entry.expires_at_ms)?;
         Some(expires_at_ms.max(self.newest().ms()))
     }
 
     /// See [`KeyState::without_values`]. The value keeps its type.
     pub(super) fn clear_value(&mut self) {
-        match self.accepted.as_mut().and_then(|proposal| proposal.entry.as_mut()).map(|it| &mut it.value) {
-            Some(Value::Bytes(bytes)) => bytes.clear(),
-            Some(Value::Collection(collection)) => *collection = Collection::new(collection.kind()),
-            None => {}
+        let Some(proposal) = &mut self.accepted else { return };
+        let drafted =
+            proposal.pending.as_mut().and_then(|it| it.intent.as_mut()?.draft.as_mut()?.entry.as_mut());
+        for entry in proposal.entry.iter_mut().chain(drafted) {
+            match &mut entry.value {
+                Value::Bytes(bytes) => bytes.clear(),
+                Value::Collection(collection) => *collection = Collection::new(collection.kind()),
+            }
         }
     }
 

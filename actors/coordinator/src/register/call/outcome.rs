@@ -27,6 +27,13 @@ pub(super) fn answer(call: Call, result: Result<Vec<Reply>, Failure>, cx: &mut C
         if call.requester.is_client() && replies.iter().any(is_failed) {
             cx.out.count(Count::Register(RegisterCount::ConditionFailed));
         }
+        if call.requester.is_client() && !call.request.is_cleanup() {
+            match replies.first() {
+                Some(Reply::Committed) => cx.out.count(Count::Register(RegisterCount::Committed)),
+                Some(Reply::Aborted) => cx.out.count(Count::Register(RegisterCount::Aborted)),
+                _ => {}
+            }
+        }
         outcome(&call, replies, cx.view)
     });
     call.requester.answer(outcome.unwrap_or_else(Outcome::Failed), cx);

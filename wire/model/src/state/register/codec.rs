@@ -6,17 +6,20 @@
 //! ```text
 //! kind 3 | flags 1 | promised: time 8, owner 8
 //!        | if proposal: ballot 16 if unclean, seq, revision 8, recent requests,
-//!        |              if value: expires?, value (see `value.rs`)
+//!        |              if value: expires?, value (see `value.rs`),
+//!        |              if pending: intent and records (see `pending.rs`)
 //! ```
 //!
-//! Other flags are refused. Flag 128 is reserved for the intents of multi-key transactions.
+//! Other flags are refused.
 
+use super::pending::Pending;
 use super::recent::RecentRequests;
 use super::value::{put_value, read_value};
 use super::{Ballot, Proposal, ProposalId, Register};
 use crate::encoding::{ByteReader, put_varint};
 use crate::hlc::Hlc;
 use crate::operation::{Entry, Revision};
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -26,6 +29,8 @@ const FLAG_PROPOSAL: u8 = 1;
 const FLAG_UNCLEAN: u8 = 2;
 const FLAG_VALUE: u8 = 4;
 const FLAG_EXPIRES: u8 = 8;
+/// The key has unfinished transactions.
+const FLAG_PENDING: u8 = 128;
 /// Maximum size of everything but the value and the recent requests.
 const HEADER_BYTES_MAX: usize = 2 + 16 + 16 + 10 + 8 + 10 + 1 + 10;
 
@@ -51,6 +56,9 @@ impl Register {
             }
             put_value(&mut out, value);
         }
+        if let Some(pending) = self.pending() {
+            pending.encode_into(&mut out);
+        }
         Bytes::from(out)
     }
 
@@ -60,6 +68,7 @@ impl Register {
             | flag(FLAG_UNCLEAN, self.accepted.is_some() && !self.is_clean())
             | flag(FLAG_VALUE, self.entry().is_some())
             | flag(FLAG_EXPIRES, self.entry().is_some_and(|entry| entry.expires_at_ms.is_some()))
+            | flag(FLAG_PENDING, self.pending().is_some())
     }
 
     /// Reads the bytes after the kind. `keep` turns the value's bytes into the stored value.
@@ -75,16 +84,29 @@ impl Register {
             if flags & FLAG_VALUE != 0 {
                 let expires_at_ms =
                     if flags & FLAG_EXPIRES == 0 { None } else { Some(reader.canonical_varint()?) };
-                entry = Some(Entry { value: read_value(reader, keep)?, revision, expires_at_ms });
+                entry = Some(Entry { value: read_value(reader, &keep)?, revision, expires_at_ms });
             }
-            register.accepted = Some(Proposal { id, entry, revision, recent });
+            let pending =
+                if flags & FLAG_PENDING == 0 { None } else { Some(Box::new(Pending::read(reader, &keep)?)) };
+            register.accepted = Some(Proposal { id, entry, revision, recent, pending });
         }
         (register.flags() == flags && register.accepted_id().ballot <= register.promised).then_some(register)
     }
 
+    /// [`Register::pending`] of an encoded state, with an empty value in its draft. A register without
+    /// unfinished transactions is not decoded.
+    pub fn encoded_pending(state: &[u8]) -> Option<Box<Pending>> {
+        let body = state.strip_prefix(&[KIND])?;
+        body.first().filter(|flags| *flags & FLAG_PENDING != 0)?;
+        Register::read(&mut ByteReader::new(body), |_| Bytes::new())?.accepted?.pending
+    }
+
     /// [`Register::dead_from_ms`] of the bytes after the kind. Most values never expire, and are not decoded.
     pub(in crate::state) fn read_dead_from_ms(reader: &mut ByteReader<'_>) -> Option<u64> {
-        reader.rest().first().filter(|flags| *flags & (FLAG_VALUE | FLAG_EXPIRES) != FLAG_VALUE)?;
+        reader
+            .rest()
+            .first()
+            .filter(|flags| *flags & (FLAG_VALUE | FLAG_EXPIRES | FLAG_PENDING) != FLAG_VALUE)?;
         Register::read(reader, |_| Bytes::new())?.dead_from_ms()
     }
 }

@@ -7,10 +7,12 @@
 //! A key's first write needs `Prepare` too. Without it, a high ballot could overwrite a value that this
 //! replica missed, and a low one could lose to a returning tombstone.
 
+mod transaction;
+
 use super::{Ballot, Proposal, ProposalId, Register};
 use crate::hlc::Hlc;
 use crate::id::RequestId;
-use crate::operation::{Command, Environment, Reply, Revision, execute, run_request};
+use crate::operation::{Command, Entry, Environment, Reply, Revision, execute, run_request};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
@@ -80,6 +82,8 @@ pub enum Verdict {
     },
     /// This attempt was not applied, because its timestamp is too far ahead of the proposer's clock.
     TooNew,
+    /// This attempt was not applied, because a transaction holds the key. It may be proposed again.
+    Blocked,
 }
 
 impl Register {
@@ -111,19 +115,52 @@ impl Proposer {
     fn after(&self, last: Hlc) -> Hlc {
         self.clock.max(Hlc(last.max(self.floor).0.saturating_add(1)))
     }
+
+    /// Runs commands on a key's content, or on an intent's copy of it.
+    fn run(
+        &self,
+        commands: &[Command],
+        entry: &mut Option<Entry>,
+        revision: &mut Revision,
+        now_ms: u64,
+    ) -> Vec<Reply> {
+        let default_ttl_ms = self.default_ttl_ms;
+        let mut writer = self.owner;
+        let value_bytes_max = self.value_bytes_max;
+        run_request(commands, |command| {
+            // Reads leave the revision unchanged, and would otherwise repeat their random choices.
+            writer = writer.wrapping_add(1);
+            let next_revision = Revision(self.after(Hlc(revision.0)).0);
+            let environment = Environment { next_revision, now_ms, default_ttl_ms, writer, value_bytes_max };
+            let (reply, changed) = execute(command, entry, &environment);
+            *revision = changed.unwrap_or(*revision);
+            reply
+        })
+    }
 }
 
 impl Proposal {
     fn expire(&mut self, now_ms: u64) {
-        self.entry.take_if(|entry| entry.is_expired(now_ms));
+        // A transaction that has read the value relies on it until the commit.
+        if self.intent().is_none() {
+            self.entry.take_if(|entry| entry.is_expired(now_ms));
+        }
     }
 
     fn execute(&mut self, proposer: &Proposer, request: &Request) -> Verdict {
-        if request.is_read() {
-            return Verdict::Replied(self.apply_all(proposer, &request.commands));
+        let is_blocked = self.intent().is_some_and(|intent| request.waits_for(intent.claim.id));
+        if request.is_read() || request.is_cleanup() {
+            return if is_blocked {
+                Verdict::Blocked
+            } else {
+                Verdict::Replied(self.apply(proposer, request))
+            };
         }
         let after = proposer.floor.max(self.recent.horizon(request.retry));
         if let Some(recorded) = self.recent.find(request) {
+            if request.is_locking_read() {
+                return Verdict::Replied(self.read_again(proposer, request));
+            }
             return recorded.map_or(Verdict::TooOld { after }, Verdict::Replied);
         }
         if request.issued <= after {
@@ -132,25 +169,19 @@ impl Proposal {
         if request.issued > proposer.issued_max {
             return Verdict::TooNew;
         }
-        let replies = self.apply_all(proposer, &request.commands);
+        if is_blocked {
+            return Verdict::Blocked;
+        }
+        let replies = self.apply(proposer, request);
         // A failed condition is recorded too, or a delayed attempt could succeed after its retry failed.
-        self.recent.record(request, &replies);
+        self.recent.record(request, if request.is_locking_read() { &[] } else { &replies });
         Verdict::Replied(replies)
     }
 
-    fn apply_all(&mut self, proposer: &Proposer, commands: &[Command]) -> Vec<Reply> {
-        let now_ms = proposer.clock.ms();
-        let default_ttl_ms = proposer.default_ttl_ms;
-        let mut writer = proposer.owner;
-        let value_bytes_max = proposer.value_bytes_max;
-        run_request(commands, |command| {
-            // Reads leave the revision unchanged, and would otherwise repeat their random choices.
-            writer = writer.wrapping_add(1);
-            let next_revision = Revision(proposer.after(Hlc(self.revision.0)).0);
-            let environment = Environment { next_revision, now_ms, default_ttl_ms, writer, value_bytes_max };
-            let (reply, changed) = execute(command, &mut self.entry, &environment);
-            self.revision = changed.unwrap_or(self.revision);
-            reply
-        })
+    fn apply(&mut self, proposer: &Proposer, request: &Request) -> Vec<Reply> {
+        match request.commands.as_slice() {
+            [Command::Transaction(step), commands @ ..] => self.transact(proposer, step, commands),
+            commands => proposer.run(commands, &mut self.entry, &mut self.revision, proposer.clock.ms()),
+        }
     }
 }

@@ -1,0 +1,144 @@
+//! Holds back a proposer's calls while a transaction has an intent on their key, and decides when to
+//! resolve that intent.
+//!
+//! Deadlocks are prevented by wound-wait: a transaction that holds another key never waits for a younger one.
+//! Source: Rosenkrantz et al., "System Level Concurrency Control for Distributed Database Systems" (1978).
+//!
+//! Invariant (I-61): cleanups start only from a decided state. That state may be outdated, which only delays
+//! calls, since the register itself decides which are blocked.
+
+use super::call::Call;
+use super::cleanup::Task;
+use crate::operation::Cx;
+use crate::queue::{BatchSize, KeyQueue};
+use crate::table::NEVER;
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use anser_machine::{Count, Now, RegisterCount};
+use anser_model::backoff;
+use anser_model::operation::{Age, Claim, LEASE_MS_MAX, TransactionId};
+use anser_model::state::register::{Intent, Pending, Register, Request, Verdict};
+use anser_proto::Tick;
+
+/// The range of the pause after which parked calls are proposed again. Another proposer may have ended the
+/// intent.
+const RETRY_MS_FIRST: u64 = 25;
+const RETRY_MS_MAX: u64 = 200;
+/// A lease lasts at least this many of the proposer's rounds, so that transactions finish on slow disks too.
+const LEASE_ROUNDS_MIN: u64 = 8;
+
+#[derive(Debug)]
+pub(super) struct Parking {
+    /// The transactions in the proposal that is being decided.
+    proposed: Option<Box<Pending>>,
+    /// The transactions in the last decided proposal, without the records that were passed on.
+    decided: Option<Box<Pending>>,
+    /// The number of batches in which the same intent has blocked calls.
+    retries: u32,
+    retry_at: Tick,
+    review_at: Tick,
+}
+
+impl Parking {
+    pub fn new() -> Parking {
+        Parking { proposed: None, decided: None, retries: 0, retry_at: NEVER, review_at: NEVER }
+    }
+
+    /// When the parked calls are due for another proposal.
+    pub fn retry_at(&self) -> Tick {
+        self.retry_at
+    }
+
+    /// When [`Parking::review`] has work to do.
+    pub fn review_at(&self) -> Tick {
+        self.review_at
+    }
+
+    /// A call has joined the queue.
+    pub fn on_arrival(&mut self, now: Tick) {
+        if self.holder().is_some() {
+            self.review_at = now;
+        }
+    }
+
+    /// The local replica has proposed this encoded register.
+    pub fn on_proposed(&mut self, state: &[u8]) {
+        self.proposed = Register::encoded_pending(state);
+    }
+
+    /// The last proposal is decided. Its blocked calls return to the queue.
+    pub fn on_decided(&mut self, queue: &mut KeyQueue<Call>, verdicts: &[Verdict], cx: &mut Cx<'_>) {
+        let previous = self.holder();
+        self.decided = self.proposed.take();
+        self.review_at = if self.decided.is_some() { cx.now.tick } else { NEVER };
+        let blocked = verdicts.iter().filter(|verdict| matches!(verdict, Verdict::Blocked)).count();
+        if blocked > 0 {
+            (0..blocked).for_each(|_| cx.out.count(Count::Register(RegisterCount::Blocked)));
+            queue.put_back(|at| matches!(verdicts.get(at), Some(Verdict::Blocked)));
+            queue.sort_waiting(rank);
+        }
+        let is_same_holder = self.holder() == previous;
+        if blocked > 0 || !is_same_holder {
+            self.retries = if is_same_holder { self.retries.saturating_add(1) } else { 0 };
+            self.retry_at = cx.now.tick.plus_ms(backoff(RETRY_MS_FIRST, RETRY_MS_MAX, self.retries));
+        }
+    }
+
+    /// Fills the batch. Parked calls join it behind a request that ends the intent, or when they are due.
+    pub fn fill(&self, queue: &mut KeyQueue<Call>, now: Tick, fits: impl Fn(BatchSize, &Request) -> bool) {
+        if let Some(holder) = self.holder() {
+            queue.fill(|call| !call.request.waits_for(holder), &fits);
+            if now < self.retry_at && !queue.batched().any(|call| call.request.unlocks(holder)) {
+                return;
+            }
+            queue.sort_waiting(rank);
+        }
+        queue.fill(|_| true, fits);
+    }
+
+    /// The cleanups that are due. `round_us` is the duration of the proposer's last round.
+    pub fn review(&mut self, queue: &KeyQueue<Call>, round_us: u64, now: Now) -> Vec<Task> {
+        let Some(pending) = self.decided.as_mut().filter(|_| self.review_at <= now.tick) else {
+            return Vec::new();
+        };
+        self.review_at = NEVER;
+        let mut tasks: Vec<Task> = pending.records.drain(..).map(Task::Finish).collect();
+        let Some(intent) = &pending.intent else { return tasks };
+        let holder = &intent.claim;
+        let requests = || queue.batched().chain(queue.waiting()).map(|call| &call.request);
+        let is_ending = requests().any(|request| request.unlocks(holder.id));
+        if is_ending || !requests().any(|request| request.waits_for(holder.id)) {
+            return tasks;
+        }
+        let left_ms = lease_left_ms(intent, round_us, now.wall_ms);
+        let is_expired = left_ms == 0;
+        if is_expired || requests().filter_map(Request::new_claim).any(|claim| wounds(claim, holder)) {
+            tasks.push(Task::Resolve { claim: holder.clone(), is_expired });
+        } else {
+            self.review_at = now.tick.plus_ms(left_ms);
+        }
+        tasks
+    }
+
+    fn holder(&self) -> Option<TransactionId> {
+        Some(self.decided.as_ref()?.intent.as_ref()?.claim.id)
+    }
+}
+
+/// Requests that take no lock run first, and then the transactions from the oldest on.
+fn rank(call: &Call) -> Option<Age> {
+    call.request.new_claim().map(|claim| claim.age)
+}
+
+/// Whether a waiting transaction aborts the holder. One that waits for its primary holds no key, and so
+/// cannot be part of a deadlock.
+fn wounds(waiting: &Claim, holder: &Claim) -> bool {
+    waiting.primary.is_some() && waiting.age < holder.age
+}
+
+/// The rest of an intent's lease. A time far in the future comes from a wrong clock, and ends the lease too.
+fn lease_left_ms(intent: &Intent, round_us: u64, now_ms: u64) -> u64 {
+    let rounds_ms = round_us.saturating_mul(LEASE_ROUNDS_MIN) / 1000;
+    let lease_ms = intent.claim.lease_ms.max(rounds_ms).min(LEASE_MS_MAX);
+    lease_ms.saturating_sub(now_ms.abs_diff(intent.time_ms))
+}

@@ -1,0 +1,73 @@
+//! The actions that the transaction driver asks of its caller, and the outcomes that it reports.
+
+use alloc::vec::Vec;
+use anser_model::Key;
+use anser_model::operation::{Command, Reply, TRANSACTION_KEY_BYTES_MAX, TRANSACTION_KEYS_MAX};
+
+/// Most data in the commands of one run.
+pub const COMMAND_BYTES_MAX: usize = 16 << 20;
+/// Most data in the replies of one run.
+pub const REPLY_BYTES_MAX: usize = 64 << 20;
+
+/// The caller's next action.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step<E> {
+    /// Run these requests, concurrently or in any order, and report their results.
+    Send(Vec<Part>),
+    /// The staged commands have run, with these provisional replies, in the order of the commands.
+    Staged(Vec<Reply>),
+    /// The run has ended.
+    Ended(Ending<E>),
+}
+
+/// One request of a transaction. It is retried like any other linearizable write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Part {
+    /// The key.
+    pub key: Key,
+    /// The commands.
+    pub commands: Vec<Command>,
+}
+
+/// The end of a request that has no replies.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PartError<E> {
+    /// The caller's error.
+    pub error: E,
+    /// Whether the request may have been applied, or may be later.
+    pub maybe_applied: bool,
+}
+
+/// The outcome of one run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Ending<E> {
+    /// All changes took effect, and all replies are confirmed.
+    Committed,
+    /// The run lost a key to another request. Nothing changed, and the transaction may restart.
+    Conflict,
+    /// The caller cancelled the run. Nothing changed.
+    Cancelled,
+    /// The run exceeded a limit. Nothing changed.
+    TooLarge(Limit),
+    /// A request did not succeed. Nothing changed, even if that request's own outcome is unknown.
+    Failed(E),
+    /// The commit was not confirmed. Either all changes take effect, or none does.
+    Unknown(E),
+}
+
+/// A limit on the size of a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Limit {
+    /// The number of keys.
+    #[error("a transaction has at most {TRANSACTION_KEYS_MAX} keys")]
+    Keys,
+    /// The total length of the keys.
+    #[error("the key names of a transaction have at most {} KiB in all", TRANSACTION_KEY_BYTES_MAX >> 10)]
+    KeyBytes,
+    /// The data in the commands.
+    #[error("a transaction writes at most {} MiB", COMMAND_BYTES_MAX >> 20)]
+    CommandBytes,
+    /// The data in the replies.
+    #[error("a transaction reads at most {} MiB", REPLY_BYTES_MAX >> 20)]
+    ReplyBytes,
+}
