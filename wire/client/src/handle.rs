@@ -188,7 +188,7 @@ impl<C: Codec> KeyspaceHandle<C> {
         Ok(self.decode(key, versions)?.into_iter().map(|version| version.value).reduce(|a, b| merge(a, b)))
     }
 
-    fn decode_value(&self, key: &Key, bytes: Bytes) -> Result<C::Value> {
+    pub(crate) fn decode_value(&self, key: &Key, bytes: Bytes) -> Result<C::Value> {
         let name = self.target.name()?;
         C::decode(bytes).map_err(|error| Error::decode(name, key, &C::describe(), &error))
     }

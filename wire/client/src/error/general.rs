@@ -72,7 +72,8 @@ pub enum ErrorKind {
     ConditionFailed,
     /// The call needs a [linearizable](crate::linearizable) keyspace.
     NotLinearizable,
-    /// Concurrent writers kept an atomic update from succeeding, or a lease stayed held. Retryable.
+    /// Concurrent writers kept an atomic update or a transaction from succeeding, or a lease stayed held.
+    /// Retryable.
     Contended,
     /// The lease has expired or was removed, or could not be renewed in time.
     LeaseLost,

@@ -5,6 +5,9 @@ use super::general::{Details, Error, ErrorKind};
 use super::{Certainty, PutError, replica_counts};
 use crate::revision::Revision;
 use anser_model::{Key, KeyspaceName};
+use anser_proto::client::Failure;
+use anser_proto::retry::{Cause, OpError};
+use anser_proto::transaction::Ending;
 
 impl Error {
     /// The error of a conditional write that found the key at the revision `current`, or absent.
@@ -22,6 +25,50 @@ impl Error {
              updates; nothing was written; use a keyspace from `anser keyspace create NAME --mode linearizable`"
         );
         Error::new(ErrorKind::NotLinearizable, message)
+    }
+
+    /// The error of a call in a transaction whose run has ended.
+    pub(crate) fn of_transaction(ending: Ending<OpError>, keyspace: &KeyspaceName) -> Error {
+        match ending {
+            Ending::Committed | Ending::Cancelled => Error::transaction_ended(),
+            Ending::Conflict => Error::new(
+                ErrorKind::Contended,
+                "the transaction lost its keys to other requests; nothing was written; retry it, shorten it, \
+                 or raise the timeout",
+            ),
+            Ending::TooLarge(limit) => {
+                let message = format!("{limit}; nothing was written; split the transaction");
+                Details { exceeds_limit: true, ..Details::new(ErrorKind::InvalidInput, message) }.build()
+            }
+            Ending::Failed(last) => Error::of_failed_transaction(last, keyspace),
+            Ending::Unknown(last) => {
+                let message = format!(
+                    "unknown: {}; the transaction takes effect on all its keys or on none; read them before \
+                     you repeat it",
+                    last.cause
+                );
+                Details { certainty: Certainty::Unknown, ..Details::new(ErrorKind::Unconfirmed, message) }
+                    .build()
+            }
+        }
+    }
+
+    /// The error of a transaction's handle that has outlived its closure.
+    pub(crate) fn transaction_ended() -> Error {
+        Error::new(ErrorKind::InvalidInput, "the transaction has ended; use it only within its closure")
+    }
+
+    /// Converts the error of a request after which its transaction has no effect.
+    fn of_failed_transaction(last: OpError, keyspace: &KeyspaceName) -> Error {
+        let why = match &last.cause {
+            Cause::Denied(Failure::NotLinearizable) => return Error::not_linearizable(keyspace),
+            Cause::NotReady => "the nodes are not serving, or a member runs a release before 0.4.0",
+            Cause::Unconfirmed(why) => why,
+            _ => return Error::of_write(PutError::of(OpError { maybe_applied: false, ..last }), keyspace),
+        };
+        let message =
+            format!("the transaction failed: {why}; nothing was written; see `anser cluster status`");
+        Error::new(ErrorKind::Unavailable, message)
     }
 
     /// Converts the error of a write in a linearizable keyspace, where no read resolves an unknown outcome.

@@ -1,4 +1,4 @@
-//! Linearizable keyspaces: conditional writes, atomic updates, counters and leases.
+//! Linearizable keyspaces: conditional writes, atomic updates, transactions, counters and leases.
 //!
 //! Each key of such a keyspace is a consensus register. Every operation takes effect at one instant between
 //! its call and its return, and needs a majority of the key's replicas. Consistency levels are ignored.
@@ -20,6 +20,7 @@
 //! |---|---|
 //! | write conditionally | [`Put::if_absent`], [`Put::if_revision`], [`Delete::if_revision`] |
 //! | change a value atomically | [`KeyspaceHandle::update`], [`KeyspaceHandle::try_update`] |
+//! | change several keys atomically | [`KeyspaceHandle::transaction`] |
 //! | count | [`KeyspaceHandle::increment`] |
 //! | lock, or elect a leader | [`KeyspaceHandle::lease`] |
 //! | run several commands on one key in one step | [`KeyspaceHandle::execute`] |
@@ -36,6 +37,7 @@
 //! [`KeyspaceHandle::update`]: crate::KeyspaceHandle::update
 //! [`KeyspaceHandle::try_update`]: crate::KeyspaceHandle::try_update
 //! [`KeyspaceHandle::increment`]: crate::KeyspaceHandle::increment
+//! [`KeyspaceHandle::transaction`]: crate::KeyspaceHandle::transaction
 //! [`KeyspaceHandle::lease`]: crate::KeyspaceHandle::lease
 //! [`KeyspaceHandle::execute`]: crate::KeyspaceHandle::execute
 
@@ -43,8 +45,10 @@ mod command;
 pub(crate) mod execute;
 mod lease;
 mod modes;
+mod transaction;
 
 pub use crate::revision::{Revision, revision_of};
 pub use command::{Command, Reply};
 pub use lease::{Holder, Lease, LeaseRequest};
 pub use modes::Mode;
+pub use transaction::Transaction;

@@ -141,6 +141,22 @@ impl<'a> Call<'a> {
         overdue.race(Box::pin(call), || patience.left(sent.elapsed(), self.peer.silence())).await
     }
 
+    /// Like [`Call::linearizable`], for a step of a transaction. A node that could not decode it is skipped.
+    pub async fn transactional(
+        self,
+        bytes: usize,
+        overdue: &mut Overdue<'a>,
+        request: impl FnOnce() -> ClientRequest,
+    ) -> Option<Attempt> {
+        match overdue.unless_decided(self.connect()).await.flatten() {
+            Ok(version) if version.supports(Capability::Transactions) => {
+                self.linearizable(bytes, overdue, request).await
+            }
+            Ok(_) => Some(Attempt::NotReady),
+            Err(answer) => Some(answer),
+        }
+    }
+
     /// Connects to the node, and waits for its throttle.
     async fn prepare(&self) -> Result<Slot<'a>, Attempt> {
         self.connect().await?;

@@ -30,6 +30,8 @@ pub(crate) enum Subject<'a> {
     Update(&'a KeyspaceName, &'a Key),
     /// A put, a delete or commands in a linearizable keyspace.
     Linearizable { keyspace: &'a KeyspaceName, key: &'a Key, is_write: bool },
+    /// A step of a transaction.
+    Transaction(&'a KeyspaceName, &'a Key),
     /// A scan page. The pages of a segment go to one coordinator, whose replicas have read ahead.
     Page { keyspace: &'a KeyspaceName, partition: PartitionId, segment: usize, is_prefetch: bool },
     /// A page of a range in this group.
@@ -57,7 +59,7 @@ impl Subject<'_> {
             Subject::Range { is_foreground: false, .. } => Kind::Page,
             Subject::Put(..) => Kind::Put,
             Subject::Update(..) => Kind::Update,
-            Subject::Linearizable { .. } => Kind::Linearizable,
+            Subject::Linearizable { .. } | Subject::Transaction(..) => Kind::Linearizable,
             Subject::Page { is_prefetch: false, .. } => Kind::Page,
             Subject::Page { is_prefetch: true, .. } => Kind::Prefetch,
         }
@@ -71,7 +73,10 @@ impl Subject<'_> {
             | Subject::Range { .. }
             | Subject::Ticket(..)
             | Subject::Status(_) => 0,
-            Subject::Query(..) | Subject::Update(..) | Subject::Linearizable { .. } => 1,
+            Subject::Query(..)
+            | Subject::Update(..)
+            | Subject::Linearizable { .. }
+            | Subject::Transaction(..) => 1,
             Subject::Put(..) => route::REQUEST_IDS_MAX,
         }
     }
@@ -91,7 +96,9 @@ impl Subject<'_> {
                 (Some(OpKind::Write), peers)
             }
             // Executors rank like proposers.
-            Subject::Update(keyspace, key) | Subject::Linearizable { keyspace, key, is_write: true } => {
+            Subject::Update(keyspace, key)
+            | Subject::Transaction(keyspace, key)
+            | Subject::Linearizable { keyspace, key, is_write: true } => {
                 (Some(OpKind::Write), route::proposer_order(&view, keyspace, key, run()))
             }
             Subject::Linearizable { keyspace, key, is_write: false } => {
@@ -119,7 +126,7 @@ impl Subject<'_> {
         match self {
             // An overloaded node is slower than its history suggests, and a premature retry adds to its load.
             Subject::Get(..) | Subject::Put(..) if !peer.throttle(kind).is_active() => peer.latency(kind),
-            Subject::Linearizable { .. } => peer.latency(kind),
+            Subject::Linearizable { .. } | Subject::Transaction(..) => peer.latency(kind),
             _ => Duration::ZERO,
         }
     }

@@ -10,5 +10,6 @@ pub(crate) mod plain;
 mod range;
 mod send;
 pub(crate) mod trace;
+mod transaction;
 mod typed;
 pub(crate) mod versions;

@@ -109,6 +109,9 @@ impl<'a> Sending<'a> {
                         Subject::Linearizable { .. } => {
                             Box::pin(call.linearizable(bytes, &mut overdue, request)).await
                         }
+                        Subject::Transaction(..) => {
+                            Box::pin(call.transactional(bytes, &mut overdue, request)).await
+                        }
                     };
                     trace::attempt(call.peer, answer.as_ref().unwrap_or(&Attempt::TIMED_OUT));
                     if answer.is_none() {

@@ -1,0 +1,76 @@
+//! One run of a transaction's closure: the values that it has seen, and its buffered writes.
+//!
+//! Writes are buffered so that they share one round, and so that the reads of a closure that fails can be
+//! confirmed without them.
+
+use crate::error::{Error, Result, unexpected};
+use crate::handle::Target;
+use anser_model::Key;
+use anser_model::operation::{Command, Condition, Expiry, Reply, Value};
+use anser_proto::retry::OpError;
+use anser_proto::transaction::{Driver, Ending};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) struct Run {
+    driver: Driver<OpError>,
+    /// The keys that were read or written; `None` for an absent one.
+    values: BTreeMap<Key, Option<Value>>,
+    /// The last write of each key.
+    writes: BTreeMap<Key, Command>,
+}
+
+impl Run {
+    pub fn new(driver: Driver<OpError>) -> Run {
+        Run { driver, values: BTreeMap::new(), writes: BTreeMap::new() }
+    }
+
+    pub fn into_driver(self) -> Driver<OpError> {
+        self.driver
+    }
+
+    /// The value of a fetched key.
+    pub fn value(&self, key: &Key) -> Option<&Value> {
+        self.values.get(key)?.as_ref()
+    }
+
+    pub fn put(&mut self, key: Key, value: Value, expiry: Expiry) {
+        self.values.insert(key.clone(), Some(value.clone()));
+        self.writes.insert(key, Command::Put { value, expiry, condition: Condition::None });
+    }
+
+    pub fn delete(&mut self, key: Key) {
+        self.values.insert(key.clone(), None);
+        self.writes.insert(key, Command::Delete { condition: Condition::None });
+    }
+
+    /// Locks and reads those of the keys whose values are not known yet.
+    pub async fn fetch(&mut self, target: &Target, keys: &[Key]) -> Result<()> {
+        let name = target.name()?;
+        let missing: BTreeSet<&Key> = keys.iter().filter(|key| !self.values.contains_key(key)).collect();
+        self.driver.stage(missing.iter().map(|&key| (key.clone(), Command::Get)).collect());
+        let staged = target.client.shared.drive(&mut self.driver, name, target.options.timeout).await;
+        let replies = staged.map_err(|ending| Error::of_transaction(ending, name))?;
+        for (key, reply) in missing.into_iter().zip(replies) {
+            let Reply::Value(entry) = reply else { return Err(unexpected(&reply, false)) };
+            self.values.insert(key.clone(), entry.map(|entry| entry.value));
+        }
+        Ok(())
+    }
+
+    /// Commits the reads, and the writes too if `keeps_writes`.
+    pub async fn commit(&mut self, target: &Target, keeps_writes: bool) -> Result<Ending<OpError>> {
+        let name = target.name()?;
+        let shared = &target.client.shared;
+        if keeps_writes {
+            self.driver.stage(Vec::from_iter(std::mem::take(&mut self.writes)));
+            if let Err(ending) = shared.drive(&mut self.driver, name, target.options.timeout).await {
+                return Ok(ending);
+            }
+        }
+        self.driver.commit();
+        match shared.drive(&mut self.driver, name, target.options.timeout).await {
+            Ok(replies) => Err(unexpected(&replies, true)),
+            Err(ending) => Ok(ending),
+        }
+    }
+}

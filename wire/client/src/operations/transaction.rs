@@ -1,0 +1,67 @@
+//! Performs the steps of a transaction's [`Driver`], which makes every decision.
+
+use super::delivery::{Delivery, Subject};
+use super::trace::Span;
+use crate::transport::shared::Shared;
+use anser_model::KeyspaceName;
+use anser_model::operation::{Command, Reply};
+use anser_model::state::register::Request;
+use anser_proto::client::{ClientRequest, Outcome};
+use anser_proto::register::ExecuteRequest;
+use anser_proto::retry::{Cause, OpError};
+use anser_proto::transaction::{Driver, Ending, Part, PartError, Step};
+use futures_util::future::join_all;
+use std::time::Duration;
+
+impl Shared {
+    /// Sends requests until the staged commands have their replies, or the run ends.
+    pub async fn drive(
+        &self,
+        driver: &mut Driver<OpError>,
+        keyspace: &KeyspaceName,
+        timeout: Duration,
+    ) -> Result<Vec<Reply>, Ending<OpError>> {
+        loop {
+            let parts = match driver.step() {
+                Step::Send(parts) => parts,
+                Step::Staged(replies) => return Ok(replies),
+                Step::Ended(ending) => return Err(ending),
+            };
+            let timeout = driver.timeout(timeout);
+            driver.record(
+                join_all(parts.into_iter().map(|part| self.send_part(keyspace, part, timeout))).await,
+            );
+        }
+    }
+
+    async fn send_part(
+        &self,
+        keyspace: &KeyspaceName,
+        Part { key, commands }: Part,
+        timeout: Duration,
+    ) -> Result<Vec<Reply>, PartError<OpError>> {
+        let request = |rid, issued, retry| {
+            ClientRequest::Execute(Box::new(ExecuteRequest {
+                keyspace: keyspace.clone(),
+                key: key.clone(),
+                request: Request { rid, issued, retry, commands: commands.clone() },
+                read_level: None,
+                write_level: None,
+            }))
+        };
+        let bytes = commands.iter().map(Command::payload_bytes).sum();
+        let delivery = Delivery { subject: Subject::Transaction(keyspace, &key), bytes, timeout };
+        let span = Span::new("transaction", keyspace);
+        let done = span.instrument(self.execute(delivery, request)).await;
+        span.finish(&done, true);
+        let error = match done {
+            Ok(Outcome::Executed(done)) if done.replies.len() == commands.len() => return Ok(done.replies),
+            Ok(_) => {
+                let cause = Cause::Unconfirmed("a node sent an unexpected reply".to_owned());
+                OpError { maybe_applied: true, acked: 0, needed: 0, cause }
+            }
+            Err(error) => error,
+        };
+        Err(PartError { maybe_applied: error.maybe_applied, error })
+    }
+}
