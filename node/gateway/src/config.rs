@@ -25,6 +25,8 @@ pub struct Config {
     pub is_development: bool,
     /// How available keyspaces treat conditional commands.
     pub conditional: Conditional,
+    /// Which `MULTI` blocks are atomic across keys.
+    pub multi: Multi,
     /// Whether `FLUSHDB` and `FLUSHALL` are allowed.
     pub flush: bool,
     /// The file with the password hashes for `AUTH`.
@@ -52,6 +54,16 @@ pub enum Conditional {
     BestEffort,
 }
 
+/// Which `MULTI` blocks are atomic across keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Multi {
+    /// Only those that need it: after `WATCH`, or with a command or script on several keys. Some libraries
+    /// wrap every pipeline in `MULTI`.
+    PerKey,
+    /// All. Available keyspaces refuse those that use several keys.
+    Atomic,
+}
+
 /// The PEM files of a TLS listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
@@ -71,6 +83,7 @@ impl Default for Config {
             keyspaces: vec![KeyspaceName::default()],
             is_development: false,
             conditional: Conditional::Refuse,
+            multi: Multi::PerKey,
             flush: false,
             password_file: None,
             tls: None,

@@ -6,6 +6,7 @@
 //! | `connection` | reading, pipelining and writing |
 //! | `session` | a connection's state, and the commands on it |
 //! | `transaction`, `script`, `pop`, [`keyspace`] | the commands that take several requests |
+//! | `atomic` | transactions across keys |
 //! | `blocked` | the queues of blocked pops |
 //! | [`store`] | requests to the coordinator, also those of the node's HTTP API |
 //! | [`auth`], [`tls`] | identifying clients |
@@ -14,6 +15,7 @@
 //! scripts and password hashes run elsewhere. Deliberately absent: the protocol's syntax and command table,
 //! which are in `anser_resp`.
 
+mod atomic;
 pub mod auth;
 mod blocked;
 mod clients;

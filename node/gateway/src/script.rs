@@ -12,7 +12,7 @@ use anser_model::backoff;
 use anser_model::operation::{self, Command, Entry, Environment, Expiry, KeyCommand, Reply, Revision};
 use anser_model::ring::Permission;
 use anser_resp::{Frame, ScriptAction, ScriptSource};
-use anser_script::{Invocation, Script, WRITES_MAX};
+use anser_script::{Copies, Invocation, Script, WRITES_MAX};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use std::pin::pin;
@@ -21,7 +21,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// How long a run may continue once no request may start. It can then still succeed if it writes nothing.
-const RUN_GRACE: Duration = Duration::from_millis(1500);
+pub(crate) const RUN_GRACE: Duration = Duration::from_millis(1500);
 /// The range of the random pause after a conflict.
 const BACKOFF_US_FIRST: u64 = 1000;
 const BACKOFF_US_MAX: u64 = 50_000;
@@ -29,6 +29,7 @@ const BACKOFF_US_MAX: u64 = 50_000;
 const LOCKED_RUN_MAX: Duration = Duration::from_millis(20);
 
 /// A script with its arguments.
+#[derive(Clone)]
 pub(crate) struct Call {
     script: Script,
     keys: Vec<Key>,
@@ -37,7 +38,12 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    /// The only key that the script may use.
+    /// The keys that the call declares.
+    pub(crate) fn keys(&self) -> &[Key] {
+        &self.keys
+    }
+
+    /// The only key that the script may use outside a transaction across keys.
     pub(crate) fn key(&self) -> Option<&Key> {
         self.keys.first()
     }
@@ -48,10 +54,12 @@ impl Call {
         all.map(|bytes| size_of::<Bytes>() + bytes.len()).sum()
     }
 
-    async fn invoke(
+    /// Runs the script on copies of its first key and of others.
+    pub(crate) async fn invoke(
         &self,
         session: &Session,
         entry: Option<Entry>,
+        others: Arc<Copies>,
         environment: Environment,
     ) -> anser_script::Outcome {
         let _turn = session.script_turn.lock().await;
@@ -60,6 +68,7 @@ impl Call {
             keys: self.keys.clone(),
             arguments: self.arguments.clone(),
             entry,
+            others,
             environment,
             is_read_only: self.is_read_only,
             permission: permission(session).unwrap_or(Permission::None),
@@ -79,14 +88,31 @@ pub(crate) enum Step {
 pub(crate) enum Answer {
     Command(Reply),
     Script(Frame),
+    /// The error of a script that stopped at this key, and wrote nothing.
+    Stopped(Frame, Key),
 }
 
 impl Answer {
+    fn of_script(reply: Frame, missing: Option<Key>) -> Answer {
+        match missing {
+            Some(key) => Answer::Stopped(reply, key),
+            None => Answer::Script(reply),
+        }
+    }
+
+    /// The reply of a script.
+    pub(crate) fn into_frame(self) -> Frame {
+        match self {
+            Answer::Script(frame) | Answer::Stopped(frame, _) => frame,
+            Answer::Command(_) => unexpected_reply().frame(),
+        }
+    }
+
     /// The approximate memory of the reply.
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Answer::Command(reply) => reply.payload_bytes(),
-            Answer::Script(frame) => frame_bytes(frame),
+            Answer::Script(frame) | Answer::Stopped(frame, _) => frame_bytes(frame),
         }
     }
 }
@@ -135,24 +161,23 @@ pub(crate) async fn prepare(session: &Session, action: ScriptAction) -> Result<C
     }
 }
 
-/// Runs a script, and returns its reply. No request starts after `start_by`.
+/// Runs a script on its first key, and returns its reply. No request starts after `start_by`.
 pub(crate) async fn run(session: &Session, call: Call, start_by: Instant) -> Frame {
+    answer(session, call, start_by).await.map_or_else(|error| error.frame(), Answer::into_frame)
+}
+
+/// Like [`run`], but tells whether the script needs another key.
+pub(crate) async fn answer(session: &Session, call: Call, start_by: Instant) -> Result<Answer, StoreError> {
     let Some(key) = call.key().cloned() else {
         let started = Instant::now();
-        let running = call.invoke(session, None, environment(session, None));
-        let Ok(outcome) = timeout_at(start_by + RUN_GRACE, running).await else {
-            return StoreError::WaitedTooLong.frame();
-        };
+        let running = call.invoke(session, None, Arc::default(), environment(session, None));
+        let outcome =
+            timeout_at(start_by + RUN_GRACE, running).await.map_err(|_| StoreError::WaitedTooLong)?;
         session.waits.record_success(started, 0);
-        return outcome.reply;
+        return Ok(Answer::of_script(outcome.reply, outcome.missing));
     };
-    match run_steps(session, &key, &[Step::Script(call)], None, start_by).await {
-        Ok(answers) => match answers.each.and_then(|mut each| each.pop()) {
-            Some(Answer::Script(frame)) => frame,
-            Some(Answer::Command(_)) | None => unexpected_reply().frame(),
-        },
-        Err(error) => error.frame(),
-    }
+    let answers = run_steps(session, &key, &[Step::Script(call)], None, start_by).await?;
+    answers.each.and_then(|mut each| each.pop()).ok_or_else(unexpected_reply)
 }
 
 /// Runs steps atomically on a key. `watched` is the revision, or absence, that `WATCH` observed. No
@@ -207,7 +232,7 @@ fn permission(session: &Session) -> Result<Permission, StoreError> {
     session.store().permission(&session.caller()?, &session.keyspace()?.name)
 }
 
-fn environment(session: &Session, default_ttl_ms: Option<u64>) -> Environment {
+pub(crate) fn environment(session: &Session, default_ttl_ms: Option<u64>) -> Environment {
     let store = session.store();
     Environment {
         next_revision: Revision(1),
@@ -244,12 +269,12 @@ async fn evaluate(
                 answers.push(Answer::Command(reply));
             }
             Step::Script(call) => {
-                let outcome = call.invoke(session, entry.clone(), environment).await;
+                let outcome = call.invoke(session, entry.clone(), Arc::default(), environment).await;
                 if !outcome.writes.is_empty() {
                     entry = outcome.entry;
                     writes.extend(outcome.writes);
                 }
-                answers.push(Answer::Script(outcome.reply));
+                answers.push(Answer::of_script(outcome.reply, outcome.missing));
             }
         }
         replies_bytes += answers.last().map_or(0, Answer::bytes);
@@ -257,14 +282,19 @@ async fn evaluate(
             return Err(replies_too_large());
         }
     }
+    Ok((answers, condense(writes, entry.as_ref(), environment.value_bytes_max)))
+}
+
+/// Replaces writes that exceed one request with a write of their result, `entry`.
+pub(crate) fn condense(writes: Vec<Command>, entry: Option<&Entry>, bytes_max: usize) -> Vec<Command> {
     let bytes: usize = writes.iter().map(Command::payload_bytes).sum();
-    if writes.len() > WRITES_MAX || bytes > environment.value_bytes_max {
-        writes = vec![Command::Key(entry.map_or(KeyCommand::Delete, |entry| KeyCommand::Write {
-            value: entry.value,
-            expiry: entry.expires_at_ms.map_or(Expiry::Never, Expiry::AtMs),
-        }))];
+    if writes.len() <= WRITES_MAX && bytes <= bytes_max {
+        return writes;
     }
-    Ok((answers, writes))
+    vec![Command::Key(entry.map_or(KeyCommand::Delete, |entry| KeyCommand::Write {
+        value: entry.value.clone(),
+        expiry: entry.expires_at_ms.map_or(Expiry::Never, Expiry::AtMs),
+    }))]
 }
 
 /// Returns whether the key still had the revision. If not, nothing was written.

@@ -20,6 +20,7 @@ use anser_resp::{Frame, KeyspaceAction, Protocol};
 use anser_script::Scripts;
 use key_locks::KeyLocks;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -52,14 +53,17 @@ impl Service {
     }
 }
 
+/// The revision that `WATCH` observed of each key; `None` for an absent one.
+pub(crate) type Watched = BTreeMap<Key, Option<Revision>>;
+
 /// The effect of `WATCH` on the next `EXEC`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Watch {
     /// None.
     #[default]
     Nothing,
-    /// The key must still have this revision, or still be absent.
-    Key(Key, Option<Revision>),
+    /// At least one key, which must be unchanged.
+    Keys(Watched),
     /// A watched key can no longer be checked, so the transaction is aborted for this reason.
     Broken(&'static str),
 }
@@ -174,6 +178,21 @@ impl Session {
     /// Checks that the keyspace allows conditional commands.
     pub(crate) fn check_conditional(&self) -> Result<(), StoreError> {
         self.store().check_conditional(&self.keyspace()?)
+    }
+
+    /// Checks that the keyspace and the grant allow transactions across keys.
+    pub(crate) fn check_transaction(&self) -> Result<(), StoreError> {
+        self.store().check_transaction(&self.caller()?, &self.keyspace()?)
+    }
+
+    pub(crate) fn is_linearizable(&self) -> bool {
+        self.keyspace().is_ok_and(|keyspace| keyspace.is_linearizable)
+    }
+
+    /// Counts a transaction that may have written, and that `durable` replicas have confirmed.
+    pub(crate) fn record_transaction(&self, durable: u8) {
+        self.writes.update(|writes| writes + 1);
+        self.durable.set(self.durable.get().into_iter().chain([durable]).min());
     }
 
     /// Executes checked commands as one request, unless it cannot start by `start_by`. Returns one reply per

@@ -17,12 +17,14 @@ mod request;
 mod scope;
 #[cfg(test)]
 mod tests;
+mod transaction;
 
 pub use catalogue::{Keyspace, KeyspaceInfo};
 pub use error::StoreError;
 pub use mailbox::{Mailbox, Node};
 pub(crate) use request::transfer_time;
 pub use scope::{Scope, WatchLoop, Write};
+pub(crate) use transaction::Locks;
 
 use crate::auth::{Authenticator, Caller, Secrets};
 use crate::config::{Conditional, Config, DATABASES};
@@ -233,6 +235,18 @@ impl Store {
     ) -> Result<Executed, StoreError> {
         let is_write = !commands.iter().all(Command::is_read);
         let bytes = key.as_bytes().len() + commands.iter().map(Command::payload_bytes).sum::<usize>();
+        let start_by = Some(start_by);
+        let delivery = Delivery { caller, keyspace, is_write, bytes, start_by, is_put: false, timeout: None };
+        self.deliver(delivery, key, commands).await
+    }
+
+    async fn deliver(
+        &self,
+        delivery: Delivery<'_>,
+        key: Key,
+        commands: Vec<Command>,
+    ) -> Result<Executed, StoreError> {
+        let Delivery { keyspace, is_write, .. } = delivery;
         let request = |rid, issued, retry: bool| {
             ClientRequest::Execute(Box::new(ExecuteRequest {
                 keyspace: keyspace.name.clone(),
@@ -242,13 +256,7 @@ impl Store {
                 write_level: None,
             }))
         };
-        match self
-            .run(
-                Delivery { caller, keyspace, is_write, bytes, start_by, is_put: false, timeout: None },
-                request,
-            )
-            .await?
-        {
+        match self.run(delivery, request).await? {
             Outcome::Executed(done) if done.replies.len() == commands.len() => {
                 Ok(Executed { replies: done.replies, replicas: done.replicas, durable: done.durable })
             }

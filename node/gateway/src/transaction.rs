@@ -1,22 +1,29 @@
 //! `MULTI`, `EXEC` and `WATCH`.
 //!
 //! Invariant: a transaction's commands on one key take effect together. A command that would break this rule,
-//! or that is refused for any other reason, aborts the transaction before anything has run. Deliberately
-//! absent: atomicity across keys.
+//! or that is refused for any other reason, aborts the transaction before anything has run.
+//!
+//! A transaction is [atomic across keys](crate::atomic) only if its commands, a `WATCH` or `[redis] multi` ask
+//! for that. Any other takes one request per key.
 
 mod stage;
 
-use crate::keyspace;
+use crate::atomic::{Item, Plan};
+use crate::config::Multi;
 use crate::outcome::Parts;
 use crate::retry_codes::Neighbours;
-use crate::session::{Session, Watch, unexpected_reply};
+use crate::session::{Session, Watch, Watched, unexpected_reply};
 use crate::store::{StoreError, transfer_time};
+use crate::{keyspace, script};
 use anser_model::Key;
-use anser_model::operation::{COMMANDS_MAX, Command, KeyCommand, Reply, Revision};
+use anser_model::operation::{COMMANDS_MAX, Command, KeyCommand, Reply, Revision, TRANSACTION_KEYS_MAX};
 use anser_model::ring::Permission;
+use anser_proto::transaction::Limit;
 use anser_resp::{Action, ConnectionAction, Frame, KeyspaceAction, ScriptAction, TransactionAction};
 use foldhash::HashMap;
+use futures_util::future::join_all;
 use stage::Stage;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -28,7 +35,7 @@ const QUEUED_OVERHEAD_BYTES: usize = 256;
 /// The additional time to start a transaction's requests, for each key. Its client gets no reply meanwhile,
 /// so progress does not extend it.
 const WAIT_PER_KEY: Duration = Duration::from_micros(500);
-const ONE_WATCHED_KEY: &str = "WATCH takes one key, and the transaction may use only that key";
+const NO_KEYSPACE_COMMAND: &str = "a command on all keys cannot be atomic; send it outside the transaction";
 
 /// Whether an action waits for `EXEC` if it follows `MULTI`.
 pub(crate) fn is_queued(action: &Action) -> bool {
@@ -39,6 +46,7 @@ pub(crate) fn is_queued(action: &Action) -> bool {
         | Action::Key { .. }
         | Action::Keys { .. }
         | Action::Pop(_)
+        | Action::Compound { .. }
         | Action::Keyspace(_)
         | Action::Script(_) => true,
     }
@@ -56,20 +64,25 @@ pub(crate) async fn watch(session: &Session, keys: &[Key], start_by: Instant) ->
 }
 
 async fn add_watch(session: &Session, keys: &[Key], start_by: Instant) -> Result<(), StoreError> {
-    let Some(key) = keys.first().filter(|first| keys.iter().all(|key| key == *first)) else {
-        return refuse(ONE_WATCHED_KEY);
+    let mut watched = match session.watch.borrow().clone() {
+        Watch::Nothing => Watched::new(),
+        Watch::Keys(watched) => watched,
+        Watch::Broken(why) => return refuse(format!("{why}; send UNWATCH first")),
     };
-    match &*session.watch.borrow() {
-        Watch::Nothing => {}
-        Watch::Key(watched, _) if watched == key => return Ok(()),
-        Watch::Key(..) | Watch::Broken(_) => return refuse(ONE_WATCHED_KEY),
+    let added: BTreeSet<&Key> = keys.iter().filter(|key| !watched.contains_key(key)).collect();
+    match watched.len() + added.len() {
+        ..=1 => {}
+        2..=TRANSACTION_KEYS_MAX => session.check_transaction()?,
+        _ => return refuse(format!("{}; watch fewer", Limit::Keys)),
     }
     let command = Command::Key(KeyCommand::Observe);
     session.check(&command)?;
-    let Reply::Observed(revision) = session.execute_one(key, command, start_by).await? else {
-        return Err(unexpected_reply());
-    };
-    session.watch.replace(Watch::Key(key.clone(), revision));
+    let replies = join_all(added.iter().map(|key| session.execute_one(key, command.clone(), start_by))).await;
+    for (key, reply) in added.into_iter().zip(replies) {
+        let Reply::Observed(revision) = reply? else { return Err(unexpected_reply()) };
+        watched.insert(key.clone(), revision);
+    }
+    session.watch.replace(Watch::Keys(watched));
     Ok(())
 }
 
@@ -89,6 +102,8 @@ pub(crate) struct Transaction {
     /// The number of keyspace commands.
     stage: usize,
     bytes: usize,
+    /// Whether a single command needs several keys to be atomic.
+    spans_keys: bool,
     is_aborted: bool,
     /// Why a limit of the gateway aborted it. Some libraries show only the error of `EXEC`.
     reason: Option<String>,
@@ -142,12 +157,18 @@ impl Transaction {
             }
             Action::Pop(pop) => match pop.keys.as_slice() {
                 [key] => self.admit_command(session, key, &pop.command),
-                _ => refuse("a pop from several keys is not allowed in a transaction; name one key"),
+                _ => self.admit_spanning(session),
             },
-            Action::Script(ScriptAction::Eval { keys, .. }) => keys
-                .first()
-                .map_or(Ok(()), |key| self.admit_command(session, key, &Command::Key(KeyCommand::Read))),
-            Action::Keyspace(_) if *session.watch.borrow() != Watch::Nothing => refuse(ONE_WATCHED_KEY),
+            Action::Compound { .. } => self.admit_spanning(session),
+            Action::Script(ScriptAction::Eval { keys, .. }) => {
+                // Where transactions are refused, a script may still declare keys that it does not use.
+                if session.check_transaction().is_ok() {
+                    self.spans_keys |= keys.len() > 1 || session.store().config().multi == Multi::Atomic;
+                }
+                keys.first()
+                    .map_or(Ok(()), |key| self.admit_command(session, key, &Command::Key(KeyCommand::Read)))
+            }
+            Action::Keyspace(_) if *session.watch.borrow() != Watch::Nothing => refuse(NO_KEYSPACE_COMMAND),
             Action::Keyspace(action) => {
                 self.stage += 1;
                 check_keyspace_command(session, action)
@@ -157,6 +178,25 @@ impl Transaction {
             ) => refuse("SELECT, AUTH and HELLO are not allowed in a transaction; send them before MULTI"),
             Action::Reply(_) | Action::Script(_) | Action::Transaction(_) | Action::Connection(_) => Ok(()),
         }
+    }
+
+    fn admit_spanning(&mut self, session: &Session) -> Result<(), StoreError> {
+        self.spans_keys = true;
+        session.check_transaction()
+    }
+
+    /// Whether the transaction must be atomic across keys. Fails if it must, but cannot.
+    fn is_across_keys(&self, session: &Session, watched: &Watched) -> Result<bool, StoreError> {
+        let keys = self.keys.len() + watched.keys().filter(|key| !self.keys.contains_key(*key)).count();
+        let is_requested = !watched.is_empty() || session.store().config().multi == Multi::Atomic;
+        let is_needed = self.spans_keys || (is_requested && keys > 1);
+        if is_needed {
+            session.check_transaction()?;
+            if self.stage > 0 {
+                refuse(NO_KEYSPACE_COMMAND)?;
+            }
+        }
+        Ok(is_needed)
     }
 
     fn admit_command(&mut self, session: &Session, key: &Key, command: &Command) -> Result<(), StoreError> {
@@ -189,16 +229,17 @@ impl Transaction {
             (_, Some(why)) => return discarded(&format!(": {why}")),
             _ if self.is_aborted => return discarded(" previous errors."),
             (Watch::Broken(why), _) => return discarded(&format!(": {why}")),
-            (Watch::Key(key, _), _) if self.keys.keys().any(|other| *other != key) => {
-                return discarded(&format!(": {ONE_WATCHED_KEY}"));
-            }
-            (Watch::Key(key, revision), _) => Some((key, revision)),
-            (Watch::Nothing, _) => None,
+            (Watch::Keys(watched), _) => watched,
+            (Watch::Nothing, _) => Watched::new(),
         };
         let keys = u32::try_from(self.keys.len()).unwrap_or(u32::MAX);
         let allowance = WAIT_PER_KEY * keys + transfer_time(self.bytes);
         let start_by = || session.waits.start_by(arrival) + allowance;
-        let frame = run(session, self.actions, watched, start_by).await;
+        let frame = match self.is_across_keys(session, &watched) {
+            Ok(true) => Box::pin(run_across_keys(session, self.actions, watched, start_by())).await,
+            Ok(false) => run(session, self.actions, watched.into_iter().next(), start_by).await,
+            Err(why) => discarded(&format!(": {why}")),
+        };
         session.transaction_bytes.set(0);
         frame
     }
@@ -225,6 +266,52 @@ fn check_keyspace_command(session: &Session, action: &KeyspaceAction) -> Result<
 
 fn refuse(why: impl Into<String>) -> Result<(), StoreError> {
     Err(StoreError::Refused(why.into()))
+}
+
+/// Runs the commands as one transaction. Those on the connection run after its commit.
+async fn run_across_keys(
+    session: &Session,
+    actions: Vec<Action>,
+    watched: Watched,
+    start_by: Instant,
+) -> Frame {
+    let mut items = Vec::with_capacity(actions.len());
+    let mut deferred = HashMap::default();
+    for (position, action) in actions.into_iter().enumerate() {
+        items.push(match action {
+            Action::Reply(frame) => Item::Reply(frame),
+            Action::Key { key, command, render } => Item::Key { key, command, render },
+            Action::Keys { parts, combine } => Item::Keys { parts, combine },
+            Action::Pop(pop) => Item::Pop(pop),
+            Action::Compound { compound, .. } => Item::Compound(compound),
+            Action::Script(action) => {
+                script::prepare(session, action).await.map_or_else(Item::Reply, Item::Script)
+            }
+            // Only `UNWATCH` is queued, and `EXEC` has its effect anyway.
+            Action::Transaction(_) => Item::Reply(Frame::OK),
+            Action::Connection(action) => {
+                deferred.insert(position, action);
+                Item::Reply(Frame::OK)
+            }
+            Action::Keyspace(_) => unreachable!("such a transaction is discarded"),
+        });
+    }
+    let frames = match Plan::new(session, &items, watched, start_by).run().await {
+        Ok(Some(frames)) => frames,
+        Ok(None) => return Frame::NullArray,
+        Err(error) => return error.frame(),
+    };
+    let mut replies = Vec::with_capacity(frames.len());
+    for (position, mut frame) in frames.into_iter().enumerate() {
+        if let Some(action) = deferred.remove(&position) {
+            frame = session.run(action).await;
+        }
+        match stage::count(session, frame) {
+            Ok(frame) => replies.push(Neighbours::TRANSACTION.protect(frame)),
+            Err(reply) => return reply,
+        }
+    }
+    Frame::Array(replies)
 }
 
 /// Runs the commands between two keyspace commands concurrently, and each keyspace command alone. Each

@@ -3,6 +3,7 @@
 //! Invariant: between two checks a script does at most [`HOOK_INSTRUCTIONS`] operations, each in time that
 //! its memory limit bounds. Once a run is stopped every check fails, so `pcall` cannot continue it.
 
+use anser_model::Key;
 use mlua::Lua;
 use std::cell::{Cell, OnceCell};
 use std::time::{Duration, Instant};
@@ -48,8 +49,13 @@ pub(crate) enum Stop {
         "the script made more than {count} writes, or wrote more than {bytes} bytes; combine or split them"
     )]
     Writes { count: usize, bytes: usize },
-    #[error("a script may access only one key, which must be KEYS[1]; use one script per key")]
-    OtherKey,
+    #[error(
+        "a script that uses a key besides KEYS[1] needs a linearizable keyspace, and in MULTI must declare \
+         its keys; create one with `anser keyspace create NAME --mode linearizable`"
+    )]
+    OtherKey(Key),
+    #[error("a script cannot run a command on all keys; pass the keys as arguments")]
+    AllKeys,
     /// The scheduler ended a long run, and decides whether to repeat it.
     #[error("the script was interrupted")]
     Interrupted,

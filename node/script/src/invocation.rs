@@ -8,23 +8,29 @@ use anser_model::operation::{
 use anser_model::ring::Permission;
 use anser_resp::Frame;
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-/// Maximum number of writes of a run. Their request also holds the condition that the key is unchanged.
+/// Maximum number of writes to one key. Their request also holds the condition that the key is unchanged.
 pub const WRITES_MAX: usize = COMMANDS_MAX - 1;
+
+/// The contents of some keys; `None` for an absent one.
+pub type Copies = BTreeMap<Key, Option<Entry>>;
 
 /// The input of a run.
 #[derive(Clone, Debug)]
 pub struct Invocation {
     /// The script.
     pub script: Script,
-    /// The script's `KEYS`. Commands may use only the first.
+    /// The script's `KEYS`.
     pub keys: Vec<Key>,
     /// The script's `ARGV`.
     pub arguments: Vec<Bytes>,
     /// The content of the first key.
     pub entry: Option<Entry>,
+    /// The other keys that commands may use.
+    pub others: Arc<Copies>,
     /// The time, which stands still during the run, the limits of values, and the seed of random choices.
     pub environment: Environment,
     /// Whether write commands are errors.
@@ -47,9 +53,29 @@ pub struct Outcome {
     /// The reply for the client, once the writes have been applied.
     pub reply: Frame,
     /// The commands that changed the key, or deleted it while it was absent. As in Redis, they include those
-    /// before a script's error. There are none if the run exceeded a limit or used a second key.
+    /// before a script's error. There are none if the run exceeded a limit or lacked a key.
     pub writes: Vec<Command>,
     /// The content of the first key after the writes.
+    pub entry: Option<Entry>,
+    /// The same for each of the other keys that the run used.
+    pub others: BTreeMap<Key, KeyChange>,
+    /// The key at which the run stopped, because it had no copy of it.
+    pub missing: Option<Key>,
+}
+
+impl Outcome {
+    /// The outcome of a run that leaves its first key with this content, and writes nothing.
+    pub(crate) fn unchanged(reply: Frame, entry: Option<Entry>) -> Outcome {
+        Outcome { reply, writes: Vec::new(), entry, others: BTreeMap::new(), missing: None }
+    }
+}
+
+/// The effect of a run on one key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyChange {
+    /// See [`Outcome::writes`].
+    pub writes: Vec<Command>,
+    /// The key's content after the writes.
     pub entry: Option<Entry>,
 }
 

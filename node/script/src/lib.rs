@@ -1,11 +1,11 @@
-//! Lua 5.1 scripts on one key, in a sandbox.
+//! Lua 5.1 scripts, in a sandbox.
 //!
-//! A run is a pure function: it executes the script's commands on a copy of the key's value, and returns the
-//! reply and the writes. The caller sends the writes on the condition that the key is unchanged. A run can
-//! therefore be stopped or repeated at any point.
+//! A run is a pure function: it executes the script's commands on copies of its keys, and returns the
+//! reply and the writes. The caller sends the writes on the condition that the keys are unchanged. A run can
+//! therefore be stopped or repeated at any point. It stops at a key of which it has no copy.
 //!
 //! Invariant: every run ends within its [`Limits`], and leaves nothing that another run can observe.
-//! Deliberately absent: access to a second key, coroutines, and any way to load code.
+//! Deliberately absent: commands on all keys, coroutines, and any way to load code.
 
 mod budget;
 mod cache;
@@ -19,7 +19,7 @@ mod session;
 
 pub use budget::Limits;
 pub use cache::{CACHED_BYTES_MAX, CACHED_MAX, SOURCE_BYTES_MAX, Script};
-pub use invocation::{Invocation, Outcome, ServerInfo, WRITES_MAX, replayable};
+pub use invocation::{Copies, Invocation, KeyChange, Outcome, ServerInfo, WRITES_MAX, replayable};
 
 use anser_resp::Frame;
 use bytes::Bytes;

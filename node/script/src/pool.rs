@@ -46,7 +46,7 @@ impl Task {
     /// The outcome of a run that has no effect.
     fn failed(&self, reason: impl std::fmt::Display) -> Outcome {
         let reply = Frame::error(format!("ERR {reason} (the script wrote nothing)"));
-        Outcome { reply, writes: Vec::new(), entry: self.entry() }
+        Outcome::unchanged(reply, self.entry())
     }
 }
 
@@ -205,6 +205,9 @@ impl Shared {
         match result {
             Ok(Ok(Ok(outcome))) => Some(outcome),
             Ok(Ok(Err(Stop::Interrupted))) => None,
+            Ok(Ok(Err(ref stop @ Stop::OtherKey(ref key)))) => {
+                Some(Outcome { missing: Some(key.clone()), ..task.failed(stop) })
+            }
             Ok(Ok(Err(stop))) => Some(task.failed(stop)),
             Ok(Err(error)) => Some(task.failed(format_args!("cannot start Lua: {error}"))),
             Err(_) => Some(task.failed("the interpreter failed; please report this bug")),

@@ -68,7 +68,7 @@ impl Sandbox {
             let failed = |error| format!("ERR Error compiling script (new function): {}", describe(&error));
             Ok(sandbox.compile(script).map_or_else(|error| Frame::error(failed(error)), |_| Frame::OK))
         })?;
-        Ok(Outcome { reply, writes: Vec::new(), entry: None })
+        Ok(Outcome::unchanged(reply, None))
     }
 
     pub(crate) fn run(&mut self, invocation: &Invocation, budget: Budget) -> Result<Outcome, Stop> {

@@ -1,16 +1,16 @@
-//! The commands of one run: `redis.call` on a copy of the key's value.
+//! The commands of one run: `redis.call` on copies of its keys.
 
 use crate::budget::Stop;
-use crate::invocation::{Invocation, Outcome, ServerInfo, WRITES_MAX, replayable};
+use crate::invocation::{Copies, Invocation, KeyChange, Outcome, ServerInfo, WRITES_MAX, replayable};
 use crate::json;
 use anser_model::Key;
 use anser_model::operation::{
-    Command, Entry, Environment, MERGED_BYTES_MAX, Reply, Revision, execute, is_absent_delete,
+    Command, Environment, MERGED_BYTES_MAX, Reply, Revision, execute, is_absent_delete,
 };
 use anser_model::ring::Permission;
 use anser_resp::{Action, ConnectionAction, Frame, Pop, Protocol};
 use bytes::Bytes;
-use std::hash::{BuildHasher, RandomState};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Maximum size of the replies to the parts of one command, which may name the script's key many times.
@@ -36,33 +36,40 @@ pub(crate) struct Session {
     permission: Permission,
     server: Arc<dyn ServerInfo>,
     key: Option<Key>,
-    entry: Option<Entry>,
+    /// The keys that commands may use, besides `key`.
+    others: Arc<Copies>,
+    /// The state of `key`, and of the other keys that were used.
+    changes: BTreeMap<Key, KeyChange>,
     environment: Environment,
     is_read_only: bool,
-    writes: Vec<Command>,
     written_bytes: usize,
 }
 
 impl Session {
     pub(crate) fn new(invocation: &Invocation) -> Session {
+        let key = invocation.keys.first().cloned();
+        let first = KeyChange { writes: Vec::new(), entry: invocation.entry.clone() };
         Session {
             protocol: Protocol::Resp2,
-            random: fastrand::Rng::with_seed(RandomState::new().hash_one(invocation.environment.writer)),
+            // A run that is repeated with one more key must choose the same keys again.
+            random: fastrand::Rng::with_seed(invocation.environment.writer),
             logged: 0,
             json: json::Settings::default(),
             permission: invocation.permission,
             server: Arc::clone(&invocation.server),
-            key: invocation.keys.first().cloned(),
-            entry: invocation.entry.clone(),
+            changes: key.clone().map(|key| (key, first)).into_iter().collect(),
+            key,
+            others: Arc::clone(&invocation.others),
             environment: invocation.environment,
             is_read_only: invocation.is_read_only || invocation.script.is_read_only,
-            writes: Vec::new(),
             written_bytes: 0,
         }
     }
 
-    pub(crate) fn finish(self, reply: Frame) -> Outcome {
-        Outcome { reply, writes: self.writes, entry: self.entry }
+    pub(crate) fn finish(mut self, reply: Frame) -> Outcome {
+        let KeyChange { writes, entry } =
+            self.key.and_then(|key| self.changes.remove(&key)).unwrap_or_default();
+        Outcome { reply, writes, entry, others: self.changes, missing: None }
     }
 
     /// Executes a request. The script can handle an error reply, but not a [`Stop`].
@@ -71,12 +78,8 @@ impl Session {
             Ok(Action::Reply(frame)) | Err(frame) => Ok(frame),
             Ok(Action::Key { key, command, render }) => Ok(render.frame(self.execute(&key, command)?)),
             Ok(Action::Keys { parts, combine }) => {
-                let mut bytes = 0;
-                let replies = parts.into_iter().map(|(key, command)| {
-                    let reply = self.execute(&key, command)?;
-                    bytes += reply.payload_bytes();
-                    if bytes > PARTS_BYTES_MAX { Err(Stop::Memory(PARTS_BYTES_MAX)) } else { Ok(reply) }
-                });
+                let mut execute = self.parts();
+                let replies = parts.into_iter().map(|(key, command)| execute(&key, command));
                 Ok(combine.frame(replies.collect::<Result<_, _>>()?))
             }
             Ok(Action::Pop(pop)) => {
@@ -87,7 +90,8 @@ impl Session {
                 }
                 Ok(Pop::NOTHING)
             }
-            Ok(Action::Keyspace(_)) => Err(Stop::OtherKey),
+            Ok(Action::Compound { compound, .. }) => compound.run(self.parts()),
+            Ok(Action::Keyspace(_)) => Err(Stop::AllKeys),
             Ok(Action::Connection(ConnectionAction::Info(sections))) => Ok(self.server.info(&sections)),
             Ok(Action::Transaction(_) | Action::Script(_) | Action::Connection(_)) => {
                 Ok(Frame::error(NOT_ALLOWED))
@@ -120,23 +124,37 @@ impl Session {
         }
     }
 
-    fn execute(&mut self, key: &Key, command: Command) -> Result<Reply, Stop> {
-        if self.key.as_ref() != Some(key) {
-            return Err(Stop::OtherKey);
+    /// Executes the parts of one command, up to the limit on their replies.
+    fn parts(&mut self) -> impl FnMut(&Key, Command) -> Result<Reply, Stop> {
+        let mut bytes = 0;
+        move |key, command| {
+            let reply = self.execute(key, command)?;
+            bytes += reply.payload_bytes();
+            if bytes > PARTS_BYTES_MAX { Err(Stop::Memory(PARTS_BYTES_MAX)) } else { Ok(reply) }
         }
+    }
+
+    fn execute(&mut self, key: &Key, command: Command) -> Result<Reply, Stop> {
+        if !self.changes.contains_key(key)
+            && let Some(entry) = self.others.get(key)
+        {
+            self.changes.insert(key.clone(), KeyChange { writes: Vec::new(), entry: entry.clone() });
+        }
+        let KeyChange { writes, entry } =
+            self.changes.get_mut(key).ok_or_else(|| Stop::OtherKey(key.clone()))?;
         // Each command needs its own list positions and random choices.
         self.environment.next_revision = Revision(self.environment.next_revision.0.wrapping_add(1));
-        let needs_tombstone = is_absent_delete(&command, self.entry.as_ref(), &self.environment)
-            && self.writes.last() != Some(&command);
-        let (reply, changed) = execute(&command, &mut self.entry, &self.environment);
+        let needs_tombstone =
+            is_absent_delete(&command, entry.as_ref(), &self.environment) && writes.last() != Some(&command);
+        let (reply, changed) = execute(&command, entry, &self.environment);
         if changed.is_some() || needs_tombstone {
             let write = replayable(command, &reply);
             self.written_bytes += write.payload_bytes();
             let bytes_max = self.environment.value_bytes_max.max(MERGED_BYTES_MAX);
-            if self.writes.len() >= WRITES_MAX || self.written_bytes > bytes_max {
+            if writes.len() >= WRITES_MAX || self.written_bytes > bytes_max {
                 return Err(Stop::Writes { count: WRITES_MAX, bytes: bytes_max });
             }
-            self.writes.push(write);
+            writes.push(write);
         }
         Ok(reply)
     }

@@ -67,6 +67,7 @@ impl Client {
         Ok(Invocation {
             script: block_on(self.scripts.load(Bytes::copy_from_slice(source.as_bytes())))?,
             keys: vec![Key::new("k").unwrap()],
+            others: Arc::default(),
             arguments: arguments.iter().map(|it| Bytes::copy_from_slice(it.as_bytes())).collect(),
             entry: self.entry.clone(),
             environment: self.environment,
@@ -80,7 +81,7 @@ impl Client {
     fn run(&mut self, source: &str, arguments: &[&str]) -> Outcome {
         let outcome = match self.invocation(source, arguments) {
             Ok(invocation) => block_on(self.scripts.run(invocation)),
-            Err(reply) => Outcome { reply, writes: Vec::new(), entry: self.entry.clone() },
+            Err(reply) => Outcome::unchanged(reply, self.entry.clone()),
         };
         for write in &outcome.writes {
             self.environment.writer += 1;

@@ -56,6 +56,7 @@ section!(Storage { commit_log: CommitLog });
 section!(Redis {
     keyspaces: Vec<KeyspaceName>,
     conditional: Conditional,
+    multi: Multi,
     flush: bool,
     password_file: PathBuf,
     cert: PathBuf,
@@ -176,6 +177,14 @@ impl<'de> Deserialize<'de> for ApiListener {
 pub(super) enum Conditional {
     Refuse,
     BestEffort,
+}
+
+/// The value of `[redis] multi`.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Multi {
+    PerKey,
+    Atomic,
 }
 
 /// Parses a TOML document with a single setting.

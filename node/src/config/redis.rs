@@ -2,7 +2,7 @@
 //!
 //! Invariant: a listener beyond loopback has TLS, and therefore requires a login.
 
-use super::raw::Conditional;
+use super::raw::{Conditional, Multi};
 use super::{Config, locate, raw};
 use crate::duration::{self, OrOff};
 use anser_gateway::config::{self as gateway, TlsFiles};
@@ -40,6 +40,10 @@ pub(super) fn validate(
         api_address: node.api.as_ref().map(|api| api.address),
         keyspaces: raw.keyspaces.unwrap_or(usual.keyspaces),
         is_development: raw.development.unwrap_or(usual.is_development),
+        multi: raw.multi.map_or(usual.multi, |multi| match multi {
+            Multi::PerKey => gateway::Multi::PerKey,
+            Multi::Atomic => gateway::Multi::Atomic,
+        }),
         conditional: raw.conditional.map_or(usual.conditional, |conditional| match conditional {
             Conditional::Refuse => gateway::Conditional::Refuse,
             Conditional::BestEffort => gateway::Conditional::BestEffort,

@@ -1,6 +1,7 @@
 //! Parsed requests: the work that a command asks for, with its arguments checked.
 
 use crate::combine::Combine;
+use crate::compound::Compound;
 use crate::frame::{Frame, Protocol};
 use crate::pattern::Pattern;
 use crate::render::{Render, type_name};
@@ -32,6 +33,13 @@ pub enum Action {
     },
     /// A pop from the first of several keys that exists.
     Pop(Pop),
+    /// A request that is atomic across several keys.
+    Compound {
+        /// The request.
+        compound: Compound,
+        /// The time to wait for an item in its [source list](Compound::source_list).
+        blocking: Blocking,
+    },
     /// A request on all keys of the selected keyspace.
     Keyspace(KeyspaceAction),
     /// A request that controls a transaction.

@@ -3,7 +3,7 @@
 use crate::errors::error;
 use crate::frame::Frame;
 use crate::render::{Render, Shape, plain, unexpected};
-use anser_model::operation::{Rejection, Reply, Score};
+use anser_model::operation::{Collection, Rejection, Reply, Score};
 use bytes::Bytes;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -93,6 +93,16 @@ impl Combine {
             (Combination::Error(error), None) => error.clone(),
         }
     }
+
+    /// The result of a set operation as a value, or else the request's error.
+    pub(crate) fn collection(&self, replies: Vec<Reply>) -> Result<Collection, Frame> {
+        match &self.0 {
+            Combination::Algebra(algebra) if count_members(&replies) <= MEMBERS_MAX => {
+                algebra.collection(replies).ok_or_else(unexpected)
+            }
+            _ => Err(self.frame(replies)),
+        }
+    }
 }
 
 fn count_members(operands: &[Reply]) -> usize {
@@ -112,7 +122,8 @@ impl Algebra {
         Algebra { operator, weights: Vec::new(), aggregate: Aggregate::Sum, output }
     }
 
-    fn frame(&self, replies: Vec<Reply>) -> Option<Frame> {
+    /// The members of the result, with their scores.
+    fn result(&self, replies: Vec<Reply>) -> Option<BTreeMap<Bytes, f64>> {
         let one = Score::new(1.0)?;
         let members = |reply| match reply {
             Reply::Scored(members) => Some(members),
@@ -122,7 +133,20 @@ impl Algebra {
         let weights = self.weights.iter().copied().chain(std::iter::repeat(1.0));
         let operands =
             replies.into_iter().zip(weights).map(|(reply, weight)| Some((members(reply)?, weight)));
-        let result = self.evaluate(operands.collect::<Option<_>>()?);
+        Some(self.evaluate(operands.collect::<Option<_>>()?))
+    }
+
+    fn collection(&self, replies: Vec<Reply>) -> Option<Collection> {
+        let result = self.result(replies)?;
+        if self.output == Output::Set {
+            return Some(Collection::set(result.into_keys()));
+        }
+        let scored = result.into_iter().map(|(member, score)| Some((member, Score::new(score)?)));
+        scored.collect::<Option<Vec<_>>>().map(Collection::sorted_set)
+    }
+
+    fn frame(&self, replies: Vec<Reply>) -> Option<Frame> {
+        let result = self.result(replies)?;
         let shape = match self.output {
             Output::Count(limit) => return Some(Frame::count(limit.min(result.len() as u64))),
             Output::Set => return Some(Frame::Set(result.into_keys().map(Frame::Bulk).collect())),

@@ -12,6 +12,7 @@
 
 mod action;
 mod combine;
+mod compound;
 mod decoder;
 mod errors;
 mod frame;
@@ -28,6 +29,7 @@ pub use action::{
     ScriptSource, TransactionAction,
 };
 pub use combine::Combine;
+pub use compound::Compound;
 pub use decoder::{DecodeError, Decoder, Limits};
 pub use frame::{Frame, Protocol};
 pub use pattern::Pattern;

@@ -4,6 +4,7 @@
 //! matters. Key limits, which Redis lacks, are checked last.
 
 pub(crate) mod algebra;
+pub(crate) mod compound;
 pub(crate) mod connection;
 pub(crate) mod expiry;
 pub(crate) mod hash;
@@ -66,6 +67,11 @@ impl<'a> Request<'a> {
             (pairs, []) => Ok(pairs),
             _ => Err(errors::arity(self.name)),
         }
+    }
+
+    /// Whether the command stores its result, and so has no options for the form of its reply.
+    fn is_store(&self) -> bool {
+        self.name.ends_with("store")
     }
 
     /// A command on the key at position 1.

@@ -43,6 +43,9 @@ impl Server {
                 let popped = pop.keys.iter().find_map(|key| pop.frame(key, self.execute(key, &pop.command)));
                 popped.unwrap_or(Pop::NOTHING)
             }
+            Ok(Action::Compound { compound, .. }) => {
+                compound.run(|key, command| Ok::<_, ()>(self.execute(key, &command))).unwrap()
+            }
             Ok(action) => Frame::Simple(format!("{action:?}").into()),
         }
     }

@@ -6,7 +6,7 @@ use super::pipeline::Pipeline;
 use crate::session::Session;
 use crate::store::StoreError;
 use crate::transaction::{self, Transaction};
-use crate::{outcome, pop, script};
+use crate::{atomic, outcome, pop, script};
 use anser_resp::{
     Action, Blocking, ConnectionAction, DecodeError, Decoder, Frame, Limits, ScriptAction, TransactionAction,
 };
@@ -147,6 +147,7 @@ impl Dispatcher {
         let (keys, keys_max) = match &action {
             Action::Keys { parts, .. } => (parts.len(), KEYS_MAX),
             Action::Pop(pop) => (pop.keys.len(), POP_KEYS_MAX),
+            Action::Compound { compound, .. } => (compound.keys().len(), KEYS_MAX),
             Action::Reply(_)
             | Action::Key { .. }
             | Action::Keyspace(_)
@@ -165,12 +166,19 @@ impl Dispatcher {
         match action {
             Action::Key { key, command, render } => pipeline.add_command(key, command, render, arrival),
             Action::Keys { parts, combine } => pipeline.add_parts(parts, combine, arrival),
-            Action::Script(action) => match script::cached_call(&self.session, action) {
-                Ok((key, call)) => pipeline.add_script(key, call, arrival),
-                Err(action) => self.held = Some(Received { action: Action::Script(action), bytes, arrival }),
-            },
+            // In a linearizable keyspace a script may use any key, so it must run alone.
+            Action::Script(action) if !self.session.is_linearizable() => {
+                match script::cached_call(&self.session, action) {
+                    Ok((key, call)) => pipeline.add_script(key, call, arrival),
+                    Err(action) => {
+                        self.held = Some(Received { action: Action::Script(action), bytes, arrival })
+                    }
+                }
+            }
             Action::Reply(_)
             | Action::Pop(_)
+            | Action::Compound { .. }
+            | Action::Script(_)
             | Action::Keyspace(_)
             | Action::Transaction(_)
             | Action::Connection(_) => {
@@ -192,6 +200,14 @@ impl Dispatcher {
                 self.is_blocking = pop.blocking != Blocking::No;
                 pipeline.add_barrier(bytes, async move {
                     pop::run(&session, &pop, arrival).await.unwrap_or_else(|error| error.frame())
+                });
+            }
+            Action::Compound { compound, blocking } => {
+                self.is_blocking = blocking != Blocking::No;
+                pipeline.add_barrier(bytes, async move {
+                    pop::run_compound(&session, compound, blocking, arrival)
+                        .await
+                        .unwrap_or_else(|error| error.frame())
                 });
             }
             Action::Keyspace(action) => {
@@ -251,7 +267,7 @@ fn is_named(arguments: &[Bytes], command: &str) -> bool {
 
 async fn run_script(session: Rc<Session>, action: ScriptAction, start_by: Instant) -> Frame {
     match script::prepare(&session, action).await {
-        Ok(call) => script::run(&session, call, start_by).await,
+        Ok(call) => atomic::run_script(&session, call, start_by).await.unwrap_or_else(|error| error.frame()),
         Err(reply) => reply,
     }
 }

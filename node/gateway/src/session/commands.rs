@@ -84,7 +84,7 @@ impl Session {
             return reply;
         }
         let previous = std::mem::replace(&mut self.client.details.borrow_mut().database, index);
-        if previous != index && matches!(*self.watch.borrow(), Watch::Key(..)) {
+        if previous != index && matches!(*self.watch.borrow(), Watch::Keys(_)) {
             self.watch.replace(Watch::Broken("SELECT changed the keyspace after WATCH"));
         }
         reply

@@ -18,7 +18,7 @@ use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
 /// The default time limit of a request, from its admission.
-const DEADLINE_MS: u64 = 2000;
+pub(super) const DEADLINE_MS: u64 = 2000;
 /// The additional time for each MiB of a request.
 const DEADLINE_MS_PER_MIB: u64 = 250;
 /// A request counts as one more for each multiple of this size, which bounds the bytes in flight.
@@ -30,8 +30,8 @@ pub(super) struct Delivery<'a> {
     pub keyspace: &'a Keyspace,
     pub is_write: bool,
     pub bytes: usize,
-    /// The end of the wait for admission.
-    pub start_by: Instant,
+    /// The end of the wait for admission; `None` for a part of a transaction that has been admitted.
+    pub start_by: Option<Instant>,
     /// Whether the request is a plain put or delete, instead of commands.
     pub is_put: bool,
     /// `None` for the default.
@@ -66,7 +66,10 @@ impl Store {
         request: impl Fn(RequestId, Hlc, bool) -> ClientRequest,
     ) -> Result<Outcome, StoreError> {
         let Delivery { keyspace, is_write, bytes, start_by, .. } = delivery;
-        let _admitted = self.admit(bytes, start_by).await?;
+        let _admitted = match start_by {
+            Some(start_by) => Some(self.admit(bytes, start_by).await?),
+            None => None,
+        };
         let node = &self.0.exchange.node;
         let identities = &self.0.identities;
         let started = node.tick();
@@ -121,7 +124,11 @@ impl Store {
     }
 
     /// Waits, in order of arrival, until the gateway's share of the coordinator has room.
-    async fn admit(&self, bytes: usize, start_by: Instant) -> Result<SemaphorePermit<'_>, StoreError> {
+    pub(super) async fn admit(
+        &self,
+        bytes: usize,
+        start_by: Instant,
+    ) -> Result<SemaphorePermit<'_>, StoreError> {
         let permits = (1 + bytes / BYTES_PER_PERMIT).min(self.0.config.requests_max);
         let permits = u32::try_from(permits).unwrap_or(u32::MAX);
         if let Ok(admitted) = self.0.admission.try_acquire_many(permits) {

@@ -177,7 +177,7 @@ impl Scope {
             is_write: false,
             is_put: false,
             bytes: 0,
-            start_by: self.start_by(),
+            start_by: Some(self.start_by()),
             timeout: self.timeout,
         }
     }

@@ -76,6 +76,7 @@ impl Stage {
             // Only `UNWATCH` is queued, and `EXEC` has its effect anyway.
             Action::Transaction(_) => Source::Frame(Frame::OK),
             Action::Connection(action) => Source::Connection(action),
+            Action::Compound { .. } => unreachable!("such a transaction runs across keys"),
             Action::Keyspace(action) => return Some(action),
         };
         self.sources.push(source);
@@ -120,7 +121,7 @@ impl Stage {
                 Source::Pop(index, pop) => (pop.keys.first().zip(next_reply(&mut answers, index)))
                     .map(|(key, reply)| pop.frame(key, reply).unwrap_or(Pop::NOTHING)),
                 Source::Script(index) => match answers.get_mut(index).and_then(Iterator::next) {
-                    Some(Answer::Script(frame)) => Some(frame),
+                    Some(Answer::Script(frame) | Answer::Stopped(frame, _)) => Some(frame),
                     Some(Answer::Command(_)) | None => None,
                 },
             };
@@ -133,7 +134,7 @@ impl Stage {
 fn next_reply(answers: &mut [IntoIter<Answer>], index: usize) -> Option<Reply> {
     match answers.get_mut(index)?.next()? {
         Answer::Command(reply) => Some(reply),
-        Answer::Script(_) => None,
+        Answer::Script(_) | Answer::Stopped(..) => None,
     }
 }
 

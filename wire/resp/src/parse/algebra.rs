@@ -65,7 +65,7 @@ pub(crate) fn sorted_sets(request: &Request, operator: Operator) -> Parsed {
                     algebra.aggregate = keyword(name, &AGGREGATES)?;
                     rest
                 }
-                _ if is(option, "withscores") => {
+                _ if is(option, "withscores") && !request.is_store() => {
                     algebra.output = Output::MembersWithScores;
                     rest
                 }

@@ -74,7 +74,7 @@ fn many_arguments<'a>(
     if rest.is_empty() { Ok((names, from, count)) } else { Err(errors::syntax()) }
 }
 
-fn timeout(seconds: &[u8], now_ms: u64) -> Result<Blocking, Frame> {
+pub(super) fn timeout(seconds: &[u8], now_ms: u64) -> Result<Blocking, Frame> {
     let seconds = number::float(seconds).ok_or_else(|| error("timeout is not a float or out of range"))?;
     match (seconds * 1000.0).ceil() {
         ms if ms < 0.0 => Err(error("timeout is negative")),

@@ -68,7 +68,7 @@ pub(crate) fn read(request: &Request, fixed: Option<(By, End)>) -> Parsed {
                 limit = integer(second)?;
                 options = rest;
             }
-            _ if is(option, "withscores") => has_scores = true,
+            _ if is(option, "withscores") && !request.is_store() => has_scores = true,
             _ if is(option, "rev") && from.is_none() => from = Some(End::Back),
             _ if is(option, "byscore") && by.is_none() => by = Some(By::Score),
             _ if is(option, "bylex") && by.is_none() => by = Some(By::Name),

@@ -11,7 +11,9 @@ use crate::frame::Frame;
 use crate::parse::expiry::{Unit, expire};
 use crate::parse::pop::Source;
 use crate::parse::range::By;
-use crate::parse::{algebra, connection, hash, key, list, pop, range, scan, script, set, sorted_set, string};
+use crate::parse::{
+    algebra, compound, connection, hash, key, list, pop, range, scan, script, set, sorted_set, string,
+};
 use crate::render::Shape::{self, Plain};
 use anser_model::operation::End::{Back, Front};
 use anser_model::operation::{
@@ -40,6 +42,7 @@ static STRINGS: &[Spec] = &[
     write("getex", -2, string::getex),
     read("mget", -2, string::mget).keys(Keys::ALL),
     write("mset", -3, string::mset).keys(Keys::Range { last: -1, step: 2 }),
+    write("msetnx", -3, compound::msetnx).transactional(Keys::Range { last: -1, step: 2 }),
     read("strlen", 2, |r| r.string(StringCommand::Length, Plain)),
     read("getrange", 4, string::getrange),
     read("substr", 4, string::getrange),
@@ -63,6 +66,9 @@ static BITS: &[Spec] = &[
 ];
 
 static KEYS: &[Spec] = &[
+    write("rename", 3, compound::rename).transactional(Keys::TWO),
+    write("renamenx", 3, compound::renamenx).transactional(Keys::TWO),
+    write("copy", -3, compound::copy).transactional(Keys::TWO),
     write("del", -2, |r| key::count(r, KeyCommand::Delete)).keys(Keys::ALL),
     write("unlink", -2, |r| key::count(r, KeyCommand::Delete)).keys(Keys::ALL),
     read("exists", -2, |r| key::count(r, KeyCommand::Kind)).keys(Keys::ALL),
@@ -118,6 +124,13 @@ static SETS: &[Spec] = &[
     read("sdiff", -2, |r| algebra::sets(r, Operator::Difference)).keys(Keys::ALL),
     read("sintercard", -3, algebra::sintercard).keys(Keys::Counted(1)),
     write("spop", -2, set::pop).conditional(),
+    write("smove", 4, compound::smove).transactional(Keys::TWO),
+    write("sinterstore", -3, |r| compound::store(r, |r| algebra::sets(r, Operator::Intersection)))
+        .transactional(Keys::ALL),
+    write("sunionstore", -3, |r| compound::store(r, |r| algebra::sets(r, Operator::Union)))
+        .transactional(Keys::ALL),
+    write("sdiffstore", -3, |r| compound::store(r, |r| algebra::sets(r, Operator::Difference)))
+        .transactional(Keys::ALL),
 ];
 
 static SORTED_SETS: &[Spec] = &[
@@ -152,6 +165,13 @@ static SORTED_SETS: &[Spec] = &[
     write("bzpopmin", -3, |r| pop::one(r, Source::SortedSet, Front)).blocking(Keys::ALL_BUT_LAST),
     write("bzpopmax", -3, |r| pop::one(r, Source::SortedSet, Back)).blocking(Keys::ALL_BUT_LAST),
     write("bzmpop", -5, |r| pop::many_blocking(r, Source::SortedSet)).blocking(Keys::Counted(2)),
+    write("zinterstore", -4, |r| compound::store(r, |r| algebra::sorted_sets(r, Operator::Intersection)))
+        .transactional(Keys::OneThenCounted),
+    write("zunionstore", -4, |r| compound::store(r, |r| algebra::sorted_sets(r, Operator::Union)))
+        .transactional(Keys::OneThenCounted),
+    write("zdiffstore", -4, |r| compound::store(r, |r| algebra::sorted_sets(r, Operator::Difference)))
+        .transactional(Keys::OneThenCounted),
+    write("zrangestore", -5, |r| compound::store(r, |r| range::read(r, None))).transactional(Keys::TWO),
 ];
 
 static LISTS: &[Spec] = &[
@@ -173,6 +193,10 @@ static LISTS: &[Spec] = &[
     write("blpop", -3, |r| pop::one(r, Source::List, Front)).blocking(Keys::ALL_BUT_LAST),
     write("brpop", -3, |r| pop::one(r, Source::List, Back)).blocking(Keys::ALL_BUT_LAST),
     write("blmpop", -5, |r| pop::many_blocking(r, Source::List)).blocking(Keys::Counted(2)),
+    write("lmove", 5, compound::lmove).transactional(Keys::TWO),
+    write("blmove", 6, compound::lmove).blocking_move(),
+    write("rpoplpush", 3, compound::rpoplpush).transactional(Keys::TWO),
+    write("brpoplpush", 4, compound::rpoplpush).blocking_move(),
 ];
 
 static TRANSACTIONS: &[Spec] = &[

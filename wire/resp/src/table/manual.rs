@@ -11,17 +11,22 @@ fn code(name: &str) -> String {
 }
 
 fn supported() -> String {
-    let mut table = "| group | merged | conditional |\n|---|---|---|\n".to_owned();
+    let mut table = "| group | merged | conditional | transactional |\n|---|---|---|---|\n".to_owned();
     for group in GROUPS {
-        let merged = |spec: &Spec| (spec.class != Class::Conditional).then(|| code(spec.name));
+        let merged = |spec: &Spec| {
+            matches!(spec.class, Class::Merged | Class::ConditionalIf(_)).then(|| code(spec.name))
+        };
         let conditional = |spec: &Spec| match spec.class {
-            Class::Merged => None,
+            Class::Merged | Class::Transactional => None,
             Class::Conditional => Some(code(spec.name)),
             Class::ConditionalIf(case) => Some(format!("{} ({case})", code(spec.name))),
         };
         let merged: Vec<_> = group.specs.iter().filter_map(merged).collect();
         let conditional: Vec<_> = group.specs.iter().filter_map(conditional).collect();
-        table += &format!("| {} | {} | {} |\n", group.name, merged.join(", "), conditional.join(", "));
+        let transactional = group.specs.iter().filter(|spec| spec.class == Class::Transactional);
+        let transactional: Vec<_> = transactional.map(|spec| code(spec.name)).collect();
+        let cells = [merged, conditional, transactional].map(|names| names.join(", "));
+        table += &format!("| {} | {} |\n", group.name, cells.join(" | "));
     }
     table
 }

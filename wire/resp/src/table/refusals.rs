@@ -32,14 +32,9 @@ const CLUSTER: &str = "cluster asking readonly readwrite";
 
 pub(super) static REFUSALS: &[Refusal] = &[
     Refusal {
-        names: "rename renamenx copy move msetnx smove lmove blmove rpoplpush brpoplpush",
-        reason: "Anser cannot change several keys atomically",
-        remedy: "use one command per key",
-    },
-    Refusal {
-        names: "sinterstore sunionstore sdiffstore zinterstore zunionstore zdiffstore zrangestore",
-        reason: "Anser cannot read and write several keys atomically",
-        remedy: "use the command without STORE, and write its result",
+        names: "move",
+        reason: "a transaction stays within one keyspace",
+        remedy: "read the key, write it in the other database, and delete it",
     },
     Refusal {
         names: "sort sort_ro lcs bitop bitfield bitfield_ro",
@@ -73,11 +68,7 @@ pub(super) static REFUSALS: &[Refusal] = &[
         reason: "only whole keys expire",
         remedy: "use EXPIRE, with one key per field",
     },
-    Refusal {
-        names: "function fcall fcall_ro",
-        reason: "Anser stores no functions",
-        remedy: "use EVAL with one key",
-    },
+    Refusal { names: "function fcall fcall_ro", reason: "Anser stores no functions", remedy: "use EVAL" },
     Refusal {
         names: "script|kill script|debug",
         reason: "scripts cannot be interrupted",

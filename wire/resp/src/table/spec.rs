@@ -46,6 +46,8 @@ pub(crate) enum Class {
     Conditional,
     /// Conditional in the given case, and otherwise merged.
     ConditionalIf(&'static str),
+    /// A transaction, which only a linearizable keyspace has.
+    Transactional,
 }
 
 /// The positions of a command's keys.
@@ -59,10 +61,13 @@ pub(super) enum Keys {
     },
     /// After their number, which is at this position.
     Counted(u8),
+    /// One at position 1, and the others after their number at position 2.
+    OneThenCounted,
 }
 
 impl Keys {
     pub const ONE: Keys = Keys::Range { last: 1, step: 1 };
+    pub const TWO: Keys = Keys::Range { last: 2, step: 1 };
     pub const ALL: Keys = Keys::Range { last: -1, step: 1 };
     pub const ALL_BUT_LAST: Keys = Keys::Range { last: -2, step: 1 };
 
@@ -73,6 +78,9 @@ impl Keys {
             Keys::Range { last, step } => {
                 let last = usize::try_from(last).ok().or(arguments.len().checked_add_signed(last.into()))?;
                 Some(arguments.get(1..=last)?.iter().step_by(step.into()).cloned().collect())
+            }
+            Keys::OneThenCounted => {
+                Some([Keys::ONE.of(arguments)?, Keys::Counted(2).of(arguments)?].concat())
             }
             Keys::Counted(position) => {
                 let (count, rest) = arguments.get(position.into()..)?.split_first()?;
@@ -120,12 +128,20 @@ impl Spec {
         Spec { class: Class::ConditionalIf(case), ..self }
     }
 
+    pub(super) const fn transactional(self, keys: Keys) -> Spec {
+        Spec { class: Class::Transactional, keys, ..self }
+    }
+
+    pub(super) const fn blocking_move(self) -> Spec {
+        Spec { is_blocking: true, ..self.transactional(Keys::TWO) }
+    }
+
     /// A blocking pop.
     pub(super) const fn blocking(self, keys: Keys) -> Spec {
         Spec { is_blocking: true, keys, ..self.conditional() }
     }
 
-    /// A command on all keys, which a script on one key cannot call.
+    /// A command on all keys, which a script cannot call.
     pub(super) const fn on_keyspace(self) -> Spec {
         Spec { keys: Keys::None, is_allowed_in_script: false, ..self }
     }

@@ -95,6 +95,10 @@ fn check_row(arguments: &[Bytes]) {
         Ok(Action::Key { key, command, .. }) => (vec![key], vec![command]),
         Ok(Action::Keys { parts, .. }) => parts.into_iter().unzip(),
         Ok(Action::Pop(pop)) => (pop.keys, vec![pop.command]),
+        Ok(Action::Compound { compound, .. }) => {
+            assert_eq!(lookup(arguments).unwrap().class, Class::Transactional);
+            (compound.keys().into_iter().cloned().collect(), Vec::new())
+        }
         _ => return,
     };
     let spec = lookup(arguments).unwrap();

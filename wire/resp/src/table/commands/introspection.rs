@@ -139,10 +139,11 @@ impl Described {
             ("noscript", has(|spec| !spec.is_allowed_in_script())),
             ("blocking", has(|spec| spec.is_blocking)),
             ("no_auth", has(Spec::is_allowed_before_login)),
-            ("movablekeys", matches!(keys, Keys::Counted(_))),
+            ("movablekeys", matches!(keys, Keys::Counted(_) | Keys::OneThenCounted)),
         ];
         let (first, last, step) = match keys {
             Keys::Range { last, step } => (1, last, step),
+            Keys::OneThenCounted => (1, 1, 1),
             Keys::None | Keys::Counted(_) => (0, 0, 0),
         };
         let tips = Frame::Set(Vec::new());
@@ -156,7 +157,7 @@ impl Described {
             Frame::Set(self.categories().map(Frame::status).collect()),
             tips,
             // Not a set, since its elements are maps, which some clients cannot hash.
-            Frame::Array(self.spec.and_then(key_specification).into_iter().collect()),
+            Frame::Array(self.spec.map_or_else(Vec::new, |spec| key_specifications(spec.keys, spec.access))),
             Frame::Array(self.subcommands().map(Described::info).collect()),
         ])
     }
@@ -165,6 +166,7 @@ impl Described {
         const NEEDS: &str = "a linearizable keyspace, or `[redis] conditional = \"best_effort\"`";
         let summary = match self.spec.map_or(Class::Merged, |spec| spec.class) {
             Class::Merged => "Works in every keyspace.".to_owned(),
+            Class::Transactional => "Needs a linearizable keyspace.".to_owned(),
             Class::Conditional => format!("Needs {NEEDS}."),
             Class::ConditionalIf(case) => format!("Conditional {case}: it then needs {NEEDS}."),
         };
@@ -176,24 +178,33 @@ impl Described {
 }
 
 /// The positions of the keys in the notation of Redis 7.
-fn key_specification(spec: &Spec) -> Option<Frame> {
+fn key_specifications(keys: Keys, access: Access) -> Vec<Frame> {
     let step = |kind: &'static str, numbers: &[(&'static str, i64)]| {
         let numbers = map(numbers.iter().map(|(name, number)| (*name, Frame::Integer(*number))));
         map([("type", Frame::bulk(kind)), ("spec", numbers)])
     };
-    let (index, find_keys) = match spec.keys {
-        Keys::None => return None,
+    let (index, find_keys) = match keys {
+        Keys::None => return Vec::new(),
+        Keys::OneThenCounted => {
+            return [
+                key_specifications(Keys::ONE, access),
+                key_specifications(Keys::Counted(2), Access::Read),
+            ]
+            .concat();
+        }
         Keys::Range { last, step: stride } => {
-            (1, step("range", &[("lastkey", last.min(0).into()), ("keystep", stride.into()), ("limit", 0)]))
+            // Counted from the first key, unless it is negative.
+            let last = if last > 0 { last - 1 } else { last };
+            (1, step("range", &[("lastkey", last.into()), ("keystep", stride.into()), ("limit", 0)]))
         }
         Keys::Counted(position) => {
             (position, step("keynum", &[("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]))
         }
     };
-    let access = Frame::status(if spec.access == Access::Read { "RO" } else { "RW" });
-    Some(map([
+    let access = Frame::status(if access == Access::Read { "RO" } else { "RW" });
+    vec![map([
         ("flags", Frame::Set(vec![access])),
         ("begin_search", step("index", &[("index", index.into())])),
         ("find_keys", find_keys),
-    ]))
+    ])]
 }
