@@ -94,5 +94,7 @@ async fn take(
             return Ok(Some(frame));
         }
     }
+    // The commands behind it have not been delayed either.
+    session.waits.restart();
     Ok(None)
 }
