@@ -1,7 +1,7 @@
 //! Gets through the HTTP API, compared with gets through the Redis gateway.
 //!
-//! Both use the same minimal client, with one request at a time on each connection, so that the ratio does not
-//! depend on two client libraries.
+//! Both use the same minimal client, with one request at a time on each connection, so that the ratio does
+//! not depend on two client libraries.
 
 use crate::bench::{Bench, OUTSTANDING, Operation};
 use anser_benches::load::{self, any_of};

@@ -3,8 +3,8 @@
 //! Invariant: a transaction's commands on one key take effect together. A command that would break this rule,
 //! or that is refused for any other reason, aborts the transaction before anything has run.
 //!
-//! A transaction is [atomic across keys](crate::atomic) only if its commands, a `WATCH` or `[redis] multi` ask
-//! for that. Any other takes one request per key.
+//! A transaction is [atomic across keys](crate::atomic) only if its commands, a `WATCH` or `[redis] multi`
+//! ask for that. Any other takes one request per key.
 
 mod stage;
 

@@ -1,7 +1,8 @@
 //! The state that requests share, and the first steps of each: its login, keyspace and common parameters.
 //!
-//! Invariant: a request is authenticated by its own `Authorization` header or by its connection's certificate,
-//! never by an earlier request, since a proxy may send several users' requests on one connection.
+//! Invariant: a request is authenticated by its own `Authorization` header or by its connection's
+//! certificate, never by an earlier request, since a proxy may send several users' requests on one
+//! connection.
 
 use super::buffers::Buffers;
 use super::meter::Meter;

@@ -159,7 +159,8 @@ impl Connection {
                     .timer(TokioTimer::new())
                     .header_read_timeout(HEAD_TIMEOUT)
                     .max_buf_size(HEAD_BYTES_MAX)
-                    // Otherwise hyper copies each body into a buffer of its own, which is not charged and never shrinks.
+                    // Otherwise hyper copies each body into a buffer of its own, which is not charged and
+                    // never shrinks.
                     .writev(true)
                     .serve_connection(TokioIo::new(stream.as_mut()), service)
             );

@@ -1,7 +1,7 @@
 //! The cursor of a page: the place at which the next one starts. No node keeps state for it.
 //!
-//! Encoding, in URL-safe base64: a version byte, the offset (8 bytes, big endian), the key, and a CRC-32C. The
-//! checksum also covers the query, so the cursor of another keyspace, group or direction is refused.
+//! Encoding, in URL-safe base64: a version byte, the offset (8 bytes, big endian), the key, and a CRC-32C.
+//! The checksum also covers the query, so the cursor of another keyspace, group or direction is refused.
 
 use super::problem::Problem;
 use base64::Engine;

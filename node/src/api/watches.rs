@@ -1,7 +1,7 @@
 //! Watches of a key or a range, as server-sent events.
 //!
-//! The first read precedes the response, so that a mistake gets its own status. The watch then runs only while
-//! the connection accepts data, so a slow client skips states instead of building a backlog.
+//! The first read precedes the response, so that a mistake gets its own status. The watch then runs only
+//! while the connection accepts data, so a slow client skips states instead of building a backlog.
 //!
 //! Deliberately absent: event IDs. A client that reconnects gets the current state again.
 
@@ -60,8 +60,8 @@ pub(super) async fn watch_key(call: Call) -> Result<Response, Problem> {
 
 /// Watch a range
 ///
-/// Sends the current keys, and then each one that changes or is removed. The data of each event is a `Change`.
-/// The range may hold at most 10,000 keys.
+/// Sends the current keys, and then each one that changes or is removed. The data of each event is a
+/// `Change`. The range may hold at most 10,000 keys.
 #[utoipa::path(
     get,
     path = "/v1/watch/{keyspace}",

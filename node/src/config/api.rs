@@ -1,7 +1,7 @@
 //! The settings of the HTTP data API. Its TLS and passwords are those of the gateway.
 //!
-//! Invariant: only a development cluster on loopback serves it on the console's address. Operators put tunnels
-//! and proxies in front of the console, and rely on it being read-only.
+//! Invariant: only a development cluster on loopback serves it on the console's address. Operators put
+//! tunnels and proxies in front of the console, and rely on it being read-only.
 
 use super::raw::{ApiListener, Raw};
 use crate::http::{AllowedHosts, HostPattern};

@@ -134,7 +134,8 @@ impl Scope {
         self.page(ClientRequest::ScanRange(Box::new(request.clone()))).await
     }
 
-    /// Reads one page of a quorum scan. In a grouped keyspace, it starts at the key `from` of its first position.
+    /// Reads one page of a quorum scan. In a grouped keyspace, it starts at the key `from` of its first
+    /// position.
     pub(crate) async fn scan_page(
         &self,
         keys: KeySelection,

@@ -39,8 +39,8 @@ impl<C: Codec> KeyspaceHandle<C> {
     /// returns its result. If that is an error, nothing is written.
     ///
     /// After a conflict, `body` runs again, until the handle's timeout has passed. A run that is going to be
-    /// repeated may read values that never existed together, so **`body` must have no side effects**. It never
-    /// runs again after an unknown outcome.
+    /// repeated may read values that never existed together, so **`body` must have no side effects**. It
+    /// never runs again after an unknown outcome.
     ///
     /// The timeout also applies to each request. If the future is dropped, the transaction still takes effect
     /// on all its keys or on none.

@@ -21,8 +21,8 @@ pub struct ScanEntry<V = Bytes> {
     /// The key's value, or several siblings if concurrent writes conflict. Empty only with
     /// `keys_only`, and for a collection of a [typed](super::Scan::typed) scan.
     pub versions: Vec<Version<V>>,
-    /// The key's collection, in a [typed](super::Scan::typed) scan. If types were created concurrently, the first is
-    /// the one that commands see, and it hides the others and the `versions`.
+    /// The key's collection, in a [typed](super::Scan::typed) scan. If types were created concurrently, the
+    /// first is the one that commands see, and it hides the others and the `versions`.
     pub collections: Vec<StoredCollection>,
     revision: Option<Revision>,
 }

@@ -49,9 +49,10 @@ pub struct UnreadReplica {
 /// may or may not be returned. In a linearizable keyspace, each key is read as by a get: only decided values
 /// are returned, and [`level`](Scan::level) and [`all_reachable`](Scan::all_reachable) have no effect.
 ///
-/// An [`ErrorKind::Decode`](crate::ErrorKind::Decode), [`ErrorKind::WrongType`](crate::ErrorKind::WrongType) or [`ErrorKind::Conflict`](crate::ErrorKind::Conflict) concerns one key, and the
-/// scan continues. Any other error ends it; resume with [`after`](Scan::after) and the
-/// [`cursor`](Scan::cursor). Reading is cancel-safe.
+/// An [`ErrorKind::Decode`](crate::ErrorKind::Decode), [`ErrorKind::WrongType`](crate::ErrorKind::WrongType)
+/// or [`ErrorKind::Conflict`](crate::ErrorKind::Conflict) concerns one key, and the scan continues. Any other
+/// error ends it; resume with [`after`](Scan::after) and the [`cursor`](Scan::cursor). Reading is
+/// cancel-safe.
 ///
 /// The scan prefetches up to 16 MiB in background tasks, which end when it is dropped.
 #[must_use = "a scan does nothing until it is read"]
@@ -178,7 +179,8 @@ impl<C: Codec> Scan<C> {
     }
 
     /// Returns the next key with one value, as [`KeyspaceHandle::get`] would: siblings are merged by the
-    /// handle's resolver, and are otherwise an [`ErrorKind::Conflict`](crate::ErrorKind::Conflict) without a context.
+    /// handle's resolver, and are otherwise an [`ErrorKind::Conflict`](crate::ErrorKind::Conflict) without a
+    /// context.
     pub async fn next_value(&mut self) -> Option<Result<(Key, C::Value)>> {
         let stored = poll_fn(|cx| self.poll_stored(cx)).await?;
         self.has_ended |= !self.options.has_values;

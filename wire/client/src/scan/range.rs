@@ -103,7 +103,8 @@ impl<C: Codec> Range<C> {
         self
     }
 
-    /// Continues after a complete key of the group, such as the [`cursor`](Range::cursor) of an earlier range.
+    /// Continues after a complete key of the group, such as the [`cursor`](Range::cursor) of an earlier
+    /// range.
     pub fn after(self, key: impl IntoBytes) -> Self {
         Range { cursor: Some(key.into_bytes()), ..self }
     }
