@@ -1,7 +1,9 @@
 //! A new user's first steps with `anser dev`: unusual directory names, ports in use, a full disk, a terminal,
 //! and a lost data centre.
 
-use anser_testkit::{Running, STOP_WITHIN, Setup, Signal, TestCluster, free_port, program, run, signal};
+use anser_testkit::{
+    Running, STOP_WITHIN, Setup, Signal, TestCluster, free_port, http_get, program, run, signal,
+};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read as _};
@@ -48,14 +50,16 @@ fn printed_commands_can_be_pasted_whatever_the_directory_is_called() {
     let trial = Trial::start(&here, "the; (first)\ttry", &[]);
     let commands: Vec<&str> =
         trial.printed.iter().filter(|line| line.starts_with("  ")).map(|line| line.trim()).collect();
-    assert_eq!(commands.len(), 6, "{:?}", trial.printed);
+    assert_eq!(commands.len(), 7, "{:?}", trial.printed);
     let paste = |line: &str| run(Command::new("bash").args(["-c", line]).current_dir(&here), b"").exits(0);
     commands[..3].iter().for_each(|line| drop(paste(line)));
     assert_eq!(paste(commands[1]).out, b"hello");
-    let pid = paste(&commands[3].replace("kill -9", "echo")).text();
+    let (address, path) = commands[3].strip_prefix("curl http://").unwrap().split_once('/').unwrap();
+    assert_eq!(http_get(address.parse().unwrap(), &format!("/{path}")), Some((200, "hello".to_owned())));
+    let pid = paste(&commands[4].replace("kill -9", "echo")).text();
     assert!(pid.trim().parse::<u32>().is_ok(), "{pid}");
-    assert!(commands[4].starts_with("redis-cli -p "), "{}", commands[4]);
-    paste(commands[5]);
+    assert!(commands[5].starts_with("redis-cli -p "), "{}", commands[5]);
+    paste(commands[6]);
     trial.stop();
 }
 
