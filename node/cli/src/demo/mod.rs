@@ -46,6 +46,7 @@ pub async fn run(args: DemoArgs) -> Result<()> {
     let dir = std::env::temp_dir().join(format!("anser-demo-{}", std::process::id()));
     let dev = DevArgs {
         dcs: Some(1),
+        linearizable: Vec::new(),
         nodes: Some(args.nodes),
         dir: dir.clone(),
         fresh: false,

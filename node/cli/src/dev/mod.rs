@@ -6,6 +6,7 @@
 mod child;
 mod disk_space;
 mod follow;
+mod keyspaces;
 mod layout;
 mod marker;
 mod ports;
@@ -22,6 +23,7 @@ pub use ports::free_base_port;
 use crate::cluster::{failover_advice, init};
 use crate::{output, parse};
 use anser_client::{Client, HostProfile};
+use anser_model::KeyspaceName;
 use anser_node::http;
 use anyhow::{Context, Result, bail};
 use startup::StartupProgress;
@@ -47,6 +49,7 @@ const REBUILD_WAIT_MAX: Duration = Duration::from_secs(10);
 Examples:
   anser dev                              three nodes, with data in ./anser-dev
   anser dev --dcs 2 --nodes 3 --fresh    start again with two data centres
+  anser dev --linearizable db2           Redis database 2 is for job queues, locks and transactions
   anser dev --nodes 5                    while `anser dev` is running: resize it to five nodes")]
 pub struct DevArgs {
     /// Number of data centres [default: 1, or that of the existing cluster]
@@ -64,6 +67,9 @@ pub struct DevArgs {
     /// First port; node i (from 0) uses BASE+2i (UDP: QUIC; TCP: Redis) and BASE+2i+1 (UDP: bulk; TCP: HTTP)
     #[arg(long, value_name = "BASE", default_value_t = 7400)]
     pub port: u16,
+    /// Create this linearizable keyspace, unless it exists; dbN is Redis database N. May be repeated
+    #[arg(long, value_name = "KEYSPACE", value_parser = parse::keyspace)]
+    pub linearizable: Vec<KeyspaceName>,
     /// When resizing, allow too few nodes for the replication factor
     #[arg(long)]
     pub fewer_replicas: bool,
@@ -310,13 +316,20 @@ async fn advise_on_failover(layout: &Layout) {
 /// Runs the cluster until SIGINT or SIGTERM, or resizes a cluster that is already running.
 pub async fn run(args: DevArgs) -> Result<()> {
     if (args.nodes.is_some() || args.dcs.is_some()) && !args.fresh && resize::is_running(&args.dir) {
+        if !args.linearizable.is_empty() {
+            bail!("the cluster is already running; use `anser keyspace create NAME --mode linearizable`");
+        }
         return resize::run(&args).await;
     }
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut cluster = Cluster::start(&args).await?;
+    let starting = async {
+        cluster.ready().await?;
+        keyspaces::create(&cluster.layout, &args.linearizable).await
+    };
     let started = tokio::select! {
-        started = cluster.ready() => started.map(|()| true),
+        started = starting => started.map(|()| true),
         _ = interrupt.recv() => Ok(false),
         _ = terminate.recv() => Ok(false),
     };
@@ -329,7 +342,7 @@ pub async fn run(args: DevArgs) -> Result<()> {
             return Err(error);
         }
     }
-    summary::print(&cluster, args.json)?;
+    summary::print(&cluster, &args)?;
     if let Some(process) = cluster.processes.first() {
         disk_space::warn_if_low(process).await;
     }

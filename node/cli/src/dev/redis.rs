@@ -2,6 +2,7 @@
 
 use super::layout::NodePlan;
 use crate::output;
+use anser_model::KeyspaceName;
 use anser_node::config::{Conditional, Config, GatewayConfig};
 use std::net::TcpListener;
 
@@ -38,7 +39,11 @@ pub(super) fn api_url(config: &GatewayConfig) -> Option<String> {
 }
 
 /// Explains how to connect to a gateway. `create` is the command line up to the name of a new keyspace.
-pub(super) fn advice(config: &GatewayConfig, create: &str) -> Option<String> {
+pub(super) fn advice(
+    config: &GatewayConfig,
+    create: &str,
+    linearizable: Option<&KeyspaceName>,
+) -> Option<String> {
     let address = config.redis_address?;
     let host = address.ip().to_string();
     let host = if host == "127.0.0.1" { String::new() } else { format!(" -h {host}") };
@@ -48,6 +53,11 @@ pub(super) fn advice(config: &GatewayConfig, create: &str) -> Option<String> {
         url(config)?,
         address.port()
     );
+    if let Some(index) = linearizable.and_then(|name| name.as_str().strip_prefix("db")?.parse::<u32>().ok()) {
+        return Some(
+            text + &format!("For job queues, locks and transactions, use {}/{index}\n", url(config)?),
+        );
+    }
     match config.conditional {
         Conditional::BestEffort => text.push_str(
             "conditional commands (SET NX, LPOP, WATCH, scripts) are best_effort here: while a node fails or the\n\

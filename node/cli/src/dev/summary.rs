@@ -1,6 +1,6 @@
 //! The summary that `dev` prints once the cluster is ready: its nodes, and commands to try.
 
-use super::{Cluster, NodeProcess, redis};
+use super::{Cluster, DevArgs, NodeProcess, redis};
 use crate::output;
 use anyhow::{Context, Result};
 use std::ffi::OsStr;
@@ -8,9 +8,9 @@ use std::fmt::Write as _;
 use std::os::unix::ffi::OsStrExt as _;
 
 /// Prints the summary as text or JSON.
-pub(super) fn print(cluster: &Cluster, json: bool) -> Result<()> {
+pub(super) fn print(cluster: &Cluster, args: &DevArgs) -> Result<()> {
     let profile = cluster.layout.client_profile();
-    if json {
+    if args.json {
         let nodes: Vec<_> = cluster.processes.iter().map(row).collect();
         return Ok(output::json(&serde_json::json!({ "nodes": nodes, "profile": profile }))?);
     }
@@ -47,7 +47,7 @@ pub(super) fn print(cluster: &Cluster, json: bool) -> Result<()> {
         )?;
     }
     let create = format!("{program} keyspace create{option}");
-    text.extend(gateways().find_map(|gateway| redis::advice(gateway, &create)));
+    text.extend(gateways().find_map(|gateway| redis::advice(gateway, &create, args.linearizable.first())));
     Ok(output::line(&text)?)
 }
 
