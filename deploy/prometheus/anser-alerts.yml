@@ -211,6 +211,20 @@ groups:
           summary: "{{ $labels.instance }} is rejecting connections: {{ $labels.reason }}"
           what_to_do: "The node's log lists the addresses. A client or node has a wrong or expired certificate."
 
+      - alert: AnserRedisCommandsRefused
+        expr: increase(anser_redis_refusals_total{job="anser", reason!~"probe|unavailable|disk_full"}[15m]) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} has refused Redis commands: {{ $labels.reason }}"
+          what_to_do: "An application may be failing silently. The node's log has the error, the client and the remedy."
+
+      - alert: AnserCollectionNearLimit
+        expr: increase(anser_collection_warnings_total{job="anser"}[15m]) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} has a collection above three quarters of its size limit"
+          what_to_do: "The node's log names the key. Remove elements or split it, before additions are refused."
+
       - alert: AnserClientBug
         expr: increase(anser_body_clashes_total{job="anser"}[1h]) > 0
         labels: {severity: ticket}

@@ -10,6 +10,8 @@ import { duration, names, NONE, number, plural, sum } from "./format.js";
 /** The thresholds of the node's lag warning, and of the stall report of `anser cluster`. */
 const LAG_SECONDS_MAX = 60, STALL_SECONDS = 20;
 const CERTIFICATE_SECONDS_MIN = 14 * 86400;
+/** How long a refusal, or a write to a nearly full collection, is listed. */
+const RECENT_SECONDS = 900;
 /** The most blockers and clock skews that are listed. */
 const LINES_MAX = 5;
 /** A longer line names too many members to be read. */
@@ -169,12 +171,42 @@ function nodeFindings({ not_ready, serves, actors, totals, view }) {
 }
 
 /**
+ * The problems that applications may not report themselves.
+ * @param {State} state
+ * @returns {Finding[]}
+ */
+function applicationFindings({ refusals, totals }) {
+  /** @type {(seconds: number) => number} */
+  const age = (seconds) => Math.max(0, Math.round(Date.now() / 1000 - seconds));
+  return [
+    ...refusals.flatMap(({ reason, remedy, count, last_seconds }) =>
+      when(
+        age(last_seconds) < RECENT_SECONDS,
+        "warn",
+        `${plural(count, "Redis command")} refused: ${reason.replace("_", " ")}`,
+        `The last was ${duration(age(last_seconds))} ago. ${remedy}`,
+      )
+    ),
+    ...when(
+      age(totals.collection_last_warning_seconds ?? 0) < RECENT_SECONDS,
+      "warn",
+      "A collection is close to its size limit",
+      "Additions will be refused beyond it. This node's log names the key.",
+    ),
+  ];
+}
+
+/**
  * @param {State} state
  * @returns {{headline: string, element: Element}}
  */
 export function summary(state) {
   const { cluster } = state.view;
-  const all = [...(cluster ? clusterFindings(cluster) : []), ...nodeFindings(state)];
+  const all = [
+    ...(cluster ? clusterFindings(cluster) : []),
+    ...nodeFindings(state),
+    ...applicationFindings(state),
+  ];
   const findings = ["bad", "warn", "busy"].flatMap((tone) => all.filter((finding) => finding.tone === tone));
   const { tone, title, detail } = findings[0] ?? {
     tone: "good",

@@ -17,6 +17,7 @@ export interface State {
   totals: Record<string, number>;
   /** By operation. */
   latency: Record<string, Histogram>;
+  refusals: Refusal[];
   actors: Actor[];
   view: {
     node: string;
@@ -25,6 +26,15 @@ export interface State {
     wan_links: WanLink[];
     cluster: Cluster | null;
   };
+}
+
+/** The commands that this node's Redis gateway has refused for one reason. */
+export interface Refusal {
+  reason: string;
+  remedy: string;
+  count: number;
+  /** The Unix time of the last one. */
+  last_seconds: number;
 }
 
 export interface Actor {

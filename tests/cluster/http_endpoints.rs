@@ -69,7 +69,7 @@ const COUNTERS: &[(&str, Labels)] = &[
     ("anser_transaction_commits_total", &[]),
     ("anser_transaction_conflicts_total", &[]),
     ("anser_transaction_waits_total", &[]),
-    ("anser_transaction_resolutions_total", &["reason"]),
+    ("anser_transaction_resolutions_total", &[("reason", &["lease", "priority"])]),
     ("anser_transaction_cleanups_deferred_total", &[]),
     ("anser_update_blind_sets_total", &[]),
     ("anser_update_forwards_total", &[]),
@@ -77,6 +77,10 @@ const COUNTERS: &[(&str, Labels)] = &[
     ("anser_update_failovers_total", &[]),
     ("anser_update_fallbacks_total", &[]),
     ("anser_update_purges_total", &[]),
+    ("anser_pubsub_published_total", &[]),
+    ("anser_pubsub_dropped_total", &[]),
+    ("anser_pubsub_gaps_total", &[]),
+    ("anser_collection_warnings_total", &[]),
     ("anser_sync_rounds_total", &[]),
     ("anser_sync_keys_repaired_total", &[]),
     ("anser_sync_bytes_total", &[]),
@@ -129,7 +133,7 @@ const HISTOGRAMS: &[(&str, Labels)] = &[
     ("anser_update_batch", &[]),
 ];
 /// More series than this would mean a label that grows without bound.
-const SERIES_MAX: usize = 600;
+const SERIES_MAX: usize = 750;
 
 #[test]
 fn endpoints_export_the_metrics_that_dashboards_use() {

@@ -1,6 +1,7 @@
 //! The limits, the metric label and the reply of a request of commands, in both modes.
 
 use crate::failure::too_large;
+use crate::view::View;
 use alloc::vec::Vec;
 use anser_machine::Op;
 use anser_model::RingVersion;
@@ -9,6 +10,7 @@ use anser_model::operation::{
     StringCommand,
 };
 use anser_model::state::register::Request;
+use anser_proto::Capability;
 use anser_proto::client::{Failure, GetReceipt, PutReceipt};
 use anser_proto::frame::FRAME_BYTES_MAX;
 use anser_proto::register::ExecuteReply;
@@ -54,6 +56,15 @@ pub(crate) fn check_limits(commands: &[Command], value_bytes_max: usize) -> Resu
     Ok(())
 }
 
+/// Whether every member can decode the commands.
+pub(crate) fn are_supported(commands: &[Command], view: &View) -> bool {
+    commands.iter().all(|command| match command {
+        Command::Transaction(_) => view.supports(Capability::Transactions),
+        Command::String(StringCommand::BitFields(_)) => view.supports(Capability::BitFields),
+        _ => true,
+    })
+}
+
 /// The reply to a request. It fails if the replies are too large, which leaves a write *unknown*.
 pub(crate) fn executed(replies: Vec<Reply>, receipt: Receipt) -> Result<ExecuteReply, Failure> {
     if replies.iter().map(Reply::payload_bytes).sum::<usize>() > REPLY_BYTES_MAX {
@@ -71,7 +82,10 @@ pub(crate) fn is_costly(request: &Request) -> bool {
             command,
             Command::Key(KeyCommand::Read)
                 | Command::String(
-                    StringCommand::Append(_) | StringCommand::SetRange { .. } | StringCommand::SetBit { .. }
+                    StringCommand::Append(_)
+                        | StringCommand::SetRange { .. }
+                        | StringCommand::SetBit { .. }
+                        | StringCommand::BitFields(_)
                 )
                 | Command::Map(
                     MapCommand::All | MapCommand::Fields | MapCommand::Values | MapCommand::Random(_)

@@ -1,5 +1,6 @@
 //! The coordinator's settings, and its bounds on time, retries and hedged reads.
 
+use crate::channels::ChannelLimits;
 use anser_model::NodeId;
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::ring::DcName;
@@ -53,6 +54,8 @@ pub struct Config {
     pub inflight_max: usize,
     /// The number of the node's coordinators, which share its limits on tickets.
     pub coordinators: usize,
+    /// The limits of pub/sub.
+    pub channels: ChannelLimits,
     /// Load shedding always admits this many small requests of a class. So few do not delay each other.
     pub shedding_limit_min: u32,
     /// Hedged reads allowed per thousand gets.
@@ -75,6 +78,7 @@ impl Config {
             value_bytes_max: VALUE_BYTES_MAX,
             inflight_max: 16 * 1024,
             coordinators: 1,
+            channels: ChannelLimits::default(),
             shedding_limit_min: 32,
             hedge_per_mille: 20,
             explore_one_in: 64,

@@ -5,9 +5,11 @@
 //! operations is bounded.
 
 mod admission;
+mod facts;
 mod pages;
 
-use crate::commands::{Receipt, executed, kind};
+use crate::channels::Channels;
+use crate::commands::{Receipt, are_supported, executed, kind};
 use crate::config::Config;
 use crate::get::Get;
 use crate::operation::{Cx, Input, Operation, Progress};
@@ -17,7 +19,6 @@ use crate::register::Registers;
 use crate::register::request::Validated;
 use crate::relay::Relayed;
 use crate::requester::Requester;
-use crate::route::Ring;
 use crate::scan::PageRequest;
 use crate::tickets::Tickets;
 use crate::timers::{OpNumber, Timers, earlier};
@@ -29,9 +30,8 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::{Count, DirectoryTrust, Event, Fact, Machine, Now, Op, Outbox, Peers, ReplicaSummary};
+use anser_machine::{Count, DirectoryTrust, Event, Fact, Machine, Now, Op, Outbox, ReplicaSummary};
 use anser_model::operation::Command;
-use anser_model::ring::Record;
 use anser_model::state::Body as ValueBody;
 use anser_proto::client::{ClientRequest, Failure, GetRequest, Outcome, PutRequest};
 use anser_proto::register::ExecuteRequest;
@@ -47,6 +47,7 @@ pub struct Coordinator {
     registers: Registers,
     updates: Updates,
     tickets: Tickets,
+    channels: Channels,
     /// The scan pages that may still be in flight.
     pages: Vec<OpNumber>,
     /// The state of the local replicas, by shard.
@@ -85,7 +86,8 @@ impl Machine for Coordinator {
 
     fn next_timeout(&self) -> Option<(Tick, &'static str)> {
         let commands = earlier(self.registers.next_timeout(), self.updates.next_timeout());
-        let others = earlier(self.timers.next(), self.tickets.next_timeout());
+        let waits = earlier(self.tickets.next_timeout(), self.channels.next_timeout());
+        let others = earlier(self.timers.next(), waits);
         earlier(others, commands).map(|at| (at, "operation"))
     }
 
@@ -102,6 +104,7 @@ impl Machine for Coordinator {
         self.registers.on_timeout(&mut cx);
         self.updates.on_timeout(&mut cx);
         self.tickets.on_timeout(&mut cx);
+        self.channels.on_timeout(&mut cx);
     }
 }
 
@@ -115,6 +118,7 @@ impl Coordinator {
             registers: Registers::default(),
             updates: Updates::default(),
             tickets: Tickets::default(),
+            channels: Channels::default(),
             pages: Vec::new(),
             summaries: BTreeMap::new(),
         }
@@ -128,6 +132,16 @@ impl Coordinator {
     /// The number of tickets of watches.
     pub fn tickets(&self) -> usize {
         self.tickets.len()
+    }
+
+    /// The size of the published messages that some member has not acknowledged.
+    pub fn backlog_bytes(&self) -> usize {
+        self.channels.backlog_bytes()
+    }
+
+    /// The size of the messages that wait for the node's gateway.
+    pub fn inbox_bytes(&self) -> usize {
+        self.channels.inbox_bytes()
     }
 
     fn on_message(&mut self, now: Now, envelope: Envelope, out: &mut Outbox) {
@@ -162,6 +176,12 @@ impl Coordinator {
                 let op = self.view.next_number();
                 Relayed { relay: *relay, epoch: ring_version, deadline }
                     .forward(op, &self.view, now.tick, out);
+            }
+            (_, Body::Channel(request)) => {
+                self.channels.on_request(requester, request, &mut Cx { view: &mut self.view, now, out });
+            }
+            (_, Body::ChannelReply(reply)) => {
+                self.channels.on_reply(from.node, &reply, &mut Cx { view: &mut self.view, now, out });
             }
             (_, Body::Replicated(ReplicaReply::DurableAll { seqs })) => {
                 for seq in seqs {
@@ -238,55 +258,6 @@ impl Coordinator {
         };
         let progress = operation.work.on(Input::Answer(from, attempt, body), &mut cx);
         self.apply(number, progress, now, out);
-    }
-
-    fn on_ring(&mut self, now: Now, record: Arc<Record>, out: &mut Outbox) {
-        if record.ring_version <= self.view.ring_version() {
-            return;
-        }
-        self.view.latency.retain(|node| record.entry(node).is_some());
-        self.view.probes.retain(|node| record.entry(node).is_some());
-        let config = &self.view.config;
-        let dc = record.entry(&config.me).map_or(&config.dc, |entry| &entry.dc).clone();
-        self.view.ring = Some(Ring::new(record, dc));
-        self.broadcast(&Input::Ring, now, out);
-        self.on_cluster_change(now, out);
-    }
-
-    fn on_peers(&mut self, now: Now, peers: Arc<Peers>, out: &mut Outbox) {
-        let before = core::mem::replace(&mut self.view.peers, peers);
-        let died = |(node, _): (&anser_model::NodeId, _)| {
-            let was = before.get(node).map(|peer| peer.state);
-            self.view.is_dead(node) && was.is_none_or(|was| was != anser_proto::gossip::PeerState::Dead)
-        };
-        if self.view.peers.iter().any(died) {
-            self.broadcast(&Input::Deaths, now, out);
-            self.on_cluster_change(now, out);
-        }
-    }
-
-    fn on_cluster_change(&mut self, now: Now, out: &mut Outbox) {
-        let mut cx = Cx { view: &mut self.view, now, out };
-        self.registers.on_cluster_change(&mut cx);
-        self.tickets.on_cluster_change(&mut cx);
-    }
-
-    fn on_summary(&mut self, now: Now, shard: u32, summary: Arc<ReplicaSummary>, out: &mut Outbox) {
-        let before = self.summaries.insert(shard, summary.clone());
-        if before.map_or(!summary.losses.is_empty(), |before| before.losses != summary.losses) {
-            self.broadcast(&Input::Loss(&summary.joining), now, out);
-        }
-    }
-
-    /// Passes `input` to every operation and update. Only rare events need this full scan.
-    fn broadcast(&mut self, input: &Input<'_>, now: Now, out: &mut Outbox) {
-        let operations: Vec<OpNumber> = self.operations.keys().copied().collect();
-        for op in operations {
-            let Some(operation) = self.operations.get_mut(&op) else { continue };
-            let progress = operation.work.on(input.clone(), &mut Cx { view: &mut self.view, now, out });
-            self.apply(op, progress, now, out);
-        }
-        self.updates.on_change(input, &mut Cx { view: &mut self.view, now, out });
     }
 
     fn put(
@@ -389,6 +360,10 @@ impl Coordinator {
         let Some(admitted) = self.admit_to(&demand, &mut requester, now, out) else { return };
         let Admitted { answer_by, keyspace_info } = admitted;
         let from = requester.address;
+        // Another node passes commands on only if it knows that every member supports them.
+        if requester.is_client() && !are_supported(&request.request.commands, &self.view) {
+            return self.answer(requester, Outcome::Failed(Failure::NotReady), now, out);
+        }
         if keyspace_info.is_linearizable {
             let validated = Validated::execute(&mut self.view, &keyspace_info, request, from.role);
             return self.start_call(requester, answer_by, validated, now, out);

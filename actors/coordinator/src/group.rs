@@ -44,7 +44,7 @@ impl Group {
     ///
     /// Scans all go to one coordinator, so that its limit on pages holds for the node. That is the last one,
     /// which receives each ring record last: the reads that it passes to the others are never ahead of them.
-    /// The foreground pages of a range go by their group.
+    /// The foreground pages of a range go by their group. Pub/sub also belongs to the last coordinator.
     pub fn receiver(self, envelope: &Envelope) -> u32 {
         let last = self.0 - 1;
         if !envelope.body.is_request() {

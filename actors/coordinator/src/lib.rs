@@ -21,6 +21,7 @@
 
 extern crate alloc;
 
+mod channels;
 mod commands;
 mod config;
 mod coordinator;
@@ -51,6 +52,7 @@ mod validate;
 mod view;
 mod write;
 
+pub use channels::ChannelLimits;
 pub use config::{Config, FOLLOW_UP_RESERVE};
 pub use coordinator::Coordinator;
 pub use group::Group;

@@ -57,7 +57,7 @@ impl Requester {
         self.send(Body::Refused(refusal), view, out);
     }
 
-    fn send(self, body: Body, view: &View, out: &mut Outbox) {
+    pub fn send(self, body: Body, view: &View, out: &mut Outbox) {
         out.send(Envelope {
             from: view.address(),
             to: self.address,

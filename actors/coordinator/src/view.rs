@@ -195,6 +195,11 @@ impl View {
         self.version = self.version.max(version);
     }
 
+    /// The cluster protocol version.
+    pub fn version(&self) -> Version {
+        self.version
+    }
+
     /// Whether every member supports the capability.
     pub fn supports(&self, capability: Capability) -> bool {
         self.version.supports(capability)

@@ -1,6 +1,7 @@
 //! The measurements that machines report. The host turns them into metrics, and the simulator into coverage.
 
-use anser_model::{KeyspaceId, NodeId};
+use anser_model::{Key, KeyspaceId, NodeId};
+use bytes::Bytes;
 
 /// The kind of a client request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -60,6 +61,17 @@ impl OutcomeKind {
             OutcomeKind::Unknown => "unknown",
         }
     }
+}
+
+/// An event of pub/sub.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChannelCount {
+    /// The node's gateway published this many messages.
+    Published(usize),
+    /// The backlog dropped this many messages that some member had not acknowledged.
+    Dropped(u64),
+    /// This node has missed messages of another.
+    Gap,
 }
 
 /// The end of a watch's ticket.
@@ -143,8 +155,30 @@ pub enum UpdateCount {
     Purge,
 }
 
+/// A collection that is close to its size limit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LargeCollection {
+    /// Its keyspace.
+    pub keyspace: KeyspaceId,
+    /// Its key.
+    pub key: Bytes,
+    /// Its size.
+    pub bytes: usize,
+    /// The size beyond which it cannot grow.
+    pub limit: usize,
+}
+
+impl LargeCollection {
+    /// The warning for a collection above three quarters of its limit.
+    pub fn warning(keyspace: KeyspaceId, key: &Key, bytes: usize, limit: usize) -> Option<Count> {
+        (bytes > limit / 4 * 3).then(|| {
+            Count::LargeCollection(LargeCollection { keyspace, key: key.as_bytes().clone(), bytes, limit })
+        })
+    }
+}
+
 /// A counted event, or the new value of a gauge.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Count {
     /// A client request was answered.
     Request {
@@ -174,6 +208,10 @@ pub enum Count {
     RelayRefused,
     /// A watch's ticket fired, or was refused.
     Ticket(TicketEnd),
+    /// An event of pub/sub.
+    Channel(ChannelCount),
+    /// A write has left a collection close to its size limit.
+    LargeCollection(LargeCollection),
     /// An event in a linearizable keyspace.
     Register(RegisterCount),
     /// An event in an update.

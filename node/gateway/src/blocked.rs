@@ -35,6 +35,7 @@ pub(crate) struct Blocked {
     /// A key has one queue for each type of collection.
     queues: RefCell<HashMap<(KeyspaceId, Key), Vec<Rc<Queue>>>>,
     arrivals: Cell<u64>,
+    clients: Cell<usize>,
     bytes: Cell<usize>,
 }
 
@@ -73,6 +74,11 @@ pub(crate) struct Places {
 }
 
 impl Blocked {
+    /// The number of blocked clients.
+    pub(crate) fn clients(&self) -> usize {
+        self.clients.get()
+    }
+
     /// Queues a client for each of its keys.
     pub(crate) fn join(
         self: &Rc<Self>,
@@ -89,6 +95,7 @@ impl Blocked {
         }
         self.bytes.update(|bytes| bytes + keys.len() * PLACE_BYTES);
         self.arrivals.update(|arrivals| arrivals + 1);
+        self.clients.update(|clients| clients + 1);
         let arrival = self.arrivals.get();
         let queues: Vec<Rc<Queue>> = keys.iter().map(|key| self.queue(&scope, key, probe)).collect();
         let client = Rc::new(Client { scope, state: RefCell::new(State::Busy), woken: Notify::new() });
@@ -231,6 +238,7 @@ impl Drop for Places {
         if let State::Turn(unused) = self.client.state.replace(State::Busy) {
             self.pass_on(&unused.key);
         }
+        self.blocked.clients.update(|clients| clients - 1);
         self.blocked.bytes.update(|bytes| bytes - self.queues.len() * PLACE_BYTES);
         for queue in &self.queues {
             queue.clients.borrow_mut().remove(&self.arrival);

@@ -3,6 +3,7 @@
 //! Invariant: whenever the connections together report more than the budget, the largest ones are evicted
 //! until the rest fits. Not backpressure on all of them, since one client could then stall every other.
 
+use crate::pubsub::Subscriber;
 use anser_resp::Protocol;
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
@@ -12,12 +13,16 @@ use std::rc::Rc;
 use std::task::Waker;
 use std::time::Instant;
 
+/// A connection closes beyond this size of unread output, if it is a subscriber or has stopped reading.
+pub(crate) const UNREAD_BYTES_MAX: usize = 64 << 20;
+
 /// The part of a connection's state that other connections can see.
 pub(crate) struct Client {
     pub(crate) id: u64,
     pub(crate) address: SocketAddr,
     pub(crate) opened: Instant,
     pub(crate) details: RefCell<Details>,
+    pub(crate) subscriber: RefCell<Subscriber>,
     bytes: Cell<usize>,
     is_evicted: Cell<bool>,
     waker: RefCell<Option<Waker>>,
@@ -50,7 +55,11 @@ impl Client {
         self.waker.replace(Some(waker));
     }
 
-    fn wake(&self) {
+    pub(crate) fn is_subscribed(&self) -> bool {
+        !self.subscriber.borrow().is_empty()
+    }
+
+    pub(crate) fn wake(&self) {
         self.waker.borrow().iter().for_each(Waker::wake_by_ref);
     }
 }
@@ -77,6 +86,7 @@ impl Clients {
             address,
             opened: Instant::now(),
             details: RefCell::default(),
+            subscriber: RefCell::default(),
             bytes: Cell::new(0),
             is_evicted: Cell::new(false),
             waker: RefCell::new(None),
@@ -88,6 +98,10 @@ impl Clients {
     pub(crate) fn remove(&self, client: &Client) {
         self.set_bytes(client, 0);
         self.open.borrow_mut().remove(&client.id);
+    }
+
+    pub(crate) fn find(&self, id: u64) -> Option<Rc<Client>> {
+        self.open.borrow().get(&id).cloned()
     }
 
     pub(crate) fn count(&self) -> usize {

@@ -17,7 +17,9 @@ mod tasks;
 mod tests;
 mod window;
 
+use crate::clients::UNREAD_BYTES_MAX;
 use crate::metrics::CloseReason;
+use crate::pubsub;
 use crate::retry_codes::Neighbours;
 use crate::session::Session;
 use anser_resp::Frame;
@@ -34,9 +36,7 @@ use tokio::time::{Instant, Sleep};
 
 /// The time limit for the TLS handshake, and for a connection without a valid login.
 pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// The connection closes if its client has stopped reading and the unread replies exceed this size.
-const UNREAD_BYTES_MAX: usize = 64 << 20;
-/// The same limit before a login.
+/// The limit on unread replies before a login.
 const UNREAD_BYTES_MAX_BEFORE_LOGIN: usize = 64 << 10;
 /// While the client is reading, its commands pause at this size of unread replies.
 const UNREAD_BYTES_PAUSE: usize = 4 << 20;
@@ -89,7 +89,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     pub(crate) fn new(session: Session, stream: S) -> Connection<S> {
         let session = Rc::new(session);
         Connection {
-            socket: Socket::new(stream),
+            socket: Socket::new(stream, session.store().metrics().totals()),
             dispatcher: Dispatcher::new(session.clone()),
             pipeline: Pipeline::new(session.clone()),
             session,
@@ -116,6 +116,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 Turn::Abort(reason) => return reason,
             }
         };
+        pubsub::commands::unsubscribe_all(&self.session.service, &self.session.client);
         // The gateway's shutdown does not wait for idle clients.
         let lingers = reason != CloseReason::Shutdown || self.has_further_commands();
         self.socket.close(lingers).await;
@@ -124,6 +125,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
     fn turn(&mut self, cx: &mut Context<'_>) -> Poll<Turn> {
         self.session.check_login();
+        if self.session.client.is_subscribed()
+            && let Err(end) = self.encode_messages()
+        {
+            return Poll::Ready(end);
+        }
         let mut turn_bytes = 0;
         for _ in 0..TURN_PASSES_MAX {
             if self.session.client.is_evicted() {
@@ -141,6 +147,24 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             }
         }
         Poll::Ready(Turn::Yield)
+    }
+
+    /// Moves a subscriber's messages to the output. None arrives during a turn, and a confirmation is encoded
+    /// in the turn in which its command takes effect, so both keep their order.
+    fn encode_messages(&mut self) -> Result<(), Turn> {
+        const TOO_SLOW: &str = "it does not read its messages as fast as they are published";
+        let messages = pubsub::commands::take_messages(&self.session).map_err(|reason| match reason {
+            CloseReason::Buffers => self.overflow(TOO_SLOW),
+            reason => Turn::Abort(reason),
+        })?;
+        for message in messages.iter().filter(|_| self.closing.is_none()) {
+            message.encode(self.session.protocol(), &mut self.socket.output);
+            self.is_output_due = true;
+            if self.socket.output.len() > UNREAD_BYTES_MAX {
+                return Err(self.overflow(TOO_SLOW));
+            }
+        }
+        Ok(())
     }
 
     /// Advances every stage once. Returns whether another pass may advance further.
@@ -238,6 +262,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             }
             if let Frame::Error(text) = &due.frame {
                 self.session.store().metrics().error(text);
+                self.session.report_refusal(text);
             }
             due.frame.encode(due.protocol, &mut self.socket.output);
             self.is_output_due |= due.ends_batch;
@@ -291,8 +316,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// Reports the connection's memory, and decides whether it ends.
     fn check_limits(&mut self) -> Option<Turn> {
         let Session { service, client, transaction_bytes, .. } = &*self.session;
-        let bytes =
-            self.socket.bytes() + self.dispatcher.bytes() + self.pipeline.bytes() + transaction_bytes.get();
+        let bytes = self.socket.bytes()
+            + self.dispatcher.bytes()
+            + self.pipeline.bytes()
+            + transaction_bytes.get()
+            + client.subscriber.borrow().bytes();
         if bytes != client.bytes() {
             service.clients.report(client, bytes);
             service.store.metrics().buffer_bytes(service.clients.bytes());

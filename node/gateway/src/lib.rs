@@ -8,6 +8,8 @@
 //! | `transaction`, `script`, `pop`, [`keyspace`] | the commands that take several requests |
 //! | `atomic` | transactions across keys |
 //! | `blocked` | the queues of blocked pops |
+//! | `pubsub` | subscriptions, and publishing |
+//! | [`refusals`], [`metrics`] | reports for the operator |
 //! | [`store`] | requests to the coordinator, also those of the node's HTTP API |
 //! | [`auth`], [`tls`] | identifying clients |
 //!
@@ -26,6 +28,8 @@ mod listener;
 pub mod metrics;
 mod outcome;
 mod pop;
+mod pubsub;
+pub mod refusals;
 mod retry_codes;
 mod script;
 mod session;

@@ -6,6 +6,7 @@
 use crate::clients::Client;
 use crate::connection::{Connection, LOGIN_TIMEOUT};
 use crate::metrics::CloseReason;
+use crate::pubsub;
 use crate::session::{Service, Session};
 use crate::store::Store;
 use socket2::{SockRef, TcpKeepalive};
@@ -109,6 +110,7 @@ impl Registration {
 impl Drop for Registration {
     fn drop(&mut self) {
         let Service { store, clients, .. } = &*self.service;
+        pubsub::commands::unsubscribe_all(&self.service, &self.client);
         clients.remove(&self.client);
         store.metrics().connection_closed(self.reason);
         store.metrics().buffer_bytes(clients.bytes());

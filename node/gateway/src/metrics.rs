@@ -2,13 +2,16 @@
 //!
 //! Invariant: every label has a closed set of values, and every series exists from the start at 0.
 
+use crate::refusals;
 use ::metrics::{Counter, Gauge, counter, gauge};
+use std::cell::Cell;
+use std::rc::Rc;
 
 const CLOSED: &str = "anser_redis_connections_closed_total";
 const ERRORS: &str = "anser_redis_errors_total";
 const LOGINS: &str = "anser_redis_logins_total";
 /// The error codes that have their own series. Scripts can return any code.
-const CODES: [&str; 12] = [
+pub(crate) const CODES: [&str; 12] = [
     "ERR",
     "WRONGTYPE",
     "EXECABORT",
@@ -39,16 +42,19 @@ pub enum CloseReason {
     Handshake,
     /// The node is stopping.
     Shutdown,
+    /// It had subscriptions, and may have missed messages.
+    Gap,
 }
 
 impl CloseReason {
-    const ALL: [CloseReason; 6] = [
+    const ALL: [CloseReason; 7] = [
         CloseReason::Client,
         CloseReason::Protocol,
         CloseReason::Buffers,
         CloseReason::Access,
         CloseReason::Handshake,
         CloseReason::Shutdown,
+        CloseReason::Gap,
     ];
 
     fn name(self) -> &'static str {
@@ -59,13 +65,26 @@ impl CloseReason {
             CloseReason::Access => "access",
             CloseReason::Handshake => "handshake",
             CloseReason::Shutdown => "shutdown",
+            CloseReason::Gap => "gap",
         }
     }
+}
+
+/// The counters in `INFO`, since a metric's handle cannot be read.
+#[derive(Default)]
+pub(crate) struct Totals {
+    pub(crate) commands: Cell<u64>,
+    pub(crate) rejected_connections: Cell<u64>,
+    pub(crate) input_bytes: Cell<u64>,
+    pub(crate) output_bytes: Cell<u64>,
+    pub(crate) errors: Cell<u64>,
+    pub(crate) errors_by_code: [Cell<u64>; CODES.len()],
 }
 
 /// Handles to the gateway's series.
 #[derive(Clone)]
 pub struct Metrics {
+    totals: Rc<Totals>,
     connections: Gauge,
     rejected: Counter,
     commands: Counter,
@@ -85,7 +104,9 @@ impl Metrics {
         for outcome in ["ok", "denied"] {
             counter!(LOGINS, "outcome" => outcome).increment(0);
         }
+        refusals::register();
         Metrics {
+            totals: Rc::default(),
             connections: gauge!("anser_redis_connections"),
             rejected: counter!("anser_redis_connections_rejected_total"),
             commands: counter!("anser_redis_commands_total"),
@@ -111,18 +132,24 @@ impl Metrics {
     /// Counts a connection that exceeded the connection limit.
     pub fn connection_rejected(&self) {
         self.rejected.increment(1);
+        self.totals.rejected_connections.update(|total| total + 1);
     }
 
     /// Counts received commands.
     pub fn commands(&self, count: u64) {
         self.commands.increment(count);
+        self.totals.commands.update(|total| total + count);
     }
 
     /// Counts an error reply by its code, the first word of `text`.
     pub fn error(&self, text: &[u8]) {
         let code = text.split(|byte| *byte == b' ').next().unwrap_or_default();
-        let known = CODES.iter().zip(&self.errors).find(|(known, _)| known.as_bytes() == code);
-        known.map_or(&self.other_errors, |(_, series)| series).increment(1);
+        let index = CODES.iter().position(|known| known.as_bytes() == code);
+        index.and_then(|index| self.errors.get(index)).unwrap_or(&self.other_errors).increment(1);
+        self.totals.errors.update(|total| total + 1);
+        if let Some(of_code) = index.and_then(|index| self.totals.errors_by_code.get(index)) {
+            of_code.update(|total| total + 1);
+        }
     }
 
     /// Counts a script that runs again because its key changed.
@@ -133,6 +160,10 @@ impl Metrics {
     /// Sets the size of all connections' buffers.
     pub fn buffer_bytes(&self, bytes: usize) {
         self.buffer_bytes.set(bytes as f64);
+    }
+
+    pub(crate) fn totals(&self) -> Rc<Totals> {
+        Rc::clone(&self.totals)
     }
 
     pub(crate) fn login(&self, is_ok: bool) {

@@ -61,7 +61,9 @@ pub(crate) fn frame_bytes(frame: &Frame) -> usize {
             bytes.len()
         }
         Frame::Integer(_) | Frame::Double(_) | Frame::Null | Frame::NullArray => 0,
-        Frame::Array(items) | Frame::Set(items) => items.iter().map(frame_bytes).sum(),
+        Frame::Array(items) | Frame::Set(items) | Frame::Push(items) | Frame::Several(items) => {
+            items.iter().map(frame_bytes).sum()
+        }
         Frame::Map(pairs) | Frame::Pairs(pairs) => {
             pairs.iter().map(|(first, second)| frame_bytes(first) + frame_bytes(second)).sum()
         }

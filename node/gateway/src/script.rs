@@ -4,6 +4,7 @@
 //! same loop for a key whose commands cannot be sent as they are.
 
 use crate::outcome::{REPLY_BYTES_MAX, frame_bytes, replies_too_large};
+use crate::pubsub::{Held, Outgoing};
 use crate::session::{Session, unexpected_reply};
 use crate::store::StoreError;
 use crate::time_slice::TimeSlice;
@@ -35,6 +36,8 @@ pub(crate) struct Call {
     keys: Vec<Key>,
     arguments: Vec<Bytes>,
     is_read_only: bool,
+    /// The messages of its latest run. Clones share them.
+    pub(crate) publications: Held,
 }
 
 impl Call {
@@ -72,9 +75,29 @@ impl Call {
             environment,
             is_read_only: self.is_read_only,
             permission: permission(session).unwrap_or(Permission::None),
-            server: Arc::new(session.service.info()),
+            server: Arc::new(session.script_server()),
         };
-        session.service.scripts.run(invocation).await
+        let mut outcome = session.service.scripts.run(invocation).await;
+        self.publications.replace(std::mem::take(&mut outcome.publications));
+        if let Some(error) = &outcome.caught {
+            session.report_refusal(error);
+        }
+        outcome
+    }
+
+    /// Runs the script with `run`, and publishes its messages unless its writes have failed.
+    pub(crate) async fn run_and_publish(
+        self,
+        session: &Session,
+        run: impl AsyncFnOnce(Call) -> Result<Frame, StoreError>,
+    ) -> Frame {
+        let mut outgoing = Outgoing::default();
+        outgoing.add_script(&self.publications);
+        let result = match run(self).await {
+            Ok(frame) => outgoing.publish(session).await.map(|()| frame),
+            Err(error) => Err(error),
+        };
+        result.unwrap_or_else(|error| error.frame())
     }
 }
 
@@ -130,7 +153,7 @@ pub(crate) fn cached_call(session: &Session, action: ScriptAction) -> Result<(Ke
     let found = keys.first().and_then(|key| Some((key.clone(), find(session, source).now_or_never()?.ok()?)));
     match (found, action) {
         (Some((key, script)), ScriptAction::Eval { keys, arguments, is_read_only, .. }) => {
-            Ok((key, Call { script, keys, arguments, is_read_only }))
+            Ok((key, Call { script, keys, arguments, is_read_only, publications: Held::default() }))
         }
         (_, action) => Err(action),
     }
@@ -147,9 +170,13 @@ async fn find(session: &Session, source: &ScriptSource) -> Result<Script, Frame>
 pub(crate) async fn prepare(session: &Session, action: ScriptAction) -> Result<Call, Frame> {
     let scripts = &session.service.scripts;
     match action {
-        ScriptAction::Eval { source, keys, arguments, is_read_only } => {
-            Ok(Call { script: find(session, &source).await?, keys, arguments, is_read_only })
-        }
+        ScriptAction::Eval { source, keys, arguments, is_read_only } => Ok(Call {
+            script: find(session, &source).await?,
+            keys,
+            arguments,
+            is_read_only,
+            publications: Held::default(),
+        }),
         ScriptAction::Load(text) => Err(Frame::Bulk(scripts.load(text).await?.sha())),
         ScriptAction::Exists(names) => {
             Err(Frame::Array(names.iter().map(|name| Frame::Integer(scripts.exists(name).into())).collect()))
@@ -159,6 +186,15 @@ pub(crate) async fn prepare(session: &Session, action: ScriptAction) -> Result<C
             Err(Frame::OK)
         }
     }
+}
+
+/// Like [`prepare`], for a script whose messages belong to a transaction.
+pub(crate) async fn prepare_queued(
+    session: &Session,
+    action: ScriptAction,
+    outgoing: &mut Outgoing,
+) -> Result<Call, Frame> {
+    prepare(session, action).await.inspect(|call| outgoing.add_script(&call.publications))
 }
 
 /// Runs a script on its first key, and returns its reply. No request starts after `start_by`.

@@ -6,12 +6,15 @@
 mod commands;
 mod info;
 mod key_locks;
+mod process;
 mod waits;
 
 use crate::auth::Caller;
 use crate::blocked::Blocked;
 use crate::clients::{Client, Clients};
 use crate::keyspace;
+use crate::pubsub::PubSub;
+use crate::refusals::Refusals;
 use crate::store::{Keyspace, Store, StoreError};
 use anser_model::Key;
 use anser_model::operation::{Command, Reply, Revision};
@@ -34,6 +37,8 @@ pub(crate) struct Service {
     pub(crate) scripts: Scripts,
     pub(crate) key_locks: KeyLocks,
     pub(crate) blocked: Rc<Blocked>,
+    pub(crate) pubsub: PubSub,
+    pub(crate) refusals: Refusals,
     /// Keyed by the message.
     pub(crate) warnings: LogLimiter<&'static str>,
     started: Instant,
@@ -46,6 +51,8 @@ impl Service {
             scripts: Scripts::new(anser_script::Limits::default()),
             key_locks: KeyLocks::default(),
             blocked: Rc::default(),
+            pubsub: PubSub::default(),
+            refusals: Refusals::default(),
             warnings: LogLimiter::default(),
             started: Instant::now(),
             store,
@@ -153,6 +160,16 @@ impl Session {
     /// The number of writes that are running, or may have been applied.
     pub(crate) fn writes(&self) -> u64 {
         self.writes.get()
+    }
+
+    /// Counts published messages as a write, since a library must not repeat them either.
+    pub(crate) fn record_publication(&self) {
+        self.writes.update(|writes| writes + 1);
+    }
+
+    /// Tells the operator about an error, if it is a refusal.
+    pub(crate) fn report_refusal(&self, error: &[u8]) {
+        self.service.refusals.report(error, &self.client, self.store().now_ms());
     }
 
     /// Forgets every `WATCH`, whether it succeeded or failed.

@@ -7,6 +7,7 @@
 
 mod access;
 mod catalogue;
+mod channels;
 mod error;
 mod exchange;
 #[cfg(test)]

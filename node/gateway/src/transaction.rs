@@ -11,6 +11,7 @@ mod stage;
 use crate::atomic::{Item, Plan};
 use crate::config::Multi;
 use crate::outcome::Parts;
+use crate::pubsub::{Audience, Outgoing};
 use crate::retry_codes::Neighbours;
 use crate::session::{Session, Watch, Watched, unexpected_reply};
 use crate::store::{StoreError, transfer_time};
@@ -48,6 +49,7 @@ pub(crate) fn is_queued(action: &Action) -> bool {
         | Action::Pop(_)
         | Action::Compound { .. }
         | Action::Keyspace(_)
+        | Action::Publish(_)
         | Action::Script(_) => true,
     }
 }
@@ -176,6 +178,10 @@ impl Transaction {
             Action::Connection(
                 ConnectionAction::Select(_) | ConnectionAction::Auth(_) | ConnectionAction::Hello { .. },
             ) => refuse("SELECT, AUTH and HELLO are not allowed in a transaction; send them before MULTI"),
+            Action::Connection(ConnectionAction::Subscription(_)) => {
+                refuse("changing subscriptions is not supported in a transaction; do so before MULTI")
+            }
+            Action::Publish(_) => Audience::of(session).map(drop),
             Action::Reply(_) | Action::Script(_) | Action::Transaction(_) | Action::Connection(_) => Ok(()),
         }
     }
@@ -235,13 +241,24 @@ impl Transaction {
         let keys = u32::try_from(self.keys.len()).unwrap_or(u32::MAX);
         let allowance = WAIT_PER_KEY * keys + transfer_time(self.bytes);
         let start_by = || session.waits.start_by(arrival) + allowance;
+        let mut outgoing = Outgoing::default();
         let frame = match self.is_across_keys(session, &watched) {
-            Ok(true) => Box::pin(run_across_keys(session, self.actions, watched, start_by())).await,
-            Ok(false) => run(session, self.actions, watched.into_iter().next(), start_by).await,
+            Ok(true) => {
+                Box::pin(run_across_keys(session, self.actions, watched, &mut outgoing, start_by())).await
+            }
+            Ok(false) => {
+                run(session, self.actions, watched.into_iter().next(), &mut outgoing, start_by).await
+            }
             Err(why) => discarded(&format!(": {why}")),
         };
         session.transaction_bytes.set(0);
-        frame
+        let Frame::Array(replies) = &frame else { return frame };
+        for reply in replies {
+            if let Frame::Error(error) = reply {
+                session.report_refusal(error);
+            }
+        }
+        outgoing.publish(session).await.map_or_else(|error| error.frame(), |()| frame)
     }
 }
 
@@ -273,6 +290,7 @@ async fn run_across_keys(
     session: &Session,
     actions: Vec<Action>,
     watched: Watched,
+    outgoing: &mut Outgoing,
     start_by: Instant,
 ) -> Frame {
     let mut items = Vec::with_capacity(actions.len());
@@ -283,9 +301,10 @@ async fn run_across_keys(
             Action::Key { key, command, render } => Item::Key { key, command, render },
             Action::Keys { parts, combine } => Item::Keys { parts, combine },
             Action::Pop(pop) => Item::Pop(pop),
+            Action::Publish(publication) => Item::Reply(outgoing.add(session, publication)),
             Action::Compound { compound, .. } => Item::Compound(compound),
             Action::Script(action) => {
-                script::prepare(session, action).await.map_or_else(Item::Reply, Item::Script)
+                script::prepare_queued(session, action, outgoing).await.map_or_else(Item::Reply, Item::Script)
             }
             // Only `UNWATCH` is queued, and `EXEC` has its effect anyway.
             Action::Transaction(_) => Item::Reply(Frame::OK),
@@ -320,6 +339,7 @@ async fn run(
     session: &Session,
     actions: Vec<Action>,
     mut watched: Option<(Key, Option<Revision>)>,
+    outgoing: &mut Outgoing,
     start_by: impl Fn() -> Instant,
 ) -> Frame {
     let mut frames = Vec::with_capacity(actions.len());
@@ -331,7 +351,7 @@ async fn run(
         while next.is_none()
             && let Some(action) = actions.next()
         {
-            next = stage.add(session, action).await;
+            next = stage.add(session, action, outgoing).await;
         }
         match stage.run(session, &mut parts, start_by()).await {
             Ok(replies) => frames.extend(replies),

@@ -42,7 +42,7 @@ pub(crate) fn to_lua(lua: &Lua, frame: Frame, protocol: Protocol) -> mlua::Resul
             tagged(lua, "verbatim_string", lua.create_table_from(fields)?)
         }
         Frame::Bulk(bytes) | Frame::Verbatim(bytes) => lua.create_string(bytes).map(Value::String),
-        Frame::Array(items) => array(items),
+        Frame::Array(items) | Frame::Push(items) | Frame::Several(items) => array(items),
         Frame::Null | Frame::NullArray if protocol == Protocol::Resp2 => Ok(Value::Boolean(false)),
         Frame::Null | Frame::NullArray => Ok(Value::Nil),
         Frame::Double(_) | Frame::Set(_) | Frame::Map(_) | Frame::Pairs(_) if protocol == Protocol::Resp2 => {

@@ -6,7 +6,7 @@ use anser_model::operation::{
     COMMANDS_MAX, Command, Comparison, Entry, Environment, KeyCommand, Presence, Reply, SetCommand,
 };
 use anser_model::ring::Permission;
-use anser_resp::Frame;
+use anser_resp::{Frame, Publication};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -37,7 +37,7 @@ pub struct Invocation {
     pub is_read_only: bool,
     /// The client's grant for the keyspace, for `redis.acl_check_cmd`. The caller enforces it.
     pub permission: Permission,
-    /// Answers `INFO`.
+    /// Answers `INFO` and `PUBLISH`.
     pub server: Arc<dyn ServerInfo>,
 }
 
@@ -45,6 +45,9 @@ pub struct Invocation {
 pub trait ServerInfo: Debug + Send + Sync {
     /// The reply of `INFO`, for section names in lower case.
     fn info(&self, sections: &[Bytes]) -> Frame;
+
+    /// The reply of `PUBLISH` to a channel: the number of its subscribers, or the reason for a refusal.
+    fn receivers(&self, channel: &Bytes) -> Frame;
 }
 
 /// The result of a run.
@@ -52,6 +55,10 @@ pub trait ServerInfo: Debug + Send + Sync {
 pub struct Outcome {
     /// The reply for the client, once the writes have been applied.
     pub reply: Frame,
+    /// The messages to publish, once the writes have been applied.
+    pub publications: Vec<Publication>,
+    /// The last error of a command, if the script has caught it.
+    pub caught: Option<Bytes>,
     /// The commands that changed the key, or deleted it while it was absent. As in Redis, they include those
     /// before a script's error. There are none if the run exceeded a limit or lacked a key.
     pub writes: Vec<Command>,
@@ -66,7 +73,15 @@ pub struct Outcome {
 impl Outcome {
     /// The outcome of a run that leaves its first key with this content, and writes nothing.
     pub(crate) fn unchanged(reply: Frame, entry: Option<Entry>) -> Outcome {
-        Outcome { reply, writes: Vec::new(), entry, others: BTreeMap::new(), missing: None }
+        Outcome {
+            reply,
+            publications: Vec::new(),
+            caught: None,
+            writes: Vec::new(),
+            entry,
+            others: BTreeMap::new(),
+            missing: None,
+        }
     }
 }
 

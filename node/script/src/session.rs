@@ -8,13 +8,15 @@ use anser_model::operation::{
     Command, Environment, MERGED_BYTES_MAX, Reply, Revision, execute, is_absent_delete,
 };
 use anser_model::ring::Permission;
-use anser_resp::{Action, ConnectionAction, Frame, Pop, Protocol};
+use anser_resp::{Action, ConnectionAction, Frame, Pop, Protocol, Publication};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Maximum size of the replies to the parts of one command, which may name the script's key many times.
 const PARTS_BYTES_MAX: usize = 32 << 20;
+/// Maximum memory of the messages that one run publishes.
+const PUBLISHED_BYTES_MAX: usize = 4 << 20;
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
 
@@ -33,6 +35,10 @@ pub(crate) struct Session {
     pub(crate) logged: usize,
     /// The settings of `cjson`.
     pub(crate) json: json::Settings,
+    /// The last error reply of a command.
+    pub(crate) last_error: Option<Bytes>,
+    publications: Vec<Publication>,
+    published_bytes: usize,
     permission: Permission,
     server: Arc<dyn ServerInfo>,
     key: Option<Key>,
@@ -55,6 +61,9 @@ impl Session {
             random: fastrand::Rng::with_seed(invocation.environment.writer),
             logged: 0,
             json: json::Settings::default(),
+            last_error: None,
+            publications: Vec::new(),
+            published_bytes: 0,
             permission: invocation.permission,
             server: Arc::clone(&invocation.server),
             changes: key.clone().map(|key| (key, first)).into_iter().collect(),
@@ -69,7 +78,16 @@ impl Session {
     pub(crate) fn finish(mut self, reply: Frame) -> Outcome {
         let KeyChange { writes, entry } =
             self.key.and_then(|key| self.changes.remove(&key)).unwrap_or_default();
-        Outcome { reply, writes, entry, others: self.changes, missing: None }
+        let caught = self.last_error.filter(|_| !reply.is_error());
+        Outcome {
+            reply,
+            publications: self.publications,
+            caught,
+            writes,
+            entry,
+            others: self.changes,
+            missing: None,
+        }
     }
 
     /// Executes a request. The script can handle an error reply, but not a [`Stop`].
@@ -91,6 +109,7 @@ impl Session {
                 Ok(Pop::NOTHING)
             }
             Ok(Action::Compound { compound, .. }) => compound.run(self.parts()),
+            Ok(Action::Publish(publication)) => self.publish(publication),
             Ok(Action::Keyspace(_)) => Err(Stop::AllKeys),
             Ok(Action::Connection(ConnectionAction::Info(sections))) => Ok(self.server.info(&sections)),
             Ok(Action::Transaction(_) | Action::Script(_) | Action::Connection(_)) => {
@@ -99,11 +118,24 @@ impl Session {
         }
     }
 
+    fn publish(&mut self, publication: Publication) -> Result<Frame, Stop> {
+        self.published_bytes +=
+            size_of::<Publication>() + publication.channel.len() + publication.payload.len();
+        if self.published_bytes > PUBLISHED_BYTES_MAX {
+            return Err(Stop::Memory(PUBLISHED_BYTES_MAX));
+        }
+        let reply = self.server.receivers(&publication.channel);
+        if !reply.is_error() {
+            self.publications.push(publication);
+        }
+        Ok(reply)
+    }
+
     /// Whether the client may send a request, whatever its number of arguments. `None` for an unknown
     /// command.
     pub(crate) fn is_permitted(&self, arguments: &[Bytes]) -> Option<bool> {
         match anser_resp::find(arguments) {
-            Ok(spec) if spec.is_write() => Some(self.permission >= Permission::Write),
+            Ok(spec) if spec.needs_write_grant() => Some(self.permission >= Permission::Write),
             Ok(spec) if spec.is_read() => Some(self.permission >= Permission::Read),
             Ok(_) => Some(true),
             Err(error) if is_unknown_command(&error) => None,
@@ -114,7 +146,7 @@ impl Session {
 
     fn parse(&self, arguments: &[Bytes]) -> Result<Action, Frame> {
         let spec = anser_resp::lookup(arguments).map_err(reworded)?;
-        if self.is_read_only && spec.is_write() {
+        if self.is_read_only && spec.needs_write_grant() {
             return Err(Frame::error(READ_ONLY));
         }
         match spec.parse(arguments, self.environment.now_ms) {

@@ -44,6 +44,10 @@ fn text(frame: &Frame, protocol: Protocol) -> String {
 struct Standalone;
 
 impl ServerInfo for Standalone {
+    fn receivers(&self, _channel: &Bytes) -> Frame {
+        Frame::Integer(0)
+    }
+
     fn info(&self, sections: &[Bytes]) -> Frame {
         Frame::Verbatim(
             if sections == ["cluster"] { "# Cluster\r\ncluster_enabled:0\r\n" } else { "" }.into(),

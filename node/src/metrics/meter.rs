@@ -1,6 +1,8 @@
 //! Turns the machines' counts and facts into Prometheus series. Metric handles are looked up once, not per
 //! request.
 
+use super::channels::ChannelMeter;
+use super::collections::CollectionMeter;
 use super::rebalancing::{Progress, Rebalancing};
 use super::registers::RegisterMeter;
 use super::replication_lag::ReplicationLag;
@@ -34,6 +36,8 @@ pub struct Meter {
     tickets: [Counter; TicketEnd::ALL.len()],
     registers: RegisterMeter,
     updates: UpdateMeter,
+    channels: ChannelMeter,
+    collections: CollectionMeter,
     retries_known: Counter,
     body_clashes: Counter,
     value_reads_avoided: Counter,
@@ -97,6 +101,8 @@ impl Meter {
             read_repairs: counter!("anser_read_repairs_total"),
             registers: RegisterMeter::new(),
             updates: UpdateMeter::new(),
+            channels: ChannelMeter::new(),
+            collections: CollectionMeter::new(),
             retries_known: counter!("anser_retries_known_total"),
             body_clashes: counter!("anser_body_clashes_total"),
             value_reads_avoided: counter!("anser_value_reads_avoided_total"),
@@ -187,6 +193,10 @@ impl Meter {
             Count::ReadRepair => self.read_repairs.increment(1),
             Count::Register(count) => self.registers.count(count),
             Count::Update(count) => self.updates.count(count),
+            Count::Channel(count) => self.channels.count(count),
+            Count::LargeCollection(collection) => self.collections.warn(&collection, || {
+                Some(self.cluster().record.as_ref()?.keyspace_by_id(collection.keyspace)?.name.to_string())
+            }),
             Count::RetryKnown => self.retries_known.increment(1),
             Count::ValueReadAvoided => self.value_reads_avoided.increment(1),
             Count::BodyClash => self.body_clashes.increment(1),

@@ -2,6 +2,8 @@
 //!
 //! Invariant: every closed label set exists from the start at 0, and every histogram has buckets.
 
+mod channels;
+mod collections;
 mod meter;
 mod names;
 mod rebalancing;

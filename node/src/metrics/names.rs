@@ -86,6 +86,11 @@ const COUNTERS: &[(&str, &str)] = &[
     ("anser_api_connections_rejected_total", "HTTP API connections beyond the limit"),
     ("anser_redis_commands_total", "Commands received by the Redis gateway"),
     ("anser_redis_errors_total", "Error replies of the Redis gateway, by error code"),
+    ("anser_redis_refusals_total", "Commands that the gateway refused and Redis would not have, by reason"),
+    ("anser_pubsub_published_total", "Messages published at this node"),
+    ("anser_pubsub_dropped_total", "Published messages that were dropped before every member had them"),
+    ("anser_pubsub_gaps_total", "Gaps in the messages from other members; each disconnects the subscribers"),
+    ("anser_collection_warnings_total", "Writes that left a collection above three quarters of its limit"),
     ("anser_redis_connections_closed_total", "Closed Redis connections, by reason"),
     ("anser_redis_connections_rejected_total", "Redis connections rejected at the connection limit"),
     ("anser_redis_logins_total", "Password logins at the Redis gateway, by outcome"),
@@ -128,6 +133,11 @@ const GAUGES: &[(&str, &str)] = &[
     ("anser_ca_expiry_seconds", "Earliest expiry among the CAs that this node trusts, as a Unix timestamp"),
     ("anser_api_connections", "Open connections of the HTTP API"),
     ("anser_api_watches", "Open watches of the HTTP API"),
+    ("anser_redis_last_refusal_seconds", "Unix time of the last refused command, by reason; 0 if none"),
+    (
+        "anser_collection_last_warning_seconds",
+        "Unix time of the last write to a nearly full collection; 0 if none",
+    ),
     ("anser_redis_connections", "Open Redis connections"),
     ("anser_redis_buffer_bytes", "Memory used by the buffers of Redis connections, in bytes"),
     (

@@ -21,6 +21,8 @@ pub enum Reply {
     /// An array or a set.
     Array(Vec<Reply>),
     Map(Vec<(Reply, Reply)>),
+    /// A push of RESP3, displayed like an array after `>`.
+    Push(Vec<Reply>),
 }
 
 impl fmt::Display for Reply {
@@ -32,6 +34,7 @@ impl fmt::Display for Reply {
             Reply::Bulk(bytes) => write!(f, "\"{}\"", String::from_utf8_lossy(bytes)),
             Reply::Double(number) => write!(f, "{number:?}"),
             Reply::Nil => write!(f, "nil"),
+            Reply::Push(items) => write!(f, ">{}", Reply::Array(items.clone())),
             Reply::Array(items) => {
                 write!(f, "[{}]", items.iter().map(Reply::to_string).collect::<Vec<_>>().join(", "))
             }
@@ -158,6 +161,7 @@ impl Connection {
                 Reply::Bulk(if *kind == b'=' { bytes.split_off("txt:".len()) } else { bytes })
             }
             b'*' | b'~' => Reply::Array((0..number()).map(|_| self.try_reply()).collect::<Option<_>>()?),
+            b'>' => Reply::Push((0..number()).map(|_| self.try_reply()).collect::<Option<_>>()?),
             b'%' => {
                 let pair = |_| Some((self.try_reply()?, self.try_reply()?));
                 Reply::Map((0..number()).map(pair).collect::<Option<_>>()?)

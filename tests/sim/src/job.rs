@@ -6,6 +6,7 @@ use crate::network::wan::LinkId;
 use crate::oracle::Backup;
 use crate::profile::Kind;
 use anser_model::ring::ChangeId;
+use anser_proto::Envelope;
 use bytes::Bytes;
 
 /// A scheduled event. One with a `boot` is dropped if the node has restarted since.
@@ -43,6 +44,10 @@ pub(crate) enum Job {
     Client { client: usize, generation: u64 },
     /// A client learns that its request was not sent.
     ClientNotSent { client: usize, generation: u64 },
+    /// A node's gateway takes a turn.
+    Gateway(usize),
+    /// A gateway gets the reply to its request for messages.
+    Collected { node: usize, boot: u32, reply: Box<Envelope> },
     /// An operator's request to remove a dead node times out.
     RemovalExpires(ChangeId),
     /// The next occurrence of the profile's fault with this index.
@@ -60,6 +65,7 @@ impl Job {
             Job::Frame { to: node, boot, .. }
             | Job::BacklogEnds { node, boot }
             | Job::Mail { node, boot, .. }
+            | Job::Collected { node, boot, .. }
             | Job::Wake { node, boot, .. }
             | Job::RestartActor { node, boot, .. }
             | Job::Disk { node, boot, .. }
@@ -105,6 +111,8 @@ impl Job {
             Job::Link((from, to)) => (18, from * 8 + to, &[]),
             Job::BacklogEnds { node, .. } => (19, *node, &[]),
             Job::Strike { node, .. } => (20, *node, &[]),
+            Job::Gateway(node) => (21, *node, &[]),
+            Job::Collected { node, .. } => (22, *node, &[]),
         };
         (kind << 32 | index as u64, content)
     }

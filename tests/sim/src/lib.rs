@@ -12,6 +12,7 @@ mod clients;
 mod cluster;
 mod disk;
 mod faults;
+mod gateways;
 mod host;
 pub mod idle_sync;
 mod invariants;

@@ -4,6 +4,7 @@ use crate::actor::{
     Actor, ActorHost, COMPACTOR, COORDINATOR, HINTS, MEMBERSHIP, SECOND_COORDINATOR, SHARDS, SYNCER,
 };
 use crate::disk::{Disk, FIRST_SHARD};
+use crate::gateways;
 use crate::job::Job;
 use crate::kernel::true_wall_ms;
 use crate::rng::SimRng;
@@ -278,6 +279,7 @@ impl Node {
                 let config = anser_coordinator::Config {
                     inflight_max: self.bounds.inflight,
                     shedding_limit_min: 1,
+                    channels: gateways::limits(self),
                     coordinators: self.coordinators.size() as usize,
                     ..usual
                 };

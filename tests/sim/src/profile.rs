@@ -45,6 +45,8 @@ pub struct Profile {
     pub(crate) has_gc: bool,
     /// Whether an additional client scans continuously.
     pub(crate) has_scanner: bool,
+    /// Whether each node's gateway publishes and subscribes.
+    pub(crate) has_channels: bool,
     /// Whether the cluster has linearizable keyspaces, on which all clients but the first work.
     pub(crate) has_registers: bool,
     /// Whether the cluster has keyspaces for typed commands, on which all clients but the first work.
@@ -77,6 +79,7 @@ const FAULTS: Profile = Profile {
     late: 5_000,
     has_gc: false,
     has_scanner: false,
+    has_channels: false,
     has_registers: false,
     has_types: false,
     has_groups: false,
@@ -159,7 +162,7 @@ impl Profile {
 }
 
 /// All fault profiles.
-pub const PROFILES: [Profile; 30] = [
+pub const PROFILES: [Profile; 31] = [
     Profile { name: "calm", faults_ms: 5_000, loss: 0, late: 1_000, faults: &[], ..FAULTS },
     FAULTS,
     Profile { name: "disks", faults: mixes::DISKS, ..FAULTS },
@@ -261,6 +264,19 @@ pub const PROFILES: [Profile; 30] = [
     REGISTERS,
     // Rounds last long enough to overlap with each other, and with faults.
     Profile { name: "linearizable_dcs", dcs: 2, nodes_per_dc: (2, 3), ..REGISTERS },
+    Profile {
+        name: "channels",
+        spares: 2,
+        partitions: 4,
+        clients: 2,
+        keys: 1,
+        think_ms: 400,
+        faults_ms: 12_000,
+        has_gc: true,
+        has_channels: true,
+        faults: mixes::CHANNELS,
+        ..FAULTS
+    },
     TYPED,
     // Each data centre executes its own updates at the local levels.
     Profile { name: "types_dcs", dcs: 2, nodes_per_dc: (2, 4), local_levels: 750_000, ..TYPED },

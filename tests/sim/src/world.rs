@@ -2,7 +2,6 @@
 //!
 //! The seed determines everything. The world makes no decisions for the machines.
 
-use crate::Options;
 use crate::cluster::Cluster;
 use crate::faults::Faults;
 use crate::host::{Host, startup};
@@ -13,6 +12,7 @@ use crate::recorder::{Invariant, Situation};
 use crate::rng::SimRng;
 use crate::transport::{self, backlog, wan};
 use crate::workloads::Workloads;
+use crate::{Options, gateways};
 
 /// A cluster, and the components that act on it.
 pub(crate) struct World {
@@ -122,6 +122,8 @@ impl World {
             Job::ClientNotSent { client, generation } => {
                 workloads.client_not_sent(cluster, faults, client, generation)
             }
+            Job::Gateway(node) => gateways::take_turn(cluster, node),
+            Job::Collected { node, reply, .. } => gateways::on_collected(cluster, node, *reply),
             Job::RemovalExpires(id) => cluster.oracle.rings.expire_removal(id),
             Job::Fault(_) | Job::Strike { .. } | Job::Stop { .. } | Job::LongCrash { .. }
                 if cluster.is_healed => {}

@@ -21,9 +21,9 @@ mod value;
 pub use apply::{REPLY_BYTES_MAX, apply, apply_mergeable, is_absent_delete};
 pub use collection::{COLLECTION_BYTES_MAX, Collection, ELEMENT_OVERHEAD_BYTES, MERGED_BYTES_MAX};
 pub use command::{
-    Age, BitRange, Bound, Claim, Comparison, End, KeyCommand, LEASE_MS_MAX, ListCommand, MapCommand,
-    MemberRange, Presence, SetCommand, SortedSetCommand, StringCommand, TRANSACTION_KEY_BYTES_MAX,
-    TRANSACTION_KEYS_MAX, TransactionCommand, TransactionId,
+    Age, BitField, BitRange, Bound, Claim, Comparison, End, FieldAction, KeyCommand, LEASE_MS_MAX,
+    ListCommand, MapCommand, MemberRange, Overflow, Presence, SetCommand, SortedSetCommand, StringCommand,
+    TRANSACTION_KEY_BYTES_MAX, TRANSACTION_KEYS_MAX, TransactionCommand, TransactionId,
 };
 pub use edit::{Edit, Edits};
 pub use environment::Environment;

@@ -5,6 +5,7 @@
 //! membership accepts from non-members.
 
 use crate::admin::AdminRequest;
+use crate::channel::{ChannelReply, ChannelRequest};
 use crate::client::ClientRequest;
 use crate::sync::SyncRequest;
 use crate::{Body, Envelope, Refusal, Role};
@@ -132,7 +133,11 @@ pub fn check_kind(sender: Sender<'_>, envelope: &Envelope) -> Result<(), Denial>
         Body::Sync(SyncRequest::RepairTree { with, .. }) => {
             is_node && *with == envelope.from.node && envelope.from.role == Role::Hints
         }
-        Body::Relay(_) => is_node && to == Role::Coordinator,
+        Body::Relay(_)
+        | Body::Channel(ChannelRequest::Broadcast(_))
+        | Body::ChannelReply(ChannelReply::Received(_)) => is_node && to == Role::Coordinator,
+        // These stay between a coordinator and its own gateway, which checks the grants.
+        Body::Channel(_) | Body::ChannelReply(_) => false,
         Body::Gossip(_)
         | Body::Replicate(_)
         | Body::Replicated(_)

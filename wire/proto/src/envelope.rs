@@ -5,7 +5,7 @@
 
 use crate::address::Address;
 use crate::op_id::OpId;
-use crate::{admin, client, gossip, register, relay, replicate, sync};
+use crate::{admin, channel, client, gossip, register, relay, replicate, sync};
 use alloc::boxed::Box;
 use anser_model::{GcGeneration, Hlc, RingVersion};
 use serde::{Deserialize, Serialize};
@@ -86,6 +86,10 @@ pub enum Body {
     Relay(Box<relay::Relay>),
     /// Commands for the receiver to propose itself. Reply: `ForwardPutReply`.
     ForwardExecute(Box<register::ExecuteRequest>),
+    /// A request of pub/sub.
+    Channel(channel::ChannelRequest),
+    /// The reply to a `Channel` request.
+    ChannelReply(channel::ChannelReply),
 }
 
 /// Why a request was not executed. Only after `Crashed` may it have been executed.
@@ -128,7 +132,7 @@ pub enum Refusal {
 
 impl Body {
     /// The kinds of messages, as metric label values.
-    pub const NAMES: [&str; 14] = [
+    pub const NAMES: [&str; 16] = [
         "gossip",
         "replicate",
         "replicated",
@@ -143,6 +147,8 @@ impl Body {
         "synced",
         "relay",
         "forward_execute",
+        "channel",
+        "channel_reply",
     ];
 
     /// Whether the message asks for work, and can be refused. Only requests are subject to admission control.
@@ -154,6 +160,7 @@ impl Body {
             | Body::Client(_)
             | Body::Admin(_)
             | Body::Sync(_)
+            | Body::Channel(_)
             | Body::Relay(_) => true,
             Body::Gossip(_)
             | Body::Replicated(_)
@@ -161,6 +168,7 @@ impl Body {
             | Body::ClientReply(_)
             | Body::AdminReply(_)
             | Body::Refused(_)
+            | Body::ChannelReply(_)
             | Body::Synced(_) => false,
         }
     }
@@ -170,9 +178,11 @@ impl Body {
         matches!(self, Body::Client(client::ClientRequest::Wait(_)))
     }
 
-    /// Whether a request counts against its actor's capacity until it is answered. A relay gets no reply.
+    /// Whether a request counts against its actor's capacity until it is answered. A relay gets no reply,
+    /// and a gateway always has one `Collect` waiting.
     pub fn holds_capacity(&self) -> bool {
-        !matches!(self, Body::Relay(_)) && !self.is_wait()
+        !matches!(self, Body::Relay(_) | Body::Channel(channel::ChannelRequest::Collect(_)))
+            && !self.is_wait()
     }
 
     /// The position of the message's kind in [`Body::NAMES`].
@@ -192,6 +202,8 @@ impl Body {
             Body::Synced(_) => 11,
             Body::Relay(_) => 12,
             Body::ForwardExecute(_) => 13,
+            Body::Channel(_) => 14,
+            Body::ChannelReply(_) => 15,
         }
     }
 
@@ -211,6 +223,8 @@ impl Body {
             Body::Client(request) => request.payload_bytes(),
             Body::ClientReply(reply) | Body::ForwardPutReply(reply) => reply.payload_bytes(),
             Body::Sync(request) => request.payload_bytes(),
+            Body::Channel(request) => request.payload_bytes(),
+            Body::ChannelReply(reply) => reply.payload_bytes(),
             Body::Gossip(gossip) => gossip.record_bytes(),
             Body::Admin(_) | Body::AdminReply(_) | Body::Refused(_) | Body::Synced(_) => 0,
         }

@@ -14,6 +14,7 @@ pub mod access;
 pub mod address;
 pub mod admin;
 pub mod batch;
+pub mod channel;
 pub mod client;
 pub mod envelope;
 pub mod frame;

@@ -54,6 +54,10 @@ pub enum Capability {
     Groups,
     /// The messages of [`watch`](crate::watch).
     Watch,
+    /// The messages of [`channel`](crate::channel).
+    Channels,
+    /// The command on the bit fields of a string.
+    BitFields,
     /// The commands of [transactions](crate::transaction), and registers with intents or records.
     Transactions,
 }
@@ -69,6 +73,8 @@ impl Capability {
             | Capability::ValueTables
             | Capability::StutterReports
             | Capability::Groups
+            | Capability::Channels
+            | Capability::BitFields
             | Capability::Watch
             | Capability::Transactions => Version::FOUR,
         }

@@ -4,6 +4,7 @@ use crate::combine::Combine;
 use crate::compound::Compound;
 use crate::frame::{Frame, Protocol};
 use crate::pattern::Pattern;
+use crate::pubsub::{PubSubQuery, Publication, SubscriptionAction};
 use crate::render::{Render, type_name};
 use anser_model::Key;
 use anser_model::operation::{Command, Kind, Reply};
@@ -46,6 +47,8 @@ pub enum Action {
     Transaction(TransactionAction),
     /// A request that runs or manages scripts.
     Script(ScriptAction),
+    /// `PUBLISH`.
+    Publish(Publication),
     /// A request on the connection or the server.
     Connection(ConnectionAction),
 }
@@ -197,6 +200,10 @@ pub enum ConnectionAction {
     Select(u32),
     /// `CLIENT`.
     Client(ClientAction),
+    /// `SUBSCRIBE` and its relatives.
+    Subscription(SubscriptionAction),
+    /// `PUBSUB`.
+    PubSub(PubSubQuery),
     /// `INFO`, with the requested sections in lower case.
     Info(Vec<Bytes>),
     /// `CONFIG GET`, with patterns in lower case.
@@ -229,6 +236,8 @@ pub enum ClientAction {
     List {
         /// The connections to list; `None` for all.
         ids: Option<Vec<u64>>,
+        /// Whether they must be subscribers, or must not; `None` for both.
+        is_subscribed: Option<bool>,
     },
 }
 

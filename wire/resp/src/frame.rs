@@ -1,6 +1,6 @@
 //! Replies, and their encoding in RESP2 and RESP3.
 //!
-//! Invariant: a frame encodes as exactly one reply, since line breaks in errors and statuses become spaces.
+//! Invariant: a frame's content cannot add a reply, since line breaks in errors and statuses become spaces.
 //!
 //! Not the encoder of the `redis-protocol` crate, since it cannot write RESP2's null array, writes the score
 //! 1e300 with 301 digits where Redis writes `1e+300`, and copies line breaks into errors. The tests use that
@@ -48,6 +48,10 @@ pub enum Frame {
     Map(Vec<(Frame, Frame)>),
     /// An array of two-element arrays. RESP2: a flat array.
     Pairs(Vec<(Frame, Frame)>),
+    /// A message or confirmation of pub/sub. RESP2: an array.
+    Push(Vec<Frame>),
+    /// Several frames that answer one command. It is never part of another frame.
+    Several(Vec<Frame>),
 }
 
 impl Frame {
@@ -79,12 +83,13 @@ impl Frame {
         matches!(self, Frame::Error(_))
     }
 
-    /// The frame as a RESP2 client sees it: without `Verbatim`, `Double`, `Set`, `Map` and `Pairs`.
+    /// The frame as a RESP2 client sees it: without `Verbatim`, `Double`, `Set`, `Map`, `Pairs` and `Push`.
     pub fn into_resp2(self) -> Frame {
         match self {
             Frame::Verbatim(text) => Frame::Bulk(text),
             Frame::Double(score) => Frame::bulk(score.to_string()),
-            Frame::Array(items) | Frame::Set(items) => {
+            Frame::Several(frames) => Frame::Several(frames.into_iter().map(Frame::into_resp2).collect()),
+            Frame::Array(items) | Frame::Set(items) | Frame::Push(items) => {
                 Frame::Array(items.into_iter().map(Frame::into_resp2).collect())
             }
             Frame::Map(pairs) | Frame::Pairs(pairs) => {
@@ -113,9 +118,14 @@ impl Frame {
             Frame::Null | Frame::NullArray if is_resp3 => out.put_slice(b"_\r\n"),
             Frame::Null => out.put_slice(b"$-1\r\n"),
             Frame::NullArray => out.put_slice(b"*-1\r\n"),
-            Frame::Array(items) | Frame::Set(items) => {
-                let is_set = is_resp3 && matches!(self, Frame::Set(_));
-                length(if is_set { b'~' } else { b'*' }, items.len(), out);
+            Frame::Several(frames) => frames.iter().for_each(|frame| frame.encode(protocol, out)),
+            Frame::Array(items) | Frame::Set(items) | Frame::Push(items) => {
+                let marker = match self {
+                    Frame::Set(_) if is_resp3 => b'~',
+                    Frame::Push(_) if is_resp3 => b'>',
+                    _ => b'*',
+                };
+                length(marker, items.len(), out);
                 items.iter().for_each(|item| item.encode(protocol, out));
             }
             Frame::Map(pairs) | Frame::Pairs(pairs) => {

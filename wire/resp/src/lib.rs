@@ -19,6 +19,7 @@ mod frame;
 mod number;
 mod parse;
 mod pattern;
+mod pubsub;
 mod render;
 mod table;
 #[cfg(test)]
@@ -33,5 +34,6 @@ pub use compound::Compound;
 pub use decoder::{DecodeError, Decoder, Limits};
 pub use frame::{Frame, Protocol};
 pub use pattern::Pattern;
+pub use pubsub::{PubSubQuery, Publication, SubscriptionAction, TopicKind};
 pub use render::{Render, type_name};
 pub use table::{Spec, find, lookup, parse};

@@ -4,6 +4,7 @@
 //! matters. Key limits, which Redis lacks, are checked last.
 
 pub(crate) mod algebra;
+pub(crate) mod bit_fields;
 pub(crate) mod compound;
 pub(crate) mod connection;
 pub(crate) mod expiry;
@@ -11,6 +12,7 @@ pub(crate) mod hash;
 pub(crate) mod key;
 pub(crate) mod list;
 pub(crate) mod pop;
+pub(crate) mod pubsub;
 pub(crate) mod range;
 pub(crate) mod scan;
 pub(crate) mod script;

@@ -7,6 +7,7 @@
 
 use crate::errors::error;
 use crate::frame::Frame;
+use crate::number;
 use crate::pattern::Pattern;
 use anser_model::Key;
 use anser_model::operation::{Kind, Rejection, Reply, Score};
@@ -32,6 +33,8 @@ pub(crate) enum Shape {
     FirstExists,
     /// The length of the first element.
     FirstLength,
+    /// Decimal strings as numbers.
+    Integers,
     /// An array, which may be null.
     NullableArray,
     Set,
@@ -74,6 +77,7 @@ impl Render {
             (Shape::FirstLength, frame) => {
                 Frame::count(if let Frame::Bulk(bytes) = first(frame) { bytes.len() } else { 0 })
             }
+            (Shape::Integers, Frame::Array(items)) => Frame::Array(items.into_iter().map(integer).collect()),
             (Shape::NullableArray, Frame::Null) => Frame::NullArray,
             (Shape::Set, Frame::Array(members)) => Frame::Set(members),
             (Shape::Map, Frame::Pairs(pairs)) => Frame::Map(pairs),
@@ -140,6 +144,11 @@ pub(crate) fn unexpected() -> Frame {
 
 fn scored((member, score): (Bytes, Score)) -> (Frame, Frame) {
     (Frame::Bulk(member), Frame::Double(score))
+}
+
+fn integer(frame: Frame) -> Frame {
+    let Frame::Bulk(digits) = &frame else { return frame };
+    number::integer(digits).map_or_else(unexpected, Frame::Integer)
 }
 
 fn first(frame: Frame) -> Frame {

@@ -15,10 +15,10 @@ use anser_model::operation::{
 use anser_model::state::register::Request;
 use anser_model::token::{BadToken, RevisionToken};
 use anser_model::{Body, Hlc, Key, KeyspaceId, RequestId};
+use anser_proto::Role;
 use anser_proto::client::{ContextArg, Failure, PutRequest};
 use anser_proto::register::ExecuteRequest;
 use anser_proto::replace::{self, EXPIRES_NEVER};
-use anser_proto::{Capability, Role};
 
 /// The message that a request came in, which determines its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,13 +46,6 @@ impl Validated {
         from: Role,
     ) -> Result<Validated, Failure> {
         check_transaction(&execute.request)?;
-        // Another node passes a step on only if it knows that every member supports it.
-        if execute.request.transaction().is_some()
-            && from == Role::Session
-            && !view.supports(Capability::Transactions)
-        {
-            return Err(Failure::NotReady);
-        }
         let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
         let form = if from == Role::Replica { Form::GcRead } else { Form::Execute };
         Validated { form, target: Target::new(ring, keyspace_info, execute.key)?, request: execute.request }

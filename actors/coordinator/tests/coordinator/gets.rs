@@ -241,7 +241,7 @@ fn dead_replicas_are_skipped_and_too_few_are_unavailable() {
     let (_, digest) = asked(&mut rig, get());
     assert_eq!(digest.to.node, node(3));
     assert_eq!(outcome(&rig.get(GetRequest { level: LEVEL_ALL, ..get() })), unavailable(3, 2));
-    assert_eq!(rig.counts, [Count::QuorumShortfall(Op::Get), rig.counts[1]]);
+    assert_eq!(rig.counts, [Count::QuorumShortfall(Op::Get), rig.counts[1].clone()]);
     assert!(rig.peers(&[(3, PeerState::Suspect)]).is_empty());
     let failed = rig.peers(&[(3, PeerState::Dead)]);
     assert_eq!(outcome(&failed), Outcome::Failed(Failure::Unknown { acked: 0, needed: 2 }));

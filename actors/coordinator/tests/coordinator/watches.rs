@@ -102,7 +102,7 @@ fn replica_that_receives_a_write_later_fires_the_next_ticket() {
     assert_eq!(wait(&mut rig, request(ticket)), []);
     assert_eq!(rig.answer(&first[1], CHANGED), [], "that ticket has fired");
     assert_eq!(armed_nodes(&rig.answer(&second[1], CHANGED)), [1, 2, 3]);
-    assert_eq!(rig.counts, [Count::Ticket(TicketEnd::Changed); 2]);
+    assert_eq!(rig.counts, vec![Count::Ticket(TicketEnd::Changed); 2]);
 }
 
 #[test]

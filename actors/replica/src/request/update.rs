@@ -14,8 +14,8 @@ use crate::requester::Requester;
 use crate::shard::{Minter, Shard, StoredState};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use anser_machine::{Now, Outbox};
-use anser_model::operation::Command;
+use anser_machine::{LargeCollection, Now, Outbox};
+use anser_model::operation::{COLLECTION_BYTES_MAX, Command};
 use anser_model::state::Executor;
 use anser_proto::Refusal;
 use anser_proto::replicate::ReplicaReply;
@@ -62,6 +62,15 @@ impl UpdateStep<'_> {
         }
         if is_edited || has_learned {
             shard.append(key, &state, &state.encode(), stored, out);
+        }
+        let warning = LargeCollection::warning(
+            request.place.keyspace,
+            &request.key,
+            updated.collection_bytes,
+            COLLECTION_BYTES_MAX,
+        );
+        if let Some(warning) = warning.filter(|_| is_edited) {
+            out.count(warning);
         }
         let applied = Applied {
             state: encoded(shard, stored)?,

@@ -6,9 +6,10 @@ use super::pipeline::Pipeline;
 use crate::session::Session;
 use crate::store::StoreError;
 use crate::transaction::{self, Transaction};
-use crate::{atomic, outcome, pop, script};
+use crate::{atomic, outcome, pop, pubsub, script};
 use anser_resp::{
-    Action, Blocking, ConnectionAction, DecodeError, Decoder, Frame, Limits, ScriptAction, TransactionAction,
+    Action, Blocking, ConnectionAction, DecodeError, Decoder, Frame, Limits, Protocol, ScriptAction,
+    TransactionAction,
 };
 use bytes::{Bytes, BytesMut};
 use std::rc::Rc;
@@ -128,11 +129,17 @@ impl Dispatcher {
     fn parse(&self, arguments: &[Bytes]) -> Result<Action, Frame> {
         let spec = anser_resp::lookup(arguments)?;
         let store = self.session.store();
+        let parse = || {
+            let action = spec.parse(arguments, store.now_ms()).unwrap_or_else(Action::Reply);
+            let is_restricted =
+                self.session.client.is_subscribed() && self.session.protocol() == Protocol::Resp2;
+            if is_restricted { pubsub::commands::restrict(spec, action) } else { action }
+        };
         if spec.is_allowed_before_login() {
-            return Ok(spec.parse(arguments, store.now_ms()).unwrap_or_else(Action::Reply));
+            return Ok(parse());
         }
         let caller = self.session.caller().map_err(|_| Frame::error("NOAUTH Authentication required."))?;
-        let action = spec.parse(arguments, store.now_ms()).unwrap_or_else(Action::Reply);
+        let action = parse();
         // Commands on keys get this check together with that of their grant, and `SELECT` when it runs.
         if !matches!(
             action,
@@ -153,6 +160,7 @@ impl Dispatcher {
             | Action::Keyspace(_)
             | Action::Transaction(_)
             | Action::Script(_)
+            | Action::Publish(_)
             | Action::Connection(_) => return Ok(action),
         };
         if keys > keys_max {
@@ -164,6 +172,10 @@ impl Dispatcher {
     fn dispatch(&mut self, received: Received, pipeline: &mut Pipeline) {
         let Received { action, bytes, arrival } = received;
         match action {
+            Action::Publish(publication) if pipeline.is_idle() || pipeline.has_publications() => {
+                pipeline.add_publication(publication, bytes, arrival)
+            }
+            _ if pipeline.has_publications() => self.held = Some(Received { action, bytes, arrival }),
             Action::Key { key, command, render } => pipeline.add_command(key, command, render, arrival),
             Action::Keys { parts, combine } => pipeline.add_parts(parts, combine, arrival),
             // In a linearizable keyspace a script may use any key, so it must run alone.
@@ -181,6 +193,7 @@ impl Dispatcher {
             | Action::Script(_)
             | Action::Keyspace(_)
             | Action::Transaction(_)
+            | Action::Publish(_)
             | Action::Connection(_) => {
                 self.held = Some(Received { action, bytes, arrival });
             }
@@ -193,7 +206,7 @@ impl Dispatcher {
         let start_by = session.waits.start_by(arrival);
         match action {
             Action::Reply(frame) => pipeline.reply(frame),
-            Action::Key { .. } | Action::Keys { .. } => {
+            Action::Key { .. } | Action::Keys { .. } | Action::Publish(_) => {
                 self.dispatch(Received { action, bytes, arrival }, pipeline)
             }
             Action::Pop(pop) => {
@@ -267,7 +280,7 @@ fn is_named(arguments: &[Bytes], command: &str) -> bool {
 
 async fn run_script(session: Rc<Session>, action: ScriptAction, start_by: Instant) -> Frame {
     match script::prepare(&session, action).await {
-        Ok(call) => atomic::run_script(&session, call, start_by).await.unwrap_or_else(|error| error.frame()),
+        Ok(call) => call.run_and_publish(&session, |call| atomic::run_script(&session, call, start_by)).await,
         Err(reply) => reply,
     }
 }

@@ -2,19 +2,20 @@
 //!
 //! Invariants: commands on one key run in the order of their arrival. A command without a single place in
 //! that order, such as `SELECT` or `EXEC`, is a *barrier*, which runs only while nothing else does.
+//! Consecutive `PUBLISH` commands form one barrier.
 
 use super::group::{self, Group};
 use super::lanes::Lanes;
 use super::replies::{Replies, Ticket};
 use super::tasks::Tasks;
 use super::window::{RUNNING_MAX, Window};
-use crate::outcome;
-use crate::script::{self, Call};
+use crate::script::{self, Answer, Call};
 use crate::session::{Session, unexpected_reply};
 use crate::store::StoreError;
+use crate::{outcome, pubsub};
 use anser_model::Key;
 use anser_model::operation::{COMMANDS_MAX, Command, Reply};
-use anser_resp::{Combine, Frame, Render};
+use anser_resp::{Combine, Frame, Publication, Render};
 use std::rc::Rc;
 use std::task::Context;
 use tokio::time::Instant;
@@ -61,6 +62,15 @@ enum Form {
     Part(usize),
 }
 
+/// Consecutive `PUBLISH` commands that have not started.
+struct Publications {
+    tickets: Vec<Ticket>,
+    messages: Vec<Publication>,
+    bytes: usize,
+    /// When the first was read.
+    arrival: Instant,
+}
+
 enum Finished {
     /// Has copies of the commands only if there are several.
     Request {
@@ -74,6 +84,11 @@ enum Finished {
         ticket: Ticket,
         bytes: usize,
         frame: Frame,
+    },
+    Publications {
+        tickets: Vec<Ticket>,
+        bytes: usize,
+        frames: Vec<Frame>,
     },
     Barrier {
         ticket: Ticket,
@@ -89,6 +104,7 @@ pub(super) struct Pipeline {
     window: Window,
     tasks: Tasks<Finished>,
     is_at_barrier: bool,
+    publications: Option<Publications>,
     /// The memory of the unfinished commands.
     command_bytes: usize,
 }
@@ -102,13 +118,14 @@ impl Pipeline {
             window: Window::new(),
             tasks: Tasks::new(),
             is_at_barrier: false,
+            publications: None,
             command_bytes: 0,
         }
     }
 
     /// Whether no command is waiting or running, so that a barrier may start.
     pub(super) fn is_idle(&self) -> bool {
-        self.lanes.is_idle() && !self.is_at_barrier
+        self.lanes.is_idle() && !self.is_at_barrier && !self.has_publications()
     }
 
     /// Whether another command may be added.
@@ -158,6 +175,31 @@ impl Pipeline {
         self.lanes.push(key, Work::Script(Box::new(call), self.replies.reserve(), arrival));
     }
 
+    /// Whether a further `PUBLISH` can join others, and any other command must wait.
+    pub(super) fn has_publications(&self) -> bool {
+        self.publications.is_some()
+    }
+
+    /// Adds a `PUBLISH` that holds `bytes` of memory. The pipeline must be idle, or have publications.
+    pub(super) fn add_publication(&mut self, publication: Publication, bytes: usize, arrival: Instant) {
+        let empty = Publications { tickets: Vec::new(), messages: Vec::new(), bytes: 0, arrival };
+        let publications = self.publications.get_or_insert(empty);
+        publications.tickets.push(self.replies.reserve());
+        publications.messages.push(publication);
+        publications.bytes += bytes;
+        self.command_bytes += bytes;
+    }
+
+    fn start_publications(&mut self, Publications { tickets, messages, bytes, arrival }: Publications) {
+        let session = self.session.clone();
+        self.is_at_barrier = true;
+        self.tasks.push(async move {
+            let result = pubsub::publish_pipelined(&session, messages, session.waits.start_by(arrival)).await;
+            let frames = result.unwrap_or_else(|error| vec![error.frame(); tickets.len()]);
+            Finished::Publications { tickets, bytes, frames }
+        });
+    }
+
     /// Starts a barrier that holds `bytes` of memory. The pipeline must be idle.
     pub(super) fn add_barrier(&mut self, bytes: usize, run: impl Future<Output = Frame> + 'static) {
         let ticket = self.replies.reserve();
@@ -169,6 +211,10 @@ impl Pipeline {
     /// Starts a request for each key that has none, as far as the limits allow. Returns whether it started
     /// any.
     pub(super) fn start_requests(&mut self) -> bool {
+        if let Some(publications) = self.publications.take() {
+            self.start_publications(publications);
+            return true;
+        }
         let mut has_started = false;
         while self.lanes.has_ready()
             && self.window.available() > 0
@@ -190,7 +236,8 @@ impl Pipeline {
             let start_by = session.waits.start_by(arrival);
             self.window.start(SCRIPT_WEIGHT);
             return self.tasks.push(async move {
-                Finished::Script { frame: script::run(&session, *call, start_by).await, key, ticket, bytes }
+                let run = async |call| script::answer(&session, call, start_by).await.map(Answer::into_frame);
+                Finished::Script { frame: call.run_and_publish(&session, run).await, key, ticket, bytes }
             });
         }
         let mut group = Group::new(self.window.available(), session.store().config().value_bytes_max);
@@ -240,6 +287,14 @@ impl Pipeline {
                     self.window.observe(outcome::frame_bytes(&frame));
                     self.lanes.finish(key);
                     (ticket, bytes, frame)
+                }
+                Finished::Publications { tickets, bytes, frames } => {
+                    self.is_at_barrier = false;
+                    self.command_bytes -= bytes;
+                    for (ticket, frame) in tickets.into_iter().zip(frames) {
+                        self.replies.fill(ticket, frame, self.session.protocol());
+                    }
+                    continue;
                 }
                 Finished::Barrier { ticket, bytes, frame } => {
                     self.is_at_barrier = false;

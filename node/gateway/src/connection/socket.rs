@@ -2,8 +2,10 @@
 //!
 //! Buffers grow with the traffic and are released when empty, so that idle connections use little memory.
 
+use crate::metrics::Totals;
 use bytes::{Buf, BufMut, BytesMut};
 use std::pin::{Pin, pin};
+use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -20,6 +22,7 @@ const LINGER: Duration = Duration::from_secs(1);
 
 pub(super) struct Socket<S> {
     stream: S,
+    totals: Rc<Totals>,
     pub(super) input: BytesMut,
     pub(super) output: BytesMut,
     /// When input was last read.
@@ -35,9 +38,10 @@ pub(super) struct Socket<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
-    pub(super) fn new(stream: S) -> Socket<S> {
+    pub(super) fn new(stream: S, totals: Rc<Totals>) -> Socket<S> {
         Socket {
             stream,
+            totals,
             input: BytesMut::new(),
             output: BytesMut::new(),
             arrival: Instant::now(),
@@ -91,6 +95,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             Poll::Ready(Ok(0) | Err(_)) => self.has_ended = true,
             Poll::Ready(Ok(bytes)) => {
                 self.arrival = Instant::now();
+                self.totals.input_bytes.update(|total| total + bytes as u64);
                 self.read_bytes = (bytes * 2).max(self.read_bytes / 2).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
                 self.input_peak_bytes = self.input_peak_bytes.max(self.input.len());
             }
@@ -108,7 +113,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             match Pin::new(&mut self.stream).poll_write(cx, &self.output) {
                 Poll::Pending => return self.output.len() < before,
                 Poll::Ready(Ok(0) | Err(_)) => self.is_broken = true,
-                Poll::Ready(Ok(bytes)) => self.output.advance(bytes),
+                Poll::Ready(Ok(bytes)) => {
+                    self.output.advance(bytes);
+                    self.totals.output_bytes.update(|total| total + bytes as u64);
+                }
             }
         }
         // TLS has a buffer of its own.

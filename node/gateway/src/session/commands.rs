@@ -2,6 +2,7 @@
 
 use super::{Session, Watch, info};
 use crate::clients::{Client, Details};
+use crate::pubsub;
 use crate::store::StoreError;
 use anser_resp::{ClientAction, ConnectionAction, Credentials, Frame, Protocol};
 use bytes::Bytes;
@@ -28,12 +29,17 @@ impl Session {
             }
             ConnectionAction::Reset => {
                 self.client.details.take();
+                pubsub::commands::unsubscribe_all(&self.service, &self.client);
                 self.unwatch();
                 self.set_caller(self.first_caller.clone());
                 Ok(Frame::status("RESET"))
             }
             ConnectionAction::Select(index) => self.select(index).await.map_err(|error| error.frame()),
             ConnectionAction::Client(action) => self.client_command(action),
+            ConnectionAction::Subscription(action) => pubsub::commands::change(self, action).await,
+            ConnectionAction::PubSub(query) => {
+                pubsub::commands::describe(self, query).await.map_err(|error| error.frame())
+            }
             ConnectionAction::Info(sections) => Ok(info::reply(&self.service.info(), &sections)),
             ConnectionAction::ConfigGet(patterns) => Ok(info::settings(self.store().config(), &patterns)),
             ConnectionAction::Wait { .. } => Ok(self.wait()),
@@ -111,17 +117,20 @@ impl Session {
             }
             ClientAction::Id => return Ok(Frame::count(self.client.id)),
             ClientAction::Info => return Ok(self.describe(std::slice::from_ref(&self.client))),
-            ClientAction::List { ids } => return Ok(self.describe(&self.list(ids))),
+            ClientAction::List { ids, is_subscribed } => {
+                return Ok(self.describe(&self.list(ids, is_subscribed)));
+            }
         }
         Ok(Frame::OK)
     }
 
     /// The connections of the caller's own name. No grant covers the addresses of other clients.
-    fn list(&self, mut ids: Option<Vec<u64>>) -> Vec<Rc<Client>> {
+    fn list(&self, mut ids: Option<Vec<u64>>, is_subscribed: Option<bool>) -> Vec<Rc<Client>> {
         ids.iter_mut().for_each(|ids| ids.sort_unstable());
         let mut clients = self.service.clients.list();
         clients.retain(|client| {
             client.details.borrow().user == self.client.details.borrow().user
+                && is_subscribed.is_none_or(|wanted| client.is_subscribed() == wanted)
                 && ids.as_ref().is_none_or(|ids| ids.binary_search(&client.id).is_ok())
         });
         clients
@@ -135,13 +144,16 @@ impl Session {
                 &*client.details.borrow();
             let [name, library_name, library_version] =
                 [name, library_name, library_version].map(|bytes| String::from_utf8_lossy(bytes));
+            let flags = if client.is_subscribed() { 'P' } else { 'N' };
+            let patterns = client.subscriber.borrow().patterns();
+            let channels = client.subscriber.borrow().count() - patterns;
             // Writing to a string cannot fail.
             let _ = writeln!(
                 text,
-                "id={} addr={} laddr={} fd=0 name={name} age={} idle=0 flags=N db={database} sub=0 psub=0 \
-                 ssub=0 multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 obl=0 oll=0 omem=0 tot-mem={} \
-                 events=r cmd=NULL user={user} redir=-1 resp={} lib-name={library_name} \
-                 lib-ver={library_version}",
+                "id={} addr={} laddr={} fd=0 name={name} age={} idle=0 flags={flags} db={database} \
+                 sub={channels} psub={patterns} ssub=0 multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 \
+                 obl=0 oll=0 omem=0 tot-mem={} events=r cmd=NULL user={user} redir=-1 resp={} \
+                 lib-name={library_name} lib-ver={library_version}",
                 client.id,
                 client.address,
                 self.store().config().reported_address(),

@@ -9,6 +9,7 @@ use crate::auth::Caller;
 use anser_model::Key;
 use anser_model::operation::{Command, Reply};
 use anser_model::ring::Permission;
+use anser_proto::Capability;
 use anser_proto::transaction::{Driver, Ending, Part, PartError, Step};
 use futures_util::future::join_all;
 use std::cell::Cell;
@@ -33,6 +34,15 @@ impl Store {
     /// Checks that a caller may run transactions in a keyspace. Even a read locks its key, and so writes.
     pub(crate) fn check_transaction(&self, caller: &Caller, keyspace: &Keyspace) -> Result<(), StoreError> {
         self.authorize(caller, &keyspace.name, Permission::Write)?;
+        if keyspace.is_linearizable
+            && !self.0.exchange.node.cluster_version().supports(Capability::Transactions)
+        {
+            return Err(StoreError::Refused(
+                "using several keys atomically is not supported until every member runs release 0.4.0; see \
+                 `anser cluster status`"
+                    .to_owned(),
+            ));
+        }
         if keyspace.is_linearizable {
             return Ok(());
         }

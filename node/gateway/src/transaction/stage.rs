@@ -1,6 +1,7 @@
 //! Runs the commands of a transaction that no keyspace command separates: one request per key.
 
 use crate::outcome::{Parts, REPLY_BYTES_MAX, frame_bytes, replies_too_large, reply_too_large};
+use crate::pubsub::Outgoing;
 use crate::script::{self, Answer, Answers, Call, Step};
 use crate::session::{Session, unexpected_reply};
 use crate::store::StoreError;
@@ -51,10 +52,16 @@ impl Stage {
     }
 
     /// Adds an action. A keyspace command is returned instead, and ends the stage.
-    pub(super) async fn add(&mut self, session: &Session, action: Action) -> Option<KeyspaceAction> {
+    pub(super) async fn add(
+        &mut self,
+        session: &Session,
+        action: Action,
+        outgoing: &mut Outgoing,
+    ) -> Option<KeyspaceAction> {
         tokio::task::coop::consume_budget().await;
         let source = match action {
             Action::Reply(frame) => Source::Frame(frame),
+            Action::Publish(publication) => Source::Frame(outgoing.add(session, publication)),
             Action::Key { key, command, render } => {
                 Source::Key(self.push(key, Step::Command(command)), render)
             }
@@ -66,7 +73,7 @@ impl Stage {
                 Some(key) => Source::Pop(self.push(key.clone(), Step::Command(pop.command.clone())), pop),
                 None => Source::Frame(Pop::NOTHING),
             },
-            Action::Script(action) => match script::prepare(session, action).await {
+            Action::Script(action) => match script::prepare_queued(session, action, outgoing).await {
                 Ok(call) => match call.key().cloned() {
                     Some(key) => Source::Script(self.push(key, Step::Script(call))),
                     None => Source::KeylessScript(call),

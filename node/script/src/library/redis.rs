@@ -62,6 +62,9 @@ fn call(lua: &Lua, values: &MultiValue) -> mlua::Result<Frame> {
         Ok(arguments) => session(lua)?.call(&arguments),
         Err(text) => Ok(Frame::error(text)),
     };
+    if let Ok(Frame::Error(text)) = &reply {
+        session(lua)?.last_error = Some(text.clone());
+    }
     reply.map_err(|reason| budget::stop(lua, reason))
 }
 

@@ -91,6 +91,7 @@ impl Console {
             "serves": self.view.serves().is_ok(),
             "totals": series::totals(&page),
             "latency": series::latency(&page),
+            "refusals": series::refusals(&page),
             "actors": self.view.actors(),
             "view": self.view.console(),
         });

@@ -1,11 +1,14 @@
 //! Extracts the console's figures from the recorder's Prometheus text, which is the only way to read them.
 //! Separate counters for the console would add work to every request.
 
+use anser_gateway::refusals::REASONS;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// The metrics that the console shows, without the prefix `anser_`.
-const TOTALS: [&str; 9] = [
+const TOTALS: [&str; 10] = [
     "certificate_expiry_seconds",
+    "collection_last_warning_seconds",
     "disk_bytes",
     "disk_free_bytes",
     "hints_delivered_total",
@@ -36,6 +39,22 @@ pub(super) fn totals(page: &str) -> BTreeMap<&str, f64> {
         *totals.entry(name).or_default() += value;
     }
     totals
+}
+
+/// The reasons for which the Redis gateway has refused commands, if they need attention.
+pub(super) fn refusals(page: &str) -> Vec<Value> {
+    let of_gateway = samples(page).filter(|(name, ..)| name.starts_with("redis_"));
+    let values: BTreeMap<(&str, &str), f64> = of_gateway
+        .filter_map(|(name, labels, value)| Some(((name, label(labels, "reason")?), value)))
+        .collect();
+    let reasons = REASONS.iter().filter(|reason| reason.needs_attention());
+    reasons
+        .filter_map(|reason| {
+            let count = values.get(&("redis_refusals_total", reason.name)).filter(|count| **count > 0.0)?;
+            let last = values.get(&("redis_last_refusal_seconds", reason.name))?;
+            Some(json!({ "reason": reason.name, "remedy": reason.remedy, "count": count, "last_seconds": last }))
+        })
+        .collect()
 }
 
 /// The latency histogram of each operation: ascending upper bounds in seconds, with cumulative counts. The

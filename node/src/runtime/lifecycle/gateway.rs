@@ -11,7 +11,7 @@ use crate::runtime::actors::threads::Arbiters;
 use crate::runtime::status::view::NodeView;
 use anser_gateway::auth::Secrets;
 use anser_gateway::store::{self, Mailbox, Store};
-use anser_proto::{Address, Envelope, Role, Tick};
+use anser_proto::{Address, Envelope, Role, Tick, Version};
 use anser_quic::{InboundSink, LOCAL_SESSION, Source};
 use anyhow::{Context, Result};
 use futures_util::future::join_all;
@@ -137,6 +137,10 @@ impl store::Node for Session {
 
     fn is_serving(&self) -> bool {
         self.0.serves().is_ok()
+    }
+
+    fn cluster_version(&self) -> Version {
+        self.0.switchboard.peers().cluster_version()
     }
 
     fn tick(&self) -> Tick {

@@ -4,7 +4,7 @@ use crate::runtime::facts::Facts;
 use crate::runtime::messages;
 use anser_machine::{DirectoryTrust, Fact};
 use anser_model::NodeId;
-use anser_proto::Envelope;
+use anser_proto::{Envelope, Version};
 use anser_quic::{ClusterCell, Identity, LogLimiter, NetworkHandle};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -30,6 +30,11 @@ impl PeerTracker {
     /// The cluster ID and protocol version, shared with the network.
     pub(crate) fn cluster(&self) -> Arc<ClusterCell> {
         self.cluster.clone()
+    }
+
+    /// The newest protocol version that every member is known to support.
+    pub(crate) fn cluster_version(&self) -> Version {
+        self.lock().cluster_version.unwrap_or(Version::OLDEST)
     }
 
     pub(crate) fn set_network(&self, network: NetworkHandle) {

@@ -8,6 +8,7 @@ mod processes;
 use crate::actor::Mail;
 use crate::clients::{Client, RegisterClient};
 use crate::disk::{Disk, Health};
+use crate::gateways::Gateways;
 use crate::job::{Job, Undo};
 use crate::kernel::Schedule;
 use crate::network::Network;
@@ -49,6 +50,7 @@ pub(crate) struct Cluster {
     pub nodes: Vec<Node>,
     pub network: Network,
     pub wan: Wan,
+    pub gateways: Gateways,
     pub clients: Vec<Client>,
     /// The clients that only read, whose numbers follow those of the others. The first scans. In a profile
     /// with groups, the second queries ranges, and the rest watch.
@@ -136,6 +138,7 @@ impl Cluster {
             impairments: BTreeMap::new(),
             activated: 0,
             is_healed: false,
+            gateways: Gateways::new(seed),
             recorder: Recorder::new(START_US, options.log),
             schedule: Schedule::starting_at(START_US),
             seed,

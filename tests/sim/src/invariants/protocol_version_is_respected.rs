@@ -11,6 +11,7 @@ use anser_proto::{Body, Version};
 fn since(body: &Body) -> Version {
     match body {
         Body::ForwardPut(put) if put.context == ordered_context() => Version::FOUR,
+        Body::Channel(_) | Body::ChannelReply(_) => Version::FOUR,
         Body::Gossip(Gossip::Stuttering { .. }) => Version::FOUR,
         Body::Replicate(ReplicaRequest::ListRange(_) | ReplicaRequest::Arm(_))
         | Body::Replicated(ReplicaReply::Listed(_) | ReplicaReply::Armed | ReplicaReply::Changed)

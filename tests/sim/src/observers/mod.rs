@@ -22,7 +22,7 @@ use crate::node::Node;
 use crate::oracle::Oracle;
 use crate::profile::Profile;
 use crate::recorder::{Invariant, Recorder, Situation};
-use anser_machine::{Count, RegisterCount, TicketEnd, UpdateCount};
+use anser_machine::{ChannelCount, Count, RegisterCount, TicketEnd, UpdateCount};
 use anser_model::{Key, KeyspaceId};
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::{Body, Envelope, Refusal, Role};
@@ -120,6 +120,8 @@ impl Observers {
             }
             Count::Register(RegisterCount::Failover) => view.recorder.sometimes(Situation::ProposerFailover),
             Count::Update(UpdateCount::Failover) => view.recorder.sometimes(Situation::ExecutorSkipped),
+            Count::Channel(ChannelCount::Dropped(_)) => view.recorder.sometimes(Situation::MessagesDropped),
+            Count::Channel(ChannelCount::Gap) => view.recorder.sometimes(Situation::MessagesMissed),
             Count::Ticket(TicketEnd::Changed) => view.recorder.sometimes(Situation::TicketChanged),
             Count::Ticket(TicketEnd::Expired) => view.recorder.sometimes(Situation::TicketExpired),
             Count::Ticket(TicketEnd::Rerouted) => view.recorder.sometimes(Situation::TicketRerouted),

@@ -2,12 +2,14 @@
 //! within bounded virtual time, and check the final state. Safety invariants are checked throughout.
 
 pub(crate) mod availability;
+mod channels;
 mod conditions;
 pub(crate) mod init;
 mod races;
 mod recovery;
 mod watches;
 
+use crate::job::Job;
 use crate::kernel::{MS, SECOND};
 use crate::observers::merkle;
 use crate::profile::Profile;
@@ -57,10 +59,11 @@ pub fn situations() -> impl Iterator<Item = &'static str> {
 }
 
 fn run_phases(world: &mut World) {
-    let phases: [fn(&mut World); 6] = [
+    let phases: [fn(&mut World); 7] = [
         init::init_cluster,
         run_faults,
         recovery::recover,
+        channels::check_channels,
         watches::check_watches,
         availability::check_availability,
         availability::check_final_state,
@@ -75,6 +78,11 @@ fn run_phases(world: &mut World) {
 
 fn run_faults(world: &mut World) {
     faults::plan(&mut world.cluster);
+    if world.cluster.profile.has_channels {
+        for n in 0..world.cluster.nodes.len() {
+            world.cluster.schedule.after(0, Job::Gateway(n));
+        }
+    }
     if world.cluster.profile.has_scanner {
         for reader in 0..world.cluster.readers.len() {
             world.cluster.wake_client_after(world.cluster.clients.len() + reader, 0);

@@ -264,6 +264,19 @@ pub(super) const LINEARIZABLE: &[(Kind, u64)] = &[
     (Kind::Upgrade, 2_000),
     (Kind::Stutter, 20_000),
 ];
+/// Faults of pub/sub.
+pub(super) const CHANNELS: &[(Kind, u64)] = &[
+    (Kind::ChangeMembers, 4_000),
+    (Kind::Crash, 4_000),
+    (Kind::Partition, 5_000),
+    (Kind::OneWay, 2_000),
+    (Kind::Pause, 6_000),
+    (Kind::Panic, 700),
+    (Kind::LossBurst, 3_000),
+    (Kind::SlowDisk, 8_000),
+    (Kind::LostDirectory, 15_000),
+    (Kind::Upgrade, 400),
+];
 /// Faults of grouped keyspaces. There are no upgrades, since their creation needs the newest protocol.
 pub(super) const GROUPS: &[(Kind, u64)] = &[
     (Kind::ChangeMembers, 2_500),

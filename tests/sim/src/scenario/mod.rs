@@ -125,6 +125,7 @@ impl Scenario {
             late: 0,
             has_gc,
             has_scanner: false,
+            has_channels: false,
             has_registers: false,
             has_types: false,
             has_groups: false,

@@ -11,6 +11,7 @@ pub(crate) mod wan;
 use crate::actor::{HINTS, MEMBERSHIP, Mail, SYNCER, coordinator_actor, replica_actor};
 use crate::cluster::Cluster;
 use crate::faults::Faults;
+use crate::gateways::{self, GATEWAY};
 use crate::job::Job;
 use crate::kernel::{MS, SECOND};
 use crate::network::Delivery;
@@ -39,7 +40,11 @@ fn actor_of(node: &Node, envelope: &Envelope) -> Option<usize> {
 /// is harmless.
 fn may_duplicate(body: &Body) -> bool {
     match body {
-        Body::Gossip(_) | Body::Replicated(_) | Body::Synced(_) => true,
+        Body::Gossip(_)
+        | Body::Replicated(_)
+        | Body::Synced(_)
+        | Body::Channel(_)
+        | Body::ChannelReply(_) => true,
         Body::Replicate(request) => {
             !matches!(request, ReplicaRequest::MintVersion { .. } | ReplicaRequest::ApplyCommands(_))
         }
@@ -176,6 +181,9 @@ pub(crate) fn arrive(cluster: &mut Cluster, faults: &mut Faults, from: usize, to
 fn send_to_session(cluster: &mut Cluster, n: usize, envelope: &Envelope) {
     if envelope.to.slot == OPERATOR {
         return operator::observe_reply(cluster, n, envelope);
+    }
+    if envelope.to.slot == GATEWAY {
+        return gateways::observe_reply(cluster, n, envelope);
     }
     let client = envelope.to.slot as usize;
     let end = cluster.nodes.len() + client;

@@ -3,6 +3,7 @@
 //! Invariant: a rejected command has no edits. A write has its edits even if the content is unchanged, so
 //! that it prevails over a concurrent removal.
 
+mod bit_fields;
 mod bits;
 mod elements;
 mod key;

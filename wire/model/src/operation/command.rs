@@ -1,5 +1,6 @@
 //! The commands of each data type, and their classification.
 
+mod bit_field;
 mod key;
 mod list;
 mod map;
@@ -8,6 +9,7 @@ mod sorted_set;
 mod string;
 mod transaction;
 
+pub use bit_field::{BitField, FieldAction, Overflow};
 pub use key::{Comparison, KeyCommand, Presence};
 pub use list::{End, ListCommand};
 pub use map::MapCommand;

@@ -7,6 +7,7 @@ use super::names::name;
 use super::samples::{bodies, envelope, node};
 use crate::access::{Denial, Sender, authorize, is_revoked};
 use crate::admin::AdminRequest;
+use crate::channel::{ChannelReply, ChannelRequest};
 use crate::client::ClientRequest;
 use crate::gossip::Gossip;
 use crate::replicate::ReplicaRequest;
@@ -127,6 +128,8 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
         | Body::Sync(SyncRequest::RepairTree { .. }) => (Role::Replica, &[Member]),
         Body::ForwardPut(_)
         | Body::Relay(_)
+        | Body::Channel(ChannelRequest::Broadcast(_))
+        | Body::ChannelReply(ChannelReply::Received(_))
         | Body::ForwardExecute(_)
         | Body::ForwardPutReply(_)
         | Body::Replicated(_)
@@ -140,6 +143,7 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
             | SyncRequest::PurgeTombstones { .. }
             | SyncRequest::DropHints { .. },
         ) => (Role::Replica, &[]),
+        Body::Channel(_) | Body::ChannelReply(_) => (Role::Coordinator, &[]),
         Body::ClientReply(_) | Body::AdminReply(_) => (Role::Session, &[]),
     }
 }

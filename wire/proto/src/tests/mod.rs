@@ -1,6 +1,7 @@
 //! Tests that apply to every message: golden bytes, round trips, malformed input and authorization.
 
 mod access;
+mod channel_samples;
 mod golden;
 mod gossip_samples;
 mod malformed;

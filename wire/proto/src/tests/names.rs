@@ -2,6 +2,7 @@
 
 use super::register::{action_name, reply_name};
 use crate::admin::{AdminReply, AdminRequest, NotChanged};
+use crate::channel::{ChannelReply, ChannelRequest};
 use crate::client::{ClientRequest, ContextArg, Failure, Outcome};
 use crate::gossip::Gossip;
 use crate::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
@@ -68,6 +69,13 @@ pub(super) fn name(body: &Body) -> String {
             ReplicaReply::Range { more: Some(_), .. } => "replicated range".into(),
             ReplicaReply::Range { more: None, .. } => "replicated last range".into(),
         },
+        Body::Channel(ChannelRequest::Broadcast(_)) => "channel broadcast".into(),
+        Body::Channel(ChannelRequest::Publish(_)) => "channel publish".into(),
+        Body::Channel(ChannelRequest::Collect(_)) => "channel collect".into(),
+        Body::ChannelReply(ChannelReply::Received(_)) => "channel reply received".into(),
+        Body::ChannelReply(ChannelReply::Published(_)) => "channel reply published".into(),
+        Body::ChannelReply(ChannelReply::Opened(_)) => "channel reply opened".into(),
+        Body::ChannelReply(ChannelReply::Collected { .. }) => "channel reply collected".into(),
         Body::Relay(relay) if relay.origin.is_some() => "relay awaited".into(),
         Body::Relay(_) => "relay asynchronous".into(),
         Body::ForwardPut(_) => "forward put".into(),

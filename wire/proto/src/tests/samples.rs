@@ -468,6 +468,7 @@ pub(crate) fn bodies() -> Vec<Body> {
         super::notices::samples(),
         super::range_samples::ranges(),
         super::range_samples::watches(),
+        super::channel_samples::samples(),
     ]
     .concat()
 }

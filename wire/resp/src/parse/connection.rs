@@ -101,8 +101,9 @@ pub(crate) fn list_clients(request: &Request) -> Parsed {
     let ids = match request.rest(2) {
         [] => None,
         [option, kind] if is(option, "type") => match excerpt(kind).to_ascii_lowercase().as_str() {
-            "normal" => None,
-            "master" | "replica" | "slave" | "pubsub" => Some(Vec::new()),
+            "normal" => return client(ClientAction::List { ids: None, is_subscribed: Some(false) }),
+            "pubsub" => return client(ClientAction::List { ids: None, is_subscribed: Some(true) }),
+            "master" | "replica" | "slave" => Some(Vec::new()),
             _ => return Err(error(format_args!("Unknown client type '{}'", excerpt(kind)))),
         },
         [option, ids @ ..] if is(option, "id") && !ids.is_empty() => {
@@ -111,7 +112,7 @@ pub(crate) fn list_clients(request: &Request) -> Parsed {
         }
         _ => return Err(errors::syntax()),
     };
-    client(ClientAction::List { ids })
+    client(ClientAction::List { ids, is_subscribed: None })
 }
 
 pub(crate) fn info(request: &Request) -> Parsed {

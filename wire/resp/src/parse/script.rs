@@ -1,9 +1,9 @@
 //! Commands that run and manage scripts.
 
 use super::key::is_flush_mode;
-use super::{Parsed, Request, keys, split_keys};
+use super::{Parsed, Request, is, keys, split_keys};
 use crate::action::{Action, ScriptAction, ScriptSource};
-use crate::errors::error;
+use crate::errors::{error, excerpt};
 use crate::frame::Frame;
 use bytes::Bytes;
 
@@ -45,4 +45,25 @@ pub(crate) fn flush(request: &Request) -> Parsed {
         return Err(error("SCRIPT FLUSH only support SYNC|ASYNC option"));
     }
     Ok(Action::Script(ScriptAction::Flush))
+}
+
+/// `FUNCTION FLUSH`. No function can be loaded, so there is none to remove.
+pub(crate) fn flush_functions(request: &Request) -> Parsed {
+    if !is_flush_mode(request.rest(2)) {
+        return Err(error("FUNCTION FLUSH only supports SYNC|ASYNC option"));
+    }
+    Ok(Action::Reply(Frame::OK))
+}
+
+/// `FUNCTION LIST`.
+pub(crate) fn list_functions(request: &Request) -> Parsed {
+    let mut options = request.rest(2).iter();
+    while let Some(option) = options.next() {
+        if is(option, "libraryname") {
+            options.next().ok_or_else(|| error("library name argument was not given"))?;
+        } else if !is(option, "withcode") {
+            return Err(error(format_args!("Unknown argument {}", excerpt(option))));
+        }
+    }
+    Ok(Action::Reply(Frame::Array(Vec::new())))
 }

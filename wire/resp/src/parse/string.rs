@@ -114,19 +114,21 @@ pub(crate) fn setrange(request: &Request) -> Parsed {
     request.string(StringCommand::SetRange { offset, value: request.bytes(3)? }, Shape::Plain)
 }
 
-fn bit_offset(request: &Request) -> Result<u64, Frame> {
+/// Parses an offset in units of `unit_bits`, and returns it in bits.
+pub(super) fn bit_offset(text: &[u8], unit_bits: u8) -> Result<u64, Frame> {
     const MESSAGE: &str = "bit offset is not an integer or out of range";
-    Some(at_least(0, request.at(2)?, MESSAGE)?)
+    at_least(0, text, MESSAGE)?
+        .checked_mul(unit_bits.into())
         .filter(|offset| *offset < BITS_MAX)
         .ok_or_else(|| error(MESSAGE))
 }
 
 pub(crate) fn getbit(request: &Request) -> Parsed {
-    request.string(StringCommand::GetBit(bit_offset(request)?), Shape::Plain)
+    request.string(StringCommand::GetBit(bit_offset(request.at(2)?, 1)?), Shape::Plain)
 }
 
 pub(crate) fn setbit(request: &Request) -> Parsed {
-    let offset = bit_offset(request)?;
+    let offset = bit_offset(request.at(2)?, 1)?;
     let Some(bit @ (0 | 1)) = number::integer(request.at(3)?) else {
         return Err(error("bit is not an integer or out of range"));
     };

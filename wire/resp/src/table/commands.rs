@@ -12,8 +12,10 @@ use crate::parse::expiry::{Unit, expire};
 use crate::parse::pop::Source;
 use crate::parse::range::By;
 use crate::parse::{
-    algebra, compound, connection, hash, key, list, pop, range, scan, script, set, sorted_set, string,
+    algebra, bit_fields, compound, connection, hash, key, list, pop, pubsub, range, scan, script, set,
+    sorted_set, string,
 };
+use crate::pubsub::{PubSubQuery, TopicKind};
 use crate::render::Shape::{self, Plain};
 use anser_model::operation::End::{Back, Front};
 use anser_model::operation::{
@@ -28,6 +30,7 @@ pub(super) static GROUPS: &[Group] = &[
     Group { name: "set", category: "@set", specs: SETS },
     Group { name: "sorted-set", category: "@sortedset", specs: SORTED_SETS },
     Group { name: "list", category: "@list", specs: LISTS },
+    Group { name: "pubsub", category: "@pubsub", specs: PUBSUB },
     Group { name: "transactions", category: "@transaction", specs: TRANSACTIONS },
     Group { name: "scripting", category: "@scripting", specs: SCRIPTS },
     Group { name: "connection", category: "@connection", specs: CONNECTION },
@@ -63,6 +66,8 @@ static BITS: &[Spec] = &[
     read("bitcount", -2, string::bitcount),
     read("bitpos", -3, string::bitpos),
     write("setbit", 4, string::setbit).conditional(),
+    write("bitfield", -2, bit_fields::bitfield).conditional_if("with `SET` or `INCRBY`"),
+    read("bitfield_ro", -2, bit_fields::bitfield),
 ];
 
 static KEYS: &[Spec] = &[
@@ -199,6 +204,18 @@ static LISTS: &[Spec] = &[
     write("brpoplpush", 4, compound::rpoplpush).blocking_move(),
 ];
 
+static PUBSUB: &[Spec] = &[
+    control("publish", 3, pubsub::publish).in_script(),
+    control("subscribe", -2, |r| pubsub::subscribe(r, TopicKind::Channel)),
+    control("psubscribe", -2, |r| pubsub::subscribe(r, TopicKind::Pattern)),
+    control("unsubscribe", -1, |r| pubsub::unsubscribe(r, TopicKind::Channel)),
+    control("punsubscribe", -1, |r| pubsub::unsubscribe(r, TopicKind::Pattern)),
+    control("pubsub|channels", -2, pubsub::channels),
+    control("pubsub|numsub", -2, |r| pubsub::query(PubSubQuery::Subscribers(r.rest(2).to_vec()))),
+    control("pubsub|numpat", 2, |_| pubsub::query(PubSubQuery::Patterns)),
+    control("pubsub|help", 2, introspection::help),
+];
+
 static TRANSACTIONS: &[Spec] = &[
     control("multi", 1, |_| Ok(Action::Transaction(TransactionAction::Multi))),
     control("exec", 1, |_| Ok(Action::Transaction(TransactionAction::Exec))),
@@ -216,6 +233,9 @@ static SCRIPTS: &[Spec] = &[
     control("script|exists", -3, script::exists),
     control("script|flush", -2, script::flush),
     control("script|help", 2, introspection::help),
+    control("function|flush", -2, script::flush_functions),
+    control("function|list", -2, script::list_functions),
+    control("function|help", 2, introspection::help),
 ];
 
 static CONNECTION: &[Spec] = &[

@@ -37,14 +37,14 @@ pub(super) static REFUSALS: &[Refusal] = &[
         remedy: "read the key, write it in the other database, and delete it",
     },
     Refusal {
-        names: "sort sort_ro lcs bitop bitfield bitfield_ro",
+        names: "sort sort_ro lcs bitop",
         reason: "the gateway does not compute this result",
         remedy: "read the values, and compute it in the client",
     },
     Refusal {
-        names: "subscribe unsubscribe psubscribe punsubscribe ssubscribe sunsubscribe publish spublish pubsub",
-        reason: "Anser has no pub/sub",
-        remedy: "use a message broker, or a list in a linearizable keyspace",
+        names: "ssubscribe sunsubscribe spublish pubsub|shardchannels pubsub|shardnumsub",
+        reason: "channels are not sharded",
+        remedy: "use SUBSCRIBE and PUBLISH",
     },
     Refusal {
         names: "xadd xack xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup \
@@ -68,7 +68,12 @@ pub(super) static REFUSALS: &[Refusal] = &[
         reason: "only whole keys expire",
         remedy: "use EXPIRE, with one key per field",
     },
-    Refusal { names: "function fcall fcall_ro", reason: "Anser stores no functions", remedy: "use EVAL" },
+    Refusal {
+        names: "function|load function|delete function|dump function|restore function|kill function|stats \
+                fcall fcall_ro",
+        reason: "Anser stores no functions",
+        remedy: "use EVAL",
+    },
     Refusal {
         names: "script|kill script|debug",
         reason: "scripts cannot be interrupted",

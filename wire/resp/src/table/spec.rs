@@ -184,6 +184,16 @@ impl Spec {
         self.is_allowed_before_login
     }
 
+    /// Whether a RESP2 connection with subscriptions may send the command.
+    pub fn is_allowed_while_subscribed(&self) -> bool {
+        self.name.ends_with("subscribe") || matches!(self.name, "ping" | "quit" | "reset")
+    }
+
+    /// Whether the command needs a write grant.
+    pub fn needs_write_grant(&self) -> bool {
+        self.is_write() || self.name == "publish"
+    }
+
     /// Whether a script may call the command.
     pub fn is_allowed_in_script(&self) -> bool {
         self.is_allowed_in_script

@@ -1,6 +1,6 @@
 //! Commands on strings and counters.
 
-use super::{Environment, Outcome, bits, integer, key, size, unchanged};
+use super::{Environment, Outcome, bit_fields, bits, integer, key, size, unchanged};
 use crate::operation::{Edit, Edits, Entry, Expiry, Kind, Rejection, Reply, StringCommand, Value, decimal};
 use alloc::string::ToString;
 use bytes::Bytes;
@@ -58,6 +58,10 @@ pub(super) fn apply(command: &StringCommand, current: Option<&Entry>, environmen
             let (_, edits) = overwrite(index, &[if *bit { byte | mask } else { byte & !mask }])?;
             Ok((integer(old == Some(true)), edits))
         }
+        StringCommand::BitFields(fields) => match bit_fields::apply(fields, bytes, environment)? {
+            (reply, None) => unchanged(reply),
+            (reply, string) => Ok((reply, smallvec![Edit::Replace { string, expires_at_ms: kept_expiry }])),
+        },
         StringCommand::CountBits(range) => unchanged(integer(bits::count(bytes, *range))),
         StringCommand::FindBit { bit, .. } if string.is_none() => unchanged(Reply::Integer(-i64::from(*bit))),
         StringCommand::FindBit { bit, range } => {

@@ -1,7 +1,8 @@
 //! Commands on strings and counters. Negative offsets count from the end, and ranges include both ends.
 
-use super::{Effect, Presence};
+use super::{BitField, Effect, Presence};
 use crate::operation::Expiry;
+use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -65,6 +66,8 @@ pub enum StringCommand {
     Increment(i64),
     /// Adds a decimal number, given as text. Reply: `Bytes`, the sum.
     IncrementDecimal(Bytes),
+    /// Reads and writes bit fields, in order. Reply: `OptionalItems`, with a decimal number for each field.
+    BitFields(Vec<BitField>),
 }
 
 impl StringCommand {
@@ -76,6 +79,8 @@ impl StringCommand {
             | Self::GetBit(_)
             | Self::CountBits(_)
             | Self::FindBit { .. } => Effect::Reads,
+            Self::BitFields(fields) if fields.iter().any(BitField::is_write) => Effect::Stores,
+            Self::BitFields(_) => Effect::Reads,
             Self::GetAndDelete | Self::GetAndExpire(_) => Effect::Removes,
             Self::Set { .. }
             | Self::Append(_)
@@ -90,6 +95,9 @@ impl StringCommand {
         if let Self::Set { presence, returns_old, .. } = self {
             return *presence != Presence::Any || *returns_old;
         }
+        if let Self::BitFields(fields) = self {
+            return fields.iter().any(BitField::is_write);
+        }
         matches!(self, Self::GetAndDelete | Self::Append(_) | Self::SetRange { .. } | Self::SetBit { .. })
     }
 
@@ -99,6 +107,7 @@ impl StringCommand {
             | Self::Append(value)
             | Self::SetRange { value, .. }
             | Self::IncrementDecimal(value) => value.len(),
+            Self::BitFields(fields) => size_of_val(fields.as_slice()),
             Self::Get
             | Self::GetAndDelete
             | Self::GetAndExpire(_)

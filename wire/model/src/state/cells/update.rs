@@ -59,6 +59,8 @@ pub struct Updated {
     pub replies: Vec<Vec<Reply>>,
     /// `None` if the state is unchanged.
     pub batch: Option<Batch>,
+    /// The size of the resulting collection; 0 for any other value.
+    pub collection_bytes: usize,
     /// The greatest timestamp in the state.
     pub newest: Hlc,
     /// The last counter that [`Executor::author`] has now used.
@@ -156,9 +158,13 @@ impl<'a> Update<'a> {
     }
 
     pub fn finish(mut self, replies: Vec<Vec<Reply>>) -> Updated {
+        let collection_bytes = match &self.entry {
+            Some(Entry { value: Value::Collection(collection), .. }) => collection.payload_bytes(),
+            _ => 0,
+        };
         self.flush();
         let batch = self.edited.map(|stamp| Batch { writer: self.executor.writer, stamp });
-        Updated { replies, batch, newest: self.state.newest(), counter: self.counter }
+        Updated { replies, batch, collection_bytes, newest: self.state.newest(), counter: self.counter }
     }
 
     /// Stores the expiry of an absent key, and drops its deadlines.

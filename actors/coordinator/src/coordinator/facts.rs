@@ -1,0 +1,68 @@
+//! Passes changes of the ring, the peers and the local replicas to the work in flight.
+
+use super::Coordinator;
+use crate::operation::{Cx, Input};
+use crate::route::Ring;
+use crate::timers::OpNumber;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use anser_machine::{Now, Outbox, Peers, ReplicaSummary};
+use anser_model::ring::Record;
+
+impl Coordinator {
+    pub(super) fn on_ring(&mut self, now: Now, record: Arc<Record>, out: &mut Outbox) {
+        if record.ring_version <= self.view.ring_version() {
+            return;
+        }
+        self.view.latency.retain(|node| record.entry(node).is_some());
+        self.view.probes.retain(|node| record.entry(node).is_some());
+        let config = &self.view.config;
+        let dc = record.entry(&config.me).map_or(&config.dc, |entry| &entry.dc).clone();
+        self.view.ring = Some(Ring::new(record, dc));
+        self.broadcast(&Input::Ring, now, out);
+        self.on_cluster_change(now, out);
+    }
+
+    pub(super) fn on_peers(&mut self, now: Now, peers: Arc<Peers>, out: &mut Outbox) {
+        let before = core::mem::replace(&mut self.view.peers, peers);
+        let died = |(node, _): (&anser_model::NodeId, _)| {
+            let was = before.get(node).map(|peer| peer.state);
+            self.view.is_dead(node) && was.is_none_or(|was| was != anser_proto::gossip::PeerState::Dead)
+        };
+        if self.view.peers.iter().any(died) {
+            self.broadcast(&Input::Deaths, now, out);
+            self.on_cluster_change(now, out);
+        }
+    }
+
+    fn on_cluster_change(&mut self, now: Now, out: &mut Outbox) {
+        let mut cx = Cx { view: &mut self.view, now, out };
+        self.registers.on_cluster_change(&mut cx);
+        self.tickets.on_cluster_change(&mut cx);
+        self.channels.on_cluster_change(&mut cx);
+    }
+
+    pub(super) fn on_summary(
+        &mut self,
+        now: Now,
+        shard: u32,
+        summary: Arc<ReplicaSummary>,
+        out: &mut Outbox,
+    ) {
+        let before = self.summaries.insert(shard, summary.clone());
+        if before.map_or(!summary.losses.is_empty(), |before| before.losses != summary.losses) {
+            self.broadcast(&Input::Loss(&summary.joining), now, out);
+        }
+    }
+
+    /// Passes `input` to every operation and update. Only rare events need this full scan.
+    fn broadcast(&mut self, input: &Input<'_>, now: Now, out: &mut Outbox) {
+        let operations: Vec<OpNumber> = self.operations.keys().copied().collect();
+        for op in operations {
+            let Some(operation) = self.operations.get_mut(&op) else { continue };
+            let progress = operation.work.on(input.clone(), &mut Cx { view: &mut self.view, now, out });
+            self.apply(op, progress, now, out);
+        }
+        self.updates.on_change(input, &mut Cx { view: &mut self.view, now, out });
+    }
+}

@@ -1,0 +1,175 @@
+//! Counts and logs the commands that the gateway refuses, since client libraries often swallow the errors.
+//!
+//! A refusal is an error that Redis would not have returned. It is recognized by its text, which is all that
+//! remains of it after a script, a transaction or a replaced error code.
+
+use crate::clients::Client;
+use anser_quic::LogLimiter;
+use metrics::{counter, gauge};
+
+const REFUSALS: &str = "anser_redis_refusals_total";
+const LAST_REFUSAL: &str = "anser_redis_last_refusal_seconds";
+/// The part of an error that is examined and logged.
+const TEXT_BYTES_MAX: usize = 512;
+/// The error for an unknown command repeats its arguments from here on, and they may be secret.
+const ARGUMENTS: &str = ", with args beginning with";
+
+/// A class of refusals.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Reason {
+    /// The value of the metrics' label.
+    pub name: &'static str,
+    /// The cause, and the operator's next step.
+    pub remedy: &'static str,
+    /// Any of these identifies an error.
+    phrases: &'static [&'static str],
+}
+
+/// Libraries and exporters send these commands to detect features, and expect an error from many servers.
+const PROBE: &str = "probe";
+
+/// All reasons. An error has the first that matches.
+pub const REASONS: [Reason; 9] = [
+    Reason {
+        name: PROBE,
+        remedy: "A client has asked for an optional feature of Redis. No action is needed.",
+        phrases: &[
+            "Try CLIENT HELP",
+            "cluster support disabled",
+            "internals of Redis",
+            "control over connections",
+        ],
+    },
+    Reason {
+        name: "unsupported",
+        remedy: "A client needs a command that Anser lacks. The log names it.",
+        phrases: &[
+            "is not supported",
+            "unknown command",
+            "unknown subcommand",
+            "Unknown Redis command",
+            "on all keys",
+        ],
+    },
+    Reason {
+        name: "no_keyspace",
+        remedy: "A client has selected a database without a keyspace. Use `anser keyspace create`.",
+        phrases: &["there is no keyspace", "was dropped"],
+    },
+    Reason {
+        name: "access",
+        remedy: "A client lacks a grant, or is revoked. See `anser access --help`.",
+        phrases: &["permission for keyspace", "is revoked"],
+    },
+    Reason {
+        name: "disk_full",
+        remedy: "Some replicas' disks are nearly full. Delete keys, or add space.",
+        phrases: &["are nearly full"],
+    },
+    Reason {
+        name: "unavailable",
+        remedy: "Replicas were down, slow or overloaded. See `anser cluster status`.",
+        phrases: &["required replicas", "retry later", "not serving"],
+    },
+    Reason {
+        name: "limit",
+        remedy: "A value, collection, command or script exceeds a limit. The log names it.",
+        phrases: &["exceed", "at most", "the limit is"],
+    },
+    Reason {
+        name: "not_linearizable",
+        remedy: "A client needs a linearizable keyspace. Use `anser keyspace create NAME --mode linearizable`.",
+        phrases: &["linearizable"],
+    },
+    // The gateway's own errors have a remedy after a semicolon, and those of Redis have none.
+    Reason { name: "other", remedy: "The log has the error and its remedy.", phrases: &["; "] },
+];
+
+impl Reason {
+    fn of(error: &str) -> Option<&'static Reason> {
+        REASONS.iter().find(|reason| reason.phrases.iter().any(|phrase| error.contains(phrase)))
+    }
+
+    /// Whether an application may be failing.
+    pub fn needs_attention(&self) -> bool {
+        self.name != PROBE
+    }
+}
+
+pub(crate) fn register() {
+    for reason in &REASONS {
+        counter!(REFUSALS, "reason" => reason.name).increment(0);
+        gauge!(LAST_REFUSAL, "reason" => reason.name).increment(0);
+    }
+}
+
+/// Limits the log to one schedule per reason.
+#[derive(Default)]
+pub(crate) struct Refusals(LogLimiter<&'static str>);
+
+impl Refusals {
+    #[cold]
+    pub(crate) fn report(&self, error: &[u8], client: &Client, now_ms: u64) {
+        let text = String::from_utf8_lossy(error.get(..TEXT_BYTES_MAX).unwrap_or(error));
+        let error = text.split(ARGUMENTS).next().unwrap_or_default();
+        let Some(class) = Reason::of(error) else { return };
+        let reason = class.name;
+        counter!(REFUSALS, "reason" => reason).increment(1);
+        gauge!(LAST_REFUSAL, "reason" => reason).set((now_ms / 1000) as f64);
+        let Some(suppressed) = self.0.admit(reason) else { return };
+        let address = client.address;
+        let database = client.details.borrow().database;
+        if class.needs_attention() {
+            tracing::warn!(reason, %address, database, suppressed, ?error, "refused a Redis command");
+        } else {
+            tracing::info!(reason, %address, database, suppressed, ?error, "refused an optional Redis command");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Reason;
+    use crate::store::StoreError;
+    use anser_model::operation::Rejection;
+    use anser_resp::Frame;
+    use bytes::Bytes;
+
+    fn reason(frame: Frame) -> Option<&'static str> {
+        let Frame::Error(text) = frame else { panic!("{frame:?}") };
+        Reason::of(std::str::from_utf8(&text).unwrap()).map(|reason| reason.name)
+    }
+
+    fn error_of(command: &'static str) -> Frame {
+        anser_resp::parse(&command.split(' ').map(Bytes::from).collect::<Vec<_>>(), 0).unwrap_err()
+    }
+
+    #[test]
+    fn only_errors_that_redis_lacks_have_a_reason() {
+        for command in ["CLIENT MAINT_NOTIFICATIONS", "CLUSTER INFO", "SLOWLOG LEN", "CLIENT NO-TOUCH on"] {
+            assert_eq!(reason(error_of(command)), Some("probe"), "{command}");
+        }
+        for command in ["XADD s", "JSON.GET k", "FUNCTION LOAD f"] {
+            assert_eq!(reason(error_of(command)), Some("unsupported"), "{command}");
+        }
+        for error in [
+            StoreError::Unavailable { needed: 2, alive: 1 },
+            StoreError::TimedOut { needed: 0, answered: 0 },
+            StoreError::WaitedTooLong,
+            StoreError::Overloaded,
+            StoreError::NotReady,
+            StoreError::ReplicasNotReady,
+        ] {
+            assert_eq!(reason(error.frame()), Some("unavailable"), "{error}");
+        }
+        assert_eq!(reason(StoreError::DiskFull.frame()), Some("disk_full"));
+        assert_eq!(reason(StoreError::Revoked("web".to_owned()).frame()), Some("access"));
+        for rejection in [Rejection::CollectionTooLarge, Rejection::ReplyTooLarge] {
+            assert_eq!(reason(rejection.into()), Some("limit"));
+        }
+        for error in [Rejection::WrongType.into(), error_of("GET"), error_of("SET k v EX 0")] {
+            assert_eq!(reason(error), None);
+        }
+    }
+}

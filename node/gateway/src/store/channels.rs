@@ -1,0 +1,54 @@
+//! The requests of pub/sub to the node's coordinator.
+
+use super::{Keyspace, Store, StoreError};
+use crate::auth::Caller;
+use anser_model::KeyspaceId;
+use anser_model::ring::Permission;
+use anser_proto::channel::{self, ChannelReply, ChannelRequest};
+use anser_proto::{Body, Refusal, Role};
+use std::time::Duration;
+
+/// The time limit of a request, including its attempts while the coordinator is busy.
+const TIMEOUT_MS: u64 = 2000;
+const BUSY_PAUSE: Duration = Duration::from_millis(10);
+
+impl Store {
+    /// Checks that the cluster has pub/sub, and that the caller may use the channels of a keyspace.
+    pub(crate) fn check_channels(
+        &self,
+        caller: &Caller,
+        keyspace: &Keyspace,
+        needed: Permission,
+    ) -> Result<(), StoreError> {
+        self.authorize(caller, &keyspace.name, needed)?;
+        let version = self.0.exchange.node.cluster_version();
+        channel::check_cluster(version, self.catalogue().record()?)
+            .map_err(|why| StoreError::Refused(why.to_string()))
+    }
+
+    /// Whether a keyspace still exists, and the caller may read it.
+    pub(crate) fn may_read(&self, caller: &Caller, keyspace: KeyspaceId) -> bool {
+        let name = self
+            .catalogue()
+            .record()
+            .ok()
+            .and_then(|record| Some(record.keyspace_by_id(keyspace)?.name.clone()));
+        name.is_some_and(|name| self.authorize(caller, &name, Permission::Read).is_ok())
+    }
+
+    /// Sends a request, and repeats it only after a refusal without effect.
+    pub(crate) async fn call_channels(&self, request: ChannelRequest) -> Result<ChannelReply, StoreError> {
+        let exchange = &self.0.exchange;
+        let deadline = exchange.node.tick().plus_ms(TIMEOUT_MS);
+        while exchange.node.tick() < deadline {
+            let envelope = exchange.envelope(Role::Coordinator, deadline, Body::Channel(request.clone()));
+            match exchange.call(envelope).await {
+                Some(Body::ChannelReply(reply)) => return Ok(reply),
+                Some(Body::Refused(Refusal::Busy)) => tokio::time::sleep(BUSY_PAUSE).await,
+                Some(Body::Refused(Refusal::NotServing)) => return Err(StoreError::NotReady),
+                _ => return Err(StoreError::Unknown("the coordinator did not answer".to_owned())),
+            }
+        }
+        Err(StoreError::Overloaded)
+    }
+}
