@@ -1,0 +1,51 @@
+"""Celery loses none of 10,000 tasks while the nodes that it does not connect to are killed in turn."""
+
+import os
+import signal
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import redis
+
+import harness
+from app_celery import app, square, worker
+
+TASKS = 10_000
+WITHIN_S = 900
+# The run ends early if no task completes for this long.
+STALL_S = 60
+KILL_PAUSE_S = 3
+
+
+def serves(node):
+    try:
+        return redis.from_url(harness.url(node)).exists("any") == 0
+    except redis.RedisError:
+        return False
+
+
+def kill_and_await(node):
+    pid_file = Path(os.environ["NODE_PID_FILES"].split()[node])
+    pid = pid_file.read_text()
+    os.kill(int(pid), signal.SIGKILL)
+    harness.wait_for("the node serves again", lambda: serves(node) and pid_file.read_text() != pid)
+
+
+def check():
+    kills = 0
+    done = 0
+    started = progressed = time.monotonic()
+    with worker("first", node=0), worker("second", node=0), ThreadPoolExecutor() as pool:
+        ids = pool.submit(lambda: [square.delay(number).id for number in range(TASKS)])
+        while done < TASKS and time.monotonic() < min(started + WITHIN_S, progressed + STALL_S):
+            kill_and_await(1 + kills % 2)
+            kills += 1
+            time.sleep(KILL_PAUSE_S)
+            if len(set(harness.completed())) > done:
+                done = len(set(harness.completed()))
+                progressed = time.monotonic()
+    print(f"{done} of {TASKS} tasks completed, {len(harness.completed()) - done} twice, during {kills} kills")
+    results = [app.backend.get_result(task_id) for task_id in ids.result()]
+    assert done == TASKS
+    assert results == [number * number for number in range(TASKS)]

@@ -1,0 +1,62 @@
+"""Runs the workers of an application, and records the jobs that they complete.
+
+The cluster's nodes have the numbers 0 to 2. Completions go to a file, so that they do not depend on Anser.
+"""
+
+import os
+import sys
+import time
+from contextlib import contextmanager
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "kit"))
+import processes
+
+WITHIN_S = 120
+
+
+def url(node=None):
+    """The address of a node; by default, of the one that this process was started for."""
+    return os.environ["NODE_URLS"].split()[int(os.environ.get("NODE_NUMBER", 0)) if node is None else node]
+
+
+def record(job):
+    with open("completed", "a") as file:
+        file.write(f"{job}\n")
+
+
+def completed():
+    path = Path("completed")
+    return path.read_text().split() if path.exists() else []
+
+
+def wait_for(what, condition, within_s=WITHIN_S):
+    deadline = time.monotonic() + within_s
+    while not condition():
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"timed out waiting until {what}")
+        time.sleep(0.1)
+
+
+def wait_completed(jobs):
+    expected = set(map(str, jobs))
+    wait_for(f"{len(expected)} jobs are complete", lambda: expected <= set(completed()))
+
+
+def assert_no_duplicates():
+    assert len(completed()) == len(set(completed()))
+
+
+@contextmanager
+def program(*command, node=1):
+    """Runs a program that connects to a node, and stops it gracefully."""
+    environment = {"NODE_NUMBER": str(node), "REDIS_URL": url(node), "C_FORCE_ROOT": "1"}
+    process = processes.start(command, Path("workers.log"), environment)
+    try:
+        yield process
+    finally:
+        processes.stop(process)
+
+
+def module(name, *arguments, node=1):
+    return program(sys.executable, "-m", name, *arguments, node=node)
