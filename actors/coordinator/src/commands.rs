@@ -5,8 +5,8 @@ use alloc::vec::Vec;
 use anser_machine::Op;
 use anser_model::RingVersion;
 use anser_model::operation::{
-    COMMANDS_MAX, Command, KeyCommand, ListCommand, MapCommand, Reply, SetCommand, SortedSetCommand,
-    StringCommand,
+    COMMANDS_MAX, Command, KeyCommand, ListCommand, MapCommand, PieceCommand, Reply, SetCommand,
+    SortedSetCommand, StringCommand,
 };
 use anser_model::state::register::Request;
 use anser_proto::client::{Failure, GetReceipt, PutReceipt};
@@ -46,12 +46,23 @@ pub(crate) fn check_limits(commands: &[Command], value_bytes_max: usize) -> Resu
     if commands.len() > COMMANDS_MAX {
         return Err(Failure::BadContext(alloc::format!("a request has at most {COMMANDS_MAX} commands")));
     }
-    // The keys that a transaction names have their own limit.
-    let on_value = commands.iter().filter(|command| !matches!(command, Command::Transaction(_)));
+    // The keys that a transaction names have their own limit, and so have pages and bookmarks.
+    let on_value = commands
+        .iter()
+        .filter(|command| !matches!(command, Command::Transaction(_) | Command::Page(_) | Command::Piece(_)));
     if on_value.map(Command::payload_bytes).sum::<usize>() > value_bytes_max {
         return Err(too_large(value_bytes_max));
     }
     Ok(())
+}
+
+/// Replaces reads in pieces with whole reads, for a key that cannot be paged.
+pub(crate) fn read_whole(commands: &mut [Command]) {
+    for command in commands {
+        if let Command::Piece(piece @ (PieceCommand::ReadUpTo(_) | PieceCommand::Scan { .. })) = command {
+            *command = piece.unpaged();
+        }
+    }
 }
 
 /// The reply to a request. It fails if the replies are too large, which leaves a write *unknown*.
@@ -70,6 +81,7 @@ pub(crate) fn is_costly(request: &Request) -> bool {
         matches!(
             command,
             Command::Key(KeyCommand::Read)
+                | Command::Piece(_)
                 | Command::String(
                     StringCommand::Append(_) | StringCommand::SetRange { .. } | StringCommand::SetBit { .. }
                 )

@@ -51,8 +51,12 @@ pub struct Config {
     pub value_bytes_max: usize,
     /// Most concurrent operations. The host's admission control bounds their bytes.
     pub inflight_max: usize,
-    /// The number of the node's coordinators, which share its limits on tickets.
+    /// The number of the node's coordinators, which share its limits on tickets and cached pages.
     pub coordinators: usize,
+    /// Most bytes of cached pages of large collections.
+    pub page_cache_bytes: usize,
+    /// How long a replaced page remains, in milliseconds. A read that needs it later starts again.
+    pub sweep_delay_ms: u64,
     /// Load shedding always admits this many small requests of a class. So few do not delay each other.
     pub shedding_limit_min: u32,
     /// Hedged reads allowed per thousand gets.
@@ -75,6 +79,8 @@ impl Config {
             value_bytes_max: VALUE_BYTES_MAX,
             inflight_max: 16 * 1024,
             coordinators: 1,
+            page_cache_bytes: 64 << 20,
+            sweep_delay_ms: 1_000,
             shedding_limit_min: 32,
             hedge_per_mille: 20,
             explore_one_in: 64,

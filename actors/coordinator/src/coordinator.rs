@@ -7,7 +7,7 @@
 mod admission;
 mod pages;
 
-use crate::commands::{Receipt, executed, kind};
+use crate::commands::{Receipt, executed, kind, read_whole};
 use crate::config::Config;
 use crate::get::Get;
 use crate::operation::{Cx, Input, Operation, Progress};
@@ -22,7 +22,7 @@ use crate::scan::PageRequest;
 use crate::tickets::Tickets;
 use crate::timers::{OpNumber, Timers, earlier};
 use crate::update::{Update, Updates};
-use crate::validate::{expiry, validate_get, validate_put};
+use crate::validate::{expiry, refuse_pages, validate_get, validate_put};
 use crate::view::{Attempt, View, split_seq};
 use admission::{Admitted, Demand};
 use alloc::boxed::Box;
@@ -36,7 +36,7 @@ use anser_model::state::Body as ValueBody;
 use anser_proto::client::{ClientRequest, Failure, GetRequest, Outcome, PutRequest};
 use anser_proto::register::ExecuteRequest;
 use anser_proto::replicate::ReplicaReply;
-use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
+use anser_proto::{Address, Body, Capability, Envelope, OpId, Refusal, Role, Tick};
 
 /// Runs puts, gets, deletes, updates and scans against a quorum of replicas.
 #[derive(Debug)]
@@ -195,6 +195,9 @@ impl Coordinator {
         now: Now,
         out: &mut Outbox,
     ) {
+        if let Err(failure) = refuse_pages(&request) {
+            return self.answer(requester, Outcome::Failed(failure), now, out);
+        }
         match request {
             ClientRequest::Put(request) => self.put(requester, Minters::Any, *request, now, out),
             ClientRequest::Get(request) => self.get(requester, request, now, out),
@@ -375,7 +378,7 @@ impl Coordinator {
         self.add(op, requester, Box::new(get), progress, now, out);
     }
 
-    fn execute(&mut self, requester: Requester, request: ExecuteRequest, now: Now, out: &mut Outbox) {
+    fn execute(&mut self, requester: Requester, mut request: ExecuteRequest, now: Now, out: &mut Outbox) {
         let mut requester = Requester { kind: kind(&request.request), ..requester };
         let level = if requester.kind == Op::Get { request.read_level } else { request.write_level };
         let is_in_doubt = requester.kind != Op::Get && request.request.retry;
@@ -389,6 +392,9 @@ impl Coordinator {
         let Some(admitted) = self.admit_to(&demand, &mut requester, now, out) else { return };
         let Admitted { answer_by, keyspace_info } = admitted;
         let from = requester.address;
+        if !keyspace_info.is_linearizable || !self.view.supports(Capability::Pages) {
+            read_whole(&mut request.request.commands);
+        }
         if keyspace_info.is_linearizable {
             let validated = Validated::execute(&mut self.view, &keyspace_info, request, from.role);
             return self.start_call(requester, answer_by, validated, now, out);

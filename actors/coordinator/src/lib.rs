@@ -31,6 +31,7 @@ mod get;
 mod group;
 mod latency;
 mod operation;
+mod page_cache;
 mod probes;
 mod put;
 mod queue;

@@ -4,6 +4,7 @@
 //! [prefers](preference), or queued at the local [`proposer`], which decides a batch of calls in one or two
 //! [rounds](round) of votes. [`request`] translates the messages of clients to commands. While a
 //! transaction holds a key, its calls are [parked](parking); [`cleanup`] ends what transactions leave behind.
+//! Requests on a paged collection load a [`working_set`] of pages, and [`upkeep`] writes and deletes them.
 //!
 //! Invariants I-30, I-33 and I-35. Deliberately absent: a leader or lease. Any replica may propose at any
 //! time, and the preference only avoids contention.
@@ -18,6 +19,9 @@ mod read;
 pub(crate) mod request;
 mod round;
 mod target;
+mod upkeep;
+mod wave;
+mod working_set;
 
 use crate::dispatcher::Dispatcher;
 use crate::operation::Cx;
@@ -32,12 +36,14 @@ use call::Call;
 use cleanup::Cleanups;
 use proposer::Proposer;
 use request::Validated;
+use upkeep::Upkeep;
 
 /// The requests in flight in linearizable keyspaces.
 #[derive(Debug, Default)]
 pub(crate) struct Registers {
     dispatcher: Dispatcher<Call, Proposer>,
     cleanups: Cleanups,
+    upkeep: Upkeep,
 }
 
 impl Registers {
@@ -47,7 +53,10 @@ impl Registers {
     }
 
     pub fn next_timeout(&self) -> Option<Tick> {
-        earlier(self.dispatcher.next_timeout(), self.cleanups.next_timeout())
+        earlier(
+            self.dispatcher.next_timeout(),
+            earlier(self.cleanups.next_timeout(), self.upkeep.next_timeout()),
+        )
     }
 
     /// Begins a request that must be answered by `answer_by`.
@@ -83,10 +92,13 @@ impl Registers {
             }
         } else if self.cleanups.awaits(op) {
             self.cleanups.on_answer(op, attempt, answer, cx);
+        } else if self.upkeep.awaits(op) {
+            self.upkeep.on_answer(op, attempt, answer, cx);
         } else {
             self.dispatcher.step_worker(op, cx, |proposer, cx| {
                 proposer.on_answer(from.node, attempt, answer, cx);
                 proposer.start_cleanups(&mut self.cleanups, cx);
+                proposer.start_upkeep(&mut self.upkeep, cx);
             });
         }
         self.dispatcher.resume_returned(cx);
@@ -103,6 +115,7 @@ impl Registers {
             });
         }
         self.cleanups.on_timeout(cx);
+        self.upkeep.on_timeout(cx);
         self.dispatcher.resume_returned(cx);
     }
 

@@ -8,10 +8,11 @@ use alloc::string::ToString;
 use anser_model::Body;
 use anser_model::Token;
 use anser_model::operation::Command;
+use anser_model::pages::is_page_key;
 use anser_model::ring::{Blind, Conflicts};
 use anser_model::state::Supersedes;
 use anser_model::token::BadToken;
-use anser_proto::client::{ContextArg, Failure, GetRequest, PutRequest, body_bytes};
+use anser_proto::client::{ClientRequest, ContextArg, Failure, GetRequest, PutRequest, body_bytes};
 use anser_proto::replace;
 use anser_proto::scan::ScanRequest;
 
@@ -132,4 +133,24 @@ fn open_token(
         Supersedes::Token { clocks, .. } if request.issued <= clocks.newest => Err(behind(clocks.newest)),
         seen => Ok(seen),
     }
+}
+
+/// Refuses a client's request for a page of a collection, or with a command that maintains pages.
+pub(crate) fn refuse_pages(request: &ClientRequest) -> Result<(), Failure> {
+    let is_reserved = match request {
+        ClientRequest::Put(put) => is_page_key(put.key.as_bytes()),
+        ClientRequest::Get(get) => is_page_key(get.key.as_bytes()),
+        ClientRequest::Wait(wait) => is_page_key(wait.selection.routing_key().as_bytes()),
+        ClientRequest::Execute(execute) => {
+            is_page_key(execute.key.as_bytes())
+                || execute.request.commands.iter().any(|command| matches!(command, Command::Page(_)))
+        }
+        _ => false,
+    };
+    if is_reserved {
+        return Err(Failure::BadContext(
+            "the key or command is reserved for the pages of collections".into(),
+        ));
+    }
+    Ok(())
 }

@@ -3,6 +3,7 @@
 use crate::config::{Config, MARGIN_US_MAX, OPERATION_MS_MAX};
 use crate::failure::count_u32;
 use crate::latency::{HedgeBudget, Latency};
+use crate::page_cache::PageCache;
 use crate::probes::Probes;
 use crate::route::{KeyspaceInfo, Plan, Ring};
 use crate::shedding::Shedder;
@@ -36,6 +37,7 @@ pub(crate) struct View {
     pub probes: Probes,
     pub shedder: Shedder,
     pub random: Random,
+    pub page_cache: PageCache,
     /// The highest GC generation that a replica has reported.
     gc_generation: GcGeneration,
     clock: Hlc,
@@ -59,6 +61,7 @@ impl View {
             probes: Probes::default(),
             shedder: Shedder::new(config.shedding_limit_min),
             random: Random::new(config.seed),
+            page_cache: PageCache::new(config.page_cache_bytes / config.coordinators.max(1)),
             gc_generation: GcGeneration(0),
             clock: Hlc::default(),
             wall_ms: 0,

@@ -122,6 +122,27 @@ pub enum RegisterCount {
     IntentWounded,
     /// The cleanup of a transaction was left to a later request, or to tombstone GC.
     CleanupDeferred,
+    /// An event of a paged collection.
+    Page(PageCount),
+}
+
+/// An event of a paged collection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PageCount {
+    /// A page was not cached, and was read from a replica.
+    Loaded,
+    /// A flush stored a page.
+    Written,
+    /// A sweep deleted a page.
+    Deleted,
+    /// A decided tree has a page that a quorum lacks.
+    Lost,
+    /// A flush has stored all its pages.
+    Flushed,
+    /// A proposal found that a write must wait for a flush.
+    Backlogged,
+    /// A flush or a sweep was left to a later request, or to tombstone GC.
+    Deferred,
 }
 
 /// An event in the coordination of updates: typed commands that write to an available keyspace.

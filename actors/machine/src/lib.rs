@@ -21,7 +21,7 @@ mod table;
 
 pub use byte_budget::charged_bytes;
 pub use clock::{CLOCK_JUMP_MS, ClockCorrection};
-pub use count::{Count, Op, OutcomeKind, RegisterCount, TicketEnd, UpdateCount};
+pub use count::{Count, Op, OutcomeKind, PageCount, RegisterCount, TicketEnd, UpdateCount};
 pub use disk::{DiskClient, DiskRequest, FETCH_BYTES_MAX, Feedback, LogRecord, SlotName, Ticket};
 pub use event::{
     AcceptedLoss, ClockOffsets, DirectoryTrust, DiskSpace, Event, Fact, HintedTrees, IncomingTransfers,

@@ -1,6 +1,7 @@
 //! The identity and resource limits of a shard.
 
 use anser_machine::Separation;
+use anser_model::pages::PageSizes;
 use anser_model::{InstanceId, Member, PartitionId};
 use core::num::NonZeroU64;
 
@@ -51,6 +52,8 @@ pub struct Limits {
     pub engine: anser_storage::Limits,
     /// Which states go to value tables, once every member supports those.
     pub separation: Separation,
+    /// When collections are paged, once every member supports that.
+    pub paging: PageSizes,
 }
 
 impl Default for Limits {
@@ -65,6 +68,7 @@ impl Default for Limits {
             wan_bytes_per_second: None,
             engine: anser_storage::Limits::default(),
             separation: Separation::default(),
+            paging: PageSizes::default(),
         }
     }
 }

@@ -1,24 +1,25 @@
 //! Runs commands and scripts as one transaction across the keys of a linearizable keyspace.
 //!
 //! A run locks and reads its keys, evaluates the commands on [copies](workspace), stages their writes and
-//! commits. A script that reaches another key is evaluated again, once that key is locked too.
+//! commits. A script that reaches another key is evaluated again, once that key is locked too. A paged
+//! collection is not copied: the evaluation is repeated after each [round](locked) of commands on it.
 //!
 //! Invariant (I-60, I-61): no reply leaves before the commit, and only a conflict repeats a run.
 
+mod locked;
 mod workspace;
 
 pub(crate) use workspace::Item;
 
-use crate::script::{self, Answer, Call, RUN_GRACE};
+use crate::script::{self, Answer, Answers, Call, RUN_GRACE, Step};
 use crate::session::{Session, Watched, unexpected_reply};
 use crate::store::{Locks, StoreError};
 use anser_model::Key;
-use anser_model::operation::{Command, KeyCommand, Reply};
+use anser_model::operation::{Reply, Revision};
 use anser_proto::transaction::Ending;
 use anser_resp::Frame;
-use anser_script::Copies;
+use locked::{Locked, refused};
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use tokio::time::{Instant, sleep, timeout_at};
 use workspace::{Halt, Workspace};
 
@@ -29,6 +30,8 @@ pub(crate) struct Plan<'a> {
     watched: Watched,
     /// The keys that every run locks first.
     keys: BTreeSet<Key>,
+    /// Whether a script may use further keys.
+    may_add_keys: bool,
     /// No run starts after this time.
     start_by: Instant,
 }
@@ -50,6 +53,27 @@ pub(crate) async fn run_script(
     }
 }
 
+/// Like [`script::run_steps`], but uses a transaction if the value is too large to copy.
+pub(crate) async fn run_steps(
+    session: &Session,
+    key: Key,
+    steps: Vec<Step>,
+    watched: Option<Option<Revision>>,
+    start_by: Instant,
+) -> Result<Answers, StoreError> {
+    if let Some(answers) = script::run_steps(session, &key, &steps, watched, start_by).await? {
+        return Ok(answers);
+    }
+    let item = |step| match step {
+        Step::Command(command) => Item::Command { key: key.clone(), command },
+        Step::Script(call) => Item::Script(call),
+    };
+    let items: Vec<Item> = steps.into_iter().map(item).collect();
+    let watched = watched.map(|revision| (key, revision)).into_iter().collect();
+    // The commands on other keys run concurrently with these.
+    Plan { may_add_keys: false, ..Plan::new(session, &items, watched, start_by) }.answers().await
+}
+
 impl<'a> Plan<'a> {
     pub(crate) fn new(
         session: &'a Session,
@@ -58,7 +82,7 @@ impl<'a> Plan<'a> {
         start_by: Instant,
     ) -> Plan<'a> {
         let keys = items.iter().flat_map(Item::keys).chain(watched.keys()).cloned().collect();
-        Plan { session, items, watched, keys, start_by }
+        Plan { session, items, watched, keys, may_add_keys: true, start_by }
     }
 
     /// Runs a transaction of one item, and returns its reply.
@@ -69,6 +93,11 @@ impl<'a> Plan<'a> {
     /// Returns the reply of each item; `None` if a watched key has changed. No other command of the
     /// connection may be running.
     pub(crate) async fn run(&self) -> Result<Option<Vec<Frame>>, StoreError> {
+        let answers = self.answers().await?;
+        Ok(answers.each.map(|each| each.into_iter().map(Answer::into_frame).collect()))
+    }
+
+    async fn answers(&self) -> Result<Answers, StoreError> {
         let Plan { session, start_by, .. } = *self;
         let started = Instant::now();
         let mut locks = session.store().begin(session.caller()?, session.keyspace()?, start_by).await?;
@@ -76,9 +105,9 @@ impl<'a> Plan<'a> {
             let result = self.run_once(&mut locks).await;
             locks.cancel().await;
             match result {
-                Ok(frames) => {
+                Ok(answers) => {
                     session.waits.record_success(started, 0);
-                    return Ok(frames);
+                    return Ok(answers);
                 }
                 Err(Ending::Conflict) => sleep(locks.restart().ok_or(StoreError::WaitedTooLong)?).await,
                 Err(Ending::TooLarge(limit)) => {
@@ -99,50 +128,42 @@ impl<'a> Plan<'a> {
         Err(StoreError::WaitedTooLong)
     }
 
-    async fn run_once(&self, locks: &mut Locks<'_>) -> Result<Option<Vec<Frame>>, Ending<StoreError>> {
+    async fn run_once(&self, locks: &mut Locks<'_>) -> Result<Answers, Ending<StoreError>> {
         let session = self.session;
-        let mut copies = Arc::new(read(locks, &self.keys).await?);
-        let revision = |key| copies.get(key)?.as_ref().map(|entry| entry.revision);
-        if self.watched.iter().any(|(key, watched)| revision(key) != *watched) {
-            return Ok(None);
+        let mut locked = Locked::default();
+        locked.lock(locks, &self.keys).await?;
+        if self.watched.iter().any(|(key, watched)| locked.revisions.get(key) != watched.as_ref()) {
+            return Ok(Answers { each: None, has_written: false });
         }
         // Every evaluation gets the same time and random choices, so that a script names the same keys.
         let environment = script::environment(session, session.keyspace().map_err(Ending::Failed)?.ttl_ms);
-        // Each repetition locks one more key, and the driver limits their number.
+        // Each repetition locks one more key or stages more commands, and both are limited.
         let evaluated = loop {
-            let running = Workspace::new(Arc::clone(&copies), environment).evaluate(session, self.items);
+            let running = Workspace::new(&locked, environment).evaluate(session, self.items);
             match timeout_at(self.start_by + RUN_GRACE, running).await {
                 Ok(Ok(evaluated)) => break evaluated,
-                Ok(Err(Halt::Missing(key))) => {
-                    let added = read(locks, &BTreeSet::from([key])).await?;
-                    Arc::make_mut(&mut copies).extend(added);
+                Ok(Err(Halt::Missing(key))) if self.may_add_keys => {
+                    locked.lock(locks, &BTreeSet::from([key])).await?
+                }
+                Ok(Err(Halt::Missing(_))) => return Err(refused("a script in MULTI must declare its keys")),
+                Ok(Err(Halt::Unstaged(commands))) => {
+                    locked.stage(locks, commands, environment.now_ms).await?
                 }
                 Ok(Err(Halt::Failed(error))) => return Err(Ending::Failed(error)),
                 Err(_) => return Err(Ending::Failed(StoreError::WaitedTooLong)),
             }
         };
-        let has_writes = !evaluated.writes.is_empty();
+        let has_writes = locked.has_staged_writes || !evaluated.writes.is_empty();
         for reply in locks.stage(evaluated.writes).await? {
             // The replica may have lower limits than this node.
             if let Reply::Rejected(why) = reply {
-                return Err(Ending::Failed(StoreError::Refused(format!("{why}; nothing was changed"))));
+                return Err(refused(why));
             }
         }
         locks.commit().await?;
         if has_writes {
             session.record_transaction(locks.durable());
         }
-        Ok(Some(evaluated.frames))
+        Ok(Answers { each: Some(evaluated.answers), has_written: has_writes })
     }
-}
-
-/// Locks keys, and returns their contents.
-async fn read(locks: &mut Locks<'_>, keys: &BTreeSet<Key>) -> Result<Copies, Ending<StoreError>> {
-    let reads = keys.iter().map(|key| (key.clone(), Command::Key(KeyCommand::Read)));
-    let replies = locks.stage(reads.collect()).await?;
-    let copy = |(key, reply): (&Key, Reply)| match reply {
-        Reply::Value(entry) => Ok((key.clone(), entry)),
-        _ => Err(Ending::Failed(unexpected_reply())),
-    };
-    keys.iter().zip(replies).map(copy).collect()
 }

@@ -9,10 +9,12 @@ use crate::store::StoreError;
 use crate::time_slice::TimeSlice;
 use anser_model::Key;
 use anser_model::backoff;
-use anser_model::operation::{self, Command, Entry, Environment, Expiry, KeyCommand, Reply, Revision};
+use anser_model::operation::{
+    self, COMMAND_BYTES_MAX, Command, Entry, Environment, Expiry, KeyCommand, PieceCommand, Reply, Revision,
+};
 use anser_model::ring::Permission;
 use anser_resp::{Frame, ScriptAction, ScriptSource};
-use anser_script::{Copies, Invocation, Script, WRITES_MAX};
+use anser_script::{Copies, Invocation, Replays, Script, WRITES_MAX};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use std::pin::pin;
@@ -22,6 +24,8 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// How long a run may continue once no request may start. It can then still succeed if it writes nothing.
 pub(crate) const RUN_GRACE: Duration = Duration::from_millis(1500);
+/// A larger paged collection is not copied. Its commands run at its replicas, in a transaction.
+pub(crate) const COPIED_BYTES_MAX: usize = 64 << 10;
 /// The range of the random pause after a conflict.
 const BACKOFF_US_FIRST: u64 = 1000;
 const BACKOFF_US_MAX: u64 = 50_000;
@@ -60,6 +64,7 @@ impl Call {
         session: &Session,
         entry: Option<Entry>,
         others: Arc<Copies>,
+        replays: Replays,
         environment: Environment,
     ) -> anser_script::Outcome {
         let _turn = session.script_turn.lock().await;
@@ -69,6 +74,7 @@ impl Call {
             arguments: self.arguments.clone(),
             entry,
             others,
+            replays,
             environment,
             is_read_only: self.is_read_only,
             permission: permission(session).unwrap_or(Permission::None),
@@ -166,31 +172,43 @@ pub(crate) async fn run(session: &Session, call: Call, start_by: Instant) -> Fra
     answer(session, call, start_by).await.map_or_else(|error| error.frame(), Answer::into_frame)
 }
 
-/// Like [`run`], but tells whether the script needs another key.
+/// Like [`run`], but tells whether the script needs a transaction.
 pub(crate) async fn answer(session: &Session, call: Call, start_by: Instant) -> Result<Answer, StoreError> {
     let Some(key) = call.key().cloned() else {
         let started = Instant::now();
-        let running = call.invoke(session, None, Arc::default(), environment(session, None));
+        let running = call.invoke(session, None, Arc::default(), Replays::new(), environment(session, None));
         let outcome =
             timeout_at(start_by + RUN_GRACE, running).await.map_err(|_| StoreError::WaitedTooLong)?;
         session.waits.record_success(started, 0);
         return Ok(Answer::of_script(outcome.reply, outcome.missing));
     };
-    let answers = run_steps(session, &key, &[Step::Script(call)], None, start_by).await?;
+    let Some(answers) = run_steps(session, &key, &[Step::Script(call)], None, start_by).await? else {
+        return Ok(Answer::Stopped(
+            Frame::error("ERR a script on a large collection needs a transaction"),
+            key,
+        ));
+    };
     answers.each.and_then(|mut each| each.pop()).ok_or_else(unexpected_reply)
 }
 
 /// Runs steps atomically on a key. `watched` is the revision, or absence, that `WATCH` observed. No
-/// request starts after `start_by`.
+/// request starts after `start_by`. Returns `None`, and runs nothing, if the value is too large to copy.
 pub(crate) async fn run_steps(
     session: &Session,
     key: &Key,
     steps: &[Step],
     watched: Option<Option<Revision>>,
     start_by: Instant,
-) -> Result<Answers, StoreError> {
+) -> Result<Option<Answers>, StoreError> {
     let keyspace = session.keyspace()?;
-    let read = Command::Key(KeyCommand::Read);
+    let read = match session.store().can_page(&keyspace) {
+        false => Command::Key(KeyCommand::Read),
+        true if session.check_transaction().is_ok() => {
+            Command::Piece(PieceCommand::ReadUpTo(COPIED_BYTES_MAX as u64))
+        }
+        // A client without a write grant can only copy.
+        true => Command::Piece(PieceCommand::ReadUpTo(COMMAND_BYTES_MAX as u64)),
+    };
     session.check(&read)?;
     let lock = session.service.key_locks.find(keyspace.id, key);
     let needs_lock = !steps.iter().all(|step| matches!(step, Step::Script(call) if call.is_read_only));
@@ -200,12 +218,14 @@ pub(crate) async fn run_steps(
         if needs_lock && held.is_none() {
             held = Some(timeout_at(start_by, lock.acquire()).await.map_err(|_| StoreError::WaitedTooLong)?);
         }
-        let Reply::Value(entry) = session.execute_one(key, read.clone(), start_by).await? else {
-            return Err(unexpected_reply());
+        let entry = match session.execute_one(key, read.clone(), start_by).await? {
+            Reply::Value(entry) => entry,
+            Reply::Summary(_) => return Ok(None),
+            _ => return Err(unexpected_reply()),
         };
         let revision = entry.as_ref().map(|entry| entry.revision);
         if watched.is_some_and(|watched| watched != revision) {
-            return Ok(Answers { each: None, has_written: false });
+            return Ok(Some(Answers { each: None, has_written: false }));
         }
         let mut running = pin!(evaluate(session, steps, entry, environment(session, keyspace.ttl_ms)));
         let (answers, writes) = match timeout(LOCKED_RUN_MAX, &mut running).await {
@@ -217,7 +237,7 @@ pub(crate) async fn run_steps(
         };
         let has_written = !writes.is_empty();
         if !has_written || write_if_unchanged(session, key, revision, writes, start_by).await? {
-            return Ok(Answers { each: Some(answers), has_written });
+            return Ok(Some(Answers { each: Some(answers), has_written }));
         }
         session.store().metrics().script_retry();
         let pause_us = session.store().random() % backoff(BACKOFF_US_FIRST, BACKOFF_US_MAX, conflicts);
@@ -240,6 +260,7 @@ pub(crate) fn environment(session: &Session, default_ttl_ms: Option<u64>) -> Env
         default_ttl_ms,
         writer: store.random(),
         value_bytes_max: store.config().value_bytes_max,
+        can_page: session.keyspace().is_ok_and(|keyspace| store.can_page(&keyspace)),
     }
 }
 
@@ -269,7 +290,8 @@ async fn evaluate(
                 answers.push(Answer::Command(reply));
             }
             Step::Script(call) => {
-                let outcome = call.invoke(session, entry.clone(), Arc::default(), environment).await;
+                let outcome =
+                    call.invoke(session, entry.clone(), Arc::default(), Replays::new(), environment).await;
                 if !outcome.writes.is_empty() {
                     entry = outcome.entry;
                     writes.extend(outcome.writes);

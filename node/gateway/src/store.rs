@@ -36,7 +36,7 @@ use anser_model::{Key, KeyspaceName};
 use anser_proto::admin::AdminRequest;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::register::ExecuteRequest;
-use anser_proto::{Body, Role, Tick};
+use anser_proto::{Body, Capability, Role, Tick};
 use anser_quic::LogLimiter;
 use catalogue::Catalogue;
 use exchange::Exchange;
@@ -120,6 +120,11 @@ impl Store {
     /// The gateway's settings.
     pub fn config(&self) -> &Config {
         &self.0.config
+    }
+
+    /// Whether the large collections of a keyspace are paged.
+    pub(crate) fn can_page(&self, keyspace: &Keyspace) -> bool {
+        keyspace.is_linearizable && self.0.exchange.node.cluster_version().supports(Capability::Pages)
     }
 
     /// The gateway's metrics.

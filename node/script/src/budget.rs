@@ -3,7 +3,9 @@
 //! Invariant: between two checks a script does at most [`HOOK_INSTRUCTIONS`] operations, each in time that
 //! its memory limit bounds. Once a run is stopped every check fails, so `pcall` cannot continue it.
 
+use crate::replay::Diverged;
 use anser_model::Key;
+use anser_model::operation::Command;
 use mlua::Lua;
 use std::cell::{Cell, OnceCell};
 use std::time::{Duration, Instant};
@@ -54,6 +56,11 @@ pub(crate) enum Stop {
          its keys; create one with `anser keyspace create NAME --mode linearizable`"
     )]
     OtherKey(Key),
+    /// The caller must stage this command, and repeat the run.
+    #[error("the script reached a large collection")]
+    Unstaged(Box<(Key, Command)>),
+    #[error(transparent)]
+    Diverged(#[from] Diverged),
     #[error("a script cannot run a command on all keys; pass the keys as arguments")]
     AllKeys,
     /// The scheduler ended a long run, and decides whether to repeat it.

@@ -1,6 +1,7 @@
 //! The input and the result of a run.
 
 use crate::cache::Script;
+use crate::replay::Replays;
 use anser_model::Key;
 use anser_model::operation::{
     COMMANDS_MAX, Command, Comparison, Entry, Environment, KeyCommand, Presence, Reply, SetCommand,
@@ -31,6 +32,8 @@ pub struct Invocation {
     pub entry: Option<Entry>,
     /// The other keys that commands may use.
     pub others: Arc<Copies>,
+    /// The keys whose commands are staged. Once a key's replay is complete, only `others` can have its copy.
+    pub replays: Replays,
     /// The time, which stands still during the run, the limits of values, and the seed of random choices.
     pub environment: Environment,
     /// Whether write commands are errors.
@@ -61,12 +64,24 @@ pub struct Outcome {
     pub others: BTreeMap<Key, KeyChange>,
     /// The key at which the run stopped, because it had no copy of it.
     pub missing: Option<Key>,
+    /// The command at which the run stopped, because its key's replay lacks it.
+    pub unstaged: Option<(Key, Command)>,
+    /// The replays after the run; `None` if it was stopped.
+    pub replays: Option<Replays>,
 }
 
 impl Outcome {
     /// The outcome of a run that leaves its first key with this content, and writes nothing.
     pub(crate) fn unchanged(reply: Frame, entry: Option<Entry>) -> Outcome {
-        Outcome { reply, writes: Vec::new(), entry, others: BTreeMap::new(), missing: None }
+        Outcome {
+            reply,
+            writes: Vec::new(),
+            entry,
+            others: BTreeMap::new(),
+            missing: None,
+            unstaged: None,
+            replays: None,
+        }
     }
 }
 

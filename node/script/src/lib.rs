@@ -14,12 +14,14 @@ mod invocation;
 mod json;
 mod library;
 mod pool;
+mod replay;
 mod sandbox;
 mod session;
 
 pub use budget::Limits;
 pub use cache::{CACHED_BYTES_MAX, CACHED_MAX, SOURCE_BYTES_MAX, Script};
 pub use invocation::{Copies, Invocation, KeyChange, Outcome, ServerInfo, WRITES_MAX, replayable};
+pub use replay::{Diverged, Replay, Replays};
 
 use anser_resp::Frame;
 use bytes::Bytes;

@@ -208,6 +208,9 @@ impl Shared {
             Ok(Ok(Err(ref stop @ Stop::OtherKey(ref key)))) => {
                 Some(Outcome { missing: Some(key.clone()), ..task.failed(stop) })
             }
+            Ok(Ok(Err(ref stop @ Stop::Unstaged(ref call)))) => {
+                Some(Outcome { unstaged: Some((**call).clone()), ..task.failed(stop) })
+            }
             Ok(Ok(Err(stop))) => Some(task.failed(stop)),
             Ok(Err(error)) => Some(task.failed(format_args!("cannot start Lua: {error}"))),
             Err(_) => Some(task.failed("the interpreter failed; please report this bug")),

@@ -3,6 +3,7 @@
 use crate::budget::Stop;
 use crate::invocation::{Copies, Invocation, KeyChange, Outcome, ServerInfo, WRITES_MAX, replayable};
 use crate::json;
+use crate::replay::Replays;
 use anser_model::Key;
 use anser_model::operation::{
     Command, Environment, MERGED_BYTES_MAX, Reply, Revision, execute, is_absent_delete,
@@ -38,6 +39,7 @@ pub(crate) struct Session {
     key: Option<Key>,
     /// The keys that commands may use, besides `key`.
     others: Arc<Copies>,
+    replays: Replays,
     /// The state of `key`, and of the other keys that were used.
     changes: BTreeMap<Key, KeyChange>,
     environment: Environment,
@@ -48,6 +50,7 @@ pub(crate) struct Session {
 impl Session {
     pub(crate) fn new(invocation: &Invocation) -> Session {
         let key = invocation.keys.first().cloned();
+        let copied = key.clone().filter(|key| !invocation.replays.contains_key(key));
         let first = KeyChange { writes: Vec::new(), entry: invocation.entry.clone() };
         Session {
             protocol: Protocol::Resp2,
@@ -57,9 +60,10 @@ impl Session {
             json: json::Settings::default(),
             permission: invocation.permission,
             server: Arc::clone(&invocation.server),
-            changes: key.clone().map(|key| (key, first)).into_iter().collect(),
+            changes: copied.map(|key| (key, first)).into_iter().collect(),
             key,
             others: Arc::clone(&invocation.others),
+            replays: invocation.replays.clone(),
             environment: invocation.environment,
             is_read_only: invocation.is_read_only || invocation.script.is_read_only,
             written_bytes: 0,
@@ -69,7 +73,15 @@ impl Session {
     pub(crate) fn finish(mut self, reply: Frame) -> Outcome {
         let KeyChange { writes, entry } =
             self.key.and_then(|key| self.changes.remove(&key)).unwrap_or_default();
-        Outcome { reply, writes, entry, others: self.changes, missing: None }
+        Outcome {
+            reply,
+            writes,
+            entry,
+            others: self.changes,
+            missing: None,
+            unstaged: None,
+            replays: Some(self.replays),
+        }
     }
 
     /// Executes a request. The script can handle an error reply, but not a [`Stop`].
@@ -135,6 +147,14 @@ impl Session {
     }
 
     fn execute(&mut self, key: &Key, command: Command) -> Result<Reply, Stop> {
+        if let Some(replay) = self.replays.get_mut(key) {
+            if let Some(reply) = replay.repeat(&command)? {
+                return Ok(reply);
+            }
+            if !self.others.contains_key(key) {
+                return Err(Stop::Unstaged(Box::new((key.clone(), command))));
+            }
+        }
         if !self.changes.contains_key(key)
             && let Some(entry) = self.others.get(key)
         {

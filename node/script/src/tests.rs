@@ -21,6 +21,7 @@ const ENVIRONMENT: Environment = Environment {
     default_ttl_ms: None,
     writer: 1,
     value_bytes_max: 1 << 20,
+    can_page: false,
 };
 
 /// Limits that a busy machine does not reach by accident.
@@ -65,6 +66,7 @@ impl Client {
 
     fn invocation(&self, source: &str, arguments: &[&str]) -> Result<Invocation, Frame> {
         Ok(Invocation {
+            replays: crate::Replays::new(),
             script: block_on(self.scripts.load(Bytes::copy_from_slice(source.as_bytes())))?,
             keys: vec![Key::new("k").unwrap()],
             others: Arc::default(),

@@ -100,8 +100,13 @@ struct VersionJson {
 #[schema(as = Collection)]
 pub struct CollectionJson {
     r#type: String,
-    #[schema(value_type = Vec<serde_json::Value>)]
-    items: Box<RawValue>,
+    /// Omitted for a collection of over 4 MiB.
+    #[schema(value_type = Option<Vec<serde_json::Value>>)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    items: Option<Box<RawValue>>,
+    /// The number of items, if they are omitted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    length: Option<u64>,
     /// Unix time in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     expires_at_ms: Option<u64>,
@@ -207,6 +212,11 @@ impl EntryJson {
 }
 
 impl CollectionJson {
+    /// A collection that is too large to be listed.
+    pub fn large(type_name: &str, length: u64, expires_at_ms: Option<u64>) -> CollectionJson {
+        CollectionJson { r#type: type_name.to_owned(), items: None, length: Some(length), expires_at_ms }
+    }
+
     /// Takes a collection's JSON rendering. Also escapes the control characters that JSON allows in strings,
     /// since they may reach a terminal.
     pub fn new(rendering: &str, expires_at_ms: Option<u64>) -> serde_json::Result<CollectionJson> {

@@ -139,6 +139,11 @@ impl Filling<'_> {
         self.bytes += scanned.payload_bytes();
         let (entry, hidden, versions) = match scanned.content {
             KeyContent::Omitted | KeyContent::Kind(_) => (None, Vec::new(), Vec::new()),
+            KeyContent::Large(large) => {
+                let collection = CollectionJson::large(large.kind.name(), large.length, large.expires_at_ms);
+                self.items.push(EntryJson::new(&scanned.key, &[], vec![collection], Some(large.revision.0)));
+                return Ok(());
+            }
             KeyContent::Values(versions) => (None, Vec::new(), versions),
             KeyContent::Collection(entry) => (Some(entry), Vec::new(), Vec::new()),
             KeyContent::Clash { entry, collections, strings } => (Some(entry), collections, strings),

@@ -1,6 +1,6 @@
-//! The series of linearizable keyspaces: read paths, ballots, batches, forwarding and transactions.
+//! The series of linearizable keyspaces: read paths, ballots, batches, forwarding, transactions and pages.
 
-use anser_machine::RegisterCount;
+use anser_machine::{PageCount, RegisterCount};
 use metrics::{Counter, Histogram, counter, histogram};
 
 /// The metric handles for [`RegisterCount`].
@@ -19,6 +19,13 @@ pub(super) struct RegisterMeter {
     expired: Counter,
     wounded: Counter,
     cleanups_deferred: Counter,
+    pages_loaded: Counter,
+    pages_written: Counter,
+    pages_deleted: Counter,
+    pages_lost: Counter,
+    flushes: Counter,
+    flush_waits: Counter,
+    upkeep_deferred: Counter,
 }
 
 impl RegisterMeter {
@@ -38,6 +45,13 @@ impl RegisterMeter {
             expired: counter!("anser_transaction_resolutions_total", "reason" => "lease"),
             wounded: counter!("anser_transaction_resolutions_total", "reason" => "priority"),
             cleanups_deferred: counter!("anser_transaction_cleanups_deferred_total"),
+            pages_loaded: counter!("anser_collection_pages_total", "action" => "loaded"),
+            pages_written: counter!("anser_collection_pages_total", "action" => "written"),
+            pages_deleted: counter!("anser_collection_pages_total", "action" => "deleted"),
+            pages_lost: counter!("anser_collection_lost_page_reads_total"),
+            flushes: counter!("anser_collection_flushes_total"),
+            flush_waits: counter!("anser_collection_flush_waits_total"),
+            upkeep_deferred: counter!("anser_collection_tasks_deferred_total"),
         }
     }
 
@@ -57,6 +71,13 @@ impl RegisterMeter {
             RegisterCount::IntentExpired => self.expired.increment(1),
             RegisterCount::IntentWounded => self.wounded.increment(1),
             RegisterCount::CleanupDeferred => self.cleanups_deferred.increment(1),
+            RegisterCount::Page(PageCount::Loaded) => self.pages_loaded.increment(1),
+            RegisterCount::Page(PageCount::Written) => self.pages_written.increment(1),
+            RegisterCount::Page(PageCount::Deleted) => self.pages_deleted.increment(1),
+            RegisterCount::Page(PageCount::Lost) => self.pages_lost.increment(1),
+            RegisterCount::Page(PageCount::Flushed) => self.flushes.increment(1),
+            RegisterCount::Page(PageCount::Backlogged) => self.flush_waits.increment(1),
+            RegisterCount::Page(PageCount::Deferred) => self.upkeep_deferred.increment(1),
         }
     }
 }

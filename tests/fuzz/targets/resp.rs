@@ -38,8 +38,7 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
             now_ms: NOW_MS + revision,
             default_ttl_ms: None,
             writer: 1,
-            value_bytes_max: 1 << 16,
-        };
+            value_bytes_max: 1 << 16, can_page: false };
         execute(command, entries.entry(key.clone()).or_default(), &environment).0
     };
     for request in decoded.0 {

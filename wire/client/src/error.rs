@@ -386,8 +386,8 @@ impl GetError {
                 needed: 0,
                 why: "the key's conflicting versions are too large for one reply (a put or delete without a context replaces them)".to_owned(),
             },
-            Failure::BadContext(_)
-            | Failure::ContextNeeded
+            Failure::BadContext(why) => GetError::NotAnswered { answered: 0, needed: 0, why },
+            Failure::ContextNeeded
             | Failure::ValueTooLarge { .. }
             | Failure::DiskFull
             | Failure::NotLinearizable | Failure::NotGrouped

@@ -19,6 +19,7 @@ pub mod merkle;
 pub mod minter;
 mod name;
 pub mod operation;
+pub mod pages;
 pub mod ring;
 pub mod state;
 pub mod token;

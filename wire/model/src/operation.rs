@@ -14,21 +14,27 @@ mod environment;
 mod execution;
 mod json;
 mod kind;
+mod paged;
 mod position;
 mod score;
 mod value;
 
-pub use apply::{REPLY_BYTES_MAX, apply, apply_mergeable, is_absent_delete};
-pub use collection::{COLLECTION_BYTES_MAX, Collection, ELEMENT_OVERHEAD_BYTES, MERGED_BYTES_MAX};
+pub use apply::{REPLY_BYTES_MAX, apply, apply_mergeable, apply_over, is_absent_delete};
+pub use collection::{
+    COLLECTION_BYTES_MAX, COMMAND_BYTES_MAX, Collection, ELEMENT_OVERHEAD_BYTES, MERGED_BYTES_MAX,
+};
 pub use command::{
-    Age, BitRange, Bound, Claim, Comparison, End, KeyCommand, LEASE_MS_MAX, ListCommand, MapCommand,
-    MemberRange, Presence, SetCommand, SortedSetCommand, StringCommand, TRANSACTION_KEY_BYTES_MAX,
-    TRANSACTION_KEYS_MAX, TransactionCommand, TransactionId,
+    Age, BitRange, Bookmark, Bound, Claim, Comparison, End, KeyCommand, LEASE_MS_MAX, ListCommand,
+    MapCommand, MemberRange, PageCommand, Piece, PieceCommand, Presence, SetCommand, SortedSetCommand,
+    StringCommand, Summary, TRANSACTION_KEY_BYTES_MAX, TRANSACTION_KEYS_MAX, TransactionCommand,
+    TransactionId,
 };
 pub use edit::{Edit, Edits};
 pub use environment::Environment;
+pub(crate) use execution::execute_over;
 pub use execution::{REQUEST_REPLY_BYTES_MAX, execute, run_request};
 pub use kind::Kind;
+pub use paged::{PAGED_BYTES_MAX, Paged};
 pub use score::Score;
 pub use value::Value;
 
@@ -163,6 +169,10 @@ pub enum Command {
     List(ListCommand),
     /// A step of a transaction, in a linearizable keyspace. Every member must support transactions.
     Transaction(Box<TransactionCommand>),
+    /// A read of a collection in pieces.
+    Piece(PieceCommand),
+    /// A step in the maintenance of a paged collection. Only nodes send it.
+    Page(Box<PageCommand>),
 }
 
 /// The result of a command.
@@ -228,6 +238,17 @@ pub enum Reply {
     Committed,
     /// The transaction does not hold the key, and must start again. Nothing changed.
     Aborted,
+    /// The key holds a paged collection, which is larger than requested.
+    Summary(Summary),
+    /// A part of a scan of a paged collection.
+    Scanned {
+        /// The elements.
+        elements: Collection,
+        /// The cursor that continues the scan; 0 at its end.
+        cursor: u64,
+    },
+    /// A part of a collection.
+    Piece(Box<Piece>),
 }
 
 impl Reply {
@@ -237,6 +258,8 @@ impl Reply {
         match self {
             Reply::Value(entry) => entry.as_ref().map_or(0, |entry| entry.value.payload_bytes()),
             Reply::Bytes(bytes) => bytes.len(),
+            Reply::Scanned { elements, .. } => elements.payload_bytes(),
+            Reply::Piece(piece) => piece.elements.payload_bytes(),
             Reply::Integers(numbers) => numbers.len() * ELEMENT_OVERHEAD_BYTES,
             Reply::OptionalScores(scores) => scores.len() * ELEMENT_OVERHEAD_BYTES,
             Reply::Items(items) => items_bytes(items),
@@ -262,6 +285,7 @@ impl Reply {
             | Reply::Rank(..)
             | Reply::Kind(_)
             | Reply::Observed(_)
+            | Reply::Summary(_)
             | Reply::Committed
             | Reply::Aborted => 0,
         }
@@ -316,6 +340,15 @@ pub enum Rejection {
     /// The reply would exceed [`REPLY_BYTES_MAX`], or earlier ones exceed [`REQUEST_REPLY_BYTES_MAX`].
     #[error("the reply would be too large; request fewer elements")]
     ReplyTooLarge,
+    /// The command, or its request or transaction, exceeds [`COMMAND_BYTES_MAX`].
+    #[error(
+        "at most {} MiB of a collection can be read or changed at once; use smaller ranges or batches, or a scan",
+        COMMAND_BYTES_MAX >> 20
+    )]
+    TooManyElements,
+    /// The collection would grow past [`PAGED_BYTES_MAX`].
+    #[error("the collection would exceed {} GiB; split it over several keys", PAGED_BYTES_MAX >> 30)]
+    PagedTooLarge,
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 use crate::key_location::KeyLocation;
 use alloc::vec::Vec;
 use anser_model::operation::Reply;
+use anser_model::pages::{PageRef, Pages};
 use anser_model::state::register::{Ballot, ProposalId, Request, Verdict};
 use anser_model::{GcGeneration, Key, KeyspaceName, Level, RingVersion};
 use bytes::Bytes;
@@ -58,7 +59,7 @@ pub struct RegisterRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RegisterAction {
     /// Merges `learned`, then [proposes](anser_model::state::register::Register::propose). Replies:
-    /// `Preparing` or `Proposed` immediately, then `Durable`.
+    /// `Preparing` or `Proposed` immediately, then `Durable`; or only `Faulted`.
     Propose {
         /// The batch.
         requests: Vec<Request>,
@@ -66,6 +67,9 @@ pub enum RegisterAction {
         learned: Option<Bytes>,
         /// The ballot that a quorum has promised.
         prepared: Option<Ballot>,
+        /// The pages that the requests can read. They are shared in memory, and never encoded.
+        #[serde(skip)]
+        pages: Pages,
     },
     /// Reads the register. Reply: `State`, once that state is durable.
     Read,
@@ -132,6 +136,8 @@ pub enum RegisterReply {
         /// The replica's encoded register, if its proposal is higher than the proposer's.
         newer: Option<Bytes>,
     },
+    /// The batch needs these pages. The replica has merged, applied and stored nothing.
+    Faulted(Vec<PageRef>),
 }
 
 impl ExecuteRequest {
@@ -168,12 +174,13 @@ impl RegisterReply {
     pub fn payload_bytes(&self) -> usize {
         let verdict_bytes = |verdict: &Verdict| match verdict {
             Verdict::Replied(replies) => replies_bytes(replies),
-            Verdict::TooOld { .. } | Verdict::TooNew | Verdict::Blocked => 0,
+            Verdict::TooOld { .. } | Verdict::TooNew | Verdict::Blocked | Verdict::Backlogged => 0,
         };
         match self {
             RegisterReply::Proposed { state, verdicts, .. } => {
                 state.len() + verdicts.iter().map(verdict_bytes).sum::<usize>()
             }
+            RegisterReply::Faulted(pages) => size_of_val(pages.as_slice()),
             RegisterReply::State { state, .. } => state.len(),
             RegisterReply::Voted { newer, .. } => newer.as_ref().map_or(0, Bytes::len),
             RegisterReply::Preparing { .. } | RegisterReply::Confirmed | RegisterReply::OwnerChanged => 0,

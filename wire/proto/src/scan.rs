@@ -5,7 +5,7 @@
 
 use crate::shown_version::ShownVersion;
 use alloc::vec::Vec;
-use anser_model::operation::{Collection, Entry, Kind};
+use anser_model::operation::{Collection, Entry, Kind, Summary};
 use anser_model::{GcGeneration, Key, KeyspaceId, KeyspaceName, Level, NodeId, PartitionId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -95,6 +95,8 @@ pub enum KeyContent {
         /// The strings that it hides.
         strings: Vec<ShownVersion>,
     },
+    /// Like `Collection`, for one that is too large for a reply. Needs [`crate::Capability::Pages`].
+    Large(Summary),
 }
 
 /// A coordinator's request for one replica's part of a page.
@@ -158,7 +160,7 @@ impl ScannedKey {
     /// The approximate payload size.
     pub fn payload_bytes(&self) -> usize {
         let content_bytes = match &self.content {
-            KeyContent::Omitted | KeyContent::Kind(_) => 0,
+            KeyContent::Omitted | KeyContent::Kind(_) | KeyContent::Large(_) => 0,
             KeyContent::Collection(entry) => entry.value.payload_bytes(),
             KeyContent::Values(versions) => versions_bytes(versions),
             KeyContent::Clash { entry, collections, strings } => {

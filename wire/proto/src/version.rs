@@ -56,6 +56,8 @@ pub enum Capability {
     Watch,
     /// The commands of [transactions](crate::transaction), and registers with intents or records.
     Transactions,
+    /// [Paged](anser_model::pages) collections, and the commands that read and maintain them.
+    Pages,
 }
 
 impl Capability {
@@ -70,7 +72,8 @@ impl Capability {
             | Capability::StutterReports
             | Capability::Groups
             | Capability::Watch
-            | Capability::Transactions => Version::FOUR,
+            | Capability::Transactions
+            | Capability::Pages => Version::FOUR,
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::frame::Frame;
 use crate::render::plain;
 use anser_model::Key;
 use anser_model::operation::{
-    COLLECTION_BYTES_MAX, Command, End, Expiry, KeyCommand, ListCommand, Rejection, Reply, SetCommand, Value,
+    COMMAND_BYTES_MAX, Command, End, Expiry, KeyCommand, ListCommand, Rejection, Reply, SetCommand, Value,
 };
 use bytes::Bytes;
 
@@ -172,8 +172,8 @@ fn store<E>(
         Ok(collection) => collection,
         Err(error) => return Ok(error),
     };
-    if collection.payload_bytes() > COLLECTION_BYTES_MAX {
-        return Err(Halt::Rejected(Rejection::CollectionTooLarge));
+    if collection.payload_bytes() > COMMAND_BYTES_MAX {
+        return Err(Halt::Rejected(Rejection::TooManyElements));
     }
     let length = Frame::count(collection.len());
     let write = KeyCommand::Write { value: Value::Collection(collection), expiry: Expiry::KeyspaceDefault };

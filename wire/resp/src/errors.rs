@@ -43,6 +43,8 @@ impl From<Rejection> for Frame {
             Rejection::RevisionTooLarge
             | Rejection::CollectionTooLarge
             | Rejection::ValueTooLarge { .. }
+            | Rejection::TooManyElements
+            | Rejection::PagedTooLarge
             | Rejection::ReplyTooLarge => error(rejection),
         }
     }

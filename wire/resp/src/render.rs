@@ -40,7 +40,7 @@ pub(crate) enum Shape {
     Names,
     /// Pairs as a flat array in both protocols.
     Flat,
-    /// The only page of a scan, with the names that match.
+    /// A page of a scan, with the names that match.
     Page(Option<Box<Pattern>>),
     /// The error of a bad argument, given the key's `Kind`.
     Deferred(Box<Deferred>),
@@ -64,6 +64,7 @@ impl Render {
                 Some(_) => Rejection::WrongType.into(),
             };
         }
+        let cursor = if let Reply::Scanned { cursor, .. } = reply { cursor } else { 0 };
         match (&self.0, plain(reply)) {
             (Shape::Plain, frame) | (_, frame @ Frame::Error(_)) => frame,
             (Shape::Ok, _) => Frame::OK,
@@ -83,7 +84,7 @@ impl Render {
             (Shape::Flat, Frame::Pairs(pairs)) => {
                 Frame::Array(pairs.into_iter().flat_map(<[Frame; 2]>::from).collect())
             }
-            (Shape::Page(pattern), frame) => only_page(frame, pattern.as_deref()),
+            (Shape::Page(pattern), frame) => matching_page(cursor, frame, pattern.as_deref()),
             (_, frame) => frame,
         }
     }
@@ -121,7 +122,14 @@ pub(crate) fn plain(reply: Reply) -> Frame {
         ),
         Reply::Scored(members) => Frame::Pairs(members.into_iter().map(scored).collect()),
         Reply::Kind(kind) => Frame::status(kind.map_or("none", type_name)),
+        Reply::Scanned { elements, .. } => plain(match elements.kind() {
+            Kind::Set => Reply::Items(elements.names().cloned().collect()),
+            Kind::SortedSet => Reply::Scored(elements.scored()),
+            _ => Reply::Pairs(elements.iter().cloned().collect()),
+        }),
         Reply::Value(_)
+        | Reply::Summary(_)
+        | Reply::Piece(_)
         | Reply::Written { .. }
         | Reply::Deleted { .. }
         | Reply::ConditionFailed { .. }
@@ -172,13 +180,13 @@ pub(crate) fn page(cursor: u64, items: impl IntoIterator<Item = Frame>) -> Frame
     Frame::Array(vec![Frame::bulk(cursor.to_string()), Frame::Array(items.into_iter().collect())])
 }
 
-fn only_page(frame: Frame, pattern: Option<&Pattern>) -> Frame {
+fn matching_page(cursor: u64, frame: Frame, pattern: Option<&Pattern>) -> Frame {
     let matches = |name: &Frame| matches!(name, Frame::Bulk(name) if pattern.is_none_or(|p| p.matches(name)));
     match frame {
-        Frame::Array(members) => page(0, members.into_iter().filter(matches)),
+        Frame::Array(members) => page(cursor, members.into_iter().filter(matches)),
         // Scans return scores as strings, even in RESP3.
         Frame::Pairs(pairs) => page(
-            0,
+            cursor,
             pairs.into_iter().filter(|(name, _)| matches(name)).flat_map(|(a, b)| [a, b.into_resp2()]),
         ),
         other => other,

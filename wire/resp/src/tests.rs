@@ -27,6 +27,7 @@ impl Server {
             default_ttl_ms: None,
             writer: 1,
             value_bytes_max: 1 << 16,
+            can_page: false,
         };
         execute(command, self.entries.entry(key.clone()).or_default(), &environment).0
     }

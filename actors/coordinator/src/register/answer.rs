@@ -5,6 +5,7 @@ use anser_proto::client::ClientReply;
 use anser_proto::register::RegisterReply;
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Body, Refusal};
+use bytes::Bytes;
 
 #[derive(Debug)]
 pub(super) enum Answer {
@@ -13,6 +14,8 @@ pub(super) enum Answer {
     Durable,
     /// Another replica's answer to a fast read.
     Digest(u64, GcGeneration),
+    /// The local replica's state of a page.
+    State(Bytes),
     /// Another proposer's answer to a forwarded request.
     Forwarded(ClientReply),
     Refused(Refusal),
@@ -27,6 +30,7 @@ impl Answer {
             Body::Replicated(ReplicaReply::Digest { digest, gc_generation }) => {
                 Some(Answer::Digest(digest, gc_generation))
             }
+            Body::Replicated(ReplicaReply::State { state, .. }) => Some(Answer::State(state)),
             Body::ForwardPutReply(reply) => Some(Answer::Forwarded(reply)),
             Body::Refused(refusal) => Some(Answer::Refused(refusal)),
             _ => None,

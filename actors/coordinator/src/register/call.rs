@@ -3,6 +3,7 @@
 //! Invariant (I-33): an attempt is marked as a retry if an earlier one may have been proposed, and a write is
 //! *failed* only if none of this coordinator's attempts was or will be proposed.
 
+mod evaluation;
 mod outcome;
 
 use super::answer::Answer;
@@ -22,11 +23,12 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_machine::{Count, RegisterCount};
 use anser_model::NodeId;
-use anser_model::operation::{Command, Environment, Reply, Revision, apply, run_request};
+use anser_model::operation::Reply;
 use anser_model::state::register::Request;
 use anser_proto::client::{ClientReply, Failure, Outcome};
 use anser_proto::register::ExecuteRequest;
 use anser_proto::{Address, Body, Refusal, Role, Tick};
+use evaluation::Evaluation;
 
 /// Most fast reads and proposals that one call asks for.
 const ATTEMPTS_MAX: Attempt = Attempt(64);
@@ -65,6 +67,8 @@ pub(super) struct Call {
     pub request: Request,
     attempt: Attempt,
     read: Option<FastRead>,
+    /// Set while a fast read loads pages.
+    evaluation: Option<Box<Evaluation>>,
     /// The proposers that were asked in the key's current epoch.
     tried: Vec<NodeId>,
     forwards: Vec<Forward>,
@@ -92,7 +96,7 @@ impl Routed for Call {
     type Router = Preference;
 
     fn number(&self) -> OpNumber {
-        self.op
+        self.evaluation.as_ref().and_then(|evaluation| evaluation.working_set.awaited()).unwrap_or(self.op)
     }
 
     fn key_id(&self) -> KeyId {
@@ -143,6 +147,7 @@ impl Call {
             request,
             attempt: Attempt::default(),
             read: None,
+            evaluation: None,
             tried: Vec::new(),
             forwards: Vec::new(),
             patience: None,
@@ -179,6 +184,7 @@ impl Call {
     /// Asks the best proposer that has not been asked, or waits or fails if there is none.
     pub fn route(&mut self, preference: &Preference, cx: &mut Cx<'_>) -> Next {
         self.read = None;
+        self.evaluation = None;
         self.patience = None;
         if let Err(failure) = self.refresh(cx).and_then(|_| self.target.check_available(cx.view)) {
             return self.fail(failure);
@@ -215,6 +221,10 @@ impl Call {
         preference: &mut Preference,
         cx: &mut Cx<'_>,
     ) -> Next {
+        if let Some(mut evaluation) = self.evaluation.take() {
+            let load = evaluation.working_set.on_answer(attempt, answer, &self.target, cx);
+            return self.after_load(evaluation, load, preference, cx);
+        }
         if from.role == Role::Coordinator {
             return self.on_forwarded(from.node, attempt, answer, preference, cx);
         }
@@ -278,19 +288,7 @@ impl Call {
     fn after_read(&mut self, step: ReadStep, preference: &Preference, cx: &mut Cx<'_>) -> Next {
         match step {
             ReadStep::Wait => Next::Wait,
-            ReadStep::Decided(register) => {
-                cx.out.count(Count::Register(RegisterCount::FastRead));
-                // Read commands use the revision and the writer only to seed their random choices.
-                let environment = Environment {
-                    next_revision: Revision::default(),
-                    now_ms: cx.now.wall_ms,
-                    default_ttl_ms: None,
-                    writer: cx.view.random.below(u64::MAX),
-                    value_bytes_max: cx.view.config.value_bytes_max,
-                };
-                let read = |command: &Command| apply(command, register.entry(), &environment).0;
-                Next::Done(Ok(run_request(&self.request.commands, read)))
-            }
+            ReadStep::Decided(register) => self.evaluate(Evaluation::new(register, cx), preference, cx),
             ReadStep::Restart => self.read(preference, cx),
             ReadStep::Slow => self.route(preference, cx),
         }
@@ -356,9 +354,11 @@ impl Call {
                 }
                 classify_mint_refusal(refusal, &cx.view.unavailable(&self.target.plan), cx.now.wall_ms)
             }
-            Answer::Forwarded(_) | Answer::Register(_) | Answer::Durable | Answer::Digest(..) => {
-                Setback::Open
-            }
+            Answer::Forwarded(_)
+            | Answer::Register(_)
+            | Answer::Durable
+            | Answer::State(_)
+            | Answer::Digest(..) => Setback::Open,
         };
         if self.patience.is_some_and(|patience| patience.forward.attempt != attempt) {
             // A later attempt is in flight.

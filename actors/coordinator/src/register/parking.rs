@@ -1,5 +1,5 @@
 //! Holds back a proposer's calls while a transaction has an intent on their key, and decides when to
-//! resolve that intent.
+//! resolve that intent. Also holds back writes while a paged collection has too many unflushed edits.
 //!
 //! Deadlocks are prevented by wound-wait: a transaction that holds another key never waits for a younger one.
 //! Source: Rosenkrantz et al., "System Level Concurrency Control for Distributed Database Systems" (1978).
@@ -9,12 +9,13 @@
 
 use super::call::Call;
 use super::cleanup::Task;
+use super::wave::count;
 use crate::operation::Cx;
 use crate::queue::{BatchSize, KeyQueue};
 use crate::table::NEVER;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use anser_machine::{Count, Now, RegisterCount};
+use anser_machine::{Count, Now, PageCount, RegisterCount};
 use anser_model::backoff;
 use anser_model::operation::{Age, Claim, LEASE_MS_MAX, TransactionId};
 use anser_model::state::register::{Intent, Pending, Register, Request, Verdict};
@@ -37,16 +38,25 @@ pub(super) struct Parking {
     retries: u32,
     retry_at: Tick,
     review_at: Tick,
+    /// When the writes that wait for a flush are proposed again, unless it ends before.
+    backlogged_until: Tick,
 }
 
 impl Parking {
     pub fn new() -> Parking {
-        Parking { proposed: None, decided: None, retries: 0, retry_at: NEVER, review_at: NEVER }
+        Parking {
+            proposed: None,
+            decided: None,
+            retries: 0,
+            retry_at: NEVER,
+            review_at: NEVER,
+            backlogged_until: Tick(0),
+        }
     }
 
     /// When the parked calls are due for another proposal.
     pub fn retry_at(&self) -> Tick {
-        self.retry_at
+        if self.holder().is_some() { self.retry_at } else { self.backlogged_until }
     }
 
     /// When [`Parking::review`] has work to do.
@@ -71,6 +81,7 @@ impl Parking {
         let previous = self.holder();
         self.decided = self.proposed.take();
         self.review_at = if self.decided.is_some() { cx.now.tick } else { NEVER };
+        self.park_backlogged(queue, verdicts, cx);
         let blocked = verdicts.iter().filter(|verdict| matches!(verdict, Verdict::Blocked)).count();
         if blocked > 0 {
             (0..blocked).for_each(|_| cx.out.count(Count::Register(RegisterCount::Blocked)));
@@ -93,7 +104,24 @@ impl Parking {
             }
             queue.sort_waiting(rank);
         }
+        if self.holder().is_none() && now < self.backlogged_until {
+            queue.fill(|call| !call.request.waits_for_flush(), &fits);
+            if !queue.batched().any(is_upkeep) {
+                return;
+            }
+        }
         queue.fill(|_| true, fits);
+    }
+
+    fn park_backlogged(&mut self, queue: &mut KeyQueue<Call>, verdicts: &[Verdict], cx: &mut Cx<'_>) {
+        if queue.batched().any(is_upkeep) {
+            self.backlogged_until = Tick(0);
+        }
+        if verdicts.contains(&Verdict::Backlogged) {
+            count(PageCount::Backlogged, cx);
+            queue.put_back(|at| verdicts.get(at) == Some(&Verdict::Backlogged));
+            self.backlogged_until = cx.now.tick.plus_ms(RETRY_MS_MAX);
+        }
     }
 
     /// The cleanups that are due. `round_us` is the duration of the proposer's last round.
@@ -123,6 +151,11 @@ impl Parking {
     fn holder(&self) -> Option<TransactionId> {
         Some(self.decided.as_ref()?.intent.as_ref()?.claim.id)
     }
+}
+
+/// Whether a call may end a flush or a sweep.
+fn is_upkeep(call: &Call) -> bool {
+    call.request.page_command().is_some()
 }
 
 /// Requests that take no lock run first, and then the transactions from the oldest on.

@@ -16,6 +16,7 @@ use crate::timers::OpNumber;
 use crate::tracker::{PeerTracker, ROUND_TRIP_US_MAX};
 use crate::view::{Attempt, RequestHeader, View};
 use alloc::boxed::Box;
+use anser_model::pages::is_page_key;
 use anser_model::{NodeId, proposer_rank};
 use anser_proto::register::ExecuteRequest;
 use anser_proto::{Body, Tick};
@@ -63,7 +64,12 @@ impl Preference {
         };
         let candidates =
             target.plan.current_replicas().filter(|node| is_eligible(node) && !view.is_dead(node));
-        candidates.min_by_key(|node| (is_avoided(node), view.peer_state(node), rank(node))).copied()
+        // A page has a single writer, so a forward would only add a hop.
+        let is_page = is_page_key(target.key.as_bytes());
+        let is_detour = |node: &NodeId| is_page && *node != view.config.me;
+        candidates
+            .min_by_key(|node| (is_avoided(node), view.peer_state(node), is_detour(node), rank(node)))
+            .copied()
     }
 
     /// Whether this node leaves the key to the next proposer. The last one never does, so that a key keeps a

@@ -12,6 +12,7 @@
 //! generation discards it. Results leave only after `Confirm`: a replica that lost its proposal may have been
 //! rebuilt from a peer just before that peer voted.
 
+mod faults;
 mod setbacks;
 
 use super::answer::Answer;
@@ -22,6 +23,8 @@ use super::preference::Preference;
 use super::request::Form;
 use super::round::{RESEND_US_MIN, Round};
 use super::target::Target;
+use super::upkeep::{Due, Upkeep};
+use super::working_set::WorkingSet;
 use crate::commands::COSTLY_PER_BATCH_MAX;
 use crate::config::{LAG_ROUNDS, LAG_US_MIN};
 use crate::dispatcher::{KeyId, Worker};
@@ -31,6 +34,7 @@ use crate::queue::KeyQueue;
 use crate::table::NEVER;
 use crate::timers::OpNumber;
 use crate::view::{Attempt, RequestHeader};
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_machine::{Count, RegisterCount};
 use anser_model::operation::Reply;
@@ -40,6 +44,7 @@ use anser_proto::Tick;
 use anser_proto::client::Failure;
 use anser_proto::register::{RegisterAction, RegisterReply};
 use bytes::Bytes;
+use faults::Faults;
 
 /// Most requests in a batch. A register remembers twice as many, so that a repeated batch finds its results.
 const BATCH_MAX: usize = 64;
@@ -50,17 +55,26 @@ const ATTEMPT_LAST: Attempt = Attempt(200);
 enum Stage {
     /// There are no calls.
     Idle,
-    /// All calls wait for the transaction that holds the key.
+    /// All calls wait for the transaction that holds the key, or for a flush.
     Parked,
     /// `Propose` is unanswered, so the batch may have been applied.
-    Proposing {
-        expects_ownership: bool,
-    },
+    Proposing(Basis),
+    /// `Propose` has faulted, and applied nothing.
+    Loading(Basis),
     Preparing(Round),
     Accepting(Round, Vec<Verdict>),
     Confirming(Vec<Verdict>),
     /// Waits for `restart_at`.
     BackingOff,
+}
+
+/// The results of earlier rounds that a `Propose` relies on. They are valid only together.
+#[derive(Clone, Debug)]
+struct Basis {
+    prepared: Option<Ballot>,
+    learned: Option<Bytes>,
+    gc_generation: GcGeneration,
+    expects_ownership: bool,
 }
 
 #[derive(Debug)]
@@ -71,6 +85,10 @@ pub(super) struct Proposer {
     queue: KeyQueue<Call>,
     stage: Stage,
     parking: Parking,
+    faults: Faults,
+    /// The flush and the sweep in the proposal that is being decided, and in the one that was just decided.
+    proposed_upkeep: Option<Box<Due>>,
+    decided_upkeep: Option<Box<Due>>,
     /// Whether the local replica has synced the result of the last `Propose`.
     is_durable: bool,
     /// The state to merge with the next `Propose`, and the GC generation in which it was learned.
@@ -95,6 +113,9 @@ impl Worker<Call> for Proposer {
             queue: KeyQueue::new(),
             stage: Stage::Idle,
             parking: Parking::new(),
+            faults: Faults::default(),
+            proposed_upkeep: None,
+            decided_upkeep: None,
             is_durable: false,
             learned: None,
             restart_at: NEVER,
@@ -106,7 +127,7 @@ impl Worker<Call> for Proposer {
     }
 
     fn number(&self) -> OpNumber {
-        self.header.op
+        self.faults.working_set.awaited().unwrap_or(self.header.op)
     }
 
     fn key_id(&self) -> KeyId {
@@ -121,9 +142,9 @@ impl Worker<Call> for Proposer {
         let stage = match &self.stage {
             Stage::Preparing(round) | Stage::Accepting(round, _) => round.wakes_at(),
             // A round follows. A spurious wake-up is cheaper than moving the timer then.
-            Stage::Proposing { .. } => now.plus_us(RESEND_US_MIN),
+            Stage::Proposing(_) => now.plus_us(RESEND_US_MIN),
             Stage::Parked => self.parking.retry_at(),
-            Stage::Idle | Stage::Confirming(_) | Stage::BackingOff => NEVER,
+            Stage::Idle | Stage::Loading(_) | Stage::Confirming(_) | Stage::BackingOff => NEVER,
         };
         stage
             .min(self.restart_at)
@@ -168,6 +189,13 @@ impl Proposer {
         }
     }
 
+    /// Starts the flush and the sweep of a proposal that was just decided.
+    pub fn start_upkeep(&mut self, upkeep: &mut Upkeep, cx: &mut Cx<'_>) {
+        if let Some(due) = self.decided_upkeep.take() {
+            upkeep.start(&self.target, &due, self.round_us, cx);
+        }
+    }
+
     /// Ends a call that another proposer has decided meanwhile.
     pub fn complete(&mut self, op: OpNumber, replies: Vec<Reply>, cx: &mut Cx<'_>) {
         self.queue.complete(|call| call.op == op, replies);
@@ -176,7 +204,7 @@ impl Proposer {
 
     /// Returns the calls that another proposer can decide.
     fn hand_over(&mut self, cx: &mut Cx<'_>) {
-        if matches!(self.stage, Stage::Proposing { .. }) {
+        if matches!(self.stage, Stage::Proposing(_)) {
             self.mark_proposed(|_| true);
         }
         let setback = Setback::Elsewhere(Failure::NotReady);
@@ -185,6 +213,10 @@ impl Proposer {
     }
 
     pub fn on_answer(&mut self, node: NodeId, attempt: Attempt, answer: Answer, cx: &mut Cx<'_>) {
+        if matches!(self.stage, Stage::Loading(_)) {
+            let load = self.faults.working_set.on_answer(attempt, answer, &self.target, cx);
+            return self.after_load(load, cx);
+        }
         if attempt != self.header.attempt {
             return;
         }
@@ -200,7 +232,11 @@ impl Proposer {
             }
             Answer::Refused(refusal) if is_local => self.on_local_refusal(refusal, cx),
             Answer::Refused(refusal) => self.on_remote_refusal(node, refusal, cx),
-            Answer::Register(_) | Answer::Durable | Answer::Digest(..) | Answer::Forwarded(_) => {}
+            Answer::Register(_)
+            | Answer::Durable
+            | Answer::State(_)
+            | Answer::Digest(..)
+            | Answer::Forwarded(_) => {}
         }
         self.end_round_if_won(cx);
     }
@@ -236,13 +272,25 @@ impl Proposer {
 
     /// Sends the batch, filled from the queue, to the local replica.
     fn propose(&mut self, prepared: Option<Ballot>, expects_ownership: bool, cx: &mut Cx<'_>) {
+        let (learned, gc_generation) = match self.learned.take() {
+            Some((learned, gc_generation)) => {
+                ((!learned.is_empty()).then(|| KeyState::from(learned).encode()), gc_generation)
+            }
+            None => (None, cx.view.gc_generation()),
+        };
+        self.propose_on(Basis { prepared, learned, gc_generation, expects_ownership }, cx);
+    }
+
+    fn propose_on(&mut self, basis: Basis, cx: &mut Cx<'_>) {
         self.stage = Stage::Idle;
         self.restart_at = NEVER;
         self.is_durable = false;
+        let requests_max = if self.faults.is_isolating { 1 } else { BATCH_MAX };
         self.parking.fill(&mut self.queue, cx.now.tick, |size, _| {
-            size.requests < BATCH_MAX && size.costly < COSTLY_PER_BATCH_MAX
+            size.requests < requests_max && size.costly < COSTLY_PER_BATCH_MAX
         });
-        let requests = self.queue.batched().map(Call::next_attempt).collect();
+        let requests =
+            self.queue.batched().filter(|_| !self.faults.needs_root).map(Call::next_attempt).collect();
         let Some(deadline) = self.queue.answer_by() else {
             if self.queue.waiting().next().is_some() {
                 self.stage = Stage::Parked;
@@ -254,15 +302,15 @@ impl Proposer {
         }
         self.header.epoch = self.target.epoch;
         self.header.deadline = deadline;
-        let (learned, gc_generation) = match self.learned.take() {
-            Some((learned, gc_generation)) => {
-                ((!learned.is_empty()).then(|| KeyState::from(learned).encode()), gc_generation)
-            }
-            None => (None, cx.view.gc_generation()),
+        let pages = self.faults.working_set.pages(&self.target, cx.view);
+        let action = RegisterAction::Propose {
+            requests,
+            learned: basis.learned.clone(),
+            prepared: basis.prepared,
+            pages,
         };
-        let action = RegisterAction::Propose { requests, learned, prepared };
-        self.ask_local(gc_generation, action, cx);
-        self.stage = Stage::Proposing { expects_ownership };
+        self.ask_local(basis.gc_generation, action, cx);
+        self.stage = Stage::Proposing(basis);
     }
 
     fn ask_local(&mut self, gc_generation: GcGeneration, action: RegisterAction, cx: &mut Cx<'_>) {
@@ -277,19 +325,17 @@ impl Proposer {
     fn on_local(&mut self, reply: RegisterReply, cx: &mut Cx<'_>) {
         let now = cx.now.tick;
         match (reply, &mut self.stage) {
-            (
-                RegisterReply::Preparing { ballot, known, gc_generation },
-                Stage::Proposing { expects_ownership },
-            ) => {
+            (RegisterReply::Preparing { ballot, known, gc_generation }, Stage::Proposing(basis)) => {
                 // A rival has prepared since this proposer's last round, and needs time to finish.
-                let send_at = if *expects_ownership { self.on_rejected(cx) } else { now };
+                let send_at = if basis.expects_ownership { self.on_rejected(cx) } else { now };
                 cx.out.count(Count::Register(RegisterCount::Prepare));
                 let action = RegisterAction::Prepare { ballot, known };
                 self.stage = Stage::Preparing(self.begin_round(ballot, gc_generation, action, send_at, cx));
             }
-            (RegisterReply::Proposed { id, state, verdicts, gc_generation }, Stage::Proposing { .. }) => {
+            (RegisterReply::Proposed { id, state, verdicts, gc_generation }, Stage::Proposing(_)) => {
                 self.mark_proposed(|at| matches!(verdicts.get(at), Some(Verdict::Replied(_))));
                 self.parking.on_proposed(&state);
+                self.proposed_upkeep = Due::of(&state, cx.now.wall_ms);
                 let round =
                     self.begin_round(id.ballot, gc_generation, RegisterAction::Accept { state }, now, cx);
                 self.stage = Stage::Accepting(round, verdicts);
@@ -299,9 +345,15 @@ impl Proposer {
                 cx.out.count(Count::Register(RegisterCount::Batch(count_u32(verdicts.len()))));
                 self.parking.on_decided(&mut self.queue, &verdicts, cx);
                 self.queue.finish(verdicts, |call, verdict| result(call, verdict, cx));
+                self.faults.on_decided();
+                self.decided_upkeep = self.proposed_upkeep.take();
                 self.setbacks = 0;
                 self.decided_at = now;
                 self.propose(None, true, cx);
+            }
+            (RegisterReply::Faulted(pages), Stage::Proposing(basis)) => {
+                let basis = basis.clone();
+                self.on_faulted(pages, basis, cx);
             }
             (RegisterReply::OwnerChanged, Stage::Confirming(_)) => self.back_off(cx),
             _ => {}
@@ -391,7 +443,8 @@ impl Proposer {
     }
 
     fn abandon(&mut self) {
-        if matches!(self.stage, Stage::Proposing { .. }) {
+        self.faults.working_set = WorkingSet::default();
+        if matches!(self.stage, Stage::Proposing(_)) {
             self.mark_proposed(|_| true);
         }
         self.stage = Stage::Idle;
@@ -403,11 +456,12 @@ impl Proposer {
             Stage::Preparing(round) | Stage::Accepting(round, _) => round.shortfall(&self.target),
             Stage::Idle
             | Stage::Parked
-            | Stage::Proposing { .. }
+            | Stage::Loading(_)
+            | Stage::Proposing(_)
             | Stage::Confirming(_)
             | Stage::BackingOff => Failure::Overloaded,
         };
-        let is_proposing = matches!(self.stage, Stage::Proposing { .. });
+        let is_proposing = matches!(self.stage, Stage::Proposing(_));
         let decided_at = self.decided_at;
         self.queue.give_up(|call, is_batched| {
             if call.answer_by > now {
@@ -436,7 +490,7 @@ fn result(call: &Call, verdict: Verdict, cx: &mut Cx<'_>) -> Result<Vec<Reply>, 
             cx.view.learn_stamp(after);
             Err(Setback::Final(behind(after.max(cx.view.clock()))))
         }
-        Verdict::Blocked => unreachable!("a blocked call returns to the queue"),
+        Verdict::Blocked | Verdict::Backlogged => unreachable!("a blocked call returns to the queue"),
         Verdict::TooNew => Err(Setback::Final(Failure::BadClock { node_ms: cx.now.wall_ms })),
     }
 }

@@ -53,6 +53,11 @@ impl Validated {
         {
             return Err(Failure::NotReady);
         }
+        if !view.supports(Capability::Pages)
+            && execute.request.commands.iter().any(|command| matches!(command, Command::Piece(_)))
+        {
+            return Err(Failure::NotReady);
+        }
         let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
         let form = if from == Role::Replica { Form::GcRead } else { Form::Execute };
         Validated { form, target: Target::new(ring, keyspace_info, execute.key)?, request: execute.request }

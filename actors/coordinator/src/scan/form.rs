@@ -4,7 +4,7 @@ use crate::get::shown;
 use alloc::boxed::Box;
 use alloc::vec;
 use anser_model::KeyState;
-use anser_model::operation::{Entry, Kind};
+use anser_model::operation::{Entry, Kind, Summary, Value};
 use anser_proto::client::Outcome;
 use anser_proto::range::{PageOrder, RangeReply};
 use anser_proto::scan::KeyContent;
@@ -45,6 +45,21 @@ impl Form {
                 Some(KeyContent::Clash { entry, collections, strings })
             }
             (true, _) => Some(shown(state, now_ms)).filter(|it| !it.is_empty()).map(KeyContent::Values),
+        }
+    }
+
+    /// The content of a collection whose elements are not returned.
+    pub fn of_summary(self, summary: Summary) -> KeyContent {
+        let Summary { revision, expires_at_ms, .. } = summary;
+        match (self.has_values, self.is_typed) {
+            (false, false) => KeyContent::Omitted,
+            (false, true) => KeyContent::Kind(summary.kind),
+            (true, true) => KeyContent::Large(summary),
+            (true, false) => self.of_entry(Entry {
+                value: Value::Bytes(summary.to_json().into()),
+                revision,
+                expires_at_ms,
+            }),
         }
     }
 

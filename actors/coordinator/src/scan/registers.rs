@@ -9,14 +9,16 @@ use crate::operation::{Cx, Progress};
 use crate::register::request::read;
 use crate::view::{Attempt, RequestHeader};
 use alloc::boxed::Box;
+use alloc::vec;
 use alloc::vec::Vec;
-use anser_model::operation::{Entry, Reply};
+use anser_model::operation::{COMMAND_BYTES_MAX, Command, Entry, PieceCommand, Reply, Summary};
+use anser_model::state::register::Request;
 use anser_model::{Key, KeyState, KeyspaceName};
 use anser_proto::Body;
 use anser_proto::client::{Failure, Outcome};
 use anser_proto::range::{Boundary, PageOrder, RangeReply};
 use anser_proto::register::ExecuteRequest;
-use anser_proto::scan::{LARGE_STATE_BYTES, ScannedKey};
+use anser_proto::scan::{KeyContent, LARGE_STATE_BYTES, ScannedKey};
 
 /// Most keys of a page that are read on their own. The page ends before the next such key.
 const READS_MAX: usize = 64;
@@ -44,15 +46,30 @@ impl RegisterPage {
         now_ms: u64,
     ) -> RegisterPage {
         let mut page = RegisterPage { form, entries: Vec::new(), reads: Vec::new(), next: next.cloned() };
+        let mut paged_bytes = 0;
+        let mut previous = None;
         for (position, key, state) in states.unanimous(listings, next) {
-            match state.map(KeyState::into_register).filter(|register| register.allows_fast_read(now_ms)) {
-                Some(register) => page.add(position, key, register.entry().cloned()),
-                None if page.reads.len() < READS_MAX => page.reads.push(Some((position, key))),
-                None => {
-                    page.end_at(form.order.end_before(position, &key));
-                    break;
-                }
+            let is_separable =
+                previous.replace(position) != Some(position) || form.order != PageOrder::Positions;
+            if paged_bytes > LARGE_STATE_BYTES && is_separable {
+                page.end_at(form.order.end_before(position, &key));
+                break;
             }
+            if let Some(register) =
+                state.map(KeyState::into_register).filter(|register| register.allows_fast_read(now_ms))
+            {
+                let Some(entry) = register.entry() else { continue };
+                if let Some(content) = page.listed_content(entry) {
+                    page.entries.push(ScannedKey { position, key, content });
+                    continue;
+                }
+                paged_bytes += entry.value.payload_bytes();
+            }
+            if page.reads.len() >= READS_MAX {
+                page.end_at(form.order.end_before(position, &key));
+                break;
+            }
+            page.reads.push(Some((position, key)));
         }
         page
     }
@@ -64,11 +81,12 @@ impl RegisterPage {
         header: RequestHeader,
         cx: &mut Cx<'_>,
     ) -> Progress {
+        let command = Command::Piece(PieceCommand::ReadUpTo(self.paged_bytes_max() as u64));
         for ((_, key), attempt) in self.reads.iter().flatten().zip(FIRST_READ..) {
             let request = ExecuteRequest {
                 keyspace: keyspace.clone(),
                 key: key.clone(),
-                request: read(),
+                request: Request { commands: vec![command.clone()], ..read() },
                 read_level: None,
                 write_level: None,
             };
@@ -83,22 +101,32 @@ impl RegisterPage {
         let read = attempt.0.checked_sub(FIRST_READ).and_then(|at| self.reads.get_mut(usize::from(at)));
         let Some((position, key)) = read.and_then(Option::take) else { return Progress::Wait };
         let Body::ForwardPutReply(reply) = body else { return Progress::Failed(Failure::Overloaded) };
-        if let Outcome::Executed(executed) = &reply.outcome
-            && let [Reply::Value(entry)] = executed.replies.as_slice()
-        {
-            self.add(position, key, entry.clone());
-            return self.progress();
-        }
-        Progress::Failed(if let Outcome::Failed(failure) = reply.outcome {
-            failure
-        } else {
-            Failure::NotReady
-        })
+        let reply = match reply.outcome {
+            Outcome::Executed(mut executed) => executed.replies.pop(),
+            Outcome::Failed(failure) => return Progress::Failed(failure),
+            _ => None,
+        };
+        let content = match reply {
+            Some(Reply::Value(entry)) => entry.map(|entry| self.form.of_entry(entry)),
+            Some(Reply::Summary(summary)) => Some(self.form.of_summary(summary)),
+            _ => return Progress::Failed(Failure::NotReady),
+        };
+        self.entries.extend(content.map(|content| ScannedKey { position, key, content }));
+        self.progress()
     }
 
-    fn add(&mut self, position: u32, key: Key, entry: Option<Entry>) {
-        let content = entry.map(|entry| self.form.of_entry(entry));
-        self.entries.extend(content.map(|content| ScannedKey { position, key, content }));
+    /// The content of a decided key; `None` if it needs the pages of a collection.
+    fn listed_content(&self, entry: &Entry) -> Option<KeyContent> {
+        if !entry.value.is_paged() {
+            return Some(self.form.of_entry(entry.clone()));
+        }
+        (entry.value.payload_bytes() > self.paged_bytes_max())
+            .then(|| self.form.of_summary(Summary::of(entry)))
+    }
+
+    /// The size of the largest paged collection whose elements are returned.
+    fn paged_bytes_max(&self) -> usize {
+        if self.form.has_values { COMMAND_BYTES_MAX } else { 0 }
     }
 
     fn end_at(&mut self, end: Boundary) {

@@ -5,6 +5,7 @@
 
 use alloc::vec::Vec;
 use anser_model::merkle::{Fingerprint, short};
+use anser_model::pages::is_page_key;
 use anser_model::state::BadState;
 use anser_model::{Key, KeyState};
 use anser_proto::range::{PageOrder, RangeEntry, RangeListing};
@@ -55,10 +56,13 @@ pub(super) fn needs_values(request: &ListKeys, stored: &StoreKey, entry: &Stored
         && entry.without_values().is_ok_and(|metadata| is_wanted(request, fingerprint_of(stored, &metadata)))
 }
 
-/// The user's key, if it has the requested prefix.
+/// The user's key, if it has the requested prefix. Only a listing of their own prefix, without values, selects
+/// the pages of collections.
 fn selected(request: &ListKeys, stored: &StoreKey) -> Option<Key> {
     let (_, _, key) = stored.parts()?;
-    key.as_bytes().starts_with(&request.keys.prefix).then_some(key)
+    let counts_pages = is_page_key(&request.keys.prefix) && !request.keys.has_values;
+    let is_hidden = is_page_key(key.as_bytes()) && !counts_pages;
+    (key.as_bytes().starts_with(&request.keys.prefix) && !is_hidden).then_some(key)
 }
 
 fn fingerprint_of(stored: &StoreKey, metadata: &KeyState) -> KeyFingerprint {

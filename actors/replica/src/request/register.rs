@@ -16,13 +16,15 @@ use crate::shard::{Shard, StoredState};
 use anser_machine::{Now, Outbox};
 use anser_model::merkle::TreeId;
 use anser_model::operation::{Command, Entry};
-use anser_model::state::register::{Ballot, Proposal, ProposalId, Proposer, Register, Request, Step};
+use anser_model::pages::{Pages, is_page_key};
+use anser_model::state::register::{Ballot, Paging, Proposal, ProposalId, Proposer, Register, Request, Step};
 use anser_model::{Hlc, KeyState};
 use anser_proto::Refusal;
 use anser_proto::register::{RegisterAction, RegisterReply, RegisterRequest};
 use anser_proto::replicate::ReplicaReply;
 use anser_storage::StoreKey;
 use bytes::Bytes;
+use core::cmp::Ordering;
 
 /// Tells a coordinator whether the replica has lost nothing since it reported `owner`. Needs no key lookup.
 pub(super) fn confirm(
@@ -54,8 +56,8 @@ impl RegisterStep<'_> {
     /// Applies the action to the stored state, and replies.
     pub fn execute(mut self, now: Now, request: &RegisterRequest) -> Result<(), OperationError> {
         match &request.action {
-            RegisterAction::Propose { requests, learned, prepared } => {
-                self.propose(now, requests, learned.as_ref(), *prepared)?;
+            RegisterAction::Propose { requests, learned, prepared, pages } => {
+                self.propose(now, requests, learned.as_ref(), *prepared, pages)?;
             }
             RegisterAction::Read => {
                 let state = encoded(self.shard, self.stored)?;
@@ -78,6 +80,7 @@ impl RegisterStep<'_> {
         requests: &[Request],
         learned: Option<&Bytes>,
         prepared: Option<Ballot>,
+        pages: &Pages,
     ) -> Result<(), OperationError> {
         let mut commands = requests.iter().flat_map(|request| &request.commands);
         self.shard.check_capacity(|| !commands.any(Command::stores_data))?;
@@ -85,13 +88,23 @@ impl RegisterStep<'_> {
         if let Some(learned) = learned {
             register.merge(&decode_sent(learned)?);
         }
-        let step = register.propose(&self.proposer(now, &register), prepared, requests);
+        let paging = Paging { sizes: self.shard.can_page.then_some(self.shard.config.limits.paging), pages };
+        let step = register.propose_paged(&self.proposer(now, &register), prepared, requests, paging);
         let id = register.accepted_id();
         let gc_generation = self.shard.gc_generation();
-        self.append(register, None);
         let reply = match step {
-            Step::Preparing(ballot) => RegisterReply::Preparing { ballot, known: id, gc_generation },
+            Step::Faulted(pages) => {
+                self.operation
+                    .requester
+                    .reply(ReplicaReply::Register(RegisterReply::Faulted(pages)), self.out);
+                return Ok(());
+            }
+            Step::Preparing(ballot) => {
+                self.append(register, None);
+                RegisterReply::Preparing { ballot, known: id, gc_generation }
+            }
             Step::Proposed(verdicts) => {
+                self.append(register, None);
                 let state = encoded(self.shard, self.stored)?;
                 RegisterReply::Proposed { state, id, verdicts, gc_generation }
             }
@@ -139,7 +152,11 @@ impl RegisterStep<'_> {
         let keeps_value =
             || register.accepted().map(Proposal::tentative_revision) >= Some(proposal.tentative_revision());
         let stored = register.accepted().and_then(Proposal::tentative_entry);
-        self.shard.check_capacity(|| is_removal(stored, proposal.tentative_entry()) || keeps_value())?;
+        // Removals from a paged collection free their space only through a flush.
+        let is_page = || is_page_key(self.operation.key.as_bytes());
+        self.shard.check_capacity(|| {
+            is_page() || is_removal(stored, proposal.tentative_entry()) || keeps_value()
+        })?;
         self.vote(register, &sent, proposal.id(), Some(state))
     }
 
@@ -182,7 +199,12 @@ impl RegisterStep<'_> {
 /// accepted while disk space is low.
 fn is_removal(stored: Option<&Entry>, proposed: Option<&Entry>) -> bool {
     let Some((stored, proposed)) = stored.zip(proposed) else { return proposed.is_none() };
-    proposed.value.payload_bytes() < stored.value.payload_bytes() || proposed.value == stored.value
+    match proposed.value.payload_bytes().cmp(&stored.value.payload_bytes()) {
+        Ordering::Less => true,
+        // Freezing changes a paged value's form, but not its elements.
+        Ordering::Equal => proposed.value.is_paged() || proposed.value == stored.value,
+        Ordering::Greater => false,
+    }
 }
 
 /// Decodes a register that a coordinator sent.

@@ -132,6 +132,8 @@ pub(crate) struct Shard {
     pub disk_space: DiskSpace,
     pub tombstones: TombstoneIndex,
     pub waiters: Waiters,
+    /// Whether every member supports paged collections.
+    pub can_page: bool,
     pub minter: Minter,
     pub ids: Ids,
     pub reports: Reports,
@@ -153,6 +155,7 @@ impl Shard {
             disk_space: DiskSpace::ENOUGH,
             tombstones: TombstoneIndex::default(),
             waiters: Waiters::default(),
+            can_page: false,
             minter: Minter { author, counter: 0 },
             ids: Ids::new(config.generation),
             reports: Reports::new(config.shard),
@@ -282,6 +285,7 @@ impl Shard {
     /// Enables the stored formats of the cluster protocol version. Every version has tombstone indexes.
     pub fn set_cluster_version(&mut self, version: Version) {
         self.engine.index_tombstones();
+        self.can_page |= version.supports(Capability::Pages);
         if version.supports(Capability::ValueTables) {
             self.engine.separate_values(self.config.limits.separation);
         }

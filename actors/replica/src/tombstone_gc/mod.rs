@@ -29,7 +29,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use anser_machine::{Now, Outbox};
 use anser_model::merkle::TreeId;
-use anser_model::operation::Command;
+use anser_model::operation::{Command, KeyCommand};
 use anser_model::state::register::Request;
 use anser_model::{GcGeneration, Hlc, KeyState, NodeId, RequestId};
 use anser_proto::register::ExecuteRequest;
@@ -253,20 +253,21 @@ fn is_collectable(shard: &Shard, now: Now, state: &Bytes, floor: Hlc) -> bool {
 /// be erased.
 ///
 /// Cells need a purge. A register needs a read, if it is an expired value, a tombstone under a higher
-/// promise, or only a promise. The read also finishes its transactions.
+/// promise, or only a promise. The read also finishes its transactions, flushes and sweeps.
 fn preparation(shard: &Shard, candidate: &Candidate, state: &Bytes, floor: Hlc) -> Option<Body> {
     let state = KeyState::decode_without_values(state).ok().filter(|state| is_dead(state, floor.ms()))?;
     let keyspace = shard.assignment.as_ref()?.keyspace_name(candidate.tree.keyspace)?.clone();
     if state.needs_purge() {
         return Some(Body::ForwardExecute(Box::new(ExecuteRequest::purge(keyspace, candidate.key.clone()))));
     }
-    state.register()?;
+    let has_pages = state.register()?.backing().is_some();
+    let read = if has_pages { Command::Key(KeyCommand::Kind) } else { Command::Get };
     // A read is not recorded, so it needs no identity.
     let rid = RequestId { writer: 0, seq: 0 };
     Some(Body::ForwardExecute(Box::new(ExecuteRequest {
         keyspace,
         key: candidate.key.clone(),
-        request: Request { rid, issued: Hlc::default(), retry: false, commands: vec![Command::Get] },
+        request: Request { rid, issued: Hlc::default(), retry: false, commands: vec![read] },
         read_level: None,
         write_level: None,
     })))

@@ -5,11 +5,12 @@
 //! keyspace has none: it uses no hints, and a majority of its replicas has every acknowledged write.
 
 use super::backup_file::{Definition, Part};
-use super::saved::SavedKey;
+use super::saved::{Piece, SavedKey};
 use crate::failure::Failure;
 use crate::output::{self, progress};
 use crate::parse;
-use anser_client::{Client, KeyspaceName, Level};
+use anser_client::{Client, KeyspaceHandle, KeyspaceName, Level};
+use anser_model::operation::MERGED_BYTES_MAX;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -86,7 +87,8 @@ impl<'a> FullScan<'a> {
         mut each: impl AsyncFnMut(SavedKey) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let FullScanArgs { consistency, part, timeout, .. } = *self.args;
-        let scan = self.client.keyspace(keyspace.as_str()).scan().typed().all_reachable().level(consistency);
+        let scan =
+            self.client.keyspace(keyspace.as_str()).scan().with_large().all_reachable().level(consistency);
         let mut scan = scan.timeout(timeout).part(u32::from(part.number) - 1, u32::from(part.count));
         let bar = self.shows_progress.then(|| progress::Share::new(keyspace.to_string()));
         let mut keys = 0;
@@ -98,7 +100,15 @@ impl<'a> FullScan<'a> {
                     format!("keyspace {keyspace} was dropped and created again in another mode; try again");
                 return Err(Failure::usage(line));
             }
-            each(entry.into()).await?;
+            // New positions can make a list too large to be written back in one request.
+            let is_oversized =
+                entry.collections.iter().any(|it| it.elements().payload_bytes() > MERGED_BYTES_MAX);
+            if entry.large.is_some() || (is_oversized && *is_linearizable) {
+                let handle = self.client.keyspace(keyspace.as_str()).with_timeout(self.args.timeout);
+                read_pieces(&handle, entry.into(), &mut each).await?;
+            } else {
+                each(entry.into()).await?;
+            }
             keys += 1;
             if let Some(bar) = bar.as_ref().filter(|_| keys % KEYS_PER_UPDATE == 1) {
                 bar.set(scan.progress(), keys);
@@ -110,6 +120,33 @@ impl<'a> FullScan<'a> {
         self.omissions.unread_nodes.extend(scan.unread().into_iter().map(|replica| replica.name));
         Ok(())
     }
+}
+
+/// Passes on the pieces of a large collection, all with the expiry time of the first.
+async fn read_pieces(
+    keyspace: &KeyspaceHandle,
+    SavedKey { key, revision, .. }: SavedKey,
+    each: &mut impl AsyncFnMut(SavedKey) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let mut pieces = keyspace.collection_pieces(&key);
+    let mut next = pieces.next().await.transpose()?;
+    let expires_at_ms = next.as_ref().and_then(|first| first.expires_at_ms);
+    let mut offset = 0;
+    while let Some(mut collection) = next {
+        next = pieces.next().await.transpose()?;
+        collection.expires_at_ms = expires_at_ms;
+        let piece = Some(Piece { offset, is_last: next.is_none() });
+        offset += collection.len();
+        each(SavedKey {
+            key: key.clone(),
+            versions: Vec::new(),
+            collections: vec![collection],
+            revision,
+            piece,
+        })
+        .await?;
+    }
+    Ok(())
 }
 
 impl Omissions {

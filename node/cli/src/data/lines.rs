@@ -1,7 +1,7 @@
 //! The lines that `scan`, `range` and `watch` print.
 
 use crate::failure::Failure;
-use crate::output::json::{self, EntryJson};
+use crate::output::json::{self, CollectionJson, EntryJson};
 use crate::output::{self, write_escaped};
 use anser_client::scan::ScanEntry;
 use anser_client::{Key, Revision};
@@ -40,13 +40,19 @@ pub(super) fn write_json(out: &mut impl Write, document: &impl Serialize) -> io:
 }
 
 pub(super) fn write_entry(out: &mut impl Write, entry: &ScanEntry, format: Format) -> io::Result<()> {
+    let large =
+        entry.large.as_ref().map(|it| CollectionJson::large(it.type_name, it.length, it.expires_at_ms));
     if format == Format::Json {
-        let collections = entry.collections.iter().map(json::collection).collect::<Result<_, _>>()?;
+        let collections =
+            entry.collections.iter().map(json::collection).chain(large.map(Ok)).collect::<Result<_, _>>()?;
         let revision = entry.revision().map(Revision::get);
         return write_json(
             out,
             &EntryJson::new(&entry.key, &json::shown(&entry.versions), collections, revision),
         );
+    }
+    if let Some(large) = large {
+        return write_values(out, &entry.key, [serde_json::to_vec(&large)?.into()].into_iter(), format);
     }
     let collections = entry.collections.iter().map(|collection| Bytes::from(collection.to_json()));
     let values = collections.chain(entry.versions.iter().map(|version| version.value.clone()));

@@ -85,7 +85,7 @@ impl RangeArgs {
         let list = async |client: &Client| {
             let mut range = self.bounds.range(&client.keyspace(group.keyspace.clone()), &group);
             range = range.level(self.consistency).timeout(self.timeout).limit(self.limit.unwrap_or(u64::MAX));
-            range = if self.values { range.typed() } else { range.keys_only() };
+            range = if self.values { range.with_large() } else { range.keys_only() };
             if self.reverse {
                 range = range.reverse();
             }

@@ -3,6 +3,7 @@
 use anser_client::scan::ScanEntry;
 use anser_client::types::StoredCollection;
 use anser_client::{Key, Revision, StoredValue};
+use serde::{Deserialize, Serialize};
 
 /// A key with everything that a copy of it needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,9 +15,25 @@ pub struct SavedKey {
     pub collections: Vec<StoredCollection>,
     /// The revision of a key from a linearizable keyspace, which has one value.
     pub revision: Option<Revision>,
+    /// Set if the collection is only a part of the key's value. A key's pieces are consecutive.
+    pub piece: Option<Piece>,
+}
+
+/// The place of some elements in a collection that is too large for one request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Piece {
+    /// The number of elements in the earlier pieces.
+    pub offset: u64,
+    #[serde(rename = "last")]
+    pub is_last: bool,
 }
 
 impl SavedKey {
+    /// Whether this continues the collection of the previous entry, and so is no further key.
+    pub fn is_continuation(&self) -> bool {
+        self.piece.is_some_and(|piece| piece.offset > 0)
+    }
+
     /// The size of the key and its values.
     pub fn bytes(&self) -> usize {
         let strings = self.versions.iter().map(|version| version.value.len());
@@ -37,6 +54,6 @@ impl From<ScanEntry> for SavedKey {
         let mut versions = entry.versions;
         versions.sort_by_key(|version| version.written_at_ms);
         let versions = versions.into_iter().map(StoredValue::from).collect();
-        SavedKey { key, versions, collections: entry.collections, revision }
+        SavedKey { key, versions, collections: entry.collections, revision, piece: None }
     }
 }

@@ -7,6 +7,7 @@ use crate::parse::{self, KEYSPACE_DEFAULT};
 use crate::{ClientArgs, output};
 use anser_client::scan::{Cursor, Scan};
 use anser_client::{Client, ErrorKind, KeyspaceName, Level};
+use anser_model::pages::PAGE_KEY_PREFIX;
 use indicatif::ProgressBar;
 use std::ffi::{OsStr, OsString};
 use std::io::{self, BufWriter, Write};
@@ -45,6 +46,9 @@ pub struct ScanArgs {
     /// Print only the number of keys
     #[arg(long)]
     count: bool,
+    /// Count the internal pages of large collections instead of keys
+    #[arg(long, requires = "count")]
+    pages: bool,
     /// Stop after this many keys, and print a cursor
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
@@ -75,11 +79,15 @@ impl ScanArgs {
     pub async fn run(self) -> Result<(), Failure> {
         let keys = self.keys.as_deref().unwrap_or(OsStr::new(KEYSPACE_DEFAULT));
         let (keyspace, prefix) = split(keys.as_bytes()).map_err(|failure| failure.at("scan"))?;
+        if self.pages && !prefix.is_empty() {
+            return Err(Failure::usage("--pages counts a whole keyspace; omit the prefix").at("scan"));
+        }
+        let prefix = if self.pages { &PAGE_KEY_PREFIX } else { prefix };
         let scan = async |client: &Client| {
             let scan = client.keyspace(keyspace.as_str()).scan().prefix(prefix).timeout(self.timeout);
             let scan = scan.level(self.consistency.or(self.r)).after(self.cursor.unwrap_or(Cursor::START));
             let scan = scan.limit(self.limit.unwrap_or(u64::MAX));
-            let mut scan = if self.values { scan.typed() } else { scan.keys_only() };
+            let mut scan = if self.values { scan.with_large() } else { scan.keys_only() };
             let listed = self.list(&mut scan).await;
             self.finish(&scan, listed, keys)
         };

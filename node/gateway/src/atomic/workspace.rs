@@ -3,8 +3,9 @@
 //! Invariant: the writes turn each locked value into its final copy. The evaluation itself has no effect, and
 //! can be repeated.
 
+use super::locked::Locked;
 use crate::outcome::{REPLY_BYTES_MAX, frame_bytes, replies_too_large};
-use crate::script::{Call, condense};
+use crate::script::{Answer, Call, condense};
 use crate::session::Session;
 use crate::store::StoreError;
 use crate::time_slice::TimeSlice;
@@ -12,8 +13,9 @@ use anser_model::Key;
 use anser_model::operation::{Command, Environment, KeyCommand, Reply, execute};
 use anser_proto::transaction::Limit;
 use anser_resp::{Combine, Compound, Frame, Pop, Render};
-use anser_script::{Copies, KeyChange, replayable};
+use anser_script::{Copies, Diverged, KeyChange, Replay, Replays, replayable};
 use std::collections::BTreeMap;
+use std::mem;
 use std::sync::Arc;
 
 /// Most data in the writes of an evaluation, before those of a key are condensed.
@@ -22,8 +24,20 @@ const WRITTEN_BYTES_MAX: usize = 64 << 20;
 /// One command of a transaction.
 pub(crate) enum Item {
     Reply(Frame),
-    Key { key: Key, command: Command, render: Render },
-    Keys { parts: Vec<(Key, Command)>, combine: Combine },
+    /// Its answer is the reply itself.
+    Command {
+        key: Key,
+        command: Command,
+    },
+    Key {
+        key: Key,
+        command: Command,
+        render: Render,
+    },
+    Keys {
+        parts: Vec<(Key, Command)>,
+        combine: Combine,
+    },
     Pop(Pop),
     Compound(Compound),
     Script(Call),
@@ -34,7 +48,7 @@ impl Item {
     pub(super) fn keys(&self) -> Vec<&Key> {
         match self {
             Item::Reply(_) => Vec::new(),
-            Item::Key { key, .. } => vec![key],
+            Item::Command { key, .. } | Item::Key { key, .. } => vec![key],
             Item::Keys { parts, .. } => parts.iter().map(|(key, _)| key).collect(),
             Item::Pop(pop) => pop.keys.iter().collect(),
             Item::Compound(compound) => compound.keys(),
@@ -47,18 +61,29 @@ impl Item {
 pub(super) enum Halt {
     /// It needs a key that is not locked.
     Missing(Key),
+    /// It needs the replies of these commands on paged collections.
+    Unstaged(Vec<(Key, Command)>),
     Failed(StoreError),
+}
+
+impl From<Diverged> for Halt {
+    fn from(why: Diverged) -> Halt {
+        Halt::Failed(StoreError::Refused(format!("{why}; nothing was changed")))
+    }
 }
 
 /// The result of an evaluation.
 pub(super) struct Evaluated {
     /// One reply per item.
-    pub frames: Vec<Frame>,
+    pub answers: Vec<Answer>,
     pub writes: Vec<(Key, Command)>,
 }
 
 pub(super) struct Workspace {
     copies: Arc<Copies>,
+    replays: Replays,
+    /// The commands that were passed over, so that they share a round.
+    unstaged: Vec<(Key, Command)>,
     writes: BTreeMap<Key, Vec<Command>>,
     environment: Environment,
     reply_bytes: usize,
@@ -66,43 +91,90 @@ pub(super) struct Workspace {
 }
 
 impl Workspace {
-    pub fn new(copies: Arc<Copies>, environment: Environment) -> Workspace {
+    pub fn new(locked: &Locked, environment: Environment) -> Workspace {
+        let copies = Arc::clone(&locked.copies);
         // A locked value does not age at its replicas. One that the commands see as expired must be deleted.
         let expired = copies
             .iter()
             .filter(|(_, copy)| copy.as_ref().is_some_and(|entry| entry.is_expired(environment.now_ms)));
         let writes = expired.map(|(key, _)| (key.clone(), vec![Command::Key(KeyCommand::Delete)])).collect();
-        Workspace { copies, writes, environment, reply_bytes: 0, written_bytes: 0 }
+        Workspace {
+            copies,
+            replays: locked.replays.clone(),
+            unstaged: Vec::new(),
+            writes,
+            environment,
+            reply_bytes: 0,
+            written_bytes: 0,
+        }
     }
 
     pub async fn evaluate(mut self, session: &Session, items: &[Item]) -> Result<Evaluated, Halt> {
-        let mut frames = Vec::with_capacity(items.len());
+        let mut answers = Vec::with_capacity(items.len());
         let mut slice = TimeSlice::start();
         for item in items {
             slice.yield_if_spent().await;
-            frames.push(match item {
-                Item::Reply(frame) => frame.clone(),
-                Item::Key { key, command, render } => render.frame(self.execute(key, command.clone())?),
-                Item::Keys { parts, combine } => {
-                    let replies = parts.iter().map(|(key, command)| self.execute(key, command.clone()));
-                    combine.frame(replies.collect::<Result<_, _>>()?)
-                }
-                Item::Pop(pop) => self.pop(pop)?,
-                Item::Compound(compound) => compound.run(|key, command| self.execute(key, command))?,
-                Item::Script(call) => self.call(session, call).await?,
-            });
+            if matches!(item, Item::Pop(_) | Item::Compound(_) | Item::Script(_)) {
+                self.require_staged()?;
+            }
+            answers.push(self.answer(session, item).await?);
+        }
+        self.require_staged()?;
+        if !self.replays.values().all(Replay::is_complete) {
+            return Err(Diverged.into());
         }
         let mut writes = Vec::new();
         for (key, commands) in self.writes {
             let entry = self.copies.get(&key).and_then(Option::as_ref);
-            let commands = condense(commands, entry, self.environment.value_bytes_max);
+            // Writing a paged collection as a whole would replace all its pages.
+            let is_paged = self.replays.contains_key(&key);
+            let commands =
+                if is_paged { commands } else { condense(commands, entry, self.environment.value_bytes_max) };
             writes.extend(commands.into_iter().map(|command| (key.clone(), command)));
         }
-        Ok(Evaluated { frames, writes })
+        Ok(Evaluated { answers, writes })
+    }
+
+    async fn answer(&mut self, session: &Session, item: &Item) -> Result<Answer, Halt> {
+        Ok(Answer::Script(match item {
+            Item::Reply(frame) => frame.clone(),
+            Item::Command { key, command } => return self.execute_or_pass(key, command).map(Answer::Command),
+            Item::Key { key, command, render } => render.frame(self.execute_or_pass(key, command)?),
+            Item::Keys { parts, combine } => {
+                let replies = parts.iter().map(|(key, command)| self.execute_or_pass(key, command));
+                combine.frame(replies.collect::<Result<_, _>>()?)
+            }
+            Item::Pop(pop) => self.pop(pop)?,
+            Item::Compound(compound) => compound.run(|key, command| self.execute(key, command))?,
+            Item::Script(call) => self.call(session, call).await?,
+        }))
+    }
+
+    /// Like `execute`, for a command whose reply decides nothing.
+    fn execute_or_pass(&mut self, key: &Key, command: &Command) -> Result<Reply, Halt> {
+        match self.execute(key, command.clone()) {
+            Err(Halt::Unstaged(commands)) => {
+                self.unstaged.extend(commands);
+                Ok(Reply::Skipped)
+            }
+            result => result,
+        }
+    }
+
+    fn require_staged(&mut self) -> Result<(), Halt> {
+        if self.unstaged.is_empty() { Ok(()) } else { Err(Halt::Unstaged(mem::take(&mut self.unstaged))) }
     }
 
     fn execute(&mut self, key: &Key, command: Command) -> Result<Reply, Halt> {
         let environment = self.next_environment();
+        if let Some(replay) = self.replays.get_mut(key) {
+            if let Some(reply) = replay.repeat(&command)? {
+                return self.count_reply(reply.payload_bytes()).map(|()| reply);
+            }
+            if !self.copies.contains_key(key) {
+                return Err(Halt::Unstaged(vec![(key.clone(), command)]));
+            }
+        }
         let entry = Arc::make_mut(&mut self.copies).get_mut(key).ok_or_else(|| Halt::Missing(key.clone()))?;
         let (reply, changed) = execute(&command, entry, &environment);
         if changed.is_some() {
@@ -123,9 +195,23 @@ impl Workspace {
 
     async fn call(&mut self, session: &Session, call: &Call) -> Result<Frame, Halt> {
         let entry = call.key().and_then(|key| self.copies.get(key)?.clone());
-        let outcome = call.invoke(session, entry, Arc::clone(&self.copies), self.next_environment()).await;
+        let outcome = call
+            .invoke(session, entry, Arc::clone(&self.copies), self.replays.clone(), self.next_environment())
+            .await;
         if let Some(key) = outcome.missing {
             return Err(Halt::Missing(key));
+        }
+        if let Some(command) = outcome.unstaged {
+            return Err(Halt::Unstaged(vec![command]));
+        }
+        match (outcome.replays, &outcome.reply) {
+            (Some(replays), _) => self.replays = replays,
+            // A script that exceeds a limit writes nothing, but its staged commands cannot be undone alone.
+            (None, Frame::Error(text)) if !self.replays.is_empty() => {
+                let why = String::from_utf8_lossy(text.strip_prefix(b"ERR ").unwrap_or(text));
+                return Err(Halt::Failed(StoreError::Refused(why.into_owned())));
+            }
+            (None, _) => {}
         }
         let first = KeyChange { writes: outcome.writes, entry: outcome.entry };
         let changes = outcome.others.into_iter().chain(call.key().map(|key| (key.clone(), first)));

@@ -7,6 +7,9 @@ use anser_model::operation::{
     COLLECTION_BYTES_MAX, COMMANDS_MAX, Command, REQUEST_REPLY_BYTES_MAX, Rejection, Reply, StringCommand,
 };
 
+/// The size that the reply of a pop is assumed not to exceed.
+const POPPED_BYTES: usize = 256 << 10;
+
 /// The sizes of a request that is being formed.
 pub(super) struct Group {
     commands: usize,
@@ -36,7 +39,9 @@ impl Group {
     pub(super) fn admit(&mut self, command: &Command) -> bool {
         let is_read = command.is_read();
         let payload_bytes = self.payload_bytes + command.payload_bytes();
-        let fits = self.commands < self.commands_max && payload_bytes <= self.value_bytes_max;
+        // A paged collection takes a limited number of edits per request.
+        let bytes_max = if command.edits_elements() { COLLECTION_BYTES_MAX } else { usize::MAX };
+        let fits = self.commands < self.commands_max && payload_bytes <= bytes_max.min(self.value_bytes_max);
         let reply_bytes = self.reply_bytes_max(command);
         let may_be_rejected = self.replies_bytes > REQUEST_REPLY_BYTES_MAX && (is_read || reply_bytes > 0);
         if self.commands > 0 && !(fits && (is_read || !(self.may_repeat_a_read || may_be_rejected))) {
@@ -55,12 +60,16 @@ impl Group {
             Command::String(
                 Get | GetAndDelete | GetAndExpire(_) | Range { .. } | Set { returns_old: true, .. },
             ) => self.value_bytes_max,
-            Command::Map(_) | Command::Set(_) | Command::SortedSet(_) | Command::List(_)
+            Command::Map(_)
+            | Command::Set(_)
+            | Command::SortedSet(_)
+            | Command::List(_)
+            | Command::Piece(_)
                 if command.is_read() =>
             {
                 COLLECTION_BYTES_MAX
             }
-            // The other replies are small, or are elements that a pop has removed.
+            _ if command.is_pop() => POPPED_BYTES,
             _ => 0,
         }
     }

@@ -71,8 +71,14 @@ fn coordinator(fault: Fault) -> impl FnMut(&ClientRequest) -> Option<Body> {
             revision += 1;
             let next_revision = Revision(revision);
             let value_bytes_max = 1 << 24;
-            let environment =
-                Environment { next_revision, now_ms: 0, default_ttl_ms: None, writer: 0, value_bytes_max };
+            let environment = Environment {
+                next_revision,
+                now_ms: 0,
+                default_ttl_ms: None,
+                writer: 0,
+                value_bytes_max,
+                can_page: false,
+            };
             operation::execute(command, entries.entry(execute.key.clone()).or_default(), &environment).0
         });
         reply(Outcome::Executed(ExecuteReply {

@@ -8,7 +8,7 @@ use anser_model::ring::{ClusterSpec, DcName, MemberState, NodeName, Record, Rost
 use anser_model::{ClusterId, DirectoryId, Hlc, Member, NodeId, RingVersion};
 use anser_proto::client::{ClientReply, ClientRequest, Outcome};
 use anser_proto::register::ExecuteReply;
-use anser_proto::{Address, Body, Envelope, Role, Tick};
+use anser_proto::{Address, Body, Envelope, Role, Tick, Version};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -67,6 +67,10 @@ impl Node for Rc<Fake> {
             }
         }
         self.batches.borrow_mut().push(requests);
+    }
+
+    fn cluster_version(&self) -> Version {
+        Version::NEWEST
     }
 
     fn is_serving(&self) -> bool {

@@ -2,7 +2,7 @@
 //! records arrive in the [`Mailbox`].
 
 use anser_model::ring::Record;
-use anser_proto::{Address, Envelope, Tick};
+use anser_proto::{Address, Envelope, Tick, Version};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
@@ -15,6 +15,8 @@ pub trait Node {
     fn deliver(&self, batch: Vec<Envelope>);
     /// Whether the node answers requests, as its health check reports it. Too slow for every command.
     fn is_serving(&self) -> bool;
+    /// The newest protocol version that every member supports.
+    fn cluster_version(&self) -> Version;
     /// The monotonic clock of deadlines.
     fn tick(&self) -> Tick;
     /// The wall clock, corrected for skew, as Unix time in milliseconds.

@@ -1,5 +1,6 @@
 //! Runs the commands of a transaction that no keyspace command separates: one request per key.
 
+use crate::atomic;
 use crate::outcome::{Parts, REPLY_BYTES_MAX, frame_bytes, replies_too_large, reply_too_large};
 use crate::script::{self, Answer, Answers, Call, Step};
 use crate::session::{Session, unexpected_reply};
@@ -192,7 +193,7 @@ async fn request(
     let fits = commands.len() <= COMMANDS_MAX && bytes <= session.store().config().value_bytes_max;
     if !fits || commands.len() < conditions + steps.len() {
         // Boxed, since the loop's state would enlarge the future of every key.
-        return Box::pin(script::run_steps(session, &key, &steps, watched, start_by)).await;
+        return Box::pin(atomic::run_steps(session, key, steps, watched, start_by)).await;
     }
     let is_write = !commands.iter().all(Command::is_read);
     let replies = session.execute(key, commands, start_by).await?;

@@ -11,7 +11,7 @@ use crate::runtime::actors::threads::Arbiters;
 use crate::runtime::status::view::NodeView;
 use anser_gateway::auth::Secrets;
 use anser_gateway::store::{self, Mailbox, Store};
-use anser_proto::{Address, Envelope, Role, Tick};
+use anser_proto::{Address, Envelope, Role, Tick, Version};
 use anser_quic::{InboundSink, LOCAL_SESSION, Source};
 use anyhow::{Context, Result};
 use futures_util::future::join_all;
@@ -133,6 +133,10 @@ impl store::Node for Session {
 
     fn deliver(&self, batch: Vec<Envelope>) {
         self.0.switchboard.deliver(Source::Session(LOCAL_SESSION), batch);
+    }
+
+    fn cluster_version(&self) -> Version {
+        self.0.switchboard.peers().cluster().protocol_version()
     }
 
     fn is_serving(&self) -> bool {

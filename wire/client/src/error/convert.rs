@@ -24,6 +24,9 @@ impl Error {
             );
             return Error::new(ErrorKind::InvalidInput, message);
         }
+        if let Cause::Denied(Failure::BadContext(why)) = last.cause {
+            return Error::new(ErrorKind::InvalidInput, why);
+        }
         let is_too_large = last.cause == Cause::Denied(Failure::TooManySiblings);
         match GetError::of(last) {
             GetError::UnknownKeyspace => unknown_keyspace(keyspace),

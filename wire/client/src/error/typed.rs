@@ -29,9 +29,11 @@ impl Error {
             R::WrongType | R::NotAnInteger | R::NotADecimal | R::FieldNotAnInteger | R::FieldNotADecimal => {
                 (ErrorKind::WrongType, false)
             }
-            R::CollectionTooLarge | R::ValueTooLarge { .. } | R::ReplyTooLarge => {
-                (ErrorKind::InvalidInput, true)
-            }
+            R::CollectionTooLarge
+            | R::PagedTooLarge
+            | R::TooManyElements
+            | R::ValueTooLarge { .. }
+            | R::ReplyTooLarge => (ErrorKind::InvalidInput, true),
             R::Overflow | R::DecimalOverflow | R::RevisionTooLarge | R::ScoreNotANumber => {
                 (ErrorKind::InvalidInput, false)
             }

@@ -5,9 +5,9 @@ use crate::entry::Version;
 use crate::error::{Error, ErrorKind, Result};
 use crate::handle::KeyspaceHandle;
 use crate::revision::{Revision, revision_of};
-use crate::types::StoredCollection;
+use crate::types::{LargeCollection, StoredCollection};
 use anser_model::Key;
-use anser_model::operation::{Entry, Value};
+use anser_model::operation::{Entry, Rejection, Summary, Value};
 use anser_proto::client::ShownVersion;
 use anser_proto::scan::{KeyContent, ScannedKey};
 use bytes::Bytes;
@@ -24,6 +24,8 @@ pub struct ScanEntry<V = Bytes> {
     /// The key's collection, in a [typed](super::Scan::typed) scan. If types were created concurrently, the first is
     /// the one that commands see, and it hides the others and the `versions`.
     pub collections: Vec<StoredCollection>,
+    /// Set instead of `collections` for a collection of over 4 MiB. See [`with_large`](super::Scan::with_large).
+    pub large: Option<LargeCollection>,
     revision: Option<Revision>,
 }
 
@@ -39,6 +41,7 @@ pub(super) struct StoredKey {
     pub key: Key,
     pub versions: Vec<ShownVersion>,
     pub collections: Vec<StoredCollection>,
+    pub large: Option<Summary>,
     pub revision: Option<Revision>,
 }
 
@@ -46,31 +49,57 @@ impl StoredKey {
     pub fn new(ScannedKey { key, content, .. }: ScannedKey, is_linearizable: bool) -> StoredKey {
         let (entry, hidden, versions) = match content {
             KeyContent::Omitted | KeyContent::Kind(_) => (None, Vec::new(), Vec::new()),
+            KeyContent::Large(summary) => {
+                let revision = Some(Revision::of(summary.revision));
+                return StoredKey {
+                    key,
+                    versions: Vec::new(),
+                    collections: Vec::new(),
+                    large: Some(summary),
+                    revision,
+                };
+            }
             KeyContent::Values(versions) => (None, Vec::new(), versions),
             KeyContent::Collection(entry) => (Some(entry), Vec::new(), Vec::new()),
             KeyContent::Clash { entry, collections, strings } => (Some(entry), collections, strings),
         };
         let Some(Entry { value: Value::Collection(visible), revision, expires_at_ms }) = entry else {
             let revision = versions.first().and_then(revision_of);
-            return StoredKey { key, versions, collections: Vec::new(), revision };
+            return StoredKey { key, versions, collections: Vec::new(), large: None, revision };
         };
         let all = [visible].into_iter().chain(hidden);
         let collections = all.map(|elements| StoredCollection::new(elements, expires_at_ms)).collect();
         // In an available keyspace the revision is a digest.
-        StoredKey { key, versions, collections, revision: is_linearizable.then(|| Revision::of(revision)) }
+        StoredKey {
+            key,
+            versions,
+            collections,
+            large: None,
+            revision: is_linearizable.then(|| Revision::of(revision)),
+        }
     }
 
     /// Decodes all versions.
-    pub fn into_entry<C: Codec>(self, keyspace: &KeyspaceHandle<C>) -> Result<ScanEntry<C::Value>> {
-        let StoredKey { key, versions, collections, revision } = self;
-        Ok(ScanEntry { versions: keyspace.decode(&key, versions)?, key, collections, revision })
+    pub fn into_entry<C: Codec>(
+        self,
+        keyspace: &KeyspaceHandle<C>,
+        allows_large: bool,
+    ) -> Result<ScanEntry<C::Value>> {
+        let StoredKey { key, versions, collections, large, revision } = self;
+        // A program that copies `collections` would otherwise skip the key silently.
+        if large.is_some() && !allows_large {
+            return Err(Error::rejected(keyspace.target.name()?, &key, Rejection::TooManyElements));
+        }
+        let large = large.map(LargeCollection::new);
+        Ok(ScanEntry { versions: keyspace.decode(&key, versions)?, key, collections, large, revision })
     }
 
     /// Merges the versions into one value, as a get does.
     pub fn into_value<C: Codec>(self, keyspace: &KeyspaceHandle<C>) -> Result<(Key, C::Value)> {
-        let StoredKey { key, versions, collections, .. } = self;
-        if let Some(collection) = collections.first() {
-            return Err(Error::wrong_type(keyspace.target.name()?, &key, collection.elements().kind()));
+        let StoredKey { key, versions, collections, large, .. } = self;
+        let kind = collections.first().map(|collection| collection.elements().kind());
+        if let Some(kind) = kind.or(large.map(|large| large.kind)) {
+            return Err(Error::wrong_type(keyspace.target.name()?, &key, kind));
         }
         let no_values = || Error::new(ErrorKind::InvalidInput, "a scan with `keys_only` has no values");
         let value = keyspace.merge(&key, versions, None)?.ok_or_else(no_values)?;

@@ -57,6 +57,7 @@ pub struct UnreadReplica {
 #[must_use = "a scan does nothing until it is read"]
 pub struct Scan<C: Codec = Raw> {
     keyspace: KeyspaceHandle<C>,
+    allows_large: bool,
     options: PageOptions,
     after: Cursor,
     part: (u32, u32),
@@ -89,6 +90,7 @@ impl<C: Codec> KeyspaceHandle<C> {
         };
         Scan {
             keyspace: self.clone(),
+            allows_large: false,
             options,
             after: Cursor::START,
             part: (0, 1),
@@ -150,6 +152,13 @@ impl<C: Codec> Scan<C> {
     pub fn typed(mut self) -> Self {
         self.options.is_typed = true;
         self
+    }
+
+    /// Like [`typed`](Self::typed), but returns a collection of over 4 MiB as [`ScanEntry::large`]. Otherwise such
+    /// a key is an error that [exceeds a limit](crate::Error::exceeds_limit), after which reading continues.
+    pub fn with_large(mut self) -> Self {
+        self.allows_large = true;
+        self.typed()
     }
 
     /// Sets the consistency level. `None` uses the keyspace's level for reads.
@@ -261,7 +270,7 @@ impl<C: Codec> Stream for Scan<C> {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let stored = ready!(self.poll_stored(cx));
-        Poll::Ready(stored.map(|stored| stored?.into_entry(&self.keyspace)))
+        Poll::Ready(stored.map(|stored| stored?.into_entry(&self.keyspace, self.allows_large)))
     }
 }
 

@@ -31,6 +31,8 @@ use std::time::Duration;
 #[must_use = "a range does nothing until it is read"]
 pub struct Range<C: Codec = Raw> {
     pub(crate) keyspace: KeyspaceHandle<C>,
+    allows_large: bool,
+
     pub(crate) options: RangeOptions,
     pub(crate) limit: Option<u64>,
     pub(crate) timeout: Option<Duration>,
@@ -62,6 +64,7 @@ impl<C: Codec> KeyspaceHandle<C> {
     pub fn range(&self, group: impl AsRef<[u8]>) -> Range<C> {
         Range {
             keyspace: self.clone(),
+            allows_large: false,
             options: RangeOptions {
                 has_values: true,
                 level: self.target.options.level,
@@ -129,6 +132,13 @@ impl<C: Codec> Range<C> {
     pub fn typed(mut self) -> Self {
         self.options.is_typed = true;
         self
+    }
+
+    /// Like [`typed`](Self::typed), but returns a collection of over 4 MiB as [`ScanEntry::large`]. Otherwise such
+    /// a key is an error that [exceeds a limit](crate::Error::exceeds_limit), after which reading continues.
+    pub fn with_large(mut self) -> Self {
+        self.allows_large = true;
+        self.typed()
     }
 
     /// Sets the consistency level. `None` uses the keyspace's level for reads.
@@ -243,7 +253,7 @@ impl<C: Codec> Stream for Range<C> {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let stored = ready!(self.poll_stored(cx));
-        Poll::Ready(stored.map(|stored| stored?.into_entry(&self.keyspace)))
+        Poll::Ready(stored.map(|stored| stored?.into_entry(&self.keyspace, self.allows_large)))
     }
 }
 

@@ -1,12 +1,13 @@
 //! [`List`].
 
+use super::pieces::Elements;
 use super::place::{Place, encode, encode_all};
 use super::reply;
 use crate::codec::{Codec, Encode, Raw};
 use crate::error::Result;
 use crate::request::Operation;
 use crate::request::operation::Finish;
-use anser_model::operation::{Command, End, ListCommand};
+use anser_model::operation::{Command, End, Kind, ListCommand};
 use bytes::Bytes;
 use std::marker::PhantomData;
 
@@ -93,6 +94,11 @@ impl<C: Codec> List<C> {
     /// The number of items.
     pub fn len(&self) -> Operation<u64> {
         self.request(Ok(ListCommand::Length), reply::count)
+    }
+
+    /// Reads all items, however many, from the front.
+    pub fn scan(&self) -> Elements<C::Value> {
+        Elements::new(&self.place, Kind::List, |_, item| reply::decode::<C>(item))
     }
 
     key_calls!();

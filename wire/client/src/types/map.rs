@@ -1,12 +1,13 @@
 //! [`Map`].
 
+use super::pieces::Elements;
 use super::place::{Place, encode};
 use super::reply;
 use crate::codec::{Codec, Encode, IntoBytes, Raw, Text};
 use crate::error::Result;
 use crate::request::Operation;
 use crate::request::operation::{Finish, Unfit};
-use anser_model::operation::{Command, MapCommand, Reply};
+use anser_model::operation::{Command, Kind, MapCommand, Reply};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
@@ -83,6 +84,11 @@ impl<C: Codec> Map<C> {
     /// The number of fields.
     pub fn len(&self) -> Operation<u64> {
         self.request(Ok(MapCommand::Length), reply::count)
+    }
+
+    /// Reads all fields with their values, however many, in no order.
+    pub fn scan(&self) -> Elements<(Bytes, C::Value)> {
+        Elements::new(&self.place, Kind::Map, |field, value| Ok((field, reply::decode::<C>(value)?)))
     }
 
     key_calls!();

@@ -18,12 +18,15 @@
 //! A missing key behaves like an empty collection, and removing the last element deletes the key. Each call
 //! returns an [`Operation`](crate::request::Operation): set its options, then `.await` it.
 //!
+//! A collection holds up to 1 MiB, or 1 GiB in a linearizable keyspace. One call reads or changes at most
+//! 4 MiB of it; each handle's `scan` reads any number of [`Elements`].
+//!
 //! # Errors
 //!
 //! | error | cause |
 //! |---|---|
 //! | [`WrongType`](crate::ErrorKind::WrongType) | The key has another type, or an increment found no number |
-//! | [`exceeds_limit`](crate::Error::exceeds_limit) | The collection would grow beyond 1 MiB |
+//! | [`exceeds_limit`](crate::Error::exceeds_limit) | The collection or the call is too large |
 //! | [`InvalidInput`](crate::ErrorKind::InvalidInput) | An overflow or an unfit keyspace |
 //! | [`is_unknown`](crate::Error::is_unknown) | The update may take effect, even later |
 //!
@@ -136,8 +139,10 @@ macro_rules! collection_handle {
 }
 
 mod counter;
+mod extend;
 mod list;
 mod map;
+mod pieces;
 mod place;
 mod reply;
 mod set;
@@ -147,6 +152,7 @@ mod stored;
 pub use counter::Counter;
 pub use list::List;
 pub use map::Map;
+pub use pieces::{Elements, Pieces};
 pub use set::Set;
 pub use sorted_set::SortedSet;
-pub use stored::StoredCollection;
+pub use stored::{LargeCollection, StoredCollection};

@@ -2,13 +2,13 @@
 
 use super::reply;
 use crate::codec::{Codec, Encode, IntoBytes};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, unexpected};
 use crate::handle::Target;
 use crate::options::{Expiry, Options};
 use crate::request::Operation;
 use crate::request::operation::{Finish, Unfit};
-use anser_model::Key;
 use anser_model::operation::{Command, Comparison, KeyCommand, Presence, Reply};
+use anser_model::{Key, KeyspaceName};
 use bytes::Bytes;
 use std::fmt;
 use std::sync::Arc;
@@ -33,6 +33,30 @@ impl Place {
     /// A request for a command, or for the error with which its arguments were refused.
     pub fn request<T>(&self, command: Result<Command>, finish: Finish<T>) -> Operation<T> {
         Operation::new(&self.target, self.key.clone().and_then(|key| Ok((key, command?))), finish)
+    }
+
+    pub fn names(&self) -> Result<(&KeyspaceName, &Key)> {
+        Ok((self.target.name()?, self.key.as_ref().map_err(Error::clone)?))
+    }
+
+    pub fn is_linearizable(&self) -> bool {
+        self.target.name().is_ok_and(|name| self.target.client.shared.view().is_linearizable(name))
+    }
+
+    /// Runs commands in one step, without the handle's TTL, and returns rejections as replies.
+    pub async fn run<const N: usize>(&self, commands: [Command; N]) -> Result<[Reply; N]> {
+        let (keyspace, key) = self.names()?;
+        let replies =
+            self.target.client.shared.run_typed(keyspace, key, &commands, self.target.options).await?;
+        Ok(replies.try_into().unwrap_or_else(|_| unreachable!("each command has one reply")))
+    }
+
+    /// The error for a rejection, or for the reply to another command.
+    pub fn error_of(&self, reply: Reply, is_write: bool) -> Error {
+        match (self.names(), reply) {
+            (Ok((keyspace, key)), Reply::Rejected(why)) => Error::rejected(keyspace, key, why),
+            (_, other) => unexpected(&other, is_write),
+        }
     }
 
     pub fn exists(&self) -> Operation<bool> {

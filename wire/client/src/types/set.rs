@@ -1,12 +1,13 @@
 //! [`Set`].
 
+use super::pieces::Elements;
 use super::place::{Place, encode_all};
 use super::reply;
 use crate::codec::{Codec, Encode, Raw};
 use crate::error::Result;
 use crate::request::Operation;
 use crate::request::operation::{Finish, Unfit};
-use anser_model::operation::{Command, Reply, SetCommand};
+use anser_model::operation::{Command, Kind, Reply, SetCommand};
 use std::marker::PhantomData;
 
 /// A set of distinct members. An insert wins over a concurrent removal.
@@ -67,6 +68,11 @@ impl<C: Codec> Set<C> {
     /// The number of members.
     pub fn len(&self) -> Operation<u64> {
         self.request(Ok(SetCommand::Length), reply::count)
+    }
+
+    /// Reads all members, however many, in no order.
+    pub fn scan(&self) -> Elements<C::Value> {
+        Elements::new(&self.place, Kind::Set, |member, _| reply::decode::<C>(member))
     }
 
     key_calls!();

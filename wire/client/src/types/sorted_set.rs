@@ -1,5 +1,6 @@
 //! [`SortedSet`].
 
+use super::pieces::Elements;
 use super::place::{Place, encode, encode_all};
 use super::reply;
 use crate::codec::{Codec, Encode, Raw};
@@ -7,7 +8,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::request::Operation;
 use crate::request::operation::{Finish, Unfit};
 use anser_model::operation::{
-    Bound, Command, Comparison, End, MemberRange, Presence, Reply, Score, SortedSetCommand,
+    Bound, Command, Comparison, End, Kind, MemberRange, Presence, Reply, Score, SortedSetCommand,
 };
 use std::marker::PhantomData;
 use std::ops::{self, RangeBounds};
@@ -121,6 +122,14 @@ impl<C: Codec> SortedSet<C> {
     /// The number of members.
     pub fn len(&self) -> Operation<u64> {
         self.request(Ok(SortedSetCommand::Length), reply::count)
+    }
+
+    /// Reads all members with their scores, however many, in no order.
+    pub fn scan(&self) -> Elements<(C::Value, f64)> {
+        Elements::new(&self.place, Kind::SortedSet, |member, score| {
+            let score = Score::from_bytes(&score).ok_or(Unfit::Reply)?;
+            Ok((reply::decode::<C>(member)?, score.get()))
+        })
     }
 
     key_calls!();

@@ -7,7 +7,9 @@ use crate::handle::KeyspaceHandle;
 use crate::request::Operation;
 use crate::request::operation::Unfit;
 use crate::revision::Revision;
-use anser_model::operation::{Collection, Command, Entry, Expiry, KeyCommand, Kind, Rejection, Reply, Value};
+use anser_model::operation::{
+    Collection, Command, Entry, Expiry, KeyCommand, Kind, Rejection, Reply, Summary, Value,
+};
 
 /// The parts of a map, set, sorted set or list that a copy keeps.
 ///
@@ -47,6 +49,16 @@ impl StoredCollection {
         self.elements.kind().name()
     }
 
+    /// The number of elements.
+    pub fn len(&self) -> u64 {
+        self.elements.len() as u64
+    }
+
+    /// Whether there is no element. A stored collection always has one.
+    pub fn is_empty(&self) -> bool {
+        self.elements.is_empty()
+    }
+
     /// The type and the elements as JSON, such as `{"type":"set","items":["a",{"base64":"/w=="}]}`.
     pub fn to_json(&self) -> String {
         self.elements.to_json()
@@ -58,8 +70,26 @@ impl StoredCollection {
     }
 }
 
+/// A collection of over 4 MiB that a scan has found. Read it with [`KeyspaceHandle::collection_pieces`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LargeCollection {
+    /// The type: `map`, `set`, `sorted_set` or `list`.
+    pub type_name: &'static str,
+    /// The number of elements.
+    pub length: u64,
+    /// The expiry time, as Unix time in milliseconds; `None` if the key does not expire.
+    pub expires_at_ms: Option<u64>,
+}
+
+impl LargeCollection {
+    pub(crate) fn new(Summary { kind, length, expires_at_ms, .. }: Summary) -> LargeCollection {
+        LargeCollection { type_name: kind.name(), length, expires_at_ms }
+    }
+}
+
 impl KeyspaceHandle {
-    /// Reads a collection of any type; `None` if the key does not exist. A string or counter is an
+    /// Reads a collection of up to 4 MiB; `None` if the key does not exist. A string or counter is an
     /// [`ErrorKind::WrongType`](crate::ErrorKind::WrongType).
     pub fn collection(&self, key: impl IntoBytes) -> Operation<Option<StoredCollection>> {
         Place::new(&self.target, key).request(Ok(Command::Key(KeyCommand::Read)), |reply| match reply {

@@ -8,23 +8,55 @@ mod elements;
 mod key;
 mod list;
 mod map;
+mod piece;
+mod ranking;
 mod set;
 mod sorted_set;
+mod source;
 mod string;
+mod view;
 
 use super::environment::Environment;
 use super::{Command, Condition, Edits, Entry, Expiry, Rejection, Reply, Revision};
 use super::{Comparison, KeyCommand, MERGED_BYTES_MAX, Presence, StringCommand, Value};
+use crate::pages::Base;
+use source::Source;
+use view::View;
 
 /// Largest [reply](Reply::payload_bytes) of a command that can repeat elements.
 pub const REPLY_BYTES_MAX: usize = MERGED_BYTES_MAX;
 
 type Outcome = Result<(Reply, Edits), Rejection>;
 
-/// Evaluates a command on a key's content, which must not have expired.
+/// Evaluates a command on a key's content, which must be neither expired nor paged.
 pub fn apply(command: &Command, current: Option<&Entry>, environment: &Environment) -> (Reply, Edits) {
-    evaluate(command, current, environment)
-        .unwrap_or_else(|rejection| (Reply::Rejected(rejection), Edits::new()))
+    assert!(current.is_none_or(|entry| !entry.value.is_paged()), "a paged value needs its base");
+    let source = Source { entry: current, view: None, can_page: environment.can_page };
+    evaluate(command, source, environment).unwrap_or_else(rejected)
+}
+
+/// Like [`apply`], on a value that may be paged over `base`. The result is invalid if `base` then has faults.
+pub fn apply_over(
+    command: &Command,
+    current: Option<&Entry>,
+    base: &Base<'_>,
+    environment: &Environment,
+) -> (Reply, Edits) {
+    let Some(Entry { value: Value::Paged(paged), .. }) = current else {
+        return apply(command, current, environment);
+    };
+    let view = View::new(paged, base);
+    let outcome =
+        evaluate(command, Source { entry: current, view: Some(&view), can_page: true }, environment);
+    if view.is_over_budget() {
+        rejected(Rejection::TooManyElements)
+    } else {
+        outcome.unwrap_or_else(rejected)
+    }
+}
+
+fn rejected(rejection: Rejection) -> (Reply, Edits) {
+    (Reply::Rejected(rejection), Edits::new())
 }
 
 /// Like [`apply`], on a key of an available keyspace: an [absent delete](is_absent_delete) has the same
@@ -57,13 +89,14 @@ pub fn is_absent_delete(command: &Command, current: Option<&Entry>, environment:
         }
 }
 
-fn evaluate(command: &Command, current: Option<&Entry>, environment: &Environment) -> Outcome {
+fn evaluate(command: &Command, source: Source<'_>, environment: &Environment) -> Outcome {
+    let current = source.entry;
     let revision = current.map(|entry| entry.revision);
     let write = |value: &Value, expiry: Expiry, revision| {
         Ok((Reply::Written { revision }, key::write(value, environment.expiry_time(expiry), environment)?))
     };
     match command {
-        Command::Get => unchanged(Reply::Value(current.cloned())),
+        Command::Get => unchanged(Reply::Value(source.whole())),
         Command::Put { condition, .. } | Command::Delete { condition } if !holds(*condition, revision) => {
             unchanged(Reply::ConditionFailed { current: revision })
         }
@@ -79,14 +112,15 @@ fn evaluate(command: &Command, current: Option<&Entry>, environment: &Environmen
         Command::Restore { value, expiry, above } => {
             write(value, *expiry, environment.next_revision.max(Revision(above.0 + 1)))
         }
-        Command::Key(command) => key::apply(command, current, environment),
+        Command::Key(command) => key::apply(command, source, environment),
         Command::String(command) => string::apply(command, current, environment),
-        Command::Map(command) => map::apply(command, current, environment),
-        Command::Set(command) => set::apply(command, current, environment),
-        Command::SortedSet(command) => sorted_set::apply(command, current, environment),
-        Command::List(command) => list::apply(command, current, environment),
-        // It acts on a register and not on its value, and only as the first command of a request.
-        Command::Transaction(_) => unchanged(Reply::Skipped),
+        Command::Map(command) => map::apply(command, source, environment),
+        Command::Set(command) => set::apply(command, source, environment),
+        Command::SortedSet(command) => sorted_set::apply(command, source, environment),
+        Command::List(command) => list::apply(command, source, environment),
+        Command::Piece(command) => piece::apply(command, source, environment),
+        // They act on a register and not on its value, and only as the first command of a request.
+        Command::Transaction(_) | Command::Page(_) => unchanged(Reply::Skipped),
     }
 }
 

@@ -3,6 +3,8 @@
 mod key;
 mod list;
 mod map;
+mod page;
+mod piece;
 mod set;
 mod sorted_set;
 mod string;
@@ -11,6 +13,8 @@ mod transaction;
 pub use key::{Comparison, KeyCommand, Presence};
 pub use list::{End, ListCommand};
 pub use map::MapCommand;
+pub use page::PageCommand;
+pub use piece::{Bookmark, Piece, PieceCommand, Summary};
 pub use set::SetCommand;
 pub use sorted_set::{Bound, MemberRange, SortedSetCommand};
 pub use string::{BitRange, StringCommand};
@@ -38,6 +42,12 @@ impl From<TransactionCommand> for Command {
     }
 }
 
+impl From<PageCommand> for Command {
+    fn from(command: PageCommand) -> Command {
+        Command::Page(Box::new(command))
+    }
+}
+
 impl Command {
     /// Whether the command never changes the key.
     pub fn is_read(&self) -> bool {
@@ -48,6 +58,22 @@ impl Command {
     /// do not, since they are the means to free space.
     pub fn stores_data(&self) -> bool {
         self.effect() == Effect::Stores
+    }
+
+    /// Whether the command may change single elements of a collection.
+    pub fn edits_elements(&self) -> bool {
+        matches!(self, Command::Map(_) | Command::Set(_) | Command::SortedSet(_) | Command::List(_))
+            && !self.is_read()
+    }
+
+    /// Whether the command removes elements and returns them.
+    pub fn is_pop(&self) -> bool {
+        matches!(
+            self,
+            Command::List(ListCommand::Pop { .. })
+                | Command::Set(SetCommand::Pop(_))
+                | Command::SortedSet(SortedSetCommand::Pop { .. })
+        )
     }
 
     /// Whether the command is meaningful only if one node executes all commands of the key, as for a pop.
@@ -61,7 +87,8 @@ impl Command {
             Command::Set(command) => matches!(command, SetCommand::Pop(_)),
             Command::SortedSet(command) => command.is_conditional(),
             Command::List(command) => matches!(command, ListCommand::Pop { .. }),
-            Command::Transaction(_) => true,
+            Command::Piece(_) => false,
+            Command::Transaction(_) | Command::Page(_) => true,
         }
     }
 
@@ -75,6 +102,8 @@ impl Command {
                 | Command::Increment { .. }
                 | Command::Restore { .. }
                 | Command::Transaction(_)
+                | Command::Page(_)
+                | Command::Piece(PieceCommand::Read(_))
         )
     }
 
@@ -97,12 +126,16 @@ impl Command {
             Command::SortedSet(command) => command.payload_bytes(),
             Command::List(command) => command.payload_bytes(),
             Command::Transaction(command) => command.payload_bytes(),
+            Command::Piece(command) => command.payload_bytes(),
+            Command::Page(command) => command.payload_bytes(),
         }
     }
 
     fn effect(&self) -> Effect {
         match self {
-            Command::Get => Effect::Reads,
+            Command::Get | Command::Piece(_) => Effect::Reads,
+            // A flush stores only data that was admitted before, and removals free no space without it.
+            Command::Page(_) => Effect::Removes,
             Command::Delete { .. } | Command::Transaction(_) => Effect::Removes,
             Command::Put { .. } | Command::Increment { .. } | Command::Restore { .. } => Effect::Stores,
             Command::Key(command) => command.effect(),

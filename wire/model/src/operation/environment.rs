@@ -17,6 +17,8 @@ pub struct Environment {
     pub writer: u64,
     /// The largest size that a command may grow a string to.
     pub value_bytes_max: usize,
+    /// Whether a collection that grows large will be paged, which raises its limit.
+    pub can_page: bool,
 }
 
 impl Environment {

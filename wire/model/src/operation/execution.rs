@@ -1,12 +1,22 @@
 //! Executes one command on a plain value, and the commands of a request in order.
 
+use super::collection::element_bytes;
 use super::edit::Edit;
-use super::{Command, Entry, Environment, KeyCommand, Rejection, Reply, Revision, StringCommand, apply};
+use super::paged::{ElementChange, Paged, element_row};
+use super::{
+    COMMAND_BYTES_MAX, Command, Edits, Entry, Environment, KeyCommand, Rejection, Reply, Revision,
+    StringCommand, Value, apply, apply_over,
+};
+use crate::pages::{Base, Rows};
 use alloc::vec::Vec;
 
 /// Once the replies of a request exceed this size, its further reads are rejected, so that the replies fit
 /// into one message.
 pub const REQUEST_REPLY_BYTES_MAX: usize = 16 << 20;
+
+/// A paged value with more edits accepts no further ones. Only one request or transaction can add so many,
+/// since the next waits for a flush. A sorted set has up to three edits per changed element.
+const EDITS_BYTES_MAX: usize = 2 * COMMAND_BYTES_MAX;
 
 /// Executes a command on a plain value. Returns its reply, and the revision of its change if it made one.
 pub fn execute(
@@ -16,6 +26,65 @@ pub fn execute(
 ) -> (Reply, Option<Revision>) {
     entry.take_if(|entry| entry.is_expired(environment.now_ms));
     let (reply, edits) = apply(command, entry.as_ref(), environment);
+    perform(reply, edits, entry, environment)
+}
+
+/// Like [`execute`], on a value that may be paged over `base`. The result and the value are invalid if `base`
+/// then has faults.
+pub(crate) fn execute_over(
+    command: &Command,
+    entry: &mut Option<Entry>,
+    base: &Base<'_>,
+    environment: &Environment,
+) -> (Reply, Option<Revision>) {
+    entry.take_if(|entry| entry.is_expired(environment.now_ms));
+    let (reply, edits) = apply_over(command, entry.as_ref(), base, environment);
+    let edits_elements =
+        matches!(edits.first(), Some(Edit::Put { .. } | Edit::Count { .. } | Edit::Remove { .. }));
+    let Some(Entry { value: Value::Paged(paged), revision, .. }) = entry.as_mut().filter(|_| edits_elements)
+    else {
+        return perform(reply, edits, entry, environment);
+    };
+    if let Err(rejection) = edit_paged(paged, edits, base) {
+        return (Reply::Rejected(rejection), None);
+    }
+    *revision = environment.next_revision;
+    if paged.length == 0 {
+        *entry = None;
+    }
+    (reply, Some(environment.next_revision))
+}
+
+fn edit_paged(paged: &mut Paged, edits: Edits, base: &Base<'_>) -> Result<(), Rejection> {
+    let rows = Rows::new(&paged.edits, base);
+    let mut changes = Vec::with_capacity(edits.len());
+    let mut bytes = 0;
+    for edit in edits {
+        let (name, new) = match edit {
+            Edit::Put { name, content, .. } | Edit::Count { name, content, .. } => (name, Some(content)),
+            Edit::Remove { name, .. } => (name, None),
+            Edit::Replace { .. } | Edit::Expire(_) => {
+                unreachable!("a command on elements edits only elements")
+            }
+        };
+        bytes += element_bytes(&name, new.as_deref().unwrap_or_default());
+        changes.push(ElementChange { old: rows.get(&element_row(paged.kind, &name)), name, new });
+    }
+    if bytes > COMMAND_BYTES_MAX || paged.edits.bytes() > EDITS_BYTES_MAX {
+        return Err(Rejection::TooManyElements);
+    }
+    if !base.has_faults() {
+        paged.change(changes.into_iter());
+    }
+    Ok(())
+}
+
+fn perform(
+    reply: Reply,
+    edits: Edits,
+    entry: &mut Option<Entry>,
+    environment: &Environment,
+) -> (Reply, Option<Revision>) {
     let revision = match reply {
         Reply::Written { revision } => revision,
         _ => environment.next_revision,
@@ -56,11 +125,12 @@ pub fn run_request(commands: &[Command], mut run: impl FnMut(&Command) -> Reply)
     commands.iter().map(run_one).collect()
 }
 
-/// Reads, and writes that return a whole string. Pops return only as much as was stored. Never a `Require`,
-/// since the commands after it would run unchecked.
+/// Reads, pops, and writes that return a whole string. Never a `Require`, since the commands after it would
+/// run unchecked.
 fn is_refusable(command: &Command) -> bool {
     use StringCommand::{GetAndDelete, GetAndExpire, Set};
     matches!(command, Command::String(GetAndDelete | GetAndExpire(_) | Set { returns_old: true, .. }))
+        || command.is_pop()
         || (command.is_read()
             && !matches!(command, Command::Key(KeyCommand::Require(_) | KeyCommand::RequireSuccess)))
 }

@@ -14,6 +14,7 @@ const ENVIRONMENT: Environment = Environment {
     default_ttl_ms: Some(50),
     writer: 1,
     value_bytes_max: 16,
+    can_page: false,
 };
 
 fn words(text: &'static str) -> Vec<Bytes> {

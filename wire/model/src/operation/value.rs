@@ -2,6 +2,8 @@
 
 use super::Collection;
 use super::kind::Kind;
+use super::paged::Paged;
+use alloc::boxed::Box;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +14,9 @@ pub enum Value {
     Bytes(Bytes),
     /// A map, sorted set, set or list. A key never holds an empty collection.
     Collection(Collection),
+    /// A large collection in a register. It is never part of a command or a reply.
+    #[serde(skip)]
+    Paged(Box<Paged>),
 }
 
 impl Value {
@@ -20,6 +25,7 @@ impl Value {
         match self {
             Value::Bytes(_) => Kind::String,
             Value::Collection(collection) => collection.kind(),
+            Value::Paged(paged) => paged.kind,
         }
     }
 
@@ -28,7 +34,18 @@ impl Value {
         match self {
             Value::Bytes(bytes) => bytes.len(),
             Value::Collection(collection) => collection.payload_bytes(),
+            Value::Paged(paged) => paged.payload_bytes,
         }
+    }
+
+    /// Whether the value needs its register and pages to be read.
+    pub fn is_paged(&self) -> bool {
+        matches!(self, Value::Paged(_))
+    }
+
+    /// The approximate size without the layers below a paged value.
+    pub(crate) fn stored_bytes(&self) -> usize {
+        if let Value::Paged(paged) = self { paged.edits.bytes() } else { self.payload_bytes() }
     }
 
     /// The value as a plain get returns it: a string unchanged, and a collection as
@@ -37,6 +54,7 @@ impl Value {
         match self {
             Value::Bytes(bytes) => bytes.clone(),
             Value::Collection(collection) => collection.to_json().into(),
+            Value::Paged(_) => unreachable!("a paged value is read through a command"),
         }
     }
 }

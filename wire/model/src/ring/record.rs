@@ -17,6 +17,7 @@ use super::access::AccessList;
 use crate::group::leading_group;
 use crate::id::{ClusterId, KeyspaceId, Member, NodeId, PartitionId, RingVersion};
 use crate::key::{Key, KeyspaceName};
+use crate::pages::page_partition;
 use crate::ring::KeyPosition;
 use crate::ring::catalogue::{Compression, Keyspace, Replicas};
 use crate::ring::placement::{Placement, PlacementError};
@@ -119,7 +120,12 @@ impl Record {
     /// The partition of a key, and its position within that partition.
     pub fn position_of(&self, keyspace: KeyspaceId, key: &Key) -> (PartitionId, KeyPosition) {
         let group = if self.is_grouped(keyspace) { leading_group(key.as_bytes()) } else { None };
-        super::hash::position_of_bytes(self.seed, self.partitions, keyspace, group.unwrap_or(key.as_bytes()))
+        let hashed = group.unwrap_or(key.as_bytes());
+        let (partition, position) =
+            super::hash::position_of_bytes(self.seed, self.partitions, keyspace, hashed);
+        // A page is in the partition of its collection.
+        let named = page_partition(key.as_bytes()).filter(|named| named.0 < self.partitions);
+        (named.unwrap_or(partition), position)
     }
 
     /// Looks up a keyspace by name.

@@ -7,20 +7,23 @@
 //! proposal), which is why digests need not cover values. Deliberately absent: a commit message or flag. A
 //! proposal is known to be decided only when a quorum is seen to hold it.
 
+mod backing;
 mod codec;
 mod pending;
 mod propose;
 mod recent;
 mod value;
 
+pub use backing::{Backing, RETIRED_MAX, Retired};
 pub(super) use codec::KIND;
 pub use pending::{CommitRecord, Draft, Intent, Pending, RECORDS_MAX};
-pub use propose::{Proposer, Request, Step, Verdict};
+pub use propose::{Paging, Proposer, Request, Step, Verdict};
 pub use recent::{RECENT_BYTES_MAX, RECENT_MAX, RECENT_MS};
 
 use super::KeyState;
 use crate::hlc::Hlc;
 use crate::operation::{Collection, Entry, Revision, Value};
+use crate::pages::{Base, Layer, Pages};
 use alloc::boxed::Box;
 use recent::RecentRequests;
 use serde::{Deserialize, Serialize};
@@ -54,6 +57,8 @@ pub struct Proposal {
     recent: RecentRequests,
     /// Never empty. Boxed, since most registers have none.
     pending: Option<Box<Pending>>,
+    /// Never empty, and boxed for the same reason.
+    backing: Option<Box<Backing>>,
 }
 
 impl Proposal {
@@ -135,6 +140,16 @@ impl Register {
         self.accepted.as_ref()?.pending.as_deref()
     }
 
+    /// The pages of the accepted proposal, if it has any.
+    pub fn backing(&self) -> Option<&Backing> {
+        self.accepted.as_ref()?.backing.as_deref()
+    }
+
+    /// The layers below [`Register::entry`], if that is paged.
+    pub fn base<'a>(&'a self, pages: &'a Pages) -> Base<'a> {
+        Backing::base(self.backing(), pages)
+    }
+
     /// Whether the replica has seen no ballot.
     pub fn is_empty(&self) -> bool {
         self.promised.time == Hlc::default()
@@ -193,13 +208,17 @@ impl Register {
             && self.entry().is_none()
             && self.newest() <= floor
             && self.pending().is_none()
+            && self.backing().is_none()
     }
 
-    /// See [`KeyState::dead_from_ms`]. A register with unfinished transactions counts as dead, so that
-    /// tombstone GC reads it, which finishes them.
+    /// See [`KeyState::dead_from_ms`]. A register with unfinished transactions, flushes or sweeps counts as
+    /// dead, so that tombstone GC reads it, which finishes them.
     pub(super) fn dead_from_ms(&self) -> Option<u64> {
         if let Some(pending) = self.pending() {
             return pending.oldest_ms();
+        }
+        if let Some(since_ms) = self.backing().and_then(Backing::pending_since_ms) {
+            return Some(since_ms);
         }
         let expires_at_ms = self.entry().map_or(Some(0), |entry| entry.expires_at_ms)?;
         Some(expires_at_ms.max(self.newest().ms()))
@@ -208,12 +227,16 @@ impl Register {
     /// See [`KeyState::without_values`]. The value keeps its type.
     pub(super) fn clear_value(&mut self) {
         let Some(proposal) = &mut self.accepted else { return };
+        if let Some(frozen) = proposal.backing.as_mut().and_then(|backing| backing.frozen.as_mut()) {
+            frozen.edits = Layer::new();
+        }
         let drafted =
             proposal.pending.as_mut().and_then(|it| it.intent.as_mut()?.draft.as_mut()?.entry.as_mut());
         for entry in proposal.entry.iter_mut().chain(drafted) {
             match &mut entry.value {
                 Value::Bytes(bytes) => bytes.clear(),
                 Value::Collection(collection) => *collection = Collection::new(collection.kind()),
+                Value::Paged(paged) => paged.edits = Layer::new(),
             }
         }
     }

@@ -4,8 +4,10 @@
 //! reply only to a new kind of request. This module holds the exceptions.
 
 use crate::rejection::Rejection;
+use anser_model::operation::{self, Reply};
 use anser_proto::client::{ClientReply, Failure, Outcome};
 use anser_proto::frame::{FRAME_BYTES_MAX, MERGED_FRAME_BYTES_MAX};
+use anser_proto::scan::KeyContent;
 use anser_proto::{Body, Capability, Version};
 
 /// The rejection of a revoked certificate. Clients before 0.3.0 would report [`Rejection::Revoked`] as
@@ -21,10 +23,38 @@ pub(crate) fn reply_bytes_max(client: Version) -> usize {
 
 /// Rewrites a reply that the client could not decode.
 pub(crate) fn translate_reply(client: Version, reply: &mut Body) {
-    if let Body::ClientReply(ClientReply { outcome: Outcome::Failed(failure), .. }) = reply
-        && let Failure::RevisionMismatch(mismatch) = failure
+    let Body::ClientReply(ClientReply { outcome, .. }) = reply else { return };
+    if let Outcome::Failed(Failure::RevisionMismatch(mismatch)) = outcome
         && !client.supports(Capability::RevisionMismatch)
     {
-        *failure = Failure::BadContext(mismatch.to_string());
+        *outcome = Outcome::Failed(Failure::BadContext(mismatch.to_string()));
+    }
+    if !client.supports(Capability::Pages) {
+        translate_paged(outcome);
+    }
+}
+
+fn translate_paged(outcome: &mut Outcome) {
+    use operation::Rejection::{CollectionTooLarge, PagedTooLarge, ReplyTooLarge, TooManyElements};
+    match outcome {
+        Outcome::Executed(executed) => {
+            for reply in &mut executed.replies {
+                match reply {
+                    Reply::Rejected(why @ TooManyElements) => *why = ReplyTooLarge,
+                    Reply::Rejected(why @ PagedTooLarge) => *why = CollectionTooLarge,
+                    _ => {}
+                }
+            }
+        }
+        // Omitting the key would make a backup silently incomplete.
+        Outcome::Scan(page) => {
+            if let Some(large) =
+                page.entries.iter().find(|entry| matches!(entry.content, KeyContent::Large(_)))
+            {
+                let why = format!("the collection {} is too large for this client; upgrade it", large.key);
+                *outcome = Outcome::Failed(Failure::BadContext(why));
+            }
+        }
+        _ => {}
     }
 }

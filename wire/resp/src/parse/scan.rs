@@ -7,7 +7,7 @@ use crate::frame::Frame;
 use crate::number;
 use crate::pattern::Pattern;
 use crate::render::Shape;
-use anser_model::operation::{Command, End, Kind, MapCommand, MemberRange, SetCommand, SortedSetCommand};
+use anser_model::operation::{Command, Kind, PieceCommand};
 use bytes::Bytes;
 
 /// The default of `COUNT`.
@@ -40,24 +40,25 @@ pub(crate) fn keys(request: &Request) -> Parsed {
     Ok(Action::Keyspace(KeyspaceAction::Keys(Pattern::new(request.at(1)?)?)))
 }
 
-/// Returns all matching elements whatever the cursor and the count, as Redis does for small collections.
-fn collection(request: &Request, kind: Kind, read_all: Command) -> Parsed {
+/// An unpaged collection is returned whole whatever the cursor and the count, like a small one in Redis.
+fn collection(request: &Request, kind: Kind) -> Parsed {
     match options(cursor(request.at(2)?)?, request.rest(3), false) {
-        Ok(scan) => request.on_key(read_all, Shape::Page(scan.pattern.map(Box::new))),
+        Ok(Scan { cursor, count, pattern, .. }) => {
+            let command = Command::Piece(PieceCommand::Scan { kind, cursor, count });
+            request.on_key(command, Shape::Page(pattern.map(Box::new)))
+        }
         Err(error) => request.deferred(kind, Scan::frame(0, []), error),
     }
 }
 
 pub(crate) fn hash(request: &Request) -> Parsed {
-    collection(request, Kind::Map, Command::Map(MapCommand::All))
+    collection(request, Kind::Map)
 }
 
 pub(crate) fn set(request: &Request) -> Parsed {
-    collection(request, Kind::Set, Command::Set(SetCommand::Members))
+    collection(request, Kind::Set)
 }
 
 pub(crate) fn sorted_set(request: &Request) -> Parsed {
-    let all =
-        SortedSetCommand::Range { range: MemberRange::Ranks(0, -1), from: End::Front, skip: 0, limit: None };
-    collection(request, Kind::SortedSet, Command::SortedSet(all))
+    collection(request, Kind::SortedSet)
 }

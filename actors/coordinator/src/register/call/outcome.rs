@@ -65,6 +65,7 @@ fn outcome(call: &Call, mut replies: Vec<Reply>, view: &View) -> Result<Outcome,
                 receipt,
             }))
         }
+        (Form::Get, [Reply::Rejected(why)]) => Err(Failure::BadContext(why.to_string())),
         (Form::Put, [Reply::Written { revision }]) => written(call, Some(*revision), view),
         (Form::Put, [Reply::Deleted { .. }]) => written(call, None, view),
         (Form::Put, [Reply::ConditionFailed { current }]) => {

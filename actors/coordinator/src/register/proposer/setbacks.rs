@@ -32,9 +32,9 @@ impl Proposer {
     pub(super) fn on_local_refusal(&mut self, refusal: Refusal, cx: &mut Cx<'_>) {
         let may_have_applied = matches!(refusal, Refusal::Crashed | Refusal::DiskFailed);
         match self.stage {
-            Stage::Idle | Stage::Parked | Stage::BackingOff => return,
-            Stage::Proposing { .. } if may_have_applied => self.mark_proposed(|_| true),
-            Stage::Proposing { .. } | Stage::Preparing(_) | Stage::Accepting(..) => {}
+            Stage::Idle | Stage::Parked | Stage::Loading(_) | Stage::BackingOff => return,
+            Stage::Proposing(_) if may_have_applied => self.mark_proposed(|_| true),
+            Stage::Proposing(_) | Stage::Preparing(_) | Stage::Accepting(..) => {}
             // The replica may be intact under a new owner. If not, it refuses the next `Propose`.
             Stage::Confirming(_) => return self.back_off(cx),
         }

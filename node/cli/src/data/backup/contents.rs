@@ -32,10 +32,15 @@ pub struct KeyCounts {
     pub all: u64,
     pub with_siblings: u64,
     pub with_collections: u64,
+    pub in_pieces: u64,
 }
 
 impl KeyCounts {
     pub(super) fn add(&mut self, saved: &SavedKey) {
+        if saved.is_continuation() {
+            return;
+        }
+        self.in_pieces += u64::from(saved.piece.is_some());
         self.all += 1;
         self.with_siblings += u64::from(saved.versions.len() > 1 && saved.collections.is_empty());
         self.with_collections += u64::from(!saved.collections.is_empty());

@@ -37,17 +37,19 @@ impl Encoder {
 
     /// Adds a key. It must have a revision exactly if its keyspace is linearizable.
     #[must_use]
-    pub fn key(&mut self, SavedKey { key, versions, collections, revision }: SavedKey) -> Vec<u8> {
+    pub fn key(&mut self, saved: SavedKey) -> Vec<u8> {
+        self.keys += u64::from(!saved.is_continuation());
+        let SavedKey { key, versions, collections, revision, piece } = saved;
         let mut key = Some(key);
         let mut bytes = Vec::new();
         let revision = revision.map(Revision::get);
-        self.keys += 1;
         for collection in collections {
             let kind = collection.elements().kind();
             let expires_at_ms = collection.expires_at_ms;
-            self.append(&match key.take() {
-                Some(key) => Record::Collection { key, kind, expires_at_ms, revision },
-                None => Record::HiddenCollection { kind, expires_at_ms },
+            self.append(&match (key.take(), piece) {
+                (Some(key), Some(piece)) => Record::Piece { key, kind, expires_at_ms, revision, piece },
+                (Some(key), None) => Record::Collection { key, kind, expires_at_ms, revision },
+                (None, _) => Record::HiddenCollection { kind, expires_at_ms },
             });
             for (name, content) in collection.elements().iter().cloned() {
                 let name = if kind == Kind::List { Bytes::new() } else { name };

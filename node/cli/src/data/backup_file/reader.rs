@@ -1,10 +1,10 @@
 //! Reads the keys of a backup file in order, and checks its structure.
 //!
-//! Memory is bounded by one block and one key.
+//! Memory is bounded by one block, and one key or piece.
 
 use super::blocks::{BadBackup, BlockReader};
 use super::records::{Header, Record, Summary};
-use crate::data::saved::SavedKey;
+use crate::data::saved::{Piece, SavedKey};
 use anser_client::access::AccessList;
 use anser_client::types::StoredCollection;
 use anser_client::{Key, KeyspaceName, Revision, StoredValue};
@@ -107,6 +107,7 @@ impl<R: Read> Reader<R> {
             let record = self.records.next()?;
             if !matches!(record, Record::Element { .. }) {
                 self.close_collection()?;
+                self.check_continuity(&record)?;
             }
             let complete = match record {
                 Record::Header(_) | Record::HeaderWithModes { .. } | Record::HeaderWithGroups { .. } => {
@@ -126,6 +127,10 @@ impl<R: Read> Reader<R> {
                 Record::Collection { key, kind, expires_at_ms, revision } => {
                     self.open_collection = Some(OpenCollection { kind, expires_at_ms, elements: Vec::new() });
                     self.open_key(key, None, revision)?
+                }
+                Record::Piece { key, kind, expires_at_ms, revision, piece } => {
+                    self.open_collection = Some(OpenCollection { kind, expires_at_ms, elements: Vec::new() });
+                    self.open_piece(key, revision, piece)?
                 }
                 Record::HiddenCollection { kind, expires_at_ms } => {
                     self.open_hidden(OpenCollection { kind, expires_at_ms, elements: Vec::new() })?;
@@ -189,8 +194,40 @@ impl<R: Read> Reader<R> {
         self.open_bytes = version.as_ref().map_or(0, |first| first.value.len());
         let versions = Vec::from_iter(version);
         let revision = revision.map(Revision::new);
-        let saved = SavedKey { key, versions, collections: Vec::new(), revision };
+        let saved = SavedKey { key, versions, collections: Vec::new(), revision, piece: None };
         Ok(self.open.replace(Entry { keyspace, saved }))
+    }
+
+    /// Starts a piece, and returns the previous key or piece.
+    fn open_piece(
+        &mut self,
+        key: Key,
+        revision: Option<u64>,
+        piece: Piece,
+    ) -> Result<Option<Entry>, BadBackup> {
+        let revision = revision.ok_or_else(|| self.corrupt("a piece has no revision"))?;
+        let previous = self.open_key(key, None, Some(revision))?;
+        self.keys -= u64::from(piece.offset > 0);
+        if let Some(entry) = &mut self.open {
+            entry.saved.piece = Some(piece);
+        }
+        Ok(previous)
+    }
+
+    /// Checks that a record continues a collection exactly if its last piece is still to come.
+    fn check_continuity(&self, record: &Record) -> Result<(), BadBackup> {
+        let expected = self.open.as_ref().and_then(|Entry { saved, .. }| {
+            let piece = saved.piece.filter(|piece| !piece.is_last)?;
+            let collection = saved.collections.first()?;
+            Some((&saved.key, collection.elements().kind(), piece.offset + collection.len()))
+        });
+        let found = match record {
+            Record::Piece { key, kind, piece, .. } if piece.offset > 0 => Some((key, *kind, piece.offset)),
+            // The keyspace may have been dropped during the read.
+            Record::Keyspace(_) | Record::Dropped(_) => return Ok(()),
+            _ => None,
+        };
+        if found == expected { Ok(()) } else { Err(self.corrupt("a piece of a collection is missing")) }
     }
 
     /// Commands see the first type in the order of [`Kind`], so hidden ones follow in that order.

@@ -3,6 +3,7 @@
 //! postcard is positional, so fields never change. New content, such as a new keyspace property,
 //! is an appended variant of [`Record`], which older releases refuse instead of dropping it.
 
+use crate::data::saved::Piece;
 use crate::definition;
 use anser_client::access::AccessList;
 use anser_client::keyspaces::{Keyspace, Properties};
@@ -47,6 +48,8 @@ pub(super) enum Record {
     Dropped(KeyspaceName),
     /// Like `HeaderWithModes`, if any keyspace is grouped.
     HeaderWithGroups { header: Header, linearizable: Vec<usize>, grouped: Vec<usize> },
+    /// Like `Collection`, for a part of a large one. Only its first piece counts as a key.
+    Piece { key: Key, kind: Kind, expires_at_ms: Option<u64>, revision: Option<u64>, piece: Piece },
 }
 
 /// The origin and scope of a backup.
@@ -133,6 +136,7 @@ impl Header {
             | Record::End(_)
             | Record::Register { .. }
             | Record::Collection { .. }
+            | Record::Piece { .. }
             | Record::HiddenCollection { .. }
             | Record::Element { .. }
             | Record::Access(_)

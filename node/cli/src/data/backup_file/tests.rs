@@ -49,7 +49,10 @@ fn entry(keyspace: usize, key: &[u8], versions: &[(&[u8], Option<u64>)]) -> Entr
     let version = |(value, expires): &(&[u8], _)| StoredValue::new(Bytes::copy_from_slice(value), *expires);
     let key = Key::new(key.to_vec()).unwrap();
     let versions = versions.iter().map(version).collect();
-    Entry { keyspace, saved: SavedKey { key, versions, collections: Vec::new(), revision: None } }
+    Entry {
+        keyspace,
+        saved: SavedKey { key, versions, collections: Vec::new(), revision: None, piece: None },
+    }
 }
 
 fn content(entries: Vec<Entry>) -> Content {

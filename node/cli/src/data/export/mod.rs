@@ -36,7 +36,8 @@ The second form is used for siblings, for expiry, and for every key of a keyspac
 does not let blind writes supersede. Keys of a linearizable keyspace have that form too, and their
 revision as a string. Binary data is given as key_base64 and value_base64.
 
-The third form is a map, set, sorted set or list. A counter is its decimal text.
+The third form is a map, set, sorted set or list. A counter is its decimal text. A collection of over
+4 MiB takes several consecutive lines, each with the offset of its items.
 
 An export reads the cluster like `anser backup`, but has no checksums: check the exit status.")]
 pub struct ExportArgs {
@@ -71,7 +72,7 @@ impl ExportArgs {
         let mut clashes = 0_u64;
         let read = scan.read(&definition, async |saved: SavedKey| {
             row::append(&mut lines, &saved, allows_plain).map_err(Failure::bug)?;
-            keys += 1;
+            keys += u64::from(!saved.is_continuation());
             clashes += u64::from(saved.hidden() > 0);
             // Only such a key can also exceed the line limit of `load`.
             if siblings::excess(&saved.versions) > 0 {

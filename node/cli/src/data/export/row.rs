@@ -3,7 +3,7 @@
 //! `load` has always ignored unknown fields next to `key` and `value`, and must continue to. Expiry,
 //! siblings, collections and revisions therefore use a row without `value`, which no earlier release accepts.
 
-use crate::data::saved::SavedKey;
+use crate::data::saved::{Piece, SavedKey};
 use crate::output::json::{self, CollectionJson, content_type};
 use anser_client::StoredValue;
 use base64::Engine;
@@ -41,7 +41,13 @@ enum Content<'a> {
 #[derive(Serialize)]
 #[serde(untagged)]
 enum AnyVersion<'a> {
-    Collection(CollectionJson),
+    Collection {
+        #[serde(flatten)]
+        collection: CollectionJson,
+        /// Releases before 0.4.0 refuse its fields, and so cannot mistake a piece for the whole.
+        #[serde(flatten)]
+        piece: Option<Piece>,
+    },
     String(Version<'a>),
 }
 
@@ -68,7 +74,7 @@ enum Value<'a> {
 /// the key and adds no expiry; only then does a row with `value` reproduce it.
 pub(in crate::data) fn append(
     out: &mut Vec<u8>,
-    SavedKey { key, versions, collections, revision }: &SavedKey,
+    SavedKey { key, versions, collections, revision, piece }: &SavedKey,
     allows_plain: bool,
 ) -> serde_json::Result<()> {
     let key = text_of(key.as_bytes())
@@ -80,9 +86,11 @@ pub(in crate::data) fn append(
             Content::Plain(version(only))
         }
         _ => {
-            let collections = collections.iter().map(|one| json::collection(one).map(AnyVersion::Collection));
+            let collections = collections
+                .iter()
+                .map(|one| Ok(AnyVersion::Collection { collection: json::collection(one)?, piece: *piece }));
             let strings = versions.iter().map(|one| Ok(AnyVersion::String(version(one))));
-            let versions = collections.chain(strings).collect::<Result<_, _>>()?;
+            let versions = collections.chain(strings).collect::<serde_json::Result<_>>()?;
             Content::Exact { versions, revision: revision.map(|revision| revision.to_string()) }
         }
     };
@@ -121,7 +129,13 @@ mod tests {
     fn line(key: &'static [u8], versions: &[(&'static [u8], Option<u64>)], allows_plain: bool) -> String {
         let versions: Vec<_> = versions.iter().map(|(value, at)| StoredValue::new(*value, *at)).collect();
         text(
-            &SavedKey { key: Key::new(key).unwrap(), versions, collections: Vec::new(), revision: None },
+            &SavedKey {
+                key: Key::new(key).unwrap(),
+                versions,
+                collections: Vec::new(),
+                revision: None,
+                piece: None,
+            },
             allows_plain,
         )
     }
@@ -161,7 +175,13 @@ mod tests {
         let revision = Some(Revision::new((1 << 56) + 1));
         assert_eq!(
             text(
-                &SavedKey { key: Key::new("a").unwrap(), versions, collections: Vec::new(), revision },
+                &SavedKey {
+                    key: Key::new("a").unwrap(),
+                    versions,
+                    collections: Vec::new(),
+                    revision,
+                    piece: None
+                },
                 true
             ),
             r#"{"key":"a","versions":[{"value":"1","content_type":"text/plain"}],"revision":"72057594037927937"}"#

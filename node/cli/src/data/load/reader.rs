@@ -68,7 +68,9 @@ impl Reader {
         if verify {
             let (first, second) = input.twice()?;
             let mut sink = |Record { position, row }| {
-                if let Ok(row) = row {
+                if let Ok(row) = row
+                    && !row.is_continuation()
+                {
                     last_rows.take(&row.key, position.number());
                 }
                 !sender.is_closed()
@@ -90,7 +92,7 @@ impl Reader {
             }
             let repeated = row.as_ref().is_ok_and(|row| match verify {
                 true => last_rows.has_later_row(&row.key, position.number()),
-                false => keys.is_duplicate(&row.key),
+                false => !row.is_continuation() && keys.is_duplicate(&row.key),
             });
             sender.blocking_send(QueuedRow { position, row, repeated }).is_ok()
         };

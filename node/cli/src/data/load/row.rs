@@ -2,6 +2,7 @@
 
 mod versions;
 
+use crate::data::saved::Piece;
 use anser_client::types::StoredCollection;
 use anser_client::{Key, Revision, StoredValue};
 use base64::Engine;
@@ -73,6 +74,13 @@ pub(super) struct Row {
     pub content: Content,
 }
 
+impl Row {
+    /// Whether the row adds to the collection of an earlier row, and so is no duplicate of it.
+    pub fn is_continuation(&self) -> bool {
+        matches!(self.content, Content::Collection { piece: Some(Piece { offset: 1.., .. }), .. })
+    }
+}
+
 /// The content of a row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Content {
@@ -81,7 +89,12 @@ pub(super) enum Content {
     /// The versions that replace the key's whole value, and the revision that its new one must exceed.
     Versions(Vec<StoredValue>, Option<Revision>),
     /// Like `Versions`, for a collection. `hidden` counts the row's further values, which cannot be stored.
-    Collection { collection: StoredCollection, hidden: usize, revision: Option<Revision> },
+    Collection {
+        collection: StoredCollection,
+        hidden: usize,
+        revision: Option<Revision>,
+        piece: Option<Piece>,
+    },
 }
 
 #[cfg(any(test, feature = "fuzzing"))]

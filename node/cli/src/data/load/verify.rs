@@ -2,6 +2,7 @@
 
 use super::row::Content;
 use crate::data::backup::contents::now_ms;
+use crate::data::saved::Piece;
 use crate::failure::{Failure, FailureKind};
 use anser_client::types::StoredCollection;
 use anser_client::{ErrorKind, Key, KeyspaceHandle, StoredValue, Version};
@@ -9,7 +10,7 @@ use bytes::Bytes;
 
 /// Reads a key, and compares it with its row. A collection never equals a string that holds its JSON.
 pub(super) async fn check(keyspace: &KeyspaceHandle, key: &Key, row: &Content) -> Result<(), Failure> {
-    let Content::Collection { collection: expected, .. } = row else {
+    let Content::Collection { collection: expected, piece, .. } = row else {
         let found = keyspace.entry(key).await?.versions;
         compare(row, &found, now_ms())?;
         let is_rendering = |text| StoredCollection::from_json(text).is_some();
@@ -22,6 +23,9 @@ pub(super) async fn check(keyspace: &KeyspaceHandle, key: &Key, row: &Content) -
         }
         return Ok(());
     };
+    if let Some(piece) = piece {
+        return check_piece(keyspace, key, expected, *piece).await;
+    }
     match keyspace.collection(key).await {
         Ok(Some(found)) if found == *expected => Ok(()),
         Ok(Some(_)) => differs("the key has a different collection or expiry time".to_owned()),
@@ -30,6 +34,29 @@ pub(super) async fn check(keyspace: &KeyspaceHandle, key: &Key, row: &Content) -
         Err(error) if error.kind() == ErrorKind::WrongType => differs("the key holds a string".to_owned()),
         Err(error) => Err(error.into()),
     }
+}
+
+/// Each piece checks its elements. The first also checks the expiry time, and the last the length.
+async fn check_piece(
+    keyspace: &KeyspaceHandle,
+    key: &Key,
+    expected: &StoredCollection,
+    piece: Piece,
+) -> Result<(), Failure> {
+    let Some(length) = keyspace.find_piece(key, expected, piece.offset).await? else {
+        let is_expired = expected.expires_at_ms.is_some_and(|at| at <= now_ms());
+        return if is_expired { Ok(()) } else { differs("the key lacks elements of this row".to_owned()) };
+    };
+    if piece.is_last && length != piece.offset.saturating_add(expected.len()) {
+        return differs(format!("the key has a different number of elements ({length})"));
+    }
+    if piece.offset == 0
+        && let Some(first) = keyspace.collection_pieces(key).next().await
+        && first?.expires_at_ms != expected.expires_at_ms
+    {
+        return differs("the key has a different expiry time".to_owned());
+    }
+    Ok(())
 }
 
 fn differs(reason: String) -> Result<(), Failure> {

@@ -152,9 +152,12 @@ impl Import {
                     }
                 }
             }
-            (Task::Store, Content::Collection { collection, hidden, revision }) => {
+            (Task::Store, Content::Collection { collection, hidden, revision, piece }) => {
                 let model = self.prepare_for_versions().await?;
-                collections::replace(&self.keyspace, model, &row.key, collection, *revision).await?;
+                if piece.is_some() && model != KeyModel::Register {
+                    return Err(collections::needs_linearizable());
+                }
+                collections::replace(&self.keyspace, model, &row.key, collection, *revision, *piece).await?;
                 if *hidden > 0 {
                     return Err(collections::hidden_left_out(*hidden));
                 }

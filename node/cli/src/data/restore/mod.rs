@@ -10,7 +10,7 @@ mod source;
 mod targets;
 mod writers;
 
-use super::backup::contents::Contents;
+use super::backup::contents::{Contents, KeyCounts};
 use super::backup_file::{Definition, Summary};
 use super::preflight::require_current_release;
 use super::siblings::{self, KeyModel};
@@ -143,7 +143,10 @@ impl RestoreArgs {
         self.leave_out_dropped(&mut definitions, &sources);
         require_current_release(client).await?;
         let siblings = self.saved_siblings(&sources);
-        targets::require_supersede(client, &definitions, &self.with_collections(&sources)).await?;
+        targets::require_linearizable(client, &definitions, &self.receiving(&sources, |keys| keys.in_pieces))
+            .await?;
+        let typed = self.receiving(&sources, |keys| keys.with_collections);
+        targets::require_supersede(client, &definitions, &typed).await?;
         let mut targets =
             targets::prepare(client, &definitions, &siblings, self.overwrite, self.consistency).await?;
         // Only a read ensures that a later file replaces a key of an earlier one, whatever the clocks.
@@ -251,10 +254,14 @@ impl RestoreArgs {
         all
     }
 
-    /// The target keyspaces that will receive collections. For a pipe, the first such write shows it.
-    fn with_collections<'a>(&'a self, sources: &'a [Source]) -> BTreeSet<&'a KeyspaceName> {
+    /// The target keyspaces that will receive keys of some kind. For a pipe, the first such write shows it.
+    fn receiving<'a>(
+        &'a self,
+        sources: &'a [Source],
+        count: fn(&KeyCounts) -> u64,
+    ) -> BTreeSet<&'a KeyspaceName> {
         let counted = |source: &'a Source| source.header().keyspaces.iter().zip(source.keys.iter().flatten());
-        let keyspaces = sources.iter().flat_map(counted).filter(|(_, keys)| keys.with_collections > 0);
+        let keyspaces = sources.iter().flat_map(counted).filter(|(_, keys)| count(keys) > 0);
         keyspaces.filter_map(|(definition, _)| self.target_name(definition)).collect()
     }
 

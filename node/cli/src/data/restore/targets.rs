@@ -3,8 +3,8 @@
 //! Invariant: nothing changes until every keyspace has passed its check.
 
 use crate::data::backup_file::Definition;
-use crate::data::preflight;
 use crate::data::siblings::KeyModel;
+use crate::data::{collections, preflight};
 use crate::definition;
 use crate::failure::{Failure, FailureKind};
 use crate::output;
@@ -81,6 +81,25 @@ pub(super) async fn require_supersede(
                 "keyspace {name} would receive collections, which need blind writes that supersede; nothing \
                  changed; run `anser keyspace {verb} {name} --blind supersede`, and alter it after the restore"
             )));
+        }
+    }
+    Ok(())
+}
+
+/// Fails if one of the keyspaces that will receive `large` collections is available, or would be created so.
+pub(super) async fn require_linearizable(
+    client: &Client,
+    definitions: &[Definition],
+    large: &BTreeSet<&KeyspaceName>,
+) -> Result<(), Failure> {
+    if large.is_empty() {
+        return Ok(());
+    }
+    let existing = preflight::definitions(client).await?;
+    for saved in definitions.iter().filter(|saved| large.contains(&saved.name)) {
+        if !existing.iter().find(|known| known.name == saved.name).unwrap_or(saved).is_linearizable {
+            let failure = collections::needs_linearizable().and("nothing changed");
+            return Err(failure.at(format_args!("keyspace {}", saved.name)));
         }
     }
     Ok(())

@@ -81,6 +81,19 @@ impl<'a> Writers<'a> {
             let failure = siblings::in_register(entry.versions.len());
             return Err(failure.at(format_args!("{}/{}", target.name, output::key(&entry.key))));
         }
+        if let Some(piece) = entry.piece {
+            let at =
+                |failure: Failure| failure.at(format_args!("{}/{}", target.name, output::key(&entry.key)));
+            if target.model != KeyModel::Register {
+                return Err(at(collections::needs_linearizable()));
+            }
+            // Pieces are written in order, and the last one counts as the key.
+            if !piece.is_last {
+                return replace(self.client, target, &entry, self.options)
+                    .await
+                    .map_err(|error| at(error.into()));
+            }
+        }
         let bytes = entry.bytes();
         while self.tasks.len() >= self.options.concurrency || self.bytes + bytes > IN_FLIGHT_BYTES_MAX {
             let Some(outcome) = self.tasks.join_next().await else { break };
@@ -159,7 +172,8 @@ async fn replace(
         attempts += 1;
         let result = match (entry.collections.first(), entry.versions.as_slice()) {
             (Some(first), _) => {
-                collections::replace(&keyspace, target.model, &entry.key, first, entry.revision).await
+                collections::replace(&keyspace, target.model, &entry.key, first, entry.revision, entry.piece)
+                    .await
             }
             (None, [only]) if target.model == KeyModel::Register => {
                 keyspace.restore(&entry.key, only, entry.revision.unwrap_or(Revision::new(0))).await.map(drop)

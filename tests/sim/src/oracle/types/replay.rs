@@ -92,6 +92,7 @@ impl<'a> Replay<'a> {
             default_ttl_ms,
             writer: 0,
             value_bytes_max: usize::MAX,
+            can_page: false,
         };
         Replay { entry, steps: Vec::new(), environment, stamp_ms: stamp.ms(), clash: None }
     }

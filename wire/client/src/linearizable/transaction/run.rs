@@ -51,7 +51,11 @@ impl Run {
         let staged = target.client.shared.drive(&mut self.driver, name, target.options.timeout).await;
         let replies = staged.map_err(|ending| Error::of_transaction(ending, name))?;
         for (key, reply) in missing.into_iter().zip(replies) {
-            let Reply::Value(entry) = reply else { return Err(unexpected(&reply, false)) };
+            let entry = match reply {
+                Reply::Value(entry) => entry,
+                Reply::Rejected(why) => return Err(Error::rejected(name, key, why)),
+                other => return Err(unexpected(&other, false)),
+            };
             self.values.insert(key.clone(), entry.map(|entry| entry.value));
         }
         Ok(())

@@ -1,12 +1,12 @@
 //! Commands on a key of any type, and the edits that replace, delete or expire a whole key.
 
+use super::source::Source;
 use super::{Environment, Outcome, integer, unchanged};
-use crate::operation::{
-    Edit, Edits, Entry, KeyCommand, Kind, MERGED_BYTES_MAX, Rejection, Reply, Value, position,
-};
+use crate::operation::{Edit, Edits, KeyCommand, Kind, MERGED_BYTES_MAX, Rejection, Reply, Value, position};
 use smallvec::smallvec;
 
-pub(super) fn apply(command: &KeyCommand, current: Option<&Entry>, environment: &Environment) -> Outcome {
+pub(super) fn apply(command: &KeyCommand, source: Source<'_>, environment: &Environment) -> Outcome {
+    let current = source.entry;
     let revision = current.map(|entry| entry.revision);
     let expires_at_ms = current.map(|entry| entry.expires_at_ms);
     let time_since = |start_ms: u64| match expires_at_ms {
@@ -18,7 +18,7 @@ pub(super) fn apply(command: &KeyCommand, current: Option<&Entry>, environment: 
         |condition: bool, edits| Ok((integer(condition), if condition { edits } else { Edits::new() }));
     match command {
         KeyCommand::Kind => unchanged(Reply::Kind(current.map(|entry| entry.value.kind()))),
-        KeyCommand::Read => unchanged(Reply::Value(current.cloned())),
+        KeyCommand::Read => unchanged(Reply::Value(source.whole())),
         KeyCommand::Write { value, expiry } => {
             if let Value::Bytes(string) = value {
                 check_length(string.len(), environment)?;
@@ -67,6 +67,7 @@ pub(super) fn write(
         }
         Value::Collection(collection) if collection.is_empty() => return Ok(delete()),
         Value::Collection(collection) => collection,
+        Value::Paged(_) => unreachable!("no command carries a paged value"),
     };
     if collection.payload_bytes() > MERGED_BYTES_MAX {
         return Err(Rejection::CollectionTooLarge);

@@ -1,19 +1,20 @@
 //! Commands on sets.
 
+use super::source::Source;
 use super::{Environment, Outcome, elements, integer, unchanged};
-use crate::operation::{Entry, Kind, Reply, SetCommand};
+use crate::operation::{Kind, Reply, SetCommand};
 use bytes::Bytes;
 
-pub(super) fn apply(command: &SetCommand, current: Option<&Entry>, environment: &Environment) -> Outcome {
-    let set = elements::of(current, Kind::Set)?;
+pub(super) fn apply(command: &SetCommand, source: Source<'_>, environment: &Environment) -> Outcome {
+    let set = source.elements(Kind::Set)?;
     let items =
-        |chosen: &[&(Bytes, Bytes)]| Reply::Items(chosen.iter().map(|(member, _)| member.clone()).collect());
+        |chosen: &[(Bytes, Bytes)]| Reply::Items(chosen.iter().map(|(member, _)| member.clone()).collect());
     match command {
         SetCommand::Add(members) => {
             elements::put_all(set, members.iter().map(|it| (it.clone(), Bytes::new())))
         }
         SetCommand::Remove(members) => elements::remove_named(set, members),
-        SetCommand::Members => unchanged(Reply::Items(set.names().cloned().collect())),
+        SetCommand::Members => unchanged(Reply::Items(set.whole().names().cloned().collect())),
         SetCommand::Contains(members) => unchanged(Reply::Integers(
             members.iter().map(|member| set.get(member).is_some().into()).collect(),
         )),

@@ -1,10 +1,13 @@
 //! Commands on sorted sets.
 //!
-//! Members are stored in byte order. A query selects its members in linear time, and sorts only those.
+//! An unpaged set stores its members in byte order. A query selects its members in linear time, and sorts only
+//! those. A paged set has a [`Ranking`].
 
-use super::{Environment, Outcome, elements, integer, size, unchanged};
+use super::ranking::{Ranking, with_scores};
+use super::source::{Elements, Source};
+use super::{Environment, Outcome, elements, integer, key, size, unchanged};
 use crate::operation::{
-    Bound, Collection, Comparison, End, Entry, Kind, MemberRange, Presence, Rejection, Reply, Score,
+    Bound, Collection, Comparison, End, Kind, MemberRange, Presence, Rejection, Reply, Score,
     SortedSetCommand,
 };
 use alloc::vec::Vec;
@@ -16,24 +19,22 @@ use elements::Writes;
 /// A score and its member, which compare in the order of the set.
 type Member<'a> = (Score, &'a Bytes);
 
-pub(super) fn apply(
-    command: &SortedSetCommand,
-    current: Option<&Entry>,
-    environment: &Environment,
-) -> Outcome {
-    if let (SortedSetCommand::Operand, Ok(set)) = (command, elements::of(current, Kind::Set)) {
-        return unchanged(scored(set.names().map(|member| (Score::ONE, member))));
+pub(super) fn apply(command: &SortedSetCommand, source: Source<'_>, environment: &Environment) -> Outcome {
+    if let (SortedSetCommand::Operand, Ok(set)) = (command, source.elements(Kind::Set)) {
+        return unchanged(Reply::Scored(
+            set.whole().names().map(|member| (member.clone(), Score::ONE)).collect(),
+        ));
     }
-    let set = elements::of(current, Kind::SortedSet)?;
-    let score_of = |member: &Bytes| Score::from_bytes(set.get(member)?);
+    let set = source.elements(Kind::SortedSet)?;
+    let score_of = |member: &Bytes| Score::from_bytes(&set.get(member)?);
     let removals =
-        |members: &[Member<'_>]| elements::removals(set, members.iter().map(|(_, member)| *member));
+        |members: &[(Bytes, Score)]| elements::removals(set, members.iter().map(|(member, _)| member));
     match command {
         SortedSetCommand::Add { members, presence, comparison, counts_changed } => {
             let mut writes = Writes::new(set);
             let mut counted = 0;
             for (member, score) in members {
-                let old = writes.get(member).and_then(|content| Score::from_bytes(content));
+                let old = writes.get(member).and_then(|content| Score::from_bytes(&content));
                 if allows(*presence, *comparison, *score, old) {
                     let is_new = writes.put(member.clone(), score.to_bytes())?;
                     counted += usize::from(is_new || (*counts_changed && old != Some(*score)));
@@ -46,6 +47,11 @@ pub(super) fn apply(
         }
         SortedSetCommand::Remove(members) => elements::remove_named(set, members),
         SortedSetCommand::RemoveRange(range) => {
+            if let Elements::Paged(view) = set
+                && (Ranking { view, from: End::Front }).ranks(range) == Some(0..set.len())
+            {
+                return Ok((integer(set.len()), key::delete()));
+            }
             let removed = select(set, range, End::Front, 0, usize::MAX);
             Ok((integer(removed.len()), removals(&removed)))
         }
@@ -53,36 +59,28 @@ pub(super) fn apply(
             unchanged(Reply::OptionalScores(members.iter().map(score_of).collect()))
         }
         SortedSetCommand::Length => unchanged(integer(set.len())),
-        SortedSetCommand::Count(MemberRange::Scores(lower, upper)) => {
-            unchanged(integer(set.scores().filter(|(score, _)| is_within(score, lower, upper)).count()))
+        SortedSetCommand::Count(range) => unchanged(integer(count(set, range))),
+        SortedSetCommand::Rank { member, from } => {
+            let ranked = |score| Reply::Rank(rank(set, (score, member), *from) as u64, score);
+            unchanged(score_of(member).map_or(Reply::Nil, ranked))
         }
-        SortedSetCommand::Count(range) => {
-            unchanged(integer(select(set, range, End::Front, 0, usize::MAX).len()))
-        }
-        SortedSetCommand::Rank { member, from } => unchanged(score_of(member).map_or(Reply::Nil, |score| {
-            let rank = set.scores().filter(|other| compare(*from, other, &(score, member)).is_lt()).count();
-            Reply::Rank(rank as u64, score)
-        })),
         SortedSetCommand::Range { range, from, skip, limit } => {
-            unchanged(scored(select(set, range, *from, size(*skip), limit.map_or(usize::MAX, size))))
+            unchanged(Reply::Scored(select(set, range, *from, size(*skip), limit.map_or(usize::MAX, size))))
         }
         SortedSetCommand::Random(count) => {
-            let chosen = elements::choose(set, *count, environment)?.into_iter();
-            unchanged(scored(
-                chosen.filter_map(|(member, content)| Some((Score::from_bytes(content)?, member))),
-            ))
+            unchanged(Reply::Scored(with_scores(elements::choose(set, *count, environment)?)))
         }
         SortedSetCommand::Pop { from, count } => {
             let popped = select(set, &MemberRange::Ranks(0, -1), *from, 0, size(*count));
             let edits = removals(&popped);
-            Ok((scored(popped), edits))
+            Ok((Reply::Scored(popped), edits))
         }
-        SortedSetCommand::Operand => unchanged(Reply::Scored(set.scored())),
+        SortedSetCommand::Operand => unchanged(Reply::Scored(set.whole().scored())),
     }
 }
 
 fn increment(
-    set: &Collection,
+    set: Elements<'_>,
     member: &Bytes,
     by: Score,
     presence: Presence,
@@ -91,7 +89,7 @@ fn increment(
     if !presence.holds(set.get(member).is_some()) {
         return unchanged(Reply::Nil);
     }
-    let old = set.get(member).and_then(|content| Score::from_bytes(content));
+    let old = set.get(member).and_then(|content| Score::from_bytes(&content));
     let sum =
         old.map_or(Some(by), |old| Score::new(old.get() + by.get())).ok_or(Rejection::ScoreNotANumber)?;
     if !allows(presence, comparison, sum, old) {
@@ -104,8 +102,26 @@ fn allows(presence: Presence, comparison: Comparison, new: Score, old: Option<Sc
     presence.holds(old.is_some()) && old.is_none_or(|old| comparison.holds(new, old))
 }
 
-fn scored<'a>(members: impl IntoIterator<Item = Member<'a>>) -> Reply {
-    Reply::Scored(members.into_iter().map(|(score, member)| (member.clone(), score)).collect())
+fn count(set: Elements<'_>, range: &MemberRange) -> usize {
+    let counted = match (set, range) {
+        (Elements::Paged(view), _) => {
+            Ranking { view, from: End::Front }.ranks(range).map(|ranks| ranks.len())
+        }
+        (Elements::Unpaged { collection, .. }, MemberRange::Scores(lower, upper)) => {
+            Some(collection.scores().filter(|(score, _)| is_within(score, lower, upper)).count())
+        }
+        (Elements::Unpaged { .. }, _) => None,
+    };
+    counted.unwrap_or_else(|| select_unpaged(&set.whole(), range, End::Front, 0, usize::MAX).len())
+}
+
+fn rank(set: Elements<'_>, member: Member<'_>, from: End) -> usize {
+    match set {
+        Elements::Paged(view) => Ranking { view, from }.rank(member.1, member.0),
+        Elements::Unpaged { collection, .. } => {
+            collection.scores().filter(|other| compare(from, other, &member).is_lt()).count()
+        }
+    }
 }
 
 fn compare(from: End, left: &Member<'_>, right: &Member<'_>) -> Ordering {
@@ -113,17 +129,37 @@ fn compare(from: End, left: &Member<'_>, right: &Member<'_>) -> Ordering {
 }
 
 /// Up to `limit` members of a range, in order, after the first `skip`.
-fn select<'a>(
+fn select(
+    set: Elements<'_>,
+    range: &MemberRange,
+    from: End,
+    skip: usize,
+    limit: usize,
+) -> Vec<(Bytes, Score)> {
+    if let Elements::Paged(view) = set {
+        let ranking = Ranking { view, from };
+        if let Some(ranks) = ranking.ranks(range) {
+            return ranking.members(limited(ranks, skip, limit));
+        }
+    }
+    let whole = set.whole();
+    let members = select_unpaged(&whole, range, from, skip, limit);
+    members.into_iter().map(|(score, member)| (member.clone(), score)).collect()
+}
+
+fn limited(ranks: Range<usize>, skip: usize, limit: usize) -> Range<usize> {
+    let start = ranks.start.saturating_add(skip);
+    start..start.saturating_add(limit).min(ranks.end)
+}
+
+fn select_unpaged<'a>(
     set: &'a Collection,
     range: &MemberRange,
     from: End,
     skip: usize,
     limit: usize,
 ) -> Vec<Member<'a>> {
-    let page = |ranks: Range<usize>| {
-        let start = ranks.start.saturating_add(skip);
-        start..start.saturating_add(limit).min(ranks.end)
-    };
+    let page = |ranks| limited(ranks, skip, limit);
     match range {
         MemberRange::Ranks(first, last) => {
             ranked(set.scores().collect(), page(elements::indices(*first, *last, set.len())), from)

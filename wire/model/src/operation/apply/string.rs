@@ -78,7 +78,7 @@ pub(super) fn of(current: Option<&Entry>) -> Result<Option<&Bytes>, Rejection> {
     match current.map(|entry| &entry.value) {
         None => Ok(None),
         Some(Value::Bytes(string)) => Ok(Some(string)),
-        Some(Value::Collection(_)) => Err(Rejection::WrongType),
+        Some(Value::Collection(_) | Value::Paged(_)) => Err(Rejection::WrongType),
     }
 }
 

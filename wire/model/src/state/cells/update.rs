@@ -181,6 +181,7 @@ impl<'a> Update<'a> {
             default_ttl_ms: self.executor.default_ttl_ms,
             writer: self.executor.writer,
             value_bytes_max: self.executor.value_bytes_max,
+            can_page: false,
         };
         let (reply, edits) = apply_mergeable(command, self.entry.as_ref(), &environment);
         if edits.is_empty() {
@@ -274,6 +275,7 @@ impl<'a> Update<'a> {
         let old = self.entry.as_ref().and_then(|entry| match &entry.value {
             Value::Bytes(string) => Some(string),
             Value::Collection(collection) => collection.get(name),
+            Value::Paged(_) => unreachable!("only registers are paged"),
         });
         let is_number = old.is_none_or(|old| number::parse(kind, old).is_some());
         match number::parse_exact(kind, content).filter(|_| is_number) {

@@ -125,6 +125,7 @@ impl KeyState {
             default_ttl_ms: None,
             writer: seed,
             value_bytes_max: 0,
+            can_page: false,
         };
         run_request(commands, |command| {
             environment.next_revision.0 += 1;

@@ -7,11 +7,13 @@
 //! kind 3 | flags 1 | promised: time 8, owner 8
 //!        | if proposal: ballot 16 if unclean, seq, revision 8, recent requests,
 //!        |              if value: expires?, value (see `value.rs`),
-//!        |              if pending: intent and records (see `pending.rs`)
+//!        |              if pending: intent and records (see `pending.rs`),
+//!        |              if backed: trees and frozen edits (see `backing.rs`)
 //! ```
 //!
 //! Other flags are refused.
 
+use super::backing::Backing;
 use super::pending::Pending;
 use super::recent::RecentRequests;
 use super::value::{put_value, read_value};
@@ -29,6 +31,8 @@ const FLAG_PROPOSAL: u8 = 1;
 const FLAG_UNCLEAN: u8 = 2;
 const FLAG_VALUE: u8 = 4;
 const FLAG_EXPIRES: u8 = 8;
+/// The key has pages, or a pending flush.
+const FLAG_BACKED: u8 = 64;
 /// The key has unfinished transactions.
 const FLAG_PENDING: u8 = 128;
 /// Maximum size of everything but the value and the recent requests.
@@ -38,8 +42,9 @@ impl Register {
     /// Encodes a register that is not empty.
     pub(in crate::state) fn encode_non_empty(&self) -> Bytes {
         let recent_bytes = self.accepted.as_ref().map_or(0, |proposal| proposal.recent.encoded_size_hint());
-        let value_bytes = self.entry().map_or(0, |entry| entry.value.payload_bytes());
-        let mut out = Vec::with_capacity(HEADER_BYTES_MAX + recent_bytes + value_bytes);
+        let value_bytes = self.entry().map_or(0, |entry| entry.value.stored_bytes());
+        let backing_bytes = self.backing().map_or(0, Backing::encoded_size_hint);
+        let mut out = Vec::with_capacity(HEADER_BYTES_MAX + recent_bytes + value_bytes + backing_bytes);
         out.extend_from_slice(&[KIND, self.flags()]);
         put_ballot(&mut out, self.promised);
         if let Some(proposal) = &self.accepted {
@@ -59,6 +64,9 @@ impl Register {
         if let Some(pending) = self.pending() {
             pending.encode_into(&mut out);
         }
+        if let Some(backing) = self.backing() {
+            backing.encode_into(&mut out);
+        }
         Bytes::from(out)
     }
 
@@ -68,6 +76,7 @@ impl Register {
             | flag(FLAG_UNCLEAN, self.accepted.is_some() && !self.is_clean())
             | flag(FLAG_VALUE, self.entry().is_some())
             | flag(FLAG_EXPIRES, self.entry().is_some_and(|entry| entry.expires_at_ms.is_some()))
+            | flag(FLAG_BACKED, self.backing().is_some())
             | flag(FLAG_PENDING, self.pending().is_some())
     }
 
@@ -88,7 +97,9 @@ impl Register {
             }
             let pending =
                 if flags & FLAG_PENDING == 0 { None } else { Some(Box::new(Pending::read(reader, &keep)?)) };
-            register.accepted = Some(Proposal { id, entry, revision, recent, pending });
+            let backing =
+                if flags & FLAG_BACKED == 0 { None } else { Some(Box::new(Backing::read(reader, &keep)?)) };
+            register.accepted = Some(Proposal { id, entry, revision, recent, pending, backing });
         }
         (register.flags() == flags && register.accepted_id().ballot <= register.promised).then_some(register)
     }
@@ -101,12 +112,18 @@ impl Register {
         Register::read(&mut ByteReader::new(body), |_| Bytes::new())?.accepted?.pending
     }
 
+    /// Decodes a state only if it is a register with a [`Backing`].
+    pub fn decode_if_backed(state: &Bytes) -> Option<Register> {
+        let body = state.strip_prefix(&[KIND])?;
+        body.first().filter(|flags| *flags & FLAG_BACKED != 0)?;
+        Register::read(&mut ByteReader::new(body), |part| state.slice_ref(part))
+    }
+
     /// [`Register::dead_from_ms`] of the bytes after the kind. Most values never expire, and are not decoded.
     pub(in crate::state) fn read_dead_from_ms(reader: &mut ByteReader<'_>) -> Option<u64> {
-        reader
-            .rest()
-            .first()
-            .filter(|flags| *flags & (FLAG_VALUE | FLAG_EXPIRES | FLAG_PENDING) != FLAG_VALUE)?;
+        reader.rest().first().filter(|flags| {
+            *flags & (FLAG_VALUE | FLAG_EXPIRES | FLAG_BACKED | FLAG_PENDING) != FLAG_VALUE
+        })?;
         Register::read(reader, |_| Bytes::new())?.dead_from_ms()
     }
 }

@@ -7,14 +7,19 @@
 //! A key's first write needs `Prepare` too. Without it, a high ballot could overwrite a value that this
 //! replica missed, and a low one could lose to a returning tombstone.
 
+mod paging;
 mod transaction;
 
-use super::{Ballot, Proposal, ProposalId, Register};
+use super::{Backing, Ballot, Proposal, ProposalId, Register};
 use crate::hlc::Hlc;
 use crate::id::RequestId;
-use crate::operation::{Command, Entry, Environment, Reply, Revision, execute, run_request};
+use crate::operation::{Command, Entry, Environment, Reply, Revision, execute_over, run_request};
+use crate::pages::{PageRef, PageSizes, Pages};
+use alloc::collections::BTreeSet;
+use alloc::vec;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// A client's commands on one key, which take effect together and in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,13 +65,33 @@ pub struct Proposer {
     pub value_bytes_max: usize,
 }
 
-/// The result of [`Register::propose`]. In both cases the register has changed, and must be stored.
+/// The inputs of a step that concern paged collections.
+#[derive(Clone, Copy, Debug)]
+pub struct Paging<'a> {
+    /// `None` until every member supports pages.
+    pub sizes: Option<PageSizes>,
+    /// The pages that commands can read.
+    pub pages: &'a Pages,
+}
+
+/// The execution of the requests of one proposal.
+struct Batch<'a> {
+    proposer: &'a Proposer,
+    paging: Paging<'a>,
+    faults: BTreeSet<PageRef>,
+    /// See [`Environment::writer`]. It differs for each command of a ballot, and does not depend on the time.
+    writer: u64,
+}
+
+/// The result of [`Register::propose`]. The register has changed, and must be stored unless it has faulted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// The replica promised this new ballot, and applied nothing. A quorum must promise it too.
     Preparing(Ballot),
     /// The replica accepted a new proposal, with one verdict per request. A quorum must accept it too.
     Proposed(Vec<Verdict>),
+    /// The requests need these pages. The register is now invalid, and must be discarded.
+    Faulted(Vec<PageRef>),
 }
 
 /// The outcome of one request in a proposal.
@@ -84,6 +109,8 @@ pub enum Verdict {
     TooNew,
     /// This attempt was not applied, because a transaction holds the key. It may be proposed again.
     Blocked,
+    /// This attempt was not applied, because the key has too many unflushed edits. It may be proposed again.
+    Backlogged,
 }
 
 impl Register {
@@ -93,6 +120,17 @@ impl Register {
     /// `prepared` is a ballot that a quorum has promised. The newest proposal of that quorum must have been
     /// merged before.
     pub fn propose(&mut self, proposer: &Proposer, prepared: Option<Ballot>, requests: &[Request]) -> Step {
+        self.propose_paged(proposer, prepared, requests, Paging { sizes: None, pages: &Pages::default() })
+    }
+
+    /// Like [`Register::propose`], but reads pages, and freezes the edits of a large collection.
+    pub fn propose_paged(
+        &mut self,
+        proposer: &Proposer,
+        prepared: Option<Ballot>,
+        requests: &[Request],
+        paging: Paging<'_>,
+    ) -> Step {
         let is_prepared =
             !self.is_empty() && prepared == Some(self.promised) && self.promised.owner == proposer.owner;
         if !is_prepared && !self.is_owned_by(proposer.owner) {
@@ -104,7 +142,16 @@ impl Register {
         proposal.id = ProposalId { ballot: self.promised, seq };
         proposal.expire(proposer.clock.ms());
         proposal.recent.evict_old(proposer.clock.ms());
-        let verdicts = requests.iter().map(|request| proposal.execute(proposer, request)).collect();
+        proposal.retire_unused(proposer.clock.ms());
+        let writer = xxh3_64_with_seed(
+            [proposal.id.ballot.time.0, seq].map(u64::to_le_bytes).as_flattened(),
+            proposer.owner,
+        );
+        let mut batch = Batch { proposer, paging, writer, faults: BTreeSet::new() };
+        let verdicts = requests.iter().map(|request| proposal.execute(&mut batch, request)).collect();
+        if !batch.faults.is_empty() {
+            return Step::Faulted(batch.faults.into_iter().collect());
+        }
         proposal.recent.evict_excess();
         Step::Proposed(verdicts)
     }
@@ -115,27 +162,39 @@ impl Proposer {
     fn after(&self, last: Hlc) -> Hlc {
         self.clock.max(Hlc(last.max(self.floor).0.saturating_add(1)))
     }
+}
+
+impl Batch<'_> {
+    fn next_revision(&self, last: Revision) -> Revision {
+        Revision(self.proposer.after(Hlc(last.0)).0)
+    }
 
     /// Runs commands on a key's content, or on an intent's copy of it.
     fn run(
-        &self,
+        &mut self,
         commands: &[Command],
         entry: &mut Option<Entry>,
         revision: &mut Revision,
+        backing: Option<&Backing>,
         now_ms: u64,
     ) -> Vec<Reply> {
-        let default_ttl_ms = self.default_ttl_ms;
-        let mut writer = self.owner;
-        let value_bytes_max = self.value_bytes_max;
-        run_request(commands, |command| {
+        let Proposer { default_ttl_ms, value_bytes_max, .. } = *self.proposer;
+
+        let can_page = self.paging.sizes.is_some();
+        let base = Backing::base(backing, self.paging.pages);
+        let replies = run_request(commands, |command| {
             // Reads leave the revision unchanged, and would otherwise repeat their random choices.
-            writer = writer.wrapping_add(1);
-            let next_revision = Revision(self.after(Hlc(revision.0)).0);
-            let environment = Environment { next_revision, now_ms, default_ttl_ms, writer, value_bytes_max };
-            let (reply, changed) = execute(command, entry, &environment);
+            self.writer = self.writer.wrapping_add(1);
+            let writer = self.writer;
+            let next_revision = self.next_revision(*revision);
+            let environment =
+                Environment { next_revision, now_ms, default_ttl_ms, writer, value_bytes_max, can_page };
+            let (reply, changed) = execute_over(command, entry, &base, &environment);
             *revision = changed.unwrap_or(*revision);
             reply
-        })
+        });
+        self.faults.extend(base.into_faults());
+        replies
     }
 }
 
@@ -147,19 +206,16 @@ impl Proposal {
         }
     }
 
-    fn execute(&mut self, proposer: &Proposer, request: &Request) -> Verdict {
+    fn execute(&mut self, batch: &mut Batch<'_>, request: &Request) -> Verdict {
+        let proposer = batch.proposer;
         let is_blocked = self.intent().is_some_and(|intent| request.waits_for(intent.claim.id));
         if request.is_read() || request.is_cleanup() {
-            return if is_blocked {
-                Verdict::Blocked
-            } else {
-                Verdict::Replied(self.apply(proposer, request))
-            };
+            return if is_blocked { Verdict::Blocked } else { Verdict::Replied(self.apply(batch, request)) };
         }
         let after = proposer.floor.max(self.recent.horizon(request.retry));
         if let Some(recorded) = self.recent.find(request) {
             if request.is_locking_read() {
-                return Verdict::Replied(self.read_again(proposer, request));
+                return Verdict::Replied(self.read_again(batch, request));
             }
             return recorded.map_or(Verdict::TooOld { after }, Verdict::Replied);
         }
@@ -172,16 +228,30 @@ impl Proposal {
         if is_blocked {
             return Verdict::Blocked;
         }
-        let replies = self.apply(proposer, request);
+        // A collection that was stored whole before paging began may already be at its limit.
+        self.freeze_if_due(batch);
+        if self.is_backlogged(batch) && request.waits_for_flush() {
+            return Verdict::Backlogged;
+        }
+        let replies = self.apply(batch, request);
         // A failed condition is recorded too, or a delayed attempt could succeed after its retry failed.
         self.recent.record(request, if request.is_locking_read() { &[] } else { &replies });
         Verdict::Replied(replies)
     }
 
-    fn apply(&mut self, proposer: &Proposer, request: &Request) -> Vec<Reply> {
-        match request.commands.as_slice() {
-            [Command::Transaction(step), commands @ ..] => self.transact(proposer, step, commands),
-            commands => proposer.run(commands, &mut self.entry, &mut self.revision, proposer.clock.ms()),
+    fn apply(&mut self, batch: &mut Batch<'_>, request: &Request) -> Vec<Reply> {
+        let now_ms = batch.proposer.clock.ms();
+        let replies = match request.commands.as_slice() {
+            [Command::Transaction(step), commands @ ..] => self.transact(batch, step, commands),
+            [Command::Page(command)] => vec![self.maintain(batch, command)],
+            commands => {
+                batch.run(commands, &mut self.entry, &mut self.revision, self.backing.as_deref(), now_ms)
+            }
+        };
+        // Not once per batch, since a busy key has an intent at the end of every batch.
+        if !request.is_read() {
+            self.freeze_if_due(batch);
         }
+        replies
     }
 }

@@ -3,24 +3,37 @@
 //! ```text
 //! type 1 | length | type 0, string: bytes
 //!                 | types 1 to 4, map, sorted set, set and list: (length, name, length, content)*
+//! 16 + type 1 | elements | their size | replaced size | length | edits        a paged collection
 //! ```
 //!
 //! Elements are sorted by name. A collection is empty only in a state whose values were stripped.
 
 use crate::encoding::{ByteReader, put_length, put_length_prefixed};
-use crate::operation::{Collection, Kind, Value};
+use crate::operation::{Collection, Kind, PAGED_BYTES_MAX, Paged, Value};
+use crate::pages::Layer;
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
+/// Marks the type of a paged collection.
+const PAGED: u8 = 16;
+
 pub(super) fn put_value(out: &mut Vec<u8>, value: &Value) {
-    out.push(match value.kind() {
+    let kind = match value.kind() {
         Kind::String => 0,
         Kind::Map => 1,
         Kind::SortedSet => 2,
         Kind::Set => 3,
         Kind::List => 4,
-    });
+    };
+    out.push(if value.is_paged() { PAGED | kind } else { kind });
     match value {
+        Value::Paged(paged) => {
+            put_length(out, paged.length);
+            put_length(out, paged.payload_bytes);
+            put_length(out, paged.replaced_bytes);
+            paged.edits.encode_into(out);
+        }
         Value::Bytes(bytes) => put_length_prefixed(out, bytes),
         Value::Collection(collection) => {
             let parts = collection.iter().flat_map(|(name, content)| [name, content]);
@@ -33,7 +46,11 @@ pub(super) fn put_value(out: &mut Vec<u8>, value: &Value) {
 /// `keep` returns its argument, whose buffer all elements then share, or nothing to strip the value.
 pub(super) fn read_value(reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Option<Value> {
     let kinds = [Kind::String, Kind::Map, Kind::SortedSet, Kind::Set, Kind::List];
-    let kind = *kinds.get(usize::from(reader.byte()?))?;
+    let tag = reader.byte()?;
+    let kind = *kinds.get(usize::from(tag & !PAGED))?;
+    if tag & PAGED != 0 {
+        return read_paged(kind, reader, keep).map(|paged| Value::Paged(Box::new(paged)));
+    }
     let body = read_part(reader)?;
     if kind == Kind::String {
         return Some(Value::Bytes(keep(body)));
@@ -46,6 +63,22 @@ pub(super) fn read_value(reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> By
         elements.push((kept.slice_ref(name), kept.slice_ref(content)));
     }
     Some(Value::Collection(Collection::from_valid(kind, elements)))
+}
+
+fn read_paged(kind: Kind, reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Option<Paged> {
+    let mut size =
+        || usize::try_from(reader.canonical_varint()?).ok().filter(|size| *size <= PAGED_BYTES_MAX);
+    let length = size()?;
+    let payload_bytes = size()?;
+    let replaced_bytes = size()?;
+    let edits = Layer::read(reader, keep)?;
+    (kind != Kind::String && length > 0).then_some(Paged {
+        kind,
+        length,
+        payload_bytes,
+        replaced_bytes,
+        edits,
+    })
 }
 
 /// The number of elements, if they are valid and sorted.

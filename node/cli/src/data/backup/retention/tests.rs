@@ -51,7 +51,13 @@ impl Store {
         for number in 0..keys {
             let key = Key::new(number.to_string()).unwrap();
             let versions = vec![StoredValue::new(Bytes::new(), None)];
-            file.extend(encoder.key(SavedKey { key, versions, collections: Vec::new(), revision: None }));
+            file.extend(encoder.key(SavedKey {
+                key,
+                versions,
+                collections: Vec::new(),
+                revision: None,
+                piece: None,
+            }));
         }
         file.extend(encoder.finish(Summary { keys, ..Summary::default() }));
         fs::write(self.path(day), file).unwrap();

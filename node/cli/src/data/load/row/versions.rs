@@ -5,6 +5,7 @@
 //! or a misspelled expiry, and ignoring either would lose data.
 
 use super::{Content, Object, value_of};
+use crate::data::saved::Piece;
 use anser_client::types::StoredCollection;
 use anser_client::{Revision, StoredValue};
 use anser_model::operation::Kind;
@@ -12,7 +13,7 @@ use anser_model::state::SIBLINGS_MAX;
 use serde_json::value::RawValue;
 
 const FIELDS: [&str; 4] = ["value", "value_base64", "content_type", "expires_at_ms"];
-const COLLECTION_FIELDS: [&str; 3] = ["type", "items", "expires_at_ms"];
+const COLLECTION_FIELDS: [&str; 5] = ["type", "items", "expires_at_ms", "offset", "last"];
 /// The content types that a read reports. They follow from the bytes, so no other can be stored.
 const CONTENT_TYPES: [&str; 2] = ["text/plain", "application/octet-stream"];
 /// Earlier expiry times (before March 1973) are taken to be in seconds, or to be durations.
@@ -29,14 +30,14 @@ pub(super) fn parse(array: &RawValue, revision: Result<Option<Revision>, String>
     let mut collections = Vec::new();
     for (object, number) in objects.iter().zip(1..) {
         let parsed = match object.has("type") || object.has("items") {
-            true => collection(object).map(|collection| collections.push(collection)),
+            true => collection(object).map(|collection| collections.push((collection, piece(object)))),
             false => version(object).map(|version| strings.push(version)),
         };
         parsed.map_err(|reason| format!("version {number}: {reason}"))?;
     }
     Ok(match collections.into_iter().next() {
-        Some(collection) => {
-            Content::Collection { collection, hidden: objects.len() - 1, revision: revision? }
+        Some((collection, piece)) => {
+            Content::Collection { collection, hidden: objects.len() - 1, revision: revision?, piece: piece? }
         }
         None => Content::Versions(strings, revision?),
     })
@@ -64,6 +65,16 @@ fn collection(object: &Object<'_>) -> Result<StoredCollection, String> {
     }
     collection.expires_at_ms = expiry_of(object)?;
     Ok(collection)
+}
+
+/// Parses the place of a collection's items, if they are a part of a large one.
+fn piece(object: &Object<'_>) -> Result<Option<Piece>, String> {
+    let field = |name| object.get(name).map(|raw| raw.map(RawValue::get).filter(|text| *text != "null"));
+    match (field("offset")?.map(str::parse), field("last")?.map(str::parse)) {
+        (None, None) => Ok(None),
+        (Some(Ok(offset)), Some(Ok(is_last))) => Ok(Some(Piece { offset, is_last })),
+        _ => Err("a piece of a collection needs both offset, an integer, and last, a boolean".to_owned()),
+    }
 }
 
 fn expiry_of(object: &Object<'_>) -> Result<Option<u64>, String> {
@@ -124,8 +135,13 @@ mod tests {
     }
 
     fn exported(key: &Key, versions: &[StoredValue], revision: Option<Revision>) -> Vec<Result<Row, String>> {
-        let saved =
-            SavedKey { key: key.clone(), versions: versions.to_vec(), collections: Vec::new(), revision };
+        let saved = SavedKey {
+            key: key.clone(),
+            versions: versions.to_vec(),
+            collections: Vec::new(),
+            revision,
+            piece: None,
+        };
         let mut line = Vec::new();
         export::row::append(&mut line, &saved, true).unwrap();
         rows(&line)

@@ -49,6 +49,7 @@ impl Cluster {
                 default_ttl_ms: replica.executor.default_ttl_ms,
                 writer: replica.executor.writer,
                 value_bytes_max: replica.executor.value_bytes_max,
+                can_page: false,
             };
             assert_eq!(reply, execute(command, &mut self.expected, &environment).0, "{command:?}");
         }

@@ -6,7 +6,7 @@
 //! Invariant (I-61): a run of a transaction creates its intent on a key at most once. A primary with neither
 //! intent nor record can therefore never commit it. Deliberately absent: a record of aborts.
 
-use super::{Proposer, Request};
+use super::{Batch, Request};
 use crate::key::Key;
 use crate::operation::{Claim, Command, Reply, TransactionCommand, TransactionId};
 use crate::state::register::{CommitRecord, Draft, Intent, Proposal, RECORDS_MAX};
@@ -32,7 +32,8 @@ impl Request {
 
     /// Whether the request must wait while the transaction `holder` has an intent on the key.
     pub fn waits_for(&self, holder: TransactionId) -> bool {
-        self.transaction().is_none() || self.new_claim().is_some_and(|claim| claim.id != holder)
+        let is_ordinary = self.transaction().is_none() && self.page_command().is_none();
+        is_ordinary || self.new_claim().is_some_and(|claim| claim.id != holder)
     }
 
     /// Whether the request ends the intent of the transaction `holder`.
@@ -41,17 +42,17 @@ impl Request {
         matches!(self.transaction(), Some(Commit { id, .. } | Release { id, .. }) if *id == holder)
     }
 
-    /// Whether the request continues a transaction on a key that it has locked. It never waits, and others
-    /// may be waiting for it.
+    /// Whether the request continues a transaction on a key that it has locked, or maintains pages. It never
+    /// waits, and others may be waiting for it.
     pub fn is_follow_up(&self) -> bool {
-        self.transaction().is_some() && self.new_claim().is_none()
+        (self.transaction().is_some() && self.new_claim().is_none()) || self.page_command().is_some()
     }
 
-    /// Whether the request is a `Release` or a `Forget`. Both are idempotent, so they are not recorded and
-    /// need no ID or timestamp. A wrong clock thus cannot keep a key locked.
+    /// Whether the request is a `Release` or a `Forget`, or maintains pages. These are idempotent, so they
+    /// are not recorded and need no ID or timestamp. A wrong clock thus cannot keep a key locked.
     pub fn is_cleanup(&self) -> bool {
         use TransactionCommand::{Forget, Release};
-        matches!(self.transaction(), Some(Release { .. } | Forget { .. }))
+        matches!(self.transaction(), Some(Release { .. } | Forget { .. })) || self.page_command().is_some()
     }
 
     /// Whether the request is a `Stage` that only reads. It is recorded without its replies, which may be
@@ -66,17 +67,17 @@ impl Proposal {
     /// Applies a step that is not blocked. Returns its reply, and those of the `commands` that follow it.
     pub(super) fn transact(
         &mut self,
-        proposer: &Proposer,
+        batch: &mut Batch<'_>,
         step: &TransactionCommand,
         commands: &[Command],
     ) -> Vec<Reply> {
-        let now_ms = proposer.clock.ms();
+        let now_ms = batch.proposer.clock.ms();
         let reply = match step {
             TransactionCommand::Stage { claim, is_first } => {
                 if *is_first {
                     self.lock(claim, now_ms);
                 }
-                return self.stage(proposer, claim.id, commands);
+                return self.stage(batch, claim.id, commands);
             }
             TransactionCommand::Commit { id, secondaries } => self.commit(*id, secondaries, now_ms),
             TransactionCommand::Release { id, commits } => {
@@ -97,10 +98,10 @@ impl Proposal {
     }
 
     /// Answers a repeated [locking read](Request::is_locking_read), without creating its intent again.
-    pub(super) fn read_again(&mut self, proposer: &Proposer, request: &Request) -> Vec<Reply> {
+    pub(super) fn read_again(&mut self, batch: &mut Batch<'_>, request: &Request) -> Vec<Reply> {
         let commands = request.commands.get(1..).unwrap_or_default();
         match request.transaction() {
-            Some(TransactionCommand::Stage { claim, .. }) => self.stage(proposer, claim.id, commands),
+            Some(TransactionCommand::Stage { claim, .. }) => self.stage(batch, claim.id, commands),
             _ => skipping(Reply::Aborted, commands),
         }
     }
@@ -112,14 +113,20 @@ impl Proposal {
         }
     }
 
-    fn stage(&mut self, proposer: &Proposer, id: TransactionId, commands: &[Command]) -> Vec<Reply> {
+    fn stage(&mut self, batch: &mut Batch<'_>, id: TransactionId, commands: &[Command]) -> Vec<Reply> {
         let intent = self.pending.as_mut().and_then(|pending| pending.intent.as_mut());
         let Some(intent) = intent.filter(|intent| intent.claim.id == id) else {
             return skipping(Reply::Aborted, commands);
         };
         let copy = || Draft { entry: self.entry.clone(), revision: self.revision };
         let mut draft = intent.draft.take().unwrap_or_else(copy);
-        let mut replies = proposer.run(commands, &mut draft.entry, &mut draft.revision, intent.time_ms);
+        let mut replies = batch.run(
+            commands,
+            &mut draft.entry,
+            &mut draft.revision,
+            self.backing.as_deref(),
+            intent.time_ms,
+        );
         intent.draft = (draft.revision != self.revision).then_some(draft);
         replies.insert(0, Reply::Done);
         replies

@@ -1,0 +1,80 @@
+//! The proposer's response to page faults: it loads the pages, and repeats its `Propose`.
+//!
+//! Invariant (I-70): a missing page is never taken as empty. The proposer first decides the register without
+//! any request, and a call fails only if that root still needs the page.
+
+use super::{Basis, Proposer, Stage};
+use crate::failure::Setback;
+use crate::operation::Cx;
+use crate::register::wave::count;
+use crate::register::working_set::{Load, WorkingSet, too_many_pages};
+use alloc::vec::Vec;
+use anser_machine::PageCount;
+use anser_model::pages::{PageId, PageRef};
+use anser_proto::client::Failure;
+
+const LOST: &str =
+    "a part of the collection was lost with its replicas; delete the key, or restore it from a backup";
+
+/// The page faults of the current batch.
+#[derive(Debug, Default)]
+pub(super) struct Faults {
+    pub working_set: WorkingSet,
+    /// The pages that a quorum lacked in the last load.
+    missing: Vec<PageId>,
+    /// Whether no proposal has been decided since that load.
+    pub needs_root: bool,
+    /// Whether batches have a single call, in order to find the one that must fail.
+    pub is_isolating: bool,
+}
+
+impl Faults {
+    pub fn on_decided(&mut self) {
+        if !core::mem::take(&mut self.needs_root) {
+            *self = Faults::default();
+        }
+    }
+}
+
+impl Proposer {
+    pub(super) fn on_faulted(&mut self, pages: Vec<PageRef>, basis: Basis, cx: &mut Cx<'_>) {
+        self.stage = Stage::Loading(basis);
+        if pages.iter().any(|page| self.faults.missing.contains(&page.id)) {
+            count(PageCount::Lost, cx);
+            return self.fail_faulting_call(Failure::BadContext(LOST.into()), cx);
+        }
+        let load = self.faults.working_set.load(pages, &self.target, self.header.deadline, cx);
+        self.after_load(load, cx);
+    }
+
+    pub(super) fn after_load(&mut self, load: Load, cx: &mut Cx<'_>) {
+        match load {
+            Load::Pending => return,
+            Load::Complete => {}
+            Load::Missing(pages) => {
+                self.faults = Faults {
+                    missing: pages,
+                    needs_root: true,
+                    is_isolating: self.faults.is_isolating,
+                    ..Faults::default()
+                }
+            }
+            Load::TooLarge => return self.fail_faulting_call(too_many_pages(), cx),
+            Load::Failed => return self.back_off(cx),
+        }
+        if let Stage::Loading(basis) = core::mem::replace(&mut self.stage, Stage::Idle) {
+            self.propose_on(basis, cx);
+        }
+    }
+
+    /// Fails the batch's only call, or else proposes its first call alone.
+    fn fail_faulting_call(&mut self, failure: Failure, cx: &mut Cx<'_>) {
+        if self.faults.is_isolating {
+            self.queue.give_up_batched(|_| Some(Setback::Final(failure.clone())));
+        } else {
+            self.faults.is_isolating = true;
+            self.queue.put_back(|_| true);
+        }
+        self.restart(cx);
+    }
+}

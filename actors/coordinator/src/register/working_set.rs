@@ -1,0 +1,94 @@
+//! Loads the pages at which a read or a batch has faulted, and keeps them until it ends.
+//!
+//! Invariant: every load adds pages, and their size is bounded. A request therefore faults finitely often.
+
+use super::answer::Answer;
+use super::target::Target;
+use super::wave::{PageRequest, Wave};
+use crate::operation::Cx;
+use crate::timers::OpNumber;
+use crate::view::{Attempt, View};
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use anser_model::pages::{PageId, PageMap, PageRef, Pages, one_step};
+use anser_proto::Tick;
+use anser_proto::client::Failure;
+
+/// Most bytes of pages that are loaded for one read or batch.
+const LOADED_BYTES_MAX: usize = 64 << 20;
+
+/// The state of a load.
+#[derive(Debug)]
+pub(super) enum Load {
+    Pending,
+    Complete,
+    /// A quorum lacks these pages. The root is outdated, or data was lost.
+    Missing(Vec<PageId>),
+    /// The pages would exceed the limit.
+    TooLarge,
+    /// A request failed.
+    Failed,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct WorkingSet {
+    pinned: PageMap,
+    bytes: usize,
+    unsent: Vec<PageRef>,
+    wave: Option<Box<Wave>>,
+}
+
+impl WorkingSet {
+    /// The pages that commands can read.
+    pub fn pages(&self, target: &Target, view: &View) -> Pages {
+        Pages { cached: view.page_cache.pages(target.keyspace, &target.key), pinned: self.pinned.clone() }
+    }
+
+    /// The operation number of the awaited answers.
+    pub fn awaited(&self) -> Option<OpNumber> {
+        self.wave.as_ref().map(|wave| wave.op)
+    }
+
+    pub fn load(&mut self, pages: Vec<PageRef>, target: &Target, deadline: Tick, cx: &mut Cx<'_>) -> Load {
+        self.bytes += pages.iter().map(|page| page.bytes as usize).sum::<usize>();
+        if self.bytes > LOADED_BYTES_MAX {
+            return Load::TooLarge;
+        }
+        self.unsent = pages;
+        self.send(target, deadline, cx)
+    }
+
+    pub fn on_answer(&mut self, attempt: Attempt, answer: Answer, target: &Target, cx: &mut Cx<'_>) -> Load {
+        if let Some(wave) = &mut self.wave {
+            wave.on_answer(attempt, answer, target, cx);
+        }
+        let Some(mut wave) = self.wave.take_if(|wave| wave.is_complete()) else { return Load::Pending };
+        let results = wave.finish();
+        results.loaded.into_iter().for_each(|page| self.pinned.insert(page));
+        if !results.missing.is_empty() {
+            Load::Missing(results.missing)
+        } else if !results.failed.is_empty() {
+            Load::Failed
+        } else {
+            self.send(target, wave.deadline, cx)
+        }
+    }
+
+    fn send(&mut self, target: &Target, deadline: Tick, cx: &mut Cx<'_>) -> Load {
+        let count = one_step(self.unsent.iter().copied()).len();
+        if count == 0 {
+            return Load::Complete;
+        }
+        let requests = self.unsent.drain(..count).map(PageRequest::Load).collect();
+        self.wave = Some(Box::new(Wave::send(requests, target, deadline, cx)));
+        Load::Pending
+    }
+}
+
+/// The failure of a request that alone exceeds the limit.
+pub(super) fn too_many_pages() -> Failure {
+    let mib = LOADED_BYTES_MAX >> 20;
+    Failure::BadContext(alloc::format!(
+        "the request needs over {mib} MiB of the collection's pages; name fewer elements"
+    ))
+}

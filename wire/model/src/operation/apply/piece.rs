@@ -1,0 +1,77 @@
+//! Reads of a collection in pieces.
+//!
+//! Invariant: cursors and bookmarks name rows and not indices. An element that exists throughout a read is
+//! therefore returned exactly once, whatever else changes.
+
+use super::source::Source;
+use super::view::View;
+use super::{Environment, Outcome, evaluate, size, unchanged};
+use crate::group::successor;
+use crate::operation::paged::{element_row, hash_prefix, name_hash};
+use crate::operation::{Bookmark, Entry, Kind, Paged, Piece, PieceCommand, Rejection, Reply, Summary, Value};
+use crate::pages::{Base, Pages};
+use alloc::boxed::Box;
+
+/// A piece ends with the element that takes it beyond about this size.
+const PIECE_BYTES: usize = 512 << 10;
+
+pub(super) fn apply(command: &PieceCommand, source: Source<'_>, environment: &Environment) -> Outcome {
+    match (command, source.entry, source.view) {
+        (PieceCommand::ReadUpTo(bytes_max), Some(entry), Some(view))
+            if view.paged.payload_bytes > size(*bytes_max) =>
+        {
+            unchanged(Reply::Summary(Summary::of(entry)))
+        }
+        (PieceCommand::Scan { kind, cursor, count }, _, Some(view)) if *kind != Kind::List => {
+            source.elements(*kind)?;
+            unchanged(scan(view, *cursor, size(*count)))
+        }
+        (PieceCommand::Read(_), None, _) => unchanged(Reply::Nil),
+        (PieceCommand::Read(bookmark), Some(entry), Some(view)) => read(entry, view, bookmark.as_ref()),
+        (PieceCommand::Read(bookmark), Some(entry), None) => {
+            let Value::Collection(collection) = &entry.value else { return Err(Rejection::WrongType) };
+            let pages = Pages::default();
+            let base = Base::new(None, None, &pages);
+            read(entry, &View::new(&Paged::of(collection), &base), bookmark.as_ref())
+        }
+        _ => evaluate(&command.unpaged(), source, environment),
+    }
+}
+
+fn scan(view: &View<'_>, cursor: u64, count: usize) -> Reply {
+    let length = view.paged.length;
+    let start = view.rows.rank(&hash_prefix(cursor));
+    let mut elements = view.leading(start..start.saturating_add(count.max(1)).min(length), PIECE_BYTES);
+    let mut cursor = 0;
+    if let Some(next) = elements.last().map(|(name, _)| name_hash(name) + 1) {
+        // A cursor cannot separate the elements with one hash.
+        let end = view.rows.rank(&hash_prefix(next));
+        elements.extend(view.range(start + elements.len()..end));
+        cursor = if end < length { next } else { 0 };
+    }
+    Reply::Scanned { elements: view.collect(elements), cursor }
+}
+
+fn read(entry: &Entry, view: &View<'_>, bookmark: Option<&Bookmark>) -> Outcome {
+    let Paged { kind, length, .. } = *view.paged;
+    let rank_after = |name| view.rows.rank(&successor(&element_row(kind, name)));
+    let unread = match bookmark {
+        None => 0..length,
+        Some(bookmark) if bookmark.kind == kind => rank_after(&bookmark.after)..rank_after(&bookmark.through),
+        Some(_) => return Err(Rejection::WrongType),
+    };
+    let mut elements = view.leading(unread.clone(), PIECE_BYTES);
+    // A huge element gets a piece of its own, so that one command can write any piece.
+    if elements.len() > 1 {
+        elements.pop_if(|(name, content)| name.len() + content.len() > PIECE_BYTES);
+    }
+    let next = elements.last().filter(|_| elements.len() < unread.len()).and_then(|(after, _)| {
+        let (through, _) = view.at(unread.end - 1)?;
+        Some(Bookmark { kind, after: after.clone(), through })
+    });
+    unchanged(Reply::Piece(Box::new(Piece {
+        elements: view.collect(elements),
+        summary: Summary::of(entry),
+        next,
+    })))
+}

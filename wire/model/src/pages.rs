@@ -1,0 +1,68 @@
+//! The storage of large collections: an ordered map of rows, as layers of edits over a counted B-tree.
+//!
+//! The tree's pages are immutable, and each is an ordinary key. The layers are in the collection's register,
+//! so an update takes one round of consensus. A [`Flush`] later builds the next tree, and a [`Sweep`] finds
+//! the pages that it replaced.
+//!
+//! Not deltas in the commit log, since every stored or sent state must be complete. Not a key per element,
+//! since a rank would take linear time. Deliberately absent: I/O. Every function reports the pages it lacks.
+
+mod builder;
+mod flush;
+mod layer;
+mod loaded;
+mod name;
+mod page;
+mod rows;
+mod run;
+mod sweep;
+
+pub use flush::{Flush, FlushStep, Frozen};
+pub use layer::Layer;
+pub(crate) use layer::RowChange;
+pub use loaded::{PageMap, Pages};
+pub use name::{FlushId, PAGE_KEY_PREFIX, PageId, PageKeys, PageRef, is_page_key, page_partition};
+pub use page::Page;
+pub use rows::Base;
+pub(crate) use rows::Rows;
+pub use sweep::{Sweep, SweepStep};
+
+/// Most pages that one step of a flush or a sweep loads, writes or deletes.
+pub const STEP_PAGES_MAX: usize = 100;
+/// A step takes no further page once it has this many bytes.
+pub const STEP_BYTES_MAX: usize = 1 << 20;
+
+/// The thresholds of paging, in bytes. Replicas need not agree on them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PageSizes {
+    /// A larger collection becomes paged.
+    pub unpaged_bytes: usize,
+    /// More edits are frozen for a flush. Every update stores and sends them all.
+    pub edits_bytes: usize,
+    /// With more edits, writes wait for the pending flush.
+    pub backlog_bytes: usize,
+    /// A larger page is split.
+    pub page_bytes: usize,
+}
+
+impl Default for PageSizes {
+    fn default() -> PageSizes {
+        PageSizes {
+            unpaged_bytes: 32 << 10,
+            edits_bytes: 16 << 10,
+            backlog_bytes: 1 << 20,
+            page_bytes: 8 << 10,
+        }
+    }
+}
+
+/// The first of some pages, as many as one step may load.
+pub fn one_step(pages: impl Iterator<Item = PageRef>) -> alloc::vec::Vec<PageRef> {
+    let mut bytes = 0;
+    let fits = |page: &PageRef| {
+        let has_room = bytes < STEP_BYTES_MAX;
+        bytes += page.bytes as usize;
+        has_room
+    };
+    pages.take(STEP_PAGES_MAX).take_while(fits).collect()
+}

@@ -1,0 +1,135 @@
+//! Merges frozen edits into a tree, by copying the paths that they change.
+//!
+//! Invariant (I-72): the pages depend only on the tree and the frozen edits, so a node that repeats a flush
+//! writes the same ones. It proceeds in steps, whose memory does not depend on the size of the tree.
+
+use super::builder::Builder;
+use super::layer::Layer;
+use super::loaded::Pages;
+use super::name::{FlushId, PageRef};
+use super::page::Page;
+use super::run::Run;
+use super::{STEP_BYTES_MAX, STEP_PAGES_MAX, one_step};
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::ops::Range;
+
+/// The edits that a pending flush merges into the tree.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Frozen {
+    /// The ID of the proposal that froze them.
+    pub flush: FlushId,
+    /// The Unix time of that proposal.
+    pub time_ms: u64,
+    /// The size of a full page.
+    pub page_bytes: usize,
+    /// The edits.
+    pub edits: Layer,
+}
+
+/// The work that must succeed before a flush continues.
+#[derive(Debug)]
+pub enum FlushStep {
+    /// Load these pages of the old tree.
+    Load(Vec<PageRef>),
+    /// Store these pages of the new tree.
+    Write(Vec<Page>),
+    /// The flush is complete, with this tree; `None` if it has no rows.
+    Done(Option<PageRef>),
+}
+
+/// A flush in progress.
+#[derive(Debug)]
+pub struct Flush {
+    edits: Layer,
+    /// The rest of the old tree, with its leftmost part last.
+    unvisited: Vec<Subtree>,
+    builder: Builder,
+}
+
+#[derive(Debug)]
+struct Subtree {
+    separator: Bytes,
+    page: PageRef,
+    /// The indices of the edits within its range.
+    edits: Range<usize>,
+}
+
+impl Flush {
+    /// Both arguments must be from one decided proposal.
+    pub fn new(tree: Option<PageRef>, frozen: &Frozen) -> Flush {
+        let edits = 0..frozen.edits.rows.len();
+        let builder = Builder::new(frozen.flush, frozen.page_bytes);
+        let mut flush = Flush { edits: frozen.edits.clone(), unvisited: Vec::new(), builder };
+        match tree {
+            Some(page) => flush.unvisited.push(Subtree { separator: Bytes::new(), page, edits }),
+            None => flush.merge(&Run::new(), edits),
+        }
+        flush
+    }
+
+    /// Continues as far as `pages` and the size of a step allow.
+    pub fn advance(&mut self, pages: &Pages) -> FlushStep {
+        while !self.has_full_step() {
+            let Some(subtree) = self.unvisited.pop() else {
+                let tree = self.builder.finish();
+                if self.builder.built.is_empty() {
+                    return FlushStep::Done(tree);
+                }
+                break;
+            };
+            if subtree.edits.is_empty() && self.builder.try_reuse(&subtree.separator, subtree.page) {
+                continue;
+            }
+            let Some(page) = pages.get(&subtree.page.id) else {
+                let edited = self.unvisited.iter().rev().filter(|later| !later.edits.is_empty());
+                let lacking = edited.map(|later| later.page).filter(|page| pages.get(&page.id).is_none());
+                let wanted = one_step([subtree.page].into_iter().chain(lacking));
+                self.unvisited.push(subtree);
+                return FlushStep::Load(wanted);
+            };
+            self.open(subtree, page);
+        }
+        let count = one_step(self.builder.built.iter().map(Page::reference)).len();
+        FlushStep::Write(self.builder.built.drain(..count).collect())
+    }
+
+    fn has_full_step(&self) -> bool {
+        let built = &self.builder.built;
+        built.len() >= STEP_PAGES_MAX
+            || built.iter().map(|page| page.encoded().len()).sum::<usize>() >= STEP_BYTES_MAX
+    }
+
+    /// Replaces a subtree with its children, or with its edited rows.
+    fn open(&mut self, subtree: Subtree, page: &Page) {
+        if subtree.page.height == 0 {
+            self.builder.begin_leaf(subtree.separator);
+            return self.merge(page.rows(), subtree.edits);
+        }
+        let mut end = subtree.edits.end;
+        for child in page.children().iter().rev() {
+            let separator = match child.index {
+                0 => subtree.separator.clone(),
+                index => page.rows().shared_row(index).0,
+            };
+            let start = self.edits.rows.rank(&separator);
+            self.unvisited.push(Subtree { separator, page: child.page, edits: start..end });
+            end = start;
+        }
+    }
+
+    fn merge(&mut self, leaf: &Run, edits: Range<usize>) {
+        let mut stored = (0..leaf.len()).map(|index| leaf.shared_row(index)).peekable();
+        for index in edits {
+            let (edited, _) = self.edits.rows.row(index);
+            while let Some(row) = stored.next_if(|(name, _)| name.as_ref() < edited) {
+                self.builder.push_row(row);
+            }
+            stored.next_if(|(name, _)| name == edited);
+            if let Some(row) = self.edits.written(index) {
+                self.builder.push_row(row);
+            }
+        }
+        stored.for_each(|row| self.builder.push_row(row));
+    }
+}

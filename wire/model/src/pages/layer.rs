@@ -1,0 +1,120 @@
+//! A layer of edits over the rows below it.
+//!
+//! Invariant: each edit records whether the layers below have its row. The number of rows before any name is
+//! therefore known without reading the edited pages.
+//!
+//! ```text
+//! nothing if empty | rows (see `run.rs`) | (0 removes, 1 replaces or 2 adds the row 1)*
+//! ```
+
+use super::run::{ROW_OVERHEAD_BYTES, Run, RunWriter};
+use crate::encoding::{ByteReader, put_length};
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+const REMOVES: u8 = 0;
+const REPLACES: u8 = 1;
+const ADDS: u8 = 2;
+
+/// The edits of a paged collection, in the order of their rows.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Layer {
+    pub(super) rows: Run,
+    effects: Bytes,
+}
+
+/// A change of one row.
+#[derive(Debug)]
+pub(crate) struct RowChange {
+    pub name: Bytes,
+    /// `None` removes the row.
+    pub content: Option<Bytes>,
+    /// Whether the row was visible before, in any layer.
+    pub existed: bool,
+}
+
+impl Layer {
+    pub(crate) const fn new() -> Layer {
+        Layer { rows: Run::new(), effects: Bytes::new() }
+    }
+
+    /// The encoded size.
+    pub fn bytes(&self) -> usize {
+        if self.effects.is_empty() { 0 } else { self.rows.encoded_bytes() + self.effects.len() }
+    }
+
+    /// This layer with changes to distinct rows.
+    pub(crate) fn with(&self, mut changes: Vec<RowChange>) -> Layer {
+        changes.sort_unstable_by(|left, right| left.name.cmp(&right.name));
+        let count = self.rows.len() + changes.len();
+        let added_bytes: usize = changes.iter().map(RowChange::bytes).sum();
+        let mut rows = RunWriter::with_capacity(count, self.bytes() + added_bytes);
+        let mut effects = Vec::with_capacity(count);
+        let mut copied = 0;
+        for RowChange { name, content, existed } in changes {
+            let index = self.rows.rank(&name).max(copied);
+            rows.copy(&self.rows, copied..index);
+            effects.extend_from_slice(self.effects.get(copied..index).unwrap_or_default());
+            let is_edited = self.rows.name(index) == Some(&name);
+            copied = index + usize::from(is_edited);
+            let is_below = if is_edited { self.effects.get(index) != Some(&ADDS) } else { existed };
+            effects.push(match (&content, is_below) {
+                (None, false) => continue,
+                (None, true) => REMOVES,
+                (Some(_), true) => REPLACES,
+                (Some(_), false) => ADDS,
+            });
+            rows.push(&name, &content.unwrap_or_default());
+        }
+        rows.copy(&self.rows, copied..self.rows.len());
+        effects.extend_from_slice(self.effects.get(copied..).unwrap_or_default());
+        Layer { rows: rows.finish(), effects: effects.into() }
+    }
+
+    /// The row that an edit writes; `None` if it removes the row.
+    pub(super) fn written(&self, index: usize) -> Option<(Bytes, Bytes)> {
+        (*self.effects.get(index)? != REMOVES).then(|| self.rows.shared_row(index))
+    }
+
+    /// For each edit, the net number of rows that it and the earlier ones add.
+    pub(super) fn running_growth(&self) -> Vec<isize> {
+        let mut growth = 0;
+        let add = |effect: &u8| {
+            growth += isize::from(*effect) - isize::from(REPLACES);
+            growth
+        };
+        self.effects.iter().map(add).collect()
+    }
+
+    /// Appends the layer with its length.
+    pub(crate) fn encode_into(&self, out: &mut Vec<u8>) {
+        put_length(out, self.bytes());
+        if !self.effects.is_empty() {
+            self.rows.encode_into(out);
+            out.extend_from_slice(&self.effects);
+        }
+    }
+
+    /// `keep` returns its argument, or nothing to strip the edits.
+    pub(crate) fn read(reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Option<Layer> {
+        let length = reader.count(1)?;
+        let encoded = reader.take(length)?;
+        if !encoded.is_empty() && !has_one_effect_per_row(encoded) {
+            return None;
+        }
+        let mut rest = keep(encoded);
+        let rows = Run::split_from(&mut rest).unwrap_or_default();
+        Some(Layer { rows, effects: rest })
+    }
+}
+
+impl RowChange {
+    fn bytes(&self) -> usize {
+        ROW_OVERHEAD_BYTES + self.name.len() + self.content.as_ref().map_or(0, Bytes::len)
+    }
+}
+
+fn has_one_effect_per_row(encoded: &[u8]) -> bool {
+    let mut reader = ByteReader::new(encoded);
+    Run::skip(&mut reader).is_some_and(|count| count > 0 && count == reader.rest().len())
+}

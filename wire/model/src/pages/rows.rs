@@ -1,0 +1,221 @@
+//! Reads the rows of a collection: its edits, over its frozen edits, over its tree.
+//!
+//! A read that lacks a page records a *fault*, and continues with an arbitrary result, so that one pass finds
+//! the missing pages of a whole batch. Invariant (I-70): the caller discards all results after a fault.
+
+use super::layer::Layer;
+use super::loaded::Pages;
+use super::name::PageRef;
+use super::page::{Child, Page};
+use super::run::{ROW_OVERHEAD_BYTES, Run};
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::cell::{OnceCell, RefCell};
+use core::ops::Range;
+
+/// Most faults that one pass reports.
+const FAULTS_MAX: usize = 4096;
+
+static NO_ROWS: Run = Run::new();
+static NO_EDITS: Layer = Layer::new();
+
+/// The layers below a paged value, and the faults of the reads from them.
+#[derive(Debug)]
+pub struct Base<'a> {
+    tree: Option<PageRef>,
+    frozen: &'a Layer,
+    pages: &'a Pages,
+    faults: RefCell<BTreeSet<PageRef>>,
+}
+
+impl<'a> Base<'a> {
+    pub(crate) fn new(tree: Option<PageRef>, frozen: Option<&'a Layer>, pages: &'a Pages) -> Base<'a> {
+        Base { tree, frozen: frozen.unwrap_or(&NO_EDITS), pages, faults: RefCell::default() }
+    }
+
+    /// The pages that were missing. Unless there is none, every result is invalid.
+    pub fn into_faults(self) -> BTreeSet<PageRef> {
+        self.faults.into_inner()
+    }
+
+    pub(crate) fn has_faults(&self) -> bool {
+        !self.faults.borrow().is_empty()
+    }
+
+    fn page(&self, reference: PageRef) -> Option<&'a Page> {
+        let page = self.pages.get(&reference.id);
+        if page.is_none() && self.faults.borrow().len() < FAULTS_MAX {
+            self.faults.borrow_mut().insert(reference);
+        }
+        page
+    }
+
+    /// The leaf whose range includes a name, and the number of the tree's rows before it.
+    fn leaf_for(&self, name: &[u8]) -> Option<(&'a Run, usize)> {
+        let mut page = self.page(self.tree?)?;
+        let mut rows_before = 0;
+        while let Some(child) = page.child_for(name) {
+            rows_before += child.rows_before;
+            page = self.page(child.page)?;
+        }
+        Some((page.rows(), rows_before))
+    }
+}
+
+/// The visible rows, in the order of their names.
+pub(crate) struct Rows<'a> {
+    base: &'a Base<'a>,
+    /// The upper layer first.
+    layers: [&'a Layer; 2],
+    growth: OnceCell<[Vec<isize>; 2]>,
+}
+
+/// The part of the rows that belongs to one page.
+#[derive(Clone, Copy)]
+struct Span<'a> {
+    /// The least name.
+    from: &'a [u8],
+    /// The least name of the next page.
+    to: Option<&'a [u8]>,
+    /// The number of the tree's rows in earlier pages.
+    rows_before: usize,
+}
+
+/// A read of consecutive rows in progress.
+struct Reading {
+    wanted: Range<usize>,
+    /// `None` once the limit is exceeded.
+    bytes_left: Option<usize>,
+    rows: Vec<(Bytes, Bytes)>,
+}
+
+impl Reading {
+    fn spend(&mut self, bytes: usize) {
+        self.bytes_left = self.bytes_left.and_then(|left| left.checked_sub(bytes));
+    }
+}
+
+impl<'a> Rows<'a> {
+    pub fn new(edits: &'a Layer, base: &'a Base<'a>) -> Rows<'a> {
+        Rows { base, layers: [edits, base.frozen], growth: OnceCell::new() }
+    }
+
+    /// The content of a row.
+    pub fn get(&self, name: &[u8]) -> Option<Bytes> {
+        for layer in self.layers {
+            if let Some(index) = layer.rows.find(name) {
+                return layer.written(index).map(|(_, content)| content);
+            }
+        }
+        let (leaf, _) = self.base.leaf_for(name)?;
+        Some(leaf.shared_row(leaf.find(name)?).1)
+    }
+
+    /// The number of rows before a name.
+    pub fn rank(&self, name: &[u8]) -> usize {
+        let in_tree = self.base.leaf_for(name).map_or(0, |(leaf, rows_before)| rows_before + leaf.rank(name));
+        self.edited_rank(name, in_tree)
+    }
+
+    /// The rows with these indices. It stops after the row with which their encoded size exceeds `bytes_max`.
+    pub fn read(&self, wanted: Range<usize>, bytes_max: usize) -> Vec<(Bytes, Bytes)> {
+        let mut reading = Reading { wanted, bytes_left: Some(bytes_max), rows: Vec::new() };
+        let whole = Span { from: &[], to: None, rows_before: 0 };
+        match self.base.tree {
+            Some(root) => self.read_page(root, whole, &mut reading),
+            None => self.read_leaf(&NO_ROWS, whole, &mut reading),
+        }
+        reading.rows
+    }
+
+    /// The rank of a name, given its rank in the tree.
+    fn edited_rank(&self, name: &[u8], in_tree: usize) -> usize {
+        let growth = self.growth.get_or_init(|| self.layers.map(Layer::running_growth));
+        let before = self
+            .layers
+            .iter()
+            .zip(growth)
+            .filter_map(|(layer, growth)| growth.get(layer.rows.rank(name).checked_sub(1)?));
+        in_tree.saturating_add_signed(before.sum())
+    }
+
+    /// The wanted indices within a span that has `rows` rows in the tree.
+    fn overlap(&self, span: Span<'_>, rows: usize, wanted: &Range<usize>) -> Range<usize> {
+        let start = self.edited_rank(span.from, span.rows_before);
+        let end = span.to.map_or(usize::MAX, |to| self.edited_rank(to, span.rows_before + rows));
+        start.max(wanted.start)..end.min(wanted.end)
+    }
+
+    fn read_page(&self, reference: PageRef, span: Span<'a>, reading: &mut Reading) {
+        if self.overlap(span, reference.rows as usize, &reading.wanted).is_empty() {
+            return;
+        }
+        let Some(page) = self.base.page(reference) else {
+            // The size of the rows below a branch is unknown, so later pages may not be needed.
+            return reading.spend(if reference.height == 0 { reference.bytes as usize } else { usize::MAX });
+        };
+        if reference.height == 0 {
+            return self.read_leaf(page.rows(), span, reading);
+        }
+        let span_of = |child: &Child| Span {
+            from: if child.index == 0 { span.from } else { page.rows().row(child.index).0 },
+            to: page.rows().name(child.index + 1).or(span.to),
+            rows_before: span.rows_before + child.rows_before,
+        };
+        let start_of = |span: Span<'_>| self.edited_rank(span.from, span.rows_before);
+        let begun = page.children().partition_point(|child| start_of(span_of(child)) <= reading.wanted.start);
+        for child in page.children().iter().skip(begun.saturating_sub(1)) {
+            if reading.bytes_left.is_none() || start_of(span_of(child)) >= reading.wanted.end {
+                break;
+            }
+            self.read_page(child.page, span_of(child), reading);
+        }
+    }
+
+    fn read_leaf(&self, leaf: &Run, span: Span<'_>, reading: &mut Reading) {
+        let indices = self.overlap(span, leaf.len(), &reading.wanted);
+        let [edits, frozen] = self.layers;
+        let runs = [&edits.rows, &frozen.rows, leaf];
+        // Removed names share the rank of the next row, which is therefore the greatest name with its rank.
+        let is_reached = |name: &[u8]| {
+            let rank = || self.edited_rank(name, span.rows_before + leaf.rank(name));
+            name < span.from || (span.to.is_none_or(|to| name < to) && rank() <= indices.start)
+        };
+        let reached = runs.iter().filter_map(|run| run.name(run.partition_point(is_reached).checked_sub(1)?));
+        let Some(first) = reached.max() else { return };
+        let mut cursors = runs.map(|run| Cursor { run, index: run.rank(first) });
+        let end = reading.rows.len() + indices.len();
+        while reading.rows.len() < end && reading.bytes_left.is_some() {
+            let Some(name) = cursors.iter().filter_map(Cursor::name).min() else { return };
+            let row = match cursors.each_mut().map(|cursor| cursor.pass(name)) {
+                [Some(index), _, _] => edits.written(index),
+                [None, Some(index), _] => frozen.written(index),
+                [None, None, index] => index.map(|index| leaf.shared_row(index)),
+            };
+            if let Some((name, content)) = row {
+                reading.spend(ROW_OVERHEAD_BYTES + name.len() + content.len());
+                reading.rows.push((name, content));
+            }
+        }
+    }
+}
+
+/// The next row of one layer in a merge.
+struct Cursor<'a> {
+    run: &'a Run,
+    index: usize,
+}
+
+impl<'a> Cursor<'a> {
+    fn name(&self) -> Option<&'a [u8]> {
+        self.run.name(self.index)
+    }
+
+    /// Advances if the next row has this name, and returns its index.
+    fn pass(&mut self, name: &[u8]) -> Option<usize> {
+        let passed = (self.name()? == name).then_some(self.index)?;
+        self.index += 1;
+        Some(passed)
+    }
+}
