@@ -132,6 +132,8 @@ mod manual {
     struct Groups;
     #[doc = include_str!("../../../node/docs/watch.md")]
     struct Watches;
+    #[doc = include_str!("../../../node/docs/transactions.md")]
+    struct Transactions;
 
     #[doc = include_str!("../../../node/docs/types.md")]
     struct Types;
