@@ -64,8 +64,8 @@ def is_same(name: str, ours: Reply, theirs: Reply) -> bool:
 class Comparison:
     """A connection to each server, and the results so far."""
 
-    def __init__(self, anser: Connection, redis: Connection, seed: int) -> None:
-        self.anser, self.redis, self.grammar = anser, redis, Grammar(seed)
+    def __init__(self, anser: Connection, redis: Connection, grammar: Grammar) -> None:
+        self.anser, self.redis, self.grammar = anser, redis, grammar
         self.counts: Counter[str] = Counter()
         self.names: set[str] = set()
 
@@ -75,7 +75,7 @@ class Comparison:
         key, chance = random.choice(KEYS), random.random()
         if chance < 0.94:
             return self.single(self.grammar.command())
-        is_on_one_key = chance >= 0.98
+        is_on_one_key = chance >= 0.98 and not (self.grammar.has_transactions and random.random() < 0.7)
         commands = [self.grammar.command(key if is_on_one_key else None) for _ in range(random.randint(1, 6))]
         commands = [
             c for c in commands if c[0] not in ALONE and c[0][0] != "B" and c[0] not in ("KEYS", "DBSIZE")
@@ -85,7 +85,8 @@ class Comparison:
         elif chance < 0.98:
             self.transaction(commands)
         elif chance < 0.99:
-            self.batch([["WATCH", key]])
+            others = [] if is_on_one_key else random.sample(KEYS, 2)
+            self.batch([["WATCH", key, *others]])
             self.transaction(commands)
         else:
             is_scriptable = [c[0] not in UNORDERED | UNORDERED_PAIRS | set(SLACK) for c in commands]
@@ -169,7 +170,8 @@ class Comparison:
 
 def run(cluster: servers.Cluster, redis_port: int, mode: str, total: int, every: int, seed: int) -> bool:
     database, started = servers.DATABASES[mode], time.monotonic()
-    comparison = Comparison(Connection(cluster.ports[0], database), Connection(redis_port, database), seed)
+    grammar = Grammar(seed, has_transactions=mode == "linearizable")
+    comparison = Comparison(Connection(cluster.ports[0], database), Connection(redis_port, database), grammar)
     counts, random = comparison.counts, comparison.grammar.random
     while counts["commands"] < total and counts["mismatches"] < MISMATCHES_MAX:
         victim, node = random.sample(range(len(cluster.ports)), 2)

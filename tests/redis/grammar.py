@@ -60,6 +60,17 @@ TEMPLATES = {
         BLPOP|BRPOP|BZPOPMIN|BZPOPMAX {<key>} 0.01; BLMPOP 0.01 1 <key> LEFT|RIGHT [COUNT <count>]
         BZMPOP 0.01 1 <key> MIN|MAX [COUNT <count>]; KEYS *|s*|?ash:[0-1]; DBSIZE""",
 }
+# The commands that only a linearizable keyspace has. An <other> key sometimes has another type.
+TRANSACTIONAL = {
+    "string": "MSETNX {<key> <value>}",
+    "set": "SMOVE <key> <other> <name>; SINTERSTORE|SUNIONSTORE|SDIFFSTORE <key> {<other>}",
+    "sorted": """ZINTERSTORE|ZUNIONSTORE <key> 2 <key> <other> [WEIGHTS <count> <count>] [AGGREGATE MIN|MAX]
+        ZDIFFSTORE <key> 2 <key> <other> [WITHSCORES]; ZRANGESTORE <key> <other> <index> <index> [REV]
+        ZRANGESTORE <key> <key> <bound> <bound> BYSCORE [REV] [LIMIT <index> <index>]""",
+    "list": "LMOVE <key> <other> LEFT|RIGHT LEFT|RIGHT; RPOPLPUSH <other> <key>",
+    "any": "RENAME|RENAMENX <key> <key>; COPY <key> <key> [REPLACE]",
+    "slow": "BLMOVE <key> <key> LEFT|RIGHT LEFT|RIGHT 0.01; BRPOPLPUSH <key> <key> 0.01",
+}
 TYPES = ["string", "counter", "hash", "set", "sorted", "lexical", "list"]
 KEYS_PER_TYPE = 3
 KEYS = [f"{kind}:{number}" for kind in TYPES for number in range(KEYS_PER_TYPE)]
@@ -76,9 +87,13 @@ ALONE = "SPOP SRANDMEMBER HRANDFIELD ZRANDMEMBER INCRBYFLOAT HINCRBYFLOAT LMPOP 
 class Grammar:
     """A reproducible source of commands."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, has_transactions: bool) -> None:
         self.random = random.Random(seed)
         self.templates = {kind: re.split(r"[;\n]", text.strip()) for kind, text in TEMPLATES.items()}
+        self.has_transactions = has_transactions
+        if has_transactions:
+            for kind, text in TRANSACTIONAL.items():
+                self.templates[kind] += re.split(r"[;\n]", text)
         self.start_s = int(time.time())
 
     def command(self, key: str | None = None) -> list[str]:
@@ -115,6 +130,9 @@ class Grammar:
         match template:
             case "<key>":
                 return key or f"{owner}:{between(0, KEYS_PER_TYPE - 1)}"
+            case "<other>":
+                is_foreign = between(0, 9) == 0
+                return self.word("<key>", choice(["string", "set", "list"]) if is_foreign else owner, key)
             case "<value>":
                 return choice([*NAMES, *INTEGERS, "some longer text"])
             case "<name>":

@@ -8,6 +8,7 @@ mod recorder;
 mod replication_factor;
 mod stale_reads;
 mod tombstone_gc;
+mod transactions;
 mod workload;
 
 /// The linearizable keyspace of every test cluster here.

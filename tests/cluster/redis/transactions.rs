@@ -1,5 +1,7 @@
 //! Transactions are atomic per key, and `WATCH` detects every change of its key.
 
+mod across_keys;
+
 use super::{AVAILABLE, Connection, Gateways, LINEARIZABLE, Reply};
 use anser_testkit::Setup;
 
@@ -13,9 +15,9 @@ fn transactions_are_atomic_per_key() {
         refused_command_aborts_the_transaction(connection);
         long_transaction_on_one_key_runs(connection);
         watch_detects_a_change(connection, other);
-        watch_allows_only_its_key(connection);
         concurrent_transactions_do_not_interleave(&gateways, database);
     }
+    available_watch_allows_only_its_key(&mut gateways.connect(0, AVAILABLE));
 }
 
 #[test]
@@ -66,7 +68,7 @@ fn exec_returns_each_reply(connection: &mut Connection) {
 
 fn refused_command_aborts_the_transaction(connection: &mut Connection) {
     let refused: [&[&str]; 5] =
-        [&["NOSUCH"], &["GET"], &["BLPOP a b 0"], &["SELECT 1"], &["DBSIZE", "GET aborted"]];
+        [&["NOSUCH"], &["GET"], &["BLPOP a b 0", "DBSIZE"], &["SELECT 1"], &["DBSIZE", "GET aborted"]];
     for lines in refused {
         exec(connection, &[&["INCR aborted"], lines].concat()).is_error("EXECABORT", "");
     }
@@ -94,15 +96,18 @@ fn watch_detects_a_change(connection: &mut Connection, other: &mut Connection) {
     assert_eq!(exec(connection, &["INCR w"]), "[4]");
 }
 
-fn watch_allows_only_its_key(connection: &mut Connection) {
+fn available_watch_allows_only_its_key(connection: &mut Connection) {
     let attempts: [&[&str]; 4] =
         [&["WATCH w"], &["WATCH only w"], &["WATCH only", "WATCH w"], &["WATCH only", "SELECT 1"]];
     for lines in attempts {
         let replies = connection.pipeline(&[lines, &["MULTI", "SET only 1", "EXEC"]].concat());
-        replies.last().unwrap().is_error("EXECABORT", "WATCH");
+        replies
+            .last()
+            .unwrap()
+            .is_error("EXECABORT", if lines == ["WATCH w"] { "linearizable" } else { "WATCH" });
         connection.expect("EXISTS only", "0");
     }
-    connection.run("WATCH only w").is_error("ERR", "one key");
+    connection.run("WATCH only w").is_error("ERR", "--mode linearizable");
     assert_eq!(exec(connection, &["DEL unrelated"]), "[0]");
 }
 

@@ -3,16 +3,19 @@
 #![no_main]
 
 use anser_model::KeyState;
+use anser_model::state::register::Register;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let without_values = KeyState::decode_without_values(input);
     let dead_from_ms = KeyState::encoded_dead_from_ms(input);
+    let pending = Register::encoded_pending(input);
     let Ok(state) = KeyState::decode(input) else { return };
     assert_eq!(state.encode(), input);
     assert_eq!(without_values.map(|state| state.digest()), Ok(state.digest()));
     if state.register().is_some() || state.has_cells() {
         assert_eq!(dead_from_ms, state.dead_from_ms());
     }
+    assert_eq!(pending.is_some(), state.register().and_then(Register::pending).is_some());
     assert!(!state.clone().merge(&state).changed);
     if state.has_cells() {
         let mut merged = KeyState::default();

@@ -12,6 +12,8 @@
 
 mod batch;
 mod step;
+#[cfg(test)]
+mod tests;
 
 pub use step::{COMMAND_BYTES_MAX, Ending, Limit, Part, PartError, REPLY_BYTES_MAX, Step};
 

@@ -92,7 +92,7 @@ fn delete_of_an_absent_key_is_recorded_once() {
 fn acl_check_follows_the_grant() {
     let client = Client::new(patient());
     let source = "local permitted = {}
-        for _, name in ipairs({'ping', 'get', 'keys', 'set', 'flushdb', 'rename'}) do
+        for _, name in ipairs({'ping', 'get', 'keys', 'set', 'flushdb', 'move'}) do
             if redis.acl_check_cmd(name, KEYS[1]) then permitted[#permitted + 1] = name end
         end
         return table.concat(permitted, ' ')";

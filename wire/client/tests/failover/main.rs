@@ -9,6 +9,7 @@ mod linearizable;
 mod nodes;
 mod ring_changes;
 mod scans;
+mod transactions;
 mod updates;
 
 use anser_client::{

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-fn executed(replies: Vec<Reply>) -> Option<Outcome> {
+pub fn executed(replies: Vec<Reply>) -> Option<Outcome> {
     let ring_version = RingVersion(1);
     Some(Outcome::Executed(ExecuteReply { replies, replicas: 3, durable: 2, fallbacks: 0, ring_version }))
 }

@@ -1,5 +1,7 @@
 //! Tests of the register's rules and of its encoding.
 
+mod transactions;
+
 use super::*;
 use crate::RequestId;
 use crate::merkle::Fingerprint;
@@ -263,7 +265,13 @@ fn registers_have_their_golden_bytes_and_digests() {
         let hex: String = state.encode().iter().map(|byte| format!("{byte:02x}")).collect();
         format!("{:016x} {:032x} {hex}\n", state.digest(), Fingerprint::of(b"k", &state).0)
     };
-    let text: String = samples().into_iter().chain(collections()).map(KeyState::from).map(line).collect();
+    let text: String = samples()
+        .into_iter()
+        .chain(collections())
+        .chain(transactions::samples())
+        .map(KeyState::from)
+        .map(line)
+        .collect();
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/state/register/golden.txt");
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(path, &text).unwrap();
@@ -274,7 +282,8 @@ fn registers_have_their_golden_bytes_and_digests() {
 
 #[test]
 fn decoder_accepts_only_canonical_encodings() {
-    for state in samples().into_iter().chain(collections()).map(KeyState::from) {
+    for state in samples().into_iter().chain(collections()).chain(transactions::samples()).map(KeyState::from)
+    {
         let bytes = state.encode();
         assert_eq!(KeyState::decode_shared(&bytes).as_ref(), Ok(&state));
         assert_eq!(KeyState::decode_without_values(&bytes), Ok(state.without_values()));

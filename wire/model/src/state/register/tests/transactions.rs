@@ -1,0 +1,162 @@
+//! The steps of transactions on one register.
+
+use super::*;
+use crate::Key;
+use crate::operation::{Age, Claim, TransactionCommand, TransactionId};
+
+/// A register with a clock, and a client that numbers its requests.
+#[derive(Default)]
+struct Subject {
+    register: Register,
+    elapsed_ms: u64,
+    requests: u64,
+}
+
+impl Subject {
+    fn send(&mut self, request: Request) -> Verdict {
+        run(&mut self.register, &proposer(1, NOW_MS + self.elapsed_ms), request)
+    }
+
+    fn request(&mut self, commands: &[Command]) -> Request {
+        self.requests += 1;
+        Request { commands: commands.to_vec(), ..request(self.requests, Command::Get) }
+    }
+
+    /// The replies, of which a blocked request has none.
+    fn run(&mut self, commands: &[Command]) -> Vec<Reply> {
+        let request = self.request(commands);
+        match self.send(request) {
+            Verdict::Replied(replies) => replies,
+            Verdict::Blocked => Vec::new(),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn value(&self) -> Option<Bytes> {
+        self.register.entry().map(|entry| entry.value.render())
+    }
+}
+
+fn id(number: u8) -> TransactionId {
+    TransactionId([number; 16])
+}
+
+fn stage(number: u8, primary: Option<&'static str>, is_first: bool) -> Command {
+    let age = Age { began: Hlc(2), tiebreak: 3 };
+    let primary = primary.map(|key| Key::new(key).unwrap());
+    TransactionCommand::Stage { claim: Claim { id: id(number), age, primary, lease_ms: 250 }, is_first }
+        .into()
+}
+
+fn lock(number: u8) -> Command {
+    stage(number, None, true)
+}
+
+fn commit(number: u8) -> Command {
+    TransactionCommand::Commit { id: id(number), secondaries: vec![Key::new("s").unwrap()] }.into()
+}
+
+fn release(number: u8, commits: bool) -> Command {
+    TransactionCommand::Release { id: id(number), commits }.into()
+}
+
+fn forget(number: u8) -> Command {
+    TransactionCommand::Forget { id: id(number) }.into()
+}
+
+/// An intent that has only read, one with a value, a record, and a secondary's intents to write and delete.
+pub(super) fn samples() -> [Register; 5] {
+    let steps: [&[Command]; 5] = [
+        &[lock(1)],
+        &[stage(1, None, false), INCREMENT],
+        &[commit(1)],
+        &[stage(2, Some("p"), true), put(Expiry::AfterMs(500), Condition::None)],
+        &[stage(2, Some("p"), false), Command::Delete { condition: Condition::None }],
+    ];
+    let mut key = Subject::default();
+    steps.map(|commands| {
+        key.run(commands);
+        key.register.clone()
+    })
+}
+
+#[test]
+fn intent_blocks_every_request_without_a_recorded_result() {
+    let mut key = Subject::default();
+    key.run(&[INCREMENT]);
+    key.run(&[lock(1), Command::Get]);
+    for command in [Command::Get, INCREMENT, lock(2)] {
+        assert_eq!(key.run(&[command]), []);
+    }
+    assert_eq!(number(&key.send(retry(1, INCREMENT))), 1);
+    assert_eq!(key.run(&[stage(2, None, false), INCREMENT]), [Reply::Aborted, Reply::Skipped]);
+    assert_eq!(key.run(&[commit(2)]), [Reply::Aborted]);
+    assert_eq!(key.run(&[release(2, false)]), [Reply::Done]);
+    assert!(!key.register.allows_fast_read(NOW_MS));
+}
+
+#[test]
+fn commit_installs_the_draft_and_keeps_a_record_until_it_is_forgotten() {
+    let mut key = Subject::default();
+    key.run(&[lock(1), INCREMENT]);
+    key.run(&[stage(1, None, false), INCREMENT]);
+    assert_eq!(key.value(), None);
+    assert_eq!(key.run(&[commit(1)]), [Reply::Committed]);
+    assert_eq!(key.run(&[release(1, false)]), [Reply::Committed]);
+    assert_eq!(key.value().unwrap(), "2");
+    key.run(&[forget(1)]);
+    assert_eq!(key.register.pending(), None);
+}
+
+#[test]
+fn secondary_follows_its_release_and_cannot_commit() {
+    for commits in [false, true] {
+        let mut key = Subject::default();
+        key.run(&[stage(1, Some("p"), true), INCREMENT]);
+        assert_eq!(key.run(&[commit(1)]), [Reply::Aborted]);
+        key.run(&[release(1, commits)]);
+        assert_eq!((key.value().is_some(), key.register.pending()), (commits, None));
+    }
+}
+
+#[test]
+fn retried_read_returns_a_large_value_but_never_locks_again() {
+    let mut key = Subject::default();
+    let value = Value::Bytes(vec![0; 2 * RECENT_BYTES_MAX].into());
+    key.run(&[Command::Put { value, expiry: Expiry::Never, condition: Condition::None }]);
+    let read = Request { retry: true, ..key.request(&[lock(1), Command::Get]) };
+    assert!(key.send(read.clone()) == key.send(read.clone()));
+    assert!(KeyState::from(key.register.clone()).encode().len() < 3 * RECENT_BYTES_MAX, "no copy is stored");
+    key.run(&[release(1, false)]);
+    assert_eq!(key.send(read), Verdict::Replied(vec![Reply::Aborted, Reply::Skipped]));
+}
+
+#[test]
+fn locked_value_expires_only_after_its_release() {
+    let mut key = Subject::default();
+    key.run(&[put(Expiry::AfterMs(100), Condition::None)]);
+    let read = key.run(&[lock(1), Command::Get]);
+    key.elapsed_ms = 200;
+    assert_eq!(key.run(&[stage(1, None, false), Command::Get]), read);
+    key.run(&[release(1, false)]);
+    assert_eq!(key.value(), None);
+}
+
+#[test]
+fn key_with_too_many_records_can_only_be_a_secondary() {
+    let mut key = Subject::default();
+    for number in (0..).take(RECORDS_MAX) {
+        key.run(&[lock(number)]);
+        assert_eq!(key.run(&[commit(number)]), [Reply::Committed]);
+    }
+    assert_eq!(key.run(&[lock(100)]), [Reply::Aborted]);
+    assert_eq!(key.run(&[stage(101, Some("p"), true)]), [Reply::Done]);
+}
+
+#[test]
+fn unfinished_transactions_attract_tombstone_gc_and_survive_it() {
+    for register in samples() {
+        assert!(!register.is_collectable(Hlc(u64::MAX)));
+        assert_eq!(KeyState::encoded_dead_from_ms(&KeyState::from(register).encode()), Some(NOW_MS));
+    }
+}
