@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 use anser_machine::Op;
 use anser_model::RingVersion;
 use anser_model::operation::{
-    COMMANDS_MAX, Command, KeyCommand, ListCommand, MapCommand, Reply, SetCommand, SortedSetCommand,
-    StringCommand,
+    COMMANDS_MAX, Command, KeyCommand, ListCommand, MapCommand, PieceCommand, Reply, SetCommand,
+    SortedSetCommand, StringCommand,
 };
 use anser_model::state::register::Request;
 use anser_proto::Capability;
@@ -48,8 +48,10 @@ pub(crate) fn check_limits(commands: &[Command], value_bytes_max: usize) -> Resu
     if commands.len() > COMMANDS_MAX {
         return Err(Failure::BadContext(alloc::format!("a request has at most {COMMANDS_MAX} commands")));
     }
-    // The keys that a transaction names have their own limit.
-    let on_value = commands.iter().filter(|command| !matches!(command, Command::Transaction(_)));
+    // The keys that a transaction names have their own limit, and so have pages and bookmarks.
+    let on_value = commands
+        .iter()
+        .filter(|command| !matches!(command, Command::Transaction(_) | Command::Page(_) | Command::Piece(_)));
     if on_value.map(Command::payload_bytes).sum::<usize>() > value_bytes_max {
         return Err(too_large(value_bytes_max));
     }
@@ -60,9 +62,19 @@ pub(crate) fn check_limits(commands: &[Command], value_bytes_max: usize) -> Resu
 pub(crate) fn are_supported(commands: &[Command], view: &View) -> bool {
     commands.iter().all(|command| match command {
         Command::Transaction(_) => view.supports(Capability::Transactions),
+        Command::Piece(_) => view.supports(Capability::Pages),
         Command::String(StringCommand::BitFields(_)) => view.supports(Capability::BitFields),
         _ => true,
     })
+}
+
+/// Replaces reads in pieces with whole reads, for a key that cannot be paged.
+pub(crate) fn read_whole(commands: &mut [Command]) {
+    for command in commands {
+        if let Command::Piece(piece @ (PieceCommand::ReadUpTo(_) | PieceCommand::Scan { .. })) = command {
+            *command = piece.unpaged();
+        }
+    }
 }
 
 /// The reply to a request. It fails if the replies are too large, which leaves a write *unknown*.
@@ -81,6 +93,7 @@ pub(crate) fn is_costly(request: &Request) -> bool {
         matches!(
             command,
             Command::Key(KeyCommand::Read)
+                | Command::Piece(_)
                 | Command::String(
                     StringCommand::Append(_)
                         | StringCommand::SetRange { .. }

@@ -22,7 +22,7 @@ mod table;
 pub use byte_budget::charged_bytes;
 pub use clock::{CLOCK_JUMP_MS, ClockCorrection};
 pub use count::{
-    ChannelCount, Count, LargeCollection, Op, OutcomeKind, RegisterCount, TicketEnd, UpdateCount,
+    ChannelCount, Count, LargeCollection, Op, OutcomeKind, PageCount, RegisterCount, TicketEnd, UpdateCount,
 };
 pub use disk::{DiskClient, DiskRequest, FETCH_BYTES_MAX, Feedback, LogRecord, SlotName, Ticket};
 pub use event::{

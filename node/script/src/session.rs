@@ -3,6 +3,7 @@
 use crate::budget::Stop;
 use crate::invocation::{Copies, Invocation, KeyChange, Outcome, ServerInfo, WRITES_MAX, replayable};
 use crate::json;
+use crate::replay::Replays;
 use anser_model::Key;
 use anser_model::operation::{
     Command, Environment, MERGED_BYTES_MAX, Reply, Revision, execute, is_absent_delete,
@@ -44,6 +45,7 @@ pub(crate) struct Session {
     key: Option<Key>,
     /// The keys that commands may use, besides `key`.
     others: Arc<Copies>,
+    replays: Replays,
     /// The state of `key`, and of the other keys that were used.
     changes: BTreeMap<Key, KeyChange>,
     environment: Environment,
@@ -54,6 +56,7 @@ pub(crate) struct Session {
 impl Session {
     pub(crate) fn new(invocation: &Invocation) -> Session {
         let key = invocation.keys.first().cloned();
+        let copied = key.clone().filter(|key| !invocation.replays.contains_key(key));
         let first = KeyChange { writes: Vec::new(), entry: invocation.entry.clone() };
         Session {
             protocol: Protocol::Resp2,
@@ -66,9 +69,10 @@ impl Session {
             published_bytes: 0,
             permission: invocation.permission,
             server: Arc::clone(&invocation.server),
-            changes: key.clone().map(|key| (key, first)).into_iter().collect(),
+            changes: copied.map(|key| (key, first)).into_iter().collect(),
             key,
             others: Arc::clone(&invocation.others),
+            replays: invocation.replays.clone(),
             environment: invocation.environment,
             is_read_only: invocation.is_read_only || invocation.script.is_read_only,
             written_bytes: 0,
@@ -87,6 +91,8 @@ impl Session {
             entry,
             others: self.changes,
             missing: None,
+            unstaged: None,
+            replays: Some(self.replays),
         }
     }
 
@@ -167,6 +173,14 @@ impl Session {
     }
 
     fn execute(&mut self, key: &Key, command: Command) -> Result<Reply, Stop> {
+        if let Some(replay) = self.replays.get_mut(key) {
+            if let Some(reply) = replay.repeat(&command)? {
+                return Ok(reply);
+            }
+            if !self.others.contains_key(key) {
+                return Err(Stop::Unstaged(Box::new((key.clone(), command))));
+            }
+        }
         if !self.changes.contains_key(key)
             && let Some(entry) = self.others.get(key)
         {

@@ -132,9 +132,13 @@ mod manual {
     struct Groups;
     #[doc = include_str!("../../../node/docs/watch.md")]
     struct Watches;
+    #[doc = include_str!("../../../node/docs/transactions.md")]
+    struct Transactions;
 
     #[doc = include_str!("../../../node/docs/types.md")]
     struct Types;
+    #[doc = include_str!("../../../node/docs/large-collections.md")]
+    struct LargeCollections;
 
     #[cfg(feature = "blocking")]
     #[doc = include_str!("../../../node/docs/sdk.md")]

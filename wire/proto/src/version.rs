@@ -60,6 +60,8 @@ pub enum Capability {
     BitFields,
     /// The commands of [transactions](crate::transaction), and registers with intents or records.
     Transactions,
+    /// [Paged](anser_model::pages) collections, and the commands that read and maintain them.
+    Pages,
 }
 
 impl Capability {
@@ -76,7 +78,8 @@ impl Capability {
             | Capability::Channels
             | Capability::BitFields
             | Capability::Watch
-            | Capability::Transactions => Version::FOUR,
+            | Capability::Transactions
+            | Capability::Pages => Version::FOUR,
         }
     }
 }

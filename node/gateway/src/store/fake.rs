@@ -69,6 +69,10 @@ impl Node for Rc<Fake> {
         self.batches.borrow_mut().push(requests);
     }
 
+    fn cluster_version(&self) -> Version {
+        Version::NEWEST
+    }
+
     fn is_serving(&self) -> bool {
         self.is_serving.get()
     }

@@ -135,6 +135,10 @@ impl store::Node for Session {
         self.0.switchboard.deliver(Source::Session(LOCAL_SESSION), batch);
     }
 
+    fn cluster_version(&self) -> Version {
+        self.0.switchboard.peers().cluster().protocol_version()
+    }
+
     fn is_serving(&self) -> bool {
         self.0.serves().is_ok()
     }

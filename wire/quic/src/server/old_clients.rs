@@ -4,8 +4,10 @@
 //! reply only to a new kind of request. This module holds the exceptions.
 
 use crate::rejection::Rejection;
+use anser_model::operation::{self, Reply};
 use anser_proto::client::{ClientReply, Failure, Outcome};
 use anser_proto::frame::{FRAME_BYTES_MAX, MERGED_FRAME_BYTES_MAX};
+use anser_proto::scan::KeyContent;
 use anser_proto::{Body, Capability, Version};
 
 /// The rejection of a revoked certificate. Clients before 0.3.0 would report [`Rejection::Revoked`] as
@@ -21,10 +23,77 @@ pub(crate) fn reply_bytes_max(client: Version) -> usize {
 
 /// Rewrites a reply that the client could not decode.
 pub(crate) fn translate_reply(client: Version, reply: &mut Body) {
-    if let Body::ClientReply(ClientReply { outcome: Outcome::Failed(failure), .. }) = reply
-        && let Failure::RevisionMismatch(mismatch) = failure
+    let Body::ClientReply(ClientReply { outcome, .. }) = reply else { return };
+    if let Outcome::Failed(Failure::RevisionMismatch(mismatch)) = outcome
         && !client.supports(Capability::RevisionMismatch)
     {
-        *failure = Failure::BadContext(mismatch.to_string());
+        *outcome = Outcome::Failed(Failure::BadContext(mismatch.to_string()));
+    }
+    if !client.supports(Capability::Pages) {
+        translate_paged(outcome);
+    }
+}
+
+fn translate_paged(outcome: &mut Outcome) {
+    use operation::Rejection::{CollectionTooLarge, PagedTooLarge, ReplyTooLarge, TooManyElements};
+    match outcome {
+        Outcome::Executed(executed) => {
+            for reply in &mut executed.replies {
+                match reply {
+                    Reply::Rejected(why @ TooManyElements) => *why = ReplyTooLarge,
+                    Reply::Rejected(why @ PagedTooLarge) => *why = CollectionTooLarge,
+                    _ => {}
+                }
+            }
+        }
+        // Omitting the key would make a backup silently incomplete.
+        Outcome::Scan(page) => {
+            if let Some(large) =
+                page.entries.iter().find(|entry| matches!(entry.content, KeyContent::Large(_)))
+            {
+                let why = format!("the collection {} is too large for this client; upgrade it", large.key);
+                *outcome = Outcome::Failed(Failure::BadContext(why));
+            }
+        }
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use anser_model::operation::{Kind, Revision, Summary};
+    use anser_model::{Hlc, Key, RingVersion};
+    use anser_proto::register::ExecuteReply;
+    use anser_proto::scan::{ScanReply, ScannedKey};
+
+    fn translated(client: Version, outcome: Outcome) -> Outcome {
+        let mut body = Body::ClientReply(ClientReply { clock: Hlc(1), outcome });
+        translate_reply(client, &mut body);
+        let Body::ClientReply(reply) = body else { panic!("{body:?}") };
+        reply.outcome
+    }
+
+    #[test]
+    fn old_clients_get_errors_that_they_know_for_large_collections() {
+        use operation::Rejection::{CollectionTooLarge, PagedTooLarge, ReplyTooLarge, TooManyElements};
+        let rejected = |why| {
+            Outcome::Executed(ExecuteReply {
+                replies: vec![Reply::Rejected(why)],
+                replicas: 1,
+                durable: 1,
+                fallbacks: 0,
+                ring_version: RingVersion(1),
+            })
+        };
+        assert_eq!(translated(Version::THREE, rejected(TooManyElements)), rejected(ReplyTooLarge));
+        assert_eq!(translated(Version::THREE, rejected(PagedTooLarge)), rejected(CollectionTooLarge));
+        let summary =
+            Summary { kind: Kind::List, length: 1, bytes: 2, revision: Revision(3), expires_at_ms: None };
+        let large =
+            ScannedKey { position: 0, key: Key::new("jobs").unwrap(), content: KeyContent::Large(summary) };
+        let page = Outcome::Scan(ScanReply { entries: vec![large], next: None, unread: Vec::new() });
+        assert_eq!(translated(Version::FOUR, page.clone()), page);
+        assert!(matches!(translated(Version::THREE, page), Outcome::Failed(Failure::BadContext(_))));
     }
 }

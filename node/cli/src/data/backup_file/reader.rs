@@ -1,10 +1,10 @@
 //! Reads the keys of a backup file in order, and checks its structure.
 //!
-//! Memory is bounded by one block and one key.
+//! Memory is bounded by one block, and one key or piece.
 
 use super::blocks::{BadBackup, BlockReader};
 use super::records::{Header, Record, Summary};
-use crate::data::saved::SavedKey;
+use crate::data::saved::{Piece, SavedKey};
 use anser_client::access::AccessList;
 use anser_client::types::StoredCollection;
 use anser_client::{Key, KeyspaceName, Revision, StoredValue};
@@ -20,6 +20,8 @@ const VERSIONS_MAX: usize = 65_536;
 
 /// The bytes that an element counts besides its name and content: less than it takes in any key state.
 const ELEMENT_BYTES_MIN: usize = 4;
+
+const MISSING_PIECE: &str = "a piece of a collection is missing";
 
 /// A key of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,6 +71,8 @@ pub struct Reader<R> {
     open_bytes: usize,
     keys: u64,
     dropped_keyspaces: BTreeSet<KeyspaceName>,
+    /// The keyspaces that end within a collection, which only a dropped one may.
+    interrupted: BTreeSet<usize>,
     summary: Option<Summary>,
 }
 
@@ -88,6 +92,7 @@ impl<R: Read> Reader<R> {
             open_bytes: 0,
             keys: 0,
             dropped_keyspaces: BTreeSet::new(),
+            interrupted: BTreeSet::new(),
             summary: None,
         })
     }
@@ -107,6 +112,7 @@ impl<R: Read> Reader<R> {
             let record = self.records.next()?;
             if !matches!(record, Record::Element { .. }) {
                 self.close_collection()?;
+                self.check_continuity(&record)?;
             }
             let complete = match record {
                 Record::Header(_) | Record::HeaderWithModes { .. } | Record::HeaderWithGroups { .. } => {
@@ -126,6 +132,10 @@ impl<R: Read> Reader<R> {
                 Record::Collection { key, kind, expires_at_ms, revision } => {
                     self.open_collection = Some(OpenCollection { kind, expires_at_ms, elements: Vec::new() });
                     self.open_key(key, None, revision)?
+                }
+                Record::Piece { key, kind, expires_at_ms, revision, piece } => {
+                    self.open_collection = Some(OpenCollection { kind, expires_at_ms, elements: Vec::new() });
+                    self.open_piece(key, revision, piece)?
                 }
                 Record::HiddenCollection { kind, expires_at_ms } => {
                     self.open_hidden(OpenCollection { kind, expires_at_ms, elements: Vec::new() })?;
@@ -168,6 +178,10 @@ impl<R: Read> Reader<R> {
         if summary.keys != self.keys {
             return Err(self.corrupt("the number of keys differs from its summary"));
         }
+        let mut interrupted = self.interrupted.iter().filter_map(|index| self.header.keyspaces.get(*index));
+        if interrupted.any(|keyspace| !self.dropped_keyspaces.contains(&keyspace.name)) {
+            return Err(self.corrupt(MISSING_PIECE));
+        }
         self.records.end()?;
         self.summary = Some(Summary { dropped_keyspaces: mem::take(&mut self.dropped_keyspaces), ..summary });
         Ok(())
@@ -185,12 +199,49 @@ impl<R: Read> Reader<R> {
         {
             return Err(self.corrupt("a key does not fit the mode of its keyspace"));
         }
+        if self.interrupted.contains(&keyspace) {
+            return Err(self.corrupt(MISSING_PIECE));
+        }
         self.keys += 1;
         self.open_bytes = version.as_ref().map_or(0, |first| first.value.len());
         let versions = Vec::from_iter(version);
         let revision = revision.map(Revision::new);
-        let saved = SavedKey { key, versions, collections: Vec::new(), revision };
+        let saved = SavedKey { key, versions, collections: Vec::new(), revision, piece: None };
         Ok(self.open.replace(Entry { keyspace, saved }))
+    }
+
+    /// Starts a piece, and returns the previous key or piece.
+    fn open_piece(
+        &mut self,
+        key: Key,
+        revision: Option<u64>,
+        piece: Piece,
+    ) -> Result<Option<Entry>, BadBackup> {
+        let revision = revision.ok_or_else(|| self.corrupt("a piece has no revision"))?;
+        let previous = self.open_key(key, None, Some(revision))?;
+        self.keys -= u64::from(piece.offset > 0);
+        if let Some(entry) = &mut self.open {
+            entry.saved.piece = Some(piece);
+        }
+        Ok(previous)
+    }
+
+    /// Checks that a record continues a collection exactly if its last piece is still to come.
+    fn check_continuity(&mut self, record: &Record) -> Result<(), BadBackup> {
+        let expected = self.open.as_ref().and_then(|Entry { saved, .. }| {
+            let piece = saved.piece.filter(|piece| !piece.is_last)?;
+            let collection = saved.collections.first()?;
+            Some((&saved.key, collection.elements().kind(), piece.offset + collection.len()))
+        });
+        let found = match record {
+            Record::Piece { key, kind, piece, .. } if piece.offset > 0 => Some((key, *kind, piece.offset)),
+            Record::Keyspace(_) | Record::Dropped(_) => {
+                self.interrupted.extend(expected.and(self.keyspace));
+                return Ok(());
+            }
+            _ => None,
+        };
+        if found == expected { Ok(()) } else { Err(self.corrupt(MISSING_PIECE)) }
     }
 
     /// Commands see the first type in the order of [`Kind`], so hidden ones follow in that order.
