@@ -286,3 +286,26 @@ tests:
               summary: "15 writes per second to dc2 are left to anti-entropy"
               what_to_do: "More is written than the link carries. Anti-entropy delivers the dropped writes once it has room. Add bandwidth, or replicate fewer keyspaces there. See deploy/docs/data-centres.md, \"Slow links\"."
       - {eval_time: 27m, alertname: AnserBacklogDropped}
+
+  - name: a refused command and a nearly full collection alert, and a probe does not
+    interval: 1m
+    input_series:
+      - {series: 'anser_redis_refusals_total{job="anser", instance="n1", reason="limit"}', values: '0x5 1x30'}
+      - {series: 'anser_redis_refusals_total{job="anser", instance="n1", reason="probe"}', values: '0+4x35'}
+      - {series: 'anser_collection_warnings_total{job="anser", instance="n2"}', values: '0x5 1x30'}
+    alert_rule_test:
+      - eval_time: 7m
+        alertname: AnserRedisCommandsRefused
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: anser, instance: n1, reason: limit}
+            exp_annotations:
+              summary: "n1 has refused Redis commands: limit"
+              what_to_do: "An application may be failing silently. The node's log has the error, the client and the remedy."
+      - eval_time: 7m
+        alertname: AnserCollectionNearLimit
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: anser, instance: n2}
+            exp_annotations:
+              summary: "n2 has a collection above three quarters of its size limit"
+              what_to_do: "The node's log names the key. Remove elements or split it, before additions are refused."
+      - {eval_time: 30m, alertname: AnserRedisCommandsRefused}

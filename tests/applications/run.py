@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Runs unmodified Redis applications, with their default settings, in a linearizable keyspace.
 
-Each `app_NAME.py` runs in its own process and directory. Producers and workers use different nodes. The Python
-packages are in requirements.txt; Debian has ruby-sidekiq and prometheus-redis-exporter.
+Each `app_NAME.py` runs in its own process and directory. Producers and workers use different nodes. The
+Python packages are in requirements.txt; Debian has ruby-sidekiq and prometheus-redis-exporter.
 """
 
 import os

@@ -16,6 +16,7 @@ import time
 from collections import Counter
 
 import servers
+import subscriptions
 from grammar import ALONE, KEYS, Grammar
 from resp import Connection, Reply
 
@@ -41,6 +42,7 @@ WHOLE_VALUE = {
 SCRIPT = "return {redis.pcall(unpack(ARGV)), redis.call('TYPE', KEYS[1]), redis.call('EXISTS', KEYS[1])}"
 GREATEST, LEAST = Reply(":", b"%d" % (2**63 - 1)), Reply(":", b"%d" % -(2**63))
 MISMATCHES_MAX = 25
+PUBSUB_COMMANDS_PER_KILL = 200
 MODES = {**servers.DATABASES, "paged": servers.DATABASES["linearizable"]}
 SHOWN_LENGTH_MAX = 600
 
@@ -161,13 +163,27 @@ class Comparison:
         if is_equal:
             return
         self.counts["mismatches"] += 1
-        for line in (f"command {self.counts['commands']}: {command}", f"  Anser: {ours}", f"  Redis: {theirs}"):
+        for line in (
+            f"command {self.counts['commands']}: {command}",
+            f"  Anser: {ours}",
+            f"  Redis: {theirs}",
+        ):
             print(line[:SHOWN_LENGTH_MAX], flush=True)
         keys = [word for word in command if word in KEYS]
         if keys and theirs.text != b"QUEUED":
             # One difference must not cause many more.
             self.anser.call("DEL", *keys)
             self.redis.call("DEL", *keys)
+
+    def pubsub(self, at_anser: Connection, at_redis: Connection) -> None:
+        """Compares the frames of two subscribers, and closes their connections."""
+        for _ in range(PUBSUB_COMMANDS_PER_KILL):
+            is_subscriber, command = subscriptions.command(self.grammar.random)
+            ours = subscriptions.exchange(at_anser, self.anser, is_subscriber, command)
+            theirs = subscriptions.exchange(at_redis, self.redis, is_subscriber, command)
+            self.record(command, ours, theirs, ours == theirs)
+        at_anser.close()
+        at_redis.close()
 
     def compare_values(self) -> None:
         for key in KEYS:
@@ -193,6 +209,9 @@ def run(cluster: servers.Cluster, redis_port: int, mode: str, total: int, every:
         until = counts["commands"] + every
         while counts["commands"] < until and counts["mismatches"] < MISMATCHES_MAX:
             comparison.step()
+        comparison.pubsub(
+            *(Connection(port, database, protocol) for port in (cluster.ports[node], redis_port))
+        )
         cluster.wait_restarted(victim, pid, database)
     comparison.compare_values()
     summary = ", ".join(f"{count} {name}" for name, count in counts.items() if name != "mismatches")

@@ -16,6 +16,8 @@ TEMPLATES = {
         GETEX <key> PXAT <ms>; GETRANGE|SUBSTR <key> <index> <index>; SETRANGE <key> <index> <value>
         GETBIT <key> <offset>; SETBIT <key> <offset> 0|1|1|2; BITCOUNT <key> [<index> <index> BYTE|BIT]
         BITCOUNT <key> <index> <index>; BITPOS <key> 0|1 [<index>] [<index>]; MGET {<key>}
+        BITFIELD <key> {OVERFLOW WRAP|SAT|FAIL SET|INCRBY <width> <position> <integer>}
+        BITFIELD|BITFIELD_RO <key> {GET <width> <position>} [INCRBY <width> <position> <integer>]
         BITPOS <key> 0|1 <index> <index> BYTE|BIT; MSET {<key> <value>}""",
     "counter": """
         INCR|DECR <key>; INCRBY|DECRBY <key> <integer>; INCRBYFLOAT <key> <decimal>; GET <key>
@@ -58,7 +60,7 @@ TEMPLATES = {
         EXPIREAT <key> <seconds> [NX|XX|GT|LT]; PEXPIREAT <key> <ms> [NX|XX|GT|LT]""",
     "slow": """
         BLPOP|BRPOP|BZPOPMIN|BZPOPMAX {<key>} 0.01; BLMPOP 0.01 1 <key> LEFT|RIGHT [COUNT <count>]
-        BZMPOP 0.01 1 <key> MIN|MAX [COUNT <count>]; KEYS *|s*|?ash:[0-1]; DBSIZE""",
+        BZMPOP 0.01 1 <key> MIN|MAX [COUNT <count>]; KEYS *|s*|?ash:[0-1]; DBSIZE; FUNCTION LIST|FLUSH""",
 }
 # The commands that only a linearizable keyspace has. An <other> key sometimes has another type.
 TRANSACTIONAL = {
@@ -155,6 +157,10 @@ class Grammar:
                 return choice(choice([LONG_NAMES, LONG_NAMES, FILLERS]))
             case "<index>" if self.is_paged and between(0, 1) == 0:
                 return str(between(-len(FILLERS), len(FILLERS)))
+            case "<width>":
+                return choice("u1 i1 u4 i5 u8 i16 u32 u63 i64 u64".split())
+            case "<position>":
+                return choice([str(between(0, 80)), f"#{between(0, 3)}"])
             case "<name>":
                 return choice(NAMES)
             case "<integer>":

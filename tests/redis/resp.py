@@ -66,7 +66,7 @@ class Connection:
         if not line:
             raise ConnectionError("the server closed the connection")
         kind, text = chr(line[0]), line[1:-2]
-        if kind not in "$=*~%":
+        if kind not in "$=*~%>":
             return Reply(kind, text)
         length = int(text)
         if length < 0:

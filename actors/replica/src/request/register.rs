@@ -13,9 +13,9 @@ use super::merge::fits_mode;
 use super::operation::{Operation, OperationError, decode, encoded};
 use crate::requester::Requester;
 use crate::shard::{Shard, StoredState};
-use anser_machine::{Now, Outbox};
+use anser_machine::{LargeCollection, Now, Outbox};
 use anser_model::merkle::TreeId;
-use anser_model::operation::{Command, Entry};
+use anser_model::operation::{COLLECTION_BYTES_MAX, Command, Entry, Kind, PAGED_BYTES_MAX};
 use anser_model::pages::{Pages, is_page_key};
 use anser_model::state::register::{Ballot, Paging, Proposal, ProposalId, Proposer, Register, Request, Step};
 use anser_model::{Hlc, KeyState};
@@ -104,6 +104,7 @@ impl RegisterStep<'_> {
                 RegisterReply::Preparing { ballot, known: id, gc_generation }
             }
             Step::Proposed(verdicts) => {
+                self.warn_if_large(&register);
                 self.append(register, None);
                 let state = encoded(self.shard, self.stored)?;
                 RegisterReply::Proposed { state, id, verdicts, gc_generation }
@@ -114,6 +115,17 @@ impl RegisterStep<'_> {
         requester.reply(ReplicaReply::Register(reply), self.out);
         self.shard.log.reply_when_synced(requester, ReplicaReply::Durable, self.stored.lsn, self.out);
         Ok(())
+    }
+
+    fn warn_if_large(&mut self, register: &Register) {
+        let Some(entry) = register.entry().filter(|entry| entry.value.kind() != Kind::String) else { return };
+        let limit = if self.shard.can_page { PAGED_BYTES_MAX } else { COLLECTION_BYTES_MAX };
+        let keyspace = self.operation.tree().keyspace;
+        if let Some(warning) =
+            LargeCollection::warning(keyspace, &self.operation.key, entry.value.payload_bytes(), limit)
+        {
+            self.out.count(warning);
+        }
     }
 
     fn proposer(&self, now: Now, register: &Register) -> Proposer {

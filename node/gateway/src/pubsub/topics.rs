@@ -105,6 +105,8 @@ impl Topics {
     ) -> impl Iterator<Item = (Option<&Bytes>, &Subscribers)> {
         let of_patterns = self
             .of_kind(keyspace, TopicKind::Pattern)
+            // As in Redis, no wildcard matches the channel with the empty name.
+            .filter(|(topic, _)| !channel.is_empty() || topic.name.is_empty())
             .filter(|(_, entry)| entry.pattern.as_ref().is_some_and(|pattern| pattern.matches(channel)))
             .map(|(topic, entry)| (Some(&topic.name), &entry.subscribers));
         self.subscribers(keyspace, channel).map(|ids| (None, ids)).into_iter().chain(of_patterns)

@@ -44,6 +44,8 @@ fn commands_and_replies_have_their_golden_bytes() {
         .map(|lines| lines(&[], ALL)),
     );
     text += &variants::<Command>(&[11], ALL);
+    text += &variants::<FieldAction>(&[], ALL);
+    text += &variants::<Overflow>(&[], ALL);
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/operation/tests/golden.txt");
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(path, &text).unwrap();
