@@ -39,6 +39,7 @@ mod keyspaces;
 mod killed_cluster;
 mod killed_node;
 mod kubernetes_secrets;
+mod large_collections;
 mod large_states;
 mod linearizable;
 mod load;

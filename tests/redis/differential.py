@@ -6,6 +6,8 @@ continue. The connection changes its node and its protocol version at each kill.
 including error texts, except for the order of unordered replies, random choices, remaining TTLs and three
 documented differences, which are counted: the rounding of decimal sums, increments of hexadecimal numbers,
 and a script's result of 2^63.
+
+The mode `paged` uses a linearizable keyspace, and keeps its collections large enough to be paged.
 """
 
 import math
@@ -39,6 +41,8 @@ WHOLE_VALUE = {
 SCRIPT = "return {redis.pcall(unpack(ARGV)), redis.call('TYPE', KEYS[1]), redis.call('EXISTS', KEYS[1])}"
 GREATEST, LEAST = Reply(":", b"%d" % (2**63 - 1)), Reply(":", b"%d" % -(2**63))
 MISMATCHES_MAX = 25
+MODES = {**servers.DATABASES, "paged": servers.DATABASES["linearizable"]}
+SHOWN_LENGTH_MAX = 600
 
 
 def grouped(reply: Reply, size: int) -> list[tuple[Reply, ...]]:
@@ -73,6 +77,8 @@ class Comparison:
         """Runs one command, pipeline, transaction or script."""
         random = self.grammar.random
         key, chance = random.choice(KEYS), random.random()
+        if self.grammar.is_paged and random.random() < 0.05:
+            return self.single(self.grammar.filling(key))
         if chance < 0.94:
             return self.single(self.grammar.command())
         is_on_one_key = chance >= 0.98 and not (self.grammar.has_transactions and random.random() < 0.7)
@@ -155,7 +161,8 @@ class Comparison:
         if is_equal:
             return
         self.counts["mismatches"] += 1
-        print(f"command {self.counts['commands']}: {command}\n  Anser: {ours}\n  Redis: {theirs}", flush=True)
+        for line in (f"command {self.counts['commands']}: {command}", f"  Anser: {ours}", f"  Redis: {theirs}"):
+            print(line[:SHOWN_LENGTH_MAX], flush=True)
         keys = [word for word in command if word in KEYS]
         if keys and theirs.text != b"QUEUED":
             # One difference must not cause many more.
@@ -169,8 +176,8 @@ class Comparison:
 
 
 def run(cluster: servers.Cluster, redis_port: int, mode: str, total: int, every: int, seed: int) -> bool:
-    database, started = servers.DATABASES[mode], time.monotonic()
-    grammar = Grammar(seed, has_transactions=mode == "linearizable")
+    database, started = MODES[mode], time.monotonic()
+    grammar = Grammar(seed, has_transactions=mode != "available", is_paged=mode == "paged")
     comparison = Comparison(Connection(cluster.ports[0], database), Connection(redis_port, database), grammar)
     counts, random = comparison.counts, comparison.grammar.random
     while counts["commands"] < total and counts["mismatches"] < MISMATCHES_MAX:
@@ -200,13 +207,16 @@ def main() -> int:
     parser.add_argument("--redis", default="redis-server", help="the binary of Redis 7.2")
     parser.add_argument("--commands", type=int, default=100_000, help="per mode")
     parser.add_argument("--kill-every", type=int, default=4_000, metavar="COMMANDS")
-    parser.add_argument("--mode", choices=list(servers.DATABASES), help="default: both")
+    parser.add_argument("--mode", choices=list(MODES), help="default: all")
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
     with servers.anser(options.anser) as cluster, servers.redis_server(options.redis) as port:
         if b"redis_version:7.2." not in Connection(port).call("INFO", "server").text:
             parser.error("--redis must name Redis 7.2, since other versions reply differently")
-        modes = [options.mode] if options.mode else list(servers.DATABASES)
+        # Anser follows the small encoding of sorted sets, which has no negative zero, at any size.
+        for limit in ("entries", "value"):
+            Connection(port).call("CONFIG", "SET", f"zset-max-listpack-{limit}", "100000")
+        modes = [options.mode] if options.mode else list(MODES)
         passed = [run(cluster, port, m, options.commands, options.kill_every, options.seed) for m in modes]
     return 0 if all(passed) else 1
 

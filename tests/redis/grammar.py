@@ -80,6 +80,10 @@ DECIMALS = "0 1 -1 0.5 -0.25 3.125 1e2 -2.5e1 +4 .5".split()
 SCORES = "0 1 1 2 3 -1 1.5 0.1 -0.7 1e-7 3.3e10 1e17 1e300 inf -inf".split()
 NAMES = ["a", "b", "c", "d", "e", "f", "g", "ab", "", "10", "9", "a b", "\r\n", "\0é"]
 INVALID = ["", "x", "1.5", "-1", "0", " 1", "nan", "99999999999999999999", "NX", "(", "01"]
+# With this padding, one or two edits cause a flush of a paged collection.
+LONG_NAMES = [name + "." * 9000 * (index % 2) for index, name in enumerate(NAMES)]
+# Together they are too large for a script to copy.
+FILLERS = [f"{'abcdefg'[number % 7]}{number:0500}" for number in range(140)]
 # Replies that cannot be compared inside a transaction or a pipeline, or commands that a transaction refuses.
 ALONE = "SPOP SRANDMEMBER HRANDFIELD ZRANDMEMBER INCRBYFLOAT HINCRBYFLOAT LMPOP ZMPOP".split()
 
@@ -87,10 +91,11 @@ ALONE = "SPOP SRANDMEMBER HRANDFIELD ZRANDMEMBER INCRBYFLOAT HINCRBYFLOAT LMPOP 
 class Grammar:
     """A reproducible source of commands."""
 
-    def __init__(self, seed: int, has_transactions: bool) -> None:
+    def __init__(self, seed: int, has_transactions: bool, is_paged: bool = False) -> None:
         self.random = random.Random(seed)
         self.templates = {kind: re.split(r"[;\n]", text.strip()) for kind, text in TEMPLATES.items()}
         self.has_transactions = has_transactions
+        self.is_paged = is_paged
         if has_transactions:
             for kind, text in TRANSACTIONAL.items():
                 self.templates[kind] += re.split(r"[;\n]", text)
@@ -111,7 +116,18 @@ class Grammar:
         words = [self.word(word, owner, key) for word in template.split()]
         if chance() < 0.03 and kind not in ("slow", "lexical"):
             self.corrupt(words)
+        if self.is_paged and "SCAN" in words[0]:
+            words += ["COUNT", "1000"]
         return words
+
+    def filling(self, key: str) -> list[str]:
+        """A command that takes a collection past the threshold of paging."""
+        kind = key.split(":")[0]
+        if kind in ("sorted", "lexical"):
+            scores = SCORES if kind == "sorted" else ["0"]
+            return ["ZADD", key, *[word for name in FILLERS for word in (self.random.choice(scores), name)]]
+        name = {"hash": "HSET", "set": "SADD", "list": "RPUSH"}.get(kind)
+        return [name, key, *FILLERS] if name else ["TYPE", key]
 
     def corrupt(self, words: list[str]) -> None:
         """Drops or replaces an argument. Keys, cursors and the units of expiry times stay as they are."""
@@ -135,6 +151,10 @@ class Grammar:
                 return self.word("<key>", choice(["string", "set", "list"]) if is_foreign else owner, key)
             case "<value>":
                 return choice([*NAMES, *INTEGERS, "some longer text"])
+            case "<name>" if self.is_paged:
+                return choice(choice([LONG_NAMES, LONG_NAMES, FILLERS]))
+            case "<index>" if self.is_paged and between(0, 1) == 0:
+                return str(between(-len(FILLERS), len(FILLERS)))
             case "<name>":
                 return choice(NAMES)
             case "<integer>":

@@ -12,6 +12,7 @@ mod conversion;
 mod data;
 mod groups;
 mod interface;
+mod pages;
 mod registers;
 mod sdk;
 mod settings;

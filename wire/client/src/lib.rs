@@ -137,6 +137,8 @@ mod manual {
 
     #[doc = include_str!("../../../node/docs/types.md")]
     struct Types;
+    #[doc = include_str!("../../../node/docs/large-collections.md")]
+    struct LargeCollections;
 
     #[cfg(feature = "blocking")]
     #[doc = include_str!("../../../node/docs/sdk.md")]

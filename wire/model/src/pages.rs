@@ -66,3 +66,6 @@ pub fn one_step(pages: impl Iterator<Item = PageRef>) -> alloc::vec::Vec<PageRef
     };
     pages.take(STEP_PAGES_MAX).take_while(fits).collect()
 }
+
+#[cfg(test)]
+mod tests;

@@ -49,6 +49,8 @@ pub(super) struct Results {
     pub missing: Vec<PageId>,
     /// The requests that were not acknowledged, and may be repeated.
     pub failed: Vec<PageRequest>,
+    /// The number of requests that were sent.
+    pub sent: usize,
     /// Whether a page was refused, because it may have been deleted.
     pub is_aborted: bool,
 }
@@ -68,8 +70,9 @@ impl Wave {
     pub fn send(requests: Vec<PageRequest>, target: &Target, deadline: Tick, cx: &mut Cx<'_>) -> Wave {
         assert!((1..=STEP_PAGES_MAX).contains(&requests.len()), "a wave has the size of a step");
         let keys = PageKeys::new(&target.key, target.plan.partition);
+        let results = Results { sent: requests.len(), ..Results::default() };
         let awaited = (0..THROUGH_CONSENSUS).map(Attempt).zip(requests).collect();
-        let wave = Wave { op: cx.view.next_number(), deadline, keys, awaited, results: Results::default() };
+        let wave = Wave { op: cx.view.next_number(), deadline, keys, awaited, results };
         for (&attempt, request) in &wave.awaited {
             let (key, command) = match request {
                 PageRequest::Load(page) => {

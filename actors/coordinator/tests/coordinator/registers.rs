@@ -1,6 +1,7 @@
 //! Tests of linearizable keyspaces: node 1's coordinator, with replicas that hold real registers in memory.
 
 mod forwarding;
+mod pages;
 mod proposing;
 mod reading;
 mod released;
@@ -193,12 +194,13 @@ impl Bank {
             RegisterAction::Read => RegisterReply::State { state: encode(register), owner, gc_generation },
             RegisterAction::Confirm { owner: sent } if *sent == owner => RegisterReply::Confirmed,
             RegisterAction::Confirm { .. } => RegisterReply::OwnerChanged,
-            RegisterAction::Propose { requests, learned, prepared } => {
+            RegisterAction::Propose { requests, learned, prepared, .. } => {
                 register.merge(&learned.as_ref().map(decode).unwrap_or_default());
                 let step = register.propose(&proposer, *prepared, requests);
                 let id = register.accepted_id();
                 match step {
                     Step::Preparing(ballot) => RegisterReply::Preparing { ballot, known: id, gc_generation },
+                    Step::Faulted(pages) => RegisterReply::Faulted(pages),
                     Step::Proposed(verdicts) => {
                         RegisterReply::Proposed { state: encode(register), id, verdicts, gc_generation }
                     }

@@ -2,6 +2,7 @@
 
 mod admission;
 mod listings;
+mod pages;
 mod proposing;
 mod rebuild;
 mod tombstone_gc;
@@ -11,6 +12,7 @@ mod waiters;
 use super::rebuild::replacement_config;
 use super::*;
 use anser_model::operation::{self, Command, Condition, Expiry, Reply};
+use anser_model::pages::Pages;
 use anser_model::ring::{Placement, QuorumKind};
 use anser_model::state::register::{Ballot, ProposalId, Proposer, Register, Request, Verdict};
 use anser_proto::register::{RegisterAction, RegisterReply, RegisterRequest};
@@ -86,7 +88,7 @@ fn text(register: &Register) -> Option<&str> {
 }
 
 fn propose(request: Request, prepared: Option<Ballot>) -> RegisterAction {
-    RegisterAction::Propose { requests: vec![request], learned: None, prepared }
+    RegisterAction::Propose { requests: vec![request], learned: None, prepared, pages: Pages::default() }
 }
 
 fn prepare(ballot: Ballot) -> RegisterAction {

@@ -28,6 +28,8 @@ const FIXED_BYTES: u64 = 96 << 20;
 
 /// More queued large messages would not make any link faster.
 const BULK_BYTES_MAX: usize = 256 << 20;
+/// Enough for a sorted set with a million members.
+const PAGE_CACHE_BYTES_MAX: usize = 128 << 20;
 
 /// The limit of each component, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +66,11 @@ pub(crate) fn backlog_bytes_max(memory: u64) -> usize {
 /// must fit.
 pub(crate) fn bulk_bytes_max(memory: u64) -> usize {
     usize::try_from(memory / 8).unwrap_or(usize::MAX).clamp(FRAME_BYTES_MAX, BULK_BYTES_MAX)
+}
+
+/// The bound on the cached pages of large collections. It adds to the target, since most nodes have none.
+pub(crate) fn page_cache_bytes(memory: u64) -> usize {
+    usize::try_from(memory / 8).unwrap_or(usize::MAX).min(PAGE_CACHE_BYTES_MAX)
 }
 
 /// A warning if writes of the largest permitted values would exceed the memory target.

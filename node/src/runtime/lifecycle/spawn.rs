@@ -1,7 +1,7 @@
 //! Spawns the node's actors, choosing the machine, thread and mailbox limits of each.
 
 use crate::config::Config;
-use crate::runtime::actors::budget::Budget;
+use crate::runtime::actors::budget::{Budget, page_cache_bytes};
 use crate::runtime::actors::coordinators::Coordinators;
 use crate::runtime::actors::registry::ActorRegistry;
 use crate::runtime::actors::threads::Arbiters;
@@ -126,6 +126,7 @@ fn coordinator(config: &Config, member: Member, number: u32) -> Factory {
     let dc = config.dc.clone();
     let value_bytes_max = config.max_value_bytes;
     let inflight_max = config.max_inflight;
+    let page_cache_bytes = page_cache_bytes(config.memory_bytes);
     let group = config.request_threads;
     Arc::new(move |generation| {
         let generation = group.generation(number, generation);
@@ -134,6 +135,7 @@ fn coordinator(config: &Config, member: Member, number: u32) -> Factory {
         Box::new(Coordinator::new(anser_coordinator::Config {
             value_bytes_max,
             inflight_max,
+            page_cache_bytes,
             coordinators,
             ..usual
         }))

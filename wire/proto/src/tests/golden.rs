@@ -7,7 +7,9 @@ use super::names::name;
 use super::samples::{bodies, envelope, node};
 use crate::frame::{self, LENGTH_BYTES};
 use crate::hello::{Hello, Purpose};
+use crate::scan::KeyContent;
 use crate::{Envelope, Tick};
+use anser_model::operation::{Kind, Revision, Summary};
 use anser_model::{ClusterId, DirectoryId, Member};
 use bytes::BytesMut;
 use std::collections::BTreeSet;
@@ -101,5 +103,12 @@ fn samples_cover_every_variant_once() {
     let distinct: BTreeSet<&String> = names.iter().collect();
     assert_eq!(distinct.len(), names.len());
     // The number of names that `name` can return. Raise it with every new name.
-    assert_eq!(names.len(), 206);
+    assert_eq!(names.len(), 207);
+}
+
+#[test]
+fn large_collection_in_a_scan_has_its_golden_bytes() {
+    let summary =
+        Summary { kind: Kind::List, length: 6, bytes: 7, revision: Revision(8), expires_at_ms: Some(9) };
+    assert_eq!(postcard::to_allocvec(&KeyContent::Large(summary)).unwrap(), [5, 3, 6, 7, 8, 1, 9]);
 }

@@ -6,6 +6,7 @@ use crate::register::{ExecuteReply, ExecuteRequest, RegisterAction, RegisterRepl
 use crate::replicate::{ReplicaReply, ReplicaRequest};
 use crate::{Body, Refusal};
 use anser_model::operation::{Command, Condition, Entry, Expiry, Rejection, Reply, Revision, Value};
+use anser_model::pages::{FlushId, PageId, PageRef, Pages};
 use anser_model::state::register::{Ballot, ProposalId, Request, Verdict};
 use anser_model::{GcGeneration, Hlc, KeyspaceId, KeyspaceName, Level, RequestId, RingVersion};
 use bytes::Bytes;
@@ -69,7 +70,12 @@ pub(super) fn samples() -> Vec<Body> {
         Outcome::Failed(Failure::NotLinearizable),
     ];
     let actions = [
-        RegisterAction::Propose { requests: vec![request()], learned: Some(STATE), prepared: Some(BALLOT) },
+        RegisterAction::Propose {
+            requests: vec![request()],
+            learned: Some(STATE),
+            prepared: Some(BALLOT),
+            pages: Pages::default(),
+        },
         RegisterAction::Read,
         RegisterAction::Confirm { owner: 6 },
         RegisterAction::Prepare { ballot: BALLOT, known: ID },
@@ -84,6 +90,12 @@ pub(super) fn samples() -> Vec<Body> {
         RegisterReply::Confirmed,
         RegisterReply::OwnerChanged,
         RegisterReply::Voted { promised: BALLOT, newer: Some(STATE) },
+        RegisterReply::Faulted(vec![PageRef {
+            id: PageId { flush: FlushId([1, 2, 3]), hash: [4; 16] },
+            height: 5,
+            rows: 6,
+            bytes: 7,
+        }]),
     ];
     let mut bodies = vec![
         Body::Client(ClientRequest::Execute(execute(request()))),
@@ -122,5 +134,6 @@ pub(super) fn reply_name(reply: &RegisterReply) -> &'static str {
         RegisterReply::Confirmed => "confirmed",
         RegisterReply::OwnerChanged => "owner changed",
         RegisterReply::Voted { .. } => "voted",
+        RegisterReply::Faulted(_) => "faulted",
     }
 }

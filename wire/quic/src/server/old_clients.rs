@@ -58,3 +58,42 @@ fn translate_paged(outcome: &mut Outcome) {
         _ => {}
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use anser_model::operation::{Kind, Revision, Summary};
+    use anser_model::{Hlc, Key, RingVersion};
+    use anser_proto::register::ExecuteReply;
+    use anser_proto::scan::{ScanReply, ScannedKey};
+
+    fn translated(client: Version, outcome: Outcome) -> Outcome {
+        let mut body = Body::ClientReply(ClientReply { clock: Hlc(1), outcome });
+        translate_reply(client, &mut body);
+        let Body::ClientReply(reply) = body else { panic!("{body:?}") };
+        reply.outcome
+    }
+
+    #[test]
+    fn old_clients_get_errors_that_they_know_for_large_collections() {
+        use operation::Rejection::{CollectionTooLarge, PagedTooLarge, ReplyTooLarge, TooManyElements};
+        let rejected = |why| {
+            Outcome::Executed(ExecuteReply {
+                replies: vec![Reply::Rejected(why)],
+                replicas: 1,
+                durable: 1,
+                fallbacks: 0,
+                ring_version: RingVersion(1),
+            })
+        };
+        assert_eq!(translated(Version::THREE, rejected(TooManyElements)), rejected(ReplyTooLarge));
+        assert_eq!(translated(Version::THREE, rejected(PagedTooLarge)), rejected(CollectionTooLarge));
+        let summary =
+            Summary { kind: Kind::List, length: 1, bytes: 2, revision: Revision(3), expires_at_ms: None };
+        let large =
+            ScannedKey { position: 0, key: Key::new("jobs").unwrap(), content: KeyContent::Large(summary) };
+        let page = Outcome::Scan(ScanReply { entries: vec![large], next: None, unread: Vec::new() });
+        assert_eq!(translated(Version::FOUR, page.clone()), page);
+        assert!(matches!(translated(Version::THREE, page), Outcome::Failed(Failure::BadContext(_))));
+    }
+}

@@ -17,7 +17,7 @@ use anser_model::pages::{
 };
 use anser_model::{Hlc, backoff};
 
-/// A task is dropped after this many consecutive incomplete waves.
+/// A task is dropped after this many consecutive waves without progress.
 const SETBACKS_MAX: u32 = 16;
 /// The range of the pause after an incomplete wave.
 const PAUSE_MS_FIRST: u64 = 5;
@@ -109,6 +109,9 @@ impl Task {
             return None;
         }
         results.loaded.into_iter().for_each(|page| self.loaded.insert(page));
+        if results.failed.len() < results.sent {
+            self.setbacks = 0;
+        }
         self.unsent = results.failed;
         for page in results.missing {
             match &mut self.work {
@@ -118,7 +121,6 @@ impl Task {
             }
         }
         if self.unsent.is_empty() {
-            self.setbacks = 0;
             return (!self.is_last_step).then_some(0);
         }
         self.setbacks += 1;

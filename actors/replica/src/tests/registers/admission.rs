@@ -108,7 +108,12 @@ fn malformed_requests_are_refused() {
     for state in [Bytes::from_static(&[3, 0xff]), foreign(1, "a").encode()] {
         let requests = vec![put(1, "a")];
         let learned = Some(state.clone());
-        malformed.push(RegisterAction::Propose { requests, learned, prepared: None });
+        malformed.push(RegisterAction::Propose {
+            requests,
+            learned,
+            prepared: None,
+            pages: Pages::default(),
+        });
         malformed.push(RegisterAction::Accept { state });
     }
     let mut bench = empty();

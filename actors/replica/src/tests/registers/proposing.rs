@@ -41,8 +41,12 @@ fn a_learned_proposal_is_merged_before_the_requests_are_applied() {
     let increment = request(2, Command::Increment { by: 1 });
     let prepared = Some(bench.preparing(propose(increment.clone(), None)));
     let learned = Some(encode(&proposal(ballot(5), put(1, "41"))));
-    let (register, _) =
-        bench.proposed(RegisterAction::Propose { requests: vec![increment], learned, prepared });
+    let (register, _) = bench.proposed(RegisterAction::Propose {
+        requests: vec![increment],
+        learned,
+        prepared,
+        pages: Pages::default(),
+    });
     assert_eq!(text(&register), Some("42"));
 }
 
@@ -56,7 +60,12 @@ fn a_higher_promise_ends_ownership_and_voids_a_prepared_ballot() {
     let requests = vec![put(2, "b")];
     let learned = Some(encode(&Register::promise(ballot(9))));
     assert!(
-        bench.preparing(RegisterAction::Propose { requests, learned, prepared: Some(prepared) }) > ballot(9)
+        bench.preparing(RegisterAction::Propose {
+            requests,
+            learned,
+            prepared: Some(prepared),
+            pages: Pages::default()
+        }) > ballot(9)
     );
     assert_eq!(text(&bench.register()), Some("a"));
 }
@@ -119,7 +128,8 @@ fn a_state_learned_in_an_earlier_gc_generation_is_not_merged() {
     let prepared = Some(bench.preparing(propose(put(2, "b"), None)));
     bench.replica.shard.status.raise_fence(Fence { gc_generation: GcGeneration(1), floor: Hlc(0) });
     let learned = Some(encode(&proposal(ballot(5), put(1, "collected"))));
-    let action = RegisterAction::Propose { requests: vec![put(2, "b")], learned, prepared };
+    let action =
+        RegisterAction::Propose { requests: vec![put(2, "b")], learned, prepared, pages: Pages::default() };
     assert_eq!(bench.send_as(header, action), [refused(Refusal::StaleGcGeneration(GcGeneration(1)))]);
     assert_eq!(bench.register().accepted(), None);
 }

@@ -21,6 +21,8 @@ const VERSIONS_MAX: usize = 65_536;
 /// The bytes that an element counts besides its name and content: less than it takes in any key state.
 const ELEMENT_BYTES_MIN: usize = 4;
 
+const MISSING_PIECE: &str = "a piece of a collection is missing";
+
 /// A key of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
@@ -69,6 +71,8 @@ pub struct Reader<R> {
     open_bytes: usize,
     keys: u64,
     dropped_keyspaces: BTreeSet<KeyspaceName>,
+    /// The keyspaces that end within a collection, which only a dropped one may.
+    interrupted: BTreeSet<usize>,
     summary: Option<Summary>,
 }
 
@@ -88,6 +92,7 @@ impl<R: Read> Reader<R> {
             open_bytes: 0,
             keys: 0,
             dropped_keyspaces: BTreeSet::new(),
+            interrupted: BTreeSet::new(),
             summary: None,
         })
     }
@@ -173,6 +178,10 @@ impl<R: Read> Reader<R> {
         if summary.keys != self.keys {
             return Err(self.corrupt("the number of keys differs from its summary"));
         }
+        let mut interrupted = self.interrupted.iter().filter_map(|index| self.header.keyspaces.get(*index));
+        if interrupted.any(|keyspace| !self.dropped_keyspaces.contains(&keyspace.name)) {
+            return Err(self.corrupt(MISSING_PIECE));
+        }
         self.records.end()?;
         self.summary = Some(Summary { dropped_keyspaces: mem::take(&mut self.dropped_keyspaces), ..summary });
         Ok(())
@@ -189,6 +198,9 @@ impl<R: Read> Reader<R> {
         if self.header.keyspaces.get(keyspace).is_none_or(|known| known.is_linearizable != revision.is_some())
         {
             return Err(self.corrupt("a key does not fit the mode of its keyspace"));
+        }
+        if self.interrupted.contains(&keyspace) {
+            return Err(self.corrupt(MISSING_PIECE));
         }
         self.keys += 1;
         self.open_bytes = version.as_ref().map_or(0, |first| first.value.len());
@@ -215,7 +227,7 @@ impl<R: Read> Reader<R> {
     }
 
     /// Checks that a record continues a collection exactly if its last piece is still to come.
-    fn check_continuity(&self, record: &Record) -> Result<(), BadBackup> {
+    fn check_continuity(&mut self, record: &Record) -> Result<(), BadBackup> {
         let expected = self.open.as_ref().and_then(|Entry { saved, .. }| {
             let piece = saved.piece.filter(|piece| !piece.is_last)?;
             let collection = saved.collections.first()?;
@@ -223,11 +235,13 @@ impl<R: Read> Reader<R> {
         });
         let found = match record {
             Record::Piece { key, kind, piece, .. } if piece.offset > 0 => Some((key, *kind, piece.offset)),
-            // The keyspace may have been dropped during the read.
-            Record::Keyspace(_) | Record::Dropped(_) => return Ok(()),
+            Record::Keyspace(_) | Record::Dropped(_) => {
+                self.interrupted.extend(expected.and(self.keyspace));
+                return Ok(());
+            }
             _ => None,
         };
-        if found == expected { Ok(()) } else { Err(self.corrupt("a piece of a collection is missing")) }
+        if found == expected { Ok(()) } else { Err(self.corrupt(MISSING_PIECE)) }
     }
 
     /// Commands see the first type in the order of [`Kind`], so hidden ones follow in that order.

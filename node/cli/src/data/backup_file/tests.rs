@@ -4,7 +4,7 @@ use super::blocks::{BLOCK_BYTES, BlockEncoder, BlockReader};
 use super::fuzzing::{Content, decode, encode, read_backup};
 use super::records::Record;
 use super::*;
-use crate::data::saved::SavedKey;
+use crate::data::saved::{Piece, SavedKey};
 use anser_client::access::{AccessList, Permission};
 use anser_client::keyspaces::{Blind, DcName, Keyspace, Replicas};
 use anser_client::linearizable::Mode;
@@ -23,6 +23,8 @@ const GOLDEN_LINEARIZABLE: &str = include_str!("golden_linearizable.txt");
 const GOLDEN_TYPED: &str = include_str!("golden_typed.txt");
 /// The records of [`access_sample`]. Every release must read them.
 const GOLDEN_ACCESS: &str = include_str!("golden_access.txt");
+/// The records of [`pieces_sample`]. Every release must read them.
+const GOLDEN_PIECES: &str = include_str!("golden_pieces.txt");
 
 fn header() -> Header {
     let carts = Keyspace {
@@ -122,6 +124,18 @@ fn access_sample() -> Content {
     (header, entries, summary)
 }
 
+/// A backup with a list in three pieces.
+fn pieces_sample() -> Content {
+    let piece = |offset| {
+        let mut entry = entry(1, b"jobs", &[]);
+        entry.saved.collections.push(StoredCollection::new(Collection::list(["a".into()]), Some(5)));
+        entry.saved.revision = Some(Revision::new(7));
+        entry.saved.piece = Some(Piece { offset, is_last: offset == 2 });
+        entry
+    };
+    (linearizable_sample().0, (0..3).map(piece).collect(), Summary { keys: 1, ..Summary::default() })
+}
+
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
@@ -152,12 +166,27 @@ fn samples_encode_to_their_golden_bytes_and_back() {
 
 #[test]
 fn collections_and_access_rules_encode_to_their_golden_bytes_and_back() {
-    for (sample, golden) in [(typed_sample(), GOLDEN_TYPED), (access_sample(), GOLDEN_ACCESS)] {
+    for (sample, golden) in
+        [(typed_sample(), GOLDEN_TYPED), (access_sample(), GOLDEN_ACCESS), (pieces_sample(), GOLDEN_PIECES)]
+    {
         let file = encode(&sample);
         let mut reader = BlockReader::open(file.as_slice()).unwrap();
         let records: Vec<u8> = std::iter::from_fn(|| reader.next().ok()).flatten().collect();
         assert_eq!(hex(&records), hex(&from_hex(golden)));
         assert_eq!(decode(&BlockEncoder::default().encode(&records)).unwrap(), sample);
+    }
+}
+
+#[test]
+fn only_a_dropped_keyspace_may_lack_its_last_pieces() {
+    for missing in 0..3 {
+        for dropped in [None, Some("default"), Some("carts")] {
+            let (header, mut entries, mut summary) = pieces_sample();
+            entries.remove(missing);
+            summary.dropped_keyspaces.extend(dropped.map(|name| KeyspaceName::new(name).unwrap()));
+            let is_valid = decode(&encode(&(header, entries, summary))).is_ok();
+            assert_eq!(is_valid, missing == 2 && dropped == Some("carts"), "{missing} {dropped:?}");
+        }
     }
 }
 

@@ -43,7 +43,7 @@ fn run(register: &mut Register, proposer: &Proposer, request: Request) -> Verdic
     let requests = [request];
     let step = match register.propose(proposer, None, &requests) {
         Step::Preparing(ballot) => register.propose(proposer, Some(ballot), &requests),
-        step @ Step::Proposed(_) => step,
+        step => step,
     };
     let Step::Proposed(mut verdicts) = step else { panic!("{step:?}") };
     verdicts.remove(0)

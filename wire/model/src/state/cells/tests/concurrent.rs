@@ -140,6 +140,7 @@ fn check(state: &KeyState, events: &[Event], received: u64) {
     };
     let is_unswept = |(event, _): &(&Event, u64)| Some(event.dot.0) >= swept;
     let field = |name: &[u8]| match state.view(0)?.value {
+Value::Paged(_) => unreachable!("only registers are paged"),
         Value::Collection(map) => decimal::integer(map.get(name)?).map(i64::cast_unsigned),
         Value::Bytes(_) => panic!("not a map"),
     };

@@ -1,0 +1,49 @@
+//! Paged collections: the capability, page faults, and admission while disk space is low.
+
+use super::*;
+use anser_machine::SpaceLevel;
+use anser_model::operation::{End, ListCommand, PageCommand};
+use anser_model::pages::{Flush, FlushStep, Page, PageKeys};
+
+fn push(seq: u64) -> Request {
+    let items = vec![Bytes::from(vec![0; 20_000]); 2];
+    request(seq, Command::List(ListCommand::Push { end: End::Back, items, needs_key: false }))
+}
+
+#[test]
+fn collection_is_paged_popped_and_flushed_while_disk_space_is_low() {
+    let mut bench = empty();
+    assert_eq!(bench.take_over(push(1)).backing(), None);
+    bench.step(Event::Fact(Fact::ClusterProtocol(anser_proto::Version::FOUR)));
+    bench.set_space(SpaceLevel::Low);
+    let pop = |seq, count| request(seq, Command::List(ListCommand::Pop { from: End::Front, count }));
+    let frozen = bench.proposed(propose(pop(2, 0), None)).0.backing().unwrap().frozen.clone().unwrap();
+    let mut pages = Pages::default();
+    let FlushStep::Write(built) = Flush::new(None, &frozen).advance(&pages) else { panic!("no pages") };
+    let tree = built.last().map(Page::reference);
+    for page in built {
+        let place = bench.place(&key("k"));
+        let write = PageCommand::Write { content: page.encoded().clone(), pending_at: Hlc(1) };
+        let action = accept(&proposal(ballot(1), request(0, write.into())));
+        let key = PageKeys::new(&key("k"), place.partition).key(page.reference().id);
+        let refusals = bench
+            .ask(bench.local(), ReplicaRequest::Register(Box::new(RegisterRequest { place, key, action })))
+            .1;
+        assert_eq!(bodies(refusals), []);
+        assert_eq!(bodies(bench.sync()), [reply(RegisterReply::Voted { promised: ballot(1), newer: None })]);
+        pages.pinned.insert(page);
+    }
+    let (installed, _) =
+        bench.proposed(propose(request(0, PageCommand::Install { flush: frozen.flush, tree }.into()), None));
+
+    assert_eq!(bench.call(propose(pop(3, 1), None)), reply(RegisterReply::Faulted(Vec::from_iter(tree))));
+    assert_eq!(bench.register(), installed, "a fault stores nothing");
+    let (_, verdict) = bench.proposed(RegisterAction::Propose {
+        requests: vec![pop(3, 1)],
+        learned: None,
+        prepared: None,
+        pages,
+    });
+    assert_eq!(verdict, Verdict::Replied(vec![Reply::Items(vec![vec![0; 20_000].into()])]));
+    assert_eq!(bench.call(propose(push(4), None)), Body::Refused(Refusal::DiskFull));
+}

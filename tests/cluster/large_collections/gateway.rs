@@ -1,0 +1,110 @@
+//! Large collections through the Redis gateway.
+
+use super::{LARGE, await_no_pages, element, pages};
+use crate::redis::{Connection, Gateways, LINEARIZABLE, Reply};
+use anser_model::pages::PAGE_KEY_PREFIX;
+
+/// The length of a collection of short elements that is paged, and too large for a script to copy.
+const MEMBERS: usize = 5_000;
+
+fn bulk(text: impl Into<Vec<u8>>) -> Reply {
+    Reply::Bulk(text.into())
+}
+
+fn exec(connection: &mut Connection, lines: &[&str]) -> Reply {
+    connection.pipeline(&[&["MULTI"], lines, &["EXEC"]].concat()).pop().unwrap()
+}
+
+#[test]
+fn large_collections_serve_commands_scripts_and_transactions() {
+    let gateways = Gateways::start();
+    let connection = &mut gateways.connect(0, LINEARIZABLE);
+    let other = &mut gateways.connect(1, LINEARIZABLE);
+    queue_grows_beyond_one_reply(connection, other);
+    cursors_return_every_element_once(connection, other);
+    scripts_stage_their_commands(connection);
+    transactions_stage_their_commands(connection, other);
+
+    connection.expect("DBSIZE", "5");
+    connection.call(&[&b"SET"[..], &PAGE_KEY_PREFIX, b"v"]).is_error("ERR", "reserved");
+    assert!(pages(&gateways.cluster, "db2") >= LARGE / 2);
+    connection.expect_pipeline(&[
+        ("DEL jobs active schedule", "3"),
+        ("SET users none", "OK"),
+        ("PEXPIRE tags 1", "1"),
+    ]);
+    anser_testkit::wait_for("the set expires", anser_testkit::SOON, || connection.run("EXISTS tags") == "0");
+    await_no_pages(&gateways.cluster, "db2");
+}
+
+fn queue_grows_beyond_one_reply(connection: &mut Connection, other: &mut Connection) {
+    other.send(&["BLPOP jobs 0"]);
+    let pushes: Vec<String> = (0..LARGE).map(|number| format!("RPUSH jobs {}", element(number))).collect();
+    for reply in connection.pipeline(&pushes) {
+        assert!(matches!(reply, Reply::Integer(_)), "{reply:?}");
+    }
+    assert_eq!(other.reply(), Reply::Array(vec![bulk("jobs"), bulk(element(0))]));
+    assert_eq!(other.run("LINDEX jobs 99"), bulk(element(100)));
+    for line in ["LRANGE jobs 0 -1", "RENAME jobs renamed", "LREM jobs 0 absent"] {
+        other.run(line).is_error("ERR", "at most 4 MiB");
+    }
+    other.expect("LLEN jobs", &(LARGE - 1).to_string());
+}
+
+fn cursors_return_every_element_once(connection: &mut Connection, other: &mut Connection) {
+    for (add, scan, words) in [
+        ("HSET users", "HSCAN users", 2),
+        ("SADD tags", "SSCAN tags", 1),
+        ("ZADD schedule", "ZSCAN schedule", 2),
+    ] {
+        let arguments: String = (0..MEMBERS).map(|number| format!(" {number}").repeat(words)).collect();
+        connection.expect(&format!("{add}{arguments}"), &MEMBERS.to_string());
+        let number = |reply: &Reply| match reply {
+            Reply::Bulk(text) => String::from_utf8_lossy(text).parse::<usize>().unwrap(),
+            other => panic!("{other:?}"),
+        };
+        let mut seen = Vec::new();
+        let mut cursor = 0;
+        for calls in 1..=5 {
+            let Reply::Array(page) = other.run(&format!("{scan} {cursor} COUNT 1000")) else {
+                panic!("no page")
+            };
+            let Reply::Array(elements) = &page[1] else { panic!("{page:?}") };
+            seen.extend(elements.iter().map(number));
+            cursor = number(&page[0]);
+            assert_eq!(cursor == 0, calls == 5);
+        }
+        seen.sort_unstable();
+        assert!(seen.into_iter().eq((0..MEMBERS * words).map(|index| index / words)));
+    }
+    other.expect("HSCAN users 0 COUNT 9999 MATCH 77", r#"["0", ["77", "77"]]"#);
+    other.run("SSCAN users 0").is_error("WRONGTYPE", "");
+}
+
+fn scripts_stage_their_commands(connection: &mut Connection) {
+    let pop_due = "local due = redis.call('zrangebyscore', KEYS[1], '-inf', ARGV[1], 'limit', 0, 1)
+        if due[1] then redis.call('zrem', KEYS[1], due[1]) return due[1] end";
+    for expected in [bulk("0"), bulk("1"), Reply::Nil] {
+        assert_eq!(connection.call(&["EVAL", pop_due, "1", "schedule", "1"]), expected);
+    }
+    let many =
+        "for i = 1, 100 do redis.call('hincrby', KEYS[1], 0, 1) end return redis.call('hget', KEYS[1], 0)";
+    assert_eq!(connection.call(&["EVAL", many, "1", "users"]), bulk("100"));
+    connection.expect("HGET users 0", r#""100""#);
+    let stopped = "redis.call('lpop', 'jobs') redis.call('keys', '*')";
+    connection.call(&["EVAL", stopped, "0"]).is_error("ERR", "wrote nothing");
+    connection.expect("LLEN jobs", &(LARGE - 1).to_string());
+}
+
+fn transactions_stage_their_commands(connection: &mut Connection, other: &mut Connection) {
+    assert_eq!(connection.run("BLMOVE jobs active LEFT RIGHT 0"), bulk(element(1)));
+    connection.expect("WATCH jobs tags", "OK");
+    assert_eq!(other.run("LPOP jobs"), bulk(element(2)));
+    assert_eq!(exec(connection, &["SADD tags new"]), "nil");
+    connection.expect("WATCH jobs tags", "OK");
+    assert_eq!(exec(connection, &["SADD tags new", "LPUSH jobs first", "SCARD tags"]), "[1, 218, 5001]");
+    // Too many commands for one request.
+    let sums = Reply::Array((2..302).map(Reply::Integer).collect());
+    assert_eq!(exec(connection, &["HINCRBY users 1 1"; 300]), sums);
+    other.expect_pipeline(&[("HGET users 1", r#""301""#), ("LINDEX jobs 0", r#""first""#)]);
+}

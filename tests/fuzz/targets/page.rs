@@ -1,0 +1,63 @@
+//! Fuzzes pages, and the layers of paged registers. Decoding does not check their rows, so every read, edit and
+//! flush must end without a panic, whatever the rows are.
+#![no_main]
+
+use anser_model::operation::{
+    Command, End, ListCommand, MapCommand, PageCommand, PieceCommand, SortedSetCommand,
+};
+use anser_model::pages::{Flush, FlushId, FlushStep, Page, Pages};
+use anser_model::state::register::{Paging, Proposer, Register, Request};
+use anser_model::{Hlc, KeyState, RequestId};
+use bytes::Bytes;
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| {
+    let flush = FlushId([1; 3]);
+    if let Some(page) = Page::decode(flush, Bytes::copy_from_slice(input)) {
+        assert!(page.references().all(|child| child.height + 1 == page.reference().height));
+        assert_eq!(page.reference().bytes as usize, input.len());
+    }
+    if let Ok(state) = KeyState::decode(input) {
+        exercise(state.into_register());
+    }
+});
+
+/// Runs commands before and after the frozen edits become the whole tree.
+fn exercise(mut register: Register) {
+    let Some(frozen) = register.backing().and_then(|backing| backing.frozen.clone()) else { return };
+    let mut pages = Pages::default();
+    let mut flush = Flush::new(None, &frozen);
+    let tree = loop {
+        match flush.advance(&pages) {
+            FlushStep::Write(built) => built.into_iter().for_each(|page| pages.pinned.insert(page)),
+            FlushStep::Done(tree) => break tree,
+            FlushStep::Load(_) => panic!("there is no old tree"),
+        }
+    };
+    let commands = vec![
+        Command::Get,
+        Command::Piece(PieceCommand::Read(None)),
+        Command::List(ListCommand::Remove { item: "9".into(), count: -1 }),
+        Command::List(ListCommand::Push { end: End::Front, items: vec!["a".into()], needs_key: true }),
+        Command::Map(MapCommand::Increment { field: "9".into(), by: 1 }),
+        Command::SortedSet(SortedSetCommand::Rank { member: "9".into(), from: End::Back }),
+        Command::SortedSet(SortedSetCommand::Pop { from: End::Front, count: 2 }),
+    ];
+    propose(&mut register.clone(), commands.clone(), &pages);
+    propose(&mut register, vec![PageCommand::Install { flush: frozen.flush, tree }.into()], &pages);
+    propose(&mut register, commands, &pages);
+}
+
+fn propose(register: &mut Register, commands: Vec<Command>, pages: &Pages) {
+    let ballot = register.promised();
+    let issued = Hlc(u64::MAX);
+    let proposer = Proposer {
+        owner: ballot.owner,
+        clock: Hlc(1),
+        floor: Hlc(0),
+        issued_max: issued,
+        default_ttl_ms: None,
+        value_bytes_max: 0,
+    };
+    let request = Request { rid: RequestId { writer: 0, seq: 0 }, issued, retry: false, commands };
+    register.propose_paged(&proposer, Some(ballot), &[request], Paging { sizes: None, pages });
+}

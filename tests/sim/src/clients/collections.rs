@@ -1,0 +1,100 @@
+//! The state and the random requests of the clients that work on paged collections.
+
+use crate::oracle::collections::{COLLECTIONS, Collections};
+use crate::rng::SimRng;
+use anser_model::operation::{Age, Claim, Command, Comparison, End, KeyCommand, Kind, ListCommand, MapCommand, MemberRange, Presence, Revision, Score, SortedSetCommand, TransactionCommand, TransactionId};
+use anser_model::state::register::Request;
+use anser_model::{Hlc, Key};
+use bytes::Bytes;
+use std::collections::VecDeque;
+
+/// The number of distinct names and items.
+const NAMES: u64 = 40;
+const OBSERVE: Command = Command::Key(KeyCommand::Observe);
+
+#[derive(Debug, Default)]
+pub(crate) struct CollectionClient {
+    /// The next requests, which precede any random ones.
+    pub script: VecDeque<(Key, Vec<Command>)>,
+    /// Whether a failure violates an invariant, because the cluster has recovered.
+    pub must_succeed: bool,
+    pub current: Option<CollectionRequest>,
+}
+
+/// A request in flight.
+#[derive(Debug)]
+pub(crate) struct CollectionRequest {
+    pub key: Key,
+    pub request: Request,
+    /// The greatest revision that any client had seen at its start.
+    pub seen: Revision,
+}
+
+impl CollectionClient {
+    /// Adds a request, or a transaction that commits, aborts or is abandoned.
+    pub fn draw(&mut self, rng: &mut SimRng) {
+        let index = rng.index(COLLECTIONS.len());
+        let kind = COLLECTIONS[index].1;
+        let requests = match rng.below(10) {
+            0 => transaction(kind, rng),
+            1..4 => vec![vec![read(kind, rng), OBSERVE]],
+            _ => vec![vec![write(kind, rng), OBSERVE]],
+        };
+        self.script.extend(requests.into_iter().map(|commands| (Collections::key(index), commands)));
+    }
+}
+
+fn transaction(kind: Kind, rng: &mut SimRng) -> Vec<Vec<Command>> {
+    let id = TransactionId(rng.u128().to_le_bytes());
+    let claim = Claim { id, age: Age { began: Hlc(1), tiebreak: rng.u64() }, primary: None, lease_ms: 100 };
+    let stage = |is_first| vec![TransactionCommand::Stage { claim: claim.clone(), is_first }.into(), write(kind, rng), read(kind, rng)];
+    let mut requests = Vec::from([true, false].map(stage));
+    match rng.below(8) {
+        0 => {}
+        1 => requests.push(vec![TransactionCommand::Release { id, commits: false }.into()]),
+        _ => requests.push(vec![TransactionCommand::Commit { id, secondaries: Vec::new() }.into()]),
+    }
+    requests
+}
+
+fn name(rng: &mut SimRng) -> Bytes {
+    rng.below(NAMES).to_string().into()
+}
+
+fn end(rng: &mut SimRng) -> End {
+    [End::Front, End::Back][rng.index(2)]
+}
+
+fn write(kind: Kind, rng: &mut SimRng) -> Command {
+    let names: Vec<Bytes> = (0..rng.between(1, 4)).map(|_| name(rng)).collect();
+    match (kind, rng.below(40)) {
+        (_, 0) => Command::Key(KeyCommand::Delete),
+        (Kind::List, 1..26) => Command::List(ListCommand::Push { end: end(rng), items: names, needs_key: false }),
+        (Kind::List, 26..30) => Command::List(ListCommand::Remove { item: name(rng), count: 1 }),
+        (Kind::List, _) => Command::List(ListCommand::Pop { from: end(rng), count: rng.between(1, 4) }),
+        (Kind::SortedSet, 1..26) => {
+            let scored = |member| (member, Score::new(rng.below(NAMES) as f64).expect("a number"));
+            let members = names.into_iter().map(scored).collect();
+            Command::SortedSet(SortedSetCommand::Add { members, presence: Presence::Any, comparison: Comparison::Any, counts_changed: true })
+        }
+        (Kind::SortedSet, 26..33) => Command::SortedSet(SortedSetCommand::Remove(names)),
+        (Kind::SortedSet, _) => Command::SortedSet(SortedSetCommand::Pop { from: end(rng), count: 2 }),
+        (_, 1..22) => Command::Map(MapCommand::Set(names.into_iter().map(|field| (field, name(rng))).collect())),
+        (_, 22..30) => Command::Map(MapCommand::Increment { field: name(rng), by: 1 }),
+        _ => Command::Map(MapCommand::Remove(names)),
+    }
+}
+
+fn read(kind: Kind, rng: &mut SimRng) -> Command {
+    let first = rng.below(NAMES / 2) as i64;
+    match (kind, rng.below(4)) {
+        (_, 0) => Command::Get,
+        (Kind::List, _) => Command::List(ListCommand::Range(first, first + 5)),
+        (Kind::SortedSet, 1) => Command::SortedSet(SortedSetCommand::Rank { member: name(rng), from: end(rng) }),
+        (Kind::SortedSet, _) => {
+            let range = MemberRange::Ranks(first, first + 5);
+            Command::SortedSet(SortedSetCommand::Range { range, from: end(rng), skip: 0, limit: None })
+        }
+        _ => Command::Map(MapCommand::Get(vec![name(rng), name(rng)])),
+    }
+}

@@ -1,0 +1,87 @@
+//! Builds the clients' requests on paged collections, and checks their results.
+
+use super::env::Env;
+use crate::clients::{Client, CollectionClient, CollectionRequest, Plan, Workload};
+use crate::invariants::{paging_is_invisible, registers_make_progress};
+use crate::kernel::SECOND;
+use crate::oracle::Oracle;
+use crate::oracle::collections::Collections;
+use crate::recorder::Invariant;
+use anser_model::Hlc;
+use anser_model::operation::Reply;
+use anser_model::state::register::Request;
+use anser_proto::client::{ClientRequest, Outcome};
+use anser_proto::register::ExecuteRequest;
+use anser_proto::retry::{Kind, OpError};
+
+/// The timeouts during the faults and after them.
+const TIMEOUT_US: u64 = SECOND;
+const RECOVERED_TIMEOUT_US: u64 = 10 * SECOND;
+
+fn state(client: &mut Client) -> &mut CollectionClient {
+    client.collections.as_mut().expect("a client of collections")
+}
+
+fn history(oracle: &mut Oracle) -> &mut Collections {
+    oracle.collections.as_mut().expect("a profile with collections")
+}
+
+/// Starts a client's next request. Random ones end with the faults, so that only the nodes resume lost work.
+pub(super) fn begin(env: &mut Env<'_>) -> Option<Plan> {
+    let client = env.client.collections.as_mut()?;
+    if client.script.is_empty() && !env.is_healed {
+        client.draw(&mut env.client.rng);
+    }
+    let (key, commands) = client.script.pop_front()?;
+    let timeout_us = if client.must_succeed { RECOVERED_TIMEOUT_US } else { TIMEOUT_US };
+    let (rid, issued) = env.stamp();
+    let request = Request { rid, issued, retry: false, commands };
+    let bytes = request.payload_bytes();
+    let seen = history(env.oracle).seen.get(&key).copied().unwrap_or_default();
+    state(env.client).current = Some(CollectionRequest { key, request, seen });
+    // Like the clients of gateways, so that every replica reads pages.
+    let mut candidates = env.oracle.members();
+    env.client.rng.shuffle(&mut candidates);
+    Some(Plan { workload: Workload::Collections, kind: Kind::Linearizable, bytes, timeout_us, candidates, delay_us: 0 })
+}
+
+pub(super) fn next_attempt(env: &mut Env<'_>, retry: bool) -> ClientRequest {
+    let keyspace = history(env.oracle).keyspace;
+    let current = state(env.client).current.as_ref().expect("a request in flight");
+    ClientRequest::Execute(Box::new(ExecuteRequest {
+        keyspace: env.oracle.initial.keyspace_by_id(keyspace).expect("a keyspace under test").name.clone(),
+        key: current.key.clone(),
+        request: Request { retry, ..current.request.clone() },
+        read_level: None,
+        write_level: None,
+    }))
+}
+
+/// Replaces a request whose timestamp was refused. `node_ms` is the time that the node asks for.
+pub(super) fn restamp(env: &mut Env<'_>, node_ms: Option<u64>) {
+    let (rid, issued) = env.stamp();
+    let request = &mut state(env.client).current.as_mut().expect("a request in flight").request;
+    request.rid = rid;
+    request.issued = node_ms.map_or(issued, Hlc::from_ms);
+}
+
+/// Ends a request, and returns the pause before the next one.
+pub(super) fn end(env: &mut Env<'_>, result: Result<Outcome, OpError>) -> u64 {
+    let client = state(env.client);
+    let CollectionRequest { key, request, seen } = client.current.take().expect("a request in flight");
+    if client.must_succeed {
+        let checked = registers_make_progress::check_request(&request, result.as_ref().err());
+        env.recorder.verify(Invariant::RegistersMakeProgress, checked);
+    }
+    if let Ok(Outcome::Executed(executed)) = result {
+        let history = history(env.oracle);
+        let checked = paging_is_invisible::check_received(history, &key, &request, &executed.replies);
+        env.recorder.verify(Invariant::PagingIsInvisible, checked);
+        if let Some(&Reply::Observed(Some(revision))) = executed.replies.last() {
+            env.recorder.verify(Invariant::PagingIsInvisible, paging_is_invisible::check_recency(revision, seen));
+            let greatest = history.seen.entry(key).or_default();
+            *greatest = revision.max(*greatest);
+        }
+    }
+    if client.script.is_empty() { env.client.think_us() } else { 1 }
+}
