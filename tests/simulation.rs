@@ -6,7 +6,7 @@
 use anser_sim::{Options, PROFILES, Profile, Report, profile, run};
 
 /// One profile for each workload.
-const SAMPLE: [&str; 5] = ["faults", "scans", "linearizable", "types", "groups"];
+const SAMPLE: [&str; 6] = ["faults", "scans", "linearizable", "types", "groups", "transactions"];
 /// The seeds to run in each profile.
 const SEEDS: std::ops::Range<u64> = 1000..1001;
 /// Duration of the fault phase: shorter than usual, since this build is not optimized.
@@ -64,7 +64,7 @@ fn every_profile_is_deterministic_and_ignores_extra_timeouts() {
 #[test]
 fn nodes_with_several_coordinators_keep_every_invariant() {
     let options = Options { coordinators: anser_coordinator::Group::new(3), ..Options::default() };
-    for name in ["faults", "linearizable", "types", "groups_linearizable"] {
+    for name in ["faults", "linearizable", "types", "groups_linearizable", "transactions"] {
         passes(&run(3000, &profile(name).expect("a known profile").lasting_ms(FAULTS_MS / 2), &options));
     }
 }

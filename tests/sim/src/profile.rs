@@ -47,6 +47,8 @@ pub struct Profile {
     pub(crate) has_scanner: bool,
     /// Whether the cluster has linearizable keyspaces, on which all clients but the first work.
     pub(crate) has_registers: bool,
+    /// Whether the clients of registers also run transactions.
+    pub(crate) has_transactions: bool,
     /// Whether the cluster has keyspaces for typed commands, on which all clients but the first work.
     pub(crate) has_types: bool,
     /// Whether the cluster has grouped keyspaces, which additional clients query and watch. With
@@ -78,6 +80,7 @@ const FAULTS: Profile = Profile {
     has_gc: false,
     has_scanner: false,
     has_registers: false,
+    has_transactions: false,
     has_types: false,
     has_groups: false,
     slow_sync_ms: None,
@@ -95,6 +98,13 @@ const REGISTERS: Profile = Profile {
     has_registers: true,
     faults: mixes::LINEARIZABLE,
     ..FAULTS
+};
+const TRANSACTIONS: Profile = Profile {
+    name: "transactions",
+    keys: 5,
+    has_transactions: true,
+    faults: mixes::TRANSACTIONS,
+    ..REGISTERS
 };
 const TYPED: Profile = Profile {
     name: "types",
@@ -159,7 +169,7 @@ impl Profile {
 }
 
 /// All fault profiles.
-pub const PROFILES: [Profile; 30] = [
+pub const PROFILES: [Profile; 33] = [
     Profile { name: "calm", faults_ms: 5_000, loss: 0, late: 1_000, faults: &[], ..FAULTS },
     FAULTS,
     Profile { name: "disks", faults: mixes::DISKS, ..FAULTS },
@@ -266,6 +276,22 @@ pub const PROFILES: [Profile; 30] = [
     Profile { name: "types_dcs", dcs: 2, nodes_per_dc: (2, 4), local_levels: 750_000, ..TYPED },
     GROUPS,
     Profile { name: "groups_linearizable", has_registers: true, faults: mixes::GROUPED_REGISTERS, ..GROUPS },
+    TRANSACTIONS,
+    // Rounds take a good part of a lease, and the nodes are upgraded meanwhile.
+    Profile {
+        name: "transactions_dcs",
+        dcs: 2,
+        nodes_per_dc: (2, 3),
+        faults: mixes::LINEARIZABLE,
+        ..TRANSACTIONS
+    },
+    Profile {
+        name: "transactions_groups",
+        has_registers: true,
+        has_transactions: true,
+        faults: mixes::GROUPED_REGISTERS,
+        ..GROUPS
+    },
     SLOW,
     Profile { name: "slow_linearizable", keys: 8, has_registers: true, slow_sync_ms: Some(200), ..SLOW },
     Profile { name: "slow_types", keys: 3, has_types: true, slow_sync_ms: Some(150), ..SLOW },

@@ -5,6 +5,7 @@ mod proposing;
 mod reading;
 mod released;
 mod slowness;
+mod transactions;
 mod typed;
 
 use crate::rig::*;

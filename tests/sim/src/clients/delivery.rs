@@ -8,6 +8,7 @@ use std::time::Duration;
 pub(crate) enum Workload {
     Plain,
     Registers,
+    Transactions,
     Types,
     Scans,
     Ranges,

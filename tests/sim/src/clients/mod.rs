@@ -4,6 +4,7 @@
 mod delivery;
 mod groups;
 mod registers;
+mod transactions;
 mod types;
 mod workload;
 
@@ -17,9 +18,10 @@ use anser_proto::client::ClientRequest;
 pub(crate) use delivery::{Awaited, Delivery, Plan, Workload};
 pub(crate) use groups::{KeyRange, WatchClient};
 pub(crate) use registers::{
-    RegisterClient, RegisterIntent, RegisterOperation, Seen, put, typed_form, unique_value,
+    RegisterClient, RegisterIntent, RegisterOperation, Seen, is_counter, put, typed_form, unique_value,
 };
 use std::collections::VecDeque;
+pub(crate) use transactions::{Program, Transaction};
 pub(crate) use types::{TypedClient, TypedIntent, TypedOperation, availability_probe};
 pub(crate) use workload::owner;
 
@@ -123,6 +125,9 @@ pub(crate) struct Client {
     pub registers: Option<RegisterClient>,
     /// Set if the client works on typed keys. Its plain operations are then only scripted blind writes.
     pub typed: Option<TypedClient>,
+    /// The transaction in flight, and a scripted one that runs next.
+    pub transaction: Option<Transaction>,
+    pub program: Option<Program>,
     /// Set if the client watches a key or a range.
     pub watch: Option<WatchClient>,
 }
@@ -151,6 +156,8 @@ impl Client {
             tally: Tally::default(),
             registers: None,
             typed: None,
+            transaction: None,
+            program: None,
             watch: None,
         }
     }
@@ -165,6 +172,8 @@ impl Client {
     pub fn is_idle(&self) -> bool {
         self.delivery.is_none()
             && self.script.is_empty()
+            && self.transaction.is_none()
+            && self.program.is_none()
             && self.registers.as_ref().is_none_or(|client| client.script.is_empty())
             && self.typed.as_ref().is_none_or(|client| client.script.is_empty())
     }

@@ -148,7 +148,7 @@ pub(crate) fn unique_value(event: usize) -> i64 {
 
 /// Whether a key is used as a counter. Few keys are, and they get no blind puts: unknown puts among unknown
 /// increments make a history expensive to check.
-fn is_counter(slot: usize) -> bool {
+pub(crate) fn is_counter(slot: usize) -> bool {
     slot.is_multiple_of(3)
 }
 

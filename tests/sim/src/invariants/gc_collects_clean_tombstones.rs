@@ -10,6 +10,8 @@ pub(crate) fn check(n: usize, register: &Register, floor: Hlc) -> Result<(), Str
     let id = register.accepted_id();
     let flaw = if register.entry().is_some() {
         "has a value"
+    } else if register.pending().is_some() {
+        "has an intent or a record"
     } else if register.promised() != id.ballot {
         "has promised a higher ballot"
     } else if register.newest() > floor {

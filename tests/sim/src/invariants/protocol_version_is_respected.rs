@@ -1,7 +1,9 @@
 //! A node receives only messages of its protocol version. Features of a new version start only after all
 //! members are durably known to support it.
 
+use anser_model::state::register::Register;
 use anser_proto::gossip::Gossip;
+use anser_proto::register::RegisterAction;
 use anser_proto::replace::ordered_context;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::sync::SyncReply;
@@ -15,6 +17,11 @@ fn since(body: &Body) -> Version {
         Body::Replicate(ReplicaRequest::ListRange(_) | ReplicaRequest::Arm(_))
         | Body::Replicated(ReplicaReply::Listed(_) | ReplicaReply::Armed | ReplicaReply::Changed)
         | Body::Synced(SyncReply::GroupsListed { .. }) => Version::FOUR,
+        Body::ForwardExecute(execute) if execute.request.transaction().is_some() => Version::FOUR,
+        Body::Replicate(ReplicaRequest::Register(request)) => match &request.action {
+            RegisterAction::Accept { state } if Register::encoded_pending(state).is_some() => Version::FOUR,
+            _ => Version::OLDEST,
+        },
         _ => Version::OLDEST,
     }
 }

@@ -6,6 +6,7 @@ use crate::linearizability::Reply;
 use crate::oracle::translation::reply_of;
 use crate::oracle::{ProposalHistory, RequestHistory};
 use anser_model::RequestId;
+use anser_model::operation::TransactionCommand;
 use std::collections::HashMap;
 
 /// Checks a proposal that takes effect against the requests that took effect before.
@@ -13,7 +14,11 @@ pub(crate) fn check_proposal(
     requests: &HashMap<RequestId, RequestHistory>,
     proposal: &ProposalHistory,
 ) -> Result<(), String> {
-    let mut has_new = false;
+    // A `Release` has no request ID.
+    let mut has_new = proposal
+        .steps
+        .iter()
+        .any(|(step, _)| matches!(step, TransactionCommand::Release { commits: true, .. }));
     for (rid, result) in &proposal.results {
         match requests.get(rid).and_then(|request| request.result.as_ref()) {
             Some(first) if first != result => {

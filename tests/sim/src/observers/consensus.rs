@@ -1,7 +1,7 @@
 //! Observes the consensus on registers: follows proposals and votes in the replicas' messages and appends,
 //! and checks their invariants.
 
-use super::View;
+use super::{View, transactions};
 use crate::actor::SHARDS;
 use crate::invariants::{
     decided_proposals_are_extended, gc_collects_clean_tombstones, proposal_ids_are_unique, quorums_are_valid,
@@ -166,16 +166,25 @@ fn see_proposal(view: &mut View<'_>, slot: usize, proposal: &Proposal, before: O
 /// Observes a new proposal of node `n`.
 fn observe_proposed(view: &mut View<'_>, n: usize, batch: &Batch, id: ProposalId, verdicts: &[Verdict]) {
     let mut results = Vec::new();
+    let mut steps = Vec::new();
     for (request, verdict) in batch.requests.iter().zip(verdicts).filter(|(request, _)| !request.is_read()) {
+        if let (Some(step), Verdict::Replied(replies)) = (request.transaction(), verdict) {
+            steps.push((step.clone(), replies[0].clone()));
+        }
+        if request.is_cleanup() {
+            continue;
+        }
         observe_verdict(view, request, verdict);
         if let Verdict::Replied(replies) = verdict {
-            results.push((request.rid, replies.clone()));
+            // The retry of a locking read reads again, and may find its intent gone.
+            results.push((request.rid, if request.is_locking_read() { Vec::new() } else { replies.clone() }));
         }
     }
     let slot = batch.slot;
     let is_batched = results.len() > 1;
     let lineage = view.oracle.registers.lineage(slot);
     lineage.report(id, batch.learned, results);
+    lineage.proposals.get_mut(&id).expect("a reported proposal").steps = steps;
     let checks = [
         (Invariant::DecidedProposalsAreExtended, decided_proposals_are_extended::check_proposal(lineage, id)),
         (Invariant::RevisionsGrow, revisions_grow::check(lineage, id)),
@@ -278,6 +287,7 @@ fn decide(view: &mut View<'_>, slot: usize, id: ProposalId) {
     let result = decided_proposals_are_extended::check_decision(lineage, id);
     view.recorder.verify(Invariant::DecidedProposalsAreExtended, result);
     for ancestor in effective {
+        transactions::observe_effective(view, slot, ancestor);
         let registers = &mut view.oracle.registers;
         let proposal = &registers.lineages[&slot].proposals[&ancestor];
         let result = requests_apply_once::check_proposal(&registers.requests, proposal);

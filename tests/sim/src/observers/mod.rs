@@ -10,6 +10,7 @@ pub(crate) mod merkle;
 mod mints;
 pub(crate) mod queues;
 pub(crate) mod storage;
+mod transactions;
 pub(crate) mod types;
 mod unflushed;
 
@@ -117,6 +118,13 @@ impl Observers {
             Count::Register(RegisterCount::SlowRead) => view.recorder.sometimes(Situation::SlowRead),
             Count::Register(RegisterCount::BallotRejected) => {
                 view.recorder.sometimes(Situation::BallotRejected)
+            }
+            Count::Register(RegisterCount::Blocked) => view.recorder.sometimes(Situation::RequestBlocked),
+            Count::Register(RegisterCount::IntentExpired) => {
+                view.recorder.sometimes(Situation::IntentExpired)
+            }
+            Count::Register(RegisterCount::IntentWounded) => {
+                view.recorder.sometimes(Situation::IntentWounded)
             }
             Count::Register(RegisterCount::Failover) => view.recorder.sometimes(Situation::ProposerFailover),
             Count::Update(UpdateCount::Failover) => view.recorder.sometimes(Situation::ExecutorSkipped),

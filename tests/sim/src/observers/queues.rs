@@ -6,6 +6,7 @@ use crate::actor::Actor;
 use crate::invariants::queues_are_bounded;
 use crate::node::MAILBOX_MAX;
 use crate::recorder::Invariant;
+use anser_coordinator::FOLLOW_UP_RESERVE;
 use anser_machine::Lsn;
 use std::collections::BTreeMap;
 
@@ -54,7 +55,12 @@ impl Queues {
         let mailbox = queues_are_bounded::check("a mailbox", host.queued, MAILBOX_MAX);
         let result = match &host.actor {
             Some(Actor::Coordinator(machine)) => mailbox.and_then(|()| {
-                queues_are_bounded::check("a coordinator's operations", machine.inflight(), bounds.inflight)
+                let reserve = if view.oracle.registers.runs.is_empty() { 0 } else { FOLLOW_UP_RESERVE };
+                queues_are_bounded::check(
+                    "a coordinator's operations",
+                    machine.inflight(),
+                    bounds.inflight + reserve,
+                )
             }),
             Some(Actor::Replica(machine)) => mailbox.and_then(|()| {
                 let memtables = bounds.memtables(self.largest_state);

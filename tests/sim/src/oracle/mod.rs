@@ -31,7 +31,9 @@ use bytes::Bytes;
 pub(crate) use guarantees::{Guarantee, min_required};
 pub(crate) use history::{KeyHistory, WriteHistory, WriteOutcome};
 pub(crate) use losses::Loss;
-pub(crate) use registers::{Lineage, Phase, ProposalHistory, Registers, RequestHistory, Round, Subject};
+pub(crate) use registers::{
+    Lineage, Phase, ProposalHistory, Registers, RequestHistory, Round, RunHistory, Subject,
+};
 pub(crate) use ring_history::{Removal, RingHistory};
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;

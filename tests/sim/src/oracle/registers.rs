@@ -3,13 +3,15 @@
 
 mod lineage;
 mod rounds;
+mod transactions;
 
 use crate::linearizability::Event;
 use anser_model::RequestId;
-use anser_model::operation::Reply;
+use anser_model::operation::{Reply, TransactionId};
 pub(crate) use lineage::{Lineage, ProposalHistory};
 pub(crate) use rounds::{Phase, Round, Subject};
 use std::collections::{BTreeMap, HashMap};
+pub(crate) use transactions::RunHistory;
 
 /// The fate of one write request, over all its attempts.
 #[derive(Debug, Default)]
@@ -34,12 +36,19 @@ pub(crate) struct Registers {
     pub lineages: BTreeMap<usize, Lineage>,
     /// The rounds that may still reach a quorum.
     pub rounds: Vec<Round>,
+    /// The runs of transactions.
+    pub runs: BTreeMap<TransactionId, RunHistory>,
 }
 
 impl Registers {
     /// The history of a request, which is empty at first.
     pub fn request(&mut self, rid: RequestId) -> &mut RequestHistory {
         self.requests.entry(rid).or_default()
+    }
+
+    /// The history of a transaction's run, which is empty at first.
+    pub fn run(&mut self, id: TransactionId) -> &mut RunHistory {
+        self.runs.entry(id).or_default()
     }
 
     /// The proposals of a key.

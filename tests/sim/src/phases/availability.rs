@@ -4,10 +4,13 @@ use super::HEALED_TIMEOUT_US;
 use super::conditions::{self, CONVERGENCE_US};
 use crate::actor::Actor;
 use crate::clients::{
-    ContextKind, Intent, OpKind, RegisterIntent, TypedIntent, availability_probe, put, unique_value,
+    Client, ContextKind, Intent, OpKind, Program, RegisterIntent, TypedIntent, availability_probe, put,
+    unique_value,
 };
 use crate::cluster::Cluster;
-use crate::invariants::{acked_write_survives, no_leaked_requests, replicas_agree, updates_survive};
+use crate::invariants::{
+    acked_write_survives, no_leaked_requests, replicas_agree, transactions_finish, updates_survive,
+};
 use crate::kernel::{MS, SECOND};
 use crate::observers::merkle;
 use crate::recorder::Invariant;
@@ -18,6 +21,9 @@ use anser_model::operation::{Command, Condition, Expiry};
 
 /// Time limit for a request between nodes to be answered or to expire.
 const IDLE_US: u64 = 12 * SECOND;
+/// The number of contending transactions and of their keys, and the time limit for all to commit.
+const CONTENDERS: usize = 3;
+const CONTENTION_US: u64 = 20 * SECOND;
 
 /// Reads every key at level all, which repairs its replicas, and checks that they agree. Then writes
 /// every key, retrying as if the first reply were lost, and reads it again.
@@ -34,6 +40,9 @@ pub(super) fn check_availability(world: &mut World) {
     check_replicas(world);
     do_all(world, gets.into_iter().flat_map(|get| [put(get), get]).collect());
     check_registers_available(world);
+    if world.cluster.profile.has_transactions {
+        check_transactions_available(world);
+    }
     check_types_available(world);
 }
 
@@ -76,6 +85,30 @@ fn check_registers_available(world: &mut World) {
     let bound = HEALED_TIMEOUT_US * (client.script.len() as u64 + 1);
     world.begin(c);
     world.require(Invariant::RegistersMakeProgress, bound, |cluster| cluster.clients[c].is_idle());
+}
+
+/// Has several clients change the same keys at once, each locking them in another order.
+fn check_transactions_available(world: &mut World) {
+    let oracle = &world.cluster.oracle;
+    let keyspace = oracle.slots[oracle.register_slots().start].keyspace;
+    let slots = oracle.register_slots().filter(|slot| oracle.slots[*slot].keyspace == keyspace);
+    let mut slots: Vec<usize> = slots.take(CONTENDERS).collect();
+    for c in (1..world.cluster.clients.len()).take(CONTENDERS) {
+        slots.rotate_left(1);
+        world.cluster.clients[c].program = Some(Program {
+            reads: slots.iter().map(|slot| vec![*slot]).collect(),
+            writes: slots.clone(),
+            timeout_us: CONTENTION_US,
+            must_succeed: true,
+        });
+        world.begin(c);
+    }
+    world.require(Invariant::TransactionsFinish, CONTENTION_US, |cluster| {
+        cluster.clients.iter().all(Client::is_idle)
+    });
+    world.require_ok(Invariant::TransactionsFinish, CONVERGENCE_US, |cluster| {
+        transactions_finish::check_replicas(&cluster.oracle, u64::MAX)
+    });
 }
 
 /// Updates and reads every typed key.

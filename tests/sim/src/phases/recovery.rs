@@ -3,8 +3,8 @@
 use super::conditions::{self, CONVERGENCE_US};
 use crate::clients::Client;
 use crate::cluster::Cluster;
-use crate::invariants::{removed_nodes_stay_out, stale_directories_are_detected};
-use crate::kernel::{MS, SECOND};
+use crate::invariants::{removed_nodes_stay_out, stale_directories_are_detected, transactions_finish};
+use crate::kernel::{MS, SECOND, true_wall_ms};
 use crate::observers::merkle;
 use crate::operator;
 use crate::oracle::DirectoryState;
@@ -77,6 +77,11 @@ pub(super) fn recover(world: &mut World) {
     world.require_ok(Invariant::ReplicasConverge, CONVERGENCE_US, conditions::replicas_agree);
     if world.cluster.profile.has_gc {
         world.require_ok(Invariant::TombstonesAreCollected, GC_US, conditions::tombstones_are_collected);
+        if world.cluster.profile.has_transactions {
+            world.require_ok(Invariant::TransactionsFinish, GC_US, |cluster| {
+                transactions_finish::check_replicas(&cluster.oracle, true_wall_ms(cluster.now()))
+            });
+        }
         if world.cluster.profile.has_registers {
             world.require_ok(Invariant::RegistersMakeProgress, GC_US, conditions::registers_are_collected);
         }

@@ -264,6 +264,27 @@ pub(super) const LINEARIZABLE: &[(Kind, u64)] = &[
     (Kind::Upgrade, 2_000),
     (Kind::Stutter, 20_000),
 ];
+/// Faults of transactions. They are rarer than those of single registers, since a transaction needs several
+/// rounds to reach its commit.
+pub(super) const TRANSACTIONS: &[(Kind, u64)] = &[
+    (Kind::RoundFailure, 1_200),
+    (Kind::ChangeMembers, 6_000),
+    (Kind::ChangeRegisterReplicas, 6_000),
+    (Kind::Crash, 7_000),
+    (Kind::PowerLoss, 30_000),
+    (Kind::Partition, 9_000),
+    (Kind::OneWay, 5_000),
+    (Kind::ClientCut, 6_000),
+    (Kind::Pause, 10_000),
+    (Kind::Panic, 1_500),
+    (Kind::LossBurst, 8_000),
+    (Kind::SlowDisk, 7_000),
+    (Kind::ClockJump, 5_000),
+    (Kind::CorruptTable, 10_000),
+    (Kind::LostDirectory, 15_000),
+    (Kind::FullDisk, 30_000),
+    (Kind::LowDiskSpace, 12_000),
+];
 /// Faults of grouped keyspaces. There are no upgrades, since their creation needs the newest protocol.
 pub(super) const GROUPS: &[(Kind, u64)] = &[
     (Kind::ChangeMembers, 2_500),

@@ -126,6 +126,7 @@ impl Scenario {
             has_gc,
             has_scanner: false,
             has_registers: false,
+            has_transactions: false,
             has_types: false,
             has_groups: false,
             slow_sync_ms: None,

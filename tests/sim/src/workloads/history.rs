@@ -1,6 +1,8 @@
 //! Records the clients' operations on linearizable keyspaces as the checker's history.
 
-use crate::invariants::{histories_are_linearizable, quorums_are_valid, requests_apply_once};
+use crate::invariants::{
+    histories_are_linearizable, quorums_are_valid, requests_apply_once, transactions_are_serializable,
+};
 use crate::linearizability::{Command, Event, Outcome, Reply};
 use crate::oracle::Oracle;
 use crate::oracle::translation::{command_of, read_of, reply_of};
@@ -104,7 +106,9 @@ pub(super) fn record_scanned(
 
 /// Checks the history so far, if there is one.
 pub(crate) fn check(oracle: &Oracle, recorder: &mut Recorder) {
-    if !oracle.registers.history.is_empty() {
+    if !oracle.registers.runs.is_empty() {
+        recorder.verify(Invariant::TransactionsAreSerializable, transactions_are_serializable::check(oracle));
+    } else if !oracle.registers.history.is_empty() {
         let result = histories_are_linearizable::check(&oracle.registers.history);
         recorder.verify(Invariant::HistoriesAreLinearizable, result);
     }

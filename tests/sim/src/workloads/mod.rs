@@ -15,6 +15,7 @@ mod registers;
 mod scans;
 #[cfg(test)]
 mod tests;
+mod transactions;
 mod types;
 mod watches;
 
@@ -80,6 +81,10 @@ impl Workloads {
                 registers::restamp(&mut Env::of(cluster, c), node_ms);
                 self.proceed(cluster, faults, c);
             }
+            Step::Reissue { node_ms } if delivery.plan.workload == Workload::Transactions => {
+                transactions::restamp(&mut Env::of(cluster, c), node_ms);
+                self.proceed(cluster, faults, c);
+            }
             Step::Reissue { node_ms } => {
                 let delay = plain::abandon_write(&mut Env::of(cluster, c), node_ms);
                 in_flight(cluster, c).driver.delay_reissue(delay);
@@ -110,6 +115,7 @@ impl Workloads {
         let request = match workload {
             Workload::Plain => plain::next_attempt(env, retry),
             Workload::Registers => registers::next_attempt(env, retry),
+            Workload::Transactions => transactions::next_attempt(env, retry),
             Workload::Types => types::next_attempt(env.client),
             Workload::Scans => self.scanner.next_attempt(env),
             Workload::Ranges => self.ranges.next_attempt(),
@@ -188,7 +194,8 @@ impl Workloads {
         let Some(delivery) = &client.delivery else { return };
         let workload = delivery.plan.workload;
         let is_current = delivery.awaited == Awaited::Reply { node: from, seq };
-        let is_open = workload == Workload::Registers && seq >= delivery.first_seq;
+        let is_open =
+            matches!(workload, Workload::Registers | Workload::Transactions) && seq >= delivery.first_seq;
         if !is_current && !is_open {
             return;
         }
@@ -198,6 +205,7 @@ impl Workloads {
         let lost_us = match workload {
             Workload::Plain => plain::drops_ack(env, &attempt).then_some(0),
             Workload::Registers => registers::observe_reply(env, &attempt),
+            Workload::Transactions => transactions::loses_reply(env, &attempt),
             _ => None,
         };
         if let Some(us) = lost_us {
@@ -227,6 +235,7 @@ impl Workloads {
         let pause_us = match delivery.plan.workload {
             Workload::Plain => plain::end(env, result),
             Workload::Registers => registers::end(env, result.err()),
+            Workload::Transactions => transactions::end(env, result),
             Workload::Types => types::end(env, result),
             Workload::Scans => self.scanner.end(env, result),
             Workload::Ranges => self.ranges.end(env, result),
@@ -248,7 +257,7 @@ impl Workloads {
             return Some(self.ranges.begin(env));
         }
         if env.client.registers.is_some() {
-            return registers::begin(env);
+            return transactions::begin(env).or_else(|| registers::begin(env));
         }
         if env.client.typed.is_some() {
             let plan = types::begin(env);

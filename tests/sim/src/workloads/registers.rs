@@ -12,7 +12,7 @@ use crate::profile::DEFAULT_TIMEOUT_US;
 use crate::recorder::{Invariant, Situation};
 use anser_model::operation::{Command, Condition, Expiry, Revision, Value};
 use anser_model::state::register::Request;
-use anser_model::{Hlc, proposer_rank};
+use anser_model::{Hlc, RequestId, proposer_rank};
 use anser_proto::client::{ClientRequest, ContextArg, Failure, GetRequest, Outcome, PutRequest};
 use anser_proto::register::ExecuteRequest;
 use anser_proto::retry::{Attempt, Cause, Kind, OpError};
@@ -61,7 +61,7 @@ pub(super) fn begin(env: &mut Env<'_>) -> Option<Plan> {
 }
 
 /// The coordinators to try: usually the replicas in proposer order, then the other members.
-fn proposers(env: &mut Env<'_>, slot: usize) -> Vec<usize> {
+pub(super) fn proposers(env: &mut Env<'_>, slot: usize) -> Vec<usize> {
     if let Some(node) = register_client(env.client).gateway {
         return vec![node];
     }
@@ -116,17 +116,27 @@ pub(super) fn next_attempt(env: &Env<'_>, retry: bool) -> ClientRequest {
 
 /// Replaces a request whose timestamp was refused. `node_ms` is the time that the node asks for.
 pub(super) fn restamp(env: &mut Env<'_>, node_ms: Option<u64>) {
+    let RegisterOperation { rid, issued, .. } = *current(env.client);
+    let identity = reissue(env, rid, issued, node_ms);
+    let operation = current(env.client);
+    (operation.rid, operation.issued) = identity;
+}
+
+/// The request ID and timestamp that replace those of a refused request.
+pub(super) fn reissue(
+    env: &mut Env<'_>,
+    refused: RequestId,
+    issued: Hlc,
+    node_ms: Option<u64>,
+) -> (RequestId, Hlc) {
     env.recorder.sometimes(Situation::Reissued);
-    let RegisterOperation { rid: refused, issued, .. } = *current(env.client);
     history::record_failure(env.oracle, env.recorder, refused);
     if let Some(node_ms) = node_ms.filter(|node_ms| *node_ms <= issued.ms()) {
         env.client.offset_ms = node_ms as i64 - true_wall_ms(env.recorder.now()) as i64;
         env.client.clock = Hlc::from_ms(node_ms);
     }
     let (rid, issued) = env.stamp();
-    let operation = current(env.client);
-    operation.rid = rid;
-    operation.issued = issued.max(Hlc::from_ms(node_ms.unwrap_or(0)));
+    (rid, issued.max(Hlc::from_ms(node_ms.unwrap_or(0))))
 }
 
 /// Checks and records a reply that carries a result. Returns the pause before the retry if the client

@@ -1,6 +1,7 @@
 //! The requests that a replica of a linearizable keyspace refuses.
 
 use super::*;
+use anser_model::operation::{Age, Claim, TransactionCommand, TransactionId};
 use anser_model::operation::{KeyCommand, SetCommand};
 use anser_model::ring::Move;
 
@@ -198,4 +199,30 @@ fn a_shard_with_too_many_pending_replies_applies_nothing() {
     assert_eq!(refusals(&mut bench, Header::default), [busy, busy, busy, busy, None]);
     bench.sync();
     assert_eq!(bench.register(), Register::promise(ballot(1)));
+}
+
+#[test]
+fn low_disk_space_admits_the_end_of_a_transaction_but_no_staged_value() {
+    let id = TransactionId([1; 16]);
+    let claim = Claim { id, age: Age { began: Default::default(), tiebreak: 0 }, primary: None, lease_ms: 1 };
+    let stage = |mut request: Request, is_first| {
+        request.commands.insert(0, TransactionCommand::Stage { claim: claim.clone(), is_first }.into());
+        request
+    };
+    let stored = proposal(ballot(5), stage(put(1, "a"), true));
+    for (request, expected) in [
+        (request(2, TransactionCommand::Commit { id, secondaries: vec![key("s")] }.into()), None),
+        (request(2, TransactionCommand::Release { id, commits: true }.into()), None),
+        (request(2, TransactionCommand::Release { id, commits: false }.into()), None),
+        (stage(delete(2), false), None),
+        (stage(put(2, "b"), false), Some(Refusal::DiskFull)),
+    ] {
+        for action in [accept(&successor(stored.clone(), ballot(5), request.clone())), propose(request, None)]
+        {
+            let mut bench = empty();
+            bench.vote(accept(&stored));
+            bench.set_space(SpaceLevel::Low);
+            assert_eq!(refusal(&bench.send(action)), expected);
+        }
+    }
 }

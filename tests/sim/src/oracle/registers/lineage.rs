@@ -2,7 +2,7 @@
 //! must lie on one path.
 
 use anser_model::RequestId;
-use anser_model::operation::{Reply, Revision};
+use anser_model::operation::{Reply, Revision, TransactionCommand};
 use anser_model::state::register::{Ballot, Proposal, ProposalId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +17,8 @@ pub(crate) struct ProposalHistory {
     pub revision_before: Revision,
     /// The results of its write requests, whether it applied them or found them recorded.
     pub results: Vec<(RequestId, Vec<Reply>)>,
+    /// The steps of transactions that it answered, each with its own reply.
+    pub steps: Vec<(TransactionCommand, Reply)>,
     /// Whether its proposer has reported it to the coordinator.
     pub is_reported: bool,
     /// Whether it or a descendant was decided.
@@ -43,6 +45,7 @@ impl Lineage {
             parent: previous,
             revision_before: Revision(0),
             results: Vec::new(),
+            steps: Vec::new(),
             is_reported: false,
             is_effective: false,
         });

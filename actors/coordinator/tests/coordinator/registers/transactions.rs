@@ -1,0 +1,142 @@
+//! The proposer's part in transactions: parking calls, resolving intents and finishing records.
+
+use super::*;
+use anser_machine::{Event, Fact};
+use anser_model::operation::{Age, Claim, TransactionCommand, TransactionId};
+use anser_proto::Version;
+use anser_proto::register::ExecuteReply;
+
+/// The transaction that holds the key. A lower number is older.
+const HOLDER: u8 = 5;
+
+fn id(number: u8) -> TransactionId {
+    TransactionId([number; 16])
+}
+
+fn lock(number: u8, primary: Option<&'static str>) -> Command {
+    let age = Age { began: Hlc(number.into()), tiebreak: 0 };
+    let claim = Claim { id: id(number), age, primary: primary.map(key), lease_ms: 250 };
+    TransactionCommand::Stage { claim, is_first: true }.into()
+}
+
+fn release(commits: bool) -> Command {
+    TransactionCommand::Release { id: id(HOLDER), commits }.into()
+}
+
+fn locked(primary: Option<&'static str>) -> Bank {
+    let mut bank = owned();
+    bank.rig.handle(Event::Fact(Fact::ClusterProtocol(Version::FOUR)));
+    assert_eq!(bank.execute(lock(HOLDER, primary)), Reply::Done);
+    bank
+}
+
+/// The keys and commands of the cleanups among some messages.
+fn cleanups(sent: &[Envelope]) -> Vec<(Key, Command)> {
+    let cleanup = |message: &Envelope| match &message.body {
+        Body::ForwardExecute(execute) => Some((execute.key.clone(), execute.request.commands[0].clone())),
+        _ => None,
+    };
+    sent.iter().filter_map(cleanup).collect()
+}
+
+fn acknowledge(bank: &mut Bank, cleanup: &Envelope, reply: Reply) -> Vec<Envelope> {
+    let executed = ExecuteReply {
+        replies: vec![reply],
+        replicas: 3,
+        durable: 2,
+        fallbacks: 0,
+        ring_version: RingVersion(1),
+    };
+    bank.rig.answer_forward(cleanup, Hlc::default(), Outcome::Executed(executed))
+}
+
+/// Advances time in steps, with all replicas answering.
+fn pass_ms(bank: &mut Bank, ms: u64) -> Vec<Envelope> {
+    (0..ms).flat_map(|_| bank.pass(1000)).collect()
+}
+
+#[test]
+fn transactions_wait_for_the_upgrade_of_every_member() {
+    assert_eq!(outcome(&Bank::new().start(lock(1, None))), Outcome::Failed(Failure::NotReady));
+}
+
+#[test]
+fn misplaced_step_is_refused() {
+    let mut bank = locked(None);
+    for commands in [vec![INCREMENT, release(false)], vec![release(false), INCREMENT]] {
+        let mut request = bank.request(INCREMENT);
+        request.request.commands = commands;
+        assert!(matches!(outcome(&bank.send(request)), Outcome::Failed(Failure::BadContext(_))));
+    }
+}
+
+#[test]
+fn parked_calls_run_oldest_first_in_the_batch_that_ends_the_intent() {
+    let mut bank = locked(None);
+    for command in [lock(9, None), lock(7, None), INCREMENT] {
+        assert!(bank.run_command(command).is_empty());
+    }
+    assert_eq!(bank.counted(RegisterCount::Blocked), 1, "later calls are parked without a round");
+    let sent = bank.start(release(false));
+    let batch: Vec<Command> = attempts(&sent[0]).into_iter().flat_map(|request| request.commands).collect();
+    assert_eq!(batch, [release(false), INCREMENT, lock(7, None), lock(9, None)]);
+    assert_eq!(bank.finish(sent).len(), 3);
+}
+
+#[test]
+fn parked_call_notices_a_release_by_another_proposer() {
+    let mut bank = locked(None);
+    bank.run_command(INCREMENT);
+    bank.rival_writes(&[1, 2, 3], release(false));
+    assert_eq!(number(reply(&pass_ms(&mut bank, 100))), 2);
+    bank.assert_idle();
+}
+
+#[test]
+fn full_queue_still_admits_the_end_of_the_transaction() {
+    let mut bank = locked(None);
+    assert!((0..5000).any(|_| !bank.run_command(INCREMENT).is_empty()));
+    assert_eq!(labels(&bank.start(release(false))), [(1, "propose")]);
+}
+
+#[test]
+fn expired_intent_follows_its_primary() {
+    for (answer, commits) in [(Reply::Done, false), (Reply::Committed, true)] {
+        let mut bank = locked(Some("primary"));
+        bank.run_command(Command::Get);
+        assert!(pass_ms(&mut bank, 200).is_empty());
+        let sent = pass_ms(&mut bank, 300);
+        assert_eq!(cleanups(&sent), [(key("primary"), release(false))]);
+        assert_eq!(
+            cleanups(&acknowledge(&mut bank, &sent[0], answer)),
+            [(bank.key.clone(), release(commits))]
+        );
+    }
+}
+
+#[test]
+fn only_an_older_transaction_that_holds_another_key_wounds() {
+    for (waiting, wounds) in [(lock(4, Some("other")), 1), (lock(4, None), 0), (lock(6, Some("other")), 0)] {
+        let mut bank = locked(Some("primary"));
+        bank.run_command(INCREMENT);
+        bank.run_command(waiting);
+        assert_eq!(cleanups(&pass_ms(&mut bank, 1)).len(), wounds);
+    }
+}
+
+#[test]
+fn record_is_forgotten_only_after_every_release() {
+    let mut bank = locked(None);
+    let commit = TransactionCommand::Commit { id: id(HOLDER), secondaries: vec![key("a"), key("b")] };
+    let sent = bank.run_command(commit.into());
+    assert_eq!(reply(&sent), Reply::Committed);
+    assert_eq!(cleanups(&sent), [(key("a"), release(true)), (key("b"), release(true))]);
+    assert!(acknowledge(&mut bank, &sent[0], Reply::Done).is_empty());
+    let again = pass_ms(&mut bank, 1100);
+    assert_eq!(cleanups(&again), [(key("b"), release(true))]);
+    let last = acknowledge(&mut bank, &again[0], Reply::Done);
+    assert_eq!(cleanups(&last), [(bank.key.clone(), TransactionCommand::Forget { id: id(HOLDER) }.into())]);
+    bank.pass(60_000_000);
+    assert_eq!(bank.counted(RegisterCount::CleanupDeferred), 1);
+    bank.assert_idle();
+}

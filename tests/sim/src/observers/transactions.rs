@@ -1,0 +1,45 @@
+//! Follows the intents and records of transactions through the decided proposals, and checks their fates.
+
+use super::View;
+use crate::invariants::{records_outlive_intents, transactions_are_atomic};
+use crate::recorder::{Invariant, Situation};
+use anser_model::operation::{Reply, TransactionCommand, TransactionId};
+use anser_model::state::register::ProposalId;
+
+/// Observes a proposal that takes effect.
+pub(super) fn observe_effective(view: &mut View<'_>, slot: usize, id: ProposalId) {
+    let registers = &mut view.oracle.registers;
+    let proposals = &registers.lineages[&slot].proposals;
+    let proposal = &proposals[&id];
+    let parent = proposals.get(&proposal.parent).map(|parent| &parent.content);
+    let mut recorded: Vec<TransactionId> =
+        parent.iter().flat_map(|parent| parent.records()).map(|record| record.id).collect();
+    for (step, reply) in &proposal.steps {
+        let (TransactionCommand::Commit { id, .. } | TransactionCommand::Release { id, .. }) = step else {
+            continue;
+        };
+        let run = registers.runs.entry(*id).or_default();
+        let was_locked = run.locked.remove(&slot);
+        match (step, reply) {
+            (TransactionCommand::Commit { .. }, Reply::Committed) => {
+                run.is_committed = true;
+                recorded.push(*id);
+            }
+            (TransactionCommand::Release { commits: true, .. }, _) if was_locked => run.installed.push(slot),
+            (TransactionCommand::Release { .. }, _) if was_locked => run.discarded.push(slot),
+            (_, Reply::Committed) => view.recorder.sometimes(Situation::ResolvedAsCommitted),
+            _ => {}
+        }
+        view.recorder.verify(Invariant::TransactionsAreAtomic, transactions_are_atomic::check(run));
+    }
+    if let Some(intent) = proposal.content.intent() {
+        registers.runs.entry(intent.claim.id).or_default().locked.insert(slot);
+    }
+    recorded.retain(|id| proposal.content.records().iter().all(|record| record.id != *id));
+    for id in recorded {
+        view.recorder.verify(
+            Invariant::RecordsOutliveIntents,
+            records_outlive_intents::check(slot, registers.run(id)),
+        );
+    }
+}
