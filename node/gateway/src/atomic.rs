@@ -3,7 +3,7 @@
 //! A run locks and reads its keys, evaluates the commands on [copies](workspace), stages their writes and
 //! commits. A script that reaches another key is evaluated again, once that key is locked too.
 //!
-//! Invariant (I-60, I-61): no reply leaves before the commit, and only a conflict repeats a run.
+//! Invariant (I-60, I-61): no reply leaves before the commit, and only a run without effect is repeated.
 
 mod workspace;
 
@@ -86,7 +86,8 @@ impl<'a> Plan<'a> {
                 }
                 // The request may have left an intent, which is never committed.
                 Err(Ending::Failed(StoreError::Unknown(_))) => {
-                    return Err(StoreError::TimedOut { needed: 0, answered: 0 });
+                    let pause = locks.restart().filter(|_| Instant::now() < start_by);
+                    sleep(pause.ok_or(StoreError::TimedOut { needed: 0, answered: 0 })?).await;
                 }
                 Err(Ending::Failed(error)) => return Err(error),
                 Err(Ending::Unknown(error)) => {

@@ -57,6 +57,8 @@ struct Run {
     command_bytes: usize,
     reply_bytes: usize,
     has_writes: bool,
+    /// Whether a `Stage` had an unknown outcome. On a busy key, its retry may simply have waited too long.
+    has_unconfirmed_stage: bool,
 }
 
 #[derive(Debug)]
@@ -105,10 +107,12 @@ impl<E: Clone> Driver<E> {
         self.enter(Phase::Discarding(Ending::Cancelled));
     }
 
-    /// Begins another run if the last one ended in a conflict, and returns the pause before it. `jitter` is
-    /// a random number from 0 to 1.
+    /// Begins another run if the last one ended in a conflict or an unconfirmed `Stage`, and returns the
+    /// pause before it. `jitter` is a random number from 0 to 1.
     pub fn restart(&mut self, jitter: f64) -> Option<Duration> {
-        if !matches!(self.phase, Phase::Ended(Ending::Conflict)) || self.restarts >= RESTARTS_MAX {
+        let Phase::Ended(ending) = &self.phase else { return None };
+        let is_repeatable = matches!(ending, Ending::Conflict) || self.run.has_unconfirmed_stage;
+        if !is_repeatable || self.restarts >= RESTARTS_MAX {
             return None;
         }
         let pause = Duration::from_millis(backoff(PAUSE_MS_FIRST, PAUSE_MS_MAX, self.restarts));
@@ -223,7 +227,10 @@ impl<E: Clone> Driver<E> {
                 }
                 Ok(_) => return Phase::Discarding(Ending::Conflict),
                 // Even if the request takes effect, its intent is never committed.
-                Err(PartError { error, .. }) => return Phase::Discarding(Ending::Failed(error)),
+                Err(PartError { error, maybe_applied }) => {
+                    self.run.has_unconfirmed_stage = maybe_applied;
+                    return Phase::Discarding(Ending::Failed(error));
+                }
             }
         }
         if self.run.reply_bytes > REPLY_BYTES_MAX {

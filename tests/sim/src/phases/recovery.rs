@@ -1,7 +1,7 @@
 //! Ends the faults, and requires the cluster to recover within bounded time.
 
 use super::conditions::{self, CONVERGENCE_US};
-use crate::clients::Client;
+use crate::clients::{Client, Program};
 use crate::cluster::Cluster;
 use crate::invariants::{removed_nodes_stay_out, stale_directories_are_detected, transactions_finish};
 use crate::kernel::{MS, SECOND, true_wall_ms};
@@ -63,6 +63,7 @@ pub(super) fn recover(world: &mut World) {
     });
     world.require(Invariant::UpgradesComplete, UPGRADE_US, conditions::all_are_upgraded);
     skew_clock(world);
+    abandon_transaction(&mut world.cluster);
     // The watches continue, since they must not hinder convergence or tombstone GC.
     let readers = world.cluster.readers.iter_mut().filter(|reader| reader.watch.is_none());
     for client in world.cluster.clients.iter_mut().chain(readers) {
@@ -88,6 +89,14 @@ pub(super) fn recover(world: &mut World) {
         if world.cluster.profile.has_types {
             world.require_ok(Invariant::MetadataIsBounded, GC_US, conditions::typed_keys_are_collected);
         }
+    }
+}
+
+/// Gives a client that is about to stop one more transaction, whose intents it will leave behind.
+fn abandon_transaction(cluster: &mut Cluster) {
+    if let Some(client) = cluster.clients.get_mut(1).filter(|_| cluster.profile.has_transactions) {
+        let reads = vec![cluster.oracle.register_slots().take(cluster.profile.keys.min(2)).collect()];
+        client.program = Some(Program { reads, writes: Vec::new(), timeout_us: SECOND, must_succeed: false });
     }
 }
 

@@ -51,7 +51,9 @@ pub(super) fn begin(env: &mut Env<'_>) -> Option<Plan> {
         advance(env, Transaction::new(program, rid, issued));
     }
     // The clients that stop leave intents that only tombstone GC can find.
-    if mishap(env).is_some() || (env.client.stopping && !current(env.client).program.must_succeed) {
+    let Transaction { program, calls, .. } = current(env.client);
+    let may_stop = !program.must_succeed && *calls > 1;
+    if mishap(env).is_some() || (env.client.stopping && may_stop) {
         env.recorder.sometimes(Situation::TransactionAbandoned);
         env.client.transaction = None;
         return None;

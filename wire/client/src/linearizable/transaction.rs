@@ -1,7 +1,7 @@
 //! Transactions on several keys of a linearizable keyspace.
 //!
 //! Invariant (I-60, I-61): the closure's result, even an error, is returned only after a commit has confirmed
-//! its reads. The closure runs again only after a conflict, and never after an unknown outcome.
+//! its reads. The closure runs again only after a run without effect, never after an unknown commit.
 
 mod run;
 

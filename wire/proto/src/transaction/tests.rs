@@ -55,7 +55,7 @@ fn least_key_is_staged_alone_and_replies_keep_their_order() {
 }
 
 #[test]
-fn only_a_conflict_restarts_and_an_unknown_commit_releases_nothing() {
+fn only_an_aborted_commit_restarts_and_an_unknown_one_releases_nothing() {
     let error = |maybe_applied| Err(PartError { error: (), maybe_applied });
     for (command, result, released, ending) in [
         (WRITE, Ok(vec![Reply::Committed]), "", Ending::Committed),
@@ -108,5 +108,17 @@ fn exceeded_limit_releases_the_keys() {
         serve(&mut driver);
         driver.stage(commands);
         assert_eq!(serve(&mut driver), ("a".into(), Step::Ended(Ending::TooLarge(limit))));
+    }
+}
+
+#[test]
+fn unconfirmed_stage_may_restart_unlike_a_refused_one() {
+    for maybe_applied in [false, true] {
+        let mut driver = driver();
+        driver.stage(on("a", WRITE));
+        parts(&mut driver);
+        driver.record(vec![Err(PartError { error: (), maybe_applied })]);
+        assert_eq!(serve(&mut driver), ("a".into(), Step::Ended(Ending::Failed(()))));
+        assert_eq!(driver.restart(0.0).is_some(), maybe_applied);
     }
 }
