@@ -4,7 +4,7 @@
 //! commits. A script that reaches another key is evaluated again, once that key is locked too. A paged
 //! collection is not copied: the evaluation is repeated after each [round](locked) of commands on it.
 //!
-//! Invariant (I-60, I-61): no reply leaves before the commit, and only a conflict repeats a run.
+//! Invariant (I-60, I-61): no reply leaves before the commit, and only a run without effect is repeated.
 
 mod locked;
 mod workspace;
@@ -115,7 +115,8 @@ impl<'a> Plan<'a> {
                 }
                 // The request may have left an intent, which is never committed.
                 Err(Ending::Failed(StoreError::Unknown(_))) => {
-                    return Err(StoreError::TimedOut { needed: 0, answered: 0 });
+                    let pause = locks.restart().filter(|_| Instant::now() < start_by);
+                    sleep(pause.ok_or(StoreError::TimedOut { needed: 0, answered: 0 })?).await;
                 }
                 Err(Ending::Failed(error)) => return Err(error),
                 Err(Ending::Unknown(error)) => {
