@@ -1,5 +1,6 @@
 //! The coordinator's settings, and its bounds on time, retries and hedged reads.
 
+use crate::channels::ChannelLimits;
 use anser_model::NodeId;
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::ring::DcName;
@@ -53,6 +54,8 @@ pub struct Config {
     pub inflight_max: usize,
     /// The number of the node's coordinators, which share its limits on tickets and cached pages.
     pub coordinators: usize,
+    /// The limits of pub/sub.
+    pub channels: ChannelLimits,
     /// Most bytes of cached pages of large collections.
     pub page_cache_bytes: usize,
     /// How long a replaced page remains, in milliseconds. A read that needs it later starts again.
@@ -79,6 +82,7 @@ impl Config {
             value_bytes_max: VALUE_BYTES_MAX,
             inflight_max: 16 * 1024,
             coordinators: 1,
+            channels: ChannelLimits::default(),
             page_cache_bytes: 64 << 20,
             sweep_delay_ms: 1_000,
             shedding_limit_min: 32,

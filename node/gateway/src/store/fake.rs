@@ -77,6 +77,10 @@ impl Node for Rc<Fake> {
         self.is_serving.get()
     }
 
+    fn cluster_version(&self) -> Version {
+        Version::NEWEST
+    }
+
     fn tick(&self) -> Tick {
         Tick(self.started.elapsed().as_micros() as u64)
     }
