@@ -143,10 +143,6 @@ impl store::Node for Session {
         self.0.serves().is_ok()
     }
 
-    fn cluster_version(&self) -> Version {
-        self.0.switchboard.peers().cluster_version()
-    }
-
     fn tick(&self) -> Tick {
         self.0.switchboard.clock().tick()
     }
