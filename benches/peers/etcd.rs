@@ -3,7 +3,7 @@
 //! A put is acknowledged once two members have synced it, and a get is linearizable. Requests go to the
 //! leader, which saves etcd the forwarding.
 
-use crate::grpc::{Channel, field};
+use crate::grpc::{Channel, field, message};
 use crate::program;
 use crate::redis::until;
 use anser_benches::load::{key, value};
@@ -15,11 +15,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// The methods, with the field numbers of their replies.
+/// The methods, with the field numbers of their messages.
 const PUT: &str = "http://etcd/etcdserverpb.KV/Put";
 const RANGE: &str = "http://etcd/etcdserverpb.KV/Range";
 const RANGE_ENTRY: u64 = 2;
 const ENTRY_VALUE: u64 = 5;
+const TXN: &str = "http://etcd/etcdserverpb.KV/Txn";
+const TXN_SUCCESS: u64 = 2;
+const TXN_RESPONSES: u64 = 3;
+const OPERATION_PUT: u64 = 2;
 const STATUS: &str = "http://etcd/etcdserverpb.Maintenance/Status";
 const STATUS_HEADER: u64 = 1;
 const STATUS_VERSION: u64 = 2;
@@ -89,6 +93,15 @@ impl Etcd {
             false => put.await,
         };
         reply.map(|_| ()).map_err(|error| error.to_string())
+    }
+
+    /// Writes two keys in one transaction without conditions.
+    pub async fn put_both(&self, numbers: [u64; 2]) -> Result<(), String> {
+        let puts = numbers.map(|n| message((1..).zip([key(n).as_bytes(), &value(n)])));
+        let operations = puts.map(|put| message([(OPERATION_PUT, put.as_slice())]));
+        let request = message(operations.iter().map(|operation| (TXN_SUCCESS, operation.as_slice())));
+        let reply = self.channel().send(TXN, &request).await.map_err(|error| error.to_string())?;
+        field(&reply, TXN_RESPONSES).map(drop).ok_or_else(|| "the transaction wrote nothing".to_owned())
     }
 
     /// Reads key `n` and verifies its value.

@@ -33,11 +33,16 @@ impl Channel {
 
     /// Calls `method` with a message whose fields, numbered from 1, are all bytes. Returns the reply.
     pub async fn call(&self, method: &'static str, fields: &[&[u8]]) -> Result<Bytes, Box<dyn Error>> {
+        self.send(method, &message((1..).zip(fields.iter().copied()))).await
+    }
+
+    /// Calls `method` with an encoded message.
+    pub async fn send(&self, method: &'static str, message: &[u8]) -> Result<Bytes, Box<dyn Error>> {
         let request = Request::post(Uri::from_static(method))
             .header("content-type", "application/grpc")
             .header("te", "trailers");
         let (response, mut sending) = self.0.clone().ready().await?.send_request(request.body(())?, false)?;
-        sending.send_data(encode(fields), true)?;
+        sending.send_data(framed(message), true)?;
         let (head, mut body) = response.await?.into_parts();
         let mut reply = Vec::new();
         while let Some(chunk) = body.data().await.transpose()? {
@@ -57,17 +62,20 @@ fn check_status(headers: &HeaderMap) -> Result<(), String> {
     }
 }
 
-fn encode(fields: &[&[u8]]) -> Bytes {
+fn framed(message: &[u8]) -> Bytes {
+    let length = u32::try_from(message.len()).unwrap();
+    [&[0][..], &length.to_be_bytes(), message].concat().into()
+}
+
+/// Encodes numbered fields that are bytes or messages.
+pub fn message<'a>(fields: impl IntoIterator<Item = (u64, &'a [u8])>) -> Vec<u8> {
     let mut out = Vec::with_capacity(256);
-    out.put_bytes(0, PREFIX_BYTES);
-    for (number, content) in (1..).zip(fields) {
+    for (number, content) in fields {
         put_varint(&mut out, number << 3 | DELIMITED);
         put_varint(&mut out, content.len() as u64);
         out.put_slice(content);
     }
-    let length = u32::try_from(out.len() - PREFIX_BYTES).unwrap();
-    out[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
-    out.into()
+    out
 }
 
 /// The content of the first field with this number. An integer is returned in its encoded form.

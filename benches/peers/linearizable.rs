@@ -29,6 +29,15 @@ impl Linearizable {
         self.keyspace.put(key(n), value(n)).await.map(|_| ()).map_err(|error| error.to_string())
     }
 
+    /// Writes two keys in one transaction.
+    pub async fn put_both(&self, [first, second]: [u64; 2]) -> Result<(), String> {
+        let transaction = self.keyspace.transaction(|tx| async move {
+            tx.put(key(first), value(first)).await?;
+            tx.put(key(second), value(second)).await
+        });
+        transaction.await.map_err(|error| error.to_string())
+    }
+
     /// Reads key `n` and verifies its value.
     pub async fn get(&self, n: u64) -> Result<(), String> {
         match self.keyspace.get(key(n)).await.map_err(|error| error.to_string())? {

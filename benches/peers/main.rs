@@ -37,8 +37,8 @@ use table::Measurement;
 
 /// The concurrency level and the operations for a linearizable keyspace.
 const LINEARIZABLE_OUTSTANDING: u64 = 64;
-const LINEARIZABLE_OPERATIONS: [Operation; 4] =
-    [Operation::Put, Operation::Overwrite, Operation::HotKey, Operation::Get];
+const LINEARIZABLE_OPERATIONS: [Operation; 5] =
+    [Operation::Put, Operation::Overwrite, Operation::HotKey, Operation::Get, Operation::Transaction];
 /// Timeout of a request to Anser or Dynomite. Generous, so that none fails on a busy machine.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout of a turn. Requests to Redis and etcd have no timeout of their own.
@@ -53,6 +53,8 @@ enum Operation {
     /// A write of the key that all other writers write too.
     HotKey,
     Get,
+    /// An atomic write of two existing keys, which no other request in flight uses.
+    Transaction,
 }
 
 impl Operation {
@@ -62,6 +64,7 @@ impl Operation {
             Operation::Overwrite => "overwrite",
             Operation::HotKey => "hot key",
             Operation::Get => "get",
+            Operation::Transaction => "transaction",
         }
     }
 }
@@ -96,7 +99,7 @@ fn main() {
             let workloads = LINEARIZABLE_OPERATIONS
                 .map(|operation| Workload { operation, outstanding: LINEARIZABLE_OUTSTANDING });
             compare(Store::linearizable().await, &workloads, &sizes).await;
-            println!("targets for the ops/s ratio: put 1, overwrite 2, hot key 1, get 3");
+            println!("targets for the ops/s ratio: put 1, overwrite 2, hot key 1, get 3, transaction 1");
         }
         if let Some(benchmark) = gateway_benchmark("peers/gateway/strings") {
             benchmark.compare().await;
@@ -177,6 +180,7 @@ impl Subject {
             Operation::Put => store.put(keys + n).await,
             Operation::Overwrite => store.put(load::any_of(keys, n)).await,
             Operation::HotKey => store.put(0).await,
+            Operation::Transaction => store.put_both([2 * n % keys, (2 * n + 1) % keys]).await,
             Operation::Get => store.get(load::any_of(keys, n)).await,
         });
         let name = self.store.name();

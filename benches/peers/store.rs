@@ -56,6 +56,14 @@ impl Store {
         }
     }
 
+    /// Writes two keys in one transaction.
+    pub async fn put_both(&self, numbers: [u64; 2]) -> Result<(), String> {
+        match self {
+            Store::Linearizable(anser) => anser.put_both(numbers).await,
+            Store::Etcd(etcd) => etcd.put_both(numbers).await,
+        }
+    }
+
     /// Reads key `n` and verifies its value.
     pub async fn get(&self, n: u64) -> Result<(), String> {
         match self {
