@@ -6,6 +6,7 @@ use anser_client::codec::{Json, Text};
 use anser_client::{Client, ErrorKind, KeyspaceHandle, Result};
 use anser_testkit::{SOON, Signal, block_on, wait_for};
 use std::cell::Cell;
+use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
 type Bank = KeyspaceHandle<Json<i64>>;
@@ -159,7 +160,7 @@ async fn check_tallies(nodes: &Nodes, tallies: &[Tally]) {
 async fn run_client(bank: Bank, number: usize, until: Instant) -> Tally {
     let mut tally = Tally::default();
     while Instant::now() < until {
-        let result = if fastrand::usize(..AUDIT_ONE_IN) == 0 {
+        let result = if random_below(AUDIT_ONE_IN) == 0 {
             audit(&bank).await.map(|()| tally.audits += 1)
         } else {
             transfer(&bank, number).await.map(|()| tally.transfers += 1)
@@ -176,9 +177,9 @@ async fn run_client(bank: Bank, number: usize, until: Instant) -> Tally {
 
 /// Moves money between two accounts, which it locks in any order, and counts the transfer in a third key.
 async fn transfer(bank: &Bank, client: usize) -> Result<()> {
-    let amount = fastrand::i64(1..1000);
-    let from = fastrand::usize(..ACCOUNTS);
-    let to = (from + fastrand::usize(1..ACCOUNTS)) % ACCOUNTS;
+    let amount = 1 + random_below(1000) as i64;
+    let from = random_below(ACCOUNTS);
+    let to = (from + 1 + random_below(ACCOUNTS - 1)) % ACCOUNTS;
     bank.transaction(|tx| async move {
         for (key, change) in [(account(from), -amount), (account(to), amount), (format!("count/{client}"), 1)]
         {
@@ -199,4 +200,8 @@ async fn audit(bank: &Bank) -> Result<()> {
 
 fn account(number: usize) -> String {
     format!("account/{number}")
+}
+
+fn random_below(bound: usize) -> usize {
+    RandomState::new().hash_one(()) as usize % bound
 }

@@ -17,7 +17,7 @@ fn scripts_are_atomic_and_an_endless_one_delays_no_other_client() {
     for database in [AVAILABLE, LINEARIZABLE] {
         let connection = &mut gateways.connect(0, database);
         scripts_keep_their_place_in_pipelines_and_transactions(connection);
-        refused_script_writes_nothing(connection);
+        refused_script_writes_nothing(connection, database);
         concurrent_scripts_lose_no_update(&gateways, database);
     }
     // A busy machine may stall one round, but a blocked gateway stalls all.
@@ -73,9 +73,11 @@ fn scripts_keep_their_place_in_pipelines_and_transactions(connection: &mut Conne
     assert_eq!(connection.pipeline(&[&format!("SISMEMBER set {popped}"), "SCARD set"]), ["0", "7"]);
 }
 
-fn refused_script_writes_nothing(connection: &mut Connection) {
+fn refused_script_writes_nothing(connection: &mut Connection, database: u32) {
     let two_keys = "redis.call('SET', KEYS[1], 1); redis.call('SET', KEYS[2], 1)";
-    connection.call(&["EVAL", two_keys, "2", "x", "y"]).is_error("ERR", "key");
+    let script =
+        if database == AVAILABLE { two_keys } else { &format!("{two_keys}; redis.call('KEYS', '*')") };
+    connection.call(&["EVAL", script, "2", "x", "y"]).is_error("ERR", "key");
     connection.call(&["EVAL_RO", INCREMENT, "1", "x"]).is_error("ERR", "");
     connection.expect("EXISTS x y", "0");
 }
