@@ -56,6 +56,7 @@ pub(super) fn begin(env: &mut Env<'_>) -> Option<Plan> {
     if mishap(env).is_some() || (env.client.stopping && may_stop) {
         env.recorder.sometimes(Situation::TransactionAbandoned);
         env.client.transaction = None;
+        env.client.program = None;
         return None;
     }
     env.client.generation += 1;
@@ -159,6 +160,7 @@ fn advance(env: &mut Env<'_>, mut transaction: Transaction) -> u64 {
 fn end_run(env: &mut Env<'_>, transaction: &mut Transaction, ending: &Ending<OpError>) -> Option<Duration> {
     let run = env.oracle.registers.run(transaction.driver.id());
     let pause = transaction.driver.restart(env.client.rng.below(1000) as f64 / 1000.0);
+    let pause = pause.filter(|_| transaction.program.must_succeed || !env.client.stopping);
     run.is_taken_as_committed = match ending {
         Ending::Committed => Some(true),
         Ending::Unknown(_) if pause.is_none() => None,
