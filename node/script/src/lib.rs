@@ -73,7 +73,7 @@ impl Scripts {
 
     /// Runs a script on another thread. Dropping the future stops the run.
     pub async fn run(&self, invocation: Invocation) -> Outcome {
-        self.pool.execute(Task::Run(invocation)).await
+        self.pool.execute(Task::Run(Box::new(invocation))).await
     }
 
     fn cache(&self) -> MutexGuard<'_, Cache> {

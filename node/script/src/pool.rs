@@ -32,7 +32,7 @@ const STACK_BYTES: usize = 16 << 20;
 pub(crate) enum Task {
     /// The reply is `OK` or the compiler's error.
     Compile(Script),
-    Run(Invocation),
+    Run(Box<Invocation>),
 }
 
 impl Task {

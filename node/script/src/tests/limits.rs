@@ -115,8 +115,9 @@ fn deep_recursion_and_extreme_arguments_are_errors() {
 #[test]
 fn scripts_leave_nothing_behind_in_their_interpreter() {
     let mut sandbox = Sandbox::new(&patient()).unwrap();
-    let template = Client::new(patient()).invocation("", &[]).unwrap();
+    let mut template = Client::new(patient()).invocation("", &[]).unwrap();
     let mut eval = |source: &str| {
+        template.environment.writer += 1;
         let invocation = Invocation { script: Script::new(source.as_bytes()).unwrap(), ..template.clone() };
         let outcome = sandbox.run(&invocation, Budget::new(patient(), Box::new(|| true)));
         text(&outcome.unwrap().reply, Protocol::Resp2)

@@ -14,8 +14,12 @@ fn id(number: u8) -> TransactionId {
 }
 
 fn lock(number: u8, primary: Option<&'static str>) -> Command {
+    lease(number, primary, 250)
+}
+
+fn lease(number: u8, primary: Option<&'static str>, lease_ms: u64) -> Command {
     let age = Age { began: Hlc(number.into()), tiebreak: 0 };
-    let claim = Claim { id: id(number), age, primary: primary.map(key), lease_ms: 250 };
+    let claim = Claim { id: id(number), age, primary: primary.map(key), lease_ms };
     TransactionCommand::Stage { claim, is_first: true }.into()
 }
 
@@ -24,9 +28,13 @@ fn release(commits: bool) -> Command {
 }
 
 fn locked(primary: Option<&'static str>) -> Bank {
+    locked_by(lock(HOLDER, primary))
+}
+
+fn locked_by(stage: Command) -> Bank {
     let mut bank = owned();
     bank.rig.handle(Event::Fact(Fact::ClusterProtocol(Version::FOUR)));
-    assert_eq!(bank.execute(lock(HOLDER, primary)), Reply::Done);
+    assert_eq!(bank.execute(stage), Reply::Done);
     bank
 }
 
@@ -102,10 +110,9 @@ fn full_queue_still_admits_the_end_of_the_transaction() {
 #[test]
 fn expired_intent_follows_its_primary() {
     for (answer, commits) in [(Reply::Done, false), (Reply::Committed, true)] {
-        let mut bank = locked(Some("primary"));
-        bank.run_command(Command::Get);
-        assert!(pass_ms(&mut bank, 200).is_empty());
-        let sent = pass_ms(&mut bank, 300);
+        let mut bank = locked_by(lease(HOLDER, Some("primary"), 0));
+        assert!(pass_ms(&mut bank, 200).is_empty(), "no call waits for it");
+        let sent = bank.run_command(Command::Get);
         assert_eq!(cleanups(&sent), [(key("primary"), release(false))]);
         assert_eq!(
             cleanups(&acknowledge(&mut bank, &sent[0], answer)),
