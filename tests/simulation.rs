@@ -64,7 +64,7 @@ fn every_profile_is_deterministic_and_ignores_extra_timeouts() {
 #[test]
 fn nodes_with_several_coordinators_keep_every_invariant() {
     let options = Options { coordinators: anser_coordinator::Group::new(3), ..Options::default() };
-    for name in ["faults", "linearizable", "types", "groups_linearizable", "transactions"] {
+    for name in ["faults", "linearizable", "types", "groups_linearizable", "collections", "transactions"] {
         passes(&run(3000, &profile(name).expect("a known profile").lasting_ms(FAULTS_MS / 2), &options));
     }
 }

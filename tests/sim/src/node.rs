@@ -37,6 +37,9 @@ const SLOT_REQUESTS: usize = 12;
 pub(crate) struct Bounds {
     pub replica: Limits,
     pub inflight: usize,
+    /// The size of each node's cache of pages, and how long replaced pages remain.
+    pub page_cache_bytes: usize,
+    pub sweep_delay_ms: u64,
     /// Maximum number of unanswered requests per actor.
     pub requests: usize,
     /// The tombstone GC settings, if it is enabled.
@@ -279,6 +282,8 @@ impl Node {
                 let config = anser_coordinator::Config {
                     inflight_max: self.bounds.inflight,
                     shedding_limit_min: 1,
+                    page_cache_bytes: self.bounds.page_cache_bytes,
+                    sweep_delay_ms: self.bounds.sweep_delay_ms,
                     channels: gateways::limits(self),
                     coordinators: self.coordinators.size() as usize,
                     ..usual

@@ -56,6 +56,8 @@ pub struct Profile {
     /// Whether the cluster has grouped keyspaces, which additional clients query and watch. With
     /// `has_registers`, they are the linearizable ones.
     pub(crate) has_groups: bool,
+    /// Whether the clients of linearizable keyspaces work on paged collections instead of strings.
+    pub(crate) has_collections: bool,
     /// In a profile of slowdowns, the longest sync while all disks are slow. Such a profile has the limits of
     /// a real node, and its clients use the default timeout and consistency levels.
     pub(crate) slow_sync_ms: Option<u64>,
@@ -86,6 +88,7 @@ const FAULTS: Profile = Profile {
     has_transactions: false,
     has_types: false,
     has_groups: false,
+    has_collections: false,
     slow_sync_ms: None,
     faults: mixes::ALL,
 };
@@ -135,6 +138,18 @@ const GROUPS: Profile = Profile {
     faults: mixes::GROUPS,
     ..FAULTS
 };
+const COLLECTIONS: Profile = Profile {
+    name: "collections",
+    nodes_per_dc: (3, 4),
+    partitions: 4,
+    clients: 5,
+    keys: 1,
+    think_ms: 40,
+    faults_ms: 5_000,
+    has_scanner: false,
+    has_collections: true,
+    ..REGISTERS
+};
 const SLOW: Profile = Profile {
     name: "slow",
     partitions: 8,
@@ -172,7 +187,7 @@ impl Profile {
 }
 
 /// All fault profiles.
-pub const PROFILES: [Profile; 34] = [
+pub const PROFILES: [Profile; 36] = [
     Profile { name: "calm", faults_ms: 5_000, loss: 0, late: 1_000, faults: &[], ..FAULTS },
     FAULTS,
     Profile { name: "disks", faults: mixes::DISKS, ..FAULTS },
@@ -307,6 +322,13 @@ pub const PROFILES: [Profile; 34] = [
         has_transactions: true,
         faults: mixes::GROUPED_REGISTERS,
         ..GROUPS
+    },
+    COLLECTIONS,
+    Profile {
+        name: "collections_grouped",
+        has_groups: true,
+        faults: mixes::GROUPED_REGISTERS,
+        ..COLLECTIONS
     },
     SLOW,
     Profile { name: "slow_linearizable", keys: 8, has_registers: true, slow_sync_ms: Some(200), ..SLOW },

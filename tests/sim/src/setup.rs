@@ -3,6 +3,7 @@
 use crate::node::Bounds;
 use crate::profile::Profile;
 use crate::rng::SimRng;
+use anser_model::pages::PageSizes;
 use anser_model::ring::{
     Blind, ClusterSpec, DcName, Durability, Keyspace, MemberState, NodeName, QuorumKind, Record, RosterEntry,
     Weight, ZoneName,
@@ -87,6 +88,8 @@ fn real_bounds() -> Bounds {
     Bounds {
         replica: Limits::default(),
         replace_after_ms: None,
+        page_cache_bytes: 0,
+        sweep_delay_ms: 0,
         gc_schedule: None,
         inflight: 4096,
         requests: 16 * 1024,
@@ -118,8 +121,23 @@ pub(crate) fn bounds(rng: &mut SimRng, profile: &Profile) -> Bounds {
             ..usual
         },
         replace_after_ms: None,
+        page_cache_bytes: 0,
+        sweep_delay_ms: 0,
         gc_schedule: has_gc.then_some(GcSchedule { every_ms: 300, after_ms: RETRY_WINDOW_MS + 200 }),
         inflight: if narrow { 3 } else { 4096 },
         requests: if narrow { 8 } else { 16 * 1024 },
     }
+}
+
+/// Draws thresholds at which a few dozen elements need several levels of pages. Without a cache or a delay,
+/// readers often meet deleted pages.
+pub(crate) fn shrink_pages(bounds: &mut Bounds, rng: &mut SimRng) {
+    bounds.replica.paging = PageSizes {
+        unpaged_bytes: 80,
+        edits_bytes: 60 + rng.index(120),
+        backlog_bytes: 300,
+        page_bytes: 100 + rng.index(200),
+    };
+    bounds.page_cache_bytes = [0, 4 << 10, 1 << 20][rng.index(3)];
+    bounds.sweep_delay_ms = [0, 50, 1_000][rng.index(3)];
 }

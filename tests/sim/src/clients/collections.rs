@@ -2,7 +2,10 @@
 
 use crate::oracle::collections::{COLLECTIONS, Collections};
 use crate::rng::SimRng;
-use anser_model::operation::{Age, Claim, Command, Comparison, End, KeyCommand, Kind, ListCommand, MapCommand, MemberRange, Presence, Revision, Score, SortedSetCommand, TransactionCommand, TransactionId};
+use anser_model::operation::{
+    Age, Claim, Command, Comparison, End, KeyCommand, Kind, ListCommand, MapCommand, MemberRange, Presence,
+    Revision, Score, SortedSetCommand, TransactionCommand, TransactionId,
+};
 use anser_model::state::register::Request;
 use anser_model::{Hlc, Key};
 use bytes::Bytes;
@@ -47,7 +50,13 @@ impl CollectionClient {
 fn transaction(kind: Kind, rng: &mut SimRng) -> Vec<Vec<Command>> {
     let id = TransactionId(rng.u128().to_le_bytes());
     let claim = Claim { id, age: Age { began: Hlc(1), tiebreak: rng.u64() }, primary: None, lease_ms: 100 };
-    let stage = |is_first| vec![TransactionCommand::Stage { claim: claim.clone(), is_first }.into(), write(kind, rng), read(kind, rng)];
+    let stage = |is_first| {
+        vec![
+            TransactionCommand::Stage { claim: claim.clone(), is_first }.into(),
+            write(kind, rng),
+            read(kind, rng),
+        ]
+    };
     let mut requests = Vec::from([true, false].map(stage));
     match rng.below(8) {
         0 => {}
@@ -69,17 +78,26 @@ fn write(kind: Kind, rng: &mut SimRng) -> Command {
     let names: Vec<Bytes> = (0..rng.between(1, 4)).map(|_| name(rng)).collect();
     match (kind, rng.below(40)) {
         (_, 0) => Command::Key(KeyCommand::Delete),
-        (Kind::List, 1..26) => Command::List(ListCommand::Push { end: end(rng), items: names, needs_key: false }),
+        (Kind::List, 1..26) => {
+            Command::List(ListCommand::Push { end: end(rng), items: names, needs_key: false })
+        }
         (Kind::List, 26..30) => Command::List(ListCommand::Remove { item: name(rng), count: 1 }),
         (Kind::List, _) => Command::List(ListCommand::Pop { from: end(rng), count: rng.between(1, 4) }),
         (Kind::SortedSet, 1..26) => {
             let scored = |member| (member, Score::new(rng.below(NAMES) as f64).expect("a number"));
             let members = names.into_iter().map(scored).collect();
-            Command::SortedSet(SortedSetCommand::Add { members, presence: Presence::Any, comparison: Comparison::Any, counts_changed: true })
+            Command::SortedSet(SortedSetCommand::Add {
+                members,
+                presence: Presence::Any,
+                comparison: Comparison::Any,
+                counts_changed: true,
+            })
         }
         (Kind::SortedSet, 26..33) => Command::SortedSet(SortedSetCommand::Remove(names)),
         (Kind::SortedSet, _) => Command::SortedSet(SortedSetCommand::Pop { from: end(rng), count: 2 }),
-        (_, 1..22) => Command::Map(MapCommand::Set(names.into_iter().map(|field| (field, name(rng))).collect())),
+        (_, 1..22) => {
+            Command::Map(MapCommand::Set(names.into_iter().map(|field| (field, name(rng))).collect()))
+        }
         (_, 22..30) => Command::Map(MapCommand::Increment { field: name(rng), by: 1 }),
         _ => Command::Map(MapCommand::Remove(names)),
     }
@@ -90,7 +108,9 @@ fn read(kind: Kind, rng: &mut SimRng) -> Command {
     match (kind, rng.below(4)) {
         (_, 0) => Command::Get,
         (Kind::List, _) => Command::List(ListCommand::Range(first, first + 5)),
-        (Kind::SortedSet, 1) => Command::SortedSet(SortedSetCommand::Rank { member: name(rng), from: end(rng) }),
+        (Kind::SortedSet, 1) => {
+            Command::SortedSet(SortedSetCommand::Rank { member: name(rng), from: end(rng) })
+        }
         (Kind::SortedSet, _) => {
             let range = MemberRange::Ranks(first, first + 5);
             Command::SortedSet(SortedSetCommand::Range { range, from: end(rng), skip: 0, limit: None })

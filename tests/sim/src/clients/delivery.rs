@@ -10,6 +10,7 @@ pub(crate) enum Workload {
     Registers,
     Transactions,
     Types,
+    Collections,
     Scans,
     Ranges,
     Watches,

@@ -1,6 +1,7 @@
 //! Simulated clients. Like the SDK, each runs one operation at a time, retries it with the same request ID
 //! until its deadline, and passes the contexts that it receives to later writes.
 
+mod collections;
 mod delivery;
 mod groups;
 mod registers;
@@ -15,6 +16,7 @@ use crate::profile::Profile;
 use crate::rng::SimRng;
 use anser_model::{Context, Hlc, Level};
 use anser_proto::client::ClientRequest;
+pub(crate) use collections::{CollectionClient, CollectionRequest};
 pub(crate) use delivery::{Awaited, Delivery, Plan, Workload};
 pub(crate) use groups::{KeyRange, WatchClient};
 pub(crate) use registers::{
@@ -123,6 +125,8 @@ pub(crate) struct Client {
     pub tally: Tally,
     /// Set if the client works on linearizable keyspaces instead of available ones.
     pub registers: Option<RegisterClient>,
+    /// Set if the client works only on paged collections.
+    pub collections: Option<CollectionClient>,
     /// Set if the client works on typed keys. Its plain operations are then only scripted blind writes.
     pub typed: Option<TypedClient>,
     /// The transaction in flight, and a scripted one that runs next.
@@ -155,6 +159,7 @@ impl Client {
             generation: 0,
             tally: Tally::default(),
             registers: None,
+            collections: None,
             typed: None,
             transaction: None,
             program: None,
@@ -171,6 +176,7 @@ impl Client {
     /// Whether no operation is running or scripted.
     pub fn is_idle(&self) -> bool {
         self.delivery.is_none()
+            && self.collections.as_ref().is_none_or(|client| client.script.is_empty())
             && self.script.is_empty()
             && self.transaction.is_none()
             && self.program.is_none()

@@ -100,6 +100,9 @@ impl Cluster {
         let spares = SimRng::new(seed, "spares").below(profile.spares + 1);
         roster.extend(setup::spares(seed, founders, spares));
         let mut bounds = setup::bounds(&mut rng, &profile);
+        if profile.has_collections {
+            setup::shrink_pages(&mut bounds, &mut SimRng::new(seed, "pages"));
+        }
         bounds.replace_after_ms = (profile.spares > 0).then_some(REPLACE_AFTER_MS);
         let node = |(number, entry): (usize, &anser_model::ring::RosterEntry)| {
             let health = Health { sync_us: SYNC_US, bad_blocks: 0, fails: false };

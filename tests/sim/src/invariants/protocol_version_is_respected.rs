@@ -14,6 +14,7 @@ fn since(body: &Body) -> Version {
     match body {
         Body::ForwardPut(put) if put.context == ordered_context() => Version::FOUR,
         Body::Channel(_) | Body::ChannelReply(_) => Version::FOUR,
+        Body::Replicate(ReplicaRequest::Register(request)) if has_pages(&request.action) => Version::FOUR,
         Body::Gossip(Gossip::Stuttering { .. }) => Version::FOUR,
         Body::Replicate(ReplicaRequest::ListRange(_) | ReplicaRequest::Arm(_))
         | Body::Replicated(ReplicaReply::Listed(_) | ReplicaReply::Armed | ReplicaReply::Changed)
@@ -25,6 +26,10 @@ fn since(body: &Body) -> Version {
         },
         _ => Version::OLDEST,
     }
+}
+
+fn has_pages(action: &RegisterAction) -> bool {
+    matches!(action, RegisterAction::Accept { state } if Register::decode_if_backed(state).is_some())
 }
 
 /// Checks a message on a connection that negotiated `version`.

@@ -18,7 +18,9 @@ pub(crate) fn check(history: &Collections, record: &Record, key: &Key) -> Result
         let stored = history.decided.get(&page_key).and_then(Register::entry);
         let page = stored.and_then(|entry| Page::decode(reference.id.flush, entry.value.render()));
         let page = page.filter(|page| page.reference() == reference);
-        unvisited.extend(page.ok_or_else(|| format!("the decided tree of {key} lacks {reference:?}"))?.references());
+        unvisited.extend(
+            page.ok_or_else(|| format!("the decided tree of {key} lacks {reference:?}"))?.references(),
+        );
         if record.partition_of(history.keyspace, &page_key) != partition {
             return Err(format!("a page of {key} is in another partition"));
         }
@@ -28,7 +30,10 @@ pub(crate) fn check(history: &Collections, record: &Record, key: &Key) -> Result
 }
 
 /// Checks a page that a replica is about to delete.
-pub(crate) fn check_delete<'a>(page: &Key, mut trees: impl Iterator<Item = (&'a Key, &'a BTreeSet<Key>)>) -> Result<(), String> {
+pub(crate) fn check_delete<'a>(
+    page: &Key,
+    mut trees: impl Iterator<Item = (&'a Key, &'a BTreeSet<Key>)>,
+) -> Result<(), String> {
     match trees.find(|(_, used)| used.contains(page)) {
         Some((key, _)) => Err(format!("a page of the decided tree of {key} is deleted")),
         None => Ok(()),

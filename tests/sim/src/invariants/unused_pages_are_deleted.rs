@@ -12,7 +12,9 @@ pub(crate) fn check(history: &Collections, record: &Record) -> Result<(), String
     for key in Collections::keys() {
         let Some(root) = history.decided.get(&key) else { continue };
         let is_paged = root.entry().is_some_and(|entry| entry.value.is_paged());
-        if let Some(backing) = root.backing().filter(|backing| backing.pending_since_ms().is_some() || !is_paged) {
+        if let Some(backing) =
+            root.backing().filter(|backing| backing.pending_since_ms().is_some() || !is_paged)
+        {
             return Err(format!("{key} still has {backing:?}"));
         }
         used.append(&mut trees_are_complete::check(history, record, &key)?);

@@ -21,7 +21,10 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A coordinator's last request to its own replica.
 #[derive(Debug)]
 enum Asked {
-    Propose { requests: Vec<Request>, learned: ProposalId },
+    Propose {
+        requests: Vec<Request>,
+        learned: ProposalId,
+    },
     Read,
     /// A confirmation decides this state.
     Confirm(Register),
@@ -63,7 +66,9 @@ impl PagedKeys {
 
     pub(super) fn observe_message(&mut self, view: &mut View<'_>, n: usize, envelope: &Envelope) {
         match &envelope.body {
-            Body::Replicate(ReplicaRequest::Register(request)) if is_collection(&request.key) || is_page_key(request.key.as_bytes()) => {
+            Body::Replicate(ReplicaRequest::Register(request))
+                if is_collection(&request.key) || is_page_key(request.key.as_bytes()) =>
+            {
                 self.observe_asked(n, envelope.op, &request.key, &request.action);
             }
             Body::Replicated(ReplicaReply::Register(reply)) if envelope.from.node == envelope.to.node => {
@@ -93,7 +98,8 @@ impl PagedKeys {
         match (asked, reply) {
             (Asked::Propose { requests, learned }, RegisterReply::Proposed { state, id, verdicts, .. }) => {
                 let register = register_of(state);
-                view.recorder.log(|| format!("node {n} proposes {id:?} for {key}: {requests:?} {verdicts:?}"));
+                view.recorder
+                    .log(|| format!("node {n} proposes {id:?} for {key}: {requests:?} {verdicts:?}"));
                 if is_collection(&key) {
                     let held = self.replaced.get(&(key.clone(), *id)).or(self.held.get(&(n, key.clone())));
                     let parent = learned.max(held.copied().unwrap_or_default());
@@ -115,14 +121,27 @@ impl PagedKeys {
         }
     }
 
-    fn observe_page(&self, view: &mut View<'_>, key: &Key, register: &Register, requests: &[Request], verdicts: &[Verdict]) {
+    fn observe_page(
+        &self,
+        view: &mut View<'_>,
+        key: &Key,
+        register: &Register,
+        requests: &[Request],
+        verdicts: &[Verdict],
+    ) {
         if register.entry().is_some() {
             history(view).written.insert(key.clone());
         }
         if requests.iter().any(|request| request.page_command() == Some(&PageCommand::Delete)) {
-            view.recorder.verify(Invariant::TreesAreComplete, trees_are_complete::check_delete(key, self.trees.iter()));
+            view.recorder.verify(
+                Invariant::TreesAreComplete,
+                trees_are_complete::check_delete(key, self.trees.iter()),
+            );
         }
-        view.recorder.sometimes_if(Situation::LatePageRefused, verdicts.contains(&Verdict::Replied(vec![Reply::Aborted])));
+        view.recorder.sometimes_if(
+            Situation::LatePageRefused,
+            verdicts.contains(&Verdict::Replied(vec![Reply::Aborted])),
+        );
     }
 
     fn decide(&mut self, view: &mut View<'_>, key: Key, register: Register) {
@@ -136,18 +155,26 @@ impl PagedKeys {
         if tree_of(&std::mem::replace(known, register)) != tree {
             view.recorder.sometimes_if(Situation::DeepTree, tree.is_some_and(|root| root.height >= 2));
             let used = trees_are_complete::check(history, &view.oracle.newest, &key);
-            view.recorder.verify(Invariant::TreesAreComplete, used.map(|used| drop(self.trees.insert(key, used))));
+            view.recorder
+                .verify(Invariant::TreesAreComplete, used.map(|used| drop(self.trees.insert(key, used))));
         }
     }
 }
 
 /// Repeats a collection's proposal on the twin of its parent.
-fn observe_root<'a>(view: &mut View<'_>, key: &Key, parent: ProposalId, register: &Register, batch: impl Iterator<Item = (&'a Request, &'a Verdict)>) {
+fn observe_root<'a>(
+    view: &mut View<'_>,
+    key: &Key,
+    parent: ProposalId,
+    register: &Register,
+    batch: impl Iterator<Item = (&'a Request, &'a Verdict)>,
+) {
     let mut twin = history(view).twins.get(&(key.clone(), parent)).cloned().unwrap_or_default();
     for (request, verdict) in batch {
         let Verdict::Replied(replies) = verdict else { continue };
         let is_install = matches!(request.page_command(), Some(PageCommand::Install { .. }));
-        view.recorder.sometimes_if(Situation::InstalledUnderIntent, is_install && register.pending().is_some());
+        view.recorder
+            .sometimes_if(Situation::InstalledUnderIntent, is_install && register.pending().is_some());
         if request.page_command().is_some() || twin.applied.contains(&request.rid) {
             continue;
         }
@@ -174,7 +201,9 @@ pub(super) fn observe_count(view: &mut View<'_>, count: PageCount) {
         PageCount::Loaded => view.recorder.sometimes(Situation::PageLoaded),
         PageCount::Backlogged => view.recorder.sometimes(Situation::WriteAwaitedFlush),
         PageCount::Deferred => view.recorder.sometimes(Situation::UpkeepDeferred),
-        PageCount::Lost => view.recorder.verify(Invariant::TreesAreComplete, Err("a proposer reported a lost page".into())),
+        PageCount::Lost => {
+            view.recorder.verify(Invariant::TreesAreComplete, Err("a proposer reported a lost page".into()))
+        }
         PageCount::Written | PageCount::Deleted | PageCount::Flushed => {}
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Observers borrow a [`View`], so they can neither schedule a job nor change a node.
 
+mod collections;
 mod consensus;
 pub(crate) mod facts;
 mod gossip;
@@ -27,6 +28,7 @@ use anser_machine::{ChannelCount, Count, RegisterCount, TicketEnd, UpdateCount};
 use anser_model::{Key, KeyspaceId};
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::{Body, Envelope, Refusal, Role};
+use collections::PagedKeys;
 use consensus::Consensus;
 use gossip::Announcements;
 use losses::Losses;
@@ -53,6 +55,7 @@ pub(crate) struct Observers {
     gossip: Announcements,
     pub losses: Losses,
     pub mints: Mints,
+    paged_keys: PagedKeys,
     pub queues: Queues,
     pub typed_keys: TypedKeys,
     /// Whether the next `StoreState` message is a read repair.
@@ -76,6 +79,9 @@ impl Observers {
         losses::observe_rebuilding_replica(view, n, envelope);
         if !view.oracle.initial.linearizable.is_empty() {
             self.consensus.observe_message(view, n, envelope);
+        }
+        if view.profile.has_collections {
+            self.paged_keys.observe_message(view, n, envelope);
         }
         if view.profile.has_types {
             self.typed_keys.observe_message(view, n, envelope);
@@ -130,6 +136,7 @@ impl Observers {
             Count::Update(UpdateCount::Failover) => view.recorder.sometimes(Situation::ExecutorSkipped),
             Count::Channel(ChannelCount::Dropped(_)) => view.recorder.sometimes(Situation::MessagesDropped),
             Count::Channel(ChannelCount::Gap) => view.recorder.sometimes(Situation::MessagesMissed),
+            Count::Register(RegisterCount::Page(count)) => collections::observe_count(view, *count),
             Count::Ticket(TicketEnd::Changed) => view.recorder.sometimes(Situation::TicketChanged),
             Count::Ticket(TicketEnd::Expired) => view.recorder.sometimes(Situation::TicketExpired),
             Count::Ticket(TicketEnd::Rerouted) => view.recorder.sometimes(Situation::TicketRerouted),

@@ -49,6 +49,10 @@ impl Observers {
             log_record.lsn,
             record.key.as_bytes().len() + record.state.len(),
         );
+        if view.profile.has_collections {
+            self.queues.note_state(record.key.as_bytes().len() + record.state.len());
+            self.paged_keys.observe_append(n, &record.key, &record.state);
+        }
         let Some(slot) = view.oracle.slot_of(record.key.as_bytes()) else { return };
         view.recorder.sometimes_if(Situation::LargeValue, record.state.len() > 60_000);
         self.queues.note_state(record.state.len());

@@ -9,7 +9,8 @@ use anser_model::{Key, KeyspaceId, RequestId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The keys of the collections, with their types. In a grouped keyspace, two share a group.
-pub(crate) const COLLECTIONS: [(&str, Kind); 3] = [("{paged}jobs", Kind::List), ("{paged}scores", Kind::SortedSet), ("paged-users", Kind::Map)];
+pub(crate) const COLLECTIONS: [(&str, Kind); 3] =
+    [("{paged}jobs", Kind::List), ("{paged}scores", Kind::SortedSet), ("paged-users", Kind::Map)];
 
 /// The result of a proposal's requests on a register that is never paged.
 #[derive(Clone, Debug, Default)]

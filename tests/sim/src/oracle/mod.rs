@@ -3,6 +3,7 @@
 //!
 //! Nodes, writes and keys are identified by index. The index of a key under test is called its *slot*.
 
+pub(crate) mod collections;
 mod gc;
 mod guarantees;
 mod hints;
@@ -80,6 +81,8 @@ pub(crate) struct Oracle {
     pub registers: Registers,
     /// The history of the typed keys. Their batches are also among `writes`.
     pub types: Types,
+    /// The history of the paged collections, in a profile that has them.
+    pub collections: Option<collections::Collections>,
     /// Whether clock skew has always stayed within the nodes' tolerance.
     pub clocks_agree: bool,
     /// Whether an operator has asked for a single replica of a keyspace under test.
@@ -171,6 +174,7 @@ impl Oracle {
             appends: 0,
             registers: Registers::default(),
             types: Types::default(),
+            collections: None,
             clocks_agree: true,
             may_have_sole_replicas: false,
             dots: HashMap::new(),

@@ -28,7 +28,9 @@ pub(super) fn assign(cluster: &mut Cluster) {
 
 /// Reads every collection, which usually resumes no work, and then deletes it. No unused page may remain.
 pub(super) fn check_collections(world: &mut World) {
-    let Some(c) = world.cluster.clients.iter().position(|client| client.collections.is_some()) else { return };
+    let Some(c) = world.cluster.clients.iter().position(|client| client.collections.is_some()) else {
+        return;
+    };
     for command in [KeyCommand::Read, KeyCommand::Delete] {
         let client = world.cluster.clients[c].collections.as_mut().expect("a client of collections");
         let commands = [command, KeyCommand::Observe].map(Command::Key);

@@ -1,6 +1,6 @@
 //! The first phase: initializes the cluster, and creates the keyspaces of the profile's workloads.
 
-use super::{conditions, races, watches};
+use super::{collections, conditions, races, watches};
 use crate::clients::TypedClient;
 use crate::invariants::groups_have_one_position;
 use crate::kernel::{MS, SECOND};
@@ -38,6 +38,9 @@ pub(crate) fn init_cluster(world: &mut World) {
         watches::assign(&mut world.cluster);
     } else if world.cluster.profile.has_registers {
         create_linearizable(world, &LINEARIZABLE_KEYSPACES);
+    }
+    if world.cluster.profile.has_collections {
+        collections::assign(&mut world.cluster);
     }
     if world.cluster.profile.has_types {
         create_typed_keyspaces(world);

@@ -3,6 +3,7 @@
 
 pub(crate) mod availability;
 mod channels;
+mod collections;
 mod conditions;
 pub(crate) mod init;
 mod races;
@@ -59,12 +60,13 @@ pub fn situations() -> impl Iterator<Item = &'static str> {
 }
 
 fn run_phases(world: &mut World) {
-    let phases: [fn(&mut World); 7] = [
+    let phases: [fn(&mut World); 8] = [
         init::init_cluster,
         run_faults,
         recovery::recover,
         channels::check_channels,
         watches::check_watches,
+        collections::check_collections,
         availability::check_availability,
         availability::check_final_state,
     ];

@@ -35,7 +35,7 @@ pub(super) fn assign(cluster: &mut Cluster) {
 }
 
 pub(super) fn check_watches(world: &mut World) {
-    if !world.cluster.profile.has_groups {
+    if !world.cluster.profile.has_groups || !world.cluster.profile.has_scanner {
         return;
     }
     // Outlasts the tickets that were armed during the recovery, and the values that were about to expire.

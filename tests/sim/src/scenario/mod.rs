@@ -130,6 +130,7 @@ impl Scenario {
             has_transactions: false,
             has_types: false,
             has_groups: false,
+            has_collections: false,
             slow_sync_ms: None,
             faults: &[],
         };

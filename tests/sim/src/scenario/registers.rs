@@ -148,6 +148,7 @@ pub(super) fn reply_kind(reply: &RegisterReply) -> &'static str {
         RegisterReply::Confirmed => "Confirmed",
         RegisterReply::OwnerChanged => "OwnerChanged",
         RegisterReply::Voted { .. } => "Voted",
+        RegisterReply::Faulted(_) => "Faulted",
     }
 }
 
@@ -266,7 +267,9 @@ impl Names {
         match reply {
             RegisterReply::Preparing { ballot, .. } => self.ballot(*ballot),
             RegisterReply::Proposed { state, .. } | RegisterReply::State { state, .. } => self.encoded(state),
-            RegisterReply::Confirmed | RegisterReply::OwnerChanged => String::new(),
+            RegisterReply::Confirmed | RegisterReply::OwnerChanged | RegisterReply::Faulted(_) => {
+                String::new()
+            }
             RegisterReply::Voted { promised, newer: None } => format!("promised {}", self.ballot(*promised)),
             RegisterReply::Voted { promised, newer: Some(state) } => {
                 format!("promised {}, holds {}", self.ballot(*promised), self.encoded(state))

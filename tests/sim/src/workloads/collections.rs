@@ -42,7 +42,14 @@ pub(super) fn begin(env: &mut Env<'_>) -> Option<Plan> {
     // Like the clients of gateways, so that every replica reads pages.
     let mut candidates = env.oracle.members();
     env.client.rng.shuffle(&mut candidates);
-    Some(Plan { workload: Workload::Collections, kind: Kind::Linearizable, bytes, timeout_us, candidates, delay_us: 0 })
+    Some(Plan {
+        workload: Workload::Collections,
+        kind: Kind::Linearizable,
+        bytes,
+        timeout_us,
+        candidates,
+        delay_us: 0,
+    })
 }
 
 pub(super) fn next_attempt(env: &mut Env<'_>, retry: bool) -> ClientRequest {
@@ -78,7 +85,8 @@ pub(super) fn end(env: &mut Env<'_>, result: Result<Outcome, OpError>) -> u64 {
         let checked = paging_is_invisible::check_received(history, &key, &request, &executed.replies);
         env.recorder.verify(Invariant::PagingIsInvisible, checked);
         if let Some(&Reply::Observed(Some(revision))) = executed.replies.last() {
-            env.recorder.verify(Invariant::PagingIsInvisible, paging_is_invisible::check_recency(revision, seen));
+            env.recorder
+                .verify(Invariant::PagingIsInvisible, paging_is_invisible::check_recency(revision, seen));
             let greatest = history.seen.entry(key).or_default();
             *greatest = revision.max(*greatest);
         }

@@ -5,6 +5,7 @@
 //! rather than copy.
 
 mod acks;
+mod collections;
 mod env;
 pub(crate) mod history;
 mod pages;
@@ -85,6 +86,10 @@ impl Workloads {
                 transactions::restamp(&mut Env::of(cluster, c), node_ms);
                 self.proceed(cluster, faults, c);
             }
+            Step::Reissue { node_ms } if delivery.plan.workload == Workload::Collections => {
+                collections::restamp(&mut Env::of(cluster, c), node_ms);
+                self.proceed(cluster, faults, c);
+            }
             Step::Reissue { node_ms } => {
                 let delay = plain::abandon_write(&mut Env::of(cluster, c), node_ms);
                 in_flight(cluster, c).driver.delay_reissue(delay);
@@ -117,6 +122,7 @@ impl Workloads {
             Workload::Registers => registers::next_attempt(env, retry),
             Workload::Transactions => transactions::next_attempt(env, retry),
             Workload::Types => types::next_attempt(env.client),
+            Workload::Collections => collections::next_attempt(env, retry),
             Workload::Scans => self.scanner.next_attempt(env),
             Workload::Ranges => self.ranges.next_attempt(),
             Workload::Watches | Workload::ParkedWait => watches::next_attempt(env.client),
@@ -237,6 +243,7 @@ impl Workloads {
             Workload::Registers => registers::end(env, result.err()),
             Workload::Transactions => transactions::end(env, result),
             Workload::Types => types::end(env, result),
+            Workload::Collections => collections::end(env, result),
             Workload::Scans => self.scanner.end(env, result),
             Workload::Ranges => self.ranges.end(env, result),
             Workload::Watches | Workload::ParkedWait => watches::end(env, result),
@@ -258,6 +265,9 @@ impl Workloads {
         }
         if env.client.registers.is_some() {
             return transactions::begin(env).or_else(|| registers::begin(env));
+        }
+        if env.client.collections.is_some() {
+            return collections::begin(env);
         }
         if env.client.typed.is_some() {
             let plan = types::begin(env);

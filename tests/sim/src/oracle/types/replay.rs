@@ -148,6 +148,7 @@ impl<'a> Replay<'a> {
         let current = |name: &Bytes| match &self.entry.as_ref()?.value {
             Value::Bytes(string) => Some(string.clone()),
             Value::Collection(collection) => collection.get(name).cloned(),
+            Value::Paged(_) => unreachable!("only registers are paged"),
         };
         self.steps.push(match edit.clone() {
             Edit::Replace { string, expires_at_ms } => Step::Replace { string, expires_at_ms },
