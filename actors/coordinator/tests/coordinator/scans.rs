@@ -85,9 +85,11 @@ fn page(sent: &[Envelope]) -> ScanReply {
 /// Each key as `key=value|value`.
 fn shown(page: &ScanReply) -> Vec<String> {
     let values = |content: &KeyContent| match content {
-        KeyContent::Omitted | KeyContent::Kind(_) | KeyContent::Collection(_) | KeyContent::Clash { .. } => {
-            Vec::new()
-        }
+        KeyContent::Omitted
+        | KeyContent::Kind(_)
+        | KeyContent::Collection(_)
+        | KeyContent::Large(_)
+        | KeyContent::Clash { .. } => Vec::new(),
         KeyContent::Values(all) => {
             all.iter().map(|one| String::from_utf8(one.value.to_vec()).unwrap()).collect()
         }

@@ -1,9 +1,10 @@
 //! Paged collections: the capability, page faults, and admission while disk space is low.
 
 use super::*;
+use crate::tests::listings::{all_of, list};
 use anser_machine::SpaceLevel;
 use anser_model::operation::{End, ListCommand, PageCommand};
-use anser_model::pages::{Flush, FlushStep, Page, PageKeys};
+use anser_model::pages::{Flush, FlushStep, PAGE_KEY_PREFIX, Page, PageKeys};
 
 fn push(seq: u64) -> Request {
     let items = vec![Bytes::from(vec![0; 20_000]); 2];
@@ -46,4 +47,16 @@ fn collection_is_paged_popped_and_flushed_while_disk_space_is_low() {
     });
     assert_eq!(verdict, Verdict::Replied(vec![Reply::Items(vec![vec![0; 20_000].into()])]));
     assert_eq!(bench.call(propose(push(4), None)), Body::Refused(Refusal::DiskFull));
+    check_listings(&mut bench);
+}
+
+/// The partition holds the collection, two leaves and a branch.
+fn check_listings(bench: &mut Bench) {
+    let mut request = all_of(bench, "k");
+    request.keys.has_values = false;
+    assert_eq!(list(bench, &request).entries.len(), 1);
+    request.keys.prefix = Bytes::from_static(&PAGE_KEY_PREFIX);
+    assert_eq!(list(bench, &request).entries.len(), 3);
+    request.keys.has_values = true;
+    assert_eq!(list(bench, &request).entries.len(), 0);
 }
