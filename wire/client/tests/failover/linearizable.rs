@@ -192,6 +192,7 @@ fn propose(register: &Mutex<Register>, request: &Request) -> Vec<Reply> {
     loop {
         match register.propose(&proposer, prepared, std::slice::from_ref(request)) {
             Step::Preparing(ballot) => prepared = Some(ballot),
+            Step::Faulted(_) => unreachable!("the register has no pages"),
             Step::Proposed(verdicts) => {
                 let [Verdict::Replied(replies)] = verdicts.as_slice() else { panic!("{verdicts:?}") };
                 return replies.clone();

@@ -205,13 +205,19 @@ mod tests {
             (vec![expiring], vec![], None),
             (vec![map, set, list], vec![StoredValue::new("7", None)], None),
         ] {
-            let saved = SavedKey { key: Key::new(&b"\xff"[..]).unwrap(), versions, collections, revision };
+            let saved = SavedKey {
+                key: Key::new(&b"\xff"[..]).unwrap(),
+                versions,
+                collections,
+                revision,
+                piece: None,
+            };
             let mut line = Vec::new();
             export::row::append(&mut line, &saved, true).unwrap();
             assert!(!String::from_utf8_lossy(line.trim_ascii_end()).contains(char::is_control));
             let collection = saved.collections[0].clone();
             let hidden = saved.hidden();
-            let content = Content::Collection { collection, hidden, revision };
+            let content = Content::Collection { collection, hidden, revision, piece: None };
             assert_eq!(rows(&line), [Ok(Row { key: saved.key, content })]);
         }
         let text = r#"{"type":"set","items":["a"]}"#;
