@@ -29,11 +29,13 @@ const QUEUE_BYTES: usize = 2048;
 /// The memory of a client's place in one queue.
 const PLACE_BYTES: usize = 64;
 
+/// A key has one queue for each type of collection.
+type KeyQueues = Vec<Rc<Queue>>;
+
 /// The queues of a gateway.
 #[derive(Default)]
 pub(crate) struct Blocked {
-    /// A key has one queue for each type of collection.
-    queues: RefCell<HashMap<(KeyspaceId, Key), Vec<Rc<Queue>>>>,
+    queues: RefCell<HashMap<(KeyspaceId, Key), KeyQueues>>,
     arrivals: Cell<u64>,
     clients: Cell<usize>,
     bytes: Cell<usize>,
