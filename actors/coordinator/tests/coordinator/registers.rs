@@ -197,11 +197,12 @@ impl Bank {
             RegisterAction::Confirm { .. } => RegisterReply::OwnerChanged,
             RegisterAction::Propose { requests, learned, prepared, .. } => {
                 register.merge(&learned.as_ref().map(decode).unwrap_or_default());
-                let step = register.propose(&proposer, *prepared, requests);
+                let stored = register.clone();
+let step = register.propose(&proposer, *prepared, requests);
                 let id = register.accepted_id();
                 match step {
                     Step::Preparing(ballot) => RegisterReply::Preparing { ballot, known: id, gc_generation },
-                    Step::Faulted(pages) => RegisterReply::Faulted(pages),
+                    Step::Faulted(pages) => { *register = stored; RegisterReply::Faulted(pages) }
                     Step::Proposed(verdicts) => {
                         RegisterReply::Proposed { state: encode(register), id, verdicts, gc_generation }
                     }
