@@ -198,11 +198,14 @@ impl Bank {
             RegisterAction::Propose { requests, learned, prepared, .. } => {
                 register.merge(&learned.as_ref().map(decode).unwrap_or_default());
                 let stored = register.clone();
-let step = register.propose(&proposer, *prepared, requests);
+                let step = register.propose(&proposer, *prepared, requests);
                 let id = register.accepted_id();
                 match step {
                     Step::Preparing(ballot) => RegisterReply::Preparing { ballot, known: id, gc_generation },
-                    Step::Faulted(pages) => { *register = stored; RegisterReply::Faulted(pages) }
+                    Step::Faulted(pages) => {
+                        *register = stored;
+                        RegisterReply::Faulted(pages)
+                    }
                     Step::Proposed(verdicts) => {
                         RegisterReply::Proposed { state: encode(register), id, verdicts, gc_generation }
                     }

@@ -2,7 +2,7 @@
 
 use super::{Stored, asked, list, page, request, scan, shown};
 use crate::rig::*;
-use anser_model::operation::{PieceCommand, Command, Condition, Entry, Expiry, Reply, Revision, Value};
+use anser_model::operation::{Command, Condition, Entry, Expiry, PieceCommand, Reply, Revision, Value};
 use anser_model::state::register::{Ballot, Proposer, Register, Request};
 use anser_model::{Hlc, KeyState, KeyspaceId, Level, RequestId, RingVersion};
 use anser_proto::client::{Failure, Outcome};
@@ -110,7 +110,7 @@ fn list_two(rig: &mut Rig, sent: Vec<Envelope>, first: &[Stored], second: &[Stor
 fn read_key(sent: &Envelope) -> String {
     let Body::ForwardExecute(execute) = &sent.body else { panic!("{sent:?}") };
     assert_eq!(sent.to, coordinator_of(1));
-assert!(matches!(execute.request.commands[..], [Command::Piece(PieceCommand::ReadUpTo(_))]));
+    assert!(matches!(execute.request.commands[..], [Command::Piece(PieceCommand::ReadUpTo(_))]));
     execute.key.to_string()
 }
 

@@ -19,7 +19,6 @@ use alloc::collections::BTreeSet;
 use alloc::vec;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// A client's commands on one key, which take effect together and in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,7 +78,7 @@ struct Batch<'a> {
     proposer: &'a Proposer,
     paging: Paging<'a>,
     faults: BTreeSet<PageRef>,
-    /// See [`Environment::writer`]. It differs for each command of a ballot, and does not depend on the time.
+    /// See [`Environment::writer`]. It differs for each command of the batch.
     writer: u64,
 }
 
@@ -143,10 +142,7 @@ impl Register {
         proposal.expire(proposer.clock.ms());
         proposal.recent.evict_old(proposer.clock.ms());
         proposal.retire_unused(proposer.clock.ms());
-        let writer = xxh3_64_with_seed(
-            [proposal.id.ballot.time.0, seq].map(u64::to_le_bytes).as_flattened(),
-            proposer.owner,
-        );
+        let writer = proposal.first_writer();
         let mut batch = Batch { proposer, paging, writer, faults: BTreeSet::new() };
         let verdicts = requests.iter().map(|request| proposal.execute(&mut batch, request)).collect();
         if !batch.faults.is_empty() {

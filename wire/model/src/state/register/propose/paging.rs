@@ -11,6 +11,7 @@ use crate::pages::{FlushId, Frozen};
 use crate::state::register::{Proposal, RETIRED_MAX};
 use alloc::boxed::Box;
 use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 impl Request {
     /// The step of a flush or a sweep that the request takes, if any.
@@ -122,6 +123,15 @@ impl Proposal {
     }
 
     /// A draft can be paged only if the value is, which does not change under an intent.
+    /// Random choices in a paged value do not depend on the time, so each proposal needs its own seed.
+    pub(super) fn first_writer(&self) -> u64 {
+        let ballot = self.id.ballot;
+        if !self.is_paged() {
+            return ballot.owner;
+        }
+        xxh3_64_with_seed([ballot.time.0, self.id.seq].map(u64::to_le_bytes).as_flattened(), ballot.owner)
+    }
+
     fn is_paged(&self) -> bool {
         self.entry.as_ref().is_some_and(|entry| entry.value.is_paged())
     }
