@@ -16,8 +16,13 @@ fn within(store_key: &[u8]) -> KeyPosition {
     KeyPosition(u32::from_be_bytes(*rest.first_chunk().expect("a store key")))
 }
 
+/// Whether all keys of a tree have slots. Paged collections and their pages have none.
+fn is_modelled(oracle: &Oracle, id: TreeId) -> bool {
+    oracle.collections.as_ref().is_none_or(|collections| collections.keyspace != id.keyspace)
+}
+
 fn trees(oracle: &Oracle) -> BTreeSet<TreeId> {
-    oracle.slots.iter().map(KeyHistory::tree).collect()
+    oracle.slots.iter().map(KeyHistory::tree).filter(|id| is_modelled(oracle, *id)).collect()
 }
 
 fn kept(nodes: &[Node], n: usize, id: TreeId) -> Option<&Tree> {
@@ -80,6 +85,7 @@ pub(crate) fn compare_roots(view: &mut View<'_>) {
         let root = |n: usize| (n, kept(view.nodes, n, id).map(Tree::root).unwrap_or_default());
         roots.insert(id, view.oracle.intact_replicas(number).map(root).collect());
     }
+    roots.retain(|id, _| is_modelled(view.oracle, *id));
     for roots in roots.into_values() {
         view.recorder.verify(Invariant::MerkleTreesMatchData, check_roots(&roots));
     }

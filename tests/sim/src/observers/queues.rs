@@ -55,7 +55,9 @@ impl Queues {
         let mailbox = queues_are_bounded::check("a mailbox", host.queued, MAILBOX_MAX);
         let result = match &host.actor {
             Some(Actor::Coordinator(machine)) => mailbox.and_then(|()| {
-                let reserve = if view.oracle.registers.runs.is_empty() { 0 } else { FOLLOW_UP_RESERVE };
+                let has_follow_ups =
+                    !view.oracle.registers.runs.is_empty() || view.oracle.collections.is_some();
+                let reserve = if has_follow_ups { FOLLOW_UP_RESERVE } else { 0 };
                 queues_are_bounded::check(
                     "a coordinator's operations",
                     machine.inflight(),

@@ -124,3 +124,20 @@ fn popping_a_few_large_items_frees_their_pages() {
     store.settle();
     assert_eq!(store.pages.len(), 4 + 1);
 }
+
+#[test]
+fn outdated_sweep_with_cached_branches_deletes_nothing() {
+    let mut store = list(TINY);
+    let cached = store.load(&Vec::from_iter(store.pages.values().map(Page::reference)));
+    store.run(push(40..80, 1));
+    store.flush();
+    let outdated = store.backing();
+    store.run(push(80..120, 1));
+    store.settle();
+
+    let (_, mut sweep) = outdated.next_sweep().unwrap();
+    let successor = outdated.tree.unwrap();
+    assert!(matches!(sweep.advance(&cached), SweepStep::Load(wanted) if wanted == [successor]));
+    sweep.on_missing(successor.id);
+    assert!(matches!(sweep.advance(&cached), SweepStep::Done));
+}
