@@ -144,8 +144,9 @@ const COLLECTIONS: Profile = Profile {
     partitions: 4,
     clients: 5,
     keys: 1,
-    think_ms: 40,
+    think_ms: 12,
     faults_ms: 5_000,
+    faults: mixes::COLLECTIONS,
     has_scanner: false,
     has_collections: true,
     ..REGISTERS
@@ -326,6 +327,7 @@ pub const PROFILES: [Profile; 36] = [
     COLLECTIONS,
     Profile {
         name: "collections_grouped",
+        think_ms: 30,
         has_groups: true,
         faults: mixes::GROUPED_REGISTERS,
         ..COLLECTIONS

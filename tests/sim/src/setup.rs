@@ -135,7 +135,7 @@ pub(crate) fn shrink_pages(bounds: &mut Bounds, rng: &mut SimRng) {
     bounds.replica.paging = PageSizes {
         unpaged_bytes: 80,
         edits_bytes: 60 + rng.index(120),
-        backlog_bytes: 300,
+        backlog_bytes: 180,
         page_bytes: 100 + rng.index(200),
     };
     bounds.page_cache_bytes = [0, 4 << 10, 1 << 20][rng.index(3)];

@@ -285,6 +285,27 @@ pub(super) const TRANSACTIONS: &[(Kind, u64)] = &[
     (Kind::FullDisk, 30_000),
     (Kind::LowDiskSpace, 12_000),
 ];
+/// Faults of paged collections. Upgrades end early, since paging waits for them. A paused or partitioned node
+/// continues a flush that another has finished.
+pub(super) const COLLECTIONS: &[(Kind, u64)] = &[
+    (Kind::RoundFailure, 1_000),
+    (Kind::ChangeMembers, 5_000),
+    (Kind::ChangeRegisterReplicas, 5_000),
+    (Kind::Crash, 6_000),
+    (Kind::PowerLoss, 25_000),
+    (Kind::Partition, 5_000),
+    (Kind::OneWay, 2_500),
+    (Kind::Pause, 4_000),
+    (Kind::Panic, 1_500),
+    (Kind::LossBurst, 5_000),
+    (Kind::SlowDisk, 4_000),
+    (Kind::ClockJump, 4_000),
+    (Kind::CorruptTable, 8_000),
+    (Kind::LostDirectory, 12_000),
+    (Kind::FullDisk, 25_000),
+    (Kind::LowDiskSpace, 15_000),
+    (Kind::Upgrade, 400),
+];
 /// Faults of pub/sub.
 pub(super) const CHANNELS: &[(Kind, u64)] = &[
     (Kind::ChangeMembers, 4_000),
