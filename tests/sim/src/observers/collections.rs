@@ -42,6 +42,8 @@ pub(crate) struct PagedKeys {
     replaced: BTreeMap<(Key, ProposalId), ProposalId>,
     /// The pages of each collection's newest decided tree.
     trees: BTreeMap<Key, BTreeSet<Key>>,
+    /// The pages whose delete has been proposed.
+    deleted: BTreeSet<Key>,
 }
 
 fn is_collection(key: &Key) -> bool {
@@ -122,7 +124,7 @@ impl PagedKeys {
     }
 
     fn observe_page(
-        &self,
+        &mut self,
         view: &mut View<'_>,
         key: &Key,
         register: &Register,
@@ -133,6 +135,7 @@ impl PagedKeys {
             history(view).written.insert(key.clone());
         }
         if requests.iter().any(|request| request.page_command() == Some(&PageCommand::Delete)) {
+            self.deleted.insert(key.clone());
             view.recorder.verify(
                 Invariant::TreesAreComplete,
                 trees_are_complete::check_delete(key, self.trees.iter()),
@@ -146,6 +149,10 @@ impl PagedKeys {
 
     fn decide(&mut self, view: &mut View<'_>, key: Key, register: Register) {
         let history = view.oracle.collections.as_mut().expect("a profile with collections");
+        // Tombstone GC may collect a delete that reached all replicas, but was never confirmed.
+        if register.is_empty() && self.deleted.contains(&key) {
+            history.written.remove(&key);
+        }
         let known = history.decided.entry(key.clone()).or_default();
         if register.accepted_id() <= known.accepted_id() {
             return;
