@@ -8,6 +8,7 @@ It has the same requirements as `faults.py`.
 """
 
 import itertools
+import os
 import random
 import sys
 import threading
@@ -24,6 +25,7 @@ from workloads import Client, Outcome, Request, call
 CLIENTS = 32
 ACCOUNTS = [f"account-{number}" for number in range(20)]
 AUDIT_SHARE = 0.05
+GC_WITHIN_S = 300
 DEFAULT_FAULTS = ["partition", "crash", "isolated-node", "pause"]
 # The recipient is not declared, so that transfers lock their accounts in any order.
 TRANSFER = """
@@ -76,6 +78,8 @@ def main() -> int:
     parser.add_argument("--faults", nargs="+", choices=FAULTS, default=DEFAULT_FAULTS)
     options = parser.parse_args()
     servers.enter_network_namespace()
+    # Makes tombstone GC run during the test.
+    os.environ["ANSER_TESTING_RETRY_WINDOW"] = "10s"
     with (
         servers.anser(options.anser, "--nodes", str(NODES), "--no-restart") as cluster,
         faulty_nodes.take_over(cluster) as nodes,
@@ -99,11 +103,9 @@ def main() -> int:
                 stop.set()
             for task in running:
                 task.result()
+        # Before any read, so that the nodes must end the transactions by themselves.
+        servers.wait_for("no intent or record remains", lambda: not any(map(unfinished, cluster.ports)), GC_WITHIN_S)
         violations = [found for c in clients for found in c.workload.check(c.history, cluster)]
-        # A read does not finish a record, and tombstone GC would take minutes.
-        for key in ACCOUNTS + [client.workload.name for client in clients]:
-            call(cluster, Teller.database, "INCRBY", key, "0")
-        servers.wait_for("no intent or record remains", lambda: not any(map(unfinished, cluster.ports)))
     for kind, script in [("transfers", TRANSFER), ("audits", READ_ALL)]:
         outcomes = Counter(r.outcome.name for c in clients for r in c.history if r.command[1] == script)
         print(f"{kind}: {dict(outcomes)}")

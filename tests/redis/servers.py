@@ -40,8 +40,8 @@ def enter_network_namespace() -> None:
     subprocess.check_call(["ip", "link", "set", "lo", "up"])
 
 
-def wait_for(what: str, condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + READY_WITHIN_S
+def wait_for(what: str, condition: Callable[[], bool], within_s: float = READY_WITHIN_S) -> None:
+    deadline = time.monotonic() + within_s
     while True:
         try:
             if condition():
