@@ -10,6 +10,9 @@ use anser_coordinator::FOLLOW_UP_RESERVE;
 use anser_machine::Lsn;
 use std::collections::BTreeMap;
 
+/// The number of scans that a shard serves concurrently.
+const SCANS_MAX: usize = 8;
+
 /// The sizes from which the bounds of the shards' queues follow.
 #[derive(Default)]
 pub(crate) struct Queues {
@@ -84,8 +87,8 @@ impl Queues {
 /// Checks the length of a disk's queue.
 pub(crate) fn check_disk(view: &mut View<'_>, n: usize) {
     let node = &view.nodes[n];
-    // A range read requests one block from each SSTable concurrently.
-    let bound = node.bounds.disk() + node.disk.tables();
+    // Each scan requests one block from each of its shard's SSTables concurrently.
+    let bound = node.bounds.disk() + SCANS_MAX * node.disk.tables();
     let result = queues_are_bounded::check("a disk's queue", node.disk.queued(), bound);
     view.recorder.verify(Invariant::QueuesAreBounded, result);
 }
