@@ -42,7 +42,12 @@ fn add(numbers: std::ops::Range<u32>) -> Command {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 96, max_shrink_iters: 0, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 96,
+        max_shrink_iters: 0,
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn paged_collection_equals_an_unpaged_one(seed: u64, kind in 0..4_usize, page_bytes in 1..400_usize) {
