@@ -127,7 +127,10 @@ fn skew_clock(world: &mut World) {
     if members.len() < CLOCKS_MIN + leaving.count() {
         return world.cluster.nodes[n].repair_clock();
     }
-    let refuted = world.wait_for(CLOCKS_US, |cluster| cluster.nodes[n].clocks.jumped_at.is_none());
+    // A leaving node may be removed meanwhile, and then has no peers to ask.
+    let refuted = world.wait_for(CLOCKS_US, |cluster| {
+        cluster.nodes[n].clocks.jumped_at.is_none() || !cluster.oracle.members().contains(&n)
+    });
     let refuted = refuted.and_then(|()| conditions::clocks_are_right(&world.cluster));
     world.cluster.recorder.verify(Invariant::ClocksAreCorrected, refuted);
 }
