@@ -23,24 +23,6 @@ use inbox::Inbox;
 /// Most senders whose positions are remembered. Each restart of a member adds one.
 const SENDERS_MAX: usize = 1024;
 
-/// The limits of pub/sub.
-#[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub struct ChannelLimits {
-    /// The size of a batch with several messages.
-    pub batch_bytes: usize,
-    /// The size of the backlog, and the size from which the inbox accepts nothing.
-    pub queue_bytes: usize,
-    /// How long the backlog keeps a message.
-    pub backlog_ms: u64,
-}
-
-impl Default for ChannelLimits {
-    fn default() -> ChannelLimits {
-        ChannelLimits { batch_bytes: 256 << 10, queue_bytes: 16 << 20, backlog_ms: 30_000 }
-    }
-}
-
 #[derive(Debug, Default)]
 pub(crate) struct Channels {
     /// `None` until the gateway publishes.

@@ -1,6 +1,5 @@
 //! The coordinator's settings, and its bounds on time, retries and hedged reads.
 
-use crate::channels::ChannelLimits;
 use anser_model::NodeId;
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::ring::DcName;
@@ -38,6 +37,24 @@ pub(crate) const HEDGE_US_MIN: u64 = 3_000;
 pub(crate) const HEDGE_FREE_PARTS: u64 = 4;
 /// Capacity of the hedge budget.
 pub(crate) const HEDGE_BURST: u32 = 16;
+
+/// The limits of pub/sub.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct ChannelLimits {
+    /// The size of a batch with several messages.
+    pub batch_bytes: usize,
+    /// The size of the backlog, and the size from which the inbox accepts nothing.
+    pub queue_bytes: usize,
+    /// How long the backlog keeps a message.
+    pub backlog_ms: u64,
+}
+
+impl Default for ChannelLimits {
+    fn default() -> ChannelLimits {
+        ChannelLimits { batch_bytes: 256 << 10, queue_bytes: 16 << 20, backlog_ms: 30_000 }
+    }
+}
 
 /// Settings of a coordinator.
 #[derive(Clone, Debug)]

@@ -53,7 +53,7 @@ mod validate;
 mod view;
 mod write;
 
-pub use channels::ChannelLimits;
+pub use config::ChannelLimits;
 pub use config::{Config, FOLLOW_UP_RESERVE};
 pub use coordinator::Coordinator;
 pub use group::Group;

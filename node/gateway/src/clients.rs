@@ -3,7 +3,7 @@
 //! Invariant: whenever the connections together report more than the budget, the largest ones are evicted
 //! until the rest fits. Not backpressure on all of them, since one client could then stall every other.
 
-use crate::pubsub::Subscriber;
+use crate::subscriber::Subscriber;
 use anser_resp::Protocol;
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
@@ -12,9 +12,6 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::task::Waker;
 use std::time::Instant;
-
-/// A connection closes beyond this size of unread output, if it is a subscriber or has stopped reading.
-pub(crate) const UNREAD_BYTES_MAX: usize = 64 << 20;
 
 /// The part of a connection's state that other connections can see.
 pub(crate) struct Client {

@@ -17,11 +17,11 @@ mod tasks;
 mod tests;
 mod window;
 
-use crate::clients::UNREAD_BYTES_MAX;
 use crate::metrics::CloseReason;
-use crate::pubsub;
+use crate::outcome::UNREAD_BYTES_MAX;
 use crate::retry_codes::Neighbours;
 use crate::session::Session;
+use crate::session::pubsub;
 use anser_resp::Frame;
 use dispatch::{Dispatched, Dispatcher};
 use pipeline::Pipeline;

@@ -8,7 +8,7 @@
 //! | `transaction`, `script`, `pop`, [`keyspace`] | the commands that take several requests |
 //! | `atomic` | transactions across keys |
 //! | `blocked` | the queues of blocked pops |
-//! | `pubsub` | subscriptions, and publishing |
+//! | `topics`, `subscriber` | the subscriptions of pub/sub, whose commands are in `session` |
 //! | [`refusals`], [`metrics`] | reports for the operator |
 //! | [`store`] | requests to the coordinator, also those of the node's HTTP API |
 //! | [`auth`], [`tls`] | identifying clients |
@@ -28,14 +28,15 @@ mod listener;
 pub mod metrics;
 mod outcome;
 mod pop;
-mod pubsub;
 pub mod refusals;
 mod retry_codes;
 mod script;
 mod session;
 pub mod store;
+mod subscriber;
 mod time_slice;
 pub mod tls;
+mod topics;
 mod transaction;
 mod watched_files;
 

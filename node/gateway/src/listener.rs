@@ -6,7 +6,7 @@
 use crate::clients::Client;
 use crate::connection::{Connection, LOGIN_TIMEOUT};
 use crate::metrics::CloseReason;
-use crate::pubsub;
+use crate::session::pubsub;
 use crate::session::{Service, Session};
 use crate::store::Store;
 use socket2::{SockRef, TcpKeepalive};

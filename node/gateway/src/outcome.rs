@@ -7,6 +7,8 @@ use anser_resp::Frame;
 
 /// The size limit of one reply.
 pub(crate) const REPLY_BYTES_MAX: usize = 64 << 20;
+/// A connection closes beyond this size of unread output, if it is a subscriber or has stopped reading.
+pub(crate) const UNREAD_BYTES_MAX: usize = 64 << 20;
 
 /// The joint result of a command or transaction that takes several requests.
 #[derive(Debug, Default)]

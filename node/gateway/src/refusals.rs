@@ -3,9 +3,9 @@
 //! A refusal is an error that Redis would not have returned. It is recognized by its text, which is all that
 //! remains of it after a script, a transaction or a replaced error code.
 
-use crate::clients::Client;
 use anser_quic::LogLimiter;
 use metrics::{counter, gauge};
+use std::net::SocketAddr;
 
 const REFUSALS: &str = "anser_redis_refusals_total";
 const LAST_REFUSAL: &str = "anser_redis_last_refusal_seconds";
@@ -75,7 +75,7 @@ pub const REASONS: [Reason; 9] = [
     Reason {
         name: "limit",
         remedy: "A value, collection, command or script exceeds a limit. The log names it.",
-        phrases: &["exceed", "at most", "the limit is"],
+        phrases: &["exceed", "at most", "the limit is", "too large;", "per call", "combine or split"],
     },
     Reason {
         name: "not_linearizable",
@@ -110,7 +110,7 @@ pub(crate) struct Refusals(LogLimiter<&'static str>);
 
 impl Refusals {
     #[cold]
-    pub(crate) fn report(&self, error: &[u8], client: &Client, now_ms: u64) {
+    pub(crate) fn report(&self, error: &[u8], address: SocketAddr, database: u32, now_ms: u64) {
         let text = String::from_utf8_lossy(error.get(..TEXT_BYTES_MAX).unwrap_or(error));
         let error = text.split(ARGUMENTS).next().unwrap_or_default();
         let Some(class) = Reason::of(error) else { return };
@@ -118,8 +118,6 @@ impl Refusals {
         counter!(REFUSALS, "reason" => reason).increment(1);
         gauge!(LAST_REFUSAL, "reason" => reason).set((now_ms / 1000) as f64);
         let Some(suppressed) = self.0.admit(reason) else { return };
-        let address = client.address;
-        let database = client.details.borrow().database;
         if class.needs_attention() {
             tracing::warn!(reason, %address, database, suppressed, ?error, "refused a Redis command");
         } else {

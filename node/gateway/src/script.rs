@@ -4,7 +4,7 @@
 //! same loop for a key whose commands cannot be sent as they are.
 
 use crate::outcome::{REPLY_BYTES_MAX, frame_bytes, replies_too_large};
-use crate::pubsub::{Held, Outgoing};
+use crate::session::pubsub::{Held, Outgoing};
 use crate::session::{Session, unexpected_reply};
 use crate::store::StoreError;
 use crate::time_slice::TimeSlice;

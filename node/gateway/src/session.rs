@@ -7,13 +7,13 @@ mod commands;
 mod info;
 mod key_locks;
 mod process;
+pub(crate) mod pubsub;
 mod waits;
 
 use crate::auth::Caller;
 use crate::blocked::Blocked;
 use crate::clients::{Client, Clients};
 use crate::keyspace;
-use crate::pubsub::PubSub;
 use crate::refusals::Refusals;
 use crate::store::{Keyspace, Store, StoreError};
 use anser_model::Key;
@@ -22,6 +22,7 @@ use anser_quic::LogLimiter;
 use anser_resp::{Frame, KeyspaceAction, Protocol};
 use anser_script::Scripts;
 use key_locks::KeyLocks;
+use pubsub::PubSub;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -169,7 +170,7 @@ impl Session {
 
     /// Tells the operator about an error, if it is a refusal.
     pub(crate) fn report_refusal(&self, error: &[u8]) {
-        self.service.refusals.report(error, &self.client, self.store().now_ms());
+        self.service.refusals.report(error, self.client.address, self.database(), self.store().now_ms());
     }
 
     /// Forgets every `WATCH`, whether it succeeded or failed.

@@ -40,7 +40,8 @@ fn large_collections_serve_commands_scripts_and_transactions() {
 fn queue_grows_beyond_one_reply(connection: &mut Connection, other: &mut Connection) {
     other.send(&["BLPOP jobs 0"]);
     let pushes: Vec<String> = (0..LARGE).map(|number| format!("RPUSH jobs {}", element(number))).collect();
-    for reply in connection.pipeline(&pushes) {
+    // A debug build on a busy machine cannot write all of them within the timeout of one request.
+    for reply in pushes.chunks(5).flat_map(|pushes| connection.pipeline(pushes)) {
         assert!(matches!(reply, Reply::Integer(_)), "{reply:?}");
     }
     assert_eq!(other.reply(), Reply::Array(vec![bulk("jobs"), bulk(element(0))]));

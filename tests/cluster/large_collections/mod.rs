@@ -1,5 +1,5 @@
-//! Collections beyond 1 MiB work through every interface, survive every way of copying data, and leave no page
-//! behind.
+//! Collections beyond 1 MiB work through every interface, survive every way of copying data, and leave no
+//! page behind.
 
 mod copies;
 mod gateway;

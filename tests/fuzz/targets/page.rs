@@ -1,5 +1,5 @@
-//! Fuzzes pages, and the layers of paged registers. Decoding does not check their rows, so every read, edit and
-//! flush must end without a panic, whatever the rows are.
+//! Fuzzes pages, and the layers of paged registers. Decoding does not check their rows, so every read, edit
+//! and flush must end without a panic, whatever the rows are.
 #![no_main]
 
 use anser_model::operation::{

@@ -3,22 +3,20 @@
 //!
 //! Deliberately absent: the Redis protocol, patterns and grants, which the cluster tests cover.
 
-use crate::actor::{Actor, Mail, coordinator_actor};
+use crate::actor::{Mail, coordinator_actor};
 use crate::cluster::Cluster;
 use crate::invariants::{backlogs_are_bounded, messages_are_consecutive};
 use crate::job::Job;
 use crate::kernel::{MS, SECOND};
-use crate::node::Node;
 use crate::operator::OPERATOR;
 use crate::recorder::{Invariant, Situation};
 use crate::rng::SimRng;
-use anser_coordinator::{ChannelLimits, Coordinator};
+use crate::subscribers::{Gateway, Gateways, Sender, Subscriber};
 use anser_model::{KeyspaceId, RingVersion};
 use anser_proto::channel::{ChannelReply, ChannelRequest, Message, Position};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role};
 use bytes::{Buf, Bytes};
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 /// The session number of a node's gateway.
 pub(crate) const GATEWAY: u32 = OPERATOR - 1;
@@ -34,90 +32,6 @@ const IDLE_US: u64 = 2 * SECOND;
 const MISSES_REPLY: u64 = 10_000;
 const MESSAGES_PER_REQUEST_MAX: u64 = 3;
 const PAYLOAD_BYTES_MAX: u64 = 400;
-
-/// Limits that a short fault exceeds, by size at some nodes and by age at others.
-pub(crate) fn limits(node: &Node) -> ChannelLimits {
-    let mut limits = ChannelLimits::default();
-    limits.batch_bytes = 2 << 10;
-    limits.queue_bytes = if node.address.port().is_multiple_of(2) { 12 << 10 } else { 64 << 10 };
-    limits.backlog_ms = 3000;
-    limits
-}
-
-/// One life of the coordinator that runs a node's pub/sub.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Sender {
-    pub node: usize,
-    boot: u32,
-    generation: u32,
-}
-
-impl Sender {
-    /// The current one of a running node.
-    pub fn of(nodes: &[Node], n: usize) -> Sender {
-        let node = &nodes[n];
-        Sender { node: n, boot: node.boot, generation: node.hosts[actor(node)].generation }
-    }
-}
-
-/// One connection of a subscriber.
-#[derive(Debug)]
-pub(crate) struct Subscriber {
-    /// The number of messages that each sender had published at the time of subscribing.
-    pub published_before: BTreeMap<Sender, u64>,
-    /// The numbers that it has received from each sender.
-    pub received: BTreeMap<Sender, Range<u64>>,
-    position: Position,
-}
-
-/// The gateway of one process.
-#[derive(Debug, Default)]
-pub(crate) struct Gateway {
-    boot: u32,
-    pub subscriber: Option<Subscriber>,
-    /// The sequence number and the deadline of the request that collects.
-    collecting: Option<(u64, u64)>,
-    stalled_until: u64,
-    silent_until: u64,
-}
-
-/// The gateways of all nodes, and the record of their messages.
-pub(crate) struct Gateways {
-    pub by_node: BTreeMap<usize, Gateway>,
-    /// The number of messages that each sender has accepted.
-    pub published: BTreeMap<Sender, u64>,
-    /// The sender and the number of each accepted message, by the ID in its payload.
-    origins: BTreeMap<u64, (Sender, u64)>,
-    /// The IDs in each unanswered request, by its sequence number.
-    offered: BTreeMap<u64, Range<u64>>,
-    last_seq: u64,
-    rng: SimRng,
-}
-
-impl Gateways {
-    pub fn new(seed: u64) -> Gateways {
-        Gateways {
-            by_node: BTreeMap::new(),
-            published: BTreeMap::new(),
-            origins: BTreeMap::new(),
-            offered: BTreeMap::new(),
-            last_seq: 0,
-            rng: SimRng::new(seed, "gateways"),
-        }
-    }
-}
-
-fn actor(node: &Node) -> usize {
-    coordinator_actor(node.coordinators.size() - 1)
-}
-
-/// The coordinator that runs a node's pub/sub, unless it is down.
-pub(crate) fn coordinator(node: &Node) -> Option<&Coordinator> {
-    match &node.hosts.get(actor(node))?.actor {
-        Some(Actor::Coordinator(machine)) => Some(machine),
-        _ => None,
-    }
-}
 
 fn gateway(cluster: &mut Cluster, n: usize) -> &mut Gateway {
     let boot = cluster.nodes[n].boot;
@@ -139,8 +53,8 @@ pub(crate) fn take_turn(cluster: &mut Cluster, n: usize) {
     if !node.up || node.paused {
         return;
     }
-    if let Some(machine) = coordinator(node) {
-        let result = backlogs_are_bounded::check(machine, limits(node));
+    if let Some(machine) = node.channel_coordinator() {
+        let result = backlogs_are_bounded::check(machine, node.channel_limits());
         cluster.recorder.verify(Invariant::BacklogsAreBounded, result);
     }
     collect(cluster, n);

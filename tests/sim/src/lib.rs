@@ -33,6 +33,7 @@ pub mod scale;
 pub mod scenario;
 mod setup;
 mod shrink;
+mod subscribers;
 mod transport;
 pub mod twin;
 mod workloads;

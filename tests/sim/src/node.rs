@@ -2,14 +2,14 @@
 
 use crate::actor::{
     Actor, ActorHost, COMPACTOR, COORDINATOR, HINTS, MEMBERSHIP, SECOND_COORDINATOR, SHARDS, SYNCER,
+    coordinator_actor,
 };
 use crate::disk::{Disk, FIRST_SHARD};
-use crate::gateways;
 use crate::job::Job;
 use crate::kernel::true_wall_ms;
 use crate::rng::SimRng;
 use anser_compactor::Compactor;
-use anser_coordinator::{Coordinator, Group};
+use anser_coordinator::{ChannelLimits, Coordinator, Group};
 use anser_hints::HintStore;
 use anser_machine::{ClockOffsets, Now, Peers, ReplicaSummary};
 use anser_membership::{Membership, Probing};
@@ -224,6 +224,28 @@ impl Node {
         }
     }
 
+    /// Limits of pub/sub that a short fault exceeds, by size at some nodes and by age at others.
+    pub fn channel_limits(&self) -> ChannelLimits {
+        let mut limits = ChannelLimits::default();
+        limits.batch_bytes = 2 << 10;
+        limits.queue_bytes = if self.address.port().is_multiple_of(2) { 12 << 10 } else { 64 << 10 };
+        limits.backlog_ms = 3000;
+        limits
+    }
+
+    /// The index of the actor that runs pub/sub.
+    pub fn channel_actor(&self) -> usize {
+        coordinator_actor(self.coordinators.size() - 1)
+    }
+
+    /// The coordinator that runs pub/sub, unless it is down.
+    pub fn channel_coordinator(&self) -> Option<&Coordinator> {
+        match &self.hosts.get(self.channel_actor())?.actor {
+            Some(Actor::Coordinator(machine)) => Some(machine),
+            _ => None,
+        }
+    }
+
     /// Whether any shard reports that it is not serving.
     pub fn has_stopped_shard(&self) -> bool {
         self.serving.values().any(|serving| !serving)
@@ -284,7 +306,7 @@ impl Node {
                     shedding_limit_min: 1,
                     page_cache_bytes: self.bounds.page_cache_bytes,
                     sweep_delay_ms: self.bounds.sweep_delay_ms,
-                    channels: gateways::limits(self),
+                    channels: self.channel_limits(),
                     coordinators: self.coordinators.size() as usize,
                     ..usual
                 };

@@ -1,8 +1,8 @@
 //! Runs the flushes and sweeps of paged collections in the background.
 //!
-//! Invariant (I-71, I-72): a task starts only from a decided register. Every request is idempotent, so several
-//! nodes may run the same task. Deliberately absent: storage. The register keeps the pending work, so the key's
-//! next proposal starts a lost task again, at the latest when tombstone GC reads it.
+//! Invariant (I-71, I-72): a task starts only from a decided register. Every request is idempotent, so
+//! several nodes may run the same task. Deliberately absent: storage. The register keeps the pending work, so
+//! the key's next proposal starts a lost task again, at the latest when tombstone GC reads it.
 
 mod task;
 
@@ -69,7 +69,8 @@ impl Upkeep {
         self.table.get(op).is_some()
     }
 
-    /// Starts the tasks of a decided proposal, unless they are running. `round_us` is the duration of its round.
+    /// Starts the tasks of a decided proposal, unless they are running. `round_us` is the duration of its
+    /// round.
     pub fn start(&mut self, target: &Target, due: &Due, round_us: u64, cx: &mut Cx<'_>) {
         let Due { backing, pending_at, state_bytes } = due;
         if let Some(frozen) = &backing.frozen

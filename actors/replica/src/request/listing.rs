@@ -56,8 +56,8 @@ pub(super) fn needs_values(request: &ListKeys, stored: &StoreKey, entry: &Stored
         && entry.without_values().is_ok_and(|metadata| is_wanted(request, fingerprint_of(stored, &metadata)))
 }
 
-/// The user's key, if it has the requested prefix. Only a listing of their own prefix, without values, selects
-/// the pages of collections.
+/// The user's key, if it has the requested prefix. Only a listing of their own prefix, without values,
+/// selects the pages of collections.
 fn selected(request: &ListKeys, stored: &StoreKey) -> Option<Key> {
     let (_, _, key) = stored.parts()?;
     let counts_pages = is_page_key(&request.keys.prefix) && !request.keys.has_values;

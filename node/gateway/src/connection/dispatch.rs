@@ -3,10 +3,10 @@
 //! Invariant: before a login, only the commands that perform one run, and requests are small.
 
 use super::pipeline::Pipeline;
-use crate::session::Session;
+use crate::session::{Session, pubsub};
 use crate::store::StoreError;
 use crate::transaction::{self, Transaction};
-use crate::{atomic, outcome, pop, pubsub, script};
+use crate::{atomic, outcome, pop, script};
 use anser_resp::{
     Action, Blocking, ConnectionAction, DecodeError, Decoder, Frame, Limits, Protocol, ScriptAction,
     TransactionAction,

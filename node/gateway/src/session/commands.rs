@@ -2,7 +2,7 @@
 
 use super::{Session, Watch, info};
 use crate::clients::{Client, Details};
-use crate::pubsub;
+use crate::session::pubsub;
 use crate::store::StoreError;
 use anser_resp::{ClientAction, ConnectionAction, Credentials, Frame, Protocol};
 use bytes::Bytes;

@@ -7,7 +7,7 @@ use super::process::Usage;
 use super::{Service, Session};
 use crate::config::Config;
 use crate::metrics::CODES;
-use crate::pubsub::Audience;
+use crate::session::pubsub::Audience;
 use crate::store::StoreError;
 use anser_model::ring::Permission;
 use anser_resp::{Frame, Pattern, TopicKind};

@@ -2,8 +2,8 @@
 
 use crate::atomic;
 use crate::outcome::{Parts, REPLY_BYTES_MAX, frame_bytes, replies_too_large, reply_too_large};
-use crate::pubsub::Outgoing;
 use crate::script::{self, Answer, Answers, Call, Step};
+use crate::session::pubsub::Outgoing;
 use crate::session::{Session, unexpected_reply};
 use crate::store::StoreError;
 use crate::time_slice::TimeSlice;

@@ -1,7 +1,7 @@
 //! I-85 and I-86: a subscriber receives the messages of one sender once, in order and without a gap. It
 //! misses none between its subscription and the first that it receives.
 
-use crate::gateways::{Sender, Subscriber};
+use crate::subscribers::{Sender, Subscriber};
 
 /// Records a delivered message, given its sender and number.
 pub(crate) fn check(subscriber: &mut Subscriber, origin: Option<(Sender, u64)>) -> Result<(), String> {

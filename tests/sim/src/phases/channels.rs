@@ -2,10 +2,12 @@
 //! disconnecting a subscriber.
 
 use crate::cluster::Cluster;
-use crate::gateways::{self, Sender};
+use crate::gateways;
 use crate::invariants::{backlogs_are_bounded, messages_are_delivered};
 use crate::kernel::{MS, SECOND};
+use crate::node::Node;
 use crate::recorder::Invariant;
+use crate::subscribers::Sender;
 use crate::world::World;
 
 /// Outlasts the longest wait before a resend, and the timeout of a gateway.
@@ -18,7 +20,9 @@ pub(super) fn check_channels(world: &mut World) {
         return;
     }
     world.run_for(SETTLED_US);
-    world.require_ok(Invariant::MessagesAreDelivered, 0, messages_are_delivered::check);
+    world.require_ok(Invariant::MessagesAreDelivered, 0, |cluster| {
+        messages_are_delivered::check(&cluster.gateways, &cluster.nodes, &cluster.oracle.members())
+    });
     for n in world.cluster.oracle.members() {
         let sender = Sender::of(&world.cluster.nodes, n);
         let before = world.cluster.gateways.published.get(&sender).copied().unwrap_or(0);
@@ -28,7 +32,10 @@ pub(super) fn check_channels(world: &mut World) {
         });
     }
     world.require_ok(Invariant::BacklogsAreBounded, DELIVERED_US_MAX, |cluster| {
-        cluster.member_nodes().filter_map(gateways::coordinator).try_for_each(backlogs_are_bounded::check_end)
+        cluster
+            .member_nodes()
+            .filter_map(Node::channel_coordinator)
+            .try_for_each(backlogs_are_bounded::check_end)
     });
 }
 

@@ -24,7 +24,8 @@ pub struct ScanEntry<V = Bytes> {
     /// The key's collection, in a [typed](super::Scan::typed) scan. If types were created concurrently, the
     /// first is the one that commands see, and it hides the others and the `versions`.
     pub collections: Vec<StoredCollection>,
-    /// Set instead of `collections` for a collection of over 4 MiB. See [`with_large`](super::Scan::with_large).
+    /// Set instead of `collections` for a collection of over 4 MiB. See
+    /// [`with_large`](super::Scan::with_large).
     pub large: Option<LargeCollection>,
     revision: Option<Revision>,
 }

@@ -135,8 +135,9 @@ impl<C: Codec> Range<C> {
         self
     }
 
-    /// Like [`typed`](Self::typed), but returns a collection of over 4 MiB as [`ScanEntry::large`]. Otherwise such
-    /// a key is an error that [exceeds a limit](crate::Error::exceeds_limit), after which reading continues.
+    /// Like [`typed`](Self::typed), but returns a collection of over 4 MiB as [`ScanEntry::large`]. Otherwise
+    /// such a key is an error that [exceeds a limit](crate::Error::exceeds_limit), after which reading
+    /// continues.
     pub fn with_large(mut self) -> Self {
         self.allows_large = true;
         self.typed()

@@ -14,11 +14,13 @@ use anser_model::operation::{
 };
 
 impl KeyspaceHandle {
-    /// Adds one of the [pieces](Self::collection_pieces) of a collection, in a linearizable keyspace. `offset`
-    /// is the number of elements in the earlier pieces. It is safe to repeat, and keeps the expiry time.
+    /// Adds one of the [pieces](Self::collection_pieces) of a collection, in a linearizable keyspace.
+    /// `offset` is the number of elements in the earlier pieces. It is safe to repeat, and keeps the expiry
+    /// time.
     ///
     /// # Errors
-    /// [`ErrorKind::Conflict`] if the key has another number of elements, and does not have the piece already.
+    /// [`ErrorKind::Conflict`] if the key has another number of elements, and does not have the piece
+    /// already.
     pub async fn extend_collection(
         &self,
         key: impl IntoBytes,
@@ -48,7 +50,8 @@ impl KeyspaceHandle {
         Err(Error::new(ErrorKind::Conflict, message))
     }
 
-    /// The length of a collection, if it has all elements of a piece. A list must have them from index `offset`.
+    /// The length of a collection, if it has all elements of a piece. A list must have them from index
+    /// `offset`.
     pub async fn find_piece(
         &self,
         key: impl IntoBytes,

@@ -1,7 +1,7 @@
 //! Reads a collection of any size, in pieces or element by element.
 //!
-//! The first request asks for the whole collection. Only its rejection leads to the commands for pieces, which
-//! nodes before 0.4.0 cannot decode.
+//! The first request asks for the whole collection. Only its rejection leads to the commands for pieces,
+//! which nodes before 0.4.0 cannot decode.
 
 use super::place::Place;
 use super::stored::StoredCollection;
@@ -38,7 +38,8 @@ impl KeyspaceHandle {
     /// Reads a collection of any type and size. An absent key has no pieces.
     ///
     /// ```no_run
-    /// # async fn example(from: anser_client::KeyspaceHandle, to: anser_client::KeyspaceHandle) -> anser_client::Result<()> {
+    /// # use anser_client::{KeyspaceHandle, Result};
+    /// # async fn example(from: KeyspaceHandle, to: KeyspaceHandle) -> Result<()> {
     /// let mut pieces = from.collection_pieces("jobs");
     /// let mut offset = 0;
     /// while let Some(piece) = pieces.next().await.transpose()? {

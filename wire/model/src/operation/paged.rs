@@ -6,7 +6,8 @@
 //! | map, set, sorted set | 0, hash of the name 6, name | as in a [`Collection`] |
 //! | sorted set, also | 1, score in an order-preserving form 8, member | empty |
 //!
-//! The hash is the cursor of a scan. It has 48 bits, since some clients keep cursors in floating-point numbers.
+//! The hash is the cursor of a scan. It has 48 bits, since some clients keep cursors in floating-point
+//! numbers.
 
 use super::collection::{Collection, element_bytes};
 use super::kind::Kind;

@@ -1,7 +1,7 @@
 //! Builds a tree from left to right, out of rows and of unchanged subtrees.
 //!
-//! Invariant (I-72): every page that it produces is part of the final tree. Its choices are part of the stored
-//! format, since nodes of different releases must produce the same pages for one flush.
+//! Invariant (I-72): every page that it produces is part of the final tree. Its choices are part of the
+//! stored format, since nodes of different releases must produce the same pages for one flush.
 
 use super::name::{FlushId, PageRef};
 use super::page::Page;
@@ -48,7 +48,8 @@ impl Builder {
         self.push(0, row);
     }
 
-    /// Adds a whole subtree, unless the rows before it are too few for a page. The caller then adds its parts.
+    /// Adds a whole subtree, unless the rows before it are too few for a page. The caller then adds its
+    /// parts.
     pub fn try_reuse(&mut self, separator: &Bytes, page: PageRef) -> bool {
         while let Some((&height, level)) = self.levels.range(..=page.height).next() {
             if level.bytes < self.page_bytes / SMALL_PARTS || level.rows.len() < rows_min(height) {

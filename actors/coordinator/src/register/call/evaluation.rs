@@ -1,7 +1,7 @@
 //! Evaluates a call's reads on a decided register, and loads the pages that they need.
 //!
-//! Invariant (I-70): pages are immutable, so the replies are those of the decided state however long the loads
-//! take. If a page has been deleted meanwhile, the call goes to a proposer.
+//! Invariant (I-70): pages are immutable, so the replies are those of the decided state however long the
+//! loads take. If a page has been deleted meanwhile, the call goes to a proposer.
 
 use super::{Call, Next};
 use crate::operation::Cx;

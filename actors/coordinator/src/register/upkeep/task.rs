@@ -101,7 +101,8 @@ impl Task {
         wave.is_complete()
     }
 
-    /// Takes the results of the wave, if there is one. Returns the pause before the next, unless the task ends.
+    /// Takes the results of the wave, if there is one. Returns the pause before the next, unless the task
+    /// ends.
     pub fn end_wave(&mut self, cx: &mut Cx<'_>) -> Option<u64> {
         let Some(results) = self.wave.take().map(|mut wave| wave.finish()) else { return Some(0) };
         if results.is_aborted {

@@ -135,7 +135,8 @@ pub(super) fn bounded<T>(
     items.map(admit).collect()
 }
 
-/// A command that is repeated after a page fault must choose the same elements, although the time has advanced.
+/// A command that is repeated after a page fault must choose the same elements, although the time has
+/// advanced.
 fn seed(collection: Elements<'_>, environment: &Environment) -> u64 {
     if matches!(collection, Elements::Paged(_)) { environment.writer } else { environment.tag() }
 }

@@ -84,7 +84,8 @@ fn from_end(list: Elements<'_>, from: End, distances: Range<usize>) -> Vec<(Byte
     elements
 }
 
-/// The indices and positions of up to `limit` occurrences of an item, among the `compared_max` nearest to an end.
+/// The indices and positions of up to `limit` occurrences of an item, among the `compared_max` nearest to an
+/// end.
 fn find(
     list: Elements<'_>,
     item: &Bytes,

@@ -1,7 +1,7 @@
 //! Commands on sorted sets.
 //!
-//! An unpaged set stores its members in byte order. A query selects its members in linear time, and sorts only
-//! those. A paged set has a [`Ranking`].
+//! An unpaged set stores its members in byte order. A query selects its members in linear time, and sorts
+//! only those. A paged set has a [`Ranking`].
 
 use super::ranking::{Ranking, with_scores};
 use super::source::{Elements, Source};

@@ -33,7 +33,8 @@ impl<'a> View<'a> {
         self.rows.get(&element_row(self.paged.kind, name))
     }
 
-    /// The first of these elements, until they exceed about `bytes_max`. They do not count towards the budget.
+    /// The first of these elements, until they exceed about `bytes_max`. They do not count towards the
+    /// budget.
     pub fn leading(&self, indices: Range<usize>, bytes_max: usize) -> Vec<(Bytes, Bytes)> {
         let rows = self.rows.read(indices, bytes_max);
         rows.into_iter().map(|row| element_of(self.paged.kind, row)).collect()

@@ -13,8 +13,8 @@ pub enum PieceCommand {
     /// Reads the whole value, unless it is paged and has more than this many bytes. Reply: `Value` or
     /// `Summary`.
     ReadUpTo(u64),
-    /// Continues a scan of a map, set or sorted set. Reply: `Scanned` if the collection is paged, and otherwise
-    /// that of [`PieceCommand::unpaged`].
+    /// Continues a scan of a map, set or sorted set. Reply: `Scanned` if the collection is paged, and
+    /// otherwise that of [`PieceCommand::unpaged`].
     Scan {
         /// The expected type.
         kind: Kind,
@@ -23,8 +23,8 @@ pub enum PieceCommand {
         /// The approximate number of elements to return.
         count: u64,
     },
-    /// Reads about 512 KiB of a collection, from its start or from a bookmark. Reply: `Piece`, or `Nil` if the key
-    /// is absent.
+    /// Reads about 512 KiB of a collection, from its start or from a bookmark. Reply: `Piece`, or `Nil` if
+    /// the key is absent.
     Read(Option<Bookmark>),
 }
 

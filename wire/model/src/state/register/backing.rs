@@ -41,7 +41,8 @@ pub struct Retired {
 }
 
 impl Backing {
-    /// The oldest retired tree, and the sweep of its pages. A later tree must wait, since this sweep reads it.
+    /// The oldest retired tree, and the sweep of its pages. A later tree must wait, since this sweep reads
+    /// it.
     pub fn next_sweep(&self) -> Option<(Retired, Sweep)> {
         let (oldest, later) = self.retired.split_first()?;
         let successor = later.first().map(|next| next.tree).or(self.tree);

@@ -1,8 +1,8 @@
 //! The life of a paged collection in its register: freezing edits, installing trees and retiring them. Also
 //! the life of a page in its own register.
 //!
-//! Invariant (I-70): the rows below a paged value or draft change only when that value's own edits are frozen.
-//! Invariant (I-72): a pending flush outlives its value, since only its result names all its pages.
+//! Invariant (I-70): the rows below a paged value or draft change only when that value's own edits are
+//! frozen. Invariant (I-72): a pending flush outlives its value, since only its result names all its pages.
 
 use super::{Batch, Request};
 use crate::hlc::Hlc;

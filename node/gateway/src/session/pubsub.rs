@@ -6,17 +6,15 @@
 
 pub(crate) mod commands;
 mod publishing;
-mod subscriber;
-mod topics;
 
 pub(crate) use publishing::{Audience, Held, Outgoing, publish_pipelined};
-pub(crate) use subscriber::Subscriber;
 
 use crate::clients::Clients;
 use crate::metrics::CloseReason;
 use crate::session::Service;
 use crate::store::StoreError;
 use crate::time_slice::TimeSlice;
+use crate::topics::SharedTopics;
 use anser_proto::channel::{ChannelReply, ChannelRequest, Message, Position};
 use anser_resp::Publication;
 use std::cell::Cell;
@@ -24,7 +22,6 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use topics::SharedTopics;
 
 /// The longest wait of a command for the inbox to open, or for the delivery of its own messages.
 const INBOX_WAIT_MAX: Duration = Duration::from_secs(2);

@@ -2,9 +2,9 @@
 //!
 //! Invariant: a message is published at most once, and only after the writes that precede or accompany it.
 
-use super::topics::SharedTopics;
 use crate::session::{Session, unexpected_reply};
 use crate::store::StoreError;
+use crate::topics::SharedTopics;
 use anser_model::KeyspaceId;
 use anser_model::ring::Permission;
 use anser_proto::channel::{ChannelReply, ChannelRequest, Message};

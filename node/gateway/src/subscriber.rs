@@ -1,9 +1,8 @@
 //! One connection's subscriptions, and the messages that its task has not taken yet.
 
-use super::topics::Topic;
-use crate::clients::UNREAD_BYTES_MAX;
 use crate::metrics::CloseReason;
-use crate::outcome::frame_bytes;
+use crate::outcome::{UNREAD_BYTES_MAX, frame_bytes};
+use crate::topics::Topic;
 use anser_model::KeyspaceId;
 use anser_resp::{Frame, TopicKind};
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,12 +4,12 @@
 //! while it has a read grant.
 
 use super::open_inbox;
-use super::topics::Topic;
 use crate::clients::Client;
 use crate::metrics::CloseReason;
 use crate::session::{Service, Session};
 use crate::store::StoreError;
 use crate::time_slice::TimeSlice;
+use crate::topics::Topic;
 use anser_model::KeyspaceId;
 use anser_model::ring::Permission;
 use anser_resp::{Action, Frame, PubSubQuery, Spec, SubscriptionAction, TopicKind};
