@@ -5,7 +5,7 @@
 
 use anser_benches::mode::Mode;
 use anser_benches::servers::Servers;
-use anser_client::{KeyspaceHandle, KeyspaceName, Result};
+use anser_client::{KeyspaceHandle, Result};
 use anser_testkit::ledger::scatter;
 use std::time::{Duration, Instant};
 
@@ -70,8 +70,8 @@ async fn measure(servers: &Servers, scale: Scale) -> Result<()> {
         Row { operation: Operation::Add, name: "`ZADD`", lengths: [10, scale.members], ratio_target: 10.0 },
         Row { operation: Operation::Rank, name: "`ZRANK`", lengths: [10, scale.members], ratio_target: 10.0 },
     ];
+    servers.create_linearizable("large");
     let client = servers.client().await;
-    client.create_linearizable_keyspace(&KeyspaceName::new("large")?, Default::default()).await?;
     servers.settle().await;
     let keys = client.keyspace("large").with_timeout(FILL_TIMEOUT);
     println!("| operation | elements | mean latency, µs | ratio | node CPU, µs | ratio | target |");

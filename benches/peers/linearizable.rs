@@ -16,10 +16,7 @@ impl Linearizable {
     /// Starts the nodes and creates the keyspace.
     pub async fn start() -> Linearizable {
         let servers = Servers::start();
-        let created =
-            servers.command().args(["keyspace", "create", KEYSPACE, "--mode", "linearizable"]).output();
-        let created = created.unwrap();
-        assert!(created.status.success(), "{}", String::from_utf8_lossy(&created.stderr));
+        servers.create_linearizable(KEYSPACE);
         let keyspace = servers.client().await.keyspace(KEYSPACE).with_timeout(crate::REQUEST_TIMEOUT);
         Linearizable { keyspace, servers }
     }

@@ -46,6 +46,13 @@ impl Servers {
         self.cluster.client().await
     }
 
+    /// Creates a linearizable keyspace.
+    pub fn create_linearizable(&self, name: &str) {
+        let created =
+            self.command().args(["keyspace", "create", name, "--mode", "linearizable"]).output().unwrap();
+        assert!(created.status.success(), "{}", String::from_utf8_lossy(&created.stderr));
+    }
+
     /// The command line under benchmark, with this cluster's profile.
     pub fn command(&self) -> Command {
         self.cluster.command()

@@ -5,7 +5,7 @@
 
 use anser_benches::mode::Mode;
 use anser_benches::servers::Servers;
-use anser_client::{KeyspaceHandle, KeyspaceName, Result};
+use anser_client::{KeyspaceHandle, Result};
 use anser_testkit::SOON;
 use std::time::{Duration, Instant};
 
@@ -46,8 +46,8 @@ fn main() {
 
 /// The median latency of each row.
 async fn measure(servers: &Servers, samples: usize) -> Result<[Duration; ROWS.len()]> {
+    servers.create_linearizable("bank");
     let client = servers.client().await;
-    client.create_linearizable_keyspace(&KeyspaceName::new("bank")?, Default::default()).await?;
     servers.settle().await;
     let bank = client.keyspace("bank").with_timeout(SOON);
     // The first write of a key takes two rounds.
