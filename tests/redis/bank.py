@@ -104,7 +104,9 @@ def main() -> int:
             for task in running:
                 task.result()
         # Before any read, so that the nodes must end the transactions by themselves.
-        servers.wait_for("no intent or record remains", lambda: not any(map(unfinished, cluster.ports)), GC_WITHIN_S)
+        servers.wait_for(
+            "no intent or record remains", lambda: not any(map(unfinished, cluster.ports)), GC_WITHIN_S
+        )
         violations = [found for c in clients for found in c.workload.check(c.history, cluster)]
     for kind, script in [("transfers", TRANSFER), ("audits", READ_ALL)]:
         outcomes = Counter(r.outcome.name for c in clients for r in c.history if r.command[1] == script)
