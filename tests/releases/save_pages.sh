@@ -26,10 +26,13 @@ stop() {
     wait "$dev"
 }
 
-start paged
+ANSER_LIMITS_MEMORY=128MiB start paged
 members=()
 for number in {1..300}; do members+=("$(printf %0200d "$number")" "$number"); done
 "$anser" sorted-set add paged/scores "${members[@]}"
+# The fillers cause a flush to SSTables.
+for key in {1..7}; do head -c 1000000 /dev/zero | "$anser" put --timeout 30s "filler$key"; done
+sleep 3
 # This edit stays in the register.
 "$anser" sorted-set remove paged/scores "${members[0]}"
 sleep 1
