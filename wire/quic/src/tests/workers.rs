@@ -126,6 +126,8 @@ async fn lagging_worker_refuses_requests_without_delivering_them_and_recovers() 
     assert_eq!(node.handle.stats().shed(), 2);
     while !connection.take_late_refusal() {
         let _ = connection.call(Role::Coordinator, put(vec![7]), Duration::from_millis(50)).await;
+        // No call may be open when the worker replies: a timely reply cancels the late refusals before it.
+        workers[0].runtime.spawn(async {}).await.unwrap();
         assert!(Instant::now() < deadline, "no late refusal was reported");
     }
     load.shutdown().await;
