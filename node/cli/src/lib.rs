@@ -18,12 +18,12 @@ mod health;
 mod interruption;
 mod keyspace;
 mod kubernetes;
+mod man;
 mod node;
 mod output;
 mod parse;
 mod password;
 mod ring_error;
-
 mod store;
 mod suggestions;
 mod version;
@@ -38,7 +38,6 @@ pub use data::bench::zipfian;
 pub use data::load::fuzzing::read_csv_values;
 use data::{bench, keys, load, scan, types};
 use failure::{Failure, exit_code};
-
 use std::process::ExitCode;
 
 /// The top-level commands.
@@ -139,6 +138,8 @@ Example:
         /// Shell to generate completions for
         shell: clap_complete::Shell,
     },
+    /// Write a man page for every command
+    Man(man::ManArgs),
 }
 
 impl Cli {
@@ -174,6 +175,7 @@ impl Cli {
             Cli::Repair(args) => on_one_thread(args.run()),
             Cli::Store(command) => on_one_thread(command.run()),
             Cli::Kubernetes(command) => on_one_thread(command.run()),
+            Cli::Man(args) => args.run(Cli::command()),
             Cli::Completions { shell } => {
                 let mut script = Vec::new();
                 clap_complete::generate(shell, &mut Cli::command(), "anser", &mut script);
@@ -293,6 +295,16 @@ mod tests {
             let help = leaf.get_after_help().map(ToString::to_string).unwrap_or_default();
             assert!(help.contains("Example"), "{} has no example", leaf.get_name());
         }
+    }
+
+    #[test]
+    fn nested_commands_have_man_pages_with_their_examples() {
+        let directory = tempfile::tempdir().unwrap();
+        let pages = directory.path().join("man1");
+        Cli::parse_from(["anser", "man", pages.to_str().unwrap()]).run().unwrap();
+        let page = std::fs::read_to_string(pages.join("anser-keyspace-create.1")).unwrap();
+        assert!(page.contains(".nf\nExample") && page.contains("grouped"), "{page}");
+        assert!(pages.join("anser.1").exists());
     }
 
     #[test]
