@@ -309,3 +309,152 @@ tests:
               summary: "n2 has a collection above three quarters of its size limit"
               what_to_do: "The node's log names the key. Remove elements or split it, before additions are refused."
       - {eval_time: 30m, alertname: AnserRedisCommandsRefused}
+
+  - name: a node that cannot be scraped alerts, and one failed scrape does not
+    interval: 1m
+    input_series:
+      - {series: 'up{job="anser", instance="n1"}', values: '1x4 0x5 1x5'}
+      - {series: 'up{job="anser", instance="n2"}', values: '1x6 0 1x8'}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: AnserNodeNotScraped}
+      - eval_time: 7m
+        alertname: AnserNodeNotScraped
+        exp_alerts:
+          - exp_labels: {severity: page, instance: n1, job: anser}
+            exp_annotations:
+              summary: "n1 cannot be scraped"
+              what_to_do: "Check the service and its log. With 3 replicas and quorums of 2, a second node failure stops reads and writes."
+      - {eval_time: 12m, alertname: AnserNodeNotScraped}
+
+  - name: failing requests alert, and rare failures do not
+    interval: 1m
+    input_series:
+      - {series: 'anser_requests_total{job="anser", instance="n1", op="put", outcome="unknown"}', values: '0+60x20'}
+      - {series: 'anser_requests_total{job="anser", instance="n2", op="put", outcome="refused"}', values: '0+3x20'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: AnserRequestsFail}
+      - eval_time: 12m
+        alertname: AnserRequestsFail
+        exp_alerts:
+          - exp_labels: {severity: page, instance: n1, op: put, outcome: unknown}
+            exp_annotations:
+              summary: "1 put requests per second end as unknown on n1"
+              what_to_do: "refused: not applied, because the node is overloaded or low on disk space, or too few replicas are up. unknown: replicas are timing out."
+
+  - name: partitions that do not start alert, and a slow start does not
+    interval: 1m
+    input_series:
+      - {series: 'anser_partitions{job="anser", instance="n1", state="starting"}', values: '256x20'}
+      - {series: 'anser_partitions{job="anser", instance="n2", state="starting"}', values: '0x5 256x8 0x5'}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: AnserPartitionsDoNotServe}
+      - eval_time: 12m
+        alertname: AnserPartitionsDoNotServe
+        exp_alerts:
+          - exp_labels: {severity: page, instance: n1, job: anser, state: starting}
+            exp_annotations:
+              summary: "256 partitions on n1 are not serving"
+              what_to_do: "GET /ready gives the reason. A disk error stops the store until the node is restarted; check its log."
+
+  - name: slow commits alert above one in a hundred
+    interval: 1m
+    input_series:
+      - {series: 'anser_commit_seconds_bucket{job="anser", instance="n1", le="0.1"}', values: '0+980x20'}
+      - {series: 'anser_commit_seconds_bucket{job="anser", instance="n1", le="0.5"}', values: '0+1000x20'}
+      - {series: 'anser_commit_seconds_bucket{job="anser", instance="n1", le="+Inf"}', values: '0+1000x20'}
+      - {series: 'anser_commit_seconds_bucket{job="anser", instance="n2", le="0.1"}', values: '0+995x20'}
+      - {series: 'anser_commit_seconds_bucket{job="anser", instance="n2", le="0.5"}', values: '0+1000x20'}
+      - {series: 'anser_commit_seconds_bucket{job="anser", instance="n2", le="+Inf"}', values: '0+1000x20'}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: AnserCommitsSlow}
+      - eval_time: 15m
+        alertname: AnserCommitsSlow
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1}
+            exp_annotations:
+              summary: "p99 commit latency on n1 is 300ms"
+              what_to_do: "Every write waits for the commit log's fsync. Check the disk's health and whether other programs are loading it."
+
+  - name: slow requests alert above one in a hundred
+    interval: 1m
+    input_series:
+      - {series: 'anser_request_seconds_bucket{job="anser", instance="n1", op="get", le="0.5"}', values: '0+980x20'}
+      - {series: 'anser_request_seconds_bucket{job="anser", instance="n1", op="get", le="1"}', values: '0+1000x20'}
+      - {series: 'anser_request_seconds_bucket{job="anser", instance="n1", op="get", le="+Inf"}', values: '0+1000x20'}
+      - {series: 'anser_request_seconds_bucket{job="anser", instance="n2", op="get", le="0.5"}', values: '0+995x20'}
+      - {series: 'anser_request_seconds_bucket{job="anser", instance="n2", op="get", le="1"}', values: '0+1000x20'}
+      - {series: 'anser_request_seconds_bucket{job="anser", instance="n2", op="get", le="+Inf"}', values: '0+1000x20'}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: AnserRequestsSlow}
+      - eval_time: 15m
+        alertname: AnserRequestsSlow
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1, op: get}
+            exp_annotations:
+              summary: "p99 get latency on n1 is 750ms"
+              what_to_do: "Check commit latency (AnserCommitsSlow) and mailbox depth (anser_actor_mailbox_depth)."
+
+  - name: an actor that often holds its thread alerts
+    interval: 1m
+    input_series:
+      - {series: 'anser_actor_drain_seconds_bucket{job="anser", instance="n1", actor="replica", le="0.1"}', values: '0+980x20'}
+      - {series: 'anser_actor_drain_seconds_bucket{job="anser", instance="n1", actor="replica", le="0.5"}', values: '0+1000x20'}
+      - {series: 'anser_actor_drain_seconds_bucket{job="anser", instance="n1", actor="replica", le="+Inf"}', values: '0+1000x20'}
+      - {series: 'anser_actor_drain_seconds_bucket{job="anser", instance="n2", actor="replica", le="0.1"}', values: '0+995x20'}
+      - {series: 'anser_actor_drain_seconds_bucket{job="anser", instance="n2", actor="replica", le="0.5"}', values: '0+1000x20'}
+      - {series: 'anser_actor_drain_seconds_bucket{job="anser", instance="n2", actor="replica", le="+Inf"}', values: '0+1000x20'}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: AnserActorHoldsItsThread}
+      - eval_time: 15m
+        alertname: AnserActorHoldsItsThread
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1, actor: replica}
+            exp_annotations:
+              summary: "actor replica on n1 runs for 300ms without yielding (p99)"
+              what_to_do: "Actors never block on a disk or a peer. Check for CPU contention; if there is none, report a bug."
+
+  - name: SSTables alert per shard, and not by their sum
+    interval: 1m
+    input_series:
+      - {series: 'anser_sstables{job="anser", instance="n1", shard="0"}', values: '400x70'}
+      - {series: 'anser_sstables{job="anser", instance="n2", shard="0"}', values: '200x70'}
+      - {series: 'anser_sstables{job="anser", instance="n2", shard="1"}', values: '200x70'}
+    alert_rule_test:
+      - {eval_time: 55m, alertname: AnserManyTables}
+      - eval_time: 65m
+        alertname: AnserManyTables
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1}
+            exp_annotations:
+              summary: "a shard on n1 has 400 SSTables"
+              what_to_do: "Compaction is not keeping up with writes (anser_compaction_bytes_total). The disk is too slow or too full, or the cluster needs more nodes."
+
+  - name: frequent rejected connections alert, and rare ones do not
+    interval: 1m
+    input_series:
+      - {series: 'anser_wire_rejected_total{job="anser", instance="n1", reason="bad_certificate"}', values: '0+60x30'}
+      - {series: 'anser_wire_rejected_total{job="anser", instance="n2", reason="bad_certificate"}', values: '0+1x30'}
+    alert_rule_test:
+      - {eval_time: 14m, alertname: AnserConnectionsRefused}
+      - eval_time: 25m
+        alertname: AnserConnectionsRefused
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1, reason: bad_certificate}
+            exp_annotations:
+              summary: "n1 is rejecting connections: bad_certificate"
+              what_to_do: "The node's log lists the addresses. A client or node has a wrong or expired certificate."
+
+  - name: a reused request ID alerts for an hour
+    interval: 1m
+    input_series:
+      - {series: 'anser_body_clashes_total{job="anser", instance="n1"}', values: '0x5 1x70'}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: AnserClientBug}
+      - eval_time: 10m
+        alertname: AnserClientBug
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1, job: anser}
+            exp_annotations:
+              summary: "n1 received one request ID with two different values"
+              what_to_do: "A client is reusing request IDs. Find it and stop it."
+      - {eval_time: 70m, alertname: AnserClientBug}
