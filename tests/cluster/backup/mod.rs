@@ -3,6 +3,7 @@
 
 mod access;
 mod failures;
+mod incremental;
 mod linearizable;
 mod overwrite;
 mod retention;

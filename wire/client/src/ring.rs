@@ -7,7 +7,7 @@ use crate::transport::modes::with_modes;
 use crate::transport::monitor;
 pub use anser_model::ring::{Blocker, MemberChange, NodeName, Warning, Weight};
 use anser_model::ring::{Change, MemberChanges, MemberState, Record, Replicas};
-use anser_model::{KeyspaceName, NodeId, PartitionId, RingVersion};
+use anser_model::{Key, KeyspaceId, KeyspaceName, NodeId, PartitionId, RingVersion};
 use anser_proto::Role;
 use anser_proto::client::{ClientRequest, ClusterReply, Failure, Outcome};
 use anser_proto::gossip::PeerState;
@@ -47,6 +47,12 @@ pub struct RingMember {
 }
 
 impl Ring {
+    /// A scan returns keys in the order of this value, and then of their bytes. It may change in any release.
+    #[doc(hidden)]
+    pub fn scan_position(&self, keyspace: KeyspaceId, key: &Key) -> impl Ord + use<> {
+        self.record.position_of(keyspace, key)
+    }
+
     /// The ring version. It increases by one with every change.
     pub fn step(&self) -> u64 {
         self.record.ring_version.0

@@ -1,6 +1,6 @@
 //! The description of a backup that `backup` and `backup --verify` print, and the check that produces it.
 
-use crate::data::backup_file::{BadBackup, Definition, Header, Part, Reader, Summary};
+use crate::data::backup_file::{BadBackup, Chain, Definition, Header, Part, Summary};
 use crate::data::full_scan::Omissions;
 use crate::data::saved::SavedKey;
 use crate::failure::Failure;
@@ -9,9 +9,9 @@ use anser_client::access::Rights;
 use indicatif::{HumanBytes, HumanDuration};
 use serde_json::{Value, json};
 use std::fs::File;
-use std::io::{self, IsTerminal, Read};
+use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The contents of a complete backup.
@@ -22,6 +22,8 @@ pub struct Contents {
     pub summary: Summary,
     /// The size of the file.
     pub bytes: u64,
+    /// The other files of its chain, from its base to the full backup.
+    pub bases: Vec<PathBuf>,
     /// Why the grants and revocations were not saved. The file does not record this.
     pub access_omitted: Option<String>,
 }
@@ -67,24 +69,28 @@ pub fn now_ms() -> u64 {
 }
 
 impl Contents {
-    /// Reads a whole backup, and checks every checksum and record.
-    pub fn verify(file: &File) -> Result<Contents, Failure> {
+    /// Reads a whole [chain](Chain::open), and checks every checksum and record.
+    pub fn verify(file: File, path: &Path, named: &[PathBuf]) -> Result<Contents, Failure> {
         let length = file.metadata().ok().filter(|kind| kind.is_file()).map(|kind| kind.len());
-        let bar = progress::bar("verifying", length, true);
-        let contents = Contents::read(bar.wrap_read(file));
-        let bytes = bar.position();
-        bar.finish_and_clear();
-        Ok(Contents { bytes, ..contents? })
-    }
-
-    fn read(source: impl Read) -> Result<Contents, BadBackup> {
-        let mut reader = Reader::open(source)?;
-        let mut keys = vec![KeyCounts::default(); reader.header().keyspaces.len()];
-        while let Some(entry) = reader.next()? {
+        let mut chain = Chain::open(file, path, named)?;
+        let base_bytes: u64 = chain.bases().map(|(id, _)| id.bytes).sum();
+        // The bar is cleared when it is dropped.
+        let bar = progress::bar("verifying", length.map(|length| length + base_bytes), true);
+        let mut keys = vec![KeyCounts::default(); chain.header().keyspaces.len()];
+        while let Some(entry) = chain.next()? {
             keys.get_mut(entry.keyspace).into_iter().for_each(|keys| keys.add(&entry.saved));
+            if bar.position() != chain.bytes_read() {
+                bar.set_position(chain.bytes_read());
+            }
         }
-        let summary = reader.summary().cloned().unwrap_or_default();
-        Ok(Contents { header: reader.header().clone(), keys, summary, bytes: 0, access_omitted: None })
+        Ok(Contents {
+            header: chain.header().clone(),
+            keys,
+            summary: chain.summary().cloned().unwrap_or_default(),
+            bytes: chain.bytes_read() - base_bytes,
+            bases: chain.bases().map(|(_, path)| path.to_owned()).collect(),
+            access_omitted: None,
+        })
     }
 
     /// Warns of the replicas, hints and keyspaces that a backup could not include.
@@ -112,6 +118,7 @@ impl Contents {
             "keyspaces": keyspaces.collect::<Vec<_>>(),
             "keys": self.summary.keys,
             "bytes": self.bytes,
+            "bases": self.bases.iter().map(|path| path.to_string_lossy()).collect::<Vec<_>>(),
             "unread_nodes": self.summary.unread_nodes,
             "undelivered_hints": self.summary.undelivered_hints,
             "dropped_keyspaces": self.summary.dropped_keyspaces,
@@ -145,7 +152,7 @@ impl Contents {
         self.header.access.iter().count() - self.revoked_names()
     }
 
-    /// An indented line per keyspace and one on the access rules, each preceded by a line break.
+    /// Indented lines on the keyspaces, the access rules and the base, each preceded by a line break.
     pub(super) fn details(&self) -> String {
         let access = match self.header.access.is_empty() {
             true => "no grants or revocations".to_owned(),
@@ -155,7 +162,10 @@ impl Contents {
                 self.restricted_names()
             ),
         };
-        format!("{}\n  {access}", self.keyspace_lines())
+        let chain = self.bases.first().map(|base| {
+            format!("\n  incremental: file {} of its chain, after {}", self.bases.len() + 1, base.display())
+        });
+        format!("{}\n  {access}{}", self.keyspace_lines(), chain.unwrap_or_default())
     }
 
     fn keyspace_lines(&self) -> String {

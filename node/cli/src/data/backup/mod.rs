@@ -4,8 +4,11 @@
 //! A backup is consistent per key, and is no snapshot across keys.
 
 mod access;
+mod base;
 pub(super) mod contents;
+mod dependencies;
 mod destination;
+mod difference;
 mod partial;
 mod retention;
 mod series;
@@ -19,10 +22,13 @@ use crate::interruption::interruptible;
 use crate::ring_error::explain;
 use crate::{ClientArgs, definition, output, parse};
 use anser_client::access::AccessList;
-use anser_client::keyspaces::Keyspace;
+use anser_client::ring::Ring;
 use anser_client::{Client, KeyspaceName};
+use anser_model::KeyspaceId;
+use base::{Base, BaseArgs};
 use contents::{Contents, KeyCounts};
 use destination::Destination;
+use difference::Difference;
 use series::Series;
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
@@ -38,12 +44,17 @@ Examples:
   anser backup - | ssh vault 'cat > nightly.anser'
   anser backup part1.anser --part 1/2
   anser backup '/backups/shop-{time}.anser' --keep 7
+  anser backup monday.anser --base sunday.anser
+  anser backup 'shop-{time}.anser' --base 'shop-{time}.anser' --full-every 7 --keep 14
   anser backup --verify nightly.anser
 
 The cluster keeps serving. The backup holds every write that was acknowledged before it started and
 reached one of the replicas read, or a newer version of that key. It is no snapshot across keys.
 Nodes that could not be read, undelivered hints and keyspaces that were dropped meanwhile are
 reported, and recorded in the file. Grants and revocations are saved with an operator's certificate.
+
+With --base, the file holds only the keys that differ from that backup, and a restore needs both.
+The cluster still reads every key. --keep never deletes the base of a file in the same directory.
 
 --keep spares, with a warning, backups of another cluster or part, those with over four times as many
 keys as the new one, and those dated in the future.
@@ -64,8 +75,10 @@ pub struct BackupArgs {
     #[arg(long, value_name = "N")]
     keep: Option<NonZeroUsize>,
     /// Instead of writing, check that FILE is complete and intact; needs no cluster
-    #[arg(long, conflicts_with_all = ["keyspace", "part", "consistency", "hint_wait", "keep"])]
+    #[arg(long, conflicts_with_all = ["keyspace", "part", "consistency", "hint_wait", "keep", "full_every"])]
     verify: bool,
+    #[command(flatten)]
+    incremental: BaseArgs,
     #[command(flatten)]
     scan: FullScanArgs,
     #[command(flatten)]
@@ -86,7 +99,8 @@ impl BackupArgs {
         }
         let (contents, file) = match self.verify {
             true => {
-                let contents = contents::open(&file).and_then(|file| Contents::verify(&file));
+                let verify = |opened| Contents::verify(opened, &file, &self.incremental.base);
+                let contents = contents::open(&file).and_then(verify);
                 (contents.map_err(failed)?, file.clone())
             }
             false => self.back_up(&file, series.as_ref()).await.map_err(failed)?,
@@ -136,34 +150,55 @@ impl BackupArgs {
     }
 
     async fn write(&self, client: &Client, mut sink: Sink) -> Result<Contents, Failure> {
-        let keyspaces = self.keyspaces(client).await?;
+        let ring = explain(client, client.newest_ring().await).await?;
+        let mut keyspaces = self.keyspaces(&ring)?;
         let (access, access_omitted) = match access::fetch(&self.client).await {
             Ok(access) => (access, None),
             Err(failure) => (AccessList::default(), Some(failure.line)),
         };
-        let header = self.header(client, &keyspaces, access).await?;
+        let mut header = self.header(client, access).await?;
+        let base = self.incremental.choose(&self.file, &header)?;
+        let base_files = base.as_ref().map(Base::files).unwrap_or_default();
+        header.base = base.as_ref().map(|base| base.id.clone());
+        let mut difference = base.map(|base| Difference::start(&base.path, base.chain));
+        if let Some(difference) = &difference {
+            keyspaces.sort_by_key(|known| difference.index_of(&known.keyspace.name).unwrap_or(usize::MAX));
+        }
+        header.keyspaces = keyspaces.iter().map(Definition::from).collect();
         let (mut encoder, first) = Encoder::start(header.clone());
         sink.write(first).await?;
         let mut scan = FullScan::prepare(client, &self.scan, &header.keyspaces).await;
         let mut keys = Vec::new();
         let mut dropped_keyspaces = BTreeSet::new();
         for (index, (definition, current)) in header.keyspaces.iter().zip(&keyspaces).enumerate() {
-            let keyspace = &current.keyspace;
+            let id = current.keyspace.id;
             encoder.keyspace(index);
+            difference.iter_mut().for_each(|difference| difference.select(&definition.name));
             let mut counts = KeyCounts::default();
-            let mut has_write_failed = false;
-            let write = async |saved| {
+            let mut save = async |saved| {
                 counts.add(&saved);
-                sink.write(encoder.key(saved)).await.inspect_err(|_| has_write_failed = true)
+                let bytes = match &mut difference {
+                    Some(difference) => {
+                        difference.encode(&mut encoder, saved, |key| ring.scan_position(id, key)).await?
+                    }
+                    None => encoder.key(saved),
+                };
+                sink.write(bytes).await
             };
+            let mut has_file_failed = false;
+            let write = async |saved| save(saved).await.inspect_err(|_| has_file_failed = true);
             if let Err(failure) = scan.read(definition, write).await {
-                if has_write_failed || !was_dropped(client, keyspace).await {
+                if has_file_failed || !was_dropped(client, id).await {
                     return Err(failure);
                 }
-                dropped_keyspaces.insert(keyspace.name.clone());
+                dropped_keyspaces.insert(definition.name.clone());
             }
             keys.push(counts);
         }
+        if let Some(difference) = difference {
+            difference.finish().await?;
+        }
+        base::require_unchanged(&base_files)?;
         let summary = Summary {
             keys: encoder.keys(),
             unread_nodes: scan.omissions.unread_nodes.into_iter().collect(),
@@ -171,13 +206,13 @@ impl BackupArgs {
             dropped_keyspaces,
         };
         sink.write(encoder.finish(summary.clone())).await?;
-        Ok(Contents { header, keys, summary, bytes: sink.finish().await?, access_omitted })
+        let bases = base_files.into_iter().map(|(_, path)| path).collect();
+        Ok(Contents { header, keys, summary, bytes: sink.finish().await?, bases, access_omitted })
     }
 
     /// The selected keyspaces.
-    async fn keyspaces(&self, client: &Client) -> Result<Vec<definition::Definition>, Failure> {
-        let mut keyspaces =
-            definition::Definition::all_in(&explain(client, client.newest_ring().await).await?);
+    fn keyspaces(&self, ring: &Ring) -> Result<Vec<definition::Definition>, Failure> {
+        let mut keyspaces = definition::Definition::all_in(ring);
         let selected: Vec<&KeyspaceName> = self.keyspace.iter().chain(&self.more_keyspaces).collect();
         if let Some(name) =
             selected.iter().find(|name| keyspaces.iter().all(|known| known.keyspace.name != ***name))
@@ -188,26 +223,23 @@ impl BackupArgs {
         Ok(keyspaces)
     }
 
-    async fn header(
-        &self,
-        client: &Client,
-        keyspaces: &[definition::Definition],
-        access: AccessList,
-    ) -> Result<Header, Failure> {
+    /// The header, still without keyspaces and base.
+    async fn header(&self, client: &Client, access: AccessList) -> Result<Header, Failure> {
         let cluster = client.cluster().await?;
         Ok(Header {
             started_at_ms: contents::now_ms(),
             cluster_name: cluster.name,
             cluster_id: cluster.id,
             part: self.scan.part,
-            keyspaces: keyspaces.iter().map(Definition::from).collect(),
+            keyspaces: Vec::new(),
             access,
+            base: None,
         })
     }
 }
 
 /// Whether the newest ring lacks the keyspace. A scan's error does not tell: a node that lags behind calls a
 /// new keyspace unknown, and a drop takes a restricted client's grant with it.
-async fn was_dropped(client: &Client, keyspace: &Keyspace) -> bool {
-    client.newest_keyspaces().await.is_ok_and(|all| all.iter().all(|(known, _)| known.id != keyspace.id))
+async fn was_dropped(client: &Client, keyspace: KeyspaceId) -> bool {
+    client.newest_keyspaces().await.is_ok_and(|all| all.iter().all(|(known, _)| known.id != keyspace))
 }

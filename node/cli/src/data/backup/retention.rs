@@ -2,12 +2,14 @@
 //!
 //! Invariant: an intact backup is deleted only for one of the same cluster and part, with a later name and at
 //! least a quarter as many keys. All other backups are spared, and do not count towards `--keep`.
+//! A file also stays while any remaining file in its directory depends on it (I-92).
 //!
 //! Deliberately absent: verifying the older files, which would read the whole series after every backup.
 
 use super::contents::Contents;
+use super::dependencies::Dependencies;
 use super::series::Series;
-use crate::data::backup_file::{BadBackup, Reader};
+use crate::data::backup_file::{BadBackup, Chain, Reader};
 use crate::failure::Failure;
 use crate::output;
 use std::fs::{self, File};
@@ -34,7 +36,10 @@ enum Standing {
 /// The files to delete, and those that are spared for a reason that the operator should know.
 #[derive(Default)]
 struct Plan {
+    /// Newest first, so that an interruption leaves no file without its base.
     obsolete: Vec<PathBuf>,
+    /// The number of files that stay only as bases.
+    needed: usize,
     spared: Vec<(PathBuf, String)>,
 }
 
@@ -45,10 +50,11 @@ pub(super) fn delete_old(
     contents: &Contents,
     keep: NonZeroUsize,
 ) -> Result<(), Failure> {
-    let files = series.files();
-    let files = files
-        .map_err(|error| Failure::usage(format!("cannot list {}: {error}", series.directory().display())))?;
-    let Plan { obsolete, spared } = plan(files, written, &series.at(SystemTime::now()), contents, keep);
+    let now = series.at(SystemTime::now());
+    let Plan { obsolete, needed, spared } = plan(series, written, &now, contents, keep)?;
+    if needed > 0 {
+        output::note(&format!("keeping {needed} older files on which other backups may depend"));
+    }
     for (path, reason) in spared {
         output::note(&format!(
             "warning: --keep spares {}: {reason}; move or delete it yourself once you do not need it",
@@ -65,12 +71,18 @@ pub(super) fn delete_old(
     Ok(())
 }
 
-/// Chooses among `files`, which are sorted. `now` is the path of a backup that would start now.
-fn plan(files: Vec<PathBuf>, written: &Path, now: &Path, contents: &Contents, keep: NonZeroUsize) -> Plan {
+/// `now` is the path of a backup that would start now.
+fn plan(
+    series: &Series,
+    written: &Path,
+    now: &Path,
+    contents: &Contents,
+    keep: NonZeroUsize,
+) -> Result<Plan, Failure> {
     let mut plan = Plan::default();
     let mut damaged = Vec::new();
     let mut replaceable = Vec::new();
-    for path in files {
+    for path in series.files()? {
         // Names from `written` to `now` belong to this job, and to those that started while it ran.
         if path.as_path() < written {
             match standing(&path, contents) {
@@ -85,39 +97,33 @@ fn plan(files: Vec<PathBuf>, written: &Path, now: &Path, contents: &Contents, ke
     }
     // A damaged file never takes the place of an intact one.
     let surplus = (damaged.len() + replaceable.len()).saturating_sub(keep.get() - 1);
-    plan.obsolete.extend(damaged.into_iter().chain(replaceable).take(surplus));
-    plan
+    let candidates = damaged.into_iter().chain(replaceable).take(surplus).collect();
+    plan.obsolete.extend(Dependencies::read(series)?.unneeded(candidates).into_iter().rev());
+    plan.needed = surplus - plan.obsolete.len();
+    Ok(plan)
 }
 
 fn standing(path: &Path, new: &Contents) -> Standing {
     match compare(path, new) {
         Ok(standing) => standing,
-        Err(
-            BadBackup::Empty | BadBackup::Foreign(_) | BadBackup::Truncated(_) | BadBackup::Corrupt { .. },
-        ) => Standing::Damaged,
         Err(BadBackup::Unreadable(error)) if error.kind() == ErrorKind::NotFound => Standing::Gone,
-        Err(error @ (BadBackup::Version(_) | BadBackup::UnknownRecord(_) | BadBackup::Unreadable(_))) => {
-            Standing::Spared(error.to_string())
-        }
+        Err(error) if error.is_damage() => Standing::Damaged,
+        Err(error) => Standing::Spared(error.to_string()),
     }
 }
 
 fn compare(path: &Path, new: &Contents) -> Result<Standing, BadBackup> {
-    let reader = Reader::open(File::open(path).map_err(BadBackup::Unreadable)?)?;
-    let old = reader.header();
-    if old.cluster_id != new.header.cluster_id {
-        let name = old.cluster_name.escape_debug();
-        let id = old.cluster_id.escape_debug();
-        return Ok(Standing::Spared(format!("it is a backup of another cluster, {name} with ID {id}")));
-    }
-    if old.part != new.header.part {
-        return Ok(Standing::Spared(format!("it holds part {} instead of {}", old.part, new.header.part)));
+    let open = || File::open(path).map_err(BadBackup::Unreadable);
+    let reader = Reader::open(open()?)?;
+    if let Some(difference) = reader.header().origin_difference(&new.header) {
+        return Ok(Standing::Spared(difference));
     }
     let keys = reader.skim()?;
     let new_keys = new.summary.keys;
     if keys > new_keys.saturating_mul(SHRINK_FACTOR_MAX) {
         return Ok(Standing::Spared(format!("it has {keys} keys, and the new backup only {new_keys}")));
     }
+    Chain::open(open()?, path, &new.bases)?;
     Ok(Standing::Replaceable)
 }
 

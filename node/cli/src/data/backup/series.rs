@@ -1,7 +1,9 @@
 //! Backups whose file names differ only in their time.
 
+use crate::failure::Failure;
 use crate::files::directory_of;
-use std::fs;
+use std::ffi::OsStr;
+use std::fs::{self, DirEntry};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -53,17 +55,20 @@ impl Series<'_> {
     }
 
     /// The regular files of this series, in the order of the times in their names.
-    pub fn files(&self) -> io::Result<Vec<PathBuf>> {
-        let mut files = Vec::new();
-        for entry in fs::read_dir(self.directory())? {
-            let name = entry?.file_name();
-            if name.to_str().is_some_and(|name| self.contains(name)) {
-                files.push(self.pattern.with_file_name(name));
-            }
-        }
+    pub fn files(&self) -> Result<Vec<PathBuf>, Failure> {
+        let mut files = self.entries()?;
+        files.retain(|path| path.file_name().and_then(OsStr::to_str).is_some_and(|name| self.contains(name)));
         files.retain(|path| path.is_file());
         files.sort();
         Ok(files)
+    }
+
+    /// Everything in the directory of the backups.
+    pub fn entries(&self) -> Result<Vec<PathBuf>, Failure> {
+        let directory = self.directory();
+        let path = |entry: io::Result<DirEntry>| Ok(self.pattern.with_file_name(entry?.file_name()));
+        let paths = fs::read_dir(directory).and_then(|entries| entries.map(path).collect());
+        paths.map_err(|error| Failure::usage(format!("cannot list {}: {error}", directory.display())))
     }
 }
 

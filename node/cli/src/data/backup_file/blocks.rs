@@ -12,6 +12,7 @@
 use crate::failure::Failure;
 use anser_model::key::VALUE_BYTES_MAX;
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
+use std::path::PathBuf;
 
 /// The first bytes of every backup. The first is not ASCII, so that no text file starts with them.
 pub const MAGIC: [u8; 8] = *b"\x89ANSERBK";
@@ -39,6 +40,32 @@ pub enum BadBackup {
     UnknownRecord(u64),
     #[error("cannot read the backup: {0}")]
     Unreadable(io::Error),
+    #[error("its base {0} is missing; put that file in the same directory, or name it with --base")]
+    MissingBase(String),
+    #[error(
+        "{} is not the base that it was written with, or is damaged; name the original with --base, or use \
+         another backup",
+        .0.display()
+    )]
+    DifferentBase(PathBuf),
+    #[error("base {}: {error}", .path.display())]
+    InBase { path: PathBuf, error: Box<BadBackup> },
+}
+
+impl BadBackup {
+    /// Whether no other user or release could restore the file either.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            BadBackup::Empty
+            | BadBackup::Foreign(_)
+            | BadBackup::Truncated(_)
+            | BadBackup::Corrupt { .. }
+            | BadBackup::MissingBase(_)
+            | BadBackup::DifferentBase(_) => true,
+            BadBackup::Version(_) | BadBackup::UnknownRecord(_) | BadBackup::Unreadable(_) => false,
+            BadBackup::InBase { error, .. } => error.is_damage(),
+        }
+    }
 }
 
 impl From<BadBackup> for Failure {
@@ -88,8 +115,9 @@ struct Lengths {
 /// Reads and checks blocks.
 pub(super) struct BlockReader<R> {
     source: R,
-    checksum: u32,
-    offset: u64,
+    /// The checksum and the number of the bytes read.
+    pub checksum: u32,
+    pub offset: u64,
     /// The offset of the latest block.
     pub block_offset: u64,
 }

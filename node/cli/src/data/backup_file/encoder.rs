@@ -14,6 +14,8 @@ pub struct Encoder {
     blocks: BlockEncoder,
     /// The records of the open block.
     content: Vec<u8>,
+    /// A `Copy` or `Skip` whose count can still grow.
+    run: Option<Record>,
     keys: u64,
 }
 
@@ -22,6 +24,9 @@ impl Encoder {
     pub fn start(mut header: Header) -> (Encoder, Vec<u8>) {
         let mut encoder = Encoder::default();
         let access = mem::take(&mut header.access);
+        if let Some(base) = header.base.take() {
+            encoder.append(&Record::Base(base));
+        }
         encoder.append(&header.into_record());
         if !access.is_empty() {
             encoder.append(&Record::Access(access));
@@ -68,6 +73,31 @@ impl Encoder {
         bytes
     }
 
+    /// Adds the next key of the base.
+    #[must_use]
+    pub fn copy(&mut self) -> Vec<u8> {
+        self.keys += 1;
+        let mut bytes = Vec::new();
+        if let Some(Record::Copy(count)) = &mut self.run {
+            *count += 1;
+        } else {
+            self.end_run();
+            self.close_full_block(&mut bytes);
+            self.run = Some(Record::Copy(1));
+        }
+        bytes
+    }
+
+    /// Leaves out the next key or piece of the base.
+    pub fn skip(&mut self) {
+        if let Some(Record::Skip(count)) = &mut self.run {
+            *count += 1;
+        } else {
+            self.end_run();
+            self.run = Some(Record::Skip(1));
+        }
+    }
+
     /// The number of keys added so far.
     pub fn keys(&self) -> u64 {
         self.keys
@@ -83,7 +113,14 @@ impl Encoder {
         self.close_block()
     }
 
+    fn end_run(&mut self) {
+        if let Some(run) = self.run.take() {
+            self.append(&run);
+        }
+    }
+
     fn append(&mut self, record: &Record) {
+        self.end_run();
         match postcard::to_extend(record, mem::take(&mut self.content)) {
             Ok(content) => self.content = content,
             Err(error) => unreachable!("postcard encodes every record into a vector: {error}"),

@@ -1,32 +1,60 @@
 //! The entry point through which `tests/fuzz` reaches the backup reader.
 
 use super::blocks::BlockEncoder;
-use super::{BadBackup, Encoder, Entry, Header, Reader, Summary};
+use super::reader::Entry;
+use super::records::Record;
+use super::{BadBackup, BaseId, CHAIN_FILES_MAX, Chain, Encoder, Header, Summary};
+use std::path::{Path, PathBuf};
 
 /// The content of a backup file.
 pub(super) type Content = (Header, Vec<Entry>, Summary);
 
 /// Reads `input` as a file, and again as the records of a block with correct checksums, which a fuzzer could
-/// not guess. Returns whether either is a valid backup.
+/// not guess. Its two halves are also read as the records of a base and of an incremental backup. Returns
+/// whether any of these is a valid backup.
 ///
 /// # Panics
 /// If the content of a valid backup does not survive encoding and reading it again.
 pub fn read_backup(input: &[u8]) -> bool {
     let block = BlockEncoder::default().encode(input);
-    let valid: Vec<Content> = [input, &block].into_iter().filter_map(|file| decode(file).ok()).collect();
+    let results = [decode(input), decode(&block), decode_halves(input)];
+    let valid: Vec<Content> = results.into_iter().flatten().collect();
     for content in &valid {
         assert_eq!(decode(&encode(content)).ok().as_ref(), Some(content));
     }
     !valid.is_empty()
 }
 
+fn decode_halves(input: &[u8]) -> Result<Content, BadBackup> {
+    let (base, edits) = input.split_at(input.len() / 2);
+    let base = BlockEncoder::default().encode(base);
+    let first = postcard::to_allocvec(&Record::Base(id_of(&base)?)).unwrap_or_default();
+    decode_with_base(&BlockEncoder::default().encode(&[&first, edits].concat()), &base)
+}
+
+pub(super) fn id_of(file: &[u8]) -> Result<BaseId, BadBackup> {
+    Ok(BaseId {
+        name: "base".to_owned(),
+        started_at_ms: decode(file)?.0.started_at_ms,
+        bytes: file.len() as u64,
+        checksum: file.last_chunk().copied().map_or(0, u32::from_le_bytes),
+    })
+}
+
 pub(super) fn decode(file: &[u8]) -> Result<Content, BadBackup> {
-    let mut reader = Reader::open(file)?;
+    decode_with_base(file, &[])
+}
+
+/// The content of the equivalent full backup.
+pub(super) fn decode_with_base(file: &[u8], base: &[u8]) -> Result<Content, BadBackup> {
+    let mut chain =
+        Chain::open_with(file, Path::new(""), CHAIN_FILES_MAX, &|_, _| Ok((PathBuf::new(), base)))?;
     let mut entries = Vec::new();
-    while let Some(entry) = reader.next()? {
+    while let Some(entry) = chain.next()? {
         entries.push(entry);
     }
-    Ok((reader.header().clone(), entries, reader.summary().cloned().unwrap_or_default()))
+    let header = Header { base: None, ..chain.header().clone() };
+    Ok((header, entries, chain.summary().cloned().unwrap_or_default()))
 }
 
 pub(super) fn encode((header, entries, summary): &Content) -> Vec<u8> {

@@ -1,10 +1,14 @@
-//! The backup file format: a stream of [`records`] inside compressed, checksummed [`blocks`].
+//! The backup file format: a stream of [`records`] inside compressed, checksummed [`blocks`]. An incremental
+//! file holds its difference from a [`base`], and is read as a [`chain`].
 //!
 //! Invariants: a file is complete only if it ends with its summary record, and no key is returned before all
 //! its versions have passed their checksums. Deliberately absent: an index, so that a backup can be written
 //! to a pipe and read from one. `node/docs/formats.md` describes the bytes.
 
+mod base;
+mod batches;
 mod blocks;
+mod chain;
 mod encoder;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
@@ -13,7 +17,10 @@ mod records;
 #[cfg(test)]
 mod tests;
 
+pub use base::BaseId;
+pub use batches::Batches;
 pub use blocks::{BadBackup, MAGIC};
+pub use chain::{CHAIN_FILES_MAX, Chain};
 pub use encoder::Encoder;
-pub use reader::{Entry, Reader};
+pub use reader::Reader;
 pub use records::{Definition, Header, Part, Summary};

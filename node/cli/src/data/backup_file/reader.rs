@@ -1,4 +1,4 @@
-//! Reads the keys of a backup file in order, and checks its structure.
+//! Reads the edits of one backup file in order, and checks its structure.
 //!
 //! Memory is bounded by one block, and one key or piece.
 
@@ -29,6 +29,14 @@ pub struct Entry {
     /// The index of its keyspace in the header.
     pub keyspace: usize,
     pub saved: SavedKey,
+}
+
+/// A step that builds a backup's keys from those of its base. A full backup only inserts.
+#[derive(Debug)]
+pub(super) enum Edit {
+    Insert(Entry),
+    Copy { keyspace: usize, count: u64 },
+    Skip(u64),
 }
 
 /// A collection whose elements are being read.
@@ -69,6 +77,8 @@ pub struct Reader<R> {
     open: Option<Entry>,
     open_collection: Option<OpenCollection>,
     open_bytes: usize,
+    /// A copy or skip that follows the key which was returned last.
+    pending: Option<Edit>,
     keys: u64,
     dropped_keyspaces: BTreeSet<KeyspaceName>,
     /// The keyspaces that end within a collection, which only a dropped one may.
@@ -80,7 +90,12 @@ impl<R: Read> Reader<R> {
     /// Reads the signature, and the header with its access rules.
     pub fn open(source: R) -> Result<Reader<R>, BadBackup> {
         let mut records = Records { blocks: BlockReader::open(source)?, content: Vec::new(), position: 0 };
-        let header = Header::from_record(records.next()?);
+        let header = match records.next()? {
+            Record::Base(id) if id.is_valid() => {
+                Header::from_record(records.next()?).map(|header| Header { base: Some(id), ..header })
+            }
+            record => Header::from_record(record),
+        };
         let mut header = header.ok_or_else(|| records.blocks.corrupt("it has no valid header"))?;
         header.access = records.next_access().unwrap_or_default();
         Ok(Reader {
@@ -90,6 +105,7 @@ impl<R: Read> Reader<R> {
             open: None,
             open_collection: None,
             open_bytes: 0,
+            pending: None,
             keys: 0,
             dropped_keyspaces: BTreeSet::new(),
             interrupted: BTreeSet::new(),
@@ -106,16 +122,28 @@ impl<R: Read> Reader<R> {
         self.summary.as_ref()
     }
 
-    /// The next key. `None` means that the file is complete and intact.
-    pub fn next(&mut self) -> Result<Option<Entry>, BadBackup> {
-        while self.summary.is_none() {
+    pub(super) fn bytes_read(&self) -> u64 {
+        self.records.blocks.offset
+    }
+
+    /// The checksum of the bytes read.
+    pub(super) fn checksum(&self) -> u32 {
+        self.records.blocks.checksum
+    }
+
+    /// The next edit. `None` means that the file is complete and intact.
+    pub(super) fn next(&mut self) -> Result<Option<Edit>, BadBackup> {
+        while self.summary.is_none() && self.pending.is_none() {
             let record = self.records.next()?;
             if !matches!(record, Record::Element { .. }) {
                 self.close_collection()?;
                 self.check_continuity(&record)?;
             }
             let complete = match record {
-                Record::Header(_) | Record::HeaderWithModes { .. } | Record::HeaderWithGroups { .. } => {
+                Record::Base(_)
+                | Record::Header(_)
+                | Record::HeaderWithModes { .. }
+                | Record::HeaderWithGroups { .. } => {
                     return Err(self.corrupt("it has a second header"));
                 }
                 Record::Keyspace(index) if index < self.header.keyspaces.len() => {
@@ -149,6 +177,15 @@ impl<R: Read> Reader<R> {
                     self.add_sibling(StoredValue::new(value, expires_at_ms))?;
                     None
                 }
+                Record::Copy(count) => {
+                    let keyspace = self.count_keys(count)?;
+                    self.pending = Some(Edit::Copy { keyspace, count });
+                    self.open.take()
+                }
+                Record::Skip(count) => {
+                    self.pending = Some(Edit::Skip(count));
+                    self.open.take()
+                }
                 Record::Access(_) => return Err(self.corrupt("its access rules are out of place")),
                 Record::Dropped(name) => {
                     self.add_dropped(name)?;
@@ -159,11 +196,21 @@ impl<R: Read> Reader<R> {
                     self.open.take()
                 }
             };
-            if complete.is_some() {
-                return Ok(complete);
+            if let Some(entry) = complete {
+                return Ok(Some(Edit::Insert(entry)));
             }
         }
-        Ok(None)
+        Ok(self.pending.take())
+    }
+
+    /// Counts further keys, and returns the index of their keyspace.
+    fn count_keys(&mut self, count: u64) -> Result<usize, BadBackup> {
+        let keyspace = self.keyspace.ok_or_else(|| self.corrupt("a key has no keyspace"))?;
+        if self.interrupted.contains(&keyspace) {
+            return Err(self.corrupt(MISSING_PIECE));
+        }
+        self.keys = self.keys.saturating_add(count);
+        Ok(keyspace)
     }
 
     fn add_dropped(&mut self, name: KeyspaceName) -> Result<(), BadBackup> {
@@ -194,15 +241,11 @@ impl<R: Read> Reader<R> {
         version: Option<StoredValue>,
         revision: Option<u64>,
     ) -> Result<Option<Entry>, BadBackup> {
-        let keyspace = self.keyspace.ok_or_else(|| self.corrupt("a key has no keyspace"))?;
+        let keyspace = self.count_keys(1)?;
         if self.header.keyspaces.get(keyspace).is_none_or(|known| known.is_linearizable != revision.is_some())
         {
             return Err(self.corrupt("a key does not fit the mode of its keyspace"));
         }
-        if self.interrupted.contains(&keyspace) {
-            return Err(self.corrupt(MISSING_PIECE));
-        }
-        self.keys += 1;
         self.open_bytes = version.as_ref().map_or(0, |first| first.value.len());
         let versions = Vec::from_iter(version);
         let revision = revision.map(Revision::new);
@@ -293,7 +336,7 @@ impl<R: Read> Reader<R> {
         }
     }
 
-    fn corrupt(&self, reason: &'static str) -> BadBackup {
+    pub(super) fn corrupt(&self, reason: &'static str) -> BadBackup {
         self.records.blocks.corrupt(reason)
     }
 }

@@ -3,6 +3,7 @@
 //! postcard is positional, so fields never change. New content, such as a new keyspace property,
 //! is an appended variant of [`Record`], which older releases refuse instead of dropping it.
 
+use super::base::BaseId;
 use crate::data::saved::Piece;
 use crate::definition;
 use anser_client::access::AccessList;
@@ -50,6 +51,13 @@ pub(super) enum Record {
     HeaderWithGroups { header: Header, linearizable: Vec<usize>, grouped: Vec<usize> },
     /// Like `Collection`, for a part of a large one. Only its first piece counts as a key.
     Piece { key: Key, kind: Kind, expires_at_ms: Option<u64>, revision: Option<u64>, piece: Piece },
+    /// The base of an incremental backup. It precedes the header, so that older releases refuse the file
+    /// before they change anything.
+    Base(BaseId),
+    /// This many next keys of the base are unchanged. None is in pieces.
+    Copy(u64),
+    /// This many next keys or pieces of the base are left out, as are all that remain at the end.
+    Skip(u64),
 }
 
 /// The origin and scope of a backup.
@@ -65,6 +73,9 @@ pub struct Header {
     /// The grants and revocations. Encoded apart, in [`Record::Access`].
     #[serde(skip)]
     pub access: AccessList,
+    /// The base, if the backup is incremental. Encoded apart, in [`Record::Base`].
+    #[serde(skip)]
+    pub base: Option<BaseId>,
 }
 
 /// A keyspace's name, properties and mode.
@@ -84,7 +95,7 @@ pub struct Definition {
 /// The outcome of a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Summary {
-    /// The number of keys in the file.
+    /// The number of keys, including those that an incremental backup takes from its base.
     pub keys: u64,
     /// The nodes with replicas that were not read.
     pub unread_nodes: Vec<String>,
@@ -104,6 +115,16 @@ pub struct Part {
 }
 
 impl Header {
+    /// How this backup differs from `other` in its cluster or part, if it does.
+    pub fn origin_difference(&self, other: &Header) -> Option<String> {
+        if self.cluster_id != other.cluster_id {
+            let name = self.cluster_name.escape_debug();
+            let id = self.cluster_id.escape_debug();
+            return Some(format!("it is a backup of another cluster, {name} with ID {id}"));
+        }
+        (self.part != other.part).then(|| format!("it holds part {} instead of {}", self.part, other.part))
+    }
+
     /// The first record of a file.
     pub(super) fn into_record(self) -> Record {
         let indexes = |is_selected: fn(&Definition) -> bool| -> Vec<usize> {
@@ -130,17 +151,7 @@ impl Header {
                 }
                 (header, linearizable)
             }
-            Record::Keyspace(_)
-            | Record::Key { .. }
-            | Record::Sibling { .. }
-            | Record::End(_)
-            | Record::Register { .. }
-            | Record::Collection { .. }
-            | Record::Piece { .. }
-            | Record::HiddenCollection { .. }
-            | Record::Element { .. }
-            | Record::Access(_)
-            | Record::Dropped(_) => return None,
+            _ => return None,
         };
         for index in linearizable {
             header.keyspaces.get_mut(index)?.is_linearizable = true;

@@ -1,7 +1,10 @@
 //! Tests of the backup format: golden bytes, round trips, and every way to truncate or corrupt a file.
 
+mod incremental;
+
 use super::blocks::{BLOCK_BYTES, BlockEncoder, BlockReader};
 use super::fuzzing::{Content, decode, encode, read_backup};
+use super::reader::Entry;
 use super::records::Record;
 use super::*;
 use crate::data::saved::{Piece, SavedKey};
@@ -44,6 +47,7 @@ fn header() -> Header {
             Definition::new(&carts, Mode::Available),
         ],
         access: AccessList::default(),
+        base: None,
     }
 }
 

@@ -22,7 +22,7 @@ use crate::{ClientArgs, parse};
 use access::AccessReport;
 use anser_client::{Client, HostProfile, KeyspaceName, Level};
 use serde_json::json;
-use source::{Batch, Source};
+use source::Source;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -39,6 +39,8 @@ Examples:
   anser restore nightly.anser --overwrite
   ssh vault cat nightly.anser | anser restore -
 
+Of a chain of incremental backups, name only the newest file. Its bases are read with it.
+
 Missing keyspaces are created, which needs an operator's certificate. Their replication is adapted to
 this cluster's data centres and size. Modes, types, siblings and expiry times are kept. In a linearizable
 keyspace, each key gets a revision above the saved one; a backup with siblings is refused there.
@@ -54,6 +56,9 @@ pub struct RestoreArgs {
     /// Backups to restore, in this order, or - for stdin
     #[arg(required = true, value_name = "FILE", value_parser = parse::path())]
     files: Vec<PathBuf>,
+    /// A base of an incremental backup, if it is not in that backup's directory; may be repeated
+    #[arg(long, value_name = "OLD", value_parser = parse::path())]
+    base: Vec<PathBuf>,
     /// Keyspaces to restore [default: all]
     #[arg(long, value_name = "NAME", value_parser = parse::keyspace, value_delimiter = ',')]
     keyspace: Vec<KeyspaceName>,
@@ -97,8 +102,7 @@ impl RestoreArgs {
         if self.files.iter().collect::<BTreeSet<_>>().len() < self.files.len() {
             return Err(Failure::usage("a file is named twice"));
         }
-        let open = |path: &PathBuf| Source::open(path).map_err(|failure| failure.at(path.display()));
-        let sources = self.files.iter().map(open).collect::<Result<Vec<_>, _>>()?;
+        let sources = self.open_sources()?;
         let definitions = self.definitions(&sources)?;
         let files: Vec<_> = sources.iter().map(|source| (source.path.as_path(), source.header())).collect();
         let warnings = parts::check_origins(&files, |name| self.is_selected(name), self.allow_mixed)?;
@@ -107,6 +111,21 @@ impl RestoreArgs {
             self.restore(client, profile, sources, definitions).await
         };
         self.client.run_as_operator(restore).await
+    }
+
+    /// Opens the files, except the bases of others: restoring those too would bring deleted keys back.
+    fn open_sources(&self) -> Result<Vec<Source>, Failure> {
+        let named = [self.base.as_slice(), &self.files].concat();
+        let open = |path: &PathBuf| Source::open(path, &named).map_err(|failure| failure.at(path.display()));
+        let mut sources = self.files.iter().map(open).collect::<Result<Vec<_>, _>>()?;
+        for path in &self.files {
+            if let Some(dependent) = sources.iter().find(|source| source.depends_on(path)) {
+                let dependent = dependent.path.display();
+                output::note(&format!("{} is read only as a base of {dependent}", path.display()));
+                sources.retain(|source| source.path != *path);
+            }
+        }
+        Ok(sources)
     }
 
     fn is_selected(&self, name: &KeyspaceName) -> bool {
@@ -276,18 +295,13 @@ impl RestoreArgs {
         let target = |definition| targets.get(self.target_name(definition)?);
         let targets: Vec<Option<&Target>> = source.header().keyspaces.iter().map(target).collect();
         let mut batches = source.read();
-        loop {
-            match batches.recv().await.ok_or_else(|| Failure::bug("the reader thread panicked"))?? {
-                Batch::End(summary) => return writers.drain().await.map(|()| summary),
-                Batch::Entries(entries) => {
-                    for entry in entries {
-                        if let Some(Some(target)) = targets.get(entry.keyspace) {
-                            writers.write(target, entry.saved).await?;
-                        }
-                    }
-                }
+        while let Some(entry) = batches.next().await? {
+            if let Some(Some(target)) = targets.get(entry.keyspace) {
+                writers.write(target, entry.saved).await?;
             }
         }
+        writers.drain().await?;
+        batches.finish().await
     }
 
     /// Prints the summary, and fails if any key was refused.

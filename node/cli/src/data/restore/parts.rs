@@ -104,6 +104,7 @@ mod tests {
             part: part.parse().unwrap(),
             keyspaces: vec![Definition::new(&keyspace, Mode::Available)],
             access: AccessList::default(),
+            base: None,
         }
     }
 

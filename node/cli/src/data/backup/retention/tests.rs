@@ -1,7 +1,7 @@
 //! Which files `--keep` deletes, night after night.
 
 use super::*;
-use crate::data::backup_file::{Definition, Encoder, Header, Part, Summary};
+use crate::data::backup_file::{BaseId, Definition, Encoder, Header, Part, Summary};
 use crate::data::saved::SavedKey;
 use anser_client::access::AccessList;
 use anser_client::keyspaces::Keyspace;
@@ -16,9 +16,11 @@ struct Origin {
     cluster_id: &'static str,
     part: Part,
     keys: u64,
+    /// The day of its base.
+    base: Option<u8>,
 }
 
-const SHOP: Origin = Origin { cluster_id: "0a", part: Part::ALL, keys: 40 };
+const SHOP: Origin = Origin { cluster_id: "0a", part: Part::ALL, keys: 40, base: None };
 
 /// A directory of backups, which are named by their day.
 struct Store(TempDir);
@@ -37,7 +39,8 @@ impl Store {
         self.0.path().join(format!("shop-202601{day:02}T000000Z.anser"))
     }
 
-    fn write(&self, day: u8, Origin { cluster_id, part, keys }: Origin) -> Contents {
+    fn write(&self, day: u8, Origin { cluster_id, part, keys, base }: Origin) -> Contents {
+        let base = base.map(|day| self.path(day));
         let header = Header {
             started_at_ms: 0,
             cluster_name: "shop".to_owned(),
@@ -45,6 +48,7 @@ impl Store {
             part,
             keyspaces: vec![Definition::new(&Keyspace::first(), Mode::Available)],
             access: AccessList::default(),
+            base: base.map(|path| BaseId::of(&File::open(&path).unwrap(), &path, 0).unwrap()),
         };
         let (mut encoder, mut file) = Encoder::start(header);
         encoder.keyspace(0);
@@ -61,14 +65,20 @@ impl Store {
         }
         file.extend(encoder.finish(Summary { keys, ..Summary::default() }));
         fs::write(self.path(day), file).unwrap();
-        Contents::verify(&File::open(self.path(day)).unwrap()).unwrap()
+        self.verify(day)
+    }
+
+    fn verify(&self, day: u8) -> Contents {
+        Contents::verify(File::open(self.path(day)).unwrap(), &self.path(day), &[]).unwrap()
     }
 
     /// Runs a job with `--keep 3` that starts and ends on these days. Returns the reasons in its warnings.
     fn run(&self, start: u8, end: u8, origin: Origin) -> Vec<String> {
         let contents = self.write(start, origin);
-        let files = Series::of(&self.0.path().join("shop-{time}.anser")).unwrap().files().unwrap();
-        let plan = plan(files, &self.path(start), &self.path(end), &contents, NonZeroUsize::new(3).unwrap());
+        let pattern = self.0.path().join("shop-{time}.anser");
+        let series = Series::of(&pattern).unwrap();
+        let keep = NonZeroUsize::new(3).unwrap();
+        let plan = plan(&series, &self.path(start), &self.path(end), &contents, keep).unwrap();
         plan.obsolete.iter().for_each(|path| fs::remove_file(path).unwrap());
         plan.spared.into_iter().map(|(_, reason)| reason).collect()
     }
@@ -132,4 +142,57 @@ fn damaged_files_go_first_and_those_of_a_later_release_stay() {
     let reasons = store.run(6, 6, SHOP);
     assert!(reasons.len() == 1 && reasons[0].contains("format version 2"), "{reasons:?}");
     assert_eq!(store.days(), [1, 2, 3, 6]);
+}
+
+#[test]
+fn chain_is_deleted_once_no_kept_backup_needs_it() {
+    let store = Store::with(&[]);
+    for (day, oldest) in (1..).zip([1, 1, 1, 1, 1, 1, 5, 5, 5, 5, 9]) {
+        store.run(day, day, Origin { base: (day % 4 != 1).then_some(day - 1), ..SHOP });
+        assert_eq!(store.days(), Vec::from_iter(oldest..=day));
+    }
+}
+
+#[test]
+fn every_remaining_backup_can_be_restored() {
+    for seed in 0..20 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let store = Store::with(&[]);
+        for day in 1..=15 {
+            let base = random.choice(store.days()).filter(|_| random.u8(..4) > 0);
+            let keys = if random.u8(..8) == 0 { 40 } else { 2 };
+            store.run(day, day, Origin { base, keys, ..SHOP });
+            for day in store.days() {
+                store.verify(day);
+            }
+        }
+    }
+}
+
+#[test]
+fn bases_of_other_series_and_of_running_jobs_stay() {
+    for name in ["before-upgrade.anser", "shop-20260120T000000Z.anser.x1Y2z3.partial"] {
+        let store = Store::with(&[1, 2, 3, 4]);
+        store.write(20, Origin { base: Some(1), ..SHOP });
+        fs::rename(store.path(20), store.0.path().join(name)).unwrap();
+        store.run(5, 5, SHOP);
+        assert_eq!(store.days(), [1, 3, 4, 5], "{name}");
+    }
+}
+
+#[test]
+fn backup_without_its_base_displaces_no_intact_one() {
+    let store = Store::with(&[1, 2, 3]);
+    store.write(4, Origin { base: Some(3), ..SHOP });
+    fs::remove_file(store.path(3)).unwrap();
+    store.run(5, 5, SHOP);
+    assert_eq!(store.days(), [1, 2, 5]);
+}
+
+#[test]
+fn files_before_one_of_a_later_release_may_be_its_bases() {
+    let store = Store::with(&[1, 3, 4, 5]);
+    fs::write(store.path(2), b"\x89ANSERBK\x02").unwrap();
+    store.run(6, 6, SHOP);
+    assert_eq!(store.days(), [1, 2, 4, 5, 6]);
 }

@@ -1,0 +1,79 @@
+//! Reads a backup on a thread of its own, so that a slow file never stalls the runtime and its connections.
+
+use super::blocks::BadBackup;
+use super::chain::Chain;
+use super::reader::Entry;
+use super::records::Summary;
+use crate::failure::Failure;
+use std::collections::VecDeque;
+use std::fs::File;
+use tokio::sync::mpsc;
+
+/// A batch ends at this many keys, or at [`BATCH_BYTES`].
+const BATCH_KEYS_MAX: usize = 256;
+const BATCH_BYTES: usize = 256 * 1024;
+/// Number of batches that wait for the receiver.
+const QUEUED_BATCHES_MAX: usize = 1;
+
+/// The receiving side of the reader thread, which ends when this is dropped.
+pub struct Batches {
+    queue: mpsc::Receiver<Result<Batch, BadBackup>>,
+    current: Batch,
+}
+
+#[derive(Default)]
+struct Batch {
+    entries: VecDeque<Entry>,
+    /// Set in the last batch.
+    summary: Option<Summary>,
+}
+
+impl Batches {
+    pub fn start(mut chain: Chain<File>) -> Batches {
+        let (sender, queue) = mpsc::channel(QUEUED_BATCHES_MAX);
+        std::thread::spawn(move || {
+            loop {
+                let batch = read_batch(&mut chain);
+                let has_more = batch.as_ref().is_ok_and(|batch| batch.summary.is_none());
+                if sender.blocking_send(batch).is_err() || !has_more {
+                    return;
+                }
+            }
+        });
+        Batches { queue, current: Batch::default() }
+    }
+
+    /// The key that [`Self::next`] will return.
+    pub async fn peek(&mut self) -> Result<Option<&Entry>, Failure> {
+        if self.current.entries.is_empty() && self.current.summary.is_none() {
+            self.current =
+                self.queue.recv().await.ok_or_else(|| Failure::bug("the reader thread panicked"))??;
+        }
+        Ok(self.current.entries.front())
+    }
+
+    /// The next key, or `None` at the end of an intact backup.
+    pub async fn next(&mut self) -> Result<Option<Entry>, Failure> {
+        self.peek().await?;
+        Ok(self.current.entries.pop_front())
+    }
+
+    /// Checks the rest of the backup, and returns its summary.
+    pub async fn finish(mut self) -> Result<Summary, Failure> {
+        while self.next().await?.is_some() {}
+        Ok(self.current.summary.unwrap_or_default())
+    }
+}
+
+fn read_batch(chain: &mut Chain<File>) -> Result<Batch, BadBackup> {
+    let mut entries = VecDeque::new();
+    let mut bytes = 0;
+    while entries.len() < BATCH_KEYS_MAX && bytes < BATCH_BYTES {
+        let Some(entry) = chain.next()? else {
+            return Ok(Batch { entries, summary: chain.summary().cloned() });
+        };
+        bytes += entry.saved.bytes();
+        entries.push_back(entry);
+    }
+    Ok(Batch { entries, summary: None })
+}
