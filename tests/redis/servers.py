@@ -146,10 +146,10 @@ def anser(binary: Path, *options: str) -> Iterator[Cluster]:
 
 
 @contextmanager
-def redis_server(binary: str) -> Iterator[int]:
+def redis_server(binary: str, *options: str) -> Iterator[int]:
     """Runs Redis without persistence, and yields its port."""
     port = free_ports()
-    command = [binary, "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
+    command = [binary, "--bind", "127.0.0.1", "--port", str(port), "--save", "", *options]
     with tempfile.TemporaryDirectory() as root:
         with processes.running([*command, "--dir", root], Path(root, "log")):
             wait_for("Redis serves", lambda: Connection(port).call("PING").text == b"PONG")

@@ -100,7 +100,7 @@ enum Cli {
     Range(data::range::RangeArgs),
     /// Print a key or a group whenever it changes
     Watch(data::watch::WatchArgs),
-    /// Import JSON, CSV or TSV
+    /// Import JSON, CSV or TSV, or copy a Redis database
     Load(load::LoadArgs),
     /// Print a keyspace as JSON lines, which `load` reads back
     Export(data::export::ExportArgs),
@@ -205,7 +205,7 @@ pub fn main() -> ExitCode {
     match cli.run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            output::note(&format!("anser: {failure}"));
+            output::note(&format!("anser: {}", without_logins(failure.to_string())));
             ExitCode::from(exit_code(&failure))
         }
     }
@@ -219,9 +219,22 @@ fn report_parse_error(error: &clap::Error) -> ExitCode {
     if is_help {
         let _ignored = error.print();
     } else {
-        output::note(&format!("anser: {}", usage_error(error)));
+        output::note(&format!("anser: {}", without_logins(usage_error(error))));
     }
     ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2))
+}
+
+/// Hides the logins of the URLs among the arguments. An error can quote a URL that is in the wrong place.
+fn without_logins(mut message: String) -> String {
+    for argument in std::env::args_os() {
+        if let Some(login) = load::login_of(&argument.to_string_lossy()) {
+            // Messages collapse whitespace, and some escape the argument.
+            for form in [login.to_owned(), login.escape_debug().to_string()] {
+                message = message.replace(&Failure::usage(format!("{form}@")).line, "***@");
+            }
+        }
+    }
+    message
 }
 
 /// Condenses clap's error to one line. For a command name known from other stores, suggests the equivalent.

@@ -4,6 +4,7 @@
 
 mod keyspaces;
 mod limits;
+mod load;
 mod pipelines;
 mod protocol;
 mod pubsub;

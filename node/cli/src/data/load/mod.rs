@@ -2,6 +2,7 @@
 //!
 //! A `reader` thread decodes the `input` and parses it into rows (`source`, `json`, `table`). Concurrent
 //! `workers` store or verify the rows, and the `tally` reports failures and the line from which to resume.
+//! A URL instead of a file selects the copy of a `redis` database.
 
 mod duplicates;
 mod float_keys;
@@ -12,6 +13,7 @@ mod json;
 mod lines;
 mod reader;
 mod record;
+mod redis;
 mod row;
 mod source;
 mod table;
@@ -31,6 +33,8 @@ use duplicates::KEYS_REMEMBERED_MAX;
 use encoding_rs::Encoding;
 use input::Input;
 use reader::{Reader, ReaderResult};
+pub use redis::login_of;
+use redis::{RedisLoad, TlsArgs, is_url_like};
 use serde::Serialize;
 use source::{Format, ParseOptions};
 use std::path::PathBuf;
@@ -50,6 +54,14 @@ Examples:
   anser load measurements.csv.gz --key-field station
   anser load prices.csv --separator ';' --encoding windows-1252
   anser load users.jsonl --verify
+  anser load redis://127.0.0.1:6379/0 --keyspace sessions
+
+Redis and Valkey:
+  redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE] copies the strings, hashes, lists, sets and sorted
+  sets of a running server, with their expiry times. rediss:// uses TLS. REDISCLI_AUTH supplies the
+  password if the URL has none. The server is only read. Each key replaces its whole value, and each
+  key that cannot be copied is listed with the reason. Collections of over 1 MiB need a linearizable
+  keyspace. The copy is no snapshot, so stop the writers first.
 
 JSON:
   Each row is {\"key\":…,\"value\":…}. A string value is stored as text and any other value as JSON;
@@ -73,7 +85,7 @@ Compression (gzip, zstd) and UTF-16 are detected from the content.
 If several rows have the same key, the last one wins. Duplicates are counted among the first 7340032
 keys, which takes up to 220 MB of memory. Repeating an import is safe: it supersedes the earlier one.")]
 pub struct LoadArgs {
-    /// File to import, or - for stdin
+    /// File to import, - for stdin, or a redis:// URL
     file: PathBuf,
     /// Target keyspace
     #[arg(long, value_name = "NAME", value_parser = parse::keyspace, default_value = parse::KEYSPACE_DEFAULT)]
@@ -115,6 +127,8 @@ pub struct LoadArgs {
     #[arg(long, value_name = "DURATION", value_parser = parse::timeout, default_value = "10s")]
     timeout: Duration,
     #[command(flatten)]
+    tls: TlsArgs,
+    #[command(flatten)]
     client: ClientArgs,
 }
 
@@ -134,6 +148,11 @@ struct LoadedJson {
 
 impl LoadArgs {
     pub async fn run(self) -> Result<(), Failure> {
+        let source = self.file.to_string_lossy();
+        if is_url_like(&source) && !self.file.exists() {
+            return self.for_redis()?.run(&source).await;
+        }
+        self.tls.require_none()?;
         let at = |failure: Failure| failure.at(format_args!("load {}", self.file.display()));
         let (import, reader) = self.start().await.map_err(at)?;
         let end = import.run(self.concurrency).await;
@@ -143,6 +162,30 @@ impl LoadArgs {
         import.client.close().await;
         let ended = ended.transpose().map_err(|_| at(Failure::bug("the reader thread panicked")))?;
         import.tally(|tally| self.end(tally, import.started.elapsed(), end, ended)).map_err(at)
+    }
+
+    fn for_redis(&self) -> Result<RedisLoad<'_>, Failure> {
+        let file_options = [
+            ("--key-field", self.key_field.is_some()),
+            ("--format", self.format.is_some()),
+            ("--separator", self.separator.is_some()),
+            ("--plain-quotes", self.plain_quotes),
+            ("--encoding", self.encoding.is_some()),
+            ("--from", self.from != 1),
+        ];
+        if let Some((option, _)) = file_options.into_iter().find(|(_, is_given)| *is_given) {
+            return Err(Failure::usage(format!("load: {option} applies only to files, and this is a URL")));
+        }
+        Ok(RedisLoad {
+            keyspace: &self.keyspace,
+            level: self.consistency.or(self.w),
+            ttl: self.ttl,
+            timeout: self.timeout,
+            concurrency: self.concurrency,
+            verify: self.verify,
+            tls: &self.tls,
+            client: &self.client,
+        })
     }
 
     /// Connects to the cluster and starts the reader thread.

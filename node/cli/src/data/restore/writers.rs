@@ -1,23 +1,18 @@
-//! Writes the keys of a restore concurrently, within bounds on their number and size, and counts the
-//! outcomes.
+//! Writes the keys of a restore concurrently, and counts the outcomes.
 
 use super::targets::Target;
 use crate::data::backup::contents::now_ms;
 use crate::data::collections;
+use crate::data::in_flight::InFlight;
+use crate::data::replacer::Replacer;
 use crate::data::saved::SavedKey;
 use crate::data::siblings::{self, KeyModel};
 use crate::failure::{Failure, FailureKind};
 use crate::output;
-use anser_client::{Client, Error, ErrorKind, Key, KeyspaceName, Level, Revision};
+use anser_client::{Client, Error, Key, KeyspaceName, Level};
 use indicatif::ProgressBar;
 use std::time::Duration;
-use tokio::task::JoinSet;
 
-/// Maximum size of the keys in flight. A larger key is written alone.
-const IN_FLIGHT_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Most attempts per key. Replacing a key is idempotent, so an *unknown* outcome is retried too.
-const ATTEMPTS_MAX: u32 = 3;
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Maximum number of refused keys that are listed.
 const LISTED_MAX: u64 = 10;
 
@@ -46,7 +41,6 @@ pub(super) struct Counts {
 struct Outcome {
     keyspace: KeyspaceName,
     key: Key,
-    bytes: usize,
     is_expired: bool,
     /// The number of siblings that were not written, because of the sibling limits.
     left_out: usize,
@@ -60,14 +54,13 @@ pub(super) struct Writers<'a> {
     client: &'a Client,
     options: WriteOptions,
     bar: &'a ProgressBar,
-    tasks: JoinSet<Outcome>,
-    bytes: usize,
+    tasks: InFlight<Outcome>,
     pub counts: Counts,
 }
 
 impl<'a> Writers<'a> {
     pub fn new(client: &'a Client, options: WriteOptions, bar: &'a ProgressBar) -> Self {
-        Writers { client, options, bar, tasks: JoinSet::new(), bytes: 0, counts: Counts::default() }
+        Writers { client, options, bar, tasks: InFlight::new(options.concurrency), counts: Counts::default() }
     }
 
     /// Starts to write a key, once there is capacity. Fails if an earlier write has failed.
@@ -81,6 +74,9 @@ impl<'a> Writers<'a> {
             let failure = siblings::in_register(entry.versions.len());
             return Err(failure.at(format_args!("{}/{}", target.name, output::key(&entry.key))));
         }
+        let keyspace = self.client.keyspace(target.name.as_str());
+        let keyspace = keyspace.with_level(self.options.level).with_timeout(self.options.timeout);
+        let replacer = Replacer { keyspace, model: target.model, may_hold_keys: target.may_hold_keys };
         if let Some(piece) = entry.piece {
             let at =
                 |failure: Failure| failure.at(format_args!("{}/{}", target.name, output::key(&entry.key)));
@@ -89,40 +85,36 @@ impl<'a> Writers<'a> {
             }
             // Pieces are written in order, and the last one counts as the key.
             if !piece.is_last {
-                return replace(self.client, target, &entry, self.options)
-                    .await
-                    .map_err(|error| at(error.into()));
+                return replacer.replace(&entry).await.map_err(|error| at(error.into()));
             }
         }
         let bytes = entry.bytes();
-        while self.tasks.len() >= self.options.concurrency || self.bytes + bytes > IN_FLIGHT_BYTES_MAX {
-            let Some(outcome) = self.tasks.join_next().await else { break };
-            self.count(outcome.map_err(Failure::bug)?)?;
+        while !self.tasks.has_room(bytes)
+            && let Some(outcome) = self.tasks.next().await?
+        {
+            self.count(outcome)?;
         }
-        self.bytes += bytes;
         self.counts.resolved +=
             u64::from(target.model == KeyModel::LastWriteWins && entry.versions.len() > 1);
         let excess = siblings::excess(&entry.versions);
         entry.versions.drain(..excess);
         let left_out = if target.model == KeyModel::Siblings { excess } else { 0 };
-        let client = self.client.clone();
-        let target = target.clone();
-        let options = self.options;
-        self.tasks.spawn(async move {
-            let result = replace(&client, &target, &entry, options).await;
+        let keyspace = target.name.clone();
+        self.tasks.start(bytes, async move {
+            let result = replacer.replace(&entry).await;
             let strings = entry.versions.iter().map(|version| version.expires_at_ms);
             let mut times =
                 strings.chain(entry.collections.iter().map(|collection| collection.expires_at_ms));
             let is_expired = times.all(|time| time.is_some_and(|at| at <= now_ms()));
-            Outcome { keyspace: target.name, key: entry.key, bytes, is_expired, left_out, hidden, result }
+            Outcome { keyspace, key: entry.key, is_expired, left_out, hidden, result }
         });
         Ok(())
     }
 
     /// Waits for all writes in flight.
     pub async fn drain(&mut self) -> Result<(), Failure> {
-        while let Some(outcome) = self.tasks.join_next().await {
-            self.count(outcome.map_err(Failure::bug)?)?;
+        while let Some(outcome) = self.tasks.next().await? {
+            self.count(outcome)?;
         }
         Ok(())
     }
@@ -130,9 +122,8 @@ impl<'a> Writers<'a> {
     /// Counts an outcome. A key that exceeds a limit is reported; any other failure ends the restore.
     fn count(
         &mut self,
-        Outcome { keyspace, key, bytes, is_expired, left_out, hidden, result }: Outcome,
+        Outcome { keyspace, key, is_expired, left_out, hidden, result }: Outcome,
     ) -> Result<(), Failure> {
-        self.bytes -= bytes;
         self.bar.inc(1);
         let at = |failure: Failure| failure.at(format_args!("{keyspace}/{}", output::key(&key)));
         let failure = match result {
@@ -156,38 +147,5 @@ impl<'a> Writers<'a> {
         }
         self.counts.first_failure.get_or_insert(failure);
         Ok(())
-    }
-}
-
-async fn replace(
-    client: &Client,
-    target: &Target,
-    entry: &SavedKey,
-    options: WriteOptions,
-) -> Result<(), Error> {
-    let keyspace =
-        client.keyspace(target.name.as_str()).with_level(options.level).with_timeout(options.timeout);
-    let mut attempts = 0;
-    loop {
-        attempts += 1;
-        let result = match (entry.collections.first(), entry.versions.as_slice()) {
-            (Some(first), _) => {
-                collections::replace(&keyspace, target.model, &entry.key, first, entry.revision, entry.piece)
-                    .await
-            }
-            (None, [only]) if target.model == KeyModel::Register => {
-                keyspace.restore(&entry.key, only, entry.revision.unwrap_or(Revision::new(0))).await.map(drop)
-            }
-            _ if target.may_hold_keys => keyspace.replace(&entry.key, &entry.versions).await,
-            _ => keyspace.replace_absent(&entry.key, &entry.versions).await,
-        };
-        // A node may not have learned of a new keyspace yet.
-        let may_pass = |error: &Error| {
-            error.is_retryable() || error.is_unknown() || error.kind() == ErrorKind::UnknownKeyspace
-        };
-        if attempts == ATTEMPTS_MAX || !result.as_ref().is_err_and(may_pass) {
-            return result;
-        }
-        tokio::time::sleep(RETRY_PAUSE).await;
     }
 }

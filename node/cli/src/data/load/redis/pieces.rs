@@ -1,0 +1,79 @@
+//! Cuts the elements of a collection into pieces that each fit one request. Performs no I/O.
+
+use super::commands;
+use super::connection::ReadError;
+use crate::data::saved::{Piece, SavedKey};
+use anser_client::Key;
+use anser_client::types::StoredCollection;
+use anser_model::operation::{COLLECTION_BYTES_MAX, ELEMENT_OVERHEAD_BYTES, Kind, MERGED_BYTES_MAX};
+use bytes::Bytes;
+use std::mem;
+
+/// The size of a piece, unless one element is larger.
+const PIECE_BYTES_MAX: usize = 512 * 1024;
+/// Most elements of a piece. Each may touch another page, and a request loads a limited number of pages.
+const PIECE_ELEMENTS_MAX: usize = 2_000;
+
+/// A collection that is being read.
+pub(super) struct Pieces {
+    key: Key,
+    kind: Kind,
+    expires_at_ms: Option<u64>,
+    /// Only a linearizable keyspace takes a collection in several pieces.
+    is_linearizable: bool,
+    elements: Vec<(Bytes, Bytes)>,
+    bytes: usize,
+    offset: u64,
+}
+
+impl Pieces {
+    pub fn new(key: Key, kind: Kind, expires_at_ms: Option<u64>, is_linearizable: bool) -> Pieces {
+        Pieces { key, kind, expires_at_ms, is_linearizable, elements: Vec::new(), bytes: 0, offset: 0 }
+    }
+
+    /// Adds an element, and returns the piece before it if that is full.
+    pub fn push(&mut self, (name, content): (Bytes, Bytes)) -> Result<Option<SavedKey>, ReadError> {
+        let bytes = name.len() + content.len() + ELEMENT_OVERHEAD_BYTES;
+        if bytes > MERGED_BYTES_MAX {
+            return Err(ReadError::Refused(format!("an element exceeds {} MiB", MERGED_BYTES_MAX >> 20)));
+        }
+        // This only bounds the memory. The exact size is known once the scores are parsed.
+        if self.bytes > MERGED_BYTES_MAX {
+            return Err(needs_linearizable());
+        }
+        let is_full = self.bytes + bytes > PIECE_BYTES_MAX || self.elements.len() >= PIECE_ELEMENTS_MAX;
+        let full = if is_full && self.is_linearizable { self.take(false)? } else { None };
+        self.bytes += bytes;
+        self.elements.push((name, content));
+        Ok(full)
+    }
+
+    /// The last piece or the whole collection; `None` if there was no element.
+    pub fn finish(mut self) -> Result<Option<SavedKey>, ReadError> {
+        self.take(true)
+    }
+
+    fn take(&mut self, is_last: bool) -> Result<Option<SavedKey>, ReadError> {
+        if self.elements.is_empty() {
+            return Ok(None);
+        }
+        let collection = commands::collection(self.kind, mem::take(&mut self.elements))?;
+        // An available keyspace would accept a somewhat larger one, but then refuse every addition to it.
+        if !self.is_linearizable && collection.payload_bytes() > COLLECTION_BYTES_MAX {
+            return Err(needs_linearizable());
+        }
+        let piece = (self.offset > 0 || !is_last).then_some(Piece { offset: self.offset, is_last });
+        self.offset += collection.len() as u64;
+        self.bytes = 0;
+        let collections = vec![StoredCollection::new(collection, self.expires_at_ms)];
+        Ok(Some(SavedKey { key: self.key.clone(), versions: Vec::new(), collections, revision: None, piece }))
+    }
+}
+
+fn needs_linearizable() -> ReadError {
+    ReadError::Refused(format!(
+        "a collection of over {} MiB needs a linearizable keyspace; create one with `anser keyspace create \
+         NAME --mode linearizable`",
+        COLLECTION_BYTES_MAX >> 20
+    ))
+}

@@ -1,0 +1,303 @@
+//! The thread that scans a Redis database and reads its keys.
+//!
+//! Sizes are read before values, so that no command blocks the source for long or fills its output buffer.
+//! Invariant: each key that the scan returns ends in a whole value, a last piece or a refusal, unless it has
+//! been deleted. A key's pieces are consecutive.
+
+use super::commands::{self, Described, Strings, on_key};
+use super::connection::{Connection, ReadError, Server};
+use super::pieces::Pieces;
+use super::survey::Survey;
+use crate::data::backup::contents::now_ms;
+use crate::data::saved::SavedKey;
+use crate::failure::{Failure, FailureKind};
+use anser_client::{Key, StoredValue};
+use anser_model::key::VALUE_BYTES_MAX;
+use anser_model::operation::Kind;
+use bytes::Bytes;
+use redis::{Cmd, cmd};
+use std::mem;
+use tokio::sync::mpsc;
+
+/// The keys per `SCAN`, and the most events in a batch.
+const BATCH_KEYS: usize = 256;
+/// The size at which a pipeline of reads, a page of a collection or a batch of events ends.
+const BATCH_BYTES: usize = 1024 * 1024;
+const QUEUED_BATCHES_MAX: usize = 1;
+/// A longer collection is read in pages of up to about this length.
+const PAGE_ELEMENTS_MAX: usize = 1_000;
+/// The size of an element, for planning a pipeline.
+const ASSUMED_ELEMENT_BYTES: usize = 256;
+/// The reply to `PTTL` and `PEXPIRETIME` for a key that does not exist.
+const NO_KEY: i64 = -2;
+
+/// A message from the reader thread.
+pub(super) enum Event {
+    /// The first event after a successful login.
+    Connected(Survey),
+    /// A key, or a piece of one.
+    Read(SavedKey),
+    Refused {
+        key: Bytes,
+        failure: Failure,
+    },
+    /// The last event.
+    Ended(Result<(), Failure>),
+}
+
+/// Starts the thread. It ends when the receiver is dropped.
+pub(super) fn start(server: Server, is_linearizable: bool) -> mpsc::Receiver<Vec<Event>> {
+    let (sender, batches) = mpsc::channel(QUEUED_BATCHES_MAX);
+    std::thread::spawn(move || {
+        let mut outbox = Outbox { sender, events: Vec::new(), bytes: 0 };
+        let result = read_database(&server, is_linearizable, &mut outbox);
+        outbox.events.push(Event::Ended(result));
+        let _receiver_is_gone = outbox.flush();
+    });
+    batches
+}
+
+fn read_database(server: &Server, is_linearizable: bool, outbox: &mut Outbox) -> Result<(), Failure> {
+    let mut connection = Connection::open(server)?;
+    let survey = Survey::take(&mut connection, server.url.database)?;
+    outbox.push(Event::Connected(survey.clone()))?;
+    let mut reader = Reader { connection, survey, is_linearizable, outbox };
+    let mut cursor = 0;
+    loop {
+        let scan = cmd("SCAN").arg(cursor).arg("COUNT").arg(BATCH_KEYS).take();
+        let (next, names): (u64, Strings) = reader.connection.call(scan)?;
+        let keys = reader.describe(names)?;
+        reader.read_values(keys)?;
+        if next == 0 {
+            return Ok(());
+        }
+        cursor = next;
+    }
+}
+
+/// Collects events into batches.
+struct Outbox {
+    sender: mpsc::Sender<Vec<Event>>,
+    events: Vec<Event>,
+    bytes: usize,
+}
+
+impl Outbox {
+    fn push(&mut self, event: Event) -> Result<(), ReadError> {
+        if let Event::Read(saved) = &event {
+            self.bytes += saved.bytes();
+        }
+        self.events.push(event);
+        if self.events.len() >= BATCH_KEYS || self.bytes >= BATCH_BYTES { self.flush() } else { Ok(()) }
+    }
+
+    fn push_read(&mut self, saved: Option<SavedKey>) -> Result<(), ReadError> {
+        saved.map_or(Ok(()), |saved| self.push(Event::Read(saved)))
+    }
+
+    /// Reports the key if `result` is a refusal, and passes other errors on.
+    fn unless_refused<T>(
+        &mut self,
+        key: &Bytes,
+        result: Result<T, ReadError>,
+    ) -> Result<Option<T>, ReadError> {
+        let Err(ReadError::Refused(reason)) = result else { return result.map(Some) };
+        self.push(Event::Refused { key: key.clone(), failure: Failure::usage(reason) }).map(|()| None)
+    }
+
+    fn flush(&mut self) -> Result<(), ReadError> {
+        self.bytes = 0;
+        let sent = self.sender.blocking_send(mem::take(&mut self.events));
+        sent.map_err(|_| ReadError::Fatal(Failure::new(FailureKind::Interrupted, "the copy has stopped")))
+    }
+}
+
+struct Reader<'a> {
+    connection: Connection<'a>,
+    survey: Survey,
+    is_linearizable: bool,
+    outbox: &'a mut Outbox,
+}
+
+impl Reader<'_> {
+    /// Reads the types and then the lengths of some keys, in a pipeline each.
+    fn describe(&mut self, names: Strings) -> Result<Vec<Described>, ReadError> {
+        let mut keys = Vec::new();
+        for name in names.into_iter().map(Bytes::from) {
+            let key = Key::new(name.clone()).map_err(|error| ReadError::Refused(error.to_string()));
+            keys.extend(self.outbox.unless_refused(&name, key)?);
+        }
+        self.connection.send(keys.iter().map(|key| on_key("TYPE", key)))?;
+        let mut typed = Vec::new();
+        for key in keys {
+            let kind = self.connection.receive().and_then(|name: String| commands::kind(&name));
+            let kind = self.outbox.unless_refused(key.as_bytes(), kind)?.flatten();
+            typed.extend(kind.map(|kind| (key, kind)));
+        }
+        self.connection.send(typed.iter().map(|(key, kind)| commands::length(key, *kind)))?;
+        let mut described = Vec::new();
+        for (key, kind) in typed {
+            let length = match self.connection.receive() {
+                Ok(bytes) if kind == Kind::String && bytes > VALUE_BYTES_MAX => Err(too_large()),
+                length => length,
+            };
+            let length = self.outbox.unless_refused(key.as_bytes(), length)?;
+            described.extend(length.map(|length| Described { key, kind, length }));
+        }
+        Ok(described)
+    }
+
+    fn read_values(&mut self, keys: Vec<Described>) -> Result<(), ReadError> {
+        let (mut paged, small): (Vec<_>, Vec<_>) = keys.iter().partition(|one| match one.kind {
+            Kind::String => false,
+            Kind::Map if self.survey.may_expire_fields => true,
+            _ => one.length > PAGE_ELEMENTS_MAX,
+        });
+        let mut unread = small.iter();
+        while !unread.as_slice().is_empty() {
+            let sent_at_ms = now_ms();
+            let count = self.request_values(unread.as_slice())?;
+            for one in unread.by_ref().take(count) {
+                let result = self.receive_value(one, sent_at_ms);
+                if matches!(result, Err(ReadError::TooLarge)) {
+                    paged.push(one);
+                    break;
+                }
+                self.outbox.unless_refused(one.key.as_bytes(), result)?;
+            }
+        }
+        for one in paged {
+            let result = self.read_pages(&one.key, one.kind);
+            self.outbox.unless_refused(one.key.as_bytes(), result)?;
+        }
+        Ok(())
+    }
+
+    /// Requests the values and expiry times of the first keys, and returns their number.
+    fn request_values(&mut self, keys: &[&Described]) -> Result<usize, ReadError> {
+        let mut requests = Vec::new();
+        let mut bytes = 0;
+        for Described { key, kind, length } in keys {
+            requests.push([commands::whole_value(key, *kind), self.expiry_request(key)]);
+            bytes += if *kind == Kind::String { *length } else { length * ASSUMED_ELEMENT_BYTES };
+            if bytes >= BATCH_BYTES {
+                break;
+            }
+        }
+        let count = requests.len();
+        self.connection.send(requests.into_iter().flatten()).map(|()| count)
+    }
+
+    fn receive_value(
+        &mut self,
+        Described { key, kind, .. }: &Described,
+        sent_at_ms: u64,
+    ) -> Result<(), ReadError> {
+        let strings = match kind {
+            Kind::String => self.connection.receive::<Option<Vec<u8>>>().map(Strings::from_iter),
+            _ => self.connection.receive(),
+        };
+        // After a refusal, the reply with the expiry time still follows.
+        if let Err(error @ (ReadError::TooLarge | ReadError::Fatal(_))) = strings {
+            return Err(error);
+        }
+        let expiry = self.connection.receive()?;
+        if expiry == NO_KEY {
+            return Ok(());
+        }
+        let expires_at_ms = self.expiry_time(expiry, sent_at_ms);
+        if *kind == Kind::String {
+            return self.outbox.push_read(strings?.pop().map(|value| SavedKey {
+                key: key.clone(),
+                versions: vec![StoredValue::new(value, expires_at_ms)],
+                collections: Vec::new(),
+                revision: None,
+                piece: None,
+            }));
+        }
+        let mut pieces = Pieces::new(key.clone(), *kind, expires_at_ms, self.is_linearizable);
+        for element in commands::elements(*kind, strings?) {
+            self.outbox.push_read(pieces.push(element)?)?;
+        }
+        self.outbox.push_read(pieces.finish()?)
+    }
+
+    /// Reads a collection in pages, which start small and grow while their replies are small.
+    fn read_pages(&mut self, key: &Key, kind: Kind) -> Result<(), ReadError> {
+        if kind == Kind::String {
+            return Err(too_large());
+        }
+        let expiry = self.connection.call(self.expiry_request(key))?;
+        if expiry == NO_KEY {
+            return Ok(());
+        }
+        let mut pieces =
+            Pieces::new(key.clone(), kind, self.expiry_time(expiry, now_ms()), self.is_linearizable);
+        let length: usize = self.connection.call(commands::length(key, kind))?;
+        let mut elements_read = 0;
+        let mut next = Some(0);
+        let mut count = 1;
+        // A collection that keeps growing would never end. A scan can also return an element twice.
+        while let Some(cursor) = next.filter(|_| elements_read <= length.saturating_mul(2)) {
+            let page = match self.read_page(key, kind, cursor, count) {
+                Err(ReadError::TooLarge) if count > 1 => {
+                    count = 1;
+                    continue;
+                }
+                Err(ReadError::TooLarge) => return Err(too_large()),
+                page => page?,
+            };
+            let is_small = page.strings.iter().map(Vec::len).sum::<usize>() < BATCH_BYTES;
+            count = if is_small { count * 2 } else { count / 2 }.clamp(1, PAGE_ELEMENTS_MAX as u64);
+            next = page.next;
+            for element in commands::elements(kind, page.strings) {
+                elements_read += 1;
+                self.outbox.push_read(pieces.push(element)?)?;
+            }
+        }
+        let final_length: usize = self.connection.call(commands::length(key, kind))?;
+        if next.is_some() || elements_read < length || final_length != length {
+            let reason = "it changed while it was read; stop its writers, and run the command again";
+            return Err(ReadError::Refused(reason.to_owned()));
+        }
+        self.outbox.push_read(pieces.finish()?)
+    }
+
+    fn read_page(&mut self, key: &Key, kind: Kind, cursor: u64, count: u64) -> Result<Page, ReadError> {
+        let request = commands::page(key, kind, cursor, count);
+        if kind == Kind::List {
+            let strings: Strings = self.connection.call(request)?;
+            return Ok(Page { next: (strings.len() as u64 == count).then_some(cursor + count), strings });
+        }
+        let (next, strings): (u64, Strings) = self.connection.call(request)?;
+        if kind == Kind::Map && self.survey.may_expire_fields && !strings.is_empty() {
+            let fields: Vec<&[u8]> = strings.iter().step_by(2).map(Vec::as_slice).collect();
+            let ttls: Vec<i64> = self.connection.call(commands::field_ttls(key, &fields))?;
+            if ttls.iter().any(|ttl| *ttl >= 0) {
+                let reason = "some of its fields have expiry times, and in Anser only whole keys expire";
+                return Err(ReadError::Refused(reason.to_owned()));
+            }
+        }
+        Ok(Page { strings, next: (next != 0).then_some(next) })
+    }
+
+    fn expiry_request(&self, key: &Key) -> Cmd {
+        on_key(if self.survey.has_exact_expiry { "PEXPIRETIME" } else { "PTTL" }, key)
+    }
+
+    fn expiry_time(&self, reply: i64, sent_at_ms: u64) -> Option<u64> {
+        let start_ms = if self.survey.has_exact_expiry { 0 } else { sent_at_ms };
+        u64::try_from(reply).ok().map(|ms| start_ms.saturating_add(ms))
+    }
+}
+
+/// Some elements of a collection.
+struct Page {
+    strings: Strings,
+    /// The cursor of the next page, if there is one.
+    next: Option<u64>,
+}
+
+fn too_large() -> ReadError {
+    ReadError::Refused(format!("its value or one of its elements exceeds {} MiB", VALUE_BYTES_MAX >> 20))
+}
