@@ -23,6 +23,9 @@ use std::collections::BTreeSet;
 use tokio::time::{Instant, sleep, timeout_at};
 use workspace::{Halt, Workspace};
 
+/// With more undeclared keys than this, they are the likely cause of a timeout, and a retry would not help.
+const UNDECLARED_KEYS_USUAL: usize = 32;
+
 /// The input of a transaction.
 pub(crate) struct Plan<'a> {
     session: &'a Session,
@@ -138,12 +141,14 @@ impl<'a> Plan<'a> {
         }
         // Every evaluation gets the same time and random choices, so that a script names the same keys.
         let environment = script::environment(session, session.keyspace().map_err(Ending::Failed)?.ttl_ms);
+        let mut undeclared = 0;
         // Each repetition locks one more key or stages more commands, and both are limited.
         let evaluated = loop {
             let running = Workspace::new(&locked, environment).evaluate(session, self.items);
             match timeout_at(self.start_by + RUN_GRACE, running).await {
                 Ok(Ok(evaluated)) => break evaluated,
                 Ok(Err(Halt::Missing(key))) if self.may_add_keys => {
+                    undeclared += 1;
                     locked.lock(locks, &BTreeSet::from([key])).await?
                 }
                 Ok(Err(Halt::Missing(_))) => return Err(refused("a script in MULTI must declare its keys")),
@@ -151,6 +156,12 @@ impl<'a> Plan<'a> {
                     locked.stage(locks, commands, environment.now_ms).await?
                 }
                 Ok(Err(Halt::Failed(error))) => return Err(Ending::Failed(error)),
+                Err(_) if undeclared > UNDECLARED_KEYS_USUAL => {
+                    return Err(refused(format!(
+                        "the script exceeded its time while it locked {undeclared} undeclared keys one by one; \
+                         nothing was changed; pass its keys in KEYS"
+                    )));
+                }
                 Err(_) => return Err(Ending::Failed(StoreError::WaitedTooLong)),
             }
         };

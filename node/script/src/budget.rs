@@ -47,13 +47,18 @@ pub(crate) enum Stop {
     Instructions(u64),
     #[error("the script needs more than {} MiB of memory; process less data per call", .0 >> 20)]
     Memory(usize),
+    #[error("the script publishes more than {} MiB; publish less per call", .0 >> 20)]
+    Published(usize),
+    #[error("a command of the script returns more than {} MiB; read fewer keys per call", .0 >> 20)]
+    Replies(usize),
     #[error(
         "the script made more than {count} writes, or wrote more than {bytes} bytes; combine or split them"
     )]
     Writes { count: usize, bytes: usize },
     #[error(
-        "a script that uses a key besides KEYS[1] needs a linearizable keyspace, and in MULTI must declare \
-         its keys; create one with `anser keyspace create NAME --mode linearizable`"
+        "a script that uses a key besides KEYS[1] must declare it in MULTI, and needs a linearizable keyspace; \
+         pass every key in KEYS or, if the keyspace is available, use one from `anser keyspace create NAME \
+         --mode linearizable`"
     )]
     OtherKey(Key),
     /// The caller must stage this command, and repeat the run.

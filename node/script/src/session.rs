@@ -128,7 +128,7 @@ impl Session {
         self.published_bytes +=
             size_of::<Publication>() + publication.channel.len() + publication.payload.len();
         if self.published_bytes > PUBLISHED_BYTES_MAX {
-            return Err(Stop::Memory(PUBLISHED_BYTES_MAX));
+            return Err(Stop::Published(PUBLISHED_BYTES_MAX));
         }
         let reply = self.server.receivers(&publication.channel);
         if !reply.is_error() {
@@ -168,7 +168,7 @@ impl Session {
         move |key, command| {
             let reply = self.execute(key, command)?;
             bytes += reply.payload_bytes();
-            if bytes > PARTS_BYTES_MAX { Err(Stop::Memory(PARTS_BYTES_MAX)) } else { Ok(reply) }
+            if bytes > PARTS_BYTES_MAX { Err(Stop::Replies(PARTS_BYTES_MAX)) } else { Ok(reply) }
         }
     }
 

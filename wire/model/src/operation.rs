@@ -342,7 +342,8 @@ pub enum Rejection {
     ReplyTooLarge,
     /// The command, or its request or transaction, exceeds [`COMMAND_BYTES_MAX`].
     #[error(
-        "at most {} MiB of a collection can be read or changed at once; use smaller ranges or batches, or a scan",
+        "at most {} MiB of a collection can be read or changed at once; use smaller ranges or batches, a \
+         scan of its elements, or `anser export`",
         COMMAND_BYTES_MAX >> 20
     )]
     TooManyElements,

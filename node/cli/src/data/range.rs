@@ -5,7 +5,7 @@ use crate::failure::Failure;
 use crate::parse::{self, KeyArg};
 use crate::{ClientArgs, output};
 use anser_client::scan::Range;
-use anser_client::{Client, KeyspaceHandle, Level};
+use anser_client::{Client, ErrorKind, KeyspaceHandle, Level};
 use std::ffi::OsString;
 use std::io::{self, BufWriter, Write};
 use std::os::unix::ffi::OsStrExt;
@@ -106,6 +106,10 @@ impl RangeArgs {
                     "the list ends early, at {}; continue with --after",
                     output::key(&last)
                 )),
+                // A keyspace cannot be grouped later, so the advice to create one must say so.
+                None if error.kind() == ErrorKind::UnknownKeyspace => {
+                    Failure::from(error).and("ranges also need the option --grouped")
+                }
                 None => error.into(),
             });
             if let Err(error) = write_entry(&mut out, &entry?, format) {
