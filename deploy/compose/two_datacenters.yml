@@ -130,7 +130,7 @@ services:
       interval: 30s
       timeout: 5s
     # Prometheus has no authentication, so publish it on loopback only.
-    ports: ["127.0.0.1:9090:9090"]
+    ports: ["127.0.0.1:${PROMETHEUS_PORT:-9090}:9090"]
     volumes:
       - ./prometheus.yml:/etc/prometheus/prometheus.yml:ro
       - ../prometheus/anser-alerts.yml:/etc/prometheus/anser-alerts.yml:ro
