@@ -432,16 +432,16 @@ tests:
   - name: frequent rejected connections alert, and rare ones do not
     interval: 1m
     input_series:
-      - {series: 'anser_wire_rejected_total{job="anser", instance="n1", reason="bad_certificate"}', values: '0+60x30'}
-      - {series: 'anser_wire_rejected_total{job="anser", instance="n2", reason="bad_certificate"}', values: '0+1x30'}
+      - {series: 'anser_wire_rejected_total{job="anser", instance="n1", reason="bad certificate"}', values: '0+60x30'}
+      - {series: 'anser_wire_rejected_total{job="anser", instance="n2", reason="bad certificate"}', values: '0+1x30'}
     alert_rule_test:
       - {eval_time: 14m, alertname: AnserConnectionsRefused}
       - eval_time: 25m
         alertname: AnserConnectionsRefused
         exp_alerts:
-          - exp_labels: {severity: ticket, instance: n1, reason: bad_certificate}
+          - exp_labels: {severity: ticket, instance: n1, reason: bad certificate}
             exp_annotations:
-              summary: "n1 is rejecting connections: bad_certificate"
+              summary: "n1 is rejecting connections: bad certificate"
               what_to_do: "The node's log lists the addresses. A client or node has a wrong or expired certificate."
 
   - name: a reused request ID alerts for an hour
