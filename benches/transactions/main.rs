@@ -20,12 +20,14 @@ const PAUSE: Duration = Duration::from_millis(5);
 enum Operation {
     Put,
     WriteTwo,
+    UpdateOne,
     UpdateTwo,
 }
 
-const ROWS: [(Operation, &str); 3] = [
+const ROWS: [(Operation, &str); 4] = [
     (Operation::Put, "put"),
     (Operation::WriteTwo, "transaction that writes two keys"),
+    (Operation::UpdateOne, "transaction that reads two keys and writes one"),
     (Operation::UpdateTwo, "transaction that reads and writes two keys"),
 ];
 
@@ -74,10 +76,12 @@ async fn run(bank: &KeyspaceHandle, operation: Operation, pair: usize) -> Result
         return bank.put(first, VALUE).await.map(drop);
     }
     bank.transaction(|tx| async move {
-        if let Operation::UpdateTwo = operation {
+        if let Operation::UpdateOne | Operation::UpdateTwo = operation {
             tx.get_many([first, second]).await?;
         }
-        tx.put(first, VALUE).await?;
+        if let Operation::WriteTwo | Operation::UpdateTwo = operation {
+            tx.put(first, VALUE).await?;
+        }
         tx.put(second, VALUE).await
     })
     .await

@@ -65,12 +65,15 @@ pub fn body_bytes(body: &Body) -> usize {
     }
 }
 
+/// The dots of a version. Nearly all versions have one, which then needs no allocation.
+pub type Dots = SmallVec<[Dot; 1]>;
+
 /// One immutable version of a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Version {
     /// The dots of the write, sorted. There is more than one only if several replicas minted the same
     /// request.
-    pub dots: Vec<Dot>,
+    pub dots: Dots,
     /// The client's timestamp at the first attempt.
     pub issued: Hlc,
     /// The expiry time, as Unix time in milliseconds.

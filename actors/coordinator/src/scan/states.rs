@@ -70,16 +70,23 @@ impl States {
         entries: impl ExactSizeIterator<Item = (ListedKey, Bytes)>,
     ) -> Result<Vec<(KeyFingerprint, Bytes)>, BadState> {
         let mut fingerprints = Vec::with_capacity(entries.len());
-        let mut added = Vec::with_capacity(entries.len());
+        let mut added = Vec::new();
+        let count = entries.len();
         for (ListedKey { fingerprint, state }, listed_key) in entries {
             fingerprints.push((fingerprint, listed_key));
             if let Some((key, state)) = state.filter(|_| !self.has(&fingerprint)) {
+                // Only one replica sends states, unless they disagree.
+                added.reserve_exact(count - added.len());
                 added.push(Received { fingerprint, key, state: KeyState::decode_shared(&state)? });
             }
         }
         self.known.extend(added.iter().map(|added| added.fingerprint));
         self.known.sort_unstable();
-        self.received.append(&mut added);
+        if self.received.is_empty() {
+            self.received = added;
+        } else {
+            self.received.append(&mut added);
+        }
         fingerprints.sort_unstable_by_key(|(fingerprint, _)| *fingerprint);
         Ok(fingerprints)
     }
@@ -142,6 +149,8 @@ impl States {
         let scanned = |Received { fingerprint, key, state }| {
             Some(ScannedKey { position: fingerprint.position, key, content: form.of_state(&state, now_ms)? })
         };
-        states.into_iter().filter_map(scanned).collect()
+        let mut keys = Vec::with_capacity(states.len());
+        keys.extend(states.into_iter().filter_map(scanned));
+        keys
     }
 }

@@ -23,7 +23,7 @@ impl MemtableKey {
     }
 
     /// The first eight bytes, as a number with the same order.
-    pub(crate) fn prefix(&self) -> u64 {
+    pub fn prefix(&self) -> u64 {
         self.head[0]
     }
 }

@@ -80,11 +80,23 @@ impl MemtableMap {
     /// all keys before the next step overlaps those misses.
     pub fn prefetch(&self, prefixes: &[u64]) {
         let mut found = Vec::with_capacity(prefixes.len());
-        found.extend(prefixes.iter().filter_map(|prefix| self.buckets.get(*prefix)?.likely()));
-        for (key, entry) in &found {
-            black_box((key.prefix(), key.as_bytes().len(), entry.fingerprint, entry.state.len(), entry.lsn));
+        let pairs = prefixes.iter().filter_map(|prefix| self.buckets.get(*prefix)?.likely());
+        found.extend(pairs.map(|(key, entry)| (key, entry)));
+        MemtableMap::prefetch_entries(&found);
+    }
+
+    /// Like [`MemtableMap::prefetch`], for entries that were already found.
+    pub fn prefetch_entries(found: &[(&MemtableKey, &MemtableEntry)]) {
+        for (key, entry) in found {
+            black_box((
+                key.prefix(),
+                key.as_bytes().last().copied(),
+                entry.fingerprint,
+                entry.state.len(),
+                entry.lsn,
+            ));
         }
-        for (_, MemtableEntry { state, .. }) in &found {
+        for (_, MemtableEntry { state, .. }) in found {
             let front = state.get(..PREFETCH_BYTES_MAX).unwrap_or(state);
             let lines = front.iter().step_by(CACHE_LINE_BYTES).chain(front.last());
             // `is_unique` touches the reference count, which is in another cache line.

@@ -38,6 +38,8 @@ const FILLED_BYTES: usize = BLOCK_BYTES / 4 * 3;
 const HELD_PAGES_MAX: usize = 3;
 /// A foreground scan expects at most this many entries in a block.
 const BLOCK_ENTRIES_EXPECTED: usize = 32;
+/// Most entries for which a page reserves or prefetches memory.
+const EXPECTED_ENTRIES_MAX: usize = 64;
 /// Bound on how often the minimum request size doubles within one page.
 const DOUBLINGS_MAX: u32 = 6;
 
@@ -282,6 +284,13 @@ impl Engine {
         let start = MemtableKey::from(scan.start().clone());
         let iterate = if scan.is_reverse { MemtableMap::descend } else { MemtableMap::range };
         let mut sources: Vec<Source<'_>> = Vec::new();
+        if scan.is_foreground {
+            let ahead =
+                iterate(self.active.entries(), &start).take(scan.entries_max.min(EXPECTED_ENTRIES_MAX));
+            let mut entries = Vec::with_capacity(EXPECTED_ENTRIES_MAX);
+            entries.extend(ahead.take_while(|(key, _)| key.prefix() == start.prefix()));
+            MemtableMap::prefetch_entries(&entries);
+        }
         let range = iterate(self.active.entries(), &start);
         sources.push(Source::Memory(MemtableCursor { range, dropped: &[] }.peekable()));
         let group = group_of_key(&scan.from);

@@ -19,7 +19,7 @@
 use super::cells::{self, Cells};
 use super::register::{self, Register};
 use super::superseded::SupersededSet;
-use super::{BadState, Body, KeyState, Stamp, Version, body_bytes};
+use super::{BadState, Body, Dots, KeyState, Stamp, Version, body_bytes};
 use crate::context::Context;
 use crate::encoding::{ByteReader, put_length, put_length_prefixed, put_varint};
 use crate::hlc::Hlc;
@@ -224,7 +224,7 @@ fn read_version(
 ) -> Option<(RequestId, Version)> {
     let rid = RequestId { writer: u128::from_le_bytes(reader.array()?), seq: reader.canonical_varint()? };
     let count = reader.count(DOT_BYTES_MIN)?;
-    let mut dots: Vec<Dot> = Vec::with_capacity(count);
+    let mut dots = Dots::with_capacity(count);
     for _ in 0..count {
         let index = usize::try_from(reader.canonical_varint()?).ok()?;
         let (actor, seen) = *context.entries().get(index)?;

@@ -4,10 +4,9 @@
 //! commutative, associative and idempotent over reachable states). The `superseded` module describes the cost
 //! of bounding the set of superseded request IDs.
 
-use super::{Body, KeyState, MergeOutcome, Version};
+use super::{Body, Dots, KeyState, MergeOutcome, Version};
 use crate::context::Context;
 use crate::id::{Dot, RequestId};
-use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::mem;
 
@@ -111,7 +110,7 @@ impl KeyState {
 }
 
 /// Merges two sorted lists of dots. Returns whether `mine` grew.
-fn add_dots(mine: &mut Vec<Dot>, theirs: &[Dot]) -> bool {
+fn add_dots(mine: &mut Dots, theirs: &[Dot]) -> bool {
     let mut added = false;
     for dot in theirs {
         if let Err(at) = mine.binary_search(dot) {

@@ -5,7 +5,6 @@
 
 use super::{KeyState, MintError, Minted, Stamp, Supersedes, Version, Write};
 use crate::id::{Dot, DotAuthor, RequestId};
-use alloc::vec;
 use alloc::vec::Vec;
 
 impl KeyState {
@@ -50,7 +49,7 @@ impl KeyState {
         self.supersede(seen, stamp);
         let dot = Dot { actor, counter };
         let version = Version {
-            dots: vec![dot],
+            dots: [dot].into(),
             issued: write.issued,
             expires: write.expires,
             body: write.body.clone(),

@@ -4,7 +4,7 @@
 //! each has stored it.
 
 use super::source::{PageError, Source, TableCursor};
-use super::{NeedsValues, Page, Scan};
+use super::{EXPECTED_ENTRIES_MAX, NeedsValues, Page, Scan};
 use crate::cache::Cache;
 use crate::engine::block_range::Missing;
 use crate::store_key::{StoreKey, position_prefix};
@@ -14,6 +14,9 @@ use alloc::vec::Vec;
 use anser_machine::Lsn;
 use bytes::Bytes;
 use core::cmp::Ordering;
+
+/// The typical size of a stored key.
+const EXPECTED_KEY_BYTES: usize = 40;
 
 /// A page under construction: the concatenated keys, and each key's end offset and state.
 struct PageBuilder<'a> {
@@ -71,7 +74,9 @@ impl PageBuilder<'_> {
             // Invalid store keys are never written.
             Some((StoreKey::parse(key)?, state))
         };
-        self.entries.into_iter().filter_map(entry).collect()
+        let mut entries = Vec::with_capacity(self.entries.len());
+        entries.extend(self.entries.into_iter().filter_map(entry));
+        entries
     }
 }
 
@@ -114,13 +119,14 @@ pub(super) fn fill_page(
         }
     }
     let mut page = Page { entries: Vec::new(), lsn: None, more: false };
+    let expected = scan.entries_max.min(EXPECTED_ENTRIES_MAX);
     let mut builder = PageBuilder {
         scan,
         cache,
         needs_values,
-        keys: Vec::new(),
+        keys: Vec::with_capacity(expected * EXPECTED_KEY_BYTES),
         last_at: 0,
-        entries: Vec::new(),
+        entries: Vec::with_capacity(expected),
         bytes: 0,
         missing_values: Vec::new(),
     };

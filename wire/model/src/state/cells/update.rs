@@ -12,7 +12,6 @@ use crate::operation::{
 };
 use crate::state::{Body, KeyState, Stamp, Version};
 use alloc::boxed::Box;
-use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::mem;
@@ -307,7 +306,7 @@ impl<'a> Update<'a> {
         let rid = RequestId { writer, seq: dot.counter };
         self.state.raise_watermark(Stamp { issued, rid });
         let body = string.map_or(Body::Tombstone, Body::Value);
-        self.state.add_version(rid, dot, Version { dots: vec![dot], issued, expires, body });
+        self.state.add_version(rid, dot, Version { dots: [dot].into(), issued, expires, body });
     }
 
     /// The dot of a new version. On a key with cells its author is the writer, so that restarts do not add to
