@@ -27,6 +27,8 @@ use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
+const NO_DATA_API: &str = "this is the console's port; the data API has the address in `[listen] api`\n";
+
 /// The node state behind the endpoints. A failed check returns its reason.
 pub trait View: Send + Sync + 'static {
     /// Checks that the process can make progress.
@@ -92,6 +94,7 @@ pub(crate) async fn serve(
 ) {
     let router = Router::new()
         .route("/metrics", on_get(metrics_page))
+        .route("/v1/{*path}", axum::routing::any(async || (StatusCode::NOT_FOUND, NO_DATA_API)))
         .route("/api/v1/cluster", on_get(async |pages: State<Pages>| Json(pages.view.cluster())))
         .route("/api/v1/actors", on_get(async |pages: State<Pages>| Json(pages.view.actors())));
     #[cfg(feature = "faults")]

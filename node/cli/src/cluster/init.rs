@@ -47,8 +47,8 @@ pub struct InitArgs {
     /// Name and QUIC address of an initial member, as NODE=HOST:PORT; repeat for each node
     #[arg(long = "member", value_name = "NODE=ADDRESS", required = true, value_parser = parse_member)]
     pub members: Vec<(String, HostPort)>,
-    /// Number of partitions: a power of two, about 100 per node at the cluster's largest size; cannot be
-    /// changed later [default: 256]
+    /// Number of partitions: a power of two, at least 25 per node at a data centre's largest size; cannot
+    /// be changed later [default: 256]
     #[arg(long)]
     pub partitions: Option<u16>,
     /// Connection profile with an operator certificate
