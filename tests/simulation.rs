@@ -1,7 +1,7 @@
 //! Checks that simulations are deterministic and independent of extra timeouts, and that they can fail.
 //!
-//! This build is not optimized, so it uses a sample of the profiles. In optimized builds, `.ci/run` simulates
-//! every profile, and `.ci/nightly` runs the ignored test.
+//! This build is not optimized, so it uses a sample of the profiles. In an optimized build, `.ci/nightly`
+//! simulates every profile and runs the ignored test.
 
 use anser_sim::{Options, PROFILES, Profile, Report, profile, run};
 
