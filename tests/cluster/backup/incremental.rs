@@ -84,7 +84,7 @@ fn broken_chain_changes_nothing_and_a_job_starts_a_new_one() {
     cluster.cli(&restore).refused(2, &["base full is missing", "--base"]);
     let mut damaged = fs::read(&moved).unwrap();
     damaged[1_000] ^= 1;
-    fs::write(&full, damaged).unwrap();
+    fs::write(&full, &damaged).unwrap();
     cluster.cli(&restore).refused(2, &[&full, "corrupt", "nothing changed"]);
     let piped = ["restore", "-", "--base", &full, "--keyspace", "default", "--into", "copy"];
     cluster.anser_with_input(&piped, &fs::read(&next).unwrap()).refused(2, &["corrupt", "nothing changed"]);
@@ -92,6 +92,9 @@ fn broken_chain_changes_nothing_and_a_job_starts_a_new_one() {
     cluster.cli("keyspace show copy").exits(2);
     cluster.cli(&format!("{restore} --base {moved}")).exits(0);
     assert_eq!(rows(&cluster, "copy"), rows(&cluster, "default"));
+    cluster.cli(&format!("backup {moved}")).exits(0).reports(&["can no longer be restored"]);
+    cluster.cli(&format!("backup {next} --base {moved} --keyspace copy")).exits(0);
+    cluster.cli(&format!("restore {moved} {next} --overwrite")).exits(0).reports(&["its keyspace default"]);
 
     let store = tempfile::tempdir().unwrap();
     let pattern = path_in(store.path(), "{time}");
@@ -101,6 +104,6 @@ fn broken_chain_changes_nothing_and_a_job_starts_a_new_one() {
         assert_eq!(fs::read_dir(store.path()).unwrap().count(), files);
     }
     let newest = fs::read_dir(store.path()).unwrap().next().unwrap().unwrap().path();
-    fs::write(newest, "").unwrap();
+    fs::write(newest, damaged).unwrap();
     cluster.cli(&job).exits(0).reports(&["warning: writing a full backup"]);
 }

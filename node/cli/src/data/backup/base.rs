@@ -4,7 +4,7 @@
 
 use super::difference::unusable;
 use super::series::Series;
-use crate::data::backup_file::{BadBackup, BaseId, CHAIN_FILES_MAX, Chain, Header, Reader};
+use crate::data::backup_file::{BadBackup, BaseId, Batches, CHAIN_FILES_MAX, Chain, Header, Reader};
 use crate::failure::Failure;
 use crate::{output, parse};
 use std::fs::{self, File};
@@ -37,11 +37,11 @@ pub(super) struct Base {
 
 impl BaseArgs {
     /// The base for a backup with this header at `target`, or `None` if the backup must be a full one.
-    pub fn choose(&self, target: &Path, header: &Header) -> Result<Option<Base>, Failure> {
+    pub async fn choose(&self, target: &Path, header: &Header) -> Result<Option<Base>, Failure> {
         let Some(first) = self.base.first() else { return Ok(None) };
         let series = Series::of(first);
         let base = match &series {
-            Some(series) => self.open_newest(series, header)?,
+            Some(series) => self.open_newest(series, header).await?,
             None => Some(self.open(first, header).map_err(|failure| unusable(first, failure))?),
         };
         let Some(base) = base else { return Ok(None) };
@@ -61,7 +61,7 @@ impl BaseArgs {
         Ok(None)
     }
 
-    fn open_newest(&self, series: &Series, header: &Header) -> Result<Option<Base>, Failure> {
+    async fn open_newest(&self, series: &Series<'_>, header: &Header) -> Result<Option<Base>, Failure> {
         let now = series.at(SystemTime::now());
         let Some(newest) = series.files()?.into_iter().rfind(|path| *path <= now) else {
             output::note("writing a full backup: no file matches --base");
@@ -73,7 +73,13 @@ impl BaseArgs {
                 "warning: writing a full backup, since {newest} is no usable base: {failure}"
             ));
         };
-        Ok(self.open(&newest, header).inspect_err(warn).ok())
+        Ok(self.open_verified(&newest, header).await.inspect_err(warn).ok())
+    }
+
+    /// Reads the whole chain first. If only the scan found its damage, every later run would fail too.
+    async fn open_verified(&self, path: &Path, header: &Header) -> Result<Base, Failure> {
+        Batches::start(self.open(path, header)?.chain).finish().await?;
+        self.open(path, header)
     }
 
     fn open(&self, path: &Path, header: &Header) -> Result<Base, Failure> {

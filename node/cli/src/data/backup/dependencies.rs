@@ -5,6 +5,7 @@
 use super::series::Series;
 use crate::data::backup_file::{BadBackup, BaseId, Reader};
 use crate::failure::Failure;
+use crate::files::directory_of;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::ErrorKind;
@@ -17,7 +18,7 @@ const LISTINGS_MAX: usize = 3;
 #[derive(Default)]
 pub(super) struct Dependencies {
     /// The base of each incremental backup.
-    bases: BTreeMap<PathBuf, PathBuf>,
+    bases: BTreeMap<PathBuf, BaseId>,
     /// The last file of the series whose header cannot be read here. Any earlier file may be its base.
     last_unreadable: Option<PathBuf>,
 }
@@ -30,9 +31,7 @@ impl Dependencies {
             let mut is_complete = true;
             for path in series.entries()? {
                 match base_of(&path) {
-                    Ok(base) => {
-                        found.bases.extend(base.map(|id| (path.clone(), path.with_file_name(id.name))))
-                    }
+                    Ok(base) => found.bases.extend(base.map(|id| (path, id))),
                     Err(BadBackup::Unreadable(error)) if error.kind() == ErrorKind::NotFound => {
                         is_complete = false;
                     }
@@ -52,16 +51,24 @@ impl Dependencies {
     /// The candidates that can be deleted together, because no other file depends on them.
     pub fn unneeded(&self, mut candidates: BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
         candidates.retain(|path| self.last_unreadable.as_ref().is_none_or(|last| path > last));
-        let mut kept: Vec<&PathBuf> = self.bases.keys().filter(|path| !candidates.contains(*path)).collect();
+        let mut kept: Vec<PathBuf> =
+            self.bases.keys().filter(|path| !candidates.contains(*path)).cloned().collect();
         while let Some(path) = kept.pop() {
-            if let Some(base) = self.bases.get(path)
-                && candidates.remove(base)
-            {
-                kept.push(base);
+            if let Some(base) = self.bases.get(&path) {
+                kept.extend(
+                    candidates.extract_if(.., |other| other.ends_with(&base.name) || base.is_at(other)),
+                );
             }
         }
         candidates
     }
+}
+
+/// The backups beside `path` that have it as their base, as far as they can be read.
+pub(super) fn dependents_of(path: &Path) -> Vec<PathBuf> {
+    let Some(path) = fs::canonicalize(path).ok().filter(|path| path.is_file()) else { return Vec::new() };
+    let others = fs::read_dir(directory_of(&path)).into_iter().flatten().flatten().map(|entry| entry.path());
+    others.filter(|other| matches!(base_of(other), Ok(Some(base)) if base.is_at(&path))).collect()
 }
 
 fn base_of(path: &Path) -> Result<Option<BaseId>, BadBackup> {

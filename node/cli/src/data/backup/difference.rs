@@ -70,7 +70,7 @@ impl Difference {
 
 /// The failure for a base that cannot be used.
 pub(super) fn unusable(path: &Path, failure: Failure) -> Failure {
-    failure.at(format_args!("--base {}", path.display())).and("without --base, a full backup is written")
+    failure.at(format_args!("--base {}", path.display())).and("omit --base to write a full backup")
 }
 
 #[cfg(test)]

@@ -140,7 +140,17 @@ impl BackupArgs {
         let write = async |client: &Client| self.write(client, Sink::start(file)).await;
         match (interruptible(self.client.run(write)).await, destination) {
             (Ok(contents), destination) => {
-                Ok((contents, destination.commit()?.unwrap_or_else(|| path.into())))
+                let replaces = matches!(destination, Destination::File { .. });
+                let orphans = if replaces { dependencies::dependents_of(path) } else { Vec::new() };
+                let path = destination.commit()?.unwrap_or_else(|| path.into());
+                for orphan in orphans {
+                    output::note(&format!(
+                        "warning: the replaced file was the base of {}, whose chain can no longer be restored; \
+                         use {{time}} in the names of a chain",
+                        orphan.display()
+                    ));
+                }
+                Ok((contents, path))
             }
             (Err(failure), Destination::Stream) => Err(failure.and("the backup is incomplete")),
             (Err(failure), Destination::File { .. } | Destination::Series { .. }) => {
@@ -157,7 +167,7 @@ impl BackupArgs {
             Err(failure) => (AccessList::default(), Some(failure.line)),
         };
         let mut header = self.header(client, access).await?;
-        let base = self.incremental.choose(&self.file, &header)?;
+        let base = self.incremental.choose(&self.file, &header).await?;
         let base_files = base.as_ref().map(Base::files).unwrap_or_default();
         header.base = base.as_ref().map(|base| base.id.clone());
         let mut difference = base.map(|base| Difference::start(&base.path, base.chain));

@@ -12,6 +12,7 @@ use super::series::Series;
 use crate::data::backup_file::{BadBackup, Chain, Reader};
 use crate::failure::Failure;
 use crate::output;
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::num::NonZeroUsize;
@@ -25,6 +26,8 @@ const SHRINK_FACTOR_MAX: u64 = 4;
 enum Standing {
     /// The new backup can replace it.
     Replaceable,
+    /// Its base is not here, so it may or may not be restorable.
+    Detached,
     /// It cannot be restored.
     Damaged,
     /// It must stay, for this reason.
@@ -82,11 +85,13 @@ fn plan(
     let mut plan = Plan::default();
     let mut damaged = Vec::new();
     let mut replaceable = Vec::new();
+    let mut detached = Vec::new();
     for path in series.files()? {
         // Names from `written` to `now` belong to this job, and to those that started while it ran.
         if path.as_path() < written {
             match standing(&path, contents) {
                 Standing::Replaceable => replaceable.push(path),
+                Standing::Detached => detached.push(path),
                 Standing::Damaged => damaged.push(path),
                 Standing::Spared(reason) => plan.spared.push((path, reason)),
                 Standing::Gone => {}
@@ -95,11 +100,14 @@ fn plan(
             plan.spared.push((path, "it is dated in the future, so a clock is or was wrong".to_owned()));
         }
     }
-    // A damaged file never takes the place of an intact one.
+    // A detached file ages like any other. Neither it nor a damaged one takes the place of an intact one.
+    let by_age: BTreeSet<&PathBuf> = replaceable.iter().chain(&detached).collect();
+    let aged = by_age.into_iter().rev().skip(keep.get() - 1).filter(|path| detached.contains(path));
     let surplus = (damaged.len() + replaceable.len()).saturating_sub(keep.get() - 1);
-    let candidates = damaged.into_iter().chain(replaceable).take(surplus).collect();
-    plan.obsolete.extend(Dependencies::read(series)?.unneeded(candidates).into_iter().rev());
-    plan.needed = surplus - plan.obsolete.len();
+    let replaced = damaged.iter().chain(&replaceable).take(surplus);
+    let candidates: BTreeSet<PathBuf> = replaced.chain(aged).cloned().collect();
+    plan.obsolete.extend(Dependencies::read(series)?.unneeded(candidates.clone()).into_iter().rev());
+    plan.needed = candidates.len() - plan.obsolete.len();
     Ok(plan)
 }
 
@@ -107,6 +115,7 @@ fn standing(path: &Path, new: &Contents) -> Standing {
     match compare(path, new) {
         Ok(standing) => standing,
         Err(BadBackup::Unreadable(error)) if error.kind() == ErrorKind::NotFound => Standing::Gone,
+        Err(error) if error.is_missing_base() => Standing::Detached,
         Err(error) if error.is_damage() => Standing::Damaged,
         Err(error) => Standing::Spared(error.to_string()),
     }

@@ -53,6 +53,14 @@ pub enum BadBackup {
 }
 
 impl BadBackup {
+    /// Whether a file of the chain was not found.
+    pub fn is_missing_base(&self) -> bool {
+        match self {
+            BadBackup::InBase { error, .. } => error.is_missing_base(),
+            error => matches!(error, BadBackup::MissingBase(_)),
+        }
+    }
+
     /// Whether no other user or release could restore the file either.
     pub fn is_damage(&self) -> bool {
         match self {

@@ -118,11 +118,23 @@ impl RestoreArgs {
         let named = [self.base.as_slice(), &self.files].concat();
         let open = |path: &PathBuf| Source::open(path, &named).map_err(|failure| failure.at(path.display()));
         let mut sources = self.files.iter().map(open).collect::<Result<Vec<_>, _>>()?;
+        let mut bases = Vec::new();
         for path in &self.files {
             if let Some(dependent) = sources.iter().find(|source| source.depends_on(path)) {
                 let dependent = dependent.path.display();
                 output::note(&format!("{} is read only as a base of {dependent}", path.display()));
-                sources.retain(|source| source.path != *path);
+                bases.extend(sources.extract_if(.., |source| source.path == *path));
+            }
+        }
+        for base in &bases {
+            for Definition { name, .. } in &base.header().keyspaces {
+                if self.is_selected(name) && !sources.iter().any(|source| source.holds(name)) {
+                    output::note(&format!(
+                        "warning: {} is a base, so its keyspace {name} is not restored; restore that file \
+                         alone with --keyspace {name} if you need it",
+                        base.path.display()
+                    ));
+                }
             }
         }
         Ok(sources)

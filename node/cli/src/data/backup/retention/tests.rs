@@ -40,15 +40,15 @@ impl Store {
     }
 
     fn write(&self, day: u8, Origin { cluster_id, part, keys, base }: Origin) -> Contents {
-        let base = base.map(|day| self.path(day));
+        let id = |day: u8| BaseId::of(&File::open(self.path(day)).unwrap(), &self.path(day), day.into());
         let header = Header {
-            started_at_ms: 0,
+            started_at_ms: day.into(),
             cluster_name: "shop".to_owned(),
             cluster_id: cluster_id.to_owned(),
             part,
             keyspaces: vec![Definition::new(&Keyspace::first(), Mode::Available)],
             access: AccessList::default(),
-            base: base.map(|path| BaseId::of(&File::open(&path).unwrap(), &path, 0).unwrap()),
+            base: base.map(|day| id(day).unwrap()),
         };
         let (mut encoder, mut file) = Encoder::start(header);
         encoder.keyspace(0);
@@ -186,7 +186,20 @@ fn backup_without_its_base_displaces_no_intact_one() {
     store.write(4, Origin { base: Some(3), ..SHOP });
     fs::remove_file(store.path(3)).unwrap();
     store.run(5, 5, SHOP);
-    assert_eq!(store.days(), [1, 2, 5]);
+    assert_eq!(store.days(), [1, 2, 4, 5], "its base may only have moved");
+    store.run(6, 6, SHOP);
+    store.run(7, 7, SHOP);
+    assert_eq!(store.days(), [5, 6, 7]);
+}
+
+#[test]
+fn renamed_base_stays() {
+    let store = Store::with(&[2, 3, 4]);
+    store.write(20, Origin { keys: 41, ..SHOP });
+    store.write(21, Origin { base: Some(20), ..SHOP });
+    fs::rename(store.path(20), store.path(1)).unwrap();
+    store.run(5, 5, SHOP);
+    assert_eq!(store.days(), [1, 3, 4, 5, 21]);
 }
 
 #[test]
