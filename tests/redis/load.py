@@ -12,6 +12,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
@@ -178,7 +179,7 @@ def check_tls_and_login(cluster: servers.Cluster, binary: str) -> None:
     cluster.run("keyspace", "create", "db1")
     certificate = str(cluster.directory / "redis.pem")
     key = str(cluster.directory / "redis.key")
-    request = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=redis -addext basicConstraints=CA:FALSE"
+    request = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=redis"
     names = ["-addext", "subjectAltName=IP:127.0.0.1", "-out", certificate, "-keyout", key]
     subprocess.run([*request.split(), *names], check=True, capture_output=True)
     tls_port = servers.free_ports() + 1
@@ -200,6 +201,25 @@ def check_tls_and_login(cluster: servers.Cluster, binary: str) -> None:
         ]:
             run = load(cluster, *words, "--keyspace", "db1", password=password)
             assert run.status == status and expected in run.output + run.errors, run
+        issued = str(cluster.directory / "issued.pem")
+        issuer = ["-CA", certificate, "-CAkey", key, "-key", key, "-subj", "/CN=server", "-out", issued]
+        for name, status in (("IP:127.0.0.1", 0), ("DNS:other", 7)):
+            extensions = ["-addext", f"subjectAltName={name}", "-addext", "basicConstraints=CA:FALSE"]
+            subprocess.run(["openssl", "req", "-new", *issuer, *extensions], check=True, capture_output=True)
+            fill(source, (["CONFIG", "SET", "tls-cert-file", file] for file in (certificate, issued)))
+            run = load(cluster, url, *tls, "--keyspace", "db1", password=PASSWORD)
+            assert run.status == status, run
+
+
+def check_rotating_list(cluster: servers.Cluster, port: int) -> None:
+    """Its length stays the same while its items move."""
+    source = Connection(port, 5)
+    fill(source, (["RPUSH", "queue", str(number)] for number in range(100_000)))
+    with ThreadPoolExecutor() as pool:
+        copy = pool.submit(load, cluster, f"redis://127.0.0.1:{port}/5", "--keyspace", "db2")
+        while not copy.done():
+            source.call("RPOPLPUSH", "queue", "queue")
+    assert copy.result().listed() == {"queue"}, copy.result()
 
 
 def check_many_keys(cluster: servers.Cluster, port: int, count: int) -> None:
@@ -227,6 +247,7 @@ def main() -> None:
     for binary in options.servers:
         with servers.anser(options.anser, "--nodes", "1") as cluster, servers.redis_server(binary) as port:
             check_unusual_keys(cluster, port)
+            check_rotating_list(cluster, port)
             check_tls_and_login(cluster, binary)
         print(f"{binary}: unusual keys, TLS and logins passed", flush=True)
     if options.keys:

@@ -230,7 +230,7 @@ fn without_logins(mut message: String) -> String {
         if let Some(login) = load::login_of(&argument.to_string_lossy()) {
             // Messages collapse whitespace, and some escape the argument.
             for form in [login.to_owned(), login.escape_debug().to_string()] {
-                message = message.replace(&Failure::usage(format!("{form}@")).line, "***@");
+                message = message.replace(&Failure::usage(form).line, "***");
             }
         }
     }

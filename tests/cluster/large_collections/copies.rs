@@ -84,7 +84,9 @@ fn export_continues_over_several_rows(cluster: &TestCluster) {
     };
     load(&["default"], &rows[..1]).exits(2).reports(&["needs a linearizable keyspace"]);
     load(&["loaded"], &[rows[0], rows[1], rows[3]]).exits(5).reports(&["precede this piece"]);
-    load(&["loaded", "--verify"], &rows[..3]).exits(5).reports(&["lacks elements"]);
+    load(&["loaded", "--verify"], &rows[..3])
+        .exits(5)
+        .reports(&["missing or different", "before the last row"]);
     // Resuming repeats the second row.
     assert!(!load(&["loaded", "--from", "2"], &rows).exits(0).err.contains("duplicate"));
     load(&["loaded", "--verify"], &rows).exits(0);

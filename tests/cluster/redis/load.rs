@@ -61,7 +61,8 @@ fn password_is_used_and_appears_in_no_message() {
         (format!("load redis://:{SECRET}@{silent} --timeout 1s"), 7, "did not answer"),
         (format!("load redis:/:{SECRET}@{gateway}"), 2, "expected redis://"),
         (format!("load file redis://:{SECRET}@{gateway}"), 2, "unexpected argument"),
-        (format!("restore redis://:{SECRET}@{gateway}"), 2, "redis://***@"),
+        (format!("restore redis://:{SECRET}@{gateway}"), 2, "redis://***"),
+        (format!("load file redis://{gateway}?password={SECRET}"), 2, "unexpected argument"),
     ] {
         let output = cluster.cli(&line).exits(status).reports(&[expected]);
         assert!(!output.err.contains("horse") && !output.text().contains("horse"), "{}", output.err);

@@ -10,9 +10,9 @@ pub fn bar(label: &'static str, length: Option<u64>, in_bytes: bool) -> Progress
     }
     let template = match (length, in_bytes) {
         (Some(_), true) => "{prefix} [{bar:40}] {bytes}/{total_bytes} {msg} {eta}",
-        (Some(_), false) => "{prefix} [{bar:40}] {pos}/{len} {per_sec} {msg} {eta}",
+        (Some(_), false) => "{prefix} [{bar:40}] {pos}/{len} {per_sec:0} {msg} {eta}",
         (None, true) => "{prefix} {spinner} {bytes} {msg}",
-        (None, false) => "{prefix} {spinner} {pos} {per_sec} {msg}",
+        (None, false) => "{prefix} {spinner} {pos} {per_sec:0} {msg}",
     };
     let bar = ProgressBar::with_draw_target(length, ProgressDrawTarget::stderr());
     let style = ProgressStyle::with_template(template);

@@ -4,7 +4,7 @@ use super::duplicates::{LastRows, SeenKeys};
 use super::float_keys::FloatKeys;
 use super::input::Input;
 use super::record::{Position, Record};
-use super::row::Row;
+use super::row::{Content, Row};
 use super::source::{self, ParseOptions};
 use crate::failure::Failure;
 use encoding_rs::Encoding;
@@ -82,6 +82,7 @@ impl Reader {
             input = second;
         }
         let mut float_keys = FloatKeys::default();
+        let mut ends_in_collection = false;
         let mut sink = |Record { position, row }: Record| {
             if position.number() < from {
                 result.last_skipped = Some(position);
@@ -89,6 +90,8 @@ impl Reader {
             }
             if let Ok(row) = &row {
                 float_keys.check(position, &row.key);
+                ends_in_collection =
+                    matches!(row.content, Content::Collection { piece: Some(piece), .. } if !piece.is_last);
             }
             let repeated = row.as_ref().is_ok_and(|row| match verify {
                 true => last_rows.has_later_row(&row.key, position.number()),
@@ -99,6 +102,10 @@ impl Reader {
         let read = source::read(&mut input.text(encoding, &bar)?, &options, &mut result.notes, &mut sink);
         result.notes.extend(float_keys.warning());
         result.key_limit_reached = keys.full || last_rows.is_full();
+        if read.is_ok() && ends_in_collection && !sender.is_closed() {
+            let warning = "warning: the input ends before the last row of a collection; it may be truncated";
+            result.notes.push(warning.to_owned());
+        }
         read
     }
 }

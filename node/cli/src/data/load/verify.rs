@@ -45,7 +45,11 @@ async fn check_piece(
 ) -> Result<(), Failure> {
     let Some(length) = keyspace.find_piece(key, expected, piece.offset).await? else {
         let is_expired = expected.expires_at_ms.is_some_and(|at| at <= now_ms());
-        return if is_expired { Ok(()) } else { differs("the key lacks elements of this row".to_owned()) };
+        return if is_expired {
+            Ok(())
+        } else {
+            differs("some elements are missing or different".to_owned())
+        };
     };
     if piece.is_last && length != piece.offset.saturating_add(expected.len()) {
         return differs(format!("the key has a different number of elements ({length})"));

@@ -58,13 +58,13 @@ pub(super) fn whole_value(key: &Key, kind: Kind) -> Cmd {
     }
 }
 
-/// Reads about `count` elements. The cursor of a list is an index.
+/// Reads about `count` elements. The cursor of a list is an index, and its pages overlap by one item.
 pub(super) fn page(key: &Key, kind: Kind, cursor: u64, count: u64) -> Cmd {
     let name = match kind {
         Kind::Map => "HSCAN",
         Kind::Set => "SSCAN",
         Kind::SortedSet => "ZSCAN",
-        Kind::List | Kind::String => return on_key("LRANGE", key).arg(cursor).arg(cursor + count - 1).take(),
+        Kind::List | Kind::String => return on_key("LRANGE", key).arg(cursor).arg(cursor + count).take(),
     };
     on_key(name, key).arg(cursor).arg("COUNT").arg(count).take()
 }

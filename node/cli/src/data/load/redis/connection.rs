@@ -19,7 +19,7 @@ use std::time::Duration;
 const REPLY_BYTES_MAX: u64 = VALUE_BYTES_MAX as u64 + 1024 * 1024;
 /// Most characters that are shown of a text from the server.
 const QUOTED_CHARS_MAX: usize = 200;
-const LOGIN_ADVICE: &str = "give the password in REDISCLI_AUTH, or as in redis://USER:PASSWORD@HOST";
+const LOGIN_ADVICE: &str = "give the password in REDISCLI_AUTH, and a user as in redis://USER:@HOST";
 
 /// Everything that is needed to connect.
 pub(super) struct Server {

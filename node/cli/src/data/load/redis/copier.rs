@@ -26,8 +26,12 @@ const SHOWN_KEY_BYTES_MAX: usize = 1024;
 /// The outcomes so far.
 #[derive(Default)]
 pub(super) struct Counts {
+    /// The number of keys that the source had at the start.
+    pub expected: Option<u64>,
     pub done: u64,
     pub failed: u64,
+    /// The failed keys of which the keyspace has another value.
+    pub different: u64,
     /// The most serious kind among the failures.
     pub failure_kind: Option<FailureKind>,
 }
@@ -71,6 +75,7 @@ impl Copier {
                             .warnings
                             .iter()
                             .for_each(|warning| output::note(&format!("warning: {warning}")));
+                        self.counts.expected = survey.keys;
                         self.has_exact_expiry = survey.has_exact_expiry;
                         self.bar = progress::bar(self.activity(), survey.keys, false);
                     }
@@ -158,6 +163,7 @@ impl Copier {
             return Err(failure.at(quoted(key)));
         }
         self.counts.failed += 1;
+        self.counts.different += u64::from(failure.kind == FailureKind::Conflict);
         self.counts.failure_kind = self.counts.failure_kind.max(Some(failure.kind));
         let verdict = if self.verifies { "not verified" } else { "not copied" };
         self.bar.suspend(|| output::note(&format!("{verdict}: {}: {failure}", quoted(key))));

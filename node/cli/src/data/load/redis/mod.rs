@@ -82,13 +82,18 @@ impl RedisLoad<'_> {
         let events = reader::start(server, target.model == KeyModel::Register);
         let mut copier = Copier::new(target.clone(), self.verify, self.concurrency.into());
         let ended = interruptible(copier.run(events)).await;
-        let Counts { done, failed, failure_kind } = copier.finish();
+        let Counts { expected, done, failed, different, failure_kind } = copier.finish();
         ended.map_err(|failure| match done {
             0 => failure,
             _ => failure.and(format!("stopped after {done} keys; it is safe to run the command again")),
         })?;
+        if let Some(gone @ 1..) = expected.map(|keys| keys.saturating_sub(done + failed)) {
+            output::note(&format!(
+                "warning: {gone} keys of the source expired or were deleted before their turn"
+            ));
+        }
         if self.verify {
-            interruptible(warn_of_extra_keys(&target.keyspace, done + failed)).await?;
+            interruptible(warn_of_extra_keys(&target.keyspace, done + different)).await?;
         }
         let seconds = started.elapsed().as_secs_f64();
         let verb = if self.verify { "verified" } else { "loaded" };

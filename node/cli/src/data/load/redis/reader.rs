@@ -237,9 +237,10 @@ impl Reader<'_> {
         let mut elements_read = 0;
         let mut next = Some(0);
         let mut count = 1;
+        let mut last_item = None;
         // A collection that keeps growing would never end. A scan can also return an element twice.
         while let Some(cursor) = next.filter(|_| elements_read <= length.saturating_mul(2)) {
-            let page = match self.read_page(key, kind, cursor, count) {
+            let mut page = match self.read_page(key, kind, cursor, count) {
                 Err(ReadError::TooLarge) if count > 1 => {
                     count = 1;
                     continue;
@@ -247,6 +248,14 @@ impl Reader<'_> {
                 Err(ReadError::TooLarge) => return Err(too_large()),
                 page => page?,
             };
+            // Pushes and pops can move the items of a list without changing its length.
+            if kind == Kind::List {
+                let overlap = mem::replace(&mut last_item, page.strings.last().cloned());
+                if overlap.is_some() && page.strings.first() != overlap.as_ref() {
+                    break;
+                }
+                page.strings.drain(..usize::from(overlap.is_some()));
+            }
             let is_small = page.strings.iter().map(Vec::len).sum::<usize>() < BATCH_BYTES;
             count = if is_small { count * 2 } else { count / 2 }.clamp(1, PAGE_ELEMENTS_MAX as u64);
             next = page.next;
@@ -257,7 +266,8 @@ impl Reader<'_> {
         }
         let final_length: usize = self.connection.call(commands::length(key, kind))?;
         if next.is_some() || elements_read < length || final_length != length {
-            let reason = "it changed while it was read; stop its writers, and run the command again";
+            let reason =
+                "it changed or expired while it was read; stop its writers, and run the command again";
             return Err(ReadError::Refused(reason.to_owned()));
         }
         self.outbox.push_read(pieces.finish()?)
@@ -267,7 +277,7 @@ impl Reader<'_> {
         let request = commands::page(key, kind, cursor, count);
         if kind == Kind::List {
             let strings: Strings = self.connection.call(request)?;
-            return Ok(Page { next: (strings.len() as u64 == count).then_some(cursor + count), strings });
+            return Ok(Page { next: (strings.len() as u64 > count).then_some(cursor + count), strings });
         }
         let (next, strings): (u64, Strings) = self.connection.call(request)?;
         if kind == Kind::Map && self.survey.may_expire_fields && !strings.is_empty() {

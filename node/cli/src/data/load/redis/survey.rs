@@ -19,6 +19,10 @@ pub(super) struct Survey {
 impl Survey {
     pub fn take(connection: &mut Connection, database: u32) -> Result<Survey, ReadError> {
         let info: String = connection.try_call(cmd("INFO"))?.unwrap_or_default();
+        if info.contains("cluster_enabled:1") {
+            // Without this, a replica redirects every read.
+            connection.try_call::<()>(cmd("READONLY"))?;
+        }
         let own_line = info.lines().find(|line| database_of(line) == Some(database)).unwrap_or_default();
         let has_no_field_ttl =
             own_line.split(',').any(|count| ["subexpiry=0", "keys_with_volatile_items=0"].contains(&count));

@@ -2,9 +2,12 @@
 
 use crate::parse;
 use anyhow::{Context, Result, ensure};
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -34,22 +37,75 @@ impl TlsArgs {
 
     pub(super) fn config(&self) -> Result<Arc<ClientConfig>> {
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(match &self.source_ca {
-            Some(path) => certificates(path)?,
-            None => rustls_native_certs::load_native_certs().certs,
-        });
+        let named = self.source_ca.as_deref().map(certificates).transpose()?;
+        let of_system = || rustls_native_certs::load_native_certs().certs;
+        roots.add_parsable_certificates(named.clone().unwrap_or_else(of_system));
         ensure!(!roots.is_empty(), "no valid CA certificate was found; name the server's with --source-ca");
-        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let issued = WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone()).build()?;
+        let builder = ClientConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots);
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(Verifier {
+                issued,
+                pinned: named.unwrap_or_default(),
+            }));
         let Some((certificate, key)) = self.source_cert.as_ref().zip(self.source_key.as_ref()) else {
             return Ok(Arc::new(builder.with_no_client_auth()));
         };
         // The parser's error could quote the key.
         let parsed = PrivateKeyDer::from_pem_slice(read_text(key)?.as_bytes()).ok();
         let key = parsed.with_context(|| format!("{} has no unencrypted PEM private key", key.display()))?;
-        let config = builder.with_client_auth_cert(certificates(certificate)?, key);
-        Ok(Arc::new(config.context("cannot use --source-cert with --source-key")?))
+        let key = provider.key_provider.load_private_key(key).context("cannot use --source-key")?;
+        // Only the server parses the certificate. rustls would refuse version 1, which openssl often writes.
+        let identity = SingleCertAndKey::from(CertifiedKey::new(certificates(certificate)?, key));
+        Ok(Arc::new(builder.with_client_cert_resolver(Arc::new(identity))))
+    }
+}
+
+/// Also accepts a server whose own certificate is in `--source-ca`. openssl marks a self-signed certificate
+/// as a CA's, and rustls otherwise refuses those from servers.
+#[derive(Debug)]
+struct Verifier {
+    issued: Arc<WebPkiServerVerifier>,
+    pinned: Vec<CertificateDer<'static>>,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        if self.pinned.contains(leaf) {
+            return Ok(ServerCertVerified::assertion());
+        }
+        self.issued.verify_server_cert(leaf, intermediates, name, ocsp, now)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.issued.verify_tls12_signature(message, leaf, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.issued.verify_tls13_signature(message, leaf, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.issued.supported_verify_schemes()
     }
 }
 

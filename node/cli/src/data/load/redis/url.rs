@@ -9,6 +9,8 @@ use std::fmt;
 use std::str::FromStr;
 
 const PORT_DEFAULT: u16 = 6379;
+/// Some client libraries take the password in this form.
+const PASSWORD_PARAMETER: &str = "password=";
 const FORM: &str = "expected redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS";
 
 /// The address and the login of a database. It is displayed without the login.
@@ -25,14 +27,17 @@ pub(super) struct RedisUrl {
 /// Whether an argument was meant as a URL, even a mistyped one, and so may hold a password.
 pub fn is_url_like(text: &str) -> bool {
     let has_scheme = text.split_once(':').is_some_and(|(scheme, _)| uses_tls(scheme).is_some());
-    let has_login = text.rsplit_once('@').is_some_and(|(login, _)| login.contains(':'));
+    let has_login = text.contains(':') && (text.contains('@') || text.contains(PASSWORD_PARAMETER));
     has_scheme || has_login || text.contains("://")
 }
 
-/// The user and password in an argument that holds a URL.
+/// The part of an argument that holds the login of a URL, with its delimiter.
 pub fn login_of(text: &str) -> Option<&str> {
-    let (login, _) = text.split_once("://")?.1.rsplit_once('@')?;
-    (!login.is_empty()).then_some(login)
+    let (_, rest) = text.split_once("://")?;
+    match rest.find(PASSWORD_PARAMETER) {
+        Some(_) => Some(rest),
+        None => rest.get(..=rest.rfind('@')?),
+    }
 }
 
 fn uses_tls(scheme: &str) -> Option<bool> {
@@ -52,7 +57,7 @@ impl FromStr for RedisUrl {
         let (login, location) = rest.rsplit_once('@').unwrap_or(("", rest));
         // As in redis-cli, a login without a colon is a password.
         let (user, password) = login.split_once(':').unwrap_or(("", login));
-        if location.contains('?') || login.contains("?password=") {
+        if location.contains('?') || login.contains(PASSWORD_PARAMETER) {
             return Err(
                 "parameters after ? are not supported; see `anser load --help` for passwords and TLS",
             );
@@ -110,6 +115,8 @@ mod tests {
     fn mistyped_urls_are_recognized_and_refused() {
         for text in [
             "redis://",
+            "secret@cache:6379",
+            "cache:6379,password=secret",
             "redis:/:secret@cache",
             "redis//:secret@cache",
             "http://cache",
