@@ -96,6 +96,15 @@ fn overload(worker: &Worker) -> tokio::task::JoinSet<()> {
     feeders
 }
 
+/// Blocks a worker's thread until the result is dropped.
+async fn pause(worker: &Worker) -> std::sync::mpsc::Sender<()> {
+    let (resume, resumed) = std::sync::mpsc::channel();
+    let (report, paused) = oneshot::channel();
+    worker.runtime.spawn(async move { report.send(()).map(|()| resumed.recv()) });
+    paused.await.unwrap();
+    resume
+}
+
 #[tokio::test]
 async fn lagging_worker_refuses_requests_without_delivering_them_and_recovers() {
     let ca = TestCa::new("prod");
@@ -125,14 +134,21 @@ async fn lagging_worker_refuses_requests_without_delivering_them_and_recovers() 
     assert_eq!(value_of(call(Role::Membership, 1).await), vec![7]);
     assert_eq!(node.handle.stats().shed(), 2);
     while !connection.take_late_refusal() {
+        // A timely reply would cancel the late refusals before it.
+        let _resume = pause(&workers[0]).await;
         let _ = connection.call(Role::Coordinator, put(vec![7]), Duration::from_millis(50)).await;
-        // No call may be open when the worker replies: a timely reply cancels the late refusals before it.
-        workers[0].runtime.spawn(async {}).await.unwrap();
         assert!(Instant::now() < deadline, "no late refusal was reported");
     }
     load.shutdown().await;
     workers[0].runtime.spawn(async {}).await.unwrap();
-    assert_eq!(value_of(call(Role::Coordinator, 100_000).await).len(), 100_000);
+    // The measured delay ends only once the markers that were queued meanwhile have run.
+    for bytes in [10, 100_000] {
+        let served = delivered();
+        while call(Role::Coordinator, bytes).await == Body::Refused(Refusal::Busy) {
+            assert!(Instant::now() < deadline, "the worker did not recover");
+        }
+        assert!(delivered() > served);
+    }
     assert!(!connection.take_late_refusal());
 }
 
