@@ -1,7 +1,7 @@
 //! Measures `anser scan`, `backup` and `restore` on three local node processes, as ratios within one run.
 //!
 //! Run with `cargo measure backup`. Targets are printed next to the results but not enforced.
-//! `benches/README.md` describes the method.
+//! `benches/methods.md` describes the method.
 
 mod commands;
 mod gets;

@@ -1,7 +1,7 @@
 //! Benchmarks Anser's storage engine against fjall. The two alternate on one file system, with the same
 //! workload, memtable size and cache size.
 //!
-//! Run with `cargo measure engine`. Compare only ratios within one run (see `benches/README.md`); there
+//! Run with `cargo measure engine`. Compare only ratios within one run (see `benches/methods.md`); there
 //! are no pass/fail thresholds. `anser_store.rs` describes which parts of Anser are included.
 //!
 //! Write amplification is the number of bytes that the process writes until background work finishes, divided

@@ -1,5 +1,5 @@
 //! Finds costs that grow with the data: runs the same phases on nodes that store different amounts, and
-//! prints a column for each. Run it with `cargo measure growth`; `benches/README.md` has the method.
+//! prints a column for each. Run it with `cargo measure growth`; `benches/methods.md` has the method.
 //!
 //! Loads run on one cluster at a time. All clusters share the phases that mostly wait.
 

@@ -46,7 +46,7 @@ impl Cluster {
     pub async fn dynomite() -> Option<Cluster> {
         let Some((program, redis)) = Dynomite::program().zip(Redis::program()) else {
             eprintln!(
-                "skipping Dynomite: install Redis, build it (see benches/README.md) and set BENCH_DYNOMITE"
+                "skipping Dynomite: install Redis, build it (see benches/methods.md) and set BENCH_DYNOMITE"
             );
             return None;
         };

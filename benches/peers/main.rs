@@ -5,7 +5,7 @@
 //! rows, `linearizable`, `throughput`, `failover`, `gateway`, `strings`, `collections`, `overload` or
 //! `stutter`. Each store has three servers that sync their logs before replying, and acknowledges a put once
 //! two servers have it. Compare only ratios within one run; targets are printed but not enforced.
-//! `benches/README.md` lists the differences between the stores.
+//! `benches/methods.md` lists the differences between the stores.
 
 mod available;
 mod cluster;

@@ -1,4 +1,4 @@
-//! The parts that several benchmarks share. `benches/README.md` has the methods and the results.
+//! The parts that several benchmarks share. `benches/methods.md` describes the methods.
 
 pub mod commit_log;
 pub mod cpu;
