@@ -80,6 +80,7 @@ impl Topology {
     /// Returns true if this node is the driver and may propose now. The caller then runs the proposer, and
     /// calls [`Self::defer_proposal`].
     pub fn report(&mut self, cx: &mut Context, peers: &PeerTable, shards: &LocalShards) -> bool {
+        self.downtime.schedule(cx);
         let Some(record) = cx.record().filter(|record| self.is_changing(cx, peers, record)) else {
             let downtime = core::mem::take(&mut self.downtime);
             *self = Topology { downtime, states: self.states, ..Topology::default() };
@@ -166,7 +167,11 @@ impl Topology {
     }
 
     pub fn next_timer(&self) -> Option<Timer> {
-        earliest([(self.report_at, "report transfers"), (self.propose_at, "propose moves")])
+        earliest([
+            (self.report_at, "report transfers"),
+            (self.propose_at, "propose moves"),
+            (self.downtime.next_overdue_at(), "replace a dead member"),
+        ])
     }
 
     fn is_changing(&mut self, cx: &Context, peers: &PeerTable, record: &Record) -> bool {

@@ -156,6 +156,17 @@ fn dead_member_is_replaced_before_any_version_is_known() {
 }
 
 #[test]
+fn dead_member_is_replaced_without_waiting_for_another_timer() {
+    let first_ballot_ms = |after_ms| {
+        let mut alone = SingleNode::replacing(after_ms, genesis(5));
+        alone.receive(1, Gossip::PushPullReply { rumours: vec![rumour(4, 1, PeerState::Dead)] });
+        let is_ballot = |(.., gossip): &(_, _, Gossip)| matches!(gossip, Gossip::Prepare { .. });
+        (0..1000).find(|_| sent_gossip(&alone.run_ms(1)).iter().any(is_ballot)).expect("a ballot")
+    };
+    assert_eq!(first_ballot_ms(118) - first_ballot_ms(111), 7);
+}
+
+#[test]
 fn replaced_member_is_reinstated_once_it_is_alive() {
     let mut record = genesis(5);
     record.roster.iter_mut().filter(|entry| entry.member == member(4)).for_each(|entry| {

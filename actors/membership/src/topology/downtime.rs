@@ -12,12 +12,24 @@ use anser_proto::Tick;
 pub(super) struct Downtime {
     /// The time at which this process first saw each dead peer as dead.
     dead_since: BTreeMap<NodeId, Tick>,
+    /// The time at which the next of them becomes overdue.
+    next_overdue_at: Option<Tick>,
 }
 
 impl Downtime {
     pub fn update(&mut self, now: Tick, peers: &PeerTable) {
         let since = |node| self.dead_since.get(&node).copied().unwrap_or(now);
         self.dead_since = peers.dead().map(|node| (node, since(node))).collect();
+    }
+
+    /// Sets the timer for the next peer that becomes overdue.
+    pub fn schedule(&mut self, cx: &Context) {
+        let deadlines = self.dead_since.values().filter_map(|since| overdue_at(cx, *since));
+        self.next_overdue_at = deadlines.filter(|at| *at > cx.now).min();
+    }
+
+    pub fn next_overdue_at(&self) -> Option<Tick> {
+        self.next_overdue_at
     }
 
     /// Whether any peer has been dead for `replace_after`.
@@ -44,5 +56,9 @@ impl Downtime {
 }
 
 fn is_overdue(cx: &Context, dead_since: Tick) -> bool {
-    cx.local.config.replace_after_ms.is_some_and(|after_ms| cx.now.since_us(dead_since) / 1000 >= after_ms)
+    overdue_at(cx, dead_since).is_some_and(|at| at <= cx.now)
+}
+
+fn overdue_at(cx: &Context, dead_since: Tick) -> Option<Tick> {
+    cx.local.config.replace_after_ms.map(|after_ms| dead_since.plus_ms(after_ms))
 }
