@@ -5,7 +5,9 @@ use super::samples::Samples;
 use super::{ONE_NODE, path_in};
 use crate::members::start_node;
 use anser_testkit::ledger::{keyspace, scatter};
-use anser_testkit::{Running, SOON, Signal, TestCluster, binary, block_on, run, signal, wait_for};
+use anser_testkit::{
+    READY_WITHIN, Running, SOON, Signal, TestCluster, binary, block_on, run, signal, wait_for,
+};
 use std::fs::{self, File};
 use std::io::Read;
 use std::process::{Command, Stdio};
@@ -178,4 +180,30 @@ fn backup_waits_for_hints_and_leaves_the_previous_file_when_interrupted() {
     assert!(partial_files(&cluster).is_empty(), "the killed job's file is deleted");
     let report = cluster.cli(&format!("backup --verify {file} --json")).exits(0).json();
     assert_eq!((&report["keys"], &report["undelivered_hints"]), (&40.into(), &0.into()), "{report}");
+}
+
+#[test]
+fn large_collection_that_becomes_a_string_during_the_backup_is_saved_as_that_string() {
+    let cluster = TestCluster::start_as(ONE_NODE);
+    cluster.cli("keyspace create app --mode linearizable --grouped").exits(0);
+    block_on(async {
+        let keys = cluster.client().await.keyspace("app").with_timeout(READY_WITHIN);
+        let mut item = vec![0; 100_000];
+        getrandom::fill(&mut item).unwrap();
+        for (key, batches) in [("{app}first", 8), ("{app}second", 3)] {
+            for _ in 0..batches {
+                keys.list(key).extend_back(vec![item.clone(); 20]).await.unwrap();
+            }
+        }
+    });
+    let mut backup = Running::spawn(command(&cluster, "backup - --keyspace app").stdout(Stdio::piped()));
+    // One page lists both keys, and the unread pipe then stalls the backup within the first.
+    let mut pipe = backup.stdout.take().unwrap();
+    let mut bytes = vec![0; 10_000];
+    pipe.read_exact(&mut bytes).unwrap();
+    cluster.cli("put app/{app}second text").exits(0);
+    pipe.read_to_end(&mut bytes).unwrap();
+    assert!(backup.wait().unwrap().success());
+    cluster.anser_with_input(&["restore", "-", "--keyspace", "app", "--into", "copy"], &bytes).exits(0);
+    assert_eq!(cluster.cli("get copy/{app}second").exits(0).text(), "text");
 }

@@ -6,10 +6,11 @@
 
 use super::backup_file::{Definition, Part};
 use super::saved::{Piece, SavedKey};
-use crate::failure::Failure;
+use crate::failure::{Failure, FailureKind};
 use crate::output::{self, progress};
 use crate::parse;
-use anser_client::{Client, KeyspaceHandle, KeyspaceName, Level};
+use anser_client::scan::ScanEntry;
+use anser_client::{Client, ErrorKind, Key, KeyspaceHandle, KeyspaceName, Level};
 use anser_model::operation::MERGED_BYTES_MAX;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -100,10 +101,7 @@ impl<'a> FullScan<'a> {
                     format!("keyspace {keyspace} was dropped and created again in another mode; try again");
                 return Err(Failure::usage(line));
             }
-            // New positions can make a list too large to be written back in one request.
-            let is_oversized =
-                entry.collections.iter().any(|it| it.elements().payload_bytes() > MERGED_BYTES_MAX);
-            if entry.large.is_some() || (is_oversized && *is_linearizable) {
+            if needs_pieces(&entry) {
                 let handle = self.client.keyspace(keyspace.as_str()).with_timeout(self.args.timeout);
                 read_pieces(&handle, entry.into(), &mut each).await?;
             } else {
@@ -122,6 +120,13 @@ impl<'a> FullScan<'a> {
     }
 }
 
+fn needs_pieces(entry: &ScanEntry) -> bool {
+    // New positions can make a list too large to be written back in one request.
+    let is_oversized = entry.collections.iter().any(|it| it.elements().payload_bytes() > MERGED_BYTES_MAX);
+    let is_linearizable = entry.revision().is_some();
+    entry.large.is_some() || (is_oversized && is_linearizable)
+}
+
 /// Passes on the pieces of a large collection, all with the expiry time of the first.
 async fn read_pieces(
     keyspace: &KeyspaceHandle,
@@ -129,7 +134,12 @@ async fn read_pieces(
     each: &mut impl AsyncFnMut(SavedKey) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let mut pieces = keyspace.collection_pieces(&key);
-    let mut next = pieces.next().await.transpose()?;
+    let mut next = match pieces.next().await {
+        Some(Err(error)) if error.kind() == ErrorKind::WrongType => {
+            return read_replacement(keyspace, &key, each).await;
+        }
+        first => first.transpose()?,
+    };
     let expires_at_ms = next.as_ref().and_then(|first| first.expires_at_ms);
     let mut offset = 0;
     while let Some(mut collection) = next {
@@ -145,6 +155,28 @@ async fn read_pieces(
             piece,
         })
         .await?;
+    }
+    Ok(())
+}
+
+/// Passes on the value that has replaced a large collection since the scan listed it.
+///
+/// This rare case pays for a prefix scan. Not a get, which would show a newer collection as a JSON string.
+async fn read_replacement(
+    keyspace: &KeyspaceHandle,
+    key: &Key,
+    each: &mut impl AsyncFnMut(SavedKey) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let mut scan = keyspace.scan().with_large().prefix(key.as_bytes());
+    while let Some(entry) = scan.next().await.transpose()? {
+        if entry.key != *key {
+            continue;
+        }
+        if needs_pieces(&entry) {
+            let line = "a large collection changed its type twice while it was read; try again";
+            return Err(Failure::new(FailureKind::Conflict, line));
+        }
+        return each(entry.into()).await;
     }
     Ok(())
 }
