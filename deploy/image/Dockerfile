@@ -11,6 +11,7 @@ COPY . .
 ARG ANSER_COMMIT=unknown
 RUN deploy/build_trained.sh
 RUN deploy/image/files.sh target/trained/anser /anser \
+    && deploy/image/licences.sh /anser \
     && install -D -m 0644 deploy/image/node.toml /anser/etc/anser/node.toml \
     && mkdir /data
 

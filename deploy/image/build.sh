@@ -10,6 +10,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
 "$here/files.sh" "$binary" "$work/build/anser"
+"$here/licences.sh" "$work/build/anser"
 install -D -m 0644 "$here/node.toml" "$work/build/anser/etc/anser/node.toml"
 mkdir "$work/build/data"
 

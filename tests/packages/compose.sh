@@ -30,6 +30,7 @@ step "the Compose file starts six nodes, which run the binary"
 quietly "$here/../../deploy/image/prometheus.sh"
 start
 docker cp "$(compose ps -q n1):/bin/anser" - | tar --extract --to-stdout | cmp - "$binary"
+docker cp "$(compose ps -q n1):/usr/share/doc/anser" - | tar --extract --to-stdout | grep PUC-Rio > /dev/null
 eventually compose exec -T n1 anser put greeting hello
 eventually scrapes_every_node
 
