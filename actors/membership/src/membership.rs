@@ -126,8 +126,8 @@ impl Machine for Membership {
                 components.check_clock(cx);
             }
             components.on_timeout(cx);
+            components.reconcile(cx);
         }
-        components.reconcile(cx);
     }
 }
 
