@@ -82,7 +82,7 @@ def wait_for(what: str, within_s: float, condition: Callable[[], bool]) -> None:
 def build_today() -> Path:
     """Builds this checkout."""
     print("building today's anser", flush=True)
-    run("cargo", "build", "--release", "--locked", cwd=ROOT)
+    run("cargo", "build", "--release", "--locked", "--bin", "anser", cwd=ROOT)
     return ROOT / "target/release/anser"
 
 
@@ -93,7 +93,7 @@ def build_released() -> Path:
         # By force: `cargo clean` may have removed one that git still knows of.
         run("git", "worktree", "add", "--force", "--detach", tree, RELEASED, cwd=ROOT)
     print(f"building the released anser, {RELEASED}", flush=True)
-    run("cargo", "build", "--release", "--locked", cwd=tree)
+    run("cargo", "build", "--release", "--locked", "--bin", "anser", cwd=tree)
     return tree / "target/release/anser"
 
 
