@@ -99,7 +99,8 @@ fn lost_data_centre_error_suggests_local_quorum() {
     let words = &["--dcs", "2", "--nodes", "1", "--no-restart"];
     // A setting that must differ between nodes is not passed on to them.
     let settings = &[("ANSER_NODE_NAME", "web")];
-    let mut cluster = TestCluster::start_as(Setup { words, settings, ..Setup::default() });
+    // Alone, since a client turns to the other data centre if its own node is slow.
+    let mut cluster = TestCluster::start_as(Setup { words, settings, alone: true, ..Setup::default() });
     cluster.anser(&["put", "k", "v", "--consistency", "all"]).exits(0);
     cluster.take_down(&[1]);
     for command in [&["put", "k", "w"][..], &["del", "k"], &["get", "k"]] {
