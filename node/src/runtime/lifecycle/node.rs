@@ -31,6 +31,8 @@ use tokio::task::{JoinHandle, JoinSet};
 
 /// The time for in-flight requests to finish at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(2500);
+/// The time for which a drained node still refuses requests. It exceeds a round trip between data centres.
+const LINGER: Duration = Duration::from_millis(300);
 /// The time for the rest of the shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -205,4 +207,7 @@ async fn drain(switchboard: &Switchboard, gateway: Option<Gateway>) {
     if tokio::time::timeout(DRAIN_TIMEOUT, answered).await.is_err() {
         tracing::warn!(requests = coordinators.requests(), "shutting down with unanswered requests");
     }
+    // The last replies invite further updates. Those fail over if they are refused, but end as unknown if
+    // they meet a closed connection.
+    tokio::time::sleep(LINGER).await;
 }
