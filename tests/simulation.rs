@@ -56,7 +56,7 @@ fn early_and_repeated_timeouts_do_not_change_a_run() {
 #[ignore = "takes minutes unless it is optimized"]
 fn extra_timeouts_are_harmless_while_a_driver_restarts_on_a_slow_disk() {
     let options = Options { eager_timers: true, ..Options::default() };
-    passes(&run(1, profile("collections").expect("a known profile"), &options));
+    passes(&run(1, &profile("collections").expect("a known profile"), &options));
 }
 
 #[test]

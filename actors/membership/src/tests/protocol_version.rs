@@ -159,9 +159,17 @@ fn dead_member_is_replaced_before_any_version_is_known() {
 fn dead_member_is_replaced_without_waiting_for_another_timer() {
     let first_ballot_ms = |after_ms| {
         let mut alone = SingleNode::replacing(after_ms, genesis(5));
-        alone.receive(1, Gossip::PushPullReply { rumours: vec![rumour(4, 1, PeerState::Dead)] });
         let is_ballot = |(.., gossip): &(_, _, Gossip)| matches!(gossip, Gossip::Prepare { .. });
-        (0..1000).find(|_| sent_gossip(&alone.run_ms(1)).iter().any(is_ballot)).expect("a ballot")
+        for elapsed_ms in 0..10_000 {
+            if elapsed_ms % 500 == 0 {
+                let alive = (1..4).map(|n| rumour(n, 2 + elapsed_ms, PeerState::Alive));
+                alone.receive(1, Gossip::PushPullReply { rumours: alive.collect() });
+            }
+            if sent_gossip(&alone.run_ms(1)).iter().any(is_ballot) {
+                return elapsed_ms;
+            }
+        }
+        panic!("the silent member was not replaced");
     };
     assert_eq!(first_ballot_ms(118) - first_ballot_ms(111), 7);
 }
