@@ -90,6 +90,14 @@ FILLERS = [f"{'abcdefg'[number % 7]}{number:0500}" for number in range(140)]
 ALONE = "SPOP SRANDMEMBER HRANDFIELD ZRANDMEMBER INCRBYFLOAT HINCRBYFLOAT LMPOP ZMPOP".split()
 
 
+def avoid_wrong_saturation(words: list[str]) -> None:
+    """Redis saturates -2^63 to the maximum of a narrower signed field, so it is no reference for that."""
+    for at in range(len(words)):
+        match words[at : at + 5]:
+            case ["SAT", "SET", width, _, "-9223372036854775808"] if width[0] == "i" and width != "i64":
+                words[at + 4] = str(-(2**62))
+
+
 class Grammar:
     """A reproducible source of commands."""
 
@@ -116,6 +124,8 @@ class Grammar:
         template = re.sub(r" \[([^]]*)\]", lambda m: " " + m[1] if chance() < 0.4 else "", template)
         template = re.sub(r"\{(.*?)\}", lambda m: " ".join([m[1]] * self.random.randint(1, 3)), template)
         words = [self.word(word, owner, key) for word in template.split()]
+        if words[0] == "BITFIELD":
+            avoid_wrong_saturation(words)
         if chance() < 0.03 and kind not in ("slow", "lexical"):
             self.corrupt(words)
         if self.is_paged and "SCAN" in words[0]:
