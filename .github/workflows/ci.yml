@@ -26,7 +26,15 @@ jobs:
   nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-latest
-    timeout-minutes: 300
+    timeout-minutes: 360
+    strategy:
+      fail-fast: false
+      matrix:
+        # All stages together exceed the time limit of one job.
+        stages:
+          - simulator
+          - mutations storage fuzzers
+          - --except simulator mutations storage fuzzers
     steps:
       - uses: actions/checkout@v4
         with:
@@ -35,4 +43,4 @@ jobs:
       - run: rustup toolchain install 1.95 && rustup default 1.95
       # For Redis 7.2, Helm and the Kubernetes control plane.
       - uses: mamba-org/setup-micromamba@v2
-      - run: .ci/nightly
+      - run: .ci/nightly ${{ matrix.stages }}
