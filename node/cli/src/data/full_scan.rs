@@ -102,8 +102,8 @@ impl<'a> FullScan<'a> {
                 return Err(Failure::usage(line));
             }
             if needs_pieces(&entry) {
-                let handle = self.client.keyspace(keyspace.as_str()).with_timeout(self.args.timeout);
-                read_pieces(&handle, entry.into(), &mut each).await?;
+                let handle = self.client.keyspace(keyspace.as_str()).with_timeout(timeout);
+                read_pieces(&handle, entry.into(), timeout, &mut each).await?;
             } else {
                 each(entry.into()).await?;
             }
@@ -131,12 +131,13 @@ fn needs_pieces(entry: &ScanEntry) -> bool {
 async fn read_pieces(
     keyspace: &KeyspaceHandle,
     SavedKey { key, revision, .. }: SavedKey,
+    page_timeout: Duration,
     each: &mut impl AsyncFnMut(SavedKey) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let mut pieces = keyspace.collection_pieces(&key);
     let mut next = match pieces.next().await {
         Some(Err(error)) if error.kind() == ErrorKind::WrongType => {
-            return read_replacement(keyspace, &key, each).await;
+            return read_replacement(keyspace, &key, page_timeout, each).await;
         }
         first => first.transpose()?,
     };
@@ -165,9 +166,10 @@ async fn read_pieces(
 async fn read_replacement(
     keyspace: &KeyspaceHandle,
     key: &Key,
+    page_timeout: Duration,
     each: &mut impl AsyncFnMut(SavedKey) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let mut scan = keyspace.scan().with_large().prefix(key.as_bytes());
+    let mut scan = keyspace.scan().with_large().prefix(key.as_bytes()).timeout(page_timeout);
     while let Some(entry) = scan.next().await.transpose()? {
         if entry.key != *key {
             continue;
