@@ -64,8 +64,9 @@ pub(crate) fn refresh_soon(shared: &Shared) {
 async fn tick(shared: &Weak<Shared>, refreshed: &mut Instant) -> Option<Duration> {
     let shared = shared.upgrade()?;
     let view = shared.view();
-    // Probes and refreshes would add to the load of a node that is only overloaded.
-    let is_failing = |peer: &&Arc<Peer>| peer.needs_probe() && !peer.is_paused();
+    // Probes and refreshes would add to the load of a node that is only overloaded. It cannot refuse them, so
+    // those of thousands of clients would sustain the timeouts that cause them.
+    let is_failing = |peer: &&Arc<Peer>| peer.needs_probe() && !peer.is_overloaded();
     let failing: Vec<Arc<Peer>> = view.peers.iter().filter(is_failing).take(PROBES_MAX).cloned().collect();
     let is_outdated = shared.outdated.load(Ordering::Relaxed);
     let every = match (is_outdated, failing.is_empty()) {

@@ -101,6 +101,11 @@ impl Peer {
         if kind == OpKind::Write { writes } else { reads }
     }
 
+    /// Whether the node is connected, and its reads or writes are throttled.
+    pub fn is_overloaded(&self) -> bool {
+        self.throttles.iter().any(Throttle::is_in_force) && self.is_connected()
+    }
+
     /// Whether the node is so overloaded that it gets no reads or no writes at present.
     pub fn is_paused(&self) -> bool {
         self.throttles.iter().any(Throttle::is_paused)

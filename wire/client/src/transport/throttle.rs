@@ -91,6 +91,11 @@ impl Throttle {
         self.is_active.load(SeqCst)
     }
 
+    /// Like [`Throttle::is_active`], but also ends on time if no request follows.
+    pub fn is_in_force(&self) -> bool {
+        self.is_active() && self.lock().is_some_and(|window| Instant::now() < window.ends)
+    }
+
     /// Whether no request is sent to the node at present.
     pub fn is_paused(&self) -> bool {
         self.is_active() && self.lock().is_some_and(|window| Instant::now() < window.paused_until)

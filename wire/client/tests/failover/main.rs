@@ -7,6 +7,7 @@ mod connecting;
 mod handles;
 mod linearizable;
 mod nodes;
+mod probes;
 mod ring_changes;
 mod scans;
 mod transactions;

@@ -1,0 +1,37 @@
+//! The probes of a node that has timed out must not prolong its overload.
+
+use crate::nodes::stored;
+use crate::{SHORT, connected, counter, put};
+use anser_proto::client::{ClientRequest, Failure, Outcome};
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// The least duration of the throttling after a refusal.
+const THROTTLING: Duration = Duration::from_secs(4);
+
+#[tokio::test]
+async fn overloaded_node_that_times_out_is_probed_only_after_the_throttling() {
+    let (nodes, client) = connected(1).await;
+    let (_writes, next_write) = counter();
+    nodes.script(move |_, _| match next_write() {
+        0 => Some(Outcome::Failed(Failure::Overloaded)),
+        1 => stored(),
+        _ => None,
+    });
+    let (probes, next_probe) = counter();
+    nodes.script_others(move |request| {
+        if matches!(request, ClientRequest::DescribeCluster) {
+            next_probe();
+        }
+        None
+    });
+
+    let started = Instant::now();
+    put(&client, SHORT).await.unwrap();
+    put(&client, THROTTLING / 2).await.unwrap_err();
+    while probes.load(Ordering::Relaxed) == 0 {
+        assert!(started.elapsed() < SHORT * 6, "the node was never probed");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    assert!(started.elapsed() >= THROTTLING, "the node was probed within {:?}", started.elapsed());
+}
