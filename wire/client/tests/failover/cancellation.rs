@@ -1,7 +1,7 @@
 //! A request that is dropped at any point leaks nothing, is not retried, and leaves the client working.
 
 use crate::nodes::{Nodes, stored};
-use crate::{FULL_ROTATION, SHORT, VALUE, counter};
+use crate::{FULL_ROTATION, SHORT, VALUE, counter, until};
 use anser_client::keyspaces::DcName;
 use anser_client::{Client, KeyspaceHandle, Profile};
 use anser_proto::client::{ClientRequest, DifferencesReply, Failure, Outcome};
@@ -9,7 +9,7 @@ use anser_proto::{Body, Role};
 use anser_quic::{ClientEndpoint, Credentials};
 use futures_util::FutureExt;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 async fn keyspace(nodes: &Nodes) -> KeyspaceHandle {
     nodes.client("client").await.unwrap().keyspace("default").with_timeout(SHORT)
@@ -23,14 +23,6 @@ fn mostly_silent(count: usize) -> Nodes {
     let nodes = Nodes::start(count);
     nodes.script(|_, put| stored().filter(|_| put.key.as_bytes() == "answered"));
     nodes
-}
-
-async fn until(condition: impl Fn() -> bool) {
-    let started = Instant::now();
-    while !condition() {
-        assert!(started.elapsed() < SHORT * 6, "the condition was not met in time");
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
 }
 
 /// Runs an unanswered request until the condition holds, and drops it.

@@ -35,6 +35,14 @@ async fn put(client: &Client, timeout: Duration) -> Result<Written, PutError> {
     client.put(&keyspace, &key, VALUE, PutOptions { timeout, ..PutOptions::default() }).await
 }
 
+async fn until(condition: impl Fn() -> bool) {
+    let started = Instant::now();
+    while !condition() {
+        assert!(started.elapsed() < SHORT * 6, "the condition was not met in time");
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}
+
 const SHORT: Duration = Duration::from_secs(5);
 /// With smaller values, a client with one request in flight stays on a node for a thousand puts.
 const VALUE: &[u8] = &[7; 1024];

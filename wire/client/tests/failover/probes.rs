@@ -1,7 +1,7 @@
 //! The probes of a node that has timed out must not prolong its overload.
 
 use crate::nodes::stored;
-use crate::{SHORT, connected, counter, put};
+use crate::{SHORT, connected, counter, put, until};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -29,9 +29,6 @@ async fn overloaded_node_that_times_out_is_probed_only_after_the_throttling() {
     let started = Instant::now();
     put(&client, SHORT).await.unwrap();
     put(&client, THROTTLING / 2).await.unwrap_err();
-    while probes.load(Ordering::Relaxed) == 0 {
-        assert!(started.elapsed() < SHORT * 6, "the node was never probed");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    until(|| probes.load(Ordering::Relaxed) > 0).await;
     assert!(started.elapsed() >= THROTTLING, "the node was probed within {:?}", started.elapsed());
 }
