@@ -9,6 +9,7 @@ pub(crate) mod clock;
 pub(crate) mod modes;
 pub(crate) mod monitor;
 pub(crate) mod peer;
+pub(crate) mod probes;
 pub(crate) mod renewal;
 pub(crate) mod routing;
 #[cfg(feature = "blocking")]

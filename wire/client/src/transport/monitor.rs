@@ -5,6 +5,7 @@ use crate::transport::attempt;
 use crate::transport::bootstrap;
 use crate::transport::modes;
 use crate::transport::peer::Peer;
+use crate::transport::probes::Probes;
 use crate::transport::routing::route;
 use crate::transport::routing::view::View;
 use crate::transport::shared::Shared;
@@ -17,14 +18,14 @@ use std::time::{Duration, Instant};
 
 /// The interval between refreshes of the ring while the client is in use.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+/// The same interval while a node is unreachable, since it may have moved or been removed.
+const REFRESH_UNREACHABLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The same interval once the view is known to be outdated.
 const REFRESH_OUTDATED_INTERVAL: Duration = Duration::from_millis(500);
-/// The interval between probes of a failed node.
+/// The least interval between probes of a failed node.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
-/// The timeout of a probe, or of a request for the ring.
+/// The timeout of a request for the ring.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(800);
-/// Most concurrent probes.
-const PROBES_MAX: usize = 16;
 
 /// Spawns the task. It ends soon after the last clone of the client is dropped.
 pub(crate) fn spawn(shared: &Arc<Shared>) {
@@ -37,6 +38,7 @@ pub(crate) fn spawn(shared: &Arc<Shared>) {
         {
             learn_modes(&shared, peer).await;
         }
+        let mut probes = Probes::default();
         let mut pause = REFRESH_INTERVAL;
         loop {
             if pause > PROBE_INTERVAL {
@@ -44,7 +46,7 @@ pub(crate) fn spawn(shared: &Arc<Shared>) {
             } else {
                 tokio::time::sleep(pause).await;
             }
-            match tick(&shared, &mut refreshed).await {
+            match tick(&shared, &mut refreshed, &mut probes).await {
                 Some(next) => pause = next,
                 None => return,
             }
@@ -59,42 +61,30 @@ pub(crate) fn refresh_soon(shared: &Shared) {
     shared.wake_monitor.notify_one();
 }
 
-/// Refreshes the view if that is due, and probes the failed nodes. Returns the pause before the next round,
+/// Probes the failed nodes, and refreshes the view if that is due. Returns the pause before the next round,
 /// or `None` if the client was dropped.
-async fn tick(shared: &Weak<Shared>, refreshed: &mut Instant) -> Option<Duration> {
+async fn tick(shared: &Weak<Shared>, refreshed: &mut Instant, probes: &mut Probes) -> Option<Duration> {
     let shared = shared.upgrade()?;
+    probes.start(&shared);
     let view = shared.view();
-    // Probes and refreshes would add to the load of a node that is only overloaded. It cannot refuse them, so
-    // those of thousands of clients would sustain the timeouts that cause them.
-    let is_failing = |peer: &&Arc<Peer>| peer.needs_probe() && !peer.is_overloaded();
-    let failing: Vec<Arc<Peer>> = view.peers.iter().filter(is_failing).take(PROBES_MAX).cloned().collect();
-    let is_outdated = shared.outdated.load(Ordering::Relaxed);
-    let every = match (is_outdated, failing.is_empty()) {
-        (true, _) => REFRESH_OUTDATED_INTERVAL,
-        (false, false) => REFRESH_INTERVAL / 5,
-        (false, true) => REFRESH_INTERVAL,
+    let is_any_unreachable = view.peers.iter().any(|peer| peer.needs_probe() && !peer.is_connected());
+    let every = if shared.outdated.load(Ordering::Relaxed) {
+        REFRESH_OUTDATED_INTERVAL
+    } else if is_any_unreachable {
+        REFRESH_UNREACHABLE_INTERVAL
+    } else {
+        REFRESH_INTERVAL
     };
     let used = shared.used.load(Ordering::Relaxed);
-    if refreshed.elapsed() >= every && (used || !failing.is_empty()) {
+    if refreshed.elapsed() >= every && (used || is_any_unreachable) {
         shared.used.store(false, Ordering::Relaxed);
         shared.outdated.store(false, Ordering::Relaxed);
         *refreshed = Instant::now();
         refresh(&shared, &view).await;
     }
-    let probes: Vec<_> =
-        failing.into_iter().map(|peer| tokio::spawn(probe(Arc::clone(&shared), peer))).collect();
     let is_outdated = shared.outdated.load(Ordering::Relaxed);
-    drop(shared);
-    for probe in probes {
-        let _ended = probe.await;
-    }
     let is_waiting = is_outdated || view.peers.iter().any(|peer| peer.needs_probe());
     Some(if is_waiting { PROBE_INTERVAL } else { REFRESH_INTERVAL })
-}
-
-/// Sends a request only for its side effect: a reply restores the peer's rank.
-async fn probe(shared: Arc<Shared>, peer: Arc<Peer>) {
-    shared.send(&peer, Role::Membership, ClientRequest::DescribeCluster, REQUEST_TIMEOUT).await;
 }
 
 /// Requests the ring from the members or, if none is reachable, from the profile's hosts, which are resolved
@@ -102,6 +92,10 @@ async fn probe(shared: Arc<Shared>, peer: Arc<Peer>) {
 async fn refresh(shared: &Shared, view: &View) {
     let mut is_any_slow = false;
     for peer in route::any_order(view, &mut shared.random()) {
+        // Timeouts at several nodes suggest an overload, to which further requests would add.
+        if is_any_slow && peer.needs_probe() {
+            continue;
+        }
         let body = Body::Client(ClientRequest::DescribeRing);
         let (answer, clock) =
             attempt::classify(peer.call(&shared.endpoint, Role::Membership, body, REQUEST_TIMEOUT).await);

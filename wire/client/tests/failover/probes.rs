@@ -1,13 +1,40 @@
 //! The probes of a node that has timed out must not prolong its overload.
 
-use crate::nodes::stored;
+use crate::nodes::{Nodes, stored};
 use crate::{SHORT, connected, counter, put, until};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 /// The least duration of the throttling after a refusal.
 const THROTTLING: Duration = Duration::from_secs(4);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
+
+fn count_unanswered_probes(nodes: &Nodes) -> Arc<AtomicUsize> {
+    let (probes, next_probe) = counter();
+    nodes.script_others(move |request| {
+        if matches!(request, ClientRequest::DescribeCluster) {
+            next_probe();
+        }
+        None
+    });
+    probes
+}
+
+#[tokio::test]
+async fn silent_node_has_one_probe_in_flight_until_that_times_out() {
+    let (nodes, client) = connected(1).await;
+    nodes.script(|_, _| None);
+    let probes = count_unanswered_probes(&nodes);
+
+    let started = Instant::now();
+    while probes.load(Ordering::Relaxed) < 2 {
+        assert!(started.elapsed() < SHORT * 6, "the probe was not repeated");
+        put(&client, Duration::from_millis(500)).await.unwrap_err();
+    }
+    assert!(started.elapsed() >= PROBE_TIMEOUT, "the node was probed twice within {:?}", started.elapsed());
+}
 
 #[tokio::test]
 async fn overloaded_node_that_times_out_is_probed_only_after_the_throttling() {
@@ -18,13 +45,7 @@ async fn overloaded_node_that_times_out_is_probed_only_after_the_throttling() {
         1 => stored(),
         _ => None,
     });
-    let (probes, next_probe) = counter();
-    nodes.script_others(move |request| {
-        if matches!(request, ClientRequest::DescribeCluster) {
-            next_probe();
-        }
-        None
-    });
+    let probes = count_unanswered_probes(&nodes);
 
     let started = Instant::now();
     put(&client, SHORT).await.unwrap();
