@@ -6,15 +6,8 @@ use crate::oracle::{Mint, Oracle};
 
 /// Checks one mint.
 pub(crate) fn check(oracle: &Oracle, mint: &Mint) -> Result<(), String> {
-    let seen = |beside: &&usize| {
-        let written = &oracle.writes[**beside];
-        // A token does not list a write that was superseded by timestamp, and may cover only one of its two
-        // mints.
-        let by_timestamp = written.dots.len() > 1 && oracle.blind_superseders(**beside).next().is_some();
-        written.seen_by.binary_search(&mint.write).is_ok()
-            && !oracle.may_be_forgotten(**beside)
-            && !by_timestamp
-    };
+    let seen =
+        |beside: &&usize| oracle.token_covers(mint.write, **beside) && !oracle.may_be_forgotten(**beside);
     match mint.beside.iter().find(seen) {
         None => Ok(()),
         Some(old) => Err(format!(

@@ -14,7 +14,7 @@ pub(crate) fn check(oracle: &Oracle, writes: &[usize]) -> Result<(), String> {
                 by.dots.len() == 1 && superseded.superseded_by.iter().any(|(write, _)| write == newer);
             if older != newer
                 && !oracle.may_be_forgotten(*older)
-                && (removed || superseded.seen_by.contains(newer))
+                && (removed || oracle.token_covers(*newer, *older))
             {
                 return Err(format!(
                     "a read returned {} beside {}, which superseded it",

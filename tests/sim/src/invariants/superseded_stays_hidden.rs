@@ -12,7 +12,7 @@ pub(crate) fn check(oracle: &Oracle, read: &Read<'_>) -> Result<(), String> {
             continue;
         }
         let written = &oracle.writes[*old];
-        for newer in &written.seen_by {
+        for newer in written.seen_by.iter().filter(|newer| oracle.token_covers(**newer, *old)) {
             let WriteOutcome::Acked { needed, at } = oracle.writes[*newer].outcome else { continue };
             if at <= read.start.at && needed + read.start.needed > replicas {
                 return Err(format!(

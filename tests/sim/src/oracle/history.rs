@@ -44,6 +44,8 @@ pub(crate) struct WriteHistory {
     pub batch: Option<Mark>,
     /// The writes whose contexts cover this one.
     pub seen_by: Vec<usize>,
+    /// Those of `seen_by` whose tokens cover neither this write's request ID nor its timestamp.
+    pub seen_by_dots_alone: Vec<usize>,
     /// The mints that removed this write from their replica.
     pub superseded_by: Vec<(usize, Dot)>,
     /// Whether one of those mints superseded it by context or by presence, rather than by timestamp.

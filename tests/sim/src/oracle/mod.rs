@@ -319,6 +319,7 @@ impl Oracle {
             dots: Vec::new(),
             batch: None,
             seen_by: Vec::new(),
+            seen_by_dots_alone: Vec::new(),
             superseded_by: Vec::new(),
             superseded_by_context: false,
             may_leave_older: false,

@@ -107,7 +107,10 @@ fn new_request(env: &mut Env<'_>, intent: &Intent) -> (ClientRequest, Option<usi
         }
         None => Vec::new(),
     };
-    let number = env.oracle.begin(rid, intent.slot, issued, is_delete, seen);
+    let number = env.oracle.begin(rid, intent.slot, issued, is_delete, seen.clone());
+    if let Some(token) = token {
+        env.oracle.note_seen_by_dots_alone(number, &seen, &token.text);
+    }
     let body = match is_delete {
         true => Value::Tombstone,
         false => Value::Value(client.value(number, env.oracle.slots[intent.slot].is_typed).into()),
