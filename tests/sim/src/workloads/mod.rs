@@ -289,9 +289,11 @@ fn await_reply(cluster: &mut Cluster, c: usize, reply: Awaited, slice: Duration)
     let client = cluster.client(c);
     let delivery = client.delivery.as_mut().expect("a request in flight");
     let left = delivery.driver.left(delivery.elapsed(at));
+    // Any client may get a scripted transaction, but no SDK with the older timeouts can send one.
+    let is_transaction = delivery.plan.workload == Workload::Transactions;
     let (wait, timeout) = match &client.registers {
         Some(registers) if registers.gateway.is_some() => (left, left),
-        Some(registers) if !registers.is_released => {
+        Some(registers) if is_transaction || !registers.is_released => {
             delivery.keeps_open = true;
             let patience = Patience::new(delivery.plan.bytes, slice, left);
             (patience.left(Duration::ZERO, Duration::MAX), patience.timeout)
