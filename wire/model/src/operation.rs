@@ -24,10 +24,10 @@ pub use collection::{
     COLLECTION_BYTES_MAX, COMMAND_BYTES_MAX, Collection, ELEMENT_OVERHEAD_BYTES, MERGED_BYTES_MAX,
 };
 pub use command::{
-    Age, BitField, BitRange, Bookmark, Bound, Claim, Comparison, End, FieldAction, KeyCommand, LEASE_MS_MAX,
-    ListCommand, MapCommand, MemberRange, Overflow, PageCommand, Piece, PieceCommand, Presence, SetCommand,
-    SortedSetCommand, StringCommand, Summary, TRANSACTION_KEY_BYTES_MAX, TRANSACTION_KEYS_MAX,
-    TransactionCommand, TransactionId,
+    Age, BitField, BitRange, Bookmark, Bound, Claim, Comparison, End, FieldAction, KeyCommand,
+    LEASE_MS_FIRST, LEASE_MS_MAX, ListCommand, MapCommand, MemberRange, Overflow, PageCommand, Piece,
+    PieceCommand, Presence, SetCommand, SortedSetCommand, StringCommand, Summary, TRANSACTION_KEY_BYTES_MAX,
+    TRANSACTION_KEYS_MAX, TransactionCommand, TransactionId,
 };
 pub use edit::{Edit, Edits};
 pub use environment::Environment;

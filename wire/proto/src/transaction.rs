@@ -20,8 +20,8 @@ pub use step::{COMMAND_BYTES_MAX, Ending, Limit, Part, PartError, REPLY_BYTES_MA
 use alloc::vec;
 use alloc::vec::Vec;
 use anser_model::operation::{
-    Age, Claim, Command, LEASE_MS_MAX, Reply, TRANSACTION_KEY_BYTES_MAX, TRANSACTION_KEYS_MAX,
-    TransactionCommand, TransactionId,
+    Age, Claim, Command, LEASE_MS_FIRST, LEASE_MS_MAX, Reply, TRANSACTION_KEY_BYTES_MAX,
+    TRANSACTION_KEYS_MAX, TransactionCommand, TransactionId,
 };
 use anser_model::{Hlc, Key, RequestId, backoff};
 use batch::Batch;
@@ -30,8 +30,6 @@ use core::time::Duration;
 
 /// Most requests of one step.
 const PARTS_MAX: usize = 32;
-/// The lease of the first run. It doubles with each restart.
-const LEASE_MS_FIRST: u64 = 250;
 /// Most restarts. Usually the caller's timeout ends a transaction sooner.
 const RESTARTS_MAX: u32 = 100;
 /// The range of the longest random pause before a restart.

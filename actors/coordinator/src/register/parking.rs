@@ -17,7 +17,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_machine::{Count, Now, PageCount, RegisterCount};
 use anser_model::backoff;
-use anser_model::operation::{Age, Claim, LEASE_MS_MAX, TransactionId};
+use anser_model::operation::{Age, Claim, LEASE_MS_FIRST, LEASE_MS_MAX, TransactionId};
 use anser_model::state::register::{Intent, Pending, Register, Request, Verdict};
 use anser_proto::Tick;
 
@@ -171,7 +171,27 @@ fn wounds(waiting: &Claim, holder: &Claim) -> bool {
 
 /// The rest of an intent's lease. A time far in the future comes from a wrong clock, and ends the lease too.
 fn lease_left_ms(intent: &Intent, round_us: u64, now_ms: u64) -> u64 {
-    let rounds_ms = round_us.saturating_mul(LEASE_ROUNDS_MIN) / 1000;
-    let lease_ms = intent.claim.lease_ms.max(rounds_ms).min(LEASE_MS_MAX);
+    let lease_ms = effective_lease_ms(intent.claim.lease_ms, round_us);
     lease_ms.saturating_sub(now_ms.abs_diff(intent.time_ms))
+}
+
+/// The minimum in rounds grows with the claimed lease. Where rounds are slow, the first restarts would
+/// otherwise get no more time than the run that was aborted.
+fn effective_lease_ms(claimed_ms: u64, round_us: u64) -> u64 {
+    let growth = (claimed_ms / LEASE_MS_FIRST).max(1);
+    let rounds_ms = round_us.saturating_mul(LEASE_ROUNDS_MIN) / 1000;
+    claimed_ms.max(rounds_ms.saturating_mul(growth)).min(LEASE_MS_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lease_doubles_with_each_restart_whether_rounds_are_quick_or_slow() {
+        let claims_ms = [0, 250, 500, 1000, 2000, u64::MAX];
+        let leases_ms = |round_us| claims_ms.map(|claimed_ms| effective_lease_ms(claimed_ms, round_us));
+        assert_eq!(leases_ms(1_000), [8, 250, 500, 1000, 2000, 5000]);
+        assert_eq!(leases_ms(125_000), [1000, 1000, 2000, 4000, 5000, 5000]);
+    }
 }

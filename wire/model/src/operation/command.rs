@@ -21,8 +21,8 @@ pub use set::SetCommand;
 pub use sorted_set::{Bound, MemberRange, SortedSetCommand};
 pub use string::{BitRange, StringCommand};
 pub use transaction::{
-    Age, Claim, LEASE_MS_MAX, TRANSACTION_KEY_BYTES_MAX, TRANSACTION_KEYS_MAX, TransactionCommand,
-    TransactionId,
+    Age, Claim, LEASE_MS_FIRST, LEASE_MS_MAX, TRANSACTION_KEY_BYTES_MAX, TRANSACTION_KEYS_MAX,
+    TransactionCommand, TransactionId,
 };
 
 use super::{Command, Condition, ELEMENT_OVERHEAD_BYTES};

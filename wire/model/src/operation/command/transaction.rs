@@ -13,6 +13,8 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 pub const TRANSACTION_KEYS_MAX: usize = 256;
 /// Largest total length of a transaction's keys.
 pub const TRANSACTION_KEY_BYTES_MAX: usize = 64 << 10;
+/// The lease of a transaction's first run. It doubles with each restart.
+pub const LEASE_MS_FIRST: u64 = 250;
 /// The longest time for which an intent makes other requests wait before they resolve it.
 pub const LEASE_MS_MAX: u64 = 5_000;
 
