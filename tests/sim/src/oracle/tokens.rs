@@ -44,8 +44,8 @@ impl Oracle {
     /// Whether the token of `newer` covers every mint of `older`.
     ///
     /// The receipt of a write beside a blind write omits the watermark, since its client has not seen the
-    /// blind write. It still has the dots that the watermark removed, but does not cover a later mint of their
-    /// writes. Only the blind write supersedes that mint.
+    /// blind write. It still has the dots that the watermark removed, but does not cover a later mint of
+    /// their writes. Only the blind write supersedes that mint.
     pub fn token_covers(&self, newer: usize, older: usize) -> bool {
         let written = &self.writes[older];
         let may_miss_mint = written.dots.len() > 1
