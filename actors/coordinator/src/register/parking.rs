@@ -9,6 +9,7 @@
 
 use super::call::Call;
 use super::cleanup::Task;
+use super::request::Form;
 use super::wave::count;
 use crate::operation::Cx;
 use crate::queue::{BatchSize, KeyQueue};
@@ -25,6 +26,9 @@ use anser_proto::Tick;
 /// intent.
 const RETRY_MS_FIRST: u64 = 25;
 const RETRY_MS_MAX: u64 = 200;
+/// That pause if only tombstone GC waits. Its reads may be parked at every replica, and each of their ballots
+/// interrupts the proposer that releases the intent, which needs two rounds.
+const RETRY_MS_GC: u64 = 1_000;
 /// A lease lasts at least this many of the proposer's rounds, so that transactions finish on slow disks too.
 const LEASE_ROUNDS_MIN: u64 = 8;
 
@@ -68,6 +72,7 @@ impl Parking {
     pub fn on_arrival(&mut self, now: Tick) {
         if self.holder().is_some() {
             self.review_at = now;
+            self.retry_at = self.retry_at.min(now.plus_ms(RETRY_MS_MAX));
         }
     }
 
@@ -91,7 +96,10 @@ impl Parking {
         let is_same_holder = self.holder() == previous;
         if blocked > 0 || !is_same_holder {
             self.retries = if is_same_holder { self.retries.saturating_add(1) } else { 0 };
-            self.retry_at = cx.now.tick.plus_ms(backoff(RETRY_MS_FIRST, RETRY_MS_MAX, self.retries));
+            let is_gc_alone = blocked > 0 && queue.waiting().all(|call| call.form == Form::GcRead);
+            let pause_ms =
+                if is_gc_alone { RETRY_MS_GC } else { backoff(RETRY_MS_FIRST, RETRY_MS_MAX, self.retries) };
+            self.retry_at = cx.now.tick.plus_ms(pause_ms);
         }
     }
 

@@ -101,6 +101,20 @@ fn parked_call_notices_a_release_by_another_proposer() {
 }
 
 #[test]
+fn parked_read_of_tombstone_gc_leaves_time_for_another_proposer_until_a_client_waits() {
+    let mut bank = locked_by(lease(HOLDER, None, 5000));
+    let sent = bank.start_from(Address { node: node(1), role: Role::Replica, slot: 0 }, Command::Get);
+    assert!(bank.finish(sent).is_empty());
+    pass_ms(&mut bank, 500);
+    assert_eq!(bank.counted(RegisterCount::Blocked), 1);
+
+    bank.rival_writes(&[1, 2, 3], release(false));
+    bank.run_command(INCREMENT);
+    assert_eq!(pass_ms(&mut bank, 300).len(), 2, "both calls are answered");
+    bank.assert_idle();
+}
+
+#[test]
 fn full_queue_still_admits_the_end_of_the_transaction() {
     let mut bank = locked(None);
     assert!((0..5000).any(|_| !bank.run_command(INCREMENT).is_empty()));
