@@ -28,7 +28,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 const READ_BACK_EACH: usize = 2;
 /// Kvrocks is loaded through many clients, since it is much slower with one pipeline.
 const KVROCKS_LOADERS_MAX: u64 = 128;
-/// Half of the time without writes after which a shard starts its idle compaction.
+/// Well below the time without writes after which a shard starts its idle compaction.
 const TRICKLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Enough keys to reach every shard, far above those of the ledger.
 const TRICKLE_KEYS: std::ops::Range<u64> = 90_000_000_000..90_000_000_064;
