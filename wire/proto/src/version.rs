@@ -18,14 +18,16 @@ impl Version {
     pub const TWO: Version = Version(2);
     /// Release 0.3.0.
     pub const THREE: Version = Version(3);
-    /// Release 0.4.0; [`Capability`] lists its features.
+    /// Release 0.4.0.
     pub const FOUR: Version = Version(4);
+    /// Release 0.5.0; [`Capability`] lists its features.
+    pub const FIVE: Version = Version(5);
     /// All versions that a handshake can negotiate, newest first.
-    pub const ALL: [Version; 4] = [Version::FOUR, Version::THREE, Version::TWO, Version::ONE];
+    pub const ALL: [Version; 5] = [Version::FIVE, Version::FOUR, Version::THREE, Version::TWO, Version::ONE];
     /// The oldest version that this build accepts from a node. A new cluster starts with it.
     pub const OLDEST: Version = Version::THREE;
     /// The newest version that this build supports.
-    pub const NEWEST: Version = Version::FOUR;
+    pub const NEWEST: Version = Version::FIVE;
 
     /// Whether a connection or a cluster at this version may use the capability.
     pub fn supports(self, capability: Capability) -> bool {
@@ -62,6 +64,14 @@ pub enum Capability {
     Transactions,
     /// [Paged](anser_model::pages) collections, and the commands that read and maintain them.
     Pages,
+    /// Replicas keep a corrupt key range as a hole, and rebuild only that range.
+    Holes,
+    /// Key states with stubs, which are expired versions without their bytes.
+    Stubs,
+    /// Ring records that say when a member was replaced, for its automatic removal.
+    ReplacementTimes,
+    /// Members report corruption, scrubbing and a paused tombstone GC to each other and to operators.
+    RiskReports,
 }
 
 impl Capability {
@@ -80,6 +90,10 @@ impl Capability {
             | Capability::Watch
             | Capability::Transactions
             | Capability::Pages => Version::FOUR,
+            Capability::Holes
+            | Capability::Stubs
+            | Capability::ReplacementTimes
+            | Capability::RiskReports => Version::FIVE,
         }
     }
 }

@@ -6,7 +6,13 @@
 use anser_proto::Version;
 
 /// The newest data directory format. Format 7, which was never released, kept the log in sled.
-pub const FORMAT: u32 = 10;
+pub const FORMAT: u32 = 11;
 /// The formats that this build opens, each with the protocol version whose encodings it may contain.
-pub(super) const FORMATS: [(u32, Version); 5] =
-    [(6, Version::ONE), (7, Version::TWO), (8, Version::TWO), (9, Version::THREE), (FORMAT, Version::FOUR)];
+pub(super) const FORMATS: [(u32, Version); 6] = [
+    (6, Version::ONE),
+    (7, Version::TWO),
+    (8, Version::TWO),
+    (9, Version::THREE),
+    (10, Version::FOUR),
+    (FORMAT, Version::FIVE),
+];
