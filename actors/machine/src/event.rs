@@ -223,6 +223,14 @@ pub struct ReplicaSummary {
     /// Incoming transfers: replicas that are moving to this node, or that must receive the data of a
     /// departing replica.
     pub arrivals: IncomingTransfers,
+    /// The number of holes: key ranges that corruption has made unreadable, and that serve no reads.
+    pub holes: u32,
+    /// The partitions with a hole that has waited a long time for enough intact sources.
+    pub stuck_holes: BTreeSet<PartitionId>,
+    /// How many holes were found since the machine started.
+    pub holes_found: u64,
+    /// How many holes were repaired since the machine started.
+    pub holes_repaired: u64,
 }
 
 /// The epoch and progress of each incoming transfer, by partition and replication factor.
