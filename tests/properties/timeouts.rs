@@ -203,6 +203,7 @@ fn config(random_seed: u64) -> anser_membership::Config {
         generation: 7,
         random_seed,
         replace_after_ms: None,
+        remove_after: anser_membership::RemoveAfter::Off,
         protocol: Version::NEWEST,
         cluster_version: Version::THREE,
     }

@@ -7,7 +7,7 @@ use crate::table::{Group, TableSummary};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use anser_model::merkle::TreeId;
-use anser_model::ring::{MoveProgress, Record, Replicas};
+use anser_model::ring::{HeldHealing, MoveProgress, Record, Replicas};
 use anser_model::{NodeId, PartitionId, RingVersion};
 use anser_proto::gossip::PeerState;
 use anser_proto::sync::Condition;
@@ -41,6 +41,8 @@ pub enum Fact {
     PeersChanged(Arc<Peers>),
     /// The members that are paused most of the time, which may include this node.
     StutteringChanged(Arc<BTreeSet<NodeId>>),
+    /// The long-dead members that a guard keeps from being replaced, as this node sees them.
+    HealingHeld(Arc<[HeldHealing]>),
     /// A shard started or stopped serving requests.
     ShardChanged {
         /// The shard.

@@ -1,10 +1,14 @@
 //! The settings of the membership actor: the node's identity, and the timing of probes.
 
 use alloc::string::String;
-use anser_model::Member;
 use anser_model::ring::{DcName, NodeName, Weight, ZoneName};
+use anser_model::{ClusterId, Member};
 use anser_proto::Version;
 use core::net::SocketAddr;
+
+/// The default delay from the replacement of a member to its removal. It is long, since the removal loses the
+/// writes that only this member holds.
+const REMOVE_AFTER_MS_DEFAULT: u64 = 72 * 3_600_000;
 
 /// The settings of a [`Membership`](crate::Membership).
 #[derive(Clone, Debug)]
@@ -29,6 +33,8 @@ pub struct Config {
     pub probing: Probing,
     /// A member that has been dead this long is replaced until it returns; `None` disables replacement.
     pub replace_after_ms: Option<u64>,
+    /// When a replaced member that is still dead is removed.
+    pub remove_after: RemoveAfter,
     /// The number of restarts of this actor.
     pub generation: u32,
     /// Seeds all random choices, such as the order of probes.
@@ -37,6 +43,30 @@ pub struct Config {
     pub protocol: Version,
     /// The cluster protocol version that is recorded in the data directory.
     pub cluster_version: Version,
+}
+
+/// The delay from the replacement of a dead member to its permanent removal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RemoveAfter {
+    /// 72 hours, or off in a cluster that was initialized before automatic removal existed.
+    ClusterDefault,
+    /// Only an operator removes members.
+    Off,
+    /// This many milliseconds.
+    Ms(u64),
+}
+
+impl RemoveAfter {
+    /// The delay in this cluster; `None` if removal is off.
+    pub fn resolve_ms(self, cluster: ClusterId) -> Option<u64> {
+        match self {
+            RemoveAfter::ClusterDefault => {
+                cluster.has_removal_by_default().then_some(REMOVE_AFTER_MS_DEFAULT)
+            }
+            RemoveAfter::Off => None,
+            RemoveAfter::Ms(after_ms) => Some(after_ms),
+        }
+    }
 }
 
 /// The timing of probes and gossip. With the defaults, a stopped node in a cluster of three is suspected by

@@ -2,7 +2,7 @@
 
 use crate::config::Config;
 use alloc::sync::Arc;
-use anser_machine::{DiskRequest, Fact, Now, Outbox, Random, SlotName};
+use anser_machine::{ClockCorrection, DiskRequest, Fact, Now, Outbox, Random, SlotName};
 use anser_model::ring::Record;
 use anser_model::{NodeId, RingVersion};
 use anser_proto::admin::AdminReply;
@@ -66,6 +66,8 @@ pub(crate) struct Context<'a> {
     pub now: Tick,
     /// The uncorrected system clock.
     pub wall_ms: u64,
+    /// The system clock, corrected to the majority's time.
+    pub corrected_wall_ms: u64,
     /// The state of the local data directory, which every probe and acknowledgement carries.
     pub mark: DirectoryMark,
     pub local: &'a mut LocalNode,
@@ -73,8 +75,15 @@ pub(crate) struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    pub fn new(now: Now, mark: DirectoryMark, local: &'a mut LocalNode, out: &'a mut Outbox) -> Context<'a> {
-        Context { now: now.tick, wall_ms: now.wall_ms, mark, local, out }
+    pub fn new(
+        now: Now,
+        correction: ClockCorrection,
+        mark: DirectoryMark,
+        local: &'a mut LocalNode,
+        out: &'a mut Outbox,
+    ) -> Context<'a> {
+        let corrected_wall_ms = correction.apply(now).wall_ms;
+        Context { now: now.tick, wall_ms: now.wall_ms, corrected_wall_ms, mark, local, out }
     }
 
     /// The monotonic clock and the uncorrected system clock.

@@ -8,7 +8,7 @@
 //! membership                 routes events and passes results between the components
 //!  |- consensus              Paxos; stores and distributes the ring record
 //!  |    '-> topology, stale_directory, protocol_version, swim
-//!  |- topology               rebalancing, decommissioning, replacement of dead members  -> swim
+//!  |- topology               rebalancing; replacement and removal of members            -> swim
 //!  |- stale_directory        detects a data directory restored from an old copy         -> swim
 //!  |- protocol_version       negotiates the cluster protocol version                    -> swim
 //!  |- peer_store             persists addresses and directory histories -> stale_directory, swim
@@ -42,7 +42,7 @@ mod stutter;
 mod swim;
 mod topology;
 
-pub use config::{Config, Probing};
+pub use config::{Config, Probing, RemoveAfter};
 pub use membership::Membership;
 pub use roll_call::RollCall;
 

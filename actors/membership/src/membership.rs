@@ -98,7 +98,8 @@ impl Membership {
 impl Machine for Membership {
     fn handle(&mut self, now: Now, event: Event, out: &mut Outbox) {
         let components = &mut self.components;
-        let cx = &mut Context::new(now, components.own_directory.mark(), &mut self.local, out);
+        let correction = components.clock_skew.current().correction;
+        let cx = &mut Context::new(now, correction, components.own_directory.mark(), &mut self.local, out);
         components.detect_pause(cx);
         components.check_clock(cx);
         match event {
@@ -116,7 +117,8 @@ impl Machine for Membership {
 
     fn handle_timeout(&mut self, now: Now, out: &mut Outbox) {
         let components = &mut self.components;
-        let cx = &mut Context::new(now, components.own_directory.mark(), &mut self.local, out);
+        let correction = components.clock_skew.current().correction;
+        let cx = &mut Context::new(now, correction, components.own_directory.mark(), &mut self.local, out);
         if components.startup == Startup::NotStarted {
             components.startup = Startup::Loading(BTreeMap::new());
             SLOTS.into_iter().for_each(|slot| cx.out.disk(DiskRequest::Load { slot }));
@@ -169,6 +171,8 @@ impl Components {
             Fact::ClusterProtocol(version) => self.versions.restore(version),
             Fact::ClocksCompared(clocks) => self.clock_skew.restore(clocks),
             Fact::StutteringChanged(nodes) => self.stutter.on_published(&nodes),
+            Fact::ConditionsChanged(conditions) => self.topology.on_conditions(&conditions),
+            Fact::HealingHeld(held) => self.topology.on_held_healing(held),
             Fact::LogGrown { shard, records } => self.own_directory.on_log_length(shard, records),
             Fact::TablesChanged { shard, tables } => {
                 self.shards.on_stored_bytes(shard, tables.iter().map(|table| table.data_bytes).sum());
@@ -186,7 +190,6 @@ impl Components {
             | Fact::PeersChanged(_)
             | Fact::ShardChanged { .. }
             | Fact::RootsChanged { .. }
-            | Fact::ConditionsChanged(_)
             | Fact::TombstoneGcBlocked(_)
             | Fact::BacklogArriving(_)
             | Fact::LossAccepted(_)
@@ -389,8 +392,9 @@ impl Components {
         }
         let snapshot = may_review.then(|| self.swim.take_snapshot()).flatten();
         if snapshot.is_some() {
-            self.topology.on_peers_changed(cx.now, self.swim.peers());
+            self.topology.on_peers_changed();
         }
+        self.topology.review_downtime(cx, self.swim.peers());
         if self.topology.report(cx, self.swim.peers(), &self.shards) {
             self.proposer().propose(cx);
             self.topology.defer_proposal(cx);

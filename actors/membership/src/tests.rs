@@ -4,6 +4,7 @@ mod address_change;
 mod bounds;
 mod clock_skew;
 mod clusters;
+mod dead_members;
 mod elections;
 mod harness;
 mod large_clusters;

@@ -1,4 +1,4 @@
-//! Drives rebalancing, decommissioning and the replacement of dead members.
+//! Drives rebalancing, decommissioning, and the replacement and removal of dead members.
 //!
 //! Each member reports the progress of its transfers to the *driver*, which is the first voter that is not
 //! dead. The driver derives the next ring record from these reports, and `consensus` proposes it. The record
@@ -17,11 +17,13 @@ pub(crate) use shards::LocalShards;
 use crate::context::{Context, Timer, earliest};
 use crate::swim::PeerTable;
 use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_model::ring::{MemberState, Move, MoveProgress, Record};
+use anser_model::ring::{DiskUsage, HeldHealing, MemberState, Move, MoveProgress, Record};
 use anser_model::{Member, NodeId, RingVersion};
 use anser_proto::Tick;
 use anser_proto::gossip::Gossip;
+use anser_proto::sync::Condition;
 use cooldown::Cooldown;
 use downtime::Downtime;
 use shards::MoveReport;
@@ -42,7 +44,6 @@ const PROPOSAL_GAP_MS_PER_MEMBER: u64 = 2;
 struct RosterStates {
     version: RingVersion,
     has_leaving: bool,
-    has_replaced: bool,
 }
 
 #[derive(Debug, Default)]
@@ -62,8 +63,24 @@ pub(crate) struct Topology {
 }
 
 impl Topology {
-    pub fn on_peers_changed(&mut self, now: Tick, peers: &PeerTable) {
-        self.downtime.update(now, peers);
+    pub fn on_peers_changed(&mut self) {
+        self.downtime.on_peers_changed();
+    }
+
+    pub fn on_held_healing(&mut self, held: Arc<[HeldHealing]>) {
+        self.downtime.on_published(held);
+    }
+
+    /// Learns which members report a full disk.
+    pub fn on_conditions(&mut self, conditions: &BTreeMap<NodeId, Arc<Condition>>) {
+        let full = conditions.iter().filter(|(_, condition)| condition.is_disk_full);
+        self.downtime
+            .on_disks(full.map(|(node, _)| (*node, DiskUsage { stored_bytes: 0, free_bytes: 0 })).collect());
+    }
+
+    /// Finds the dead members that are due for replacement or removal. Precedes [`Self::report`].
+    pub fn review_downtime(&mut self, cx: &mut Context, peers: &PeerTable) {
+        self.downtime.review(cx, peers);
     }
 
     /// Records a member's progress, given as indexes into the moves of the record `version`.
@@ -80,8 +97,7 @@ impl Topology {
     /// Returns true if this node is the driver and may propose now. The caller then runs the proposer, and
     /// calls [`Self::defer_proposal`].
     pub fn report(&mut self, cx: &mut Context, peers: &PeerTable, shards: &LocalShards) -> bool {
-        self.downtime.schedule(cx);
-        let Some(record) = cx.record().filter(|record| self.is_changing(cx, peers, record)) else {
+        let Some(record) = cx.record().filter(|record| self.is_changing(record)) else {
             let downtime = core::mem::take(&mut self.downtime);
             *self = Topology { downtime, states: self.states, ..Topology::default() };
             return false;
@@ -132,15 +148,16 @@ impl Topology {
         self.propose_at = Some(cx.now.plus_ms(gap_ms.max(members * PROPOSAL_GAP_MS_PER_MEMBER)));
     }
 
-    /// The record that follows `base`, if a member's state changes, a move starts or ends, or a drained
-    /// member can be removed.
+    /// The record that follows `base`, if a member's state changes, a move starts or ends, or a drained or
+    /// long-replaced member can be removed.
     pub fn next_record(&self, cx: &Context, peers: &PeerTable, base: &Record) -> Option<Record> {
         let can_receive = |member: &Member| {
             peers.is_alive(&member.node)
                 && self.cooldowns.get(&member.node).is_none_or(|cooldown| cooldown.is_over(cx.now))
         };
         let is_drained = |member: &Member| self.drained.get(&member.node) == Some(&base.ring_version);
-        base.with_transitions(&self.downtime.state_changes(cx, peers, base))
+        let is_expired = |node: &NodeId| self.downtime.is_expired(cx, peers, base, node);
+        base.with_transitions(&self.downtime.plan(cx, peers, base).transitions)
             .or_else(|| {
                 base.advance_moves(
                     |one| self.progress(peers, base, one),
@@ -149,6 +166,7 @@ impl Topology {
                 )
             })
             .or_else(|| base.without_decommissioned(is_drained))
+            .or_else(|| base.without_replaced(is_expired))
     }
 
     /// Starts a cooldown for the target of each failed move. Called when the successor of `base` is proposed.
@@ -170,21 +188,16 @@ impl Topology {
         earliest([
             (self.report_at, "report transfers"),
             (self.propose_at, "propose moves"),
-            (self.downtime.next_overdue_at(), "replace a dead member"),
+            (self.downtime.next_deadline(), "replace a dead member"),
         ])
     }
 
-    fn is_changing(&mut self, cx: &Context, peers: &PeerTable, record: &Record) -> bool {
+    fn is_changing(&mut self, record: &Record) -> bool {
         if self.states.version != record.ring_version {
-            let has = |state| record.roster.iter().any(|entry| entry.state == state);
-            let has_leaving = has(MemberState::Leaving);
-            let has_replaced = has(MemberState::Replaced);
-            self.states = RosterStates { version: record.ring_version, has_leaving, has_replaced };
+            let has_leaving = record.roster.iter().any(|entry| entry.state == MemberState::Leaving);
+            self.states = RosterStates { version: record.ring_version, has_leaving };
         }
-        let may_change_states = self.states.has_replaced || self.downtime.is_any_overdue(cx);
-        record.target.is_some()
-            || self.states.has_leaving
-            || may_change_states && !self.downtime.state_changes(cx, peers, record).is_empty()
+        record.target.is_some() || self.states.has_leaving || self.downtime.has_change()
     }
 
     /// The progress of one of the record's moves, according to the members' reports.

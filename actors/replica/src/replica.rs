@@ -210,6 +210,7 @@ impl Replica {
             | Fact::LogGrown { .. }
             | Fact::TablesChanged { .. }
             | Fact::RootsChanged { .. }
+            | Fact::HealingHeld(_)
             | Fact::ConditionsChanged(_)
             | Fact::HintsChanged { .. }
             | Fact::TombstoneGcBlocked(_) => {}

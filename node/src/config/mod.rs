@@ -21,6 +21,7 @@ pub use size::ByteSize;
 pub use timers::Timers;
 
 use crate::disk::CommitLog;
+use crate::duration::OrOff;
 use crate::http::AllowedHosts;
 use anser_coordinator::Group;
 use anser_model::key::VALUE_BYTES_MAX;
@@ -73,6 +74,8 @@ pub struct Config {
     /// How long a member is dead before its data is re-replicated to other nodes until it returns. `None`
     /// disables this.
     pub replace_after: Option<Duration>,
+    /// How long a replaced member stays dead before it is removed. If unset, the cluster's default applies.
+    pub remove_after: Option<OrOff>,
     /// The CA certificate file.
     pub ca: PathBuf,
     /// The node's certificate file.
@@ -227,6 +230,7 @@ impl Config {
             advertise,
             seeds,
             replace_after: raw.cluster.replace_after.map_or(Some(REPLACE_AFTER_DEFAULT), |after| after.0),
+            remove_after: raw.cluster.remove_after,
             ca: located("[tls] ca", raw.tls.ca)?,
             cert: located("[tls] cert", raw.tls.cert)?,
             key: located("[tls] key", raw.tls.key)?,

@@ -41,7 +41,7 @@ section!(Listen {
     redis: Listener,
     api: ApiListener
 });
-section!(Cluster { seeds: Vec<HostPort>, replace_after: OrOff });
+section!(Cluster { seeds: Vec<HostPort>, replace_after: OrOff, remove_after: OrOff });
 section!(Tls { ca: PathBuf, cert: PathBuf, key: PathBuf });
 section!(Limits {
     memory: ByteSize,

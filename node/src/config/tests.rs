@@ -60,6 +60,12 @@ fn environment_overrides_the_file() {
     assert_eq!(config.wan_bytes_per_second, Some(10 << 20));
     assert_eq!(config.scrub_within, Some(Duration::from_secs(7 * 86400)));
     assert_eq!(parse(GOOD, &[("ANSER_LIMITS_SCRUB", "off")]).unwrap().scrub_within, None);
+    assert_eq!(config.remove_after, None, "the cluster's default applies");
+    let remove_after =
+        |value| parse(GOOD, &[("ANSER_CLUSTER_REMOVE_AFTER", value)]).map(|set| set.remove_after);
+    assert_eq!(remove_after("2h").unwrap(), Some(OrOff(Some(Duration::from_secs(7200)))));
+    assert_eq!(remove_after("off").unwrap(), Some(OrOff(None)));
+    assert!(remove_after("soon").is_err());
     assert_eq!(config.seeds.len(), 2);
     assert_eq!(config.advertise.to_string(), "n1.shop.test:7400");
     assert_eq!(config.log_format, LogFormat::Json);

@@ -375,6 +375,7 @@ impl Meter {
             Fact::ShardChanged { .. }
             | Fact::TablesChanged { .. }
             | Fact::RootsChanged { .. }
+            | Fact::HealingHeld(_)
             | Fact::ConditionsChanged(_)
             | Fact::HintsChanged { .. }
             | Fact::TombstoneGcBlocked(_)

@@ -1,7 +1,7 @@
 //! A snapshot of the node's latest facts, for logs, metrics and the HTTP endpoints.
 
 use anser_machine::{ClockOffsets, DirectoryTrust, DiskSpace, Peers, ReplicaSummary};
-use anser_model::ring::Record;
+use anser_model::ring::{HeldHealing, Record};
 use anser_model::{KeyspaceId, NodeId, PartitionId};
 use anser_proto::Version;
 use anser_proto::sync::Condition;
@@ -17,6 +17,8 @@ pub(crate) struct Facts {
     pub(crate) peers: Arc<Peers>,
     /// The members that are paused most of the time, which may include this node.
     pub(crate) stuttering: Arc<BTreeSet<NodeId>>,
+    /// The long-dead members that a guard keeps from being replaced.
+    pub(crate) held_healing: Arc<[HeldHealing]>,
     /// Whether each shard is serving.
     pub(crate) serving: BTreeMap<u32, bool>,
     /// The state of each shard's replicas.

@@ -12,7 +12,7 @@ use anser_compactor::Compactor;
 use anser_coordinator::{ChannelLimits, Coordinator, Group};
 use anser_hints::HintStore;
 use anser_machine::{ClockOffsets, Now, Peers, ReplicaSummary};
-use anser_membership::{Membership, Probing};
+use anser_membership::{Membership, Probing, RemoveAfter};
 use anser_model::ring::{Record, RosterEntry};
 use anser_model::{Dot, DotAuthor, InstanceId, NodeId, RingVersion};
 use anser_proto::{Tick, Version};
@@ -46,6 +46,8 @@ pub(crate) struct Bounds {
     pub gc_schedule: Option<GcSchedule>,
     /// How long a member is dead before it is replaced.
     pub replace_after_ms: Option<u64>,
+    /// How long a member stays replaced and dead before it is removed.
+    pub remove_after_ms: Option<u64>,
 }
 
 impl Bounds {
@@ -287,6 +289,7 @@ impl Node {
                 cluster_name: "sim".to_owned(),
                 probing: Probing::default(),
                 replace_after_ms: self.bounds.replace_after_ms,
+                remove_after: self.bounds.remove_after_ms.map_or(RemoveAfter::Off, RemoveAfter::Ms),
                 generation,
                 random_seed: self.draw_seed(),
                 protocol: self.protocol,

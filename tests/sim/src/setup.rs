@@ -88,6 +88,7 @@ fn real_bounds() -> Bounds {
     Bounds {
         replica: Limits::default(),
         replace_after_ms: None,
+        remove_after_ms: None,
         page_cache_bytes: 0,
         sweep_delay_ms: 0,
         gc_schedule: None,
@@ -121,6 +122,7 @@ pub(crate) fn bounds(rng: &mut SimRng, profile: &Profile) -> Bounds {
             ..usual
         },
         replace_after_ms: None,
+        remove_after_ms: None,
         page_cache_bytes: 0,
         sweep_delay_ms: 0,
         gc_schedule: has_gc.then_some(GcSchedule { every_ms: 300, after_ms: RETRY_WINDOW_MS + 200 }),

@@ -5,7 +5,7 @@ use crate::error::RingError;
 use crate::operations::changes::{self, order};
 use crate::transport::modes::with_modes;
 use crate::transport::monitor;
-pub use anser_model::ring::{Blocker, MemberChange, NodeName, Warning, Weight};
+pub use anser_model::ring::{Blocker, Guard, HeldHealing, MemberChange, NodeName, Warning, Weight};
 use anser_model::ring::{Change, MemberChanges, MemberState, Record, Replicas};
 use anser_model::{Key, KeyspaceId, KeyspaceName, NodeId, PartitionId, RingVersion};
 use anser_proto::Role;
@@ -121,16 +121,7 @@ impl Ring {
 
     /// The number of partition replicas on each node, over all replication settings.
     pub(crate) fn replica_counts(&self) -> BTreeMap<NodeId, usize> {
-        let placement = &self.record.placement;
-        let mut counts = BTreeMap::new();
-        for profile in placement.profiles() {
-            for member in
-                (0..self.record.partitions).flat_map(|at| placement.replicas(profile, PartitionId(at)))
-            {
-                *counts.entry(member.node).or_default() += 1;
-            }
-        }
-        counts
+        self.record.placement.replica_counts()
     }
 
     /// A partition's replica set in the keyspace `default`.

@@ -62,6 +62,28 @@ id128! {
     ClusterId
 }
 
+/// The last bytes of the ID of a cluster that removes long-dead members by default.
+const REMOVAL_MARK: [u8; 5] = [0xa5, 0xe7, 0x00, 0x05, 0x01];
+
+impl ClusterId {
+    /// This ID, marked as that of a cluster whose initial members all support automatic removal.
+    ///
+    /// The mark is part of the ID, like the version of a UUID. Not a field of the ring record, since the
+    /// genesis keeps the format that every release reads.
+    #[must_use]
+    pub fn with_removal_by_default(mut self) -> ClusterId {
+        if let Some(last) = self.0.last_chunk_mut() {
+            *last = REMOVAL_MARK;
+        }
+        self
+    }
+
+    /// Whether the ID has the mark of [`ClusterId::with_removal_by_default`].
+    pub fn has_removal_by_default(self) -> bool {
+        self.0.ends_with(&REMOVAL_MARK)
+    }
+}
+
 impl NodeId {
     /// Derives the ID from a public key in DER form (SubjectPublicKeyInfo).
     pub fn of_public_key(der: &[u8]) -> NodeId {

@@ -142,6 +142,7 @@ impl Boot {
                 generation,
                 random_seed: rng.u64(),
                 replace_after_ms: None,
+                remove_after: anser_membership::RemoveAfter::Off,
                 protocol: Version::NEWEST,
                 cluster_version: Version::OLDEST,
             })),

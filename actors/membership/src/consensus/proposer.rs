@@ -21,7 +21,7 @@ use anser_model::NodeId;
 use anser_model::ring::{Change, ChangeId, Electorate, Record};
 use anser_proto::admin::{AdminReply, NotChanged, required_version};
 use anser_proto::gossip::{Ballot, Gossip};
-use anser_proto::{Refusal, Tick};
+use anser_proto::{Capability, Refusal, Tick};
 use bytes::Bytes;
 
 const QUEUED_CHANGES_MAX: usize = 64;
@@ -311,6 +311,9 @@ impl Proposer<'_> {
                 record
             }
         };
+        if self.versions.cluster().supports(Capability::ReplacementTimes) {
+            record.set_replacement_times(cx.corrected_wall_ms);
+        }
         record.elect_voters(&base.voters, |member| self.eligibility(cx).vote_status(member, &attempt.votes));
         Some(record)
     }

@@ -82,6 +82,7 @@ pub fn config(n: usize, seed: u64) -> Config {
         generation: 0,
         random_seed: seed * 1000 + n as u64,
         replace_after_ms: None,
+        remove_after: crate::RemoveAfter::Off,
         protocol: Version::NEWEST,
         cluster_version: Version::OLDEST,
     }

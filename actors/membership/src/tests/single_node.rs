@@ -23,7 +23,8 @@ impl SingleNode {
         SingleNode::configured(config(0, 1))
     }
 
-    fn configured(config: Config) -> SingleNode {
+    /// A node with these settings that has not read its slots yet.
+    pub fn configured(config: Config) -> SingleNode {
         let mut alone = SingleNode { machine: Membership::new(config), now_ms: 1000 };
         assert_eq!(alone.machine.next_timeout(), Some((Tick(0), "start")));
         alone.timeout();

@@ -1,64 +1,145 @@
 //! Tracks how long members have been dead. After `replace_after`, a member is replaced until it returns.
+//! After a further `remove_after`, it is removed.
+//!
+//! Invariant (I-122): the wall clock alone removes no member. This process must also have seen the member
+//! dead and replaced for `replace_after`, on its monotonic clock.
 
 use crate::context::Context;
 use crate::swim::PeerTable;
-use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
-use anser_model::NodeId;
-use anser_model::ring::{MemberState, Record};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
+use anser_machine::Fact;
+use anser_model::ring::{DiskUsage, HealingPlan, HeldHealing, Liveness, Record};
+use anser_model::{NodeId, RingVersion};
 use anser_proto::Tick;
 
 #[derive(Debug, Default)]
 pub(super) struct Downtime {
-    /// The time at which this process first saw each dead peer as dead.
+    /// The time at which this process first saw each dead member as dead.
     dead_since: BTreeMap<NodeId, Tick>,
-    /// The time at which the next of them becomes overdue.
-    next_overdue_at: Option<Tick>,
+    /// The time at which it first saw each of them as both dead and replaced.
+    replaced_since: BTreeMap<NodeId, Tick>,
+    /// The disks of the members that report theirs.
+    disks: BTreeMap<NodeId, DiskUsage>,
+    /// The inputs of the last review. `None` once a member's liveness or disk has changed.
+    reviewed: Option<Inputs>,
+    /// Whether the last review found a member to replace, reinstate or remove.
+    has_change: bool,
+    /// The published members that a guard holds back.
+    held: Arc<[HeldHealing]>,
+    /// The time at which the next member becomes overdue or expires.
+    next_deadline: Option<Tick>,
+}
+
+/// A review visits every replica set, so it is repeated only when one of these changes.
+#[derive(Debug, PartialEq)]
+struct Inputs {
+    version: RingVersion,
+    overdue: usize,
+    expired: BTreeSet<NodeId>,
 }
 
 impl Downtime {
-    pub fn update(&mut self, now: Tick, peers: &PeerTable) {
-        let since = |node| self.dead_since.get(&node).copied().unwrap_or(now);
-        self.dead_since = peers.dead().map(|node| (node, since(node))).collect();
+    pub fn on_peers_changed(&mut self) {
+        self.reviewed = None;
     }
 
-    /// Sets the timer for the next peer that becomes overdue.
-    pub fn schedule(&mut self, cx: &Context) {
-        let deadlines = self.dead_since.values().filter_map(|since| overdue_at(cx, *since));
-        self.next_overdue_at = deadlines.filter(|at| *at > cx.now).min();
-    }
-
-    pub fn next_overdue_at(&self) -> Option<Tick> {
-        self.next_overdue_at
-    }
-
-    /// Whether any peer has been dead for `replace_after`.
-    pub fn is_any_overdue(&self, cx: &Context) -> bool {
-        self.dead_since.values().any(|since| is_overdue(cx, *since))
-    }
-
-    /// The members to replace or to reinstate, with their new states.
-    pub fn state_changes(
-        &self,
-        cx: &Context,
-        peers: &PeerTable,
-        record: &Record,
-    ) -> Vec<(NodeId, MemberState)> {
-        if cx.local.config.replace_after_ms.is_none() {
-            return Vec::new();
+    pub fn on_disks(&mut self, disks: BTreeMap<NodeId, DiskUsage>) {
+        if self.disks != disks {
+            self.disks = disks;
+            self.reviewed = None;
         }
-        // After a start no peer is marked dead yet, so only a peer that is known to be alive has returned.
-        record.due_transitions(
-            |node| self.dead_since.get(node).is_some_and(|since| is_overdue(cx, *since)),
-            |node| !peers.is_alive(node),
-        )
     }
-}
 
-fn is_overdue(cx: &Context, dead_since: Tick) -> bool {
-    overdue_at(cx, dead_since).is_some_and(|at| at <= cx.now)
-}
+    /// Receives the published members. After a restart of this actor, they are those of its predecessor.
+    pub fn on_published(&mut self, held: Arc<[HeldHealing]>) {
+        if self.held != held {
+            self.held = held;
+            self.reviewed = None;
+        }
+    }
 
-fn overdue_at(cx: &Context, dead_since: Tick) -> Option<Tick> {
-    cx.local.config.replace_after_ms.map(|after_ms| dead_since.plus_ms(after_ms))
+    /// Follows the record, the peers and the time, and publishes the members that a guard holds back.
+    pub fn review(&mut self, cx: &mut Context, peers: &PeerTable) {
+        let Some(record) = cx.record() else { return };
+        if self.reviewed.as_ref().is_none_or(|inputs| inputs.version != record.ring_version) {
+            self.track_dead_members(cx.now, peers, &record);
+        }
+        let overdue_at = self.dead_since.keys().filter_map(|node| self.overdue_at(cx, node));
+        let expires_at = self.replaced_since.keys().filter_map(|node| self.expires_at(cx, &record, node));
+        let overdue = overdue_at.clone().filter(|at| *at <= cx.now).count();
+        self.next_deadline = overdue_at.chain(expires_at).filter(|at| *at > cx.now).min();
+        let expired = self.replaced_since.keys().filter(|node| self.is_expired(cx, peers, &record, node));
+        let inputs = Inputs { version: record.ring_version, overdue, expired: expired.copied().collect() };
+        if self.reviewed.as_ref() == Some(&inputs) {
+            return;
+        }
+        let plan = self.plan(cx, peers, &record);
+        let removable = record.removable_members(|node| inputs.expired.contains(node));
+        self.has_change = !plan.transitions.is_empty() || !removable.is_empty();
+        self.reviewed = Some(inputs);
+        if *self.held != plan.held {
+            self.held = plan.held.into();
+            cx.out.publish(Fact::HealingHeld(Arc::clone(&self.held)));
+        }
+    }
+
+    pub fn has_change(&self) -> bool {
+        self.has_change
+    }
+
+    pub fn next_deadline(&self) -> Option<Tick> {
+        self.next_deadline
+    }
+
+    /// The members to replace or to reinstate, and those that a guard holds back.
+    pub fn plan(&self, cx: &Context, peers: &PeerTable, record: &Record) -> HealingPlan {
+        if cx.local.config.replace_after_ms.is_none() {
+            return HealingPlan::default();
+        }
+        record.plan_healing(|node| self.liveness(cx, peers, node), &self.disks)
+    }
+
+    /// Whether a replaced member has been dead for long enough to be removed.
+    pub fn is_expired(&self, cx: &Context, peers: &PeerTable, record: &Record, node: &NodeId) -> bool {
+        self.liveness(cx, peers, node) == Liveness::LongDead
+            && self.expires_at(cx, record, node).is_some_and(|at| at <= cx.now)
+    }
+
+    /// A member that has never been in contact counts as dead.
+    fn track_dead_members(&mut self, now: Tick, peers: &PeerTable, record: &Record) {
+        let since = |known: &BTreeMap<NodeId, Tick>, node| (node, known.get(&node).copied().unwrap_or(now));
+        let dead = record.roster.iter().map(|entry| entry.member.node).filter(|node| !peers.is_up(node));
+        self.dead_since = dead.map(|node| since(&self.dead_since, node)).collect();
+        let replaced = record.replaced_members().filter(|node| !peers.is_up(node));
+        self.replaced_since = replaced.map(|node| since(&self.replaced_since, node)).collect();
+    }
+
+    fn liveness(&self, cx: &Context, peers: &PeerTable, node: &NodeId) -> Liveness {
+        if peers.is_alive(node) {
+            Liveness::Alive
+        } else if peers.is_up(node) {
+            Liveness::Unconfirmed
+        } else if self.overdue_at(cx, node).is_some_and(|at| at <= cx.now) {
+            Liveness::LongDead
+        } else {
+            Liveness::Dead
+        }
+    }
+
+    fn overdue_at(&self, cx: &Context, node: &NodeId) -> Option<Tick> {
+        Some(self.dead_since.get(node)?.plus_ms(cx.local.config.replace_after_ms?))
+    }
+
+    /// The end of `remove_after`. The record's time of replacement carries it over restarts. The monotonic
+    /// clock also suffices alone, since a dead member of an older release keeps the record from having times.
+    fn expires_at(&self, cx: &Context, record: &Record, node: &NodeId) -> Option<Tick> {
+        let remove_after_ms = cx.local.config.remove_after.resolve_ms(record.cluster)?;
+        let seen_at = self.replaced_since.get(node)?;
+        let by_monotonic_clock = seen_at.plus_ms(remove_after_ms);
+        let Some(replaced_at_ms) = record.replaced_at_ms.get(node) else { return Some(by_monotonic_clock) };
+        let left_ms = replaced_at_ms.saturating_add(remove_after_ms).saturating_sub(cx.corrected_wall_ms);
+        let confirmed_at = seen_at.plus_ms(cx.local.config.replace_after_ms?);
+        Some(cx.now.plus_ms(left_ms).max(confirmed_at).min(by_monotonic_clock))
+    }
 }

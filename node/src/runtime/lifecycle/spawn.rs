@@ -1,6 +1,7 @@
 //! Spawns the node's actors, choosing the machine, thread and mailbox limits of each.
 
 use crate::config::Config;
+use crate::duration::OrOff;
 use crate::runtime::actors::budget::{Budget, page_cache_bytes};
 use crate::runtime::actors::coordinators::Coordinators;
 use crate::runtime::actors::registry::ActorRegistry;
@@ -12,7 +13,7 @@ use anser_coordinator::Coordinator;
 use anser_hints::HintStore;
 use anser_host::runtime::Arbiter;
 use anser_host::{EffectSink, Factory, HostConfig, spawn, spawn_sibling};
-use anser_membership::{Membership, Probing};
+use anser_membership::{Membership, Probing, RemoveAfter};
 use anser_model::{InstanceId, Member};
 use anser_proto::{Role, Version};
 use anser_replica::{EngineLimits, Limits, Replica, ReplicaConfig};
@@ -114,6 +115,11 @@ fn membership(
             cluster_name: cluster_name.clone(),
             probing: Probing::default(),
             replace_after_ms: config.replace_after.map(millis),
+            remove_after: match config.remove_after {
+                None => RemoveAfter::ClusterDefault,
+                Some(OrOff(None)) => RemoveAfter::Off,
+                Some(OrOff(Some(after))) => RemoveAfter::Ms(millis(after)),
+            },
             generation,
             random_seed: random_u64(),
             protocol: Version::NEWEST,

@@ -6,6 +6,7 @@
 use crate::runtime::facts::Facts;
 use anser_machine::SpaceLevel;
 use anser_model::NodeId;
+use anser_model::ring::{MemberState, RosterEntry};
 use anser_proto::gossip::PeerState;
 
 /// A warning names at most this many members.
@@ -55,9 +56,15 @@ fn other_disks(me: NodeId, facts: &Facts) -> Option<String> {
     })
 }
 
-/// Fewer dead members are a normal condition, which replication tolerates.
+/// Fewer dead members are a normal condition, which replication tolerates. Members that have given up all
+/// their replicas do not count.
 fn dead_members(me: NodeId, facts: &Facts) -> Option<String> {
-    let roster = &facts.record.as_ref()?.roster;
+    let record = facts.record.as_ref()?;
+    let replicas = record.placement.replica_counts();
+    let counts = |entry: &&RosterEntry| {
+        entry.state == MemberState::Serving || replicas.contains_key(&entry.member.node)
+    };
+    let roster: Vec<&RosterEntry> = record.roster.iter().filter(counts).collect();
     let is_dead = |node: &NodeId| facts.peers.get(node).is_none_or(|peer| peer.state == PeerState::Dead);
     let others = roster.iter().map(|entry| entry.member.node).filter(|node| *node != me);
     let dead: Vec<NodeId> = others.filter(is_dead).collect();

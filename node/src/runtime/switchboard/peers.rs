@@ -67,6 +67,7 @@ impl PeerTracker {
                 messages::log_liveness(&facts, peers);
                 facts.peers = peers.clone();
             }
+            Fact::HealingHeld(held) => facts.held_healing = held.clone(),
             Fact::StutteringChanged(nodes) => {
                 messages::log_stuttering(&facts, nodes);
                 facts.stuttering = nodes.clone();

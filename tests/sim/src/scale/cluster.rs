@@ -159,6 +159,7 @@ impl Cluster {
             cluster_name: layout::CLUSTER_NAME.into(),
             probing: Probing::default(),
             replace_after_ms: Some(REPLACE_AFTER_MS),
+            remove_after: anser_membership::RemoveAfter::Off,
             generation: 0,
             random_seed: self.rng.u64(),
             protocol: Version::NEWEST,

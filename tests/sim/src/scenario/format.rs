@@ -353,6 +353,7 @@ pub(super) fn fact(fact: &Fact) -> Option<String> {
         | Fact::PeerProtocol { .. }
         | Fact::TablesChanged { .. }
         | Fact::RootsChanged { .. }
+        | Fact::HealingHeld(_)
         | Fact::ConditionsChanged(_)
         | Fact::HintsChanged { .. }
         | Fact::TombstoneGcBlocked(_)

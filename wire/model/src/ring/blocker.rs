@@ -5,6 +5,7 @@
 //! replica.
 
 use super::catalogue::Replicas;
+use super::guard::HeldHealing;
 use super::names::joined;
 use super::record::Record;
 use super::roster::MemberState;
@@ -48,6 +49,9 @@ pub enum Blocker {
         /// The member.
         node: NodeName,
     },
+    /// A guard keeps long-dead members from being replaced. The nodes report this, since only they know how
+    /// long a member has been dead.
+    HealingHeld(HeldHealing),
 }
 
 impl Record {
@@ -108,6 +112,7 @@ impl fmt::Display for Blocker {
                 "the disk of {node} is full or read-only (see its log), so it accepts no writes and no replicas; free disk space \
                  there, lower its share with `anser cluster weight {node} WEIGHT`, or run `anser cluster remove {node}`"
             ),
+            Blocker::HealingHeld(held) => held.fmt(f),
             Blocker::HandoffPending { leaving, down } => {
                 write!(f, "the removal of {} waits for hinted handoff", joined(leaving, ", "))?;
                 write_down(f, down)?;

@@ -7,6 +7,7 @@ mod access;
 mod dead_members;
 mod linearizable;
 mod members;
+mod removal;
 mod replication;
 mod stranded;
 mod voters;
@@ -22,6 +23,7 @@ use crate::name::{DcName, NodeName};
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
+pub use dead_members::{DiskUsage, HealingPlan, Liveness};
 pub use members::{MemberChange, MemberChanges};
 pub use replication::ReplicationChange;
 use serde::{Deserialize, Serialize};
@@ -259,6 +261,7 @@ impl Record {
         next.reconcile_access()?;
         next.reconcile_linearizable();
         next.reconcile_grouped();
+        next.reconcile_replacement_times();
         let is_by_voters = change.electorate() == Electorate::Voters;
         if next.keyspaces == self.keyspaces
             && next.roster == self.roster

@@ -6,7 +6,7 @@ use super::placement::Placement;
 use super::record::{BadRecord, Record};
 use super::roster::RosterEntry;
 use crate::id::{ClusterId, RingVersion};
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -55,6 +55,7 @@ impl Record {
             access: AccessList::default(),
             linearizable: BTreeSet::new(),
             grouped: BTreeSet::new(),
+            replaced_at_ms: BTreeMap::new(),
             roster,
         };
         record.check()?;

@@ -10,6 +10,7 @@ mod change;
 mod delta;
 mod genesis;
 mod grouped;
+mod guard;
 mod hash;
 mod linearizable;
 mod names;
@@ -28,10 +29,12 @@ pub use access::{AccessAction, AccessChange, AccessError, AccessList, Permission
 pub use blocker::Blocker;
 pub use catalogue::{Blind, Compression, Conflicts, Durability, Keyspace, QuorumKind, Replicas};
 pub use change::{
-    Change, ChangeError, Electorate, MemberChange, MemberChanges, Properties, ReplicationChange, VoteStatus,
+    Change, ChangeError, DiskUsage, Electorate, HealingPlan, Liveness, MemberChange, MemberChanges,
+    Properties, ReplicationChange, VoteStatus,
 };
 pub use delta::RecordDelta;
 pub use genesis::ClusterSpec;
+pub use guard::{Guard, HeldHealing};
 pub use hash::{KeyPosition, position_of};
 pub use placement::{Placement, PlacementError};
 pub use record::{BadRecord, ChangeId, Move, MoveProgress, Record};

@@ -10,11 +10,12 @@ mod format1;
 mod order;
 mod quota;
 
-use crate::id::{Member, PartitionId, RingVersion};
+use crate::id::{Member, NodeId, PartitionId, RingVersion};
 use crate::level::ReplicaSite;
 use crate::name::DcName;
 use crate::ring::catalogue::Replicas;
 use crate::ring::roster::{MemberState, RosterEntry};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use assign::DataCentre;
 pub(crate) use format1::PlacementOfFormat1;
@@ -123,6 +124,17 @@ impl Placement {
     pub fn replicas(&self, profile: &Replicas, partition: PartitionId) -> impl Iterator<Item = Member> + '_ {
         let row = self.table(profile).and_then(|table| table.row(usize::from(partition.0)));
         row.unwrap_or_default().iter().filter_map(|index| self.members.get(usize::from(*index)).copied())
+    }
+
+    /// The number of replicas on each node that has any, over all replication settings.
+    pub fn replica_counts(&self) -> BTreeMap<NodeId, usize> {
+        let mut counts = alloc::vec![0; self.members.len()];
+        for index in self.tables.iter().flat_map(|table| &table.rows) {
+            if let Some(count) = counts.get_mut(usize::from(*index)) {
+                *count += 1;
+            }
+        }
+        self.members.iter().map(|member| member.node).zip(counts).filter(|(_, count)| *count > 0).collect()
     }
 
     /// Like [`Placement::replicas`], with each replica's data centre, for quorum arithmetic.

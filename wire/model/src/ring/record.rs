@@ -22,7 +22,7 @@ use crate::ring::KeyPosition;
 use crate::ring::catalogue::{Compression, Keyspace, Replicas};
 use crate::ring::placement::{Placement, PlacementError};
 use crate::ring::roster::RosterEntry;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
@@ -73,6 +73,10 @@ pub struct Record {
     /// The IDs of the [grouped](crate::group) keyspaces. Format 5 appends them to the fields of format 4.
     #[serde(skip)]
     pub grouped: BTreeSet<KeyspaceId>,
+    /// When members were replaced, as Unix time in milliseconds. A member that was replaced before protocol 5
+    /// may have no time. Format 6 appends them to the fields of format 5.
+    #[serde(skip)]
+    pub replaced_at_ms: BTreeMap<NodeId, u64>,
 }
 
 /// Why a ring record could not be decoded or created.
@@ -103,13 +107,17 @@ impl Record {
     }
 
     /// The record as clients receive it. A key of zeros replaces the MAC keys, since a record needs at least
-    /// one. The access list, the modes and the grouping have requests of their own; without them the record
-    /// encodes in format 1 or 2, which 0.2.0 clients read.
+    /// one. The access list, the modes and the grouping have requests of their own; without them and the times
+    /// of replacement, the record encodes in format 1 or 2, which 0.2.0 clients read.
     pub fn redacted(&self) -> Record {
-        let access = AccessList::default();
-        let linearizable = BTreeSet::new();
-        let grouped = BTreeSet::new();
-        Record { mac_keys: alloc::vec![[0; 32]], access, linearizable, grouped, ..self.clone() }
+        Record {
+            mac_keys: alloc::vec![[0; 32]],
+            access: AccessList::default(),
+            linearizable: BTreeSet::new(),
+            grouped: BTreeSet::new(),
+            replaced_at_ms: BTreeMap::new(),
+            ..self.clone()
+        }
     }
 
     /// The partition of a key.

@@ -167,33 +167,3 @@ fn weight_change_moves_no_replica_twice() {
     assert_eq!((begun, planned), (planned, (0..PARTITIONS).map(gained).sum()));
     assert_eq!(record.target, None);
 }
-
-#[test]
-fn long_dead_members_are_replaced_only_within_the_safety_limits() {
-    let dcs = |counts: &[u8]| -> Vec<(u8, u8)> {
-        (1..).zip(counts).flat_map(|(dc, count)| (0..*count).map(move |zone| (dc, zone))).collect()
-    };
-    let node = |id: u8| NodeId([id; 16]);
-    let turns = |record: &Record, dead: &[u8]| {
-        let is_dead = |id: &NodeId| dead.iter().any(|one| node(*one) == *id);
-        record.due_transitions(is_dead, is_dead)
-    };
-    for (counts, dead, replaced) in [
-        (&[4][..], &[4][..], &[4][..]),
-        (&[3], &[3], &[]),
-        (&[4], &[3, 4], &[]),
-        (&[4, 4], &[8], &[8]),
-        (&[4, 4], &[5, 6, 7, 8], &[]),
-        (&[12], &[1, 2, 3], &[1]),
-    ] {
-        let record = cluster(&dcs(counts));
-        let expected: Vec<_> = replaced.iter().map(|id| (node(*id), MemberState::Replaced)).collect();
-        assert_eq!(turns(&record, dead), expected, "{counts:?} {dead:?}");
-    }
-    let large = cluster(&dcs(&[12]));
-    let first = large.with_transitions(&turns(&large, &[1, 2, 3])).unwrap();
-    let second = first.with_transitions(&turns(&first, &[1, 2, 3])).unwrap();
-    assert_eq!(turns(&second, &[1, 2, 3]), [], "at most a tenth, rounded up");
-    assert!(second.moves_left() > 0 && second.follows(&first));
-    assert_eq!(turns(&second, &[2, 3]), [(node(1), MemberState::Serving)], "node 1 has returned");
-}

@@ -55,6 +55,8 @@ impl ClusterOverview {
         let dcs = survey.arcs_by_dc.iter();
         let dcs = dcs.map(|(dc, arcs)| json!({ "name": dc.as_str(), "arcs": letters(arcs) }));
         let keyspaces = record.keyspaces.iter().map(|one| keyspace(one, record, &survey, meter));
+        let held = facts.held_healing.iter().map(ToString::to_string);
+        let blockers = survey.blockers.iter().map(Blocker::to_string).chain(held);
         Some(json!({
             "name": record.cluster_name,
             "ring_version": record.ring_version.0,
@@ -65,7 +67,7 @@ impl ClusterOverview {
             "members": record.roster.iter().map(|entry| members.describe(entry)).collect::<Vec<_>>(),
             "keyspaces": keyspaces.collect::<Vec<_>>(),
             "moves": meter.rebalancing().map(|progress| moves(progress, record)),
-            "blockers": survey.blockers.iter().map(Blocker::to_string).collect::<Vec<_>>(),
+            "blockers": blockers.collect::<Vec<_>>(),
             "clock_skews": skews.collect::<Vec<_>>(),
             "gc_waits_for": facts.gc_waits_for.iter().map(|node| facts.name_of(node)).collect::<Vec<_>>(),
         }))

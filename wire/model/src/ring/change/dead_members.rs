@@ -1,60 +1,116 @@
 //! Automatic re-replication: other nodes take over the replicas of a long-dead member until it returns.
 //!
-//! Invariant: only a few members are replaced at a time. None is replaced while half of its data centre is
-//! down, which suggests a network or site failure, or if too few nodes would remain for the replication
-//! factor.
+//! Invariant (I-120): a member is replaced only if no [`Guard`] holds it back. The guards ignore members that
+//! have given up all their replicas, so a cluster heals any number of times.
+
+#[cfg(test)]
+mod tests;
 
 use crate::id::NodeId;
-use crate::name::DcName;
-use crate::ring::catalogue::Keyspace;
+use crate::name::{DcName, NodeName};
+use crate::ring::guard::{Guard, HeldHealing};
 use crate::ring::record::Record;
 use crate::ring::roster::{MemberState, RosterEntry};
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 /// At most one in this number of members, rounded up, is replaced at a time.
 const MEMBERS_PER_REPLACEMENT: usize = 10;
 
-/// The number of members in a data centre.
+/// What one node knows about the liveness of a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Liveness {
+    /// The member is known to be alive.
+    Alive,
+    /// The member is suspected, or has not answered since the node started.
+    Unconfirmed,
+    /// The member has been declared dead.
+    Dead,
+    /// The member has been dead for long enough to be replaced.
+    LongDead,
+}
+
+/// The disk of a member, as the member reports it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct DiskUsage {
+    /// The size of its tables on disk.
+    pub stored_bytes: u64,
+    /// The bytes that it can add before it refuses writes.
+    pub free_bytes: u64,
+}
+
+/// The result of [`Record::plan_healing`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HealingPlan {
+    /// The members whose state changes, with their new states.
+    pub transitions: Vec<(NodeId, MemberState)>,
+    /// The long-dead members that are not replaced, by data centre.
+    pub held: Vec<HeldHealing>,
+}
+
+/// The members of a data centre that hold replicas, or are meant to.
 #[derive(Default)]
-struct Census {
+struct Census<'a> {
     members: usize,
     serving: usize,
+    /// The members that are not known to be alive.
     dead: usize,
+    /// The serving members that are long dead.
+    overdue: Vec<&'a RosterEntry>,
 }
 
 impl Record {
-    /// The state transitions that are due: replaced members that are no longer dead return to service, and at
+    /// Decides the state transitions that are due: replaced members that are alive return to service, and at
     /// most one long-dead member becomes [`MemberState::Replaced`].
-    pub fn due_transitions(
+    ///
+    /// A member that is missing from `disks` is assumed to have space, since older releases report none.
+    pub fn plan_healing(
         &self,
-        is_long_dead: impl Fn(&NodeId) -> bool,
-        is_dead: impl Fn(&NodeId) -> bool,
-    ) -> Vec<(NodeId, MemberState)> {
-        let is_away = |entry: &&RosterEntry| entry.state == MemberState::Replaced;
-        let back = self.roster.iter().filter(is_away).filter(|entry| !is_dead(&entry.member.node));
-        let mut turns: Vec<_> = back.map(|entry| (entry.member.node, MemberState::Serving)).collect();
-        let mut dcs: BTreeMap<&DcName, Census> = BTreeMap::new();
-        for entry in &self.roster {
-            let census = dcs.entry(&entry.dc).or_default();
-            census.members += 1;
-            census.serving += usize::from(entry.state == MemberState::Serving);
-            census.dead += usize::from(is_dead(&entry.member.node));
+        liveness: impl Fn(&NodeId) -> Liveness,
+        disks: &BTreeMap<NodeId, DiskUsage>,
+    ) -> HealingPlan {
+        let returned = self.replaced_members().filter(|node| liveness(node) == Liveness::Alive);
+        let transitions = returned.map(|node| (node, MemberState::Serving)).collect();
+        let mut plan = HealingPlan { transitions, held: Vec::new() };
+        if !self.roster.iter().any(|entry| is_overdue(entry, &liveness)) {
+            return plan;
         }
-        dcs.retain(|dc, census| {
-            let fits = |keyspace: &Keyspace| usize::from(keyspace.replicas.in_dc(dc)) < census.serving;
-            2 * census.dead < census.members && self.keyspaces.iter().all(fits)
-        });
-        let may_replace = |entry: &&RosterEntry| {
-            entry.state == MemberState::Serving
-                && is_long_dead(&entry.member.node)
-                && dcs.contains_key(&entry.dc)
-        };
-        let slots = self.roster.len().div_ceil(MEMBERS_PER_REPLACEMENT);
-        let slots = slots.saturating_sub(self.roster.iter().filter(is_away).count());
-        let go = self.roster.iter().filter(may_replace).take(slots.min(1));
-        turns.extend(go.map(|entry| (entry.member.node, MemberState::Replaced)));
-        turns
+        let replicas = self.placement.replica_counts();
+        let dcs = self.census(&liveness, &replicas);
+        let members: usize = dcs.values().map(|census| census.members).sum();
+        let slots = members.div_ceil(MEMBERS_PER_REPLACEMENT);
+        let is_up = |node: &NodeId| matches!(liveness(node), Liveness::Alive | Liveness::Unconfirmed);
+        let has_slot = self.count_replacements_in_progress(is_up) < slots;
+        let mut replacement = None;
+        for (dc, census) in &dcs {
+            let Some(first) = census.overdue.first() else { continue };
+            let mut short_of_space = Vec::new();
+            let guard = if 2 * census.dead >= census.members {
+                Guard::HalfDown
+            } else if !self.can_spare_a_member(dc, census) {
+                Guard::TooFewNodes
+            } else if !has_slot {
+                Guard::OtherReplacements
+            } else {
+                short_of_space = self.members_short_of_space(first, &replicas, disks);
+                if short_of_space.is_empty() {
+                    replacement.get_or_insert((first.member.node, MemberState::Replaced));
+                    continue;
+                }
+                Guard::DiskSpace
+            };
+            let mut down: Vec<NodeName> = census.overdue.iter().map(|entry| entry.name.clone()).collect();
+            down.sort_unstable();
+            plan.held.push(HeldHealing { dc: DcName::clone(dc), down, guard, short_of_space });
+        }
+        plan.transitions.extend(replacement);
+        plan
+    }
+
+    /// The members in the state [`MemberState::Replaced`].
+    pub fn replaced_members(&self) -> impl Iterator<Item = NodeId> {
+        let replaced = self.roster.iter().filter(|entry| entry.state == MemberState::Replaced);
+        replaced.map(|entry| entry.member.node)
     }
 
     /// The next record, with these state transitions applied. `None` if nothing changes or no placement is
@@ -72,8 +128,95 @@ impl Record {
         if next.roster == self.roster {
             return None;
         }
+        next.reconcile_replacement_times();
         next.compute_target().ok()?;
         next.voters = super::voters::elect(&next.voters, &next.roster);
         Some(next)
     }
+
+    fn census(
+        &self,
+        liveness: impl Fn(&NodeId) -> Liveness,
+        replicas: &BTreeMap<NodeId, usize>,
+    ) -> BTreeMap<&DcName, Census<'_>> {
+        let mut dcs: BTreeMap<&DcName, Census<'_>> = BTreeMap::new();
+        for entry in &self.roster {
+            let is_serving = entry.state == MemberState::Serving;
+            if !is_serving && !replicas.contains_key(&entry.member.node) {
+                continue;
+            }
+            let census = dcs.entry(&entry.dc).or_default();
+            census.members += 1;
+            census.serving += usize::from(is_serving);
+            census.dead += usize::from(liveness(&entry.member.node) != Liveness::Alive);
+            if is_overdue(entry, &liveness) {
+                census.overdue.push(entry);
+            }
+        }
+        dcs
+    }
+
+    /// Whether the data centre meets every replication factor with one serving member less.
+    fn can_spare_a_member(&self, dc: &DcName, census: &Census<'_>) -> bool {
+        self.keyspaces.iter().all(|keyspace| usize::from(keyspace.replicas.in_dc(dc)) < census.serving)
+    }
+
+    /// The number of replaced members with a replica that can still move. The others occupy no slot: they
+    /// are fully re-replicated, or wait for members that are down and may be next in line.
+    fn count_replacements_in_progress(&self, is_up: impl Fn(&NodeId) -> bool) -> usize {
+        let Some(target) = &self.target else { return 0 };
+        let mut idle: BTreeSet<NodeId> = self.replaced_members().collect();
+        let replaced = idle.len();
+        for row in self.pending_rows(target) {
+            let (partition, profile) = &row;
+            let holders = || self.placement.replicas(profile, *partition).map(|member| member.node);
+            if holders().any(|node| idle.contains(&node))
+                && self.next_move(&row, target, |member| is_up(&member.node), &is_up).is_some()
+            {
+                holders().for_each(|node| _ = idle.remove(&node));
+            }
+        }
+        replaced - idle.len()
+    }
+
+    /// The members whose disks cannot take the replicas that they would gain by the replacement of `dead`.
+    ///
+    /// The size of a replica is estimated by the mean over the data centre's members that report their disks.
+    fn members_short_of_space(
+        &self,
+        dead: &RosterEntry,
+        replicas: &BTreeMap<NodeId, usize>,
+        disks: &BTreeMap<NodeId, DiskUsage>,
+    ) -> Vec<NodeName> {
+        let count = |replicas: &BTreeMap<NodeId, usize>, node: &NodeId| {
+            replicas.get(node).map_or(0, |count| *count as u64)
+        };
+        let survivors = self.roster.iter().filter(|entry| entry.dc == dead.dc && entry.member != dead.member);
+        let survivors: BTreeMap<NodeId, &DiskUsage> =
+            survivors.filter_map(|entry| Some((entry.member.node, disks.get(&entry.member.node)?))).collect();
+        if survivors.is_empty() {
+            return Vec::new();
+        }
+        let mut stored_bytes: u64 = 0;
+        let mut stored_replicas = 0;
+        for (node, disk) in survivors.iter().filter(|(_, disk)| disk.stored_bytes > 0) {
+            stored_bytes = stored_bytes.saturating_add(disk.stored_bytes);
+            stored_replicas += count(replicas, node);
+        }
+        // At least one byte, so that a full disk takes no replica.
+        let replica_bytes = stored_bytes.checked_div(stored_replicas).unwrap_or(0).max(1);
+        // The placement decides who gains replicas: with zones, that may be only a few of the survivors.
+        let Some(next) = self.with_transitions(&[(dead.member.node, MemberState::Replaced)]) else {
+            return Vec::new();
+        };
+        let wanted = next.target.as_ref().unwrap_or(&next.placement).replica_counts();
+        self.member_names(|node| {
+            let gained = count(&wanted, node).saturating_sub(count(replicas, node));
+            survivors.get(node).is_some_and(|disk| gained.saturating_mul(replica_bytes) > disk.free_bytes)
+        })
+    }
+}
+
+fn is_overdue(entry: &RosterEntry, liveness: impl Fn(&NodeId) -> Liveness) -> bool {
+    entry.state == MemberState::Serving && liveness(&entry.member.node) == Liveness::LongDead
 }

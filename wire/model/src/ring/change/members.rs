@@ -4,7 +4,7 @@
 //! Invariant I-17: a removed node never becomes a member again.
 
 use super::ChangeError;
-use crate::id::{Member, RingVersion};
+use crate::id::{Member, NodeId, RingVersion};
 use crate::name::{DcName, NodeName, ZoneName};
 use crate::ring::record::Record;
 use crate::ring::roster::{MemberState, RosterEntry, Weight};
@@ -117,10 +117,11 @@ impl Record {
     }
 
     /// Removes these nodes permanently.
-    pub(super) fn remove_permanently(&mut self, nodes: impl IntoIterator<Item = crate::id::NodeId>) {
+    pub(super) fn remove_permanently(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
         for node in nodes {
             self.roster.retain(|entry| entry.member.node != node);
             self.voters.retain(|voter| voter.node != node);
+            self.replaced_at_ms.remove(&node);
             self.removed.push(node);
         }
         self.removed.sort_unstable();
@@ -134,8 +135,12 @@ impl Record {
             return None;
         }
         let leaving = self.roster.iter().filter(|entry| entry.state == MemberState::Leaving);
-        let gone: Vec<_> =
-            leaving.filter(|entry| holds_nothing(&entry.member)).map(|entry| entry.member.node).collect();
+        let gone = leaving.filter(|entry| holds_nothing(&entry.member));
+        self.without_members(gone.map(|entry| entry.member.node).collect())
+    }
+
+    /// The next record, without these members, which hold no replicas. `None` if there are none.
+    pub(super) fn without_members(&self, gone: Vec<NodeId>) -> Option<Record> {
         if gone.is_empty() {
             return None;
         }

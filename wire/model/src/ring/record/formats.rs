@@ -6,6 +6,7 @@
 //! - Format 3 encodes records with a non-empty access list.
 //! - Format 4 encodes records with linearizable keyspaces.
 //! - Format 5 encodes records with grouped keyspaces.
+//! - Format 6 encodes records with times of replacement.
 //!
 //! The content alone decides the format, so all nodes compute the same hash, and nodes of an older release
 //! can read every record until a newer feature is used.
@@ -18,7 +19,7 @@ use crate::ring::access::AccessList;
 use crate::ring::catalogue::{Blind, Compression, Conflicts, Durability, Keyspace, QuorumKind, Replicas};
 use crate::ring::placement::PlacementOfFormat1;
 use crate::ring::roster::RosterEntry;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -35,6 +36,8 @@ const FORMAT_WITH_ACCESS: u8 = 3;
 const FORMAT_WITH_MODES: u8 = 4;
 /// Format 4, whose IDs may be absent, followed by the IDs of the grouped keyspaces.
 const FORMAT_WITH_GROUPS: u8 = 5;
+/// Format 5, whose IDs may be absent, followed by the times at which members were replaced.
+const FORMAT_WITH_TIMES: u8 = 6;
 
 /// A reserved field of format 1. No other variant was ever written.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -87,6 +90,9 @@ impl Record {
     pub fn encode(&self) -> Bytes {
         if self.ring_version == RingVersion(1) {
             self.encode_as_genesis()
+        } else if !self.replaced_at_ms.is_empty() {
+            let content = (self, &self.access, &self.linearizable, &self.grouped, &self.replaced_at_ms);
+            encode(FORMAT_WITH_TIMES, &content)
         } else if !self.grouped.is_empty() {
             encode(FORMAT_WITH_GROUPS, &(self, &self.access, &self.linearizable, &self.grouped))
         } else if !self.linearizable.is_empty() {
@@ -130,6 +136,19 @@ impl Record {
                     return Err(BadRecord::Malformed);
                 }
                 Record { access, linearizable, grouped, ..record }
+            }
+            Some((&FORMAT_WITH_TIMES, content)) => {
+                let (record, access, linearizable, grouped, replaced_at_ms): (
+                    Record,
+                    _,
+                    _,
+                    _,
+                    BTreeMap<_, _>,
+                ) = decode(content)?;
+                if replaced_at_ms.is_empty() || record.ring_version == RingVersion(1) {
+                    return Err(BadRecord::Malformed);
+                }
+                Record { access, linearizable, grouped, replaced_at_ms, ..record }
             }
             Some((format, _)) => return Err(BadRecord::UnknownFormat(*format)),
             None => return Err(BadRecord::Malformed),
@@ -200,6 +219,7 @@ impl From<RecordOfFormat1> for Record {
             access: AccessList::default(),
             linearizable: BTreeSet::new(),
             grouped: BTreeSet::new(),
+            replaced_at_ms: BTreeMap::new(),
         }
     }
 }

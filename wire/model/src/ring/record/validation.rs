@@ -25,6 +25,7 @@ impl Record {
             .and_then(|()| self.check_keyspaces())
             .and_then(|()| self.check_linearizable())
             .and_then(|()| self.check_grouped())
+            .and_then(|()| self.check_replacement_times())
             .and_then(|()| self.access.check(&self.roster))
             .map_err(BadRecord::Rule)
     }

@@ -1,0 +1,155 @@
+//! When the driver replaces and removes a dead member.
+
+use super::harness::{WALL_MS, config, genesis, genesis_of, member};
+use super::single_node::{SingleNode, rumour, sent_gossip};
+use crate::{Config, RemoveAfter};
+use anser_machine::{Effect, Event, Fact};
+use anser_model::ring::{Guard, MemberState, MoveProgress, Record};
+use anser_model::{ClusterId, NodeId};
+use anser_proto::Version;
+use anser_proto::gossip::{Gossip, PeerState};
+use anser_proto::sync::Condition;
+use std::sync::Arc;
+
+const REPLACE_AFTER_MS: u64 = 10_000;
+const HOUR_MS: u64 = 3_600_000;
+
+/// Node 0 as the only voter of five members. Member 4 never answers.
+struct Driver {
+    node: SingleNode,
+    /// The guards that were published last.
+    guards: Vec<Guard>,
+}
+
+impl Driver {
+    fn new(mut record: Record, remove_after: RemoveAfter, cluster_version: Version) -> Driver {
+        record.voters = vec![member(0)];
+        let replace_after_ms = Some(REPLACE_AFTER_MS);
+        let protocol = cluster_version;
+        let config = Config { replace_after_ms, remove_after, protocol, cluster_version, ..config(0, 1) };
+        Driver { node: SingleNode::configured(config).join(5, Some(&record)), guards: Vec::new() }
+    }
+
+    /// The first record that the node proposes within `seconds`.
+    fn proposal_within(&mut self, seconds: u64) -> Option<Record> {
+        for _ in 0..2 * seconds {
+            let alive = (1..4).map(|n| rumour(n, self.node.now_ms, PeerState::Alive));
+            let mut effects = self.node.receive(1, Gossip::PushPullReply { rumours: alive.collect() });
+            effects.extend(self.node.run_ms(500));
+            for effect in &effects {
+                if let Effect::Publish(Fact::HealingHeld(held)) = effect {
+                    self.guards = held.iter().map(|held| held.guard).collect();
+                }
+            }
+            for (.., gossip) in sent_gossip(&effects) {
+                let Gossip::Prepare { ballot, .. } = gossip else { continue };
+                let effects = self.node.receive(0, Gossip::Promised { ballot, accepted: None });
+                for (.., gossip) in sent_gossip(&effects) {
+                    if let Gossip::Accept { record, .. } = gossip {
+                        return Some(Record::decode(&record).unwrap());
+                    }
+                }
+            }
+        }
+        None
+    }
+
+    fn removes_within(&mut self, seconds: u64) -> bool {
+        self.proposal_within(seconds).inspect(|record| assert_eq!(record.removed, [dead()])).is_some()
+    }
+}
+
+fn dead() -> NodeId {
+    member(4).node
+}
+
+/// The ring after member 4 was replaced `age_ms` ago, or at an unknown time, and its replicas have moved.
+fn healed(genesis: &Record, age_ms: Option<u64>) -> Record {
+    let mut record = genesis.with_transitions(&[(dead(), MemberState::Replaced)]).unwrap();
+    if let Some(age_ms) = age_ms {
+        record.set_replacement_times(WALL_MS - age_ms);
+    }
+    while let Some(next) = record.advance_moves(|_| MoveProgress::Complete, |_| true, |_| true) {
+        record = next;
+    }
+    record
+}
+
+#[test]
+fn time_of_replacement_is_recorded_only_once_every_member_can_read_it() {
+    for (version, has_time) in [(Version::FOUR, false), (Version::FIVE, true)] {
+        let mut driver = Driver::new(genesis(5), RemoveAfter::Off, version);
+        let record = driver.proposal_within(30).unwrap();
+        assert_eq!(record.replaced_members().collect::<Vec<_>>(), [dead()]);
+        let expected = has_time.then_some(driver.node.now().wall_ms);
+        assert_eq!(record.replaced_at_ms.get(&dead()).copied(), expected, "protocol {version}");
+    }
+}
+
+#[test]
+fn removal_counts_from_the_recorded_replacement() {
+    let record = healed(&genesis(5), Some(HOUR_MS - 40_000));
+    let mut driver = Driver::new(record, RemoveAfter::Ms(HOUR_MS), Version::FIVE);
+    assert!(!driver.removes_within(38));
+    assert!(driver.removes_within(2));
+}
+
+#[test]
+fn wall_clock_alone_removes_nobody() {
+    let mut driver = Driver::new(genesis(5), RemoveAfter::Ms(HOUR_MS), Version::FIVE);
+    // The member has been dead for long, but this process has only just seen it replaced.
+    assert!(driver.proposal_within(30).is_some());
+    let record = Record { voters: vec![member(0)], ..healed(&genesis(5), Some(100 * HOUR_MS)) };
+    driver.node.receive(1, Gossip::PushRing { records: vec![record.encode()] });
+    driver.node.own(anser_machine::Feedback::Saved { slot: anser_machine::SlotName::Ring });
+    assert_eq!(driver.node.machine.ring_version(), record.ring_version);
+    assert!(!driver.removes_within(9));
+    assert!(driver.removes_within(2));
+}
+
+#[test]
+fn member_without_a_recorded_time_is_removed_by_the_monotonic_clock() {
+    let mut driver = Driver::new(healed(&genesis(5), None), RemoveAfter::Ms(40_000), Version::FOUR);
+    assert!(!driver.removes_within(39));
+    assert!(driver.removes_within(15));
+}
+
+#[test]
+fn member_that_returns_at_the_last_moment_is_reinstated() {
+    let record = healed(&genesis(5), Some(100 * HOUR_MS));
+    let mut driver = Driver::new(record, RemoveAfter::Ms(HOUR_MS), Version::FIVE);
+    assert!(!driver.removes_within(9));
+    driver.node.receive(4, Gossip::PushPullReply { rumours: vec![rumour(4, 9, PeerState::Alive)] });
+    let record = driver.proposal_within(1).unwrap();
+    assert_eq!(record.entry(&dead()).unwrap().state, MemberState::Serving);
+    assert!(record.replaced_at_ms.is_empty());
+}
+
+#[test]
+fn only_new_clusters_remove_members_by_default() {
+    let upgraded = ClusterId([1; 16]);
+    let new = upgraded.with_removal_by_default();
+    let table = [
+        (new, RemoveAfter::ClusterDefault, 73, true),
+        (new, RemoveAfter::ClusterDefault, 71, false),
+        (new, RemoveAfter::Off, 73, false),
+        (upgraded, RemoveAfter::ClusterDefault, 73, false),
+        (upgraded, RemoveAfter::Ms(72 * HOUR_MS), 73, true),
+    ];
+    for (cluster, setting, hours, removes) in table {
+        let record = healed(&genesis_of(cluster, "tests", 5), Some(hours * HOUR_MS));
+        let mut driver = Driver::new(record, setting, Version::FIVE);
+        assert_eq!(driver.removes_within(30), removes, "{cluster} {setting:?} after {hours} hours");
+    }
+}
+
+#[test]
+fn full_disk_of_a_survivor_holds_the_replacement_back_until_it_has_space() {
+    let mut driver = Driver::new(genesis(5), RemoveAfter::Off, Version::FOUR);
+    let full = Arc::new(Condition { is_disk_full: true, ..Condition::default() });
+    driver.node.event(Event::Fact(Fact::ConditionsChanged(Arc::new([(member(2).node, full)].into()))));
+    assert_eq!(driver.proposal_within(30), None);
+    assert_eq!(driver.guards, [Guard::DiskSpace]);
+    driver.node.event(Event::Fact(Fact::ConditionsChanged(Arc::default())));
+    assert!(driver.proposal_within(2).is_some());
+}
