@@ -1,7 +1,7 @@
 //! Keys, pages and watches, and the statuses of their errors.
 
-use super::client::Http;
 use anser_testkit::TestCluster;
+use anser_testkit::api_client::Http;
 use serde_json::{Value, json};
 
 #[test]

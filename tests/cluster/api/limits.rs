@@ -1,6 +1,6 @@
 //! Connections, heads, bodies and watches are limited, and slow clients are disconnected.
 
-use super::client::Http;
+use anser_testkit::api_client::Http;
 use anser_testkit::{READY_WITHIN, SOON, Setup, TestCluster, wait_for};
 
 #[test]

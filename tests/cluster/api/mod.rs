@@ -1,6 +1,5 @@
 //! The HTTP data API, on real clusters. `tests/http` runs the manual's examples and Schemathesis.
 
-mod client;
 mod keys;
 mod limits;
 mod security;

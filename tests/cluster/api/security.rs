@@ -1,7 +1,7 @@
 //! Logins, TLS and grants, and the defence against web pages.
 
-use super::client::Http;
 use crate::redis::security::{Secure, TLS, password, start};
+use anser_testkit::api_client::Http;
 use anser_testkit::{free_port, http_get};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -6,11 +6,13 @@
 //! | run nodes from their own configuration files | [`standalone`] |
 //! | run a workload that checks its own writes | [`ledger`] |
 //! | generate any other load, and check its reads | [`load`], [`history`] |
+//! | call the HTTP data API | [`api_client`] |
 //! | run a command to completion | [`run`] |
 //! | run any other process | [`Running`] |
 //!
 //! Every process ends when its owner is dropped, and every wait has a deadline. Failures are panics.
 
+pub mod api_client;
 mod cluster;
 mod command;
 pub mod commit_log;

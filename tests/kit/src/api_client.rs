@@ -1,6 +1,6 @@
 //! An HTTP/1.1 client that sends exactly what a test gives it, on one connection.
 
-use anser_testkit::READY_WITHIN;
+use crate::READY_WITHIN;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
