@@ -5,6 +5,7 @@
 //! list from the current build, and checks that it covers every released line. `ANSER_RELEASE=0.2.0 cargo
 //! test --test releases interface` writes the list for a new release.
 
+mod api;
 mod chart;
 mod commands;
 mod documents;
@@ -48,6 +49,7 @@ fn offered() -> Lines {
     let mut cluster = TestCluster::start_as(Setup { alone: true, ..Setup::default() });
     cluster.wait_healthy();
     lines.extend(documents::lines(&cluster));
+    lines.extend(api::lines(&cluster));
     lines.extend(metrics::lines(&cluster.nodes[0]));
     lines.extend(redis::lines(&cluster.nodes[0]));
     lines.extend(statuses::lines(&cluster));

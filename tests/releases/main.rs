@@ -17,6 +17,7 @@ mod pages;
 mod registers;
 mod sdk;
 mod settings;
+mod transactions;
 mod types;
 mod values;
 

@@ -10,6 +10,8 @@ mod release_0_1_0;
 mod release_0_2_0;
 #[path = "0.3.0/sdk.rs"]
 mod release_0_3_0;
+#[path = "0.4.0/sdk.rs"]
+mod release_0_4_0;
 
 #[test]
 fn programs_for_released_sdks_build_and_run() {
@@ -28,6 +30,14 @@ fn the_program_for_0_3_0_builds_and_runs() {
     let addresses: Vec<_> = cluster.nodes.iter().map(|node| node.quic).collect();
     block_on(release_0_3_0::run(addresses.clone(), cluster.certs())).unwrap();
     release_0_3_0::run_blocking(addresses, cluster.certs()).unwrap();
+}
+
+#[test]
+fn the_program_for_0_4_0_builds_and_runs() {
+    let cluster = TestCluster::start();
+    cluster.wait_healthy();
+    let addresses: Vec<_> = cluster.nodes.iter().map(|node| node.quic).collect();
+    block_on(release_0_4_0::run(addresses, cluster.certs())).unwrap();
 }
 
 /// Programs can reach these fields without naming their types, so the field names are released too.

@@ -27,12 +27,13 @@ fn start(settings: &Path) {
     run(password, b"").exits(0);
     let config = directory.path().join("node.toml");
     fs::copy(settings, &config).unwrap();
-    let port = free_port(2);
+    let port = free_port(3);
     let mut node = node_command(config);
     for (setting, port) in [("QUIC", port), ("BULK", port + 1), ("HTTP", port + 1), ("ADVERTISE", port)] {
         node.env(format!("ANSER_LISTEN_{setting}"), format!("127.0.0.1:{port}"));
     }
     node.env("ANSER_LISTEN_REDIS", format!("127.0.0.1:{port}"));
+    node.env("ANSER_LISTEN_API", format!("127.0.0.1:{}", port + 2));
     node.env("ANSER_CLUSTER_SEEDS", format!("127.0.0.1:{port},127.0.0.1:{port}"));
     let log = directory.path().join("log");
     let http = format!("127.0.0.1:{}", port + 1).parse().unwrap();

@@ -1,7 +1,8 @@
-//! Runs the commands for data types, scans, backups, access rules and deployment tools, for their JSON.
+//! Runs the commands for data types, scans, watches, backups, access rules and deployments, for their JSON.
 
-use anser_testkit::{SOON, TestCluster, wait_for};
+use anser_testkit::{Running, SOON, TestCluster, wait_for};
 use serde_json::Value;
+use std::fs;
 
 /// Commands and their arguments, in the order of execution. `@` stands for a scratch directory.
 const COMMANDS: &[(&str, &str)] = &[
@@ -43,12 +44,21 @@ const COMMANDS: &[(&str, &str)] = &[
     ("scan", "bank --values"),
     ("scan", "bank --count"),
     ("scan", "bank --limit 1"),
+    ("scan", "bank --count --pages"),
+    ("put", "events/{ada}1 first --consistency all"),
+    ("put", "events/{ada}2 second --consistency all --ttl 1h"),
+    ("range", "events/ada"),
+    ("range", "events/ada --values --reverse --limit 1"),
+    ("keyspace show", "events"),
     ("backup", "@/bank.anser --keyspace bank"),
     ("backup", "--verify @/bank.anser"),
     ("restore", "@/bank.anser --keyspace bank --into copy"),
     ("access grant", "web bank read"),
     ("access revoke", "leaked"),
     ("access list", ""),
+    ("backup", "@/next.anser --keyspace bank --base @/bank.anser"),
+    ("backup", "--verify @/next.anser"),
+    ("restore", "@/next.anser --keyspace bank --into copy --overwrite"),
     ("access reset", "web"),
     ("password add", "web --file @/passwords"),
     ("password list", "--file @/passwords"),
@@ -59,12 +69,17 @@ const COMMANDS: &[(&str, &str)] = &[
 /// The documents that the commands print, each with the name of its command.
 pub fn documents(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
     cluster.anser(&["keyspace", "create", "bank", "--mode", "linearizable"]).exits(0);
+    cluster.anser(&["keyspace", "create", "events", "--grouped"]).exits(0);
+    cluster.wait_ring_known();
     wait_for("the keyspace is served", SOON, || cluster.anser(&["get", "bank/absent"]).code == 1);
     let scratch = cluster.scratch().display().to_string();
     let members = cluster.nodes.iter().map(|node| format!("--member {}={} ", node.name, node.quic));
     let members: String = members.collect();
     let http = cluster.nodes[0].http.to_string();
-    let with_addresses = [("cluster reconcile", members.as_str()), ("health", http.as_str())];
+    // The gateway serves the keyspace `default` as a Redis database.
+    let source = format!("redis://{} --keyspace copy", cluster.nodes[0].quic);
+    let with_addresses =
+        [("cluster reconcile", members.as_str()), ("health", http.as_str()), ("load", source.as_str())];
 
     let mut documents = Vec::new();
     for (command, arguments) in COMMANDS.iter().copied().chain(with_addresses) {
@@ -74,7 +89,21 @@ pub fn documents(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
     }
     let rows = printed(cluster, &["export".to_owned(), "bank".to_owned()]);
     documents.extend(rows.into_iter().map(|row| ("export", row)));
+    for arguments in ["bank/account", "bank/absent", "events/ada --group"] {
+        documents.push(("watch", first_report(cluster, arguments)));
+    }
     documents
+}
+
+/// The first document that a watch prints.
+fn first_report(cluster: &TestCluster, arguments: &str) -> Value {
+    let output = cluster.scratch().join("watch.jsonl");
+    let mut watch = cluster.command();
+    watch.args(["watch", "--json"]).args(arguments.split(' ')).stdout(fs::File::create(&output).unwrap());
+    let _watch = Running::spawn(&mut watch);
+    let printed = || fs::read_to_string(&output).unwrap();
+    wait_for("the watch reports", SOON, || printed().contains('\n'));
+    serde_json::from_str(printed().lines().next().expect("a line")).expect("JSON")
 }
 
 /// Runs a command that prints one JSON document, or one per line.

@@ -28,7 +28,8 @@ pub fn lines(cluster: &TestCluster) -> Lines {
     lines
 }
 
-fn fields(at: &str, value: &Value, lines: &mut Lines) {
+/// Adds a line for each field of `value`, with the prefix `at`.
+pub fn fields(at: &str, value: &Value, lines: &mut Lines) {
     let kind = match value {
         Value::Object(of) => {
             return of.iter().for_each(|(key, value)| fields(&format!("{at}.{key}"), value, lines));

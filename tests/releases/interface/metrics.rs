@@ -6,7 +6,7 @@ use anser_testkit::{Sample, TestNode, http_get, samples};
 /// Labels whose values depend on the machine or the cluster.
 const OPEN: [&str; 3] = ["le", "peer", "shard"];
 /// Keyspaces that the test creates. Whether one node has series for them is not part of the interface.
-const TEST_KEYSPACES: [&str; 3] = ["documents", "bank", "copy"];
+const TEST_KEYSPACES: [&str; 4] = ["documents", "bank", "copy", "events"];
 
 /// One line per metric and per label value.
 pub fn lines(node: &TestNode) -> Lines {

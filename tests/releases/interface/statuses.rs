@@ -40,6 +40,9 @@ pub fn lines(cluster: &TestCluster) -> Lines {
             "a certificate of another authority",
         ),
         (with_profile(cluster, &certs, &format!("127.0.0.1:{port}")), "a cluster that can't be reached"),
+        (code(&["range", "default/group"]), "a range in a keyspace that is not grouped"),
+        (code(&["watch", "nowhere/key"]), "a watch in a keyspace that does not exist"),
+        (code(&["load", &format!("redis://127.0.0.1:{port}")]), "a Redis server that can't be reached"),
         (interrupted(cluster), "a load that Ctrl-C ended"),
     ];
     let statuses = statuses.into_iter().chain(silent_replica(cluster));

@@ -1,0 +1,86 @@
+//! Lists the routes, parameters, statuses, headers and JSON fields of the HTTP data API: those that its OpenAPI
+//! description declares, and those that requests return.
+
+use super::Lines;
+use super::documents::fields;
+use anser_testkit::TestCluster;
+use anser_testkit::api_client::{Http, Response};
+use serde_json::Value;
+
+/// Response headers that belong to the transport, not to the API.
+const TRANSPORT_HEADERS: [&str; 4] = ["connection", "content-length", "date", "transfer-encoding"];
+
+/// Requests in the order of execution: a situation, a method with a target, and headers. The situations are
+/// part of the released lists, and must not change.
+const REQUESTS: &[(&str, &str, &[&str])] = &[
+    ("a put", "PUT /v1/kv/default/web?ttl=1h&consistency=all&timeout=30s", &[]),
+    ("a get", "GET /v1/kv/default/web?timeout=30s", &[]),
+    ("a put of a sibling", "PUT /v1/kv/default/web?consistency=all&timeout=30s", &["Anser-Context: none"]),
+    ("a get of siblings", "GET /v1/kv/default/web?timeout=30s", &[]),
+    ("a delete", "DELETE /v1/kv/default/web?timeout=30s", &[]),
+    ("a get of an absent key", "GET /v1/kv/default/absent?timeout=30s", &[]),
+    ("a conditional put", "PUT /v1/kv/bank/web?timeout=30s", &["If-None-Match: *"]),
+    ("a failed condition", "PUT /v1/kv/bank/web?timeout=30s", &["If-None-Match: *"]),
+    ("a linearizable get", "GET /v1/kv/bank/web?timeout=30s", &[]),
+    ("a get of a collection", "GET /v1/kv/bank/map?timeout=30s", &[]),
+    ("a condition in an available keyspace", "PUT /v1/kv/default/web", &["If-Match: *"]),
+    ("a scan", "GET /v1/kv/bank?values=true&timeout=30s", &[]),
+    ("a range", "GET /v1/kv/events?group=ada&values=true&limit=1&timeout=30s", &[]),
+    ("an unknown keyspace", "GET /v1/kv/nowhere/web", &[]),
+    ("an unknown parameter", "GET /v1/kv/default/web?nonsense=1", &[]),
+    ("an unknown route", "GET /v1/nonsense", &[]),
+    ("an unknown method", "POST /v1/kv/default/web", &[]),
+    ("a foreign web page", "GET /v1/kv/default/web", &["Origin: http://foreign.example"]),
+];
+const WATCHES: [(&str, &str); 2] =
+    [("a watch of a key", "watch/bank/web"), ("a watch of a range", "watch/events?group=ada")];
+
+/// One line per item. It reads the keys that `commands` has written.
+pub fn lines(cluster: &TestCluster) -> Lines {
+    let connect = || Http::open(cluster.nodes[0].http);
+    let mut lines = described(&connect().get("openapi.json").expect(200).json());
+    for (situation, line, headers) in REQUESTS {
+        let body: &[u8] = if line.starts_with("PUT") { b"value" } else { b"" };
+        returned(situation, &connect().call(line, headers, body), &mut lines);
+    }
+    for (situation, target) in WATCHES {
+        let mut stream = connect();
+        returned(situation, &stream.get(target), &mut lines);
+        fields(&format!("api {situation}: "), &stream.event().expect("an event"), &mut lines);
+    }
+    lines
+}
+
+fn returned(situation: &str, response: &Response, lines: &mut Lines) {
+    let at = format!("api {situation}: ");
+    let media_type = &response.headers["content-type"];
+    lines.insert(format!("{at}{} {media_type}", response.status));
+    let headers = response.headers.keys().filter(|name| !TRANSPORT_HEADERS.contains(&name.as_str()));
+    lines.extend(headers.map(|name| format!("{at}header {name}")));
+    if media_type.ends_with("json") {
+        fields(&at, &response.json(), lines);
+    }
+}
+
+fn described(description: &Value) -> Lines {
+    let mut lines = Lines::new();
+    for (path, methods) in members(&description["paths"]) {
+        for (method, operation) in members(methods) {
+            let route = format!("api {} {path}", method.to_uppercase());
+            for parameter in operation["parameters"].as_array().into_iter().flatten() {
+                let text = |field: &str| parameter[field].as_str().expect(field);
+                lines.insert(format!("{route} {} {}", text("in"), text("name")));
+            }
+            lines.extend(members(&operation["responses"]).map(|(status, _)| format!("{route} {status}")));
+            lines.insert(route);
+        }
+    }
+    for (name, schema) in members(&description["components"]["schemas"]) {
+        lines.extend(members(&schema["properties"]).map(|(field, _)| format!("api schema {name}.{field}")));
+    }
+    lines
+}
+
+fn members(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    object.as_object().into_iter().flatten()
+}

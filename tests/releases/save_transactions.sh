@@ -1,0 +1,23 @@
+#!/usr/bin/env bash
+# save_transactions.sh ANSER RELEASE: has a release's binary write data directories with unfinished transactions.
+#
+# Creates transactions.tar.gz in this directory's RELEASE, which transactions.rs checks. No command can stop a
+# transaction halfway, so transactions/save.rs sends the single steps. Run it in the release's source tree.
+set -eu
+anser=$(realpath "$1")
+releases=$(realpath "$(dirname "$0")")
+saved=$releases/$2/transactions.tar.gz
+mkdir -p "$(dirname "$saved")"
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+
+cd "$releases"
+ANSER_SAVE_BINARY=$anser ANSER_SAVE_TO=$work/cluster \
+    cargo test --test releases -- --ignored --exact transactions::save::unfinished_transactions
+
+for node in "$work"/cluster/n?; do
+    "$anser" store check "$node/data"
+    rm -f "$node"/{log,pid}
+done
+tar -C "$work/cluster" --sparse --sort=name --owner=0 --group=0 -cf - . | gzip -9n > "$saved"
+ls -l "$saved"
