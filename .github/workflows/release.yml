@@ -1,4 +1,4 @@
-# Builds and tests the packages. For a tag such as v0.4.0, it attaches them to a draft release.
+# Builds and tests the packages. For a tag such as v0.5.0, it attaches them to a draft release.
 name: Release
 
 on:

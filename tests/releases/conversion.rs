@@ -49,8 +49,6 @@ fn directory_is_unchanged_until_the_last_member_is_seen() {
         }
         let _others = [start(first), start(last)];
         cluster.wait_healthy();
-        wait_for("the directory has the newest format", READY_WITHIN, || {
-            fs::read_to_string(data.join("identity")).unwrap().contains("\nformat 10\n")
-        });
+        wait_for("the directory has the newest format", READY_WITHIN, || first.has_newest_format());
     }
 }

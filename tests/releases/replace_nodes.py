@@ -36,7 +36,7 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parents[1] / "kit"))
 import processes
 
-RELEASED = "c6e44bd5359b"
+RELEASED = "8d82cfcea6a8"
 """The commit of the newest release."""
 ROOT = Path(__file__).resolve().parents[2]
 KEYS = [f"key-{number:02}" for number in range(30)]

@@ -19,7 +19,7 @@ dev=$!
 trap 'kill "$dev" 2> /dev/null || true; wait; rm -rf "$work"' EXIT
 for _ in {1..600}; do grep -qx ready ready && break; sleep 0.1; done
 metrics() { curl -sf "http://127.0.0.1:$((port + 1))/metrics"; }
-for _ in {1..600}; do grep -q '^format.* 10$' cluster/n1/data/identity && break; sleep 0.1; done
+for _ in {1..600}; do grep -q '^format.* 1[0-9]$' cluster/n1/data/identity && break; sleep 0.1; done
 
 # put KEY LETTER writes a million copies of the letter. Seven such values fill a memtable.
 put() { head -c 1000000 /dev/zero | tr '\0' "$2" | "$anser" put --timeout 30s "$1" > /dev/null; }

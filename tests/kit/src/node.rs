@@ -74,7 +74,7 @@ impl TestNode {
     }
 
     /// Whether the data directory has been upgraded, as it is once the node knows every member's version.
-    pub(crate) fn has_newest_format(&self) -> bool {
+    pub fn has_newest_format(&self) -> bool {
         let identity = fs::read_to_string(self.directory.join("data/identity"));
         identity.is_ok_and(|text| text.contains(&format!("\nformat {FORMAT}\n")))
     }

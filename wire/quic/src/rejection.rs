@@ -206,9 +206,9 @@ impl ConnectError {
 pub fn upgrade_advice(version: Version) -> &'static str {
     match version {
         Version::ONE => {
-            "release 0.1.0 cannot work with 0.4.0; first install 0.2.0 on every member, then 0.3.0"
+            "release 0.1.0 cannot work with 0.5.0; first install 0.2.0 on every member, then 0.3.0"
         }
-        _ => "release 0.2.0 cannot work with 0.4.0; first install 0.3.0 on every member",
+        _ => "release 0.2.0 cannot work with 0.5.0; first install 0.3.0 on every member",
     }
 }
 

@@ -34,6 +34,8 @@ const REPLACE_AFTER_MS: u64 = 3_000;
 /// the older version.
 const UPGRADES: u64 = 600_000;
 const OLD_NODES: u64 = 600_000;
+/// The older protocol versions that this build works with. The old nodes of a run all have the same one.
+const OLD_VERSIONS: [Version; 2] = [Version::THREE, Version::FOUR];
 /// The number of clients that only read, in a profile with groups.
 const GROUP_READERS: usize = 6;
 /// The virtual time at the start of a run. Time 0 precedes every event.
@@ -68,8 +70,10 @@ pub(crate) struct Cluster {
 /// older builds cannot be told to join.
 fn begin_upgrade(nodes: &mut [Node], rng: &mut SimRng) {
     if rng.chance(UPGRADES) {
-        for node in nodes.iter_mut().filter(|_| rng.chance(OLD_NODES)) {
-            node.protocol = Version::OLDEST;
+        let old: Vec<&mut Node> = nodes.iter_mut().filter(|_| rng.chance(OLD_NODES)).collect();
+        let version = OLD_VERSIONS[rng.index(OLD_VERSIONS.len())];
+        for node in old {
+            node.protocol = version;
         }
     }
 }

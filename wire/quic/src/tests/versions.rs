@@ -17,14 +17,20 @@ const FIRST: &[Version] = &[Version::ONE];
 const SECOND: &[Version] = &[Version::TWO, Version::ONE];
 /// The protocol versions of release 0.3.0.
 const THIRD: &[Version] = &[Version::THREE, Version::TWO, Version::ONE];
+/// The versions of release 0.4.0.
+const FOURTH: &[Version] = &[Version::FOUR, Version::THREE, Version::TWO, Version::ONE];
 const ALL: &[Version] = &Version::ALL;
 
 #[tokio::test]
 async fn nodes_negotiate_the_newest_common_version_in_either_direction() {
     let ca = TestCa::new("prod");
-    for (ours, theirs, expected) in
-        [(ALL, ALL, Version::NEWEST), (ALL, THIRD, Version::THREE), (THIRD, ALL, Version::THREE)]
-    {
+    for (ours, theirs, expected) in [
+        (ALL, ALL, Version::NEWEST),
+        (ALL, FOURTH, Version::FOUR),
+        (FOURTH, ALL, Version::FOUR),
+        (ALL, THIRD, Version::THREE),
+        (THIRD, ALL, Version::THREE),
+    ] {
         let node = |name, versions| {
             Node::start(Settings::patient(ca.credentials(Kind::Node, name).with_versions(versions)))
         };
@@ -46,6 +52,8 @@ async fn clients_and_nodes_of_different_releases_interoperate() {
     let ca = TestCa::new("prod");
     for (client, node, expected) in [
         (ALL, ALL, Version::NEWEST),
+        (ALL, FOURTH, Version::FOUR),
+        (FOURTH, ALL, Version::FOUR),
         (ALL, THIRD, Version::THREE),
         (THIRD, ALL, Version::THREE),
         (SECOND, ALL, Version::TWO),
