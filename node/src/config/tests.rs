@@ -1,6 +1,7 @@
 //! Tests of configuration parsing, defaults and error messages.
 
 use super::{CommitLog, Conditional, Config, LogFormat};
+use crate::duration::OrOff;
 use anser_gateway::config::Multi;
 use std::path::Path;
 use std::time::Duration;
