@@ -1,5 +1,6 @@
 //! Fuzzes the decoders of key states, registers and cells included: an accepted input is the canonical
-//! encoding of its state, merging the state with itself changes nothing, and cells can be read and merged.
+//! encoding of its state, merging the state with itself changes nothing, a value wins a merge with its stub,
+//! and cells can be read and merged.
 #![no_main]
 
 use anser_model::KeyState;
@@ -17,6 +18,13 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     }
     assert_eq!(pending.is_some(), state.register().and_then(Register::pending).is_some());
     assert!(!state.clone().merge(&state).changed);
+    assert_eq!(KeyState::encoded_has_stubs(input), state.has_stubs());
+    if let Some(shrunk) = KeyState::encoded_shrunk(input, u64::MAX) {
+        let mut shrunk = KeyState::decode(&shrunk).expect("a shrunk state decodes");
+        assert_ne!(shrunk.digest(), state.digest());
+        shrunk.merge(&state);
+        assert_eq!(shrunk, state);
+    }
     if state.has_cells() {
         let mut merged = KeyState::default();
         merged.merge(&state);

@@ -4,6 +4,7 @@
 //! Source: Preguiça et al., "Dotted Version Vectors" (2010). Versions are keyed by request ID, so that a
 //! retry does not create a sibling. In a linearizable keyspace, the state is a [`register`] instead.
 //! Counters and collections add *cells* to the versions: see [`KeyState::update`] and [`KeyState::view`].
+//! An expired version loses its bytes and becomes a *stub*: see [`KeyState::shrink`].
 //!
 //! Invariants: I-1 (a dot belongs to one request), I-2 (the context covers only live or superseded writes),
 //! I-4 (no false siblings), I-5 (merging is commutative, associative and idempotent) and I-28 (sequential
@@ -15,6 +16,7 @@ mod limits;
 mod merge;
 mod mint;
 pub mod register;
+mod stubs;
 mod superseded;
 mod tombstones;
 mod watermark;
@@ -78,8 +80,26 @@ pub struct Version {
     pub issued: Hlc,
     /// The expiry time, as Unix time in milliseconds.
     pub expires: Option<u64>,
-    /// The value or tombstone.
+    /// The value or tombstone. A stub's value is empty.
     pub body: Body,
+    /// Whether [shrinking](KeyState::shrink) has removed the value's bytes. Not a variant of [`Body`], since
+    /// clients send that.
+    pub is_stub: bool,
+}
+
+impl Version {
+    /// The bytes of a value, expired or not; `None` for a tombstone or a stub.
+    pub fn value(&self) -> Option<&Bytes> {
+        match &self.body {
+            Body::Value(value) if !self.is_stub => Some(value),
+            Body::Value(_) | Body::Tombstone => None,
+        }
+    }
+
+    /// Distinguishes values, tombstones and stubs in the input of a hash. It must never change.
+    fn hash_tag(&self) -> u8 {
+        if self.is_stub { 2 } else { u8::from(self.body == Body::Tombstone) }
+    }
 }
 
 /// The complete state of one key. It uses sorted vectors, since they nearly always have very few entries.
@@ -197,9 +217,9 @@ impl KeyState {
         self.live.is_empty() && self.cells.is_none() && self.register.is_none()
     }
 
-    /// Whether the state stores any value or element, expired or not.
+    /// Whether the state stores any value or element, expired or not. A stub is neither.
     pub fn has_value(&self) -> bool {
-        self.live.iter().any(|(_, version)| version.body != Body::Tombstone)
+        self.live.iter().any(|(_, version)| version.value().is_some())
             || self.has_live_cells(self.swept())
             || self.register().is_some_and(|register| register.entry().is_some())
     }
@@ -251,25 +271,25 @@ impl KeyState {
     /// For any key, use [`KeyState::shown`].
     pub fn visible(&self, now_ms: u64) -> impl Iterator<Item = &(RequestId, Version)> {
         self.live.iter().filter(move |(_, version)| {
-            version.body != Body::Tombstone && version.expires.is_none_or(|expires_ms| now_ms < expires_ms)
+            version.value().is_some() && version.expires.is_none_or(|expires_ms| now_ms < expires_ms)
         })
     }
 
-    /// A hash of the sorted live dots and their tombstone flags, or of a register's promise and proposal ID.
-    /// With cells, it also covers them, their context and the watermark's timestamp. States with equal
-    /// digests give readers the same result. Replicas of different releases compare digests, so the
-    /// definition must never change.
+    /// A hash of the sorted live dots, each tagged as a value, tombstone or stub, or of a register's promise
+    /// and proposal ID. With cells, it also covers them, their context and the watermark's timestamp. States
+    /// with equal digests give readers the same result. Replicas of different releases compare digests, so
+    /// the definition must never change.
     pub fn digest(&self) -> u64 {
         xxhash_rust::xxh3::xxh3_64(&self.hash_input(DIGEST_VERSION))
     }
 
     /// The input of digests and fingerprints: `hash_version`, any cells, then the sorted live dots with their
-    /// tombstone flags, or the identity of the register.
+    /// tags, or the identity of the register.
     pub(crate) fn hash_input(&self, hash_version: u8) -> SmallVec<[u8; 128]> {
-        let mut dots: SmallVec<[(Dot, bool); 2]> = SmallVec::new();
+        let mut dots: SmallVec<[(Dot, u8); 2]> = SmallVec::new();
         for (_, version) in &self.live {
-            let tombstone = version.body == Body::Tombstone;
-            dots.extend(version.dots.iter().map(|dot| (*dot, tombstone)));
+            let tag = version.hash_tag();
+            dots.extend(version.dots.iter().map(|dot| (*dot, tag)));
         }
         dots.sort_unstable();
         let mut bytes = SmallVec::new();
@@ -281,11 +301,11 @@ impl KeyState {
         if let Some(register) = &self.register {
             bytes.extend_from_slice(register.identity().map(u64::to_le_bytes).as_flattened());
         }
-        for (dot, tombstone) in dots {
+        for (dot, tag) in dots {
             bytes.extend_from_slice(&dot.actor.node.0);
             bytes.extend_from_slice(&dot.actor.life.0.to_le_bytes());
             bytes.extend_from_slice(&dot.counter.to_le_bytes());
-            bytes.push(u8::from(tombstone));
+            bytes.push(tag);
         }
         bytes
     }

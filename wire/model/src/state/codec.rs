@@ -10,11 +10,13 @@
 //!        |               issued 8, flags 1, expires?, (length, value)?)*
 //!        | superseded: count, (hash 8, issued 8)*
 //! kind 2 | as kind 1 | watermark: 1 + its index among the live versions; or 0, issued 8, writer 16, seq
+//! kind 5 | as kind 1, with at least one stub: a version with its flag, and without length and value
+//! kind 6 | as kind 2, with at least one stub
 //! ```
 //!
 //! A state without a [blind-write watermark](KeyState::watermark) uses kind 1, which protocol 1 nodes can
-//! read. Kind 3 is a register, and is defined in `register/codec.rs`. Kind 4 adds cells to kind 1 or 2, and
-//! is defined in `cells/codec.rs`.
+//! read. Kind 3 is a register, and is defined in `register/codec.rs`. Kind 4 adds cells to kind 1, 2, 5 or
+//! 6, and is defined in `cells/codec.rs`.
 
 use super::cells::{self, Cells};
 use super::register::{self, Register};
@@ -31,8 +33,12 @@ use bytes::Bytes;
 pub(super) const KIND: u8 = 1;
 /// Kind 1 followed by the blind-write watermark.
 pub(super) const KIND_WITH_WATERMARK: u8 = 2;
+/// Kinds 1 and 2 with stubs, from protocol 5 and data format 11.
+pub(super) const KIND_WITH_STUBS: u8 = 5;
+pub(super) const KIND_WITH_STUBS_AND_WATERMARK: u8 = 6;
 pub(super) const FLAG_TOMBSTONE: u8 = 1;
 pub(super) const FLAG_EXPIRES: u8 = 2;
+pub(super) const FLAG_STUB: u8 = 4;
 /// Minimum size of a live version: request ID, one dot, timestamp and flags.
 pub(super) const VERSION_BYTES_MIN: usize = 16 + 1 + 3 + 8 + 1;
 pub(super) const DOT_BYTES_MIN: usize = 2;
@@ -50,7 +56,7 @@ impl KeyState {
         if self.has_cells() {
             out.push(cells::KIND);
         }
-        out.push(if self.watermark.is_some() { KIND_WITH_WATERMARK } else { KIND });
+        out.push(self.kind_of_versions());
         self.context.encode_into(out);
         put_length(out, self.live.len());
         for (rid, version) in &self.live {
@@ -94,9 +100,8 @@ impl KeyState {
     ) -> Result<KeyState, BadState> {
         let mut reader = ByteReader::new(bytes);
         let state = match reader.byte() {
-            Some(KIND) => read_state(&mut reader, keep),
-            Some(KIND_WITH_WATERMARK) => {
-                read_state(&mut reader, keep).and_then(|state| read_watermark(&mut reader, state))
+            Some(kind @ (KIND | KIND_WITH_WATERMARK | KIND_WITH_STUBS | KIND_WITH_STUBS_AND_WATERMARK)) => {
+                read_versions(&mut reader, kind, keep)
             }
             Some(cells::KIND) => read_with_cells(&mut reader, keep, keep_cells),
             Some(register::KIND) => Register::read(&mut reader, keep).map(KeyState::from),
@@ -104,6 +109,16 @@ impl KeyState {
             None => None,
         };
         state.filter(|_| reader.rest().is_empty()).ok_or(BadState::Malformed)
+    }
+
+    /// The kind that encodes everything but the cells.
+    fn kind_of_versions(&self) -> u8 {
+        match (self.has_stubs(), self.watermark.is_some()) {
+            (false, false) => KIND,
+            (false, true) => KIND_WITH_WATERMARK,
+            (true, false) => KIND_WITH_STUBS,
+            (true, true) => KIND_WITH_STUBS_AND_WATERMARK,
+        }
     }
 
     /// A slight overestimate of the encoded size, for sizing buffers.
@@ -126,13 +141,19 @@ fn read_with_cells(
     keep: impl Fn(&[u8]) -> Bytes,
     keep_cells: impl Fn(&[u8]) -> Bytes,
 ) -> Option<KeyState> {
-    let mut state = match reader.byte()? {
-        KIND => read_state(reader, keep)?,
-        KIND_WITH_WATERMARK => read_state(reader, keep).and_then(|state| read_watermark(reader, state))?,
-        _ => return None,
-    };
+    let kind = reader.byte()?;
+    let mut state = read_versions(reader, kind, keep)?;
     state.cells = Some(Box::new(Cells::read(reader, state.swept(), keep_cells)?));
     Some(state)
+}
+
+/// Reads a state without cells, which must be of this `kind`.
+fn read_versions(reader: &mut ByteReader<'_>, kind: u8, keep: impl Fn(&[u8]) -> Bytes) -> Option<KeyState> {
+    let mut state = read_state(reader, keep)?;
+    if matches!(kind, KIND_WITH_WATERMARK | KIND_WITH_STUBS_AND_WATERMARK) {
+        state = read_watermark(reader, state)?;
+    }
+    (state.kind_of_versions() == kind).then_some(state)
 }
 
 fn put_version(out: &mut Vec<u8>, context: &Context, rid: &RequestId, version: &Version) {
@@ -146,11 +167,12 @@ fn put_version(out: &mut Vec<u8>, context: &Context, rid: &RequestId, version: &
     }
     out.extend_from_slice(&version.issued.0.to_le_bytes());
     let tombstone = if version.body == Body::Tombstone { FLAG_TOMBSTONE } else { 0 };
-    out.push(tombstone | if version.expires.is_some() { FLAG_EXPIRES } else { 0 });
+    let stub = if version.is_stub { FLAG_STUB } else { 0 };
+    out.push(tombstone | stub | if version.expires.is_some() { FLAG_EXPIRES } else { 0 });
     if let Some(expires_ms) = version.expires {
         put_varint(out, expires_ms);
     }
-    if let Body::Value(value) = &version.body {
+    if let Some(value) = version.value() {
         put_length_prefixed(out, value);
     }
 }
@@ -166,7 +188,7 @@ fn put_watermark(out: &mut Vec<u8>, watermark: &Stamp, live: &[(RequestId, Versi
     }
 }
 
-/// Reads the watermark of a kind 2 state. No live version may be below it, and if it is live itself, it must
+/// Reads the watermark of kind 2 or 6. No live version may be below it, and if it is live itself, it must
 /// be encoded by index.
 fn read_watermark(reader: &mut ByteReader<'_>, mut state: KeyState) -> Option<KeyState> {
     let stamp = |(rid, version): &(RequestId, Version)| Stamp { issued: version.issued, rid: *rid };
@@ -237,17 +259,20 @@ fn read_version(
     }
     let issued = Hlc(reader.u64()?);
     let flags = reader.byte()?;
-    if dots.is_empty() || flags & !(FLAG_TOMBSTONE | FLAG_EXPIRES) != 0 {
+    if dots.is_empty() || flags & !(FLAG_TOMBSTONE | FLAG_EXPIRES | FLAG_STUB) != 0 {
         return None;
     }
     let expires = if flags & FLAG_EXPIRES == 0 { None } else { Some(reader.canonical_varint()?) };
-    let body = if flags & FLAG_TOMBSTONE == 0 {
-        let length = reader.count(1)?;
-        Body::Value(keep(reader.take(length)?))
-    } else {
-        Body::Tombstone
+    let body = match flags & (FLAG_TOMBSTONE | FLAG_STUB) {
+        0 => {
+            let length = reader.count(1)?;
+            Body::Value(keep(reader.take(length)?))
+        }
+        FLAG_TOMBSTONE => Body::Tombstone,
+        FLAG_STUB => Body::Value(Bytes::new()),
+        _ => return None,
     };
-    Some((rid, Version { dots, issued, expires, body }))
+    Some((rid, Version { dots, issued, expires, body, is_stub: flags & FLAG_STUB != 0 }))
 }
 
 /// Whether no dot belongs to two request IDs.

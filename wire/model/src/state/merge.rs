@@ -90,11 +90,12 @@ impl KeyState {
         }
         let mut changed = add_dots(&mut mine.dots, &theirs.dots);
         if !same(&mine, theirs) {
-            *clashes += 1;
+            *clashes += usize::from(!is_stub_of(&mine, theirs) && !is_stub_of(theirs, &mine));
             if rank(&mine) < rank(theirs) {
                 mine.issued = theirs.issued;
                 mine.expires = theirs.expires;
                 mine.body = theirs.body.clone();
+                mine.is_stub = theirs.is_stub;
                 changed = true;
             }
         }
@@ -126,14 +127,20 @@ fn same(a: &Version, b: &Version) -> bool {
     // Equal values in one process usually share their buffer.
     let is_shared =
         matches!((&a.body, &b.body), (Body::Value(a), Body::Value(b)) if core::ptr::eq(&**a, &**b));
-    a.issued == b.issued && a.expires == b.expires && (is_shared || a.body == b.body)
+    a.issued == b.issued
+        && a.expires == b.expires
+        && a.is_stub == b.is_stub
+        && (is_shared || a.body == b.body)
 }
 
-/// A total order on the content of versions, for when a client has used one request ID for two writes.
-fn rank(version: &Version) -> (Option<u64>, Option<&[u8]>, u64, Option<u64>) {
-    let value = match &version.body {
-        Body::Value(value) => Some(value.as_ref()),
-        Body::Tombstone => None,
-    };
-    (value.map(xxhash_rust::xxh3::xxh3_64), value, version.issued.0, version.expires)
+/// Whether shrinking `value` gives `stub`, apart from their dots.
+fn is_stub_of(stub: &Version, value: &Version) -> bool {
+    stub.is_stub && value.value().is_some() && stub.issued == value.issued && stub.expires == value.expires
+}
+
+/// A total order on the content of the versions of one request. A value outranks its stub (I-111). All other
+/// differences mean that a client has used one request ID for two writes.
+fn rank(version: &Version) -> impl Ord {
+    let value = version.value().map(|value| (xxhash_rust::xxh3::xxh3_64(value), value));
+    (value, version.is_stub, version.issued, version.expires)
 }

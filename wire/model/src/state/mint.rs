@@ -53,6 +53,7 @@ impl KeyState {
             issued: write.issued,
             expires: write.expires,
             body: write.body.clone(),
+            is_stub: false,
         };
         self.add_version(write.rid, dot, version);
         Ok(Minted::New(dot))

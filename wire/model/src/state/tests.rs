@@ -262,7 +262,7 @@ fn corrupt_bytes_are_rejected() {
     let state = rich();
     let bytes = state.encode();
     assert_eq!(KeyState::decode(&[]), Err(BadState::Malformed));
-    assert_eq!(KeyState::decode(&[5, 0, 0, 0]), Err(BadState::UnknownKind(5)));
+    assert_eq!(KeyState::decode(&[7, 0, 0, 0]), Err(BadState::UnknownKind(7)));
     for end in 1..bytes.len() {
         assert_eq!(KeyState::decode(&bytes[..end]), Err(BadState::Malformed), "truncated at {end}");
     }

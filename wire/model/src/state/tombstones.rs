@@ -3,7 +3,8 @@
 
 use super::cells;
 use super::codec::{
-    DOT_BYTES_MIN, FLAG_EXPIRES, FLAG_TOMBSTONE, KIND, KIND_WITH_WATERMARK, VERSION_BYTES_MIN,
+    DOT_BYTES_MIN, FLAG_EXPIRES, FLAG_STUB, FLAG_TOMBSTONE, KIND, KIND_WITH_STUBS,
+    KIND_WITH_STUBS_AND_WATERMARK, KIND_WITH_WATERMARK, VERSION_BYTES_MIN,
 };
 use super::register::{self, Register};
 use super::{Body, KeyState};
@@ -17,8 +18,9 @@ impl KeyState {
     /// The Unix time in milliseconds from which every version is deleted or expired, and no version's
     /// timestamp is in the future. `None` if the key has a value without expiry, or no version at all.
     ///
-    /// A register counts as one version, and a promise without a proposal as a tombstone. A key with cells
-    /// is dead once its view is absent, but [may need a purge](KeyState::needs_purge) before it is erased.
+    /// A stub counts as a value, a register as one version, and a promise without a proposal as a tombstone.
+    /// A key with cells is dead once its view is absent, but [may need a purge](KeyState::needs_purge) before
+    /// it is erased.
     pub fn dead_from_ms(&self) -> Option<u64> {
         if let Some(register) = &self.register {
             return register.dead_from_ms();
@@ -57,7 +59,7 @@ impl KeyState {
     pub fn encoded_dead_from_ms(state: &[u8]) -> Option<u64> {
         let mut reader = ByteReader::new(state);
         match reader.byte()? {
-            KIND | KIND_WITH_WATERMARK => {}
+            KIND | KIND_WITH_WATERMARK | KIND_WITH_STUBS | KIND_WITH_STUBS_AND_WATERMARK => {}
             register::KIND => return Register::read_dead_from_ms(&mut reader),
             cells::KIND => return KeyState::decode_without_values(state).ok()?.dead_from_ms(),
             _ => return None,
@@ -80,7 +82,7 @@ impl KeyState {
             let is_deleted = flags & FLAG_TOMBSTONE != 0;
             let dead_from = if is_deleted { issued_ms } else { end?.max(issued_ms) };
             latest = latest.max(Some(dead_from));
-            if !is_deleted {
+            if !is_deleted && flags & FLAG_STUB == 0 {
                 let length = reader.count(1)?;
                 reader.take(length)?;
             }

@@ -5,7 +5,7 @@
 //! be encoded. Below, numbers are sizes in bytes, and fields without one are varints.
 //!
 //! ```text
-//! kind 4 | a state of kind 1 or 2 | seen: count, (writer 8, timestamp 8)*
+//! kind 4 | a state of kind 1, 2, 5 or 6 | seen: count, (writer 8, timestamp 8)*
 //!        | deadlines: count, (2 * writer index + has time, age, age of since, time?)*
 //!        | cells, to the end: (tag, (length, name)?, age, entry or share)*
 //! tag   = 32 * writer index + 16 * has the previous cell's name + 8 * is a share + type

@@ -1,8 +1,8 @@
 //! Expiry as a sweep: when a key expires, everything that was written before that moment goes.
 //!
-//! Deadlines and values are *settings* of the expiry time. A setting fires when it is due, unless a newer one
-//! took over before then. Replicas that expire a key independently therefore remove the same writes, and keep
-//! all later ones. A read applies the sweep only to its result; a write stores it.
+//! Deadlines, values and stubs are *settings* of the expiry time. A setting fires at its time, unless a newer
+//! one took over before then. Replicas that expire a key independently therefore remove the same writes, and
+//! keep all later ones. A read applies the sweep only to its result; a write stores it.
 
 use crate::hlc::Hlc;
 use crate::state::{Body, KeyState};
@@ -46,7 +46,7 @@ impl KeyState {
     }
 
     /// The key's expiry time: that of the newest setting that survives `swept`.
-    pub(super) fn expires_at_ms(&self, swept: Hlc) -> Option<u64> {
+    pub(in crate::state) fn expires_at_ms(&self, swept: Hlc) -> Option<u64> {
         self.settings().filter(|setting| setting.order.0 >= swept).max_by_key(|setting| setting.order)?.at_ms
     }
 }

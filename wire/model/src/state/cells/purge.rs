@@ -7,14 +7,16 @@
 
 use super::update::Update;
 use super::{Cells, Executor, Updated};
-use crate::state::KeyState;
+use crate::state::{Body, KeyState};
 use alloc::vec::Vec;
 
 impl KeyState {
-    /// Whether the key has cells, and also a value, an entry, an unspent share or a deadline. Tombstone GC
-    /// must not erase such a key, even if it has expired.
+    /// Whether the key has cells, and also a value, a stub, an entry, an unspent share or a deadline.
+    /// Tombstone GC must not erase such a key, even if it has expired.
     pub fn needs_purge(&self) -> bool {
-        self.cells.as_ref().is_some_and(|cells| !cells.deadlines.is_empty() || self.has_value())
+        self.cells
+            .as_ref()
+            .is_some_and(|cells| !cells.deadlines.is_empty() || self.has_value() || self.has_stubs())
     }
 
     /// If the key [needs a purge](KeyState::needs_purge) and is absent, stores its expiry and drops its
@@ -35,7 +37,8 @@ impl KeyState {
 
     /// [`KeyState::dead_from_ms`] of a state with these cells.
     pub(in crate::state) fn cells_dead_from_ms(&self, cells: &Cells) -> Option<u64> {
-        let strings = self.strings(self.swept()).map(|(version, _)| version.issued);
+        let strings = self.live.iter().filter(|(_, version)| version.body != Body::Tombstone);
+        let strings = strings.map(|(_, version)| version.issued);
         let written = cells.summary.0.into_iter().flatten().chain(strings).max();
         let absent_from_ms = match written.filter(|written| *written >= self.swept()) {
             Some(written) => {

@@ -7,6 +7,7 @@ mod random;
 mod sequential;
 mod stories;
 mod strings;
+mod stubs;
 mod tombstone_gc;
 
 use crate::operation::{

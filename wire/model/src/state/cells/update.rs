@@ -306,7 +306,11 @@ impl<'a> Update<'a> {
         let rid = RequestId { writer, seq: dot.counter };
         self.state.raise_watermark(Stamp { issued, rid });
         let body = string.map_or(Body::Tombstone, Body::Value);
-        self.state.add_version(rid, dot, Version { dots: [dot].into(), issued, expires, body });
+        self.state.add_version(
+            rid,
+            dot,
+            Version { dots: [dot].into(), issued, expires, body, is_stub: false },
+        );
     }
 
     /// The dot of a new version. On a key with cells its author is the writer, so that restarts do not add to

@@ -9,7 +9,7 @@ use crate::id::{Dot, DotAuthor, InstanceId, NodeId};
 use crate::operation::{
     Collection, Command, Entry, Environment, Kind, Reply, Revision, Value, apply, run_request,
 };
-use crate::state::{Body, KeyState, Version};
+use crate::state::{KeyState, Version};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::iter;
@@ -184,10 +184,8 @@ impl KeyState {
 
     /// The versions that are values and survive the watermark `swept`, sorted by request ID.
     pub(super) fn strings(&self, swept: Hlc) -> impl Iterator<Item = (&Version, &Bytes)> {
-        self.live.iter().filter_map(move |(_, version)| match &version.body {
-            Body::Value(value) => (version.issued >= swept).then_some((version, value)),
-            Body::Tombstone => None,
-        })
+        let surviving = self.live.iter().filter(move |(_, version)| version.issued >= swept);
+        surviving.filter_map(|(_, version)| Some((version, version.value()?)))
     }
 
     /// The newest of [`KeyState::strings`].
@@ -205,7 +203,7 @@ impl KeyState {
 }
 
 fn shown(version: &Version, expires_at_ms: Option<u64>) -> Option<Shown> {
-    let Body::Value(value) = &version.body else { return None };
+    let value = version.value()?;
     let dot = *version.dots.last()?;
     let written_at_ms = version.issued.ms();
     Some(Shown { value: value.clone(), dot, written_at_ms, expires_at_ms })
