@@ -23,6 +23,7 @@ mod dev;
 mod disk_faults;
 mod disk_full;
 mod environment;
+mod expiry;
 mod failure_detection;
 #[cfg(feature = "faults")]
 mod faults;

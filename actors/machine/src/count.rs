@@ -274,6 +274,22 @@ pub enum Count {
         /// The number of keys.
         keys: u64,
     },
+    /// The size on disk of a shard's SSTables and value tables, reported when its SSTables change.
+    TableBytes {
+        /// The shard.
+        shard: u32,
+        /// The size in bytes.
+        bytes: u64,
+    },
+    /// The expired data that a shard still stores.
+    Expired {
+        /// The shard.
+        shard: u32,
+        /// The number of stored states with stubs.
+        stubs: u64,
+        /// The estimated size of the expired states that still have their bytes in SSTables and value tables.
+        bytes: u64,
+    },
     /// The memory used by a shard's SSTable indexes and Bloom filters, reported when its SSTables change.
     IndexBytes {
         /// The shard.

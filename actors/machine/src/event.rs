@@ -2,12 +2,13 @@
 
 use crate::clock::ClockCorrection;
 use crate::disk::Feedback;
+use crate::gc_pause::GcPause;
 use crate::lsn::Lsn;
 use crate::table::{Group, TableSummary};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use anser_model::merkle::TreeId;
-use anser_model::ring::{HeldHealing, MoveProgress, Record, Replicas};
+use anser_model::ring::{DcName, HeldHealing, MoveProgress, Record, Replicas};
 use anser_model::{NodeId, PartitionId, RingVersion};
 use anser_proto::gossip::PeerState;
 use anser_proto::sync::Condition;
@@ -85,8 +86,11 @@ pub enum Fact {
         /// The ring version under which those trees are hints.
         ring_version: RingVersion,
     },
-    /// Tombstone GC is waiting for these members.
-    TombstoneGcBlocked(Arc<BTreeSet<NodeId>>),
+    /// Why this node's tombstone GC is paused; `None` once it has resumed.
+    TombstoneGcPaused(Option<Arc<GcPause>>),
+    /// While tombstone GC is paused, the data centres whose members are all up and were found without hints.
+    /// Each has the Unix time, in milliseconds, up to which its writes have therefore reached a replica.
+    HintsRuledOut(Arc<BTreeMap<DcName, u64>>),
     /// Whether replicated writes from another data centre reach this node late, so that more are probably in
     /// transit.
     BacklogArriving(bool),
@@ -168,6 +172,10 @@ pub struct ClockOffsets {
     pub ahead_ms: BTreeMap<NodeId, i64>,
     /// Whether a majority of members agrees.
     pub agreed: bool,
+    /// The *confirmed time* minus the monotonic clock, in milliseconds: the time that a majority of the
+    /// members' clocks has reached or, without a majority, the slowest reachable clock. `None` until the
+    /// first confirmation.
+    pub confirmed_base_ms: Option<i64>,
 }
 
 /// The free space on a node's disk.

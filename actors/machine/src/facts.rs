@@ -20,6 +20,9 @@ enum Topic {
     /// Precedes `Ring`, with which actors start working.
     ClusterProtocol,
     ClockSkew,
+    /// Precedes `Ring`, so that a restarted syncer continues its pause before it can begin one.
+    TombstoneGc,
+    HintsRuledOut,
     PeerProtocol(NodeId),
     Ring,
     Peers,
@@ -33,7 +36,6 @@ enum Topic {
     Roots(u32),
     Hints(u32),
     Log(u32),
-    TombstoneGc,
     Backlog,
     Conditions,
     /// Follows `Replicas`, because it applies to the replicas that are lost by then.
@@ -59,7 +61,8 @@ impl Topic {
             Fact::RootsChanged { shard, .. } => Topic::Roots(shard),
             Fact::HintsChanged { shard, .. } => Topic::Hints(shard),
             Fact::LogGrown { shard, .. } => Topic::Log(shard),
-            Fact::TombstoneGcBlocked(_) => Topic::TombstoneGc,
+            Fact::TombstoneGcPaused(_) => Topic::TombstoneGc,
+            Fact::HintsRuledOut(_) => Topic::HintsRuledOut,
             Fact::BacklogArriving(_) => Topic::Backlog,
             Fact::ConditionsChanged(_) => Topic::Conditions,
             Fact::LossAccepted(_) => Topic::AcceptedLoss,

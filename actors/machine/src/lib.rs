@@ -13,6 +13,7 @@ mod count;
 mod disk;
 mod event;
 mod facts;
+mod gc_pause;
 mod lsn;
 mod memtable;
 mod outbox;
@@ -30,10 +31,11 @@ pub use event::{
     PeerView, Peers, ReplicaSummary, SpaceLevel, TreeRoots,
 };
 pub use facts::Facts;
+pub use gc_pause::{GcPause, GcPauseCause};
 pub use lsn::Lsn;
 pub use memtable::{
     Depths, FrozenMemtable, MemtableEntry, MemtableIter, MemtableKey, MemtableMap, Separation, Superseded,
-    UncompressedKeyspaces,
+    TableIndexes, UncompressedKeyspaces,
 };
 pub use outbox::{Effect, Outbox};
 pub use random::Random;

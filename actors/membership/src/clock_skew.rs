@@ -5,8 +5,11 @@
 //!
 //! Invariants: the node follows a jump of its system clock only if a majority of all members agrees with the
 //! result, or if no peer has confirmed the previous time after [`JUMP_WAIT_MS`]. A clock that agrees with
-//! a majority is not corrected, so small differences cause no drift. No safety property depends on this
-//! module.
+//! a majority is not corrected, so small differences cause no drift. No safety property depends on the
+//! correction.
+//!
+//! The same samples give the *confirmed time*, by which replicas free expired values (I-112). The corrected
+//! clock would not do, since it is the local one whenever no majority agrees.
 
 use crate::context::{Context, Sender};
 use alloc::collections::BTreeMap;
@@ -65,6 +68,8 @@ pub(crate) struct ClockSkew {
     /// Since when the clocks have differed without a majority.
     no_majority_since: Option<Tick>,
     assess_not_before: Tick,
+    /// Since when there have been samples of some peers, but not of a majority.
+    in_minority_since: Option<Tick>,
 }
 
 impl ClockSkew {
@@ -96,6 +101,7 @@ impl ClockSkew {
             // The peers' clocks may have been set too.
             self.samples.clear();
             self.no_majority_since = None;
+            self.in_minority_since = None;
             match correction.offset_ms.saturating_sub(shift_ms) {
                 offset_ms if offset_ms.unsigned_abs() <= CLOCK_JUMP_MS => self.correct(cx, 0, None),
                 offset_ms => self.correct(cx, offset_ms, Some(cx.now)),
@@ -105,6 +111,9 @@ impl ClockSkew {
             self.correct(cx, 0, None);
         } else if shift_ms.unsigned_abs() > DRIFT_MS_MAX {
             self.correct(cx, correction.offset_ms, jumped_at);
+        }
+        if cx.record().is_some_and(|record| record.roster.len() == 1) {
+            self.confirm_time(cx, &[], 1);
         }
         has_jumped
     }
@@ -141,11 +150,31 @@ impl ClockSkew {
         }
         let steps = record.roster.len() / MEMBERS_PER_ASSESS_STEP;
         self.assess_not_before = cx.now.plus_ms(steps as u64 * ASSESS_STEP_MS);
-        let clocks = assess(cx.me(), cx.system_now(), &self.offsets(cx), record.roster.len(), &self.current);
+        let members = record.roster.len();
+        let offsets = self.offsets(cx);
+        let clocks = assess(cx.me(), cx.system_now(), &offsets, members, &self.current);
         let lacks_majority = !clocks.agreed && !clocks.ahead_ms.is_empty();
         self.no_majority_since = lacks_majority.then(|| self.no_majority_since.unwrap_or(cx.now));
         if self.no_majority_since.is_none_or(|since| cx.now >= since.plus_ms(NO_MAJORITY_DELAY_MS)) {
             self.publish(cx, clocks);
+        }
+        self.confirm_time(cx, &offsets, members);
+    }
+
+    /// Publishes the confirmed time if it has changed. Between confirmations it follows the monotonic clock.
+    fn confirm_time(&mut self, cx: &mut Context, offsets: &[Offset], members: usize) {
+        let is_in_minority = !offsets.is_empty() && offsets.len() < members / 2;
+        self.in_minority_since = is_in_minority.then(|| self.in_minority_since.unwrap_or(cx.now));
+        // The first replies may all come from fast clocks.
+        if self.in_minority_since.is_some_and(|since| cx.now < since.plus_ms(NO_MAJORITY_DELAY_MS)) {
+            return;
+        }
+        let own_ms = self.current.correction.offset_ms.min(0);
+        let Some(ahead_ms) = confirmed(own_ms, offsets, members) else { return };
+        let base_ms = cx.system_now().base_ms().saturating_add(ahead_ms);
+        let is_known = |known_ms: i64| known_ms.abs_diff(base_ms) <= HYSTERESIS_MS.unsigned_abs();
+        if !self.current.confirmed_base_ms.is_some_and(is_known) {
+            self.publish(cx, ClockOffsets { confirmed_base_ms: Some(base_ms), ..self.current().clone() });
         }
     }
 
@@ -215,6 +244,18 @@ fn majority(offsets: &[Offset], members: usize, tolerance_ms: i64) -> Option<i64
     Some(low.ahead_ms.midpoint(high.ahead_ms))
 }
 
+/// The time that a majority of `members` has reached or, with too few samples, that all sampled clocks have.
+/// It is in milliseconds ahead of the system clock, like `own_ms`. `None` if no peer confirms anything.
+fn confirmed(own_ms: i64, offsets: &[Offset], members: usize) -> Option<i64> {
+    if offsets.is_empty() && members > 1 {
+        return None;
+    }
+    let peers = offsets.iter().map(|clock| clock.ahead_ms.saturating_sub(clock.error_ms));
+    let mut fastest_first: Vec<i64> = peers.chain([own_ms]).collect();
+    fastest_first.sort_unstable_by(|a, b| b.cmp(a));
+    fastest_first.get(members / 2).or(fastest_first.last()).copied()
+}
+
 /// Computes the local correction and the skewed members, with hysteresis against the `previous` result.
 fn assess(
     me: NodeId,
@@ -244,7 +285,13 @@ fn assess(
         Some(_) | None => previous.correction,
     };
     let jumped_at = previous.jumped_at.filter(|_| agreed.is_none());
-    ClockOffsets { correction, jumped_at, ahead_ms: ahead.collect(), agreed: agreed.is_some() }
+    ClockOffsets {
+        correction,
+        jumped_at,
+        ahead_ms: ahead.collect(),
+        agreed: agreed.is_some(),
+        confirmed_base_ms: previous.confirmed_base_ms,
+    }
 }
 
 #[cfg(test)]
@@ -279,6 +326,24 @@ mod tests {
         ];
         for (ahead_ms, members, agreed) in table {
             assert_eq!(majority(&offsets(ahead_ms), members, SKEW_MS), agreed, "{ahead_ms:?} of {members}");
+        }
+    }
+
+    #[test]
+    fn confirmed_time_is_that_of_a_majority_or_of_the_slowest_clock() {
+        let table: [(&[i64], usize, Option<i64>); 9] = [
+            (&[], 1, Some(0)),
+            (&[], 3, None),
+            (&[HOUR_MS], 2, Some(0)),
+            (&[HOUR_MS, 30], 3, Some(20)),
+            (&[-HOUR_MS, -HOUR_MS], 3, Some(-HOUR_MS - 10)),
+            (&[-HOUR_MS, 30], 3, Some(0)),
+            (&[HOUR_MS, HOUR_MS, 30], 4, Some(20)),
+            (&[-HOUR_MS], 5, Some(-HOUR_MS - 10)),
+            (&[HOUR_MS, HOUR_MS], 7, Some(0)),
+        ];
+        for (ahead_ms, members, time) in table {
+            assert_eq!(confirmed(0, &offsets(ahead_ms), members), time, "{ahead_ms:?} of {members}");
         }
     }
 

@@ -190,7 +190,8 @@ impl Components {
             | Fact::PeersChanged(_)
             | Fact::ShardChanged { .. }
             | Fact::RootsChanged { .. }
-            | Fact::TombstoneGcBlocked(_)
+            | Fact::TombstoneGcPaused(_)
+            | Fact::HintsRuledOut(_)
             | Fact::BacklogArriving(_)
             | Fact::LossAccepted(_)
             | Fact::DiskSpaceChanged(_) => {}

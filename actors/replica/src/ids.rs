@@ -12,10 +12,11 @@ pub(crate) enum OpTag {
     Transfer,
     GcRun,
     TombstoneScan,
+    ExpiryWalk,
 }
 
 /// In declaration order. A tag is encoded as the remainder of the sequence number.
-const TAGS: [OpTag; 3] = [OpTag::Transfer, OpTag::GcRun, OpTag::TombstoneScan];
+const TAGS: [OpTag; 4] = [OpTag::Transfer, OpTag::GcRun, OpTag::TombstoneScan, OpTag::ExpiryWalk];
 
 /// Allocates operation IDs and block read tickets.
 #[derive(Debug)]

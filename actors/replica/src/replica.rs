@@ -9,7 +9,7 @@ use crate::shard::{Notice, Phase, Shard};
 use crate::tombstone_gc::{self, TombstoneGc};
 use crate::transfer::{RootsReport, Transfers};
 use alloc::vec::Vec;
-use anser_machine::{Event, Fact, Feedback, Lsn, Machine, Now, Outbox, SlotName, Ticket};
+use anser_machine::{Event, Fact, Feedback, Lsn, Machine, Now, Outbox, SlotName, SpaceLevel, Ticket};
 use anser_model::merkle::{Tree, TreeId};
 use anser_model::{InstanceId, KeyspaceId, PartitionId};
 use anser_proto::sync::{SyncReply, SyncRequest};
@@ -126,6 +126,7 @@ impl Replica {
                         gc.on_reply(shard, now, Response { op, from: from.node, reply }, out)
                     }
                     Some(OpTag::TombstoneScan) => gc.scan.on_page(shard, now, op, addressed, reply),
+                    Some(OpTag::ExpiryWalk) => gc.walk.on_reply(shard, now, op, reply),
                     None => {}
                 }
             }
@@ -187,13 +188,21 @@ impl Replica {
     }
 
     fn on_fact(&mut self, now: Now, fact: Fact, out: &mut Outbox) {
-        let Replica { shard, recovery, transfers, .. } = self;
+        let Replica { shard, recovery, transfers, gc, .. } = self;
         match fact {
             Fact::RingAdopted(record) if record.ring_version > shard.ring_version() => {
                 shard.adopt_ring(record);
                 recovery.on_ring(shard, out);
             }
-            Fact::DiskSpaceChanged(room) if !shard.log.is_closed() => shard.disk_space.set(now, room),
+            Fact::DiskSpaceChanged(room) if !shard.log.is_closed() => {
+                if room.level == SpaceLevel::Low && !shard.disk_space.is_low() {
+                    gc.walk.hurry();
+                }
+                shard.disk_space.set(now, room);
+            }
+            Fact::ClocksCompared(clocks) => shard.expiry_clock.confirmed_base_ms = clocks.confirmed_base_ms,
+            Fact::TombstoneGcPaused(pause) => gc.on_pause_changed(now, pause.is_some()),
+            Fact::HintsRuledOut(dcs) => gc.walk.on_hints_ruled_out(dcs),
             Fact::DirectoryChecked(trust) => recovery.on_directory_checked(shard, trust, out),
             Fact::ClusterProtocol(version) => shard.set_cluster_version(version),
             Fact::LossAccepted(accepted) => transfers.on_loss_accepted(shard, now, &accepted),
@@ -202,7 +211,6 @@ impl Replica {
             Fact::RingAdopted(_)
             | Fact::DiskSpaceChanged(_)
             | Fact::PeerSeen { .. }
-            | Fact::ClocksCompared(_)
             | Fact::StutteringChanged(_)
             | Fact::PeerProtocol { .. }
             | Fact::ShardChanged { .. }
@@ -212,8 +220,7 @@ impl Replica {
             | Fact::RootsChanged { .. }
             | Fact::HealingHeld(_)
             | Fact::ConditionsChanged(_)
-            | Fact::HintsChanged { .. }
-            | Fact::TombstoneGcBlocked(_) => {}
+            | Fact::HintsChanged { .. } => {}
         }
     }
 

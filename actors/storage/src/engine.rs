@@ -7,6 +7,7 @@
 mod batch;
 mod block_range;
 mod dropping;
+mod expiry;
 mod lookup;
 mod merkle;
 mod scan;
@@ -25,7 +26,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{
     FrozenMemtable, Group, LogRecord, Lsn, MemtableEntry, MemtableKey, Separation, StoredTable, Superseded,
-    TableId, TableSummary, UncompressedKeyspaces,
+    TableId, TableIndexes, TableSummary, UncompressedKeyspaces,
 };
 use anser_model::KeyState;
 use anser_model::merkle::{Fingerprint, TreeId};
@@ -79,6 +80,7 @@ impl Default for Limits {
 struct PendingFlush {
     frozen: Arc<FrozenMemtable>,
     bytes: usize,
+    stubs: u64,
     through: Lsn,
     /// Groups wiped since the freeze. Their entries are obsolete, as their SSTables will be.
     wiped: Vec<Group>,
@@ -110,8 +112,8 @@ pub struct Engine {
     trees: MerkleTrees,
     /// Drops in flight. SSTables that arrive before a drop's reply predate the drop.
     dropping: VecDeque<DropSet>,
-    /// Whether new SSTables get a tombstone index.
-    indexes_tombstones: bool,
+    /// The optional indexes of new SSTables.
+    indexes: TableIndexes,
     plain: UncompressedKeyspaces,
     separation: Option<Separation>,
     /// Incremented when `tables` changes, which invalidates the position of a suspended lookup.
@@ -131,7 +133,7 @@ impl Engine {
             tables: Tables::default(),
             trees: MerkleTrees::default(),
             dropping: VecDeque::new(),
-            indexes_tombstones: false,
+            indexes: TableIndexes::Nothing,
             plain: UncompressedKeyspaces::default(),
             separation: None,
             generation: 0,
@@ -188,9 +190,9 @@ impl Engine {
         self.is_due() && self.flushing.len() >= self.limits.frozen_max
     }
 
-    /// Gives new SSTables a tombstone index. Releases of protocol 1 cannot open such SSTables.
-    pub fn index_tombstones(&mut self) {
-        self.indexes_tombstones = true;
+    /// Gives new SSTables at least these indexes.
+    pub fn enable_indexes(&mut self, indexes: TableIndexes) {
+        self.indexes = self.indexes.max(indexes);
     }
 
     /// Has flushes write large states to value tables. Requires data format 10.
@@ -206,7 +208,7 @@ impl Engine {
     /// The first position at or after `key` where SSTables may contain a tombstone, or a value expired by
     /// `at_ms` (milliseconds since 1970).
     pub fn dead_from(&self, key: &[u8], at_ms: u64) -> Option<Bytes> {
-        self.tables.dead_from(key, at_ms)
+        self.tables.first_listed(key, |table| table.dead_from(key, at_ms))
     }
 
     /// Searches part of the active memtable, starting at `from`, for tombstones and expiring values. Returns
@@ -241,16 +243,14 @@ impl Engine {
             return None;
         }
         let bytes = self.active.bytes();
+        let stubs = self.active.stubs();
         let through = self.active.through();
-        let frozen = self.active.freeze(
-            self.trees.depths(),
-            self.indexes_tombstones,
-            self.plain.clone(),
-            self.separation,
-        );
+        let frozen =
+            self.active.freeze(self.trees.depths(), self.indexes, self.plain.clone(), self.separation);
         self.flushing.push_back(PendingFlush {
             frozen: frozen.clone(),
             bytes,
+            stubs,
             through,
             wiped: Vec::new(),
             dropped: Vec::new(),

@@ -31,4 +31,4 @@ pub use engine::{
 pub use memtable::Memtable;
 pub use merkle_deltas::{MerkleDeltas, fingerprint_of};
 pub use store_key::{StoreKey, group_of, partitions_of};
-pub use table::Stored;
+pub use table::{Expired, Stored};

@@ -8,8 +8,9 @@ use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use anser_machine::{
     Depths, FrozenMemtable, Lsn, MemtableEntry, MemtableKey, MemtableMap, Separation, Superseded,
-    UncompressedKeyspaces,
+    TableIndexes, UncompressedKeyspaces,
 };
+use anser_model::KeyState;
 use anser_model::merkle::{Fingerprint, TreeId};
 use bytes::Bytes;
 
@@ -25,6 +26,8 @@ pub struct Memtable {
     bytes: usize,
     logged: usize,
     obsoletes: usize,
+    /// The number of states with stubs.
+    stubs: u64,
     through: Lsn,
     /// The number of drop requests applied to this memtable.
     drops: usize,
@@ -49,11 +52,13 @@ impl Memtable {
         self.through = self.through.max(lsn);
         let added = state.len();
         self.logged = self.logged.saturating_add(key.as_bytes().len() + added);
+        self.stubs += u64::from(KeyState::encoded_has_stubs(&state));
         let entry = MemtableEntry { state, lsn, fingerprint, replaces };
         match self.entries.insert(key.memtable_key().clone(), entry) {
             Some(old) => {
                 self.bytes = (self.bytes + added).saturating_sub(old.state.len());
                 self.obsoletes = self.obsoletes.saturating_add(key.as_bytes().len() + old.state.len());
+                self.stubs -= u64::from(KeyState::encoded_has_stubs(&old.state));
                 old.fingerprint
             }
             None => {
@@ -84,6 +89,7 @@ impl Memtable {
         self.entries.remove(ranges, |key, stored| {
             let bytes = 2 * key.as_bytes().len() + stored.state.len() + ENTRY_OVERHEAD_BYTES;
             self.bytes = self.bytes.saturating_sub(bytes);
+            self.stubs -= u64::from(KeyState::encoded_has_stubs(&stored.state));
             self.obsoletes = self.obsoletes.saturating_add(key.as_bytes().len() + stored.state.len());
         });
         if self.entries.is_empty() {
@@ -96,6 +102,7 @@ impl Memtable {
         self.bytes = 0;
         self.logged = 0;
         self.obsoletes = 0;
+        self.stubs = 0;
         self.drops = 0;
     }
 
@@ -136,6 +143,11 @@ impl Memtable {
         self.obsoletes
     }
 
+    /// The number of states with stubs.
+    pub fn stubs(&self) -> u64 {
+        self.stubs
+    }
+
     /// The number of keys.
     pub fn len(&self) -> usize {
         self.entries.len()
@@ -151,7 +163,7 @@ impl Memtable {
     pub fn freeze(
         &mut self,
         depths: Depths,
-        indexes_tombstones: bool,
+        indexes: TableIndexes,
         plain: UncompressedKeyspaces,
         separation: Option<Separation>,
     ) -> Arc<FrozenMemtable> {
@@ -159,7 +171,7 @@ impl Memtable {
         Arc::new(FrozenMemtable {
             entries: core::mem::take(&mut self.entries),
             depths,
-            indexes_tombstones,
+            indexes,
             plain,
             separation,
         })

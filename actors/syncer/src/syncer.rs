@@ -61,9 +61,11 @@ impl Syncer {
                 self.conditions.on_notice(cx, address.node, *condition);
             }
             Body::Synced(reply) if is_current && self.gc.awaits(from) => {
-                self.gc.on_reply(cx, from, Some(&reply));
+                self.gc.on_reply(cx, from, Ok(&reply));
             }
-            Body::Refused(_) if is_current && self.gc.awaits(from) => self.gc.on_reply(cx, from, None),
+            Body::Refused(refusal) if is_current && self.gc.awaits(from) => {
+                self.gc.on_reply(cx, from, Err(refusal))
+            }
             Body::Synced(reply) if is_current => self.anti_entropy.on_reply(cx, from, reply),
             Body::Refused(refusal) if is_current => self.anti_entropy.on_refusal(cx, from, refusal),
             Body::Sync(SyncRequest::Fence { gc_generation, floor }) => {
@@ -101,15 +103,18 @@ impl Machine for Syncer {
             Event::Fact(Fact::RingAdopted(record)) => {
                 cx.local.record = Some(record);
                 self.anti_entropy.on_ring(cx);
+                self.gc.check_members(cx);
             }
             Event::Fact(Fact::PeersChanged(peers)) => {
                 self.anti_entropy.on_peers(cx, peers.clone());
-                self.gc.on_peers(peers);
+                self.gc.on_peers(cx, peers);
             }
             Event::Fact(Fact::RootsChanged { shard, roots, dead_from_ms }) => {
                 self.anti_entropy.on_roots(now.tick, shard, roots);
-                self.gc.on_tombstones(shard, dead_from_ms);
+                self.gc.on_tombstones(cx, shard, dead_from_ms);
             }
+            Event::Fact(Fact::TombstoneGcPaused(pause)) => self.gc.on_pause_published(pause),
+            Event::Fact(Fact::HintsRuledOut(dcs)) => self.gc.on_survey_published(dcs),
             Event::Fact(Fact::ReplicasChanged { shard, copies }) => {
                 self.gc.on_shard(cx, shard, copies.is_unfenced);
             }

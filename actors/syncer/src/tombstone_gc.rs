@@ -1,8 +1,9 @@
 //! Tombstone GC: removes tombstones once that is provably safe, instead of after a grace period.
 //!
-//! The syncer has three roles, whose requests and replies this file carries:
+//! The syncer has four roles, whose requests and replies this file carries:
 //!
 //! - It runs the GC protocol for this node's tombstones (`collector`).
+//! - It publishes why GC is paused (`pause`), and where collections may be purged meanwhile (`hint_survey`).
 //! - It fences this node's shards on behalf of any member's run (`fencing`).
 //! - It restores the fence of shards whose data directory was lost ([`TombstoneGc::restore_fence`]).
 //!
@@ -11,6 +12,8 @@
 
 mod collector;
 mod fencing;
+mod hint_survey;
+mod pause;
 
 pub use collector::GcSchedule;
 
@@ -18,13 +21,15 @@ use crate::context::{Context, Sender, syncer_of};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::{Fact, Peers};
+use anser_machine::{GcPause, GcPauseCause, Peers};
+use anser_model::ring::DcName;
 use anser_model::{GcGeneration, Hlc, NodeId};
 use anser_proto::gossip::PeerState;
 use anser_proto::sync::{SyncReply, SyncRequest};
 use anser_proto::{Body, Refusal, Tick};
 use collector::{Collector, LOST_DIRECTORY_JUMP, Requests, Target};
 use fencing::FenceRequests;
+use hint_survey::HintSurvey;
 
 /// The timeout of a request to a member or a shard.
 const REQUEST_TIMEOUT_MS: u64 = 20_000;
@@ -38,6 +43,8 @@ enum Purpose {
     Collect(Target),
     /// One shard's part in the fence request `id`.
     Fence { id: u64, shard: u32 },
+    /// A question of the survey for hints that began at this floor.
+    SurveyHints(Hlc),
     /// A query for a member's fence.
     QueryFence,
     /// Gives a shard its initial fence.
@@ -65,7 +72,7 @@ pub(crate) struct TombstoneGc {
     /// Shards that have lost their fence.
     unfenced: BTreeSet<u32>,
     fence_query_at: Tick,
-    published_blockers: BTreeSet<NodeId>,
+    hint_survey: HintSurvey,
 }
 
 impl TombstoneGc {
@@ -73,12 +80,39 @@ impl TombstoneGc {
         TombstoneGc { shards, collector: Collector::new(schedule), ..TombstoneGc::default() }
     }
 
-    pub fn on_peers(&mut self, peers: Arc<Peers>) {
+    pub fn on_peers(&mut self, cx: &mut Context, peers: Arc<Peers>) {
         self.peers = peers;
+        self.check_members(cx);
     }
 
-    pub fn on_tombstones(&mut self, shard: u32, dead_from_ms: Option<u64>) {
-        self.dead_from_ms.insert(shard, dead_from_ms);
+    pub fn on_tombstones(&mut self, cx: &mut Context, shard: u32, dead_from_ms: Option<u64>) {
+        let before = self.dead_from_ms.insert(shard, dead_from_ms).flatten();
+        if before.is_none() && dead_from_ms.is_some() {
+            self.check_members(cx);
+        }
+    }
+
+    /// Receives this component's own fact, which outlives a restart of the actor.
+    pub fn on_pause_published(&mut self, pause: Option<Arc<GcPause>>) {
+        self.collector.pause.restore(pause);
+    }
+
+    /// Like [`TombstoneGc::on_pause_published`].
+    pub fn on_survey_published(&mut self, ruled_out: Arc<BTreeMap<DcName, u64>>) {
+        self.hint_survey.on_published(ruled_out);
+    }
+
+    /// Reports a member that is down without waiting for the next run, which may be minutes away.
+    pub fn check_members(&mut self, cx: &mut Context) {
+        let Some(record) = cx.local.record.clone().filter(|_| self.collector.is_enabled()) else { return };
+        let down = self.down_members(cx);
+        self.hint_survey.exclude(&record, down.iter().copied());
+        if down.is_empty() {
+            self.collector.pause.on_members_up();
+        } else if self.dead_from_ms.values().any(Option::is_some) {
+            self.collector.pause.obstruct(cx, GcPauseCause::MemberDown, down);
+        }
+        self.publish(cx);
     }
 
     pub fn on_shard(&mut self, cx: &mut Context, shard: u32, is_unfenced: bool) {
@@ -107,19 +141,25 @@ impl TombstoneGc {
         if let Some(record) = cx.local.record.clone()
             && let Some(floor) = self.collector.due_floor(cx)
         {
-            let others = other_members(cx);
-            let down: BTreeSet<NodeId> = others.iter().copied().filter(|node| !self.is_alive(node)).collect();
+            let down = self.down_members(cx);
             match self.dead_from_ms.values().flatten().min() {
-                Some(_) if !down.is_empty() => self.collector.postpone(cx, down),
+                Some(_) if !down.is_empty() => {
+                    self.collector.postpone(cx, GcPauseCause::MemberDown, down.clone())
+                }
                 // A run costs every member a disk write, so none starts for values that have yet to expire.
                 Some(earliest) if *earliest <= floor.ms() => {
-                    let requests = self.collector.start(cx, record.ring_version, floor, others);
+                    let requests = self.collector.start(cx, record.ring_version, floor, other_members(cx));
                     self.send_all(cx, requests);
                 }
-                Some(_) | None => self.collector.postpone(cx, BTreeSet::new()),
+                Some(_) | None => self.collector.skip_run(cx),
+            }
+            if self.collector.pause.is_active() {
+                for node in self.hint_survey.start(&record, floor, &down) {
+                    self.send(cx, Target::Member(node), hint_survey::QUESTION, Purpose::SurveyHints(floor));
+                }
             }
         }
-        self.publish_blockers(cx);
+        self.publish(cx);
     }
 
     /// Passes a member's fence to all local shards.
@@ -140,23 +180,31 @@ impl TombstoneGc {
         self.pending.get(&from.op.seq).is_some_and(|request| request.node == from.address.node)
     }
 
-    /// Handles an awaited reply; `None` is a refusal.
-    pub fn on_reply(&mut self, cx: &mut Context, from: Sender, reply: Option<&SyncReply>) {
+    /// Handles an awaited reply or refusal.
+    pub fn on_reply(&mut self, cx: &mut Context, from: Sender, reply: Result<&SyncReply, Refusal>) {
         let Some(request) = self.pending.remove(&from.op.seq) else { return };
         match (request.purpose, reply) {
-            (Purpose::Collect(target), Some(reply)) => {
+            (Purpose::Collect(target), Ok(reply)) => {
                 let requests = self.collector.on_reply(cx, target, reply, self.shards);
                 self.send_all(cx, requests);
             }
-            (Purpose::Collect(target), None) => self.collector.on_refusal(cx, target),
-            (Purpose::Fence { id, shard }, Some(reply)) => self.fence_requests.on_reply(cx, id, shard, reply),
-            (Purpose::Fence { id, .. }, None) => self.fence_requests.on_refusal(cx, id),
-            (Purpose::QueryFence, Some(SyncReply::Fenced { gc_generation, floor, .. })) => {
+            (Purpose::Collect(target), Err(refusal)) => self.collector.on_refusal(cx, target, refusal),
+            (Purpose::Fence { id, shard }, Ok(reply)) => self.fence_requests.on_reply(cx, id, shard, reply),
+            (Purpose::Fence { id, .. }, Err(refusal)) => self.fence_requests.on_refusal(cx, id, refusal),
+            (Purpose::SurveyHints(floor), Ok(SyncReply::Fenced { .. })) => {
+                self.hint_survey.on_reply(floor, request.node);
+            }
+            (Purpose::SurveyHints(_), _) => {
+                if let Some(record) = &cx.local.record {
+                    self.hint_survey.exclude(record, [request.node]);
+                }
+            }
+            (Purpose::QueryFence, Ok(SyncReply::Fenced { gc_generation, floor, .. })) => {
                 self.set_fence(cx, GcGeneration(gc_generation.0.saturating_add(LOST_DIRECTORY_JUMP)), *floor);
             }
             (Purpose::QueryFence | Purpose::RestoreFence, _) => {}
         }
-        self.publish_blockers(cx);
+        self.publish(cx);
     }
 
     /// Asks the members for their fence, on behalf of shards whose empty data directory has replaced a lost
@@ -186,6 +234,10 @@ impl TombstoneGc {
         }
     }
 
+    fn down_members(&self, cx: &Context) -> BTreeSet<NodeId> {
+        other_members(cx).into_iter().filter(|node| !self.is_alive(node)).collect()
+    }
+
     fn is_alive(&self, node: &NodeId) -> bool {
         self.peers.get(node).is_some_and(|peer| peer.state == PeerState::Alive)
     }
@@ -211,11 +263,12 @@ impl TombstoneGc {
         }
     }
 
-    fn publish_blockers(&mut self, cx: &mut Context) {
-        if self.published_blockers != *self.collector.blockers() {
-            self.published_blockers = self.collector.blockers().clone();
-            cx.out.publish(Fact::TombstoneGcBlocked(Arc::new(self.published_blockers.clone())));
+    fn publish(&mut self, cx: &mut Context) {
+        if !self.collector.pause.is_active() {
+            self.hint_survey.clear();
         }
+        self.collector.pause.publish_if_changed(cx);
+        self.hint_survey.publish_if_changed(cx);
     }
 }
 

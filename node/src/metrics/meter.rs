@@ -3,6 +3,7 @@
 
 use super::channels::ChannelMeter;
 use super::collections::CollectionMeter;
+use super::gc_pause::GcPauseAge;
 use super::rebalancing::{Progress, Rebalancing};
 use super::registers::RegisterMeter;
 use super::replication_lag::ReplicationLag;
@@ -62,6 +63,9 @@ struct Shards {
     index_bytes: Vec<Gauge>,
     tombstones: Vec<Gauge>,
     tables: Vec<Gauge>,
+    table_bytes: Vec<Gauge>,
+    stubs: Vec<Gauge>,
+    expired_bytes: Vec<Gauge>,
 }
 
 /// The latest cluster state, from which the per-member series are computed.
@@ -74,6 +78,7 @@ struct ClusterState {
     /// The time of the last anti-entropy comparison with each partner; initially, the time it became one.
     compared: BTreeMap<NodeId, Instant>,
     rebalancing: Rebalancing,
+    gc_pause: GcPauseAge,
 }
 
 /// The state of hinted handoff and anti-entropy between this node and one peer.
@@ -120,6 +125,7 @@ impl Meter {
             me,
         };
         gauge!("anser_ring_step").set(0.0);
+        GcPauseAge::default().record(Instant::now());
         for name in [
             "anser_user_bytes_total",
             "anser_log_bytes_total",
@@ -148,6 +154,9 @@ impl Meter {
             index_bytes: each("anser_index_bytes"),
             tombstones: each("anser_tombstones"),
             tables: each("anser_sstables"),
+            table_bytes: each("anser_table_bytes"),
+            stubs: each("anser_stubs"),
+            expired_bytes: each("anser_expired_bytes"),
         });
     }
 
@@ -232,6 +241,13 @@ impl Meter {
                 self.compaction_bytes.increment(bytes);
             }
             Count::Tables { shard, tables } => self.set_shard_gauge(shard, |shards| &shards.tables, tables),
+            Count::TableBytes { shard, bytes } => {
+                self.set_shard_gauge(shard, |shards| &shards.table_bytes, bytes)
+            }
+            Count::Expired { shard, stubs, bytes } => {
+                self.set_shard_gauge(shard, |shards| &shards.stubs, stubs);
+                self.set_shard_gauge(shard, |shards| &shards.expired_bytes, bytes);
+            }
         }
     }
 
@@ -349,6 +365,7 @@ impl Meter {
         let current = cluster.compared.iter().filter(|(node, _)| cluster.peers.contains_key(node));
         let oldest = current.map(|(_, at)| at.elapsed()).max().unwrap_or_default();
         gauge!("anser_sync_oldest_seconds").set(oldest.as_secs_f64());
+        cluster.gc_pause.record(Instant::now());
     }
 
     /// Updates the ring and peer metrics from a fact.
@@ -372,13 +389,14 @@ impl Meter {
                 cluster.record = Some(record.clone());
             }
             Fact::PeersChanged(peers) => cluster.peers = peers.clone(),
+            Fact::TombstoneGcPaused(pause) => cluster.gc_pause.observe(Instant::now(), pause.as_deref()),
             Fact::ShardChanged { .. }
             | Fact::TablesChanged { .. }
             | Fact::RootsChanged { .. }
             | Fact::HealingHeld(_)
             | Fact::ConditionsChanged(_)
             | Fact::HintsChanged { .. }
-            | Fact::TombstoneGcBlocked(_)
+            | Fact::HintsRuledOut(_)
             | Fact::BacklogArriving(_)
             | Fact::LossAccepted(_)
             | Fact::ReplicasChanged { .. }

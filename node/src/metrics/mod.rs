@@ -4,6 +4,7 @@
 
 mod channels;
 mod collections;
+mod gc_pause;
 mod meter;
 mod names;
 mod rebalancing;

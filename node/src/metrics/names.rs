@@ -116,6 +116,19 @@ const GAUGES: &[(&str, &str)] = &[
     ("anser_hints_pending", "Hints (one per keyspace and partition) awaiting handoff to the target"),
     ("anser_index_bytes", "Memory used by SSTable indexes and Bloom filters, in bytes"),
     ("anser_sstables", "SSTables on disk"),
+    ("anser_table_bytes", "Bytes of the current SSTables and value tables"),
+    (
+        "anser_stubs",
+        "Stored states of expired keys whose values have been freed, until tombstone GC and compaction remove them",
+    ),
+    (
+        "anser_expired_bytes",
+        "Estimated uncompressed bytes of expired data that SSTables and value tables still hold",
+    ),
+    (
+        "anser_tombstone_gc_paused_seconds",
+        "Age of the current pause of tombstone GC, under its latest cause; otherwise 0",
+    ),
     ("anser_disk_free_bytes", "Free bytes on the data directory's disk; 0 while it is not writable"),
     ("anser_disk_reserve_bytes", "Disk reserve in bytes; writes are refused when less is free"),
     ("anser_memory_target_bytes", "Configured memory target of the process, in bytes"),

@@ -1,6 +1,6 @@
 //! A snapshot of the node's latest facts, for logs, metrics and the HTTP endpoints.
 
-use anser_machine::{ClockOffsets, DirectoryTrust, DiskSpace, Peers, ReplicaSummary};
+use anser_machine::{ClockOffsets, DirectoryTrust, DiskSpace, GcPause, Peers, ReplicaSummary};
 use anser_model::ring::{HeldHealing, Record};
 use anser_model::{KeyspaceId, NodeId, PartitionId};
 use anser_proto::Version;
@@ -31,8 +31,8 @@ pub(crate) struct Facts {
     pub(crate) space: DiskSpace,
     /// The clock skew among the members.
     pub(crate) clocks: Arc<ClockOffsets>,
-    /// The members for which tombstone GC is waiting.
-    pub(crate) gc_waits_for: Arc<BTreeSet<NodeId>>,
+    /// Why tombstone GC is paused, if it is.
+    pub(crate) gc_pause: Option<Arc<GcPause>>,
     /// The members that report problems, including this node.
     pub(crate) conditions: Arc<BTreeMap<NodeId, Arc<Condition>>>,
     /// The cluster protocol version, and the version of each peer.
@@ -45,6 +45,11 @@ pub(crate) struct Facts {
 }
 
 impl Facts {
+    /// The names of the members for which tombstone GC is waiting.
+    pub(crate) fn gc_waits_for(&self) -> Vec<String> {
+        self.gc_pause.iter().flat_map(|pause| &pause.members).map(|node| self.name_of(node)).collect()
+    }
+
     /// Replica counts over all shards: serving, being rebuilt, and being rebuilt without any source.
     pub(crate) fn copies(&self) -> (usize, usize, usize) {
         self.copies.values().fold((0, 0, 0), |(serving, joining, alone), copies| {

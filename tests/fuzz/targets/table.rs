@@ -23,6 +23,9 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let with_checksum = [input, &crc32c::crc32c(input).to_le_bytes()].concat();
     if let Ok(table) = Table::open(TableId(1), with_checksum.into()) {
         assert!(table.blocks().is_sorted_by(|a, b| a < b));
+        let expired = table.expired(1 << 40);
+        assert!(expired.bytes <= table.expired(u64::MAX).bytes);
+        let _ = table.due_from(input, u64::MAX);
     }
     let _ = descend(input, &[u8::MAX; 16]);
     let _ = descend(input, &input[input.len() / 2..]);

@@ -80,6 +80,18 @@ impl Default for Separation {
     }
 }
 
+/// The optional indexes in an SSTable's metadata. Each variant includes the earlier ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TableIndexes {
+    /// None, as releases of protocol 1 require.
+    #[default]
+    Nothing,
+    /// The blocks with candidates for tombstone GC.
+    Tombstones,
+    /// The blocks whose bytes expiry will free. Requires data format 11.
+    Expiry,
+}
+
 /// An immutable memtable that awaits its flush.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FrozenMemtable {
@@ -87,8 +99,8 @@ pub struct FrozenMemtable {
     pub entries: MemtableMap,
     /// The depth at which the SSTables record each Merkle tree's deltas; 0 for trees not listed.
     pub depths: Depths,
-    /// Whether the SSTables get a tombstone index, which releases of protocol 1 cannot read.
-    pub indexes_tombstones: bool,
+    /// The indexes that the SSTables get.
+    pub indexes: TableIndexes,
     /// Keyspaces whose blocks are not compressed.
     pub plain: UncompressedKeyspaces,
     /// `None` if all states stay in the SSTables, as data formats before 10 require.

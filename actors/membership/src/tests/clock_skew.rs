@@ -140,3 +140,43 @@ fn small_skew_and_a_slow_network_cause_no_correction() {
         assert!(cluster.hosts.values().all(|host| host.clocks.correction.offset_ms == 0));
     }
 }
+
+/// The error of a node's confirmed time in whole minutes, if it has one.
+fn confirmed_off_minutes(cluster: &Cluster, n: usize, true_base_ms: i64) -> Option<i64> {
+    let base_ms = cluster.hosts[&cluster.ids[n]].clocks.confirmed_base_ms?;
+    Some((base_ms - true_base_ms + 30_000).div_euclid(60_000))
+}
+
+#[test]
+fn isolated_node_follows_a_jump_but_its_confirmed_time_does_not() {
+    let mut cluster = running_cluster(3);
+    cluster.run_ms(2000);
+    let true_base_ms = cluster.host(0).clocks.correction.base_ms.unwrap();
+    cluster.stop(cluster.ids[1]);
+    cluster.stop(cluster.ids[2]);
+    cluster.host(0).clock_ms = HOUR_MS;
+    cluster.run_ms(15_000);
+    assert_eq!(off_ms(&cluster)[0], HOUR_MS);
+    assert_eq!(confirmed_off_minutes(&cluster, 0, true_base_ms), Some(0));
+}
+
+#[test]
+fn minority_confirms_its_slowest_clock_after_a_delay() {
+    let mut cluster = running_cluster(5);
+    cluster.run_ms(5000);
+    let true_base_ms = cluster.host(0).clocks.correction.base_ms.unwrap();
+    (2..5).for_each(|n| cluster.stop(cluster.ids[n]));
+    cluster.host(0).clock_ms = 2 * HOUR_MS;
+    cluster.host(1).clock_ms = HOUR_MS;
+    cluster.run_ms(4000);
+    assert_eq!(confirmed_off_minutes(&cluster, 0, true_base_ms), Some(0));
+    cluster.run_ms(30_000);
+    assert_eq!(confirmed_off_minutes(&cluster, 0, true_base_ms), Some(60));
+}
+
+#[test]
+fn sole_member_confirms_its_own_time() {
+    let mut cluster = running_cluster(1);
+    let clocks = &cluster.host(0).clocks;
+    assert!(clocks.confirmed_base_ms.is_some() && clocks.confirmed_base_ms == clocks.correction.base_ms);
+}

@@ -50,10 +50,11 @@ impl Operation {
             }
             Action::Store(sent) => {
                 // The footprint is computed only while space is low.
-                let known = if shard.disk_space.is_enough() { None } else { complete(stored)? };
+                let needs_stored = !shard.disk_space.is_enough() && !footprint::has_only_stubs(sent);
+                let known = if needs_stored { complete(stored)? } else { None };
                 shard.check_capacity_for(|| self.footprint(known, sent, now))?;
                 let is_linearizable = shard.serving()?.is_linearizable(self.place.keyspace);
-                let merged = merge(stored, sent, shard.minter, is_linearizable, out)?;
+                let merged = merge(stored, sent, shard.minter, is_linearizable, shard.due_by_ms(now), out)?;
                 if let Some((state, bytes)) = merged {
                     shard.append(key, &state, &bytes, stored, out);
                 }
@@ -68,7 +69,7 @@ impl Operation {
                 return UpdateStep { shard, requester: &self.requester, key, stored, out }
                     .execute(now, request);
             }
-            Action::Read(want) => return self.read(shard, *want, stored, out),
+            Action::Read(want) => return self.read(shard, now, *want, stored, out),
         }
         if self.is_answered_from_memory(shard) && !shard.log.is_durable(stored.lsn) {
             self.requester.reply(ReplicaReply::InMemory, out);
@@ -89,6 +90,7 @@ impl Operation {
     fn read(
         &self,
         shard: &mut Shard,
+        now: Now,
         want: ReadMode,
         stored: &StoredState,
         out: &mut Outbox,
@@ -96,7 +98,15 @@ impl Operation {
         let gc_generation = shard.gc_generation();
         let has_cells = stored.has_cells();
         let reply = match want {
-            ReadMode::Full => ReplicaReply::State { state: encoded(shard, stored)?, gc_generation },
+            ReadMode::Full => {
+                // The shard reads its own state only for tombstone GC, which sends stubs.
+                let due_by_ms = shard.due_by_ms(now).filter(|_| self.requester.from == self.requester.to);
+                let shrunk = due_by_ms.and_then(|ms| stored.entry.as_ref()?.shrunk(ms));
+                ReplicaReply::State {
+                    state: shrunk.map_or_else(|| encoded(shard, stored), Ok)?,
+                    gc_generation,
+                }
+            }
             ReadMode::Digest => {
                 ReplicaReply::Digest { digest: decode_metadata(stored)?.digest(), gc_generation }
             }

@@ -1,12 +1,13 @@
 //! Classifies a replicated state by the disk space that it needs, for admission while space is low.
 //!
-//! Invariant: a state that adds no value is a removal. Tombstone GC sends an expired key's complete state to
-//! every replica before it erases the key, so a replica that refused it could never free that space.
+//! Invariant: a state that adds no value is a removal. Tombstone GC sends an expired key's state to every
+//! replica before it erases the key, so a replica that refused it could never free that space. A stub is no
+//! value.
 
 use crate::shard::disk_space::Footprint;
 use crate::shard::tombstones::is_dead;
+use anser_model::KeyState;
 use anser_model::state::register::{Proposal, Register};
-use anser_model::{Body, KeyState};
 use bytes::Bytes;
 
 /// The footprint of merging `sent` into `stored`. A state does not tell which commands produced it.
@@ -27,6 +28,13 @@ pub(super) fn of_state(stored: Option<&Bytes>, sent: &Bytes, now_ms: u64) -> Foo
     }
 }
 
+/// Whether `sent` has stubs and no data, which makes it a removal whatever is stored.
+pub(super) fn has_only_stubs(sent: &Bytes) -> bool {
+    KeyState::encoded_has_stubs(sent)
+        && !KeyState::encoded_has_cells(sent)
+        && KeyState::decode_without_values(sent).is_ok_and(|state| !state.has_value())
+}
+
 /// Whether a state without cells has a value, expired or not, that `stored` has never received.
 fn adds_value(stored: &KeyState, sent: &KeyState) -> bool {
     if let Some(register) = sent.register() {
@@ -34,7 +42,7 @@ fn adds_value(stored: &KeyState, sent: &KeyState) -> bool {
         let value = register.entry().or(register.accepted().and_then(Proposal::tentative_entry));
         return value.is_some() && known < Some(register.accepted_id());
     }
-    let mut values = sent.live().iter().filter(|(_, version)| version.body != Body::Tombstone);
+    let mut values = sent.live().iter().filter(|(_, version)| version.value().is_some());
     values.any(|(rid, version)| !stored.has_seen(rid, version.issued))
 }
 

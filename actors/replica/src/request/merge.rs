@@ -1,4 +1,4 @@
-//! Merges a key state from another replica into the stored state.
+//! Merges a key state from another replica into the stored state, and shrinks the result if it is due.
 
 use super::operation::{OperationError, complete, updated};
 use crate::shard::{Minter, StoredState};
@@ -9,33 +9,43 @@ use anser_proto::Refusal;
 use anser_storage::Stored;
 use bytes::Bytes;
 
-/// Returns the merged state and its encoding, or `None` if `sent` adds nothing to `stored`.
+/// Returns the merged state and its encoding, or `None` if that is the stored state.
 pub(super) fn merge(
     stored: &StoredState,
     sent: &Bytes,
     minter: Minter,
     is_linearizable: bool,
+    due_by_ms: Option<u64>,
     out: &mut Outbox,
 ) -> Result<Option<(KeyState, Bytes)>, OperationError> {
+    let current = stored.entry.as_ref().and_then(Stored::state);
     // The encoding is canonical.
-    if stored.entry.as_ref().and_then(Stored::state) == Some(sent) {
+    if current == Some(sent) && due_by_ms.and_then(|ms| KeyState::encoded_shrunk(sent, ms)).is_none() {
         return Ok(None);
     }
-    let other = decode_sent(sent, minter, is_linearizable)?;
+    let shrink = |state: &mut KeyState| due_by_ms.is_some_and(|ms| state.shrink(ms));
+    let mut other = decode_sent(sent, minter, is_linearizable)?;
     if stored.entry.is_none() {
-        return Ok((other != KeyState::default()).then(|| (other, sent.clone())));
+        let encoded = if shrink(&mut other) { other.encode() } else { sent.clone() };
+        return Ok((other != KeyState::default()).then_some((other, encoded)));
     }
     if other.has_cells() {
         // Cells may build on the stored values.
         complete(stored)?;
     }
-    let (state, merged) = updated(stored, |state| state.merge(&other))?;
-    count_clashes(merged, out);
-    Ok(merged.changed.then(|| {
-        // Usually the sender had seen the whole stored state, and its encoding can be reused.
-        let encoded = if state == other { sent.clone() } else { state.encode() };
-        (state, encoded)
-    }))
+    // Shrinking follows the merge, since either side may hold a renewal of the other's value.
+    let (state, (merged, is_shrunk)) = updated(stored, |state| (state.merge(&other), shrink(state)))?;
+    // The empty values of a head differ from the sent ones, which is no clash.
+    if current.is_some() || !is_shrunk {
+        count_clashes(merged, out);
+    }
+    if !merged.changed && !is_shrunk {
+        return Ok(None);
+    }
+    // Usually the sender had seen the whole stored state, and its encoding can be reused.
+    let encoded = if state == other { sent.clone() } else { state.encode() };
+    let is_stub_again = is_shrunk && current == Some(&encoded);
+    Ok((!is_stub_again).then_some((state, encoded)))
 }
 
 /// Decodes a state from another node, and checks that this shard may merge it.

@@ -138,8 +138,16 @@ impl PageRequest {
         self.requester.from == self.requester.to
     }
 
-    /// Whether the reply includes the values of a key.
-    pub fn needs_values(&self, key: &StoreKey, entry: &Stored) -> bool {
+    /// Whether another replica asks, in order to merge the page. It gets the states that are due as stubs.
+    pub fn is_transfer(&self) -> bool {
+        !self.is_listing() && !self.is_from_self()
+    }
+
+    /// Whether the reply includes the values of a key. States that were due by `due_by_ms` are shrunk.
+    pub fn needs_values(&self, key: &StoreKey, entry: &Stored, due_by_ms: Option<u64>) -> bool {
+        if due_by_ms.and_then(|ms| entry.shrunk(ms)).is_some() {
+            return false;
+        }
         match &self.filter {
             PageFilter::After(_) => !self.is_from_self(),
             PageFilter::Range { except, .. } => !self.is_from_self() && is_missing(except, key, entry),
@@ -150,10 +158,13 @@ impl PageRequest {
     fn page_entries(
         &self,
         stored: impl Iterator<Item = (StoreKey, Stored)>,
+        due_by_ms: Option<u64>,
     ) -> Result<Vec<PageEntry>, BadState> {
         let mut entries = Vec::new();
         for (key, entry) in stored {
             let Some((_, keyspace, key)) = key.parts() else { continue };
+            let shrunk = due_by_ms.and_then(|ms| entry.shrunk(ms));
+            let entry = shrunk.map_or(entry, Stored::State);
             let state = match entry {
                 Stored::State(state) => state,
                 Stored::Head(_) if self.is_from_self() => entry.without_values()?.encode(),
@@ -164,16 +175,22 @@ impl PageRequest {
         Ok(entries)
     }
 
-    pub fn reply(&self, page: Page<Stored>, shard: &Shard) -> Result<ReplicaReply, BadState> {
+    pub fn reply(
+        &self,
+        page: Page<Stored>,
+        shard: &Shard,
+        due_by_ms: Option<u64>,
+    ) -> Result<ReplicaReply, BadState> {
         Ok(match &self.filter {
-            PageFilter::After(_) => {
-                ReplicaReply::Page { entries: self.page_entries(page.entries.into_iter())?, more: page.more }
-            }
+            PageFilter::After(_) => ReplicaReply::Page {
+                entries: self.page_entries(page.entries.into_iter(), due_by_ms)?,
+                more: page.more,
+            },
             PageFilter::Range { except, .. } => {
                 let last = page.entries.last().filter(|_| page.more);
                 let more = last.and_then(|(key, _)| key.parts()).map(|(_, _, key)| key);
                 let missing = page.entries.into_iter().filter(|(key, entry)| is_missing(except, key, entry));
-                ReplicaReply::Range { entries: self.page_entries(missing)?, more }
+                ReplicaReply::Range { entries: self.page_entries(missing, due_by_ms)?, more }
             }
             PageFilter::Listing(request, keys) => {
                 let KeySelection { keyspace, partition, .. } = request.keys;

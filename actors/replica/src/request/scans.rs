@@ -35,6 +35,8 @@ struct OpenScan {
     scan: Scan,
     /// The request for the page being assembled. `None` while the scan is idle.
     request: Option<PageRequest>,
+    /// The time by which the page's states are shrunk. It is fixed, since their values are not read.
+    due_by_ms: Option<u64>,
     last_used: Tick,
 }
 
@@ -116,7 +118,8 @@ impl Scans {
         if let Some(earlier) = self.open.remove(&id) {
             scan = scan.with_blocks_of(earlier.scan);
         }
-        self.open.insert(id, OpenScan { scan, request: Some(request), last_used: now.tick });
+        let due_by_ms = shard.due_by_ms(now).filter(|_| request.is_transfer());
+        self.open.insert(id, OpenScan { scan, request: Some(request), due_by_ms, last_used: now.tick });
         self.throttle.on_page_started(now.tick);
         self.advance(shard, now, id, out);
     }
@@ -141,15 +144,19 @@ impl Scans {
         if let Err(refusal) = request.admit(shard) {
             return shard.refuse(&requester, refusal, out);
         }
+        let due_by_ms = open.due_by_ms;
         let stays_open = loop {
-            match shard.engine.scan_heads(&mut open.scan, &|key, head| request.needs_values(key, head)) {
+            match shard
+                .engine
+                .scan_heads(&mut open.scan, &|key, head| request.needs_values(key, head, due_by_ms))
+            {
                 ScanStep::Page(page) => {
                     self.throttle.on_page_read(now.tick, &page);
                     let is_too_large =
                         request.is_listing() && open.scan.held_bytes() > IDLE_LISTING_BYTES_MAX;
                     let lsn = page.lsn;
                     let continues = page.more && !is_too_large && !request.is_foreground();
-                    let Ok(reply) = request.reply(page, shard) else {
+                    let Ok(reply) = request.reply(page, shard, due_by_ms) else {
                         return shard.refuse(&requester, Refusal::DiskFailed, out);
                     };
                     shard.log.return_when_synced(&requester, reply, lsn, out);

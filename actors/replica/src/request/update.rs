@@ -61,6 +61,9 @@ impl UpdateStep<'_> {
             shard.status.save_writers(out);
         }
         if is_edited || has_learned {
+            if let Some(due_by_ms) = shard.due_by_ms(now) {
+                state.shrink(due_by_ms);
+            }
             shard.append(key, &state, &state.encode(), stored, out);
         }
         let warning = LargeCollection::warning(

@@ -354,6 +354,13 @@ impl Assignment {
         self.record.keyspace_by_id(keyspace)?.ttl_ms
     }
 
+    /// The data centres in which a keyspace has replicas, each once for every member.
+    pub fn dcs_of(&self, keyspace: KeyspaceId) -> impl Iterator<Item = &DcName> {
+        let replicas = self.record.keyspace_by_id(keyspace).map(|keyspace| &keyspace.replicas);
+        let dcs = self.record.roster.iter().map(|entry| &entry.dc);
+        dcs.filter(move |dc| replicas.is_none_or(|replicas| replicas.in_dc(dc) > 0))
+    }
+
     pub fn keyspace_name(&self, keyspace: KeyspaceId) -> Option<&KeyspaceName> {
         self.record.keyspace_by_id(keyspace).map(|keyspace| &keyspace.name)
     }

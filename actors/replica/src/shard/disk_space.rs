@@ -50,6 +50,11 @@ impl DiskSpace {
         self.level == SpaceLevel::Enough
     }
 
+    /// Whether only removals are accepted.
+    pub fn is_low(&self) -> bool {
+        self.level == SpaceLevel::Low
+    }
+
     /// Whether a write is accepted. Its footprint is computed only while space is low.
     pub fn admits(&self, footprint: impl FnOnce() -> Footprint) -> bool {
         match self.level {

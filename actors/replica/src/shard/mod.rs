@@ -11,6 +11,7 @@ mod acks;
 pub(crate) mod assignment;
 pub(crate) mod disk_space;
 mod early_flush;
+mod expiry;
 pub(crate) mod fence;
 mod log_tail;
 pub(crate) mod pending;
@@ -25,7 +26,9 @@ use crate::requester::Requester;
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::{DiskRequest, FrozenMemtable, Group, Lsn, Now, Outbox, StoredTable, Superseded, TableId};
+use anser_machine::{
+    DiskRequest, FrozenMemtable, Group, Lsn, Now, Outbox, StoredTable, Superseded, TableId, TableIndexes,
+};
 use anser_model::merkle::{Fingerprint, Tree, TreeId};
 use anser_model::ring::Record;
 use anser_model::{DotAuthor, GcGeneration, KeyState, NodeId, PartitionId, RingVersion};
@@ -36,6 +39,7 @@ use assignment::Assignment;
 use bytes::Bytes;
 use disk_space::{DiskSpace, Footprint};
 use early_flush::EarlyFlush;
+use expiry::ExpiryClock;
 use fence::Fence;
 use log_tail::LogTail;
 use pending::Budget;
@@ -131,6 +135,7 @@ pub(crate) struct Shard {
     pub log: LogTail,
     pub disk_space: DiskSpace,
     pub tombstones: TombstoneIndex,
+    pub expiry_clock: ExpiryClock,
     pub waiters: Waiters,
     /// Whether every member supports paged collections.
     pub can_page: bool,
@@ -154,6 +159,7 @@ impl Shard {
             log: LogTail::new(Budget::new(config.limits.pending_max, config.limits.pending_bytes_max)),
             disk_space: DiskSpace::ENOUGH,
             tombstones: TombstoneIndex::default(),
+            expiry_clock: ExpiryClock::default(),
             waiters: Waiters::default(),
             can_page: false,
             minter: Minter { author, counter: 0 },
@@ -284,7 +290,9 @@ impl Shard {
 
     /// Enables the stored formats of the cluster protocol version. Every version has tombstone indexes.
     pub fn set_cluster_version(&mut self, version: Version) {
-        self.engine.index_tombstones();
+        let has_stubs = version.supports(Capability::Stubs);
+        self.engine.enable_indexes(if has_stubs { TableIndexes::Expiry } else { TableIndexes::Tombstones });
+        self.expiry_clock.has_stubs |= has_stubs;
         self.can_page |= version.supports(Capability::Pages);
         if version.supports(Capability::ValueTables) {
             self.engine.separate_values(self.config.limits.separation);

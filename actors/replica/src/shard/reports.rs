@@ -85,6 +85,7 @@ impl Reports {
             self.tables = Some(generation);
             out.count(Count::TreeBytes { shard, bytes: wide(engine.tree_bytes()) });
             out.count(Count::IndexBytes { shard, bytes: wide(engine.index_bytes()) });
+            out.count(Count::TableBytes { shard, bytes: engine.table_bytes() });
             let tables = engine.tables();
             out.count(Count::Tables { shard, tables: wide(tables.len()) });
             out.publish(Fact::TablesChanged { shard, tables });

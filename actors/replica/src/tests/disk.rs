@@ -83,11 +83,11 @@ impl FakeDisk {
                 assert!(!frozen.entries.is_empty());
                 self.tables_ever += 1;
                 let id = TableId(self.tables_ever);
-                let entries = frozen
-                    .entries
-                    .iter()
-                    .map(|(key, stored)| (key.as_bytes().as_ref(), stored.state.as_ref()));
-                let finished = table::write(id, entries);
+                let mut writer = table::Writer::new(id, frozen.indexes, Default::default());
+                for (key, stored) in frozen.entries.iter() {
+                    writer.push(key.as_bytes(), &stored.state);
+                }
+                let finished = writer.finish(&Default::default());
                 let chunks = finished.chunks.into_iter().map(Bytes::from).collect();
                 // The test ring is so small that all partitions are in one group.
                 let age = id.0;

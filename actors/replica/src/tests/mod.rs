@@ -7,6 +7,7 @@ mod disk;
 mod disk_space;
 mod dropped_keyspaces;
 mod durability;
+mod expiry;
 mod fetch;
 mod groups;
 mod interval;

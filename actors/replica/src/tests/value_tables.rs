@@ -210,3 +210,21 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn shrinking_needs_only_the_head_even_when_space_is_low() {
+    let value = expiry::expired(&large(1));
+    for (sent, level) in [(expiry::stub(), SpaceLevel::Low), (value.clone(), SpaceLevel::Enough)] {
+        let mut fixture = Fixture::new(Version::FIVE, ring());
+        fixture.bench.store("expired", &value);
+        fixture.settle(Vec::new());
+        fixture.bench.confirm_time(expiry::DUE_MS);
+        fixture.bench.set_space(level);
+        let (seq, answers) = fixture.bench.store("expired", &sent);
+        let Effects { answers, records } = fixture.settle(answers);
+        assert_eq!(answers, [(seq, DURABLE)]);
+        assert_eq!(anser_storage::record::decode(&records[0].bytes).unwrap().state, expiry::stub().encode());
+        assert_eq!(fixture.value_reads, 0);
+        assert!(!fixture.bench.counts.contains(&Count::BodyClash));
+    }
+}

@@ -7,7 +7,8 @@
 //! | `PurgeTombstones` | after a second fence on every member, erases those keys from all replicas |
 //! | `InitFence` | sets the first fence of an empty data directory |
 //!
-//! [`run`] tracks the keys of the current run, and [`scan`] finds candidates that are not indexed.
+//! [`run`] tracks the keys of the current run, and [`scan`] finds candidates that are not indexed. While
+//! no run can complete, [`walk`] frees the data of expired keys.
 //!
 //! Of a linearizable keyspace, only clean tombstones are erased (I-36). Any other dead register is first
 //! decided by a read, which makes it one.
@@ -15,8 +16,11 @@
 //! A state with cells is erased only if nothing is left of them but spent shares (I-44). Any other dead one
 //! is first purged by an update on all replicas. A later run erases it.
 
+mod gauges;
+mod preparation;
 mod run;
 mod scan;
+mod walk;
 
 use crate::ids::OpTag;
 use crate::request::{Hints, Scans};
@@ -24,22 +28,19 @@ use crate::requester::{Requester, Response};
 use crate::shard::fence::Fence;
 use crate::shard::tombstones::is_dead;
 use crate::shard::{Notice, Shard};
-use alloc::boxed::Box;
-use alloc::vec;
 use alloc::vec::Vec;
 use anser_machine::{Now, Outbox};
 use anser_model::merkle::TreeId;
-use anser_model::operation::{Command, KeyCommand};
-use anser_model::state::register::Request;
-use anser_model::{GcGeneration, Hlc, KeyState, NodeId, RequestId};
-use anser_proto::register::ExecuteRequest;
+use anser_model::{GcGeneration, Hlc, KeyState, NodeId};
 use anser_proto::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
 use anser_proto::sync::{SyncReply, SyncRequest};
-use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
+use anser_proto::{Body, OpId, Refusal, Role, Tick};
 use anser_storage::StoreKey;
 use bytes::Bytes;
+use gauges::ExpiryGauges;
 use run::{Candidate, REPLY_TIMEOUT_MS, Run, Stage};
 use scan::TombstoneScan;
+use walk::ExpiryWalk;
 
 /// Maximum number of keys in one run.
 const RUN_KEYS_MAX: usize = 4096;
@@ -48,7 +49,11 @@ const RUN_KEYS_MAX: usize = 4096;
 #[derive(Debug, Default)]
 pub(crate) struct TombstoneGc {
     pub scan: TombstoneScan,
+    pub walk: ExpiryWalk,
+    gauges: ExpiryGauges,
     run: Run,
+    /// The end of the last pause of GC.
+    resumed_at: Option<Tick>,
     /// Requesters that wait for the fence to become durable, each with the GC generation it asked for.
     fence_waiters: Vec<(Requester, GcGeneration)>,
 }
@@ -90,7 +95,8 @@ impl TombstoneGc {
                 return self.fence_waiters.push((requester, gc_generation));
             }
             SyncRequest::ReplicateTombstones { floor } => {
-                self.run.start(requester, floor, select_candidates(shard, floor))
+                let takes_overdue = self.takes_overdue_keys(shard, now);
+                self.run.start(requester, floor, select_candidates(shard, floor, takes_overdue))
             }
             SyncRequest::PurgeTombstones { gc_generation } => {
                 self.run.start_erasing(requester, gc_generation)
@@ -103,6 +109,21 @@ impl TombstoneGc {
             shard.refuse(&preempted, Refusal::Busy, out);
         }
         self.advance(shard, now, out);
+    }
+
+    /// GC has paused or resumed on this node.
+    pub fn on_pause_changed(&mut self, now: Now, is_paused: bool) {
+        match (core::mem::replace(&mut self.walk.is_gc_paused, is_paused), is_paused) {
+            (false, true) => self.walk.hurry(),
+            (true, false) => self.resumed_at = Some(now.tick),
+            (false, false) | (true, true) => {}
+        }
+    }
+
+    /// Whether the keys' first replicas have had time to collect them. After a pause every key looks overdue,
+    /// and each of its replicas would send it to all others.
+    fn takes_overdue_keys(&self, shard: &Shard, now: Now) -> bool {
+        !self.walk.is_gc_paused && self.resumed_at.is_none_or(|at| at.plus_ms(overdue_ms(shard)) <= now.tick)
     }
 
     /// Answers the pending fence requests if the fence is durable.
@@ -176,13 +197,12 @@ impl TombstoneGc {
                         ReplicaRequest::StoreState { place, key: key.key.clone(), state: state.clone() };
                     send(shard, now, op, key.tree, key.replicas.iter().copied(), &store, out);
                     self.run.await_replicas(op, state);
-                } else if let Some(body) = preparation(shard, key, &state, floor) {
+                } else if let Ok(dead) = KeyState::decode_without_values(&state)
+                    && is_dead(&dead, floor.ms())
+                    && let Some(request) = preparation::of(shard, key.tree.keyspace, &key.key, &dead)
+                {
                     // The reply ends the key's part in this run.
-                    let deadline = now.tick.plus_ms(REPLY_TIMEOUT_MS);
-                    let Requester { from, ring_version, .. } =
-                        shard.requester(key.tree.partition, op, shard.ring_version(), deadline);
-                    let to = Address { role: Role::Coordinator, slot: 0, ..from };
-                    out.send(Envelope { from, to, op, ring_version, deadline, body });
+                    preparation::send(shard, now, op, key.tree.partition, request, out);
                 } else {
                     if KeyState::encoded_dead_from_ms(&state).is_none() {
                         shard.tombstones.remove_revision(&key.store_key, key.revision);
@@ -204,11 +224,19 @@ impl TombstoneGc {
     }
 
     pub fn wakes_at(&self, shard: &Shard) -> Option<Tick> {
-        self.run.wakes_at().into_iter().chain(self.scan.wakes_at(shard)).min()
+        let timers = [
+            self.run.wakes_at(),
+            self.scan.wakes_at(shard),
+            self.walk.wakes_at(shard),
+            self.gauges.due_at(shard),
+        ];
+        timers.into_iter().flatten().min()
     }
 
     pub fn on_timeout(&mut self, shard: &mut Shard, scans: &mut Scans, now: Now, out: &mut Outbox) {
         self.scan.on_timeout(shard, scans, now, out);
+        self.walk.on_timeout(shard, scans, now, out);
+        self.gauges.report_if_due(shard, now, out);
         self.run.skip_overdue(now.tick);
         self.advance(shard, now, out);
     }
@@ -221,22 +249,27 @@ impl TombstoneGc {
 }
 
 /// Selects the next keys that were dead at `floor` and that this shard is responsible for.
-fn select_candidates(shard: &Shard, floor: Hlc) -> Vec<Candidate> {
+fn select_candidates(shard: &Shard, floor: Hlc, takes_overdue: bool) -> Vec<Candidate> {
     let dead = shard.tombstones.dead_keys(floor.ms());
-    dead.filter_map(|key| candidate(shard, key, floor)).take(RUN_KEYS_MAX).collect()
+    dead.filter_map(|key| candidate(shard, key, floor, takes_overdue)).take(RUN_KEYS_MAX).collect()
 }
 
 /// A key is collected by its first replica. Any other replica collects it if it is long overdue, since that
 /// replica may have missed the erasure. A fallback node never collects.
-fn candidate(shard: &Shard, store_key: StoreKey, floor: Hlc) -> Option<Candidate> {
+fn candidate(shard: &Shard, store_key: StoreKey, floor: Hlc, takes_overdue: bool) -> Option<Candidate> {
     let entry = shard.tombstones.get(&store_key)?;
     let (partition, keyspace, key) = store_key.parts()?;
     let tree = TreeId { partition, keyspace };
     let replicas = shard.assignment.as_ref()?.replicas(keyspace, partition);
     let rank = replicas.iter().position(|node| *node == shard.node())?;
-    let is_overdue = entry.dead_from_ms.saturating_add(2 * shard.config.limits.retry_window_ms) <= floor.ms();
+    let is_overdue = takes_overdue && entry.dead_from_ms.saturating_add(overdue_ms(shard)) <= floor.ms();
     let is_responsible = (rank == 0 || is_overdue) && shard.status.serves_tree(tree);
     is_responsible.then_some(Candidate { tree, key, store_key, revision: entry.revision, replicas })
+}
+
+/// How long the other replicas leave a key to the first.
+fn overdue_ms(shard: &Shard) -> u64 {
+    2 * shard.config.limits.retry_window_ms
 }
 
 /// Whether a state has no visible value on any node's clock, and none of its writes can still be retried.
@@ -247,30 +280,6 @@ fn is_collectable(shard: &Shard, now: Now, state: &Bytes, floor: Hlc) -> bool {
         None if state.is_empty() || state.needs_purge() => false,
         None => state.newest() <= floor && is_dead(&state, slowest_clock_ms),
     })
-}
-
-/// The request that this node's coordinator must execute before a state that has been dead since `floor` can
-/// be erased.
-///
-/// Cells need a purge. A register needs a read, if it is an expired value, a tombstone under a higher
-/// promise, or only a promise. The read also finishes its transactions, flushes and sweeps.
-fn preparation(shard: &Shard, candidate: &Candidate, state: &Bytes, floor: Hlc) -> Option<Body> {
-    let state = KeyState::decode_without_values(state).ok().filter(|state| is_dead(state, floor.ms()))?;
-    let keyspace = shard.assignment.as_ref()?.keyspace_name(candidate.tree.keyspace)?.clone();
-    if state.needs_purge() {
-        return Some(Body::ForwardExecute(Box::new(ExecuteRequest::purge(keyspace, candidate.key.clone()))));
-    }
-    let has_pages = state.register()?.backing().is_some();
-    let read = if has_pages { Command::Key(KeyCommand::Kind) } else { Command::Get };
-    // A read is not recorded, so it needs no identity.
-    let rid = RequestId { writer: 0, seq: 0 };
-    Some(Body::ForwardExecute(Box::new(ExecuteRequest {
-        keyspace,
-        key: candidate.key.clone(),
-        request: Request { rid, issued: Hlc::default(), retry: false, commands: vec![read] },
-        read_level: None,
-        write_level: None,
-    })))
 }
 
 fn send(

@@ -138,7 +138,7 @@ impl TombstoneScan {
 }
 
 /// Advances a stored key to the first position in a partition of this shard, if there is one.
-fn seek_own_partition(config: &ReplicaConfig, key: Bytes) -> Option<(PartitionId, Bytes)> {
+pub(super) fn seek_own_partition(config: &ReplicaConfig, key: Bytes) -> Option<(PartitionId, Bytes)> {
     let byte = |at: usize| key.get(at).copied().unwrap_or_default();
     let first = u16::from_be_bytes([byte(0), byte(1)]);
     let own = (first..=u16::MAX).map(PartitionId).find(|partition| config.owns(*partition))?;

@@ -18,7 +18,7 @@ use crate::table::Stored;
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::vec::Vec;
-use anser_machine::{CompactionInputs, Group, TableId, UncompressedKeyspaces};
+use anser_machine::{CompactionInputs, Group, TableId, TableIndexes, UncompressedKeyspaces};
 use anser_model::merkle::{Delta, HashSum, TreeId, depth_for};
 use bytes::Bytes;
 
@@ -45,8 +45,8 @@ pub struct Compaction {
     clear_through: u64,
     /// Whether the group has no older SSTables, so that keys purged by tombstone GC can be omitted.
     is_oldest: bool,
-    /// Whether the outputs get a tombstone index. If an input has one, older releases are already locked out.
-    indexes_tombstones: bool,
+    /// The outputs' optional indexes. If an input has one, older releases are already locked out.
+    indexes: TableIndexes,
     plain: UncompressedKeyspaces,
     inputs: MergeIterator,
     relocation: Relocation,
@@ -198,7 +198,7 @@ impl Compaction {
             may_lack: like.age,
             clear_through: manifest.newest_drop(like.shard),
             is_oldest: false,
-            indexes_tombstones: inputs.indexes_tombstones(),
+            indexes: inputs.indexes(),
             plain: UncompressedKeyspaces::default(),
             replaced: inputs.tables().collect(),
             inputs,
@@ -318,8 +318,8 @@ impl Compaction {
         }
         self.count(&key, &state)?;
         let state = self.relocation.apply(trees, &key, state, next_id)?;
-        let Compaction { shard, group, age, indexes_tombstones, plain, writing, .. } = self;
-        let begin = || TableInstaller::new(next_id(), *shard, *group, *age, *indexes_tombstones, plain);
+        let Compaction { shard, group, age, indexes, plain, writing, .. } = self;
+        let begin = || TableInstaller::new(next_id(), *shard, *group, *age, *indexes, plain);
         let table = writing.get_or_insert_with(begin);
         table.push(trees, &key, &state)?;
         self.last = key;

@@ -129,15 +129,24 @@ impl Tables {
         Ok(())
     }
 
-    /// The first position at or after `key` where SSTables may contain a tombstone, or a value expired by
-    /// `at_ms`.
-    pub fn dead_from(&self, key: &[u8], at_ms: u64) -> Option<Bytes> {
+    /// All SSTables.
+    pub fn iter(&self) -> impl Iterator<Item = &Table> {
+        self.groups.values().flatten().map(|open| &open.table)
+    }
+
+    /// The first position at or after `key` in a block that an index lists. `listed` returns the separator of
+    /// an SSTable's first such block.
+    pub fn first_listed<'a>(
+        &'a self,
+        key: &[u8],
+        listed: impl Fn(&'a Table) -> Option<&'a [u8]>,
+    ) -> Option<Bytes> {
         let from = group_of_key(key).unwrap_or_default();
         let groups = self.groups.range(from..);
         // Groups are in key order.
         groups
-            .filter_map(|(_, tables)| tables.iter().filter_map(|open| open.table.dead_from(key, at_ms)).min())
-            .map(|found| Bytes::copy_from_slice(found.max(key)))
+            .filter_map(|(_, tables)| tables.iter().filter_map(|open| listed(&open.table)).min())
+            .map(|found| Bytes::copy_from_slice(if found > key { found } else { key }))
             .next()
     }
 

@@ -16,7 +16,8 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 use anser_machine::{
-    FrozenMemtable, Group, GroupTrees, MemtableEntry, StoredTable, Superseded, TableId, UncompressedKeyspaces,
+    FrozenMemtable, Group, GroupTrees, MemtableEntry, StoredTable, Superseded, TableId, TableIndexes,
+    UncompressedKeyspaces,
 };
 use anser_model::merkle::Fingerprint;
 use bytes::Bytes;
@@ -40,12 +41,12 @@ impl TableInstaller {
         shard: u32,
         group: Group,
         age: u64,
-        indexes_tombstones: bool,
+        indexes: TableIndexes,
         plain: &UncompressedKeyspaces,
     ) -> TableInstaller {
         let entry =
             TableEntry { id: id.0, shard, group, age, pruned: age, may_lack: age, ..TableEntry::default() };
-        let writer = Writer::new(id, indexes_tombstones, plain.clone());
+        let writer = Writer::new(id, indexes, plain.clone());
         TableInstaller { writer, rows: RowWriter::new(id), entry, references: ReferenceCounter::default() }
     }
 
@@ -167,7 +168,8 @@ pub fn write_frozen(
     frozen: &FrozenMemtable,
 ) -> Result<Vec<(TableEntry, Bytes)>, StoreError> {
     let Separated { mut heads, sizes } = separate(trees, next_id, frozen)?;
-    let indexes_tombstones = frozen.indexes_tombstones || !heads.is_empty();
+    let indexes =
+        if heads.is_empty() { frozen.indexes } else { frozen.indexes.max(TableIndexes::Tombstones) };
     let mut tables = Vec::new();
     let mut writing: Option<GroupFlush> = None;
     for (key, stored) in frozen.entries.iter() {
@@ -179,7 +181,7 @@ pub fn write_frozen(
         let into = writing.get_or_insert_with(|| {
             let id = next_id();
             // Its ID serves as its age, which makes it newer than all earlier SSTables.
-            let table = TableInstaller::new(id, shard, group, id.0, indexes_tombstones, &frozen.plain);
+            let table = TableInstaller::new(id, shard, group, id.0, indexes, &frozen.plain);
             GroupFlush { table, obsoletes: 0, deltas: MerkleDeltas::default() }
         });
         let entry =

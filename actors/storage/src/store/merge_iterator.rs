@@ -11,7 +11,7 @@ use crate::store::{Manifest, StoreError, TableEntry, TreeStore};
 use crate::table::block::{BlockCursor, StateRef};
 use crate::table::{Stored, Table};
 use alloc::vec::Vec;
-use anser_machine::TableId;
+use anser_machine::{TableId, TableIndexes};
 
 /// Iterates over several SSTables in key order.
 #[derive(Debug)]
@@ -107,9 +107,9 @@ impl MergeIterator {
         self.inputs.iter().take(self.last_index()).filter_map(Input::entry).any(|(next, _)| next == key)
     }
 
-    /// Whether any input has a tombstone index.
-    pub fn indexes_tombstones(&self) -> bool {
-        self.inputs.iter().any(|input| input.table.indexes_tombstones())
+    /// The optional indexes that any input has.
+    pub fn indexes(&self) -> TableIndexes {
+        self.inputs.iter().map(|input| input.table.indexes()).max().unwrap_or_default()
     }
 
     /// The IDs of the inputs.

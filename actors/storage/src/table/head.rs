@@ -15,7 +15,7 @@ use anser_machine::TableId;
 use anser_model::encoding::{ByteReader, put_length, put_varint};
 use anser_model::merkle::Fingerprint;
 use anser_model::state::BadState;
-use anser_model::{Body, KeyState, RequestId};
+use anser_model::{KeyState, RequestId};
 use bytes::Bytes;
 
 const KIND: u8 = 128;
@@ -139,10 +139,16 @@ impl Stored {
         Ok(Fingerprint::of(key, &self.without_values()?))
     }
 
+    /// The complete encoded state after [shrinking](KeyState::shrink), for which a head suffices. `None` if
+    /// the state has no value that was due by `due_by_ms`.
+    pub fn shrunk(&self, due_by_ms: u64) -> Option<Bytes> {
+        KeyState::encoded_shrunk(self.metadata(), due_by_ms)
+    }
+
     /// Applies `change` to the state, and returns the new, complete state with the result of `change`.
     ///
-    /// Returns `None` if this is a head and one of its values survives. The caller must then repeat the
-    /// change on the complete state, so `change` must have no other effect.
+    /// Returns `None` if this is a head and one of its values survives, other than as a stub. The caller must
+    /// then repeat the change on the complete state, so `change` must have no other effect.
     pub fn update<T>(
         &self,
         change: impl FnOnce(&mut KeyState) -> T,
@@ -151,12 +157,12 @@ impl Stored {
         let unread: Vec<RequestId> = match self {
             Stored::State(_) => Vec::new(),
             Stored::Head(_) => {
-                let values = state.live().iter().filter(|(_, version)| version.body != Body::Tombstone);
+                let values = state.live().iter().filter(|(_, version)| version.value().is_some());
                 values.map(|(rid, _)| *rid).collect()
             }
         };
         let result = change(&mut state);
-        let is_complete = state.live().iter().all(|(rid, _)| !unread.contains(rid));
+        let is_complete = state.live().iter().all(|(rid, version)| version.is_stub || !unread.contains(rid));
         Ok(is_complete.then_some((state, result)))
     }
 }

@@ -5,6 +5,7 @@
 //! 1. Version (1 byte).
 //! 2. Merkle deltas ([`MerkleDeltas`]), length-prefixed.
 //! 3. From version 3, the tombstone index ([`TombstoneIndex`]). In version 4, [`References`] follow it.
+//!    In version 5 the [`ExpiryIndex`] follows it, and then a byte: 0, or 1 followed by the references.
 //! 4. The number of entries and of blocks.
 //! 5. The greatest key and the Bloom filter's bits, each length-prefixed.
 //! 6. For each block, its number (as the difference from the previous one) and a length-prefixed separator:
@@ -13,12 +14,13 @@
 
 use super::block::{self, BadBlock, shared_prefix};
 use super::bloom::{self, Bloom};
+use super::expiry_index::{Expired, ExpiryIndex};
 use super::head::Stored;
 use super::references::References;
 use crate::checksum::{checked, put_checksum};
 use crate::merkle_deltas::MerkleDeltas;
 use alloc::vec::Vec;
-use anser_machine::TableId;
+use anser_machine::{TableId, TableIndexes};
 use anser_model::KeyState;
 use anser_model::encoding::{ByteReader, put_length, put_length_prefixed, put_varint};
 use bytes::Bytes;
@@ -26,6 +28,8 @@ use bytes::Bytes;
 const VERSION: u8 = 3;
 /// The version of an SSTable with heads, from data format 10.
 const VERSION_WITH_HEADS: u8 = 4;
+/// The version with an expiry index, with or without heads, from data format 11.
+const VERSION_WITH_EXPIRY_INDEX: u8 = 5;
 /// The version without a tombstone index, written while releases of protocol 1 may open the data directory.
 const VERSION_NO_TOMBSTONE_INDEX: u8 = 2;
 /// Minimum encoded size of an index entry.
@@ -100,11 +104,13 @@ impl TombstoneIndex {
 #[derive(Clone, Debug)]
 pub struct Table {
     id: TableId,
-    /// The encoded metadata after the Merkle deltas and tombstone index, which are kept only in decoded form.
+    /// The encoded metadata after the optional indexes. Everything before is kept only in decoded form.
     index_bytes: Bytes,
     deltas: MerkleDeltas,
     /// `None` in version 2, where any block may contain tombstones.
     tombstones: Option<TombstoneIndex>,
+    /// `None` before version 5, where any block in the tombstone index may be shrinkable.
+    expiry: Option<ExpiryIndex>,
     references: References,
     entries: u64,
     greatest: Bytes,
@@ -119,7 +125,7 @@ impl Table {
         let mut reader = ByteReader::new(body);
         let version = reader.byte();
         let indexes_tombstones = match version {
-            Some(VERSION | VERSION_WITH_HEADS) => true,
+            Some(VERSION | VERSION_WITH_HEADS | VERSION_WITH_EXPIRY_INDEX) => true,
             Some(VERSION_NO_TOMBSTONE_INDEX) => false,
             Some(version) => return Err(BadTable::UnknownVersion(version)),
             None => return Err(BadTable::Malformed),
@@ -130,12 +136,18 @@ impl Table {
         } else {
             None
         };
-        let references = match version {
-            Some(VERSION_WITH_HEADS) => References::read(&mut reader).ok_or(BadTable::Malformed)?,
-            _ => References::default(),
+        let mut expiry = None;
+        let mut has_heads = version == Some(VERSION_WITH_HEADS);
+        if version == Some(VERSION_WITH_EXPIRY_INDEX) {
+            expiry = Some(ExpiryIndex::read(&mut reader).ok_or(BadTable::Malformed)?);
+            has_heads = reader.byte().filter(|flag| *flag <= 1).ok_or(BadTable::Malformed)? == 1;
+        }
+        let references = match has_heads {
+            true => References::read(&mut reader).ok_or(BadTable::Malformed)?,
+            false => References::default(),
         };
         let index_bytes = Bytes::copy_from_slice(reader.rest());
-        read(id, deltas, tombstones, references, &index_bytes).ok_or(BadTable::Malformed)
+        read(id, deltas, tombstones, expiry, references, &index_bytes).ok_or(BadTable::Malformed)
     }
 
     /// Decodes one of the SSTable's entries. A head may refer only to value tables that the metadata lists,
@@ -165,9 +177,13 @@ impl Table {
         core::mem::take(&mut self.deltas)
     }
 
-    /// Whether the SSTable has a tombstone index.
-    pub fn indexes_tombstones(&self) -> bool {
-        self.tombstones.is_some()
+    /// The SSTable's optional indexes.
+    pub fn indexes(&self) -> TableIndexes {
+        match (&self.tombstones, &self.expiry) {
+            (_, Some(_)) => TableIndexes::Expiry,
+            (Some(_), None) => TableIndexes::Tombstones,
+            (None, None) => TableIndexes::Nothing,
+        }
     }
 
     /// The SSTable's ID.
@@ -187,6 +203,7 @@ impl Table {
         self.index_bytes.len()
             + self.index.capacity() * size_of::<IndexEntry>()
             + tombstones
+            + self.expiry.as_ref().map_or(0, ExpiryIndex::memory_bytes)
             + self.references.memory_bytes()
     }
 
@@ -212,6 +229,19 @@ impl Table {
             position = usize::try_from(*positions.get(next).filter(|_| *from_ms <= at_ms)?).ok()?;
         }
         self.index.get(position).and_then(|entry| self.separator(entry))
+    }
+
+    /// The separator of the first block, from that of `key` onwards, that may contain a state that is
+    /// [due](KeyState::due_from_ms) by `at_ms`.
+    pub fn due_from(&self, key: &[u8], at_ms: u64) -> Option<&[u8]> {
+        let Some(expiry) = &self.expiry else { return self.dead_from(key, at_ms) };
+        let position = expiry.next_due(self.position_from(key)?, at_ms)?;
+        self.index.get(position).and_then(|entry| self.separator(entry))
+    }
+
+    /// The expired data at `at_ms`; nothing if the SSTable has no expiry index.
+    pub fn expired(&self, at_ms: u64) -> Expired {
+        self.expiry.as_ref().map(|index| index.expired(at_ms)).unwrap_or_default()
     }
 
     /// The number of the block at an index position.
@@ -274,6 +304,7 @@ fn read(
     id: TableId,
     deltas: MerkleDeltas,
     tombstones: Option<TombstoneIndex>,
+    expiry: Option<ExpiryIndex>,
     references: References,
     bytes: &Bytes,
 ) -> Option<Table> {
@@ -306,6 +337,7 @@ fn read(
         index_bytes: bytes.clone(),
         deltas,
         tombstones,
+        expiry,
         references,
         entries,
         greatest,
@@ -323,12 +355,17 @@ pub(super) struct MetaWriter {
     block: u32,
     last: Vec<u8>,
     tombstones: Option<TombstoneIndex>,
+    expiry: Option<ExpiryIndex>,
 }
 
 impl MetaWriter {
-    /// Creates a writer, with or without a tombstone index.
-    pub fn new(indexes_tombstones: bool) -> MetaWriter {
-        MetaWriter { tombstones: indexes_tombstones.then(TombstoneIndex::default), ..MetaWriter::default() }
+    /// Creates a writer of these optional indexes.
+    pub fn new(indexes: TableIndexes) -> MetaWriter {
+        MetaWriter {
+            tombstones: (indexes >= TableIndexes::Tombstones).then(TombstoneIndex::default),
+            expiry: (indexes >= TableIndexes::Expiry).then(ExpiryIndex::default),
+            ..MetaWriter::default()
+        }
     }
 
     /// Starts a block with the given number and first key.
@@ -341,12 +378,19 @@ impl MetaWriter {
         self.block = number;
     }
 
-    /// Adds an entry of the current block.
-    pub fn push(&mut self, key: &[u8], state: &[u8]) {
+    /// Adds an entry of the current block. The values of `state` may be empty; `state_bytes` includes them.
+    pub fn push(&mut self, key: &[u8], state: &[u8], state_bytes: usize) {
         if let Some(tombstones) = &mut self.tombstones
             && let Some(from_ms) = KeyState::encoded_dead_from_ms(state)
         {
-            tombstones.add(u32::try_from(self.blocks.saturating_sub(1)).unwrap_or(u32::MAX), from_ms);
+            let position = u32::try_from(self.blocks.saturating_sub(1)).unwrap_or(u32::MAX);
+            tombstones.add(position, from_ms);
+            if let Some(expiry) = &mut self.expiry {
+                expiry.add(position, state, state_bytes);
+            }
+        }
+        if let Some(expiry) = &mut self.expiry {
+            expiry.count_stubs(state);
         }
         self.hashes.push(bloom::hash(key));
         self.last.clear();
@@ -360,6 +404,7 @@ impl MetaWriter {
         let known = deltas.len() + self.index.len() + bloom.bits().len() + self.last.len();
         let mut out = Vec::with_capacity(known + 32);
         out.push(match (&self.tombstones, references.is_empty()) {
+            (Some(_), _) if self.expiry.is_some() => VERSION_WITH_EXPIRY_INDEX,
             (None, true) => VERSION_NO_TOMBSTONE_INDEX,
             (Some(_), true) => VERSION,
             (Some(_), false) => VERSION_WITH_HEADS,
@@ -368,6 +413,10 @@ impl MetaWriter {
         put_length_prefixed(&mut out, &deltas);
         if let Some(tombstones) = &self.tombstones {
             tombstones.encode(&mut out);
+        }
+        if let Some(expiry) = &self.expiry {
+            expiry.encode(&mut out);
+            out.push(u8::from(!references.is_empty()));
         }
         if !references.is_empty() {
             references.encode(&mut out);

@@ -11,6 +11,7 @@
 pub mod block;
 pub(crate) mod bloom;
 pub mod chunk;
+mod expiry_index;
 mod head;
 mod meta;
 pub(crate) mod references;
@@ -20,6 +21,7 @@ mod writer;
 mod tests;
 
 pub use block::BLOCK_BYTES;
+pub use expiry_index::Expired;
 pub use head::{Head, Stored, ValueLocation};
 pub use meta::{BadTable, Table};
 pub(crate) use writer::compression_of;

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::StoreKey;
-use anser_machine::{TableId, UncompressedKeyspaces};
+use anser_machine::{TableId, TableIndexes, UncompressedKeyspaces};
 use anser_model::ring::Compression;
 use anser_model::ring::KeyPosition;
 use anser_model::state::{Supersedes, Write};
@@ -106,7 +106,7 @@ fn uncompressed_keyspace_gets_separate_blocks() {
         StoreKey::new(PartitionId(partition), KeyspaceId(keyspace), KeyPosition(7), &key).as_bytes().to_vec()
     };
     let keys: Vec<Vec<u8>> = (0..3).flat_map(|partition| [1, 2, 3].map(|one| key(partition, one))).collect();
-    let mut writer = Writer::new(TABLE, false, Arc::new([KeyspaceId(2)].into()));
+    let mut writer = Writer::new(TABLE, TableIndexes::Nothing, Arc::new([KeyspaceId(2)].into()));
     keys.iter().for_each(|key| writer.push(key, &[b'a'; 300]));
     let finished = writer.finish(&Default::default());
     let table = Table::open(TABLE, finished.meta.clone()).unwrap();
@@ -129,13 +129,13 @@ fn tombstone_index_finds_blocks_from_the_earliest_deletion_time() {
         state.encode().to_vec()
     };
     let key = |number: u32| number.to_be_bytes();
-    let mut writer = Writer::new(TABLE, true, UncompressedKeyspaces::default());
+    let mut writer = Writer::new(TABLE, TableIndexes::Tombstones, UncompressedKeyspaces::default());
     (0..300).for_each(|number| writer.push(&key(number), &state(number)));
     let meta = writer.finish(&Default::default()).meta;
     // The earliest time, followed by a count of three blocks.
     assert!(meta.starts_with(b"\x03\x01\x00\x32\x03"), "{}", meta[..16].escape_ascii());
     let table = Table::open(TABLE, meta).unwrap();
-    assert!(table.indexes_tombstones());
+    assert_eq!(table.indexes(), TableIndexes::Tombstones);
     let entries = (0..300).map(|number| (key(number).to_vec(), state(number))).collect();
     let unindexed = Table::open(TABLE, write(&entries).meta).unwrap();
     for number in 0..300 {
@@ -152,6 +152,61 @@ fn tombstone_index_finds_blocks_from_the_earliest_deletion_time() {
             "without an index, any block may have tombstones"
         );
     }
+}
+
+#[test]
+fn expiry_index_lists_only_blocks_with_bytes_to_free() {
+    // Every state is dead, but only those of the keys 50, 150 and 250 still have their bytes.
+    let state = |number: u32| {
+        let rid = RequestId { writer: 1, seq: 1 };
+        let body = Body::Value(vec![7; 900].into());
+        let expires = Some(u64::from(number));
+        let write = Write { rid, issued: Hlc(0), expires, body, seen: Supersedes::Nothing, retry: false };
+        let mut state = KeyState::default();
+        state.mint(DotAuthor { node: NodeId([1; 16]), life: InstanceId(1) }, 1, &write).unwrap();
+        if number % 100 != 50 {
+            state.shrink(u64::MAX);
+        }
+        state.encode()
+    };
+    let key = |number: u32| number.to_be_bytes();
+    let meta_with = |indexes| {
+        let mut writer = Writer::new(TABLE, indexes, UncompressedKeyspaces::default());
+        (0..1000).for_each(|number| writer.push(&key(number), &state(number.min(299))));
+        writer.finish(&Default::default()).meta
+    };
+    let table = Table::open(TABLE, meta_with(TableIndexes::Expiry)).unwrap();
+    let block_due = |table: &Table, from, at_ms| table.block_of(table.due_from(&key(from), at_ms)?);
+    assert_eq!(block_due(&table, 0, 49), None);
+    assert_eq!(block_due(&table, 0, 50), table.block_of(&key(50)));
+    assert_eq!(block_due(&table, 250, 250), table.block_of(&key(250)));
+    assert_eq!(block_due(&table, 900, u64::MAX), None, "only stubs follow");
+    let [first, second, third] = [50, 150, 250].map(|number| state(number).len() as u64);
+    assert_eq!(table.expired(49), Expired { stubs: 997, bytes: 0, future_bytes: first + second + third });
+    assert_eq!(table.expired(250), Expired { stubs: 997, bytes: first + second + third, future_bytes: 0 });
+
+    let older = Table::open(TABLE, meta_with(TableIndexes::Tombstones)).unwrap();
+    assert_eq!(block_due(&older, 900, 0), older.block_of(&key(900)), "the tombstone index stands in");
+}
+
+#[test]
+fn metadata_with_an_expiry_index_matches_golden_bytes() {
+    let rid = RequestId { writer: 1, seq: 1 };
+    let mut writer = Writer::new(TABLE, TableIndexes::Expiry, UncompressedKeyspaces::default());
+    for (key, expires_ms) in [(b"a", 10), (b"b", 20), (b"c", 40)] {
+        let body = Body::Value(vec![7; 5].into());
+        let expires = Some(expires_ms);
+        let write = Write { rid, issued: Hlc(0), expires, body, seen: Supersedes::Nothing, retry: false };
+        let mut state = KeyState::default();
+        state.mint(DotAuthor { node: NodeId([1; 16]), life: InstanceId(1) }, 1, &write).unwrap();
+        state.shrink(10);
+        writer.push(key, &state.encode());
+    }
+    let meta = writer.finish(&Default::default()).meta;
+    let hex: String = meta.iter().map(|byte| format!("{byte:02x}")).collect();
+    assert_eq!(hex, "0501000a0100010100141482010003010163089020439804324caa0001616bc7eb48");
+    let halfway = Table::open(TABLE, meta).unwrap().expired(30);
+    assert_eq!(halfway, Expired { stubs: 1, bytes: 65, future_bytes: 65 });
 }
 
 #[test]

@@ -7,7 +7,7 @@ use super::meta::MetaWriter;
 use super::references::References;
 use crate::merkle_deltas::{MerkleDeltas, tree_of};
 use alloc::vec::Vec;
-use anser_machine::{TableId, UncompressedKeyspaces};
+use anser_machine::{TableId, TableIndexes, UncompressedKeyspaces};
 use anser_model::ring::Compression;
 use bytes::Bytes;
 
@@ -37,9 +37,9 @@ pub struct Finished {
 }
 
 impl Writer {
-    /// Starts an empty SSTable, with or without a tombstone index. Blocks of the `plain` keyspaces are not
+    /// Starts an empty SSTable, with these optional indexes. Blocks of the `plain` keyspaces are not
     /// compressed.
-    pub fn new(table: TableId, indexes_tombstones: bool, plain: UncompressedKeyspaces) -> Writer {
+    pub fn new(table: TableId, indexes: TableIndexes, plain: UncompressedKeyspaces) -> Writer {
         Writer {
             table,
             chunks: Vec::new(),
@@ -47,7 +47,7 @@ impl Writer {
             block: BlockWriter::default(),
             compression: Compression::Lz4,
             plain,
-            meta: MetaWriter::new(indexes_tombstones),
+            meta: MetaWriter::new(indexes),
         }
     }
 
@@ -58,13 +58,13 @@ impl Writer {
     /// Adds an entry. Keys must be strictly ascending.
     pub fn push(&mut self, key: &[u8], state: &[u8]) {
         self.push_entry(key, state);
-        self.meta.push(key, state);
+        self.meta.push(key, state, state.len());
     }
 
     /// Like [`Writer::push`], for a state in a value table.
     pub(crate) fn push_head(&mut self, key: &[u8], head: &Head) {
         self.push_entry(key, &head.encode());
-        self.meta.push(key, &head.metadata);
+        self.meta.push(key, &head.metadata, head.state_bytes);
     }
 
     fn push_entry(&mut self, key: &[u8], entry: &[u8]) {
@@ -120,9 +120,9 @@ pub(crate) fn compression_of(plain: &UncompressedKeyspaces, key: &[u8]) -> Compr
     if is_plain { Compression::Off } else { Compression::Lz4 }
 }
 
-/// Encodes a small SSTable in one call, without Merkle deltas or a tombstone index.
+/// Encodes a small SSTable in one call, without Merkle deltas or optional indexes.
 pub fn write<'a>(table: TableId, entries: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) -> Finished {
-    let mut writer = Writer::new(table, false, UncompressedKeyspaces::default());
+    let mut writer = Writer::new(table, TableIndexes::Nothing, UncompressedKeyspaces::default());
     for (key, state) in entries {
         writer.push(key, state);
     }

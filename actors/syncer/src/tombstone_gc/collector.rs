@@ -7,12 +7,14 @@
 //! Invariant (I-23): when a replica removes a tombstone, no replica accepts a state that contains a
 //! superseded version without that tombstone. Deliberately absent: the keys, which the shards handle.
 
+use super::pause::Pause;
 use crate::context::Context;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use anser_machine::GcPauseCause;
 use anser_model::{GcGeneration, Hlc, NodeId, RingVersion};
-use anser_proto::Tick;
 use anser_proto::sync::{SyncReply, SyncRequest};
+use anser_proto::{Refusal, Tick};
 
 const STAGE_TIMEOUT_MS: u64 = 20_000;
 /// A node with an empty data directory starts this far above a member's GC generation, because its lost
@@ -153,8 +155,7 @@ pub(super) struct Collector {
     /// The floor of the last run, if the next one continues its work.
     unfinished: Option<Hlc>,
     run: Option<Run>,
-    /// The members that prevented the last run.
-    blockers: BTreeSet<NodeId>,
+    pub pause: Pause,
 }
 
 impl Collector {
@@ -166,8 +167,8 @@ impl Collector {
         self.schedule.map(|_| self.run.as_ref().map_or(self.next_run, |run| run.deadline))
     }
 
-    pub fn blockers(&self) -> &BTreeSet<NodeId> {
-        &self.blockers
+    pub fn is_enabled(&self) -> bool {
+        self.schedule.is_some()
     }
 
     /// The floor of the next run, if that is due.
@@ -224,7 +225,6 @@ impl Collector {
         if !run.awaited.is_empty() {
             return Vec::new();
         }
-        self.blockers.clear();
         let members: BTreeSet<Target> = run.instances.keys().copied().map(Target::Member).collect();
         let shards = (0..shards).map(Target::Shard).collect();
         match run.stage {
@@ -239,13 +239,14 @@ impl Collector {
                 return members.into_iter().map(|member| (member, request.clone())).collect();
             }
             Stage::FenceSelf => return run.enter(cx, Stage::Replicate, shards),
-            Stage::Replicate if run.replicated == 0 => self.end_run(cx),
+            Stage::Replicate if run.replicated == 0 => self.skip_run(cx),
             Stage::Replicate => return run.enter(cx, Stage::Raise, members),
             Stage::Raise => return run.enter(cx, Stage::Remove, shards),
             // There may be more tombstones, so the next run starts immediately. It keeps the floor: under
             // steady deletes, a newer one would find a few more each time, and the runs would never pause.
             Stage::Remove => {
                 self.unfinished = Some(run.floor);
+                self.pause.end();
                 self.run = None;
                 self.next_run = cx.now;
             }
@@ -253,22 +254,29 @@ impl Collector {
         Vec::new()
     }
 
-    pub fn on_refusal(&mut self, cx: &Context, from: Target) {
+    pub fn on_refusal(&mut self, cx: &Context, from: Target, refusal: Refusal) {
         if self.run.as_ref().is_some_and(|run| run.awaited.contains(&from)) {
-            self.postpone(cx, members_among([from]));
+            let cause = if refusal == Refusal::Busy { GcPauseCause::SlowLink } else { GcPauseCause::Refused };
+            self.postpone(cx, cause, members_among([from]));
         }
     }
 
     /// Aborts the run if its stage has timed out.
     pub fn expire_stage(&mut self, cx: &Context) {
         if let Some(run) = self.run.take_if(|run| run.deadline <= cx.now) {
-            self.postpone(cx, members_among(run.awaited));
+            self.postpone(cx, GcPauseCause::NoReply, members_among(run.awaited));
         }
     }
 
     /// Aborts or skips a run, and records the members that are responsible.
-    pub fn postpone(&mut self, cx: &Context, blockers: BTreeSet<NodeId>) {
-        self.blockers = blockers;
+    pub fn postpone(&mut self, cx: &Context, cause: GcPauseCause, members: BTreeSet<NodeId>) {
+        self.pause.obstruct(cx, cause, members);
+        self.end_run(cx);
+    }
+
+    /// Ends or skips a run that has nothing to remove.
+    pub fn skip_run(&mut self, cx: &Context) {
+        self.pause.end();
         self.end_run(cx);
     }
 

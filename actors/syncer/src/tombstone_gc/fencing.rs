@@ -67,10 +67,11 @@ impl FenceRequests {
         }
     }
 
-    /// Refuses a request that a shard has refused.
-    pub fn on_refusal(&mut self, cx: &mut Context, id: u64) {
+    /// Refuses a request that a shard has refused. `Busy` tells the member that a slow link is the cause.
+    pub fn on_refusal(&mut self, cx: &mut Context, id: u64, refusal: Refusal) {
         if let Some(request) = self.in_flight.remove(&id) {
-            cx.respond(request.from, Body::Refused(Refusal::NotServing));
+            let refusal = if refusal == Refusal::Busy { refusal } else { Refusal::NotServing };
+            cx.respond(request.from, Body::Refused(refusal));
         }
     }
 }

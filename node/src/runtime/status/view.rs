@@ -113,7 +113,7 @@ impl View for NodeView {
         json!({
             "warnings": warnings::list(self.me, &facts, store.unwrap_or_default()),
             "partitions": { "serving": serving, "joining": joining, "alone": alone, "gone": facts.gone().0 },
-            "forgetting_waits_for": facts.gc_waits_for.iter().map(|node| facts.name_of(node)).collect::<Vec<_>>(),
+            "forgetting_waits_for": facts.gc_waits_for(),
             "waiting": StalledRebuild::of(&facts).map(|awaited| awaited.to_json()),
             "set_aside": self.quarantined.iter().map(|quarantined| quarantined.display().to_string()).collect::<Vec<_>>(),
         })

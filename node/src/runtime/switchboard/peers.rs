@@ -93,7 +93,7 @@ impl PeerTracker {
                 messages::log_clock_skew(&facts, clocks);
                 facts.clocks = clocks.clone();
             }
-            Fact::TombstoneGcBlocked(nodes) => facts.gc_waits_for = nodes.clone(),
+            Fact::TombstoneGcPaused(pause) => facts.gc_pause = pause.clone(),
             Fact::ConditionsChanged(conditions) => facts.conditions = conditions.clone(),
             Fact::PeerProtocol { node, version } => {
                 facts.peer_versions.insert(*node, *version);
@@ -107,6 +107,7 @@ impl PeerTracker {
             | Fact::BacklogArriving(_)
             | Fact::RootsChanged { .. }
             | Fact::HintsChanged { .. }
+            | Fact::HintsRuledOut(_)
             | Fact::LossAccepted(_)
             | Fact::LogGrown { .. }
             | Fact::PeerSeen { .. } => {}

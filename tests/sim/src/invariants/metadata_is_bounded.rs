@@ -50,10 +50,12 @@ pub(crate) fn check_batch(writer: u64, before: &KeyState, after: &KeyState) -> R
 }
 
 /// Checks that no replica stores a key that is absent at the true time `now`. Timestamps in the future are
-/// exempt, as for tombstones.
+/// exempt, as for tombstones. So is a stub whose expiry a concurrent command has removed: it counts as a value.
 pub(crate) fn check_collected(oracle: &Oracle, slot: usize, now: Hlc) -> Result<(), String> {
-    let is_garbage =
-        |state: &KeyState| !state.is_empty() && state.newest() <= now && state.view(now.ms()).is_none();
+    let is_renewed = |state: &KeyState| state.has_stubs() && state.dead_from_ms().is_none();
+    let is_garbage = |state: &KeyState| {
+        !state.is_empty() && state.newest() <= now && state.view(now.ms()).is_none() && !is_renewed(state)
+    };
     match oracle.intact_replicas(slot).find(|node| is_garbage(oracle.stores[*node].durable(slot))) {
         None => Ok(()),
         Some(node) => {

@@ -41,6 +41,7 @@ pub(crate) mod no_leaked_requests;
 pub(crate) mod no_phantom_values;
 pub(crate) mod one_record_per_version;
 pub(crate) mod one_writer_one_version;
+pub(crate) mod only_expired_values_shrink;
 pub(crate) mod pages_are_bounded;
 pub(crate) mod paging_is_invisible;
 pub(crate) mod proposal_ids_are_unique;

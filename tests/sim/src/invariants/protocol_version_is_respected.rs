@@ -1,6 +1,7 @@
 //! A node receives only messages of its protocol version. Features of a new version start only after all
 //! members are durably known to support it.
 
+use anser_model::KeyState;
 use anser_model::state::register::Register;
 use anser_proto::gossip::Gossip;
 use anser_proto::register::RegisterAction;
@@ -12,6 +13,7 @@ use anser_proto::{Body, Version};
 /// The oldest protocol version at which a node may receive a message.
 fn since(body: &Body) -> Version {
     match body {
+        _ if has_stubs(body) => Version::FIVE,
         Body::ForwardPut(put) if put.context == ordered_context() => Version::FOUR,
         Body::Channel(_) | Body::ChannelReply(_) => Version::FOUR,
         Body::Replicate(ReplicaRequest::Register(request)) if has_pages(&request.action) => Version::FOUR,
@@ -25,6 +27,19 @@ fn since(body: &Body) -> Version {
             _ => Version::OLDEST,
         },
         _ => Version::OLDEST,
+    }
+}
+
+fn has_stubs(body: &Body) -> bool {
+    match body {
+        Body::Replicate(
+            ReplicaRequest::StoreState { state, .. } | ReplicaRequest::PurgeState { state, .. },
+        )
+        | Body::Replicated(ReplicaReply::State { state, .. }) => KeyState::encoded_has_stubs(state),
+        Body::Replicated(ReplicaReply::Page { entries, .. } | ReplicaReply::Range { entries, .. }) => {
+            entries.iter().any(|entry| KeyState::encoded_has_stubs(&entry.state))
+        }
+        _ => false,
     }
 }
 

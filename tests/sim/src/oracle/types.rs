@@ -87,6 +87,8 @@ pub(crate) struct ClockRange {
     /// The greatest lag of any clock, and the true time at which an unusual one was last seen.
     lag_ms: u64,
     lagged_at_ms: u64,
+    /// By node, the furthest that its system clock has been ahead.
+    leads_ms: BTreeMap<usize, u64>,
 }
 
 /// Whether an effect or an element is part of a value.
@@ -130,6 +132,21 @@ impl ClockRange {
     /// the hybrid logical clocks by which commands judge expiry.
     pub fn note_client(&mut self, clock_ms: u64) {
         self.latest_ms = self.latest_ms.max(clock_ms);
+    }
+
+    /// Records the error of a node's system clock.
+    pub fn note_system(&mut self, node: usize, offset_ms: i64) {
+        let lead_ms = self.leads_ms.entry(node).or_default();
+        *lead_ms = offset_ms.max(0).unsigned_abs().max(*lead_ms);
+    }
+
+    /// The latest time that members may have confirmed until now, the true time `true_ms`. It takes two
+    /// clocks, unless the cluster has one member.
+    pub fn confirmable_until(&self, true_ms: u64, members: usize) -> u64 {
+        let mut leads_ms: Vec<u64> = self.leads_ms.values().copied().collect();
+        leads_ms.sort_unstable();
+        let lead_ms = leads_ms.into_iter().nth_back(usize::from(members > 1)).unwrap_or(0);
+        true_ms + lead_ms.max(NODE_ERROR_MS)
     }
 
     /// The earliest reading of any clock since the true time `true_ms`.

@@ -55,6 +55,7 @@ names! {
         RepliesMatchPlainValues = "replies_match_plain_values",
         UpdatesSurvive = "updates_survive",
         UpdatesExecuteOnce = "updates_execute_once",
+        OnlyExpiredValuesShrink = "only_expired_values_shrink",
         RemovalsAreFinal = "removals_are_final",
         StampsAreDurable = "stamps_are_durable",
         MetadataIsBounded = "metadata_is_bounded",

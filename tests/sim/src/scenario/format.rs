@@ -356,7 +356,8 @@ pub(super) fn fact(fact: &Fact) -> Option<String> {
         | Fact::HealingHeld(_)
         | Fact::ConditionsChanged(_)
         | Fact::HintsChanged { .. }
-        | Fact::TombstoneGcBlocked(_)
+        | Fact::TombstoneGcPaused(_)
+        | Fact::HintsRuledOut(_)
         | Fact::BacklogArriving(_)
         | Fact::LossAccepted(_)
         | Fact::LogGrown { .. }

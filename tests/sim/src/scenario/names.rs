@@ -130,7 +130,7 @@ impl Names {
         for (rid, version) in state.live() {
             let dots: Vec<String> = version.dots.iter().map(|dot| self.dot(dot)).collect();
             version.dots.iter().for_each(|dot| implied.insert(dot));
-            versions.push(format!("{}@{} {}", self.request(rid), dots.join("+"), value(&version.body)));
+            versions.push(format!("{}@{} {}", self.request(rid), dots.join("+"), content(version)));
             all_dots.extend(dots);
         }
         let dots = if all_dots.is_empty() { "nothing".to_owned() } else { all_dots.join(" ") };
@@ -167,6 +167,11 @@ pub(super) fn ordinal<T: PartialEq>(seen: &mut Vec<T>, item: T) -> usize {
         seen.len() - 1
     });
     index + 1
+}
+
+/// Formats the value, tombstone or stub of a version.
+pub(super) fn content(version: &anser_model::Version) -> String {
+    if version.is_stub { "stub".into() } else { value(&version.body) }
 }
 
 /// Formats a value or tombstone.

@@ -6,7 +6,7 @@
 //! Writers and timestamps are numbered in order of appearance.
 
 use super::client::RequestOptions;
-use super::names::{Names, ordinal, text, value};
+use super::names::{Names, content, ordinal, text};
 use super::{Scenario, ms};
 use crate::kernel::true_wall_ms;
 use anser_model::operation::{
@@ -188,7 +188,7 @@ impl Names {
 
     /// Formats a state that has cells.
     pub(super) fn typed_state(&mut self, state: &KeyState) -> String {
-        let mut cells: Vec<String> = state.live().iter().map(|(_, version)| value(&version.body)).collect();
+        let mut cells: Vec<String> = state.live().iter().map(|(_, version)| content(version)).collect();
         cells.extend(state.cells().map(|cell| self.cell(cell)));
         let mut parts = vec![cells.join(", "), format!("seen {}", self.cells_context(state))];
         parts.extend(state.watermark().map(|watermark| format!("swept to {}", self.stamp(watermark.issued))));

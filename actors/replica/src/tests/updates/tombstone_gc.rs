@@ -129,3 +129,39 @@ fn an_update_after_the_erasure_survives_a_merge_with_a_replica_that_missed_it() 
     replica.merge(&bench.update("k", &[add(&["b"])]));
     assert_eq!(members(&replica), items(&["b"]), "even if the clock went backwards");
 }
+
+#[test]
+fn walk_purges_a_collection_only_where_hints_are_ruled_out() {
+    let mut ring = ring_in(&["dc1", "dc2", "dc3"]);
+    let dc = |name| DcName::new(name).unwrap();
+    let replicas = Replicas::Table(vec![(dc("dc1"), 1), (dc("dc2"), 1)]);
+    ring.keyspaces[0].replicas = replicas.clone();
+    ring.placement = Placement::compute(ring.ring_version, 8, &[replicas], &ring.roster, None).unwrap();
+    let purge =
+        Body::ForwardExecute(Box::new(ExecuteRequest::purge(ring.keyspaces[0].name.clone(), key("k"))));
+    for (dcs, through_ms, is_purged) in [
+        (vec![], u64::MAX, false),
+        (vec!["dc1", "dc3"], u64::MAX, false),
+        (vec!["dc1", "dc2"], WALL_MS, false),
+        (vec!["dc1", "dc2"], WALL_MS + 10, true),
+    ] {
+        let mut bench = started(config(1), FakeDisk::default(), ring.clone());
+        bench.store("k", &updated_elsewhere(KeyState::default(), &[add(&["a"]), expire_in(10)]));
+        bench.sync();
+        bench.confirm_time(WALL_MS + HOUR_MS);
+        bench.pause_gc(true);
+        let ruled_out = dcs.iter().map(|name| (dc(name), through_ms)).collect();
+        bench.step(Event::Fact(Fact::HintsRuledOut(Arc::new(ruled_out))));
+        assert_eq!(bench.walk(), Vec::from_iter(is_purged.then(|| purge.clone())), "{dcs:?}, {through_ms}");
+    }
+}
+
+#[test]
+fn batch_shrinks_the_state_that_it_has_learned() {
+    let mut bench = empty();
+    bench.confirm_time(expiry::DUE_MS);
+    let learned = Some(expiry::expired("v").encode());
+    bench.execute(ApplyCommands { learned, ..bench.batch("k", &[]) });
+    bench.sync();
+    assert_eq!(*read_state(&bench.read("k", ReadMode::Full).1), expiry::stub().encode());
+}

@@ -189,6 +189,11 @@ impl<'a, T: TreeStore> Reader<'a, T> {
         if !dead_from.is_none_or(is_indexed) {
             return Err("a tombstone or expiring value is missing from the tombstone index".into());
         }
+        let due_from = dead_from.and_then(|_| stored.without_values().ok()?.due_from_ms());
+        let is_listed = |from| self.table.due_from(key, from).is_some_and(|listed| listed <= key.as_ref());
+        if !due_from.is_none_or(is_listed) {
+            return Err("an expiring value is missing from the expiry index".into());
+        }
         if !self.table.may_contain(key) {
             return Err("a key is missing from the Bloom filter".into());
         }

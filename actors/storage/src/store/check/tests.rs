@@ -53,7 +53,7 @@ fn frozen(keys: std::ops::Range<u32>, replaces: bool) -> FrozenMemtable {
         MemtableEntry { state, lsn: Lsn(1), fingerprint, replaces }
     };
     let entries = keys.map(|number| (key(number).memtable_key().clone(), stored(number)));
-    FrozenMemtable { indexes_tombstones: true, ..entries.collect() }
+    FrozenMemtable { indexes: anser_machine::TableIndexes::Tombstones, ..entries.collect() }
 }
 
 /// A store with two SSTables of shard 0, two log segments, an inline slot and a slot in pieces.
@@ -166,7 +166,7 @@ fn registers_without_a_value_survive_a_full_compaction_and_pass_the_check() {
         entries.push((key(number).as_bytes().clone(), state.clone()));
         let entry = MemtableEntry { state, lsn: Lsn(1), fingerprint, replaces: Superseded::NOTHING };
         let frozen = [(key(number).memtable_key().clone(), entry)].into_iter().collect();
-        let frozen = FrozenMemtable { indexes_tombstones: true, ..frozen };
+        let frozen = FrozenMemtable { indexes: anser_machine::TableIndexes::Expiry, ..frozen };
         let written = install::write_frozen(&trees, &mut || TableId(number.into()), 0, &frozen).unwrap();
         manifest.install(0, written.into_iter().map(|(entry, _)| entry), Lsn(1));
     }

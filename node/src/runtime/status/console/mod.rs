@@ -69,7 +69,7 @@ impl ClusterOverview {
             "moves": meter.rebalancing().map(|progress| moves(progress, record)),
             "blockers": blockers.collect::<Vec<_>>(),
             "clock_skews": skews.collect::<Vec<_>>(),
-            "gc_waits_for": facts.gc_waits_for.iter().map(|node| facts.name_of(node)).collect::<Vec<_>>(),
+            "gc_waits_for": facts.gc_waits_for(),
         }))
     }
 

@@ -1,10 +1,11 @@
 //! Observes typed keys in available keyspaces.
 //!
 //! [`batches`] observes the replicas that execute commands, [`states`] checks every state that is stored or
-//! sent, and [`writers`] follows syncs and writer IDs.
+//! sent, [`stubs`] checks shrinking, and [`writers`] follows syncs and writer IDs.
 
 mod batches;
 pub(crate) mod states;
+mod stubs;
 pub(crate) mod writers;
 
 use super::View;
@@ -79,6 +80,7 @@ impl TypedKeys {
             return states::observe_typed_erase(view, node, slot, before);
         }
         self.observe_change(view, Append { node, slot, lsn, before, after });
+        stubs::observe_append(view, Append { node, slot, lsn, before, after });
         let history = view.oracle.types.key_mut(slot);
         let durable = stamps_are_durable::check(history, after, Some(node));
         let fingerprint = Fingerprint::of(&[], after).0;
@@ -102,6 +104,7 @@ impl TypedKeys {
 
     /// Observes a message that an actor of node `n` sends.
     pub(super) fn observe_message(&mut self, view: &mut View<'_>, n: usize, envelope: &Envelope) {
+        view.oracle.types.clocks.note_system(n, view.nodes[n].wall_offset_ms);
         let mut asked = None;
         if envelope.from.role == Role::Replica && !envelope.body.is_request() {
             let request = (n, envelope.to, envelope.op);
@@ -113,15 +116,16 @@ impl TypedKeys {
         }
         match &envelope.body {
             Body::Replicated(ReplicaReply::State { state, .. } | ReplicaReply::Minted { state, .. }) => {
-                states::verify_sent(view, asked, state);
+                states::verify_sent(view, n, asked, state);
             }
             Body::Replicated(ReplicaReply::Applied(applied)) => {
-                states::verify_sent(view, asked, &applied.state)
+                states::verify_sent(view, n, asked, &applied.state)
             }
             Body::Replicated(ReplicaReply::Page { entries, .. } | ReplicaReply::Range { entries, .. }) => {
                 for entry in entries {
                     states::verify_sent(
                         view,
+                        n,
                         view.oracle.typed_slot(entry.place.keyspace, &entry.place.key),
                         &entry.state,
                     );
@@ -130,7 +134,7 @@ impl TypedKeys {
             Body::Replicate(
                 ReplicaRequest::StoreState { place, key, state }
                 | ReplicaRequest::PurgeState { place, key, state },
-            ) => states::verify_sent(view, view.oracle.typed_slot(place.keyspace, key), state),
+            ) => states::verify_sent(view, n, view.oracle.typed_slot(place.keyspace, key), state),
             Body::Replicate(ReplicaRequest::ReadState { place, key, .. }) => {
                 if let Some(slot) = view.oracle.typed_slot(place.keyspace, key) {
                     *self.reads.entry((n, slot)).or_default() += 1;
@@ -146,7 +150,7 @@ impl TypedKeys {
             }
             _ => {
                 if let Some((keyspace, key, state)) = replicated_write(envelope) {
-                    states::verify_sent(view, view.oracle.typed_slot(keyspace, key), state);
+                    states::verify_sent(view, n, view.oracle.typed_slot(keyspace, key), state);
                 }
             }
         }

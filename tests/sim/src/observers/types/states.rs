@@ -1,6 +1,6 @@
 //! Checks the states of typed keys that replicas store, send and erase.
 
-use super::Append;
+use super::{Append, stubs};
 use crate::invariants::{
     merges_are_lawful, metadata_is_bounded, removals_are_final, stamps_are_durable, updates_survive,
 };
@@ -81,10 +81,11 @@ pub(super) fn observe_typed_erase(view: &mut View<'_>, node: usize, slot: usize,
 }
 
 /// Checks a state in a message, if it belongs to a typed key.
-pub(super) fn verify_sent(view: &mut View<'_>, slot: Option<usize>, state: &Bytes) {
-    let Some(slot) = slot.filter(|_| KeyState::encoded_has_cells(state)) else { return };
+pub(super) fn verify_sent(view: &mut View<'_>, node: usize, slot: Option<usize>, state: &Bytes) {
+    let Some(slot) = slot else { return };
+    stubs::observe_sent(view, node, slot, state);
     // A change that a crash has undone is noticed when a replica stores it.
-    if view.oracle.types.unsynced.iter().any(|(of, _)| *of == slot) {
+    if KeyState::encoded_has_cells(state) && view.oracle.types.unsynced.iter().any(|(of, _)| *of == slot) {
         let state = KeyState::decode(state).expect("a machine sends valid states");
         let result = stamps_are_durable::check(view.oracle.types.key(slot), &state, None);
         view.recorder.verify(Invariant::StampsAreDurable, result);

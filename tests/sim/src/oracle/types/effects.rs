@@ -93,6 +93,10 @@ pub(crate) struct TypedHistory {
     pub(super) deadlines: Vec<Effect>,
     /// Each string with its expiry time, by the watermark that it set.
     pub(super) strings: BTreeMap<Stamp, (Bytes, Option<u64>)>,
+    /// By change, the string whose bytes its replica held afterwards.
+    held_strings: Vec<Option<Stamp>>,
+    /// The strings that a replica has shrunk, each with the latest Unix time by which it may have been due.
+    pub shrunk: BTreeMap<Stamp, u64>,
     /// For each item that overwrote another in a list, the item that first had the position.
     positions: HashMap<Bytes, Bytes>,
     /// The greatest timestamp of a state that tombstone GC has erased.
@@ -151,6 +155,18 @@ impl TypedHistory {
         self.changes.iter().rev().any(|it| it.watermark == Some(*watermark) && it.fate != Fate::Lost)
     }
 
+    /// Whether a state between these horizons may lack a string's bytes although it has not expired: it is
+    /// viewed at a time before it was shrunk, or has been renewed by a change that never saw the bytes.
+    pub(super) fn may_be_stub(&self, string: &Stamp, lower: &Horizon, upper: &Horizon) -> bool {
+        let Some(due_by_ms) = self.shrunk.get(string) else { return false };
+        let is_blind = |(number, change): (usize, &Change)| {
+            upper.includes[number]
+                && change.last >= string.issued
+                && self.held_strings[number] != Some(*string)
+        };
+        lower.now_ms < *due_by_ms || self.changes.iter().enumerate().any(is_blind)
+    }
+
     /// The name under which an element is recorded. `name` is the content of a list's item.
     pub fn name_of(&self, kind: Kind, name: &Bytes) -> Bytes {
         self.positions.get(name).filter(|_| kind == Kind::List).unwrap_or(name).clone()
@@ -163,6 +179,8 @@ impl TypedHistory {
         let mut horizon = Horizon { watermark: change.watermark, ..self.horizon_of(before, 0) };
         horizon.includes.push(true);
         let has_swept = before.watermark() < change.watermark.as_ref();
+        let has_bytes = has_swept || before.live().iter().any(|(_, version)| version.value().is_some());
+        self.held_strings.push(change.watermark.filter(|_| has_bytes));
         self.changes.push(change);
         self.reset_swept_shares(&horizon, |writer| has_swept || writer == mark);
         // Nothing remains of the steps before a replacement.

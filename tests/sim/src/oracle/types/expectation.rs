@@ -129,7 +129,8 @@ impl TypedHistory {
         }
         for (stamp, (string, _)) in strings.filter(|(stamp, _)| stamp.issued >= expected.swept.low) {
             let element = expected.elements.entry((Kind::String, Bytes::new())).or_default();
-            element.has_entry = is_exact && stamp.issued >= expected.swept.high;
+            element.has_entry =
+                is_exact && stamp.issued >= expected.swept.high && !self.may_be_stub(stamp, lower, upper);
             element.likelihood = element.likelihood.max(likelihood(false, element.has_entry));
             element.entries.push(string.clone());
         }

@@ -1,0 +1,56 @@
+//! The requests with which a shard has its node's coordinator remove the data of dead registers and
+//! collections. Neither has stubs, so only a write frees their space, and it must precede their erasure.
+
+use super::run::REPLY_TIMEOUT_MS;
+use crate::requester::Requester;
+use crate::shard::Shard;
+use alloc::boxed::Box;
+use alloc::vec;
+use anser_machine::{Now, Outbox};
+use anser_model::operation::{Command, KeyCommand};
+use anser_model::state::register::Request;
+use anser_model::{Hlc, Key, KeyState, KeyspaceId, PartitionId, RequestId};
+use anser_proto::register::ExecuteRequest;
+use anser_proto::{Address, Body, Envelope, OpId, Role};
+
+/// The request that a dead state needs, if any.
+///
+/// Cells need a purge. A register needs a read, if it is an expired value, a tombstone under a higher
+/// promise, or only a promise. The read also finishes its transactions, flushes and sweeps.
+pub(super) fn of(
+    shard: &Shard,
+    keyspace: KeyspaceId,
+    key: &Key,
+    state: &KeyState,
+) -> Option<Box<ExecuteRequest>> {
+    let keyspace = shard.assignment.as_ref()?.keyspace_name(keyspace)?.clone();
+    if state.needs_purge() {
+        return Some(Box::new(ExecuteRequest::purge(keyspace, key.clone())));
+    }
+    let has_pages = state.register()?.backing().is_some();
+    let read = if has_pages { Command::Key(KeyCommand::Kind) } else { Command::Get };
+    // A read is not recorded, so it needs no identity.
+    let rid = RequestId { writer: 0, seq: 0 };
+    Some(Box::new(ExecuteRequest {
+        keyspace,
+        key: key.clone(),
+        request: Request { rid, issued: Hlc::default(), retry: false, commands: vec![read] },
+        read_level: None,
+        write_level: None,
+    }))
+}
+
+/// Sends the request to this node's coordinator.
+pub(super) fn send(
+    shard: &Shard,
+    now: Now,
+    op: OpId,
+    partition: PartitionId,
+    request: Box<ExecuteRequest>,
+    out: &mut Outbox,
+) {
+    let deadline = now.tick.plus_ms(REPLY_TIMEOUT_MS);
+    let Requester { from, ring_version, .. } = shard.requester(partition, op, shard.ring_version(), deadline);
+    let to = Address { role: Role::Coordinator, slot: 0, ..from };
+    out.send(Envelope { from, to, op, ring_version, deadline, body: Body::ForwardExecute(request) });
+}
