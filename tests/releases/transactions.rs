@@ -1,5 +1,4 @@
-//! The current build ends the unfinished transactions of a saved cluster: it completes the committed ones, and
-//! discards the others.
+//! The current build completes the committed transactions of a saved cluster, and discards the others.
 //!
 //! `save_transactions.sh` created the fixtures. Their `expected.json` has the value that each key must get.
 

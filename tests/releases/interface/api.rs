@@ -1,5 +1,5 @@
-//! Lists the routes, parameters, statuses, headers and JSON fields of the HTTP data API: those that its OpenAPI
-//! description declares, and those that requests return.
+//! Lists the routes, parameters, statuses, headers and JSON fields of the HTTP data API: those that its
+//! OpenAPI description declares, and those that requests return.
 
 use super::Lines;
 use super::documents::fields;

@@ -1,4 +1,4 @@
-//! Writes the cluster directory that `save_transactions.sh` saves, by sending the single steps of transactions.
+//! Writes the cluster that `save_transactions.sh` saves, by sending the single steps of transactions.
 //!
 //! A node finishes a transaction as soon as it has committed it. To prevent that, each key has one replica,
 //! and one node is killed before the commits: its keys keep their intents, and the primaries their records.
