@@ -92,8 +92,8 @@ impl Cluster {
             let process = self.namespace_of(node).run(|| Running::logged(&mut command, log));
             self.processes().insert(node, process);
         }
-        self.wait_until("the nodes are live", || {
-            nodes.clone().all(|node| self.page(node, "/live").is_some())
+        self.wait_until("the nodes have started", || {
+            nodes.clone().all(|node| self.page(node, "/api/v1/actors").is_some())
         });
     }
 

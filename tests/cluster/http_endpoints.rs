@@ -1,9 +1,13 @@
 //! The HTTP endpoints: health checks, and the metric names and labels that dashboards rely on.
 
 use crate::console;
-use anser_testkit::{Sample, TestCluster, http, http_get};
+use anser_testkit::{
+    SOON, Sample, TestCluster, TestNode, descriptors, http, http_get, program, resident_bytes, run, threads,
+    wait_for,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
+use std::time::UNIX_EPOCH;
 
 /// A metric's labels with their fixed values. Every combination is exported from startup.
 type Labels = &'static [(&'static str, &'static [&'static str])];
@@ -154,6 +158,7 @@ fn endpoints_export_the_metrics_that_dashboards_use() {
     check_page(&page);
     check_sets(&node.samples());
     check_values(&cluster);
+    check_process(node);
     api(&cluster);
     console::check_files(node);
     console::check_healthy(&cluster);
@@ -180,7 +185,7 @@ fn check_page(page: &str) {
             let family =
                 ["_bucket", "_sum", "_count"].iter().find_map(|end| name.strip_suffix(end)).unwrap_or(name);
             let kind = typed.get(family).or(typed.get(name)).unwrap_or_else(|| panic!("{name} has no type"));
-            assert!(name.starts_with("anser_"), "{name}");
+            assert!(name.starts_with("anser_") || name.starts_with("process_"), "{name}");
             assert_eq!(*kind == "counter", name.ends_with("_total"), "{name} is a {kind}");
         }
     }
@@ -254,6 +259,31 @@ fn check_values(cluster: &TestCluster) {
     }
 }
 
+/// Compares the metrics of the process and the build with what the system and the command line report.
+fn check_process(node: &TestNode) {
+    let metric = |name: &str| node.metric(&format!("process_{name}"), &[]);
+    let is_near = |name: &str, seen: f64| (seen / 2.0..seen * 2.0).contains(&metric(name));
+    assert!(is_near("resident_memory_bytes", resident_bytes(node.pid()) as f64));
+    assert!(is_near("threads", threads(node.pid()) as f64));
+    assert!(is_near("open_fds", descriptors(node.pid()) as f64));
+    assert!(metric("open_fds") < metric("max_fds"));
+    assert!(metric("resident_memory_bytes") < metric("virtual_memory_bytes"));
+    assert!(metric("virtual_memory_bytes") < metric("virtual_memory_max_bytes"));
+    let age = UNIX_EPOCH.elapsed().unwrap().as_secs_f64() - metric("start_time_seconds");
+    assert!((0.0..600.0).contains(&age), "the node is {age} s old");
+    let cpu_seconds = metric("cpu_seconds_total");
+    wait_for("the CPU time grows", SOON, || metric("cpu_seconds_total") > cpu_seconds);
+
+    let build = node.samples().into_iter().find(|sample| sample.name == "anser_build_info").unwrap();
+    let [version, commit, protocol, format] =
+        ["version", "commit", "protocol", "data_format"].map(|label| &build.labels[label]);
+    assert_eq!(
+        run(program().arg("--version"), b"").exits(0).text(),
+        format!("anser {version}\ncommit {commit}\nprotocol {protocol}\ndata format {format}\n")
+    );
+    assert_eq!(build.value, 1.0);
+}
+
 fn api(cluster: &TestCluster) {
     let node = &cluster.nodes[0];
     let page = node.page("/api/v1/cluster");
@@ -279,6 +309,6 @@ fn promtool(page: &str) {
         println!("skipped: promtool is not installed (Debian package prometheus)");
         return;
     }
-    let output = anser_testkit::run(command, page.as_bytes()).exits(0);
+    let output = run(command, page.as_bytes()).exits(0);
     assert_eq!((output.text().as_str(), output.err.as_str()), ("", ""), "promtool reported problems");
 }

@@ -46,6 +46,7 @@ mod linearizable;
 mod load;
 mod members;
 mod non_members;
+mod opening;
 mod protocol_upgrade;
 mod rebuild;
 mod reconcile;

@@ -52,7 +52,7 @@ pub fn start_new_node(cluster: &TestCluster, name: &str, dc: &str, port: u16) ->
     let node = start_node(&directory);
     let http = SocketAddr::from(([127, 0, 0, 1], port + 1));
     wait_for("the new node runs", READY_WITHIN, || {
-        http_get(http, "/live").is_some_and(|(status, _)| status == 200)
+        http_get(http, "/api/v1/actors").is_some_and(|(status, _)| status == 200)
     });
     node
 }

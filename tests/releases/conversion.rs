@@ -11,7 +11,7 @@ use std::process::Command;
 fn start(node: &TestNode) -> StandaloneNode {
     let mut command = Command::new(binary());
     command.args(["node", "--config"]).arg(node.directory.join("node.toml"));
-    StandaloneNode::start(command, node.http, node.directory.join("log"))
+    StandaloneNode::launch(command, node.http, node.directory.join("log"))
 }
 
 /// The checksum of every file under `directory`.

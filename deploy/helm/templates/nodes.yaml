@@ -119,7 +119,7 @@ spec:
             - {name: api, containerPort: 7480, protocol: TCP}
             {{- end }}
             {{- end }}
-          # Startup takes minutes for 100 GB. This allows an hour.
+          # Images before 0.5.0 answer only once the store is open, which takes minutes for 100 GB. This allows an hour.
           startupProbe:
             httpGet: {path: /live, port: http}
             periodSeconds: 2

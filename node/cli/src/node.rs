@@ -1,6 +1,6 @@
 //! `anser node`: runs one node in the foreground. The server itself is the `anser-node` crate.
 
-use crate::parse;
+use crate::{parse, version};
 use std::path::PathBuf;
 
 /// Arguments of `anser node`.
@@ -21,6 +21,6 @@ pub struct NodeArgs {
 
 impl NodeArgs {
     pub fn run(self) -> anyhow::Result<()> {
-        anser_node::runtime::run(&self.config, self.supervised)
+        anser_node::runtime::run(&self.config, self.supervised, version::COMMIT)
     }
 }

@@ -5,7 +5,7 @@ use anser_proto::Version;
 use std::sync::LazyLock;
 
 /// The Git commit of this build; `unknown` outside a checkout.
-const COMMIT: &str = env!("ANSER_COMMIT");
+pub const COMMIT: &str = env!("ANSER_COMMIT");
 /// The release number, as printed by `-V`.
 pub const SHORT: &str = env!("CARGO_PKG_VERSION");
 

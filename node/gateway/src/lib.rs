@@ -9,7 +9,7 @@
 //! | `atomic` | transactions across keys |
 //! | `blocked` | the queues of blocked pops |
 //! | `topics`, `subscriber` | the subscriptions of pub/sub, whose commands are in `session` |
-//! | [`refusals`], [`metrics`] | reports for the operator |
+//! | [`refusals`], [`metrics`], [`process`] | reports for the operator |
 //! | [`store`] | requests to the coordinator, also those of the node's HTTP API |
 //! | [`auth`], [`tls`] | identifying clients |
 //!
@@ -28,6 +28,7 @@ mod listener;
 pub mod metrics;
 mod outcome;
 mod pop;
+pub mod process;
 pub mod refusals;
 mod retry_codes;
 mod script;

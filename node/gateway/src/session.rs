@@ -6,7 +6,6 @@
 mod commands;
 mod info;
 mod key_locks;
-mod process;
 pub(crate) mod pubsub;
 mod waits;
 

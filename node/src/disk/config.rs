@@ -1,7 +1,9 @@
 //! Settings for opening a data directory.
 
+use super::progress::OpenProgress;
 use anser_model::NodeId;
 use anser_storage::store::log;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Where new segments of the commit log are written. Existing segments are read from either place.
@@ -38,6 +40,8 @@ pub struct DiskConfig {
     pub reserve_bytes: u64,
     /// Interval between checks for files that are much larger than their live data.
     pub surplus_check_interval: Duration,
+    /// Receives the progress of the opening.
+    pub progress: Arc<OpenProgress>,
 }
 
 impl DiskConfig {
@@ -53,6 +57,7 @@ impl DiskConfig {
             compaction_free_bytes_min: 64 << 20,
             reserve_bytes: 0,
             surplus_check_interval: Duration::from_secs(10),
+            progress: Arc::default(),
         }
     }
 }

@@ -17,8 +17,8 @@
 //!   store; `background` yields the CPU.
 //! - `store_trees` routes each tree to `sled_trees` (all sled-specific code) or `segment_files` (the opt-in
 //!   file log).
-//! - `jobs`, `config` and the generic parts: queues, retries, time slices, syncs, free space and injected
-//!   delays.
+//! - `jobs`, `config`, `progress` and the generic parts: queues, retries, time slices, syncs, free space and
+//!   injected delays.
 //!
 //! Invariants:
 //! - Nothing is reported durable before a completed flush and `fdatasync`.
@@ -39,6 +39,7 @@ pub mod inspect;
 mod jobs;
 mod port;
 mod probes;
+mod progress;
 mod queue;
 mod retired;
 mod retry;
@@ -58,6 +59,7 @@ pub use config::{CommitLog, DiskConfig};
 pub use directory::{FORMAT, OpenError, quarantine, quarantined_directories};
 pub use handle::DiskHandle;
 pub use port::FeedbackSink;
+pub use progress::{OpenProgress, OpenStage};
 pub use retired::RetiredDirectory;
 pub use space::{Space, try_to_write};
 

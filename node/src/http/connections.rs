@@ -25,11 +25,11 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
 const BUFFER_BYTES_MAX: usize = 64 * 1024;
 
 /// Serves until the task is aborted. The connections of the data API go to `api`, if it shares the address.
-pub(super) async fn accept(mut listener: TcpListener, router: Router, api: Option<mpsc::Sender<Handover>>) {
+pub(super) async fn accept(listener: &mut TcpListener, router: Router, api: Option<mpsc::Sender<Handover>>) {
     let mut open: VecDeque<JoinHandle<()>> = VecDeque::new();
     loop {
         // axum's `accept` pauses and retries after errors.
-        let (stream, _) = Listener::accept(&mut listener).await;
+        let (stream, _) = Listener::accept(listener).await;
         if api.is_some() && open.len() >= CONNECTIONS_MAX {
             // A burst of the API's connections must be handed over before it counts against this limit.
             tokio::task::yield_now().await;

@@ -70,23 +70,43 @@ pub(crate) async fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {
     bound.with_context(|| format!("cannot listen on {address}/tcp (HTTP); is the port in use?"))
 }
 
-/// Serves only the probes, for a live node whose actors cannot start yet, until the task is aborted.
+/// Why a live node has not started its actors yet.
+pub(crate) struct NotStarted {
+    pub(crate) reason: String,
+    /// The `notes` of `/ready`.
+    pub(crate) notes: Value,
+}
+
+/// Serves only the probes, for a live node whose actors cannot start yet, until the future is dropped.
+///
+/// Every other request gets status 503. Not 404, since the data API may share the address, and that status
+/// would report a key as absent.
 pub(crate) async fn serve_probes(
-    listener: TcpListener,
-    reason: impl Fn() -> String + Clone + Send + Sync + 'static,
+    listener: &mut TcpListener,
+    state: impl Fn() -> NotStarted + Clone + Send + Sync + 'static,
 ) {
     let live = async || Json(json!({ "ok": true }));
-    let ready = move || {
-        let page = json!({ "ok": false, "serves": false, "reason": reason(), "notes": {} });
-        std::future::ready(unavailable(page))
+    let ready = {
+        let state = state.clone();
+        move || {
+            let NotStarted { reason, notes } = state();
+            std::future::ready(unavailable(
+                json!({ "ok": false, "serves": false, "reason": reason, "notes": notes }),
+            ))
+        }
     };
-    let probes = Router::new().route("/live", on_get(live)).route("/ready", on_get(ready));
+    let other = move || {
+        let problem = json!({ "title": "Service Unavailable", "status": 503, "detail": state().reason });
+        let headers = [(header::CONTENT_TYPE, "application/problem+json"), (header::RETRY_AFTER, "1")];
+        std::future::ready((StatusCode::SERVICE_UNAVAILABLE, headers, problem.to_string()))
+    };
+    let probes = Router::new().route("/live", on_get(live)).route("/ready", on_get(ready)).fallback(other);
     connections::accept(listener, probes, None).await;
 }
 
 /// Serves the endpoints until the task is aborted.
 pub(crate) async fn serve(
-    listener: TcpListener,
+    mut listener: TcpListener,
     hosts: AllowedHosts,
     view: Arc<dyn View>,
     metrics: PrometheusHandle,
@@ -106,12 +126,13 @@ pub(crate) async fn serve(
     let router = hosts.protect(router.with_state(pages.clone()).merge(console));
     // A probe may send any `Host`, and a refusal would restart the node or take it out of service.
     let probes = Router::new().route("/live", on_get(live_page)).route("/ready", on_get(ready_page));
-    connections::accept(listener, router.merge(probes.with_state(pages)), api).await;
+    connections::accept(&mut listener, router.merge(probes.with_state(pages)), api).await;
 }
 
 async fn metrics_page(State(pages): State<Pages>) -> Response {
     pages.view.refresh_metrics();
-    let page = pages.metrics.render() + &crate::metrics::snapshot(|| pages.view.record_ring_metrics());
+    let ring = crate::metrics::snapshot(|| pages.view.record_ring_metrics());
+    let page = pages.metrics.render() + &ring + &crate::metrics::process::render();
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], page).into_response()
 }
 

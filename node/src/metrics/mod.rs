@@ -7,6 +7,7 @@ mod collections;
 mod gc_pause;
 mod meter;
 mod names;
+pub(crate) mod process;
 mod rebalancing;
 mod registers;
 mod replication_lag;
@@ -42,7 +43,8 @@ const COUNTS: [f64; 9] = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 256.0, 1024.0];
 pub const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Installs the global recorder, and returns the handle that renders `/metrics`. Fails if called twice.
-pub fn install() -> Result<PrometheusHandle> {
+/// `commit` identifies the build.
+pub fn install(commit: &'static str) -> Result<PrometheusHandle> {
     let full = |name: &str| Matcher::Full(name.to_owned());
     let recorder = PrometheusBuilder::new()
         .set_buckets_for_metric(full("anser_request_seconds"), &SECONDS)?
@@ -57,6 +59,7 @@ pub fn install() -> Result<PrometheusHandle> {
     let handle = recorder.handle();
     metrics::set_global_recorder(recorder).context("a metrics recorder is already installed")?;
     names::describe();
+    process::register(commit);
     // Publishes the descriptions.
     handle.run_upkeep();
     Ok(handle)

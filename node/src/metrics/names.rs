@@ -149,6 +149,7 @@ const GAUGES: &[(&str, &str)] = &[
     ("anser_clock_ahead_seconds", "Offset of this node's clock from the majority's; 0 if within a second"),
     ("anser_certificate_expiry_seconds", "Expiry of this node's certificate, as a Unix timestamp"),
     ("anser_ca_expiry_seconds", "Earliest expiry among the CAs that this node trusts, as a Unix timestamp"),
+    ("anser_build_info", "Always 1; the labels give the release, commit, newest protocol and data format"),
     ("anser_api_connections", "Open connections of the HTTP API"),
     ("anser_api_watches", "Open watches of the HTTP API"),
     ("anser_redis_last_refusal_seconds", "Unix time of the last refused command, by reason; 0 if none"),

@@ -88,24 +88,41 @@ impl Site {
         self.command(&["node", "--config", &format!("n{node}.toml")])
     }
 
-    /// Starts a node with `command`, and waits until it is live.
+    /// Starts a node with `command`, and waits until its actors run.
     pub fn start(&self, node: u16, command: impl BorrowMut<Command>) -> StandaloneNode {
+        self.launch(node, command).wait_started()
+    }
+
+    /// Like [`Site::start`], but waits only until the node is live.
+    pub fn launch(&self, node: u16, command: impl BorrowMut<Command>) -> StandaloneNode {
         let http = SocketAddr::from(([127, 0, 0, 1], self.port + 2 * node - 1));
-        StandaloneNode::start(command, http, self.path().join(format!("n{node}.log")))
+        StandaloneNode::launch(command, http, self.path().join(format!("n{node}.log")))
     }
 }
 
 impl StandaloneNode {
-    /// Runs `command` with its output in `log`, and waits until the node is live at `http`.
-    pub fn start(mut command: impl BorrowMut<Command>, http: SocketAddr, log: PathBuf) -> StandaloneNode {
+    /// Runs `command` with its output in `log`, and waits until the actors of the node at `http` run.
+    pub fn start(command: impl BorrowMut<Command>, http: SocketAddr, log: PathBuf) -> StandaloneNode {
+        StandaloneNode::launch(command, http, log).wait_started()
+    }
+
+    /// Like [`StandaloneNode::start`], but waits only until the node is live. Its store may not be open.
+    pub fn launch(mut command: impl BorrowMut<Command>, http: SocketAddr, log: PathBuf) -> StandaloneNode {
         fs::write(&log, "").unwrap();
         let process = Running::logged(command.borrow_mut(), log.clone());
-        let mut started = StandaloneNode { http, log, process };
-        wait_for("the node is live", READY_WITHIN, || {
-            assert!(started.process.try_wait().unwrap().is_none(), "the node exited: {}", started.log());
-            started.answers("/live")
+        StandaloneNode { http, log, process }.wait_answers("/live")
+    }
+
+    fn wait_started(self) -> StandaloneNode {
+        self.wait_answers("/api/v1/actors")
+    }
+
+    fn wait_answers(mut self, path: &str) -> StandaloneNode {
+        wait_for(&format!("the node answers {path}"), READY_WITHIN, || {
+            assert!(self.process.try_wait().unwrap().is_none(), "the node exited: {}", self.log());
+            self.answers(path)
         });
-        started
+        self
     }
 
     /// Whether an HTTP endpoint returns 200.

@@ -17,7 +17,8 @@ pub fn lines(node: &TestNode) -> Lines {
     let is_stable = |sample: &&Sample| !TEST_KEYSPACES.iter().any(|name| sample.is("keyspace", name));
     for sample in samples(&page).iter().filter(is_stable) {
         for (label, value) in &sample.labels {
-            let value = if OPEN.contains(&label.as_str()) { "" } else { value };
+            let is_open = OPEN.contains(&label.as_str()) || sample.name == "anser_build_info";
+            let value = if is_open { "" } else { value };
             lines.insert(format!("metric {}{{{label}={value}}}", sample.name));
         }
     }

@@ -46,6 +46,7 @@ pub use server::config::{BindError, Clock, Limits, NetworkConfig};
 pub use server::inbound_sink::{InboundSink, Source};
 pub use server::network::{NetworkHandle, NodeNetwork};
 pub use server::peer_bytes::{ByteCounts, PeerBytes};
+pub use server::placeholder::Placeholder;
 pub use server::shared::sessions::LOCAL_SESSION;
 pub use server::stats::{Direction, Stats, Traffic};
 pub use tls::certificates::{

@@ -144,6 +144,12 @@ pub enum ConnectError {
         /// The dialled address.
         address: SocketAddr,
     },
+    /// The node runs, but has refused the connection before the handshake. This is not authenticated.
+    #[error("{address} accepts no connections; the node is opening its store, stopping or overloaded")]
+    NotAccepting {
+        /// The dialled address.
+        address: SocketAddr,
+    },
     /// The connection closed during the handshake.
     #[error("{address} closed the connection: {why}")]
     Closed {
@@ -168,7 +174,10 @@ impl ConnectError {
         match self {
             ConnectError::RefusedByPeer { why, .. } | ConnectError::RefusedByUs { why, .. } => Some(*why),
             ConnectError::RetiredRelease { .. } => Some(Rejection::OtherProtocol),
-            ConnectError::TimedOut { .. } | ConnectError::Closed { .. } | ConnectError::Socket { .. } => None,
+            ConnectError::TimedOut { .. }
+            | ConnectError::NotAccepting { .. }
+            | ConnectError::Closed { .. }
+            | ConnectError::Socket { .. } => None,
         }
     }
 
@@ -186,6 +195,11 @@ impl ConnectError {
             ConnectionError::VersionMismatch => Some(by_peer(Rejection::OtherProtocol)),
             ConnectionError::TransportError(error) => {
                 Rejection::of_tls_error(error.code.into(), error.reason.as_bytes()).map(by_us)
+            }
+            ConnectionError::ConnectionClosed(close)
+                if close.error_code == quinn::TransportErrorCode::CONNECTION_REFUSED =>
+            {
+                Some(ConnectError::NotAccepting { address })
             }
             ConnectionError::ConnectionClosed(close) => {
                 Rejection::of_tls_error(close.error_code.into(), &close.reason).map(by_peer)

@@ -30,15 +30,17 @@ use tokio::task::JoinSet;
 pub const PARTITIONS_DEFAULT: u16 = 256;
 /// Timeout of one DNS lookup, connection attempt or request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long to wait for a node that is still starting.
+/// How long to wait for a node that does not answer, since it may be about to start.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long to wait for a node that is opening its store, which takes minutes for 100 GB.
+const OPENING_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Delay between connection attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Arguments of `anser init`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-The nodes must be running. An interrupted run can safely be repeated.
+The nodes must be running; the command waits while one opens its store. An interrupted run can safely be repeated.
 
 Example:
   anser init --profile operator.toml \\
@@ -196,16 +198,7 @@ pub(crate) async fn describe(
     label: &str,
     host: &HostPort,
 ) -> Result<(ClientConnection, NodeDescription)> {
-    let deadline = Instant::now() + STARTUP_TIMEOUT;
-    let connection = loop {
-        match connect(endpoint, host).await {
-            Ok(connection) => break connection,
-            Err(error) if error.kind != FailureKind::Unreachable || Instant::now() > deadline => {
-                return Err(error.at(format_args!("cannot reach {label} at {host}")).into());
-            }
-            Err(_) => tokio::time::sleep(RETRY_DELAY).await,
-        }
-    };
+    let connection = connect_once_started(endpoint, label, host).await?;
     let AdminReply::Node(mut description) =
         admin_request(&connection, label, AdminRequest::DescribeNode).await?
     else {
@@ -218,18 +211,60 @@ pub(crate) async fn describe(
     Ok((connection, *description))
 }
 
-/// Dials all addresses of a host concurrently and returns the first connection. If all fail, a refusal is
+/// Dials until the node accepts. Each refusal shows that it runs, and so restarts the wait for an answer.
+async fn connect_once_started(
+    endpoint: &ClientEndpoint,
+    label: &str,
+    host: &HostPort,
+) -> Result<ClientConnection, Failure> {
+    let started = Instant::now();
+    let mut last_refusal = None;
+    loop {
+        let DialFailure { failure, is_starting } = match dial(endpoint, host).await {
+            Ok(connection) => return Ok(connection),
+            Err(failed) => failed,
+        };
+        if is_starting && last_refusal.replace(Instant::now()).is_none() {
+            output::note(&format!(
+                "waiting for {label} at {host}, which accepts no connections yet; see its /ready"
+            ));
+        }
+        let is_late = last_refusal.unwrap_or(started).elapsed() > STARTUP_TIMEOUT
+            || started.elapsed() > OPENING_TIMEOUT;
+        if is_late || failure.kind != FailureKind::Unreachable {
+            return Err(failure.at(format_args!("cannot reach {label} at {host}")));
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+}
+
+/// Why no address of a host has accepted a connection.
+struct DialFailure {
+    failure: Failure,
+    /// Whether a node runs there, and may accept connections later.
+    is_starting: bool,
+}
+
+/// Dials all addresses of a host concurrently and returns the first connection. If all fail, a rejection is
 /// reported in preference to a timeout.
 pub(crate) async fn connect(endpoint: &ClientEndpoint, host: &HostPort) -> Result<ClientConnection, Failure> {
+    dial(endpoint, host).await.map_err(|failed| failed.failure)
+}
+
+async fn dial(endpoint: &ClientEndpoint, host: &HostPort) -> Result<ClientConnection, DialFailure> {
+    let failed = |failure| DialFailure { failure, is_starting: false };
     let found = host.resolve(REQUEST_TIMEOUT).await;
     let mut dials = JoinSet::new();
-    for address in found.map_err(|error| Failure::new(FailureKind::Unreachable, error))? {
+    for address in found.map_err(|error| failed(Failure::new(FailureKind::Unreachable, error)))? {
         let endpoint = endpoint.clone();
         dials.spawn(async move { endpoint.connect(address, REQUEST_TIMEOUT).await });
     }
     let mut failure = Failure::new(FailureKind::Unreachable, "the host name has no address");
+    let mut is_starting = false;
     while let Some(dialled) = dials.join_next().await {
-        match dialled.map_err(Failure::bug)? {
+        let dialled = dialled.map_err(|error| failed(Failure::bug(error)))?;
+        is_starting |= matches!(dialled, Err(ConnectError::NotAccepting { .. }));
+        match dialled {
             Ok(connection) => return Ok(connection),
             Err(ConnectError::RefusedByPeer { address, why: Rejection::BadHello }) => {
                 failure = Failure::usage(format_args!(
@@ -241,7 +276,7 @@ pub(crate) async fn connect(endpoint: &ClientEndpoint, host: &HostPort) -> Resul
             Err(error) => failure = Failure::new(FailureKind::Unreachable, error),
         }
     }
-    Err(failure)
+    Err(DialFailure { failure, is_starting })
 }
 
 /// Sends an admin request. `label` names the node in error messages.

@@ -162,7 +162,7 @@ impl Cluster {
         }
     }
 
-    /// Whether every node has started its actors. `/live` also answers before a data directory is converted.
+    /// Whether every node has started its actors. `/live` also answers before the store is open.
     async fn all_answer(&self) -> bool {
         for process in &self.processes {
             if !matches!(http::status_of(process.plan().http, "/api/v1/actors").await, Ok(200)) {

@@ -3,10 +3,10 @@
 //! Invariant: every statistic is true for this node. Deliberately absent: those that it does not measure as
 //! Redis does, such as the numbers of keys and hits.
 
-use super::process::Usage;
 use super::{Service, Session};
 use crate::config::Config;
 use crate::metrics::CODES;
+use crate::process::Usage;
 use crate::session::pubsub::Audience;
 use crate::store::StoreError;
 use anser_model::ring::Permission;

@@ -4,6 +4,7 @@ use super::Store;
 use crate::disk::config::DiskConfig;
 use crate::disk::directory::Directory;
 use crate::disk::port::Port;
+use crate::disk::progress::OpenStage;
 use crate::disk::sled_trees::DATABASES;
 use crate::disk::store_trees::{SEGMENTS, StoreTrees};
 use crate::disk::witness::Witness;
@@ -22,9 +23,11 @@ impl Store {
             let parts = DATABASES.into_iter().chain([SEGMENTS]);
             let files = parts.filter_map(|part| std::fs::read_dir(directory.store.join(part)).ok()).flatten();
             let bytes = files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len()));
+            let store_bytes: u64 = bytes.sum();
+            config.progress.enter(OpenStage::Databases { store_bytes });
             tracing::info!(
                 "opening the store ({} MiB on disk); reading the data written since the previous start",
-                bytes.sum::<u64>() >> 20
+                store_bytes >> 20
             );
         }
         let mut trees = StoreTrees::open(&directory.store, config.cache_bytes)?;
@@ -36,6 +39,7 @@ impl Store {
         }
         let mut last_logged = Instant::now();
         let opened = recovery::open_with_progress(&trees, &mut |read, of| {
+            config.progress.enter(OpenStage::CommitLog { read, segments: of });
             if last_logged.elapsed() >= PROGRESS_EVERY {
                 last_logged = Instant::now();
                 tracing::info!("replaying the commit log: {read} of {of} segments");

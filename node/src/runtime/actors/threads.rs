@@ -25,10 +25,15 @@ pub(crate) struct Arbiters {
 }
 
 impl Arbiters {
-    /// Starts the threads. With at most two CPUs a single shard shares the network thread, because a thread
-    /// switch costs a put more than the replica's step. With more CPUs the network thread is the bottleneck,
-    /// so shards get their own.
-    pub(crate) fn start(shards: u32, request_threads: Group) -> Arbiters {
+    /// Starts the network thread, which runs the Redis gateway before the number of shards is known.
+    pub(crate) fn start_network() -> Arbiter {
+        named("network".to_owned())
+    }
+
+    /// Starts the other threads. With at most two CPUs a single shard shares the network thread, because a
+    /// thread switch costs a put more than the replica's step. With more CPUs the network thread is the
+    /// bottleneck, so shards get their own.
+    pub(crate) fn start(network: Arbiter, shards: u32, request_threads: Group) -> Arbiters {
         let processors = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         let requests = if request_threads == Group::ONE { 0 } else { request_threads.size() };
         let shard_threads = if shards > 1 || processors > 2 || requests > 0 { shards } else { 0 };
@@ -39,7 +44,7 @@ impl Arbiters {
         };
         Arbiters {
             control: named("control".to_owned()),
-            network: named("network".to_owned()),
+            network,
             requests: (0..requests).map(request_thread).collect(),
             shard_threads: (0..shard_threads).map(|shard| named(format!("shard-{shard}"))).collect(),
         }
@@ -94,7 +99,8 @@ fn named(name: String) -> Arbiter {
     arbiter
 }
 
-async fn run_on<R: Send + 'static>(
+/// Runs a future on an arbiter and returns its output.
+pub(crate) async fn run_on<R: Send + 'static>(
     arbiter: &Arbiter,
     work: impl Future<Output = R> + Send + 'static,
 ) -> Result<R> {

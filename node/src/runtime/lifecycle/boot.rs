@@ -4,6 +4,7 @@
 use super::allocator;
 use super::conversion;
 use super::node::Node;
+use super::opening;
 use super::restart;
 use super::signals;
 use crate::config::{Config, LogFormat};
@@ -15,7 +16,8 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
 /// Runs a node until it receives a stop signal or, if `supervised`, until standard input is closed.
-pub fn run(config_path: &Path, supervised: bool) -> Result<()> {
+/// `commit` identifies the build in the metrics.
+pub fn run(config_path: &Path, supervised: bool, commit: &'static str) -> Result<()> {
     let config = Config::load(config_path)?;
     start_log(&config)?;
     if let Err(error) = allocator::fit_to(config.memory_bytes, config_path) {
@@ -25,7 +27,7 @@ pub fn run(config_path: &Path, supervised: bool) -> Result<()> {
     }
     config.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let data_dir = config.data_dir.clone();
-    match System::new().block_on(serve(config, supervised))? {
+    match System::new().block_on(serve(config, supervised, commit))? {
         StopReason::Requested => Ok(()),
         StopReason::Converted => {
             Err(restart::in_place()).context("cannot restart with the converted data directory")
@@ -81,7 +83,7 @@ fn start_log(config: &Config) -> Result<()> {
     started.map_err(|error| anyhow!("cannot initialize logging: {error}"))
 }
 
-async fn serve(config: Config, supervised: bool) -> Result<StopReason> {
+async fn serve(config: Config, supervised: bool, commit: &'static str) -> Result<StopReason> {
     // Install the handlers first, so that a signal during startup causes an orderly shutdown.
     let mut stop_requested = std::pin::pin!(signals::stop(supervised)?);
     tokio::task::spawn_local(signals::ignore_reload_signals()?);
@@ -93,7 +95,15 @@ async fn serve(config: Config, supervised: bool) -> Result<StopReason> {
     if is_converted {
         return Ok(StopReason::Converted);
     }
-    let node = Node::start(config).await?;
+    let opened = tokio::select! {
+        biased;
+        opened = opening::open(&config, commit) => opened?,
+        () = &mut stop_requested => {
+            tracing::info!("stopped while opening the store");
+            return Ok(StopReason::Requested);
+        }
+    };
+    let node = Node::start(config, opened).await?;
     let disk = node.disk.handle();
     let network = node.network.handle();
     let ended = tokio::select! {

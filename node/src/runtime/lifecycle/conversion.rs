@@ -39,7 +39,7 @@ pub(super) async fn convert_if_retired(config: &Config) -> Result<bool> {
     let Some(directory) = RetiredDirectory::find(&config.data_dir, me)? else { return Ok(false) };
     let [ring, peers] = directory.membership_slots().context(UNREADABLE)?;
     let roll_call = RollCall::new(me, ring.as_deref(), peers.as_deref()).context(UNREADABLE)?;
-    let listener = http::bind(config.http).await?;
+    let mut listener = http::bind(config.http).await?;
     let clock = Clock::new();
     let now: anser_quic::Clock = Arc::new(move || clock.tick());
     let wanted = NetworkConfig {
@@ -62,7 +62,8 @@ pub(super) async fn convert_if_retired(config: &Config) -> Result<bool> {
     // Dropping the set aborts its tasks.
     let mut tasks = JoinSet::new();
     let probed = node.clone();
-    tasks.spawn(http::serve_probes(listener, move || probed.reason()));
+    let state = move || http::NotStarted { reason: probed.reason(), notes: serde_json::json!({}) };
+    tasks.spawn(async move { http::serve_probes(&mut listener, state).await });
     for seed in &config.seeds {
         tasks.spawn(dial_seed(seed.clone(), handle.clone()));
     }

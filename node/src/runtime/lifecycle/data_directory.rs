@@ -1,7 +1,7 @@
 //! Opens the data directory with settings derived from the configuration, and computes the disk reserve.
 
 use crate::config::{ByteSize, Config};
-use crate::disk::{Disk, DiskConfig, FeedbackSink, OpenedDirectory, Space};
+use crate::disk::{Disk, DiskConfig, FeedbackSink, OpenProgress, OpenedDirectory, Space};
 use crate::runtime::actors::budget::{self, Budget};
 use crate::runtime::monitors::disk_space;
 use crate::runtime::switchboard::Switchboard;
@@ -17,7 +17,12 @@ const SHARDS_MAX: u32 = 16;
 
 /// Opens the data directory. A new one gets a shard for each CPU except the network thread's, as far as
 /// memory allows.
-pub(super) fn open(config: &Config, node: NodeId, switchboard: &Arc<Switchboard>) -> Result<OpenedDirectory> {
+pub(super) fn open(
+    config: &Config,
+    node: NodeId,
+    switchboard: &Arc<Switchboard>,
+    progress: Arc<OpenProgress>,
+) -> Result<OpenedDirectory> {
     let processors = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
     let shards =
         u32::try_from(processors - 1).unwrap_or(SHARDS_MAX).min(budget::shards_max(config.memory_bytes));
@@ -30,6 +35,7 @@ pub(super) fn open(config: &Config, node: NodeId, switchboard: &Arc<Switchboard>
         log_bytes_max: budget.log,
         compaction_free_bytes_min: disk_space::compaction_free_bytes_min(reserve(config, shards)),
         reserve_bytes: reserve(config, shards),
+        progress,
         ..DiskConfig::new(node, shards)
     };
     std::fs::create_dir_all(&config.data_dir)

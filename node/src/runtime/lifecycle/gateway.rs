@@ -2,16 +2,20 @@
 //! switchboard as one client session.
 //!
 //! The gateway runs on the network thread, next to the coordinator unless there are several request threads.
+//! It starts before the store is open, and tells Redis clients `LOADING` until the node serves. The API's own
+//! port refuses connections until the actors have started.
 
 use super::spawn::random_u64;
 use crate::api;
 use crate::config::{ApiConfig, Config};
 use crate::http::{Handover, View};
-use crate::runtime::actors::threads::Arbiters;
+use crate::runtime::actors::threads::run_on;
 use crate::runtime::status::view::NodeView;
+use crate::runtime::switchboard::Switchboard;
 use anser_gateway::auth::Secrets;
 use anser_gateway::store::{self, Mailbox, Store};
-use anser_proto::{Address, Envelope, Role, Tick, Version};
+use anser_host::runtime::Arbiter;
+use anser_proto::{Address, Envelope, Refusal, Role, Tick, Version};
 use anser_quic::{InboundSink, LOCAL_SESSION, Source};
 use anyhow::{Context, Result};
 use futures_util::future::join_all;
@@ -19,9 +23,9 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use socket2::{Domain, Socket, Type};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -37,10 +41,27 @@ pub(super) struct Bound {
     config: anser_gateway::config::Config,
     secrets: Secrets,
     redis: Option<TcpListener>,
-    api: Option<(api::Source, ApiConfig)>,
+    api: Option<(ApiPort, ApiConfig)>,
     /// Receives the API's connections from the console's listener, if they share an address.
-    pub(super) handovers: Option<mpsc::Sender<Handover>>,
+    handovers: Option<mpsc::Sender<Handover>>,
     mailbox: Arc<Mailbox>,
+}
+
+/// Where the HTTP API will get its connections.
+enum ApiPort {
+    /// Its own port, which is bound but does not listen yet.
+    Reserved(Socket, SocketAddr),
+    Console(mpsc::Receiver<Handover>),
+}
+
+/// A gateway that answers Redis clients, and waits for the node's actors.
+pub(super) struct Loading {
+    gateway: Gateway,
+    view: Arc<OnceLock<Arc<NodeView>>>,
+    api: Option<(ApiPort, ApiConfig)>,
+    start_api: oneshot::Sender<(api::Source, ApiConfig)>,
+    /// For the console's listener, if the API shares its address.
+    pub(super) handovers: Option<mpsc::Sender<Handover>>,
 }
 
 /// A serving gateway.
@@ -58,7 +79,11 @@ impl Bound {
         let mut api = config.api.clone();
         let Some(mut config) = config.gateway.clone() else { return Ok(None) };
         let secrets = Secrets::load(&config, cluster)?;
-        let redis = match config.redis_address.map(|address| bind("redis", address)).transpose() {
+        let redis = match config
+            .redis_address
+            .map(|address| listen("redis", address, bind("redis", address)?))
+            .transpose()
+        {
             Err(error) if config.is_development => {
                 tracing::warn!("{error:#}; continuing without the Redis gateway");
                 config.redis_address = None;
@@ -72,8 +97,8 @@ impl Bound {
         let (sender, receiver) = mpsc::channel(BACKLOG as usize);
         let handovers = api.as_ref().is_some_and(|api| api.shares_console).then_some(sender);
         let api = match api {
-            Some(api) if api.shares_console => Some((api::Source::Console(receiver), api)),
-            Some(api) => Some((api::Source::Listener(bind("api", api.address)?), api)),
+            Some(api) if api.shares_console => Some((ApiPort::Console(receiver), api)),
+            Some(api) => Some((ApiPort::Reserved(bind("api", api.address)?, api.address), api)),
             None => None,
         };
         Ok(Some(Bound { config, secrets, redis, api, handovers, mailbox: Arc::default() }))
@@ -84,32 +109,54 @@ impl Bound {
         Arc::clone(&self.mailbox)
     }
 
-    /// Starts to accept connections. The actors must be running.
-    pub(super) async fn serve(self, view: Arc<NodeView>, arbiters: &Arbiters) -> Result<Gateway> {
-        let Bound { config, secrets, redis, api, mailbox, .. } = self;
+    /// Starts to accept Redis clients on the network thread.
+    pub(super) async fn start(self, switchboard: Arc<Switchboard>, network: &Arbiter) -> Result<Loading> {
+        let Bound { config, secrets, redis, api, handovers, mailbox } = self;
         let tls = config.tls.is_some();
         let login = config.requires_login();
         if let Some(address) = config.redis_address {
             tracing::info!(%address, tls, login, "Redis gateway started");
         }
-        if let Some(address) = config.api_address {
-            tracing::info!(%address, tls, login, "HTTP API started");
-        }
+        let view = Arc::new(OnceLock::new());
+        let session = Session { switchboard, view: view.clone(), mailbox: mailbox.clone() };
+        let (start_api, api_started) = oneshot::channel::<(api::Source, ApiConfig)>();
         let start = async move {
             let writer = u128::from(random_u64()) << 64 | u128::from(random_u64());
-            let store = Store::start(config, secrets, Box::new(Session(view)), mailbox, writer);
+            let store = Store::start(config, secrets, Box::new(session), mailbox, writer);
             let stopping = CancellationToken::new();
             let mut tasks = Vec::new();
             if let Some(listener) = redis {
                 let stopped = stopping.clone().cancelled_owned();
                 tasks.push(tokio::task::spawn_local(anser_gateway::serve(listener, store.clone(), stopped)));
             }
-            if let Some((source, config)) = api {
-                tasks.push(tokio::task::spawn_local(api::serve(source, config, store, stopping.clone())));
-            }
+            let api_stopping = stopping.clone();
+            tasks.push(tokio::task::spawn_local(async move {
+                let Ok((source, config)) = api_started.await else { return };
+                tracing::info!(address = %config.address, tls, login, "HTTP API started");
+                api::serve(source, config, store, api_stopping).await;
+            }));
             Gateway { stopping, tasks }
         };
-        arbiters.on_network(start).await
+        let gateway = run_on(network, start).await?;
+        Ok(Loading { gateway, view, api, start_api, handovers })
+    }
+}
+
+impl Loading {
+    /// Connects the gateway to the node, whose actors must be running, and starts the HTTP API.
+    pub(super) fn serve(self, view: Arc<NodeView>) -> Result<Gateway> {
+        self.view.get_or_init(|| view);
+        if let Some((port, config)) = self.api {
+            let source = match port {
+                ApiPort::Reserved(socket, address) => api::Source::Listener(listen("api", address, socket)?),
+                ApiPort::Console(handovers) => api::Source::Console(handovers),
+            };
+            self.start_api
+                .send((source, config))
+                .ok()
+                .context("the network thread has exited during startup")?;
+        }
+        Ok(self.gateway)
     }
 }
 
@@ -124,47 +171,62 @@ impl Gateway {
 }
 
 /// The node, as the gateway sees it.
-struct Session(Arc<NodeView>);
+struct Session {
+    switchboard: Arc<Switchboard>,
+    /// Empty until the actors have started.
+    view: Arc<OnceLock<Arc<NodeView>>>,
+    mailbox: Arc<Mailbox>,
+}
 
 impl store::Node for Session {
     fn address(&self) -> Address {
-        Address { node: self.0.me, role: Role::Session, slot: LOCAL_SESSION }
+        Address { node: self.switchboard.me(), role: Role::Session, slot: LOCAL_SESSION }
     }
 
     fn deliver(&self, batch: Vec<Envelope>) {
-        self.0.switchboard.deliver(Source::Session(LOCAL_SESSION), batch);
+        if self.switchboard.actors().is_none() {
+            // The switchboard would block the network thread until they start.
+            return self.mailbox.push(batch.iter().map(|request| request.refusal(Refusal::NotServing)));
+        }
+        self.switchboard.deliver(Source::Session(LOCAL_SESSION), batch);
     }
 
     fn cluster_version(&self) -> Version {
-        self.0.switchboard.peers().cluster().protocol_version()
+        self.switchboard.peers().cluster().protocol_version()
     }
 
     fn is_serving(&self) -> bool {
-        self.0.serves().is_ok()
+        self.view.get().is_some_and(|view| view.serves().is_ok())
     }
 
     fn tick(&self) -> Tick {
-        self.0.switchboard.clock().tick()
+        self.switchboard.clock().tick()
     }
 
     fn wall_ms(&self) -> u64 {
-        self.0.switchboard.clock().wall_ms()
+        self.switchboard.clock().wall_ms()
     }
 }
 
-/// Opens the port with this key in `[listen]`.
-fn bind(key: &str, address: SocketAddr) -> Result<TcpListener> {
-    listen(address)
-        .with_context(|| format!("cannot listen on {address}/tcp ([listen] {key}); is the port in use?"))
+/// Binds the port with this key in `[listen]`. It refuses connections until it listens.
+fn bind(key: &str, address: SocketAddr) -> Result<Socket> {
+    let open = || -> io::Result<Socket> {
+        let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+        socket.set_reuse_address(true)?;
+        socket.set_nonblocking(true)?;
+        socket.bind(&address.into())?;
+        Ok(socket)
+    };
+    open().with_context(|| cannot_listen(key, address))
 }
 
-fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
-    socket.set_reuse_address(true)?;
-    socket.set_nonblocking(true)?;
-    socket.bind(&address.into())?;
-    socket.listen(BACKLOG)?;
+fn listen(key: &str, address: SocketAddr, socket: Socket) -> Result<TcpListener> {
+    socket.listen(BACKLOG).with_context(|| cannot_listen(key, address))?;
     Ok(socket.into())
+}
+
+fn cannot_listen(key: &str, address: SocketAddr) -> String {
+    format!("cannot listen on {address}/tcp ([listen] {key}); is the port in use?")
 }
 
 /// Lowers the listeners' limits on connections in proportion, until all of them fit.

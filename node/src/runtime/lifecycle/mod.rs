@@ -6,6 +6,7 @@ mod conversion;
 mod data_directory;
 mod gateway;
 mod node;
+mod opening;
 mod restart;
 mod signals;
 mod spawn;

@@ -1,9 +1,10 @@
-//! The startup and shutdown sequences of a node.
+//! The startup sequence of a node whose store is open, and its shutdown.
 //!
 //! Invariants: no component serves before its dependencies have started. Shutdown takes at most ten seconds:
 //! it refuses new requests, answers those in flight, then syncs the disk.
 
-use super::gateway::{Bound, Gateway};
+use super::gateway::Gateway;
+use super::opening::Opened;
 use super::{data_directory, spawn};
 use crate::config::Config;
 use crate::disk::{self, Disk};
@@ -13,8 +14,6 @@ use crate::runtime::actors::threads::Arbiters;
 use crate::runtime::monitors::{
     config_drift, disk_hang, disk_space, stalled_rebuild, stuck_actors, upgrade, wan_traffic,
 };
-use crate::runtime::network::advertised::Advertised;
-use crate::runtime::network::certificates::check_name;
 use crate::runtime::network::{certificates, seeds, udp_buffers};
 use crate::runtime::status::console::ClusterOverview;
 use crate::runtime::status::view::NodeView;
@@ -22,7 +21,7 @@ use crate::runtime::switchboard::Switchboard;
 use crate::{http, metrics};
 use anser_host::Watchdog;
 use anser_model::Member;
-use anser_quic::{CredentialFiles, Credentials, Limits, NetworkConfig, NodeNetwork};
+use anser_quic::{Credentials, Limits, NetworkConfig, NodeNetwork};
 use anyhow::{Context, Result, anyhow};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -52,34 +51,35 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Starts a node. Every step that can fail runs before any request is served.
-    pub(crate) async fn start(config: Config) -> Result<Node> {
-        let certificates = CredentialFiles::new(config.ca.clone(), config.cert.clone(), config.key.clone());
-        let credentials = Credentials::load(&config.ca, &config.cert, &config.key)?;
+    /// Starts a node whose store is open.
+    pub(super) async fn start(config: Config, opened: Opened) -> Result<Node> {
+        let Opened {
+            certificates,
+            credentials,
+            own,
+            page,
+            switchboard,
+            network_thread,
+            gateway,
+            probes,
+            directory,
+        } = opened;
         let identity = credentials.identity().clone();
-        check_name(&config, &identity)?;
-        let listener = http::bind(config.http).await?;
-        let own = Arc::new(Advertised::find(&config).await);
-        let page = metrics::install()?;
-        let gateway = Bound::open(&config, &identity.cluster)?;
-        let clock = Clock::new();
-        let mailbox = gateway.as_ref().map(Bound::mailbox);
-        let switchboard = Arc::new(Switchboard::new(identity.node, clock.clone(), mailbox));
-        let opened = data_directory::open(&config, identity.node, &switchboard)?;
-        let disk = opened.disk;
-        let member = Member { node: identity.node, folder: opened.directory };
-        switchboard.meter().set_shards(opened.shards);
+        let clock = switchboard.clock().clone();
+        let disk = directory.disk;
+        let member = Member { node: identity.node, folder: directory.directory };
+        switchboard.meter().set_shards(directory.shards);
         switchboard.set_disk(disk.handle());
         disk_hang::watch(disk.handle(), config.timers.disk_timeout)
             .context("cannot start the disk watchdog thread")?;
-        let arbiters = Arbiters::start(opened.shards, config.request_threads);
+        let arbiters = Arbiters::start(network_thread, directory.shards, config.request_threads);
         let network = start_network(&config, &credentials, member, clock, &switchboard, &arbiters).await?;
         switchboard.peers().set_network(network.handle());
         switchboard.set_actors(spawn::start(
             &config,
             &identity.cluster,
             member,
-            opened.required_version,
+            directory.required_version,
             &own,
             &arbiters,
             &switchboard,
@@ -96,10 +96,8 @@ impl Node {
             overview: ClusterOverview::default(),
         });
         let handovers = gateway.as_ref().and_then(|gateway| gateway.handovers.clone());
-        let gateway = match gateway {
-            Some(gateway) => Some(gateway.serve(view.clone(), &arbiters).await?),
-            None => None,
-        };
+        let gateway = gateway.map(|gateway| gateway.serve(view.clone())).transpose()?;
+        let listener = probes.stop().await?;
         let samples = tokio::spawn(metrics::run_upkeep(page.clone(), metrics::UPKEEP_INTERVAL));
         let pages =
             tokio::spawn(http::serve(listener, config.http_hosts.clone(), view.clone(), page, handovers));
@@ -111,7 +109,7 @@ impl Node {
         if let Some(warning) = budget::value_size_warning(config.memory_bytes, config.max_value_bytes) {
             tracing::warn!("{warning}");
         }
-        let reserve = data_directory::reserve(&config, opened.shards);
+        let reserve = data_directory::reserve(&config, directory.shards);
         ::metrics::gauge!("anser_disk_reserve_bytes").set(reserve as f64);
         ::metrics::gauge!("anser_memory_target_bytes").set(config.memory_bytes as f64);
         let mut monitors = JoinSet::new();

@@ -270,6 +270,10 @@ fn dial_error(error: DialError) -> AddressError {
         }
         DialError::RetiredRelease { version, .. } => (anser_quic::upgrade_advice(version).to_owned(), false),
         DialError::TimedOut { .. } => ("unreachable: timed out".to_owned(), false),
+        DialError::NotAccepting { .. } => (
+            "the node accepts no connections; it is opening its store, stopping or overloaded".to_owned(),
+            false,
+        ),
         DialError::Closed { why, .. } | DialError::Socket { why, .. } => (why, false),
     };
     AddressError { why, not_allowed }

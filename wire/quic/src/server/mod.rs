@@ -14,6 +14,7 @@ pub(crate) mod network;
 mod old_clients;
 pub(crate) mod peer;
 pub(crate) mod peer_bytes;
+pub(crate) mod placeholder;
 pub(crate) mod route;
 pub(crate) mod security;
 pub(crate) mod session;
