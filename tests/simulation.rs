@@ -1,9 +1,12 @@
-//! Checks that simulations are deterministic and independent of extra timeouts, and that they can fail.
+//! Runs a seed of every profile, and checks that simulations are deterministic and independent of extra
+//! timeouts, and that they can fail.
 //!
-//! This build is not optimized, so it uses a sample of the profiles. In an optimized build, `.ci/nightly`
-//! simulates every profile and runs the ignored test.
+//! This build is not optimized, so the fault phases are short, and the checks that repeat a run use a sample
+//! of the profiles. In an optimized build, `.ci/nightly` simulates many seeds and runs the ignored tests.
 
 use anser_sim::{Options, PROFILES, Profile, Report, profile, run};
+use std::sync::Mutex;
+use std::time::Instant;
 
 /// One profile for each workload.
 const SAMPLE: [&str; 6] = ["faults", "scans", "linearizable", "types", "groups", "transactions"];
@@ -36,6 +39,26 @@ fn with_eager_timers(profile: &Profile) {
     assert_eq!(plain.hash, twinned.hash, "{}", profile.name);
     let evaluated = twinned.checks.iter().find(|(name, _)| *name == "timeouts_are_harmless");
     assert!(evaluated.is_some_and(|(_, times)| *times > 1_000), "{evaluated:?}");
+}
+
+/// A new profile is included without a change here. Those of the sample run in the next test.
+#[test]
+fn every_other_profile_passes_a_seed() {
+    let waiting = Mutex::new(PROFILES.into_iter().filter(|profile| !SAMPLE.contains(&profile.name)));
+    let next = || waiting.lock().expect("no run holds the lock").next();
+    let simulate = || {
+        while let Some(profile) = next() {
+            let started = Instant::now();
+            let report = run(SEEDS.start, &profile.lasting_ms(FAULTS_MS / 2), &Options::default());
+            println!("{}: {} events in {:.1?}", report.profile, report.events, started.elapsed());
+            passes(&report);
+        }
+    };
+    std::thread::scope(|threads| {
+        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
+            threads.spawn(simulate);
+        }
+    });
 }
 
 #[test]
