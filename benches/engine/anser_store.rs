@@ -212,7 +212,7 @@ impl AnserStore {
                 Ok(Some(state))
             }
             Lookup::Absent => Ok(None),
-            Lookup::Corrupt { table, block } => panic!("{table:?}, block {block} is corrupt"),
+            Lookup::Corrupt(damage) => panic!("corruption: {damage:?}"),
             Lookup::Fetch(search) => {
                 self.ticket += 1;
                 let request = search.request(Ticket(self.ticket));
@@ -266,7 +266,7 @@ impl AnserStore {
         loop {
             match self.engine.scan(scan) {
                 ScanStep::Page(page) => return page,
-                ScanStep::Corrupt { table, block } => panic!("{table:?}, block {block} is corrupt"),
+                ScanStep::Corrupt(damage) => panic!("corruption: {damage:?}"),
                 ScanStep::Fetch(ranges) => {
                     for range in ranges {
                         self.ticket += 1;

@@ -3,7 +3,8 @@
 //! [`choose`] proposes a compaction for each partition group, and the disk executes it. The node runs one
 //! compaction at a time, the most useful first. Vacating value tables (`value_gc.rs`) precedes other
 //! compactions and alternates with urgent ones, or steady writes would starve it. Between compactions the
-//! node scrubs (`scrub.rs`).
+//! node scrubs (`scrub.rs`). The repair of a damaged SSTable precedes everything else. Until then, no compaction
+//! that would read it is started.
 //!
 //! The compactor has no durable state. Compaction never changes the result of a read, so a restarted
 //! compactor needs only the latest facts. Deliberately absent: SSTable I/O and tombstone GC.
@@ -23,7 +24,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{
     CompactionInputs, Count, DiskRequest, DiskSpace, Event, Fact, Feedback, Group, Machine, Now, Outbox,
-    SpaceLevel, TableSummary, UncompressedKeyspaces,
+    Repair, SpaceLevel, TableId, TableSummary, Ticket, UncompressedKeyspaces,
 };
 use anser_model::backoff;
 use anser_proto::Tick;
@@ -53,7 +54,10 @@ const DUTY_URGENT: u8 = 100;
 
 #[derive(Debug)]
 struct Shard {
+    /// Its SSTables, except those that await a repair.
     tables: Arc<[TableSummary]>,
+    /// The repairs that it has requested.
+    repairs: Vec<Arc<Repair>>,
     /// When the shard last flushed a memtable.
     last_flush: Tick,
     /// When the shard's commit log last grew.
@@ -63,7 +67,13 @@ struct Shard {
 
 impl Shard {
     fn new(now: Tick) -> Shard {
-        Shard { tables: Arc::default(), last_flush: now, last_write: now, value_gc: ValueGc::default() }
+        Shard {
+            tables: Arc::default(),
+            repairs: Vec::new(),
+            last_flush: now,
+            last_write: now,
+            value_gc: ValueGc::default(),
+        }
     }
 
     fn activity(&self, now: Tick) -> Activity {
@@ -96,6 +106,8 @@ struct Backoff {
 enum Job {
     /// A compaction or scrub of this group.
     Group(GroupId),
+    /// The repair of this SSTable of a group, with the ticket of its request.
+    Repair(GroupId, TableId, Ticket),
     /// A relocation for this shard's [`ValueGc`].
     ValueGc(u32),
 }
@@ -103,7 +115,7 @@ enum Job {
 impl Job {
     fn shard(self) -> u32 {
         match self {
-            Job::Group((shard, _)) | Job::ValueGc(shard) => shard,
+            Job::Group((shard, _)) | Job::Repair((shard, _), ..) | Job::ValueGc(shard) => shard,
         }
     }
 }
@@ -160,8 +172,11 @@ impl Compactor {
         Compactor { scrub: Scrub::new(scrub_period_ms), ..Compactor::default() }
     }
 
-    fn learn(&mut self, now: Now, shard: u32, tables: Arc<[TableSummary]>) {
+    fn learn(&mut self, now: Now, shard: u32, mut tables: Arc<[TableSummary]>) {
         let shard = self.shards.entry(shard).or_insert_with(|| Shard::new(now.tick));
+        if tables.iter().any(|table| table.awaits_repair) {
+            tables = tables.iter().filter(|table| !table.awaits_repair).cloned().collect();
+        }
         if newest(&tables) > newest(&shard.tables) {
             shard.last_flush = now.tick;
         }
@@ -169,6 +184,16 @@ impl Compactor {
             self.scrub.begin(now.tick);
         }
         shard.tables = tables;
+        self.next_check = Some(self.not_before.max(now.tick));
+    }
+
+    /// Records the repairs that a shard requests. The failures that revealed the damage must not delay them.
+    fn on_repairs(&mut self, now: Now, number: u32, repairs: &[Arc<Repair>]) {
+        if self.shards.get(&number).map_or(repairs.is_empty(), |shard| shard.repairs == repairs) {
+            return;
+        }
+        repairs.iter().for_each(|repair| _ = self.backoffs.remove(&(number, repair.group)));
+        self.shards.entry(number).or_insert_with(|| Shard::new(now.tick)).repairs = repairs.to_vec();
         self.next_check = Some(self.not_before.max(now.tick));
     }
 
@@ -195,7 +220,13 @@ impl Compactor {
             Some(Job::Group(group_id)) if bytes.is_some() => {
                 self.backoffs.remove(&group_id);
             }
-            Some(Job::Group(group_id)) => self.back_off(now, group_id),
+            Some(Job::Repair(group_id @ (number, _), sstable, ticket)) if bytes.is_some() => {
+                self.backoffs.remove(&group_id);
+                // The shard's next report may come after the pause. It lists the repair again if necessary.
+                let is_done = |repair: &Arc<Repair>| repair.sstable == sstable && repair.ticket == ticket;
+                self.shards.entry(number).and_modify(|shard| shard.repairs.retain(|repair| !is_done(repair)));
+            }
+            Some(Job::Group(group_id) | Job::Repair(group_id, ..)) => self.back_off(now, group_id),
             Some(Job::ValueGc(shard)) => {
                 self.shards
                     .entry(shard)
@@ -218,11 +249,14 @@ impl Compactor {
         self.backoffs.insert(group_id, Backoff { until, free_bytes, failures: failures + 1 });
     }
 
-    /// Starts a relocation, the best compaction or a due scrub, unless the disk is busy with one.
+    /// Starts a repair, a relocation, the best compaction or a due scrub, unless the disk is busy with one.
     fn start_next(&mut self, now: Now, out: &mut Outbox) {
         self.next_check = None;
         if self.busy.is_some() {
             return;
+        }
+        if let Some((job, inputs)) = self.next_repair(now) {
+            return self.start(job, inputs, DUTY, out);
         }
         let best = self.best(now);
         let is_crowded = best.as_ref().is_some_and(|best| best.urgent);
@@ -234,14 +268,29 @@ impl Compactor {
         self.has_scrubbed = scrubbed.is_some();
         let best = best.map(|best| (Job::Group(best.group_id), best.inputs));
         if let Some((job, inputs)) = relocation.or(scrubbed).or(best) {
-            self.busy = Some(job);
-            let duty = if urgent { DUTY_URGENT } else { DUTY };
-            out.disk(DiskRequest::Compaction { shard: job.shard(), inputs, plain: self.plain.clone(), duty });
+            self.start(job, inputs, if urgent { DUTY_URGENT } else { DUTY }, out);
         } else if !self.shards.is_empty() {
             let next_check = now.tick.plus_ms(CHECK_INTERVAL_MS);
             let scrubs = self.scrub.due().filter(|due| *due > now.tick);
             self.next_check = Some(scrubs.map_or(next_check, |due| next_check.min(due)));
         }
+    }
+
+    fn start(&mut self, job: Job, inputs: CompactionInputs, duty: u8, out: &mut Outbox) {
+        self.busy = Some(job);
+        out.disk(DiskRequest::Compaction { shard: job.shard(), inputs, plain: self.plain.clone(), duty });
+    }
+
+    /// The first requested repair whose group is not backing off.
+    fn next_repair(&self, now: Now) -> Option<(Job, CompactionInputs)> {
+        let mut requested = self
+            .shards
+            .iter()
+            .flat_map(|(number, shard)| shard.repairs.iter().map(|repair| (*number, repair)));
+        let (number, repair) = requested
+            .find(|(number, repair)| !is_backing_off(&self.backoffs, (*number, repair.group), now))?;
+        let job = Job::Repair((number, repair.group), repair.sstable, repair.ticket);
+        Some((job, CompactionInputs::Repair(repair.clone())))
     }
 
     /// Starts the next relocation of any shard. A batch in progress goes first, since it holds disk space.
@@ -312,6 +361,9 @@ impl Machine for Compactor {
     fn handle(&mut self, now: Now, event: Event, out: &mut Outbox) {
         match event {
             Event::Fact(Fact::TablesChanged { shard, tables }) => self.learn(now, shard, tables),
+            Event::Fact(Fact::ReplicasChanged { shard, copies }) => {
+                self.on_repairs(now, shard, &copies.repairs)
+            }
             Event::Fact(Fact::LogGrown { shard, .. }) => {
                 self.shards.entry(shard).and_modify(|shard| shard.last_write = now.tick);
             }

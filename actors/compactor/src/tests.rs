@@ -1,5 +1,6 @@
 //! Step-by-step tests of which compaction the compactor starts, and when.
 
+mod repairs;
 mod value_tables;
 
 use super::*;
@@ -17,6 +18,7 @@ fn at(ms: u64) -> Now {
 
 fn tables(ids: core::ops::Range<u64>, obsoletes: u64) -> Arc<[TableSummary]> {
     ids.map(|id| TableSummary {
+        awaits_repair: false,
         id: TableId(id),
         group: 0,
         age: id,

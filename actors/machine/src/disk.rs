@@ -1,6 +1,7 @@
 //! Disk requests and their replies. A request is an effect and its reply a later event, so no machine blocks
 //! on the disk.
 
+use crate::damage::{Damage, DamagedTable, Repair};
 use crate::lsn::Lsn;
 use crate::memtable::{FrozenMemtable, UncompressedKeyspaces};
 use crate::table::{CompactionInputs, Group, StoredTable, TableId};
@@ -141,8 +142,8 @@ pub enum Feedback {
     RecoveredTables {
         /// The readable SSTables, in any order.
         tables: Vec<StoredTable>,
-        /// The partition groups that have an unreadable SSTable.
-        corrupt: Vec<Group>,
+        /// The SSTables whose index is unreadable.
+        corrupt: Vec<DamagedTable>,
     },
     /// Unflushed log records, in order. They may repeat states that an SSTable also contains.
     RecoveredLog {
@@ -192,11 +193,22 @@ pub enum Feedback {
     GroupCorrupt {
         /// The SSTable's partition group.
         group: Group,
+        /// The corrupt parts.
+        damage: Vec<Damage>,
     },
     /// Notifies a shard that a compaction failed repeatedly to read an SSTable, with an I/O error.
     GroupUnreadable {
         /// The SSTable's partition group.
         group: Group,
+        /// The unreadable part.
+        damage: Damage,
+    },
+    /// Notifies a shard that a repair has replaced a damaged SSTable, and corrected the Merkle deltas.
+    GroupRepaired {
+        /// The repair.
+        repair: Arc<Repair>,
+        /// All SSTables that the group has now, except those whose index is lost.
+        tables: Vec<StoredTable>,
     },
     /// All SSTables of a group were dropped, including those of flushes requested before the wipe.
     Wiped {

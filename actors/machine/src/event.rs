@@ -1,12 +1,14 @@
 //! The inputs of a machine: messages, disk replies and facts, with the state snapshots that facts carry.
 
 use crate::clock::ClockCorrection;
+use crate::damage::Repair;
 use crate::disk::Feedback;
 use crate::gc_pause::GcPause;
 use crate::lsn::Lsn;
 use crate::table::{Group, TableSummary};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use anser_model::merkle::TreeId;
 use anser_model::ring::{DcName, HeldHealing, MoveProgress, Record, Replicas};
 use anser_model::{NodeId, PartitionId, RingVersion};
@@ -233,8 +235,12 @@ pub struct ReplicaSummary {
     /// Incoming transfers: replicas that are moving to this node, or that must receive the data of a
     /// departing replica.
     pub arrivals: IncomingTransfers,
-    /// The number of holes: key ranges that corruption has made unreadable, and that serve no reads.
+    /// The number of holes: key ranges that corruption has made unreadable, and whose repair has not ended.
     pub holes: u32,
+    /// The partitions with a hole that serves no reads, because other replicas have not filled it yet.
+    pub hole_partitions: BTreeSet<PartitionId>,
+    /// The compactions that the filled holes wait for.
+    pub repairs: Vec<Arc<Repair>>,
     /// The partitions with a hole that has waited a long time for enough intact sources.
     pub stuck_holes: BTreeSet<PartitionId>,
     /// How many holes were found since the machine started.

@@ -10,6 +10,7 @@ extern crate alloc;
 mod byte_budget;
 mod clock;
 mod count;
+mod damage;
 mod disk;
 mod event;
 mod facts;
@@ -25,6 +26,7 @@ pub use clock::{CLOCK_JUMP_MS, ClockCorrection};
 pub use count::{
     ChannelCount, Count, LargeCollection, Op, OutcomeKind, PageCount, RegisterCount, TicketEnd, UpdateCount,
 };
+pub use damage::{Damage, DamagedPart, DamagedTable, Repair};
 pub use disk::{DiskClient, DiskRequest, FETCH_BYTES_MAX, Feedback, LogRecord, SlotName, Ticket};
 pub use event::{
     AcceptedLoss, ClockOffsets, DirectoryTrust, DiskSpace, Event, Fact, HintedTrees, IncomingTransfers,

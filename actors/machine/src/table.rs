@@ -1,6 +1,7 @@
 //! SSTable descriptions that shards, the compactor and the disk exchange. Each SSTable belongs to one shard
 //! and one partition group.
 
+use crate::damage::Repair;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -57,6 +58,8 @@ pub enum CompactionInputs {
         /// The value tables that its replacement no longer references.
         value_tables: Vec<TableId>,
     },
+    /// A damaged SSTable, to be rewritten without its bad blocks. The shard receives `GroupRepaired`.
+    Repair(Arc<Repair>),
 }
 
 impl CompactionInputs {
@@ -67,6 +70,7 @@ impl CompactionInputs {
             CompactionInputs::Single(table) | CompactionInputs::Relocation { table, .. } => {
                 core::slice::from_ref(table)
             }
+            CompactionInputs::Repair(repair) => core::slice::from_ref(&repair.sstable),
         }
     }
 }
@@ -107,6 +111,8 @@ pub struct TableSummary {
     pub values: Arc<[ValueReference]>,
     /// The referenced bytes that belong to dropped trees.
     pub dropped_values: u64,
+    /// Whether it is damaged, or no newer than a damaged SSTable of its group, and so must not be compacted.
+    pub awaits_repair: bool,
 }
 
 impl TableSummary {

@@ -181,7 +181,7 @@ impl Components {
                 self.shards.on_hints(shard, !trees.is_empty(), ring_version)
             }
             Fact::ReplicasChanged { shard, copies } => {
-                self.own_directory.on_rebuilding(shard, copies.joining.len());
+                self.own_directory.on_rebuilding(shard, copies.joining.len() + copies.hole_partitions.len());
                 self.shards.on_replicas(shard, copies);
             }
             // Published by this actor, or irrelevant to it.
@@ -231,6 +231,7 @@ impl Components {
             | Feedback::TablesReplaced { .. }
             | Feedback::GroupCorrupt { .. }
             | Feedback::GroupUnreadable { .. }
+            | Feedback::GroupRepaired { .. }
             | Feedback::Wiped { .. }
             | Feedback::TreesDropped { .. }
             | Feedback::Compacted { .. } => {}

@@ -9,12 +9,12 @@
 //!
 //! ```text
 //! replica         dispatches events, replies (by `OpTag`) and the shard's notices
-//! transfer        rebuild, rebalancing, anti-entropy repair and hinted handoff: fetches data from peers
+//! transfer        rebuild, holes, rebalancing, anti-entropy repair and hinted handoff: fetches from peers
 //! tombstone_gc    finds tombstones and erases them from all replicas
 //! request         reads and writes of keys, page scans, Merkle tree queries, stored hints
 //! recovery        startup; corrupt and unreadable SSTables
 //! shard           the core: storage engine, commit log, ring assignment, replica status, GC fence
-//! config, ids, requester
+//! config, ids, requester, span
 //! ```
 //!
 //! A lower module that must inform a higher one queues a `shard::Notice`, which the dispatcher delivers
@@ -33,6 +33,7 @@ mod replica;
 mod request;
 mod requester;
 mod shard;
+mod span;
 #[cfg(test)]
 mod tests;
 mod tombstone_gc;

@@ -9,13 +9,16 @@ use crate::shard::{Notice, Phase, Shard};
 use crate::tombstone_gc::{self, TombstoneGc};
 use crate::transfer::{RootsReport, Transfers};
 use alloc::vec::Vec;
-use anser_machine::{Event, Fact, Feedback, Lsn, Machine, Now, Outbox, SlotName, SpaceLevel, Ticket};
+use anser_machine::{
+    DamagedTable, Event, Fact, Feedback, Lsn, Machine, Now, Outbox, SlotName, SpaceLevel, Ticket,
+};
 use anser_model::merkle::{Tree, TreeId};
 use anser_model::{InstanceId, KeyspaceId, PartitionId};
 use anser_proto::sync::{SyncReply, SyncRequest};
 use anser_proto::{Body, Envelope, Refusal, Role, Tick};
 use anser_storage::StoreKey;
 use bytes::Bytes;
+use core::ops::Range;
 
 /// The replicas of one shard: every partition `p` of this node with `p % shards == shard`.
 pub struct Replica {
@@ -73,6 +76,16 @@ impl Replica {
     /// A key's state and log position, if it is in a memtable and would survive the loss of its SSTables.
     pub fn remembered(&self, key: &StoreKey) -> Option<(Bytes, Lsn)> {
         self.shard.engine.remembered(key)
+    }
+
+    /// The holes that serve no reads, as ranges of encoded store keys.
+    pub fn holes(&self) -> impl Iterator<Item = (PartitionId, Range<Bytes>)> {
+        self.shard.status.holes.unfilled().map(|keys| (keys.partition, keys.from.clone()..keys.to.clone()))
+    }
+
+    /// The SSTables with parts that the shard no longer reads.
+    pub fn damaged_tables(&self) -> &[DamagedTable] {
+        self.shard.engine.damaged()
     }
 
     fn on_message(&mut self, now: Now, envelope: Envelope, out: &mut Outbox) {
@@ -138,7 +151,11 @@ impl Replica {
         match feedback {
             Feedback::Durable { through } => shard.on_durable(now, through, out),
             Feedback::Flushed { tables, through } => shard.on_flushed(tables, through, out),
-            Feedback::TablesReplaced { removed, added } => shard.on_compacted(&removed, added, out),
+            Feedback::TablesReplaced { removed, added } => {
+                shard.on_compacted(&removed, added, out);
+                recovery::on_tables_removed(shard, &removed, out);
+            }
+            Feedback::GroupRepaired { repair, tables } => recovery::on_repaired(shard, &repair, tables, out),
             Feedback::ReadOnly => shard.on_read_only(out),
             Feedback::DiskFailed => shard.stop(Refusal::DiskFailed, out),
             Feedback::Fetched { ticket, blocks } => self.on_fetched(now, ticket, blocks, out),
@@ -148,10 +165,14 @@ impl Replica {
             Feedback::Loaded { slot: SlotName::ReplicaStatus, bytes } => {
                 recovery::on_status_loaded(shard, bytes.as_deref(), out);
             }
-            Feedback::RecoveredTables { tables, corrupt } => recovery.on_tables(shard, tables, &corrupt, out),
+            Feedback::RecoveredTables { tables, corrupt } => recovery.on_tables(shard, tables, corrupt, out),
             Feedback::RecoveredLog { records, next } => recovery.on_log(shard, now, &records, next, out),
-            Feedback::GroupCorrupt { group } => recovery::discard_group(shard, group, out),
-            Feedback::GroupUnreadable { group } => recovery.suspects.add(shard, now, group, None, out),
+            Feedback::GroupCorrupt { group, damage } => {
+                _ = recovery::on_corruption(shard, group, &damage, out)
+            }
+            Feedback::GroupUnreadable { group, damage } => {
+                _ = recovery.suspects.add(shard, now, group, damage, out)
+            }
             Feedback::Wiped { group } => recovery.wipes.on_wiped(shard, group, out),
             Feedback::Saved { slot: SlotName::ReplicaStatus } => {
                 shard.on_status_saved(out);
@@ -175,12 +196,13 @@ impl Replica {
         self.requests.on_fetched(&mut self.shard, now, ticket, blocks, out);
     }
 
-    /// A block is corrupt or unreadable. The read continues without its SSTable if recovery discards that,
-    /// and is refused otherwise.
+    /// A block is corrupt or unreadable. The read continues without it if recovery records the loss, and is
+    /// refused otherwise.
     fn on_fetch_failed(&mut self, now: Now, ticket: Ticket, is_corrupt: bool, out: &mut Outbox) {
         let Replica { shard, requests, recovery, .. } = self;
-        let Some(block) = requests.block_of(ticket).or(recovery.suspects.block_of(ticket)) else { return };
-        if recovery.on_bad_block(shard, now, block, is_corrupt, out) {
+        let damage = requests.damage_of(ticket).or_else(|| recovery.suspects.damage_of(ticket));
+        // Without a description, no request needs the block any more.
+        if damage.is_none_or(|damage| recovery.on_bad_block(shard, now, damage, is_corrupt, out)) {
             self.on_fetched(now, ticket, Vec::new(), out);
         } else {
             requests.on_fetch_failed(shard, ticket, out);
@@ -230,9 +252,10 @@ impl Replica {
         while let Some(notice) = shard.next_notice() {
             match notice {
                 Notice::KeyRepaired(op) => transfers.on_key_repaired(op),
-                Notice::PeersVerified(partition) => recovery.suspects.on_verified(shard, now, partition, out),
+                Notice::PeersVerified(keys) => recovery.suspects.on_verified(shard, now, &keys, out),
+                Notice::TreesRebuilt => roots.invalidate(),
                 Notice::GroupLost(group) => {
-                    recovery.on_group_lost(shard, group);
+                    recovery.on_group_lost(group);
                     transfers.on_group_lost(group);
                     roots.invalidate();
                 }

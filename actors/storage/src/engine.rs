@@ -6,6 +6,7 @@
 
 mod batch;
 mod block_range;
+mod damage;
 mod dropping;
 mod expiry;
 mod lookup;
@@ -25,14 +26,15 @@ use alloc::collections::{BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{
-    FrozenMemtable, Group, LogRecord, Lsn, MemtableEntry, MemtableKey, Separation, StoredTable, Superseded,
-    TableId, TableIndexes, TableSummary, UncompressedKeyspaces,
+    DamagedTable, FrozenMemtable, Group, LogRecord, Lsn, MemtableEntry, MemtableKey, Separation, StoredTable,
+    Superseded, TableId, TableIndexes, TableSummary, UncompressedKeyspaces,
 };
 use anser_model::KeyState;
 use anser_model::merkle::{Fingerprint, TreeId};
 pub use batch::{BATCH_KEYS_MAX, Batch, BatchStep, Found};
 pub use block_range::{BlockId, BlockRange};
 use bytes::Bytes;
+pub use damage::Extent;
 use dropping::{DROPS_MAX, is_dropped, trees_in};
 pub use lookup::{Lookup, Search};
 use merkle::MerkleTrees;
@@ -86,6 +88,8 @@ struct PendingFlush {
     wiped: Vec<Group>,
     /// Trees dropped since the freeze.
     dropped: Vec<DropSet>,
+    /// Whether it has entries from before the last change of the damaged SSTables.
+    predates_damage: bool,
 }
 
 /// The trees of one drop request.
@@ -110,6 +114,9 @@ pub struct Engine {
     flushing: VecDeque<PendingFlush>,
     tables: Tables,
     trees: MerkleTrees,
+    damaged: Vec<DamagedTable>,
+    /// Whether the active memtable has entries from before the last change of `damaged`.
+    active_predates_damage: bool,
     /// Drops in flight. SSTables that arrive before a drop's reply predate the drop.
     dropping: VecDeque<DropSet>,
     /// The optional indexes of new SSTables.
@@ -132,6 +139,8 @@ impl Engine {
             flushing: VecDeque::new(),
             tables: Tables::default(),
             trees: MerkleTrees::default(),
+            damaged: Vec::new(),
+            active_predates_damage: false,
             dropping: VecDeque::new(),
             indexes: TableIndexes::Nothing,
             plain: UncompressedKeyspaces::default(),
@@ -146,7 +155,8 @@ impl Engine {
     pub fn recovered_tables(&mut self, tables: Vec<StoredTable>) -> Result<(), BadTable> {
         self.tables = Tables::default();
         self.trees = MerkleTrees::default();
-        self.replace(&[], tables, true)
+        let groups = tables.iter().map(|table| table.group).collect();
+        self.replace(&[], tables, groups)
     }
 
     /// Replays unflushed log records in order, and calls `see` with each key and state.
@@ -223,12 +233,12 @@ impl Engine {
         (found, entries.next().map(|(key, _)| key.as_bytes().clone()))
     }
 
-    /// Whether the active memtable should be frozen: it is full, pins too much of the log, or pins too many
-    /// drop markers.
+    /// Whether the active memtable should be frozen: it is full, pins too much of the log or too many drop
+    /// markers, or delays a repair.
     pub fn is_due(&self) -> bool {
         let log_bytes = self.limits.memtable_bytes.saturating_mul(LOG_PER_MEMTABLE);
         let is_full = self.active.bytes() >= self.limits.memtable_bytes || self.active.logged() >= log_bytes;
-        is_full || self.active.drops() >= DROPS_MAX
+        is_full || self.active.drops() >= DROPS_MAX || self.is_active_outdated()
     }
 
     /// Freezes the active memtable if it is due and the flush queue has capacity. Returns the memtable to
@@ -254,6 +264,7 @@ impl Engine {
             through,
             wiped: Vec::new(),
             dropped: Vec::new(),
+            predates_damage: core::mem::take(&mut self.active_predates_damage),
         });
         Some((frozen, through))
     }
@@ -261,25 +272,27 @@ impl Engine {
     /// Replaces a frozen memtable with its SSTables.
     pub fn flushed(&mut self, tables: Vec<StoredTable>, through: Lsn) -> Result<(), BadTable> {
         self.flushing.retain(|flushing| flushing.through != through);
-        self.replace(&[], tables, false)
+        self.replace(&[], tables, BTreeSet::new())
     }
 
     /// Replaces the inputs of a compaction with its outputs.
     pub fn replaced(&mut self, removed: &[TableId], added: Vec<StoredTable>) -> Result<(), BadTable> {
-        self.replace(removed, added, false)
+        self.replace(removed, added, BTreeSet::new())
     }
 
+    /// Replaces SSTables. For the groups in `reloaded`, `added` has all SSTables, and the trees are built anew.
     fn replace(
         &mut self,
         removed: &[TableId],
         added: Vec<StoredTable>,
-        are_new: bool,
+        reloaded: BTreeSet<Group>,
     ) -> Result<(), BadTable> {
         self.generation += 1;
         let groups = added.iter().map(|table| table.group).collect();
         let dropping = &self.dropping;
         self.tables.replace(removed, added, |group| trees_in(dropping.iter(), group))?;
-        self.on_tables_added(&groups, are_new);
+        reloaded.iter().for_each(|group| self.build_trees(*group));
+        self.on_tables_added(&groups);
         self.cache.resize(self.limits.cache_bytes_given(self.tree_bytes() + self.index_bytes()));
         Ok(())
     }
@@ -295,7 +308,7 @@ impl Engine {
 
     /// The partition group of an SSTable, if the SSTable exists.
     pub fn group_of_table(&self, table: TableId) -> Option<Group> {
-        self.tables.group_of(table)
+        self.tables.get(table).map(|open| open.group())
     }
 
     /// Loads the active memtable's entries for these prefixes ([`StoreKey::first_word`]) into the CPU cache.
@@ -335,7 +348,7 @@ impl Engine {
 
     /// The SSTable statistics from which compactions are chosen.
     pub fn tables(&self) -> Arc<[TableSummary]> {
-        self.tables.summaries()
+        self.tables.summaries(|group, age| self.awaits_repair(group, age))
     }
 
     /// A key's state and LSN, if the key is in a memtable.

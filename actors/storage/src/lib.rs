@@ -17,6 +17,7 @@ pub mod compaction;
 pub mod conformance;
 mod dropped_trees;
 mod engine;
+mod mask;
 mod memtable;
 mod merkle_deltas;
 pub mod record;
@@ -25,10 +26,10 @@ mod store_key;
 pub mod table;
 
 pub use engine::{
-    BATCH_KEYS_MAX, Batch, BatchStep, BlockId, BlockRange, Engine, Found, LOG_PER_MEMTABLE, Limits, Lookup,
-    NeedsValues, Page, Scan, ScanStep, Search,
+    BATCH_KEYS_MAX, Batch, BatchStep, BlockId, BlockRange, Engine, Extent, Found, LOG_PER_MEMTABLE, Limits,
+    Lookup, NeedsValues, Page, Scan, ScanStep, Search,
 };
 pub use memtable::Memtable;
 pub use merkle_deltas::{MerkleDeltas, fingerprint_of};
-pub use store_key::{StoreKey, group_of, partitions_of};
+pub use store_key::{StoreKey, bounds_of, group_of, partitions_of};
 pub use table::{Expired, Stored};

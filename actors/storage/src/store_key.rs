@@ -6,6 +6,7 @@ use anser_machine::{Group, MemtableKey};
 use anser_model::ring::{KeyPosition, Record};
 use anser_model::{Key, KeyspaceId, PartitionId};
 use bytes::Bytes;
+use core::ops::Range;
 
 /// Bytes before the user's key: partition, keyspace and hash position.
 const PREFIX_BYTES: usize = 2 + 4 + 4;
@@ -21,6 +22,12 @@ pub fn group_of(partition: PartitionId) -> Group {
 pub fn partitions_of(group: Group) -> impl Iterator<Item = PartitionId> {
     let first = group.saturating_mul(GROUP_PARTITIONS);
     (first..=first.saturating_add(GROUP_PARTITIONS - 1)).map(PartitionId)
+}
+
+/// The range of a partition's encoded keys. No ring has enough partitions for the end to overflow.
+pub fn bounds_of(partition: PartitionId) -> Range<Bytes> {
+    let prefix = |partition: u16| Bytes::copy_from_slice(&partition.to_be_bytes());
+    prefix(partition.0)..prefix(partition.0.saturating_add(1))
 }
 
 /// A partition's bit in the bitmap of its group.

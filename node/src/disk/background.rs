@@ -4,6 +4,7 @@ use super::retry::retry_transient;
 use super::sled_trees::garbage;
 use super::store_trees::StoreTrees;
 use super::time_slice::TimeSlice;
+use anser_machine::TableId;
 use anser_storage::store::{Part, StoreError, TreeName, TreeStore, Visit};
 use bytes::Bytes;
 
@@ -31,6 +32,10 @@ impl TreeStore for BackgroundTrees<'_> {
     fn get(&self, tree: TreeName, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         self.yield_if_over();
         retry_transient(|| self.trees.get(tree, key))
+    }
+
+    fn salvage_chunk(&self, table: TableId, number: u32) -> Option<Bytes> {
+        self.trees.salvage_chunk(table, number)
     }
 
     fn put(&self, tree: TreeName, key: &[u8], value: &[u8]) -> Result<(), StoreError> {

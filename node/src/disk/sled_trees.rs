@@ -181,6 +181,11 @@ impl TreeStore for SledTrees {
         }
     }
 
+    fn salvage_chunk(&self, table: TableId, number: u32) -> Option<Bytes> {
+        let _call = self.probes.begin_delayed();
+        self.block_reader().chunk(table, number, Wait::Allowed)
+    }
+
     fn put(&self, name: TreeName, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         let _call = self.probes.begin_delayed();
         if value.len() > VALUE_BYTES_MAX {

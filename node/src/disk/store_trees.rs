@@ -8,6 +8,7 @@
 
 use super::segment_files::SegmentFiles;
 use super::sled_trees::SledTrees;
+use anser_machine::TableId;
 use anser_storage::store::{Part, StoreError, TreeName, TreeStore, Visit};
 use bytes::Bytes;
 use std::ops::ControlFlow;
@@ -76,6 +77,10 @@ impl TreeStore for StoreTrees {
             ControlFlow::Continue(())
         })?;
         Ok(found)
+    }
+
+    fn salvage_chunk(&self, table: TableId, number: u32) -> Option<Bytes> {
+        self.sled.salvage_chunk(table, number)
     }
 
     /// Records in a segment file must be appended in order. Empty values, which preallocate keys in sled, are

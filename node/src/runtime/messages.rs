@@ -73,6 +73,28 @@ pub(crate) fn log_rebuild(shard: u32, before: Option<&ReplicaSummary>, now: &Rep
     }
 }
 
+/// Logs the holes that a shard opens and closes, and those that wait for sources.
+pub(crate) fn log_holes(shard: u32, before: Option<&ReplicaSummary>, now: &ReplicaSummary) {
+    if now.holes_found > before.map_or(0, |before| before.holes_found) {
+        tracing::warn!(
+            shard,
+            holes = now.holes,
+            "some keys are corrupt on this node; restoring them from other replicas. Check the disk"
+        );
+    }
+    if now.holes == 0 && before.is_some_and(|before| before.holes > 0) {
+        tracing::info!(shard, "all corrupt keys are restored");
+    }
+    if before.is_none_or(|before| before.stuck_holes != now.stuck_holes) && !now.stuck_holes.is_empty() {
+        tracing::error!(
+            shard,
+            partitions = now.stuck_holes.len(),
+            "corrupt keys cannot be restored, because too few other replicas can supply them; start any node that \
+             is down, or else run `anser cluster accept-loss`"
+        );
+    }
+}
+
 /// The explanation for a node that was removed from its cluster.
 pub const REMOVED_REASON: &str = "this node was permanently removed from its cluster and serves no requests; to join again, it needs a new \
                            key (`anser certs node`) and an empty data directory";

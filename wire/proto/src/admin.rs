@@ -123,7 +123,7 @@ pub struct AccessDescription {
 pub struct ReplicasDescription {
     /// The node, with its current data directory.
     pub member: Member,
-    /// The partitions whose replicas on this node are incomplete.
+    /// The partitions whose replicas on this node are incomplete: lost, or with a hole that lacks sources.
     pub lost: Vec<PartitionId>,
     /// The trees whose only replica was on this node, and was lost.
     pub gone: Vec<TreeName>,

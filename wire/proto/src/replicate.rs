@@ -108,6 +108,28 @@ pub enum ReplicaRequest {
     ListRange(Box<ListRange>),
     /// Registers a waiter for a watch. Replies: `Armed`, and later at most one `Changed`.
     Arm(Box<Arm>),
+    /// Like `ReadPage`, for the part of a partition that the requester has lost to corruption. Reply: `Page` or
+    /// `PartialPage`.
+    ReadSpan {
+        /// The partition's GC generation on the requester.
+        gc_generation: GcGeneration,
+        /// The keys that remain to be read.
+        span: Box<KeySpan>,
+    },
+}
+
+/// Consecutive keys of a partition, in any of its keyspaces.
+///
+/// The bounds are compared with the keys in their stored form: partition, keyspace and hash position, all big
+/// endian, followed by the key. They need not be keys themselves.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct KeySpan {
+    /// The partition.
+    pub partition: PartitionId,
+    /// The inclusive lower bound.
+    pub from: Bytes,
+    /// The exclusive upper bound.
+    pub to: Bytes,
 }
 
 /// A key with its keyspace. A partition is ordered by keyspace, then key hash, then key.
@@ -224,6 +246,14 @@ pub enum ReplicaReply {
     Armed,
     /// A key that the waiter selects has changed. The waiter is removed.
     Changed,
+    /// Instead of `Page` or `Range`, if the replica has lost some keys of the page to corruption. It has the
+    /// other keys, but the requester must not count the replica as read.
+    PartialPage {
+        /// The keys outside the replica's holes and their states, in order.
+        entries: Vec<PageEntry>,
+        /// The key after which the next page starts; `None` if this is the last.
+        more: Option<PageKey>,
+    },
 }
 
 impl PageKey {
@@ -247,6 +277,7 @@ impl ReplicaRequest {
             ReplicaRequest::ListKeys(request) => request.keys.partition,
             ReplicaRequest::ListRange(request) => request.list.keys.partition,
             ReplicaRequest::Arm(request) => request.partition,
+            ReplicaRequest::ReadSpan { span, .. } => span.partition,
             ReplicaRequest::Register(request) => request.place.partition,
             ReplicaRequest::ApplyCommands(request) => request.place.partition,
         }
@@ -264,6 +295,7 @@ impl ReplicaRequest {
             ReplicaRequest::ListKeys(request) => request.payload_bytes(),
             ReplicaRequest::ListRange(request) => request.payload_bytes(),
             ReplicaRequest::Arm(request) => request.selection.payload_bytes(),
+            ReplicaRequest::ReadSpan { span, .. } => span.from.len() + span.to.len(),
             ReplicaRequest::Register(request) => request.payload_bytes(),
             ReplicaRequest::ApplyCommands(request) => request.payload_bytes(),
             ReplicaRequest::ReadNodes { nodes, .. } => size_of_val(nodes.as_slice()),
@@ -284,6 +316,7 @@ impl ReplicaReply {
             | ReplicaReply::State { .. }
             | ReplicaReply::Digest { .. }
             | ReplicaReply::Page { .. }
+            | ReplicaReply::PartialPage { .. }
             | ReplicaReply::Nodes { .. }
             | ReplicaReply::Keys(_)
             | ReplicaReply::Listed(_)
@@ -311,7 +344,9 @@ impl ReplicaReply {
             ReplicaReply::Listed(listing) => listing.payload_bytes(),
             ReplicaReply::Register(reply) => reply.payload_bytes(),
             ReplicaReply::Nodes { children } => size_of_val(children.as_slice()),
-            ReplicaReply::Page { entries, .. } | ReplicaReply::Range { entries, .. } => {
+            ReplicaReply::Page { entries, .. }
+            | ReplicaReply::PartialPage { entries, .. }
+            | ReplicaReply::Range { entries, .. } => {
                 entries.iter().map(|entry| entry.place.bytes() + entry.state.len()).sum()
             }
         }

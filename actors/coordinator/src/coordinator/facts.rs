@@ -50,8 +50,12 @@ impl Coordinator {
         out: &mut Outbox,
     ) {
         let before = self.summaries.insert(shard, summary.clone());
-        if before.map_or(!summary.losses.is_empty(), |before| before.losses != summary.losses) {
+        let before = before.unwrap_or_default();
+        if before.losses != summary.losses {
             self.broadcast(&Input::Loss(&summary.joining), now, out);
+        }
+        if before.holes_found != summary.holes_found {
+            self.broadcast(&Input::Loss(&summary.hole_partitions), now, out);
         }
     }
 

@@ -135,7 +135,10 @@ impl Components {
     }
 
     fn describe_lost_replicas(&self, cx: &Context) -> ReplicasDescription {
-        let lost = self.shards.replicas().flat_map(|replicas| replicas.joining.iter().copied());
+        let lost = self
+            .shards
+            .replicas()
+            .flat_map(|replicas| replicas.joining.union(&replicas.stuck_holes).copied());
         let gone = self.shards.replicas().flat_map(|replicas| &replicas.gone);
         let gone = gone.map(|&TreeId { partition, keyspace }| TreeName { partition, keyspace });
         ReplicasDescription { member: cx.local.config.member, lost: lost.collect(), gone: gone.collect() }

@@ -2,23 +2,27 @@
 //!
 //! At startup the shard loads its replica status, loads its SSTables and replays the commit log. It serves
 //! once the node has confirmed that the data directory is not stale. An unreadable log record stops the
-//! shard; an unreadable SSTable costs its partition group ([`corruption`]).
+//! shard; corruption in an SSTable opens [`holes`].
 //!
 //! Deliberately absent: rebuilding lost replicas, which is a transfer.
 
-mod corruption;
+mod holes;
 mod suspects;
+mod wipes;
 
 use crate::shard::{Notice, Phase, ReplicaStatus, Shard};
 use alloc::vec::Vec;
-use anser_machine::{DirectoryTrust, DiskRequest, Group, LogRecord, Lsn, Now, Outbox, SlotName, StoredTable};
+use anser_machine::{
+    Damage, DamagedTable, DirectoryTrust, DiskRequest, Group, LogRecord, Lsn, Now, Outbox, SlotName,
+    StoredTable,
+};
 use anser_model::KeyState;
 use anser_proto::Refusal;
-use anser_storage::{BlockId, StoreKey};
+use anser_storage::{Extent, StoreKey};
 use bytes::Bytes;
-use corruption::Wipes;
-pub(crate) use corruption::{discard_group, discard_table};
+pub(crate) use holes::{on_corrupt_part, on_corruption, on_repaired, on_tables_removed};
 use suspects::Suspects;
+use wipes::Wipes;
 
 /// The recovery state of a shard.
 #[derive(Debug, Default)]
@@ -27,6 +31,8 @@ pub(crate) struct Recovery {
     pub suspects: Suspects,
     /// Whether the node has confirmed that the data directory is not stale.
     is_directory_trusted: bool,
+    /// The SSTables whose index was unreadable at startup, until the ring tells what that costs.
+    unreadable: Vec<DamagedTable>,
 }
 
 /// Starts recovery, unless it has started already.
@@ -66,23 +72,52 @@ fn detect_lost_directory(shard: &mut Shard) {
 }
 
 impl Recovery {
-    /// Loads the SSTables, except those of groups that are corrupt or were discarded before the restart.
+    /// Loads the SSTables, except those of groups that were discarded before the restart.
     pub fn on_tables(
         &mut self,
         shard: &mut Shard,
         tables: Vec<StoredTable>,
-        corrupt: &[Group],
+        mut corrupt: Vec<DamagedTable>,
         out: &mut Outbox,
     ) {
         if shard.phase != Phase::LoadingTables {
             return;
         }
+        let listed =
+            |id| tables.iter().any(|table| table.id == id) || corrupt.iter().any(|table| table.id == id);
+        shard.status.holes.forget_tables(|id| !listed(id));
         if shard.engine.recovered_tables(tables).is_err() {
             return shard.stop(Refusal::DiskFailed, out);
         }
         shard.phase = Phase::ReplayingLog;
-        self.wipes.resume(shard, corrupt, out);
+        self.wipes.resume(shard, &Vec::from_iter(corrupt.iter().map(|table| table.group)));
+        corrupt.retain(|table| !shard.status.is_discarded(table.group));
+        self.unreadable = corrupt;
+        if !shard.status.holes.is_empty() {
+            holes::apply_damage(shard, out);
+        }
+        self.record_unreadable(shard, out);
         shard.reports.storage(&shard.engine, out);
+    }
+
+    /// Records the loss of the SSTables whose index is unreadable, once the ring is known.
+    fn record_unreadable(&mut self, shard: &mut Shard, out: &mut Outbox) {
+        if shard.assignment.is_none() {
+            return;
+        }
+        for table in core::mem::take(&mut self.unreadable) {
+            let group = table.group;
+            let is_recorded = if shard.can_keep_holes {
+                holes::open(shard, alloc::vec![Extent { table, keys: None }], out)
+            } else {
+                wipes::discard_group(shard, group, out);
+                shard.status.is_discarded(group)
+            };
+            if !is_recorded {
+                // Without the SSTable, reads would return the versions that it superseded.
+                return shard.stop(Refusal::DiskFailed, out);
+            }
+        }
     }
 
     /// Replays a batch of log records. The last batch has `next`, the position of the next append.
@@ -107,6 +142,10 @@ impl Recovery {
         let Some(next) = next else { return };
         shard.log.resume_at(next);
         shard.phase = Phase::Recovered;
+        if !shard.status.holes.is_empty() {
+            // The replayed records may predate the holes.
+            holes::apply_damage(shard, out);
+        }
         shard.reports.storage(&shard.engine, out);
         shard.reports.log_length(now, shard.log.synced_records(), out);
         self.serve_if_trusted(shard, out);
@@ -129,7 +168,7 @@ impl Recovery {
     }
 
     fn serve_if_trusted(&self, shard: &mut Shard, out: &mut Outbox) {
-        if shard.phase == Phase::Recovered && self.is_directory_trusted {
+        if shard.phase == Phase::Recovered && self.is_directory_trusted && self.unreadable.is_empty() {
             shard.phase = Phase::Serving;
             shard.flush_if_due(out);
             shard.notify(Notice::Reassigned);
@@ -142,28 +181,29 @@ impl Recovery {
         self.suspects = Suspects::default();
         detect_lost_directory(shard);
         shard.status.save_if_due(out);
+        self.record_unreadable(shard, out);
+        self.serve_if_trusted(shard, out);
     }
 
-    /// Handles a block that is corrupt or could not be read. Returns whether its SSTable is gone now.
+    /// Handles a block that is corrupt or could not be read. Returns whether lookups now avoid it.
     #[must_use]
     pub fn on_bad_block(
         &mut self,
         shard: &mut Shard,
         now: Now,
-        block: BlockId,
+        damage: Damage,
         is_corrupt: bool,
         out: &mut Outbox,
     ) -> bool {
-        match shard.engine.group_of_table(block.sstable) {
-            Some(group) if is_corrupt => discard_group(shard, group, out),
-            Some(group) => self.suspects.add(shard, now, group, Some(block), out),
-            None => {}
+        match shard.engine.group_of_table(damage.sstable) {
+            Some(group) if is_corrupt => on_corruption(shard, group, &[damage], out),
+            Some(group) => self.suspects.add(shard, now, group, damage, out),
+            None => true,
         }
-        shard.engine.group_of_table(block.sstable).is_none()
     }
 
-    pub fn on_group_lost(&mut self, shard: &Shard, group: Group) {
+    pub fn on_group_lost(&mut self, group: Group) {
         self.suspects.remove(group);
-        self.wipes.on_group_lost(shard, group);
+        self.wipes.on_group_lost(group);
     }
 }

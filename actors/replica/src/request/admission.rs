@@ -16,7 +16,7 @@ use anser_proto::replicate::KeyLocation;
 use anser_proto::{Refusal, Role};
 use core::cmp::Ordering;
 
-/// Checks an operation on a key. A lost replica accepts replicated writes only.
+/// Checks an operation on a key. A lost replica accepts replicated writes only, and so does a hole.
 pub(super) fn admit_operation(shard: &Shard, hints: &Hints, operation: &Operation) -> Result<(), Refusal> {
     let ring = shard.serving()?;
     let KeyLocation { partition, keyspace, gc_generation } = operation.place;
@@ -45,11 +45,26 @@ pub(super) fn admit_operation(shard: &Shard, hints: &Hints, operation: &Operatio
     if !is_responsible || ring.partition_of(keyspace, &operation.key) != partition {
         return Err(Refusal::NotServing);
     }
+    check_holes(shard, ring, operation)?;
     check_gc_generation(shard, gc_generation)
 }
 
+/// Refuses an operation that depends on the stored state of a key in a hole (I-140).
+fn check_holes(shard: &Shard, ring: &Assignment, operation: &Operation) -> Result<(), Refusal> {
+    let KeyLocation { partition, keyspace, .. } = operation.place;
+    let holes = &shard.status.holes;
+    if holes.is_empty() || !holes.lacks_key(partition, &ring.store_key(partition, keyspace, &operation.key)) {
+        return Ok(());
+    }
+    match operation.action {
+        Action::Store(_) | Action::Erase(_) => Ok(()),
+        Action::Register(_) => Err(Refusal::Lost),
+        Action::Mint(_) | Action::Update(_) | Action::Read(_) => Err(Refusal::NotServing),
+    }
+}
+
 /// Checks a `Confirm`, which concerns a whole tree. Its GC generation does not matter, since a quorum of one
-/// generation remains a quorum.
+/// generation remains a quorum. Nor does a hole, which has changed the owner ID.
 pub(super) fn admit_confirm(
     shard: &Shard,
     requester: &Requester,

@@ -8,9 +8,9 @@ use crate::requester::Requester;
 use crate::shard::Shard;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use anser_machine::{Outbox, Ticket};
+use anser_machine::{Damage, Outbox, Ticket};
 use anser_proto::Refusal;
-use anser_storage::{BlockId, Search, StoreKey};
+use anser_storage::{Search, StoreKey};
 
 /// The lookups in flight, and the operations queued behind each.
 #[derive(Default)]
@@ -59,8 +59,8 @@ impl Fetches {
         self.searches.insert(ticket, search);
     }
 
-    pub fn block_of(&self, ticket: Ticket) -> Option<BlockId> {
-        self.searches.get(&ticket).map(Search::block_id)
+    pub fn damage_of(&self, ticket: Ticket) -> Option<Damage> {
+        self.searches.get(&ticket).map(Search::damage)
     }
 
     pub fn take_search(&mut self, ticket: Ticket) -> Option<Search> {

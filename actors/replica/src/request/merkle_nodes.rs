@@ -1,10 +1,11 @@
 //! Answers another replica's queries for Merkle tree nodes.
+//!
+//! A node that overlaps a hole has a hash that matches none, so the requester compares its keys, and learns of the hole.
 
 use super::admission::{admit_transfer, check_intact};
 use crate::requester::Requester;
 use crate::shard::Shard;
-use alloc::vec::Vec;
-use anser_model::merkle::{FAN_OUT, TreeId, short};
+use anser_model::merkle::{FAN_OUT, TreeId};
 use anser_model::{GcGeneration, KeyspaceId};
 use anser_proto::Refusal;
 use anser_proto::replicate::{NODES_MAX, ReplicaReply};
@@ -24,13 +25,7 @@ pub(super) fn read(
         return Err(Refusal::NotAllowed);
     }
     check_intact(shard, requester, Some(keyspace))?;
-    let children = match shard.merkle_tree(TreeId { partition: requester.partition, keyspace }) {
-        None => alloc::vec![0; nodes.len() * FAN_OUT],
-        Some(tree) if tree.depth() <= level => Vec::new(),
-        Some(tree) => {
-            let children = nodes.iter().flat_map(|node| tree.children(level, *node));
-            children.map(|(_, child)| short(child.hash)).collect()
-        }
-    };
+    let tree = TreeId { partition: requester.partition, keyspace };
+    let children = nodes.iter().flat_map(|node| shard.child_hashes(tree, level, *node)).collect();
     Ok(ReplicaReply::Nodes { children })
 }

@@ -24,15 +24,15 @@ mod scans;
 mod throttle;
 mod update;
 
-use crate::recovery::{discard_group, discard_table};
+use crate::recovery::on_corrupt_part;
 use crate::requester::Requester;
 use crate::shard::{Notice, Shard, StoredState};
 use alloc::vec::Vec;
-use anser_machine::{Count, Now, Outbox, Ticket};
+use anser_machine::{Count, Damage, Now, Outbox, Ticket};
 use anser_proto::register::RegisterAction;
 use anser_proto::replicate::ReplicaRequest;
 use anser_proto::{Body, Envelope, Refusal, Role};
-use anser_storage::{BlockId, Lookup, Search, StoreKey, Stored, group_of};
+use anser_storage::{Lookup, Search, StoreKey, Stored};
 use bytes::Bytes;
 use fetches::Fetches;
 pub(crate) use hints::Hints;
@@ -60,9 +60,9 @@ enum LookupStep {
     /// The entry of the key. If it is a head, the search continues to the complete state.
     Found(StoredState, Option<Search>),
     NeedsBlock(Search),
-    /// An SSTable was corrupt. If its group was discarded, a new lookup succeeds without it.
+    /// An SSTable was corrupt. If the loss was recorded, a new lookup avoids the damage.
     Corrupt {
-        is_discarded: bool,
+        is_recorded: bool,
     },
 }
 
@@ -80,8 +80,8 @@ impl LookupStep {
                 let Some(head) = search.head().cloned() else { return LookupStep::NeedsBlock(search) };
                 return LookupStep::Found(StoredState::flushed(Stored::Head(head)), Some(search));
             }
-            Lookup::Corrupt { table, .. } => {
-                return LookupStep::Corrupt { is_discarded: discard_table(shard, table, out) };
+            Lookup::Corrupt(damage) => {
+                return LookupStep::Corrupt { is_recorded: on_corrupt_part(shard, damage, out) };
             }
         };
         LookupStep::Found(stored, None)
@@ -149,6 +149,10 @@ impl Requests {
                 let request = PageRequest { requester, gc_generation, filter: PageFilter::After(after) };
                 return self.scans.on_request(shard, now, request, out);
             }
+            ReplicaRequest::ReadSpan { gc_generation, span } => {
+                let request = PageRequest { requester, gc_generation, filter: PageFilter::Span(*span) };
+                return self.scans.on_request(shard, now, request, out);
+            }
             ReplicaRequest::ReadRange { gc_generation, range, except, .. } => {
                 let filter = PageFilter::Range { range, except: except.into_iter().collect() };
                 return self.scans.on_request(
@@ -214,8 +218,8 @@ impl Requests {
                 }
             }
             LookupStep::NeedsBlock(search) => Some(search),
-            LookupStep::Corrupt { is_discarded: true } => return self.submit(shard, now, operation, out),
-            LookupStep::Corrupt { is_discarded: false } => {
+            LookupStep::Corrupt { is_recorded: true } => return self.submit(shard, now, operation, out),
+            LookupStep::Corrupt { is_recorded: false } => {
                 return shard.refuse(&operation.requester, Refusal::DiskFailed, out);
             }
         };
@@ -244,7 +248,7 @@ impl Requests {
         stored: &mut StoredState,
         out: &mut Outbox,
     ) -> Execution {
-        let Operation { requester, place, action, .. } = operation;
+        let Operation { requester, action, .. } = operation;
         let old_lsn = stored.lsn;
         let is_head = matches!(stored.entry, Some(Stored::Head(_)));
         let result = operation.execute(shard, now, key, stored, out);
@@ -264,7 +268,7 @@ impl Requests {
             Err(OperationError::Refused(refusal)) => requester.refuse(refusal, requester.ring_version, out),
             Err(OperationError::CorruptState) => {
                 match stored.lsn {
-                    None => discard_group(shard, group_of(place.partition), out),
+                    None => _ = shard.engine.damage_at(key).map(|damage| on_corrupt_part(shard, damage, out)),
                     Some(_) => shard.stop(Refusal::DiskFailed, out),
                 }
                 shard.refuse(requester, Refusal::DiskFailed, out);
@@ -277,17 +281,17 @@ impl Requests {
         Execution::Finished
     }
 
-    /// The block that a lookup or scan reads with `ticket`.
-    pub fn block_of(&self, ticket: Ticket) -> Option<BlockId> {
+    /// The damage, should the block that a lookup or scan reads with `ticket` be bad.
+    pub fn damage_of(&self, ticket: Ticket) -> Option<Damage> {
         let scanned =
-            || [&self.scans, &self.listings, &self.ranges].iter().find_map(|scans| scans.block_of(ticket));
-        self.fetches.block_of(ticket).or_else(scanned)
+            || [&self.scans, &self.listings, &self.ranges].iter().find_map(|scans| scans.damage_of(ticket));
+        self.fetches.damage_of(ticket).or_else(scanned)
     }
 
     /// The scans among which one may have issued `ticket`.
     fn scans_of(&mut self, ticket: Ticket) -> &mut Scans {
         let others = [&mut self.listings, &mut self.ranges];
-        others.into_iter().find(|scans| scans.block_of(ticket).is_some()).unwrap_or(&mut self.scans)
+        others.into_iter().find(|scans| scans.has_issued(ticket)).unwrap_or(&mut self.scans)
     }
 
     /// Resumes the lookup or scan that waited for `blocks`, which is empty if the SSTable no longer exists.
@@ -312,9 +316,9 @@ impl Requests {
             lookup = match LookupStep::new(shard, lookup, out) {
                 LookupStep::Found(stored, rest) => break (stored, rest),
                 LookupStep::NeedsBlock(search) => return self.fetches.read_block(shard, search, out),
-                // The key's group has no SSTables left, so the second lookup is the last.
-                LookupStep::Corrupt { is_discarded: true } => shard.engine.lookup(&key, out),
-                LookupStep::Corrupt { is_discarded: false } => return self.fetches.fail(shard, &key, out),
+                // Each repetition avoids one more of the key's few blocks.
+                LookupStep::Corrupt { is_recorded: true } => shard.engine.lookup(&key, out),
+                LookupStep::Corrupt { is_recorded: false } => return self.fetches.fail(shard, &key, out),
             };
         };
         let operations = self.fetches.dequeue(shard, &key).into_iter();

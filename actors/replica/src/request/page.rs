@@ -5,6 +5,7 @@ use super::listing;
 use crate::requester::Requester;
 use crate::shard::Shard;
 use crate::shard::assignment::Assignment;
+use crate::span;
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -14,7 +15,7 @@ use anser_model::state::BadState;
 use anser_model::{GcGeneration, Key, KeyspaceId, PartitionId};
 use anser_proto::Refusal;
 use anser_proto::range::{KeyBounds, LISTED_KEYS_MAX};
-use anser_proto::replicate::{PageEntry, PageKey, ReplicaReply};
+use anser_proto::replicate::{KeySpan, PageEntry, PageKey, ReplicaReply};
 use anser_proto::scan::{KeySelection, ListKeys};
 use anser_proto::sync::KeyRange;
 use anser_storage::{Page, Scan, StoreKey, Stored};
@@ -36,6 +37,8 @@ pub(super) struct PageRequest {
 pub(super) enum PageFilter {
     /// All keys after the end of the previous page, or from the start of the partition.
     After(Option<PageKey>),
+    /// The keys between two stored keys.
+    Span(KeySpan),
     /// The keys of a range, except those with these fingerprints.
     Range { range: KeyRange, except: BTreeSet<u64> },
     /// The keys that a quorum scan selects. In a grouped keyspace it has key bounds.
@@ -83,7 +86,7 @@ impl PageRequest {
 
     pub fn admit(&self, shard: &Shard) -> Result<(), Refusal> {
         let keyspace = match &self.filter {
-            PageFilter::After(_) => None,
+            PageFilter::After(_) | PageFilter::Span(_) => None,
             PageFilter::Range { range, .. } => Some(range.keyspace),
             PageFilter::Listing(request, _) => {
                 return admit_listing(shard, &self.requester, request.keys.keyspace, self.gc_generation);
@@ -109,6 +112,10 @@ impl PageRequest {
             PageFilter::After(None) => Bounds { from: at(KeyspaceId(0), 0), to: partition_end(partition) },
             PageFilter::After(Some(last)) => {
                 Bounds { from: behind(last.keyspace, &last.key), to: partition_end(partition) }
+            }
+            PageFilter::Span(keys) => {
+                let KeySpan { from, to, .. } = span::within(partition, &keys.from, Some(&keys.to));
+                Bounds { from, to: Some(to) }
             }
             PageFilter::Range { range: KeyRange { keyspace, from, to, after, until }, .. } => {
                 let start = after.as_ref().map_or_else(|| at(*keyspace, *from), |key| behind(*keyspace, key));
@@ -149,7 +156,7 @@ impl PageRequest {
             return false;
         }
         match &self.filter {
-            PageFilter::After(_) => !self.is_from_self(),
+            PageFilter::After(_) | PageFilter::Span(_) => !self.is_from_self(),
             PageFilter::Range { except, .. } => !self.is_from_self() && is_missing(except, key, entry),
             PageFilter::Listing(request, _) => listing::needs_values(request, key, entry),
         }
@@ -175,14 +182,52 @@ impl PageRequest {
         Ok(entries)
     }
 
+    /// The reply with a page. `has_hole` tells whether some keys in its range are lost.
     pub fn reply(
+        &self,
+        page: Page<Stored>,
+        has_hole: bool,
+        shard: &Shard,
+        due_by_ms: Option<u64>,
+    ) -> Result<ReplicaReply, Refusal> {
+        let reply = match has_hole && !self.is_from_self() {
+            true if self.is_listing() => return Err(Refusal::NotServing),
+            true => self.partial_reply(page, shard, due_by_ms),
+            false => self.complete_reply(page, shard, due_by_ms),
+        };
+        reply.map_err(|_| Refusal::DiskFailed)
+    }
+
+    /// Sends what lies outside the holes, in a form that the requester cannot take for everything (I-143).
+    fn partial_reply(
+        &self,
+        page: Page<Stored>,
+        shard: &Shard,
+        due_by_ms: Option<u64>,
+    ) -> Result<ReplicaReply, BadState> {
+        let last = page.entries.last().filter(|_| page.more).and_then(|(key, _)| key.parts());
+        let more = last.map(|(_, keyspace, key)| PageKey { keyspace, key });
+        let is_sent = |(key, entry): &(StoreKey, Stored)| {
+            let is_wanted = match &self.filter {
+                PageFilter::Range { except, .. } => is_missing(except, key, entry),
+                PageFilter::After(_) | PageFilter::Span(_) | PageFilter::Listing(..) => true,
+            };
+            is_wanted && !shard.status.holes.lacks_key(self.requester.partition, key)
+        };
+        Ok(ReplicaReply::PartialPage {
+            entries: self.page_entries(page.entries.into_iter().filter(is_sent), due_by_ms)?,
+            more,
+        })
+    }
+
+    fn complete_reply(
         &self,
         page: Page<Stored>,
         shard: &Shard,
         due_by_ms: Option<u64>,
     ) -> Result<ReplicaReply, BadState> {
         Ok(match &self.filter {
-            PageFilter::After(_) => ReplicaReply::Page {
+            PageFilter::After(_) | PageFilter::Span(_) => ReplicaReply::Page {
                 entries: self.page_entries(page.entries.into_iter(), due_by_ms)?,
                 more: page.more,
             },

@@ -2,19 +2,21 @@
 //!
 //! A scan stays open between pages and reads ahead, so consecutive pages read no block twice.
 //!
-//! Invariant: only an intact replica returns pages to other nodes, and a page is sent only once all of it is
-//! durable. The numbers of active, idle and waiting scans are bounded.
+//! Invariant: only an intact replica returns pages to other nodes, a page says whether it has a hole, and it is
+//! sent only once all of it is durable. The numbers of active, idle and waiting scans are bounded.
 
 use super::page::{Bounds, PageFilter, PageRequest, partition_end};
 use super::throttle::Throttle;
-use crate::recovery::discard_table;
+use crate::recovery::on_corrupt_part;
 use crate::requester::Requester;
 use crate::shard::Shard;
+use crate::span;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
-use anser_machine::{Now, Outbox, Ticket};
+use anser_machine::{Damage, Now, Outbox, Ticket};
+use anser_proto::replicate::KeySpan;
 use anser_proto::{Refusal, Tick};
-use anser_storage::{BlockId, BlockRange, Scan, ScanStep};
+use anser_storage::{BlockRange, Scan, ScanStep};
 use bytes::Bytes;
 
 /// Maximum number of pages assembled concurrently.
@@ -38,6 +40,15 @@ struct OpenScan {
     /// The time by which the page's states are shrunk. It is fixed, since their values are not read.
     due_by_ms: Option<u64>,
     last_used: Tick,
+}
+
+/// The keys that a page covers, given those that remained before it, and after it unless it is the last.
+fn covered(before: KeySpan, after: Option<KeySpan>) -> KeySpan {
+    match after {
+        None => before,
+        Some(after) if after.from != before.from => KeySpan { to: after.from, ..before },
+        Some(after) => KeySpan { from: after.to, ..before },
+    }
 }
 
 /// The open scans of a shard.
@@ -145,6 +156,11 @@ impl Scans {
             return shard.refuse(&requester, refusal, out);
         }
         let due_by_ms = open.due_by_ms;
+        let remaining = |scan: &Scan| {
+            let (from, to) = scan.remaining();
+            span::within(requester.partition, from, to)
+        };
+        let before = (!shard.status.holes.is_empty()).then(|| remaining(&open.scan));
         let stays_open = loop {
             match shard
                 .engine
@@ -156,10 +172,13 @@ impl Scans {
                         request.is_listing() && open.scan.held_bytes() > IDLE_LISTING_BYTES_MAX;
                     let lsn = page.lsn;
                     let continues = page.more && !is_too_large && !request.is_foreground();
-                    let Ok(reply) = request.reply(page, shard, due_by_ms) else {
-                        return shard.refuse(&requester, Refusal::DiskFailed, out);
-                    };
-                    shard.log.return_when_synced(&requester, reply, lsn, out);
+                    let covered =
+                        before.map(|before| covered(before, page.more.then(|| remaining(&open.scan))));
+                    let has_hole = covered.is_some_and(|keys| shard.status.holes.lacks_part_of(&keys));
+                    match request.reply(page, has_hole, shard, due_by_ms) {
+                        Ok(reply) => shard.log.return_when_synced(&requester, reply, lsn, out),
+                        Err(refusal) => return shard.refuse(&requester, refusal, out),
+                    }
                     break continues;
                 }
                 ScanStep::Fetch(ranges) => {
@@ -173,9 +192,9 @@ impl Scans {
                         break true;
                     }
                 }
-                ScanStep::Corrupt { table, .. } => {
-                    // The page fails whether or not the SSTable can be discarded.
-                    let _ = discard_table(shard, table, out);
+                ScanStep::Corrupt(damage) => {
+                    // The page fails whether or not the loss can be recorded.
+                    let _ = on_corrupt_part(shard, damage, out);
                     return shard.refuse(&requester, Refusal::NotServing, out);
                 }
             }
@@ -185,9 +204,14 @@ impl Scans {
         }
     }
 
-    /// The first block that `ticket` reads, if it belongs to a scan.
-    pub(super) fn block_of(&self, ticket: Ticket) -> Option<BlockId> {
-        self.reads.get(&ticket).map(|(_, range)| range.first())
+    pub(super) fn has_issued(&self, ticket: Ticket) -> bool {
+        self.reads.contains_key(&ticket)
+    }
+
+    /// The damage, should the first block that a scan reads with `ticket` be bad.
+    pub(super) fn damage_of(&self, ticket: Ticket) -> Option<Damage> {
+        let (id, range) = self.reads.get(&ticket)?;
+        self.open.get(id)?.scan.damage_in(range)
     }
 
     pub(super) fn on_fetched(

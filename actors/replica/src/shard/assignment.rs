@@ -8,6 +8,7 @@
 //! because the joining one may still lack older writes.
 
 use crate::config::ReplicaConfig;
+use crate::span;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -15,6 +16,7 @@ use anser_model::level::ReplicaSite;
 use anser_model::merkle::TreeId;
 use anser_model::ring::{DcName, Durability, Keyspace, MemberState, Move, QuorumKind, Record, Replicas};
 use anser_model::{DirectoryId, Key, KeyspaceId, KeyspaceName, NodeId, PartitionId, RingVersion};
+use anser_proto::replicate::KeySpan;
 use anser_storage::StoreKey;
 
 /// One shard's view of a ring record, precomputed so that admitting a request takes only lookups.
@@ -227,11 +229,11 @@ impl Assignment {
         })
     }
 
-    /// The current replica sets of a partition, each with whether it is linearizable: one for each
-    /// combination of replication setting and mode under which this shard holds the partition.
-    pub fn replica_sets(&self, partition: PartitionId) -> Vec<(Vec<ReplicaSite>, bool)> {
-        let held =
-            self.record.keyspaces.iter().filter(|keyspace| self.accepts_writes(keyspace.id, partition));
+    /// The current replica sets of some keys, each with whether it is linearizable: one for each combination of
+    /// replication setting and mode under which this shard holds any of them.
+    pub fn replica_sets(&self, keys: &KeySpan) -> Vec<(Vec<ReplicaSite>, bool)> {
+        let partition = keys.partition;
+        let held = self.trees_in(keys).filter_map(|tree| self.record.keyspace_by_id(tree.keyspace));
         let kinds: BTreeSet<(&Replicas, bool)> =
             held.map(|keyspace| (&keyspace.replicas, self.is_linearizable(keyspace.id))).collect();
         let sites = |profile| self.record.placement.sites(profile, partition);
@@ -282,6 +284,16 @@ impl Assignment {
     pub fn trees_of(&self, partition: PartitionId) -> impl Iterator<Item = TreeId> + '_ {
         let held = self.keyspaces.iter().filter(move |(_, entry)| entry.writable.contains(partition));
         held.map(move |(&keyspace, _)| TreeId { partition, keyspace })
+    }
+
+    /// Those of these trees that a span overlaps.
+    pub fn trees_in<'a>(&'a self, keys: &'a KeySpan) -> impl Iterator<Item = TreeId> + 'a {
+        self.trees_of(keys.partition).filter(|tree| span::overlap(&span::of_tree(*tree), keys))
+    }
+
+    /// Whether the ring has a partition with this number.
+    pub fn has_partition(&self, partition: PartitionId) -> bool {
+        partition.0 < self.record.partitions
     }
 
     /// Whether a node is a member in another data centre.

@@ -13,7 +13,9 @@ pub(crate) mod disk_space;
 mod early_flush;
 mod expiry;
 pub(crate) mod fence;
+pub(crate) mod hashes;
 mod log_tail;
+mod loss;
 pub(crate) mod pending;
 mod reports;
 mod status;
@@ -32,7 +34,7 @@ use anser_machine::{
 use anser_model::merkle::{Fingerprint, Tree, TreeId};
 use anser_model::ring::Record;
 use anser_model::{DotAuthor, GcGeneration, KeyState, NodeId, PartitionId, RingVersion};
-use anser_proto::replicate::ReplicaRequest;
+use anser_proto::replicate::{KeySpan, ReplicaRequest};
 use anser_proto::{Address, Body, Capability, Envelope, OpId, Refusal, Role, Tick, Version};
 use anser_storage::{Engine, StoreKey, Stored, record};
 use assignment::Assignment;
@@ -44,7 +46,7 @@ use fence::Fence;
 use log_tail::LogTail;
 use pending::Budget;
 use reports::Reports;
-pub(crate) use status::ReplicaStatus;
+pub(crate) use status::{HoleId, ReplicaStatus};
 use tombstones::TombstoneIndex;
 use waiters::Waiters;
 
@@ -67,12 +69,14 @@ pub(crate) enum Phase {
 }
 
 /// A change that other parts of the replica must react to before the step ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Notice {
     /// A state that the shard submitted to itself under this operation ID changed a key.
     KeyRepaired(OpId),
-    /// The other replicas of a partition with suspect SSTables were read in full.
-    PeersVerified(PartitionId),
+    /// The other replicas of the keys of a suspect block were read in full.
+    PeersVerified(KeySpan),
+    /// Merkle trees have changed without a write.
+    TreesRebuilt,
     /// The SSTables of a partition group were discarded.
     GroupLost(Group),
     /// The shard adopted a ring record or started to serve, so stored data may no longer be its own.
@@ -139,6 +143,8 @@ pub(crate) struct Shard {
     pub waiters: Waiters,
     /// Whether every member supports paged collections.
     pub can_page: bool,
+    /// Whether every member supports holes.
+    pub can_keep_holes: bool,
     pub minter: Minter,
     pub ids: Ids,
     pub reports: Reports,
@@ -162,6 +168,7 @@ impl Shard {
             expiry_clock: ExpiryClock::default(),
             waiters: Waiters::default(),
             can_page: false,
+            can_keep_holes: false,
             minter: Minter { author, counter: 0 },
             ids: Ids::new(config.generation),
             reports: Reports::new(config.shard),
@@ -294,6 +301,7 @@ impl Shard {
         self.engine.enable_indexes(if has_stubs { TableIndexes::Expiry } else { TableIndexes::Tombstones });
         self.expiry_clock.has_stubs |= has_stubs;
         self.can_page |= version.supports(Capability::Pages);
+        self.can_keep_holes |= version.supports(Capability::Holes);
         if version.supports(Capability::ValueTables) {
             self.engine.separate_values(self.config.limits.separation);
         }
@@ -364,6 +372,7 @@ impl Shard {
         // A wipe could delete the new SSTables. For log replay, see `Engine::recovered_log`.
         if !self.status.is_wiping()
             && !self.status.is_saving_writers()
+            && !self.status.is_recording_holes()
             && self.is_serving()
             && let Some((frozen, through)) = freeze(&mut self.engine)
         {
@@ -390,6 +399,10 @@ impl Shard {
         tables.retain(|table| !self.status.is_discarded(table.group));
         if self.engine.flushed(tables, through).is_err() {
             return self.stop(Refusal::DiskFailed, out);
+        }
+        if !self.status.holes.is_empty() {
+            // Their repairs may have waited for this flush.
+            self.notify(Notice::StatusChanged);
         }
         self.flush_if_due(out);
         self.reports.storage(&self.engine, out);

@@ -1,5 +1,5 @@
-//! The durable status of a shard's replicas: which are lost, which groups must be wiped, the GC fence and the
-//! [writer IDs](writers).
+//! The durable status of a shard's replicas: which are lost, their [holes], which groups must be wiped, the GC
+//! fence and the [writer IDs](writers).
 //!
 //! The status is stored in one slot. Its saves share a queue with the log appends.
 //!
@@ -7,45 +7,27 @@
 //! merged without them is in the log. A rebuilt partition serves again only once that mark is durably
 //! cleared.
 
+mod holes;
+mod slot;
 mod sole_replicas;
 mod writers;
 
-use super::assignment::Assignment;
+use super::assignment::{Assignment, IncomingMove};
 use super::fence::Fence;
+use crate::span;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use anser_machine::{DiskRequest, Group, Outbox, ReplicaSummary, SlotName};
+use anser_machine::{DamagedTable, DiskRequest, Group, Outbox, ReplicaSummary, SlotName};
 use anser_model::merkle::TreeId;
 use anser_model::ring::MoveProgress;
 use anser_model::{DirectoryId, PartitionId};
+use anser_proto::replicate::KeySpan;
 use bytes::Bytes;
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use sole_replicas::{LostSoleReplicas, StoredTrees};
-use writers::{StoredWriters, Writers};
-
-/// The newest slot format. It is written only while there are writer IDs, which need protocol version 3.
-const FORMAT_WITH_WRITERS: u8 = 3;
-/// The format of protocol version 2.
-const FORMAT_FENCED: u8 = 2;
-/// The format of protocol version 1. It is still written while there is no fence and no lost sole replica.
-const FORMAT_UNFENCED: u8 = 1;
-
-/// The slot in format 1.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct SlotV1 {
-    ring_directory: Option<DirectoryId>,
-    lost: BTreeSet<PartitionId>,
-    wiping: BTreeSet<Group>,
-}
-
-/// The slot in format 2. In format 3, the writer IDs follow.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct SlotV2 {
-    content: SlotV1,
-    fence: Option<Fence>,
-    lost_sole: StoredTrees,
-}
+pub(crate) use holes::HoleId;
+use holes::Holes;
+use slot::{Slot, SlotV1, SlotV2};
+use sole_replicas::LostSoleReplicas;
+use writers::Writers;
 
 /// The progress of wiping a discarded group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,6 +66,7 @@ pub(crate) struct ReplicaStatus {
     /// Whether `lost_sole` has unsaved trees that a restart could not derive from the ring.
     has_unsaved_loss: bool,
     wiping: BTreeMap<Group, WipeState>,
+    pub holes: Holes,
     /// They share the slot, so that one save records a loss and discards the affected IDs.
     pub writers: Writers,
     /// The number of the last save that changed the writer IDs.
@@ -105,17 +88,7 @@ impl ReplicaStatus {
     /// format.
     pub fn decode(slot: Option<&[u8]>) -> Option<ReplicaStatus> {
         let Some(slot) = slot else { return Some(ReplicaStatus::intact()) };
-        let (format, rest) = slot.split_first()?;
-        let (slot, writers) = match *format {
-            FORMAT_WITH_WRITERS => read(rest)?,
-            FORMAT_FENCED => (read(rest)?, StoredWriters::new()),
-            FORMAT_UNFENCED => {
-                let fence = Some(Fence::default());
-                let lost_sole = StoredTrees::new();
-                (SlotV2 { content: read(rest)?, fence, lost_sole }, StoredWriters::new())
-            }
-            _ => return None,
-        };
+        let Slot { replicas: slot, writers, holes } = Slot::decode(slot)?;
         let SlotV2 { content: SlotV1 { ring_directory, lost, wiping }, fence, lost_sole } = slot;
         let losses = wiping.iter().map(|group| (*group, 1)).collect();
         let wiping = wiping.into_iter().map(|group| (group, WipeState::Marked)).collect();
@@ -128,6 +101,7 @@ impl ReplicaStatus {
             wiping,
             losses,
             writers: Writers::restored(writers),
+            holes: Holes::restored(holes),
             ..ReplicaStatus::intact()
         })
     }
@@ -261,6 +235,23 @@ impl ReplicaStatus {
         *self.losses.entry(group).or_default() += 1;
     }
 
+    /// Records damage, and opens its holes. The caller must save the change immediately.
+    pub fn open_holes(&mut self, damage: DamagedTable, spans: Vec<KeySpan>) {
+        spans.iter().for_each(|keys| self.writers.discard(keys.partition));
+        self.holes.open(damage, spans);
+    }
+
+    /// Whether a hole is not durably recorded yet. No memtable is flushed meanwhile.
+    pub fn is_recording_holes(&self) -> bool {
+        self.holes.is_recording(self.saves_done)
+    }
+
+    /// Whether the shard has lost none of the data that a move brings or keeps.
+    pub fn is_intact_for(&self, incoming: &IncomingMove) -> bool {
+        let has_hole = |tree: &TreeId| self.holes.lacks_part_of(&span::of_tree(*tree));
+        self.serves(incoming.partition) && (self.holes.is_empty() || !incoming.trees.iter().any(has_hole))
+    }
+
     fn lose(&mut self, partition: PartitionId) {
         self.lost.insert(partition);
         self.rebuilt.remove(&partition);
@@ -326,6 +317,7 @@ impl ReplicaStatus {
                 || self.has_unsaved_loss
                 || self.writers.has_unsaved_change()
                 || self.lost_sole.is_save_due()
+                || self.holes.is_save_due()
                 || self.rebuilt.values().any(|save| *save == 0))
     }
 
@@ -371,16 +363,8 @@ impl ReplicaStatus {
         let writers = self.writers.begin_save();
         self.has_unsaved_loss = false;
         self.fence_save.get_or_insert(saves_started);
-        // Encoding into memory cannot fail. An empty slot would be rejected when it is loaded.
-        let slot = SlotV2 { content, fence: self.fence, lost_sole };
-        let written = if !writers.is_empty() {
-            postcard::to_extend(&(slot, writers), Vec::from([FORMAT_WITH_WRITERS]))
-        } else if slot.fence == Some(Fence::default()) && slot.lost_sole.is_empty() {
-            postcard::to_extend(&slot.content, Vec::from([FORMAT_UNFENCED]))
-        } else {
-            postcard::to_extend(&slot, Vec::from([FORMAT_FENCED]))
-        };
-        written.unwrap_or_default().into()
+        let replicas = SlotV2 { content, fence: self.fence, lost_sole };
+        Slot { replicas, writers, holes: self.holes.begin_save(saves_started) }.encode()
     }
 
     /// The oldest save in flight is durable. Returns whether more partitions serve now.
@@ -389,6 +373,7 @@ impl ReplicaStatus {
         let saves_done = self.saves_done;
         let durable = |save: u64| save != 0 && save <= saves_done;
         self.lost_sole.saved(saves_done);
+        self.holes.saved(saves_done);
         let before = self.lost.len();
         let rebuilt = &self.rebuilt;
         self.lost.retain(|partition| !rebuilt.get(partition).is_some_and(|save| durable(*save)));
@@ -404,11 +389,19 @@ impl ReplicaStatus {
         self.lost.len() < before
     }
 
-    /// Summarises the status of the assigned replicas. Of the moves, it lists only those of lost partitions.
+    /// Summarises the status of the assigned replicas. Of the moves, it lists only those that have lost data.
     pub fn summary(&self, ring: &Assignment) -> ReplicaSummary {
         let losses = self.losses.clone();
         let is_unfenced = self.fence.is_none();
-        let mut summary = ReplicaSummary { losses, is_unfenced, ..ReplicaSummary::default() };
+        let mut summary = ReplicaSummary {
+            losses,
+            is_unfenced,
+            holes: u32::try_from(self.holes.len()).unwrap_or(u32::MAX),
+            hole_partitions: self.holes.unfilled().map(|keys| keys.partition).collect(),
+            holes_found: self.holes.found,
+            holes_repaired: self.holes.repaired,
+            ..ReplicaSummary::default()
+        };
         for partition in ring.partitions() {
             if self.serves(partition) {
                 summary.serving += 1;
@@ -421,7 +414,7 @@ impl ReplicaStatus {
             let is_lost = !self.serves(tree.partition) && ring.is_unreplicated(tree.partition);
             is_lost || self.lost_sole.contains(*tree)
         };
-        for incoming in ring.incoming().iter().filter(|incoming| !self.serves(incoming.partition)) {
+        for incoming in ring.incoming().iter().filter(|incoming| !self.is_intact_for(incoming)) {
             // A joining replica is not rebuilt: the ring must abandon the move.
             let progress =
                 if ring.is_joiner(incoming) { MoveProgress::Failed } else { MoveProgress::InFlight };
@@ -432,12 +425,6 @@ impl ReplicaStatus {
         summary.gone = ring.sole_replicas().filter(is_lost_sole).collect();
         summary
     }
-}
-
-/// Decodes a value that must fill `bytes` exactly.
-fn read<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
-    let (value, rest) = postcard::take_from_bytes(bytes).ok()?;
-    rest.is_empty().then_some(value)
 }
 
 #[cfg(test)]

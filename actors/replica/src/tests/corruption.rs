@@ -1,4 +1,5 @@
-//! A corrupt SSTable costs its partition group, unless that contains a sole replica.
+//! Until every member supports holes, a corrupt SSTable costs its partition group, unless that contains a sole
+//! replica.
 
 use super::rebuild::rebuild_from_empty_peers;
 use super::*;
@@ -155,7 +156,7 @@ fn a_sole_replica_refuses_corrupt_keys_and_serves_the_rest() {
     }
     let (overwrite, _) = bench.mint("k", write(2, "its past is not known", Supersedes::Present));
     assert_eq!(bench.serve_disk(), [(overwrite, refused(Refusal::DiskFailed))]);
-    bench.own(Feedback::GroupCorrupt { group: 0 });
+    bench.own(group_corrupt());
     bench.minted("other", write(3, "taken", Supersedes::Present));
     assert_eq!(bench.sync().len(), 1);
     assert_eq!((bench.facts.last(), bench.disk.tables(), bench.summary.serving), (Some(&true), 1, 8));
@@ -181,8 +182,8 @@ fn ring_of_one() -> Record {
 #[test]
 fn corruption_found_by_compaction_loses_the_group_once() {
     let mut bench = with_a_table();
-    bench.own(Feedback::GroupCorrupt { group: 0 });
-    bench.own(Feedback::GroupCorrupt { group: 0 });
+    bench.own(group_corrupt());
+    bench.own(group_corrupt());
     assert_eq!(bench.summary.losses.get(&0), Some(&1));
     // The result of a compaction that was in progress is ignored.
     bench.own(Feedback::TablesReplaced { removed: vec![TableId(1)], added: vec![] });
@@ -194,7 +195,7 @@ fn corruption_found_by_compaction_loses_the_group_once() {
 fn repeated_losses_delay_the_rebuild_exponentially() {
     let mut bench = with_a_table();
     let lose = |bench: &mut Bench, pauses_ms: u64| {
-        bench.own(Feedback::GroupCorrupt { group: 0 });
+        bench.own(group_corrupt());
         bench.serve_disk();
         if pauses_ms > 0 {
             bench.pass_ms(pauses_ms - 1);
@@ -207,7 +208,7 @@ fn repeated_losses_delay_the_rebuild_exponentially() {
         lose(&mut bench, pauses_ms);
     }
     for _ in 4..=70 {
-        bench.own(Feedback::GroupCorrupt { group: 0 });
+        bench.own(group_corrupt());
         bench.serve_disk();
     }
     lose(&mut bench, 20_000);

@@ -1,11 +1,30 @@
 //! An in-memory disk that loses unsynced data in a crash.
 
-use anser_machine::{DiskRequest, Feedback, GroupTrees, LogRecord, Lsn, SlotName, StoredTable, TableId};
+use anser_machine::{
+    Damage, DamagedPart, DamagedTable, DiskRequest, Feedback, GroupTrees, LogRecord, Lsn, SlotName,
+    StoredTable, TableId,
+};
 use anser_model::merkle::TreeId;
+use anser_storage::conformance::table_store::TableStore;
 use anser_storage::record;
+use anser_storage::store::recovery;
 use anser_storage::table::{self, block, chunk};
 use bytes::Bytes;
+use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
+use std::rc::Rc;
+
+const FIRST_INDEX: Damage = Damage { sstable: TableId(1), part: DamagedPart::Index };
+
+/// A compaction has found the first SSTable corrupt.
+pub fn group_corrupt() -> Feedback {
+    Feedback::GroupCorrupt { group: 0, damage: vec![FIRST_INDEX] }
+}
+
+/// A compaction could not read the first SSTable.
+pub fn group_unreadable() -> Feedback {
+    Feedback::GroupUnreadable { group: 0, damage: FIRST_INDEX }
+}
 
 /// An SSTable's metadata and chunks.
 #[derive(Clone)]
@@ -24,6 +43,8 @@ pub struct FakeDisk {
     pub asked: VecDeque<DiskRequest>,
     tables: Vec<Table>,
     tables_ever: u64,
+    /// If set, it holds the SSTables instead of `tables`, in the real formats.
+    pub store: Option<Rc<RefCell<TableStore>>>,
     /// The slot with the replica status.
     pub status_slot: Option<Bytes>,
     /// Makes SSTable metadata corrupt.
@@ -56,9 +77,11 @@ impl FakeDisk {
     pub fn recover(&mut self) -> Vec<Feedback> {
         let asked = self.asked.pop_back();
         assert!(matches!(asked, None | Some(DiskRequest::Recover)), "{asked:?}");
-        let tables: Vec<StoredTable> = self.tables.iter().map(|table| table.listed.clone()).collect();
-        let corrupt = if self.unreadable && !tables.is_empty() { vec![0] } else { vec![] };
-        let tables = if self.unreadable { vec![] } else { tables };
+        let recovery::ShardTables { tables, corrupt } = self.recover_tables();
+        if let Some(flushed) = self.store.as_ref().map(|store| store.borrow().manifest.flushed(0)) {
+            // Records may have been synced after their flush.
+            self.truncate_log(flushed);
+        }
         let (first, second) = self.synced.split_at(self.synced.len() / 2);
         let last = self.synced.last().map(|record| record.lsn).max(self.dropped);
         let next = Lsn(last.map_or(1, |lsn| lsn.0 + 1));
@@ -67,6 +90,24 @@ impl FakeDisk {
             Feedback::RecoveredLog { records: first.to_vec(), next: None },
             Feedback::RecoveredLog { records: second.to_vec(), next: Some(next) },
         ]
+    }
+
+    fn recover_tables(&self) -> recovery::ShardTables {
+        if let Some(store) = self.store.as_deref().map(RefCell::borrow) {
+            return recovery::tables_of(&store.trees, &store.manifest, 0).unwrap();
+        }
+        let tables = self.tables.iter().map(|table| table.listed.clone());
+        let lost = |StoredTable { id, group, age, .. }| DamagedTable {
+            id,
+            group,
+            age,
+            is_index_lost: true,
+            blocks: BTreeSet::new(),
+        };
+        match self.unreadable {
+            true => recovery::ShardTables { tables: Vec::new(), corrupt: tables.map(lost).collect() },
+            false => recovery::ShardTables { tables: tables.collect(), corrupt: Vec::new() },
+        }
     }
 
     /// Syncs all appended records as one group.
@@ -79,6 +120,10 @@ impl FakeDisk {
     /// Executes the oldest pending request.
     pub fn serve_one(&mut self) -> Option<Feedback> {
         Some(match self.asked.pop_front()? {
+            DiskRequest::Flush { frozen, through } if let Some(store) = self.store.clone() => {
+                self.truncate_log(through);
+                Feedback::Flushed { tables: store.borrow_mut().flush(&frozen, through), through }
+            }
             DiskRequest::Flush { frozen, through } => {
                 assert!(!frozen.entries.is_empty());
                 self.tables_ever += 1;
@@ -105,12 +150,14 @@ impl FakeDisk {
                     meta,
                 };
                 self.tables.push(Table { listed: listed.clone(), chunks });
-                self.synced.retain(|record| record.lsn > through);
-                self.dropped = self.dropped.max(Some(through));
+                self.truncate_log(through);
                 Feedback::Flushed { tables: vec![listed], through }
             }
             DiskRequest::Fetch { ticket, .. } if self.bad_blocks => Feedback::FetchFailed { ticket },
             DiskRequest::Fetch { ticket, .. } if self.refuses_blocks => Feedback::BlockUnreadable { ticket },
+            DiskRequest::Fetch { ticket, table, block, count } if let Some(store) = &self.store => {
+                store.borrow().fetch(ticket, table, block, count)
+            }
             DiskRequest::Fetch { ticket, table, .. }
                 if !self.tables.iter().any(|data_bytes| data_bytes.listed.id == table) =>
             {
@@ -146,6 +193,11 @@ impl FakeDisk {
             }
             other => panic!("{other:?}"),
         })
+    }
+
+    fn truncate_log(&mut self, through: Lsn) {
+        self.synced.retain(|record| record.lsn > through);
+        self.dropped = self.dropped.max(Some(through));
     }
 
     /// Drops trees that were never flushed.

@@ -159,7 +159,7 @@ fn a_replica_that_loses_its_data_during_a_page_refuses_it() {
     let (mut bench, _) = with_pages();
     let request = all_of(&bench, "k");
     assert_eq!(ask(&mut bench, &request), []);
-    bench.own(Feedback::GroupCorrupt { group: 0 });
+    bench.own(group_corrupt());
     let answers = [bench.serve_disk(), ask(&mut bench, &request)].concat();
     let bodies: Vec<Body> = answers.into_iter().map(|(_, body)| body).collect();
     assert_eq!(bodies, [refused(Refusal::NotServing), refused(Refusal::NotServing)]);

@@ -10,6 +10,7 @@ mod durability;
 mod expiry;
 mod fetch;
 mod groups;
+mod holes;
 mod interval;
 mod listings;
 mod rebalancing;
@@ -51,7 +52,7 @@ use anser_proto::sync::SyncRequest;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 use answers::{assert_answered, assert_refused, minted_state, read_state, state_reply};
 use bytes::Bytes;
-use disk::FakeDisk;
+use disk::{FakeDisk, group_corrupt, group_unreadable};
 pub use rings::{ring, ring_in, ring_of, ring_with_factor};
 use std::sync::Arc;
 

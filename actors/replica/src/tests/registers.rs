@@ -202,7 +202,7 @@ impl Bench {
     }
 
     fn lose_group(&mut self) -> Vec<Body> {
-        bodies(self.own(Feedback::GroupCorrupt { group: 0 }))
+        bodies(self.own(group_corrupt()))
     }
 }
 

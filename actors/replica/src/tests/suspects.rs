@@ -46,7 +46,7 @@ fn a_block_that_becomes_readable_again_causes_no_loss() {
     assert_eq!(bench.replica.instance_id(), instance);
     reads_its_table(&mut bench);
     // The next error starts a new verification.
-    bench.own(Feedback::GroupUnreadable { group: 0 });
+    bench.own(group_unreadable());
     assert!(bench.summary.joining.is_empty());
 }
 
@@ -56,7 +56,7 @@ fn a_permanently_unreadable_group_is_discarded_once_its_peers_are_verified() {
     let silent = answer_with_empty_pages(&mut bench, |asked| asked.to.slot == 0);
     for _ in 0..3 {
         read(&mut bench);
-        bench.own(Feedback::GroupUnreadable { group: 0 });
+        bench.own(group_unreadable());
     }
     assert!(bench.summary.joining.is_empty() && bench.disk.tables() == 1, "one partition is unverified");
     bench.answer(&silent[0], page(vec![], false));

@@ -3,12 +3,15 @@
 //! Invariant: progress counts only within one epoch. It is not persisted: after a restart the job starts
 //! over, although the merged data stays.
 
+use super::full_read::FullRead;
 use super::session::{Failure, Outcome, Scope, Session};
 use super::sources::{GRACE_MS, Sources};
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use anser_model::merkle::TreeId;
 use anser_model::{NodeId, RingVersion, backoff};
 use anser_proto::Tick;
-use anser_proto::replicate::PageKey;
+use anser_proto::replicate::{KeySpan, PageKey};
 
 /// Backoff from a source after a failed session.
 const RETRY_MS: u64 = 50;
@@ -59,10 +62,15 @@ pub(super) struct Job {
     has_had_turn: bool,
     /// Whether the job has stopped waiting for its [optional source](Sources::optional_source).
     skips_optional_source: bool,
-    /// Fallback nodes that may store hints for a lost replica and have not been read. They are read first.
+    /// Fallback nodes that may store hints for a lost replica and have not been read. They are read first, and
+    /// only if they answer. After an accepted loss, that also holds for the replicas that are not intact.
     /// `None` until a rebuild starts.
     pub fallbacks: Option<BTreeSet<NodeId>>,
+    /// After an operator has accepted a loss, the only replicas that the job must read in full.
+    pub intact: Option<BTreeSet<NodeId>>,
     read: BTreeSet<(NodeId, Scope)>,
+    /// The scopes that were read apart from the holes of their source.
+    read_around_holes: BTreeSet<(NodeId, Scope)>,
     /// The sources of a rebuild that have reported themselves lost.
     lost: BTreeSet<NodeId>,
     history: BTreeMap<NodeId, SourceState>,
@@ -82,10 +90,17 @@ impl Job {
             has_had_turn,
             skips_optional_source,
             fallbacks: None,
+            intact: None,
             read,
+            read_around_holes: BTreeSet::new(),
             lost,
             history,
         }
+    }
+
+    /// The same job without its progress. The grace period and an accepted loss still apply.
+    pub fn restarted(&self, epoch: RingVersion, now: Tick) -> Job {
+        Job { intact: self.intact.clone(), ..Job::new(epoch, self.grace_started_at, now) }
     }
 
     /// Restarts the grace period when the job first gets a slot. Time in the queue says nothing about its
@@ -96,8 +111,20 @@ impl Job {
         }
     }
 
+    /// The next scope to read from a source. Those with holes come last, so that they do not block the others.
     fn unread_scope(&self, sources: &Sources, node: NodeId) -> Option<Scope> {
-        sources.scopes_of(&node).iter().copied().find(|scope| !self.read.contains(&(node, *scope)))
+        let unread =
+            sources.scopes_of(&node).iter().copied().filter(|scope| !self.read.contains(&(node, *scope)));
+        unread.min_by_key(|scope| self.read_around_holes.contains(&(node, *scope)))
+    }
+
+    /// Counts a source of a rebuild as lost once nothing but its holes remains to be read.
+    pub fn note_sources_with_holes(&mut self, sources: &Sources) {
+        let has_only_holes_left =
+            |(node, scope): &&(NodeId, Scope)| self.unread_scope(sources, *node) == Some(*scope);
+        let nodes: Vec<NodeId> =
+            self.read_around_holes.iter().filter(has_only_holes_left).map(|(node, _)| *node).collect();
+        nodes.into_iter().for_each(|node| self.on_source_lost(node));
     }
 
     pub fn has_read_enough(&self, sources: &Sources, is_grace_over: bool) -> bool {
@@ -159,17 +186,20 @@ impl Job {
             .is_none_or(|past| past.timeouts == 0 && past.failing_since.is_none_or(is_recent))
     }
 
-    pub fn start_session(&mut self, now: Tick, source: NodeId, scope: Scope, is_rebuild: bool) -> Session {
+    /// Starts a Merkle diff.
+    pub fn start_diff(&mut self, now: Tick, source: NodeId, tree: TreeId, is_rebuild: bool) -> Session {
         self.is_running = true;
-        match scope {
-            Scope::Tree(tree) => {
-                Session::merkle_diff(source, tree, is_rebuild, now, now.plus_ms(DIFF_SESSION_MS))
-            }
-            Scope::Partition(partition) => {
-                let cursor = self.history.entry(source).or_default().cursor.clone();
-                Session::full_read(source, partition, cursor, self.page_timeout_ms(source), now)
-            }
-        }
+        Session::merkle_diff(source, tree, is_rebuild, now, now.plus_ms(DIFF_SESSION_MS))
+    }
+
+    /// Starts or resumes a full read of the job's keys.
+    pub fn start_full_read(&mut self, now: Tick, source: NodeId, keys: KeySpan, merges: bool) -> Session {
+        self.is_running = true;
+        let stops_at_hole = self.read_around_holes.contains(&(source, Scope::Partition(keys.partition)));
+        let read = FullRead::new(keys, self.history.entry(source).or_default().cursor.clone(), merges);
+        let mut session = Session::full_read(source, read, self.page_timeout_ms(source), now);
+        session.stops_at_hole = stops_at_hole;
+        session
     }
 
     fn page_timeout_ms(&self, source: NodeId) -> u64 {
@@ -197,8 +227,10 @@ impl Job {
                 self.on_progress(source, None);
                 self.read.extend((!was_fallback).then_some((source, scope)));
             }
+            Err(Failure::SourceHole) if was_fallback => self.on_progress(source, None),
             Err(_) if was_fallback => return true,
             Err(failure) => {
+                self.read_around_holes.extend((failure == Failure::SourceHole).then_some((source, scope)));
                 let past = self.history.entry(source).or_default();
                 past.retry_at = now.plus_ms(backoff(RETRY_MS, RETRY_MS_MAX, past.failures));
                 past.failures = past.failures.saturating_add(1);
@@ -234,7 +266,6 @@ mod tests {
     use super::*;
     use crate::shard::assignment::IncomingMove;
     use anser_model::level::ReplicaSite;
-    use anser_model::merkle::TreeId;
     use anser_model::ring::{DcName, Replicas};
     use anser_model::{KeyspaceId, PartitionId};
 

@@ -9,16 +9,17 @@
 use super::budget::Priority;
 use super::job::{Choice, Job};
 use super::may_run_jobs;
-use super::session::{Failure, Outcome, Session};
+use super::session::{Failure, Outcome, Scope, Session};
 use super::sources::Sources;
 use crate::shard::assignment::{Assignment, IncomingMove};
-use crate::shard::{Notice, Shard};
+use crate::shard::{HoleId, Notice, Shard};
+use crate::span;
 use alloc::collections::{BTreeMap, BTreeSet};
 use anser_machine::{Group, IncomingTransfers, Peers};
 use anser_model::ring::{MoveProgress, Replicas};
 use anser_model::{NodeId, PartitionId, backoff};
 use anser_proto::gossip::PeerState;
-use anser_proto::replicate::PageKey;
+use anser_proto::replicate::{KeySpan, PageKey};
 use anser_proto::{Refusal, Tick};
 use anser_storage::group_of;
 
@@ -34,8 +35,10 @@ const STALL_CHECK_MS: u64 = 1_000;
 pub(super) enum JobId {
     /// Restore a lost replica.
     Rebuild(PartitionId),
-    /// Check that a replica with suspect SSTables could be rebuilt.
-    Verify(PartitionId),
+    /// Restore the keys of a hole.
+    Fill(HoleId, KeySpan),
+    /// Check that the keys of a suspect block could be restored.
+    Verify(KeySpan),
     /// Fetch the data of a move, for the keyspaces with this replication setting.
     Move(PartitionId, Replicas),
 }
@@ -52,10 +55,43 @@ impl JobId {
     /// The partition of a job that reads its sources as a rebuild does.
     fn rebuilt_partition(&self) -> Option<PartitionId> {
         match self {
-            JobId::Rebuild(partition) | JobId::Verify(partition) => Some(*partition),
+            JobId::Rebuild(partition) => Some(*partition),
+            JobId::Fill(_, keys) | JobId::Verify(keys) => Some(keys.partition),
             JobId::Move(..) => None,
         }
     }
+
+    /// The keys that the job's full reads cover.
+    fn keys(&self) -> KeySpan {
+        match self {
+            JobId::Rebuild(partition) | JobId::Move(partition, _) => span::of_partition(*partition),
+            JobId::Fill(_, keys) | JobId::Verify(keys) => keys.clone(),
+        }
+    }
+}
+
+/// Whether a hole lies in a replica that joins. The hole stays open until the ring has abandoned that move.
+fn fails_a_move(ring: &Assignment, hole: &KeySpan) -> bool {
+    let mut joined = ring.incoming().iter().filter(|incoming| ring.is_joiner(incoming));
+    joined.any(|incoming| ring.trees_in(hole).any(|tree| incoming.trees.contains(&tree)))
+}
+
+/// The nodes that a rebuild of some keys reads if they answer.
+fn optional_sources(
+    ring: &Assignment,
+    me: NodeId,
+    id: &JobId,
+    intact: Option<&BTreeSet<NodeId>>,
+) -> BTreeSet<NodeId> {
+    let keys = id.keys();
+    let replicas: BTreeSet<NodeId> =
+        ring.trees_in(&keys).flat_map(|tree| ring.current_replicas(tree)).collect();
+    // A hole in hints has no source.
+    let mut nodes = if replicas.is_empty() { BTreeSet::new() } else { ring.fallbacks(keys.partition) };
+    if let Some(intact) = intact {
+        nodes.extend(replicas.difference(intact).filter(|node| **node != me && ring.is_member(node)));
+    }
+    nodes
 }
 
 /// All jobs of a shard.
@@ -63,8 +99,6 @@ impl JobId {
 pub(super) struct Jobs {
     jobs: BTreeMap<JobId, Job>,
     dead: BTreeSet<NodeId>,
-    /// For partitions whose loss an operator has accepted, the replicas that are still intact.
-    intact: BTreeMap<PartitionId, BTreeSet<NodeId>>,
     /// Fallback nodes that failed to return their hints. All rebuilds skip them, until none is left.
     unavailable_fallbacks: BTreeSet<NodeId>,
     stalls_checked_at: Tick,
@@ -72,7 +106,7 @@ pub(super) struct Jobs {
 
 impl Jobs {
     /// Adds the jobs that are needed now, restarts those whose epoch has changed, and removes the rest.
-    pub fn plan(&mut self, shard: &Shard, now: Tick, unverified: impl Iterator<Item = PartitionId>) {
+    pub fn plan<'a>(&mut self, shard: &Shard, now: Tick, unverified: impl Iterator<Item = &'a KeySpan>) {
         let Some(ring) = &shard.assignment else { return };
         if self.rebuilds().next().is_none() {
             self.unavailable_fallbacks.clear();
@@ -88,19 +122,20 @@ impl Jobs {
         }
         let lost =
             shard.status.needing_rebuild().filter(|at| !ring.is_unreplicated(*at) && !ring.is_joining(*at));
-        // SSTables that contain a sole replica are never discarded, so verifying them is pointless.
-        let unverified = unverified.filter(|at| !ring.has_sole_replica(*at));
-        let wanted =
-            lost.map(|at| (at, JobId::Rebuild(at))).chain(unverified.map(|at| (at, JobId::Verify(at))));
-        for (partition, id) in wanted {
+        let holes = shard.status.holes.needing_fetch().filter(|(_, keys)| !fails_a_move(ring, keys));
+        let wanted = (lost.filter(|at| ring.holds(*at)).map(JobId::Rebuild))
+            .chain(holes.map(|(hole, keys)| JobId::Fill(hole, keys.clone())))
+            .chain(unverified.cloned().map(JobId::Verify));
+        for id in wanted {
+            let partition = id.keys().partition;
             let group = group_of(partition);
             let epoch = ring.partition_epoch(partition);
-            if !may_run_jobs(shard) || !ring.holds(partition) || shard.status.is_wiping_group(group) {
+            if !may_run_jobs(shard) || shard.status.is_wiping_group(group) || self.jobs.contains_key(&id) {
                 continue;
             }
             let job = match old.remove(&id) {
                 Some(job) if job.epoch == epoch => job,
-                Some(job) => Job::new(epoch, job.grace_started_at, now),
+                Some(job) => job.restarted(epoch, now),
                 None => {
                     let retries = shard.status.losses(group).checked_sub(2);
                     let delay_ms =
@@ -110,8 +145,6 @@ impl Jobs {
             };
             self.jobs.insert(id, job);
         }
-        let has_job = |id: JobId| self.jobs.contains_key(&id);
-        self.intact.retain(|at, _| has_job(JobId::Rebuild(*at)) || has_job(JobId::Verify(*at)));
     }
 
     pub fn is_empty(&self) -> bool {
@@ -138,13 +171,18 @@ impl Jobs {
         let job = self.jobs.get_mut(id)?;
         let ring = shard.assignment.as_ref()?;
         let sources = match id.rebuilt_partition() {
-            Some(partition) => {
-                let fallbacks = job.fallbacks.get_or_insert_with(|| ring.fallbacks(partition));
-                fallbacks.retain(|node| !self.unavailable_fallbacks.contains(node));
-                let sources = Sources::of_rebuild(ring, shard.node(), partition, self.intact.get(&partition));
-                // A verification must prove that the sources can read all their data.
+            Some(_) => {
+                let intact = job.intact.as_ref();
+                let fallbacks =
+                    job.fallbacks.get_or_insert_with(|| optional_sources(ring, shard.node(), id, intact));
+                fallbacks.retain(|node| intact.is_some() || !self.unavailable_fallbacks.contains(node));
+                let sources = Sources::of_rebuild(ring, shard.node(), &id.keys(), intact);
+                // A verification must prove that the sources can read all their data. The Merkle tree of a hole
+                // still includes the lost keys.
                 let may_diff = matches!(id, JobId::Rebuild(_));
-                Some(if may_diff { sources.with_remote_diffs(ring) } else { sources })
+                let sources = if may_diff { sources.with_remote_diffs(ring) } else { sources };
+                job.note_sources_with_holes(&sources);
+                Some(sources)
             }
             None => {
                 job.on_turn(now);
@@ -172,17 +210,24 @@ impl Jobs {
         let choice = self.choose(shard, now, id)?;
         let job = self.jobs.get_mut(id)?;
         match (choice, id) {
-            (Choice::Read(source, scope), _) => {
-                return Some(job.start_session(now, source, scope, id.priority() == Priority::Rebuild));
+            (Choice::Read(source, Scope::Tree(tree)), _) => {
+                return Some(job.start_diff(now, source, tree, id.priority() == Priority::Rebuild));
+            }
+            (Choice::Read(source, Scope::Partition(_)), _) => {
+                return Some(job.start_full_read(now, source, id.keys(), !matches!(id, JobId::Verify(_))));
             }
             (Choice::Wait(until), _) => job.ready_at = Some(until),
             (Choice::Complete, JobId::Move(..)) => job.ready_at = None,
-            (Choice::Complete, JobId::Rebuild(partition) | JobId::Verify(partition)) => {
-                match matches!(id, JobId::Verify(_)) {
-                    true => shard.notify(Notice::PeersVerified(*partition)),
-                    false => shard.status.finish_rebuild(*partition),
-                }
-                self.intact.remove(partition);
+            (Choice::Complete, JobId::Rebuild(partition)) => {
+                shard.status.finish_rebuild(*partition);
+                self.jobs.remove(id);
+            }
+            (Choice::Complete, JobId::Fill(hole, _)) => {
+                shard.status.holes.fill(*hole);
+                self.jobs.remove(id);
+            }
+            (Choice::Complete, JobId::Verify(keys)) => {
+                shard.notify(Notice::PeersVerified(keys.clone()));
                 self.jobs.remove(id);
             }
         }
@@ -214,7 +259,7 @@ impl Jobs {
         outcome: Outcome,
     ) {
         let Some(job) = self.jobs.get_mut(id) else { return };
-        if job.on_session_end(now, session.source, session.scope, outcome) {
+        if job.on_session_end(now, session.source, session.scope, outcome) && job.intact.is_none() {
             self.unavailable_fallbacks.insert(session.source);
         }
         match (id.priority(), outcome) {
@@ -238,11 +283,11 @@ impl Jobs {
     /// Limits the current rebuilds of some partitions to the given sources, and restarts those that wait.
     pub fn restrict_sources(&mut self, now: Tick, intact: &BTreeMap<PartitionId, BTreeSet<NodeId>>) {
         for (id, job) in &mut self.jobs {
-            if let Some((partition, nodes)) = id.rebuilt_partition().and_then(|at| intact.get_key_value(&at))
-            {
-                self.intact.insert(*partition, nodes.clone());
+            if let Some(nodes) = id.rebuilt_partition().and_then(|at| intact.get(&at)) {
+                job.intact = Some(nodes.clone());
+                job.fallbacks = None;
                 if !job.is_running {
-                    *job = Job::new(job.epoch, job.grace_started_at, now);
+                    *job = job.restarted(job.epoch, now);
                 }
             }
         }
@@ -250,7 +295,6 @@ impl Jobs {
 
     pub fn on_group_lost(&mut self, group: Group) {
         self.jobs.retain(|id, _| id.rebuilt_partition().is_none_or(|at| group_of(at) != group));
-        self.intact.retain(|partition, _| group_of(*partition) != group);
     }
 
     pub fn stall_check_at(&self) -> Option<Tick> {
@@ -268,12 +312,24 @@ impl Jobs {
     pub fn stalled_rebuilds(&self) -> (u32, BTreeMap<NodeId, u32>) {
         let mut total = 0;
         let mut by_source = BTreeMap::new();
-        for job in self.rebuilds() {
+        for (_, job) in self.jobs.iter().filter(|(id, _)| matches!(id, JobId::Rebuild(_) | JobId::Verify(_)))
+        {
             let mut stalled = job.stalled_sources(self.stalls_checked_at).peekable();
             total += u32::from(stalled.peek().is_some());
             stalled.for_each(|source| *by_source.entry(source).or_default() += 1);
         }
         (total, by_source)
+    }
+
+    /// The partitions with a hole that waits for a long-failing source.
+    pub fn stuck_holes(&self) -> BTreeSet<PartitionId> {
+        let stuck = |(id, job): (&JobId, &Job)| match id {
+            JobId::Fill(_, keys) => {
+                job.stalled_sources(self.stalls_checked_at).next().map(|_| keys.partition)
+            }
+            JobId::Rebuild(_) | JobId::Verify(_) | JobId::Move(..) => None,
+        };
+        self.jobs.iter().filter_map(stuck).collect()
     }
 
     /// The progress of the incoming moves of intact partitions.
@@ -285,10 +341,6 @@ impl Jobs {
             let progress = if is_filled { MoveProgress::Complete } else { MoveProgress::InFlight };
             ((incoming.partition, incoming.profile.clone()), (incoming.epoch, progress))
         };
-        ring.incoming()
-            .iter()
-            .filter(|incoming| shard.status.serves(incoming.partition))
-            .map(progress)
-            .collect()
+        ring.incoming().iter().filter(|incoming| shard.status.is_intact_for(incoming)).map(progress).collect()
     }
 }

@@ -6,6 +6,7 @@
 //! Deliberately absent: the opposite direction. The source fetches its own missing keys in its own session.
 
 use crate::shard::Shard;
+use crate::shard::hashes::{UNKNOWN_HASH, children_of};
 use alloc::vec::Vec;
 use anser_model::Key;
 use anser_model::merkle::{FAN_OUT, Tree, TreeId, short};
@@ -129,9 +130,15 @@ impl MerkleDiff {
 
     /// Consumes a reply. Returns the entries to merge, or `None` if the reply does not match the request.
     pub fn on_reply(&mut self, shard: &Shard, reply: ReplicaReply) -> Option<Vec<PageEntry>> {
+        let reply = match reply {
+            ReplicaReply::PartialPage { entries, more } => {
+                ReplicaReply::Range { entries, more: more.map(|last| last.key) }
+            }
+            complete => complete,
+        };
         match (self.query.take()?, reply) {
             (Query::Children(nodes), ReplicaReply::Nodes { children }) => {
-                self.compare_children(shard.merkle_tree(self.tree), &nodes, &children);
+                self.compare_children(shard, &nodes, &children);
             }
             (Query::LocalKeys(range), ReplicaReply::Range { entries, more }) => {
                 let ring = shard.assignment.as_ref()?;
@@ -162,18 +169,18 @@ impl MerkleDiff {
     }
 
     /// Adds the children whose hashes differ, and are not empty at the source, to the next frontier.
-    fn compare_children(&mut self, local: Option<&Tree>, nodes: &[u32], remote: &[u64]) {
-        let Some(local) =
-            local.filter(|local| remote.len() == nodes.len() * FAN_OUT && self.level < local.depth())
-        else {
+    fn compare_children(&mut self, shard: &Shard, nodes: &[u32], remote: &[u64]) {
+        let has_children = shard.merkle_tree(self.tree).is_some_and(|local| self.level < local.depth());
+        if remote.len() != nodes.len() * FAN_OUT || !has_children {
             // The nodes are leaves at the source, or have become leaves here.
             return self.add_ranges(nodes);
-        };
+        }
         for (node, remote) in nodes.iter().zip(remote.chunks(FAN_OUT)) {
-            let pairs = local.children(self.level, *node).into_iter().zip(remote);
-            let differing =
-                pairs.filter(|((_, local), remote)| **remote != 0 && short(local.hash) != **remote);
-            self.next_frontier.extend(differing.map(|((child, _), _)| child));
+            let local = shard.child_hashes(self.tree, self.level, *node);
+            let pairs = children_of(*node).zip(local.into_iter().zip(remote.iter().copied()));
+            let differing = pairs
+                .filter(|(_, (local, remote))| *remote != 0 && (local != remote || *local == UNKNOWN_HASH));
+            self.next_frontier.extend(differing.map(|(child, _)| child));
         }
     }
 }

@@ -7,13 +7,15 @@
 //! | purpose | started by | reads | priority |
 //! |---|---|---|---|
 //! | rebuild a lost replica | a job | the whole partition; from other data centres, differences | `Rebuild` |
-//! | verify the peers of suspect SSTables | a job | the whole partition, without merging | `Rebuild` |
+//! | fill a hole | a job | all keys of its span | `Rebuild` |
+//! | verify the peers of a suspect block | a job | all keys that it would cost, without merging | `Rebuild` |
 //! | rebalancing, bootstrap | a job | Merkle tree differences | `Rebalance` |
 //! | anti-entropy, hinted handoff | a `RepairTree` request | Merkle tree differences | `Repair` |
 //!
 //! Deliberately absent: the source's side, which is an ordinary page scan in [`crate::request`].
 
 mod budget;
+mod full_read;
 mod job;
 mod jobs;
 mod merkle_diff;
@@ -27,9 +29,9 @@ use crate::requester::{Requester, Response};
 use crate::shard::{Notice, Shard};
 use alloc::vec::Vec;
 use anser_machine::{AcceptedLoss, Group, Now, Outbox, Peers, ReplicaSummary};
+use anser_model::NodeId;
 use anser_model::merkle::TreeId;
-use anser_model::{NodeId, PartitionId};
-use anser_proto::replicate::ReplicaReply;
+use anser_proto::replicate::{KeySpan, ReplicaReply};
 use anser_proto::sync::{SyncReply, TreeName};
 use anser_proto::{Body, OpId, Refusal, Role, Tick};
 use budget::{Budget, Link, Priority};
@@ -133,7 +135,7 @@ impl Transfers {
     }
 
     /// Updates the jobs to match the ring and the replica status, and cancels the sessions of obsolete ones.
-    pub fn plan(&mut self, shard: &Shard, now: Now, unverified: impl Iterator<Item = PartitionId>) {
+    pub fn plan<'a>(&mut self, shard: &Shard, now: Now, unverified: impl Iterator<Item = &'a KeySpan>) {
         self.jobs.plan(shard, now.tick, unverified);
         self.cancel_orphans();
     }
@@ -231,8 +233,11 @@ impl Transfers {
         let Response { op, from, reply } = response;
         let Some(index) = self.sessions.iter().position(|(_, session)| session.awaits(op)) else { return };
         let (owner, mut session) = self.sessions.remove(index);
-        if let Body::Replicated(ReplicaReply::Page { entries, .. } | ReplicaReply::Range { entries, .. }) =
-            &reply
+        if let Body::Replicated(
+            ReplicaReply::Page { entries, .. }
+            | ReplicaReply::PartialPage { entries, .. }
+            | ReplicaReply::Range { entries, .. },
+        ) = &reply
         {
             let link = if from == session.source { session.link } else { Link::Local };
             self.budget.charge(now.tick, owner.priority(), link, entries.len(), reply.payload_bytes());
@@ -306,6 +311,10 @@ impl Transfers {
         let ring = shard.assignment.as_ref().filter(|_| shard.has_status())?;
         let (waiting, awaited) = self.jobs.stalled_rebuilds();
         let mut summary = ReplicaSummary { waiting, awaited, ..shard.status.summary(ring) };
+        summary.stuck_holes = self.jobs.stuck_holes();
+        if shard.is_serving() && shard.engine.is_ready_for_repair() {
+            summary.repairs = shard.status.holes.repairs();
+        }
         summary.arrivals.extend(self.jobs.move_progress(shard, ring));
         Some(summary)
     }

@@ -1,13 +1,17 @@
 //! A transfer session: reads one tree or partition from one source, and merges it page by page.
 //!
 //! A session either compares Merkle trees and fetches the differences ([`MerkleDiff`]), or reads every key
-//! with `ReadPage`. The full read covers all keyspaces, and proves that the source can read all its data.
+//! of a span. The full read covers all keyspaces, and proves that the source can read all its data.
 //!
 //! Invariant: fetched states pass the same admission as a coordinator's writes, under the GC generation in
 //! which they were requested. A page is durable before the next is requested. Merged pages stay, however the
 //! session ends.
+//!
+//! Invariant (I-143): a session that has met a hole of its source does not succeed, and cannot be resumed behind
+//! the hole.
 
 use super::budget::Link;
+use super::full_read::FullRead;
 use super::merkle_diff::{MerkleDiff, Side};
 use crate::ids::OpTag;
 use crate::request::{Action, Operation, Requests};
@@ -17,7 +21,7 @@ use alloc::vec::Vec;
 use anser_machine::{Lsn, Now, Outbox};
 use anser_model::merkle::TreeId;
 use anser_model::{GcGeneration, NodeId, PartitionId, RingVersion};
-use anser_proto::replicate::{KeyLocation, PageEntry, PageKey, ReplicaReply, ReplicaRequest};
+use anser_proto::replicate::{KeyLocation, PageEntry, PageKey, ReplicaReply};
 use anser_proto::{Body, OpId, Refusal, Tick};
 
 /// Timeout for each reply and each merge of a Merkle diff. Progress notices extend the wait for a page.
@@ -31,7 +35,7 @@ const REPEATS_MAX: u32 = 8;
 pub(super) enum Scope {
     /// One keyspace of a partition, by Merkle diff.
     Tree(TreeId),
-    /// All keyspaces of a partition, in full.
+    /// All keyspaces of a partition, or its keys in a span, in full.
     Partition(PartitionId),
 }
 
@@ -68,6 +72,8 @@ pub(super) enum Failure {
     SourceTimeout,
     /// The source refused, or sent an invalid reply.
     Source(Refusal),
+    /// The source has a hole in the scope. Its other keys were merged, in this session or an earlier one.
+    SourceHole,
     /// The local replica could not continue.
     Local(Refusal),
 }
@@ -78,7 +84,9 @@ impl Failure {
     /// The refusal for the session's requester, to which `Lost` would describe this replica.
     pub fn refusal(self) -> Refusal {
         match self {
-            Failure::SourceTimeout | Failure::Source(Refusal::Lost) => Refusal::NotServing,
+            Failure::SourceTimeout | Failure::SourceHole | Failure::Source(Refusal::Lost) => {
+                Refusal::NotServing
+            }
             Failure::Source(refusal) | Failure::Local(refusal) => refusal,
         }
     }
@@ -95,11 +103,7 @@ impl Failure {
 #[derive(Clone, Debug)]
 enum Reader {
     Diff(MerkleDiff),
-    /// `cursor` is the last key received.
-    Full {
-        cursor: Option<PageKey>,
-        is_done: bool,
-    },
+    Full(FullRead),
 }
 
 #[derive(Debug)]
@@ -132,6 +136,9 @@ pub(super) struct Session {
     pub repaired_keys: u64,
     /// The size of all keys and states fetched.
     pub fetched_bytes: u64,
+    /// Whether the session ends at the source's first hole, because an earlier one has read the rest.
+    pub stops_at_hole: bool,
+    has_met_hole: bool,
     /// Whether the source holds the data as a hint.
     is_handoff: bool,
     reader: Reader,
@@ -156,27 +163,27 @@ impl Session {
     /// A session that fetches the keys of `tree` that are missing or stale locally.
     pub fn merkle_diff(source: NodeId, tree: TreeId, is_rebuild: bool, now: Tick, deadline: Tick) -> Session {
         let reader = Reader::Diff(MerkleDiff::new(tree));
-        let base = Session::full_read(source, tree.partition, None, DIFF_TIMEOUT_MS, now);
-        Session { scope: Scope::Tree(tree), reader, is_rebuild, deadline, ..base }
+        let base = Session::new(source, Scope::Tree(tree), reader, DIFF_TIMEOUT_MS, now);
+        Session { is_rebuild, deadline, ..base }
     }
 
-    /// A session that reads all keys of `partition` after `cursor`.
-    pub fn full_read(
-        source: NodeId,
-        partition: PartitionId,
-        cursor: Option<PageKey>,
-        timeout_ms: u64,
-        now: Tick,
-    ) -> Session {
+    /// A session that reads all keys of a span.
+    pub fn full_read(source: NodeId, read: FullRead, timeout_ms: u64, now: Tick) -> Session {
+        Session::new(source, Scope::Partition(read.keys.partition), Reader::Full(read), timeout_ms, now)
+    }
+
+    fn new(source: NodeId, scope: Scope, reader: Reader, timeout_ms: u64, now: Tick) -> Session {
         Session {
             source,
-            scope: Scope::Partition(partition),
+            scope,
             link: Link::Local,
             due_at: now,
             repaired_keys: 0,
             fetched_bytes: 0,
             is_handoff: false,
-            reader: Reader::Full { cursor, is_done: false },
+            stops_at_hole: false,
+            has_met_hole: false,
+            reader,
             reader_before: None,
             repeats: 0,
             state: State::Paused { since: now },
@@ -251,11 +258,8 @@ impl Session {
         let gc_generation = shard.gc_generation();
         let next = match &mut self.reader {
             Reader::Diff(diff) => diff.next_request(shard),
-            Reader::Full { is_done: true, .. } => None,
-            Reader::Full { cursor, .. } => Some((
-                Side::Source,
-                ReplicaRequest::ReadPage { partition, gc_generation, after: cursor.clone() },
-            )),
+            Reader::Full(_) if self.has_met_hole && self.stops_at_hole => None,
+            Reader::Full(read) => read.next_request(shard).map(|request| (Side::Source, request)),
         };
         let Some((side, request)) = next else { return self.finish(shard, now, out) };
         // A new session would start at the beginning of the leaf, and might never reach the end of a large
@@ -280,7 +284,7 @@ impl Session {
     fn finish(&mut self, shard: &mut Shard, now: Now, out: &mut Outbox) -> Option<Outcome> {
         let lsn = self.compared_through.take();
         if shard.log.is_durable(lsn) {
-            return Some(Ok(()));
+            return Some(if self.has_met_hole { Err(Failure::SourceHole) } else { Ok(()) });
         }
         let op = shard.ids.op(OpTag::Transfer);
         self.state = State::Merging { op, remaining: 1, unmerged: None };
@@ -363,23 +367,11 @@ impl Session {
         if matches!(reply, ReplicaReply::Nodes { .. }) && shard.log.unsynced() > 0 {
             self.compared_through = Some(shard.log.last());
         }
-        let (cursor, is_done) = match &mut self.reader {
-            Reader::Diff(diff) => return diff.on_reply(shard, reply),
-            Reader::Full { cursor, is_done } => (cursor, is_done),
-        };
-        let ReplicaReply::Page { mut entries, more } = reply else { return None };
-        *cursor = if more { Some(entries.last()?.place.clone()) } else { None };
-        *is_done = !more;
-        // An intact replica only verifies that the source is readable. A source may also store keyspaces
-        // that this node does not.
-        let ring = shard.assignment.as_ref()?;
-        let partition = self.scope.partition();
-        entries.retain(|PageEntry { place: PageKey { keyspace, key }, .. }| {
-            !shard.status.serves(partition)
-                && ring.accepts_writes(*keyspace, partition)
-                && ring.partition_of(*keyspace, key) == partition
-        });
-        Some(entries)
+        self.has_met_hole |= matches!(reply, ReplicaReply::PartialPage { .. });
+        match &mut self.reader {
+            Reader::Diff(diff) => diff.on_reply(shard, reply),
+            Reader::Full(read) => read.on_reply(shard, reply),
+        }
     }
 
     /// Submits the entries of a page as writes from the shard to itself.
@@ -426,8 +418,10 @@ impl Session {
     fn on_page_durable(&mut self, shard: &mut Shard, now: Now, out: &mut Outbox) -> Option<Outcome> {
         self.reader_before = None;
         self.repeats = 0;
-        if let Reader::Full { cursor, .. } = &self.reader {
-            self.checkpoint.clone_from(cursor);
+        if let Reader::Full(read) = &self.reader
+            && !self.has_met_hole
+        {
+            self.checkpoint.clone_from(&read.cursor);
         }
         self.advance(shard, now, out)
     }

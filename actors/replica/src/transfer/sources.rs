@@ -9,14 +9,15 @@
 //!
 //! | job | preferred sources | does the local replica count? |
 //! |---|---|---|
-//! | rebuild | all other replicas | no |
+//! | rebuild, of a partition or a hole | all other replicas | no |
 //! | move | the leaving replica, unless there is none or it is dead | yes, if it is in the replica set |
 //!
 //! A rebuild of a linearizable keyspace has no grace period. The lost replica may have voted for a proposal
 //! that so far only its proposer holds, and the proposer may count that vote at any later time. So the
 //! rebuild reads every replica that could still complete a quorum, however long that one is unreachable.
 //! It skips only replicas that report themselves lost, since their proposals can no longer be confirmed; two
-//! rebuilds would otherwise wait for each other.
+//! rebuilds would otherwise wait for each other. A source with a hole counts as lost once its other keys have been
+//! read, since it can still propose those.
 //!
 //! A move needs no such rule. Its sources refuse votes of earlier epochs once they have been read, and every
 //! later quorum includes a majority of the next replica set.
@@ -28,6 +29,7 @@ use alloc::vec::Vec;
 use anser_model::level::ReplicaSite;
 use anser_model::ring::{DcName, intersects_majorities};
 use anser_model::{NodeId, PartitionId};
+use anser_proto::replicate::KeySpan;
 
 /// How long a job insists on its preferred sources. It exceeds the duration of any request: a write in flight
 /// may have counted the lost replica, and not yet have reached the sources that were read.
@@ -61,14 +63,15 @@ pub(super) struct Sources {
 }
 
 impl Sources {
-    /// The sources of a rebuild. After an accepted loss, only the `intact` replicas count.
+    /// The sources of a rebuild of some keys. After an accepted loss, only the `intact` replicas count.
     pub fn of_rebuild(
         ring: &Assignment,
         me: NodeId,
-        partition: PartitionId,
+        keys: &KeySpan,
         intact: Option<&BTreeSet<NodeId>>,
     ) -> Sources {
-        let sets = ring.replica_sets(partition).into_iter().filter_map(|(mut sites, is_linearizable)| {
+        let partition = keys.partition;
+        let sets = ring.replica_sets(keys).into_iter().filter_map(|(mut sites, is_linearizable)| {
             sites.retain(|site| site.node == me || intact.is_none_or(|intact| intact.contains(&site.node)));
             let dc = sites.iter().find(|site| site.node == me)?.dc.clone();
             // A sole replica has no source. Its loss is tracked in the replica status.

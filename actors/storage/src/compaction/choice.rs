@@ -287,6 +287,7 @@ mod tests {
 
     fn table(id: u64, age: u64, bytes: u64) -> TableSummary {
         TableSummary {
+            awaits_repair: false,
             id: TableId(id),
             group: 0,
             age,

@@ -9,18 +9,21 @@
 //! write replaces the inputs with the outputs. Data dropped before the compaction starts is omitted; data
 //! dropped while it runs is obsolete in the output too.
 
+mod repair;
+
 use super::relocation::Relocation;
 use crate::merkle_deltas::{MerkleDeltas, count, tree_of};
-use crate::store::install::TableInstaller;
+use crate::store::install::{TableInstaller, out_of_order};
 use crate::store::merge_iterator::{MergeIterator, MergedEntry};
-use crate::store::{Manifest, StoreError, TableEntry, TreeStore, value_tables_of};
+use crate::store::{CompactionError, Manifest, TableEntry, TreeStore, value_tables_of};
 use crate::table::Stored;
 use alloc::collections::BTreeSet;
-use alloc::format;
 use alloc::vec::Vec;
 use anser_machine::{CompactionInputs, Group, TableId, TableIndexes, UncompressedKeyspaces};
 use anser_model::merkle::{Delta, HashSum, TreeId, depth_for};
 use bytes::Bytes;
+use repair::Repairing;
+pub use repair::{RemainingTables, replacement};
 
 /// An output of this size ends at the next partition boundary.
 const TABLE_BYTES: u64 = 16 << 20;
@@ -30,7 +33,7 @@ const TABLE_BYTES_MAX: u64 = 64 << 20;
 const PARTITION_BYTES: usize = 2;
 
 /// The empty state with which tombstone GC overwrites a key.
-pub(super) const PURGED_STATE: &[u8] = &[1, 0, 0, 0];
+pub(crate) const PURGED_STATE: &[u8] = &[1, 0, 0, 0];
 
 /// A compaction in progress.
 #[derive(Debug)]
@@ -67,6 +70,7 @@ pub struct Compaction {
     /// Trees whose deltas are recomputed from the keys at a greater depth. This requires the group's oldest
     /// SSTables, whose deltas sum to the entire tree.
     finer: BTreeSet<TreeId>,
+    repairing: Option<Repairing>,
 }
 
 /// The result of a compaction, to be recorded in the manifest.
@@ -116,16 +120,19 @@ impl Compaction {
         shard: u32,
         inputs: &CompactionInputs,
         plain: &UncompressedKeyspaces,
-    ) -> Result<Option<Compaction>, StoreError> {
+    ) -> Result<Option<Compaction>, CompactionError> {
         let started = match inputs {
             CompactionInputs::Adjacent(tables) => Compaction::begin_merge(trees, manifest, shard, tables),
             CompactionInputs::Single(table) | CompactionInputs::Relocation { table, .. } => {
                 Compaction::begin_prune(trees, manifest, shard, *table)
             }
+            CompactionInputs::Repair(repair) => {
+                Compaction::begin_repair(trees, manifest, shard, repair).map(Some)
+            }
         };
         let vacated = match inputs {
             CompactionInputs::Relocation { value_tables, .. } => value_tables.as_slice(),
-            CompactionInputs::Adjacent(_) | CompactionInputs::Single(_) => &[],
+            CompactionInputs::Adjacent(_) | CompactionInputs::Single(_) | CompactionInputs::Repair(_) => &[],
         };
         let entries = manifest.tables_of(shard).filter(|entry| inputs.tables().contains(&TableId(entry.id)));
         let relocation = Relocation::new(value_tables_of(entries), vacated, plain);
@@ -137,7 +144,7 @@ impl Compaction {
         manifest: &Manifest,
         shard: u32,
         table: TableId,
-    ) -> Result<Option<Compaction>, StoreError> {
+    ) -> Result<Option<Compaction>, CompactionError> {
         let Some(entry) = manifest.tables_of(shard).find(|entry| entry.id == table.0) else {
             return Ok(None);
         };
@@ -162,7 +169,7 @@ impl Compaction {
         manifest: &Manifest,
         shard: u32,
         inputs: &[TableId],
-    ) -> Result<Option<Compaction>, StoreError> {
+    ) -> Result<Option<Compaction>, CompactionError> {
         let Some(chosen) = neighbours(manifest, shard, inputs) else { return Ok(None) };
         let Some(newest @ &TableEntry { group, age, .. }) = chosen.first() else { return Ok(None) };
         let oldest = chosen.last().map_or(age, |entry| entry.age);
@@ -211,6 +218,7 @@ impl Compaction {
             last: Vec::new(),
             deltas,
             finer: BTreeSet::new(),
+            repairing: None,
         }
     }
 
@@ -239,18 +247,26 @@ impl Compaction {
         trees: &impl TreeStore,
         bytes: usize,
         next_id: &mut dyn FnMut() -> TableId,
-    ) -> Result<bool, StoreError> {
+    ) -> Result<bool, CompactionError> {
         self.keep_first(trees, next_id)?;
         let mut left = bytes;
         while left > 0 {
             let ended = self.is_prune && self.inputs.has_last_ended();
             let next = if ended { None } else { self.inputs.pop(trees)? };
-            let Some(MergedEntry { key, state, index, superseded_bytes }) = next else {
+            let Some(entry) = next else {
                 self.keep_dropped(trees, next_id)?;
                 self.end_table(trees, None)?;
                 return Ok(true);
             };
-            left = left.saturating_sub(key.len() + self.relocation.cost_of(&state));
+            left = left.saturating_sub(entry.key.len() + self.relocation.cost_of(&entry.state));
+            if self.repairing.is_some() {
+                if let Some(state) = self.repair_entry(&entry)? {
+                    self.push(trees, entry.key, state, next_id)?;
+                }
+                continue;
+            }
+            self.count(&entry)?;
+            let MergedEntry { key, state, index, superseded_bytes, .. } = entry;
             if self.is_prune && (index < self.inputs.last_index() || key == self.last) {
                 continue;
             }
@@ -271,7 +287,7 @@ impl Compaction {
         &mut self,
         trees: &impl TreeStore,
         next_id: &mut dyn FnMut() -> TableId,
-    ) -> Result<(), StoreError> {
+    ) -> Result<(), CompactionError> {
         if !self.is_prune || !self.last.is_empty() {
             return Ok(());
         }
@@ -290,7 +306,10 @@ impl Compaction {
         &mut self,
         trees: &impl TreeStore,
         next_id: &mut dyn FnMut() -> TableId,
-    ) -> Result<(), StoreError> {
+    ) -> Result<(), CompactionError> {
+        if self.repairing.is_some() {
+            return self.carrier_entry().map_or(Ok(()), |(key, state)| self.push(trees, key, state, next_id));
+        }
         let has_no_merkle_deltas = self.deltas.iter().all(|(_, delta)| delta.leaves().is_empty());
         if has_no_merkle_deltas || self.writing.is_some() || !self.written.is_empty() {
             return Ok(());
@@ -312,15 +331,18 @@ impl Compaction {
         key: Vec<u8>,
         state: Stored,
         next_id: &mut dyn FnMut() -> TableId,
-    ) -> Result<(), StoreError> {
+    ) -> Result<(), CompactionError> {
         if self.is_full_for(&key) {
             self.end_table(trees, tree_of(&key).map(|(tree, _)| tree))?;
         }
-        self.count(&key, &state)?;
-        let state = self.relocation.apply(trees, &key, state, next_id)?;
+        let state = self.relocation.apply(trees, self.inputs.last_table(), &key, state, next_id)?;
         let Compaction { shard, group, age, indexes, plain, writing, .. } = self;
         let begin = || TableInstaller::new(next_id(), *shard, *group, *age, *indexes, plain);
         let table = writing.get_or_insert_with(begin);
+        // The output checks the order of its own keys, but does not know those of the previous output.
+        if table.is_empty() && key <= self.last {
+            return Err(out_of_order(table.id()).into());
+        }
         table.push(trees, &key, &state)?;
         self.last = key;
         Ok(())
@@ -346,25 +368,25 @@ impl Compaction {
     }
 
     /// Adds a key to its tree's delta, if that delta is being recomputed.
-    fn count(&mut self, key: &[u8], state: &Stored) -> Result<(), StoreError> {
-        let Some((tree, within)) = tree_of(key).filter(|(tree, _)| self.finer.contains(tree)) else {
-            return Ok(());
-        };
-        let fingerprint = state.fingerprint(key).map_err(|error| {
-            StoreError::Corrupt(format!("invalid key state in a compaction input: {error}"))
-        })?;
-        // The tree is already present, so the depth argument is ignored.
-        self.deltas.push(tree, 0, within, HashSum::of(fingerprint));
+    fn count(&mut self, entry: &MergedEntry) -> Result<(), CompactionError> {
+        if let Some((tree, within)) = tree_of(&entry.key).filter(|(tree, _)| self.finer.contains(tree)) {
+            // The tree is already present, so the depth argument is ignored.
+            self.deltas.push(tree, 0, within, HashSum::of(self.inputs.fingerprint(entry)?));
+        }
         Ok(())
     }
 
     /// Finishes the current output before a key of the tree `next`. A tree's delta is stored in the SSTable
     /// in which the tree ends.
-    fn end_table(&mut self, trees: &impl TreeStore, next: Option<TreeId>) -> Result<(), StoreError> {
+    fn end_table(&mut self, trees: &impl TreeStore, next: Option<TreeId>) -> Result<(), CompactionError> {
         if let Some(table) = self.writing.take() {
             let sizes = self.relocation.end_table(trees)?;
+            let mut deltas = self.deltas.take_before(next);
+            if let Some(repairing) = &mut self.repairing {
+                repairing.sums.take_before(next).iter().for_each(|(tree, sum)| deltas.add(tree, sum.clone()));
+            }
             // The first SSTable of a run carries the obsolete bytes of the entire run.
-            let (entry, meta) = table.finish(trees, 0, &self.deltas.take_before(next), sizes)?;
+            let (entry, meta) = table.finish(trees, 0, &deltas, sizes)?;
             self.written.push((TableEntry { pruned: self.pruned, may_lack: self.may_lack, ..entry }, meta));
         }
         if let Some((first, _)) = self.written.first_mut() {

@@ -11,4 +11,5 @@ pub mod value_gc;
 mod tests;
 
 pub use choice::{Activity, Choice, Conditions, SortedRun, choose};
-pub use merge::{Compacted, Compaction};
+pub(crate) use merge::PURGED_STATE;
+pub use merge::{Compacted, Compaction, RemainingTables, replacement};

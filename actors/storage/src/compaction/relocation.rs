@@ -4,9 +4,9 @@
 //! Invariant (I-105): relocation changes only a head's location, so no read result or Merkle sum changes.
 
 use crate::store::value_table::{ValueReader, ValueTableWriter};
-use crate::store::{StoreError, TreeStore};
+use crate::store::{CompactionError, StoreError, TreeStore};
 use crate::table::references::ValueTableSizes;
-use crate::table::{Head, Stored};
+use crate::table::{Head, Stored, Table};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_machine::{TableId, UncompressedKeyspaces};
@@ -44,19 +44,25 @@ impl Relocation {
         }
     }
 
-    /// Returns the entry for the output, after copying its state if necessary.
+    /// Returns the entry for the output, after copying its state if necessary. Only the heads of `rewritten` are
+    /// relocated.
     pub fn apply(
         &mut self,
         trees: &impl TreeStore,
+        rewritten: Option<&Table>,
         key: &[u8],
         stored: Stored,
         next_id: &mut dyn FnMut() -> TableId,
-    ) -> Result<Stored, StoreError> {
-        let head = match stored {
-            Stored::Head(head) if self.vacated.contains(&head.location.table) => head,
-            unchanged => return Ok(unchanged),
+    ) -> Result<Stored, CompactionError> {
+        let (head, sstable) = match (stored, rewritten) {
+            (Stored::Head(head), Some(sstable)) if self.vacated.contains(&head.location.table) => {
+                (head, sstable)
+            }
+            (unchanged, _) => return Ok(unchanged),
         };
-        let state = self.reader.read(trees, key, &head)?;
+        let located =
+            |error| CompactionError::at(sstable.id(), head.part(key), error).surveyed(trees, sstable);
+        let state = self.reader.read(trees, key, &head).map_err(located)?;
         let writer = self.writing.get_or_insert_with(|| {
             let id = next_id();
             self.written.push(id);

@@ -172,6 +172,7 @@ mod tests {
             bytes: bytes / 2,
         };
         let sstable = |group: u16| TableSummary {
+            awaits_repair: false,
             id: TableId(10_000 + u64::from(group)),
             group,
             age: 1,

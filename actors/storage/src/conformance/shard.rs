@@ -281,7 +281,7 @@ impl<P: DiskUnderTest> Shard<P> {
             let search = match lookup {
                 Lookup::Memory { state, .. } | Lookup::Table { state } => return Ok(Some(state)),
                 Lookup::Absent => return Ok(None),
-                Lookup::Corrupt { .. } => return Err(Unreadable),
+                Lookup::Corrupt(_) => return Err(Unreadable),
                 Lookup::Fetch(search) => search,
             };
             lookup = match self.fetch(|ticket| search.request(ticket))?.into_iter().next() {
@@ -310,7 +310,7 @@ impl<P: DiskUnderTest> Shard<P> {
                         scan.hold(&range, blocks);
                     }
                 }
-                ScanStep::Corrupt { .. } => return Err(Unreadable),
+                ScanStep::Corrupt(_) => return Err(Unreadable),
             }
         }
         panic!("the scan does not terminate");

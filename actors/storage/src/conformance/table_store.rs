@@ -1,11 +1,16 @@
 //! The tables of one shard in memory, written and read by the production code. It has no commit log, and
 //! never crashes.
 
-use crate::compaction::Compaction;
-use crate::store::{Manifest, Part, StoreError, TreeName, TreeStore, Visit, install};
+use crate::compaction::{Compaction, RemainingTables, replacement};
+use crate::store::row::{ROW_CHUNKS, begins};
+use crate::store::{
+    CompactionError, Manifest, Part, StoreError, TreeName, TreeStore, Visit, install, recovery,
+};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use anser_machine::{CompactionInputs, FrozenMemtable, Lsn, StoredTable, TableId, UncompressedKeyspaces};
+use anser_machine::{
+    CompactionInputs, Feedback, FrozenMemtable, Lsn, StoredTable, TableId, Ticket, UncompressedKeyspaces,
+};
 use bytes::Bytes;
 use core::cell::RefCell;
 
@@ -86,6 +91,14 @@ pub struct Replacement {
     pub added: Vec<StoredTable>,
     /// The bytes written.
     pub bytes: u64,
+    remaining: Option<RemainingTables>,
+}
+
+impl Replacement {
+    /// The notification for the shard.
+    pub fn into_feedback(self) -> Feedback {
+        replacement(self.removed, self.added, self.remaining)
+    }
 }
 
 impl TableStore {
@@ -107,9 +120,10 @@ impl TableStore {
         &mut self,
         inputs: &CompactionInputs,
         plain: &UncompressedKeyspaces,
-    ) -> Result<Replacement, StoreError> {
+    ) -> Result<Replacement, CompactionError> {
         let mut compaction = Compaction::begin(&self.trees, &self.manifest, 0, inputs, plain)?.unwrap();
         assert!(compaction.step(&self.trees, usize::MAX, &mut self.unused_ids())?);
+        let remaining = compaction.remaining_tables(&self.trees, &self.manifest)?;
         let compacted = compaction.finish();
         let bytes = compacted.bytes();
         let mut added: Vec<StoredTable> =
@@ -119,6 +133,29 @@ impl TableStore {
             self.trees.drop_tree(TreeName::Table(table))?;
         }
         self.manifest.fill_dropped(&mut added);
-        Ok(Replacement { removed: compacted.removed, added, bytes })
+        Ok(Replacement { removed: compacted.removed, added, bytes, remaining })
+    }
+
+    /// Reads adjacent blocks, as a disk does.
+    pub fn fetch(&self, ticket: Ticket, table: TableId, block: u32, count: u32) -> Feedback {
+        match recovery::read_blocks(&self.trees, table, block, count) {
+            _ if !self.manifest.lists(TreeName::Table(table)) => Feedback::TableGone { ticket },
+            Ok(blocks) => Feedback::Fetched { ticket, blocks },
+            Err(_) => Feedback::FetchFailed { ticket },
+        }
+    }
+
+    /// Flips a bit in a chunk of a table, and returns whether the chunk exists. A second call undoes the first.
+    pub fn flip_bit(&self, table: TableId, chunk: u32) -> bool {
+        let tree = TreeName::Table(table);
+        let key = (chunk / ROW_CHUNKS * ROW_CHUNKS).to_be_bytes();
+        let mut row = self.trees.get(tree, &key).unwrap().unwrap_or_default().to_vec();
+        let begin = begins(&row).nth((chunk % ROW_CHUNKS) as usize);
+        let Some(first_byte) = begin.and_then(|begin| row.get_mut(begin + size_of::<u32>())) else {
+            return false;
+        };
+        *first_byte ^= 0x40;
+        self.trees.put(tree, &key, &row).unwrap();
+        true
     }
 }

@@ -110,7 +110,7 @@ impl Engine {
             if let Some(out) = &mut out {
                 out.count(Count::Bloom { ruled_out });
             }
-            if ruled_out {
+            if ruled_out || self.skips(open, key) {
                 continue;
             }
             let Some((position, number)) = table.locate(key) else { continue };
@@ -126,6 +126,7 @@ impl Engine {
             let state = match table.search(&content, key).map_err(|_| (table.id(), number))? {
                 None => continue,
                 Some(Stored::State(state)) => state,
+                Some(head) if self.hides(open, key, &head) => break,
                 Some(Stored::Head(head)) => {
                     let ValueLocation { table: values, block, .. } = head.location;
                     let cached =

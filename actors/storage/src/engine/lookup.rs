@@ -11,7 +11,7 @@ use crate::store_key::StoreKey;
 use crate::table::block::BadBlock;
 use crate::table::{Head, Stored, bloom};
 use alloc::boxed::Box;
-use anser_machine::{Count, DiskRequest, Lsn, MemtableEntry, Outbox, TableId, Ticket};
+use anser_machine::{Count, Damage, DamagedPart, DiskRequest, Lsn, MemtableEntry, Outbox, TableId, Ticket};
 use anser_model::merkle::Fingerprint;
 use bytes::Bytes;
 
@@ -37,12 +37,7 @@ pub enum Lookup {
     /// A block is needed: submit [`Search::request`], then call [`Engine::resume`].
     Fetch(Search),
     /// A block is malformed, so the replica is corrupt.
-    Corrupt {
-        /// The SSTable that contains or references the block.
-        table: TableId,
-        /// The block number.
-        block: u32,
-    },
+    Corrupt(Damage),
 }
 
 /// A lookup that waits for a block.
@@ -79,9 +74,11 @@ impl Search {
         (self.block.table, self.block.number)
     }
 
-    /// The block to read, with the SSTable that leads to it.
-    pub fn block_id(&self) -> BlockId {
-        self.block
+    /// The damage, should the block turn out to be bad.
+    pub fn damage(&self) -> Damage {
+        let part =
+            self.head().map_or(DamagedPart::Block(self.block.number), |head| head.part(self.key.as_bytes()));
+        Damage { sstable: self.block.sstable, part }
     }
 
     /// The head of the key's state, if only the values remain to be read. It is current until the next
@@ -101,11 +98,15 @@ impl Search {
 
 impl Lookup {
     fn corrupt(block: BlockId) -> Lookup {
-        Lookup::Corrupt { table: block.sstable, block: block.number }
+        Lookup::Corrupt(Damage { sstable: block.sstable, part: DamagedPart::Block(block.number) })
     }
 
-    fn of_value(state: Result<Bytes, BadBlock>, block: BlockId) -> Lookup {
-        state.map_or(Lookup::corrupt(block), |state| Lookup::Table { state })
+    /// The state of a head in `sstable`, given the content of its block.
+    fn of_value(sstable: TableId, key: &StoreKey, head: &Head, content: &Bytes) -> Lookup {
+        match head.state_in(content, key.as_bytes()) {
+            Ok(state) => Lookup::Table { state },
+            Err(BadBlock) => Lookup::Corrupt(Damage { sstable, part: head.part(key.as_bytes()) }),
+        }
     }
 }
 
@@ -133,14 +134,14 @@ impl Engine {
             Stage::Entry { position } if is_unchanged => {
                 let open = self.tables.of(key.as_bytes()).get(position);
                 match open.map_or(Ok(None), |open| open.table.search(&content, key.as_bytes())) {
-                    Ok(Some(stored)) => self.resolve(&key, block.sstable, stored),
+                    Ok(Some(stored)) => self.resolve(&key, position, block.sstable, stored),
                     Ok(None) => self.in_tables(&key, position + 1, out),
                     Err(BadBlock) => Lookup::corrupt(block),
                 }
             }
             // Unrelated flushes and compactions must not make a large value be read again and again.
             Stage::Value(head) if is_unchanged || self.is_newest_for(block.sstable, &key) => {
-                Lookup::of_value(head.state_in(&content, key.as_bytes()), block)
+                Lookup::of_value(block.sstable, &key, &head, &content)
             }
             Stage::Entry { .. } | Stage::Value(_) => self.in_tables(&key, 0, out),
         }
@@ -156,11 +157,11 @@ impl Engine {
         Some(Lookup::Memory { state: state.clone(), lsn: *lsn, fingerprint: *fingerprint })
     }
 
-    /// Whether an SSTable is the newest that may have a visible entry for the key.
+    /// Whether an SSTable is the newest that may have a visible entry for the key, and no damage can hide that.
     fn is_newest_for(&self, sstable: TableId, key: &StoreKey) -> bool {
         let key = key.as_bytes();
         let newest = self.tables.of(key).iter().find(|open| open.covers(key) && open.table.may_contain(key));
-        newest.is_some_and(|open| open.table.id() == sstable)
+        newest.is_some_and(|open| open.table.id() == sstable && !self.awaits_repair(open.group(), open.age()))
     }
 
     /// Searches the key's SSTables from newest to oldest, skipping the first `from`.
@@ -174,7 +175,7 @@ impl Engine {
             // The filter comes first, since a search of the index has several times its CPU cache misses.
             let ruled_out = !table.may_contain_hash(hash);
             out.count(Count::Bloom { ruled_out });
-            if ruled_out {
+            if ruled_out || self.skips(open, key.as_bytes()) {
                 continue;
             }
             let Some(number) = table.block_of(key.as_bytes()) else { continue };
@@ -183,7 +184,7 @@ impl Engine {
             out.count(Count::Cache { hit: cached.is_some() });
             let Some(content) = cached else { return self.suspend(key, block, Stage::Entry { position }) };
             match table.search(&content, key.as_bytes()) {
-                Ok(Some(stored)) => return self.resolve(key, block.sstable, stored),
+                Ok(Some(stored)) => return self.resolve(key, position, block.sstable, stored),
                 Ok(None) => {}
                 Err(BadBlock) => return Lookup::corrupt(block),
             }
@@ -193,14 +194,19 @@ impl Engine {
 
     /// Continues from the key's entry in an SSTable to its complete state. The cache metric omits the blocks
     /// of value tables, since the caller may not need them.
-    fn resolve(&mut self, key: &StoreKey, sstable: TableId, stored: Stored) -> Lookup {
+    fn resolve(&mut self, key: &StoreKey, position: usize, sstable: TableId, stored: Stored) -> Lookup {
+        let is_hidden = |head: &Stored| {
+            let open = self.tables.of(key.as_bytes()).get(position);
+            open.is_some_and(|open| self.hides(open, key.as_bytes(), head))
+        };
         let head = match stored {
             Stored::State(state) => return Lookup::Table { state },
+            Stored::Head(_) if is_hidden(&stored) => return Lookup::Absent,
             Stored::Head(head) => head,
         };
         let block = BlockId::of_value(sstable, &head);
         match self.cache.get(block.table, block.number) {
-            Some(content) => Lookup::of_value(head.state_in(&content, key.as_bytes()), block),
+            Some(content) => Lookup::of_value(sstable, key, &head, &content),
             None => self.suspend(key, block, Stage::Value(Box::new(head))),
         }
     }

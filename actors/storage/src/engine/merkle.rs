@@ -126,16 +126,18 @@ impl Engine {
         }
     }
 
-    /// Updates the trees of groups that received SSTables: builds them if `are_new`, and deepens them if
-    /// possible.
-    pub(super) fn on_tables_added(&mut self, groups: &BTreeSet<Group>, are_new: bool) {
+    /// Builds the trees of a group whose SSTables were just loaded, and so still have all their deltas.
+    pub(super) fn build_trees(&mut self, group: Group) {
+        for id in self.tables.trees_of(group).into_iter().chain(self.trees.of(group)).collect::<BTreeSet<_>>()
+        {
+            self.trees.trees.insert(id, GrowingTree::new(0));
+            self.rebuild(id, 0);
+        }
+    }
+
+    /// Deepens the trees of groups that received SSTables, if possible.
+    pub(super) fn on_tables_added(&mut self, groups: &BTreeSet<Group>) {
         for group in groups {
-            if are_new {
-                for id in self.tables.trees_of(*group) {
-                    self.trees.trees.insert(id, GrowingTree::new(0));
-                    self.rebuild(id, 0);
-                }
-            }
             for id in self.trees.of(*group) {
                 self.deepen(id);
             }

@@ -15,14 +15,14 @@
 mod merge;
 mod source;
 
-use super::block_range::{BlockRange, FetchedBlocks, Missing, RANGE_BLOCKS_MAX, ranges};
+use super::block_range::{BlockId, BlockRange, FetchedBlocks, Missing, RANGE_BLOCKS_MAX, ranges};
 use super::{Engine, PendingFlush};
 use crate::cache::Cache;
 use crate::store_key::{StoreKey, group_of_key};
 use crate::table::{BLOCK_BYTES, Stored};
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use anser_machine::{FETCH_BYTES_MAX, Lsn, MemtableKey, MemtableMap, TableId};
+use anser_machine::{Damage, DamagedPart, FETCH_BYTES_MAX, Lsn, MemtableKey, MemtableMap, TableId};
 use anser_model::PartitionId;
 use anser_model::ring::KeyPosition;
 use bytes::Bytes;
@@ -64,6 +64,8 @@ pub struct Scan {
     in_flight: BTreeSet<(TableId, u32)>,
     /// The blocks in flight that the current page is expected to need.
     pub(super) needs: BTreeSet<(TableId, u32)>,
+    /// The keys of the values that the current page has requested, by table and block.
+    value_keys: BTreeMap<(TableId, u32), Bytes>,
     /// The number of fetch rounds for the current page.
     rounds: u32,
     /// Whether the blocks of the next page were requested.
@@ -90,12 +92,7 @@ pub enum ScanStep<S = Bytes> {
     /// [`Scan::is_ready`], which may be immediately.
     Fetch(Vec<BlockRange>),
     /// A block is malformed, so the replica is corrupt.
-    Corrupt {
-        /// The SSTable that contains or references the block.
-        table: TableId,
-        /// The block number.
-        block: u32,
-    },
+    Corrupt(Damage),
 }
 
 impl Scan {
@@ -154,6 +151,22 @@ impl Scan {
             self.needs.remove(&place);
         }
         self.fetched.hold(range, contents);
+    }
+
+    /// The damage, should the first block of a range turn out to be bad. `None` for a value that the scan no
+    /// longer needs.
+    pub fn damage_in(&self, range: &BlockRange) -> Option<Damage> {
+        let BlockId { sstable, table, number: block } = range.first();
+        let part = match table == sstable {
+            true => DamagedPart::Block(block),
+            false => DamagedPart::Value { table, block, key: self.value_keys.get(&(table, block))?.clone() },
+        };
+        Some(Damage { sstable, part })
+    }
+
+    /// The inclusive lower and the exclusive upper bound of the keys that earlier pages have not covered.
+    pub fn remaining(&self) -> (&Bytes, Option<&Bytes>) {
+        (&self.from, self.to.as_ref())
     }
 
     /// The size of the blocks that the scan holds.
@@ -217,6 +230,7 @@ impl Scan {
             None => self.from = last.behind(),
         }
         self.rounds = 0;
+        self.value_keys.clear();
         self.has_read_ahead = false;
         self.fetched.retain(useful);
     }
@@ -234,7 +248,7 @@ impl Engine {
                 ScanStep::Page(Page { entries: entries.into_iter().map(complete).collect(), lsn, more })
             }
             ScanStep::Fetch(ranges) => ScanStep::Fetch(ranges),
-            ScanStep::Corrupt { table, block } => ScanStep::Corrupt { table, block },
+            ScanStep::Corrupt(damage) => ScanStep::Corrupt(damage),
         }
     }
 
@@ -256,7 +270,7 @@ impl Engine {
                 return ScanStep::Fetch(ranges);
             }
         }
-        match fill_page(&mut sources, scan, &self.cache, needs_values) {
+        match fill_page(&mut sources, scan, self, needs_values) {
             Ok(page) => {
                 let mut useful = BTreeSet::new();
                 if scan.is_foreground {
@@ -274,8 +288,11 @@ impl Engine {
                 ScanStep::Page(page)
             }
             Err(PageError::Missing { bytes }) => ScanStep::Fetch(self.needed(&sources, bytes, scan)),
-            Err(PageError::MissingValues(missing)) => ScanStep::Fetch(scan.require(missing)),
-            Err(PageError::Malformed(table, block)) => ScanStep::Corrupt { table, block },
+            Err(PageError::MissingValues(missing)) => {
+                scan.value_keys.extend(missing.iter().map(|(block, key)| (block.place(), key.clone())));
+                ScanStep::Fetch(scan.require(missing.into_iter().map(|(block, _)| block).collect()))
+            }
+            Err(PageError::Malformed(damage)) => ScanStep::Corrupt(damage),
         }
     }
 
@@ -299,8 +316,9 @@ impl Engine {
             let range = iterate(&flushing.frozen.entries, &start);
             sources.push(Source::Memory(MemtableCursor { range, dropped: &flushing.dropped }.peekable()));
         }
-        let table_cursors = self.tables.of(&scan.from).iter().filter_map(|open| TableCursor::new(open, scan));
-        sources.extend(table_cursors.map(Source::Table));
+        for open in self.tables.of(&scan.from) {
+            sources.extend(TableCursor::new(open, self.damage_of(open.table.id()), scan).map(Source::Table));
+        }
         sources
     }
 

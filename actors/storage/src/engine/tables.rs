@@ -63,6 +63,14 @@ impl OpenTable {
         }
     }
 
+    pub fn group(&self) -> Group {
+        self.summary.group
+    }
+
+    pub fn age(&self) -> u64 {
+        self.summary.age
+    }
+
     /// Whether a key is within the SSTable's range, and not dropped.
     pub fn covers(&self, key: &[u8]) -> bool {
         let (smallest, greatest) = self.table.range();
@@ -108,6 +116,7 @@ impl Tables {
                 coarse: false,
                 values: table.references().tables.clone(),
                 dropped_values: 0,
+                awaits_repair: false,
             };
             let mut open = OpenTable { table, summary, trees, deltas, hidden: DroppedTrees::default() };
             let hidden = DroppedTrees::of(hidden);
@@ -155,10 +164,9 @@ impl Tables {
         self.groups.remove(&group);
     }
 
-    /// The partition group of an SSTable.
-    pub fn group_of(&self, table: TableId) -> Option<Group> {
-        let holds = |tables: &Vec<OpenTable>| tables.iter().any(|open| open.table.id() == table);
-        self.groups.iter().find(|(_, tables)| holds(tables)).map(|(group, _)| *group)
+    /// The SSTable with this ID.
+    pub fn get(&self, table: TableId) -> Option<&OpenTable> {
+        self.groups.values().flatten().find(|open| open.table.id() == table)
     }
 
     /// The SSTables of a key's group, newest first.
@@ -166,7 +174,7 @@ impl Tables {
         group_of_key(key).and_then(|group| self.groups.get(&group)).map_or(&[], Vec::as_slice)
     }
 
-    fn in_group(&self, group: Group) -> &[OpenTable] {
+    pub fn in_group(&self, group: Group) -> &[OpenTable] {
         self.groups.get(&group).map_or(&[], Vec::as_slice)
     }
 
@@ -222,7 +230,7 @@ impl Tables {
     }
 
     /// The statistics from which compactions are chosen.
-    pub fn summaries(&self) -> Arc<[TableSummary]> {
+    pub fn summaries(&self, awaits_repair: impl Fn(Group, u64) -> bool) -> Arc<[TableSummary]> {
         let of_group = |(group, tables): (&Group, &Vec<OpenTable>)| -> Vec<TableSummary> {
             let keys = self.keys_of(*group);
             let coarse = |(id, depth, _): &(TreeId, u8, i64)| {
@@ -230,6 +238,7 @@ impl Tables {
             };
             let summary = |open: &OpenTable| TableSummary {
                 coarse: open.trees.iter().any(coarse),
+                awaits_repair: awaits_repair(*group, open.age()),
                 ..open.summary.clone()
             };
             tables.iter().map(summary).collect()

@@ -168,7 +168,7 @@ fn get(
                 let block = store.fetch(search.table(), search.place().1);
                 lookup = engine.resume(search, block, &mut out);
             }
-            Lookup::Corrupt { table, block } => panic!("{table:?} {block}"),
+            Lookup::Corrupt(damage) => panic!("corruption: {damage:?}"),
         }
     }
     panic!("the lookup does not terminate")
@@ -293,7 +293,7 @@ impl Model {
                         }
                         assert!(scan.is_ready());
                     }
-                    ScanStep::Corrupt { .. } => panic!("corrupt block"),
+                    ScanStep::Corrupt(_) => panic!("corrupt block"),
                 }
             };
             let last = page.entries.last().map(|(key, _)| key);
@@ -335,7 +335,7 @@ impl Model {
                     Lookup::Memory { state, .. } | Lookup::Table { state } => Some(state),
                     Lookup::Absent => None,
                     Lookup::Fetch(_) => get(&mut self.engine, &self.store, &key(number), &mut |_| ()),
-                    Lookup::Corrupt { .. } => panic!("corrupt block"),
+                    Lookup::Corrupt(_) => panic!("corrupt block"),
                 };
                 assert_eq!(found, self.map.get(&number).cloned(), "key {number}, written during the fetch");
             }
@@ -350,7 +350,7 @@ impl Model {
                     Lookup::Memory { state, .. } | Lookup::Table { state } => Some(state),
                     Lookup::Absent => None,
                     Lookup::Fetch(_) => get(&mut self.engine, &self.store, &key(number), &mut |_| ()),
-                    Lookup::Corrupt { .. } => panic!("corrupt block"),
+                    Lookup::Corrupt(_) => panic!("corrupt block"),
                 };
                 assert_eq!(found, self.map.get(&number).cloned(), "key {number}, compacted during the fetch");
             }

@@ -50,8 +50,11 @@ impl TableInstaller {
         TableInstaller { writer, rows: RowWriter::new(id), entry, references: ReferenceCounter::default() }
     }
 
-    /// Adds an entry. Keys must be strictly ascending.
+    /// Adds an entry. Refuses a key that is out of order, since lookups would miss it and its neighbours.
     pub fn push(&mut self, trees: &impl TreeStore, key: &[u8], stored: &Stored) -> Result<(), StoreError> {
+        if !self.writer.admits(key) {
+            return Err(out_of_order(self.id()));
+        }
         match stored {
             Stored::State(state) => self.writer.push(key, state),
             Stored::Head(head) => {
@@ -69,6 +72,11 @@ impl TableInstaller {
     /// The SSTable's ID.
     pub fn id(&self) -> TableId {
         self.rows.table
+    }
+
+    /// Whether the SSTable has no entry yet.
+    pub fn is_empty(&self) -> bool {
+        self.entry.data_bytes == 0
     }
 
     /// Bytes stored so far.
@@ -107,6 +115,11 @@ impl TableEntry {
         let dropped = GroupTrees::new();
         StoredTable { id: TableId(id), group, age, data_bytes, obsoletes, pruned, dropped, bytes, meta }
     }
+}
+
+/// The error for a key that does not sort after its predecessor in an output.
+pub(crate) fn out_of_order(output: TableId) -> StoreError {
+    StoreError::Corrupt(format!("a key for the new SSTable {} is out of order", output.0))
 }
 
 /// The contribution of one entry to an SSTable's uncompressed size.
@@ -213,5 +226,44 @@ impl GroupFlush {
         sizes: &ValueTableSizes,
     ) -> Result<(TableEntry, Bytes), StoreError> {
         self.table.finish(trees, self.obsoletes, &self.deltas, sizes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::conformance::shard::{key, state};
+    use crate::conformance::table_store::TableStore;
+    use crate::store::row::RowWriter;
+    use anser_machine::{CompactionInputs, Lsn};
+
+    #[test]
+    fn a_key_that_is_out_of_order_is_refused() {
+        let store = TableStore::default();
+        let mut table =
+            TableInstaller::new(TableId(1), 0, 0, 1, TableIndexes::Expiry, &UncompressedKeyspaces::default());
+        let mut push = |number| table.push(&store.trees, key(number).as_bytes(), &Stored::State(state(1, 5)));
+        assert_eq!(push(1), Ok(()));
+        assert_eq!([push(0), push(1)], [0, 1].map(|_| Err(out_of_order(TableId(1)))));
+        assert_eq!(push(2), Ok(()));
+    }
+
+    #[test]
+    fn a_compaction_that_yields_keys_out_of_order_keeps_its_input() {
+        let mut store = TableStore::default();
+        let mut writer = Writer::new(TableId(0), TableIndexes::Expiry, UncompressedKeyspaces::default());
+        [0, 2, 1, 3].into_iter().for_each(|number| writer.push(key(number).as_bytes(), &state(1, 5)));
+        let Finished { chunks, meta_at, .. } = writer.finish(&MerkleDeltas::default());
+        let mut rows = RowWriter::new(TableId(0));
+        rows.store(&store.trees, chunks.into_iter(), 0).unwrap();
+        rows.end_row(&store.trees).unwrap();
+        store.manifest.install(
+            0,
+            [TableEntry { meta_at, chunks: rows.chunks, ..TableEntry::default() }],
+            Lsn(1),
+        );
+        let before = store.manifest.clone();
+        let merged = store.compact(&CompactionInputs::Adjacent(alloc::vec![TableId(0)]), &Default::default());
+        assert_eq!((merged.unwrap_err().error, store.manifest), (out_of_order(TableId(1)), before));
     }
 }

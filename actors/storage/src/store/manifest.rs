@@ -143,6 +143,11 @@ impl Manifest {
         self.tables.iter().filter(move |table| table.shard == shard)
     }
 
+    /// The partition group of an SSTable.
+    pub fn group_of(&self, table: TableId) -> Option<Group> {
+        self.tables.iter().find(|entry| entry.id == table.0).map(|entry| entry.group)
+    }
+
     /// The total size of the SSTables and value tables.
     pub fn table_bytes(&self) -> u64 {
         total_bytes(&self.tables)

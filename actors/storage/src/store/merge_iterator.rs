@@ -1,20 +1,24 @@
 //! A merging iterator over SSTables of one group, which yields the newest state of each key.
 //!
-//! It skips dropped trees, reading only the block in which each begins.
+//! It skips dropped trees, reading only the block in which each begins. An error names the damaged part.
 
 use crate::dropped_trees::DroppedTrees;
 use crate::merkle_deltas::MerkleDeltas;
 use crate::store::install::entry_bytes;
 use crate::store::recovery::{corrupt, meta_of, read_block_of};
 use crate::store::row::RowReader;
-use crate::store::{Manifest, StoreError, TableEntry, TreeStore};
+use crate::store::{CompactionError, Manifest, StoreError, TableEntry, TreeStore};
 use crate::table::block::{BlockCursor, StateRef};
 use crate::table::{Stored, Table};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use anser_machine::{TableId, TableIndexes};
+use anser_machine::{DamagedPart, DamagedTable, TableId, TableIndexes};
+use anser_model::merkle::Fingerprint;
+use bytes::Bytes;
+use core::ops::Range;
 
 /// Iterates over several SSTables in key order.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct MergeIterator {
     /// Newest first.
     inputs: Vec<Input>,
@@ -27,14 +31,25 @@ pub(crate) struct MergedEntry {
     pub state: Stored,
     /// Index of the input that contains the state.
     pub index: usize,
+    /// That input's ID and age.
+    pub sstable: TableId,
+    pub age: u64,
     /// Total size of the key's older entries in the other inputs.
     pub superseded_bytes: u64,
+}
+
+impl MergedEntry {
+    /// The entry's contribution to the uncompressed size of its SSTable.
+    pub fn bytes(&self) -> u64 {
+        entry_bytes(&self.key, self.state.state_bytes())
+    }
 }
 
 /// The read position in one SSTable.
 #[derive(Debug)]
 struct Input {
     table: Table,
+    age: u64,
     rows: RowReader,
     /// Index position of the next block.
     next: usize,
@@ -42,6 +57,10 @@ struct Input {
     cursor: Option<BlockCursor>,
     /// Trees to skip.
     hidden: DroppedTrees,
+    /// Blocks to skip, because they are known to be bad.
+    bad_blocks: BTreeSet<(TableId, u32)>,
+    /// The key before which the input ends early.
+    end: Option<Bytes>,
 }
 
 impl MergeIterator {
@@ -50,15 +69,33 @@ impl MergeIterator {
         trees: &impl TreeStore,
         manifest: &Manifest,
         entries: &[TableEntry],
-    ) -> Result<(MergeIterator, MerkleDeltas), StoreError> {
-        let mut inputs = Vec::with_capacity(entries.len());
+    ) -> Result<(MergeIterator, MerkleDeltas), CompactionError> {
+        let mut inputs = MergeIterator::default();
         let mut sum = MerkleDeltas::default();
         for entry in entries {
-            let mut input = Input::open(trees, manifest, entry, &[])?;
-            input.take_deltas().iter().for_each(|(tree, delta)| sum.add(tree, delta.clone()));
-            inputs.push(input);
+            let deltas = inputs.add(trees, manifest, entry, None, None)?;
+            deltas.iter().for_each(|(tree, delta)| sum.add(tree, delta.clone()));
         }
-        Ok((MergeIterator { inputs }, sum))
+        Ok((inputs, sum))
+    }
+
+    /// Adds an SSTable that is no newer than the others, and returns its Merkle deltas. Only its entries within
+    /// `keys`, and outside the bad blocks of `damaged`, are read.
+    pub fn add(
+        &mut self,
+        trees: &impl TreeStore,
+        manifest: &Manifest,
+        entry: &TableEntry,
+        keys: Option<&Range<Bytes>>,
+        damaged: Option<&DamagedTable>,
+    ) -> Result<MerkleDeltas, CompactionError> {
+        let mut input = Input::new(trees, manifest, entry)?;
+        input.bad_blocks = damaged.map(|damaged| damaged.blocks.clone()).unwrap_or_default();
+        input.end = keys.map(|keys| keys.end.clone());
+        input.start_at(trees, keys.map_or(&[], |keys| &keys.start))?;
+        let deltas = input.take_deltas();
+        self.inputs.push(input);
+        Ok(deltas)
     }
 
     /// Opens `table` for pruning, as the last input. The `newer` SSTables that overlap its key range precede
@@ -68,7 +105,7 @@ impl MergeIterator {
         manifest: &Manifest,
         table: &TableEntry,
         newer: &[TableEntry],
-    ) -> Result<(MergeIterator, MerkleDeltas), StoreError> {
+    ) -> Result<(MergeIterator, MerkleDeltas), CompactionError> {
         let mut last = Input::open(trees, manifest, table, &[])?;
         let deltas = last.take_deltas();
         let (first, greatest) = last.table.range();
@@ -97,7 +134,7 @@ impl MergeIterator {
     }
 
     /// The next entry of the oldest input.
-    pub fn next_of_last(&self) -> Result<Option<(Vec<u8>, Stored)>, StoreError> {
+    pub fn next_of_last(&self) -> Result<Option<(Vec<u8>, Stored)>, CompactionError> {
         let Some(input) = self.inputs.last() else { return Ok(None) };
         input.entry().map(|(key, state)| Ok((key.to_vec(), input.decode(state)?))).transpose()
     }
@@ -117,21 +154,39 @@ impl MergeIterator {
         self.inputs.iter().map(|input| input.table.id())
     }
 
+    /// The metadata of the oldest input.
+    pub fn last_table(&self) -> Option<&Table> {
+        self.inputs.last().map(|input| &input.table)
+    }
+
+    /// The metadata of an input.
+    pub fn table(&self, id: TableId) -> Option<&Table> {
+        self.inputs.iter().map(|input| &input.table).find(|table| table.id() == id)
+    }
+
+    /// The fingerprint of an entry. An invalid state counts as corruption of its block.
+    pub fn fingerprint(&self, entry: &MergedEntry) -> Result<Fingerprint, CompactionError> {
+        entry.state.fingerprint(&entry.key).map_err(|error| {
+            let block = self.table(entry.sstable).and_then(|table| table.block_of(&entry.key));
+            let part = block.map_or(DamagedPart::Index, DamagedPart::Block);
+            CompactionError::at(entry.sstable, part, corrupt(entry.sstable.0, &error))
+        })
+    }
+
     /// The first entry of an input, even if it was dropped.
     pub fn first_of(
         &self,
         trees: &impl TreeStore,
         index: usize,
-    ) -> Result<Option<(Vec<u8>, Stored)>, StoreError> {
+    ) -> Result<Option<(Vec<u8>, Stored)>, CompactionError> {
         let Some(input) = self.inputs.get(index) else { return Ok(None) };
         let Some(block) = input.table.block_at(0) else { return Ok(None) };
-        let (content, _) = read_block_of(trees, &mut RowReader::of(input.table.id()), block)?;
-        let cursor = BlockCursor::of(content).map_err(|error| input.corrupt(&error))?;
+        let cursor = input.read(trees, &mut RowReader::of(input.table.id()), block)?;
         cursor.entry().map(|(key, state)| Ok((key.to_vec(), input.decode(state)?))).transpose()
     }
 
     /// Returns the smallest remaining key with its newest state, and skips its older states.
-    pub fn pop(&mut self, trees: &impl TreeStore) -> Result<Option<MergedEntry>, StoreError> {
+    pub fn pop(&mut self, trees: &impl TreeStore) -> Result<Option<MergedEntry>, CompactionError> {
         let smallest = self.inputs.iter().filter_map(Input::entry).map(|(key, _)| key).min();
         let Some(key) = smallest.map(<[u8]>::to_vec) else { return Ok(None) };
         let mut newest = None;
@@ -141,12 +196,19 @@ impl MergeIterator {
             let state = input.decode(entry)?;
             // Among equal keys the first input wins, since it is the newest.
             match newest {
-                None => newest = Some((index, state)),
+                None => newest = Some((index, input.table.id(), input.age, state)),
                 Some(_) => superseded_bytes += entry_bytes(&key, state.state_bytes()),
             }
             input.advance(trees)?;
         }
-        Ok(newest.map(|(index, state)| MergedEntry { key, state, index, superseded_bytes }))
+        Ok(newest.map(|(index, sstable, age, state)| MergedEntry {
+            key,
+            state,
+            index,
+            sstable,
+            age,
+            superseded_bytes,
+        }))
     }
 }
 
@@ -157,14 +219,36 @@ impl Input {
         manifest: &Manifest,
         entry: &TableEntry,
         key: &[u8],
-    ) -> Result<Input, StoreError> {
-        let meta = meta_of(trees, entry)?;
-        let table = Table::open(TableId(entry.id), meta).map_err(|error| corrupt(entry.id, &error))?;
-        let hidden = DroppedTrees::of(manifest.dropped_in(entry));
-        let mut input = Input { rows: RowReader::of(table.id()), table, next: 0, cursor: None, hidden };
-        input.seek(trees, key)?;
-        input.skip_dropped(trees)?;
+    ) -> Result<Input, CompactionError> {
+        let mut input = Input::new(trees, manifest, entry)?;
+        input.start_at(trees, key)?;
         Ok(input)
+    }
+
+    /// Reads an SSTable's metadata, but no block yet.
+    fn new(
+        trees: &impl TreeStore,
+        manifest: &Manifest,
+        entry: &TableEntry,
+    ) -> Result<Input, CompactionError> {
+        let id = TableId(entry.id);
+        let open = |meta| Table::open(id, meta).map_err(|error| corrupt(entry.id, &error));
+        let table = meta_of(trees, entry).and_then(open);
+        Ok(Input {
+            table: table.map_err(|error| CompactionError::at(id, DamagedPart::Index, error))?,
+            age: entry.age,
+            rows: RowReader::of(id),
+            next: 0,
+            cursor: None,
+            hidden: DroppedTrees::of(manifest.dropped_in(entry)),
+            bad_blocks: BTreeSet::new(),
+            end: None,
+        })
+    }
+
+    fn start_at(&mut self, trees: &impl TreeStore, key: &[u8]) -> Result<(), CompactionError> {
+        self.seek(trees, key)?;
+        self.skip_dropped(trees)
     }
 
     /// Takes the SSTable's Merkle deltas, except those of dropped trees.
@@ -175,7 +259,7 @@ impl Input {
     }
 
     /// Moves to the first entry at or after `key`, even if it was dropped.
-    fn seek(&mut self, trees: &impl TreeStore, key: &[u8]) -> Result<(), StoreError> {
+    fn seek(&mut self, trees: &impl TreeStore, key: &[u8]) -> Result<(), CompactionError> {
         self.cursor = None;
         let Some(index) = self.table.position_from(key) else { return Ok(()) };
         self.next = index;
@@ -187,7 +271,7 @@ impl Input {
     }
 
     /// Skips dropped trees.
-    fn skip_dropped(&mut self, trees: &impl TreeStore) -> Result<(), StoreError> {
+    fn skip_dropped(&mut self, trees: &impl TreeStore) -> Result<(), CompactionError> {
         while let Some(end) = self.entry().and_then(|(key, _)| self.hidden.end_of(key)) {
             self.seek(trees, &end)?;
         }
@@ -195,32 +279,50 @@ impl Input {
     }
 
     fn entry(&self) -> Option<(&[u8], StateRef<'_>)> {
-        self.cursor.as_ref().and_then(BlockCursor::entry)
+        let entry = self.cursor.as_ref().and_then(BlockCursor::entry);
+        entry.filter(|(key, _)| self.end.as_ref().is_none_or(|end| *key < end.as_ref()))
     }
 
-    fn decode(&self, entry: StateRef<'_>) -> Result<Stored, StoreError> {
+    fn decode(&self, entry: StateRef<'_>) -> Result<Stored, CompactionError> {
         self.table.decode_entry(entry.share()).map_err(|error| self.corrupt(&error))
     }
 
-    fn next_block(&mut self, trees: &impl TreeStore) -> Result<(), StoreError> {
+    fn next_block(&mut self, trees: &impl TreeStore) -> Result<(), CompactionError> {
         self.cursor = None;
-        if let Some(block) = self.table.block_at(self.next) {
+        while let Some(block) = self.table.block_at(self.next) {
             self.next += 1;
-            let (content, _) = read_block_of(trees, &mut self.rows, block)?;
-            let cursor = BlockCursor::of(content).map_err(|error| self.corrupt(&error))?;
-            self.cursor = Some(cursor);
+            if !self.bad_blocks.contains(&(self.table.id(), block)) {
+                let mut rows = core::mem::replace(&mut self.rows, RowReader::of(self.table.id()));
+                self.cursor = Some(self.read(trees, &mut rows, block)?);
+                self.rows = rows;
+                break;
+            }
         }
         Ok(())
     }
 
+    fn read(
+        &self,
+        trees: &impl TreeStore,
+        rows: &mut RowReader,
+        block: u32,
+    ) -> Result<BlockCursor, CompactionError> {
+        let id = self.table.id();
+        let open = |(content, _)| BlockCursor::of(content).map_err(|error| corrupt(id.0, &error));
+        let cursor: Result<BlockCursor, StoreError> = read_block_of(trees, rows, block).and_then(open);
+        cursor.map_err(|error| {
+            CompactionError::at(id, DamagedPart::Block(block), error).surveyed(trees, &self.table)
+        })
+    }
+
     /// Moves to the next entry that was not dropped.
-    fn advance(&mut self, trees: &impl TreeStore) -> Result<(), StoreError> {
+    fn advance(&mut self, trees: &impl TreeStore) -> Result<(), CompactionError> {
         self.step(trees)?;
         self.skip_dropped(trees)
     }
 
     /// Moves to the next entry.
-    fn step(&mut self, trees: &impl TreeStore) -> Result<(), StoreError> {
+    fn step(&mut self, trees: &impl TreeStore) -> Result<(), CompactionError> {
         let Some(cursor) = &mut self.cursor else { return Ok(()) };
         if let Err(error) = cursor.advance() {
             return Err(self.corrupt(&error));
@@ -231,7 +333,10 @@ impl Input {
         Ok(())
     }
 
-    fn corrupt(&self, error: &dyn core::fmt::Display) -> StoreError {
-        corrupt(self.table.id().0, error)
+    /// The error for a malformed entry in the current block.
+    fn corrupt(&self, error: &dyn core::fmt::Display) -> CompactionError {
+        let block = self.table.block_at(self.next.saturating_sub(1));
+        let part = block.map_or(DamagedPart::Index, DamagedPart::Block);
+        CompactionError::at(self.table.id(), part, corrupt(self.table.id().0, error))
     }
 }

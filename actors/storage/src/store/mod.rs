@@ -9,6 +9,7 @@
 
 pub mod cell;
 pub mod check;
+mod damage;
 pub mod install;
 pub mod log;
 mod manifest;
@@ -24,6 +25,7 @@ pub(crate) mod memory;
 #[cfg(test)]
 mod tests;
 
+pub use damage::CompactionError;
 pub use manifest::drop_markers::{DropMarker, Drops, TreeSet};
 pub use manifest::value_tables::{total_bytes, value_tables_of};
 pub use manifest::{BadManifest, Manifest, TableEntry};

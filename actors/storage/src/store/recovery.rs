@@ -10,7 +10,7 @@ use crate::table::{self, Table, chunk};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::vec::Vec;
-use anser_machine::{FETCH_BYTES_MAX, Group, LogRecord, Lsn, StoredTable, TableId};
+use anser_machine::{DamagedTable, FETCH_BYTES_MAX, LogRecord, Lsn, StoredTable, TableId};
 use bytes::Bytes;
 
 /// Maximum blocks per read.
@@ -101,7 +101,7 @@ pub fn create(trees: &impl TreeStore) -> Result<(), StoreError> {
 }
 
 /// Opens a store: verifies the manifest, the slots and the entire log, and drops unlisted trees. SSTables are
-/// verified when they are read, and a corrupt one invalidates only its partition group.
+/// verified when they are read, and a corrupt one does not keep the store from opening.
 pub fn open(trees: &impl TreeStore) -> Result<RecoveredStore, StoreError> {
     open_with_progress(trees, &mut |_, _| ())
 }
@@ -162,32 +162,36 @@ pub fn open_with_progress(
 pub struct ShardTables {
     /// The readable SSTables, with their metadata.
     pub tables: Vec<StoredTable>,
-    /// The partition groups that have an unreadable SSTable.
-    pub corrupt: Vec<Group>,
+    /// The SSTables whose index is unreadable.
+    pub corrupt: Vec<DamagedTable>,
 }
 
 /// Reads and verifies the metadata of a shard's SSTables, and notes their dropped trees.
 pub fn tables_of(trees: &impl TreeStore, manifest: &Manifest, shard: u32) -> Result<ShardTables, StoreError> {
     let mut read = ShardTables::default();
     for entry in manifest.tables_of(shard) {
-        let id = TableId(entry.id);
-        let meta = meta_of(trees, entry).and_then(|meta| match Table::open(id, meta.clone()) {
-            Ok(_) => Ok(meta),
-            Err(error) => Err(corrupt(entry.id, &error)),
-        });
-        match meta {
-            Ok(meta) => {
-                read.tables.push(StoredTable { dropped: manifest.dropped_in(entry), ..entry.with(meta) });
-            }
+        match stored_table(trees, manifest, entry) {
+            Ok(table) => read.tables.push(table),
             Err(StoreError::Corrupt(_) | StoreError::Unreadable(_)) => {
-                if !read.corrupt.contains(&entry.group) {
-                    read.corrupt.push(entry.group);
-                }
+                let TableEntry { id, group, age, .. } = *entry;
+                let blocks = BTreeSet::new();
+                read.corrupt.push(DamagedTable { id: TableId(id), group, age, is_index_lost: true, blocks });
             }
             Err(failed @ StoreError::Failed(_)) => return Err(failed),
         }
     }
     Ok(read)
+}
+
+/// Reads and verifies the metadata of one SSTable.
+pub(crate) fn stored_table(
+    trees: &impl TreeStore,
+    manifest: &Manifest,
+    entry: &TableEntry,
+) -> Result<StoredTable, StoreError> {
+    let meta = meta_of(trees, entry)?;
+    Table::open(TableId(entry.id), meta.clone()).map_err(|error| corrupt(entry.id, &error))?;
+    Ok(StoredTable { dropped: manifest.dropped_in(entry), ..entry.with(meta) })
 }
 
 /// Reads a shard's unflushed log records in order, without dropped ones, and its next LSN.

@@ -146,8 +146,14 @@ impl RowReader {
         {
             return Ok(chunk_at(row, index));
         }
-        let Some(row) = trees.get(TreeName::Table(self.table), &first.to_be_bytes())? else {
-            return Ok(None);
+        let row = match trees.get(TreeName::Table(self.table), &first.to_be_bytes()) {
+            Ok(Some(row)) => row,
+            Ok(None) => return Ok(None),
+            // One flipped bit fails the backend's checksum of the row, but spoils at most one chunk.
+            Err(error @ StoreError::Corrupt(_)) => {
+                return trees.salvage_chunk(self.table, number).map(Some).ok_or(error);
+            }
+            Err(error) => return Err(error),
         };
         let chunk = chunk_at(&row, index);
         self.cached = Some((first, row));
@@ -159,6 +165,43 @@ impl RowReader {
 mod tests {
     use super::*;
     use crate::store::memory::Memory;
+
+    /// A backend that finds every row corrupt, and can still read the bytes of chunk 1.
+    struct Spoilt;
+
+    impl TreeStore for Spoilt {
+        fn get(&self, _: TreeName, _: &[u8]) -> Result<Option<Bytes>, StoreError> {
+            Err(StoreError::Corrupt("the row".into()))
+        }
+        fn salvage_chunk(&self, _: TableId, number: u32) -> Option<Bytes> {
+            (number == 1).then_some(Bytes::from_static(b"chunk"))
+        }
+        fn put(&self, _: TreeName, _: &[u8], _: &[u8]) -> Result<(), StoreError> {
+            unreachable!()
+        }
+        fn remove(&self, _: TreeName, _: &[u8]) -> Result<(), StoreError> {
+            unreachable!()
+        }
+        fn walk(&self, _: TreeName, _: &mut crate::store::Visit<'_>) -> Result<(), StoreError> {
+            unreachable!()
+        }
+        fn names(&self) -> Result<Vec<TreeName>, StoreError> {
+            unreachable!()
+        }
+        fn drop_tree(&self, _: TreeName) -> Result<(), StoreError> {
+            unreachable!()
+        }
+        fn sync_part(&self, _: crate::store::Part) -> Result<(), StoreError> {
+            unreachable!()
+        }
+    }
+
+    #[test]
+    fn the_chunks_of_a_corrupt_row_are_salvaged_one_by_one() {
+        let read = |number| RowReader::of(TableId(1)).chunk(&Spoilt, number);
+        assert_eq!(read(1), Ok(Some(Bytes::from_static(b"chunk"))));
+        assert_eq!(read(2), Err(StoreError::Corrupt("the row".into())));
+    }
 
     #[test]
     fn chunks_round_trip_and_missing_ones_are_absent() {

@@ -269,8 +269,8 @@ fn bit_flip_in_an_sstable_is_detected() {
                 recovery::open(&trees).unwrap();
                 let read = recovery::tables_of(&trees, &manifest, 0).unwrap();
                 assert_eq!(
-                    (read.tables, read.corrupt),
-                    (vec![], vec![entry.group]),
+                    (read.tables, Vec::from_iter(read.corrupt.iter().map(|table| (table.id, table.group)))),
+                    (vec![], vec![(TableId(1), entry.group)]),
                     "chunk {chunk}, byte {at}"
                 );
             } else {

@@ -11,7 +11,7 @@
 
 use super::block::{self, BadBlock};
 use alloc::vec::Vec;
-use anser_machine::TableId;
+use anser_machine::{DamagedPart, TableId};
 use anser_model::encoding::{ByteReader, put_length, put_varint};
 use anser_model::merkle::Fingerprint;
 use anser_model::state::BadState;
@@ -78,6 +78,12 @@ impl Head {
         let location = ValueLocation { table, position: field()?, block: field()?, bytes: field()? };
         let state_bytes = usize::try_from(field()?).ok()?;
         Some(Head { location, state_bytes, metadata: entry.slice_ref(reader.rest()) })
+    }
+
+    /// The head's block, as the part of an SSTable that has the head under `key`.
+    pub(crate) fn part(&self, key: &[u8]) -> DamagedPart {
+        let ValueLocation { table, block, .. } = self.location;
+        DamagedPart::Value { table, block, key: Bytes::copy_from_slice(key) }
     }
 
     /// The complete state in the block at the head's location.

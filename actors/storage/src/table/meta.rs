@@ -24,6 +24,7 @@ use anser_machine::{TableId, TableIndexes};
 use anser_model::KeyState;
 use anser_model::encoding::{ByteReader, put_length, put_length_prefixed, put_varint};
 use bytes::Bytes;
+use core::ops::Range;
 
 const VERSION: u8 = 3;
 /// The version of an SSTable with heads, from data format 10.
@@ -269,6 +270,14 @@ impl Table {
         self.index.iter().map(|entry| entry.block)
     }
 
+    /// The keys that a block may contain: from its separator to the next. `None` for an unknown block.
+    pub fn keys_of(&self, block: u32) -> Option<Range<Bytes>> {
+        let position = self.index.binary_search_by_key(&block, |entry| entry.block).ok()?;
+        let separator = |position| self.separator(self.index.get(position)?).map(Bytes::copy_from_slice);
+        let end = separator(position + 1).unwrap_or_else(|| [self.greatest.as_ref(), &[0]].concat().into());
+        Some(separator(position)?..end)
+    }
+
     /// Whether the Bloom filter admits a key.
     pub fn may_contain(&self, key: &[u8]) -> bool {
         self.may_contain_hash(bloom::hash(key))
@@ -366,6 +375,11 @@ impl MetaWriter {
             expiry: (indexes >= TableIndexes::Expiry).then(ExpiryIndex::default),
             ..MetaWriter::default()
         }
+    }
+
+    /// The key of the last entry; empty before the first.
+    pub fn last_key(&self) -> &[u8] {
+        &self.last
     }
 
     /// Starts a block with the given number and first key.

@@ -55,6 +55,11 @@ impl Writer {
         self.taken.saturating_add(u32::try_from(self.chunks.len()).unwrap_or(u32::MAX))
     }
 
+    /// Whether a key sorts after all keys so far, and so may be the next.
+    pub fn admits(&self, key: &[u8]) -> bool {
+        self.meta.last_key() < key
+    }
+
     /// Adds an entry. Keys must be strictly ascending.
     pub fn push(&mut self, key: &[u8], state: &[u8]) {
         self.push_entry(key, state);

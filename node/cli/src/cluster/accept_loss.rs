@@ -22,6 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[command(after_help = "\
 A lost replica is rebuilt from all other replicas, so that no acknowledged write is missed. Replicas
 that were lost together block each other's rebuild, and a keyspace with one replica cannot be rebuilt.
+The keys of a corrupt block count as lost too. Everything that is still readable is kept.
 
 Try recovery first: start any nodes that are down, and restore quarantined data directories.
 

@@ -122,7 +122,7 @@ impl BlockReader {
     }
 
     /// Reads the bytes at a chunk's recorded location, without verifying them.
-    fn chunk(&self, table: TableId, number: u32, wait: Wait) -> Option<Bytes> {
+    pub fn chunk(&self, table: TableId, number: u32, wait: Wait) -> Option<Bytes> {
         let piece = piece_of(table, number);
         let leaves = match wait {
             Wait::Allowed => self.leaves.get_or(piece, || self.load_leaves(piece))?,

@@ -234,7 +234,7 @@ impl Shard {
             let search = match lookup {
                 Lookup::Memory { state, .. } | Lookup::Table { state } => return Some(state),
                 Lookup::Absent => return None,
-                Lookup::Corrupt { table, block } => panic!("{table:?} {block} is corrupt"),
+                Lookup::Corrupt(damage) => panic!("corruption: {damage:?}"),
                 Lookup::Fetch(search) => search,
             };
             let ticket = Ticket(1);

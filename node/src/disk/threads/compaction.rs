@@ -2,9 +2,9 @@
 
 use crate::disk::jobs::Origin;
 use crate::disk::store::{Store, listed};
-use anser_machine::{CompactionInputs, Feedback, Group, TableId, UncompressedKeyspaces};
-use anser_storage::compaction::Compaction;
-use anser_storage::store::{Part, StoreError, TableEntry, TreeName, TreeStore as _};
+use anser_machine::{CompactionInputs, Feedback, Group, UncompressedKeyspaces};
+use anser_storage::compaction::{Compaction, replacement};
+use anser_storage::store::{CompactionError, Part, StoreError, TreeName, TreeStore as _};
 use std::time::{Duration, Instant};
 
 /// Bytes of entries compacted per step.
@@ -16,18 +16,18 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// Reports corruption or an I/O error in a compaction's input to the shard. Returns any other error.
 fn report_read_error(
-    error: StoreError,
+    failure: CompactionError,
     store: &Store,
     shard: u32,
     group: Option<Group>,
 ) -> Result<(), StoreError> {
-    let (reason, feedback): (_, fn(Group) -> Feedback) = match error {
-        StoreError::Corrupt(reason) => (reason, |group| Feedback::GroupCorrupt { group }),
-        StoreError::Unreadable(reason) => (reason, |group| Feedback::GroupUnreadable { group }),
-        StoreError::Failed(_) => return Err(error),
-    };
-    tracing::error!("{reason}");
-    group.into_iter().for_each(|group| store.port.notify_shard(shard, feedback(group)));
+    if let StoreError::Failed(_) = failure.error {
+        return Err(failure.error);
+    }
+    tracing::error!("compaction aborted: {failure}");
+    if let Some(feedback) = group.and_then(|group| failure.feedback(group)) {
+        store.port.notify_shard(shard, feedback);
+    }
     Ok(())
 }
 
@@ -61,8 +61,7 @@ impl ActiveCompaction {
         };
         let merge = match merge {
             Err(error) => {
-                let inputs = |entry: &&TableEntry| inputs.tables().contains(&TableId(entry.id));
-                let group = manifest.tables_of(shard).find(inputs).map(|entry| entry.group);
+                let group = error.damage.first().and_then(|damage| manifest.group_of(damage.sstable));
                 report_read_error(error, store, shard, group)?;
                 None
             }
@@ -148,6 +147,14 @@ impl ActiveCompaction {
     }
 
     fn install(self, store: &Store) -> Result<(), StoreError> {
+        let manifest = store.manifest().clone();
+        let remaining = match self.merge.remaining_tables(&store.background(), &manifest) {
+            Ok(remaining) => remaining,
+            Err(error) => {
+                report_read_error(error, store, self.shard, Some(self.merge.group()))?;
+                return self.abort(store);
+            }
+        };
         store.trees.sync_part(Part::Tables)?;
         let merged = self.merge.finish();
         let bytes = merged.bytes();
@@ -161,7 +168,7 @@ impl ActiveCompaction {
         store.manifest().fill_dropped(&mut added);
         store.tables_added(&entries);
         // Notify the shard before dropping the inputs, so that it can retry a read that finds one gone.
-        store.port.notify_shard(self.shard, Feedback::TablesReplaced { removed, added });
+        store.port.notify_shard(self.shard, replacement(removed, added, remaining));
         store.drop_tables(&unlisted)?;
         store.publish_size();
         store.port.feed(self.origin, vec![Feedback::Compacted { shard: self.shard, bytes: Some(bytes) }]);

@@ -89,7 +89,7 @@ pub(super) fn read(store: &Store, job: &FetchJob) -> Result<ReadOutcome, StoreEr
             if store.port.has_failed() {
                 return Err(error);
             }
-            // The shard must first learn that it cannot rebuild. Otherwise it would wipe the partition group.
+            // The shard must first learn that it cannot rebuild. Otherwise it would open a hole.
             store.port.refuse(job.origin);
             Ok(ReadOutcome::Done(Feedback::FetchFailed { ticket }))
         }

@@ -77,6 +77,7 @@ impl PeerTracker {
             }
             Fact::ReplicasChanged { shard, copies } => {
                 messages::log_rebuild(*shard, facts.copies.get(shard).map(AsRef::as_ref), copies);
+                messages::log_holes(*shard, facts.copies.get(shard).map(AsRef::as_ref), copies);
                 facts.copies.insert(*shard, copies.clone());
                 let waits = facts.copies.values().any(|copies| copies.waiting > 0);
                 facts.waiting_since = facts.waiting_since.or_else(|| Some(Instant::now())).filter(|_| waits);

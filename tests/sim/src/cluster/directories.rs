@@ -6,7 +6,7 @@ use crate::disk::{Disk, FIRST_SHARD};
 use crate::observers::types::writers;
 use crate::oracle::DirectoryState;
 use crate::rng::SimRng;
-use anser_machine::{Feedback, Group};
+use anser_machine::{Damage, DamagedPart, Feedback, Group};
 use anser_model::{DirectoryId, RingVersion};
 
 impl Cluster {
@@ -25,11 +25,13 @@ impl Cluster {
         self.recorder.log(|| format!("node {n} has an empty data directory"));
     }
 
-    /// Tells a shard that an SSTable of a partition group is corrupt.
+    /// Tells a shard that the index of a partition group's newest SSTable is corrupt.
     pub fn report_corrupt_group(&mut self, n: usize, shard: u32, group: Group) {
         let actor = FIRST_SHARD + shard as usize;
         let generation = self.nodes[n].hosts[actor].generation;
-        self.post(n, actor, Mail::Feedback(generation, Box::new(Feedback::GroupCorrupt { group })));
+        let newest = self.nodes[n].disk.newest_table(shard, group);
+        let damage = newest.map(|sstable| Damage { sstable, part: DamagedPart::Index }).into_iter().collect();
+        self.post(n, actor, Mail::Feedback(generation, Box::new(Feedback::GroupCorrupt { group, damage })));
     }
 
     /// Marks a corrupt directory as intact again once its corrupt data has been dropped and its disk is

@@ -289,6 +289,12 @@ impl Disk {
         self.manifest.tables_of(shard).map(|entry| entry.group).collect()
     }
 
+    /// The newest SSTable of a shard's partition group.
+    pub fn newest_table(&self, shard: u32, group: anser_machine::Group) -> Option<anser_machine::TableId> {
+        let of_group = self.manifest.tables_of(shard).filter(|entry| entry.group == group);
+        of_group.max_by_key(|entry| entry.age).map(|entry| anser_machine::TableId(entry.id))
+    }
+
     /// Whether a flush is in progress.
     pub fn is_flushing(&self) -> bool {
         matches!(self.at_tables, Some(tables::TableStep::Written { .. } | tables::TableStep::Synced { .. }))

@@ -8,9 +8,11 @@ use anser_machine::{
     CompactionInputs, DiskRequest, Feedback, FrozenMemtable, Group, LogRecord, Lsn, StoredTable, TableId,
     UncompressedKeyspaces,
 };
-use anser_storage::compaction::Compaction;
+use anser_storage::compaction::{Compaction, replacement};
 use anser_storage::store::recovery::ShardTables;
-use anser_storage::store::{Manifest, Part, StoreError, TableEntry, TreeName, TreeStore, install, recovery};
+use anser_storage::store::{
+    CompactionError, Manifest, Part, StoreError, TableEntry, TreeName, TreeStore, install, recovery,
+};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -101,15 +103,10 @@ impl Disk {
             Ok(Some(merge)) if self.compaction.is_none() => {
                 self.compaction = Some(ActiveCompaction { origin, shard, merge, written: false });
             }
-            Err(StoreError::Corrupt(_)) if self.was_corrupted => {
-                let chosen = |entry: &&TableEntry| inputs.tables().contains(&TableId(entry.id));
-                if let Some(entry) = self.manifest.tables_of(shard).find(chosen) {
-                    let group = entry.group;
-                    self.report_corrupt(shard, group, outcome);
-                }
+            Err(failure) => {
+                self.report_corrupt(shard, failure, outcome)?;
                 outcome.answers.push((origin, Feedback::Compacted { shard, bytes: None }));
             }
-            Err(error) => return Err(error),
             Ok(_) => outcome.answers.push((origin, Feedback::Compacted { shard, bytes: None })),
         }
         Ok(())
@@ -144,15 +141,22 @@ impl Disk {
         if !compaction.written {
             let mut next_id = || allocate_id(&mut self.next_table);
             match compaction.merge.step(&self.trees, COMPACTION_STEP_BYTES, &mut next_id) {
-                Err(StoreError::Corrupt(_)) if self.was_corrupted => {
-                    self.report_corrupt(compaction.shard, compaction.merge.group(), outcome);
+                Err(failure) => {
+                    self.report_corrupt(compaction.shard, failure, outcome)?;
                     return self.abort_compaction(compaction, outcome);
                 }
-                written => compaction.written = written?,
+                Ok(written) => compaction.written = written,
             }
             self.compaction = Some(compaction);
             return Ok(());
         }
+        let remaining = match compaction.merge.remaining_tables(&self.trees, &self.manifest) {
+            Ok(remaining) => remaining,
+            Err(failure) => {
+                self.report_corrupt(compaction.shard, failure, outcome)?;
+                return self.abort_compaction(compaction, outcome);
+            }
+        };
         self.trees.sync_part(Part::Tables)?;
         let ActiveCompaction { origin, shard, merge, .. } = compaction;
         let merged = merge.finish();
@@ -165,7 +169,7 @@ impl Disk {
         self.manifest.fill_dropped(&mut added);
         let index = FIRST_SHARD + shard as usize;
         if let Some(generation) = self.requesters.get(&index) {
-            let feedback = Feedback::TablesReplaced { removed, added };
+            let feedback = replacement(removed, added, remaining);
             outcome.answers.push(((index, *generation), feedback));
         }
         for table in unlisted {
@@ -175,12 +179,24 @@ impl Disk {
         Ok(())
     }
 
-    /// Tells a shard that an SSTable of a partition group is corrupt.
-    fn report_corrupt(&self, shard: u32, group: Group, outcome: &mut Outcome) {
-        let index = FIRST_SHARD + shard as usize;
-        if let Some(generation) = self.requesters.get(&index) {
-            outcome.answers.push(((index, *generation), Feedback::GroupCorrupt { group }));
+    /// Tells a shard about the injected corruption that a compaction has found. Returns any other error.
+    fn report_corrupt(
+        &self,
+        shard: u32,
+        failure: CompactionError,
+        outcome: &mut Outcome,
+    ) -> Result<(), StoreError> {
+        if !self.was_corrupted || !matches!(failure.error, StoreError::Corrupt(_)) {
+            return Err(failure.error);
         }
+        let group = failure.damage.first().and_then(|damage| self.manifest.group_of(damage.sstable));
+        let feedback = group.and_then(|group| failure.feedback(group));
+        let feedback = feedback.unwrap_or_else(|| panic!("corruption without a location: {failure}"));
+        let index = FIRST_SHARD + shard as usize;
+        outcome
+            .answers
+            .extend(self.requesters.get(&index).map(|generation| ((index, *generation), feedback)));
+        Ok(())
     }
 
     /// Aborts a compaction, and deletes its output.
@@ -264,9 +280,11 @@ impl Disk {
 /// A recovered shard: its SSTables, its log records, and the position of the next record.
 type Shard = (ShardTables, Vec<LogRecord>, Lsn);
 
-/// Whether a shard was recovered as written, apart from the SSTables of groups reported as corrupt.
+/// Whether a shard was recovered as written, apart from the SSTables reported as corrupt.
 fn matches_written(read: &Shard, original: &Shard) -> bool {
-    let known = |table: &StoredTable| read.0.tables.contains(table) || read.0.corrupt.contains(&table.group);
+    let known = |table: &StoredTable| {
+        read.0.tables.contains(table) || read.0.corrupt.iter().any(|lost| lost.id == table.id)
+    };
     let as_written = read.0.tables.iter().all(|table| original.0.tables.contains(table));
     as_written && original.0.tables.iter().all(known) && (&read.1, read.2) == (&original.1, original.2)
 }

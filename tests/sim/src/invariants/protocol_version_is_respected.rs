@@ -17,6 +17,8 @@ fn since(body: &Body) -> Version {
         Body::ForwardPut(put) if put.context == ordered_context() => Version::FOUR,
         Body::Channel(_) | Body::ChannelReply(_) => Version::FOUR,
         Body::Replicate(ReplicaRequest::Register(request)) if has_pages(&request.action) => Version::FOUR,
+        Body::Replicate(ReplicaRequest::ReadSpan { .. })
+        | Body::Replicated(ReplicaReply::PartialPage { .. }) => Version::FIVE,
         Body::Gossip(Gossip::Stuttering { .. }) => Version::FOUR,
         Body::Replicate(ReplicaRequest::ListRange(_) | ReplicaRequest::Arm(_))
         | Body::Replicated(ReplicaReply::Listed(_) | ReplicaReply::Armed | ReplicaReply::Changed)

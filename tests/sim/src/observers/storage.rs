@@ -139,6 +139,7 @@ impl Observers {
                 view.oracle.stores[n].dropped(shard_of(actor));
             }
             Feedback::RecoveredTables { .. }
+            | Feedback::GroupRepaired { .. }
             | Feedback::Saved { slot: SlotName::Ring | SlotName::Incarnation | SlotName::Peers }
             | Feedback::Loaded { .. }
             | Feedback::Compacted { .. }

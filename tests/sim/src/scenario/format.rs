@@ -160,6 +160,7 @@ impl Names {
                 None => format!("of partition {}", partition.0),
             },
             ReplicaRequest::ListRange(range) => format!("of partition {}", range.list.keys.partition.0),
+            ReplicaRequest::ReadSpan { span, .. } => format!("a hole of partition {}", span.partition.0),
             ReplicaRequest::Arm(arm) => format!("in partition {}", arm.partition.0),
             ReplicaRequest::ListKeys(request) => format!("of partition {}", request.keys.partition.0),
             ReplicaRequest::Register(request) => self.action(&request.action),
@@ -241,7 +242,10 @@ impl Names {
                 format!("compacts {} SSTables", tables.len())
             }
             DiskRequest::Compaction {
-                inputs: CompactionInputs::Single(_) | CompactionInputs::Relocation { .. },
+                inputs:
+                    CompactionInputs::Single(_)
+                    | CompactionInputs::Relocation { .. }
+                    | CompactionInputs::Repair(_),
                 ..
             } => "rewrites an SSTable".to_owned(),
             DiskRequest::Wipe { group } => format!("drops the SSTables of partition group {}", group),
@@ -310,10 +314,11 @@ pub(super) fn feedback(feedback: &Feedback) -> Option<String> {
         }
         Feedback::Saved { slot: SlotName::Incarnation } => "saved the incarnation".into(),
         Feedback::Saved { slot: SlotName::ReplicaStatus } => "saved the rebuild state".into(),
-        Feedback::GroupCorrupt { group } => format!("found corruption in partition group {}", group),
+        Feedback::GroupCorrupt { group, .. } => format!("found corruption in partition group {}", group),
         Feedback::Wiped { group } => format!("dropped the SSTables of partition group {}", group),
         Feedback::TreesDropped { trees } => format!("dropped the data of {} Merkle trees", trees.len()),
-        Feedback::GroupUnreadable { group } => format!("could not read partition group {}", group),
+        Feedback::GroupRepaired { repair, .. } => format!("repaired partition group {}", repair.group),
+        Feedback::GroupUnreadable { group, .. } => format!("could not read partition group {}", group),
         Feedback::FetchFailed { .. } | Feedback::BlockUnreadable { .. } => "could not read a block".into(),
         Feedback::ReadOnly => "became read-only".into(),
         Feedback::DiskFailed => "failed".into(),

@@ -40,10 +40,13 @@ pub(super) fn cross(
         return None;
     }
     match &envelope.body {
-        Body::Replicated(ReplicaReply::Page { entries, .. } | ReplicaReply::Range { entries, .. })
-            if entries
-                .iter()
-                .any(|entry| is_large(&cluster.oracle, entry.place.keyspace, &entry.place.key)) =>
+        Body::Replicated(
+            ReplicaReply::Page { entries, .. }
+            | ReplicaReply::PartialPage { entries, .. }
+            | ReplicaReply::Range { entries, .. },
+        ) if entries
+            .iter()
+            .any(|entry| is_large(&cluster.oracle, entry.place.keyspace, &entry.place.key)) =>
         {
             let notice = cluster.network.encode(&notice_of(envelope), now);
             let boot = cluster.nodes[to].boot;

@@ -69,6 +69,15 @@ impl Delta {
         coarse
     }
 
+    /// The changes that undo these.
+    #[must_use]
+    pub fn negated(&self) -> Delta {
+        Delta {
+            depth: self.depth,
+            leaves: self.leaves.iter().map(|(leaf, tally)| (*leaf, -*tally)).collect(),
+        }
+    }
+
     /// The sum of two deltas, at the smaller of their depths.
     #[must_use]
     pub fn plus(&self, other: &Delta) -> Delta {

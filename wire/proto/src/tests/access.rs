@@ -116,6 +116,7 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
             | ReplicaRequest::StoreState { .. }
             | ReplicaRequest::ReadState { .. }
             | ReplicaRequest::ReadPage { .. }
+            | ReplicaRequest::ReadSpan { .. }
             | ReplicaRequest::ReadNodes { .. }
             | ReplicaRequest::ReadRange { .. }
             | ReplicaRequest::ListKeys(_)

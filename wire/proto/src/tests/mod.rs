@@ -4,6 +4,7 @@ mod access;
 mod channel_samples;
 mod golden;
 mod gossip_samples;
+mod hole_samples;
 mod malformed;
 mod names;
 mod notices;

@@ -45,6 +45,7 @@ pub(super) fn name(body: &Body) -> String {
                 format!("replicate register {}", action_name(&request.action))
             }
             ReplicaRequest::ListRange(_) => "replicate list range".into(),
+            ReplicaRequest::ReadSpan { .. } => "replicate read span".into(),
             ReplicaRequest::Arm(_) => "replicate arm".into(),
             ReplicaRequest::ReadNodes { .. } => "replicate read nodes".into(),
             ReplicaRequest::ReadRange { range, .. } => format!("replicate read {}", range_name(range)),
@@ -62,6 +63,8 @@ pub(super) fn name(body: &Body) -> String {
             ReplicaReply::Stamp { .. } => "replicated stamp".into(),
             ReplicaReply::Keys(_) => "replicated keys".into(),
             ReplicaReply::Listed(_) => "replicated listed".into(),
+            ReplicaReply::PartialPage { more: Some(_), .. } => "replicated partial page".into(),
+            ReplicaReply::PartialPage { more: None, .. } => "replicated last partial page".into(),
             ReplicaReply::Armed => "replicated armed".into(),
             ReplicaReply::Changed => "replicated changed".into(),
             ReplicaReply::Register(reply) => format!("replicated register {}", reply_name(reply)),

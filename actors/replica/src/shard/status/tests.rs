@@ -185,3 +185,34 @@ fn a_group_is_wiped_between_two_saves() {
     assert!(!status.is_wiping());
     assert_eq!(lost(&status), [64]);
 }
+
+#[test]
+fn the_slot_with_holes_matches_its_golden_bytes_and_round_trips() {
+    use anser_machine::TableId;
+    let mut status = ReplicaStatus::intact();
+    let blocks = [(TableId(300), 5)].into();
+    let damage = DamagedTable { id: TableId(300), group: 1, age: 9, is_index_lost: false, blocks };
+    let keys =
+        KeySpan { partition: PartitionId(17), from: Bytes::from_static(b"ab"), to: Bytes::from_static(b"c") };
+    status.open_holes(damage.clone(), vec![keys.clone()]);
+    let slot = status.begin_save();
+    let before_holes = b"\x04\x00\x00\x00\x01\x00\x00\x00\x00";
+    let holes = b"\x01\x11\x02ab\x01c\xac\x02\x00";
+    let tables = b"\x01\xac\x02\x01\x09\x00\x01\xac\x02\x05";
+    assert_eq!(slot, [&before_holes[..], holes, tables].concat());
+    let mut restored = ReplicaStatus::decode(Some(&slot)).unwrap();
+    assert!(restored.holes.unfilled().eq([&keys]) && restored.holes.damaged_tables().eq([&damage]));
+    assert!((0..slot.len()).all(|length| ReplicaStatus::decode(Some(&slot[..length])).is_none()));
+    restored.holes.close(damage.id);
+    assert_eq!(restored.begin_save(), [1, 0, 0, 0][..], "without holes, the slot has an older format");
+}
+
+proptest::proptest! {
+    #[test]
+    fn arbitrary_slots_decode_or_fail(format in 0..6_u8, rest in proptest::collection::vec(0..4_u8, 0..60)) {
+        if let Some(mut status) = ReplicaStatus::decode(Some(&[&[format][..], &rest].concat())) {
+            status.holes.repairs();
+            proptest::prop_assert!(ReplicaStatus::decode(Some(&status.begin_save())).is_some());
+        }
+    }
+}

@@ -27,7 +27,7 @@ fn a_vote_whose_sync_fails_or_whose_replica_is_lost_is_never_sent() {
     let failures = [
         (Feedback::ReadOnly, Refusal::DiskFailed),
         (Feedback::DiskFailed, Refusal::DiskFailed),
-        (Feedback::GroupCorrupt { group: 0 }, Refusal::Crashed),
+        (group_corrupt(), Refusal::Crashed),
     ];
     for (failure, refusal) in failures {
         let mut bench = empty();

@@ -118,7 +118,7 @@ fn an_executed_batch_is_never_refused_as_having_no_effect() {
 
     for (failure, expected) in [
         (Event::Own(Feedback::ReadOnly), Refusal::DiskFailed),
-        (Event::Own(Feedback::GroupCorrupt { group: 0 }), Refusal::Crashed),
+        (Event::Own(group_corrupt()), Refusal::Crashed),
         (Event::Fact(Fact::DirectoryChecked(DirectoryTrust::Removed)), Refusal::Crashed),
     ] {
         let mut bench = empty();

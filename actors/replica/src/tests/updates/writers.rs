@@ -60,7 +60,7 @@ fn puts_and_replicated_cells_need_no_id() {
 fn corruption_discards_the_id_before_the_wipe() {
     let mut bench = empty();
     bench.update("k", &[add(&["a"])]);
-    bench.own(Feedback::GroupCorrupt { group: 0 });
+    bench.own(group_corrupt());
     assert_discards_first(&bench, "k");
     let answers = bench.submit(bench.batch("k", &[add(&["b"])]));
     assert_eq!(answers[0].1, refused(Refusal::NotServing), "a lost replica executes nothing");

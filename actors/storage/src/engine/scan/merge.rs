@@ -5,13 +5,14 @@
 
 use super::source::{PageError, Source, TableCursor};
 use super::{EXPECTED_ENTRIES_MAX, NeedsValues, Page, Scan};
-use crate::cache::Cache;
+use crate::compaction::PURGED_STATE;
+use crate::engine::Engine;
 use crate::engine::block_range::Missing;
 use crate::store_key::{StoreKey, position_prefix};
 use crate::table::Stored;
 use crate::table::block::StateRef;
 use alloc::vec::Vec;
-use anser_machine::Lsn;
+use anser_machine::{Damage, Lsn};
 use bytes::Bytes;
 use core::cmp::Ordering;
 
@@ -21,14 +22,14 @@ const EXPECTED_KEY_BYTES: usize = 40;
 /// A page under construction: the concatenated keys, and each key's end offset and state.
 struct PageBuilder<'a> {
     scan: &'a Scan,
-    cache: &'a Cache,
+    engine: &'a Engine,
     needs_values: &'a NeedsValues<'a>,
     keys: Vec<u8>,
     /// The offset of the last key.
     last_at: usize,
     entries: Vec<(usize, Stored)>,
     bytes: usize,
-    missing_values: Vec<Missing>,
+    missing_values: Vec<(Missing, Bytes)>,
 }
 
 impl PageBuilder<'_> {
@@ -49,21 +50,25 @@ impl PageBuilder<'_> {
     }
 
     /// Decodes the last key's entry in an SSTable. If it is a head and the values are needed, returns the
-    /// complete state, or notes that its block is missing.
+    /// complete state, or notes that its block is missing. An entry that damage hides reads as purged.
     fn resolve(&mut self, cursor: &TableCursor<'_>, entry: Bytes) -> Result<Stored, PageError> {
         let stored = cursor.decode(entry)?;
+        if self.engine.hides(cursor.open, self.last_key(), &stored) {
+            return Ok(Stored::State(Bytes::from_static(PURGED_STATE)));
+        }
         let Stored::Head(head) = &stored else { return Ok(stored) };
         let key = StoreKey::parse(Bytes::copy_from_slice(self.last_key()));
         if key.is_some_and(|key| !(self.needs_values)(&key, &stored)) {
             return Ok(stored);
         }
         let block = Missing::value(cursor.table(), head);
-        let Some(content) = self.scan.content_of(block.place(), self.cache) else {
-            self.missing_values.push(block);
+        let Some(content) = self.scan.content_of(block.place(), &self.engine.cache) else {
+            self.missing_values.push((block, Bytes::copy_from_slice(self.last_key())));
             return Ok(stored);
         };
         let state = head.state_in(content, self.last_key());
-        state.map(Stored::State).map_err(|_| PageError::Malformed(cursor.table(), head.location.block))
+        let damage = || Damage { sstable: cursor.table(), part: head.part(self.last_key()) };
+        state.map(Stored::State).map_err(|_| PageError::Malformed(damage()))
     }
 
     fn into_entries(self) -> Vec<(StoreKey, Stored)> {
@@ -110,9 +115,10 @@ fn nearest<'a>(sources: &'a mut [Source<'_>], is_reverse: bool) -> Option<Neares
 pub(super) fn fill_page(
     sources: &mut [Source<'_>],
     scan: &Scan,
-    cache: &Cache,
+    engine: &Engine,
     needs_values: &NeedsValues<'_>,
 ) -> Result<Page<Stored>, PageError> {
+    let cache = &engine.cache;
     for source in &mut *sources {
         if let Source::Table(cursor) = source {
             cursor.load(scan, cache)?;
@@ -122,7 +128,7 @@ pub(super) fn fill_page(
     let expected = scan.entries_max.min(EXPECTED_ENTRIES_MAX);
     let mut builder = PageBuilder {
         scan,
-        cache,
+        engine,
         needs_values,
         keys: Vec::with_capacity(expected * EXPECTED_KEY_BYTES),
         last_at: 0,

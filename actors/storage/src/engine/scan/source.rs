@@ -1,4 +1,4 @@
-//! The sources of a scan: cursors over memtables and SSTables that skip dropped trees.
+//! The sources of a scan: cursors over memtables and SSTables that skip dropped trees and bad blocks.
 
 use super::Scan;
 use crate::cache::Cache;
@@ -9,7 +9,9 @@ use crate::engine::tables::OpenTable;
 use crate::table::Stored;
 use crate::table::block::{BadBlock, BlockCursor, ReverseCursor, StateRef};
 use alloc::vec::Vec;
-use anser_machine::{Lsn, MemtableEntry, MemtableIter, MemtableKey, TableId};
+use anser_machine::{
+    Damage, DamagedPart, DamagedTable, Lsn, MemtableEntry, MemtableIter, MemtableKey, TableId,
+};
 use bytes::Bytes;
 use core::iter::Peekable;
 use core::ops::Range;
@@ -37,7 +39,8 @@ impl<'a> Iterator for MemtableCursor<'a> {
 
 /// A cursor over one SSTable.
 pub(super) struct TableCursor<'a> {
-    open: &'a OpenTable,
+    pub open: &'a OpenTable,
+    damaged: Option<&'a DamagedTable>,
     /// The key at which the cursor starts: its inclusive lower bound, or in reverse its exclusive upper one.
     start: Bytes,
     is_reverse: bool,
@@ -72,10 +75,10 @@ impl Entries {
 pub(super) enum PageError {
     /// A block is missing; the page had `bytes` so far.
     Missing { bytes: usize },
-    /// Only these blocks of value tables are missing.
-    MissingValues(Vec<Missing>),
-    /// A block that this SSTable contains or references is malformed.
-    Malformed(TableId, u32),
+    /// Only these blocks of value tables are missing, each with its key.
+    MissingValues(Vec<(Missing, Bytes)>),
+    /// A block is malformed.
+    Malformed(Damage),
 }
 
 impl PageError {
@@ -89,13 +92,21 @@ impl PageError {
 }
 
 impl<'a> TableCursor<'a> {
-    /// A cursor over the scan's range; `None` if the SSTable has no block in it.
-    pub fn new(open: &'a OpenTable, scan: &Scan) -> Option<TableCursor<'a>> {
+    /// A cursor over the scan's range; `None` if the SSTable has no block in it, or has lost its index.
+    pub fn new(
+        open: &'a OpenTable,
+        damaged: Option<&'a DamagedTable>,
+        scan: &Scan,
+    ) -> Option<TableCursor<'a>> {
+        if damaged.is_some_and(|damaged| damaged.is_index_lost) {
+            return None;
+        }
         let position = open.table.position_from(&scan.from)?;
         let end = scan.to.as_ref().map_or(open.table.block_count(), |to| open.table.position_after(to));
         let is_reverse = scan.is_reverse;
         (position < end).then(|| TableCursor {
             open,
+            damaged,
             start: scan.start().clone(),
             is_reverse,
             positions: position..end,
@@ -139,6 +150,10 @@ impl<'a> TableCursor<'a> {
         let id = self.open.table.id();
         while !self.is_at_entry() {
             let Some(block) = self.block() else { return Ok(()) };
+            if self.is_bad((id, block)) {
+                self.positions = self.positions_of(1..usize::MAX);
+                continue;
+            }
             let fetched = scan.content_of((id, block), cache);
             let content = fetched.ok_or(PageError::Missing { bytes: 0 })?.clone();
             let entries = match self.is_reverse {
@@ -150,8 +165,13 @@ impl<'a> TableCursor<'a> {
         Ok(())
     }
 
+    fn is_bad(&self, block: (TableId, u32)) -> bool {
+        self.damaged.is_some_and(|damaged| damaged.blocks.contains(&block))
+    }
+
     fn malformed(&self) -> PageError {
-        PageError::Malformed(self.table(), self.block().unwrap_or_default())
+        let part = DamagedPart::Block(self.block().unwrap_or_default());
+        PageError::Malformed(Damage { sstable: self.table(), part })
     }
 
     pub fn table(&self) -> TableId {
@@ -180,9 +200,9 @@ impl<'a> TableCursor<'a> {
     pub fn missing(&self, ahead: Range<usize>, scan: &Scan, cache: &Cache) -> impl Iterator<Item = Missing> {
         let id = self.open.table.id();
         let block = move |position| Some(Missing::entries(id, position, self.open.table.block_at(position)?));
-        self.positions_of(ahead)
-            .map_while(block)
-            .filter(move |block| scan.content_of(block.place(), cache).is_none())
+        self.positions_of(ahead).map_while(block).filter(move |block| {
+            scan.content_of(block.place(), cache).is_none() && !self.is_bad(block.place())
+        })
     }
 }
 

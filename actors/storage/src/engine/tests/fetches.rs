@@ -67,7 +67,7 @@ fn page(model: &mut Model, scan: &mut Scan) -> (Page, Requested) {
                     scan.hold(&range, contents);
                 }
             }
-            ScanStep::Corrupt { .. } => panic!("corrupt block"),
+            ScanStep::Corrupt(_) => panic!("corrupt block"),
         }
     }
 }
@@ -145,7 +145,7 @@ fn scan_of_large_states_holds_few_blocks() {
                 }
             }
             ScanStep::Page(page) => (keys, more) = (keys + page.entries.len(), page.more),
-            ScanStep::Corrupt { .. } => panic!("corrupt block"),
+            ScanStep::Corrupt(_) => panic!("corrupt block"),
         }
         assert!(scan.fetched.bytes() <= 4 * 301_000, "{} bytes are held", scan.fetched.bytes());
     }
@@ -285,5 +285,8 @@ fn malformed_block_fails_batch_and_scan() {
     let ScanStep::Fetch(ranges) = model.engine.scan(&mut scan) else { panic!("expected a fetch") };
     scan.hold(&ranges[0], vec![Bytes::from_static(b"no block")]);
     let corrupt = model.engine.scan(&mut scan);
-    assert!(matches!(corrupt, ScanStep::Corrupt { table, .. } if table == range.table()), "{corrupt:?}");
+    assert!(
+        matches!(corrupt, ScanStep::Corrupt(ref damage) if damage.sstable == range.table()),
+        "{corrupt:?}"
+    );
 }

@@ -19,7 +19,7 @@ pub fn all_of(engine: &mut Engine, store: &Store, partition: u16) -> Vec<(StoreK
                     scan.hold(&range, store.fetch_range(&range));
                 }
             }
-            ScanStep::Corrupt { .. } => panic!("corrupt block"),
+            ScanStep::Corrupt(_) => panic!("corrupt block"),
         }
     }
 }

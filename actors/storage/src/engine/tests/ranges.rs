@@ -101,7 +101,7 @@ impl Groups {
                         scan.hold(&range, blocks);
                     }
                 }
-                ScanStep::Corrupt { .. } => panic!("corrupt block"),
+                ScanStep::Corrupt(_) => panic!("corrupt block"),
             }
         }
         panic!("the page takes too many rounds of fetches")

@@ -129,7 +129,7 @@ impl Fixture {
                 let next = self.engine.resume(search.clone(), self.block(&search), &mut Outbox::new());
                 self.finish(next)
             }
-            Lookup::Corrupt { .. } => panic!("{lookup:?}"),
+            Lookup::Corrupt(_) => panic!("{lookup:?}"),
         }
     }
 
@@ -156,7 +156,7 @@ impl Fixture {
                     fetches += ranges.len();
                     ranges.iter().for_each(|range| scan.hold(range, self.fetch(&range.request(Ticket(0)))));
                 }
-                corrupt @ ScanStep::Corrupt { .. } => panic!("{corrupt:?}"),
+                corrupt @ ScanStep::Corrupt(_) => panic!("{corrupt:?}"),
             }
         }
     }
@@ -299,7 +299,10 @@ fn wrong_corrupt_and_missing_values_are_detected() {
     fixture.verify();
     let [search, other] = [0, 3].map(|number| fixture.at_head(number));
     let lookup = fixture.engine.resume(search, fixture.block(&other), &mut Outbox::new());
-    assert!(matches!(lookup, Lookup::Corrupt { table, .. } if [table] == *fixture.sstables(0)), "{lookup:?}");
+    assert!(
+        matches!(lookup, Lookup::Corrupt(ref damage) if [damage.sstable] == *fixture.sstables(0)),
+        "{lookup:?}"
+    );
 
     let table = TreeName::Table(other.table());
     let mut row = fixture.store.trees.get(table, &[0; 4]).unwrap().unwrap().to_vec();

@@ -121,7 +121,11 @@ impl TypedKeys {
             Body::Replicated(ReplicaReply::Applied(applied)) => {
                 states::verify_sent(view, n, asked, &applied.state)
             }
-            Body::Replicated(ReplicaReply::Page { entries, .. } | ReplicaReply::Range { entries, .. }) => {
+            Body::Replicated(
+                ReplicaReply::Page { entries, .. }
+                | ReplicaReply::PartialPage { entries, .. }
+                | ReplicaReply::Range { entries, .. },
+            ) => {
                 for entry in entries {
                     states::verify_sent(
                         view,

@@ -1,4 +1,5 @@
-//! Discards and wipes the SSTables of a corrupt partition group, so that its partitions can be rebuilt.
+//! Discards and wipes the SSTables of a corrupt partition group, so that its partitions can be rebuilt. This is
+//! the response to corruption only until every member supports [holes](super::holes).
 //!
 //! The entire group is dropped, because losing only a newer SSTable would uncover older versions. The rest of
 //! the shard keeps serving.
@@ -12,35 +13,19 @@
 
 use crate::shard::{Notice, Shard};
 use alloc::collections::{BTreeMap, BTreeSet};
-use anser_machine::{DiskRequest, Group, Outbox, TableId};
+use anser_machine::{DiskRequest, Group, Outbox};
 use anser_model::merkle::TreeId;
 use anser_proto::Refusal;
 use anser_storage::{group_of, partitions_of};
 
-/// Discards the group of a corrupt SSTable if possible. Returns whether the SSTable is gone now.
-#[must_use]
-pub(crate) fn discard_table(shard: &mut Shard, table: TableId, out: &mut Outbox) -> bool {
-    if let Some(group) = shard.engine.group_of_table(table) {
-        discard_group(shard, group, out);
-    }
-    shard.engine.group_of_table(table).is_none()
-}
-
 /// Discards a group's SSTables and marks its partitions as lost, unless they could not be rebuilt.
-pub(crate) fn discard_group(shard: &mut Shard, group: Group, out: &mut Outbox) {
+pub(super) fn discard_group(shard: &mut Shard, group: Group, out: &mut Outbox) {
     if !may_discard(shard, group) {
         return;
     }
     shard.status.lose_group(group, partitions_of(group).filter(|partition| shard.config.owns(*partition)));
     shard.engine.drop_group(group);
-    shard.minter.renew();
-    // Whether the writes that await a sync have survived is unknown.
-    let step = shard.ring_version();
-    shard.log.refuse(|requester| group_of(requester.partition) == group, Refusal::Crashed, step, out);
-    shard.status.save(out);
-    if let Some(ring) = &shard.assignment {
-        shard.reports.loss(shard.status.summary(ring), out);
-    }
+    shard.announce_loss(|partition| group_of(partition) == group, out);
     shard.reports.storage(&shard.engine, out);
     shard.notify(Notice::GroupLost(group));
     shard.notify(Notice::StatusChanged);
@@ -64,8 +49,9 @@ pub(crate) struct Wipes {
 }
 
 impl Wipes {
-    /// At startup: unloads the groups that were discarded before the restart, and discards `corrupt` ones.
-    pub(super) fn resume(&mut self, shard: &mut Shard, corrupt: &[Group], out: &mut Outbox) {
+    /// At startup: unloads the groups that were discarded before the restart. The `corrupt` ones have an SSTable
+    /// whose contents are unknown.
+    pub(super) fn resume(&mut self, shard: &mut Shard, corrupt: &[Group]) {
         for group in shard.status.discarded_groups() {
             if !corrupt.contains(&group) {
                 let trees = shard.engine.trees().filter(|tree| group_of(tree.partition) == group);
@@ -73,21 +59,12 @@ impl Wipes {
             }
             shard.engine.drop_group(group);
         }
-        for group in corrupt {
-            if has_sole_replica(shard, *group) {
-                // Without the corrupt SSTable, reads would return the versions that it superseded.
-                return shard.stop(Refusal::DiskFailed, out);
-            }
-            discard_group(shard, *group, out);
-        }
         shard.notify(Notice::StatusChanged);
     }
 
-    pub(super) fn on_group_lost(&mut self, shard: &Shard, group: Group) {
-        // Given a ring, a group is discarded only if all of it is replicated.
-        if shard.assignment.is_some() {
-            self.at_risk.insert(group, BTreeSet::new());
-        }
+    /// A group is discarded only if all of it is replicated.
+    pub(super) fn on_group_lost(&mut self, group: Group) {
+        self.at_risk.insert(group, BTreeSet::new());
     }
 
     /// Wipes the groups whose loss is durable. Stops the shard instead if one may contain a sole replica.

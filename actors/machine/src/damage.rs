@@ -1,0 +1,82 @@
+//! Descriptions of corrupt SSTables and of their repair, which shards, the compactor and the disk exchange.
+
+use crate::disk::{DiskRequest, Ticket};
+use crate::table::{Group, TableId};
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use anser_model::PartitionId;
+use bytes::Bytes;
+use core::ops::RangeInclusive;
+
+/// A part of an SSTable that could not be read.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Damage {
+    /// The SSTable that contains or references the part.
+    pub sstable: TableId,
+    /// The part.
+    pub part: DamagedPart,
+}
+
+/// The parts of an SSTable that fail independently.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DamagedPart {
+    /// Its metadata, without which its keys are unknown.
+    Index,
+    /// The block with this number.
+    Block(u32),
+    /// The block of a value table that one of its heads references.
+    Value {
+        /// The value table.
+        table: TableId,
+        /// The block number.
+        block: u32,
+        /// The encoded store key of the head.
+        key: Bytes,
+    },
+}
+
+impl Damage {
+    /// The table and number of the bad block; `None` for an index.
+    pub fn block(&self) -> Option<(TableId, u32)> {
+        match self.part {
+            DamagedPart::Index => None,
+            DamagedPart::Block(block) => Some((self.sstable, block)),
+            DamagedPart::Value { table, block, .. } => Some((table, block)),
+        }
+    }
+
+    /// The disk request that reads the bad block again.
+    pub fn request(&self, ticket: Ticket) -> Option<DiskRequest> {
+        self.block().map(|(table, block)| DiskRequest::Fetch { ticket, table, block, count: 1 })
+    }
+}
+
+/// All known damage of one SSTable.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DamagedTable {
+    /// The SSTable's ID.
+    pub id: TableId,
+    /// The partition group of its keys.
+    pub group: Group,
+    /// Its [age](crate::StoredTable::age).
+    pub age: u64,
+    /// Whether its index is lost, so that it may have held any key of its group.
+    pub is_index_lost: bool,
+    /// The table and number of each bad block, be it the SSTable's own or one that a head references.
+    pub blocks: BTreeSet<(TableId, u32)>,
+}
+
+/// The compaction that ends the holes of one SSTable, once other replicas have supplied their keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Repair {
+    /// Identifies the shard's knowledge of its damage. If that has changed by the end, the repair is repeated.
+    pub ticket: Ticket,
+    /// The damaged SSTable. If it no longer exists, only the Merkle trees are corrected.
+    pub sstable: TableId,
+    /// Its partition group.
+    pub group: Group,
+    /// The partitions whose Merkle trees are recomputed from their keys.
+    pub partitions: RangeInclusive<PartitionId>,
+    /// All damaged SSTables of the group.
+    pub damaged: Vec<DamagedTable>,
+}

@@ -1,0 +1,21 @@
+//! The consequences of losing stored data, be it a hole or a partition group.
+
+use super::Shard;
+use anser_machine::Outbox;
+use anser_model::PartitionId;
+use anser_proto::Refusal;
+
+impl Shard {
+    /// Saves and publishes a loss that the status has just recorded, ahead of any write that no longer builds on
+    /// the lost data.
+    pub fn announce_loss(&mut self, is_affected: impl Fn(PartitionId) -> bool, out: &mut Outbox) {
+        self.minter.renew();
+        // Whether the writes that await a sync have survived is unknown.
+        let ring_version = self.ring_version();
+        self.log.refuse(|requester| is_affected(requester.partition), Refusal::Crashed, ring_version, out);
+        self.status.save(out);
+        if let Some(ring) = &self.assignment {
+            self.reports.loss(self.status.summary(ring), out);
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! The formats of the status slot: a format byte, followed by postcard.
+//!
+//! Invariant: a slot has the oldest format that can hold it, so that older releases can read it for as long as
+//! they may open the directory.
+
+use super::holes::StoredHoles;
+use super::sole_replicas::StoredTrees;
+use super::writers::StoredWriters;
+use crate::shard::fence::Fence;
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use anser_machine::Group;
+use anser_model::{DirectoryId, PartitionId};
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+/// The newest format. It is written only while there are holes, which need protocol version 5.
+const FORMAT_WITH_HOLES: u8 = 4;
+/// Written only while there are writer IDs, which need protocol version 3.
+const FORMAT_WITH_WRITERS: u8 = 3;
+/// The format of protocol version 2.
+const FORMAT_FENCED: u8 = 2;
+/// The format of protocol version 1. It is still written while there is no fence and no lost sole replica.
+const FORMAT_UNFENCED: u8 = 1;
+
+/// The slot in format 1.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct SlotV1 {
+    pub ring_directory: Option<DirectoryId>,
+    pub lost: BTreeSet<PartitionId>,
+    pub wiping: BTreeSet<Group>,
+}
+
+/// The slot in format 2.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct SlotV2 {
+    pub content: SlotV1,
+    pub fence: Option<Fence>,
+    pub lost_sole: StoredTrees,
+}
+
+/// The slot in format 4. Format 3 lacks the holes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Slot {
+    pub replicas: SlotV2,
+    pub writers: StoredWriters,
+    pub holes: StoredHoles,
+}
+
+impl Slot {
+    /// Returns `None` if the slot is corrupt or of an unknown format.
+    pub fn decode(bytes: &[u8]) -> Option<Slot> {
+        let (format, rest) = bytes.split_first()?;
+        let (replicas, writers) = match *format {
+            FORMAT_WITH_HOLES => return read(rest),
+            FORMAT_WITH_WRITERS => read(rest)?,
+            FORMAT_FENCED => (read(rest)?, StoredWriters::new()),
+            FORMAT_UNFENCED => {
+                let fence = Some(Fence::default());
+                let lost_sole = StoredTrees::new();
+                (SlotV2 { content: read(rest)?, fence, lost_sole }, StoredWriters::new())
+            }
+            _ => return None,
+        };
+        Some(Slot { replicas, writers, holes: StoredHoles::default() })
+    }
+
+    pub fn encode(&self) -> Bytes {
+        let Slot { replicas, writers, holes } = self;
+        let written = if !holes.is_empty() {
+            postcard::to_extend(self, Vec::from([FORMAT_WITH_HOLES]))
+        } else if !writers.is_empty() {
+            postcard::to_extend(&(replicas, writers), Vec::from([FORMAT_WITH_WRITERS]))
+        } else if replicas.fence == Some(Fence::default()) && replicas.lost_sole.is_empty() {
+            postcard::to_extend(&replicas.content, Vec::from([FORMAT_UNFENCED]))
+        } else {
+            postcard::to_extend(replicas, Vec::from([FORMAT_FENCED]))
+        };
+        // Encoding into memory cannot fail. An empty slot would be rejected when it is loaded.
+        written.unwrap_or_default().into()
+    }
+}
+
+/// Decodes a value that must fill `bytes` exactly.
+fn read<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    let (value, rest) = postcard::take_from_bytes(bytes).ok()?;
+    rest.is_empty().then_some(value)
+}

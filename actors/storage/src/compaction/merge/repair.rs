@@ -1,0 +1,178 @@
+//! The compaction that removes corruption: rewrites one damaged SSTable, and corrects the Merkle trees.
+//!
+//! The output has the SSTable's readable entries, and a purge marker for each older entry that its bad blocks
+//! [hide](crate::mask). Lookups therefore return the same before and after. In the partitions with holes, the
+//! output's Merkle deltas are the sums of all visible keys minus the deltas of all other SSTables, both taken
+//! from the SSTables at the start.
+//!
+//! Invariant (I-145): afterwards, each Merkle leaf of those partitions equals the sum of its keys.
+
+use super::{Compaction, PURGED_STATE};
+use crate::mask::Mask;
+use crate::merkle_deltas::{MerkleDeltas, tree_of};
+use crate::store::merge_iterator::{MergeIterator, MergedEntry};
+use crate::store::recovery::stored_table;
+use crate::store::{CompactionError, Manifest, TableEntry, TreeStore};
+use crate::store_key::{StoreKey, bounds_of};
+use crate::table::Stored;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use anser_machine::{DamagedPart, DamagedTable, Feedback, Repair, StoredTable, TableId, TableIndexes};
+use anser_model::KeyspaceId;
+use anser_model::merkle::{Delta, HashSum, TreeId};
+use anser_model::ring::KeyPosition;
+use bytes::Bytes;
+
+/// The progress of a repair.
+#[derive(Debug)]
+pub(super) struct Repairing {
+    request: Arc<Repair>,
+    /// The request's damaged SSTables that still exist.
+    damaged: Vec<DamagedTable>,
+    /// The sums of the visible keys, for the trees whose deltas are in no output yet.
+    pub sums: MerkleDeltas,
+}
+
+impl Repairing {
+    fn masks<'a>(&'a self, inputs: &'a MergeIterator) -> impl Iterator<Item = Mask<'a>> {
+        self.damaged.iter().map(|damaged| Mask { damaged, table: inputs.table(damaged.id) })
+    }
+
+    fn is_recomputed(&self, tree: TreeId) -> bool {
+        self.request.partitions.contains(&tree.partition)
+    }
+
+    fn has_lost_index(&self, entry: &TableEntry) -> bool {
+        self.damaged.iter().any(|damaged| damaged.id.0 == entry.id && damaged.is_index_lost)
+    }
+}
+
+/// The SSTables of a repaired group that the repair leaves unchanged.
+#[derive(Debug)]
+pub struct RemainingTables {
+    repair: Arc<Repair>,
+    tables: Vec<StoredTable>,
+}
+
+/// The notification for a shard whose SSTables a compaction has replaced. Only a repair has `remaining` ones.
+pub fn replacement(
+    removed: Vec<TableId>,
+    added: Vec<StoredTable>,
+    remaining: Option<RemainingTables>,
+) -> Feedback {
+    match remaining {
+        Some(RemainingTables { repair, tables }) => {
+            Feedback::GroupRepaired { repair, tables: [tables, added].concat() }
+        }
+        None => Feedback::TablesReplaced { removed, added },
+    }
+}
+
+fn purged() -> Stored {
+    Stored::State(Bytes::from_static(PURGED_STATE))
+}
+
+impl Compaction {
+    pub(super) fn begin_repair(
+        trees: &impl TreeStore,
+        manifest: &Manifest,
+        shard: u32,
+        request: &Arc<Repair>,
+    ) -> Result<Compaction, CompactionError> {
+        let mut entries: Vec<&TableEntry> =
+            manifest.tables_of(shard).filter(|entry| entry.group == request.group).collect();
+        entries.sort_by_key(|entry| core::cmp::Reverse(entry.age));
+        let exists = |damaged: &&DamagedTable| entries.iter().any(|entry| entry.id == damaged.id.0);
+        let damaged = request.damaged.iter().filter(exists).cloned().collect();
+        let repairing = Repairing { request: request.clone(), damaged, sums: MerkleDeltas::default() };
+
+        let recomputed =
+            bounds_of(*request.partitions.start()).start..bounds_of(*request.partitions.end()).end;
+        let mut inputs = MergeIterator::default();
+        let mut deltas = MerkleDeltas::default();
+        for entry in entries.iter().filter(|entry| !repairing.has_lost_index(entry)) {
+            let is_replaced = entry.id == request.sstable.0;
+            let keys = (!is_replaced).then_some(&recomputed);
+            let damaged = repairing.damaged.iter().find(|damaged| damaged.id.0 == entry.id);
+            for (tree, delta) in inputs.add(trees, manifest, entry, keys, damaged)?.iter() {
+                match (repairing.is_recomputed(tree), is_replaced) {
+                    (false, true) => deltas.add(tree, delta.clone()),
+                    (false, false) => {}
+                    // Only its depth counts.
+                    (true, true) => deltas.add(tree, Delta::new(delta.depth())),
+                    (true, false) => deltas.add(tree, delta.negated()),
+                }
+            }
+        }
+
+        // Without an SSTable to replace, the correction joins the oldest run. No merge that recomputes the
+        // trees from their keys can then remove the error but keep the correction.
+        let replaced = entries.iter().find(|entry| entry.id == request.sstable.0);
+        let no_table = TableEntry { shard, group: request.group, ..TableEntry::default() };
+        let like = replaced.or(entries.last()).copied().unwrap_or(&no_table);
+        let newest = entries.iter().map(|entry| entry.age.max(entry.may_lack)).max().unwrap_or_default();
+        Ok(Compaction {
+            pruned: like.pruned,
+            may_lack: newest,
+            replaced: replaced.map(|entry| TableId(entry.id)).into_iter().collect(),
+            obsoletes: replaced.map_or(0, |entry| entry.obsoletes),
+            indexes: TableIndexes::Expiry,
+            repairing: Some(repairing),
+            ..Compaction::new(manifest, like, inputs, deltas)
+        })
+    }
+
+    /// Adds a key's newest readable entry to its Merkle sum, and returns the key's entry for the output, if any.
+    pub(super) fn repair_entry(&mut self, entry: &MergedEntry) -> Result<Option<Stored>, CompactionError> {
+        let Some(repairing) = &mut self.repairing else { return Ok(None) };
+        let MergedEntry { key, state, sstable, age, .. } = entry;
+        let hides = |mask: &Mask<'_>| mask.hides(key, state, *sstable, *age);
+        let replaced = repairing.request.sstable;
+        let own_mask = repairing.masks(&self.inputs).find(|mask| mask.damaged.id == replaced);
+        let needs_marker = own_mask.as_ref().is_some_and(hides);
+        if own_mask.is_some_and(|mask| mask.may_have_lost(key)) {
+            // The writes that replaced the lost entries did not know the size of older ones.
+            self.obsoletes += if needs_marker { entry.bytes() } else { 0 } + entry.superseded_bytes;
+        }
+        let is_visible = !repairing.masks(&self.inputs).any(|mask| hides(&mask));
+        if let Some((tree, within)) = tree_of(key).filter(|(tree, _)| repairing.is_recomputed(*tree))
+            && is_visible
+        {
+            let depth = self.deltas.of(tree).map_or(0, |delta| delta.depth());
+            repairing.sums.push(tree, depth, within, HashSum::of(self.inputs.fingerprint(entry)?));
+        }
+        Ok(if needs_marker { Some(purged()) } else { (*sstable == replaced).then(|| state.clone()) })
+    }
+
+    /// If a repair has Merkle deltas but no entry, an entry with which an SSTable can carry them. It is the
+    /// purge marker of a key that cannot exist, since no keyspace has the ID 0.
+    pub(super) fn carrier_entry(&self) -> Option<(Vec<u8>, Stored)> {
+        let repairing = self.repairing.as_ref().filter(|_| self.last.is_empty())?;
+        let mut total = self.deltas.clone();
+        repairing.sums.iter().for_each(|(tree, sum)| total.add(tree, sum.clone()));
+        let partition = *repairing.request.partitions.start();
+        let key = StoreKey::bound(partition, KeyspaceId(0), KeyPosition(0), &[0]);
+        total.iter().any(|(_, delta)| !delta.leaves().is_empty()).then(|| (key.to_vec(), purged()))
+    }
+
+    /// For a finished repair, reads what its shard needs to rebuild the group's Merkle trees. `manifest` must be
+    /// current, and stay so until the result is installed.
+    pub fn remaining_tables(
+        &self,
+        trees: &impl TreeStore,
+        manifest: &Manifest,
+    ) -> Result<Option<RemainingTables>, CompactionError> {
+        let Some(repairing) = &self.repairing else { return Ok(None) };
+        let remains = |entry: &&TableEntry| {
+            entry.group == self.group
+                && !self.replaced.contains(&TableId(entry.id))
+                && !repairing.has_lost_index(entry)
+        };
+        let read = |entry: &TableEntry| {
+            stored_table(trees, manifest, entry)
+                .map_err(|error| CompactionError::at(TableId(entry.id), DamagedPart::Index, error))
+        };
+        let tables = manifest.tables_of(self.shard).filter(remains).map(read).collect::<Result<_, _>>()?;
+        Ok(Some(RemainingTables { repair: repairing.request.clone(), tables }))
+    }
+}
