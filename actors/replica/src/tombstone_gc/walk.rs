@@ -96,6 +96,13 @@ impl ExpiryWalk {
         if dcs.keys().any(|dc| !self.hints_ruled_out.contains_key(dc)) {
             self.hurry();
         }
+        if let Some(pass) = &mut self.pass
+            && self.hints_ruled_out.keys().any(|dc| !dcs.contains_key(dc))
+        {
+            // The queued purges may have relied on that data centre.
+            pass.tasks.retain(|task| matches!(task, Task::Shrink(..)));
+            pass.is_worth_repeating = true;
+        }
         self.hints_ruled_out = dcs;
     }
 

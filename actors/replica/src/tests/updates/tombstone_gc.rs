@@ -139,11 +139,12 @@ fn walk_purges_a_collection_only_where_hints_are_ruled_out() {
     ring.placement = Placement::compute(ring.ring_version, 8, &[replicas], &ring.roster, None).unwrap();
     let purge =
         Body::ForwardExecute(Box::new(ExecuteRequest::purge(ring.keyspaces[0].name.clone(), key("k"))));
-    for (dcs, through_ms, is_purged) in [
-        (vec![], u64::MAX, false),
-        (vec!["dc1", "dc3"], u64::MAX, false),
-        (vec!["dc1", "dc2"], WALL_MS, false),
-        (vec!["dc1", "dc2"], WALL_MS + 10, true),
+    for (dcs, through_ms, is_withdrawn, is_purged) in [
+        (vec![], u64::MAX, false, false),
+        (vec!["dc1", "dc3"], u64::MAX, false, false),
+        (vec!["dc1", "dc2"], WALL_MS, false, false),
+        (vec!["dc1", "dc2"], WALL_MS + 10, true, false),
+        (vec!["dc1", "dc2"], WALL_MS + 10, false, true),
     ] {
         let mut bench = started(config(1), FakeDisk::default(), ring.clone());
         bench.store("k", &updated_elsewhere(KeyState::default(), &[add(&["a"]), expire_in(10)]));
@@ -152,6 +153,12 @@ fn walk_purges_a_collection_only_where_hints_are_ruled_out() {
         bench.pause_gc(true);
         let ruled_out = dcs.iter().map(|name| (dc(name), through_ms)).collect();
         bench.step(Event::Fact(Fact::HintsRuledOut(Arc::new(ruled_out))));
+        if is_withdrawn {
+            // The walk has read the key, but not sent its request.
+            bench.timeout();
+            bench.run_until_idle();
+            bench.step(Event::Fact(Fact::HintsRuledOut(Arc::default())));
+        }
         assert_eq!(bench.walk(), Vec::from_iter(is_purged.then(|| purge.clone())), "{dcs:?}, {through_ms}");
     }
 }
