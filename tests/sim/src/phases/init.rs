@@ -1,6 +1,6 @@
 //! The first phase: initializes the cluster, and creates the keyspaces of the profile's workloads.
 
-use super::{collections, conditions, races, watches};
+use super::{collections, conditions, expiry, races, watches};
 use crate::clients::TypedClient;
 use crate::invariants::groups_have_one_position;
 use crate::kernel::{MS, SECOND};
@@ -45,6 +45,7 @@ pub(crate) fn init_cluster(world: &mut World) {
     if world.cluster.profile.has_types {
         create_typed_keyspaces(world);
         races::race_commands(world);
+        expiry::expire_during_cut(world);
     }
     world.cluster.network.loss = loss;
     world.cluster.network.late = late;

@@ -5,6 +5,7 @@ pub(crate) mod availability;
 mod channels;
 mod collections;
 mod conditions;
+mod expiry;
 pub(crate) mod init;
 mod races;
 mod recovery;

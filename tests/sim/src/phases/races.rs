@@ -69,13 +69,25 @@ pub(super) fn race_commands(world: &mut World) {
 fn run_together(world: &mut World, rng: &mut SimRng, requests: Vec<(usize, Vec<Command>)>) -> usize {
     let number = world.cluster.oracle.types.requests.len();
     let slot = world.cluster.oracle.typed_slots().start;
-    let clients: Vec<usize> = requests.iter().map(|(c, _)| *c).collect();
-    for (c, commands) in requests {
-        let intent = TypedIntent {
-            must_succeed: true,
-            delay_us: rng.below(HEAD_START_US),
-            ..TypedIntent::new(slot, commands, HEALED_TIMEOUT_US)
-        };
+    let intent = |(c, commands)| {
+        let delay_us = rng.below(HEAD_START_US);
+        (
+            c,
+            TypedIntent {
+                must_succeed: true,
+                delay_us,
+                ..TypedIntent::new(slot, commands, HEALED_TIMEOUT_US)
+            },
+        )
+    };
+    run_intents(world, requests.into_iter().map(intent).collect());
+    number
+}
+
+/// Sends one scripted request from each client, and awaits their ends.
+pub(super) fn run_intents(world: &mut World, intents: Vec<(usize, TypedIntent)>) {
+    let clients: Vec<usize> = intents.iter().map(|(c, _)| *c).collect();
+    for (c, intent) in intents {
         world.cluster.clients[c].stopping = true;
         world.cluster.clients[c].typed.as_mut().expect("a client of typed keys").script.push_back(intent);
         world.begin(c);
@@ -88,5 +100,4 @@ fn run_together(world: &mut World, rng: &mut SimRng, requests: Vec<(usize, Vec<C
         world.cluster.clients[c].generation += 1;
         world.cluster.clients[c].stopping = false;
     }
-    number
 }

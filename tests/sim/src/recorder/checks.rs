@@ -56,6 +56,7 @@ names! {
         UpdatesSurvive = "updates_survive",
         UpdatesExecuteOnce = "updates_execute_once",
         OnlyExpiredValuesShrink = "only_expired_values_shrink",
+        ExpiredValuesAreFreed = "expired_values_are_freed",
         RemovalsAreFinal = "removals_are_final",
         StampsAreDurable = "stamps_are_durable",
         MetadataIsBounded = "metadata_is_bounded",

@@ -34,7 +34,7 @@ fn state(number: u32, length: usize) -> Bytes {
     let write = Write {
         rid: RequestId { writer: 1, seq: u64::from(number) },
         issued: Hlc(1),
-        expires: None,
+        expires: (number % 40 == 7).then_some(9),
         body: if number % 40 == 5 { Body::Tombstone } else { Body::Value(value.into()) },
         seen: Supersedes::Present,
         retry: false,
@@ -386,6 +386,21 @@ fn incomplete_tombstone_index_is_reported() {
         meta.splice(from..to, [0, 0]);
     });
     assert!(errors[0].1.contains("missing from the tombstone index"), "{errors:?}");
+}
+
+#[test]
+fn incomplete_expiry_index_is_reported() {
+    let errors = with_meta(|meta| {
+        let mut reader = anser_model::ByteReader::new(&meta[1..]);
+        reader.length_prefixed().unwrap();
+        reader.varint().unwrap();
+        (0..reader.varint().unwrap()).for_each(|_| _ = reader.varint().unwrap());
+        let at = meta.len() - reader.rest().len();
+        // Version 5, with no stubs, no shrinkable blocks and no heads.
+        meta[0] = 5;
+        meta.splice(at..at, [0, 0, 0]);
+    });
+    assert!(errors[0].1.contains("missing from the expiry index"), "{errors:?}");
 }
 
 #[test]
