@@ -1,11 +1,11 @@
-//! Opens a hole for each corrupt part of an SSTable, and closes it after the repair. Nothing is wiped: a transfer
-//! fills the hole by ordinary merging, and the rest of the partition keeps serving.
+//! Opens a hole for each corrupt part of an SSTable, and closes it after the repair. Nothing is wiped: a
+//! transfer fills the hole by ordinary merging, and the rest of the partition keeps serving.
 //!
-//! Invariant (I-141): a hole is in the status slot before any state that was merged without its keys is in the
-//! log or in an SSTable. The shard then writes under a new instance ID and new writer IDs.
+//! Invariant (I-141): a hole is in the status slot before any state that was merged without its keys is in
+//! the log or in an SSTable. The shard then writes under a new instance ID and new writer IDs.
 //!
-//! Invariant: no hole opens in a sole replica, since nothing could fill it. The requests that hit the corruption
-//! are refused instead.
+//! Invariant: no hole opens in a sole replica, since nothing could fill it. The requests that hit the
+//! corruption are refused instead.
 
 use super::wipes;
 use crate::shard::{Notice, Shard};
@@ -21,7 +21,7 @@ use anser_storage::{Extent, partitions_of};
 const BAD_BLOCKS_MAX: usize = 256;
 
 /// Responds to corrupt parts of a group's SSTables. Returns whether lookups now avoid all of them.
-pub(crate) fn on_corruption(shard: &mut Shard, group: Group, damage: &[Damage], out: &mut Outbox) -> bool {
+pub(super) fn on_corruption(shard: &mut Shard, group: Group, damage: &[Damage], out: &mut Outbox) -> bool {
     // The cluster's protocol version is known only with the ring. The damage is then found again.
     if shard.assignment.is_none() {
         return false;
@@ -98,8 +98,8 @@ pub(super) fn apply_damage(shard: &mut Shard, out: &mut Outbox) {
     shard.notify(Notice::StatusChanged);
 }
 
-/// A compaction has replaced some SSTables. If one was damaged, the compaction had read its bad blocks before they
-/// failed, or without error. The output is verified, but its holes must still be filled and closed.
+/// A compaction has replaced some SSTables. If one was damaged, the compaction had read its bad blocks before
+/// they failed, or without error. The output is verified, but its holes must still be filled and closed.
 pub(crate) fn on_tables_removed(shard: &mut Shard, removed: &[TableId], out: &mut Outbox) {
     if shard.has_tables() && shard.status.holes.forget_tables(|table| removed.contains(&table)) {
         apply_damage(shard, out);

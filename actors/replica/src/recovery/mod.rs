@@ -20,7 +20,7 @@ use anser_model::KeyState;
 use anser_proto::Refusal;
 use anser_storage::{Extent, StoreKey};
 use bytes::Bytes;
-pub(crate) use holes::{on_corrupt_part, on_corruption, on_repaired, on_tables_removed};
+pub(crate) use holes::{on_corrupt_part, on_repaired, on_tables_removed};
 use suspects::Suspects;
 use wipes::Wipes;
 
@@ -196,9 +196,27 @@ impl Recovery {
         out: &mut Outbox,
     ) -> bool {
         match shard.engine.group_of_table(damage.sstable) {
-            Some(group) if is_corrupt => on_corruption(shard, group, &[damage], out),
+            Some(group) if is_corrupt => self.on_corrupt(shard, now, group, alloc::vec![damage], out),
             Some(group) => self.suspects.add(shard, now, group, damage, out),
             None => true,
+        }
+    }
+
+    /// Handles corrupt parts of a group. Returns whether lookups now avoid them.
+    pub fn on_corrupt(
+        &mut self,
+        shard: &mut Shard,
+        now: Now,
+        group: Group,
+        damage: Vec<Damage>,
+        out: &mut Outbox,
+    ) -> bool {
+        match damage.first() {
+            // Without holes, the entire group is at stake, and its peers may have bad blocks of their own.
+            Some(first) if !shard.can_keep_holes && first.block().is_some() => {
+                self.suspects.add(shard, now, group, first.clone(), out)
+            }
+            Some(_) | None => holes::on_corruption(shard, group, &damage, out),
         }
     }
 

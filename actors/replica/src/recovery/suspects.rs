@@ -1,10 +1,11 @@
 //! Suspects: parts of SSTables that the disk fails to read, even after retries.
 //!
-//! An I/O error may be transient, and may affect all replicas if they share a storage system.
+//! An I/O error may be transient, and may affect all replicas if they share a storage system. Until every
+//! member supports holes, a corrupt block is a suspect too, since it would cost its entire partition group.
 //!
-//! Invariant: a suspect is not treated as corrupt until the other replicas have been read in full, for all keys
-//! that this would cost. Until then the shard serves the keys that it can read, and refuses the rest. The block is
-//! then read again, and counts as corrupt only if that fails too.
+//! Invariant: a suspect is not treated as corrupt until the other replicas have been read in full, for all
+//! keys that this would cost. Until then the shard serves the keys that it can read, and refuses the rest.
+//! The block is then read again, and counts as corrupt only if that fails too.
 //!
 //! Deliberately absent: persistence. A restart clears all suspicions.
 

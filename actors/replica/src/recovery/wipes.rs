@@ -1,5 +1,5 @@
-//! Discards and wipes the SSTables of a corrupt partition group, so that its partitions can be rebuilt. This is
-//! the response to corruption only until every member supports [holes](super::holes).
+//! Discards and wipes the SSTables of a corrupt partition group, so that its partitions can be rebuilt. This
+//! is the response to corruption only until every member supports [holes](super::holes).
 //!
 //! The entire group is dropped, because losing only a newer SSTable would uncover older versions. The rest of
 //! the shard keeps serving.
@@ -49,8 +49,8 @@ pub(crate) struct Wipes {
 }
 
 impl Wipes {
-    /// At startup: unloads the groups that were discarded before the restart. The `corrupt` ones have an SSTable
-    /// whose contents are unknown.
+    /// At startup: unloads the groups that were discarded before the restart. The `corrupt` ones have an
+    /// SSTable whose contents are unknown.
     pub(super) fn resume(&mut self, shard: &mut Shard, corrupt: &[Group]) {
         for group in shard.status.discarded_groups() {
             if !corrupt.contains(&group) {

@@ -1,7 +1,7 @@
-//! Until every member supports holes, a corrupt SSTable costs its partition group, unless that contains a sole
-//! replica.
+//! Until every member supports holes, a corrupt SSTable costs its partition group, unless that contains a
+//! sole replica.
 
-use super::rebuild::rebuild_from_empty_peers;
+use super::rebuild::{answer_with_empty_pages, rebuild_from_empty_peers};
 use super::*;
 use anser_machine::TableId;
 
@@ -13,6 +13,27 @@ pub fn with_a_table() -> Bench {
     bench.serve_disk();
     assert_eq!(bench.disk.tables(), 1);
     bench
+}
+
+/// Has the peers of group 0 read in full, so that the next bad block discards the group.
+pub fn verify_peers(bench: &mut Bench) {
+    bench.own(group_unreadable());
+    answer_with_empty_pages(bench, |_| false);
+}
+
+#[test]
+fn a_group_is_not_wiped_while_a_peer_cannot_read_its_own_copy() {
+    let mut bench = with_a_table();
+    bench.disk.bad_blocks = true;
+    let (read, _) = bench.read("k", ReadMode::Full);
+    assert_eq!(bench.serve_disk(), [(read, refused(Refusal::DiskFailed))]);
+    let damaged = answer_with_empty_pages(&mut bench, |asked| asked.to.slot == 3).remove(0);
+    bench.answer(&damaged, refused(Refusal::DiskFailed));
+    bench.run_until_idle();
+    assert_eq!((bench.summary.joining.len(), bench.disk.tables()), (0, 1));
+    bench.pass_ms(100);
+    answer_with_empty_pages(&mut bench, |_| false);
+    assert_eq!((bench.summary.losses.get(&0), bench.disk.tables()), (Some(&1), 0), "the peer has recovered");
 }
 
 #[test]
@@ -31,6 +52,7 @@ fn on_a_read_only_disk_a_corrupt_block_fails_only_its_lookup() {
 #[test]
 fn corrupt_sstable_wipes_partition_group_and_changes_instance_id() {
     let mut bench = with_a_table();
+    verify_peers(&mut bench);
     let instance = bench.replica.instance_id();
     bench.disk.bad_blocks = true;
     let (read, _) = bench.read("k", ReadMode::Full);
@@ -70,6 +92,7 @@ fn corrupt_sstable_wipes_partition_group_and_changes_instance_id() {
 #[test]
 fn a_loss_is_published_before_a_write_that_continues_without_the_group() {
     let mut bench = with_a_table();
+    verify_peers(&mut bench);
     bench.store("k", &foreign(2, "stored"));
     let Some(DiskRequest::Fetch { ticket, .. }) = bench.disk.asked.pop_front() else { panic!() };
     let mut out = Outbox::new();
@@ -86,6 +109,7 @@ fn a_loss_is_published_before_a_write_that_continues_without_the_group() {
 #[test]
 fn a_wipe_proceeds_although_a_one_replica_keyspace_is_created_meanwhile() {
     let mut bench = with_a_table();
+    verify_peers(&mut bench);
     bench.disk.bad_blocks = true;
     bench.read("k", ReadMode::Full);
     let Some(DiskRequest::Fetch { ticket, .. }) = bench.disk.asked.pop_front() else { panic!() };

@@ -94,6 +94,7 @@ fn a_queued_operation_is_admitted_again_after_a_ring_change() {
 #[test]
 fn a_corrupt_block_loses_its_group() {
     let mut bench = in_a_table();
+    corruption::verify_peers(&mut bench);
     let (read, _) = bench.read("k", ReadMode::Full);
     let (other, _) = bench.mint("j", write(2, "b", Supersedes::Present));
     let Some(DiskRequest::Fetch { ticket, .. }) = bench.disk.asked.pop_front() else { panic!() };

@@ -168,6 +168,7 @@ fn head_and_complete_state_give_identical_records_and_replies() {
 fn missing_value_discards_the_group_of_its_key() {
     for (name, _, send) in [OPERATIONS[0], PAGES[0]] {
         let mut shard = Fixture::new(Version::FOUR, ring());
+        corruption::verify_peers(&mut shard.bench);
         shard.lose_value_tables();
         let answers = send(&mut shard, 2);
         assert_eq!(shard.settle(answers).answers[0].1, refused(Refusal::NotServing), "{name}");
