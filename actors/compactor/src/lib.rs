@@ -3,8 +3,8 @@
 //! [`choose`] proposes a compaction for each partition group, and the disk executes it. The node runs one
 //! compaction at a time, the most useful first. Vacating value tables (`value_gc.rs`) precedes other
 //! compactions and alternates with urgent ones, or steady writes would starve it. Between compactions the
-//! node scrubs (`scrub.rs`). The repair of a damaged SSTable precedes everything else. Until then, no compaction
-//! that would read it is started.
+//! node scrubs (`scrub.rs`). The repair of a damaged SSTable precedes everything else. Until then, no
+//! compaction that would read it is started.
 //!
 //! The compactor has no durable state. Compaction never changes the result of a read, so a restarted
 //! compactor needs only the latest facts. Deliberately absent: SSTable I/O and tombstone GC.

@@ -69,7 +69,8 @@ pub struct DamagedTable {
 /// The compaction that ends the holes of one SSTable, once other replicas have supplied their keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Repair {
-    /// Identifies the shard's knowledge of its damage. If that has changed by the end, the repair is repeated.
+    /// Identifies the shard's knowledge of its damage. If that has changed by the end, the repair is
+    /// repeated.
     pub ticket: Ticket,
     /// The damaged SSTable. If it no longer exists, only the Merkle trees are corrected.
     pub sstable: TableId,

@@ -168,7 +168,7 @@ impl Replica {
             Feedback::RecoveredTables { tables, corrupt } => recovery.on_tables(shard, tables, corrupt, out),
             Feedback::RecoveredLog { records, next } => recovery.on_log(shard, now, &records, next, out),
             Feedback::GroupCorrupt { group, damage } => {
-                _ = recovery::on_corruption(shard, group, &damage, out)
+                _ = recovery.on_corrupt(shard, now, group, damage, out)
             }
             Feedback::GroupUnreadable { group, damage } => {
                 _ = recovery.suspects.add(shard, now, group, damage, out)

@@ -280,7 +280,8 @@ impl Engine {
         self.replace(removed, added, BTreeSet::new())
     }
 
-    /// Replaces SSTables. For the groups in `reloaded`, `added` has all SSTables, and the trees are built anew.
+    /// Replaces SSTables. For the groups in `reloaded`, `added` has all SSTables, and the trees are built
+    /// anew.
     fn replace(
         &mut self,
         removed: &[TableId],

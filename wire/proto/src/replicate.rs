@@ -108,8 +108,8 @@ pub enum ReplicaRequest {
     ListRange(Box<ListRange>),
     /// Registers a waiter for a watch. Replies: `Armed`, and later at most one `Changed`.
     Arm(Box<Arm>),
-    /// Like `ReadPage`, for the part of a partition that the requester has lost to corruption. Reply: `Page` or
-    /// `PartialPage`.
+    /// Like `ReadPage`, for the part of a partition that the requester has lost to corruption. Reply: `Page`
+    /// or `PartialPage`.
     ReadSpan {
         /// The partition's GC generation on the requester.
         gc_generation: GcGeneration,

@@ -1,6 +1,7 @@
 //! Answers another replica's queries for Merkle tree nodes.
 //!
-//! A node that overlaps a hole has a hash that matches none, so the requester compares its keys, and learns of the hole.
+//! A node that overlaps a hole has a hash that matches none, so the requester compares its keys, and learns
+//! of the hole.
 
 use super::admission::{admit_transfer, check_intact};
 use crate::requester::Requester;

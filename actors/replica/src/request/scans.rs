@@ -2,8 +2,8 @@
 //!
 //! A scan stays open between pages and reads ahead, so consecutive pages read no block twice.
 //!
-//! Invariant: only an intact replica returns pages to other nodes, a page says whether it has a hole, and it is
-//! sent only once all of it is durable. The numbers of active, idle and waiting scans are bounded.
+//! Invariant: only an intact replica returns pages to other nodes, a page says whether it has a hole, and it
+//! is sent only once all of it is durable. The numbers of active, idle and waiting scans are bounded.
 
 use super::page::{Bounds, PageFilter, PageRequest, partition_end};
 use super::throttle::Throttle;

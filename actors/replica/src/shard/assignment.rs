@@ -229,8 +229,8 @@ impl Assignment {
         })
     }
 
-    /// The current replica sets of some keys, each with whether it is linearizable: one for each combination of
-    /// replication setting and mode under which this shard holds any of them.
+    /// The current replica sets of some keys, each with whether it is linearizable: one for each combination
+    /// of replication setting and mode under which this shard holds any of them.
     pub fn replica_sets(&self, keys: &KeySpan) -> Vec<(Vec<ReplicaSite>, bool)> {
         let partition = keys.partition;
         let held = self.trees_in(keys).filter_map(|tree| self.record.keyspace_by_id(tree.keyspace));

@@ -24,8 +24,8 @@ impl ExpiryClock {
 }
 
 impl Shard {
-    /// The Unix time by which a state must have been [due](anser_model::KeyState::due_from_ms) for its data to
-    /// be freed now. `None` if nothing may be freed.
+    /// The Unix time by which a state must have been [due](anser_model::KeyState::due_from_ms) for its data
+    /// to be freed now. `None` if nothing may be freed.
     pub fn due_by_ms(&self, now: Now) -> Option<u64> {
         let base_ms = self.expiry_clock.confirmed_base_ms.filter(|_| self.expiry_clock.has_stubs)?;
         // A slow local clock also delays it, since this node's reads still return the value.

@@ -1,7 +1,7 @@
 //! The hashes of Merkle tree nodes, as diffs compare them.
 //!
-//! Invariant (I-143): a node that overlaps a hole matches no other. Its sum still includes the lost keys, so a diff
-//! would skip them as present.
+//! Invariant (I-143): a node that overlaps a hole matches no other. Its sum still includes the lost keys, so
+//! a diff would skip them as present.
 
 use super::Shard;
 use crate::span;

@@ -6,8 +6,8 @@ use anser_model::PartitionId;
 use anser_proto::Refusal;
 
 impl Shard {
-    /// Saves and publishes a loss that the status has just recorded, ahead of any write that no longer builds on
-    /// the lost data.
+    /// Saves and publishes a loss that the status has just recorded, ahead of any write that no longer builds
+    /// on the lost data.
     pub fn announce_loss(&mut self, is_affected: impl Fn(PartitionId) -> bool, out: &mut Outbox) {
         self.minter.renew();
         // Whether the writes that await a sync have survived is unknown.

@@ -1,5 +1,5 @@
-//! The durable status of a shard's replicas: which are lost, their [holes], which groups must be wiped, the GC
-//! fence and the [writer IDs](writers).
+//! The durable status of a shard's replicas: which are lost, their [holes], which groups must be wiped, the
+//! GC fence and the [writer IDs](writers).
 //!
 //! The status is stored in one slot. Its saves share a queue with the log appends.
 //!

@@ -62,8 +62,8 @@ pub(super) struct Job {
     has_had_turn: bool,
     /// Whether the job has stopped waiting for its [optional source](Sources::optional_source).
     skips_optional_source: bool,
-    /// Fallback nodes that may store hints for a lost replica and have not been read. They are read first, and
-    /// only if they answer. After an accepted loss, that also holds for the replicas that are not intact.
+    /// Fallback nodes that may store hints for a lost replica and have not been read. They are read first,
+    /// and only if they answer. After an accepted loss, that also holds for the replicas that are not intact.
     /// `None` until a rebuild starts.
     pub fallbacks: Option<BTreeSet<NodeId>>,
     /// After an operator has accepted a loss, the only replicas that the job must read in full.
@@ -111,7 +111,8 @@ impl Job {
         }
     }
 
-    /// The next scope to read from a source. Those with holes come last, so that they do not block the others.
+    /// The next scope to read from a source. Those with holes come last, so that they do not block the
+    /// others.
     fn unread_scope(&self, sources: &Sources, node: NodeId) -> Option<Scope> {
         let unread =
             sources.scopes_of(&node).iter().copied().filter(|scope| !self.read.contains(&(node, *scope)));

@@ -177,8 +177,8 @@ impl Jobs {
                     job.fallbacks.get_or_insert_with(|| optional_sources(ring, shard.node(), id, intact));
                 fallbacks.retain(|node| intact.is_some() || !self.unavailable_fallbacks.contains(node));
                 let sources = Sources::of_rebuild(ring, shard.node(), &id.keys(), intact);
-                // A verification must prove that the sources can read all their data. The Merkle tree of a hole
-                // still includes the lost keys.
+                // A verification must prove that the sources can read all their data. The Merkle tree of a
+                // hole still includes the lost keys.
                 let may_diff = matches!(id, JobId::Rebuild(_));
                 let sources = if may_diff { sources.with_remote_diffs(ring) } else { sources };
                 job.note_sources_with_holes(&sources);

@@ -7,8 +7,8 @@
 //! which they were requested. A page is durable before the next is requested. Merged pages stay, however the
 //! session ends.
 //!
-//! Invariant (I-143): a session that has met a hole of its source does not succeed, and cannot be resumed behind
-//! the hole.
+//! Invariant (I-143): a session that has met a hole of its source does not succeed, and cannot be resumed
+//! behind the hole.
 
 use super::budget::Link;
 use super::full_read::FullRead;

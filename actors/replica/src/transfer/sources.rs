@@ -16,8 +16,8 @@
 //! that so far only its proposer holds, and the proposer may count that vote at any later time. So the
 //! rebuild reads every replica that could still complete a quorum, however long that one is unreachable.
 //! It skips only replicas that report themselves lost, since their proposals can no longer be confirmed; two
-//! rebuilds would otherwise wait for each other. A source with a hole counts as lost once its other keys have been
-//! read, since it can still propose those.
+//! rebuilds would otherwise wait for each other. A source with a hole counts as lost once its other keys have
+//! been read, since it can still propose those.
 //!
 //! A move needs no such rule. Its sources refuse votes of earlier epochs once they have been read, and every
 //! later quorum includes a majority of the next replica set.

@@ -44,8 +44,8 @@ impl Relocation {
         }
     }
 
-    /// Returns the entry for the output, after copying its state if necessary. Only the heads of `rewritten` are
-    /// relocated.
+    /// Returns the entry for the output, after copying its state if necessary. Only the heads of `rewritten`
+    /// are relocated.
     pub fn apply(
         &mut self,
         trees: &impl TreeStore,

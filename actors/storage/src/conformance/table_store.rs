@@ -145,7 +145,8 @@ impl TableStore {
         }
     }
 
-    /// Flips a bit in a chunk of a table, and returns whether the chunk exists. A second call undoes the first.
+    /// Flips a bit in a chunk of a table, and returns whether the chunk exists. A second call undoes the
+    /// first.
     pub fn flip_bit(&self, table: TableId, chunk: u32) -> bool {
         let tree = TreeName::Table(table);
         let key = (chunk / ROW_CHUNKS * ROW_CHUNKS).to_be_bytes();

@@ -1,8 +1,8 @@
-//! The engine's knowledge of corrupt SSTables. It never reads their bad blocks again, and hides what those may
-//! have superseded ([`Mask`]).
+//! The engine's knowledge of corrupt SSTables. It never reads their bad blocks again, and hides what those
+//! may have superseded ([`Mask`]).
 //!
-//! Until a repair, the Merkle trees still include the lost entries. Deliberately absent: refusing reads of the
-//! affected keys, and storing the list of bad blocks, which are the shard's duties.
+//! Until a repair, the Merkle trees still include the lost entries. Deliberately absent: refusing reads of
+//! the affected keys, and storing the list of bad blocks, which are the shard's duties.
 
 use super::Engine;
 use super::tables::OpenTable;
@@ -59,8 +59,8 @@ impl Engine {
 
     /// Replaces the list of damaged SSTables, which may change the results of lookups.
     ///
-    /// The memtables then become due for a flush: their entries describe the states that they supersede, and a
-    /// repair can recompute the Merkle trees only once no such description predates the change.
+    /// The memtables then become due for a flush: their entries describe the states that they supersede, and
+    /// a repair can recompute the Merkle trees only once no such description predates the change.
     pub fn set_damaged(&mut self, damaged: Vec<DamagedTable>) {
         self.generation += 1;
         self.damaged = damaged;
@@ -77,7 +77,8 @@ impl Engine {
         self.active_predates_damage && !self.active.is_empty()
     }
 
-    /// A repair has replaced `sstable`: loads all SSTables of its group again, and rebuilds their Merkle trees.
+    /// A repair has replaced `sstable`: loads all SSTables of its group again, and rebuilds their Merkle
+    /// trees.
     pub fn repaired(
         &mut self,
         sstable: TableId,

@@ -157,7 +157,8 @@ impl Engine {
         Some(Lookup::Memory { state: state.clone(), lsn: *lsn, fingerprint: *fingerprint })
     }
 
-    /// Whether an SSTable is the newest that may have a visible entry for the key, and no damage can hide that.
+    /// Whether an SSTable is the newest that may have a visible entry for the key, and no damage can hide
+    /// that.
     fn is_newest_for(&self, sstable: TableId, key: &StoreKey) -> bool {
         let key = key.as_bytes();
         let newest = self.tables.of(key).iter().find(|open| open.covers(key) && open.table.may_contain(key));

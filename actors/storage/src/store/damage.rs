@@ -1,4 +1,5 @@
-//! Locates the damage behind a failed read of an SSTable, so that its shard loses no more keys than necessary.
+//! Locates the damage behind a failed read of an SSTable, so that its shard loses no more keys than
+//! necessary.
 
 use super::recovery::read_block_of;
 use super::row::RowReader;
@@ -40,8 +41,8 @@ impl CompactionError {
         }
     }
 
-    /// If a block of `table` or a value of its heads is corrupt, adds the later ones that are corrupt too. Damage
-    /// comes in clusters, and each finding would otherwise cost a compaction.
+    /// If a block of `table` or a value of its heads is corrupt, adds the later ones that are corrupt too.
+    /// Damage comes in clusters, and each finding would otherwise cost a compaction.
     pub(crate) fn surveyed(mut self, trees: &impl TreeStore, table: &Table) -> CompactionError {
         let (StoreError::Corrupt(_), Some(first)) = (&self.error, self.damage.first()) else { return self };
         let mut survey = Survey { table, found: Vec::new(), read_bytes: 0 };

@@ -79,8 +79,8 @@ impl MergeIterator {
         Ok((inputs, sum))
     }
 
-    /// Adds an SSTable that is no newer than the others, and returns its Merkle deltas. Only its entries within
-    /// `keys`, and outside the bad blocks of `damaged`, are read.
+    /// Adds an SSTable that is no newer than the others, and returns its Merkle deltas. Only its entries
+    /// within `keys`, and outside the bad blocks of `damaged`, are read.
     pub fn add(
         &mut self,
         trees: &impl TreeStore,

@@ -96,8 +96,8 @@ pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 pub trait TreeStore {
     /// Reads a value.
     fn get(&self, tree: TreeName, key: &[u8]) -> Result<Option<Bytes>, StoreError>;
-    /// Reads one chunk of a table without the backend's own checks, after [`TreeStore::get`] has found its row
-    /// corrupt. The caller verifies the chunk. By default, the whole row is lost.
+    /// Reads one chunk of a table without the backend's own checks, after [`TreeStore::get`] has found its
+    /// row corrupt. The caller verifies the chunk. By default, the whole row is lost.
     fn salvage_chunk(&self, _table: TableId, _number: u32) -> Option<Bytes> {
         None
     }

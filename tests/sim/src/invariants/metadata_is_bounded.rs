@@ -50,7 +50,8 @@ pub(crate) fn check_batch(writer: u64, before: &KeyState, after: &KeyState) -> R
 }
 
 /// Checks that no replica stores a key that is absent at the true time `now`. Timestamps in the future are
-/// exempt, as for tombstones. So is a stub whose expiry a concurrent command has removed: it counts as a value.
+/// exempt, as for tombstones. So is a stub whose expiry a concurrent command has removed: it counts as a
+/// value.
 pub(crate) fn check_collected(oracle: &Oracle, slot: usize, now: Hlc) -> Result<(), String> {
     let is_renewed = |state: &KeyState| state.has_stubs() && state.dead_from_ms().is_none();
     let is_garbage = |state: &KeyState| {

@@ -107,8 +107,8 @@ impl Record {
     }
 
     /// The record as clients receive it. A key of zeros replaces the MAC keys, since a record needs at least
-    /// one. The access list, the modes and the grouping have requests of their own; without them and the times
-    /// of replacement, the record encodes in format 1 or 2, which 0.2.0 clients read.
+    /// one. The access list, the modes and the grouping have requests of their own; without them and the
+    /// times of replacement, the record encodes in format 1 or 2, which 0.2.0 clients read.
     pub fn redacted(&self) -> Record {
         Record {
             mac_keys: alloc::vec![[0; 32]],

@@ -31,8 +31,8 @@ impl KeyState {
         Some(dead_from_ms.max(expires_at_ms))
     }
 
-    /// Turns all values into stubs if the state was [due](KeyState::due_from_ms) by the Unix time `due_by_ms`.
-    /// Cells and registers stay as they are. Returns whether the state changed.
+    /// Turns all values into stubs if the state was [due](KeyState::due_from_ms) by the Unix time
+    /// `due_by_ms`. Cells and registers stay as they are. Returns whether the state changed.
     pub fn shrink(&mut self, due_by_ms: u64) -> bool {
         if self.due_from_ms().is_none_or(|from_ms| from_ms > due_by_ms) {
             return false;

@@ -1,7 +1,8 @@
-//! The holes of a shard: the key ranges that corruption has made unreadable, and the SSTables that caused them.
+//! The holes of a shard: the key ranges that corruption has made unreadable, and the SSTables that caused
+//! them.
 //!
-//! A hole is *open* until other replicas have supplied its keys, and serves no reads. It is then *filled*, and
-//! serves again. It is *closed*, and forgotten, once a repair has rewritten the damaged SSTable.
+//! A hole is *open* until other replicas have supplied its keys, and serves no reads. It is then *filled*,
+//! and serves again. It is *closed*, and forgotten, once a repair has rewritten the damaged SSTable.
 //!
 //! Invariant (I-140): a hole serves no reads until the status slot durably says that it is filled.
 //!
@@ -124,8 +125,8 @@ impl Holes {
 
     /// Records new damage, and opens a hole for each of its spans.
     ///
-    /// Earlier holes stay, even where they overlap. The new ones then fetch those keys again, which is necessary
-    /// if the damage has destroyed what was fetched.
+    /// Earlier holes stay, even where they overlap. The new ones then fetch those keys again, which is
+    /// necessary if the damage has destroyed what was fetched.
     pub(super) fn open(&mut self, damage: DamagedTable, spans: Vec<KeySpan>) {
         for span in spans {
             self.found += 1;
@@ -137,8 +138,8 @@ impl Holes {
         self.has_unsaved_hole = true;
     }
 
-    /// Forgets the damage of the SSTables that no longer exist, but keeps their holes. Returns whether there were
-    /// any.
+    /// Forgets the damage of the SSTables that no longer exist, but keeps their holes. Returns whether there
+    /// were any.
     pub fn forget_tables(&mut self, is_gone: impl Fn(TableId) -> bool) -> bool {
         self.tables.extract_if(.., |id, _| is_gone(*id)).count() > 0
     }

@@ -1,7 +1,7 @@
 //! The formats of the status slot: a format byte, followed by postcard.
 //!
-//! Invariant: a slot has the oldest format that can hold it, so that older releases can read it for as long as
-//! they may open the directory.
+//! Invariant: a slot has the oldest format that can hold it, so that older releases can read it for as long
+//! as they may open the directory.
 
 use super::holes::StoredHoles;
 use super::sole_replicas::StoredTrees;

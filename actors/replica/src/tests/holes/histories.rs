@@ -1,5 +1,5 @@
-//! Random histories of writes, purges, compactions, corruption and crashes. The shard must never return anything
-//! but the data of its peers, and must end with exact Merkle trees.
+//! Random histories of writes, purges, compactions, corruption and crashes. The shard must never return
+//! anything but the data of its peers, and must end with exact Merkle trees.
 
 use super::*;
 use proptest::prelude::*;

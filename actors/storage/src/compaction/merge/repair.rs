@@ -122,7 +122,8 @@ impl Compaction {
         })
     }
 
-    /// Adds a key's newest readable entry to its Merkle sum, and returns the key's entry for the output, if any.
+    /// Adds a key's newest readable entry to its Merkle sum, and returns the key's entry for the output, if
+    /// any.
     pub(super) fn repair_entry(&mut self, entry: &MergedEntry) -> Result<Option<Stored>, CompactionError> {
         let Some(repairing) = &mut self.repairing else { return Ok(None) };
         let MergedEntry { key, state, sstable, age, .. } = entry;
@@ -155,8 +156,8 @@ impl Compaction {
         total.iter().any(|(_, delta)| !delta.leaves().is_empty()).then(|| (key.to_vec(), purged()))
     }
 
-    /// For a finished repair, reads what its shard needs to rebuild the group's Merkle trees. `manifest` must be
-    /// current, and stay so until the result is installed.
+    /// For a finished repair, reads what its shard needs to rebuild the group's Merkle trees. `manifest` must
+    /// be current, and stay so until the result is installed.
     pub fn remaining_tables(
         &self,
         trees: &impl TreeStore,
