@@ -458,3 +458,144 @@ tests:
               summary: "n1 received one request ID with two different values"
               what_to_do: "A client is reusing request IDs. Find it and stop it."
       - {eval_time: 70m, alertname: AnserClientBug}
+
+  - name: under-replication alerts only if healing does not end it
+    interval: 1m
+    input_series:
+      - {series: 'anser_partition_health{job="anser", instance="n1", state="under_replicated"}', values: '48x80 0x10 16x130'}
+      - {series: 'anser_partition_health{job="anser", instance="n1", state="replicated"}', values: '16x220'}
+    alert_rule_test:
+      - {eval_time: 80m, alertname: AnserPartitionsUnderReplicated}
+      - {eval_time: 200m, alertname: AnserPartitionsUnderReplicated}
+      - eval_time: 215m
+        alertname: AnserPartitionsUnderReplicated
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: anser}
+            exp_annotations:
+              summary: "16 partitions have had fewer live replicas than planned for two hours"
+              what_to_do: "Run `anser cluster status`, which lists the partitions by live replicas and anything that blocks their healing. See deploy/docs/recovery.md."
+
+  - name: partitions without a quorum alert once for all nodes
+    interval: 1m
+    input_series:
+      - {series: 'anser_partition_health{job="anser", instance="n1", state="no_quorum"}', values: '0x5 32x10 0x5'}
+      - {series: 'anser_partition_health{job="anser", instance="n2", state="no_quorum"}', values: '0x5 32x10 0x5'}
+      - {series: 'anser_partition_health{job="anser", instance="n1", state="under_replicated"}', values: '32x20'}
+    alert_rule_test:
+      - {eval_time: 7m, alertname: AnserPartitionsWithoutQuorum}
+      - {eval_time: 20m, alertname: AnserPartitionsWithoutQuorum}
+      - eval_time: 10m
+        alertname: AnserPartitionsWithoutQuorum
+        exp_alerts:
+          - exp_labels: {severity: page, state: no_quorum}
+            exp_annotations:
+              summary: "32 partitions are in the state no_quorum, as seen by at least one node"
+              what_to_do: "At most half of their replicas are live, or none if they are offline. Start the nodes that `anser cluster status` shows as dead, and stop no other node."
+
+  - name: a guard that holds healing back alerts, and a wait for another replacement does not
+    interval: 1m
+    input_series:
+      - {series: 'anser_healing_blocked_members{job="anser", instance="n1", guard="disk_space"}', values: '0x5 1x20'}
+      - {series: 'anser_healing_blocked_members{job="anser", instance="n1", guard="other_replacements"}', values: '1x25'}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: AnserHealingBlocked}
+      - eval_time: 20m
+        alertname: AnserHealingBlocked
+        exp_alerts:
+          - exp_labels: {severity: page, guard: disk_space}
+            exp_annotations:
+              summary: "the guard disk_space keeps 1 dead members from being replaced"
+              what_to_do: "Their replicas are not re-replicated. The `blocked:` line of `anser cluster status` has the remedy. See deploy/docs/recovery.md."
+
+  - name: corruption alerts for an hour after its repair
+    interval: 1m
+    input_series:
+      - {series: 'anser_holes_found_total{job="anser", instance="n1"}', values: '0x5 1x70'}
+      - {series: 'anser_holes{job="anser", instance="n1"}', values: '0x75'}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: AnserCorruptionFound}
+      - {eval_time: 70m, alertname: AnserCorruptionFound}
+      - eval_time: 10m
+        alertname: AnserCorruptionFound
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1, job: anser}
+            exp_annotations:
+              summary: "n1 has found corrupt data on its disk"
+              what_to_do: "The node repairs the damaged keys from other replicas; `anser cluster status` shows the progress. Check the disk's health, and replace it if this recurs."
+
+  - name: a hole alerts while it is open, even if it was found before the first scrape
+    interval: 1m
+    input_series:
+      - {series: 'anser_holes_found_total{job="anser", instance="n1"}', values: '1x20'}
+      - {series: 'anser_holes{job="anser", instance="n1"}', values: '1x10 0x10'}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: AnserCorruptionFound}
+      - eval_time: 5m
+        alertname: AnserCorruptionFound
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1, job: anser}
+            exp_annotations:
+              summary: "n1 has found corrupt data on its disk"
+              what_to_do: "The node repairs the damaged keys from other replicas; `anser cluster status` shows the progress. Check the disk's health, and replace it if this recurs."
+
+  - name: holes that keep waiting for sources alert
+    interval: 1m
+    input_series:
+      - {series: 'anser_holes_stuck_partitions{job="anser", instance="n1"}', values: '2x20'}
+      - {series: 'anser_holes_stuck_partitions{job="anser", instance="n2"}', values: '0x7 1x2 0x10'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: AnserHolesWaitForSources}
+      - eval_time: 10m
+        alertname: AnserHolesWaitForSources
+        exp_alerts:
+          - exp_labels: {severity: page, instance: n1, job: anser}
+            exp_annotations:
+              summary: "2 partitions on n1 have corrupt key ranges that lack enough intact sources"
+              what_to_do: "Start the nodes that are down. If the other replicas are damaged too, see `anser cluster accept-loss`."
+
+  - name: a scrub that is more than a day late alerts
+    interval: 1m
+    input_series:
+      - {series: 'anser_scrub_late_seconds{job="anser", instance="n1"}', values: '86100+60x10 0x5'}
+      - {series: 'anser_scrub_late_seconds{job="anser", instance="n2"}', values: '0x15'}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: AnserScrubOverdue}
+      - {eval_time: 15m, alertname: AnserScrubOverdue}
+      - eval_time: 10m
+        alertname: AnserScrubOverdue
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1, job: anser}
+            exp_annotations:
+              summary: "the next scrub on n1 is 1d 0h 5m 0s late"
+              what_to_do: "Corruption may go unnoticed. Scrubs fail or wait while the disk is nearly full, or compaction is behind. Check the node's log."
+
+  - name: a request for a lost page alerts for an hour
+    interval: 1m
+    input_series:
+      - {series: 'anser_collection_lost_page_reads_total{job="anser", instance="n1"}', values: '0x5 1x70'}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: AnserPagesLost}
+      - {eval_time: 70m, alertname: AnserPagesLost}
+      - eval_time: 10m
+        alertname: AnserPagesLost
+        exp_alerts:
+          - exp_labels: {severity: page, instance: n1, job: anser}
+            exp_annotations:
+              summary: "a request at n1 needed a lost page of a large collection"
+              what_to_do: "`anser cluster status` names the keyspace. Delete the key that fails, or restore it from a backup."
+
+  - name: a tombstone GC that is paused for more than a day alerts with its cause
+    interval: 1m
+    input_series:
+      - {series: 'anser_tombstone_gc_paused_seconds{job="anser", instance="n1", cause="member_down"}', values: '86100+60x10 0x5'}
+      - {series: 'anser_tombstone_gc_paused_seconds{job="anser", instance="n1", cause="slow_link"}', values: '0x15'}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: AnserTombstoneGcPaused}
+      - {eval_time: 15m, alertname: AnserTombstoneGcPaused}
+      - eval_time: 10m
+        alertname: AnserTombstoneGcPaused
+        exp_alerts:
+          - exp_labels: {severity: ticket, cause: member_down}
+            exp_annotations:
+              summary: "tombstone GC has been paused for 1d 0h 5m 0s: member_down"
+              what_to_do: "Tombstones accumulate. `anser cluster status` names the members that GC waits for. Start them, or remove those that will never return."

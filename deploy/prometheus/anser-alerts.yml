@@ -87,6 +87,66 @@ groups:
           summary: "the rebuild of {{ $value }} partitions on {{ $labels.instance }} is stalled"
           what_to_do: "this_node.waiting in GET /api/v1/cluster lists the members that it waits for. Start the nodes that are down. Members that lost the same partitions wait for each other; see deploy/docs/recovery.md."
 
+      - alert: AnserPartitionsUnderReplicated
+        expr: max by (job) (anser_partition_health{job="anser", state="under_replicated"}) > 0
+        for: 2h
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $value }} partitions have had fewer live replicas than planned for two hours"
+          what_to_do: "Run `anser cluster status`, which lists the partitions by live replicas and anything that blocks their healing. See deploy/docs/recovery.md."
+
+      - alert: AnserPartitionsWithoutQuorum
+        expr: max by (state) (anser_partition_health{job="anser", state=~"no_quorum|offline"}) > 0
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $value }} partitions are in the state {{ $labels.state }}, as seen by at least one node"
+          what_to_do: "At most half of their replicas are live, or none if they are offline. Start the nodes that `anser cluster status` shows as dead, and stop no other node."
+
+      - alert: AnserHealingBlocked
+        expr: max by (guard) (anser_healing_blocked_members{job="anser", guard!="other_replacements"}) > 0
+        for: 10m
+        labels: {severity: page}
+        annotations:
+          summary: "the guard {{ $labels.guard }} keeps {{ $value }} dead members from being replaced"
+          what_to_do: "Their replicas are not re-replicated. The `blocked:` line of `anser cluster status` has the remedy. See deploy/docs/recovery.md."
+
+      - alert: AnserCorruptionFound
+        expr: increase(anser_holes_found_total{job="anser"}[1h]) > 0 or anser_holes{job="anser"} > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} has found corrupt data on its disk"
+          what_to_do: "The node repairs the damaged keys from other replicas; `anser cluster status` shows the progress. Check the disk's health, and replace it if this recurs."
+
+      - alert: AnserHolesWaitForSources
+        expr: anser_holes_stuck_partitions{job="anser"} > 0
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $value }} partitions on {{ $labels.instance }} have corrupt key ranges that lack enough intact sources"
+          what_to_do: "Start the nodes that are down. If the other replicas are damaged too, see `anser cluster accept-loss`."
+
+      - alert: AnserScrubOverdue
+        expr: anser_scrub_late_seconds{job="anser"} > 86400
+        labels: {severity: ticket}
+        annotations:
+          summary: "the next scrub on {{ $labels.instance }} is {{ $value | humanizeDuration }} late"
+          what_to_do: "Corruption may go unnoticed. Scrubs fail or wait while the disk is nearly full, or compaction is behind. Check the node's log."
+
+      - alert: AnserPagesLost
+        expr: increase(anser_collection_lost_page_reads_total{job="anser"}[1h]) > 0
+        labels: {severity: page}
+        annotations:
+          summary: "a request at {{ $labels.instance }} needed a lost page of a large collection"
+          what_to_do: "`anser cluster status` names the keyspace. Delete the key that fails, or restore it from a backup."
+
+      - alert: AnserTombstoneGcPaused
+        expr: max by (cause) (anser_tombstone_gc_paused_seconds{job="anser"}) > 86400
+        labels: {severity: ticket}
+        annotations:
+          summary: "tombstone GC has been paused for {{ $value | humanizeDuration }}: {{ $labels.cause }}"
+          what_to_do: "Tombstones accumulate. `anser cluster status` names the members that GC waits for. Start them, or remove those that will never return."
+
       - alert: AnserCommitsSlow
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(anser_commit_seconds_bucket{job="anser"}[5m]))) > 0.1
         for: 10m

@@ -1,6 +1,6 @@
 // The summary of conditions that need attention, and the progress of rebalancing.
 
-/** @import { Cluster, Condition, Member, State } from "./state.d.ts" */
+/** @import { Cluster, Condition, Member, Risk, State } from "./state.d.ts" */
 /** @import { Child } from "./dom.js" */
 import { badge, figures, html } from "./dom.js";
 import { duration, names, NONE, number, plural, sum } from "./format.js";
@@ -89,10 +89,27 @@ function memberFindings(members) {
 }
 
 /**
+ * A risk that needs no action is left to the table of members.
+ * @param {Risk} risk
+ * @returns {Finding[]}
+ */
+function riskFindings({ kind, severity, message }) {
+  const title = {
+    stuck_holes: "Corrupt keys wait for sources",
+    lost_pages: "A large collection has lost pages",
+    corruption: "Corruption is being repaired",
+    scrub_overdue: "Scrubbing is overdue",
+    scrub_age: "Scrubbing",
+    gc_paused: "Tombstone GC is paused",
+  }[kind];
+  return when(severity !== "info", severity === "critical" ? "bad" : "warn", title, message);
+}
+
+/**
  * @param {Cluster} cluster
  * @returns {Finding[]}
  */
-function clusterFindings({ members, dcs, health, moves, blockers, clock_skews, gc_waits_for }) {
+function clusterFindings({ members, dcs, health, moves, blockers, clock_skews, risks }) {
   const dead = members.filter((member) => member.state === "dead");
   const suspect = members.filter((member) => member.state === "suspect").map((member) => member.name);
   const downDcs = dcs.map((dc) => dc.name)
@@ -128,7 +145,7 @@ function clusterFindings({ members, dcs, health, moves, blockers, clock_skews, g
     ...firstLines(blockers).flatMap((line) => when(true, "warn", "Blocked", shortened(line))),
     ...firstLines(clock_skews).flatMap((line) => when(true, "warn", "Clock skew", line)),
     ...when(moves, "busy", "Rebalancing", `${plural(moves?.left ?? 0, "replica")} left to move.`),
-    ...when(gc_waits_for.length, "busy", "Tombstone GC is waiting", `It needs ${names(gc_waits_for)}.`),
+    ...risks.flatMap(riskFindings),
   ];
 }
 

@@ -66,7 +66,14 @@ export interface Cluster {
   moves: Moves | null;
   blockers: string[];
   clock_skews: string[];
-  gc_waits_for: string[];
+  risks: Risk[];
+}
+
+/** A risk that one or more members report. */
+export interface Risk {
+  kind: "stuck_holes" | "lost_pages" | "corruption" | "scrub_overdue" | "scrub_age" | "gc_paused";
+  severity: "critical" | "warning" | "info";
+  message: string;
 }
 
 export interface Member {
@@ -81,6 +88,10 @@ export interface Member {
   role: "serving" | "drained" | "leaving" | "replaced";
   /** `null` unless the member is up and reports a problem. */
   condition: Condition | null;
+  /** `null` unless the member is up and has found corruption since it started. */
+  corruption: { holes: number; stuck_partitions: number; found: number; repaired: number } | null;
+  /** The age of its last scrub; `null` if it has reported none since it started. */
+  scrub_seconds: number | null;
   replicas: number;
   incoming: number;
   outgoing: number;
@@ -112,6 +123,8 @@ export interface Keyspace {
   durability: string;
   ttl_ms: number | null;
   health: HealthCounts | null;
+  /** At index `n`, the number of partitions with `n` live replicas. */
+  live_replicas: number[] | null;
   requests: number;
 }
 

@@ -58,6 +58,23 @@ const matches = (filter, fields) =>
     fields.some((field) => field.toLowerCase().includes(word))
   );
 
+/** @type {(member: Member) => Child} */
+function corruption({ corruption }) {
+  if (!corruption) return NONE;
+  const { holes, stuck_partitions, found, repaired } = corruption;
+  const counts = `${number(found)} found, ${number(repaired)} repaired`;
+  return holes > 0
+    ? badge(stuck_partitions > 0 ? "bad" : "warn", `${counts}, ${number(holes)} open`)
+    : counts;
+}
+
+/** @type {(keyspace: Keyspace) => string} */
+const liveReplicas = ({ live_replicas }) =>
+  (live_replicas ?? []).flatMap((partitions, live) =>
+    partitions > 0 ? [`${number(partitions)} with ${live}`] : []
+  )
+    .join(", ") || NONE;
+
 /**
  * Lists the members that need attention first.
  * @param {Cluster} cluster
@@ -89,6 +106,12 @@ export function members(cluster, { filter, isExpanded }) {
     ["Weight", (one) => number(one.weight), "number"],
     ["Replicas", (one) => number(one.replicas), "number"],
     ["To move", moving, "number"],
+    ["Corruption", corruption],
+    [
+      "Last scrub",
+      (one) => one.scrub_seconds === null ? NONE : `${duration(one.scrub_seconds)} ago`,
+      "number",
+    ],
   ];
   /** @type {Column<Member>[]} */
   const own = [
@@ -129,6 +152,7 @@ export function keyspaces(cluster, rates, { filter, isExpanded }) {
   const ring = [
     ["Keyspace", (one) => html("b", {}, one.name)],
     ["Partitions", health],
+    ["By live replicas", liveReplicas],
     ["Mode", mode],
     ["Replicas", (one) => one.replicas],
     ["Read", (one) => one.read],

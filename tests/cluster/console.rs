@@ -83,6 +83,15 @@ pub fn check_healthy(cluster: &TestCluster) {
     });
 }
 
+/// Checks the state while `n3` of three members is dead, and a guard keeps it from being replaced.
+pub fn check_healing_held(node: &TestNode) {
+    let is_blocked = |state: &Value| state["view"]["cluster"]["blockers"] != json!([]);
+    let state = state_when(node, "the console shows the guard", is_blocked);
+    let ring = &state["view"]["cluster"];
+    assert!(ring["blockers"][0].as_str().unwrap().contains("n3 are not re-replicated"), "{ring}");
+    assert_eq!(named(&ring["keyspaces"], "default")["live_replicas"], json!([0, 0, 256, 0]));
+}
+
 /// Checks the state while the dead `n4` holds the only replica of `stranded` partitions of keyspace `cache`,
 /// and keyspace `default` has been re-replicated.
 pub fn check_blocked(node: &TestNode, stranded: u64) {

@@ -1,5 +1,6 @@
 //! Topology changes under client load: joining, decommissioning and removing nodes.
 
+mod healing;
 mod outages;
 mod terminal;
 

@@ -181,7 +181,7 @@ impl Compactor {
             shard.last_flush = now.tick;
         }
         if !tables.is_empty() {
-            self.scrub.begin(now.tick);
+            self.scrub.begin(now);
         }
         shard.tables = tables;
         self.next_check = Some(self.not_before.max(now.tick));
@@ -216,6 +216,9 @@ impl Compactor {
     }
 
     fn on_finished(&mut self, now: Now, bytes: Option<u64>, out: &mut Outbox) {
+        if self.has_scrubbed && matches!(self.busy, Some(Job::Group(_))) && bytes.is_some() {
+            self.scrub.on_finished(now);
+        }
         match self.busy.take() {
             Some(Job::Group(group_id)) if bytes.is_some() => {
                 self.backoffs.remove(&group_id);
@@ -382,6 +385,7 @@ impl Machine for Compactor {
     fn handle_timeout(&mut self, now: Now, out: &mut Outbox) {
         if self.next_check.is_some_and(|at| at <= now.tick) {
             self.start_next(now, out);
+            self.scrub.publish(self.shards.values().any(|shard| !shard.tables.is_empty()), out);
         }
     }
 }

@@ -10,8 +10,9 @@
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use anser_machine::{CompactionInputs, TableId, TableSummary};
+use anser_machine::{CompactionInputs, Fact, Now, Outbox, TableId, TableSummary};
 use anser_proto::Tick;
+use anser_proto::risk::ScrubStatus;
 
 /// Delay from the first known SSTable to the first scrub.
 const FIRST_DELAY_MS: u64 = 600_000;
@@ -30,11 +31,14 @@ pub(crate) struct Scrub {
     /// For each SSTable whose scrub was started, the newest SSTable at that time. If the rewrite fails, the
     /// SSTable queues behind that one.
     attempted: BTreeMap<TableId, TableId>,
+    /// The progress as of the last scrub that succeeded; `None` until there are SSTables.
+    status: Option<ScrubStatus>,
+    published: Option<ScrubStatus>,
 }
 
 impl Scrub {
     pub(crate) fn new(period_ms: Option<u64>) -> Scrub {
-        Scrub { period_ms, due: None, attempted: BTreeMap::new() }
+        Scrub { period_ms, ..Scrub::default() }
     }
 
     /// Time of the next scrub.
@@ -43,10 +47,32 @@ impl Scrub {
     }
 
     /// Schedules the first scrub. Called whenever a shard reports SSTables.
-    pub(crate) fn begin(&mut self, now: Tick) {
+    pub(crate) fn begin(&mut self, now: Now) {
         if let (Some(period_ms), None) = (self.period_ms, self.due) {
-            self.due = Some(now.plus_ms(FIRST_DELAY_MS.min(period_ms / FIRST_DELAY_SHARE)));
+            self.due = Some(now.tick.plus_ms(FIRST_DELAY_MS.min(period_ms / FIRST_DELAY_SHARE)));
+            self.update_status(now, false);
         }
+    }
+
+    /// Records a scrub that succeeded. A failed one leaves the status as it is, so that it becomes overdue.
+    pub(crate) fn on_finished(&mut self, now: Now) {
+        self.update_status(now, true);
+    }
+
+    /// Publishes the status if it has changed. Without SSTables there is none, since no scrub is due.
+    pub(crate) fn publish(&mut self, has_tables: bool, out: &mut Outbox) {
+        let status = self.status.filter(|_| has_tables);
+        if self.published != status {
+            self.published = status;
+            out.publish(Fact::ScrubChanged(status));
+        }
+    }
+
+    fn update_status(&mut self, now: Now, has_finished: bool) {
+        self.status = self.due.map(|due| {
+            let due_at_ms = now.wall_ms.saturating_add(due.since_us(now.tick) / 1000);
+            ScrubStatus { since_ms: now.wall_ms, has_finished, due_at_ms }
+        });
     }
 
     /// The next SSTable to scrub, if a scrub is due.

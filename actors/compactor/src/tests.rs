@@ -37,6 +37,7 @@ fn tables(ids: core::ops::Range<u64>, obsoletes: u64) -> Arc<[TableSummary]> {
 /// The requested compactions, as shard, number of SSTables and duty cycle.
 fn requested(out: &mut Outbox) -> Vec<(u32, usize, u8)> {
     out.drain()
+        .filter(|effect| !matches!(effect, Effect::Publish(Fact::ScrubChanged(_))))
         .map(|effect| match effect {
             Effect::Disk(DiskRequest::Compaction { shard, inputs, duty, .. }) => {
                 (shard, inputs.tables().len(), duty)
@@ -223,7 +224,7 @@ fn scrubs(period_ms: u64, sizes: &[u64], unreadable: &[u64], count: usize) -> Ve
         let now = Now { tick, wall_ms: 0 };
         let mut out = Outbox::new();
         compactor.handle_timeout(now, &mut out);
-        for effect in out.drain() {
+        for effect in out.drain().filter(|effect| !matches!(effect, Effect::Publish(_))) {
             let Effect::Disk(DiskRequest::Compaction { inputs: CompactionInputs::Single(id), .. }) = effect
             else {
                 panic!()
@@ -256,6 +257,36 @@ fn unreadable_sstable_does_not_block_scrubbing() {
     let scrubs = scrubs(8_000, &[1; 4], &[0], 9);
     let tables: Vec<u64> = scrubs.iter().map(|(_, table)| *table).collect();
     assert_eq!(tables, [0, 1, 2, 3, 0, 4, 5, 6, 0]);
+}
+
+#[test]
+fn scrub_status_follows_only_the_scrubs_that_succeed() {
+    let clock = |ms| Now { wall_ms: ms, ..at(ms) };
+    // The published status, as the time since which it holds, whether a scrub has finished, and the next.
+    let look = |compactor: &mut Compactor, ms| {
+        let mut out = Outbox::new();
+        compactor.handle_timeout(clock(ms), &mut out);
+        out.drain().find_map(|effect| match effect {
+            Effect::Publish(Fact::ScrubChanged(status)) => {
+                Some(status.map(|one| (one.since_ms, one.has_finished, one.due_at_ms)))
+            }
+            _ => None,
+        })
+    };
+    let finish = |compactor: &mut Compactor, ms, bytes| {
+        compactor.handle(clock(ms), Event::Own(Feedback::Compacted { shard: 0, bytes }), &mut Outbox::new());
+    };
+    let mut compactor = Compactor::new(Some(8_000));
+    learn(&mut compactor, 0, 0, tables(0..1, 0));
+    assert_eq!(look(&mut compactor, 0), Some(Some((0, false, 1_000))));
+    assert_eq!(look(&mut compactor, 1_000), None);
+    finish(&mut compactor, 1_500, Some(1));
+    assert_eq!(look(&mut compactor, 2_000), Some(Some((1_500, true, 9_000))));
+    assert_eq!(look(&mut compactor, 9_000), None);
+    finish(&mut compactor, 9_500, None);
+    assert_eq!(look(&mut compactor, 10_000), None, "the scrub has failed");
+    learn(&mut compactor, 11_000, 0, tables(0..0, 0));
+    assert_eq!(look(&mut compactor, 11_000), Some(None));
 }
 
 #[test]

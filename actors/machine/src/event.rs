@@ -13,6 +13,7 @@ use anser_model::merkle::TreeId;
 use anser_model::ring::{DcName, HeldHealing, MoveProgress, Record, Replicas};
 use anser_model::{NodeId, PartitionId, RingVersion};
 use anser_proto::gossip::PeerState;
+use anser_proto::risk::{Corruption, LostPage, RiskReport, ScrubStatus};
 use anser_proto::sync::Condition;
 use anser_proto::{Envelope, Tick, Version};
 use core::net::SocketAddr;
@@ -98,6 +99,12 @@ pub enum Fact {
     BacklogArriving(bool),
     /// The members that report problems, including this node.
     ConditionsChanged(Arc<BTreeMap<NodeId, Arc<Condition>>>),
+    /// The members' risk reports, including this node's.
+    RisksChanged(Arc<BTreeMap<NodeId, Arc<RiskReport>>>),
+    /// The progress of scrubbing; `None` if it is off, or the node has no SSTable.
+    ScrubChanged(Option<ScrubStatus>),
+    /// A request needed a lost page of a large collection.
+    LostPageRead(LostPage),
     /// The node's free disk space changed.
     DiskSpaceChanged(DiskSpace),
     /// The number of records that a shard has durably logged since its data directory was created. Changes
@@ -247,6 +254,18 @@ pub struct ReplicaSummary {
     pub holes_found: u64,
     /// How many holes were repaired since the machine started.
     pub holes_repaired: u64,
+}
+
+impl ReplicaSummary {
+    /// The counts of the shard's holes.
+    pub fn corruption(&self) -> Corruption {
+        Corruption {
+            holes: self.holes,
+            stuck_partitions: u32::try_from(self.stuck_holes.len()).unwrap_or(u32::MAX),
+            found: self.holes_found,
+            repaired: self.holes_repaired,
+        }
+    }
 }
 
 /// The epoch and progress of each incoming transfer, by partition and replication factor.

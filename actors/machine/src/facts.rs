@@ -38,6 +38,9 @@ enum Topic {
     Log(u32),
     Backlog,
     Conditions,
+    Risks,
+    Scrub,
+    LostPage,
     /// Follows `Replicas`, because it applies to the replicas that are lost by then.
     AcceptedLoss,
     Address(SocketAddr),
@@ -65,6 +68,9 @@ impl Topic {
             Fact::HintsRuledOut(_) => Topic::HintsRuledOut,
             Fact::BacklogArriving(_) => Topic::Backlog,
             Fact::ConditionsChanged(_) => Topic::Conditions,
+            Fact::RisksChanged(_) => Topic::Risks,
+            Fact::ScrubChanged(_) => Topic::Scrub,
+            Fact::LostPageRead(_) => Topic::LostPage,
             Fact::LossAccepted(_) => Topic::AcceptedLoss,
             Fact::PeerSeen { address, .. } => Topic::Address(address),
         }

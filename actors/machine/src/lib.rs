@@ -21,6 +21,7 @@ mod outbox;
 mod random;
 mod table;
 
+pub use anser_proto::risk::GcPauseCause;
 pub use byte_budget::charged_bytes;
 pub use clock::{CLOCK_JUMP_MS, ClockCorrection};
 pub use count::{
@@ -33,7 +34,7 @@ pub use event::{
     PeerView, Peers, ReplicaSummary, SpaceLevel, TreeRoots,
 };
 pub use facts::Facts;
-pub use gc_pause::{GcPause, GcPauseCause};
+pub use gc_pause::GcPause;
 pub use lsn::Lsn;
 pub use memtable::{
     Depths, FrozenMemtable, MemtableEntry, MemtableIter, MemtableKey, MemtableMap, Separation, Superseded,

@@ -172,6 +172,7 @@ impl Components {
             Fact::ClocksCompared(clocks) => self.clock_skew.restore(clocks),
             Fact::StutteringChanged(nodes) => self.stutter.on_published(&nodes),
             Fact::ConditionsChanged(conditions) => self.topology.on_conditions(&conditions),
+            Fact::RisksChanged(reports) => self.topology.on_risks(&reports),
             Fact::HealingHeld(held) => self.topology.on_held_healing(held),
             Fact::LogGrown { shard, records } => self.own_directory.on_log_length(shard, records),
             Fact::TablesChanged { shard, tables } => {
@@ -193,6 +194,8 @@ impl Components {
             | Fact::TombstoneGcPaused(_)
             | Fact::HintsRuledOut(_)
             | Fact::BacklogArriving(_)
+            | Fact::ScrubChanged(_)
+            | Fact::LostPageRead(_)
             | Fact::LossAccepted(_)
             | Fact::DiskSpaceChanged(_) => {}
         }

@@ -19,10 +19,11 @@ use crate::swim::PeerTable;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_model::ring::{DiskUsage, HeldHealing, MemberState, Move, MoveProgress, Record};
+use anser_model::ring::{HeldHealing, MemberState, Move, MoveProgress, Record};
 use anser_model::{Member, NodeId, RingVersion};
 use anser_proto::Tick;
 use anser_proto::gossip::Gossip;
+use anser_proto::risk::RiskReport;
 use anser_proto::sync::Condition;
 use cooldown::Cooldown;
 use downtime::Downtime;
@@ -74,8 +75,13 @@ impl Topology {
     /// Learns which members report a full disk.
     pub fn on_conditions(&mut self, conditions: &BTreeMap<NodeId, Arc<Condition>>) {
         let full = conditions.iter().filter(|(_, condition)| condition.is_disk_full);
+        self.downtime.on_full_disks(full.map(|(node, _)| *node).collect());
+    }
+
+    /// Learns the members' disk space.
+    pub fn on_risks(&mut self, reports: &BTreeMap<NodeId, Arc<RiskReport>>) {
         self.downtime
-            .on_disks(full.map(|(node, _)| (*node, DiskUsage { stored_bytes: 0, free_bytes: 0 })).collect());
+            .on_disks(reports.iter().filter_map(|(node, report)| Some((*node, report.disk?))).collect());
     }
 
     /// Finds the dead members that are due for replacement or removal. Precedes [`Self::report`].

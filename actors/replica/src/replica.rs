@@ -242,6 +242,9 @@ impl Replica {
             | Fact::RootsChanged { .. }
             | Fact::HealingHeld(_)
             | Fact::ConditionsChanged(_)
+            | Fact::RisksChanged(_)
+            | Fact::ScrubChanged(_)
+            | Fact::LostPageRead(_)
             | Fact::HintsChanged { .. } => {}
         }
     }

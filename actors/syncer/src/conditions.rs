@@ -1,27 +1,28 @@
 //! Reports this node's problems to the other members and collects theirs, so that any node's console can show
 //! a rebuild or a full disk anywhere in the cluster.
 //!
-//! Invariant: a member without problems sends nothing, and a report expires unless it is repeated. A lost or
-//! reordered notice therefore misleads only briefly. Not gossip, since a rumour is too small for a list of
-//! partitions; not polling, since a healthy cluster would pay for it.
+//! Invariant: a member without problems sends no condition, and a report expires unless it is repeated. A
+//! lost or reordered notice therefore misleads only briefly. Not gossip, since a rumour is too small for a
+//! list of partitions; not polling, since a healthy cluster would pay for it.
+//!
+//! The figures that a healthy member also has travel in a second, slower report (`risks.rs`).
+
+mod reports;
+mod risks;
 
 use crate::context::Context;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use anser_machine::{DirectoryTrust, Event, Fact, Peers, ReplicaSummary, SpaceLevel};
+use anser_model::ring::HeldHealing;
 use anser_model::{NodeId, PartitionId};
 use anser_proto::Tick;
 use anser_proto::gossip::PeerState;
+use anser_proto::risk::{RiskReport, RisksReply};
 use anser_proto::sync::{Condition, LISTED_PARTITIONS_MAX, SyncReply};
-
-/// Shorter problems, such as those of a normal start, are not reported.
-const FIRST_REPORT_MS: u64 = 1_000;
-/// The interval between reports. It grows with the cluster, which limits a node to 50 notices per second.
-const INTERVAL_MS_MIN: u64 = 2_000;
-const INTERVAL_MS_PER_MEMBER: u64 = 20;
-/// A report expires after this many intervals.
-const LIFETIME_INTERVALS: u64 = 3;
+use reports::{FIRST_REPORT_MS, Reports, interval_ms};
+use risks::Risks;
 
 #[derive(Debug, Default)]
 pub(crate) struct Conditions {
@@ -33,8 +34,10 @@ pub(crate) struct Conditions {
     /// `None` while this node has no problem, and has reported that.
     report_at: Option<Tick>,
     has_reported_problems: bool,
-    /// The members with problems, each with the expiry of its report.
-    reports: BTreeMap<NodeId, (Arc<Condition>, Tick)>,
+    /// The members with problems.
+    reports: Reports<Condition>,
+    risks: Risks,
+    held_healing: Arc<[HeldHealing]>,
 }
 
 impl Conditions {
@@ -45,10 +48,20 @@ impl Conditions {
 
     /// Follows the facts about this node and its peers. Must be called before the context adopts a record.
     pub fn on_event(&mut self, cx: &mut Context, event: &Event) {
+        if let Event::Fact(fact) = event {
+            self.risks.on_fact(cx, fact);
+        }
         match event {
             // Replaces the reports that were published before a restart of the actor.
-            Event::Fact(Fact::RingAdopted(_)) if cx.local.record.is_none() => return self.publish(cx),
-            Event::Fact(Fact::PeersChanged(peers)) => return self.peers = Arc::clone(peers),
+            Event::Fact(Fact::RingAdopted(_)) if cx.local.record.is_none() => {
+                self.risks.on_first_record(cx);
+                return self.publish(cx);
+            }
+            Event::Fact(Fact::PeersChanged(peers)) => {
+                self.risks.on_peers(cx, &self.peers, peers);
+                return self.peers = Arc::clone(peers);
+            }
+            Event::Fact(Fact::HealingHeld(held)) => return self.held_healing = Arc::clone(held),
             Event::Fact(Fact::DiskSpaceChanged(space)) => {
                 self.is_disk_full = space.level != SpaceLevel::Enough
             }
@@ -71,44 +84,53 @@ impl Conditions {
 
     /// Records the condition that a member has reported.
     pub fn on_notice(&mut self, cx: &mut Context, from: NodeId, mut condition: Condition) {
-        if !cx.is_member(&from) {
-            return;
-        }
         condition.rebuilding_partitions.truncate(LISTED_PARTITIONS_MAX);
         condition.rebuilding_partitions.shrink_to_fit();
-        let known = self.reports.remove(&from).map(|(known, _)| known).unwrap_or_default();
-        let is_changed = *known != condition;
-        if condition != Condition::default() {
-            let expiry = cx.now.plus_ms(LIFETIME_INTERVALS * interval_ms(cx));
-            self.reports.insert(from, (Arc::new(condition), expiry));
-        }
-        if is_changed {
+        if self.reports.insert(cx, from, condition, interval_ms(cx)) {
             self.publish(cx);
         }
     }
 
+    /// Records the risks that a member has reported.
+    pub fn on_risks(&mut self, cx: &mut Context, from: NodeId, report: RiskReport) {
+        self.risks.on_notice(cx, from, report);
+    }
+
+    /// The risks in the whole cluster, for an operator.
+    pub fn describe_risks(&self, cx: &Context) -> RisksReply {
+        let is_up = |node: &NodeId| {
+            *node == cx.local.id || self.peers.get(node).is_some_and(|peer| peer.state != PeerState::Dead)
+        };
+        let reports = self.risks.reports().into_iter().filter(|(node, _)| is_up(node));
+        let conditions =
+            self.reports.snapshot().into_iter().filter(|(_, condition)| condition.rebuilding > 0);
+        RisksReply {
+            now_ms: cx.wall_ms,
+            held_healing: self.held_healing.to_vec(),
+            reports: reports.map(|(node, report)| (node, Arc::unwrap_or_clone(report))).collect(),
+            rebuilding: conditions.map(|(node, one)| (node, one.rebuilding_partitions.clone())).collect(),
+        }
+    }
+
     pub fn next_deadline(&self) -> Option<Tick> {
-        self.reports.values().map(|(_, expiry)| *expiry).chain(self.report_at).min()
+        [self.reports.next_expiry(), self.report_at, self.risks.next_deadline()].into_iter().flatten().min()
     }
 
     pub fn on_timeout(&mut self, cx: &mut Context) {
         if self.report_at.is_some_and(|at| at <= cx.now) {
             self.report(cx);
         }
-        if self.reports.extract_if(.., |_, (_, expiry)| *expiry <= cx.now).count() > 0 {
+        if self.reports.expire(cx.now) {
             self.publish(cx);
         }
+        self.risks.on_timeout(cx, &self.peers);
     }
 
     fn report(&mut self, cx: &mut Context) {
         let own = self.own();
         let has_problems = own != Condition::default();
         if has_problems || self.has_reported_problems {
-            for (node, peer) in self.peers.iter() {
-                if peer.state != PeerState::Dead && cx.is_member(node) && cx.is_member(&cx.local.id) {
-                    cx.notify(*node, SyncReply::Condition(Box::new(own.clone())));
-                }
-            }
+            cx.notify_members(&self.peers, |_| true, &SyncReply::Condition(Box::new(own.clone())));
         }
         self.has_reported_problems = has_problems;
         self.report_at = has_problems.then(|| cx.now.plus_ms(interval_ms(cx)));
@@ -131,11 +153,6 @@ impl Conditions {
     }
 
     fn publish(&self, cx: &mut Context) {
-        let conditions = self.reports.iter().map(|(node, (condition, _))| (*node, Arc::clone(condition)));
-        cx.out.publish(Fact::ConditionsChanged(Arc::new(conditions.collect())));
+        cx.out.publish(Fact::ConditionsChanged(Arc::new(self.reports.snapshot())));
     }
-}
-
-fn interval_ms(cx: &Context) -> u64 {
-    INTERVAL_MS_MIN.max(INTERVAL_MS_PER_MEMBER * cx.members())
 }

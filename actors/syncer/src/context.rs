@@ -1,9 +1,10 @@
 //! The state and effects that both components share while the actor handles one event.
 
 use alloc::sync::Arc;
-use anser_machine::{Now, Outbox};
+use anser_machine::{Now, Outbox, Peers};
 use anser_model::NodeId;
 use anser_model::ring::Record;
+use anser_proto::gossip::PeerState;
 use anser_proto::sync::{SyncReply, SyncRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
 
@@ -66,6 +67,23 @@ impl<'a> Context<'a> {
     pub fn notify(&mut self, node: NodeId, notice: SyncReply) {
         let op = OpId { seq: 0, ..self.local.last_op };
         self.post(syncer_of(node), op, self.now.plus_ms(NOTICE_TIMEOUT_MS), Body::Synced(notice));
+    }
+
+    /// Sends a notice to the selected members that are not dead, if this node is a member.
+    pub fn notify_members(
+        &mut self,
+        peers: &Peers,
+        is_selected: impl Fn(&NodeId) -> bool,
+        notice: &SyncReply,
+    ) {
+        if !self.is_member(&self.local.id) {
+            return;
+        }
+        for (node, peer) in peers {
+            if peer.state != PeerState::Dead && self.is_member(node) && is_selected(node) {
+                self.notify(*node, notice.clone());
+            }
+        }
     }
 
     pub fn respond(&mut self, to: Sender, body: Body) {

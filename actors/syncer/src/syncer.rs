@@ -4,9 +4,10 @@ use crate::anti_entropy::AntiEntropy;
 use crate::conditions::Conditions;
 use crate::context::{Context, LocalNode, Sender};
 use crate::tombstone_gc::{GcSchedule, TombstoneGc};
+use alloc::boxed::Box;
 use anser_machine::{Event, Fact, Machine, Now, Outbox};
 use anser_model::{Hlc, NodeId};
-use anser_proto::client::{ClientReply, ClientRequest};
+use anser_proto::client::{ClientReply, ClientRequest, Outcome};
 use anser_proto::sync::{SyncReply, SyncRequest};
 use anser_proto::{Body, Envelope, OpId, Tick};
 
@@ -60,6 +61,7 @@ impl Syncer {
             Body::Synced(SyncReply::Condition(condition)) => {
                 self.conditions.on_notice(cx, address.node, *condition);
             }
+            Body::Synced(SyncReply::Risks(report)) => self.conditions.on_risks(cx, address.node, *report),
             Body::Synced(reply) if is_current && self.gc.awaits(from) => {
                 self.gc.on_reply(cx, from, Ok(&reply));
             }
@@ -77,6 +79,13 @@ impl Syncer {
                 let outcome = self.anti_entropy.on_repair_request(cx, begin, keyspace, is_disk_full);
                 let clock = Hlc::from_ms(now.wall_ms);
                 cx.respond(from, Body::ClientReply(ClientReply { clock, outcome }));
+            }
+            Body::Client(ClientRequest::DescribeRisks) => {
+                let outcome = Outcome::Risks(Box::new(self.conditions.describe_risks(cx)));
+                cx.respond(
+                    from,
+                    Body::ClientReply(ClientReply { clock: Hlc::from_ms(now.wall_ms), outcome }),
+                );
             }
             // Replies to an earlier generation, and messages for other actors.
             _ => {}

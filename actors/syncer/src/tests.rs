@@ -4,6 +4,7 @@ mod conditions;
 mod gc_pause;
 mod groups;
 mod large_clusters;
+mod risks;
 mod slow_links;
 mod tombstone_gc;
 mod wan;

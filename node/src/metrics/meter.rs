@@ -7,6 +7,7 @@ use super::gc_pause::GcPauseAge;
 use super::rebalancing::{Progress, Rebalancing};
 use super::registers::RegisterMeter;
 use super::replication_lag::ReplicationLag;
+use super::risks::RiskMeter;
 use super::updates::UpdateMeter;
 use super::wan::{self, WanTraffic};
 use anser_machine::{Count, Fact, Op, OutcomeKind, Peers, TicketEnd};
@@ -53,6 +54,7 @@ pub struct Meter {
     shards: OnceLock<Shards>,
     cluster: Mutex<ClusterState>,
     wan_traffic: Mutex<WanTraffic>,
+    risks: Mutex<RiskMeter>,
     me: NodeId,
 }
 
@@ -122,6 +124,7 @@ impl Meter {
             shards: OnceLock::new(),
             cluster: Mutex::default(),
             wan_traffic: Mutex::default(),
+            risks: Mutex::new(RiskMeter::new()),
             me,
         };
         gauge!("anser_ring_step").set(0.0);
@@ -368,8 +371,18 @@ impl Meter {
         cluster.gc_pause.record(Instant::now());
     }
 
-    /// Updates the ring and peer metrics from a fact.
+    /// Updates the ages of scrubs. `now_ms` is the node's Unix time.
+    pub(crate) fn refresh_risks(&self, now_ms: u64) {
+        self.risks().refresh(now_ms);
+    }
+
+    fn risks(&self) -> MutexGuard<'_, RiskMeter> {
+        self.risks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Updates the ring, peer and risk metrics from a fact.
     pub fn on_fact(&self, fact: &Fact) {
+        self.risks().on_fact(fact);
         let mut cluster = self.cluster();
         match fact {
             Fact::RingAdopted(record) => {
@@ -395,6 +408,9 @@ impl Meter {
             | Fact::RootsChanged { .. }
             | Fact::HealingHeld(_)
             | Fact::ConditionsChanged(_)
+            | Fact::RisksChanged(_)
+            | Fact::ScrubChanged(_)
+            | Fact::LostPageRead(_)
             | Fact::HintsChanged { .. }
             | Fact::HintsRuledOut(_)
             | Fact::BacklogArriving(_)

@@ -11,6 +11,7 @@ pub(crate) mod process;
 mod rebalancing;
 mod registers;
 mod replication_lag;
+mod risks;
 #[cfg(test)]
 mod tests;
 mod updates;

@@ -4,6 +4,7 @@ use anser_machine::{ClockOffsets, DirectoryTrust, DiskSpace, GcPause, Peers, Rep
 use anser_model::ring::{HeldHealing, Record};
 use anser_model::{KeyspaceId, NodeId, PartitionId};
 use anser_proto::Version;
+use anser_proto::risk::RiskReport;
 use anser_proto::sync::Condition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,6 +36,8 @@ pub(crate) struct Facts {
     pub(crate) gc_pause: Option<Arc<GcPause>>,
     /// The members that report problems, including this node.
     pub(crate) conditions: Arc<BTreeMap<NodeId, Arc<Condition>>>,
+    /// The members' risk reports, including this node's.
+    pub(crate) risks: Arc<BTreeMap<NodeId, Arc<RiskReport>>>,
     /// The cluster protocol version, and the version of each peer.
     pub(crate) cluster_version: Option<Version>,
     pub(crate) peer_versions: BTreeMap<NodeId, Version>,

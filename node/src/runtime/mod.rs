@@ -15,3 +15,4 @@ mod switchboard;
 
 pub use lifecycle::boot::run;
 pub use messages::{MAJORITY_CLOCK, REMOVED_REASON, describe_clock_skew};
+pub use status::risks::{MemberRisks, Risk, RiskContext, Severity};

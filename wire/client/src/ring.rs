@@ -82,8 +82,7 @@ impl Ring {
     /// Why rebalancing cannot finish while the members that `cluster` reports as dead stay down. Empty if
     /// they block nothing.
     pub fn blockers(&self, cluster: &ClusterReply) -> Vec<Blocker> {
-        let dead = cluster.members.iter().filter(|member| member.state == PeerState::Dead);
-        let dead: BTreeSet<NodeId> = dead.map(|member| member.node).collect();
+        let dead = dead_members(cluster);
         self.record.blockers(|node| !dead.contains(node))
     }
 
@@ -199,4 +198,10 @@ impl Client {
         let changes = MemberChanges { changes, since: Some(planned.since()), fewer_replicas };
         Ok(changes::commit(&self.shared, Change::Members(changes)).await?.0)
     }
+}
+
+/// The members that `cluster` reports as dead.
+pub(crate) fn dead_members(cluster: &ClusterReply) -> BTreeSet<NodeId> {
+    let dead = cluster.members.iter().filter(|member| member.state == PeerState::Dead);
+    dead.map(|member| member.node).collect()
 }

@@ -113,7 +113,9 @@ pub fn check_kind(sender: Sender<'_>, envelope: &Envelope) -> Result<(), Denial>
     let to = envelope.to.role;
     let is_node = matches!(sender, Sender::Node(..));
     let is_allowed = match &envelope.body {
-        Body::Client(ClientRequest::Repair { .. }) => !is_node && to == Role::Syncer,
+        Body::Client(ClientRequest::Repair { .. } | ClientRequest::DescribeRisks) => {
+            !is_node && to == Role::Syncer
+        }
         Body::Client(ClientRequest::DescribeHints) => !is_node && to == Role::Hints,
         Body::Client(_) => !is_node && matches!(to, Role::Coordinator | Role::Membership),
         Body::Admin(AdminRequest::ChangeRing { change: Change::Access(change), .. }) => {
@@ -172,7 +174,9 @@ fn is_granted(name: &str, request: &ClientRequest, access: &AccessList) -> bool 
         }
         ClientRequest::Execute(execute) => has(&execute.keyspace, Permission::Write),
         // Only read counters and the disk state, which the metrics and `cluster status` show.
-        ClientRequest::Repair { begin: false, .. } | ClientRequest::DescribeHints => true,
+        ClientRequest::Repair { begin: false, .. }
+        | ClientRequest::DescribeHints
+        | ClientRequest::DescribeRisks => true,
         ClientRequest::Repair { keyspace: Some(keyspace), .. } => has(keyspace, Permission::Write),
         ClientRequest::Repair { keyspace: None, .. } => access.rights(name).is_none(),
         // Every client needs the topology to route its requests.

@@ -6,6 +6,7 @@ use crate::gossip::PeerState;
 use crate::mismatch::Mismatch;
 use crate::range::{GroupScanRequest, RangeReply, RangeRequest};
 use crate::register::{ExecuteReply, ExecuteRequest};
+use crate::risk::RisksReply;
 use crate::scan::{ScanReply, ScanRequest};
 pub use crate::shown_version::ShownVersion;
 use crate::watch::{Ticket, WaitRequest};
@@ -67,6 +68,9 @@ pub enum ClientRequest {
     ScanGroups(Box<GroupScanRequest>),
     /// Waits for a change. Sent to a coordinator. Needs [`crate::Capability::Watch`].
     Wait(Box<WaitRequest>),
+    /// Asks for the risks to the cluster's data. Sent to the syncer. Needs
+    /// [`crate::Capability::RiskReports`].
+    DescribeRisks,
 }
 
 /// A request to write or delete a key.
@@ -162,6 +166,8 @@ pub enum Outcome {
     Range(Box<RangeReply>),
     /// The reply to [`ClientRequest::Wait`]. `None` if the node cannot arm a ticket, so the client must poll.
     Ticket(Option<Ticket>),
+    /// The reply to [`ClientRequest::DescribeRisks`].
+    Risks(Box<RisksReply>),
 }
 
 /// The reply to a write that met its consistency level.
@@ -423,6 +429,7 @@ impl ClientRequest {
             | ClientRequest::DescribeDifferences
             | ClientRequest::DescribeDifferencesFrom(_)
             | ClientRequest::DescribeHints
+            | ClientRequest::DescribeRisks
             | ClientRequest::DescribeModes
             | ClientRequest::DescribeGroups
             | ClientRequest::DescribeWanLinks
@@ -459,6 +466,7 @@ impl ClientReply {
             }
             Outcome::Ring(RingReply { record, .. }) | Outcome::Record(record) => record.len(),
             Outcome::Keyspaces(keyspaces) => size_of_val(keyspaces.as_slice()),
+            Outcome::Risks(risks) => risks.payload_bytes(),
             Outcome::Hints(hints) => size_of_val(hints.as_slice()),
             Outcome::WanLinks(links) => size_of_val(links.as_slice()),
             Outcome::Cluster(_)

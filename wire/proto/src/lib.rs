@@ -31,6 +31,7 @@ pub mod replace;
 pub mod replicate;
 mod reply;
 pub mod retry;
+pub mod risk;
 pub mod scan;
 mod shown_version;
 pub mod sync;

@@ -5,6 +5,7 @@
 //!
 //! Invariant: syncers see only hashes. Key states travel from replica to replica ([`crate::replicate`]).
 
+use crate::risk::RiskReport;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_model::{GcGeneration, Hlc, Key, KeyspaceId, NodeId, PartitionId, RingVersion};
@@ -157,10 +158,13 @@ pub enum SyncReply {
         /// The number of local keys that were compared.
         keys: u64,
     },
+    /// The risks to the sender's data. Goes to every member's syncer, and needs
+    /// [`RiskReports`](crate::Capability::RiskReports).
+    Risks(Box<RiskReport>),
 }
 
 /// The problems of a running member, which failure detection does not reveal. The default has none. Only
-/// operators use it: no protocol decision depends on it.
+/// one decision depends on it: a full disk holds back the replacement of dead members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Condition {
     /// Whether it refuses writes for lack of disk space.
@@ -224,6 +228,7 @@ impl SyncReply {
             | SyncReply::FetchingTree { .. }
             | SyncReply::TreeFetched { .. }
             | SyncReply::BacklogArriving
+            | SyncReply::Risks(_)
             | SyncReply::Condition(_) => true,
             SyncReply::DifferingTrees { .. }
             | SyncReply::TreeRepaired { .. }

@@ -144,6 +144,7 @@ pub struct Rig {
     pub record: Arc<Record>,
     pub tick: Tick,
     pub counts: Vec<Count>,
+    pub lost_pages: Vec<anser_proto::risk::LostPage>,
     out: Outbox,
     peers: BTreeMap<u8, PeerState>,
 }
@@ -212,6 +213,7 @@ impl Rig {
             record: Arc::new(record(3)),
             tick: Tick(1_000),
             counts: Vec::new(),
+            lost_pages: Vec::new(),
             out: Outbox::new(),
             peers: BTreeMap::new(),
         }
@@ -268,7 +270,10 @@ impl Rig {
             match effect {
                 Effect::Send(envelope) => sent.push(envelope),
                 Effect::Count(count) => self.counts.push(count),
-                Effect::Disk(_) | Effect::Publish(_) => panic!("a coordinator has no disk and no facts"),
+                Effect::Publish(Fact::LostPageRead(page)) => self.lost_pages.push(page),
+                Effect::Disk(_) | Effect::Publish(_) => {
+                    panic!("a coordinator has no disk and no other facts")
+                }
             }
         }
         sent

@@ -70,6 +70,7 @@ impl Components {
                 ClientRequest::Put(_)
                 | ClientRequest::Get(_)
                 | ClientRequest::DescribeHints
+                | ClientRequest::DescribeRisks
                 | ClientRequest::Execute(_)
                 | ClientRequest::Scan(_)
                 | ClientRequest::ScanRange(_)

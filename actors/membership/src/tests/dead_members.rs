@@ -4,10 +4,11 @@ use super::harness::{WALL_MS, config, genesis, genesis_of, member};
 use super::single_node::{SingleNode, rumour, sent_gossip};
 use crate::{Config, RemoveAfter};
 use anser_machine::{Effect, Event, Fact};
-use anser_model::ring::{Guard, MemberState, MoveProgress, Record};
+use anser_model::ring::{DiskUsage, Guard, MemberState, MoveProgress, Record};
 use anser_model::{ClusterId, NodeId};
 use anser_proto::Version;
 use anser_proto::gossip::{Gossip, PeerState};
+use anser_proto::risk::RiskReport;
 use anser_proto::sync::Condition;
 use std::sync::Arc;
 
@@ -151,5 +152,22 @@ fn full_disk_of_a_survivor_holds_the_replacement_back_until_it_has_space() {
     assert_eq!(driver.proposal_within(30), None);
     assert_eq!(driver.guards, [Guard::DiskSpace]);
     driver.node.event(Event::Fact(Fact::ConditionsChanged(Arc::default())));
+    assert!(driver.proposal_within(2).is_some());
+}
+
+#[test]
+fn reported_disk_space_holds_the_replacement_back_until_the_replicas_fit() {
+    let reports = |free_bytes| {
+        let disk = Some(DiskUsage { stored_bytes: 1_000_000, free_bytes });
+        let report = Arc::new(RiskReport { disk, ..RiskReport::default() });
+        Event::Fact(Fact::RisksChanged(Arc::new(
+            (0..4).map(|n| (member(n).node, Arc::clone(&report))).collect(),
+        )))
+    };
+    let mut driver = Driver::new(genesis(5), RemoveAfter::Off, Version::FIVE);
+    driver.node.event(reports(100_000));
+    assert_eq!(driver.proposal_within(30), None);
+    assert_eq!(driver.guards, [Guard::DiskSpace]);
+    driver.node.event(reports(500_000));
     assert!(driver.proposal_within(2).is_some());
 }

@@ -21,6 +21,8 @@ pub(super) struct Downtime {
     replaced_since: BTreeMap<NodeId, Tick>,
     /// The disks of the members that report theirs.
     disks: BTreeMap<NodeId, DiskUsage>,
+    /// The members that refuse writes, which older releases report too.
+    full_disks: BTreeSet<NodeId>,
     /// The inputs of the last review. `None` once a member's liveness or disk has changed.
     reviewed: Option<Inputs>,
     /// Whether the last review found a member to replace, reinstate or remove.
@@ -47,6 +49,13 @@ impl Downtime {
     pub fn on_disks(&mut self, disks: BTreeMap<NodeId, DiskUsage>) {
         if self.disks != disks {
             self.disks = disks;
+            self.reviewed = None;
+        }
+    }
+
+    pub fn on_full_disks(&mut self, nodes: BTreeSet<NodeId>) {
+        if self.full_disks != nodes {
+            self.full_disks = nodes;
             self.reviewed = None;
         }
     }
@@ -97,7 +106,11 @@ impl Downtime {
         if cx.local.config.replace_after_ms.is_none() {
             return HealingPlan::default();
         }
-        record.plan_healing(|node| self.liveness(cx, peers, node), &self.disks)
+        let disk = |node: &NodeId| {
+            let full = DiskUsage { stored_bytes: 0, free_bytes: 0 };
+            self.disks.get(node).copied().or_else(|| self.full_disks.contains(node).then_some(full))
+        };
+        record.plan_healing(|node| self.liveness(cx, peers, node), disk)
     }
 
     /// Whether a replaced member has been dead for long enough to be removed.

@@ -47,6 +47,7 @@ impl Rig {
                 Effect::Publish(Fact::ConditionsChanged(all)) => {
                     self.published = all.iter().map(|(node, one)| (*node, Condition::clone(one))).collect();
                 }
+                Effect::Publish(Fact::RisksChanged(all)) => assert!(all.is_empty()),
                 other => panic!("{other:?}"),
             }
         }

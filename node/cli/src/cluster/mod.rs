@@ -13,6 +13,7 @@ pub mod rebalance;
 mod reconcile;
 pub mod repair;
 mod ring;
+mod risks;
 mod status;
 mod status_json;
 

@@ -1,12 +1,12 @@
 //! `anser cluster ring`: shows replica ownership and the progress of rebalancing.
 
-use super::blockers;
+use super::risks::Risks;
 use crate::failure::Failure;
 use crate::output::json::Explained;
 use crate::ring_error::explain;
 use crate::{ClientArgs, output};
 use anser_client::Client;
-use anser_client::ring::{Blocker, Ring};
+use anser_client::ring::Ring;
 use serde_json::{Value, json};
 
 /// Arguments of `anser cluster ring`.
@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 #[command(after_help = "\
 In JSON, `copies` (replicas per node) and `rows` (replica set per partition) describe the keyspace
 `default`. `replicas` and `moving` cover all keyspaces, as `anser cluster status` does; keyspaces with
-the same replication setting share replica sets and count once.
+the same replication setting share replica sets and count once. `settled` means that no replica has to
+move; `live_replicas` shows whether the members that hold them are up.
 
 Examples:
   anser cluster ring
@@ -28,18 +29,18 @@ impl RingArgs {
     pub async fn run(self) -> Result<(), Failure> {
         let action = async |client: &Client| {
             let ring = explain(client, client.ring().await).await?;
-            Ok((blockers::find(client, &client.cluster().await?, &ring).await, ring))
+            Ok((Risks::find(client, &client.cluster().await?, &ring).await, ring))
         };
-        let (blockers, ring) = self.client.run(action).await.map_err(|failure| failure.at("cluster ring"))?;
+        let (risks, ring) = self.client.run(action).await.map_err(|failure| failure.at("cluster ring"))?;
         if self.client.json {
-            output::json(&document(&ring, &blockers))
+            output::json(&document(&ring, &risks))
         } else {
-            output::line(&text(&ring, &blockers))
+            output::line(&text(&ring, &risks))
         }
     }
 }
 
-fn document(ring: &Ring, blockers: &[Blocker]) -> Value {
+fn document(ring: &Ring, risks: &Risks) -> Value {
     let member = |member: anser_client::ring::RingMember| {
         let value = json!({
             "copies": member.copies,
@@ -58,13 +59,15 @@ fn document(ring: &Ring, blockers: &[Blocker]) -> Value {
         "members": ring.members().into_iter().map(member).collect::<serde_json::Map<String, Value>>(),
         "rows": rows,
         "moving": ring.moving(),
-        "blockers": Explained::all(blockers),
+        "blockers": Explained::all(&risks.blockers),
+        "live_replicas": risks.live_replicas,
     })
 }
 
-fn text(ring: &Ring, blockers: &[Blocker]) -> String {
+fn text(ring: &Ring, risks: &Risks) -> String {
     let moving = match ring.moving() {
-        0 => "all replicas are in place".to_owned(),
+        0 if risks.is_fully_replicated() => "all replicas are in place".to_owned(),
+        0 => "some replicas are on members that are down or rebuilding, and none is moving".to_owned(),
         moving => format!("{moving} replicas left to move"),
     };
     let mut lines = vec![format!("ring version {}, {} partitions: {moving}", ring.step(), ring.partitions())];
@@ -84,6 +87,6 @@ fn text(ring: &Ring, blockers: &[Blocker]) -> String {
             member.copies, member.replicas, member.weight
         )
     }));
-    lines.extend(blockers::lines(blockers));
+    lines.extend(risks.ring_lines());
     lines.join("\n")
 }

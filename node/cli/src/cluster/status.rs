@@ -1,7 +1,8 @@
 //! `anser cluster status`: lists the members as one node sees them, and the links between data centres.
 
+use super::data_centres;
+use super::risks::Risks;
 use super::status_json::StatusJson;
-use super::{blockers, data_centres};
 use crate::failure::Failure;
 use crate::output::name_of;
 use crate::{ClientArgs, output};
@@ -15,7 +16,8 @@ use anser_node::runtime::{MAJORITY_CLOCK, describe_clock_skew};
 #[command(after_help = "\
 REPLICAS counts partition replicas over all keyspaces; keyspaces with the same replication setting
 share replica sets and count once. Lines that begin with `blocked:` report why a topology change
-cannot finish, and how to proceed.
+cannot finish, or why a dead member is not replaced, and how to proceed. Further lines show partitions
+that lack live replicas, corruption, lost pages, a paused tombstone GC and the age of the last scrub.
 
 With several data centres, a second table shows how far each is behind each PEER, and its traffic
 with that PEER: over the last ten seconds, and since its nodes started.
@@ -33,23 +35,24 @@ impl StatusArgs {
         let describe = async |client: &Client| {
             let cluster = client.cluster().await?;
             let ring = client.ring().await.ok();
-            let (blockers, centres) = match &ring {
+            let (risks, centres) = match &ring {
                 Some(ring) => {
-                    tokio::join!(blockers::find(client, &cluster, ring), client.data_centres(&cluster, ring))
+                    tokio::join!(Risks::find(client, &cluster, ring), client.data_centres(&cluster, ring))
                 }
-                None => (Vec::new(), Vec::new()),
+                None => (Risks::default(), Vec::new()),
             };
             // The differences are optional: the status is useful without them.
-            Ok((cluster, client.differences().await.ok().flatten(), ring, blockers, centres))
+            Ok((cluster, client.differences().await.ok().flatten(), ring, risks, centres))
         };
-        let (cluster, differences, ring, blockers, centres) =
+        let (cluster, differences, ring, risks, centres) =
             self.client.run(describe).await.map_err(|failure| failure.at("cluster status"))?;
         if self.client.json {
-            let status = StatusJson::of(&cluster, differences.as_ref(), ring.as_ref(), &blockers, &centres);
+            let status = StatusJson::of(&cluster, differences.as_ref(), ring.as_ref(), &risks, &centres);
             return output::json(&status);
         }
         let notes = differences.iter().flat_map(|differences| notes(&cluster, differences));
-        let notes = notes.chain(ring.iter().flat_map(rebalancing_notes)).chain(blockers::lines(&blockers));
+        let notes = notes.chain(ring.iter().flat_map(rebalancing_notes)).chain(risks.ring_lines());
+        let notes = notes.chain(risks.reported().into_iter().flatten().map(|risk| risk.message));
         let tables = core::iter::once(table(&cluster)).chain(data_centres::lines(&centres));
         output::line(&tables.chain(notes).collect::<Vec<_>>().join("\n"))
     }
@@ -164,7 +167,8 @@ mod tests {
 
     #[test]
     fn json_includes_member_states() {
-        let json = serde_json::to_value(StatusJson::of(&cluster(), None, None, &[], &[])).unwrap();
+        let json =
+            serde_json::to_value(StatusJson::of(&cluster(), None, None, &Risks::default(), &[])).unwrap();
         assert_eq!(json["step"], 1);
         assert_eq!(json["partitions"], 256);
         assert_eq!(json["members"][0]["state"], "dead");

@@ -3,11 +3,13 @@
 //! Invariant: scripts rely on this document, so fields may be added but never renamed.
 
 use super::data_centres::DataCentreJson;
+use super::risks::{LiveReplicasJson, Risks};
 use crate::output::json::Explained;
 use crate::output::name_of;
 use anser_client::ring::{Blocker, Ring};
 use anser_client::{ClusterReply, DataCentre, Differences, MemberView};
 use anser_model::NodeId;
+use anser_node::runtime::{MemberRisks, Risk};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -28,6 +30,10 @@ pub struct StatusJson {
     blockers: Option<Vec<Explained<Blocker>>>,
     /// `None` if the ring is not known.
     data_centres: Option<Vec<DataCentreJson>>,
+    /// The partitions by live replicas, for each replication setting; `None` if the ring is not known.
+    live_replicas: Option<Vec<LiveReplicasJson>>,
+    /// The risks that the members report; `None` if no node supports the reports.
+    risks: Option<Vec<Risk>>,
 }
 
 /// Version and clock differences between the members, by node name.
@@ -51,14 +57,16 @@ struct MemberJson {
     state: &'static str,
     incarnation: u64,
     replicas: u32,
+    /// `None` if the member is dead, or has not reported.
+    risks: Option<MemberRisks>,
 }
 
 impl StatusJson {
-    pub fn of(
+    pub(super) fn of(
         cluster: &ClusterReply,
         differences: Option<&Differences>,
         ring: Option<&Ring>,
-        blockers: &[Blocker],
+        risks: &Risks,
         centres: &[DataCentre],
     ) -> StatusJson {
         let name = |node: &NodeId| name_of(cluster, node);
@@ -73,17 +81,19 @@ impl StatusJson {
             seen_by: cluster.seen_by.to_string(),
             step: cluster.step.0,
             partitions: cluster.partitions,
-            members: cluster.members.iter().map(MemberJson::from).collect(),
+            members: cluster.members.iter().map(|member| MemberJson::of(member, risks)).collect(),
             differences,
             moving: ring.map(Ring::moving),
-            blockers: ring.map(|_| Explained::all(blockers)),
+            blockers: ring.map(|_| Explained::all(&risks.blockers)),
             data_centres: ring.map(|_| centres.iter().map(DataCentreJson::from).collect()),
+            live_replicas: ring.map(|_| risks.live_replicas.clone()),
+            risks: risks.reported(),
         }
     }
 }
 
-impl From<&MemberView> for MemberJson {
-    fn from(member: &MemberView) -> MemberJson {
+impl MemberJson {
+    fn of(member: &MemberView, risks: &Risks) -> MemberJson {
         MemberJson {
             name: member.name.to_string(),
             node: member.node.to_string(),
@@ -94,6 +104,7 @@ impl From<&MemberView> for MemberJson {
             state: member.state.name(),
             incarnation: member.incarnation,
             replicas: member.replicas,
+            risks: risks.members.as_ref().and_then(|members| members.get(&member.node)).cloned(),
         }
     }
 }

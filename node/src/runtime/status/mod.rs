@@ -3,5 +3,6 @@
 pub(super) mod console;
 mod gauges;
 mod readiness;
+pub(super) mod risks;
 pub(super) mod view;
 mod warnings;

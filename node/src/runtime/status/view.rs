@@ -197,11 +197,13 @@ impl View for NodeView {
     fn refresh_metrics(&self) {
         gauges::refresh(self.me, self.switchboard.peers());
         self.switchboard.meter().refresh();
+        self.switchboard.meter().refresh_risks(self.switchboard.clock().now().wall_ms);
     }
 
     fn record_ring_metrics(&self) {
         gauges::record_per_peer(self.switchboard.peers());
         self.switchboard.meter().record_ring_series();
+        self.overview.record_metrics(&self.switchboard);
     }
 }
 

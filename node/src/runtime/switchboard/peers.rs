@@ -96,6 +96,7 @@ impl PeerTracker {
             }
             Fact::TombstoneGcPaused(pause) => facts.gc_pause = pause.clone(),
             Fact::ConditionsChanged(conditions) => facts.conditions = conditions.clone(),
+            Fact::RisksChanged(reports) => facts.risks = reports.clone(),
             Fact::PeerProtocol { node, version } => {
                 facts.peer_versions.insert(*node, *version);
             }
@@ -106,6 +107,8 @@ impl PeerTracker {
             }
             Fact::TablesChanged { .. }
             | Fact::BacklogArriving(_)
+            | Fact::ScrubChanged(_)
+            | Fact::LostPageRead(_)
             | Fact::RootsChanged { .. }
             | Fact::HintsChanged { .. }
             | Fact::HintsRuledOut(_)

@@ -19,6 +19,7 @@ fn since(body: &Body) -> Version {
         Body::Replicate(ReplicaRequest::Register(request)) if has_pages(&request.action) => Version::FOUR,
         Body::Replicate(ReplicaRequest::ReadSpan { .. })
         | Body::Replicated(ReplicaReply::PartialPage { .. }) => Version::FIVE,
+        Body::Synced(SyncReply::Risks(_)) => Version::FIVE,
         Body::Gossip(Gossip::Stuttering { .. }) => Version::FOUR,
         Body::Replicate(ReplicaRequest::ListRange(_) | ReplicaRequest::Arm(_))
         | Body::Replicated(ReplicaReply::Listed(_) | ReplicaReply::Armed | ReplicaReply::Changed)

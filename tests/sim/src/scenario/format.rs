@@ -360,6 +360,9 @@ pub(super) fn fact(fact: &Fact) -> Option<String> {
         | Fact::RootsChanged { .. }
         | Fact::HealingHeld(_)
         | Fact::ConditionsChanged(_)
+        | Fact::RisksChanged(_)
+        | Fact::ScrubChanged(_)
+        | Fact::LostPageRead(_)
         | Fact::HintsChanged { .. }
         | Fact::TombstoneGcPaused(_)
         | Fact::HintsRuledOut(_)

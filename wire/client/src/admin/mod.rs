@@ -7,4 +7,5 @@ pub(crate) mod hints;
 pub(crate) mod losses;
 pub(crate) mod plan;
 pub(crate) mod repair;
+pub(crate) mod risks;
 pub(crate) mod survey;

@@ -83,7 +83,9 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
             | ClientRequest::Wait(_),
         ) => (Role::Coordinator, READERS),
         Body::Client(ClientRequest::DescribeHints) => (Role::Hints, SESSIONS),
-        Body::Client(ClientRequest::Repair { begin: false, .. }) => (Role::Syncer, SESSIONS),
+        Body::Client(ClientRequest::Repair { begin: false, .. } | ClientRequest::DescribeRisks) => {
+            (Role::Syncer, SESSIONS)
+        }
         Body::Client(ClientRequest::Repair { keyspace: Some(_), .. }) => (Role::Syncer, WRITERS),
         Body::Client(ClientRequest::Repair { keyspace: None, .. }) => (Role::Syncer, UNRESTRICTED),
         Body::Client(

@@ -118,6 +118,7 @@ fn client_name(request: &ClientRequest) -> String {
         ClientRequest::DescribeCluster => "client describe cluster".into(),
         ClientRequest::DescribeDifferences => "client describe differences".into(),
         ClientRequest::DescribeDifferencesFrom(_) => "client describe differences from".into(),
+        ClientRequest::DescribeRisks => "client describe risks".into(),
         ClientRequest::DescribeHints => "client describe hints".into(),
         ClientRequest::DescribeWanLinks => "client describe wan links".into(),
         ClientRequest::DescribeKeyspaces => "client describe keyspaces".into(),
@@ -140,6 +141,7 @@ fn client_reply_name(outcome: &Outcome) -> String {
         Outcome::Ring(_) => "client reply ring".into(),
         Outcome::Cluster(_) => "client reply cluster".into(),
         Outcome::Differences(_) => "client reply differences".into(),
+        Outcome::Risks(_) => "client reply risks".into(),
         Outcome::Hints(_) => "client reply hints".into(),
         Outcome::WanLinks(_) => "client reply wan links".into(),
         Outcome::Repair(_) => "client reply repair".into(),
@@ -224,6 +226,7 @@ fn sync_reply_name(reply: &SyncReply) -> &'static str {
         SyncReply::FetchingTree { .. } => "fetching tree",
         SyncReply::TreeFetched { .. } => "tree fetched",
         SyncReply::BacklogArriving => "backlog arriving",
+        SyncReply::Risks(_) => "risks",
         SyncReply::Condition(_) => "condition",
         SyncReply::GroupsListed { .. } => "groups listed",
     }

@@ -1,9 +1,13 @@
 //! The notices about a whole node: their samples, and their size limit.
 
+use super::samples::node;
 use crate::Body;
+use crate::client::{ClientReply, ClientRequest, Outcome};
 use crate::frame::LANE_FRAME_BYTES_MAX;
+use crate::risk::{Corruption, GcPauseCause, GcPauseReport, LostPage, RiskReport, RisksReply, ScrubStatus};
 use crate::sync::{Condition, LISTED_PARTITIONS_MAX, SyncReply};
-use anser_model::PartitionId;
+use anser_model::ring::{DiskUsage, HeldHealing};
+use anser_model::{Hlc, KeyspaceId, PartitionId};
 
 fn notice(rebuilding_partitions: Vec<PartitionId>) -> Body {
     let condition = Condition {
@@ -17,7 +21,34 @@ fn notice(rebuilding_partitions: Vec<PartitionId>) -> Body {
 }
 
 pub(super) fn samples() -> Vec<Body> {
-    vec![Body::Synced(SyncReply::BacklogArriving), notice(vec![PartitionId(1), PartitionId(300)])]
+    let risks = RisksReply {
+        now_ms: 12,
+        held_healing: vec![held_healing()],
+        reports: vec![(node(1), risk_report())],
+        rebuilding: vec![(node(2), vec![PartitionId(300)])],
+    };
+    vec![
+        Body::Synced(SyncReply::BacklogArriving),
+        notice(vec![PartitionId(1), PartitionId(300)]),
+        Body::Synced(SyncReply::Risks(Box::new(risk_report()))),
+        Body::Client(ClientRequest::DescribeRisks),
+        Body::ClientReply(ClientReply { clock: Hlc::from_ms(12), outcome: Outcome::Risks(Box::new(risks)) }),
+    ]
+}
+
+fn risk_report() -> RiskReport {
+    RiskReport {
+        disk: Some(DiskUsage { stored_bytes: 1, free_bytes: 2 }),
+        corruption: Corruption { holes: 3, stuck_partitions: 4, found: 5, repaired: 6 },
+        scrub: Some(ScrubStatus { since_ms: 7, has_finished: true, due_at_ms: 8 }),
+        lost_page: Some(LostPage { keyspace: KeyspaceId(9), at_ms: 10 }),
+        gc_pause: Some(GcPauseReport { cause: GcPauseCause::NoReply, members: vec![node(3)], since_ms: 11 }),
+    }
+}
+
+/// The disk of `n2` holds back the replacement of `n1`. Only the model constructs this type.
+fn held_healing() -> HeldHealing {
+    postcard::from_bytes(b"\x03dc1\x01\x02n1\x03\x01\x02n2").unwrap()
 }
 
 #[test]

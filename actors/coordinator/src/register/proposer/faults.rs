@@ -9,9 +9,10 @@ use crate::operation::Cx;
 use crate::register::wave::count;
 use crate::register::working_set::{Load, WorkingSet, too_many_pages};
 use alloc::vec::Vec;
-use anser_machine::PageCount;
+use anser_machine::{Fact, PageCount};
 use anser_model::pages::{PageId, PageRef};
 use anser_proto::client::Failure;
+use anser_proto::risk::LostPage;
 
 const LOST: &str =
     "a part of the collection was lost with its replicas; delete the key, or restore it from a backup";
@@ -41,6 +42,10 @@ impl Proposer {
         self.stage = Stage::Loading(basis);
         if pages.iter().any(|page| self.faults.missing.contains(&page.id)) {
             count(PageCount::Lost, cx);
+            cx.out.publish(Fact::LostPageRead(LostPage {
+                keyspace: self.target.keyspace,
+                at_ms: cx.now.wall_ms,
+            }));
             return self.fail_faulting_call(Failure::BadContext(LOST.into()), cx);
         }
         let load = self.faults.working_set.load(pages, &self.target, self.header.deadline, cx);

@@ -64,6 +64,7 @@ fn lost_page_fails_only_the_request_that_needs_it() {
         panic!("{outcomes:?}")
     };
     assert!(why.contains("was lost"));
+    assert!(!bank.rig.lost_pages.is_empty(), "operators learn of the loss");
     assert_eq!(bank.execute(Command::Set(SetCommand::Length)), Reply::Integer(1));
     assert_eq!(bank.execute(Command::Key(KeyCommand::Delete)), Reply::Integer(1));
 }

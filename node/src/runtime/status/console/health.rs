@@ -48,6 +48,15 @@ impl ReplicaCounts {
 }
 
 impl Health {
+    /// The states of a partition that has replicas, with their metric labels.
+    pub(super) const LABELS: [(Health, &str); 5] = [
+        (Health::Replicated, "replicated"),
+        (Health::Moving, "moving"),
+        (Health::UnderReplicated, "under_replicated"),
+        (Health::NoQuorum, "no_quorum"),
+        (Health::Offline, "offline"),
+    ];
+
     /// The letter for this state in the console's document.
     pub(super) fn letter(self) -> char {
         match self {

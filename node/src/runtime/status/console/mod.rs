@@ -6,6 +6,7 @@
 mod health;
 mod survey;
 
+use super::risks::{MemberRisks, Risk, RiskContext};
 use crate::metrics::{Meter, PeerRepair, Progress};
 use crate::runtime::facts::Facts;
 use crate::runtime::messages::{MAJORITY_CLOCK, describe_clock_skew};
@@ -16,14 +17,15 @@ use anser_model::ring::{
     Blocker, Conflicts, Durability, Keyspace, MemberState, QuorumKind, Record, Replicas, RosterEntry,
 };
 use anser_proto::gossip::PeerState;
+use health::Health;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use survey::{Conditions, Survey, letters};
+use survey::{Survey, letters};
 
-/// Builds the cluster's part of the console's document.
+/// Builds the cluster's part of the console's document, and the metrics of the partitions' health.
 #[derive(Default)]
 pub(crate) struct ClusterOverview {
     /// Reused until the ring changes, or a member's liveness or condition does.
@@ -36,16 +38,23 @@ impl ClusterOverview {
         let me = switchboard.me();
         let meter = switchboard.meter();
         let facts = switchboard.peers().facts();
-        let record = facts.record.as_ref().filter(|_| facts.directory != Some(DirectoryTrust::Removed))?;
-        let nodes = record.roster.iter().map(|entry| entry.member.node);
-        let down = nodes.filter(|node| liveness(&facts, me, node) == PeerState::Dead).collect();
-        let survey = self.survey(record, down, &facts.conditions);
+        let record = member_record(&facts)?;
+        let survey = self.survey(me, record, &facts);
+        let context = RiskContext {
+            now_ms: switchboard.clock().now().wall_ms,
+            member: &|node| facts.name_of(node),
+            keyspace: &|id| record.keyspace_by_id(id).map(|keyspace| keyspace.name.to_string()),
+        };
+        let reports = facts.risks.iter().filter(|(node, _)| liveness(&facts, me, node) != PeerState::Dead);
+        let risks: BTreeMap<NodeId, MemberRisks> =
+            reports.map(|(node, report)| (*node, MemberRisks::new(node, report, &context))).collect();
         let members = Members {
             me,
             address,
             facts: &facts,
             record,
             survey: &survey,
+            risks: &risks,
             repairs: meter.peer_repairs(),
             rtts: switchboard.peers().network().into_iter().flat_map(|network| network.rtts()).collect(),
         };
@@ -69,11 +78,31 @@ impl ClusterOverview {
             "moves": meter.rebalancing().map(|progress| moves(progress, record)),
             "blockers": blockers.collect::<Vec<_>>(),
             "clock_skews": skews.collect::<Vec<_>>(),
-            "gc_waits_for": facts.gc_waits_for(),
+            "risks": Risk::list(risks.values()),
         }))
     }
 
-    fn survey(&self, record: &Arc<Record>, down: BTreeSet<NodeId>, conditions: &Conditions) -> Arc<Survey> {
+    /// Records the partitions by health and by live replicas, inside a [`crate::metrics::snapshot`].
+    pub(super) fn record_metrics(&self, switchboard: &Switchboard) {
+        let facts = switchboard.peers().facts();
+        let Some(record) = member_record(&facts) else { return };
+        let survey = self.survey(switchboard.me(), record, &facts);
+        for (health, state) in Health::LABELS {
+            let partitions = survey.partitions.get(&health.letter()).copied().unwrap_or(0);
+            metrics::gauge!("anser_partition_health", "state" => state).set(partitions as f64);
+        }
+        for (keyspace, counts) in &survey.live_replicas {
+            for (live, partitions) in counts.iter().enumerate() {
+                let labels = [("keyspace", keyspace.to_string()), ("live", live.to_string())];
+                metrics::gauge!("anser_partitions_by_live_replicas", &labels).set(*partitions as f64);
+            }
+        }
+    }
+
+    fn survey(&self, me: NodeId, record: &Arc<Record>, facts: &Facts) -> Arc<Survey> {
+        let nodes = record.roster.iter().map(|entry| entry.member.node);
+        let down = nodes.filter(|node| liveness(facts, me, node) == PeerState::Dead).collect();
+        let conditions = &facts.conditions;
         let mut latest = self.survey.lock().unwrap_or_else(PoisonError::into_inner);
         latest.take_if(|survey| !survey.is_of(record, &down, conditions));
         Arc::clone(
@@ -82,6 +111,11 @@ impl ClusterOverview {
             }),
         )
     }
+}
+
+/// The ring record, unless this node has none or was removed.
+fn member_record(facts: &Facts) -> Option<&Arc<Record>> {
+    facts.record.as_ref().filter(|_| facts.directory != Some(DirectoryTrust::Removed))
 }
 
 /// A member that has never been in contact counts as dead.
@@ -100,6 +134,7 @@ struct Members<'a> {
     facts: &'a Facts,
     record: &'a Record,
     survey: &'a Survey,
+    risks: &'a BTreeMap<NodeId, MemberRisks>,
     repairs: BTreeMap<NodeId, PeerRepair>,
     rtts: BTreeMap<NodeId, Duration>,
 }
@@ -124,10 +159,13 @@ impl Members<'_> {
                 "rebuilding": one.rebuilding, "lost": one.lost,
             })
         });
+        let risks = self.risks.get(&node);
         json!({
             "name": entry.name.as_str(), "dc": entry.dc.as_str(), "zone": entry.zone.as_str(),
             "address": address, "weight": entry.weight.get(), "is_self": node == self.me,
             "state": state.name(), "role": role, "condition": condition,
+            "corruption": risks.and_then(MemberRisks::corruption),
+            "scrub_seconds": risks.and_then(MemberRisks::scrub_age_seconds),
             "is_voter": self.record.voters.iter().any(|voter| voter.node == node),
             "replicas": share.held, "incoming": share.incoming, "outgoing": share.outgoing,
             "arcs": share.arcs(),
@@ -162,6 +200,7 @@ fn keyspace(keyspace: &Keyspace, record: &Record, survey: &Survey, meter: &Meter
         "replicas": replicas, "read": keyspace.read.to_string(), "write": keyspace.write.to_string(),
         "quorum": quorum, "conflicts": conflicts, "durability": durability, "ttl_ms": keyspace.ttl_ms,
         "health": survey.profiles.get(&keyspace.replicas), "requests": meter.requests_to(keyspace.id),
+        "live_replicas": survey.live_replicas.get(&keyspace.name),
     })
 }
 

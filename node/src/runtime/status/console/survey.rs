@@ -4,7 +4,7 @@
 
 use super::health::{Health, ReplicaCounts};
 use anser_model::ring::{Blocker, DcName, Record, Replicas};
-use anser_model::{NodeId, PartitionId};
+use anser_model::{KeyspaceName, NodeId, PartitionId};
 use anser_proto::sync::Condition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -50,6 +50,8 @@ pub(super) struct Survey {
     pub(super) arcs_by_dc: BTreeMap<DcName, Arcs>,
     pub(super) shares: BTreeMap<NodeId, Share>,
     pub(super) blockers: Vec<Blocker>,
+    /// For each keyspace, at index `n`, the number of partitions with `n` live replicas.
+    pub(super) live_replicas: BTreeMap<KeyspaceName, Vec<usize>>,
 }
 
 impl Survey {
@@ -62,6 +64,7 @@ impl Survey {
             arcs,
             shares: BTreeMap::new(),
             blockers: record.blockers(|node| !down.contains(node)),
+            live_replicas: BTreeMap::new(),
             record: Arc::clone(&record),
             down,
             conditions,
@@ -75,6 +78,11 @@ impl Survey {
                 *worst = health.max(*worst);
             }
             survey.profiles.insert(profile.clone(), counts);
+        }
+        for live in record.live_replicas(|node, partition| survey.is_up(node, partition)) {
+            survey
+                .live_replicas
+                .extend(live.keyspaces.into_iter().map(|name| (name, live.partitions.clone())));
         }
         for health in worst {
             *survey.partitions.entry(health.letter()).or_default() += 1;
@@ -188,6 +196,7 @@ mod tests {
             |down: &[NodeId]| Survey::new(record.clone(), down.iter().copied().collect(), conditions.clone());
         assert_eq!(letters(&survey(&[]).arcs), "ruur");
         assert_eq!(letters(&survey(&[node(1)]).arcs), "uqqu");
+        assert_eq!(survey(&[node(1)]).live_replicas[&KeyspaceName::default()], [0, 2, 2, 0]);
         assert!(!survey(&[]).is_of(&record, &BTreeSet::new(), &Arc::default()));
     }
 

@@ -63,11 +63,11 @@ impl Record {
     /// Decides the state transitions that are due: replaced members that are alive return to service, and at
     /// most one long-dead member becomes [`MemberState::Replaced`].
     ///
-    /// A member that is missing from `disks` is assumed to have space, since older releases report none.
+    /// A member whose `disk` is unknown is assumed to have space, since older releases report none.
     pub fn plan_healing(
         &self,
         liveness: impl Fn(&NodeId) -> Liveness,
-        disks: &BTreeMap<NodeId, DiskUsage>,
+        disk: impl Fn(&NodeId) -> Option<DiskUsage>,
     ) -> HealingPlan {
         let returned = self.replaced_members().filter(|node| liveness(node) == Liveness::Alive);
         let transitions = returned.map(|node| (node, MemberState::Serving)).collect();
@@ -92,7 +92,7 @@ impl Record {
             } else if !has_slot {
                 Guard::OtherReplacements
             } else {
-                short_of_space = self.members_short_of_space(first, &replicas, disks);
+                short_of_space = self.members_short_of_space(first, &replicas, &disk);
                 if short_of_space.is_empty() {
                     replacement.get_or_insert((first.member.node, MemberState::Replaced));
                     continue;
@@ -186,14 +186,14 @@ impl Record {
         &self,
         dead: &RosterEntry,
         replicas: &BTreeMap<NodeId, usize>,
-        disks: &BTreeMap<NodeId, DiskUsage>,
+        disk: impl Fn(&NodeId) -> Option<DiskUsage>,
     ) -> Vec<NodeName> {
         let count = |replicas: &BTreeMap<NodeId, usize>, node: &NodeId| {
             replicas.get(node).map_or(0, |count| *count as u64)
         };
         let survivors = self.roster.iter().filter(|entry| entry.dc == dead.dc && entry.member != dead.member);
-        let survivors: BTreeMap<NodeId, &DiskUsage> =
-            survivors.filter_map(|entry| Some((entry.member.node, disks.get(&entry.member.node)?))).collect();
+        let survivors: BTreeMap<NodeId, DiskUsage> =
+            survivors.filter_map(|entry| Some((entry.member.node, disk(&entry.member.node)?))).collect();
         if survivors.is_empty() {
             return Vec::new();
         }

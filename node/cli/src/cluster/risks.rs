@@ -1,0 +1,89 @@
+//! What threatens the cluster's data, for `cluster status` and `cluster ring`: replicas that are not live,
+//! blockers, and the members' risk reports.
+
+use super::blockers;
+use crate::output::name_of;
+use anser_client::ring::{Blocker, Ring};
+use anser_client::{Client, ClusterReply};
+use anser_model::NodeId;
+use anser_model::ring::LiveReplicas;
+use anser_node::runtime::{MemberRisks, Risk, RiskContext};
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+/// The risks to a cluster's data.
+#[derive(Debug, Default)]
+pub(super) struct Risks {
+    pub live_replicas: Vec<LiveReplicasJson>,
+    pub blockers: Vec<Blocker>,
+    /// The reports of the members that are up; `None` if no node supports them.
+    pub members: Option<BTreeMap<NodeId, MemberRisks>>,
+}
+
+/// The partitions of the keyspaces that share a replication setting.
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct LiveReplicasJson {
+    keyspaces: Vec<String>,
+    /// At index `n`, the number of partitions with `n` live replicas.
+    partitions: Vec<usize>,
+    /// The partitions with a replica that is not live.
+    degraded: usize,
+}
+
+impl Risks {
+    pub async fn find(client: &Client, cluster: &ClusterReply, ring: &Ring) -> Risks {
+        let (mut blockers, reply) =
+            tokio::join!(blockers::find(client, cluster, ring), client.risks(cluster));
+        blockers.extend(reply.iter().flat_map(|reply| reply.held_healing.clone()).map(Blocker::HealingHeld));
+        let live_replicas = ring.live_replicas(cluster, reply.as_ref());
+        let members = reply.map(|reply| {
+            let context = RiskContext {
+                now_ms: reply.now_ms,
+                member: &|node| name_of(cluster, node),
+                keyspace: &|id| ring.keyspace_name(id).map(ToString::to_string),
+            };
+            reply
+                .reports
+                .iter()
+                .map(|(node, report)| (*node, MemberRisks::new(node, report, &context)))
+                .collect()
+        });
+        Risks { live_replicas: live_replicas.into_iter().map(Into::into).collect(), blockers, members }
+    }
+
+    /// Whether every replica is live.
+    pub fn is_fully_replicated(&self) -> bool {
+        self.live_replicas.iter().all(|live| live.degraded == 0)
+    }
+
+    /// One line per replication setting with a replica that is not live, then one per blocker.
+    pub fn ring_lines(&self) -> Vec<String> {
+        let degraded = self.live_replicas.iter().filter(|live| live.degraded > 0);
+        degraded.map(LiveReplicasJson::line).chain(blockers::lines(&self.blockers)).collect()
+    }
+
+    /// The risks that the members report.
+    pub fn reported(&self) -> Option<Vec<Risk>> {
+        self.members.as_ref().map(|members| Risk::list(members.values()))
+    }
+}
+
+impl LiveReplicasJson {
+    fn line(&self) -> String {
+        let counts = self.partitions.iter().enumerate().filter(|(_, partitions)| **partitions > 0);
+        let counts: Vec<String> =
+            counts.map(|(live, partitions)| format!("{partitions} with {live}")).collect();
+        format!(
+            "partitions of keyspace {} by live replicas: {}",
+            self.keyspaces.join(", "),
+            counts.join(", ")
+        )
+    }
+}
+
+impl From<LiveReplicas> for LiveReplicasJson {
+    fn from(live: LiveReplicas) -> LiveReplicasJson {
+        let keyspaces = live.keyspaces.iter().map(ToString::to_string).collect();
+        LiveReplicasJson { keyspaces, partitions: live.partitions, degraded: live.degraded }
+    }
+}

@@ -1,0 +1,221 @@
+//! Describes the members' risk reports, in the same words and JSON for `cluster status` and the console.
+//!
+//! Invariant: the number and length of the lines do not grow with the cluster.
+
+#[cfg(test)]
+mod tests;
+
+use anser_model::{KeyspaceId, NodeId};
+use anser_proto::risk::{Corruption, GcPauseCause, GcPauseReport, RiskReport};
+use serde::Serialize;
+use std::collections::BTreeSet;
+
+/// A line names at most this many members or keyspaces.
+const NAMES_MAX: usize = 5;
+
+/// One member's risks, with names and ages. Scripts rely on it, so fields may be added but never renamed.
+#[derive(Clone, Debug, Serialize)]
+pub struct MemberRisks {
+    #[serde(skip)]
+    member: String,
+    corruption: Corruption,
+    scrub: Option<Scrub>,
+    lost_page: Option<LostPage>,
+    gc_pause: Option<GcPause>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize)]
+struct Scrub {
+    /// `None` until a scrub has finished since the member started.
+    age_seconds: Option<u64>,
+    is_overdue: bool,
+}
+
+#[derive(Clone, Debug, Serialize)]
+struct LostPage {
+    keyspace: String,
+    age_seconds: u64,
+}
+
+#[derive(Clone, Debug, Serialize)]
+struct GcPause {
+    cause: &'static str,
+    waits_for: Vec<String>,
+    age_seconds: u64,
+}
+
+/// How urgent a risk is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// Data is lost, or its repair needs an operator.
+    Critical,
+    /// It needs attention if it lasts.
+    Warning,
+    /// It needs no action.
+    Info,
+}
+
+/// A risk that one or more members report.
+#[derive(Clone, Debug, Serialize)]
+pub struct Risk {
+    /// A stable name for scripts.
+    pub kind: &'static str,
+    /// How urgent it is.
+    pub severity: Severity,
+    /// One line that includes the remedy.
+    pub message: String,
+}
+
+/// The sources of the names and ages in a description.
+pub struct RiskContext<'a> {
+    /// The Unix time, in milliseconds.
+    pub now_ms: u64,
+    /// The name of a member.
+    pub member: &'a dyn Fn(&NodeId) -> String,
+    /// The name of a keyspace, unless it was dropped.
+    pub keyspace: &'a dyn Fn(KeyspaceId) -> Option<String>,
+}
+
+impl MemberRisks {
+    /// Describes the report of `node`.
+    pub fn new(node: &NodeId, report: &RiskReport, context: &RiskContext<'_>) -> MemberRisks {
+        let now_ms = context.now_ms;
+        let age_seconds = |at_ms: u64| now_ms.saturating_sub(at_ms) / 1000;
+        let scrub = report.scrub.map(|scrub| Scrub {
+            age_seconds: scrub.has_finished.then(|| age_seconds(scrub.since_ms)),
+            is_overdue: scrub.is_overdue(now_ms),
+        });
+        let lost_page = report.lost_page.filter(|page| page.is_recent(now_ms)).and_then(|page| {
+            Some(LostPage {
+                keyspace: (context.keyspace)(page.keyspace)?,
+                age_seconds: age_seconds(page.at_ms),
+            })
+        });
+        let gc_pause = report.gc_pause.as_ref().map(|GcPauseReport { cause, members, since_ms }| GcPause {
+            cause: cause.name(),
+            waits_for: members.iter().map(context.member).collect(),
+            age_seconds: age_seconds(*since_ms),
+        });
+        MemberRisks {
+            member: (context.member)(node),
+            corruption: report.corruption,
+            scrub,
+            lost_page,
+            gc_pause,
+        }
+    }
+
+    /// `None` unless the member has found corruption.
+    pub(super) fn corruption(&self) -> Option<Corruption> {
+        Some(self.corruption).filter(|corruption| *corruption != Corruption::default())
+    }
+
+    pub(super) fn scrub_age_seconds(&self) -> Option<u64> {
+        self.scrub?.age_seconds
+    }
+}
+
+impl Risk {
+    /// The risks that these members report, the most urgent first.
+    pub fn list<'a>(members: impl IntoIterator<Item = &'a MemberRisks>) -> Vec<Risk> {
+        let members: Vec<&MemberRisks> = members.into_iter().collect();
+        let urgent = [stuck_holes(&members), lost_pages(&members), corruption(&members), scrub(&members)];
+        let pauses = GcPauseCause::ALL.iter().filter_map(|cause| gc_pause(&members, *cause));
+        let mut risks: Vec<Risk> = urgent.into_iter().flatten().chain(pauses).collect();
+        risks.sort_by_key(|risk| risk.severity as u8);
+        risks
+    }
+}
+
+fn stuck_holes(members: &[&MemberRisks]) -> Option<Risk> {
+    let stuck = || members.iter().filter(|one| one.corruption.stuck_partitions > 0);
+    let replicas: u64 = stuck().map(|one| u64::from(one.corruption.stuck_partitions)).sum();
+    let message = format!(
+        "corruption: {replicas} partition replicas on {} have holes that lack enough intact sources; start the \
+         nodes that are down or, if the other replicas are damaged too, see `anser cluster accept-loss`",
+        names(stuck().map(|one| &one.member))?
+    );
+    Some(Risk { kind: "stuck_holes", severity: Severity::Critical, message })
+}
+
+fn lost_pages(members: &[&MemberRisks]) -> Option<Risk> {
+    let pages = || members.iter().filter_map(|one| one.lost_page.as_ref());
+    let message = format!(
+        "lost pages: a request needed a lost page of a large collection {} ago, in keyspace {}; delete the key \
+         that fails, or restore it from a backup",
+        age(pages().map(|page| page.age_seconds).min()?),
+        names(pages().map(|page| &page.keyspace))?
+    );
+    Some(Risk { kind: "lost_pages", severity: Severity::Critical, message })
+}
+
+fn corruption(members: &[&MemberRisks]) -> Option<Risk> {
+    let affected = || members.iter().filter(|one| one.corruption().is_some());
+    let Corruption { holes, found, repaired, .. } = affected().map(|one| one.corruption).sum();
+    let message = format!(
+        "corruption: {found} holes found, {repaired} repaired and {holes} open on {}; replace a disk on which \
+         this recurs",
+        names(affected().map(|one| &one.member))?
+    );
+    let severity = if holes > 0 { Severity::Warning } else { Severity::Info };
+    Some(Risk { kind: "corruption", severity, message })
+}
+
+fn scrub(members: &[&MemberRisks]) -> Option<Risk> {
+    let scrubs = || members.iter().filter_map(|one| Some((&one.member, one.scrub?)));
+    if let Some(overdue) = names(scrubs().filter(|(_, scrub)| scrub.is_overdue).map(|(member, _)| member)) {
+        let message = format!(
+            "scrubbing is overdue by more than a day on {overdue}, so corruption may go unnoticed; check the \
+             disk space and the log there"
+        );
+        return Some(Risk { kind: "scrub_overdue", severity: Severity::Warning, message });
+    }
+    let (seconds, member) =
+        scrubs().filter_map(|(member, scrub)| Some((scrub.age_seconds?, member))).max()?;
+    let message = format!("last scrub: {} ago on {member}, the oldest that a member reports", age(seconds));
+    Some(Risk { kind: "scrub_age", severity: Severity::Info, message })
+}
+
+fn gc_pause(members: &[&MemberRisks], cause: GcPauseCause) -> Option<Risk> {
+    let pauses = || {
+        let all = members.iter().filter_map(|one| Some((&one.member, one.gc_pause.as_ref()?)));
+        all.filter(|(_, pause)| pause.cause == cause.name())
+    };
+    let awaited = names(pauses().flat_map(|(_, pause)| &pause.waits_for));
+    let awaited = awaited.unwrap_or_else(|| "another member".to_owned());
+    let reason = match cause {
+        GcPauseCause::MemberDown => format!("a member is down ({awaited}); start it, or remove it"),
+        GcPauseCause::Refused => {
+            format!("a member holds hints or does not serve ({awaited}); see its `/ready`")
+        }
+        GcPauseCause::SlowLink => format!("the link to a member is slow ({awaited}); check its bandwidth"),
+        GcPauseCause::NoReply => {
+            format!("a member does not reply ({awaited}); check its load and the network")
+        }
+    };
+    let message = format!(
+        "tombstone GC has been paused for {} on {}, because {reason}",
+        age(pauses().map(|(_, pause)| pause.age_seconds).max()?),
+        names(pauses().map(|(member, _)| member))?
+    );
+    Some(Risk { kind: "gc_paused", severity: Severity::Warning, message })
+}
+
+/// The distinct names in order, up to a limit. `None` if there are none.
+fn names<'a>(all: impl Iterator<Item = &'a String>) -> Option<String> {
+    let all: BTreeSet<&str> = all.map(String::as_str).collect();
+    let shown: Vec<&str> = all.iter().copied().take(NAMES_MAX).collect();
+    match all.len() - shown.len() {
+        _ if all.is_empty() => None,
+        0 => Some(shown.join(", ")),
+        more => Some(format!("{} and {more} more", shown.join(", "))),
+    }
+}
+
+/// An age, in the largest unit of which it has at least two.
+fn age(seconds: u64) -> String {
+    const UNITS: [(u64, &str); 3] = [(86_400, "days"), (3_600, "h"), (60, "min")];
+    let (size, unit) = UNITS.into_iter().find(|(size, _)| seconds >= 2 * size).unwrap_or((1, "s"));
+    format!("{} {unit}", seconds / size)
+}

@@ -1,0 +1,65 @@
+//! Healing without an operator, and what operators see while a guard holds it back.
+
+use super::{check_ring, ring};
+use crate::console;
+use anser_testkit::{SOON, Setup, TestCluster, wait_for};
+use serde_json::{Value, json};
+
+/// Waits for a `cluster status --json` that meets `condition`.
+fn status_when(cluster: &TestCluster, what: &str, condition: impl Fn(&Value) -> bool) -> Value {
+    let mut status = Value::Null;
+    wait_for(what, SOON, || {
+        status = cluster.cli("cluster status --json").exits(0).json();
+        condition(&status)
+    });
+    status
+}
+
+#[test]
+fn second_dead_member_is_healed_and_both_are_removed() {
+    let words = &["--nodes", "5", "--no-restart"];
+    let settings = &[("ANSER_CLUSTER_REPLACE_AFTER", "1s"), ("ANSER_CLUSTER_REMOVE_AFTER", "15s")];
+    let cluster = TestCluster::start_as(Setup { words, settings, ..Setup::default() });
+    cluster.cli("put k kept --consistency all").exits(0);
+    for victim in [4, 3] {
+        cluster.nodes[victim].kill();
+        let name = &cluster.nodes[victim].name;
+        wait_for("the member's replicas have moved", SOON, || {
+            let ring = cluster.cli("cluster ring --json").exits(0).json();
+            ring["settled"] == true && ring["members"][name]["replicas"].as_u64().unwrap_or(0) == 0
+        });
+    }
+    status_when(&cluster, "both are removed", |status| status["members"].as_array().unwrap().len() == 3);
+    check_ring(&cluster, 3);
+    assert_eq!(cluster.cli("get k --consistency all").exits(0).out, b"kept");
+}
+
+#[test]
+fn operator_sees_the_guard_and_the_replicas_on_a_dead_member() {
+    let settings = &[("ANSER_CLUSTER_REPLACE_AFTER", "1s")];
+    let cluster = TestCluster::start_as(Setup { words: &["--no-restart"], settings, ..Setup::default() });
+    let has_reported = |member: &Value| member["risks"]["corruption"]["found"] == 0;
+    let status = status_when(&cluster, "every member has reported", |status| {
+        status["members"].as_array().unwrap().iter().all(has_reported)
+    });
+    assert_eq!(status["risks"], json!([]));
+    assert_eq!(status["live_replicas"][0]["partitions"], json!([0, 0, 0, 256]));
+
+    cluster.take_down(&[2]);
+    for node in &cluster.nodes[..2] {
+        let blocked = || node.metric("anser_healing_blocked_members", &[("guard", "too_few_nodes")]);
+        wait_for("the guard is reported", SOON, || blocked() == 1.0);
+        assert_eq!(node.metric("anser_partitions_by_live_replicas", &[("live", "2")]), 256.0);
+        assert_eq!(node.metric("anser_partition_health", &[("state", "under_replicated")]), 256.0);
+    }
+    for command in ["cluster status", "cluster ring"] {
+        let text = cluster.cli(command).exits(0).text();
+        assert!(text.contains("partitions of keyspace default by live replicas: 256 with 2"), "{text}");
+        assert!(text.contains("blocked: the replicas of n3 are not re-replicated"), "{text}");
+        assert!(!text.contains("in place"), "{text}");
+    }
+    let blocker = &ring(&cluster)["blockers"][0];
+    assert_eq!([&blocker["kind"], &blocker["guard"]], ["healing_held", "too_few_nodes"], "{blocker}");
+    assert_eq!(blocker["down"], json!(["n3"]));
+    console::check_healing_held(&cluster.nodes[0]);
+}

@@ -1,0 +1,65 @@
+//! Asks a node for the risks to the cluster's data, for the command line.
+
+use crate::client::Client;
+use crate::ring::{Ring, dead_members};
+use anser_model::ring::LiveReplicas;
+use anser_model::{KeyspaceId, KeyspaceName, NodeId, PartitionId};
+use anser_proto::client::{ClientRequest, ClusterReply, Outcome};
+use anser_proto::retry::Attempt;
+use anser_proto::risk::RisksReply;
+use anser_proto::{Capability, Role};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Time for a member to accept the connection and reply.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most members that are asked.
+const ATTEMPTS_MAX: usize = 3;
+
+impl Client {
+    /// The risks that the node which described `cluster` knows of, or else another live member. `None` if
+    /// none replies, as before release 0.5.0. It may change in any release.
+    #[doc(hidden)]
+    pub async fn risks(&self, cluster: &ClusterReply) -> Option<RisksReply> {
+        let dead = dead_members(cluster);
+        let view = self.shared.view();
+        let mut peers: Vec<_> = view.peers.iter().filter(|peer| !dead.contains(&peer.node)).collect();
+        peers.sort_by_key(|peer| peer.node != cluster.seen_by);
+        for peer in peers.into_iter().take(ATTEMPTS_MAX) {
+            let ask = async {
+                peer.version(&self.shared.endpoint)
+                    .await
+                    .filter(|version| version.supports(Capability::RiskReports))?;
+                Some(self.shared.send(peer, Role::Syncer, ClientRequest::DescribeRisks, REPLY_TIMEOUT).await)
+            };
+            if let Ok(Some(Attempt::Done(Outcome::Risks(risks)))) =
+                tokio::time::timeout(REPLY_TIMEOUT, ask).await
+            {
+                return Some(*risks);
+            }
+        }
+        None
+    }
+}
+
+impl Ring {
+    /// The partitions by live replicas. A replica is live unless its member is dead, or is rebuilding it. It
+    /// may change in any release.
+    #[doc(hidden)]
+    pub fn live_replicas(&self, cluster: &ClusterReply, risks: Option<&RisksReply>) -> Vec<LiveReplicas> {
+        let dead = dead_members(cluster);
+        let rebuilding = risks.iter().flat_map(|risks| &risks.rebuilding);
+        let rebuilding: BTreeMap<NodeId, &[PartitionId]> =
+            rebuilding.map(|(node, partitions)| (*node, partitions.as_slice())).collect();
+        self.record.live_replicas(|node, partition| {
+            !dead.contains(node)
+                && rebuilding.get(node).is_none_or(|all| all.binary_search(&partition).is_err())
+        })
+    }
+
+    /// The name of a keyspace, unless it was dropped. It may change in any release.
+    #[doc(hidden)]
+    pub fn keyspace_name(&self, id: KeyspaceId) -> Option<&KeyspaceName> {
+        self.record.keyspace_by_id(id).map(|keyspace| &keyspace.name)
+    }
+}
