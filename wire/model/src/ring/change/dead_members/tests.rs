@@ -33,8 +33,8 @@ fn replace(record: &Record, id: u8, dead: &[u8]) -> Record {
 
 #[test]
 fn guards_hold_back_an_unsafe_replacement() {
-    let table: [(&[u8], &[u8], Option<u8>, &[Guard]); 8] = [
-        (&[4], &[], None, &[]),
+    let table = [
+        (&[4][..], &[][..], None, &[][..]),
         (&[4], &[4], Some(4), &[]),
         (&[3], &[3], None, &[Guard::TooFewNodes]),
         (&[4], &[3, 4], None, &[Guard::HalfDown]),
