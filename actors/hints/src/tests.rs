@@ -2,7 +2,7 @@
 
 use super::*;
 use anser_machine::{Effect, Lsn, PeerView};
-use anser_model::ring::{ClusterSpec, DcName, MemberState, NodeName, RosterEntry, Weight, ZoneName};
+use anser_model::ring::{ClusterSpec, DcName, MemberState, Move, NodeName, RosterEntry, Weight, ZoneName};
 use anser_model::{ClusterId, DirectoryId, KeyspaceId, Member, PartitionId};
 
 fn node(n: u8) -> NodeId {
@@ -244,4 +244,62 @@ fn hint_is_reported_as_undelivered_until_a_live_replica_has_all_of_it() {
     rig.alive(&[2]);
     rig.holds(Some(6));
     assert_eq!(undelivered(&mut rig), one, "the hint has changed");
+}
+
+/// The recipients of the next pass. Node 1 is asked only to drop the hint.
+fn next_pass(rig: &mut Rig) -> Vec<u8> {
+    recipients(&rig.pass(600))
+}
+
+#[test]
+fn hint_stays_until_the_incoming_replica_of_a_move_has_fetched_it() {
+    let mut rig = Rig::new();
+    let mut record = Record::clone(&ring(4));
+    let profile = record.keyspaces[0].replicas.clone();
+    let replicas: Vec<Member> = record.placement.replicas(&profile, rig.tree.partition).collect();
+    let joins = Member { node: node(1), folder: DirectoryId([1; 16]) };
+    let partition = rig.tree.partition;
+    record.moves.push(Move { partition, profile, leaves: Some(replicas[0]), joins: Some(joins) });
+    rig.step(Some(Event::Fact(Fact::RingAdopted(Arc::new(record)))));
+    let asked = rig.alive(&[2, 3, 4]);
+    assert_eq!(rig.all_read(&asked), []);
+    assert_eq!(next_pass(&mut rig), [0_u8; 0]);
+}
+
+#[test]
+fn handoff_is_repeated_for_as_long_as_the_replica_or_the_hint_is_unreadable() {
+    let mut rig = Rig::new();
+    let mut asked = rig.alive(&[2, 3, 4]);
+    let failing = asked[0].to.node.0[0];
+    assert_eq!(rig.all_read(&asked[1..]), []);
+    for refusal in [Refusal::Lost, Refusal::NotServing, Refusal::Crashed] {
+        assert_eq!(rig.answer(&asked[0], Body::Refused(refusal)), []);
+        asked = rig.pass(600);
+        assert_eq!(recipients(&asked), [failing], "{refusal:?}");
+    }
+    assert_eq!(rig.all_read(&asked), []);
+    assert_eq!(next_pass(&mut rig), [1]);
+}
+
+#[test]
+fn second_hint_for_the_same_tree_is_handed_off_to_every_replica_again() {
+    let mut rig = Rig::new();
+    let asked = rig.alive(&[2, 3, 4]);
+    assert_eq!(rig.all_read(&asked), []);
+    assert_eq!(next_pass(&mut rig), [1]);
+    assert_eq!(rig.holds(None), []);
+    // A hint that is found at startup has the position of the log's end, which may repeat.
+    assert_eq!(rig.holds(Some(5)), []);
+    assert_eq!(next_pass(&mut rig), [2, 3, 4]);
+}
+
+#[test]
+fn reply_of_another_node_or_to_an_earlier_generation_delivers_nothing() {
+    let mut rig = Rig::new();
+    let asked = rig.alive(&[2, 3, 4]);
+    let of_other_node = Envelope { to: asked[1].to, ..asked[0].clone() };
+    let of_earlier_generation = Envelope { op: OpId { generation: 2, ..asked[0].op }, ..asked[0].clone() };
+    assert_eq!(rig.all_read(&[of_other_node, of_earlier_generation]), []);
+    assert_eq!(rig.all_read(&asked[1..]), []);
+    assert_eq!(next_pass(&mut rig), [0_u8; 0]);
 }

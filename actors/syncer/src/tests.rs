@@ -1,6 +1,7 @@
 //! Tests of anti-entropy, one event at a time.
 
 mod conditions;
+mod erasure;
 mod gc_pause;
 mod groups;
 mod large_clusters;

@@ -10,6 +10,7 @@ mod durability;
 mod expiry;
 mod fetch;
 mod groups;
+mod hints;
 mod holes;
 mod interval;
 mod listings;

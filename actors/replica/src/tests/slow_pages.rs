@@ -38,7 +38,7 @@ fn stored_values(bench: &mut Bench) -> Vec<String> {
 }
 
 /// Whether the shard accepts a fence.
-fn accepts_fence(bench: &mut Bench, gc_generation: u64, floor: u64) -> bool {
+pub fn accepts_fence(bench: &mut Bench, gc_generation: u64, floor: u64) -> bool {
     let mut answers = bench.step(Event::Message(Envelope {
         op: OpId { generation: 4, seq: 7 },
         deadline: Tick(u64::MAX),
