@@ -48,7 +48,7 @@ pub(crate) struct IncomingMove {
     pub replicas: Vec<ReplicaSite>,
     /// The replica that leaves, if any.
     pub leaving: Option<NodeId>,
-    /// The replicas that are no longer members.
+    /// The replicas that are [written off](Record::is_written_off).
     pub removed: Vec<NodeId>,
     /// The data centre in which the move happens.
     pub dc: DcName,
@@ -67,7 +67,7 @@ impl IncomingMove {
             let is_receiver = moving.joins.map_or(stays, |joins| joins.node == me);
             let dc = record.placement.dc_of(&moving.joins.or(moving.leaves)?)?.clone();
             let keyspaces = || record.keyspaces.iter().filter(|keyspace| keyspace.replicas == moving.profile);
-            let is_removed = |node: &NodeId| record.entry(node).is_none();
+            let is_removed = |node: &NodeId| record.is_written_off(moving, node);
             let removed: Vec<NodeId> = set.iter().map(|site| site.node).filter(is_removed).collect();
             let tree = |keyspace: &Keyspace| TreeId { partition: moving.partition, keyspace: keyspace.id };
             is_receiver.then(|| IncomingMove {

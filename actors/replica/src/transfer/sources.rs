@@ -54,7 +54,7 @@ pub(super) struct Sources {
     /// Whether the local replica is being rebuilt.
     is_lost: bool,
     leaving: Option<NodeId>,
-    /// Replicas that are no longer members. No majority waits for them.
+    /// Replicas that are written off, such as those of removed nodes. No majority waits for them.
     removed: Vec<NodeId>,
     /// The sessions that make up a complete read of one source.
     scopes: Vec<Scope>,

@@ -4,6 +4,7 @@
 //! cannot finish. Removed nodes are never waited for: the operator accepted the loss of their replicas.
 
 use super::record::{Move, Record};
+use super::roster::MemberState;
 use crate::id::NodeId;
 use crate::level::ReplicaSite;
 use crate::name::DcName;
@@ -46,10 +47,24 @@ impl Record {
         reaches(&staying, dc, |size| size / 2 + 1, |node| self.entry(node).is_none(), counts)
     }
 
+    /// Whether a move does without the replica of `node`, even if no other has all its writes.
+    ///
+    /// That holds for a removed node. It also holds for a replaced member with the only replica in its data
+    /// centre, if another data centre has one: it is a local majority by itself, so the move would wait for
+    /// ever. Should the member return, it hands its writes off as hints.
+    pub fn is_written_off(&self, one: &Move, node: &NodeId) -> bool {
+        let Some(entry) = self.entry(node) else { return true };
+        let is_leaving = one.joins.is_some() && one.leaves.is_some_and(|leaves| leaves.node == *node);
+        is_leaving && entry.state == MemberState::Replaced && {
+            let replicas = self.placement.sites(&one.profile, one.partition);
+            replicas.len() > 1 && replicas.iter().filter(|site| site.dc == entry.dc).count() == 1
+        }
+    }
+
     /// Whether enough of the current replicas are up for a move to finish.
     pub(super) fn has_sources(&self, one: &Move, is_up: impl Fn(&NodeId) -> bool) -> bool {
         let Some(dc) = self.dc_of_move(one) else { return false };
-        let is_removed = |node: &NodeId| self.entry(node).is_none();
+        let is_removed = |node: &NodeId| self.is_written_off(one, node);
         let is_up = |node: &NodeId| !is_removed(node) && is_up(node);
         let replicas = self.placement.sites(&one.profile, one.partition);
         let is_readable = one.leaves.is_some_and(|leaves| is_up(&leaves.node))

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::name::ZoneName;
-use crate::ring::MemberChange;
 use crate::ring::samples::{changed, entry, genesis, node, settled};
+use crate::ring::{MemberChange, MoveProgress, Placement, Replicas};
 
 /// A cluster with this many members in each data centre, numbered from 1.
 fn cluster(sizes: &[u8]) -> Record {
@@ -128,4 +128,28 @@ fn full_disk_that_gains_no_replica_holds_nothing_back() {
     };
     assert_eq!(with_full(1), []);
     assert_eq!(with_full(3), [Guard::DiskSpace]);
+}
+
+#[test]
+fn only_replica_in_a_data_centre_is_restored_from_the_other_data_centres() {
+    for (factors, stays) in [(&[1, 1, 1][..], false), (&[1, 1], false), (&[1], true)] {
+        let mut record = cluster(&[3, 3, 3]);
+        let dc = |number: u8| DcName::new(format!("dc{number}")).unwrap();
+        let replicas = Replicas::Table((1..).map(dc).zip(factors.iter().copied()).collect());
+        record.keyspaces[0].replicas = replicas.clone();
+        record.placement =
+            Placement::compute(record.ring_version, record.partitions, &[replicas], &record.roster, None)
+                .unwrap();
+        let healed = without_blocked_moves(replace(&record, 1, &[1]), 1);
+        assert_eq!(healed.placement.replica_counts().contains_key(&node(1)), stays, "{factors:?}");
+    }
+}
+
+/// Completes every move that can run while member `dead` is down.
+fn without_blocked_moves(mut record: Record, dead: u8) -> Record {
+    let is_up = |id: &NodeId| *id != node(dead);
+    while let Some(next) = record.advance_moves(|_| MoveProgress::Complete, |to| is_up(&to.node), is_up) {
+        record = next;
+    }
+    record
 }
