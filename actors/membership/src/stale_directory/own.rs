@@ -2,10 +2,11 @@
 
 use crate::context::{Context, Timer, earliest};
 use crate::swim::{PeerTable, is_dead};
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_machine::{DirectoryTrust, Fact};
-use anser_model::{DirectoryId, NodeId};
+use anser_model::ring::Record;
+use anser_model::{DirectoryId, NodeId, RingVersion};
 use anser_proto::Tick;
 use anser_proto::gossip::{DirectoryCheck, DirectoryMark, RememberedMark};
 
@@ -39,6 +40,8 @@ pub(crate) struct OwnDirectory {
     records: BTreeMap<u32, Option<u64>>,
     /// The number of replicas that each shard is rebuilding.
     rebuilding: BTreeMap<u32, usize>,
+    /// The ring version of the last update.
+    ring_version: RingVersion,
     witnesses: BTreeMap<NodeId, Witness>,
     trust: DirectoryCheck,
     /// Whether a report of a newer directory is about another process with this node's key: all members had
@@ -121,21 +124,36 @@ impl OwnDirectory {
     /// Publishes the verdict if it has changed, and schedules the next query while the check is running. The
     /// verdict depends on every member, and is left as it is unless `may_evaluate`.
     pub fn update(&mut self, cx: &mut Context, peers: &PeerTable, may_evaluate: bool) {
+        let record = cx.record();
+        if let Some(record) = record.as_ref().filter(|record| record.ring_version != self.ring_version) {
+            self.ring_version = record.ring_version;
+            // A member that has never answered may no longer be awaited.
+            self.has_news |= self.trust != DirectoryCheck::Verified;
+        }
         if may_evaluate && self.needs_evaluation() {
-            let other = |node| OtherMember {
-                node,
-                is_dead: peers.get(&node).is_some_and(|peer| is_dead(peer.state)),
-            };
-            let others: Option<Vec<_>> = cx.record().map(|record| {
-                let members = record.roster.iter().map(|entry| entry.member.node);
-                members.filter(|node| *node != cx.me()).map(other).collect()
-            });
+            let others = record.map(|record| self.other_members(&record, cx.me(), peers));
             if let Some(verdict) = self.evaluate(cx.now, others.as_deref()) {
                 cx.out.publish(Fact::DirectoryChecked(verdict));
             }
         }
         self.query_at =
             self.is_checking().then(|| self.query_at.unwrap_or(cx.now.plus_ms(QUERY_INTERVAL_MS)));
+    }
+
+    /// The members that the verdict depends on. A dead member that has given up all its replicas is not among
+    /// them: it may stay listed for days, and no rebuild needs it.
+    fn other_members(&self, record: &Record, me: NodeId, peers: &PeerTable) -> Vec<OtherMember> {
+        let mut vacated: BTreeSet<NodeId> = record.replaced_members().collect();
+        if !vacated.is_empty() {
+            let replicas = record.placement.replica_counts();
+            vacated.retain(|node| !replicas.contains_key(node));
+        }
+        let other =
+            |node| OtherMember { node, is_dead: peers.get(&node).is_some_and(|peer| is_dead(peer.state)) };
+        let has_returned = |other: &OtherMember| !other.is_dead && self.has_answered(&other.node);
+        let others =
+            record.roster.iter().map(|entry| entry.member.node).filter(|node| *node != me).map(other);
+        others.filter(|other| !vacated.contains(&other.node) || has_returned(other)).collect()
     }
 
     pub fn next_timer(&self) -> Option<Timer> {
@@ -201,8 +219,8 @@ impl OwnDirectory {
     /// Whether a stale directory may be quarantined and rebuilt, which requires every other member to be
     /// sound.
     ///
-    /// A member that is down, unchecked, rebuilding or stale may hold the only copy of some data, or may need
-    /// this directory's. If several nodes were restored from different backups, an operator has to choose.
+    /// A member that is down, unchecked, rebuilding, damaged or stale may hold the only copy of some data, or
+    /// need this directory's. If several nodes were restored from different backups, an operator must choose.
     /// Half of the other members is not enough: of three directories restored in turn, each would be
     /// quarantined while the other two are rebuilding.
     fn can_rebuild(&self, others: &[OtherMember]) -> bool {

@@ -1,10 +1,12 @@
 //! Failure detection and stale-directory detection in whole clusters, in virtual time.
 
-use super::harness::{Cluster, address, genesis, gossip_event, member, probe};
+use super::harness::{Cluster, address, config, genesis, gossip_event, member, probe};
 use anser_machine::{DirectoryTrust, Event, Fact, ReplicaSummary, SlotName};
 use anser_model::PartitionId;
-use anser_proto::OpId;
+use anser_model::ring::{Change, MemberChange, MemberChanges, MemberState, Record};
+use anser_proto::admin::AdminRequest;
 use anser_proto::gossip::PeerState;
+use anser_proto::{Body, OpId};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
@@ -301,7 +303,54 @@ fn stale_directory_is_not_quarantined_while_a_member_is_down_or_rebuilding() {
     let copies = ReplicaSummary { joining, ..ReplicaSummary::default() };
     cluster.step(other, Some(Event::Fact(Fact::ReplicasChanged { shard: 0, copies: copies.into() })));
     assert_eq!(trusts(&mut cluster, 10_000)[0], waits, "a member is rebuilding");
+    let copies = ReplicaSummary { hole_partitions: [PartitionId(3)].into(), ..ReplicaSummary::default() };
+    cluster.step(other, Some(Event::Fact(Fact::ReplicasChanged { shard: 0, copies: copies.into() })));
+    assert_eq!(trusts(&mut cluster, 10_000)[0], waits, "a member has a hole");
     let fact = Fact::ReplicasChanged { shard: 0, copies: ReplicaSummary::default().into() };
     cluster.step(other, Some(Event::Fact(fact)));
+    assert_eq!(trusts(&mut cluster, 10_000)[0], Some(DirectoryTrust::Stale { replaceable: true }));
+}
+
+/// Four members with saved marks. The last is dead for good, and the second has restarted since.
+fn with_dead_member(record: &Record) -> Cluster {
+    let mut cluster = Cluster::new(4, 7);
+    cluster.stop(cluster.ids[3]);
+    cluster.run_ms(50);
+    for n in 0..3 {
+        let addresses = (0..4).map(|n| (member(n).node, address(n))).collect();
+        cluster.ask(
+            cluster.ids[n],
+            Body::Admin(AdminRequest::InitCluster { record: record.encode(), addresses }),
+        );
+        cluster.grow(n, 100);
+    }
+    cluster.meet();
+    cluster.run_ms(10_000);
+    cluster.restart(1);
+    cluster.meet();
+    assert_eq!(trusts(&mut cluster, 10_000)[..3], [SOUND; 3]);
+    cluster
+}
+
+#[test]
+fn stale_directory_is_quarantined_although_a_fully_replaced_member_is_dead() {
+    let mut record = genesis(4);
+    record.placement = genesis(3).placement;
+    let dead = record.roster.iter_mut().find(|entry| entry.member == member(3)).unwrap();
+    dead.state = MemberState::Replaced;
+    let mut cluster = with_dead_member(&record);
+    cluster.restore(0, 80);
+    assert_eq!(trusts(&mut cluster, 10_000)[0], Some(DirectoryTrust::Stale { replaceable: true }));
+}
+
+#[test]
+fn stale_directory_is_quarantined_after_the_removal_of_a_member_that_never_answered() {
+    let mut cluster = with_dead_member(&genesis(4));
+    let changes = vec![(config(3, 0).name, MemberChange::RemoveDead)];
+    let removal = Change::Members(MemberChanges { changes, since: None, fewer_replicas: false });
+    cluster.request_change(0, cluster.now_us, removal);
+    cluster.run_ms(3_000);
+    assert_eq!(cluster.host(0).ring.as_ref().unwrap().roster.len(), 3);
+    cluster.restore(0, 80);
     assert_eq!(trusts(&mut cluster, 10_000)[0], Some(DirectoryTrust::Stale { replaceable: true }));
 }
