@@ -88,6 +88,8 @@ fn optional_sources(
         ring.trees_in(&keys).flat_map(|tree| ring.current_replicas(tree)).collect();
     // A hole in hints has no source.
     let mut nodes = if replicas.is_empty() { BTreeSet::new() } else { ring.fallbacks(keys.partition) };
+    // This node may be a fallback of one keyspace, and a replica of another with more replicas.
+    nodes.remove(&me);
     if let Some(intact) = intact {
         nodes.extend(replicas.difference(intact).filter(|node| **node != me && ring.is_member(node)));
     }

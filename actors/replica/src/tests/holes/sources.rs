@@ -5,7 +5,8 @@ use crate::shard::hashes::UNKNOWN_HASH;
 use crate::tests::rebuild::{answer_with_empty_pages, replacement_config};
 use crate::tests::repair::request_repair;
 use anser_machine::AcceptedLoss;
-use anser_model::ring::{Move, MoveProgress};
+use anser_model::KeyspaceName;
+use anser_model::ring::{Keyspace, Move, MoveProgress};
 use std::collections::BTreeSet;
 
 fn partial(entries: Vec<PageEntry>, more: Option<PageKey>) -> Body {
@@ -225,4 +226,24 @@ fn a_replica_that_stays_completes_its_move_only_without_a_hole() {
     held.iter().for_each(|asked| node.answer(asked));
     node.fetch();
     assert_eq!(progress(&node), [MoveProgress::Complete]);
+}
+
+#[test]
+fn a_replica_that_is_a_fallback_of_another_keyspace_does_not_read_itself() {
+    let mut ring = ring_with_factor(5, 5);
+    let narrow =
+        Keyspace { id: KeyspaceId(2), name: KeyspaceName::new("narrow").unwrap(), ..Keyspace::first() };
+    let profiles = [narrow.replicas.clone(), ring.keyspaces[0].replicas.clone()];
+    ring.placement = Placement::compute(ring.ring_version, 8, &profiles, &ring.roster, None).unwrap();
+    ring.last_keyspace = narrow.id;
+    ring.keyspaces.push(narrow);
+    let mut node = Node::filled(ring, SMALL_BYTES);
+    let assignment = node.bench.replica.shard.assignment.as_ref().unwrap();
+    let is_fallback = |name: &String| assignment.fallbacks(node.partition(name)).contains(&member(1).node);
+    let damaged = (0..KEYS).map(name).find(is_fallback).unwrap();
+    node.open_hole(&damaged);
+    let is_own = |asked: &Envelope| is_for_a_hole(asked) && asked.to.node == member(1).node;
+    assert_eq!(node.fetch_except(is_own), []);
+    node.heal();
+    node.assert_healed();
 }
