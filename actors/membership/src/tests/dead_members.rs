@@ -55,6 +55,13 @@ impl Driver {
         None
     }
 
+    fn adopt(&mut self, record: Record) {
+        let record = Record { voters: vec![member(0)], ..record };
+        self.node.receive(1, Gossip::PushRing { records: vec![record.encode()] });
+        self.node.own(anser_machine::Feedback::Saved { slot: anser_machine::SlotName::Ring });
+        assert_eq!(self.node.machine.ring_version(), record.ring_version);
+    }
+
     fn removes_within(&mut self, seconds: u64) -> bool {
         self.proposal_within(seconds).inspect(|record| assert_eq!(record.removed, [dead()])).is_some()
     }
@@ -100,12 +107,22 @@ fn wall_clock_alone_removes_nobody() {
     let mut driver = Driver::new(genesis(5), RemoveAfter::Ms(HOUR_MS), Version::FIVE);
     // The member has been dead for long, but this process has only just seen it replaced.
     assert!(driver.proposal_within(30).is_some());
-    let record = Record { voters: vec![member(0)], ..healed(&genesis(5), Some(100 * HOUR_MS)) };
-    driver.node.receive(1, Gossip::PushRing { records: vec![record.encode()] });
-    driver.node.own(anser_machine::Feedback::Saved { slot: anser_machine::SlotName::Ring });
-    assert_eq!(driver.node.machine.ring_version(), record.ring_version);
+    driver.adopt(healed(&genesis(5), Some(100 * HOUR_MS)));
     assert!(!driver.removes_within(9));
     assert!(driver.removes_within(2));
+}
+
+#[test]
+fn replacement_in_skipped_records_restarts_the_delay() {
+    let mut record = healed(&genesis(5), Some(0));
+    let mut driver = Driver::new(record.clone(), RemoveAfter::Ms(40_000), Version::FIVE);
+    assert!(!driver.removes_within(30));
+    // The member returned and was replaced again while this node was cut off.
+    record.ring_version.0 += 10;
+    record.replaced_at_ms.insert(dead(), driver.node.now().wall_ms);
+    driver.adopt(record);
+    assert!(!driver.removes_within(38));
+    assert!(driver.removes_within(4));
 }
 
 #[test]

@@ -19,6 +19,8 @@ pub(super) struct Downtime {
     dead_since: BTreeMap<NodeId, Tick>,
     /// The time at which it first saw each of them as both dead and replaced.
     replaced_since: BTreeMap<NodeId, Tick>,
+    /// The recorded times of the replacements that `replaced_since` refers to.
+    replaced_at_ms: BTreeMap<NodeId, u64>,
     /// The disks of the members that report theirs.
     disks: BTreeMap<NodeId, DiskUsage>,
     /// The members that refuse writes, which older releases report too.
@@ -124,6 +126,10 @@ impl Downtime {
         let since = |known: &BTreeMap<NodeId, Tick>, node| (node, known.get(&node).copied().unwrap_or(now));
         let dead = record.roster.iter().map(|entry| entry.member.node).filter(|node| !peers.is_up(node));
         self.dead_since = dead.map(|node| since(&self.dead_since, node)).collect();
+        // In records that this node skipped, a member may have returned and been replaced again.
+        self.replaced_since
+            .retain(|node, _| self.replaced_at_ms.get(node) == record.replaced_at_ms.get(node));
+        self.replaced_at_ms.clone_from(&record.replaced_at_ms);
         let replaced = record.replaced_members().filter(|node| !peers.is_up(node));
         self.replaced_since = replaced.map(|node| since(&self.replaced_since, node)).collect();
     }
