@@ -169,12 +169,12 @@ impl ReplicaStatus {
         }
     }
 
-    /// Marks the replicas as lost that became the only ones before their rebuild could finish. The rebuild of
-    /// the partition's other keyspaces would otherwise let them serve without their data.
+    /// Marks the replicas as lost that became the only ones before their rebuild could finish, or their holes
+    /// were filled. A transfer without sources for them would otherwise let them serve without their data.
     pub fn lose_new_sole_replicas(&mut self, previous: &Assignment, ring: &Assignment) {
         let unfinished: BTreeSet<PartitionId> = self.needing_rebuild().collect();
         let is_new_loss = |tree: &TreeId| {
-            unfinished.contains(&tree.partition)
+            (unfinished.contains(&tree.partition) || self.holes.lacks_part_of(&span::of_tree(*tree)))
                 && previous.has_keyspace(tree.keyspace)
                 && !previous.is_sole_replica(*tree)
         };

@@ -247,3 +247,12 @@ fn a_replica_that_is_a_fallback_of_another_keyspace_does_not_read_itself() {
     node.heal();
     node.assert_healed();
 }
+
+#[test]
+fn a_replica_that_becomes_the_only_one_with_an_open_hole_is_lost() {
+    let mut node = with_hole();
+    node.bench.change_ring(Record { ring_version: RingVersion(2), ..ring_of(1) });
+    node.fetch_except(|_| true);
+    node.bench.pass_ms(1000);
+    assert_eq!(node.get("k0"), Err(Refusal::NotServing));
+}
