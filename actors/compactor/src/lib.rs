@@ -19,7 +19,7 @@ mod value_gc;
 #[cfg(any(test, feature = "workload"))]
 pub mod workload;
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{
@@ -154,6 +154,18 @@ fn newest(tables: &[TableSummary]) -> Option<u64> {
     tables.iter().map(|table| table.age).max()
 }
 
+/// The SSTables that await no repair. None of a damaged group counts as coarse, since only a merge with the
+/// oldest run refines Merkle trees.
+fn compactable(tables: &[TableSummary]) -> Arc<[TableSummary]> {
+    let damaged: BTreeSet<Group> =
+        tables.iter().filter(|table| table.awaits_repair).map(|table| table.group).collect();
+    let summary = |table: &TableSummary| TableSummary {
+        coarse: table.coarse && !damaged.contains(&table.group),
+        ..table.clone()
+    };
+    tables.iter().filter(|table| !table.awaits_repair).map(summary).collect()
+}
+
 /// A shard's SSTables, each with its group.
 fn with_groups<'a>(
     (number, shard): (&'a u32, &'a Shard),
@@ -174,8 +186,9 @@ impl Compactor {
 
     fn learn(&mut self, now: Now, shard: u32, mut tables: Arc<[TableSummary]>) {
         let shard = self.shards.entry(shard).or_insert_with(|| Shard::new(now.tick));
+        shard.value_gc.pin_values_of(tables.iter().filter(|table| table.awaits_repair));
         if tables.iter().any(|table| table.awaits_repair) {
-            tables = tables.iter().filter(|table| !table.awaits_repair).cloned().collect();
+            tables = compactable(&tables);
         }
         if newest(&tables) > newest(&shard.tables) {
             shard.last_flush = now.tick;

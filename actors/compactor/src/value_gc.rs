@@ -32,6 +32,8 @@ pub(crate) struct ValueGc {
     failures: u32,
     not_before: Tick,
     postponed: BTreeMap<TableId, Tick>,
+    /// The value tables that cannot be freed, since an SSTable that awaits a repair references them.
+    pinned: BTreeSet<TableId>,
 }
 
 impl ValueGc {
@@ -47,7 +49,8 @@ impl ValueGc {
         }
         if self.next_sstable(sstables).is_none() {
             self.postponed.retain(|_, until| now < *until);
-            self.batch = choose_batch(sstables, |table| !self.postponed.contains_key(&table), conditions);
+            let is_eligible = |table| !self.postponed.contains_key(&table) && !self.pinned.contains(&table);
+            self.batch = choose_batch(sstables, is_eligible, conditions);
             self.attempt_max = None;
         }
         let sstable = self.next_sstable(sstables)?;
@@ -65,6 +68,13 @@ impl ValueGc {
     /// The tables of the batch that an SSTable references.
     fn vacated_by(&self, sstable: &TableSummary) -> impl Iterator<Item = TableId> {
         sstable.values.iter().map(|reference| reference.table).filter(|table| self.batch.contains(table))
+    }
+
+    /// Leaves alone the value tables that these SSTables reference. Vacating them would only use more space.
+    pub(crate) fn pin_values_of<'a>(&mut self, sstables: impl Iterator<Item = &'a TableSummary>) {
+        let references = sstables.flat_map(|sstable| sstable.values.iter());
+        self.pinned = references.map(|reference| reference.table).collect();
+        self.batch.retain(|table| !self.pinned.contains(table));
     }
 
     pub(crate) fn has_batch(&self) -> bool {

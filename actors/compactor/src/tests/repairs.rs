@@ -47,3 +47,20 @@ fn a_repair_goes_first_and_is_repeated_only_after_a_failure_or_a_new_request() {
     finish(&mut compactor, ms, Some(1));
     assert_eq!(wait(&mut compactor).1, [(0, 12, DUTY)]);
 }
+
+#[test]
+fn a_coarse_run_above_a_damaged_sstable_is_not_merged() {
+    let is_merged = |awaits_repair| {
+        let mut sstables = tables(0..2, 0).to_vec();
+        sstables[0].awaits_repair = awaits_repair;
+        sstables[1].coarse = true;
+        let mut compactor = Compactor::new(None);
+        learn(&mut compactor, 0, 0, sstables.into());
+        let mut checks = core::iter::repeat_with(|| wait(&mut compactor));
+        let (_, requests) =
+            checks.find(|(ms, requests)| *ms > 2 * IDLE_AFTER_MS || !requests.is_empty()).unwrap();
+        !requests.is_empty()
+    };
+    assert!(is_merged(false));
+    assert!(!is_merged(true));
+}

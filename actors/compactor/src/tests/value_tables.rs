@@ -91,3 +91,13 @@ fn scrub_relocates_the_oldest_values_before_it_reaches_newer_sstables() {
         CompactionInputs::Relocation { table: TableId(101), value_tables: vec![TableId(0), TableId(1)] };
     assert_eq!(first_request(Some(8_000), &sstables), Some(oldest));
 }
+
+#[test]
+fn value_tables_of_an_sstable_that_awaits_a_repair_are_not_vacated() {
+    let is_vacated = |awaits_repair| {
+        let sstables = [with_heads(0, MIB), TableSummary { awaits_repair, ..with_heads(1, MIB) }];
+        matches!(first_request(None, &sstables), Some(CompactionInputs::Relocation { .. }))
+    };
+    assert!(is_vacated(false));
+    assert!(!is_vacated(true));
+}
