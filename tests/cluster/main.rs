@@ -30,6 +30,7 @@ mod faults;
 mod first_use;
 mod graceful_shutdown;
 mod groups;
+mod healing;
 mod hinted_handoff;
 mod host_names;
 mod http_endpoints;

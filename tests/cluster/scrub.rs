@@ -1,10 +1,10 @@
-//! Scrubbing finds corruption in an SSTable that no client reads, and the node rebuilds the data from other
-//! replicas.
+//! Scrubbing finds corruption in an SSTable that no client reads, and the node fetches the damaged keys
+//! from other replicas.
 
+use crate::healing::bit_rot::{HOLES_FOUND, HOLES_REPAIRED, flip_first};
 use crate::store_check::store;
 use anser_client::Level;
 use anser_testkit::{SOON, Setup, TestCluster, wait_for};
-use std::fs;
 
 /// Scrubs all SSTables every two seconds. The memory limit is low enough to force flushes.
 const SCRUBBED: Setup = Setup {
@@ -35,20 +35,14 @@ fn scrub_finds_and_repairs_corruption_in_unread_data() {
     let data = cluster.nodes[2].directory.join("data");
     let check = || store(&["check"], &data);
     check().exits(0);
-    let tables = data.join("store/tables/db");
-    let mut content = fs::read(&tables).unwrap();
-    let oldest = &value(0)[..16];
-    // If sled has moved the value, the old copy is still in the file.
-    let places: Vec<usize> =
-        (0..content.len() - oldest.len()).filter(|at| content[*at..].starts_with(oldest)).collect();
-    assert!(!places.is_empty(), "the value is not in any SSTable");
-    places.iter().for_each(|place| content[*place] ^= 1);
-    fs::write(&tables, content).unwrap();
+    assert!(flip_first(&data, [value(0)]).is_some(), "the value is not in any table");
     check().exits(2);
 
     cluster.run_dev();
-    let is_logged = || cluster.nodes[2].log().contains("replicas lost their data");
-    wait_for("the corruption is found", SOON, is_logged);
+    let metric = |name| cluster.nodes[2].metric(name, &[]);
+    wait_for("the corruption is found", SOON, || metric(HOLES_FOUND) > 0.0);
+    wait_for("the hole is repaired", SOON, || metric(HOLES_REPAIRED) == metric(HOLES_FOUND));
+    assert!(cluster.cli("get key-0 --consistency all").exits(0).out == value(0));
     cluster.wait_healthy();
     cluster.stop();
     check().exits(0);

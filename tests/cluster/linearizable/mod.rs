@@ -3,7 +3,7 @@
 
 mod faults;
 mod minority;
-mod nodes;
+pub mod nodes;
 mod recorder;
 mod replication_factor;
 mod stale_reads;
@@ -12,4 +12,4 @@ mod transactions;
 mod workload;
 
 /// The linearizable keyspace of every test cluster here.
-const KEYSPACE: &str = "registers";
+pub const KEYSPACE: &str = "registers";

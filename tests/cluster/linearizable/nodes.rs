@@ -9,6 +9,7 @@ use anser_testkit::standalone::{Site, StandaloneNode};
 use anser_testkit::{CommandOutput, READY_WITHIN, SOON, Signal, http_get, run, samples, wait_for};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// Few partitions keep rebuilds and moves short.
@@ -25,15 +26,22 @@ pub struct Nodes {
     /// The logs of each node's past processes.
     logs: BTreeMap<u16, String>,
     site: Site,
+    /// Environment variables of every node.
+    settings: &'static [(&'static str, &'static str)],
 }
 
 impl Nodes {
     /// Starts a cluster of `members` nodes, with certificates for `spares` more.
     pub fn start(members: u16, spares: u16) -> Nodes {
+        Nodes::start_with(members, spares, &[])
+    }
+
+    /// Like [`Nodes::start`], with these environment variables.
+    pub fn start_with(members: u16, spares: u16, settings: &'static [(&'static str, &'static str)]) -> Nodes {
         let site = Site::new(members + spares);
         let running = BTreeMap::new();
         let logs = BTreeMap::new();
-        let mut nodes = Nodes { members: (1..=members).collect(), running, logs, site };
+        let mut nodes = Nodes { members: (1..=members).collect(), running, logs, site, settings };
         (1..=members).for_each(|node| nodes.run(node));
         let flags: Vec<_> =
             (1..=members).map(|node| format!("--member=n{node}={}", nodes.address(node))).collect();
@@ -50,6 +58,11 @@ impl Nodes {
     /// A node's address.
     pub fn address(&self, node: u16) -> String {
         self.site.address(node)
+    }
+
+    /// A node's data directory.
+    pub fn data_directory(&self, node: u16) -> PathBuf {
+        self.site.path().join(format!("data-{node}"))
     }
 
     /// A client profile with the addresses of the members.
@@ -84,6 +97,7 @@ impl Nodes {
         self.site.write(&format!("n{node}.toml"), &config);
         let mut command = self.site.node_command(node);
         command.env("ANSER_LIMITS_MEMORY", "256MiB").envs([SHORT_RETRY_WINDOW]);
+        command.envs(self.settings.iter().copied());
         self.running.insert(node, self.site.start(node, command));
     }
 
@@ -101,15 +115,19 @@ impl Nodes {
     /// Kills a node, deletes its data directory and starts it again.
     pub fn wipe(&mut self, node: u16) {
         self.kill(node);
-        std::fs::remove_dir_all(self.site.path().join(format!("data-{node}"))).unwrap();
+        std::fs::remove_dir_all(self.data_directory(node)).unwrap();
         self.run(node);
     }
 
     /// The sum of a metric over all its labels and all running nodes.
     pub fn metric(&self, name: &str) -> f64 {
-        let pages = self.running.values().map(|node| http_get(node.http, "/metrics").unwrap().1);
-        let samples = pages.flat_map(|page| samples(&page));
-        samples.filter(|sample| sample.name == name).map(|sample| sample.value).sum()
+        self.running.keys().map(|node| self.metric_at(*node, name)).sum()
+    }
+
+    /// The sum of a metric over all its labels at one node.
+    pub fn metric_at(&self, node: u16, name: &str) -> f64 {
+        let (_, page) = http_get(self.running[&node].http, "/metrics").unwrap();
+        samples(&page).iter().filter(|sample| sample.name == name).map(|sample| sample.value).sum()
     }
 
     /// Waits until every other running node reports a node in this state.

@@ -1,0 +1,108 @@
+//! Corruption costs only the damaged keys, even if the replicas that must repair it have faults of their own.
+
+use super::bit_rot::{HOLES_FOUND, HOLES_REPAIRED, flip_first, sort_as_stored, value};
+use super::keys::{Keys, VALUE_BYTES};
+use anser_client::Level;
+use anser_testkit::standalone::StandaloneNode;
+use anser_testkit::{READY_WITHIN, Setup, TestCluster, TestNode, block_on, node_command, wait_for};
+use std::time::Duration;
+
+/// The memory limit is low enough to force flushes.
+const SMALL: Setup = Setup {
+    words: &["--no-restart"],
+    settings: &[("ANSER_LIMITS_MEMORY", "128MiB")],
+    alone: false,
+    confined: false,
+};
+const KEYS: usize = 3000;
+/// Damaged keys are this far apart: in different blocks, but mostly in one partition group.
+const DISTANCE: usize = 25;
+
+/// Three nodes whose tables have most keys, and the older half of the keys in the order of the tables.
+fn filled_cluster() -> (TestCluster, Keys, Vec<String>) {
+    let cluster = TestCluster::start_as(SMALL);
+    let (keys, sorted) = block_on(async {
+        let client = cluster.client().await;
+        let keys = Keys::fill(&client, "default", KEYS).await;
+        let mut sorted = keys.unchanged();
+        // The later keys may be in a memtable, or in sled's cache, which would hide the damage.
+        sorted.truncate(KEYS / 2);
+        sort_as_stored(&client, "default", &mut sorted).await;
+        (keys, sorted)
+    });
+    (cluster, keys, sorted)
+}
+
+/// Flips a bit in one of the first keys, and returns that key.
+fn damage<'a>(node: &TestNode, keys: &'a [String]) -> &'a str {
+    let mut index = None;
+    wait_for("one of the keys is in a table", READY_WITHIN, || {
+        let _paused = node.pause();
+        let values = keys[..DISTANCE / 5].iter().map(|key| value(key, 0, VALUE_BYTES));
+        index = flip_first(&node.directory.join("data"), values);
+        index.is_some()
+    });
+    &keys[index.unwrap()]
+}
+
+fn assert_not_quarantined(cluster: &TestCluster) {
+    for node in &cluster.nodes {
+        assert!(!node.directory.join("data.aside-1").exists(), "{} is quarantined", node.name);
+    }
+}
+
+#[test]
+fn one_bad_bit_on_each_node_loses_nothing() {
+    let (cluster, keys, sorted) = filled_cluster();
+    let logged = || cluster.metric("anser_user_bytes_total", &[]);
+    let logged_before = logged();
+    let starts = sorted.chunks(DISTANCE);
+    let damaged = Vec::from_iter(cluster.nodes.iter().zip(starts).map(|(node, keys)| damage(node, keys)));
+
+    wait_for("every node has found and repaired its damage", READY_WITHIN, || {
+        for key in &damaged {
+            // It fails while the damaged replica refuses.
+            cluster.anser(&["get", key, "--consistency", "all", "--timeout", "1s"]);
+        }
+        cluster.nodes.iter().all(|node| {
+            let found = node.metric(HOLES_FOUND, &[]);
+            found > 0.0 && node.metric(HOLES_REPAIRED, &[]) == found
+        })
+    });
+    block_on(async { keys.assert_intact(&cluster.client().await).await });
+    cluster.wait_healthy();
+    assert_not_quarantined(&cluster);
+    let copied = (logged() - logged_before) / logged_before;
+    assert!(copied < 0.03, "the repair has copied {:.1} % of the data", 100.0 * copied);
+}
+
+/// The damaged range has one intact replica, which cannot know that it has every acknowledged write. The
+/// range therefore waits for an operator, and everything else heals.
+#[test]
+fn empty_disk_beside_a_bad_bit_blocks_only_the_damaged_partitions() {
+    let (cluster, keys, sorted) = filled_cluster();
+    let [damaged, emptied, _] = &cluster.nodes[..] else { panic!("the cluster has three nodes") };
+    damage(damaged, &sorted);
+    emptied.kill();
+    emptied.wipe();
+    let mut command = node_command(emptied.directory.join("node.toml"));
+    command.envs(SMALL.settings.iter().copied());
+    let _restarted = StandaloneNode::start(command, emptied.http, emptied.directory.join("log"));
+
+    let partitions = |state| emptied.metric("anser_partitions", &[("state", state)]);
+    wait_for("all but the damaged partitions are rebuilt", READY_WITHIN, || {
+        damaged.metric(HOLES_FOUND, &[]) > 0.0 && partitions("serving") >= 253.0
+    });
+    assert!(damaged.is_ready() && partitions("joining") > 0.0);
+    let errors = block_on(async {
+        keys.unreadable(&cluster.client().await, Level::Quorum, Duration::from_secs(5)).await
+    });
+    assert!(errors.len() <= KEYS / 100, "{} keys are unreadable", errors.len());
+
+    wait_for("the accepted loss has ended the wait", READY_WITHIN, || {
+        cluster.cli("cluster accept-loss --yes");
+        emptied.is_ready() && damaged.metric(HOLES_REPAIRED, &[]) == damaged.metric(HOLES_FOUND, &[])
+    });
+    block_on(async { keys.assert_intact(&cluster.client().await).await });
+    assert_not_quarantined(&cluster);
+}
