@@ -23,8 +23,6 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-/// The period within which a node rewrites all its SSTables.
-const SCRUB_WITHIN_MS: u64 = 20_000;
 /// Bound on a mailbox: there are few clients and peers, and each waits for its replies.
 pub(crate) const MAILBOX_MAX: usize = 1024;
 /// Bound on a shard's disk requests for its rebuild state and for wiping SSTables.
@@ -42,6 +40,8 @@ pub(crate) struct Bounds {
     pub sweep_delay_ms: u64,
     /// Maximum number of unanswered requests per actor.
     pub requests: usize,
+    /// The period within which a node rewrites all its SSTables.
+    pub scrub_within_ms: u64,
     /// The tombstone GC settings, if it is enabled.
     pub gc_schedule: Option<GcSchedule>,
     /// How long a member is dead before it is replaced.
@@ -72,6 +72,16 @@ impl Bounds {
     }
 }
 
+/// Whether a machine exists. Only one in service can run a process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Presence {
+    /// It may be started later, to replace another.
+    Unused,
+    InService,
+    /// It is dead for good.
+    Gone,
+}
+
 /// One simulated node, running or not.
 pub(crate) struct Node {
     pub entry: RosterEntry,
@@ -83,6 +93,7 @@ pub(crate) struct Node {
     pub machine_seed: Option<u64>,
     /// Incremented by each start and crash, which invalidates the jobs of earlier boots.
     pub boot: u32,
+    pub presence: Presence,
     pub up: bool,
     pub paused: bool,
     /// The ring record by which this process authorizes messages.
@@ -119,6 +130,8 @@ pub(crate) struct Node {
     pub ring_version: RingVersion,
     /// The newest protocol version that its build supports.
     pub protocol: Version,
+    /// The cluster protocol version in its directory when the process started.
+    pub protocol_at_start: Version,
     /// For each peer, the boot whose handshake this node has received.
     pub handshakes: BTreeMap<usize, u32>,
     born: u64,
@@ -137,6 +150,7 @@ impl Node {
             coordinators: Group::ONE,
             machine_seed: None,
             boot: 0,
+            presence: Presence::InService,
             up: false,
             paused: false,
             enforced: None,
@@ -157,6 +171,7 @@ impl Node {
             is_stale: false,
             ring_version: RingVersion(0),
             protocol: Version::NEWEST,
+            protocol_at_start: Version::OLDEST,
             handshakes: BTreeMap::new(),
             born: 0,
             drift_ppm,
@@ -178,6 +193,7 @@ impl Node {
         self.boot += 1;
         self.up = true;
         self.born = at;
+        self.protocol_at_start = self.disk.min_version();
         self.view = None;
         self.enforced = None;
         self.serving.clear();
@@ -315,7 +331,7 @@ impl Node {
                 };
                 Actor::Coordinator(Box::new(Coordinator::new(config)))
             }
-            COMPACTOR => Actor::Compactor(Box::new(Compactor::new(Some(SCRUB_WITHIN_MS)))),
+            COMPACTOR => Actor::Compactor(Box::new(Compactor::new(Some(self.bounds.scrub_within_ms)))),
             SYNCER => {
                 let config =
                     SyncerConfig { me: member.node, shards: SHARDS, gc_schedule: self.bounds.gc_schedule };

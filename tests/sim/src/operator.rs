@@ -3,17 +3,18 @@
 use crate::actor::{MEMBERSHIP, Mail};
 use crate::cluster::Cluster;
 use crate::kernel::{MS, SECOND};
+use crate::node::Presence;
 use crate::oracle::Oracle;
 use crate::recorder::Situation;
 use anser_model::merkle::TreeId;
 use anser_model::ring::{
-    Change, ChangeId, DcName, MemberChange, MemberChanges, MemberState, Properties, Replicas,
+    Change, ChangeId, DcName, MemberChange, MemberChanges, MemberState, Properties, Replicas, RosterEntry,
 };
 use anser_model::{NodeId, RingVersion};
 use anser_proto::admin::{AdminReply, AdminRequest, NotChanged};
 use anser_proto::sync::TreeName;
 use anser_proto::{Address, Body, Envelope, OpId, Role};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 /// The minimum and maximum timeout of an operator's request.
@@ -73,6 +74,68 @@ pub(crate) fn introduce_all(cluster: &mut Cluster) {
     for n in cluster.oracle.members() {
         if cluster.nodes[n].ring_version == RingVersion(0) {
             introduce(cluster, n);
+        }
+    }
+}
+
+/// The machines of a data centre that are members, or are joining.
+fn machines_in(cluster: &Cluster, dc: &DcName) -> usize {
+    let removed = &cluster.oracle.newest.removed;
+    let nodes = cluster.in_service().map(|n| &cluster.nodes[n]);
+    nodes.filter(|node| node.entry.dc == *dc && !removed.contains(&node.id())).count()
+}
+
+/// The number of machines that the replication factors of a data centre require.
+fn machines_needed(oracle: &Oracle, dc: &DcName) -> usize {
+    let factors = oracle.newest.keyspaces.iter().map(|keyspace| keyspace.replicas.in_dc(dc));
+    factors.max().map_or(0, usize::from)
+}
+
+fn unused_machines<'a>(cluster: &'a Cluster, dc: &'a DcName) -> impl Iterator<Item = usize> + 'a {
+    let is_unused = |n: &usize| cluster.nodes[*n].presence == Presence::Unused;
+    (0..cluster.nodes.len()).filter(is_unused).filter(|n| cluster.nodes[*n].entry.dc == *dc)
+}
+
+/// Whether enough machines would be left without node `n`. One more is kept in reserve, since a member that
+/// is only down may be removed too.
+pub(crate) fn can_replace(cluster: &Cluster, n: usize) -> bool {
+    let dc = &cluster.nodes[n].entry.dc;
+    machines_in(cluster, dc) + unused_machines(cluster, dc).count() > machines_needed(&cluster.oracle, dc) + 1
+}
+
+fn joining_machines(cluster: &Cluster) -> impl Iterator<Item = usize> + '_ {
+    let is_removed = |n: usize| cluster.oracle.newest.removed.contains(&cluster.nodes[n].id());
+    cluster.in_service().filter(move |n| !cluster.oracle.is_member(*n) && !is_removed(*n))
+}
+
+/// Whether a new machine has yet to become a member.
+pub(crate) fn is_joining(cluster: &Cluster) -> bool {
+    joining_machines(cluster).next().is_some()
+}
+
+/// Repeats the joins that are pending, and starts a machine in each data centre that has too few for its
+/// replication factors. With `restores_size`, also in each that has fewer than at first.
+pub(crate) fn join_machines(cluster: &mut Cluster, restores_size: bool) {
+    let has_ring = |n: &usize| cluster.nodes[*n].up && cluster.nodes[*n].ring_version > RingVersion(0);
+    let members: Vec<usize> = cluster.oracle.members().into_iter().filter(has_ring).collect();
+    let joining: Vec<usize> = joining_machines(cluster).filter(|n| cluster.nodes[*n].up).collect();
+    for n in joining.into_iter().filter(|_| !members.is_empty()) {
+        introduce(cluster, n);
+        let RosterEntry { member, name, dc, zone, weight, .. } = cluster.nodes[n].entry.clone();
+        let changes = vec![(name, MemberChange::Join { member, dc, zone, weight })];
+        let change = Change::Members(MemberChanges { changes, since: None, fewer_replicas: false });
+        let at = members[usize::try_from(cluster.oracle.rings.asked).unwrap_or(0) % members.len()];
+        request_change(cluster, at, TIMEOUT_MS.1, change);
+    }
+    let founders = &cluster.oracle.initial.roster;
+    let dcs: BTreeSet<DcName> = founders.iter().map(|entry| entry.dc.clone()).collect();
+    let initial_size = founders.len() / dcs.len();
+    for dc in dcs {
+        let wanted = if restores_size { initial_size } else { machines_needed(&cluster.oracle, &dc) };
+        let unused = unused_machines(cluster, &dc).next();
+        if let Some(n) = unused.filter(|_| machines_in(cluster, &dc) < wanted) {
+            cluster.nodes[n].presence = Presence::InService;
+            cluster.start_after(n, MS);
         }
     }
 }

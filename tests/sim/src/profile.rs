@@ -58,6 +58,8 @@ pub struct Profile {
     pub(crate) has_groups: bool,
     /// Whether the clients of linearizable keyspaces work on paged collections instead of strings.
     pub(crate) has_collections: bool,
+    /// Whether faults that destroy data overlap, and the operator does nothing but join new machines.
+    pub(crate) is_unattended: bool,
     /// In a profile of slowdowns, the longest sync while all disks are slow. Such a profile has the limits of
     /// a real node, and its clients use the default timeout and consistency levels.
     pub(crate) slow_sync_ms: Option<u64>,
@@ -89,6 +91,7 @@ const FAULTS: Profile = Profile {
     has_types: false,
     has_groups: false,
     has_collections: false,
+    is_unattended: false,
     slow_sync_ms: None,
     faults: mixes::ALL,
 };
@@ -163,6 +166,29 @@ const SLOW: Profile = Profile {
     faults: mixes::SLOWDOWNS,
     ..FAULTS
 };
+const UNATTENDED: Profile = Profile {
+    name: "unattended",
+    nodes_per_dc: (3, 6),
+    spares: 6,
+    partitions: 4,
+    clients: 3,
+    keys: 5,
+    think_ms: 80,
+    faults_ms: 18_000,
+    has_gc: true,
+    is_unattended: true,
+    faults: mixes::UNATTENDED,
+    ..FAULTS
+};
+const UNATTENDED_DCS: Profile = Profile {
+    name: "unattended_dcs",
+    dcs: 3,
+    nodes_per_dc: (3, 4),
+    spares: 3,
+    keys: 3,
+    faults_ms: 10_000,
+    ..UNATTENDED
+};
 
 impl Profile {
     /// Sets the duration of the fault phase.
@@ -188,7 +214,7 @@ impl Profile {
 }
 
 /// All fault profiles.
-pub const PROFILES: [Profile; 36] = [
+pub const PROFILES: [Profile; 40] = [
     Profile { name: "calm", faults_ms: 5_000, loss: 0, late: 1_000, faults: &[], ..FAULTS },
     FAULTS,
     Profile { name: "disks", faults: mixes::DISKS, ..FAULTS },
@@ -335,6 +361,10 @@ pub const PROFILES: [Profile; 36] = [
     SLOW,
     Profile { name: "slow_linearizable", keys: 8, has_registers: true, slow_sync_ms: Some(200), ..SLOW },
     Profile { name: "slow_types", keys: 3, has_types: true, slow_sync_ms: Some(150), ..SLOW },
+    UNATTENDED,
+    UNATTENDED_DCS,
+    Profile { name: "unattended_linearizable", keys: 3, has_registers: true, ..UNATTENDED },
+    Profile { name: "unattended_linearizable_dcs", has_registers: true, ..UNATTENDED_DCS },
     Profile {
         name: "long",
         nodes_per_dc: (3, 7),

@@ -5,8 +5,8 @@ use crate::profile::Profile;
 use crate::rng::SimRng;
 use anser_model::pages::PageSizes;
 use anser_model::ring::{
-    Blind, ClusterSpec, DcName, Durability, Keyspace, MemberState, NodeName, QuorumKind, Record, RosterEntry,
-    Weight, ZoneName,
+    Blind, ClusterSpec, Compression, DcName, Durability, Keyspace, MemberState, NodeName, QuorumKind, Record,
+    RosterEntry, Weight, ZoneName,
 };
 use anser_model::{ClusterId, DirectoryId, KeyspaceId, KeyspaceName, Member, NodeId};
 use anser_replica::{EngineLimits, Limits};
@@ -15,6 +15,11 @@ use std::sync::Arc;
 
 /// The retry window in profiles with tombstone GC.
 pub(crate) const RETRY_WINDOW_MS: u64 = 1_000;
+/// In an unattended profile, how long a member is dead before it is replaced, and then before it is removed.
+const REPLACE_AFTER_MS: u64 = 1_000;
+pub(crate) const REMOVE_AFTER_MS: u64 = 1_500;
+/// The period within which a node rewrites all its SSTables.
+const SCRUB_WITHIN_MS: u64 = 20_000;
 
 /// Generates `per_dc` members in each of `dcs` data centres, sorted by ID.
 pub fn roster(rng: &mut SimRng, dcs: usize, per_dc: usize) -> Vec<RosterEntry> {
@@ -23,10 +28,15 @@ pub fn roster(rng: &mut SimRng, dcs: usize, per_dc: usize) -> Vec<RosterEntry> {
     roster
 }
 
-/// Generates `count` spare nodes that may join later, numbered from `first`.
-pub(crate) fn spares(seed: u64, first: usize, count: u64) -> impl Iterator<Item = RosterEntry> {
+/// Generates the spare nodes that may join later, numbered from `first`. An unattended profile has the
+/// maximum in each data centre, and the others have a random number in the first.
+pub(crate) fn spares(seed: u64, first: usize, profile: &Profile) -> Vec<RosterEntry> {
+    let drawn = SimRng::new(seed, "spares").below(profile.spares + 1);
+    let dcs = if profile.is_unattended { profile.dcs } else { 1 };
+    let per_dc = if profile.is_unattended { profile.spares } else { drawn };
     let mut rng = SimRng::new(seed, "spare nodes");
-    (first..).take(usize::try_from(count).unwrap_or(0)).map(move |number| entry(&mut rng, number, 1))
+    let numbers = (first..).take(dcs * usize::try_from(per_dc).unwrap_or(0));
+    numbers.map(|number| entry(&mut rng, number, dcs)).collect()
 }
 
 /// The index of a generated data centre, counted from 0.
@@ -89,6 +99,7 @@ fn real_bounds() -> Bounds {
         replica: Limits::default(),
         replace_after_ms: None,
         remove_after_ms: None,
+        scrub_within_ms: SCRUB_WITHIN_MS,
         page_cache_bytes: 0,
         sweep_delay_ms: 0,
         gc_schedule: None,
@@ -123,6 +134,7 @@ pub(crate) fn bounds(rng: &mut SimRng, profile: &Profile) -> Bounds {
         },
         replace_after_ms: None,
         remove_after_ms: None,
+        scrub_within_ms: SCRUB_WITHIN_MS,
         page_cache_bytes: 0,
         sweep_delay_ms: 0,
         gc_schedule: has_gc.then_some(GcSchedule { every_ms: 300, after_ms: RETRY_WINDOW_MS + 200 }),
@@ -142,4 +154,19 @@ pub(crate) fn shrink_pages(bounds: &mut Bounds, rng: &mut SimRng) {
     };
     bounds.page_cache_bytes = [0, 4 << 10, 1 << 20][rng.index(3)];
     bounds.sweep_delay_ms = [0, 50, 1_000][rng.index(3)];
+}
+
+/// Draws the settings of an unattended run, in which damage is found and dead members are replaced quickly.
+pub(crate) fn prepare_attrition(bounds: &mut Bounds, record: &mut Arc<Record>, rng: &mut SimRng) {
+    bounds.replace_after_ms = Some(REPLACE_AFTER_MS);
+    bounds.remove_after_ms = rng.chance(600_000).then_some(REMOVE_AFTER_MS);
+    bounds.gc_schedule = bounds.gc_schedule.map(|schedule| GcSchedule { every_ms: 900, ..schedule });
+    bounds.scrub_within_ms = rng.between(2_000, 6_000);
+    bounds.replica.engine.memtable_bytes = 500 * (1 + rng.index(6));
+    bounds.replica.engine.cache_bytes = [0, 2 << 10, 16 << 10][rng.index(3)];
+    bounds.replica.separation.inline_bytes_max = [0, 60, 1 << 20][rng.index(3)];
+    // A block ends where the compression changes, so that even small SSTables have many.
+    for keyspace in Arc::make_mut(record).keyspaces.iter_mut().filter(|_| rng.chance(500_000)) {
+        keyspace.compression = Compression::Off;
+    }
 }

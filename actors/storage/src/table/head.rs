@@ -56,6 +56,11 @@ impl Head {
         (state.len().saturating_sub(metadata.len()) > inline_bytes_max).then_some(metadata)
     }
 
+    /// The block that holds the complete state.
+    pub fn location(&self) -> ValueLocation {
+        self.location
+    }
+
     /// Encodes the head as an SSTable entry.
     pub fn encode(&self) -> Vec<u8> {
         let ValueLocation { table, position, block, bytes } = self.location;

@@ -250,6 +250,11 @@ impl Table {
         self.index.get(position).map(|entry| entry.block)
     }
 
+    /// The separator of the block at an index position.
+    pub fn separator_at(&self, position: usize) -> Option<&[u8]> {
+        self.index.get(position).and_then(|entry| self.separator(entry))
+    }
+
     /// The index position after the last block that may contain keys less than `key`.
     pub fn position_after(&self, key: &[u8]) -> usize {
         self.index.partition_point(|entry| self.separator(entry).is_some_and(|first| first < key))

@@ -27,10 +27,15 @@ impl Cluster {
 
     /// Tells a shard that the index of a partition group's newest SSTable is corrupt.
     pub fn report_corrupt_group(&mut self, n: usize, shard: u32, group: Group) {
-        let actor = FIRST_SHARD + shard as usize;
-        let generation = self.nodes[n].hosts[actor].generation;
         let newest = self.nodes[n].disk.newest_table(shard, group);
         let damage = newest.map(|sstable| Damage { sstable, part: DamagedPart::Index }).into_iter().collect();
+        self.report_damage(n, shard, group, damage);
+    }
+
+    /// Tells a shard that parts of a partition group's SSTables are corrupt.
+    pub fn report_damage(&mut self, n: usize, shard: u32, group: Group, damage: Vec<Damage>) {
+        let actor = FIRST_SHARD + shard as usize;
+        let generation = self.nodes[n].hosts[actor].generation;
         self.post(n, actor, Mail::Feedback(generation, Box::new(Feedback::GroupCorrupt { group, damage })));
     }
 

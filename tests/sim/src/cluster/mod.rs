@@ -3,6 +3,7 @@
 //! It is passive: it calls none of them, and steps no machine.
 
 mod directories;
+mod gaps;
 mod processes;
 
 use crate::actor::Mail;
@@ -12,7 +13,7 @@ use crate::job::{Job, Undo};
 use crate::kernel::Schedule;
 use crate::network::Network;
 use crate::network::wan::Wan;
-use crate::node::Node;
+use crate::node::{Node, Presence};
 use crate::observers::View;
 use crate::oracle::Oracle;
 use crate::oracle::keys::GROUPS_HASH_SEED;
@@ -101,13 +102,15 @@ impl Cluster {
             Arc::make_mut(&mut record).seed = GROUPS_HASH_SEED;
         }
         let founders = roster.len();
-        let spares = SimRng::new(seed, "spares").below(profile.spares + 1);
-        roster.extend(setup::spares(seed, founders, spares));
+        roster.extend(setup::spares(seed, founders, &profile));
         let mut bounds = setup::bounds(&mut rng, &profile);
         if profile.has_collections {
             setup::shrink_pages(&mut bounds, &mut SimRng::new(seed, "pages"));
         }
         bounds.replace_after_ms = (profile.spares > 0).then_some(REPLACE_AFTER_MS);
+        if profile.is_unattended {
+            setup::prepare_attrition(&mut bounds, &mut record, &mut SimRng::new(seed, "attrition"));
+        }
         let node = |(number, entry): (usize, &anser_model::ring::RosterEntry)| {
             let health = Health { sync_us: SYNC_US, bad_blocks: 0, fails: false };
             let disk = Disk::create(SimRng::new(seed, &format!("disk-{number}")), health);
@@ -117,6 +120,9 @@ impl Cluster {
             let mut node =
                 Node::new(number, entry.clone(), bounds, SimRng::new(seed, &format!("node-{number}")), disk);
             node.coordinators = options.coordinators.unwrap_or(node.coordinators);
+            if profile.is_unattended && number >= founders {
+                node.presence = Presence::Unused;
+            }
             node
         };
         let mut nodes: Vec<Node> = roster.iter().enumerate().map(node).collect();
@@ -179,9 +185,14 @@ impl Cluster {
         }
     }
 
-    /// The members in the newest ring record.
+    /// The members in the newest ring record, except those that are dead for good.
     pub fn member_nodes(&self) -> impl Iterator<Item = &Node> {
-        self.nodes.iter().filter(|node| self.oracle.newest.entry(&node.id()).is_some())
+        self.in_service().filter(|n| self.oracle.is_member(*n)).map(|n| &self.nodes[n])
+    }
+
+    /// The indices of the machines that exist, whether or not their processes run.
+    pub fn in_service(&self) -> impl Iterator<Item = usize> + '_ {
+        (0..self.nodes.len()).filter(|n| self.nodes[*n].presence == Presence::InService)
     }
 
     /// The client with this number. The readers follow the others.

@@ -54,6 +54,7 @@ impl Cluster {
             return;
         }
         self.recorder.sometimes_if(Situation::CrashAtRebuild, !self.oracle.lost[n].is_empty());
+        self.recorder.sometimes_if(Situation::CrashAtHole, !self.oracle.holes[n].is_empty());
         let node = &mut self.nodes[n];
         node.up = false;
         node.paused = false;

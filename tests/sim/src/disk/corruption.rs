@@ -54,6 +54,30 @@ impl SimTrees {
         Some((name, key))
     }
 
+    /// Flips the bits of `mask` in one byte of a value. A second call restores them.
+    pub fn flip(&self, name: TreeName, key: &[u8], offset: usize, mask: u8) {
+        let mut content = self.content.borrow_mut();
+        let tree = content.get_mut(&name).expect("an existing tree");
+        let before = tree.get(key).expect("an existing value").clone();
+        let mut value = before.to_vec();
+        value[offset] ^= mask;
+        let mut originals = self.originals.borrow_mut();
+        if *originals.entry((name, key.to_vec())).or_insert(before) == value {
+            originals.remove(&(name, key.to_vec()));
+        }
+        tree.set(key, Some(value.into()));
+    }
+
+    /// Whether a tree has a corrupt value.
+    pub fn is_corrupt(&self, name: TreeName) -> bool {
+        self.originals.borrow().keys().any(|(tree, _)| *tree == name)
+    }
+
+    /// A view of the trees without their corruption.
+    pub fn originals(&self) -> AsWritten<'_> {
+        AsWritten(self)
+    }
+
     /// A view of the trees without their corruption, or `None` if nothing is corrupt.
     pub fn as_written(&self) -> Option<AsWritten<'_>> {
         (!self.originals.borrow().is_empty()).then_some(AsWritten(self))

@@ -8,6 +8,7 @@ mod commit;
 #[cfg(test)]
 mod conformance;
 mod corruption;
+mod damage;
 mod tables;
 mod trees;
 
@@ -18,6 +19,7 @@ use anser_storage::store::cell::DurableCell;
 use anser_storage::store::recovery::Unflushed;
 use anser_storage::store::{Manifest, Segments, StoreError, TreeName, TreeStore, log, recovery};
 use commit::Batch;
+pub(crate) use damage::{Block, Damage, Found, Position, RotSite, Span, position_of, span_of};
 use std::collections::{BTreeMap, VecDeque};
 use tables::TableJob;
 pub(crate) use trees::FreeSpace;

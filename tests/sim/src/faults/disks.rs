@@ -9,7 +9,7 @@ use crate::oracle::DirectoryState;
 use crate::profile::Kind;
 use crate::recorder::Injected;
 use crate::rng::SimRng;
-use anser_machine::{Fact, SpaceLevel};
+use anser_machine::{Damage, DamagedPart, Fact, SpaceLevel};
 
 /// Upper bound on the free space that a nearly full disk reports for compaction.
 const LOW_SPACE_BYTES: u64 = 40_000;
@@ -58,7 +58,7 @@ pub(super) fn inject(cluster: &mut Cluster, kind: Kind, n: usize, rng: &mut SimR
     }
 }
 
-/// Reports a corrupt SSTable in a random partition group to its shard.
+/// Reports a corrupt block or index of a random SSTable to its shard.
 fn find_bad_table(cluster: &mut Cluster, n: usize, rng: &mut SimRng) {
     cluster.refresh_directories();
     let shard = u32::try_from(rng.below(u64::from(SHARDS))).expect("few shards");
@@ -67,7 +67,13 @@ fn find_bad_table(cluster: &mut Cluster, n: usize, rng: &mut SimRng) {
         return;
     }
     cluster.recorder.count_fault(Injected::CorruptTable);
-    cluster.report_corrupt_group(n, shard, groups[rng.index(groups.len())]);
+    match cluster.nodes[n].disk.random_block(rng).filter(|_| rng.chance(500_000)) {
+        Some((shard, group, block)) => {
+            let damage = Damage { sstable: block.table, part: DamagedPart::Block(block.number) };
+            cluster.report_damage(n, shard, group, vec![damage]);
+        }
+        None => cluster.report_corrupt_group(n, shard, groups[rng.index(groups.len())]),
+    }
     // A sole replica stops on corruption, and needs a restart.
     cluster.undo_after(rng.wait(SECOND), Undo::Restart(n));
 }

@@ -2,6 +2,7 @@
 //!
 //! Each occurrence has its own number and generator, so `--skip` can omit some without changing the rest.
 
+pub(crate) mod attrition;
 mod changes;
 mod crashes;
 mod cuts;
@@ -21,10 +22,12 @@ use crate::cluster::{Cluster, SYNC_US};
 use crate::disk::FreeSpace;
 use crate::job::{Job, Undo};
 use crate::kernel::{MS, SECOND};
+use crate::operator;
 use crate::profile::Kind;
 use crate::recorder::{Injected, Situation};
 use crate::rng::SimRng;
 use anser_proto::Version;
+use attrition::Attrition;
 use relays::RelayFault;
 use rounds::RoundFault;
 use slowdowns::Slowdowns;
@@ -51,6 +54,7 @@ pub(crate) struct Faults {
     pub round: RoundFault,
     pub update: UpdateFault,
     slowdowns: Slowdowns,
+    attrition: Attrition,
 }
 
 impl Faults {
@@ -63,15 +67,18 @@ impl Faults {
         cluster.schedule.after(rng.wait(mean_ms * MS), Job::Fault(which));
         let at = cluster.now();
         let is_spared = (kind.terminates() && at < self.spared_until)
-            || (kind.separates() && cluster.nodes.iter().any(|node| node.is_stale));
+            || (kind.separates() && cluster.nodes.iter().any(|node| node.is_stale))
+            || (matches!(kind, Kind::Death | Kind::Wipe) && self.attrition.is_waiting());
         if !is_spared && !cluster.options.skip.contains(&number) {
             cluster.recorder.log(|| format!("fault {number}: {kind:?}"));
-            self.inject(cluster, kind, rng.index(cluster.nodes.len()), &mut rng);
+            let machines: Vec<usize> = cluster.in_service().collect();
+            self.inject(cluster, kind, machines[rng.index(machines.len())], &mut rng);
         }
     }
 
     /// Injects a fault. Those that concern one node strike node `n`.
     pub fn inject(&mut self, cluster: &mut Cluster, kind: Kind, n: usize, rng: &mut SimRng) {
+        let left_us = self.until.saturating_sub(cluster.now());
         match kind {
             _ if kind.needs_process() && !cluster.nodes[n].up => {}
             Kind::Crash => {
@@ -130,6 +137,9 @@ impl Faults {
             Kind::LostDirectory | Kind::StaleDirectory | Kind::FlippedBits => {
                 disks::destroy_data(cluster, kind, n, rng)
             }
+            Kind::BitRot => self.attrition.rot(cluster, n, left_us, rng),
+            Kind::Death | Kind::Wipe => self.attrition.destroy(cluster, kind, n, left_us, rng),
+            Kind::Join => operator::join_machines(cluster, rng.chance(150_000)),
             Kind::Slowdown => self.slowdowns.inject(cluster, n, rng),
             Kind::SlowLink => sites::slow_down_link(cluster),
             Kind::LinkCut | Kind::LinkOverload | Kind::SiteCrash => sites::inject(cluster, kind, n, rng),

@@ -5,14 +5,16 @@ pub(crate) mod startup;
 use crate::actor::{Actor, MEMBERSHIP, Mail, SHARDS, is_coordinator};
 use crate::cluster::{Cluster, SYNC_US};
 use crate::disk::{FIRST_SHARD, Outcome, shard_of};
-use crate::faults::Faults;
+use crate::faults::{Faults, attrition};
 use crate::job::{Job, Undo};
 use crate::kernel::{MS, Timer, true_wall_ms};
 use crate::observers::{Observers, facts, queues, storage};
 use crate::recorder::{Injected, Invariant, Situation, TraceEvent};
 use crate::transport;
 use crate::twin::Twin;
-use anser_machine::{ClockOffsets, DirectoryTrust, Effect, Event, Fact, Feedback, Now, Outbox};
+use anser_machine::{
+    ClockOffsets, DirectoryTrust, Effect, Event, Fact, Feedback, Now, Outbox, ReplicaSummary,
+};
 use anser_proto::{Refusal, Tick};
 use std::sync::Arc;
 
@@ -72,6 +74,9 @@ impl Host {
                 if cluster.profile.has_types {
                     self.observers.typed_keys.observe_request(&mut cluster.view(), n, &envelope);
                 }
+                if !cluster.oracle.holes[n].is_empty() {
+                    self.observers.holes.observe_request(&cluster.view(), n, &envelope);
+                }
                 Event::Message(*envelope)
             }
             Mail::Fact(fact) => {
@@ -115,6 +120,7 @@ impl Host {
         }
         if let Some(shard) = actor.checked_sub(FIRST_SHARD).and_then(|shard| u32::try_from(shard).ok()) {
             cluster.nodes[n].summaries.remove(&shard);
+            self.observers.holes.observe_serving(&mut cluster.view(), n, shard, false);
             cluster.oracle.reset_log(n, |partition| u32::from(partition.0) % SHARDS == shard);
         }
         let host = &mut cluster.nodes[n].hosts[actor];
@@ -169,7 +175,13 @@ impl Host {
             return self.panic(cluster, faults, n, actor);
         }
         follow_instance(cluster, n, actor);
-        self.execute(cluster, faults, n, actor, &mut out);
+        if cluster.nodes[n].replica(actor).is_some() {
+            self.observers.holes.observe_step(&mut cluster.view(), n, shard_of(actor));
+            self.execute(cluster, faults, n, actor, &mut out);
+            self.observers.holes.check_repair(&mut cluster.view(), n, shard_of(actor));
+        } else {
+            self.execute(cluster, faults, n, actor, &mut out);
+        }
         self.out = out;
         self.observers.queues.check_actor(&mut cluster.view(), n, actor);
         if let Some((tick, _)) = next {
@@ -268,7 +280,10 @@ impl Host {
         let node = &mut cluster.nodes[n];
         match fact {
             Fact::PeersChanged(peers) => node.view = Some(Arc::clone(peers)),
-            Fact::ShardChanged { shard, serving } => _ = node.serving.insert(*shard, *serving),
+            Fact::ShardChanged { shard, serving } => {
+                node.serving.insert(*shard, *serving);
+                self.observers.holes.observe_serving(&mut cluster.view(), n, *shard, *serving);
+            }
             Fact::ClocksCompared(clocks) => node.clocks = ClockOffsets::clone(clocks),
             Fact::RingAdopted(record) => {
                 node.ring_version = record.ring_version;
@@ -286,11 +301,22 @@ impl Host {
                     before.as_deref(),
                     copies,
                 );
-                (0..newly_lost).for_each(|_| crash_soon(cluster, n));
+                let has_new_hole = before.as_ref().is_some_and(|before| copies.holes > before.holes);
+                (0..newly_lost + usize::from(has_new_hole)).for_each(|_| crash_soon(cluster, n));
+                let has_begun = |before: &ReplicaSummary| {
+                    copies.holes > before.holes || copies.arrivals.len() > before.arrivals.len()
+                };
+                if before.as_deref().map_or(!copies.joining.is_empty(), has_begun) {
+                    attrition::follow_repair(cluster, n);
+                }
             }
             _ => {}
         }
+        let ring_version = cluster.oracle.newest.ring_version;
         facts::observe(&mut cluster.view(), n, fact);
+        if cluster.profile.is_unattended && cluster.oracle.newest.ring_version > ring_version {
+            cluster.note_blocked_partitions();
+        }
         cluster.publish(n, fact);
     }
 }

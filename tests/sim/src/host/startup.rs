@@ -7,6 +7,7 @@ use crate::faults::Faults;
 use crate::invariants::corruption_is_detected;
 use crate::job::Job;
 use crate::kernel::{MS, SECOND};
+use crate::node::Presence;
 use crate::operator;
 use crate::recorder::{Invariant, Situation};
 use anser_machine::Fact;
@@ -20,7 +21,7 @@ const SEEDS_US: u64 = SECOND;
 impl Host {
     /// Starts a node's process: opens its store, and builds its actors.
     pub fn start(&mut self, cluster: &mut Cluster, faults: &mut Faults, n: usize) {
-        if cluster.nodes[n].up {
+        if cluster.nodes[n].up || cluster.nodes[n].presence != Presence::InService {
             return;
         }
         let at = cluster.now();

@@ -32,7 +32,7 @@ pub(crate) fn check(oracle: &Oracle, slot: usize, merged: &KeyState) -> Result<(
         let write = &oracle.writes[number];
         if let WriteOutcome::Acked { at, .. } = write.outcome
             && !survives(oracle, number, &mut known)
-            && !(write.kept_by.is_empty() && write.hinted_at.is_empty())
+            && !oracle.may_be_lost(number)
         {
             let rid = short_id(&write.rid);
             return Err(format!(

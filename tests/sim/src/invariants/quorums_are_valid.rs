@@ -23,7 +23,7 @@ pub(crate) fn has_quorum(oracle: &Oracle, round: &Round) -> bool {
 
 /// Checks a vote that node `n` sends.
 pub(crate) fn check_vote(oracle: &Oracle, n: usize, phase: &Phase) -> Result<(), String> {
-    let flaw = if oracle.lost[n].contains_key(&oracle.slots[phase.slot].partition()) {
+    let flaw = if oracle.is_missing(n, phase.slot) {
         "has lost its data"
     } else if !phase.subject.is_held_by(oracle.stores[n].durable(phase.slot).register()) {
         "has not synced the vote"

@@ -7,16 +7,25 @@ use anser_proto::{Body, Envelope};
 
 /// Checks a message from a rebuilding replica.
 pub(crate) fn check(sent: &Envelope) -> Result<(), String> {
-    match &sent.body {
-        // The rebuild compares the replica's own keys with those of a remote source.
-        Body::Replicated(ReplicaReply::Range { .. }) if sent.to == sent.from => Ok(()),
-        Body::Replicated(ReplicaReply::Register(RegisterReply::OwnerChanged)) => Ok(()),
-        Body::Replicated(
-            ReplicaReply::Durable | ReplicaReply::DurableAll { .. } | ReplicaReply::InMemory,
-        ) => Ok(()),
-        // These carry no data.
-        Body::Replicated(ReplicaReply::Armed | ReplicaReply::Changed) => Ok(()),
-        Body::Replicated(_) => Err(format!("a rebuilding replica sent {:?}", sent.body)),
-        _ => Ok(()),
+    // The rebuild compares the replica's own keys with those of a remote source.
+    let is_own_range =
+        matches!(sent.body, Body::Replicated(ReplicaReply::Range { .. })) && sent.to == sent.from;
+    if is_own_range || is_silent(&sent.body) {
+        return Ok(());
     }
+    Err(format!("a rebuilding replica sent {:?}", sent.body))
+}
+
+/// Whether a message reveals nothing of a replica's data.
+pub(super) fn is_silent(body: &Body) -> bool {
+    let Body::Replicated(reply) = body else { return true };
+    matches!(
+        reply,
+        ReplicaReply::Register(RegisterReply::OwnerChanged)
+            | ReplicaReply::Durable
+            | ReplicaReply::DurableAll { .. }
+            | ReplicaReply::InMemory
+            | ReplicaReply::Armed
+            | ReplicaReply::Changed
+    )
 }

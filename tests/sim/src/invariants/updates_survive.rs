@@ -58,7 +58,7 @@ pub(crate) fn check_end(oracle: &Oracle, slot: usize, merged: &KeyState) -> Resu
     let is_lost = |write: &&usize| {
         let written = &oracle.writes[**write];
         matches!(written.outcome, WriteOutcome::Acked { .. })
-            && !(written.kept_by.is_empty() && written.hinted_at.is_empty())
+            && !oracle.may_be_lost(**write)
             && !oracle.knows(merged, **write)
     };
     match oracle.slots[slot].writes.iter().find(is_lost) {

@@ -3,7 +3,7 @@
 use super::View;
 use crate::actor::SHARDS;
 use crate::disk::FIRST_SHARD;
-use crate::invariants::{rebuilding_replicas_are_silent, rebuilds_keep_acked_writes};
+use crate::invariants::{losses_have_a_cause, rebuilding_replicas_are_silent, rebuilds_keep_acked_writes};
 use crate::oracle::Loss;
 use crate::recorder::{Invariant, Situation};
 use anser_machine::ReplicaSummary;
@@ -46,6 +46,8 @@ impl Losses {
             if before.and_then(|before| before.losses.get(group)) < Some(times)
                 && let Some(machine) = view.nodes[n].replica(FIRST_SHARD + shard as usize)
             {
+                let result = losses_have_a_cause::check_group(n, view.nodes[n].protocol_at_start, *group);
+                view.recorder.verify(Invariant::LossesHaveACause, result);
                 let left = |key: &Bytes| machine.remembered(&StoreKey::parse(key.clone())?);
                 view.oracle.lose_group_hints(n, shard, *group, &left);
             }
@@ -62,6 +64,10 @@ impl Losses {
             }
             let known = before.map_or(0, |before| losses(before, *partition));
             if losses(summary, *partition) > known || !view.oracle.lost[n].contains_key(partition) {
+                if view.profile.is_unattended {
+                    let result = losses_have_a_cause::check_partition(view.oracle, n, *partition);
+                    view.recorder.verify(Invariant::LossesHaveACause, result);
+                }
                 self.observe_loss(view, n, shard, *partition);
                 newly_lost += 1;
             }

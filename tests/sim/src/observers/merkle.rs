@@ -31,7 +31,12 @@ fn kept(nodes: &[Node], n: usize, id: TreeId) -> Option<&Tree> {
 
 /// Checks the Merkle trees of a serving shard. Rebuilding partitions are checked later.
 pub(super) fn check_shard_trees(view: &mut View<'_>, n: usize, shard: u32) {
-    if view.oracle.directories[n] != DirectoryState::Intact {
+    // Until a hole is closed, its trees include the lost entries.
+    let has_holes = view.nodes[n].summaries.get(&shard).is_some_and(|summary| summary.holes > 0);
+    if view.oracle.directories[n] != DirectoryState::Intact
+        || has_holes
+        || view.oracle.holes[n].shards.contains_key(&shard)
+    {
         return;
     }
     for id in trees(view.oracle).into_iter().filter(|id| u32::from(id.partition.0) % SHARDS == shard) {

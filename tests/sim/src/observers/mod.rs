@@ -6,6 +6,7 @@ mod collections;
 mod consensus;
 pub(crate) mod facts;
 mod gossip;
+mod holes;
 mod losses;
 pub(crate) mod merkle;
 mod mints;
@@ -31,6 +32,7 @@ use anser_proto::{Body, Envelope, Refusal, Role};
 use collections::PagedKeys;
 use consensus::Consensus;
 use gossip::Announcements;
+use holes::Holes;
 use losses::Losses;
 use mints::Mints;
 use queues::Queues;
@@ -53,6 +55,7 @@ pub(crate) struct View<'a> {
 pub(crate) struct Observers {
     consensus: Consensus,
     gossip: Announcements,
+    pub holes: Holes,
     pub losses: Losses,
     pub mints: Mints,
     paged_keys: PagedKeys,
@@ -67,6 +70,7 @@ impl Observers {
     pub fn observe_start(&mut self, n: usize) {
         self.mints.forget(n);
         self.losses.forget_saves(n);
+        self.holes.forget(n);
     }
 
     /// Observes a message that an actor sends.
@@ -77,6 +81,9 @@ impl Observers {
             cover_repair(view, place.keyspace, key);
         }
         losses::observe_rebuilding_replica(view, n, envelope);
+        if envelope.from.role == Role::Replica {
+            self.holes.observe_reply(view, n, envelope);
+        }
         if !view.oracle.initial.linearizable.is_empty() {
             self.consensus.observe_message(view, n, envelope);
         }

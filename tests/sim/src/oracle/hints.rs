@@ -64,7 +64,7 @@ impl Oracle {
     }
 
     /// Records that a node has lost its hint for a key.
-    fn lose_hint(&mut self, node: usize, slot: usize) {
+    pub(super) fn lose_hint(&mut self, node: usize, slot: usize) {
         for write in self.slots[slot].writes.clone() {
             self.writes[write].hinted_at.retain(|keeper| *keeper != node);
         }

@@ -1,5 +1,6 @@
 //! Tracks data loss on replicas, and its effect on the guarantees of acknowledged writes.
 
+use super::holes::NodeHoles;
 use super::{DirectoryState, Oracle, Stored, WriteOutcome};
 use anser_machine::Lsn;
 use anser_model::{KeyState, PartitionId};
@@ -77,6 +78,10 @@ impl Oracle {
     /// Records the loss of a node's data directory.
     pub fn lose_directory(&mut self, node: usize) {
         self.stores[node].lose_all();
+        self.holes[node] = NodeHoles::default();
+        self.attrition
+            .wiped
+            .extend((0..self.initial.partitions).map(|partition| (node, PartitionId(partition))));
         self.lose_all_hints(node, false);
         for slot in 0..self.slots.len() {
             if self.slots[slot].nodes.contains(&node) {
@@ -111,29 +116,42 @@ impl Oracle {
     /// majority, and now lacks.
     pub fn rebuilt(&mut self, node: usize, partition: PartitionId) -> Vec<usize> {
         self.lost[node].remove(&partition);
-        let mut unknown = Vec::new();
-        for slot in 0..self.slots.len() {
-            if self.slots[slot].partition() != partition || !self.slots[slot].nodes.contains(&node) {
-                continue;
-            }
-            self.renew_guarantees(node, slot);
-            let replicas = self.slots[slot].nodes.len();
-            unknown.extend(self.slots[slot].writes.iter().copied().filter(|write| {
-                let written = &self.writes[*write];
-                let majority =
-                    matches!(written.outcome, WriteOutcome::Acked { needed, .. } if 2 * needed > replicas);
-                let guaranteed = majority && written.held_by.contains(&node);
-                guaranteed && !self.knows_of(self.counted(node, slot), *write)
-            }));
+        self.attrition.wiped.remove(&(node, partition));
+        let slots = (0..self.slots.len()).filter(|slot| self.slots[*slot].partition() == partition);
+        let slots: Vec<usize> = slots.collect();
+        slots.into_iter().flat_map(|slot| self.restored(node, slot)).collect()
+    }
+
+    /// Like [`Oracle::rebuilt`], for one key. Does nothing unless the node now serves the key as a replica.
+    pub(super) fn restored(&mut self, node: usize, slot: usize) -> Vec<usize> {
+        if !self.slots[slot].nodes.contains(&node) || self.is_missing(node, slot) {
+            return Vec::new();
         }
-        unknown
+        self.renew_guarantees(node, slot);
+        let replicas = self.slots[slot].nodes.len();
+        let is_unknown = |write: &usize| {
+            let written = &self.writes[*write];
+            let majority =
+                matches!(written.outcome, WriteOutcome::Acked { needed, .. } if 2 * needed > replicas);
+            let guaranteed = majority && written.held_by.contains(&node);
+            guaranteed && !self.knows_of(self.counted(node, slot), *write)
+        };
+        self.slots[slot].writes.iter().copied().filter(is_unknown).collect()
+    }
+
+    /// Whether an acknowledged write may be gone, because every node that held it has lost its data. That is
+    /// no excuse for a write on a majority of several replicas, which each rebuild must restore.
+    pub fn may_be_lost(&self, write: usize) -> bool {
+        let written = &self.writes[write];
+        let replicas = self.slots[written.slot].nodes.len();
+        let is_guaranteed = matches!(written.outcome, WriteOutcome::Acked { needed, .. } if replicas > 1 && 2 * needed > replicas);
+        !is_guaranteed && written.kept_by.is_empty() && written.hinted_at.is_empty()
     }
 
     /// Whether a node's replica is serving although it holds neither a write nor one that superseded it.
     pub fn serves_without(&self, node: usize, write: usize) -> bool {
         let slot = self.writes[write].slot;
-        let is_lost = self.lost[node].contains_key(&self.slots[slot].partition());
-        let answers = !is_lost && self.directories[node] != DirectoryState::Stale;
+        let answers = !self.is_missing(node, slot) && self.directories[node] != DirectoryState::Stale;
         answers && !self.knows_of(self.stores[node].durable(slot), write)
     }
 
@@ -144,7 +162,7 @@ impl Oracle {
 
     /// Records that a replica no longer holds a key's acknowledged writes. A write acknowledged by less than
     /// a majority may have no holder left, and then no read has to find it.
-    fn weaken_guarantees(&mut self, node: usize, slot: usize) {
+    pub(super) fn weaken_guarantees(&mut self, node: usize, slot: usize) {
         self.weaken_guarantees_of(node, slot, self.slots[slot].writes.clone());
     }
 

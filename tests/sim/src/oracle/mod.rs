@@ -4,10 +4,12 @@
 //! Nodes, writes and keys are identified by index. The index of a key under test is called its *slot*.
 
 pub(crate) mod collections;
+mod gaps;
 mod gc;
 mod guarantees;
 mod hints;
 mod history;
+mod holes;
 pub(crate) mod keys;
 mod losses;
 mod registers;
@@ -29,6 +31,7 @@ use anser_model::{
 };
 use anser_storage::StoreKey;
 use bytes::Bytes;
+pub(crate) use gaps::{Cause, Gap};
 pub(crate) use guarantees::{Guarantee, min_required};
 pub(crate) use history::{KeyHistory, WriteHistory, WriteOutcome};
 pub(crate) use losses::Loss;
@@ -97,6 +100,8 @@ pub(crate) struct Oracle {
     pub directories: Vec<DirectoryState>,
     /// Each node's partitions that have lost their data, and are not rebuilt yet.
     pub lost: Vec<BTreeMap<PartitionId, Loss>>,
+    pub holes: Vec<holes::NodeHoles>,
+    pub attrition: gaps::Attrition,
 }
 
 /// The effects of one mint.
@@ -169,6 +174,8 @@ impl Oracle {
             stores: (0..nodes).map(|_| NodeStore::new(slots.len())).collect(),
             directories: vec![DirectoryState::Intact; nodes],
             lost: vec![BTreeMap::new(); nodes],
+            holes: (0..nodes).map(|_| holes::NodeHoles::default()).collect(),
+            attrition: gaps::Attrition::default(),
             slots,
             writes: Vec::new(),
             appends: 0,
@@ -234,9 +241,8 @@ impl Oracle {
 
     /// The replicas of a key that are intact and not rebuilding.
     pub fn intact_replicas(&self, slot: usize) -> impl Iterator<Item = usize> + '_ {
-        let partition = self.slots[slot].partition();
         let intact = move |node: &usize| {
-            self.directories[*node] == DirectoryState::Intact && !self.lost[*node].contains_key(&partition)
+            self.directories[*node] == DirectoryState::Intact && !self.is_missing(*node, slot)
         };
         self.slots[slot].nodes.iter().copied().filter(intact)
     }
@@ -254,6 +260,7 @@ impl Oracle {
             && !self.may_have_sole_replicas
             && self.directories.iter().all(|directory| *directory == DirectoryState::Intact)
             && self.lost.iter().all(BTreeMap::is_empty)
+            && self.holes.iter().all(holes::NodeHoles::is_empty)
             && !self.lacks_removed_replicas()
     }
 

@@ -8,6 +8,12 @@ use std::sync::Arc;
 impl Oracle {
     /// Switches to a newer ring record, and returns the slots whose replica sets have changed.
     pub fn follow(&mut self, record: &Arc<Record>) -> Vec<usize> {
+        // The removal of a replaced member gives up its hints.
+        for replaced in self.newest.replaced_members().collect::<Vec<_>>() {
+            if record.entry(&replaced).is_none() {
+                self.lose_all_hints(self.node(&replaced), false);
+            }
+        }
         self.newest = Arc::clone(record);
         for node in 0..self.lost.len() {
             // A node need not rebuild a partition that it no longer holds.
@@ -67,7 +73,7 @@ impl Oracle {
             let knows = |node: &usize| self.knows(self.counted(*node, slot), write);
             let kept_by: Vec<usize> = set.iter().copied().filter(knows).collect();
             let hinted_at: Vec<usize> = self.others(slot).filter(knows).collect();
-            let is_lost = |node: &usize| self.lost[*node].contains_key(&self.slots[slot].partition());
+            let is_lost = |node: &usize| self.is_missing(*node, slot);
             let had =
                 |node: &usize| self.stores[*node].durable_history(slot).any(|state| self.knows(state, write));
             let had_it: Vec<usize> =

@@ -182,6 +182,28 @@ impl NodeStore {
         }
     }
 
+    /// Records the loss of a key's durable state, and returns it. Unsynced states remain.
+    pub fn lose_durable(&mut self, slot: usize) -> Stored {
+        let lost = self.durable[slot].take();
+        self.former[slot].extend(lost.iter().map(|(_, state)| state.clone()));
+        if !self.has_pending(slot) {
+            self.reset_memory(slot);
+        }
+        lost
+    }
+
+    /// Undoes [`NodeStore::lose_durable`], unless the key has a later state.
+    pub fn regain_durable(&mut self, slot: usize, lsn: Lsn, state: Rc<KeyState>) {
+        self.keep(lsn, slot, state);
+        if !self.has_pending(slot) {
+            self.reset_memory(slot);
+        }
+    }
+
+    fn has_pending(&self, slot: usize) -> bool {
+        self.pending.values().flatten().any(|(_, of, _)| *of == slot)
+    }
+
     /// Forgets what the log held for a key, before it is replayed again.
     pub fn reset_log(&mut self, slot: usize) {
         self.in_log[slot] = None;

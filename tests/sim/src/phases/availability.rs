@@ -69,7 +69,6 @@ pub(crate) fn do_all(world: &mut World, intents: Vec<Intent>) {
 
 /// Reads every register, writes it with a retry as if the first reply were lost, and reads it again.
 fn check_registers_available(world: &mut World) {
-    let Some(c) = world.cluster.clients.iter().position(|client| client.registers.is_some()) else { return };
     let slots = world.cluster.oracle.register_slots();
     let events = world.cluster.oracle.registers.history.len();
     let script = slots.flat_map(|slot| {
@@ -80,6 +79,12 @@ fn check_registers_available(world: &mut World) {
             ..RegisterIntent::new(slot, command, HEALED_TIMEOUT_US)
         })
     });
+    do_all_on_registers(world, script.collect());
+}
+
+/// Runs operations on the first client of registers, if there is one, within a time limit.
+pub(super) fn do_all_on_registers(world: &mut World, script: Vec<RegisterIntent>) {
+    let Some(c) = world.cluster.clients.iter().position(|client| client.registers.is_some()) else { return };
     let client = world.cluster.clients[c].registers.as_mut().expect("a client of registers");
     client.script.extend(script);
     let bound = HEALED_TIMEOUT_US * (client.script.len() as u64 + 1);

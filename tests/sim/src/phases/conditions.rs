@@ -43,8 +43,9 @@ pub(super) fn not_rebuilt(cluster: &Cluster) -> String {
     let describe = |n: usize| {
         let joining = cluster.nodes[n].summaries.iter().map(|(shard, summary)| (*shard, &summary.joining));
         format!(
-            "node {n} is rebuilding {:?}, lost {:?}",
+            "node {n} is rebuilding {:?}, has {} holes, lost {:?}",
             joining.collect::<Vec<_>>(),
+            cluster.nodes[n].summaries.values().map(|summary| summary.holes).sum::<u32>(),
             cluster.oracle.lost[n].keys()
         )
     };
@@ -53,12 +54,14 @@ pub(super) fn not_rebuilt(cluster: &Cluster) -> String {
 
 /// Whether all replicas on all members are serving.
 pub(super) fn all_are_rebuilt(cluster: &Cluster) -> bool {
-    let full = |n: usize| {
-        let summary = &cluster.nodes[n].summaries;
-        let answers = |summary: &Arc<ReplicaSummary>| summary.joining.is_empty() && summary.gone.is_empty();
+    let full = |node: &Node| {
+        let summary = &node.summaries;
+        let answers = |summary: &Arc<ReplicaSummary>| {
+            summary.joining.is_empty() && summary.gone.is_empty() && summary.holes == 0
+        };
         summary.len() == SHARDS as usize && summary.values().all(answers)
     };
-    cluster.oracle.members().into_iter().all(full) && cluster.oracle.lost.iter().all(|lost| lost.is_empty())
+    cluster.member_nodes().all(full) && cluster.oracle.lost.iter().all(|lost| lost.is_empty())
 }
 
 pub(super) fn hints_are_delivered(cluster: &Cluster) -> Result<(), String> {

@@ -33,6 +33,9 @@ pub(crate) fn init_cluster(world: &mut World) {
     world.require(Invariant::ViewsAgree, INIT_US, |cluster| {
         cluster.initialized.iter().all(|initialized| *initialized) && conditions::views_agree(cluster).is_ok()
     });
+    if world.cluster.profile.is_unattended {
+        world.require(Invariant::UpgradesComplete, INIT_US, conditions::all_are_upgraded);
+    }
     if world.cluster.profile.has_groups {
         create_grouped(world);
         watches::assign(&mut world.cluster);

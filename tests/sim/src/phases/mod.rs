@@ -9,6 +9,7 @@ mod expiry;
 pub(crate) mod init;
 mod races;
 mod recovery;
+mod unattended;
 mod watches;
 
 use crate::job::Job;
@@ -61,20 +62,31 @@ pub fn situations() -> impl Iterator<Item = &'static str> {
 }
 
 fn run_phases(world: &mut World) {
-    let phases: [fn(&mut World); 8] = [
-        init::init_cluster,
-        run_faults,
-        recovery::recover,
+    run_each(world, &[init::init_cluster, run_faults]);
+    if world.cluster.profile.is_unattended {
+        run_each(world, &[unattended::heal]);
+        if unattended::is_stuck(&world.cluster) {
+            return run_each(world, &[unattended::check_stuck]);
+        }
+        run_each(world, &[unattended::converge]);
+    } else {
+        run_each(world, &[recovery::recover]);
+    }
+    let final_checks: [fn(&mut World); 5] = [
         channels::check_channels,
         watches::check_watches,
         collections::check_collections,
         availability::check_availability,
         availability::check_final_state,
     ];
+    run_each(world, &final_checks);
+}
+
+/// Runs phases until an invariant is violated.
+fn run_each(world: &mut World, phases: &[fn(&mut World)]) {
     for phase in phases {
-        phase(world);
-        if world.cluster.recorder.violation().is_some() {
-            return;
+        if world.cluster.recorder.violation().is_none() {
+            phase(world);
         }
     }
 }

@@ -7,14 +7,15 @@ use crate::invariants::{removed_nodes_stay_out, stale_directories_are_detected, 
 use crate::kernel::{MS, SECOND, true_wall_ms};
 use crate::observers::merkle;
 use crate::operator;
-use crate::oracle::DirectoryState;
+use crate::oracle::{Cause, DirectoryState};
 use crate::recorder::Invariant;
 use crate::rng::SimRng;
 use crate::world::World;
-use anser_model::ring::MemberState;
+use anser_model::PartitionId;
+use anser_model::ring::{Keyspace, MemberState};
 
 /// Time limit for membership views to agree after the faults end.
-const AGREEMENT_US: u64 = 40 * SECOND;
+pub(super) const AGREEMENT_US: u64 = 40 * SECOND;
 /// Time limit for all nodes to adopt the newest protocol version. A save to a full disk is retried after a
 /// minute.
 const UPGRADE_US: u64 = 70 * SECOND;
@@ -56,13 +57,23 @@ pub(super) fn recover(world: &mut World) {
     world.cluster.recorder.verify(Invariant::ViewsAgree, agreed);
     await_stale_detection(world);
     await_rebuilt(world);
+    await_scrub(world);
     replace_corrupt(world);
     await_moved(world);
+    await_removed_nodes(world);
+    world.require(Invariant::UpgradesComplete, UPGRADE_US, conditions::all_are_upgraded);
+    skew_clock(world);
+    converge(world);
+}
+
+pub(super) fn await_removed_nodes(world: &mut World) {
     world.require_ok(Invariant::RemovedNodesStayOut, AGREEMENT_US, |cluster| {
         removed_nodes_stay_out::check_end(&conditions::removed_that_serve(cluster))
     });
-    world.require(Invariant::UpgradesComplete, UPGRADE_US, conditions::all_are_upgraded);
-    skew_clock(world);
+}
+
+/// Stops the clients, and requires the replicas to converge and to collect their tombstones.
+pub(super) fn converge(world: &mut World) {
     abandon_transaction(&mut world.cluster);
     // The watches continue, since they must not hinder convergence or tombstone GC.
     let readers = world.cluster.readers.iter_mut().filter(|reader| reader.watch.is_none());
@@ -185,7 +196,22 @@ fn replace_stopped(world: &mut World) {
     }
 }
 
-/// Replaces each disk with undetected corruption, and waits for the rebuild.
+/// Requires the nodes to find and repair the damage in their tables, unless it may lie in a sole replica.
+fn await_scrub(world: &mut World) {
+    world.require_ok(Invariant::HealingCompletes, REBUILD_US, |cluster| {
+        let record = &cluster.oracle.newest;
+        let is_sole =
+            |keyspace: &Keyspace| record.placement.replicas(&keyspace.replicas, PartitionId(0)).count() == 1;
+        let has_sole_replicas = cluster.oracle.may_have_sole_replicas || record.keyspaces.iter().any(is_sole);
+        match cluster.gaps().iter().find(|gap| matches!(gap.cause, Cause::Damage | Cause::Hole)) {
+            Some(gap) if !has_sole_replicas => Err(format!("{gap:?} remains")),
+            Some(_) | None => Ok(()),
+        }
+    });
+    await_rebuilt(world);
+}
+
+/// Replaces each disk with corruption that only a restart would find, and waits for the rebuild.
 fn replace_corrupt(world: &mut World) {
     world.cluster.refresh_directories();
     for n in 0..world.cluster.nodes.len() {

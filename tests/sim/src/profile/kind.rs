@@ -66,6 +66,14 @@ pub(crate) enum Kind {
     StaleDirectory,
     /// Stored data is corrupted by a flipped bit or a zeroed range.
     FlippedBits,
+    /// Bits flip in the SSTables or value tables of one or more nodes, even if others have lost data.
+    BitRot,
+    /// A machine dies for good, even if others have lost data.
+    Death,
+    /// A node restarts with an empty data directory, even if others have lost data.
+    Wipe,
+    /// A new machine joins in the place of a dead one.
+    Join,
     /// A disk is full for a while.
     FullDisk,
     /// A node is notified that its disk is low on space.
@@ -142,6 +150,10 @@ impl Kind {
             | Kind::LostDirectory
             | Kind::StaleDirectory
             | Kind::FlippedBits
+            | Kind::BitRot
+            | Kind::Death
+            | Kind::Wipe
+            | Kind::Join
             | Kind::FullDisk
             | Kind::LowDiskSpace
             | Kind::Swizzle
@@ -174,6 +186,9 @@ impl Kind {
             | Kind::LostDirectory
             | Kind::StaleDirectory
             | Kind::FlippedBits
+            | Kind::BitRot
+            | Kind::Death
+            | Kind::Wipe
             | Kind::FullDisk
             | Kind::Swizzle
             | Kind::Upgrade => true,
@@ -197,6 +212,7 @@ impl Kind {
             | Kind::ChangeReplication
             | Kind::ChangeRegisterReplicas
             | Kind::ChangeMembers
+            | Kind::Join
             | Kind::LongPartition => false,
         }
     }

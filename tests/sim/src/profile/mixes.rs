@@ -376,6 +376,19 @@ pub(super) const TYPES: &[(Kind, u64)] = &[
     (Kind::Upgrade, 2_000),
     (Kind::Stutter, 20_000),
 ];
+/// Faults that nobody repairs. A slow disk makes a repair last long enough to meet the next fault.
+pub(super) const UNATTENDED: &[(Kind, u64)] = &[
+    (Kind::BitRot, 700),
+    (Kind::Death, 3_500),
+    (Kind::Wipe, 6_000),
+    (Kind::Join, 600),
+    (Kind::Crash, 4_000),
+    (Kind::PowerLoss, 40_000),
+    (Kind::Panic, 3_000),
+    (Kind::SlowDisk, 3_000),
+    (Kind::OneWay, 6_000),
+    (Kind::Partition, 20_000),
+];
 /// Slowdowns admit no other fault.
 pub(super) const SLOWDOWNS: &[(Kind, u64)] = &[(Kind::Slowdown, 700)];
 pub(super) const STALE_DIRECTORIES: &[(Kind, u64)] =

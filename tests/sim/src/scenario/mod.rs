@@ -131,6 +131,7 @@ impl Scenario {
             has_types: false,
             has_groups: false,
             has_collections: false,
+            is_unattended: false,
             slow_sync_ms: None,
             faults: &[],
         };

@@ -9,6 +9,7 @@ use crate::recorder::{Invariant, Situation};
 use anser_machine::{DirectoryTrust, DiskRequest, Fact, Feedback, Lsn};
 use anser_model::PartitionId;
 use anser_storage::group_of;
+use std::collections::BTreeSet;
 
 /// Whether a replica actor serves a partition.
 fn is_of(actor: usize, partition: PartitionId) -> bool {
@@ -69,6 +70,7 @@ pub(crate) fn observe_loss_report(oracle: &mut Oracle, n: usize, fact: &Fact) {
     let is_lost = |partition: PartitionId| match fact {
         Fact::ReplicasChanged { shard, copies } => {
             copies.joining.contains(&partition)
+                || copies.hole_partitions.contains(&partition)
                 || copies.gone.iter().any(|tree| tree.partition == partition)
                 || (u32::from(partition.0) % SHARDS == *shard
                     && copies.losses.contains_key(&group_of(partition)))
@@ -79,11 +81,23 @@ pub(crate) fn observe_loss_report(oracle: &mut Oracle, n: usize, fact: &Fact) {
     writers_in(oracle, n, is_lost).for_each(|writer| writer.may_be_discarded = true);
 }
 
+/// Observes the partitions in which node `n` has opened holes. Their writer IDs must end, unless a crash
+/// undoes the holes before they are recorded.
+pub(crate) fn observe_holes(oracle: &mut Oracle, n: usize, partitions: &BTreeSet<PartitionId>) {
+    for writer in writers_in(oracle, n, |partition| partitions.contains(&partition)) {
+        writer.is_dropping = true;
+        writer.may_be_discarded = true;
+    }
+}
+
 /// Observes a disk completion.
 pub(crate) fn observe_typed_feedback(view: &mut View<'_>, n: usize, actor: usize, feedback: &Feedback) {
     let is_dropped = |partition: PartitionId| match feedback {
         Feedback::TreesDropped { trees } => trees.iter().any(|tree| tree.partition == partition),
         Feedback::Wiped { group } => is_of(actor, partition) && group_of(partition) == *group,
+        Feedback::GroupRepaired { repair, .. } => {
+            is_of(actor, partition) && repair.partitions.contains(&partition)
+        }
         _ => false,
     };
     writers_in(view.oracle, n, is_dropped).for_each(|writer| writer.has_lost_data |= writer.is_dropping);

@@ -1,0 +1,59 @@
+//! Collects the gaps in the replica sets from the machines and their disks.
+
+use super::Cluster;
+use crate::actor::SHARDS;
+use crate::disk::{Damage, FIRST_SHARD};
+use crate::node::Presence;
+use crate::oracle::{Cause, Gap};
+use anser_model::PartitionId;
+
+impl Cluster {
+    /// The gaps that exist now, whether or not a node has found them.
+    pub fn gaps(&self) -> Vec<Gap> {
+        let mut gaps = Vec::new();
+        for n in self.oracle.members() {
+            if self.nodes[n].presence == Presence::Gone {
+                gaps.extend(self.gaps_of_node(n, Cause::Death));
+                continue;
+            }
+            let lost = self.oracle.lost[n].keys();
+            gaps.extend(lost.map(|partition| Gap::of_partition(n, *partition, Cause::Wipe)));
+            for damage in self.nodes[n].disk.damage().iter().filter(|damage| !self.is_known(n, damage)) {
+                let cause = if damage.is_obsolete { Cause::ObsoleteDamage } else { Cause::Damage };
+                let parts = self.oracle.gaps_in(n, &damage.span, cause).into_iter();
+                gaps.extend(parts.filter(|gap| u32::from(gap.partition.0) % SHARDS == damage.shard));
+            }
+            // These were checked to lie within bad blocks, which a compaction may have replaced since.
+            for (partition, span) in self.oracle.holes[n].shards.values().flatten() {
+                let parts = self.oracle.gaps_in(n, span, Cause::Hole).into_iter();
+                gaps.extend(parts.filter(|gap| gap.partition == *partition));
+            }
+        }
+        gaps
+    }
+
+    /// Whether a running shard has opened holes for a bad block. The block stays on the disk until all
+    /// holes of its SSTable are filled, but a filled hole is no gap.
+    fn is_known(&self, n: usize, damage: &Damage) -> bool {
+        let node = &self.nodes[n];
+        let shard = node.replica(FIRST_SHARD + damage.shard as usize);
+        node.serving.get(&damage.shard) == Some(&true)
+            && shard.is_some_and(|shard| node.disk.blocks_of(shard.damaged_tables()).contains(&damage.block))
+    }
+
+    /// The gaps of a node that has lost all its replicas.
+    pub fn gaps_of_node(&self, n: usize, cause: Cause) -> impl Iterator<Item = Gap> + '_ {
+        let partitions = (0..self.oracle.newest.partitions).map(PartitionId);
+        let held = partitions.filter(move |partition| self.oracle.holds(n, *partition));
+        held.map(move |partition| Gap::of_partition(n, partition, cause))
+    }
+
+    /// Records the partitions whose gaps lack sources now. Called after each fault and each ring change.
+    pub fn note_blocked_partitions(&mut self) {
+        for gap in self.oracle.unhealable(&self.gaps()) {
+            if self.oracle.attrition.blocked.insert(gap.partition) {
+                self.recorder.log(|| format!("too few sources are left for {gap:?}"));
+            }
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! Bit rot in SSTables and value tables, and the keys that it has really damaged.
+//!
+//! The extent of the damage follows from the stored bytes alone, so it does not depend on what the node has
+//! found or reported.
+
+use super::Disk;
+use crate::rng::SimRng;
+use anser_machine::{DamagedTable, Group, TableId};
+use anser_model::{KeyspaceId, PartitionId};
+use anser_storage::store::row::{self, ROW_CHUNKS, RowReader};
+use anser_storage::store::{TableEntry, TreeName, TreeStore, recovery};
+use anser_storage::table::{Head, Table, block, chunk};
+use anser_storage::{group_of, partitions_of};
+use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+/// The start of a store key: its partition, keyspace and hash position.
+pub(crate) type Position = [u8; 10];
+/// A range of positions.
+pub(crate) type Span = RangeInclusive<Position>;
+
+/// The first position whose keys start with `prefix`, or with its first ten bytes.
+pub(crate) fn position_of(prefix: &[u8]) -> Position {
+    padded(prefix, 0)
+}
+
+/// All positions that start with `prefix`.
+pub(crate) fn span_of(prefix: &[u8]) -> Span {
+    padded(prefix, 0)..=padded(prefix, u8::MAX)
+}
+
+fn padded(prefix: &[u8], padding: u8) -> Position {
+    std::array::from_fn(|at| prefix.get(at).copied().unwrap_or(padding))
+}
+
+/// A block of an SSTable or a value table, or the metadata that starts at this chunk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Block {
+    pub table: TableId,
+    pub number: u32,
+}
+
+/// The keys of one shard that a bad block may hold.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Damage {
+    pub shard: u32,
+    pub block: Block,
+    pub span: Span,
+    /// Whether it is a value that a newer entry has replaced, and that no read needs.
+    pub is_obsolete: bool,
+}
+
+/// The part of a table in which a bit flips.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RotSite {
+    /// A block of an SSTable.
+    Block,
+    /// A block of a value table, to which a head refers.
+    Value,
+    /// The metadata of an SSTable.
+    Index,
+}
+
+/// A flipped bit.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rot {
+    pub block: Block,
+    offset: usize,
+    bit: u8,
+}
+
+/// The result of looking a key up in the SSTables.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Found {
+    Nothing,
+    State(Bytes),
+    /// The lookup reaches a bad block.
+    Spoiled,
+}
+
+fn index_block(entry: &TableEntry) -> Block {
+    Block { table: TableId(entry.id), number: entry.meta_at }
+}
+
+fn value_block(head: &Head) -> Block {
+    Block { table: head.location().table, number: head.location().block }
+}
+
+fn open_table(trees: &impl TreeStore, entry: &TableEntry) -> Table {
+    let id = TableId(entry.id);
+    let mut rows = RowReader::of(id);
+    let get = |number| Ok::<_, chunk::BadChunk>(rows.chunk(trees, number).expect("a simulated read"));
+    let (meta, _) = chunk::join(id, entry.meta_at, get).expect("a listed SSTable has metadata");
+    Table::open(id, meta).expect("valid metadata")
+}
+
+fn read(trees: &impl TreeStore, at: Block) -> Bytes {
+    recovery::read_block(trees, at.table, at.number).expect("a block as it was written")
+}
+
+/// The keys and heads of an SSTable.
+fn heads(trees: &impl TreeStore, table: &Table) -> Vec<(Bytes, Head)> {
+    let blocks = table.blocks().map(|number| read(trees, Block { table: table.id(), number }));
+    let entries = blocks.flat_map(|content| block::entries(&content).expect("a valid block"));
+    entries.filter_map(|(key, entry)| Some((key, Head::decode(&entry)?))).collect()
+}
+
+impl Disk {
+    /// Flips a random bit at a site, if the disk has one.
+    pub(crate) fn rot(&mut self, site: RotSite, rng: &mut SimRng) -> Option<Rot> {
+        let entry = self.manifest.tables.get(rng.index(self.manifest.tables.len().max(1)))?;
+        let written = self.trees.originals();
+        let table = open_table(&written, entry);
+        let blocks: Vec<Block> = match site {
+            RotSite::Block => table.blocks().map(|number| Block { table: table.id(), number }).collect(),
+            RotSite::Value => heads(&written, &table).iter().map(|(_, head)| value_block(head)).collect(),
+            RotSite::Index => vec![index_block(entry)],
+        };
+        let block = *blocks.get(rng.index(blocks.len().max(1)))?;
+        let row = written.get(TreeName::Table(block.table), &row_key(block)).ok()??;
+        // The length of the chunk may be hit too, which spoils the rest of the row.
+        let mut bounds = row::begins(&row).chain([row.len()]).skip((block.number % ROW_CHUNKS) as usize);
+        let from = bounds.next()?;
+        let to = bounds.next()?;
+        let rot = Rot { block, offset: from + rng.index(to - from), bit: 1 << rng.below(8) };
+        self.flip(rot);
+        self.was_corrupted = true;
+        Some(rot)
+    }
+
+    /// A random block of an SSTable, with the shard and the group that own it.
+    pub(crate) fn random_block(&self, rng: &mut SimRng) -> Option<(u32, Group, Block)> {
+        let entry = self.manifest.tables.get(rng.index(self.manifest.tables.len().max(1)))?;
+        let table = open_table(&self.trees.originals(), entry);
+        let number = table.block_at(rng.index(table.block_count()))?;
+        Some((entry.shard, entry.group, Block { table: table.id(), number }))
+    }
+
+    /// Flips a bit. A second call restores it.
+    pub(crate) fn flip(&self, rot: Rot) {
+        self.trees.flip(TreeName::Table(rot.block.table), &row_key(rot.block), rot.offset, rot.bit);
+    }
+
+    /// Whether a block differs from what was written.
+    pub(crate) fn is_rotten(&self, at: Block) -> bool {
+        if !self.trees.is_corrupt(TreeName::Table(at.table)) {
+            return false;
+        }
+        let mut rows = RowReader::of(at.table);
+        let get =
+            |number| Ok::<_, chunk::BadChunk>(rows.chunk(&self.trees, number).expect("a simulated read"));
+        chunk::join(at.table, at.number, get).is_err()
+    }
+
+    /// Whether the manifest lists a table.
+    pub(crate) fn lists(&self, table: TableId) -> bool {
+        self.manifest.lists(TreeName::Table(table))
+    }
+
+    /// The bad blocks that a shard reports, in the SSTables that are still listed.
+    pub(crate) fn blocks_of(&self, damaged: &[DamagedTable]) -> BTreeSet<Block> {
+        let mut blocks = BTreeSet::new();
+        for entry in &self.manifest.tables {
+            let Some(table) = damaged.iter().find(|table| table.id.0 == entry.id) else { continue };
+            blocks.extend(table.is_index_lost.then(|| index_block(entry)));
+            blocks.extend(table.blocks.iter().map(|&(table, number)| Block { table, number }));
+        }
+        blocks
+    }
+
+    /// The damage in the listed tables.
+    pub(crate) fn damage(&self) -> Vec<Damage> {
+        let is_corrupt = |table: TableId| self.trees.is_corrupt(TreeName::Table(table));
+        let is_affected = |entry: &&TableEntry| {
+            is_corrupt(TableId(entry.id)) || entry.value_tables.iter().any(|(table, _)| is_corrupt(*table))
+        };
+        let affected = self.manifest.tables.iter().filter(is_affected);
+        affected.flat_map(|entry| self.damage_in(entry, &|block| self.is_rotten(block))).collect()
+    }
+
+    /// The damage that the given blocks cause in the listed tables, if they are bad.
+    pub(crate) fn damage_of(&self, is_bad: &dyn Fn(Block) -> bool) -> Vec<Damage> {
+        self.manifest.tables.iter().flat_map(|entry| self.damage_in(entry, is_bad)).collect()
+    }
+
+    fn damage_in(&self, entry: &TableEntry, is_bad: &dyn Fn(Block) -> bool) -> Vec<Damage> {
+        let shard = entry.shard;
+        let in_span = |block: Block, span: Span| Damage { shard, block, span, is_obsolete: false };
+        if is_bad(index_block(entry)) {
+            let spans = partitions_of(entry.group).map(|partition| span_of(&partition.0.to_be_bytes()));
+            return spans.map(|span| in_span(index_block(entry), span)).collect();
+        }
+        let written = self.trees.originals();
+        let table = open_table(&written, entry);
+        let mut damage = Vec::new();
+        for (position, number) in table.blocks().enumerate() {
+            let block = Block { table: table.id(), number };
+            if is_bad(block) {
+                let from = table.separator_at(position).expect("a block has a separator");
+                let to = table.separator_at(position + 1).unwrap_or(table.range().1);
+                damage.push(in_span(block, position_of(from)..=position_of(to)));
+            }
+        }
+        for (key, head) in heads(&written, &table) {
+            if is_bad(value_block(&head)) {
+                let is_obsolete = self.find(shard, &key, &|at| at == value_block(&head)) != Found::Spoiled;
+                damage.push(Damage { shard, block: value_block(&head), span: span_of(&key), is_obsolete });
+            }
+        }
+        damage
+    }
+
+    /// Looks a store key up in a shard's SSTables, newest first.
+    pub(crate) fn find(&self, shard: u32, key: &[u8], is_bad: &dyn Fn(Block) -> bool) -> Found {
+        let partition = PartitionId(u16::from_be_bytes([key[0], key[1]]));
+        let keyspace = KeyspaceId(u32::from_be_bytes([key[2], key[3], key[4], key[5]]));
+        let rank = partitions_of(group_of(partition)).position(|other| other == partition).unwrap_or(0);
+        let is_dropped = |entry: &TableEntry| {
+            self.manifest.dropped_in(entry).get(&keyspace).is_some_and(|bits| bits >> rank & 1 == 1)
+        };
+        let mut entries: Vec<&TableEntry> = self.manifest.tables_of(shard).collect();
+        entries.retain(|entry| entry.group == group_of(partition) && !is_dropped(entry));
+        entries.sort_by_key(|entry| std::cmp::Reverse((entry.age, entry.id)));
+        let mut results = entries.into_iter().map(|entry| self.find_in(entry, key, is_bad));
+        results.find(|found| *found != Found::Nothing).unwrap_or(Found::Nothing)
+    }
+
+    fn find_in(&self, entry: &TableEntry, key: &[u8], is_bad: &dyn Fn(Block) -> bool) -> Found {
+        if is_bad(index_block(entry)) {
+            return Found::Spoiled;
+        }
+        let written = self.trees.originals();
+        let table = open_table(&written, entry);
+        let Some(number) = table.block_of(key).filter(|_| table.may_contain(key)) else {
+            return Found::Nothing;
+        };
+        let mut at = Block { table: table.id(), number };
+        // The second round follows a head to its value.
+        for _ in 0..2 {
+            if is_bad(at) {
+                return Found::Spoiled;
+            }
+            let Some(stored) = block::search(&read(&written, at), key).expect("a valid block") else { break };
+            match Head::decode(&stored) {
+                Some(head) => at = value_block(&head),
+                None => return Found::State(stored),
+            }
+        }
+        Found::Nothing
+    }
+}
+
+/// The key of the row that holds a block's first chunk.
+fn row_key(at: Block) -> [u8; 4] {
+    (at.number - at.number % ROW_CHUNKS).to_be_bytes()
+}

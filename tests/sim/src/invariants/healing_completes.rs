@@ -1,0 +1,43 @@
+//! I-130: without an operator, every gap in a replica set closes in bounded time. The exception is a
+//! partition in which the faults have left a gap without enough sources. Its replicas then raise an alert.
+
+use crate::actor::SHARDS;
+use crate::node::Node;
+use crate::oracle::{Cause, Gap, Oracle};
+
+/// Checks the gaps that remain.
+pub(crate) fn check(oracle: &Oracle, nodes: &[Node], gaps: &[Gap]) -> Result<(), String> {
+    let stuck = oracle.unhealable(gaps);
+    let shard_of = |gap: &Gap| u32::from(gap.partition.0) % SHARDS;
+    for gap in gaps {
+        let summary = nodes[gap.node].summaries.get(&shard_of(gap));
+        let is_stuck_hole_of_shard = |other: &Gap| {
+            other.cause == Cause::Hole && other.node == gap.node && shard_of(other) == shard_of(gap)
+        };
+        let flaw = match gap.cause {
+            Cause::ObsoleteDamage => continue,
+            // A group's older SSTables are not scrubbed while one of them awaits its repair.
+            Cause::Damage if stuck.iter().any(is_stuck_hole_of_shard) => continue,
+            Cause::Damage => "was not found",
+            // A replacement that waits for a hole keeps its slot, and the guard reports that.
+            Cause::Death
+                if stuck.iter().any(|other| other.cause == Cause::Death && other.node != gap.node) =>
+            {
+                continue;
+            }
+            _ if !stuck.contains(gap) => "has enough sources, but remains",
+            _ if !oracle.attrition.blocked.contains(&gap.partition) => {
+                "has too few sources, although the faults had left enough"
+            }
+            Cause::Hole if !summary.is_some_and(|summary| summary.stuck_holes.contains(&gap.partition)) => {
+                "has too few sources, but raises no alert"
+            }
+            Cause::Wipe if summary.is_none_or(|summary| summary.waiting == 0) => {
+                "has too few sources, but is not reported as waiting"
+            }
+            Cause::Hole | Cause::Wipe | Cause::Death => continue,
+        };
+        return Err(format!("{gap:?} {flaw}"));
+    }
+    Ok(())
+}

@@ -1,0 +1,23 @@
+//! I-140: a hole never answers, mints or votes, and never counts as a source.
+
+use super::rebuilding_replicas_are_silent::is_silent;
+use crate::oracle::Oracle;
+use anser_proto::Body;
+use bytes::Bytes;
+use std::ops::Range;
+
+/// Checks a node's reply to a request that depends on its state of a key.
+pub(crate) fn check_reply(oracle: &Oracle, node: usize, slot: usize, reply: &Body) -> Result<(), String> {
+    if is_silent(reply) || !oracle.holes[node].slots.contains(&slot) {
+        return Ok(());
+    }
+    Err(format!("key {slot} lies in a hole of node {node}, which sent {reply:?}"))
+}
+
+/// Checks a page that claims to be complete for a range of store keys.
+pub(crate) fn check_page(oracle: &Oracle, node: usize, keys: &Range<Bytes>) -> Result<(), String> {
+    match oracle.holes[node].slots.iter().find(|slot| keys.contains(&oracle.slots[**slot].store_key)) {
+        None => Ok(()),
+        Some(slot) => Err(format!("node {node} sent a complete page, although key {slot} lies in a hole")),
+    }
+}

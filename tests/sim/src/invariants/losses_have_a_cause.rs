@@ -1,0 +1,44 @@
+//! I-131: a replica gives up only the keys that a fault has destroyed. A bad block never costs a partition.
+
+use crate::disk::{Block, Disk, position_of};
+use crate::oracle::Oracle;
+use anser_machine::{DamagedTable, Group};
+use anser_model::PartitionId;
+use anser_proto::{Capability, Version};
+use std::collections::BTreeSet;
+
+/// Checks a partition that a node reports as lost.
+pub(crate) fn check_partition(oracle: &Oracle, node: usize, partition: PartitionId) -> Result<(), String> {
+    if oracle.attrition.wiped.contains(&(node, partition)) {
+        return Ok(());
+    }
+    Err(format!("node {node} gives up all of partition {}, although its directory is in place", partition.0))
+}
+
+/// Checks a partition group that a node discards, given the cluster protocol version at its start.
+pub(crate) fn check_group(node: usize, protocol: Version, group: Group) -> Result<(), String> {
+    if protocol.supports(Capability::Holes) {
+        return Err(format!("node {node} discards partition group {group}, although it can keep holes"));
+    }
+    Ok(())
+}
+
+/// Checks the blocks that a shard no longer trusts.
+pub(crate) fn check_blocks(disk: &Disk, blocks: &BTreeSet<Block>) -> Result<(), String> {
+    match blocks.iter().find(|block| !disk.is_rotten(**block)) {
+        None => Ok(()),
+        Some(block) => Err(format!("{block:?} is given up, although it is intact")),
+    }
+}
+
+/// Checks a store key that has entered a hole because of these SSTables.
+pub(crate) fn check_key(disk: &Disk, damaged: &[DamagedTable], key: &[u8]) -> Result<(), String> {
+    let bad = disk.blocks_of(damaged);
+    let damage = disk.damage_of(&|block| bad.contains(&block));
+    // A compaction may have replaced an SSTable just before its shard heard of the damage.
+    let is_outdated = damaged.iter().any(|table| !disk.lists(table.id));
+    if is_outdated || damage.iter().any(|damage| damage.span.contains(&position_of(key))) {
+        return Ok(());
+    }
+    Err(format!("key {key:x?} lies in a hole, but in none of the bad blocks {bad:?}"))
+}

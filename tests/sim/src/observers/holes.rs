@@ -1,0 +1,205 @@
+//! Follows the holes that shards open and close, and checks them against the simulated disk.
+//!
+//! A shard's report only says *when* it stops trusting a block. The keys that this costs are looked up on the
+//! disk, and so is the result of the repair.
+
+use super::types::writers;
+use super::{View, merkle};
+use crate::actor::SHARDS;
+use crate::disk::{Block, FIRST_SHARD, Found, position_of};
+use crate::invariants::{
+    holes_are_silent, losses_have_a_cause, rebuilds_keep_acked_writes, tables_match_the_log,
+};
+use crate::recorder::{Invariant, Situation};
+use anser_machine::DamagedTable;
+use anser_model::{KeyState, PartitionId};
+use anser_proto::replicate::{PageKey, ReplicaReply, ReplicaRequest};
+use anser_proto::{Address, Body, Envelope, OpId};
+use anser_storage::StoreKey;
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+/// What a serving shard reports about its corruption.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Report {
+    holes: Vec<(PartitionId, Range<Bytes>)>,
+    damaged: Vec<DamagedTable>,
+}
+
+/// A request that a hole must not answer.
+#[derive(Debug)]
+enum Asked {
+    Key(usize),
+    /// A page of these store keys.
+    Page(Range<Bytes>),
+}
+
+/// The observer's own state.
+#[derive(Debug, Default)]
+pub(crate) struct Holes {
+    /// By node and shard, for the shards that serve.
+    reports: BTreeMap<(usize, u32), Report>,
+    /// The shards that have finished a repair in their current step.
+    repaired: BTreeSet<(usize, u32)>,
+    /// By the replica's node, the requester and its operation ID.
+    asked: BTreeMap<(usize, Address, OpId), Asked>,
+}
+
+impl Holes {
+    /// Observes a shard that starts or stops serving. Its holes are unknown while it recovers.
+    pub fn observe_serving(&mut self, view: &mut View<'_>, n: usize, shard: u32, is_serving: bool) {
+        if !is_serving {
+            self.reports.remove(&(n, shard));
+        } else if let Some(report) = report_of(view, n, shard) {
+            if report != Report::default() || view.oracle.holes[n].shards.contains_key(&shard) {
+                follow(view, n, shard, &report);
+            }
+            self.reports.insert((n, shard), report);
+        }
+    }
+
+    /// Observes a shard after a step, before the effects of that step.
+    pub fn observe_step(&mut self, view: &mut View<'_>, n: usize, shard: u32) {
+        let Some(before) = self.reports.get_mut(&(n, shard)) else { return };
+        let Some(report) = report_of(view, n, shard).filter(|report| report != before) else { return };
+        if report.damaged.len() < before.damaged.len() {
+            self.repaired.insert((n, shard));
+        }
+        let opened = report.holes.iter().filter(|hole| !before.holes.contains(hole));
+        writers::observe_holes(view.oracle, n, &opened.map(|(partition, _)| *partition).collect());
+        follow(view, n, shard, &report);
+        *before = report;
+    }
+
+    /// Checks a shard after the effects of a step, if that has ended the repair of an SSTable.
+    pub fn check_repair(&mut self, view: &mut View<'_>, n: usize, shard: u32) {
+        if !self.repaired.remove(&(n, shard)) {
+            return;
+        }
+        view.recorder.sometimes(Situation::TableRepaired);
+        let Some(report) = self.reports.get(&(n, shard)) else { return };
+        let disk = &view.nodes[n].disk;
+        let bad = disk.blocks_of(&report.damaged);
+        let is_replica = |slot: &usize| view.oracle.slots[*slot].nodes.contains(&n);
+        for slot in slots_of(view, shard).into_iter().filter(is_replica) {
+            let found = disk.find(shard, &view.oracle.slots[slot].store_key, &|at| bad.contains(&at));
+            let result = tables_match_the_log::check(view.oracle, n, slot, disk.flushed(shard), &found);
+            view.recorder.verify(Invariant::TablesMatchTheLog, result);
+        }
+        merkle::check_shard_trees(view, n, shard);
+    }
+
+    /// Observes a request to a node that has holes.
+    pub fn observe_request(&mut self, view: &View<'_>, n: usize, envelope: &Envelope) {
+        let Body::Replicate(request) = &envelope.body else { return };
+        let asked = match request {
+            // Tombstone GC reads the keys of its own shard that lie outside the holes.
+            ReplicaRequest::ReadPage { .. } | ReplicaRequest::ReadSpan { .. }
+                if envelope.from == envelope.to =>
+            {
+                None
+            }
+            ReplicaRequest::ReadState { place, key, .. } | ReplicaRequest::MintVersion { place, key, .. } => {
+                view.oracle.find_slot(place.keyspace, key).map(Asked::Key)
+            }
+            ReplicaRequest::Register(request) => {
+                view.oracle.find_slot(request.place.keyspace, &request.key).map(Asked::Key)
+            }
+            ReplicaRequest::ApplyCommands(request) => {
+                view.oracle.find_slot(request.place.keyspace, &request.key).map(Asked::Key)
+            }
+            ReplicaRequest::ReadPage { partition, after, .. } => {
+                let [from, to] =
+                    [partition.0, partition.0 + 1].map(|at| Bytes::from(at.to_be_bytes().to_vec()));
+                Some(Asked::Page(after.as_ref().map_or(from, |after| behind(view, after))..to))
+            }
+            ReplicaRequest::ReadSpan { span, .. } => Some(Asked::Page(span.from.clone()..span.to.clone())),
+            _ => None,
+        };
+        self.asked.extend(asked.map(|asked| ((n, envelope.from, envelope.op), asked)));
+    }
+
+    /// Checks a replica's reply to such a request.
+    pub(super) fn observe_reply(&mut self, view: &mut View<'_>, n: usize, envelope: &Envelope) {
+        if self.asked.is_empty() || envelope.body.is_request() {
+            return;
+        }
+        let asked = self.asked.remove(&(n, envelope.to, envelope.op));
+        let result = match (asked, &envelope.body) {
+            (Some(Asked::Key(slot)), reply) => holes_are_silent::check_reply(view.oracle, n, slot, reply),
+            (Some(Asked::Page(keys)), Body::Replicated(ReplicaReply::Page { entries, more })) => {
+                let end = entries.last().filter(|_| *more).map_or(keys.end, |last| behind(view, &last.place));
+                holes_are_silent::check_page(view.oracle, n, &(keys.start..end))
+            }
+            (Some(Asked::Page(_)), Body::Replicated(ReplicaReply::PartialPage { .. })) => {
+                return view.recorder.sometimes(Situation::SourceHadHole);
+            }
+            _ => return,
+        };
+        view.recorder.verify(Invariant::HolesAreSilent, result);
+    }
+
+    /// Forgets the shards and requests of a process that has exited.
+    pub(super) fn forget(&mut self, n: usize) {
+        self.reports.retain(|(node, _), _| *node != n);
+        self.asked.retain(|(node, ..), _| *node != n);
+    }
+}
+
+fn behind(view: &View<'_>, key: &PageKey) -> Bytes {
+    StoreKey::of(&view.oracle.newest, key.keyspace, &key.key).behind()
+}
+
+fn slots_of(view: &View<'_>, shard: u32) -> Vec<usize> {
+    let slots = 0..view.oracle.slots.len();
+    slots.filter(|slot| view.oracle.slots[*slot].shard(SHARDS) == shard as usize).collect()
+}
+
+fn report_of(view: &View<'_>, n: usize, shard: u32) -> Option<Report> {
+    let machine = view.nodes[n].replica(FIRST_SHARD + shard as usize)?;
+    Some(Report { holes: machine.holes().collect(), damaged: machine.damaged_tables().to_vec() })
+}
+
+/// Updates the oracle from a shard's new report.
+fn follow(view: &mut View<'_>, n: usize, shard: u32, report: &Report) {
+    view.recorder.log(|| format!("node {n} shard {shard} reports {report:?}"));
+    let disk = &view.nodes[n].disk;
+    let bad = disk.blocks_of(&report.damaged);
+    let is_bad = |at: Block| bad.contains(&at);
+    // Other profiles also report I/O errors, and corruption that they only pretend.
+    if view.profile.is_unattended {
+        view.recorder.verify(Invariant::LossesHaveACause, losses_have_a_cause::check_blocks(disk, &bad));
+    }
+    for slot in slots_of(view, shard) {
+        let key = view.oracle.slots[slot].store_key.clone();
+        match disk.find(shard, &key, &is_bad) {
+            Found::Spoiled if view.oracle.hide(n, slot, disk.flushed(shard)) => {
+                view.recorder.sometimes(Situation::StateHidden);
+                view.recorder.log(|| format!("node {n} loses its state of key {slot}"));
+            }
+            Found::Spoiled => {}
+            Found::Nothing => view.oracle.reveal(n, slot, &KeyState::default()),
+            Found::State(state) => {
+                view.oracle.reveal(n, slot, &KeyState::decode(&state).expect("a valid state"))
+            }
+        }
+        let is_in_hole = report.holes.iter().any(|(_, keys)| keys.contains(&key));
+        if is_in_hole && view.oracle.holes[n].slots.insert(slot) {
+            let result = losses_have_a_cause::check_key(disk, &report.damaged, &key);
+            view.recorder.verify(Invariant::LossesHaveACause, result);
+        } else if !is_in_hole && view.oracle.holes[n].slots.contains(&slot) {
+            view.recorder.sometimes(Situation::HoleFilled);
+            let unknown = view.oracle.filled(n, slot);
+            let result = rebuilds_keep_acked_writes::check(view.oracle, &unknown);
+            view.recorder.verify(Invariant::RebuildsKeepAckedWrites, result);
+        }
+    }
+    let span = |(partition, keys): &(PartitionId, Range<Bytes>)| {
+        (*partition, position_of(&keys.start)..=position_of(&keys.end))
+    };
+    match *report == Report::default() {
+        true => view.oracle.holes[n].shards.remove(&shard),
+        false => view.oracle.holes[n].shards.insert(shard, report.holes.iter().map(span).collect()),
+    };
+}
