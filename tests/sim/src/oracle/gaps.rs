@@ -95,20 +95,20 @@ fn meet_every_majority<'a>(
 }
 
 impl Oracle {
-    /// The parts of a span in which a node is a current or pending replica.
+    /// The parts of a span in which a node is a current or pending replica: one for each partition, since one
+    /// job repairs all its keyspaces.
     pub fn gaps_in(&self, node: usize, span: &Span, cause: Cause) -> Vec<Gap> {
-        let mut gaps = Vec::new();
-        for partition in (0..self.newest.partitions).map(PartitionId) {
-            for keyspace in &self.newest.keyspaces {
-                let tree = TreeId { partition, keyspace: keyspace.id };
-                if let Some(span) = overlap(span, &span_of_tree(tree))
+        let gap_in = |partition: PartitionId| {
+            let whole = Gap::of_partition(node, partition, cause);
+            let gap = Gap { span: overlap(span, &whole.span)?, ..whole };
+            let is_replica = |keyspace: &Keyspace| {
+                gap.concerns(keyspace.id)
                     && self.sets_of(keyspace, partition).flatten().any(|site| site.node == self.ids[node])
-                {
-                    gaps.push(Gap { node, partition, span, cause });
-                }
-            }
-        }
-        gaps
+            };
+            let is_held = self.newest.keyspaces.iter().any(is_replica);
+            is_held.then_some(gap)
+        };
+        (0..self.newest.partitions).map(PartitionId).filter_map(gap_in).collect()
     }
 
     fn sets_of<'a>(
