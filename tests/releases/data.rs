@@ -29,10 +29,11 @@ pub fn restore_saved(saved: &Path, setup: Setup) -> TestCluster {
     let mut cluster = TestCluster::start_as(setup);
     cluster.stop();
     let paths = cluster.nodes.iter().map(|node| node.directory.join("node.toml"));
+    let paths = paths.chain(["client.toml", "operator.toml"].map(|profile| cluster.dir.join(profile)));
     let configs: Vec<_> = paths.map(|path| (fs::read(&path).unwrap(), path)).collect();
     fs::remove_dir_all(&cluster.dir).unwrap();
     unpack(saved, &cluster.dir);
-    // The saved configurations name ports that this test has not reserved.
+    // The saved configurations and profiles name ports that this test has not reserved.
     for (config, path) in configs {
         fs::write(path, config).unwrap();
     }

@@ -12,6 +12,7 @@ mod chain;
 mod conversion;
 mod data;
 mod groups;
+mod healing;
 mod interface;
 mod pages;
 mod registers;
