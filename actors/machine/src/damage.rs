@@ -1,7 +1,7 @@
 //! Descriptions of corrupt SSTables and of their repair, which shards, the compactor and the disk exchange.
 
-use crate::disk::{DiskRequest, Ticket};
 use crate::table::{Group, TableId};
+use crate::ticket::Ticket;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_model::PartitionId;
@@ -43,11 +43,6 @@ impl Damage {
             DamagedPart::Block(block) => Some((self.sstable, block)),
             DamagedPart::Value { table, block, .. } => Some((table, block)),
         }
-    }
-
-    /// The disk request that reads the bad block again.
-    pub fn request(&self, ticket: Ticket) -> Option<DiskRequest> {
-        self.block().map(|(table, block)| DiskRequest::Fetch { ticket, table, block, count: 1 })
     }
 }
 

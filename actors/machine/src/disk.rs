@@ -1,10 +1,12 @@
 //! Disk requests and their replies. A request is an effect and its reply a later event, so no machine blocks
 //! on the disk.
 
+use crate::compaction::CompactionInputs;
 use crate::damage::{Damage, DamagedTable, Repair};
 use crate::lsn::Lsn;
 use crate::memtable::{FrozenMemtable, UncompressedKeyspaces};
-use crate::table::{CompactionInputs, Group, StoredTable, TableId};
+use crate::table::{Group, StoredTable, TableId};
+use crate::ticket::Ticket;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -14,10 +16,6 @@ use bytes::Bytes;
 
 /// A fetch ends with the block that takes its total to this many bytes.
 pub const FETCH_BYTES_MAX: usize = 256 << 10;
-
-/// Matches a fetch with its reply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Ticket(pub u64);
 
 /// The actor that makes a disk request and receives the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -247,4 +245,11 @@ pub enum Feedback {
     ReadOnly,
     /// The disk failed. The store has stopped, and nothing more will become durable.
     DiskFailed,
+}
+
+impl Damage {
+    /// The disk request that reads the bad block again.
+    pub fn request(&self, ticket: Ticket) -> Option<DiskRequest> {
+        self.block().map(|(table, block)| DiskRequest::Fetch { ticket, table, block, count: 1 })
+    }
 }

@@ -9,6 +9,7 @@ extern crate alloc;
 
 mod byte_budget;
 mod clock;
+mod compaction;
 mod count;
 mod damage;
 mod disk;
@@ -20,15 +21,17 @@ mod memtable;
 mod outbox;
 mod random;
 mod table;
+mod ticket;
 
 pub use anser_proto::risk::GcPauseCause;
 pub use byte_budget::charged_bytes;
 pub use clock::{CLOCK_JUMP_MS, ClockCorrection};
+pub use compaction::CompactionInputs;
 pub use count::{
     ChannelCount, Count, LargeCollection, Op, OutcomeKind, PageCount, RegisterCount, TicketEnd, UpdateCount,
 };
 pub use damage::{Damage, DamagedPart, DamagedTable, Repair};
-pub use disk::{DiskClient, DiskRequest, FETCH_BYTES_MAX, Feedback, LogRecord, SlotName, Ticket};
+pub use disk::{DiskClient, DiskRequest, FETCH_BYTES_MAX, Feedback, LogRecord, SlotName};
 pub use event::{
     AcceptedLoss, ClockOffsets, DirectoryTrust, DiskSpace, Event, Fact, HintedTrees, IncomingTransfers,
     PeerView, Peers, ReplicaSummary, SpaceLevel, TreeRoots,
@@ -42,7 +45,8 @@ pub use memtable::{
 };
 pub use outbox::{Effect, Outbox};
 pub use random::Random;
-pub use table::{CompactionInputs, Group, GroupTrees, StoredTable, TableId, TableSummary, ValueReference};
+pub use table::{Group, GroupTrees, StoredTable, TableId, TableSummary, ValueReference};
+pub use ticket::Ticket;
 
 /// Re-exported for [`DiskRequest::UpgradeFormat`], so that a disk need not depend on `anser-proto`.
 pub use anser_proto::Version;
