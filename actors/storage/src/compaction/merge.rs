@@ -16,7 +16,7 @@ use crate::merkle_deltas::{MerkleDeltas, count, tree_of};
 use crate::store::install::{TableInstaller, out_of_order};
 use crate::store::merge_iterator::{MergeIterator, MergedEntry};
 use crate::store::{CompactionError, Manifest, TableEntry, TreeStore, value_tables_of};
-use crate::table::Stored;
+use crate::table::{BLOCK_BYTES, Stored};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_machine::{CompactionInputs, Group, TableId, TableIndexes, UncompressedKeyspaces};
@@ -396,11 +396,12 @@ impl Compaction {
     }
 }
 
-/// The entry to write for an obsolete or dropped key that must stay. A head would keep its value on disk.
+/// The entry to write for an obsolete or dropped key that must stay. A head would keep its value on disk, and
+/// so would a large register or collection, which no later compaction would count as obsolete.
 fn placeholder(obsolete: Stored) -> Stored {
     match obsolete {
-        Stored::State(_) => obsolete,
-        Stored::Head(_) => Stored::State(Bytes::from_static(PURGED_STATE)),
+        Stored::State(state) if state.len() <= BLOCK_BYTES => Stored::State(state),
+        Stored::State(_) | Stored::Head(_) => Stored::State(Bytes::from_static(PURGED_STATE)),
     }
 }
 

@@ -261,6 +261,20 @@ fn pruning_an_entirely_obsolete_sstable_keeps_its_first_key() {
 }
 
 #[test]
+fn pruning_does_not_keep_the_bytes_of_a_large_first_entry() {
+    let mut store = Fixture::new();
+    let state = Bytes::from(vec![7; 100_000]);
+    let large =
+        MemtableEntry { state, lsn: Lsn(1), fingerprint: Fingerprint::NONE, replaces: Superseded::NOTHING };
+    store.install(&[(key(3, 1).into(), large)].into_iter().collect());
+    store.flush(2, [(3, 1)].into_iter());
+    assert!(store.compact(&CompactionInputs::Single(store.ids()[0]), 500));
+    let pruned = store.manifest.tables.last().unwrap();
+    assert_eq!(pruned.data_bytes, (key(3, 1).len() + super::merge::PURGED_STATE.len()) as u64);
+    assert_eq!(content(&store.trees, &store.manifest), store.map);
+}
+
+#[test]
 fn purged_keys_are_omitted_only_with_the_oldest_sstable() {
     let mut store = three_runs();
     let keys = content(&store.trees, &store.manifest);
