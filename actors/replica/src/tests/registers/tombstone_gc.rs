@@ -85,3 +85,18 @@ fn other_dead_registers_are_decided_by_a_read() {
         }
     }
 }
+
+#[test]
+fn walk_has_an_expired_register_read_but_leaves_a_tombstone_alone() {
+    let value = operation::Value::Bytes(Bytes::from_static(b"v"));
+    let expiring = Command::Put { value, expiry: Expiry::AfterMs(10), condition: Condition::None };
+    for (written, reads) in [(request(1, expiring), 1), (put(1, "v"), 0), (delete(1), 0)] {
+        let mut bench = holding(&proposal(ballot(1), written), 0);
+        bench.confirm_time(bench.now.wall_ms);
+        bench.pause_gc(true);
+        let is_read =
+            |body: &Body| matches!(body, Body::ForwardExecute(it) if it.request.commands == [Command::Get]);
+        let requests = bench.walk();
+        assert!(requests.len() == reads && requests.iter().all(is_read), "{requests:?}");
+    }
+}
