@@ -73,13 +73,13 @@ impl Gap {
 /// Joins the gaps of one node that overlap, since one job repairs them.
 fn join(gaps: &[Gap], gap: &Gap) -> Gap {
     let mut joined = gap.clone();
-    for _ in gaps {
-        for other in gaps.iter().filter(|other| other.node == gap.node) {
-            if other.overlaps(&joined) {
-                let from = *joined.span.start().min(other.span.start());
-                joined.span = from..=*joined.span.end().max(other.span.end());
-            }
-        }
+    let extends = |other: &Gap, joined: &Gap| {
+        other.node == joined.node
+            && overlap(&other.span, &joined.span).is_some_and(|shared| shared != other.span)
+    };
+    while let Some(other) = gaps.iter().find(|other| extends(other, &joined)) {
+        let from = *joined.span.start().min(other.span.start());
+        joined.span = from..=*joined.span.end().max(other.span.end());
     }
     joined
 }
@@ -122,10 +122,15 @@ impl Oracle {
     /// The gaps that remain when every gap with enough sources has been closed, in any order.
     pub fn unhealable(&self, gaps: &[Gap]) -> Vec<Gap> {
         let mut left = gaps.to_vec();
-        while let Some(at) = left.iter().position(|gap| self.has_sources(&join(&left, gap), &left)) {
-            left.swap_remove(at);
+        // Each round but the last closes at least one gap.
+        loop {
+            let is_stuck = |gap: &&Gap| !self.has_sources(&join(&left, gap), &left);
+            let stuck: Vec<Gap> = left.iter().filter(is_stuck).cloned().collect();
+            if stuck.len() == left.len() {
+                return left;
+            }
+            left = stuck;
         }
-        left
     }
 
     /// Whether enough replicas are intact in the entire span of a gap.
