@@ -38,7 +38,7 @@ const WRITES_MIN: u32 = 50;
 type Sorted = Vec<String>;
 
 #[test]
-#[ignore = "takes about fifteen minutes"]
+#[ignore = "takes up to half an hour"]
 fn every_machine_is_replaced_twice_while_bits_rot() {
     let mut nodes = Nodes::start_with(MEMBERS, REPLACEMENTS, SETTINGS);
     let (stored, sorted) = with_client(&nodes, store_keys);
