@@ -67,6 +67,10 @@ fn find_bad_table(cluster: &mut Cluster, n: usize, rng: &mut SimRng) {
         return;
     }
     cluster.recorder.count_fault(Injected::CorruptTable);
+    // The oracle sees a shard's holes only while it serves. Until then, no other node may lose data.
+    if cluster.nodes[n].serving.get(&shard) != Some(&true) {
+        cluster.oracle.holes[n].shards.entry(shard).or_default();
+    }
     match cluster.nodes[n].disk.random_block(rng).filter(|_| rng.chance(500_000)) {
         Some((shard, group, block)) => {
             let damage = Damage { sstable: block.table, part: DamagedPart::Block(block.number) };
