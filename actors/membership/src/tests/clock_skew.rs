@@ -168,8 +168,11 @@ fn minority_confirms_its_slowest_clock_after_a_delay() {
     (2..5).for_each(|n| cluster.stop(cluster.ids[n]));
     cluster.host(0).clock_ms = 2 * HOUR_MS;
     cluster.host(1).clock_ms = HOUR_MS;
+    cluster.restart(0);
+    cluster.run_ms(100);
+    cluster.meet();
     cluster.run_ms(4000);
-    assert_eq!(confirmed_off_minutes(&cluster, 0, true_base_ms), Some(0));
+    assert_eq!(confirmed_off_minutes(&cluster, 0, true_base_ms), None);
     cluster.run_ms(30_000);
     assert_eq!(confirmed_off_minutes(&cluster, 0, true_base_ms), Some(60));
 }

@@ -29,12 +29,14 @@ fn a_corrupt_value_costs_only_its_key() {
     node.store().flip_bit(values, 7);
     let refused = node.refused_keys();
     assert_eq!((refused.len(), node.bench.summary.holes), (1, 1));
-    // An older state must not be merged with the head, whose value is gone.
+    // A concurrent state must not be merged with the head, whose value is gone.
     let lost = name(refused[0]);
-    node.put_locally(&lost, &version(999, 10));
+    let mut sibling = KeyState::default();
+    sibling.mint(actor(3, 5), 1, &write(999, "sibling", Supersedes::Nothing)).unwrap();
+    node.put_locally(&lost, &sibling);
     let (state, _) = node.bench.replica.remembered(&node.stored_key(&lost)).unwrap();
-    assert_eq!(state, version(999, 10).encode());
-    node.peers.get_mut(&lost).unwrap().merge(&version(999, 10));
+    assert_eq!(state, sibling.encode());
+    node.peers.get_mut(&lost).unwrap().merge(&sibling);
     node.heal();
     node.assert_healed();
 }

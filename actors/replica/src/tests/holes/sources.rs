@@ -156,6 +156,10 @@ fn overlapping_holes_wait_and_alert_until_the_loss_is_accepted() {
     // Only node 2 has the newest version, outside its own hole.
     let newest = successor(&node.peers["k0"], 500, Value::Value(noise(500, 10)));
     let entries = [node.bench.entry("k0", &newest)];
+    // No earlier request may fetch it.
+    for asked in node.fetch_except(is_for_node_two) {
+        node.bench.answer(&asked, partial(Vec::new(), None));
+    }
     accept_loss(&mut node.bench, partitions, 3);
     (0..3).for_each(|_| answer_with_holes(&mut node, &entries));
     node.peers.insert("k0".into(), newest);
@@ -255,4 +259,5 @@ fn a_replica_that_becomes_the_only_one_with_an_open_hole_is_lost() {
     node.fetch_except(|_| true);
     node.bench.pass_ms(1000);
     assert_eq!(node.get("k0"), Err(Refusal::NotServing));
+    assert!(node.bench.summary.gone.iter().any(|tree| tree.partition == node.partition("k0")));
 }
