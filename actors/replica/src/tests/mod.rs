@@ -63,6 +63,8 @@ pub const WALL_MS: u64 = 1_000_000;
 pub const FAR_DEADLINE: Tick = Tick(1_000_000);
 /// More timeouts at one instant than this indicate a busy loop.
 const TIMEOUTS_PER_INSTANT_MAX: u32 = 1000;
+/// More disk requests in a row than this indicate an endless retry.
+const DISK_REQUESTS_MAX: u32 = 100_000;
 
 pub fn member(node: u8) -> Member {
     Member { node: NodeId([node; 16]), folder: DirectoryId([node; 16]) }
@@ -349,10 +351,11 @@ impl Bench {
     /// Executes disk requests until none is left.
     pub fn serve_disk(&mut self) -> Vec<Answer> {
         let mut answers = Vec::new();
-        while let Some(feedback) = self.disk.serve_one() {
+        for _ in 0..DISK_REQUESTS_MAX {
+            let Some(feedback) = self.disk.serve_one() else { return answers };
             answers.extend(self.own(feedback));
         }
-        answers
+        panic!("the shard never lets its disk become idle");
     }
 
     /// A page entry as a peer would send it.
