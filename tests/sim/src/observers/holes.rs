@@ -31,8 +31,8 @@ struct Report {
 #[derive(Debug)]
 enum Asked {
     Key(usize),
-    /// A page of these store keys.
-    Page(Range<Bytes>),
+    /// A page of these store keys of a partition.
+    Page(PartitionId, Range<Bytes>),
 }
 
 /// The observer's own state.
@@ -112,9 +112,12 @@ impl Holes {
             ReplicaRequest::ReadPage { partition, after, .. } => {
                 let [from, to] =
                     [partition.0, partition.0 + 1].map(|at| Bytes::from(at.to_be_bytes().to_vec()));
-                Some(Asked::Page(after.as_ref().map_or(from, |after| behind(view, after))..to))
+                let from = after.as_ref().map_or(from, |after| behind(view, *partition, after));
+                Some(Asked::Page(*partition, from..to))
             }
-            ReplicaRequest::ReadSpan { span, .. } => Some(Asked::Page(span.from.clone()..span.to.clone())),
+            ReplicaRequest::ReadSpan { span, .. } => {
+                Some(Asked::Page(span.partition, span.from.clone()..span.to.clone()))
+            }
             _ => None,
         };
         self.asked.extend(asked.map(|asked| ((n, envelope.from, envelope.op), asked)));
@@ -128,11 +131,12 @@ impl Holes {
         let asked = self.asked.remove(&(n, envelope.to, envelope.op));
         let result = match (asked, &envelope.body) {
             (Some(Asked::Key(slot)), reply) => holes_are_silent::check_reply(view.oracle, n, slot, reply),
-            (Some(Asked::Page(keys)), Body::Replicated(ReplicaReply::Page { entries, more })) => {
-                let end = entries.last().filter(|_| *more).map_or(keys.end, |last| behind(view, &last.place));
+            (Some(Asked::Page(partition, keys)), Body::Replicated(ReplicaReply::Page { entries, more })) => {
+                let last = entries.last().filter(|_| *more);
+                let end = last.map_or(keys.end, |last| behind(view, partition, &last.place));
                 holes_are_silent::check_page(view.oracle, n, &(keys.start..end))
             }
-            (Some(Asked::Page(_)), Body::Replicated(ReplicaReply::PartialPage { .. })) => {
+            (Some(Asked::Page(..)), Body::Replicated(ReplicaReply::PartialPage { .. })) => {
                 return view.recorder.sometimes(Situation::SourceHadHole);
             }
             _ => return,
@@ -147,8 +151,10 @@ impl Holes {
     }
 }
 
-fn behind(view: &View<'_>, key: &PageKey) -> Bytes {
-    StoreKey::of(&view.oracle.newest, key.keyspace, &key.key).behind()
+/// The bound behind a key of a partition. The key of a placeholder entry may hash to another partition.
+fn behind(view: &View<'_>, partition: PartitionId, key: &PageKey) -> Bytes {
+    let hashed = StoreKey::of(&view.oracle.newest, key.keyspace, &key.key).behind();
+    [&partition.0.to_be_bytes()[..], &hashed[size_of::<PartitionId>()..]].concat().into()
 }
 
 fn slots_of(view: &View<'_>, shard: u32) -> Vec<usize> {
