@@ -247,7 +247,13 @@ fn a_replica_that_is_a_fallback_of_another_keyspace_does_not_read_itself() {
     let damaged = (0..KEYS).map(name).find(is_fallback).unwrap();
     node.open_hole(&damaged);
     let is_own = |asked: &Envelope| is_for_a_hole(asked) && asked.to.node == member(1).node;
-    assert_eq!(node.fetch_except(is_own), []);
+    // Step by step, since `run_until_idle` would deliver the shard's requests to itself unseen.
+    for _ in 0..ROUNDS_MAX {
+        node.bench.serve_disk();
+        node.bench.sync();
+        assert!(!node.bench.sent.iter().any(is_own));
+        node.bench.asked().iter().for_each(|asked| node.answer(asked));
+    }
     node.heal();
     node.assert_healed();
 }
