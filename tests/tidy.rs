@@ -83,7 +83,7 @@ const RESERVED: [(&str, &[&str]); 11] = [
     ("actix", &["anser-host"]),
     ("actix-rt", &["anser-host"]),
     ("sled", &["anser-node"]),
-    ("axum", &["anser-node"]),
+    ("axum", &["anser-gateway", "anser-node"]),
     ("clap", &["anser-cli", "anser-sim"]),
     ("anyhow", &["anser-node", "anser-cli", "anser"]),
     (

@@ -3,12 +3,12 @@
 //! This crate connects the actors to each other, to the network and to the disk. Deliberately absent:
 //! protocol rules, which belong to the actors, and the command line, which is the `anser-cli` crate.
 
-pub mod api;
 pub mod config;
 pub mod disk;
-pub mod duration;
 pub mod http;
 pub mod metrics;
 pub mod runtime;
 
 pub use anser_gateway::auth::{PASSWORD_BYTES_MAX, PasswordFile, PasswordHash};
+pub use anser_gateway::duration;
+pub use anser_gateway::http::documents;

@@ -19,6 +19,7 @@ mod scope;
 #[cfg(test)]
 mod tests;
 mod transaction;
+mod walk;
 
 pub use catalogue::{Keyspace, KeyspaceInfo};
 pub use error::StoreError;
@@ -26,6 +27,7 @@ pub use mailbox::{Mailbox, Node};
 pub(crate) use request::transfer_time;
 pub use scope::{Scope, WatchLoop, Write};
 pub(crate) use transaction::Locks;
+pub use walk::{Walk, Walked};
 
 use crate::auth::{Authenticator, Caller, Secrets};
 use crate::config::{Conditional, Config, DATABASES};

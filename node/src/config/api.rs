@@ -4,34 +4,12 @@
 //! tunnels and proxies in front of the console, and rely on it being read-only.
 
 use super::raw::{ApiListener, Raw};
-use crate::http::{AllowedHosts, HostPattern};
+use anser_gateway::http::{AllowedHosts, ApiConfig, HostPattern};
 use anser_quic::HostPort;
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 
 const CONNECTIONS_DEFAULT: usize = 8192;
-/// Watches leave one in this many connections to other requests.
-const RESERVED_PARTS: usize = 4;
-
-/// The validated settings of the API.
-#[derive(Clone, Debug)]
-pub struct ApiConfig {
-    /// The TCP listen address.
-    pub address: SocketAddr,
-    /// Whether that is the address of the console.
-    pub shares_console: bool,
-    /// The host names under which it answers.
-    pub hosts: AllowedHosts,
-    /// Most open connections.
-    pub connections_max: usize,
-}
-
-impl ApiConfig {
-    /// Most open watches.
-    pub(crate) fn watches_max(&self) -> usize {
-        self.connections_max - self.connections_max / RESERVED_PARTS
-    }
-}
 
 /// The keys of the file that concern the API.
 pub(super) struct ApiSettings {

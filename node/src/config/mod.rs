@@ -15,15 +15,15 @@ mod threads;
 mod timers;
 
 pub use anser_gateway::config::{Conditional, Config as GatewayConfig};
-pub use api::ApiConfig;
+pub use anser_gateway::http::ApiConfig;
 pub use paths::{locate, locate_argument};
 pub use size::ByteSize;
 pub use timers::Timers;
 
 use crate::disk::CommitLog;
 use crate::duration::OrOff;
-use crate::http::AllowedHosts;
 use anser_coordinator::Group;
+use anser_gateway::http::AllowedHosts;
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::ring::{DcName, NodeName, Weight, ZoneName};
 use anser_quic::HostPort;

@@ -3,7 +3,7 @@
 use super::{ByteSize, LogFormat};
 use crate::disk::CommitLog;
 use crate::duration::OrOff;
-use crate::http::HostPattern;
+use anser_gateway::http::HostPattern;
 use anser_model::KeyspaceName;
 use anser_model::ring::{DcName, NodeName, Weight, ZoneName};
 use anser_quic::HostPort;

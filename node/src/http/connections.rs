@@ -4,7 +4,7 @@
 //! oldest connection is closed instead of refusing the newest, so that idle connections cannot lock out
 //! health probes.
 
-use super::handover::{Handover, is_for_api};
+use anser_gateway::http::{Handover, is_for_api};
 use axum::Router;
 use axum::serve::Listener;
 use hyper::server::conn::http1;

@@ -5,15 +5,11 @@
 
 mod connections;
 mod console;
-mod handover;
-mod hosts;
 mod probe;
 
-pub(crate) use handover::{API_PATH_PREFIX, Handover};
-pub(crate) use hosts::HOST_REFUSAL;
-pub use hosts::{AllowedHosts, HostPattern};
 pub use probe::{get, get_within, status_of};
 
+use anser_gateway::http::{AllowedHosts, Handover};
 use anyhow::Context;
 use axum::extract::State;
 use axum::http::{StatusCode, header};

@@ -4,7 +4,7 @@
 
 use anser_client::types::StoredCollection;
 use anser_client::{Entry, Key, KeyspaceName, ShownVersion, Version};
-pub use anser_node::api::documents::{
+pub use anser_node::documents::{
     ChangeJson, CollectionJson, EntryJson, FoundJson, WrittenJson, content_type,
 };
 use serde::Serialize;

@@ -6,13 +6,13 @@
 //! port refuses connections until the actors have started.
 
 use super::spawn::random_u64;
-use crate::api;
 use crate::config::{ApiConfig, Config};
-use crate::http::{Handover, View};
+use crate::http::View;
 use crate::runtime::actors::threads::run_on;
 use crate::runtime::status::view::NodeView;
 use crate::runtime::switchboard::Switchboard;
 use anser_gateway::auth::Secrets;
+use anser_gateway::http::{self as api, Handover};
 use anser_gateway::store::{self, Mailbox, Store};
 use anser_host::runtime::Arbiter;
 use anser_proto::{Address, Envelope, Refusal, Role, Tick, Version};
@@ -127,7 +127,11 @@ impl Bound {
             let mut tasks = Vec::new();
             if let Some(listener) = redis {
                 let stopped = stopping.clone().cancelled_owned();
-                tasks.push(tokio::task::spawn_local(anser_gateway::serve(listener, store.clone(), stopped)));
+                tasks.push(tokio::task::spawn_local(anser_gateway::redis::serve(
+                    listener,
+                    store.clone(),
+                    stopped,
+                )));
             }
             let api_stopping = stopping.clone();
             tasks.push(tokio::task::spawn_local(async move {

@@ -1,0 +1,34 @@
+//! The HTTP data API: keys, pages and watches, for programs in any language.
+//!
+//! | module | part |
+//! |---|---|
+//! | `connections`, `handover`, `config` | accepting connections; their limits and timeouts |
+//! | `browsers`, `hosts` | the defence against foreign web pages |
+//! | `routes`, `openapi` | the routes and their description |
+//! | `call`, `query`, `buffers` | a request's login, parameters and memory |
+//! | `keys`, `pages`, `watches` | the handlers |
+//! | [`documents`], `problem` | the JSON of results and errors |
+
+mod browsers;
+mod buffers;
+mod call;
+mod config;
+mod connections;
+mod cursor;
+pub mod documents;
+mod handover;
+mod hosts;
+mod keys;
+mod meter;
+mod openapi;
+mod pages;
+mod problem;
+mod query;
+mod routes;
+mod watches;
+
+pub use config::ApiConfig;
+pub use connections::{Source, serve};
+pub use handover::{Handover, is_for_api};
+pub use hosts::{AllowedHosts, HostPattern};
+pub use meter::Meter;

@@ -1,0 +1,119 @@
+//! The state that requests share, and the first steps of each: its login, keyspace and common parameters.
+//!
+//! Invariant: a request is authenticated by its own `Authorization` header or by its connection's
+//! certificate, never by an earlier request, since a proxy may send several users' requests on one
+//! connection.
+
+use super::buffers::Buffers;
+use super::config::ApiConfig;
+use super::meter::Meter;
+use super::problem::Problem;
+use super::query::{Query, decode};
+use crate::auth::Caller;
+use crate::store::{Scope, Store};
+use anser_model::ring::Permission;
+use anser_model::{Key, KeyspaceName, Level};
+use anser_proto::retry::TIMEOUT_MAX;
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::{HeaderMap, HeaderName, StatusCode, header};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use std::rc::Rc;
+use tokio_util::sync::CancellationToken;
+
+/// The state of the whole API.
+pub(super) struct Api {
+    pub config: ApiConfig,
+    pub store: Store,
+    pub buffers: Buffers,
+    pub meter: Meter,
+    /// Cancelled when the node stops.
+    pub stopping: CancellationToken,
+}
+
+/// The state of one connection.
+#[derive(Clone)]
+pub(super) struct Session {
+    pub api: Rc<Api>,
+    /// The caller of requests without a password: from a certificate, or anonymous on loopback.
+    pub caller: Option<Caller>,
+}
+
+/// An authorized request for a keyspace.
+pub(super) struct Call {
+    pub api: Rc<Api>,
+    pub scope: Scope,
+    pub query: Query,
+    pub headers: HeaderMap,
+    pub body: Body,
+    /// The decoded path after the keyspace.
+    key: Bytes,
+}
+
+impl Call {
+    /// Begins a request whose path is `/v1/ROUTE/KEYSPACE`, and perhaps `/KEY`.
+    pub async fn begin(session: Session, request: Request) -> Result<Call, Problem> {
+        let (head, body) = request.into_parts();
+        let caller = session.authenticate(&head.headers).await?;
+        let store = session.api.store.clone();
+        let mut segments = head.uri.path().splitn(5, '/').skip(3);
+        let name = decode(segments.next().unwrap_or_default())?;
+        let name = KeyspaceName::new(String::from_utf8_lossy(&name)).map_err(Problem::invalid)?;
+        let key = decode(segments.next().unwrap_or_default())?;
+        // Before a body is read. The store checks the grant again at every attempt.
+        store.authorize(
+            &caller,
+            &name,
+            if head.method.is_safe() { Permission::Read } else { Permission::Write },
+        )?;
+        let keyspace = store.keyspace_named(&name)?.ok_or_else(|| {
+            Problem::invalid(format!(
+                "there is no keyspace {name}; create it with `anser keyspace create {name}`"
+            ))
+        })?;
+        let mut query = Query::parse(head.uri.query().unwrap_or_default())?;
+        let level = query.parsed("consistency", str::parse::<Level>)?;
+        let timeout = query.duration("timeout", TIMEOUT_MAX)?;
+        let scope = Scope { store, caller, keyspace, level, timeout };
+        Ok(Call { api: session.api, scope, query, headers: head.headers, body, key })
+    }
+
+    pub fn key(&self) -> Result<Key, Problem> {
+        Key::new(self.key.clone()).map_err(Problem::invalid)
+    }
+}
+
+impl Session {
+    async fn authenticate(&self, headers: &HeaderMap) -> Result<Caller, Problem> {
+        let refusal = |detail| Problem::new(StatusCode::UNAUTHORIZED, detail);
+        let Some(authorization) = single_header(headers, &header::AUTHORIZATION)? else {
+            return self.caller.clone().ok_or_else(|| {
+                refusal("a login is required; send `Authorization: Basic`, or a client certificate")
+            });
+        };
+        let basic = authorization.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"));
+        let credentials =
+            basic.and_then(|(_, encoded)| STANDARD.decode(encoded.trim()).ok()).unwrap_or_default();
+        let mut parts = credentials.splitn(2, |byte| *byte == b':');
+        let (name, password) = parts
+            .next()
+            .zip(parts.next())
+            .ok_or_else(|| refusal("Authorization: expected `Basic` and NAME:PASSWORD in base64"))?;
+        // Boxed, so that it does not enlarge the future of every request.
+        let caller = Box::pin(self.api.store.log_in(name, password)).await?;
+        caller.ok_or_else(|| refusal("the name or the password is wrong, or the name is revoked"))
+    }
+}
+
+/// The value of a header that may appear once.
+pub(super) fn single_header<'a>(
+    headers: &'a HeaderMap,
+    name: &HeaderName,
+) -> Result<Option<&'a str>, Problem> {
+    let mut values = headers.get_all(name).into_iter();
+    let Some(value) = values.next() else { return Ok(None) };
+    let text = value.to_str().ok().filter(|_| values.next().is_none());
+    text.map(Some).ok_or_else(|| Problem::invalid(format!("{name}: expected one header, in ASCII")))
+}

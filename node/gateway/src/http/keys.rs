@@ -1,0 +1,239 @@
+//! Reads, writes and deletes one key.
+
+use super::call::{Call, single_header};
+use super::documents::{FoundJson, WrittenJson, revision_of};
+use super::openapi::{ConditionHeaders, ContextHeader, ExpiryOption, KeyPath, RawValue, RequestOptions};
+use super::problem::Problem;
+use crate::store::{Scope, StoreError, Write};
+use anser_model::operation::{Condition, Reply, Revision};
+use anser_model::token::RevisionToken;
+use anser_model::{Body, Level};
+use anser_proto::client::{ContextArg, GetReply, PutReceipt, PutReply};
+use anser_proto::register::ExecuteReply;
+use anser_proto::replace;
+use axum::Json;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use std::time::Duration;
+
+static CONTEXT: HeaderName = HeaderName::from_static("anser-context");
+/// A hundred years.
+const TTL_MAX: Duration = Duration::from_secs(36_500 * 86_400);
+
+/// The value of `If-Match` or `If-None-Match`.
+#[derive(Clone, Copy)]
+enum Tag {
+    Any,
+    Revision(u64),
+}
+
+/// The versions that a write supersedes.
+enum Guard {
+    Context(ContextArg),
+    Condition(Condition),
+}
+
+/// Read a key
+///
+/// A map, set, sorted set or list is returned as JSON text.
+#[utoipa::path(
+    get,
+    path = "/v1/kv/{keyspace}/{key}",
+    tag = "keys",
+    params(KeyPath, RequestOptions, ConditionHeaders),
+    responses(
+        (
+            status = 200,
+            description = "The value. Its media type is `text/plain` if it is UTF-8.",
+            content((String = "text/plain"), (RawValue = "application/octet-stream")),
+            headers(
+                ("Anser-Context" = String, description = "The causal context; also sent with 300 and 404."),
+                ("ETag" = String, description = "The revision, in a linearizable keyspace."),
+            ),
+        ),
+        (status = 300, description = "The key has siblings.", body = FoundJson),
+        (status = 304, description = "The key matches `If-None-Match`."),
+        (status = 404, description = "The key does not exist."),
+        (status = 412, description = "The key does not match `If-Match`."),
+    ),
+)]
+pub(super) async fn get_key(call: Call) -> Result<Response, Problem> {
+    let key = call.key()?;
+    let required = tag(&call, &header::IF_MATCH)?;
+    let excluded = tag(&call, &header::IF_NONE_MATCH)?;
+    let Call { api, scope, query, .. } = call;
+    query.finish()?;
+    let GetReply { versions, context, receipt } = scope.get(&key).await?;
+    let revision = revision_of(&versions);
+    let mut response = match versions.as_slice() {
+        [] => Problem::new(StatusCode::NOT_FOUND, "the key does not exist").into_response(),
+        _ if required.is_some_and(|tag| !tag.matches(revision)) => {
+            Problem::condition_failed(revision.map(Revision)).into_response()
+        }
+        _ if excluded.is_some_and(|tag| tag.matches(revision)) => StatusCode::NOT_MODIFIED.into_response(),
+        [version] => {
+            let is_text = std::str::from_utf8(&version.value).is_ok();
+            let media_type = if is_text { "text/plain; charset=utf-8" } else { "application/octet-stream" };
+            let mut response = Response::new(api.buffers.hold(version.value.clone())?.into());
+            response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
+            response
+        }
+        siblings => {
+            let document = FoundJson::new(&scope.keyspace.name, &key, siblings, &context, receipt);
+            (StatusCode::MULTIPLE_CHOICES, api.buffers.json(&document)?).into_response()
+        }
+    };
+    add_version_headers(response.headers_mut(), context, revision);
+    Ok(response)
+}
+
+/// Write a key
+///
+/// The body is stored unchanged. Its `Content-Type` is ignored.
+#[utoipa::path(
+    put,
+    path = "/v1/kv/{keyspace}/{key}",
+    tag = "keys",
+    params(KeyPath, RequestOptions, ExpiryOption, ContextHeader, ConditionHeaders),
+    request_body(content = Option<RawValue>, content_type = "application/octet-stream"),
+    responses(
+        (status = 200, description = "The write met its consistency level.", body = WrittenJson),
+        (status = 408, description = "The body arrived too slowly."),
+        (status = 409, description = "The key has too many siblings."),
+        (status = 412, description = "The condition does not hold."),
+        (status = 413, description = "The value is too large."),
+        (status = 504, description = "The write may or may not have been applied."),
+    ),
+)]
+pub(super) async fn put_key(mut call: Call) -> Result<Response, Problem> {
+    let key = call.key()?;
+    let guard = guard(&call)?;
+    let ttl = call.query.duration("ttl", TTL_MAX)?;
+    // Neither header is stored, so readers would take a part or a compressed form for the value.
+    if call.headers.contains_key(header::CONTENT_RANGE)
+        || call.headers.get(header::CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity")
+    {
+        return Err(Problem::invalid(
+            "Content-Range and Content-Encoding are not supported; send the whole value as it is to be stored",
+        ));
+    }
+    let Call { api, scope, query, body, .. } = call;
+    query.finish()?;
+    let put = async |value| {
+        let expires_at_ms = ttl.map(|ttl| api.store.now_ms() + ttl.as_millis() as u64);
+        write(&scope, &Write { key, body: Body::Value(value), expires_at_ms }, guard).await
+    };
+    api.buffers.receive(body, api.store.config().value_bytes_max, put).await
+}
+
+/// Delete a key
+///
+/// Deleting a missing key succeeds.
+#[utoipa::path(
+    delete,
+    path = "/v1/kv/{keyspace}/{key}",
+    tag = "keys",
+    params(KeyPath, RequestOptions, ContextHeader, ConditionHeaders),
+    responses(
+        (status = 200, description = "The delete met its consistency level.", body = WrittenJson),
+        (status = 409, description = "The key has too many siblings."),
+        (status = 412, description = "The condition does not hold."),
+        (status = 504, description = "The delete may or may not have been applied."),
+    ),
+)]
+pub(super) async fn delete_key(call: Call) -> Result<Response, Problem> {
+    let key = call.key()?;
+    let guard = guard(&call)?;
+    call.query.finish()?;
+    write(&call.scope, &Write { key, body: Body::Tombstone, expires_at_ms: None }, guard).await
+}
+
+async fn write(scope: &Scope, write: &Write, guard: Guard) -> Result<Response, Problem> {
+    let condition = match guard {
+        Guard::Condition(condition) => condition,
+        Guard::Context(context) => {
+            let PutReply { context, receipt } = scope.put(write, &context).await?;
+            let revision = RevisionToken::peek(&context).and_then(|token| token.0);
+            return Ok(written(context, revision, receipt));
+        }
+    };
+    let ExecuteReply { replies, replicas, durable, fallbacks, ring_version } =
+        scope.put_if(write, condition).await?;
+    let receipt = PutReceipt { replicas, durable, fallbacks, step: ring_version, level: Level::Quorum };
+    match replies.as_slice() {
+        [Reply::Written { revision }] => Ok(written(String::new(), Some(*revision), receipt)),
+        [Reply::Deleted { .. }] => Ok(written(String::new(), None, receipt)),
+        [Reply::ConditionFailed { current }] => Err(Problem::condition_failed(*current)),
+        _ => Err(StoreError::Unknown("the coordinator sent an unexpected reply".to_owned()).into()),
+    }
+}
+
+fn written(context: String, revision: Option<Revision>, receipt: PutReceipt) -> Response {
+    let revision = revision.map(|revision| revision.0);
+    let mut response = Json(WrittenJson::new(context.clone(), revision, receipt, None)).into_response();
+    add_version_headers(response.headers_mut(), context, revision);
+    response
+}
+
+fn add_version_headers(headers: &mut HeaderMap, context: String, revision: Option<u64>) {
+    if !context.is_empty()
+        && let Ok(context) = HeaderValue::try_from(context)
+    {
+        headers.insert(&CONTEXT, context);
+    }
+    if let Some(Ok(tag)) = revision.map(|revision| HeaderValue::try_from(format!("\"{revision}\""))) {
+        headers.insert(header::ETAG, tag);
+    }
+}
+
+fn guard(call: &Call) -> Result<Guard, Problem> {
+    let context = single_header(&call.headers, &CONTEXT)?;
+    Ok(match (context, tag(call, &header::IF_MATCH)?, tag(call, &header::IF_NONE_MATCH)?) {
+        (None, None, None) => Guard::Context(ContextArg::Blind),
+        (Some("none"), None, None) => Guard::Context(ContextArg::Sibling),
+        (Some(token), None, None) if token.is_empty() || replace::read_token(token).is_some() => {
+            return Err(Problem::invalid(
+                "Anser-Context: expected the context of an earlier response, or none",
+            ));
+        }
+        (Some(token), None, None) => Guard::Context(ContextArg::Token(token.to_owned())),
+        (None, Some(Tag::Revision(revision)), None) => {
+            Guard::Condition(Condition::Revision(Revision(revision)))
+        }
+        (None, Some(Tag::Any), None) => Guard::Condition(Condition::Present),
+        (None, None, Some(Tag::Any)) => Guard::Condition(Condition::Absent),
+        (None, None, Some(Tag::Revision(_))) => {
+            return Err(Problem::invalid("If-None-Match: a write accepts only *"));
+        }
+        _ => return Err(Problem::invalid("send only one of Anser-Context, If-Match and If-None-Match")),
+    })
+}
+
+/// Parses a conditional header. The quotes are optional, so that a `revision` from a document can be used.
+fn tag(call: &Call, name: &HeaderName) -> Result<Option<Tag>, Problem> {
+    let Some(text) = single_header(&call.headers, name)? else { return Ok(None) };
+    let keyspace = &call.scope.keyspace;
+    if !keyspace.is_linearizable {
+        return Err(Problem::invalid(format!(
+            "{name} needs a linearizable keyspace, unlike {}; send Anser-Context instead, or create one with \
+             `anser keyspace create NAME --mode linearizable`",
+            keyspace.name
+        )));
+    }
+    let digits = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(text);
+    match digits.parse() {
+        Ok(revision) if !digits.starts_with('+') => Ok(Some(Tag::Revision(revision))),
+        _ if text == "*" => Ok(Some(Tag::Any)),
+        _ => Err(Problem::invalid(format!("{name}: expected * or one ETag, such as \"117857263452831744\""))),
+    }
+}
+
+impl Tag {
+    /// Whether it matches a key that exists.
+    fn matches(self, revision: Option<u64>) -> bool {
+        match self {
+            Tag::Any => true,
+            Tag::Revision(tagged) => Some(tagged) == revision,
+        }
+    }
+}

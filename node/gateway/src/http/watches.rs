@@ -1,0 +1,171 @@
+//! Watches of a key or a range, as server-sent events.
+//!
+//! The first read precedes the response, so that a mistake gets its own status. The watch then runs only
+//! while the connection accepts data, so a slow client skips states instead of building a backlog.
+//!
+//! Deliberately absent: event IDs. A client that reconnects gets the current state again.
+
+use super::call::{Api, Call};
+use super::documents::{ChangeJson, FoundJson};
+use super::meter::Slot;
+use super::openapi::{KeyPath, KeyspacePath, RangeBounds, RequestOptions};
+use super::problem::Problem;
+use crate::store::{Scope, WatchLoop};
+use anser_model::Key;
+use anser_model::group::GroupRange;
+use anser_proto::client::GetReply;
+use anser_proto::watch::{Marker, RangeRead, Selection, Watcher, earliest_expiry_ms};
+use axum::body::Body;
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use send_wrapper::SendWrapper;
+use serde::Serialize;
+use std::convert::Infallible;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+/// A stream that has been silent for this long sends a comment, so that proxies keep it open.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// The last header stops nginx from buffering the events.
+const HEADERS: [(&str, &str); 2] =
+    [("content-type", "text/event-stream; charset=utf-8"), ("x-accel-buffering", "no")];
+
+struct Watch {
+    api: Rc<Api>,
+    scope: Scope,
+    selection: Selection,
+    waits: WatchLoop,
+    marker: Marker,
+    /// The read of a range that has more pages.
+    unfinished: Option<RangeRead>,
+    _slot: Slot,
+}
+
+/// Watch a key
+///
+/// Sends the current state, and then the latest one whenever it differs. The data of each event is a `Found`.
+/// An event named `problem` has a `Problem`, and ends the stream unless its status is 503.
+#[utoipa::path(
+    get,
+    path = "/v1/watch/{keyspace}/{key}",
+    tag = "watches",
+    params(KeyPath, RequestOptions),
+    responses((status = 200, description = "Server-sent events.", content_type = "text/event-stream")),
+)]
+pub(super) async fn watch_key(call: Call) -> Result<Response, Problem> {
+    let selection = Selection::Key(call.key()?);
+    respond(call, selection).await
+}
+
+/// Watch a range
+///
+/// Sends the current keys, and then each one that changes or is removed. The data of each event is a
+/// `Change`. The range may hold at most 10,000 keys.
+#[utoipa::path(
+    get,
+    path = "/v1/watch/{keyspace}",
+    tag = "watches",
+    params(
+        KeyspacePath,
+        ("group" = String, Query, description = "The group, without braces.", pattern = "^[^}]*$"),
+        RangeBounds,
+        RequestOptions,
+    ),
+    responses((status = 200, description = "Server-sent events.", content_type = "text/event-stream")),
+)]
+pub(super) async fn watch_range(mut call: Call) -> Result<Response, Problem> {
+    let missing = || Problem::invalid("a whole keyspace cannot be watched; add /KEY or ?group=GROUP");
+    let range = call.query.range()?.ok_or_else(missing)?;
+    respond(call, Selection::Range(range)).await
+}
+
+async fn respond(call: Call, selection: Selection) -> Result<Response, Problem> {
+    let Call { api, scope, query, .. } = call;
+    query.finish()?;
+    let slot = api.meter.watches.take(api.config.watches_max()).ok_or_else(|| {
+        Problem::unavailable(
+            "this node serves too many watches; use another node, or raise `[api] max_connections`",
+        )
+    })?;
+    let stopping = api.stopping.clone().cancelled_owned();
+    let waits = WatchLoop::new(Watcher::new(scope.keyspace.name.clone(), selection.clone(), scope.level));
+    let mut watch =
+        Watch { api, scope, selection, waits, marker: Marker::default(), unfinished: None, _slot: slot };
+    let first = watch.read().await?;
+    let later = stream::unfold(Some(watch), |watch| async { Some(watch?.next_events().await) });
+    let events = stream::iter([first]).chain(later).take_until(stopping).map(Ok::<_, Infallible>);
+    Ok((HEADERS, Body::from_stream(SendWrapper::new(events))).into_response())
+}
+
+impl Watch {
+    /// Waits until there is something to send. Also returns the watch, unless it has ended.
+    async fn next_events(mut self) -> (Bytes, Option<Watch>) {
+        let started = Instant::now();
+        loop {
+            let result = self.read().await;
+            let is_silent = started.elapsed() >= SILENCE_MAX;
+            match result {
+                Ok(events) if !events.is_empty() => return (events, Some(self)),
+                Ok(_) if is_silent => return (Bytes::from_static(b":\n\n"), Some(self)),
+                Err(problem) if is_silent || !problem.is_temporary() => {
+                    let event = format!("event: problem\n{}", event(&problem));
+                    return (event.into(), problem.is_temporary().then_some(self));
+                }
+                Ok(_) | Err(_) => {}
+            }
+        }
+    }
+
+    /// Waits until a read is due, and returns the events of its next request.
+    async fn read(&mut self) -> Result<Bytes, Problem> {
+        self.waits.wait(&self.scope).await;
+        // Boxed, so that they do not enlarge every idle watch.
+        let events = match self.selection.clone() {
+            Selection::Key(key) => Box::pin(self.read_key(key)).await,
+            Selection::Range(range) => Box::pin(self.read_page(range)).await,
+        };
+        events.inspect_err(|_| self.waits.on_read_failed())
+    }
+
+    async fn read_key(&mut self, key: Key) -> Result<Bytes, Problem> {
+        let GetReply { versions, context, receipt } = self.scope.get(&key).await?;
+        self.waits.on_read(earliest_expiry_ms(&versions));
+        if !self.marker.record_key(&key, &versions) {
+            return Ok(Bytes::new());
+        }
+        let found = FoundJson::new(&self.scope.keyspace.name, &key, &versions, &context, receipt);
+        // A state that could not be sent is reported after the next read.
+        self.api.buffers.hold(event(&found).into()).inspect_err(|_| self.marker = Marker::default())
+    }
+
+    async fn read_page(&mut self, range: GroupRange) -> Result<Bytes, Problem> {
+        let keyspace = &self.scope.keyspace.name;
+        let mut read = self
+            .unfinished
+            .take()
+            .unwrap_or_else(|| RangeRead::new(keyspace.clone(), range, self.scope.level));
+        let request = read.request().ok_or_else(|| Problem::bug("a complete read was continued"))?;
+        let page = self.scope.range_page(&request).await?;
+        let differences = read.advance(page, &self.marker).map_err(Problem::invalid)?;
+        let events: String = differences
+            .iter()
+            .map(|one| event(&ChangeJson::new(keyspace, &one.key, &one.versions)))
+            .collect();
+        let events = self.api.buffers.hold(events.into())?;
+        differences.iter().for_each(|difference| self.marker.record(difference));
+        match read.request() {
+            Some(_) => self.unfinished = Some(read),
+            None => self.waits.on_read(read.expires_at_ms()),
+        }
+        Ok(events)
+    }
+}
+
+/// JSON escapes line breaks, so a value cannot forge an event.
+fn event(document: &impl Serialize) -> String {
+    match serde_json::to_string(document) {
+        Ok(json) => format!("data: {json}\n\n"),
+        Err(error) => unreachable!("failed to encode an event: {error}"),
+    }
+}

@@ -1,0 +1,26 @@
+//! The Redis protocol of the gateway: serves RESP2 and RESP3 clients.
+//!
+//! | module | part |
+//! |---|---|
+//! | `listener` | accepting connections |
+//! | `connection` | reading, pipelining and writing |
+//! | `session` | the state of connections, the commands on it, and pub/sub |
+//! | `transaction` | `MULTI` blocks, scripts, and transactions across keys |
+//! | `pop`, `blocked` | pops from several keys, and the queues of blocked pops |
+//! | [`keyspace`] | the commands on all keys |
+//! | `outcome`, `retry_codes` | the errors and sizes of replies |
+//!
+//! Deliberately absent: the protocol's syntax and command table, which are in `anser_resp`.
+
+mod blocked;
+mod connection;
+pub mod keyspace;
+mod listener;
+mod outcome;
+mod pop;
+mod retry_codes;
+mod session;
+mod time_slice;
+mod transaction;
+
+pub use listener::serve;

@@ -1,0 +1,381 @@
+//! One client's connection: a single task that reads, dispatches, polls the requests and writes.
+//!
+//! Invariants: the task does a bounded amount of work before it yields, and never waits for its client while
+//! it holds anything that another connection needs. All its buffers count towards the gateway's budget.
+//!
+//! A client that does not read is not simply paused, since many libraries send a whole pipeline before they
+//! read, and would deadlock. Its commands continue until the unread replies reach their limit.
+
+mod dispatch;
+mod group;
+mod lanes;
+mod pipeline;
+mod replies;
+mod socket;
+mod tasks;
+#[cfg(test)]
+mod tests;
+mod window;
+
+use crate::metrics::CloseReason;
+use crate::redis::outcome::UNREAD_BYTES_MAX;
+use crate::redis::retry_codes::Neighbours;
+use crate::redis::session::Session;
+use crate::redis::session::pubsub;
+use anser_resp::Frame;
+use dispatch::{Dispatched, Dispatcher};
+use pipeline::Pipeline;
+use socket::Socket;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::{Instant, Sleep};
+
+/// Log filters name this target.
+const LOG_TARGET: &str = "anser_gateway::connection";
+/// The time limit for the TLS handshake, and for a connection without a valid login.
+pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// The limit on unread replies before a login.
+const UNREAD_BYTES_MAX_BEFORE_LOGIN: usize = 64 << 10;
+/// While the client is reading, its commands pause at this size of unread replies.
+const UNREAD_BYTES_PAUSE: usize = 4 << 20;
+/// A client has stopped reading if it has accepted no output for this long.
+const STALL: Duration = Duration::from_secs(1);
+/// A connection whose input has ended closes if it has accepted no output for this long.
+const STALL_WHEN_CLOSING_MAX: Duration = Duration::from_secs(30);
+/// Replies are written before the end of their batch once they reach this size or this age.
+const BATCH_BYTES_MAX: usize = 64 << 10;
+const BATCH_AGE_MAX: Duration = Duration::from_millis(50);
+/// The input that may wait behind a blocking pop. It has to be read, since a disconnection arrives after it.
+const BLOCKED_INPUT_BYTES_MAX: usize = 64 << 20;
+/// The task yields after it has dispatched commands of this size, or made this many passes.
+const TURN_BYTES_MAX: usize = 32 << 10;
+const TURN_PASSES_MAX: usize = 16;
+
+/// How a turn of the task ends, unless it waits.
+enum Turn {
+    Yield,
+    /// Every reply has been written.
+    Close(CloseReason),
+    /// The remaining commands and replies are dropped.
+    Abort(CloseReason),
+}
+
+pub(crate) struct Connection<S> {
+    session: Rc<Session>,
+    socket: Socket<S>,
+    dispatcher: Dispatcher,
+    pipeline: Pipeline,
+    /// Set once no further command will be dispatched.
+    closing: Option<CloseReason>,
+    /// Whether the input has no complete command.
+    needs_input: bool,
+    /// The result of `must_pause` at the start of the pass.
+    is_paused: bool,
+    /// Whether the output is to be written without waiting for further replies.
+    is_output_due: bool,
+    /// When the output began to wait for the end of its batch.
+    batch_started: Option<Instant>,
+    /// When the client last accepted output, if some remains.
+    blocked_since: Option<Instant>,
+    /// The session's writes at the time when the client last had all its replies.
+    answered_writes: u64,
+    login_deadline: Option<Instant>,
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
+    pub(crate) fn new(session: Session, stream: S) -> Connection<S> {
+        let session = Rc::new(session);
+        Connection {
+            socket: Socket::new(stream, session.store().metrics().totals()),
+            dispatcher: Dispatcher::new(session.clone()),
+            pipeline: Pipeline::new(session.clone()),
+            session,
+            closing: None,
+            needs_input: true,
+            is_paused: false,
+            is_output_due: false,
+            batch_started: None,
+            blocked_since: None,
+            answered_writes: 0,
+            login_deadline: None,
+            timer: None,
+        }
+    }
+
+    /// Serves the client until the connection is closed.
+    pub(crate) async fn run(mut self) -> CloseReason {
+        self.session.client.set_waker(poll_fn(|cx| Poll::Ready(cx.waker().clone())).await);
+        let reason = loop {
+            match poll_fn(|cx| self.turn(cx)).await {
+                // Unlike an immediate wakeup, this lets the runtime poll the other sockets first.
+                Turn::Yield => tokio::task::yield_now().await,
+                Turn::Close(reason) => break reason,
+                Turn::Abort(reason) => return reason,
+            }
+        };
+        self.session.client.unsubscribe_all(&self.session.service.pubsub);
+        // The gateway's shutdown does not wait for idle clients.
+        let lingers = reason != CloseReason::Shutdown || self.has_further_commands();
+        self.socket.close(lingers).await;
+        reason
+    }
+
+    fn turn(&mut self, cx: &mut Context<'_>) -> Poll<Turn> {
+        self.session.check_login();
+        if self.session.client.is_subscribed()
+            && let Err(end) = self.encode_messages()
+        {
+            return Poll::Ready(end);
+        }
+        let mut turn_bytes = 0;
+        for _ in 0..TURN_PASSES_MAX {
+            if self.session.client.is_evicted() {
+                return Poll::Ready(self.overflow("the buffers of all connections exceed their limit"));
+            }
+            let has_advanced = self.pass(cx, &mut turn_bytes);
+            if let Some(end) = self.check_limits() {
+                return Poll::Ready(end);
+            }
+            if turn_bytes >= TURN_BYTES_MAX {
+                break;
+            }
+            if !has_advanced && !self.is_timer_due(cx) {
+                return Poll::Pending;
+            }
+        }
+        Poll::Ready(Turn::Yield)
+    }
+
+    /// Moves a subscriber's messages to the output. None arrives during a turn, and a confirmation is encoded
+    /// in the turn in which its command takes effect, so both keep their order.
+    fn encode_messages(&mut self) -> Result<(), Turn> {
+        const TOO_SLOW: &str = "it does not read its messages as fast as they are published";
+        let messages = pubsub::commands::take_messages(&self.session).map_err(|reason| match reason {
+            CloseReason::Buffers => self.overflow(TOO_SLOW),
+            reason => Turn::Abort(reason),
+        })?;
+        for message in messages.iter().filter(|_| self.closing.is_none()) {
+            message.encode(self.session.protocol(), &mut self.socket.output);
+            self.is_output_due = true;
+            if self.socket.output.len() > UNREAD_BYTES_MAX {
+                return Err(self.overflow(TOO_SLOW));
+            }
+        }
+        Ok(())
+    }
+
+    /// Advances every stage once. Returns whether another pass may advance further.
+    fn pass(&mut self, cx: &mut Context<'_>, turn_bytes: &mut usize) -> bool {
+        // An empty input is refilled even behind a barrier, whose error depends on whether commands follow.
+        let wants_input = self.needs_input || self.socket.input.is_empty() || self.dispatcher.is_blocking();
+        let mut has_advanced = wants_input && self.closing.is_none() && self.socket.read(cx);
+        if self.session.service.clients.is_stopping() {
+            self.closing.get_or_insert(CloseReason::Shutdown);
+        }
+        if self.socket.has_ended() || self.closing.is_some() {
+            self.session.ending.cancel();
+        }
+        if self.is_paused {
+            // The client itself has caused this wait.
+            self.session.waits.restart();
+        }
+        self.is_paused = self.must_pause();
+        if self.is_paused {
+            self.needs_input = false;
+        } else {
+            has_advanced |= self.dispatch(turn_bytes);
+            has_advanced |= self.pipeline.start_requests();
+        }
+        has_advanced |= self.pipeline.collect(cx);
+        has_advanced |= self.encode_replies(cx);
+        has_advanced |= self.write(cx);
+        self.detect_end_of_pipeline();
+        has_advanced
+    }
+
+    fn dispatch(&mut self, turn_bytes: &mut usize) -> bool {
+        let before = (*turn_bytes, self.needs_input, self.closing);
+        while self.closing.is_none() && *turn_bytes < TURN_BYTES_MAX {
+            self.needs_input = false;
+            if self.session.has_quit.get() {
+                self.closing = Some(CloseReason::Client);
+                break;
+            }
+            match self.dispatcher.next(&mut self.socket.input, self.socket.arrival, &mut self.pipeline) {
+                Ok(Dispatched::Command(bytes)) => *turn_bytes += bytes,
+                Ok(Dispatched::Waiting) => break,
+                Ok(Dispatched::NeedsInput) => {
+                    self.needs_input = true;
+                    self.pipeline.replies.end_batch();
+                    self.closing = self.socket.has_ended().then_some(CloseReason::Client);
+                    break;
+                }
+                Err(error) => {
+                    let address = self.session.client.address;
+                    tracing::debug!(target: LOG_TARGET, %address, "malformed Redis request: {error}");
+                    error.frame().into_iter().for_each(|frame| self.pipeline.reply(frame));
+                    self.closing = Some(CloseReason::Protocol);
+                }
+            }
+        }
+        before != (*turn_bytes, self.needs_input, self.closing)
+    }
+
+    /// Whether the client has sent anything after the commands in the pipeline.
+    fn has_further_commands(&self) -> bool {
+        self.dispatcher.has_command() || !self.socket.input.is_empty()
+    }
+
+    /// The protocol does not mark the end of a client's pipeline. It counts as ended once no further command
+    /// has arrived and the replies so far are written, since the client can react to them from then on.
+    fn detect_end_of_pipeline(&mut self) {
+        if self.socket.is_drained() && self.socket.is_flushed() && !self.has_further_commands() {
+            self.session.has_failed_watch.set(false);
+            if self.pipeline.replies.is_empty() {
+                self.answered_writes = self.session.writes();
+            }
+        }
+    }
+
+    /// The commands around the one whose reply is being encoded.
+    fn neighbours(&mut self, cx: &mut Context<'_>) -> Neighbours {
+        // A command may have failed in the pass that read it, and before the rest of its pipeline was read.
+        if self.closing.is_none() && !self.has_further_commands() {
+            self.socket.read(cx);
+        }
+        Neighbours {
+            is_followed: !self.pipeline.replies.is_empty() || self.has_further_commands(),
+            pipeline_has_written: self.session.writes() > self.answered_writes,
+            connection_has_written: self.session.writes() > 0,
+        }
+    }
+
+    /// Moves the replies that are next in order to the output. Returns whether there were any.
+    fn encode_replies(&mut self, cx: &mut Context<'_>) -> bool {
+        let unanswered = self.pipeline.replies.len();
+        while let Some(mut due) = self.pipeline.replies.pop() {
+            if due.frame.is_error() {
+                due.frame = self.neighbours(cx).protect(due.frame);
+            }
+            if let Frame::Error(text) = &due.frame {
+                self.session.store().metrics().error(text);
+                self.session.report_refusal(text);
+            }
+            due.frame.encode(due.protocol, &mut self.socket.output);
+            self.is_output_due |= due.ends_batch;
+        }
+        self.pipeline.replies.len() < unanswered
+    }
+
+    /// Writes the output if its batch is complete. Returns whether the commands are no longer paused.
+    fn write(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.socket.is_flushed() {
+            return false;
+        }
+        // A transaction that is on its way must arrive before the client can see that its `WATCH` has failed.
+        if self.session.has_failed_watch.get() && self.blocked_since.is_none() && !self.is_batch_old() {
+            return false;
+        }
+        let has_next_command = self.closing.is_none() && !self.needs_input && self.has_further_commands();
+        self.is_output_due = self.is_output_due
+            || (self.pipeline.replies.is_empty() && !has_next_command)
+            || self.dispatcher.is_blocking()
+            || self.socket.output.len() >= BATCH_BYTES_MAX
+            || self.is_batch_old();
+        if !self.is_output_due {
+            return false;
+        }
+        let has_written = self.socket.write(cx);
+        self.batch_started = None;
+        if self.socket.is_flushed() {
+            self.is_output_due = false;
+            self.blocked_since = None;
+        } else if has_written || self.blocked_since.is_none() {
+            self.blocked_since = Some(Instant::now());
+        }
+        self.is_paused && !self.must_pause()
+    }
+
+    /// Whether the output has waited long enough for further replies. The first call starts that wait.
+    fn is_batch_old(&mut self) -> bool {
+        self.batch_started.get_or_insert_with(Instant::now).elapsed() >= BATCH_AGE_MAX
+    }
+
+    fn has_stalled_for(&self, time: Duration) -> bool {
+        self.blocked_since.is_some_and(|since| since.elapsed() >= time)
+    }
+
+    /// Whether new commands wait for the client to read.
+    fn must_pause(&self) -> bool {
+        self.socket.output.len() > UNREAD_BYTES_PAUSE && !self.has_stalled_for(STALL)
+    }
+
+    /// Reports the connection's memory, and decides whether it ends.
+    fn check_limits(&mut self) -> Option<Turn> {
+        let Session { service, client, transaction_bytes, .. } = &*self.session;
+        let bytes = self.socket.bytes()
+            + self.dispatcher.bytes()
+            + self.pipeline.bytes()
+            + transaction_bytes.get()
+            + client.subscriber.borrow().bytes();
+        if bytes != client.bytes() {
+            service.clients.report(client, bytes);
+            service.store.metrics().buffer_bytes(service.clients.bytes());
+        }
+        let unread_bytes = self.socket.output.len();
+        if self.session.is_logged_in() {
+            self.login_deadline = None;
+        } else if *self.login_deadline.get_or_insert_with(|| Instant::now() + LOGIN_TIMEOUT) <= Instant::now()
+            || (unread_bytes > UNREAD_BYTES_MAX_BEFORE_LOGIN && self.blocked_since.is_some())
+        {
+            return Some(Turn::Abort(CloseReason::Access));
+        }
+        if unread_bytes > UNREAD_BYTES_MAX && self.has_stalled_for(STALL) {
+            return Some(self.overflow("it does not read its replies"));
+        }
+        if self.socket.input.len() > BLOCKED_INPUT_BYTES_MAX {
+            return Some(self.overflow("too many commands wait behind its blocking pop"));
+        }
+        let reason = self.closing?;
+        if self.pipeline.replies.is_empty() && self.socket.is_flushed() {
+            return Some(Turn::Close(reason));
+        }
+        self.has_stalled_for(STALL_WHEN_CLOSING_MAX).then_some(Turn::Abort(reason))
+    }
+
+    #[cold]
+    fn overflow(&self, why: &'static str) -> Turn {
+        if let Some(suppressed) = self.session.service.warnings.admit(why) {
+            let address = self.session.client.address;
+            tracing::warn!(
+                target: LOG_TARGET,
+                %address,
+                suppressed,
+                "closed a Redis client's connection: {why}"
+            );
+        }
+        Turn::Abort(CloseReason::Buffers)
+    }
+
+    /// Sets the timer to the next time limit, if there is one. Returns whether that has been reached.
+    fn is_timer_due(&mut self, cx: &mut Context<'_>) -> bool {
+        let stall = if self.is_paused { Some(STALL) } else { self.closing.map(|_| STALL_WHEN_CLOSING_MAX) };
+        let stall_deadline = self.blocked_since.zip(stall).map(|(since, stall)| since + stall);
+        // A client's timeout must not run out while its reply waits for that of a slow command.
+        let batch_deadline = self.batch_started.map(|started| started + BATCH_AGE_MAX);
+        let Some(deadline) =
+            [stall_deadline, batch_deadline, self.login_deadline].into_iter().flatten().min()
+        else {
+            self.timer = None;
+            return false;
+        };
+        let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(deadline)));
+        timer.as_mut().reset(deadline);
+        timer.as_mut().poll(cx).is_ready()
+    }
+}

@@ -1,0 +1,359 @@
+//! Runs a connection's commands concurrently, and collects their replies in order.
+//!
+//! Invariants: commands on one key run in the order of their arrival. A command without a single place in
+//! that order, such as `SELECT` or `EXEC`, is a *barrier*, which runs only while nothing else does.
+//! Consecutive `PUBLISH` commands form one barrier.
+
+use super::group::{self, Group};
+use super::lanes::Lanes;
+use super::replies::{Replies, Ticket};
+use super::tasks::Tasks;
+use super::window::{RUNNING_MAX, Window};
+use crate::redis::outcome;
+use crate::redis::session::{Session, pubsub, unexpected_reply};
+use crate::redis::transaction::script::{self, Answer, Call};
+use crate::store::StoreError;
+use anser_model::Key;
+use anser_model::operation::{COMMANDS_MAX, Command, Reply};
+use anser_resp::{Combine, Frame, Publication, Render};
+use std::rc::Rc;
+use std::task::Context;
+use tokio::time::Instant;
+
+/// No command is accepted while the unfinished ones exceed this size.
+const COMMAND_BYTES_MAX: usize = 16 << 20;
+/// No request starts while others run and the replies that wait for them exceed this size.
+const HELD_BYTES_MAX: usize = 16 << 20;
+/// The memory of an unfinished command, besides its key and data.
+const WORK_OVERHEAD_BYTES: usize = 384;
+/// A script counts as this many commands in flight, since it holds the whole value of its key.
+const SCRIPT_WEIGHT: usize = 16;
+
+/// Work that waits for its key.
+enum Work {
+    Command(Command, Origin),
+    /// With the time at which it was read.
+    Script(Box<Call>, Ticket, Instant),
+}
+
+impl Work {
+    fn position(&self) -> u64 {
+        match self {
+            Work::Command(_, Origin { ticket, .. }) | Work::Script(_, ticket, _) => ticket.0,
+        }
+    }
+}
+
+/// The destination and properties of a command's reply.
+struct Origin {
+    ticket: Ticket,
+    form: Form,
+    /// When the command was read.
+    arrival: Instant,
+    is_write: bool,
+    /// Whether the command needs a request of its own, because a shared one has failed.
+    is_alone: bool,
+    bytes: usize,
+}
+
+enum Form {
+    Whole(Render),
+    /// The index of this part of a multi-key command.
+    Part(usize),
+}
+
+/// Consecutive `PUBLISH` commands that have not started.
+struct Publications {
+    tickets: Vec<Ticket>,
+    messages: Vec<Publication>,
+    bytes: usize,
+    /// When the first was read.
+    arrival: Instant,
+}
+
+enum Finished {
+    /// Has copies of the commands only if there are several.
+    Request {
+        key: Key,
+        origins: Vec<Origin>,
+        copies: Vec<Command>,
+        result: Result<Vec<Reply>, StoreError>,
+    },
+    Script {
+        key: Key,
+        ticket: Ticket,
+        bytes: usize,
+        frame: Frame,
+    },
+    Publications {
+        tickets: Vec<Ticket>,
+        bytes: usize,
+        frames: Vec<Frame>,
+    },
+    Barrier {
+        ticket: Ticket,
+        bytes: usize,
+        frame: Frame,
+    },
+}
+
+pub(super) struct Pipeline {
+    session: Rc<Session>,
+    pub(super) replies: Replies,
+    lanes: Lanes<Work>,
+    window: Window,
+    tasks: Tasks<Finished>,
+    is_at_barrier: bool,
+    publications: Option<Publications>,
+    /// The memory of the unfinished commands.
+    command_bytes: usize,
+}
+
+impl Pipeline {
+    pub(super) fn new(session: Rc<Session>) -> Pipeline {
+        Pipeline {
+            session,
+            replies: Replies::default(),
+            lanes: Lanes::new(Work::position),
+            window: Window::new(),
+            tasks: Tasks::new(),
+            is_at_barrier: false,
+            publications: None,
+            command_bytes: 0,
+        }
+    }
+
+    /// Whether no command is waiting or running, so that a barrier may start.
+    pub(super) fn is_idle(&self) -> bool {
+        self.lanes.is_idle() && !self.is_at_barrier && !self.has_publications()
+    }
+
+    /// Whether another command may be added.
+    pub(super) fn has_room(&self) -> bool {
+        !self.is_at_barrier && self.replies.len() < RUNNING_MAX && self.command_bytes < COMMAND_BYTES_MAX
+    }
+
+    /// The memory of the unanswered commands and their replies.
+    pub(super) fn bytes(&self) -> usize {
+        self.command_bytes + self.replies.bytes()
+    }
+
+    /// Adds a command whose reply is already known.
+    pub(super) fn reply(&mut self, frame: Frame) {
+        let ticket = self.replies.reserve();
+        self.replies.fill(ticket, frame, self.session.protocol());
+    }
+
+    pub(super) fn add_command(&mut self, key: Key, command: Command, render: Render, arrival: Instant) {
+        if let Err(error) = self.session.check(&command) {
+            return self.reply(error.frame());
+        }
+        let ticket = self.replies.reserve();
+        self.enqueue(key, command, ticket, Form::Whole(render), arrival);
+    }
+
+    /// Adds a multi-key command, unless one of its parts is refused.
+    pub(super) fn add_parts(&mut self, parts: Vec<(Key, Command)>, combine: Combine, arrival: Instant) {
+        if let Err(error) = parts.iter().try_for_each(|(_, command)| self.session.check(command)) {
+            return self.reply(error.frame());
+        }
+        let ticket = self.replies.reserve_parts(parts.len(), combine);
+        for (index, (key, command)) in parts.into_iter().enumerate() {
+            self.enqueue(key, command, ticket, Form::Part(index), arrival);
+        }
+    }
+
+    fn enqueue(&mut self, key: Key, command: Command, ticket: Ticket, form: Form, arrival: Instant) {
+        let bytes = WORK_OVERHEAD_BYTES + key.as_bytes().len() + command.payload_bytes();
+        self.command_bytes += bytes;
+        let origin = Origin { ticket, form, arrival, is_write: !command.is_read(), is_alone: false, bytes };
+        self.lanes.push(key, Work::Command(command, origin));
+    }
+
+    pub(super) fn add_script(&mut self, key: Key, call: Call, arrival: Instant) {
+        self.command_bytes += WORK_OVERHEAD_BYTES + call.bytes();
+        self.lanes.push(key, Work::Script(Box::new(call), self.replies.reserve(), arrival));
+    }
+
+    /// Whether a further `PUBLISH` can join others, and any other command must wait.
+    pub(super) fn has_publications(&self) -> bool {
+        self.publications.is_some()
+    }
+
+    /// Adds a `PUBLISH` that holds `bytes` of memory. The pipeline must be idle, or have publications.
+    pub(super) fn add_publication(&mut self, publication: Publication, bytes: usize, arrival: Instant) {
+        let empty = Publications { tickets: Vec::new(), messages: Vec::new(), bytes: 0, arrival };
+        let publications = self.publications.get_or_insert(empty);
+        publications.tickets.push(self.replies.reserve());
+        publications.messages.push(publication);
+        publications.bytes += bytes;
+        self.command_bytes += bytes;
+    }
+
+    fn start_publications(&mut self, Publications { tickets, messages, bytes, arrival }: Publications) {
+        let session = self.session.clone();
+        self.is_at_barrier = true;
+        self.tasks.push(async move {
+            let result = pubsub::publish_pipelined(&session, messages, session.waits.start_by(arrival)).await;
+            let frames = result.unwrap_or_else(|error| vec![error.frame(); tickets.len()]);
+            Finished::Publications { tickets, bytes, frames }
+        });
+    }
+
+    /// Starts a barrier that holds `bytes` of memory. The pipeline must be idle.
+    pub(super) fn add_barrier(&mut self, bytes: usize, run: impl Future<Output = Frame> + 'static) {
+        let ticket = self.replies.reserve();
+        self.is_at_barrier = true;
+        self.command_bytes += bytes;
+        self.tasks.push(async move { Finished::Barrier { ticket, bytes, frame: run.await } });
+    }
+
+    /// Starts a request for each key that has none, as far as the limits allow. Returns whether it started
+    /// any.
+    pub(super) fn start_requests(&mut self) -> bool {
+        if let Some(publications) = self.publications.take() {
+            self.start_publications(publications);
+            return true;
+        }
+        let mut has_started = false;
+        while self.lanes.has_ready()
+            && self.window.available() > 0
+            && (self.replies.bytes() < HELD_BYTES_MAX || self.tasks.is_empty())
+        {
+            self.start_request();
+            has_started = true;
+        }
+        has_started
+    }
+
+    fn start_request(&mut self) {
+        let Some((key, queue)) = self.lanes.start() else { return };
+        let session = self.session.clone();
+        if let Some(Work::Script(call, ticket, arrival)) =
+            queue.pop_front_if(|work| matches!(work, Work::Script(..)))
+        {
+            let bytes = WORK_OVERHEAD_BYTES + call.bytes();
+            let start_by = session.waits.start_by(arrival);
+            self.window.start(SCRIPT_WEIGHT);
+            return self.tasks.push(async move {
+                let run = async |call| script::answer(&session, call, start_by).await.map(Answer::into_frame);
+                Finished::Script { frame: call.run_and_publish(&session, run).await, key, ticket, bytes }
+            });
+        }
+        let mut group = Group::new(self.window.available(), session.store().config().value_bytes_max);
+        let capacity = queue.len().min(self.window.available()).min(COMMANDS_MAX);
+        let mut commands = Vec::with_capacity(capacity);
+        let mut origins = Vec::<Origin>::with_capacity(capacity);
+        while let Some(Work::Command(command, origin)) = queue.pop_front_if(|work| match work {
+            Work::Command(command, origin) => {
+                origins.last().is_none_or(|last| may_share_request(&session, last, origin))
+                    && group.admit(command)
+            }
+            Work::Script(..) => false,
+        }) {
+            // The remaining reads of a failed command are useless. Its writes are still attempted.
+            if let (Form::Part(part), false) = (&origin.form, origin.is_write)
+                && self.replies.has_failed(origin.ticket)
+            {
+                self.command_bytes -= origin.bytes;
+                self.replies.fill_part(origin.ticket, *part, false, Ok(Reply::Skipped), session.protocol());
+                continue;
+            }
+            commands.push(command);
+            origins.push(origin);
+        }
+        let Some(oldest) = origins.first() else { return self.lanes.finish(key) };
+        let start_by = session.waits.start_by(oldest.arrival);
+        self.window.start(commands.len());
+        let copies = if commands.len() > 1 { commands.clone() } else { Vec::new() };
+        self.tasks.push(async move {
+            let result = session.execute(key.clone(), commands, start_by).await;
+            Finished::Request { result, key, origins, copies }
+        });
+    }
+
+    /// Records the results of finished work. Returns whether there was any.
+    pub(super) fn collect(&mut self, cx: &mut Context<'_>) -> bool {
+        let mut has_finished = false;
+        while let Some(finished) = self.tasks.poll(cx) {
+            has_finished = true;
+            let (ticket, bytes, frame) = match finished {
+                Finished::Request { key, origins, copies, result } => {
+                    self.finish_request(key, origins, copies, result);
+                    continue;
+                }
+                Finished::Script { key, ticket, bytes, frame } => {
+                    self.window.finish(SCRIPT_WEIGHT);
+                    self.window.observe(outcome::frame_bytes(&frame));
+                    self.lanes.finish(key);
+                    (ticket, bytes, frame)
+                }
+                Finished::Publications { tickets, bytes, frames } => {
+                    self.is_at_barrier = false;
+                    self.command_bytes -= bytes;
+                    for (ticket, frame) in tickets.into_iter().zip(frames) {
+                        self.replies.fill(ticket, frame, self.session.protocol());
+                    }
+                    continue;
+                }
+                Finished::Barrier { ticket, bytes, frame } => {
+                    self.is_at_barrier = false;
+                    (ticket, bytes, frame)
+                }
+            };
+            self.command_bytes -= bytes;
+            self.replies.fill(ticket, frame, self.session.protocol());
+        }
+        has_finished
+    }
+
+    fn finish_request(
+        &mut self,
+        key: Key,
+        mut origins: Vec<Origin>,
+        copies: Vec<Command>,
+        result: Result<Vec<Reply>, StoreError>,
+    ) {
+        self.window.finish(origins.len());
+        let finished = match &result {
+            Ok(replies) => group::final_replies(
+                replies,
+                origins.iter().rev().take_while(|origin| !origin.is_write).count(),
+            ),
+            Err(error) if origins.len() > 1 && group::may_spare_some(error) => {
+                origins.iter_mut().for_each(|origin| origin.is_alone = true);
+                0
+            }
+            Err(_) => origins.len(),
+        };
+        if finished < origins.len() {
+            let repeated = copies.into_iter().skip(finished).zip(origins.drain(finished..));
+            self.lanes.put_back(&key, repeated.map(|(command, origin)| Work::Command(command, origin)));
+        }
+        self.lanes.finish(key);
+        let mut replies = result.map(Vec::into_iter);
+        let protocol = self.session.protocol();
+        for Origin { ticket, form, is_write, bytes, .. } in origins {
+            let result = match &mut replies {
+                Ok(replies) => replies.next().ok_or_else(unexpected_reply),
+                Err(error) => Err(error.clone()),
+            };
+            self.window.observe(result.as_ref().map_or(0, Reply::payload_bytes));
+            self.command_bytes -= bytes;
+            match form {
+                Form::Whole(render) => {
+                    let frame = result.map_or_else(|error| error.frame(), |reply| render.frame(reply));
+                    self.replies.fill(ticket, frame, protocol);
+                }
+                Form::Part(part) => self.replies.fill_part(ticket, part, is_write, result, protocol),
+            }
+        }
+    }
+}
+
+/// Whether a command may join the request of its predecessor. One that has waited too long fails without the
+/// commands that arrived after it.
+fn may_share_request(session: &Session, previous: &Origin, next: &Origin) -> bool {
+    !previous.is_alone
+        && (previous.arrival == next.arrival || Instant::now() < session.waits.start_by(previous.arrival))
+}

@@ -1,0 +1,199 @@
+//! The replies of a connection's unanswered commands.
+//!
+//! Invariant: replies leave in the order of their commands, each in the protocol version that was current
+//! when its command finished.
+
+use crate::redis::outcome::{self, Parts, REPLY_BYTES_MAX};
+use crate::store::StoreError;
+use anser_model::operation::Reply;
+use anser_resp::{Combine, Frame, Protocol};
+use std::collections::VecDeque;
+
+/// The number of replies for which an idle connection keeps memory allocated.
+const IDLE_SLOTS_MAX: usize = 64;
+
+/// The position of a command on its connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Ticket(pub(super) u64);
+
+/// A reply that is next in order.
+pub(super) struct Due {
+    pub(super) frame: Frame,
+    pub(super) protocol: Protocol,
+    /// Whether the client may be waiting for this reply before it sends more.
+    pub(super) ends_batch: bool,
+}
+
+struct Slot {
+    state: State,
+    /// The memory of `state`.
+    bytes: usize,
+    ends_batch: bool,
+}
+
+enum State {
+    Running,
+    Gathering(Box<Gathering>),
+    Ready(Frame, Protocol),
+}
+
+/// The replies to the parts of a multi-key command.
+struct Gathering {
+    combine: Combine,
+    replies: Vec<Reply>,
+    missing: usize,
+    parts: Parts,
+}
+
+#[derive(Default)]
+pub(super) struct Replies {
+    slots: VecDeque<Slot>,
+    /// The ticket of the first slot.
+    first: u64,
+    bytes: usize,
+}
+
+impl Replies {
+    /// The number of unanswered commands.
+    pub(super) fn len(&self) -> usize {
+        self.slots.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    /// The memory of the replies that wait for earlier ones.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Reserves the position of the next command's reply.
+    pub(super) fn reserve(&mut self) -> Ticket {
+        self.push(State::Running)
+    }
+
+    /// Like `reserve`, for a command with at least one part.
+    pub(super) fn reserve_parts(&mut self, parts: usize, combine: Combine) -> Ticket {
+        let replies = vec![Reply::Skipped; parts];
+        self.push(State::Gathering(Box::new(Gathering {
+            combine,
+            replies,
+            missing: parts,
+            parts: Parts::default(),
+        })))
+    }
+
+    fn push(&mut self, state: State) -> Ticket {
+        let ticket = Ticket(self.first + self.slots.len() as u64);
+        self.slots.push_back(Slot { state, bytes: 0, ends_batch: false });
+        ticket
+    }
+
+    fn slot(&mut self, ticket: Ticket) -> Option<&mut Slot> {
+        self.slots.get_mut(usize::try_from(ticket.0.checked_sub(self.first)?).ok()?)
+    }
+
+    /// Marks the newest command as the last that has arrived for now.
+    pub(super) fn end_batch(&mut self) {
+        self.slots.back_mut().into_iter().for_each(|slot| slot.ends_batch = true);
+    }
+
+    pub(super) fn fill(&mut self, ticket: Ticket, frame: Frame, protocol: Protocol) {
+        let Some(slot) = self.slot(ticket) else { return };
+        let (frame, bytes) = match outcome::frame_bytes(&frame) {
+            bytes if bytes > REPLY_BYTES_MAX => (outcome::reply_too_large(), 0),
+            bytes => (frame, bytes),
+        };
+        slot.state = State::Ready(frame, protocol);
+        let released = std::mem::replace(&mut slot.bytes, bytes);
+        self.bytes = self.bytes - released + bytes;
+    }
+
+    /// Whether a part of the command has failed, so that the other parts need not run.
+    pub(super) fn has_failed(&mut self, ticket: Ticket) -> bool {
+        let state = self.slot(ticket).map(|slot| &slot.state);
+        matches!(state, Some(State::Gathering(gathering)) if gathering.parts.has_failed())
+    }
+
+    /// Records the result of one part. The last one completes the command.
+    pub(super) fn fill_part(
+        &mut self,
+        ticket: Ticket,
+        part: usize,
+        is_write: bool,
+        result: Result<Reply, StoreError>,
+        protocol: Protocol,
+    ) {
+        let Some(Slot { state: State::Gathering(gathering), bytes, .. }) = self.slot(ticket) else { return };
+        let Gathering { combine, replies, missing, parts } = &mut **gathering;
+        let mut added = result.as_ref().map_or(0, Reply::payload_bytes);
+        if *bytes + added > REPLY_BYTES_MAX {
+            parts.record::<()>(false, Err(outcome::replies_too_large()));
+        }
+        match (parts.record(is_write, result), replies.get_mut(part)) {
+            (Some(reply), Some(place)) if !parts.has_failed() => *place = reply,
+            _ => added = 0,
+        }
+        *bytes += added;
+        *missing -= 1;
+        let frame =
+            (*missing == 0).then(|| parts.error().unwrap_or_else(|| combine.frame(std::mem::take(replies))));
+        self.bytes += added;
+        if let Some(frame) = frame {
+            self.fill(ticket, frame, protocol);
+        }
+    }
+
+    /// Removes the oldest reply, if its command has finished.
+    pub(super) fn pop(&mut self) -> Option<Due> {
+        let slot = self.slots.pop_front_if(|slot| matches!(slot.state, State::Ready(..)))?;
+        self.first += 1;
+        self.bytes -= slot.bytes;
+        if self.slots.is_empty() {
+            self.slots.shrink_to(IDLE_SLOTS_MAX);
+        }
+        let State::Ready(frame, protocol) = slot.state else { return None };
+        Some(Due { frame, protocol, ends_batch: slot.ends_batch })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Frame, Protocol, REPLY_BYTES_MAX, Replies, Reply};
+    use anser_resp::Action;
+    use bytes::Bytes;
+
+    #[test]
+    fn reply_waits_for_earlier_ones() {
+        let mut replies = Replies::default();
+        let first = replies.reserve();
+        let second = replies.reserve();
+        replies.end_batch();
+        replies.fill(second, Frame::Integer(2), Protocol::Resp3);
+        assert!(replies.pop().is_none() && replies.bytes() > 0);
+        replies.fill(first, Frame::Integer(1), Protocol::Resp2);
+        let due = std::iter::from_fn(|| replies.pop()).map(|due| (due.frame, due.protocol, due.ends_batch));
+        let expected =
+            [(Frame::Integer(1), Protocol::Resp2, false), (Frame::Integer(2), Protocol::Resp3, true)];
+        assert_eq!(due.collect::<Vec<_>>(), expected);
+        assert_eq!(replies.bytes(), 0);
+    }
+
+    #[test]
+    fn multi_key_reply_stops_growing_at_its_limit() {
+        let Ok(Action::Keys { combine, .. }) = anser_resp::parse(&["MGET", "a", "b"].map(Bytes::from), 0)
+        else {
+            panic!("MGET has parts");
+        };
+        let mut replies = Replies::default();
+        let value = Bytes::from(vec![0; 1 << 20]);
+        let ticket = replies.reserve_parts(100, combine);
+        for part in 0..100 {
+            assert_eq!(replies.has_failed(ticket), part > 64);
+            replies.fill_part(ticket, part, false, Ok(Reply::Bytes(value.clone())), Protocol::Resp2);
+            assert!(replies.bytes() <= REPLY_BYTES_MAX);
+        }
+        assert!(replies.pop().unwrap().frame.is_error());
+    }
+}

@@ -1,0 +1,194 @@
+//! The commands on all keys of a keyspace, built on the quorum scan.
+//!
+//! None of them is atomic: a key that is written or deleted meanwhile may or may not be seen. Each page has
+//! its own deadline.
+
+#[cfg(test)]
+mod tests;
+
+use crate::auth::Caller;
+use crate::store::{Keyspace, Scope, Store, StoreError, Walk, Walked};
+use anser_model::Key;
+use anser_model::operation::{Command, KeyCommand, Kind};
+use anser_model::ring::Permission;
+use anser_proto::scan::KeyContent;
+use anser_resp::{Frame, KeyspaceAction, Pattern, Scan};
+use futures_util::future::join_all;
+
+/// `KEYS` fails beyond this number of matches, and `DBSIZE` estimates beyond this number of keys.
+const KEYS_MAX: usize = 10_000;
+/// `KEYS` fails, and `SCAN` returns early, beyond this size of the matches.
+const REPLY_BYTES_MAX: usize = 16 << 20;
+/// `SCAN` returns after this many pages. One call thus covers a small keyspace of 256 partitions, as in
+/// Redis.
+const SCAN_PAGES_MAX: usize = 512;
+/// `SCAN` fails at a group with more matches, since its cursor cannot point into a group.
+const GROUP_KEYS_MAX: usize = 100_000;
+/// Most concurrent deletes of a flush.
+const DELETES_MAX: usize = 256;
+
+/// Whether a command may change data.
+pub(crate) fn is_write(action: &KeyspaceAction) -> bool {
+    matches!(action, KeyspaceAction::Flush | KeyspaceAction::FlushAll)
+}
+
+/// Runs a command on the keyspace of a `SELECT` index.
+pub async fn run(store: &Store, caller: &Caller, index: u32, action: KeyspaceAction) -> Frame {
+    let result = async {
+        let scope = Scope::new(store, caller, &store.keyspace(index)?);
+        match action {
+            KeyspaceAction::Scan(scan) => scope.scan(&scan).await,
+            KeyspaceAction::Keys(pattern) => scope.keys(&pattern).await,
+            KeyspaceAction::Size => scope.size().await,
+            KeyspaceAction::RandomKey => scope.random_key().await,
+            KeyspaceAction::Flush => flush(store, caller, std::slice::from_ref(&scope.keyspace)).await,
+            KeyspaceAction::FlushAll => flush(store, caller, &store.keyspaces()?).await,
+        }
+    };
+    result.await.unwrap_or_else(|error| error.frame())
+}
+
+/// Deletes every key of the keyspaces, if the caller may write to all of them.
+async fn flush(store: &Store, caller: &Caller, keyspaces: &[Keyspace]) -> Result<Frame, StoreError> {
+    keyspaces.iter().try_for_each(|keyspace| store.authorize(caller, &keyspace.name, Permission::Write))?;
+    if !store.config().flush {
+        let remedy = "FLUSHDB and FLUSHALL are disabled; allow them with `[redis] flush = true`";
+        return Err(StoreError::Refused(remedy.to_owned()));
+    }
+    let mut has_deleted = false;
+    for keyspace in keyspaces {
+        match Scope::new(store, caller, keyspace).delete_all(&mut has_deleted).await {
+            Ok(()) => {}
+            Err(error) if has_deleted && !error.is_unknown() => {
+                let why = format!("only some keys were deleted, so run it again (its last request: {error})");
+                return Err(StoreError::Unknown(why));
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(Frame::OK)
+}
+
+impl Scope {
+    fn walk(&self, cursor: u64) -> Walk<'_> {
+        Walk::new(self, cursor)
+    }
+
+    /// Returns whole pages until `COUNT` keys were examined. Not exactly `COUNT` keys, since the next call
+    /// would read the rest of the page again.
+    async fn scan(&self, scan: &Scan) -> Result<Frame, StoreError> {
+        let prefix = scan.pattern.as_ref().map(Pattern::prefix).unwrap_or_default();
+        let mut walk = self.walk(scan.cursor).with_prefix(prefix).with_types(scan.type_name.is_some());
+        let count = usize::try_from(scan.count).unwrap_or(usize::MAX).min(KEYS_MAX);
+        let mut found = Vec::new();
+        let mut examined = 0;
+        let mut bytes = 0;
+        while let Some(entries) = walk.step().await? {
+            examined += entries.len();
+            for Walked { offset, entry } in entries {
+                // Without `TYPE`, the page has no types, and any one passes.
+                let kind = if let KeyContent::Kind(kind) = entry.content { kind } else { Kind::String };
+                if scan.accepts(entry.key.as_bytes(), kind) {
+                    bytes += entry.key.as_bytes().len();
+                    found.push((offset, entry.key.as_bytes().clone()));
+                }
+            }
+            let first_group = found.chunk_by(|(a, _), (b, _)| a == b).next().map_or(0, <[_]>::len);
+            let is_within_first = walk.cursor() == Some(scan.cursor);
+            if first_group > GROUP_KEYS_MAX || (is_within_first && bytes > REPLY_BYTES_MAX) {
+                return Err(StoreError::Refused(format!(
+                    "SCAN returns whole groups, and one has more than {GROUP_KEYS_MAX} matching keys, or {} MiB of them; use `anser scan` or `anser range`",
+                    REPLY_BYTES_MAX >> 20
+                )));
+            }
+            let is_enough = examined >= count || bytes >= REPLY_BYTES_MAX || walk.pages() >= SCAN_PAGES_MAX;
+            if is_enough && !is_within_first {
+                break;
+            }
+        }
+        // The next call returns the whole group at its cursor.
+        let complete = found.into_iter().filter(|(offset, _)| Some(*offset) != walk.cursor());
+        Ok(Scan::frame(walk.cursor().unwrap_or(0), complete.map(|(_, key)| key)))
+    }
+
+    async fn keys(&self, pattern: &Pattern) -> Result<Frame, StoreError> {
+        let mut walk = self.walk(0).with_prefix(pattern.prefix());
+        let mut found = Vec::new();
+        let mut bytes = 0;
+        while let Some(entries) = walk.step().await? {
+            for key in
+                entries.iter().map(|walked| walked.entry.key.as_bytes()).filter(|key| pattern.matches(key))
+            {
+                bytes += key.len();
+                found.push(Frame::Bulk(key.clone()));
+            }
+            if found.len() > KEYS_MAX || bytes > REPLY_BYTES_MAX {
+                return Err(StoreError::Refused(format!(
+                    "more than {KEYS_MAX} keys, or {} MiB of them, match the pattern; use SCAN",
+                    REPLY_BYTES_MAX >> 20
+                )));
+            }
+        }
+        Ok(Frame::Array(found))
+    }
+
+    /// Counts the keys. Hashes are uniform, so a part of the hash space is a fair sample if it has enough
+    /// groups.
+    async fn size(&self) -> Result<Frame, StoreError> {
+        let mut walk = self.walk(0);
+        let mut count = 0;
+        let mut groups = 0;
+        while let Some(entries) = walk.step().await? {
+            count += entries.len();
+            groups += entries.chunk_by(|a, b| self.keyspace.is_grouped && a.offset == b.offset).count();
+            if let Some(covered) = walk.cursor().filter(|_| groups > KEYS_MAX) {
+                let estimate =
+                    count as u128 * u128::from(Walk::end(&self.keyspace)) / u128::from(covered.max(1));
+                return Ok(Frame::count(estimate));
+            }
+        }
+        Ok(Frame::count(count))
+    }
+
+    /// Picks one of the first keys after a random position, wrapping around at the end.
+    async fn random_key(&self) -> Result<Frame, StoreError> {
+        let start = self.store.random() % Walk::end(&self.keyspace).max(1);
+        for (from, until) in [(start, u64::MAX), (0, start)] {
+            let mut walk = self.walk(from);
+            while walk.cursor().is_some_and(|cursor| cursor < until) {
+                let entries = walk.step().await?.unwrap_or_default();
+                if let Some(Walked { entry, .. }) =
+                    entries.get(self.store.random() as usize % entries.len().max(1))
+                {
+                    return Ok(Frame::Bulk(entry.key.as_bytes().clone()));
+                }
+            }
+        }
+        Ok(Frame::Null)
+    }
+
+    /// Deletes every key. Sets `has_deleted` once any delete may have been applied.
+    async fn delete_all(&self, has_deleted: &mut bool) -> Result<(), StoreError> {
+        let mut walk = self.walk(0);
+        let mut keys = Vec::<Key>::new();
+        while let Some(entries) = walk.step().await? {
+            keys.extend(entries.into_iter().map(|walked| walked.entry.key));
+            // The keys of a small keyspace are deleted together, so that they share one fsync.
+            if keys.len() < DELETES_MAX && walk.cursor().is_some() {
+                continue;
+            }
+            for keys in std::mem::take(&mut keys).chunks(DELETES_MAX) {
+                let start_by = self.start_by();
+                let deletes = keys.iter().map(|key| {
+                    let commands = vec![Command::Key(KeyCommand::Delete)];
+                    self.store.execute(&self.caller, &self.keyspace, key.clone(), commands, start_by)
+                });
+                let results = join_all(deletes).await;
+                *has_deleted |=
+                    results.iter().any(|result| result.as_ref().err().is_none_or(StoreError::is_unknown));
+                results.into_iter().try_for_each(|result| result.map(drop))?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,125 @@
+//! Accepts connections, up to their limit, and gives each a task.
+//!
+//! Invariant: every accepted connection counts towards the limit until its socket is closed, also during its
+//! TLS handshake.
+
+use crate::metrics::CloseReason;
+use crate::redis::connection::{Connection, LOGIN_TIMEOUT};
+use crate::redis::session::clients::Client;
+use crate::redis::session::{Service, Session};
+use crate::store::Store;
+use socket2::{SockRef, TcpKeepalive};
+use std::io;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+
+/// Log filters name this target.
+const LOG_TARGET: &str = "anser_gateway::listener";
+/// The time for running commands to be answered at shutdown.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(2500);
+/// The pause after a failed `accept`, which usually means that the process has no free file descriptor.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// The idle time after which TCP checks that the client's machine still exists.
+const KEEPALIVE: Duration = Duration::from_secs(60);
+/// The interval at which idle connections check that their login is still valid.
+const LOGIN_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
+
+/// Serves connections on the current `LocalSet` until `shutdown` completes. It then starts no further
+/// command, and returns when the running ones are answered, or after 2.5 s.
+pub async fn serve(listener: std::net::TcpListener, store: Store, shutdown: impl Future<Output = ()>) {
+    let listener = match listener.set_nonblocking(true).and_then(|()| TcpListener::from_std(listener)) {
+        Ok(listener) => listener,
+        Err(error) => return tracing::error!(target: LOG_TARGET, "cannot serve Redis clients: {error}"),
+    };
+    let service = Rc::new(Service::new(store));
+    let mut tasks = JoinSet::new();
+    let mut shutdown = pin!(shutdown);
+    let mut login_checks = interval(LOGIN_CHECK_INTERVAL);
+    login_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            Some(_) = tasks.join_next() => continue,
+            _ = login_checks.tick() => {
+                service.clients.wake_all();
+                continue;
+            }
+            () = &mut shutdown => break,
+        };
+        let limit = service.store.config().connections_max;
+        match accepted {
+            Ok((socket, address)) if service.clients.count() < limit => {
+                tasks.spawn_local(run(Registration::new(&service, service.clients.add(address)), socket));
+            }
+            Ok((socket, _)) => {
+                service.store.metrics().connection_rejected();
+                if let Some(suppressed) = service.warnings.admit("limit") {
+                    tracing::warn!(
+                        target: LOG_TARGET,
+                        limit,
+                        suppressed,
+                        "rejected a Redis client: too many connections"
+                    );
+                }
+                // A new socket has room for the error. If it has failed, nobody needs the error.
+                let _ = SockRef::from(&socket).send(TOO_MANY_CLIENTS);
+            }
+            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
+            Err(error) => {
+                if let Some(suppressed) = service.warnings.admit("accept") {
+                    tracing::warn!(target: LOG_TARGET, suppressed, "cannot accept a Redis client: {error}");
+                }
+                sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+    drop(listener);
+    service.clients.stop();
+    if timeout(DRAIN_TIMEOUT, async { while tasks.join_next().await.is_some() {} }).await.is_err() {
+        let connections = tasks.len();
+        tracing::warn!(target: LOG_TARGET, connections, "closing Redis connections with unanswered commands");
+    }
+}
+
+async fn run(mut registration: Registration, socket: TcpStream) {
+    let service = registration.service.clone();
+    let client = registration.client.clone();
+    // If these fail, so does the first read.
+    let _ = socket.set_nodelay(true);
+    let _ = SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE));
+    registration.reason = match timeout(LOGIN_TIMEOUT, service.store.accept(socket)).await {
+        Ok(Ok((stream, caller))) => {
+            Connection::new(Session::new(service, client, caller), stream).run().await
+        }
+        Ok(Err(_)) | Err(_) => CloseReason::Handshake,
+    };
+}
+
+/// Removes a connection from the list of clients however its task ends.
+struct Registration {
+    service: Rc<Service>,
+    client: Rc<Client>,
+    reason: CloseReason,
+}
+
+impl Registration {
+    fn new(service: &Rc<Service>, client: Rc<Client>) -> Registration {
+        service.store.metrics().connection_opened();
+        Registration { service: service.clone(), client, reason: CloseReason::Shutdown }
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        let Service { store, clients, .. } = &*self.service;
+        self.client.unsubscribe_all(&self.service.pubsub);
+        clients.remove(&self.client);
+        store.metrics().connection_closed(self.reason);
+        store.metrics().buffer_bytes(clients.bytes());
+    }
+}

@@ -1,0 +1,280 @@
+//! The state that a connection's commands run with, and the state that all connections share.
+//!
+//! Invariant: the caller, the keyspace and the protocol change only in commands that run alone, so every
+//! command sees the state that the commands before it left.
+
+pub(crate) mod clients;
+mod commands;
+mod info;
+mod key_locks;
+pub(crate) mod pubsub;
+mod waits;
+
+use crate::auth::Caller;
+use crate::redis::blocked::Blocked;
+use crate::redis::keyspace;
+use crate::refusals::Refusals;
+use crate::store::{Keyspace, Store, StoreError};
+use anser_model::Key;
+use anser_model::operation::{Command, Reply, Revision};
+use anser_quic::LogLimiter;
+use anser_resp::{Frame, KeyspaceAction, Protocol};
+use anser_script::Scripts;
+use clients::{Client, Clients};
+use key_locks::KeyLocks;
+use pubsub::PubSub;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use waits::Waits;
+
+/// The state that all connections of a gateway share.
+pub(crate) struct Service {
+    pub(crate) store: Store,
+    pub(crate) clients: Clients,
+    pub(crate) scripts: Scripts,
+    pub(crate) key_locks: KeyLocks,
+    pub(crate) blocked: Rc<Blocked>,
+    pub(crate) pubsub: PubSub,
+    pub(crate) refusals: Refusals,
+    /// Keyed by the message.
+    pub(crate) warnings: LogLimiter<&'static str>,
+    started: Instant,
+}
+
+impl Service {
+    pub(crate) fn new(store: Store) -> Service {
+        Service {
+            clients: Clients::new(store.config().buffer_bytes_max),
+            scripts: Scripts::new(anser_script::Limits::default()),
+            key_locks: KeyLocks::default(),
+            blocked: Rc::default(),
+            pubsub: PubSub::default(),
+            refusals: Refusals::default(),
+            warnings: LogLimiter::default(),
+            started: Instant::now(),
+            store,
+        }
+    }
+}
+
+/// The revision that `WATCH` observed of each key; `None` for an absent one.
+pub(crate) type Watched = BTreeMap<Key, Option<Revision>>;
+
+/// The effect of `WATCH` on the next `EXEC`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Watch {
+    /// None.
+    #[default]
+    Nothing,
+    /// At least one key, which must be unchanged.
+    Keys(Watched),
+    /// A watched key can no longer be checked, so the transaction is aborted for this reason.
+    Broken(&'static str),
+}
+
+/// The state of one connection.
+pub(crate) struct Session {
+    pub(crate) service: Rc<Service>,
+    pub(crate) client: Rc<Client>,
+    /// `None` until the client has logged in.
+    caller: RefCell<Option<Caller>>,
+    /// Whether `caller` was valid at its last check.
+    is_logged_in: Cell<bool>,
+    /// The caller at the time of connecting, to which `RESET` returns.
+    first_caller: Option<Caller>,
+    pub(crate) watch: RefCell<Watch>,
+    /// Whether a `WATCH` has failed, and the next command may have been sent without seeing that error. A
+    /// transaction is then aborted. Later ones are not, since libraries send no `UNWATCH` after the error.
+    pub(crate) has_failed_watch: Cell<bool>,
+    pub(crate) waits: Waits,
+    /// The number of writes that are running, or may have been applied.
+    writes: Cell<u64>,
+    /// The least number of replicas that confirmed a write since the last `WAIT`.
+    durable: Cell<Option<u8>>,
+    /// The reply of the last `WAIT`.
+    confirmed: Cell<u8>,
+    /// Cancelled when the client ends its input, or the node stops. Blocking pops then stop waiting.
+    pub(crate) ending: CancellationToken,
+    /// Whether the connection must close without starting another command.
+    pub(crate) has_quit: Cell<bool>,
+    /// The size of the running transaction's replies.
+    pub(crate) transaction_bytes: Cell<usize>,
+    /// Held while a script runs, so that one connection cannot occupy every script thread.
+    pub(crate) script_turn: Mutex<()>,
+}
+
+impl Session {
+    pub(crate) fn new(service: Rc<Service>, client: Rc<Client>, caller: Option<Caller>) -> Session {
+        let session = Session {
+            waits: Waits::new(service.store.config().wait_max),
+            service,
+            client,
+            caller: RefCell::new(None),
+            is_logged_in: Cell::new(false),
+            first_caller: caller.clone(),
+            watch: RefCell::default(),
+            has_failed_watch: Cell::new(false),
+            writes: Cell::new(0),
+            durable: Cell::new(None),
+            confirmed: Cell::new(0),
+            ending: CancellationToken::new(),
+            has_quit: Cell::new(false),
+            transaction_bytes: Cell::new(0),
+            script_turn: Mutex::new(()),
+        };
+        session.set_caller(caller);
+        session
+    }
+
+    fn set_caller(&self, caller: Option<Caller>) {
+        self.client.details.borrow_mut().user = caller.as_ref().map_or("", Caller::name).to_owned();
+        self.caller.replace(caller);
+        self.check_login();
+    }
+
+    /// Ends the login if its name has been revoked, or its password or certificate is no longer valid.
+    pub(crate) fn check_login(&self) {
+        self.is_logged_in
+            .set(self.caller.borrow().as_ref().is_some_and(|caller| !self.store().is_revoked(caller)));
+    }
+
+    pub(crate) fn store(&self) -> &Store {
+        &self.service.store
+    }
+
+    pub(crate) fn is_logged_in(&self) -> bool {
+        self.is_logged_in.get()
+    }
+
+    pub(crate) fn caller(&self) -> Result<Caller, StoreError> {
+        self.caller.borrow().clone().ok_or(StoreError::LoginExpired)
+    }
+
+    pub(crate) fn protocol(&self) -> Protocol {
+        self.client.details.borrow().protocol
+    }
+
+    /// The number of writes that are running, or may have been applied.
+    pub(crate) fn writes(&self) -> u64 {
+        self.writes.get()
+    }
+
+    /// Counts published messages as a write, since a library must not repeat them either.
+    pub(crate) fn record_publication(&self) {
+        self.writes.update(|writes| writes + 1);
+    }
+
+    /// Tells the operator about an error, if it is a refusal.
+    pub(crate) fn report_refusal(&self, error: &[u8]) {
+        self.service.refusals.report(error, self.client.address, self.database(), self.store().now_ms());
+    }
+
+    /// Forgets every `WATCH`, whether it succeeded or failed.
+    pub(crate) fn unwatch(&self) {
+        self.watch.take();
+        self.has_failed_watch.set(false);
+    }
+
+    /// The index of the last `SELECT`, whose keyspace may not exist.
+    pub(crate) fn database(&self) -> u32 {
+        self.client.details.borrow().database
+    }
+
+    pub(crate) fn keyspace(&self) -> Result<Keyspace, StoreError> {
+        self.store().keyspace(self.database())
+    }
+
+    /// Checks the grant, size and mode of a command, before it is grouped with others.
+    pub(crate) fn check(&self, command: &Command) -> Result<(), StoreError> {
+        self.store().check(&self.caller()?, &self.keyspace()?, command)
+    }
+
+    /// Checks that the keyspace allows conditional commands.
+    pub(crate) fn check_conditional(&self) -> Result<(), StoreError> {
+        self.store().check_conditional(&self.keyspace()?)
+    }
+
+    /// Checks that the keyspace and the grant allow transactions across keys.
+    pub(crate) fn check_transaction(&self) -> Result<(), StoreError> {
+        self.store().check_transaction(&self.caller()?, &self.keyspace()?)
+    }
+
+    pub(crate) fn is_linearizable(&self) -> bool {
+        self.keyspace().is_ok_and(|keyspace| keyspace.is_linearizable)
+    }
+
+    /// Counts a transaction that may have written, and that `durable` replicas have confirmed.
+    pub(crate) fn record_transaction(&self, durable: u8) {
+        self.writes.update(|writes| writes + 1);
+        self.durable.set(self.durable.get().into_iter().chain([durable]).min());
+    }
+
+    /// Executes checked commands as one request, unless it cannot start by `start_by`. Returns one reply per
+    /// command.
+    pub(crate) async fn execute(
+        &self,
+        key: Key,
+        commands: Vec<Command>,
+        start_by: Instant,
+    ) -> Result<Vec<Reply>, StoreError> {
+        let started = Instant::now();
+        if started >= start_by {
+            return Err(StoreError::WaitedTooLong);
+        }
+        let caller = self.caller()?;
+        let keyspace = self.keyspace()?;
+        let is_write = !commands.iter().all(Command::is_read);
+        let bytes = commands.iter().map(Command::payload_bytes).sum();
+        self.writes.update(|writes| writes + u64::from(is_write));
+        let result = self.store().execute(&caller, &keyspace, key, commands, start_by).await;
+        let durable = match &result {
+            Ok(executed) => {
+                self.waits.record_success(started, bytes);
+                is_write.then_some(executed.durable)
+            }
+            Err(error) if error.is_unknown() => Some(0),
+            Err(_) => {
+                self.writes.update(|writes| writes - u64::from(is_write));
+                None
+            }
+        };
+        self.durable.set(self.durable.get().into_iter().chain(durable).min());
+        Ok(result?.replies)
+    }
+
+    /// Executes one checked command.
+    pub(crate) async fn execute_one(
+        &self,
+        key: &Key,
+        command: Command,
+        start_by: Instant,
+    ) -> Result<Reply, StoreError> {
+        self.execute(key.clone(), vec![command], start_by).await?.pop().ok_or_else(unexpected_reply)
+    }
+
+    /// Runs a command on the whole keyspace. Once it has started, only its single requests have time limits.
+    pub(crate) async fn run_on_keyspace(&self, action: KeyspaceAction, start_by: Instant) -> Frame {
+        if Instant::now() >= start_by {
+            return StoreError::WaitedTooLong.frame();
+        }
+        let caller = match self.caller() {
+            Ok(caller) => caller,
+            Err(error) => return error.frame(),
+        };
+        self.writes.update(|writes| writes + u64::from(keyspace::is_write(&action)));
+        let frame = keyspace::run(self.store(), &caller, self.database(), action).await;
+        if !frame.is_error() {
+            self.waits.restart();
+        }
+        frame
+    }
+}
+
+/// The error for a reply that its command cannot have.
+pub(crate) fn unexpected_reply() -> StoreError {
+    StoreError::Unknown("the coordinator sent an unexpected reply".to_owned())
+}

@@ -1,0 +1,168 @@
+//! The replies of `INFO` and `CONFIG GET`: the fields that client libraries and tools check.
+//!
+//! Invariant: every statistic is true for this node. Deliberately absent: those that it does not measure as
+//! Redis does, such as the numbers of keys and hits.
+
+use super::{Service, Session};
+use crate::config::Config;
+use crate::metrics::CODES;
+use crate::process::Usage;
+use crate::redis::session::pubsub::Audience;
+use crate::store::StoreError;
+use anser_model::ring::Permission;
+use anser_resp::{Frame, Pattern, TopicKind};
+use anser_script::ServerInfo;
+use bytes::Bytes;
+use std::cell::Cell;
+
+/// The version of Redis whose behaviour the gateway follows.
+pub(super) const REDIS_VERSION: &str = "7.2.0";
+/// The section names that select every section.
+const ALL_SECTIONS: [&str; 3] = ["all", "default", "everything"];
+
+/// The values in `INFO` at one moment, which a script takes to its thread.
+#[derive(Debug)]
+pub(crate) struct Info {
+    port: u16,
+    uptime_s: u64,
+    is_serving: bool,
+    connections: usize,
+    connections_max: usize,
+    blocked: usize,
+    statistics: [(&'static str, u64); 9],
+    errors: [u64; CODES.len()],
+    buffer_bytes: usize,
+}
+
+impl Service {
+    pub(crate) fn info(&self) -> Info {
+        let config = self.store.config();
+        let totals = self.store.metrics().totals();
+        let topics = self.pubsub.topics.read();
+        Info {
+            port: config.reported_address().port(),
+            uptime_s: self.started.elapsed().as_secs(),
+            is_serving: self.store.is_serving(),
+            connections: self.clients.count(),
+            connections_max: config.connections_max,
+            blocked: self.blocked.clients(),
+            statistics: [
+                ("total_connections_received", self.clients.total()),
+                ("total_commands_processed", totals.commands.get()),
+                ("total_net_input_bytes", totals.input_bytes.get()),
+                ("total_net_output_bytes", totals.output_bytes.get()),
+                ("rejected_connections", totals.rejected_connections.get()),
+                ("evicted_keys", 0),
+                ("pubsub_channels", topics.count(TopicKind::Channel) as u64),
+                ("pubsub_patterns", topics.count(TopicKind::Pattern) as u64),
+                ("total_error_replies", totals.errors.get()),
+            ],
+            errors: totals.errors_by_code.each_ref().map(Cell::get),
+            buffer_bytes: self.clients.bytes(),
+        }
+    }
+}
+
+/// The server as one run of a script sees it.
+#[derive(Debug)]
+pub(crate) struct ScriptServer {
+    info: Info,
+    audience: Result<Audience, StoreError>,
+}
+
+impl Session {
+    pub(crate) fn script_server(&self) -> ScriptServer {
+        ScriptServer { info: self.service.info(), audience: self.script_audience() }
+    }
+
+    /// Counts no denial, since most scripts never publish.
+    fn script_audience(&self) -> Result<Audience, StoreError> {
+        let caller = self.caller()?;
+        let keyspace = self.keyspace()?;
+        let needed = Permission::Write;
+        if self.store().permission(&caller, &keyspace.name)? < needed {
+            return Err(StoreError::NoGrant {
+                name: caller.name().to_owned(),
+                keyspace: keyspace.name.clone(),
+                needed,
+            });
+        }
+        Audience::of(self)
+    }
+}
+
+impl ServerInfo for ScriptServer {
+    fn info(&self, sections: &[Bytes]) -> Frame {
+        reply(&self.info, sections)
+    }
+
+    fn receivers(&self, channel: &Bytes) -> Frame {
+        self.audience.as_ref().map_or_else(StoreError::frame, |audience| audience.receivers(channel))
+    }
+}
+
+/// `INFO`, for section names in lower case.
+pub(super) fn reply(info: &Info, requested: &[Bytes]) -> Frame {
+    let uptime_s = info.uptime_s;
+    let server = format!(
+        "redis_version:{REDIS_VERSION} anser_version:{} redis_mode:standalone arch_bits:{} process_id:{} \
+         tcp_port:{} uptime_in_seconds:{uptime_s} uptime_in_days:{}",
+        env!("CARGO_PKG_VERSION"),
+        usize::BITS,
+        std::process::id(),
+        info.port,
+        uptime_s / (24 * 60 * 60),
+    );
+    let Info { connections, connections_max, blocked, buffer_bytes, .. } = info;
+    let usage = Usage::read();
+    let memory = usage.as_ref().map(Usage::memory_fields).unwrap_or_default();
+    let errors = CODES.iter().zip(info.errors).filter(|(_, count)| *count > 0);
+    let errors: Vec<String> = errors.map(|(code, count)| format!("errorstat_{code}:count={count}")).collect();
+    let sections = [
+        ("Server", server),
+        (
+            "Clients",
+            format!("connected_clients:{connections} maxclients:{connections_max} blocked_clients:{blocked}"),
+        ),
+        (
+            "Memory",
+            format!("{memory} maxmemory:0 maxmemory_policy:noeviction mem_clients_normal:{buffer_bytes}"),
+        ),
+        ("Persistence", format!("loading:{} async_loading:0", u8::from(!info.is_serving))),
+        ("Stats", info.statistics.map(|(name, value)| format!("{name}:{value}")).join(" ")),
+        ("Replication", "role:master connected_slaves:0".to_owned()),
+        ("CPU", usage.as_ref().map(Usage::cpu_fields).unwrap_or_default()),
+        ("Errorstats", errors.join(" ")),
+        ("Cluster", "cluster_enabled:0".to_owned()),
+        ("Keyspace", String::new()),
+    ];
+    let is_requested = |name: &str| requested.iter().any(|other| other.eq_ignore_ascii_case(name.as_bytes()));
+    let wants_all = requested.is_empty() || ALL_SECTIONS.into_iter().any(is_requested);
+    let text = |(name, fields): &(&str, String)| {
+        fields.split_whitespace().fold(format!("# {name}\r\n"), |text, field| text + field + "\r\n")
+    };
+    let texts: Vec<_> =
+        sections.iter().filter(|(name, _)| wants_all || is_requested(name)).map(text).collect();
+    Frame::Verbatim(texts.join("\r\n").into())
+}
+
+/// `CONFIG GET`.
+pub(super) fn settings(config: &Config, patterns: &[Pattern]) -> Frame {
+    let settings = [
+        ("appendonly", "yes".to_owned()),
+        ("databases", config.databases().to_string()),
+        ("maxclients", config.connections_max.to_string()),
+        ("maxmemory", "0".to_owned()),
+        ("maxmemory-clients", config.buffer_bytes_max.to_string()),
+        ("maxmemory-policy", "noeviction".to_owned()),
+        ("notify-keyspace-events", String::new()),
+        ("port", config.reported_address().port().to_string()),
+        ("proto-max-bulk-len", config.value_bytes_max.to_string()),
+        ("save", String::new()),
+        ("timeout", "0".to_owned()),
+    ];
+    let matching = settings
+        .into_iter()
+        .filter(|(name, _)| patterns.iter().any(|pattern| pattern.matches(name.as_bytes())));
+    Frame::Map(matching.map(|(name, value)| (Frame::bulk(name), Frame::bulk(value))).collect())
+}

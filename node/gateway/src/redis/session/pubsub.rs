@@ -1,0 +1,127 @@
+//! Pub/sub: collects the cluster's messages from the coordinator's inbox, and hands them to the subscribers.
+//!
+//! Invariant (I-86): all subscriptions belong to one inbox. When it is replaced, their connections close
+//! before any further message is delivered. Deliberately absent: the broadcast, which the coordinator
+//! performs.
+
+pub(crate) mod commands;
+mod publishing;
+pub(super) mod subscriber;
+mod topics;
+
+pub(crate) use publishing::{Audience, Held, Outgoing, publish_pipelined};
+
+use crate::metrics::CloseReason;
+use crate::redis::session::Service;
+use crate::redis::time_slice::TimeSlice;
+use crate::store::StoreError;
+use anser_proto::channel::{ChannelReply, ChannelRequest, Message, Position};
+use anser_resp::Publication;
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use topics::SharedTopics;
+
+/// Log filters name this target.
+const LOG_TARGET: &str = "anser_gateway::session::pubsub";
+/// The longest wait of a command for the inbox to open, or for the delivery of its own messages.
+const INBOX_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The pause after a failed request for messages.
+const FAILURE_PAUSE: Duration = Duration::from_millis(100);
+
+/// The state of pub/sub that all connections share.
+#[derive(Default)]
+pub(crate) struct PubSub {
+    pub(crate) topics: SharedTopics,
+    /// The position up to which the inbox is delivered; `None` while there is no inbox.
+    delivered: watch::Sender<Option<Position>>,
+    /// Set by the first subscription. Until then, the coordinator keeps no messages for this gateway.
+    is_collecting: Cell<bool>,
+}
+
+impl PubSub {
+    /// Waits until the local subscribers have the messages before `end`.
+    async fn await_delivery(&self, end: Position) {
+        let is_done = |at: &Option<Position>| {
+            at.is_none_or(|at| at.incarnation != end.incarnation || at.number >= end.number)
+        };
+        // The messages are published in any case.
+        let _ = timeout(INBOX_WAIT_MAX, self.delivered.subscribe().wait_for(is_done)).await;
+    }
+
+    fn deliver(&self, message: Message, service: &Service) {
+        let clients = &service.clients;
+        let Message { keyspace, channel, payload } = message;
+        let publication = Publication { channel, payload };
+        for (pattern, ids) in self.topics.read().matching(keyspace, &publication.channel) {
+            let frame = Rc::new(publication.frame(pattern));
+            for client in ids.iter().filter_map(|id| clients.find(*id)) {
+                let added = client.subscriber.borrow_mut().push(&frame);
+                clients.report(&client, client.bytes() + added);
+                if client.is_evicted() {
+                    client.subscriber.borrow_mut().end(CloseReason::Buffers);
+                }
+                client.wake();
+            }
+        }
+    }
+}
+
+/// Waits until every message that is published from now on will reach this gateway.
+async fn open_inbox(service: &Rc<Service>) -> Result<(), StoreError> {
+    if !service.pubsub.is_collecting.replace(true) {
+        tokio::task::spawn_local(collect(Rc::clone(service)));
+    }
+    match timeout(INBOX_WAIT_MAX, service.pubsub.delivered.subscribe().wait_for(Option::is_some)).await {
+        Ok(Ok(_)) => Ok(()),
+        _ => Err(StoreError::NotReady),
+    }
+}
+
+/// Delivers messages until the gateway stops.
+async fn collect(service: Rc<Service>) {
+    let Service { store, clients, pubsub, .. } = &*service;
+    while !clients.is_stopping() {
+        let from = *pubsub.delivered.borrow();
+        match store.call_channels(ChannelRequest::Collect(from)).await {
+            Ok(ChannelReply::Collected { next, messages }) => {
+                let mut slice = TimeSlice::start();
+                for message in messages {
+                    pubsub.deliver(message, &service);
+                    slice.yield_if_spent().await;
+                }
+                pubsub.delivered.send_replace(Some(next));
+            }
+            Ok(ChannelReply::Opened(first)) => replace_inbox(&service, Some(first)),
+            Err(StoreError::NotReady) => {
+                replace_inbox(&service, None);
+                sleep(FAILURE_PAUSE).await;
+            }
+            // The inbox keeps its messages, or else the next reply says so.
+            _ => sleep(FAILURE_PAUSE).await,
+        }
+    }
+}
+
+fn replace_inbox(service: &Service, first: Option<Position>) {
+    let mut subscribers = service.clients.list();
+    subscribers.retain(|client| client.is_subscribed());
+    for client in &subscribers {
+        client.subscriber.borrow_mut().end(CloseReason::Gap);
+        client.wake();
+    }
+    service.pubsub.delivered.send_replace(first);
+    if !subscribers.is_empty()
+        && let Some(suppressed) = service.warnings.admit("gap")
+    {
+        tracing::warn!(
+            target: LOG_TARGET,
+            connections = subscribers.len(),
+            suppressed,
+            "disconnected the Redis subscribers, because they may have missed messages; check the network \
+             between the members"
+        );
+    }
+}

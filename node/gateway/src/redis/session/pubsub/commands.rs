@@ -1,0 +1,141 @@
+//! The commands that change and describe subscriptions.
+//!
+//! Invariant: a subscription is in effect before its confirmation, and its connection gets messages only
+//! while it has a read grant.
+
+use super::open_inbox;
+use super::topics::Topic;
+use crate::metrics::CloseReason;
+use crate::redis::session::Session;
+use crate::redis::time_slice::TimeSlice;
+use crate::store::StoreError;
+use anser_model::KeyspaceId;
+use anser_model::ring::Permission;
+use anser_resp::{Action, Frame, PubSubQuery, Spec, SubscriptionAction, TopicKind};
+use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+/// The most subscriptions of one connection.
+const SUBSCRIPTIONS_MAX: usize = 65_536;
+
+/// Adds or removes subscriptions. Returns a confirmation for each.
+pub(crate) async fn change(session: &Session, action: SubscriptionAction) -> Result<Frame, Frame> {
+    let confirmations = match action {
+        SubscriptionAction::Add(kind, names) => {
+            let keyspace = readable_keyspace(session).map_err(|error| error.frame())?;
+            open_inbox(&session.service).await.map_err(|error| error.frame())?;
+            subscribe(session, named(keyspace, kind, names))?
+        }
+        SubscriptionAction::Remove(kind, names) if names.is_empty() => {
+            let topics: Vec<Topic> = session
+                .client
+                .subscriber
+                .borrow()
+                .topics()
+                .filter(|topic| topic.kind == kind)
+                .cloned()
+                .collect();
+            if topics.is_empty() {
+                return Ok(kind.unsubscribed(None, session.client.subscriber.borrow().count()));
+            }
+            unsubscribe(session, topics)
+        }
+        SubscriptionAction::Remove(kind, names) => {
+            let keyspace = session.keyspace().map_err(|error| error.frame())?;
+            unsubscribe(session, named(keyspace.id, kind, names))
+        }
+    };
+    Ok(Frame::Several(confirmations))
+}
+
+fn named(keyspace: KeyspaceId, kind: TopicKind, names: Vec<Bytes>) -> Vec<Topic> {
+    names.into_iter().map(|name| Topic { keyspace, kind, name }).collect()
+}
+
+fn readable_keyspace(session: &Session) -> Result<KeyspaceId, StoreError> {
+    let keyspace = session.keyspace()?;
+    session.store().check_channels(&session.caller()?, &keyspace, Permission::Read)?;
+    Ok(keyspace.id)
+}
+
+fn subscribe(session: &Session, topics: Vec<Topic>) -> Result<Vec<Frame>, Frame> {
+    let mut subscriber = session.client.subscriber.borrow_mut();
+    let added: BTreeSet<&Topic> = topics.iter().filter(|topic| !subscriber.has(topic)).collect();
+    if subscriber.count() + added.len() > SUBSCRIPTIONS_MAX {
+        return Err(Frame::error(format!(
+            "ERR a connection has at most {SUBSCRIPTIONS_MAX} subscriptions; use a pattern, or another connection"
+        )));
+    }
+    session.service.pubsub.topics.write().add(session.client.id, &added)?;
+    let confirm = |topic: Topic| {
+        subscriber.add(&topic);
+        topic.kind.subscribed(topic.name, subscriber.count())
+    };
+    Ok(topics.into_iter().map(confirm).collect())
+}
+
+fn unsubscribe(session: &Session, topics: Vec<Topic>) -> Vec<Frame> {
+    let mut subscriber = session.client.subscriber.borrow_mut();
+    let mut shared = session.service.pubsub.topics.write();
+    let confirm = |topic: Topic| {
+        shared.remove(session.client.id, &topic);
+        subscriber.remove(&topic);
+        topic.kind.unsubscribed(Some(topic.name), subscriber.count())
+    };
+    topics.into_iter().map(confirm).collect()
+}
+
+/// Removes a connection's queued messages, unless it must close.
+pub(crate) fn take_messages(session: &Session) -> Result<Vec<Rc<Frame>>, CloseReason> {
+    let mut subscriber = session.client.subscriber.borrow_mut();
+    let caller = session.caller().map_err(|_| CloseReason::Access)?;
+    if !subscriber.keyspaces().all(|keyspace| session.store().may_read(&caller, keyspace)) {
+        return Err(CloseReason::Access);
+    }
+    subscriber.take_messages()
+}
+
+/// `PUBSUB`, for this node and the selected keyspace.
+pub(crate) async fn describe(session: &Session, query: PubSubQuery) -> Result<Frame, StoreError> {
+    let keyspace = readable_keyspace(session)?;
+    let topics = &session.service.pubsub.topics;
+    let mut items = Vec::new();
+    match query {
+        PubSubQuery::Patterns => {
+            return Ok(Frame::count(topics.read().names(keyspace, TopicKind::Pattern).count()));
+        }
+        PubSubQuery::Subscribers(channels) => {
+            for channel in channels {
+                let count = topics.read().subscribers(keyspace, &channel).map_or(0, BTreeSet::len);
+                items.extend([Frame::Bulk(channel), Frame::count(count)]);
+            }
+        }
+        PubSubQuery::Channels(pattern) => {
+            let channels: Vec<Bytes> = topics.read().names(keyspace, TopicKind::Channel).cloned().collect();
+            let mut slice = TimeSlice::start();
+            for channel in channels {
+                if pattern.as_ref().is_none_or(|pattern| pattern.matches(&channel)) {
+                    items.push(Frame::Bulk(channel));
+                }
+                slice.yield_if_spent().await;
+            }
+        }
+    }
+    Ok(Frame::Array(items))
+}
+
+/// Restricts a subscriber that speaks RESP2, in which most replies could be mistaken for messages.
+pub(crate) fn restrict(spec: &Spec, action: Action) -> Action {
+    let pong = |text| Action::Reply(Frame::Array(vec![Frame::bulk("pong"), Frame::Bulk(text)]));
+    match action {
+        _ if !spec.is_allowed_while_subscribed() => Action::Reply(Frame::error(format!(
+            "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed \
+             in this context",
+            spec.name()
+        ))),
+        Action::Reply(Frame::Simple(_)) => pong(Bytes::new()),
+        Action::Reply(Frame::Bulk(text)) => pong(text),
+        action => action,
+    }
+}

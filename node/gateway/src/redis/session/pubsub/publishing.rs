@@ -1,0 +1,131 @@
+//! `PUBLISH`, in a pipeline, a transaction or a script.
+//!
+//! Invariant: a message is published at most once, and only after the writes that precede or accompany it.
+
+use super::topics::SharedTopics;
+use crate::redis::session::{Session, unexpected_reply};
+use crate::store::StoreError;
+use anser_model::KeyspaceId;
+use anser_model::ring::Permission;
+use anser_proto::channel::{ChannelReply, ChannelRequest, Message};
+use anser_resp::{Frame, Publication};
+use bytes::Bytes;
+use std::cell::RefCell;
+use std::rc::Rc;
+use tokio::time::Instant;
+
+/// A request to the coordinator ends with the message that exceeds this size.
+const REQUEST_BYTES: usize = 256 << 10;
+
+/// The local subscribers of a keyspace in which a connection may publish.
+#[derive(Debug)]
+pub(crate) struct Audience {
+    topics: SharedTopics,
+    keyspace: KeyspaceId,
+}
+
+impl Audience {
+    pub fn of(session: &Session) -> Result<Audience, StoreError> {
+        let keyspace = session.keyspace()?;
+        session.store().check_channels(&session.caller()?, &keyspace, Permission::Write)?;
+        Ok(Audience { topics: session.service.pubsub.topics.clone(), keyspace: keyspace.id })
+    }
+
+    /// The reply of `PUBLISH`.
+    pub fn receivers(&self, channel: &Bytes) -> Frame {
+        let topics = self.topics.read();
+        Frame::count(topics.matching(self.keyspace, channel).map(|(_, ids)| ids.len()).sum::<usize>())
+    }
+}
+
+/// The messages of one command. Each run of a script replaces those of the run before it.
+pub(crate) type Held = Rc<RefCell<Vec<Publication>>>;
+
+/// The messages of a transaction or a script, in order, until its writes have succeeded.
+#[derive(Default)]
+pub(crate) struct Outgoing(Vec<Held>);
+
+impl Outgoing {
+    /// Adds a message, and returns the reply of its command.
+    pub fn add(&mut self, session: &Session, publication: Publication) -> Frame {
+        let reply = match Audience::of(session) {
+            Ok(audience) => audience.receivers(&publication.channel),
+            Err(error) => return error.frame(),
+        };
+        self.0.push(Rc::new(RefCell::new(vec![publication])));
+        reply
+    }
+
+    /// Adds the messages that a script will have after its last run.
+    pub fn add_script(&mut self, held: &Held) {
+        self.0.push(Rc::clone(held));
+    }
+
+    /// Publishes the messages. Any failure is *unknown*, since a retry would repeat the writes.
+    pub async fn publish(self, session: &Session) -> Result<(), StoreError> {
+        let publications: Vec<Publication> = self.0.iter().flat_map(|held| held.take()).collect();
+        if publications.is_empty() {
+            return Ok(());
+        }
+        Box::pin(publish(session, publications)).await.map_err(|_| {
+            StoreError::Unknown(
+                "its writes succeeded, but its messages may not have been published".to_owned(),
+            )
+        })
+    }
+}
+
+/// Runs consecutive `PUBLISH` commands, and returns their replies.
+pub(crate) async fn publish_pipelined(
+    session: &Session,
+    publications: Vec<Publication>,
+    start_by: Instant,
+) -> Result<Vec<Frame>, StoreError> {
+    let started = Instant::now();
+    if started >= start_by {
+        return Err(StoreError::WaitedTooLong);
+    }
+    let audience = Audience::of(session)?;
+    let replies = publications.iter().map(|publication| audience.receivers(&publication.channel)).collect();
+    publish(session, publications).await?;
+    session.waits.record_success(started, 0);
+    Ok(replies)
+}
+
+/// Queues the messages for the other members, and waits until this node's subscribers have them.
+async fn publish(session: &Session, publications: Vec<Publication>) -> Result<(), StoreError> {
+    let keyspace = Audience::of(session)?.keyspace;
+    let messages = publications.into_iter().map(|Publication { channel, payload }| Message {
+        keyspace,
+        channel,
+        payload,
+    });
+    let mut messages = messages.peekable();
+    let mut has_published = false;
+    session.record_publication();
+    while messages.peek().is_some() {
+        match session.store().call_channels(next_request(&mut messages)).await {
+            Ok(ChannelReply::Published(Some(end))) => session.service.pubsub.await_delivery(end).await,
+            Ok(ChannelReply::Published(None)) => {}
+            Ok(_) => return Err(unexpected_reply()),
+            Err(_) if has_published => {
+                return Err(StoreError::Unknown("only some messages were published".to_owned()));
+            }
+            Err(error) => return Err(error),
+        }
+        has_published = true;
+    }
+    Ok(())
+}
+
+fn next_request(messages: &mut impl Iterator<Item = Message>) -> ChannelRequest {
+    let mut batch = Vec::new();
+    let mut bytes = 0;
+    while bytes < REQUEST_BYTES
+        && let Some(message) = messages.next()
+    {
+        bytes += message.bytes();
+        batch.push(message);
+    }
+    ChannelRequest::Publish(batch)
+}

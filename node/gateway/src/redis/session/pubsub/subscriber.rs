@@ -1,0 +1,98 @@
+//! One connection's subscriptions, and the messages that its task has not taken yet.
+
+use super::topics::Topic;
+use crate::metrics::CloseReason;
+use crate::redis::outcome::{UNREAD_BYTES_MAX, frame_bytes};
+use anser_model::KeyspaceId;
+use anser_resp::{Frame, TopicKind};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+/// The memory of a subscription, besides its name.
+const SUBSCRIPTION_OVERHEAD_BYTES: usize = 384;
+
+#[derive(Default)]
+pub(crate) struct Subscriber {
+    /// No set is empty.
+    topics: BTreeMap<KeyspaceId, BTreeSet<Topic>>,
+    patterns: usize,
+    topic_bytes: usize,
+    messages: Vec<Rc<Frame>>,
+    message_bytes: usize,
+    /// Set once it has missed a message, so that its connection must close.
+    ended: Option<CloseReason>,
+}
+
+impl Subscriber {
+    /// The number of subscriptions of both kinds.
+    pub fn count(&self) -> usize {
+        self.topics.values().map(BTreeSet::len).sum()
+    }
+
+    pub fn patterns(&self) -> usize {
+        self.patterns
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.topics.is_empty()
+    }
+
+    /// The memory of the subscriptions, and of the messages once they are encoded.
+    pub fn bytes(&self) -> usize {
+        self.topic_bytes + self.message_bytes
+    }
+
+    pub fn keyspaces(&self) -> impl Iterator<Item = KeyspaceId> {
+        self.topics.keys().copied()
+    }
+
+    pub fn topics(&self) -> impl Iterator<Item = &Topic> {
+        self.topics.values().flatten()
+    }
+
+    pub fn has(&self, topic: &Topic) -> bool {
+        self.topics.get(&topic.keyspace).is_some_and(|topics| topics.contains(topic))
+    }
+
+    pub fn add(&mut self, topic: &Topic) {
+        if self.topics.entry(topic.keyspace).or_default().insert(topic.clone()) {
+            self.patterns += usize::from(topic.kind == TopicKind::Pattern);
+            self.topic_bytes += SUBSCRIPTION_OVERHEAD_BYTES + topic.name.len();
+        }
+    }
+
+    pub fn remove(&mut self, topic: &Topic) {
+        if self.topics.get_mut(&topic.keyspace).is_some_and(|topics| topics.remove(topic)) {
+            self.patterns -= usize::from(topic.kind == TopicKind::Pattern);
+            self.topic_bytes -= SUBSCRIPTION_OVERHEAD_BYTES + topic.name.len();
+            self.topics.retain(|_, topics| !topics.is_empty());
+        }
+    }
+
+    /// Queues a message, and returns the memory that this adds.
+    pub fn push(&mut self, frame: &Rc<Frame>) -> usize {
+        if self.message_bytes > UNREAD_BYTES_MAX {
+            self.end(CloseReason::Buffers);
+        }
+        if self.ended.is_some() {
+            return 0;
+        }
+        let bytes = frame_bytes(frame);
+        self.messages.push(Rc::clone(frame));
+        self.message_bytes += bytes;
+        bytes
+    }
+
+    /// Drops the queued messages, and all later ones.
+    pub fn end(&mut self, reason: CloseReason) {
+        self.ended.get_or_insert(reason);
+        self.messages = Vec::new();
+        self.message_bytes = 0;
+    }
+
+    /// Removes the queued messages, unless the connection must close.
+    pub fn take_messages(&mut self) -> Result<Vec<Rc<Frame>>, CloseReason> {
+        self.message_bytes = 0;
+        self.ended.map_or_else(|| Ok(std::mem::take(&mut self.messages)), Err)
+    }
+}
