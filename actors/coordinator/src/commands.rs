@@ -13,6 +13,7 @@ use anser_model::state::register::Request;
 use anser_proto::Capability;
 use anser_proto::client::{Failure, GetReceipt, PutReceipt};
 use anser_proto::frame::FRAME_BYTES_MAX;
+use anser_proto::objection::Objection;
 use anser_proto::register::ExecuteReply;
 
 /// Most bytes of values in the replies to one request, which must fit a frame.
@@ -46,7 +47,7 @@ impl From<PutReceipt> for Receipt {
 /// Refuses too many commands, and more than `value_bytes_max` bytes in all of them together.
 pub(crate) fn check_limits(commands: &[Command], value_bytes_max: usize) -> Result<(), Failure> {
     if commands.len() > COMMANDS_MAX {
-        return Err(Failure::BadContext(alloc::format!("a request has at most {COMMANDS_MAX} commands")));
+        return Err(Objection::TooManyCommands.into());
     }
     // The keys that a transaction names have their own limit, and so have pages and bookmarks.
     let on_value = commands

@@ -55,6 +55,7 @@ pub(crate) fn classify_forward_failure(failure: Failure) -> Setback {
         Failure::UnknownKeyspace
         | Failure::UnmeetableLevel { .. }
         | Failure::BadContext(_)
+        | Failure::Declined(_)
         | Failure::RevisionMismatch(_)
         | Failure::ContextNeeded
         | Failure::ValueTooLarge { .. }
@@ -76,6 +77,7 @@ pub(crate) fn is_definite_for_retries(failure: &Failure) -> bool {
         Failure::UnknownKeyspace
         | Failure::UnmeetableLevel { .. }
         | Failure::BadContext(_)
+        | Failure::Declined(_)
         | Failure::RevisionMismatch(_)
         | Failure::ContextNeeded
         | Failure::ValueTooLarge { .. }
@@ -146,6 +148,7 @@ pub(crate) fn outcome_kind(outcome: &Outcome) -> OutcomeKind {
             Failure::UnknownKeyspace
             | Failure::UnmeetableLevel { .. }
             | Failure::BadContext(_)
+            | Failure::Declined(_)
             | Failure::RevisionMismatch(_)
             | Failure::ContextNeeded
             | Failure::NotGrouped

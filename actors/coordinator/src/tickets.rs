@@ -16,11 +16,11 @@ use crate::timers::{OpNumber, Timers};
 use crate::view::{Attempt, RequestHeader, View, answer_by};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
-use alloc::string::ToString;
 use alloc::vec::Vec;
 use anser_machine::{Count, TicketEnd};
 use anser_model::{Level, NodeId, RingVersion};
 use anser_proto::client::{Failure, Outcome};
+use anser_proto::objection::Objection;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::watch::{
     Arm, POLL_INTERVAL_MS, SELECTION_BYTES_MAX, Selection, TICKET_LIFE_MS, TICKETS_MAX, Ticket, WaitRequest,
@@ -226,7 +226,7 @@ fn ticket_of(view: &View, number: OpNumber) -> Ticket {
 fn route(view: &mut View, request: &WaitRequest) -> Result<(KeyspaceInfo, Plan), Failure> {
     let keyspace_info = view.keyspace(&request.keyspace)?;
     if let Selection::Range(range) = &request.selection {
-        range.check().map_err(|why| Failure::BadContext(why.to_string()))?;
+        range.check().map_err(|_| Objection::BoundTooLong)?;
         if !keyspace_info.is_grouped {
             return Err(Failure::NotGrouped);
         }

@@ -13,6 +13,7 @@ use anser_model::ring::{Blind, Conflicts};
 use anser_model::state::Supersedes;
 use anser_model::token::BadToken;
 use anser_proto::client::{ClientRequest, ContextArg, Failure, GetRequest, PutRequest, body_bytes};
+use anser_proto::objection::Objection;
 use anser_proto::replace;
 use anser_proto::scan::ScanRequest;
 
@@ -91,7 +92,7 @@ pub(crate) fn validate_scan(view: &mut View, request: &ScanRequest) -> Result<(K
         ring.keyspace(&request.keyspace).filter(|keyspace_info| keyspace_info.id == keys.keyspace);
     let keyspace_info = keyspace_info.ok_or(Failure::UnknownKeyspace)?;
     if keys.partition.0 >= ring.record().partitions || keys.first > keys.last {
-        return Err(Failure::BadContext("the scan's range is outside the ring".to_string()));
+        return Err(Objection::OutsideRing.into());
     }
     let plan = ring.partition_plan(&keyspace_info, keys.partition, keyspace_info.read_level(request.level));
     match &plan.need {
@@ -148,9 +149,7 @@ pub(crate) fn refuse_pages(request: &ClientRequest) -> Result<(), Failure> {
         _ => false,
     };
     if is_reserved {
-        return Err(Failure::BadContext(
-            "the key or command is reserved for the pages of collections".into(),
-        ));
+        return Err(Objection::Reserved.into());
     }
     Ok(())
 }

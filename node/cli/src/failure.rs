@@ -169,6 +169,7 @@ impl HasKind for anser_client::Error {
             | ErrorKind::UnknownKeyspace
             | ErrorKind::NotLinearizable
             | ErrorKind::WrongType
+            | ErrorKind::DataLost
             | ErrorKind::Encode
             | ErrorKind::Decode => FailureKind::Usage,
             ErrorKind::Unavailable | ErrorKind::Overloaded | ErrorKind::DiskFull => FailureKind::Unavailable,

@@ -261,6 +261,7 @@ impl PutError {
             Failure::UnknownKeyspace => PutError::UnknownKeyspace,
             Failure::UnmeetableLevel { asked, there } => PutError::UnmeetableLevel { asked, there },
             Failure::BadContext(why) => PutError::BadContext(why),
+            Failure::Declined(objection) => PutError::BadContext(objection.to_string()),
             Failure::RevisionMismatch(mismatch) => PutError::BadContext(mismatch.to_string()),
             Failure::ContextNeeded => PutError::ContextNeeded,
             Failure::ValueTooLarge { limit } => PutError::ValueTooLarge { limit },
@@ -387,6 +388,9 @@ impl GetError {
                 why: "the key's conflicting versions are too large for one reply (a put or delete without a context replaces them)".to_owned(),
             },
             Failure::BadContext(why) => GetError::NotAnswered { answered: 0, needed: 0, why },
+            Failure::Declined(objection) => {
+                GetError::NotAnswered { answered: 0, needed: 0, why: objection.to_string() }
+            }
             Failure::ContextNeeded
             | Failure::ValueTooLarge { .. }
             | Failure::DiskFull

@@ -4,6 +4,7 @@
 use crate::Version;
 use crate::gossip::PeerState;
 use crate::mismatch::Mismatch;
+use crate::objection::Objection;
 use crate::range::{GroupScanRequest, RangeReply, RangeRequest};
 use crate::register::{ExecuteReply, ExecuteRequest};
 use crate::risk::RisksReply;
@@ -11,7 +12,7 @@ use crate::scan::{ScanReply, ScanRequest};
 pub use crate::shown_version::ShownVersion;
 use crate::watch::{Ticket, WaitRequest};
 use alloc::boxed::Box;
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use anser_model::ring::{DcName, Keyspace, NodeName, ZoneName};
 pub use anser_model::state::body_bytes;
@@ -332,7 +333,8 @@ pub enum Failure {
         /// The number of replicas of the key.
         there: u32,
     },
-    /// The context token was rejected, for the given reason. No effect.
+    /// The context token was rejected, for the given reason. No effect. Before protocol 5, it also carries
+    /// the text of an [`Objection`].
     BadContext(String),
     /// The keyspace rejects writes without a context. No effect.
     ContextNeeded,
@@ -384,9 +386,33 @@ pub enum Failure {
     RevisionMismatch(Mismatch),
     /// The request needs a grouped keyspace. No effect. Only a reply to requests of protocol 4.
     NotGrouped,
+    /// The request cannot be served. No effect. Needs [`crate::Capability::Objections`].
+    Declined(Objection),
+}
+
+impl From<Objection> for Failure {
+    fn from(objection: Objection) -> Failure {
+        Failure::Declined(objection)
+    }
 }
 
 impl Failure {
+    /// Whether the request failed because data was lost, also if a node of release 0.4.0 has reported it.
+    pub fn is_data_loss(&self) -> bool {
+        match self {
+            Failure::Declined(objection) => *objection == Objection::LostPage,
+            Failure::BadContext(text) => *text == Objection::LostPage.to_string(),
+            _ => false,
+        }
+    }
+
+    /// Replaces an objection with its text, for a receiver without [`crate::Capability::Objections`].
+    pub fn replace_objection_with_text(&mut self) {
+        if let Failure::Declined(objection) = self {
+            *self = Failure::BadContext(objection.to_string());
+        }
+    }
+
     /// The revision mismatch that this failure reports. It is text while any member runs release 0.3.0.
     pub fn mismatch(&self) -> Option<Mismatch> {
         match self {

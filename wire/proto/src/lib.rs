@@ -23,6 +23,7 @@ pub mod hello;
 pub mod keep_alive;
 mod key_location;
 pub mod mismatch;
+pub mod objection;
 mod op_id;
 pub mod range;
 pub mod register;

@@ -72,6 +72,8 @@ pub enum Capability {
     ReplacementTimes,
     /// Members report corruption, scrubbing and a paused tombstone GC to each other and to operators.
     RiskReports,
+    /// [`Failure::Declined`](crate::client::Failure::Declined).
+    Objections,
 }
 
 impl Capability {
@@ -93,7 +95,8 @@ impl Capability {
             Capability::Holes
             | Capability::Stubs
             | Capability::ReplacementTimes
-            | Capability::RiskReports => Version::FIVE,
+            | Capability::RiskReports
+            | Capability::Objections => Version::FIVE,
         }
     }
 }

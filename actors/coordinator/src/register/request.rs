@@ -17,6 +17,7 @@ use anser_model::token::{BadToken, RevisionToken};
 use anser_model::{Body, Hlc, Key, KeyspaceId, RequestId};
 use anser_proto::Role;
 use anser_proto::client::{ContextArg, Failure, PutRequest};
+use anser_proto::objection::Objection;
 use anser_proto::register::ExecuteRequest;
 use anser_proto::replace::{self, EXPIRES_NEVER};
 
@@ -100,11 +101,7 @@ fn check_transaction(request: &Request) -> Result<(), Failure> {
         }
         Some(TransactionCommand::Release { .. } | TransactionCommand::Forget { .. }) => rest.is_empty(),
     };
-    if is_valid {
-        Ok(())
-    } else {
-        Err(Failure::BadContext("the request is no valid step of a transaction".to_string()))
-    }
+    if is_valid { Ok(()) } else { Err(Objection::InvalidStep.into()) }
 }
 
 /// A read is never recorded, so it needs no ID or timestamp.

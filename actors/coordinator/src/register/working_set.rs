@@ -13,6 +13,7 @@ use alloc::vec::Vec;
 use anser_model::pages::{PageId, PageMap, PageRef, Pages, one_step};
 use anser_proto::Tick;
 use anser_proto::client::Failure;
+use anser_proto::objection::Objection;
 
 /// Most bytes of pages that are loaded for one read or batch.
 const LOADED_BYTES_MAX: usize = 64 << 20;
@@ -87,8 +88,5 @@ impl WorkingSet {
 
 /// The failure of a request that alone exceeds the limit.
 pub(super) fn too_many_pages() -> Failure {
-    let mib = LOADED_BYTES_MAX >> 20;
-    Failure::BadContext(alloc::format!(
-        "the request needs over {mib} MiB of the collection's pages; name fewer elements"
-    ))
+    Objection::TooManyPages { mib: LOADED_BYTES_MAX as u64 >> 20 }.into()
 }

@@ -3,10 +3,10 @@
 use super::form::Form;
 use crate::view::View;
 use alloc::boxed::Box;
-use alloc::string::ToString;
 use anser_model::GcGeneration;
 use anser_model::group::prefix_end;
 use anser_proto::client::Failure;
+use anser_proto::objection::Objection;
 use anser_proto::range::{
     GroupScanRequest, KeyBounds, LISTED_KEYS_MAX, ListRange, RangeOptions, RangeRequest,
 };
@@ -46,7 +46,7 @@ impl PageRequest {
     pub fn of_range(view: &View, request: RangeRequest) -> Result<PageRequest, Failure> {
         let RangeRequest { keyspace, keys: range, options, limit, listed_max, is_foreground } = request;
         let RangeOptions { is_reverse, has_values, is_typed, level } = options;
-        range.check().map_err(|why| Failure::BadContext(why.to_string()))?;
+        range.check().map_err(|_| Objection::BoundTooLong)?;
         let id = view.keyspace(&keyspace)?.id;
         let record = view.ring.as_ref().ok_or(Failure::NotReady)?.record();
         let (partition, position) = record.position_of(id, range.group().as_key());
@@ -72,11 +72,7 @@ impl PageRequest {
     pub fn check_grouping(&self, is_grouped: bool) -> Result<(), Failure> {
         match (&self.bounds, is_grouped) {
             (Some(_), false) => Err(Failure::NotGrouped),
-            // As text, which older clients can decode.
-            (None, true) => Err(Failure::BadContext(alloc::format!(
-                "keyspace {} is grouped; scan it with release 0.4.0 or later",
-                self.scan.keyspace
-            ))),
+            (None, true) => Err(Objection::Grouped(self.scan.keyspace.clone()).into()),
             (Some(_), true) | (None, false) => Ok(()),
         }
     }

@@ -142,6 +142,7 @@ impl StoreError {
                  change it with `anser keyspace alter`"
             ),
             Failure::BadContext(why) => why,
+            Failure::Declined(objection) => objection.to_string(),
             Failure::RevisionMismatch(mismatch) => mismatch.to_string(),
             Failure::ContextNeeded | Failure::SupersedeNeeded => format!(
                 "Redis commands can write only to keyspaces with `blind = supersede`; run `anser keyspace alter \

@@ -3,6 +3,7 @@
 
 use anser_model::KeyState;
 use anser_model::state::register::Register;
+use anser_proto::client::{ClientReply, Failure, Outcome};
 use anser_proto::gossip::Gossip;
 use anser_proto::register::RegisterAction;
 use anser_proto::replace::ordered_context;
@@ -19,6 +20,9 @@ fn since(body: &Body) -> Version {
         Body::Replicate(ReplicaRequest::Register(request)) if has_pages(&request.action) => Version::FOUR,
         Body::Replicate(ReplicaRequest::ReadSpan { .. })
         | Body::Replicated(ReplicaReply::PartialPage { .. }) => Version::FIVE,
+        Body::ForwardPutReply(ClientReply { outcome: Outcome::Failed(Failure::Declined(_)), .. }) => {
+            Version::FIVE
+        }
         Body::Synced(SyncReply::Risks(_)) => Version::FIVE,
         Body::Gossip(Gossip::Stuttering { .. }) => Version::FOUR,
         Body::Replicate(ReplicaRequest::ListRange(_) | ReplicaRequest::Arm(_))

@@ -74,5 +74,5 @@ pub(crate) fn read_of(versions: &[ShownVersion]) -> Option<Reply> {
 /// Whether an outcome is the result of a command, as opposed to an error. A released put reports a failed
 /// condition as a failure.
 pub(crate) fn is_result(outcome: &client::Outcome) -> bool {
-    !matches!(outcome, client::Outcome::Failed(failure) if !matches!(failure, Failure::BadContext(_) | Failure::RevisionMismatch(_)))
+    !matches!(outcome, client::Outcome::Failed(failure) if !matches!(failure, Failure::BadContext(_) | Failure::Declined(_) | Failure::RevisionMismatch(_)))
 }

@@ -144,9 +144,9 @@ pub(super) fn reissue(
 pub(super) fn observe_reply(env: &mut Env<'_>, attempt: &Attempt) -> Option<u64> {
     let outcome = match attempt {
         Attempt::Done(outcome) => outcome,
-        Attempt::Denied(failure @ (Failure::BadContext(_) | Failure::RevisionMismatch(_))) => {
-            &Outcome::Failed(failure.clone())
-        }
+        Attempt::Denied(
+            failure @ (Failure::BadContext(_) | Failure::Declined(_) | Failure::RevisionMismatch(_)),
+        ) => &Outcome::Failed(failure.clone()),
         _ => return None,
     };
     let RegisterOperation { event, rid, .. } = *current(env.client);
@@ -187,7 +187,10 @@ fn remember(env: &mut Env<'_>, reply: Reply, outcome: &Outcome) {
 pub(super) fn end(env: &mut Env<'_>, error: Option<OpError>) -> u64 {
     // A failed condition is a result, and is already recorded.
     let error = error.as_ref().filter(|error| {
-        !matches!(error.cause, Cause::Denied(Failure::BadContext(_) | Failure::RevisionMismatch(_)))
+        !matches!(
+            error.cause,
+            Cause::Denied(Failure::BadContext(_) | Failure::Declined(_) | Failure::RevisionMismatch(_))
+        )
     });
     let operation = register_client(env.client).current.take().expect("an operation in flight");
     let event = operation.event;

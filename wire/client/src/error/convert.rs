@@ -9,6 +9,7 @@ use crate::profile::ProfileError;
 use anser_model::key::{BadKey, BadKeyspaceName};
 use anser_model::{Key, KeyspaceName};
 use anser_proto::client::Failure;
+use anser_proto::objection::Objection;
 use anser_proto::retry::{Cause, OpError};
 use bytes::Bytes;
 
@@ -24,8 +25,11 @@ impl Error {
             );
             return Error::new(ErrorKind::InvalidInput, message);
         }
-        if let Cause::Denied(Failure::BadContext(why)) = last.cause {
-            return Error::new(ErrorKind::InvalidInput, why);
+        match &last.cause {
+            Cause::Denied(failure) if failure.is_data_loss() => return Error::data_lost(),
+            Cause::Denied(Failure::BadContext(why)) => return Error::new(ErrorKind::InvalidInput, why),
+            Cause::Denied(Failure::Declined(why)) => return Error::new(ErrorKind::InvalidInput, why),
+            _ => {}
         }
         let is_too_large = last.cause == Cause::Denied(Failure::TooManySiblings);
         match GetError::of(last) {
@@ -33,6 +37,11 @@ impl Error {
             error if is_too_large => Details { is_transient: false, ..read_details(&error) }.build(),
             error => error.into(),
         }
+    }
+
+    /// The error of a request that needs a lost page.
+    pub(crate) fn data_lost() -> Error {
+        Error::new(ErrorKind::DataLost, Objection::LostPage)
     }
 
     /// Converts the error of a write in `keyspace`.
@@ -284,6 +293,8 @@ mod tests {
         assert!(error.is_retryable() && !error.is_unknown());
         assert_eq!(error.shortfall(), Some(Shortfall { needed: 2, available: 1 }));
         assert!(!read(Cause::Denied(Failure::TooManySiblings)).is_retryable());
+        assert_eq!(read(Cause::Denied(Objection::LostPage.into())).kind(), ErrorKind::DataLost);
+        assert_eq!(read(Cause::Denied(Objection::TooManyCommands.into())).kind(), ErrorKind::InvalidInput);
     }
 
     #[test]

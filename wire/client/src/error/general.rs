@@ -95,6 +95,8 @@ pub enum ErrorKind {
     Unconfirmed,
     /// A bug in Anser.
     Internal,
+    /// A part of a large collection was lost with all its replicas. Delete the key, or restore it.
+    DataLost,
 }
 
 /// The replica counts of a request that missed its consistency level.

@@ -176,12 +176,12 @@ fn validate(commands: Vec<Command>) -> Result<Vec<operation::Command>> {
 
 fn convert(last: OpError, keyspace: &KeyspaceName, is_write: bool) -> Error {
     // After a possibly applied attempt, the refusal may come from a keyspace that has been created since.
-    if last.cause == Cause::Denied(Failure::NotLinearizable) && !(is_write && last.maybe_applied) {
-        Error::not_linearizable(keyspace)
-    } else if is_write {
-        Error::of_linearizable_write(PutError::of(last), keyspace)
-    } else {
-        Error::of_read(last, keyspace)
+    let is_definite = !(is_write && last.maybe_applied);
+    match &last.cause {
+        Cause::Denied(Failure::NotLinearizable) if is_definite => Error::not_linearizable(keyspace),
+        Cause::Denied(failure) if is_definite && failure.is_data_loss() => Error::data_lost(),
+        _ if is_write => Error::of_linearizable_write(PutError::of(last), keyspace),
+        _ => Error::of_read(last, keyspace),
     }
 }
 

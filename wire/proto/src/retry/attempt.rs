@@ -72,6 +72,7 @@ fn of_outcome(outcome: Outcome) -> Attempt {
             Failure::UnknownKeyspace
             | Failure::UnmeetableLevel { .. }
             | Failure::BadContext(_)
+            | Failure::Declined(_)
             | Failure::RevisionMismatch(_)
             | Failure::ContextNeeded
             | Failure::ValueTooLarge { .. }

@@ -8,6 +8,7 @@ mod hole_samples;
 mod malformed;
 mod names;
 mod notices;
+mod objection_samples;
 mod range_samples;
 mod register;
 mod relay;

@@ -283,6 +283,7 @@ fn failure_name(failure: &Failure) -> &'static str {
         Failure::SupersedeNeeded => "supersede needed",
         Failure::RevisionMismatch(_) => "revision mismatch",
         Failure::DiskFull => "disk full",
+        Failure::Declined(objection) => super::objection_samples::name(objection),
     }
 }
 

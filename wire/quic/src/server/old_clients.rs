@@ -29,6 +29,11 @@ pub(crate) fn translate_reply(client: Version, reply: &mut Body) {
     {
         *outcome = Outcome::Failed(Failure::BadContext(mismatch.to_string()));
     }
+    if let Outcome::Failed(failure) = outcome
+        && !client.supports(Capability::Objections)
+    {
+        failure.replace_objection_with_text();
+    }
     if !client.supports(Capability::Pages) {
         translate_paged(outcome);
     }
@@ -64,6 +69,7 @@ mod tests {
     use super::*;
     use anser_model::operation::{Kind, Revision, Summary};
     use anser_model::{Hlc, Key, RingVersion};
+    use anser_proto::objection::Objection;
     use anser_proto::register::ExecuteReply;
     use anser_proto::scan::{ScanReply, ScannedKey};
 
@@ -72,6 +78,14 @@ mod tests {
         translate_reply(client, &mut body);
         let Body::ClientReply(reply) = body else { panic!("{body:?}") };
         reply.outcome
+    }
+
+    #[test]
+    fn old_clients_get_an_objection_as_text() {
+        let declined = Outcome::Failed(Objection::TooManyCommands.into());
+        let text = Failure::BadContext("a request has at most 256 commands".into());
+        assert_eq!(translated(Version::FOUR, declined.clone()), Outcome::Failed(text));
+        assert_eq!(translated(Version::FIVE, declined.clone()), declined);
     }
 
     #[test]

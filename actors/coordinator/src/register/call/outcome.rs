@@ -16,6 +16,7 @@ use anser_model::token::RevisionToken;
 use anser_proto::Capability;
 use anser_proto::client::{Failure, GetReceipt, GetReply, Outcome, PutReceipt, PutReply, ShownVersion};
 use anser_proto::mismatch::Mismatch;
+use anser_proto::objection::Objection;
 
 /// Sends a call's result to its requester.
 pub(super) fn answer(call: Call, result: Result<Vec<Reply>, Failure>, cx: &mut Cx<'_>) {
@@ -65,7 +66,7 @@ fn outcome(call: &Call, mut replies: Vec<Reply>, view: &View) -> Result<Outcome,
                 receipt,
             }))
         }
-        (Form::Get, [Reply::Rejected(why)]) => Err(Failure::BadContext(why.to_string())),
+        (Form::Get, [Reply::Rejected(why)]) => Err(Objection::Unreadable(*why).into()),
         (Form::Put, [Reply::Written { revision }]) => written(call, Some(*revision), view),
         (Form::Put, [Reply::Deleted { .. }]) => written(call, None, view),
         (Form::Put, [Reply::ConditionFailed { current }]) => {

@@ -12,10 +12,8 @@ use alloc::vec::Vec;
 use anser_machine::{Fact, PageCount};
 use anser_model::pages::{PageId, PageRef};
 use anser_proto::client::Failure;
+use anser_proto::objection::Objection;
 use anser_proto::risk::LostPage;
-
-const LOST: &str =
-    "a part of the collection was lost with its replicas; delete the key, or restore it from a backup";
 
 /// The page faults of the current batch.
 #[derive(Debug, Default)]
@@ -46,7 +44,7 @@ impl Proposer {
                 keyspace: self.target.keyspace,
                 at_ms: cx.now.wall_ms,
             }));
-            return self.fail_faulting_call(Failure::BadContext(LOST.into()), cx);
+            return self.fail_faulting_call(Objection::LostPage.into(), cx);
         }
         let load = self.faults.working_set.load(pages, &self.target, self.header.deadline, cx);
         self.after_load(load, cx);

@@ -1,10 +1,13 @@
 //! Paged collections whose pages are missing, and the refusal of page keys and commands to clients.
 
 use super::*;
+use anser_machine::{Event, Fact};
 use anser_model::operation::{KeyCommand, PageCommand, SetCommand};
 use anser_model::pages::{PAGE_KEY_PREFIX, PageId, PageRef, PageSizes, Pages};
 use anser_model::state::register::Paging;
+use anser_proto::Version;
 use anser_proto::client::ClientReply;
+use anser_proto::objection::Objection;
 use anser_proto::register::ExecuteReply;
 
 const POP: Command = Command::Set(SetCommand::Pop(1));
@@ -57,13 +60,14 @@ fn outcomes_of(sent: Vec<Envelope>) -> Vec<Outcome> {
 #[test]
 fn lost_page_fails_only_the_request_that_needs_it() {
     let mut bank = without_its_page();
+    bank.rig.handle(Event::Fact(Fact::ClusterProtocol(Version::FIVE)));
     let load = bank.run_command(POP).remove(0);
     assert_eq!(bank.start(Command::Key(KeyCommand::Persist)), []);
     let outcomes = report_missing(&mut bank, &load);
-    let [Outcome::Failed(Failure::BadContext(why)), Outcome::Executed(_)] = &outcomes[..] else {
+    let [Outcome::Failed(Failure::Declined(why)), Outcome::Executed(_)] = &outcomes[..] else {
         panic!("{outcomes:?}")
     };
-    assert!(why.contains("was lost"));
+    assert_eq!(*why, Objection::LostPage);
     assert!(!bank.rig.lost_pages.is_empty(), "operators learn of the loss");
     assert_eq!(bank.execute(Command::Set(SetCommand::Length)), Reply::Integer(1));
     assert_eq!(bank.execute(Command::Key(KeyCommand::Delete)), Reply::Integer(1));

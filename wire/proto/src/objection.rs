@@ -1,0 +1,64 @@
+//! The reasons why a coordinator declines a request that has no fault in its context.
+//!
+//! Before protocol 5 they travel as the text of [`Failure::BadContext`](crate::client::Failure::BadContext).
+//! Nodes of release 0.4.0 report a lost page only by that text, so it must not change.
+
+use anser_model::KeyspaceName;
+use anser_model::group::BadRange;
+use anser_model::operation::{COMMANDS_MAX, Rejection};
+use serde::{Deserialize, Serialize};
+
+/// Why a request was declined. Nothing changed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum Objection {
+    /// The request needs a page of a collection that no replica has.
+    #[error(
+        "a part of the collection was lost with its replicas; delete the key, or restore it from a backup"
+    )]
+    LostPage,
+    /// The request alone needs more pages than a coordinator loads.
+    #[error("the request needs over {mib} MiB of the collection's pages; name fewer elements")]
+    TooManyPages {
+        /// The limit, in MiB.
+        mib: u64,
+    },
+    /// The request has more than [`COMMANDS_MAX`] commands.
+    #[error("a request has at most {COMMANDS_MAX} commands")]
+    TooManyCommands,
+    /// A plain get cannot return the key's value.
+    #[error(transparent)]
+    Unreadable(Rejection),
+    /// A bound of a range is longer than any key.
+    #[error("{}", BadRange::TooLong)]
+    BoundTooLong,
+    /// A scan names a partition or positions that do not exist.
+    #[error("the scan's range is outside the ring")]
+    OutsideRing,
+    /// A scan without key bounds names a grouped keyspace.
+    #[error("keyspace {0} is grouped; scan it with release 0.4.0 or later")]
+    Grouped(KeyspaceName),
+    /// No driver of transactions sends such a request.
+    #[error("the request is no valid step of a transaction")]
+    InvalidStep,
+    /// Only nodes may use the key or the command.
+    #[error("the key or command is reserved for the pages of collections")]
+    Reserved,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::Failure;
+
+    #[test]
+    fn lost_page_is_recognized_as_a_value_and_by_its_released_text() {
+        let mut failure = Failure::from(Objection::LostPage);
+        assert!(failure.is_data_loss());
+        failure.replace_objection_with_text();
+        let text = "a part of the collection was lost with its replicas; delete the key, or restore it from a backup";
+        assert_eq!(failure, Failure::BadContext(text.into()));
+        assert!(failure.is_data_loss());
+        assert!(!Failure::from(Objection::Reserved).is_data_loss());
+        assert!(!Failure::BadContext("the context is malformed".into()).is_data_loss());
+    }
+}
