@@ -8,12 +8,12 @@ mod password_file;
 mod passwords;
 
 pub use password_file::{BadPasswordFile, PASSWORD_BYTES_MAX, PasswordFile, PasswordHash};
+pub(crate) use passwords::LoginError;
 
 use crate::config::Config;
 use crate::tls::{Certificates, ClientCertificate, Stream, Tls};
 use crate::watched_files::WatchedFiles;
-use anser_resp::Frame;
-use passwords::{Account, LoginError, Passwords};
+use passwords::{Account, Passwords};
 use std::io;
 use std::rc::Rc;
 use tokio::net::TcpStream;
@@ -112,24 +112,19 @@ impl Authenticator {
         Ok((stream, certificate.map(|certificate| Caller(Rc::new(Proof::Certificate(certificate))))))
     }
 
-    /// Verifies the arguments of `AUTH`. Without a password file, the replies are those of a Redis without
-    /// passwords.
-    pub(crate) async fn log_in(&self, name: Option<&[u8]>, password: &[u8]) -> Result<Caller, Frame> {
+    /// Verifies a name and a password. Without a password file, it behaves like a Redis without passwords.
+    pub(crate) async fn log_in(&self, name: Option<&[u8]>, password: &[u8]) -> Result<Caller, LoginError> {
         let Some(passwords) = &self.passwords else {
-            let Some(name) = name else {
-                return Err(Frame::error(
-                    "ERR AUTH <password> called without any password configured for the default user. Are you \
-                     sure your configuration is correct?",
-                ));
-            };
-            return self.anonymous.clone().filter(|_| name == DEFAULT_NAME.as_bytes()).ok_or(WRONG_PASSWORD);
+            let name = name.ok_or(LoginError::NoPasswords)?;
+            return self
+                .anonymous
+                .clone()
+                .filter(|_| name == DEFAULT_NAME.as_bytes())
+                .ok_or(LoginError::Wrong);
         };
         let name = name.map_or(DEFAULT_NAME.into(), String::from_utf8_lossy);
-        match passwords.verify(&name, password).await {
-            Ok(account) => Ok(Caller(Rc::new(Proof::Password(name.into_owned(), account)))),
-            Err(LoginError::Wrong) => Err(WRONG_PASSWORD),
-            Err(LoginError::Busy) => Err(Frame::error("ERR too many logins are waiting; try again later")),
-        }
+        let account = passwords.verify(&name, password).await?;
+        Ok(Caller(Rc::new(Proof::Password(name.into_owned(), account))))
     }
 
     /// Whether the caller's password or certificate would still be accepted.
@@ -141,7 +136,3 @@ impl Authenticator {
         }
     }
 }
-
-/// The one reply to an unknown name, a wrong password and a revoked name.
-pub(crate) const WRONG_PASSWORD: Frame =
-    Frame::Error(bytes::Bytes::from_static(b"WRONGPASS invalid username-password pair or user is disabled."));

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`redis`], [`http`] | the two protocols, which do not depend on each other |
 //! | [`store`] | their requests to the coordinator |
+//! | [`cause`] | why requests fail, with the status, code and class of each cause |
 //! | [`auth`], [`tls`] | identifying clients |
 //! | [`config`], [`duration`] | settings |
 //! | [`refusals`], [`metrics`], [`process`] | reports for the operator |
@@ -15,6 +16,7 @@
 //! `LOG_TARGET`.
 
 pub mod auth;
+pub mod cause;
 pub mod config;
 pub mod duration;
 pub mod http;

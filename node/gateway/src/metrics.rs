@@ -141,9 +141,8 @@ impl Metrics {
         self.totals.commands.update(|total| total + count);
     }
 
-    /// Counts an error reply by its code, the first word of `text`.
-    pub fn error(&self, text: &[u8]) {
-        let code = text.split(|byte| *byte == b' ').next().unwrap_or_default();
+    /// Counts an error reply by its code.
+    pub fn error(&self, code: &[u8]) {
         let index = CODES.iter().position(|known| known.as_bytes() == code);
         index.and_then(|index| self.errors.get(index)).unwrap_or(&self.other_errors).increment(1);
         self.totals.errors.update(|total| total + 1);

@@ -1,15 +1,15 @@
 //! Counts and logs the commands that the gateway refuses, since client libraries often swallow the errors.
 //!
-//! A refusal is an error that Redis would not have returned. It is recognized by its text, which is all that
-//! remains of it after a script, a transaction or a replaced error code.
+//! A refusal is an error that Redis would not have returned. Its reason follows from the error's class.
 
 use anser_quic::LogLimiter;
+use anser_resp::{ErrorClass, ErrorReply};
 use metrics::{counter, gauge};
 use std::net::SocketAddr;
 
 const REFUSALS: &str = "anser_redis_refusals_total";
 const LAST_REFUSAL: &str = "anser_redis_last_refusal_seconds";
-/// The part of an error that is examined and logged.
+/// The part of an error that is logged.
 const TEXT_BYTES_MAX: usize = 512;
 /// The error for an unknown command repeats its arguments from here on, and they may be secret.
 const ARGUMENTS: &str = ", with args beginning with";
@@ -22,73 +22,61 @@ pub struct Reason {
     pub name: &'static str,
     /// The cause, and the operator's next step.
     pub remedy: &'static str,
-    /// Any of these identifies an error.
-    phrases: &'static [&'static str],
+    /// The errors that have this reason.
+    classes: &'static [ErrorClass],
 }
 
 /// Libraries and exporters send these commands to detect features, and expect an error from many servers.
 const PROBE: &str = "probe";
 
-/// All reasons. An error has the first that matches.
+/// All reasons.
 pub const REASONS: [Reason; 9] = [
     Reason {
         name: PROBE,
         remedy: "A client has asked for an optional feature of Redis. No action is needed.",
-        phrases: &[
-            "Try CLIENT HELP",
-            "cluster support disabled",
-            "internals of Redis",
-            "control over connections",
-        ],
+        classes: &[ErrorClass::Probe, ErrorClass::UnknownProbe],
     },
     Reason {
         name: "unsupported",
         remedy: "A client needs a command that Anser lacks. The log names it.",
-        phrases: &[
-            "is not supported",
-            "unknown command",
-            "unknown subcommand",
-            "Unknown Redis command",
-            "on all keys",
-        ],
+        classes: &[ErrorClass::Unsupported, ErrorClass::UnknownCommand],
     },
     Reason {
         name: "no_keyspace",
         remedy: "A client has selected a database without a keyspace. Use `anser keyspace create`.",
-        phrases: &["there is no keyspace", "was dropped"],
+        classes: &[ErrorClass::NoKeyspace],
     },
     Reason {
         name: "access",
         remedy: "A client lacks a grant, or is revoked. See `anser access --help`.",
-        phrases: &["permission for keyspace", "is revoked"],
+        classes: &[ErrorClass::Access],
     },
     Reason {
         name: "disk_full",
         remedy: "Some replicas' disks are nearly full. Delete keys, or add space.",
-        phrases: &["are nearly full"],
+        classes: &[ErrorClass::DiskFull],
     },
     Reason {
         name: "unavailable",
         remedy: "Replicas were down, slow or overloaded. See `anser cluster status`.",
-        phrases: &["required replicas", "retry later", "not serving"],
+        classes: &[ErrorClass::Unavailable],
     },
     Reason {
         name: "limit",
         remedy: "A value, collection, command or script exceeds a limit. The log names it.",
-        phrases: &["exceed", "at most", "the limit is", "too large;", "per call", "combine or split"],
+        classes: &[ErrorClass::Limit],
     },
     Reason {
         name: "not_linearizable",
         remedy: "A client needs a linearizable keyspace. Use `anser keyspace create NAME --mode linearizable`.",
-        phrases: &["linearizable"],
+        classes: &[ErrorClass::NotLinearizable],
     },
-    // The gateway's own errors have a remedy after a semicolon, and those of Redis have none.
-    Reason { name: "other", remedy: "The log has the error and its remedy.", phrases: &["; "] },
+    Reason { name: "other", remedy: "The log has the error and its remedy.", classes: &[ErrorClass::Other] },
 ];
 
 impl Reason {
-    fn of(error: &str) -> Option<&'static Reason> {
-        REASONS.iter().find(|reason| reason.phrases.iter().any(|phrase| error.contains(phrase)))
+    fn of(class: ErrorClass) -> Option<&'static Reason> {
+        REASONS.iter().find(|reason| reason.classes.contains(&class))
     }
 
     /// Whether an application may be failing.
@@ -110,14 +98,14 @@ pub(crate) struct Refusals(LogLimiter<&'static str>);
 
 impl Refusals {
     #[cold]
-    pub(crate) fn report(&self, error: &[u8], address: SocketAddr, database: u32, now_ms: u64) {
-        let text = String::from_utf8_lossy(error.get(..TEXT_BYTES_MAX).unwrap_or(error));
-        let error = text.split(ARGUMENTS).next().unwrap_or_default();
-        let Some(class) = Reason::of(error) else { return };
+    pub(crate) fn report(&self, error: &ErrorReply, address: SocketAddr, database: u32, now_ms: u64) {
+        let Some(class) = Reason::of(error.class) else { return };
         let reason = class.name;
         counter!(REFUSALS, "reason" => reason).increment(1);
         gauge!(LAST_REFUSAL, "reason" => reason).set((now_ms / 1000) as f64);
         let Some(suppressed) = self.0.admit(reason) else { return };
+        let text = String::from_utf8_lossy(error.get(..TEXT_BYTES_MAX).unwrap_or(error));
+        let error = text.split(ARGUMENTS).next().unwrap_or_default();
         if class.needs_attention() {
             tracing::warn!(reason, %address, database, suppressed, ?error, "refused a Redis command");
         } else {
@@ -135,8 +123,7 @@ mod tests {
     use bytes::Bytes;
 
     fn reason(frame: Frame) -> Option<&'static str> {
-        let Frame::Error(text) = frame else { panic!("{frame:?}") };
-        Reason::of(std::str::from_utf8(&text).unwrap()).map(|reason| reason.name)
+        Reason::of(frame.error_class().unwrap()).map(|reason| reason.name)
     }
 
     fn error_of(command: &'static str) -> Frame {
@@ -169,5 +156,12 @@ mod tests {
         for error in [Rejection::WrongType.into(), error_of("GET"), error_of("SET k v EX 0")] {
             assert_eq!(reason(error), None);
         }
+    }
+
+    #[test]
+    fn wording_of_an_error_does_not_make_it_a_refusal() {
+        assert_eq!(reason(Frame::error("ERR rate limit exceeded; retry later")), None);
+        assert_eq!(reason(error_of("EXPIRE k 1 linearizable")), None);
+        assert_eq!(reason(error_of("BITFIELD k GET u64 0")), None);
     }
 }

@@ -30,6 +30,7 @@ pub(crate) use transaction::Locks;
 pub use walk::{Walk, Walked};
 
 use crate::auth::{Authenticator, Caller, Secrets};
+use crate::cause::Cause;
 use crate::config::{Conditional, Config, DATABASES};
 use crate::metrics::Metrics;
 use anser_model::operation::{Command, Reply};
@@ -179,7 +180,9 @@ impl Store {
     pub async fn select(&self, caller: &Caller, index: u32) -> Result<Keyspace, StoreError> {
         self.check_caller(caller)?;
         match self.keyspace(index) {
-            Err(StoreError::Refused(_)) if self.0.config.is_development && index < DATABASES => {
+            Err(StoreError::Refused(Cause::UnknownKeyspace, _))
+                if self.0.config.is_development && index < DATABASES =>
+            {
                 let name = self.catalogue().name_of(index);
                 self.authorize(caller, &name, Permission::Write)?;
                 Box::pin(self.create(index, name)).await
@@ -203,7 +206,10 @@ impl Store {
             }
         }
         self.keyspace(index).map_err(|_| {
-            StoreError::Refused(format!("creating keyspace {name} timed out; see `anser cluster status`"))
+            StoreError::Refused(
+                Cause::Busy,
+                format!("creating keyspace {name} timed out; see `anser cluster status`"),
+            )
         })
     }
 
@@ -222,11 +228,14 @@ impl Store {
     /// Checks that a keyspace allows conditional commands, `WATCH`, and scripts that write.
     pub fn check_conditional(&self, keyspace: &Keyspace) -> Result<(), StoreError> {
         match self.0.config.conditional {
-            Conditional::Refuse if !keyspace.is_linearizable => Err(StoreError::Refused(format!(
-                "conditional commands are not exclusive in the available keyspace {}; use a linearizable \
+            Conditional::Refuse if !keyspace.is_linearizable => Err(StoreError::Refused(
+                Cause::NotLinearizable,
+                format!(
+                    "conditional commands are not exclusive in the available keyspace {}; use a linearizable \
                  keyspace, or set `[redis] conditional = \"best_effort\"`",
-                keyspace.name
-            ))),
+                    keyspace.name
+                ),
+            )),
             Conditional::Refuse | Conditional::BestEffort => Ok(()),
         }
     }

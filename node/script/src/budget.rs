@@ -6,6 +6,7 @@
 use crate::replay::Diverged;
 use anser_model::Key;
 use anser_model::operation::Command;
+use anser_resp::ErrorClass;
 use mlua::Lua;
 use std::cell::{Cell, OnceCell};
 use std::time::{Duration, Instant};
@@ -71,6 +72,23 @@ pub(crate) enum Stop {
     /// The scheduler ended a long run, and decides whether to repeat it.
     #[error("the script was interrupted")]
     Interrupted,
+}
+
+impl Stop {
+    /// The class of the run's error reply.
+    pub(crate) fn class(&self) -> ErrorClass {
+        match self {
+            Stop::Time(_)
+            | Stop::Instructions(_)
+            | Stop::Memory(_)
+            | Stop::Published(_)
+            | Stop::Replies(_)
+            | Stop::Writes { .. } => ErrorClass::Limit,
+            Stop::OtherKey(_) => ErrorClass::NotLinearizable,
+            Stop::AllKeys => ErrorClass::Unsupported,
+            Stop::Unstaged(_) | Stop::Diverged(_) | Stop::Interrupted => ErrorClass::Other,
+        }
+    }
 }
 
 /// The remaining resources of the current run.

@@ -35,7 +35,7 @@ pub(crate) fn to_lua(lua: &Lua, frame: Frame, protocol: Protocol) -> mlua::Resul
     let array = |items: Vec<Frame>| sequence(lua, items.into_iter().map(convert)).map(Value::Table);
     match frame {
         Frame::Simple(text) => tagged(lua, "ok", lua.create_string(text)?),
-        Frame::Error(text) => tagged(lua, "err", lua.create_string(text)?),
+        Frame::Error(error) => tagged(lua, "err", lua.create_string(error.text)?),
         Frame::Integer(number) => Ok(Value::Number(number as f64)),
         Frame::Verbatim(text) if protocol == Protocol::Resp3 => {
             let fields = [("format", lua.create_string("txt")?), ("string", lua.create_string(text)?)];
@@ -106,7 +106,7 @@ impl ReplyBuilder<'_> {
 
     fn table(&mut self, table: &Table, depth: usize) -> mlua::Result<Frame> {
         if let Value::String(text) = table.raw_get("err")? {
-            return self.copy(&text).map(Frame::Error);
+            return self.copy(&text).map(Frame::error);
         }
         if let Value::String(text) = table.raw_get("ok")? {
             return self.copy(&text).map(Frame::Simple);

@@ -7,7 +7,7 @@ use anser_model::operation::{
     COMMANDS_MAX, Command, Comparison, Entry, Environment, KeyCommand, Presence, Reply, SetCommand,
 };
 use anser_model::ring::Permission;
-use anser_resp::{Frame, Publication};
+use anser_resp::{ErrorReply, Frame, Publication};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -60,8 +60,8 @@ pub struct Outcome {
     pub reply: Frame,
     /// The messages to publish, once the writes have been applied.
     pub publications: Vec<Publication>,
-    /// The last error of a command, if the script has caught it.
-    pub caught: Option<Bytes>,
+    /// The last refusal of a command, unless the reply is a refusal itself.
+    pub caught: Option<ErrorReply>,
     /// The commands that changed the key, or deleted it while it was absent. As in Redis, they include those
     /// before a script's error. There are none if the run exceeded a limit or lacked a key.
     pub writes: Vec<Command>,

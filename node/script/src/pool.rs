@@ -9,7 +9,7 @@ use crate::cache::Script;
 use crate::invocation::{Invocation, Outcome};
 use crate::sandbox::Sandbox;
 use anser_model::operation::Entry;
-use anser_resp::Frame;
+use anser_resp::{ErrorClass, Frame};
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -44,8 +44,8 @@ impl Task {
     }
 
     /// The outcome of a run that has no effect.
-    fn failed(&self, reason: impl std::fmt::Display) -> Outcome {
-        let reply = Frame::error(format!("ERR {reason} (the script wrote nothing)"));
+    fn failed(&self, class: ErrorClass, reason: impl std::fmt::Display) -> Outcome {
+        let reply = Frame::error_of(class, format!("ERR {reason} (the script wrote nothing)"));
         Outcome::unchanged(reply, self.entry())
     }
 }
@@ -102,9 +102,8 @@ impl Pool {
         let task = Arc::new(task);
         let (outcome, receiver) = oneshot::channel();
         self.submit(Job { task: task.clone(), outcome, interruptions: 0 });
-        receiver
-            .await
-            .unwrap_or_else(|_| task.failed("too many scripts are running on this node; retry later"))
+        let reason = "too many scripts are running on this node; retry later";
+        receiver.await.unwrap_or_else(|_| task.failed(ErrorClass::Unavailable, reason))
     }
 
     /// Drops the job if there is no capacity.
@@ -206,14 +205,14 @@ impl Shared {
             Ok(Ok(Ok(outcome))) => Some(outcome),
             Ok(Ok(Err(Stop::Interrupted))) => None,
             Ok(Ok(Err(ref stop @ Stop::OtherKey(ref key)))) => {
-                Some(Outcome { missing: Some(key.clone()), ..task.failed(stop) })
+                Some(Outcome { missing: Some(key.clone()), ..task.failed(stop.class(), stop) })
             }
             Ok(Ok(Err(ref stop @ Stop::Unstaged(ref call)))) => {
-                Some(Outcome { unstaged: Some((**call).clone()), ..task.failed(stop) })
+                Some(Outcome { unstaged: Some((**call).clone()), ..task.failed(stop.class(), stop) })
             }
-            Ok(Ok(Err(stop))) => Some(task.failed(stop)),
-            Ok(Err(error)) => Some(task.failed(format_args!("cannot start Lua: {error}"))),
-            Err(_) => Some(task.failed("the interpreter failed; please report this bug")),
+            Ok(Ok(Err(stop))) => Some(task.failed(stop.class(), stop)),
+            Ok(Err(error)) => Some(task.failed(ErrorClass::Other, format_args!("cannot start Lua: {error}"))),
+            Err(_) => Some(task.failed(ErrorClass::Other, "the interpreter failed; please report this bug")),
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::cache::Script;
 use crate::invocation::{Invocation, Outcome};
 use crate::session::{CommandError, Session};
 use crate::{convert, library};
-use anser_resp::Frame;
+use anser_resp::{ErrorClass, Frame};
 use bytes::Bytes;
 use mlua::chunk::ChunkMode;
 use mlua::{Error, Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value, VmState};
@@ -104,11 +104,11 @@ impl Sandbox {
         if is_success {
             return convert::to_frame(lua, &result);
         }
-        let has_code = match &result {
-            Value::Error(error) => error.downcast_ref::<CommandError>().is_some(),
-            Value::Table(_) => true,
-            _ => false,
+        let command_class = match &result {
+            Value::Error(error) => error.downcast_ref::<CommandError>().map(|error| error.0.class),
+            _ => None,
         };
+        let has_code = command_class.is_some() || result.is_table();
         let text = lua.coerce_string(caught(lua, result, self.limits.memory_bytes_max)?)?;
         let mut message = if has_code && text.is_some() { Vec::new() } else { b"ERR ".to_vec() };
         message.extend_from_slice(text.map(|text| text.as_bytes()).as_deref().unwrap_or(b"unknown error"));
@@ -116,7 +116,7 @@ impl Sandbox {
             let location = format!(", on {CHUNK_NAME}:{}.", line.0);
             message.extend([b" script: ", &*invocation.script.sha(), location.as_bytes()].concat());
         }
-        Ok(Frame::error(message))
+        Ok(Frame::error_of(command_class.unwrap_or(ErrorClass::Ordinary), message))
     }
 
     fn compile(&mut self, script: &Script) -> mlua::Result<Function> {

@@ -9,7 +9,7 @@ use anser_model::operation::{
     Command, Environment, MERGED_BYTES_MAX, Reply, Revision, execute, is_absent_delete,
 };
 use anser_model::ring::Permission;
-use anser_resp::{Action, ConnectionAction, Frame, Pop, Protocol, Publication};
+use anser_resp::{Action, ConnectionAction, ErrorClass, ErrorReply, Frame, Pop, Protocol, Publication};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scrip
 /// The error reply of a command, with its code, as `redis.call` raises it.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", String::from_utf8_lossy(.0))]
-pub(crate) struct CommandError(pub(crate) Bytes);
+pub(crate) struct CommandError(pub(crate) ErrorReply);
 
 /// The state of a run outside the Lua heap.
 pub(crate) struct Session {
@@ -36,8 +36,8 @@ pub(crate) struct Session {
     pub(crate) logged: usize,
     /// The settings of `cjson`.
     pub(crate) json: json::Settings,
-    /// The last error reply of a command.
-    pub(crate) last_error: Option<Bytes>,
+    /// The last refusal of a command.
+    pub(crate) last_refusal: Option<ErrorReply>,
     publications: Vec<Publication>,
     published_bytes: usize,
     permission: Permission,
@@ -64,7 +64,7 @@ impl Session {
             random: fastrand::Rng::with_seed(invocation.environment.writer),
             logged: 0,
             json: json::Settings::default(),
-            last_error: None,
+            last_refusal: None,
             publications: Vec::new(),
             published_bytes: 0,
             permission: invocation.permission,
@@ -82,7 +82,7 @@ impl Session {
     pub(crate) fn finish(mut self, reply: Frame) -> Outcome {
         let KeyChange { writes, entry } =
             self.key.and_then(|key| self.changes.remove(&key)).unwrap_or_default();
-        let caught = self.last_error.filter(|_| !reply.is_error());
+        let caught = self.last_refusal.filter(|_| !reply.is_refusal());
         Outcome {
             reply,
             publications: self.publications,
@@ -144,7 +144,7 @@ impl Session {
             Ok(spec) if spec.needs_write_grant() => Some(self.permission >= Permission::Write),
             Ok(spec) if spec.is_read() => Some(self.permission >= Permission::Read),
             Ok(_) => Some(true),
-            Err(error) if is_unknown_command(&error) => None,
+            Err(error) if error.error_class().is_some_and(ErrorClass::is_unknown_command) => None,
             // A command of Redis that the gateway refuses.
             Err(_) => Some(false),
         }
@@ -206,17 +206,14 @@ impl Session {
     }
 }
 
-fn is_unknown_command(error: &Frame) -> bool {
-    let Frame::Error(text) = error else { return false };
-    text.starts_with(b"ERR unknown command") || text.starts_with(b"ERR unknown subcommand")
-}
-
 /// Redis words two errors differently for scripts.
 fn reworded(error: Frame) -> Frame {
-    match &error {
-        _ if is_unknown_command(&error) => Frame::error("ERR Unknown Redis command called from script"),
-        Frame::Error(text) if text.starts_with(b"ERR wrong number of arguments") => {
-            Frame::error("ERR Wrong number of args calling Redis command from script")
+    match error.error_class() {
+        Some(class) if class.is_unknown_command() => {
+            Frame::error_of(class, "ERR Unknown Redis command called from script")
+        }
+        Some(class @ ErrorClass::Arity) => {
+            Frame::error_of(class, "ERR Wrong number of args calling Redis command from script")
         }
         _ => error,
     }

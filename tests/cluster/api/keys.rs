@@ -20,11 +20,16 @@ fn api_serves_the_whole_data_model() {
     http.call("GET /ready", &[], b"").expect(200);
 
     cluster.nodes[2].kill();
-    http.put("kv/default/k?consistency=all&timeout=200ms", &[], b"v").refused(504, "may or may not");
+    let unknown = http.put("kv/default/k?consistency=all&timeout=200ms", &[], b"v");
+    assert_eq!(
+        unknown.refused(504, "can still take effect").json()["type"],
+        "urn:anser:problem:unknown-outcome"
+    );
     cluster.wait_dead(&[2]);
     let refused =
         http.put("kv/default/absent?consistency=all", &[], b"v").refused(503, "nothing was changed");
     assert_eq!(refused.headers["retry-after"], "1");
+    assert_eq!(refused.json()["type"], "urn:anser:problem:too-few-replicas");
     http.get("kv/default/absent").expect(404);
     assert_eq!(cluster.nodes[0].metric("anser_api_responses_total", &[("status", "504")]), 1.0);
 }

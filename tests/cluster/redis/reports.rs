@@ -16,6 +16,7 @@ fn refusals_are_counted_logged_and_shown(node: &TestNode) {
     let refusals = |reason| node.metric("anser_redis_refusals_total", &[("reason", reason)]);
     let mut redis = Connection::open(node.quic);
     redis.pipeline(&["SET k v", "LPOP k", "INCR k", "GET"]);
+    redis.call(&["EVAL", "return redis.error_reply('ERR rate limit exceeded; retry later')", "0"]);
     assert_eq!(node.metric("anser_redis_refusals_total", &[]), 0.0, "Redis has these errors too");
     redis.pipeline(&["AUHT\u{1b}[2J hunter2", "XADD s * a b", "EVAL redis.pcall('XLEN','s') 0"]);
     redis.pipeline(&["MULTI", "EVAL redis.call('KEYS','*') 0", "EXEC"]);

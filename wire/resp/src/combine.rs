@@ -1,6 +1,7 @@
 //! Combines the replies of a request that was split by key.
 
-use crate::errors::error;
+use crate::error_reply::ErrorClass;
+use crate::errors;
 use crate::frame::Frame;
 use crate::render::{Render, Shape, plain, unexpected};
 use anser_model::operation::{Collection, Rejection, Reply, Score};
@@ -76,7 +77,8 @@ impl Combine {
             }
             // Other keys were written, so the error must not suggest that nothing changed.
             (Combination::Ok, Some(Reply::Rejected(rejection))) if replies.contains(&Reply::Done) => {
-                Frame::error(format!("UNKNOWN only some of the keys were written: {rejection}"))
+                let class = Frame::from(*rejection).error_class().unwrap_or(ErrorClass::Ordinary);
+                Frame::error_of(class, format!("UNKNOWN only some of the keys were written: {rejection}"))
             }
             (_, Some(rejection)) => plain(rejection.clone()),
             (Combination::Ok, None) => Frame::OK,
@@ -86,9 +88,11 @@ impl Combine {
                     .filter(|reply| matches!(reply, Reply::Integer(1) | Reply::Kind(Some(_))))
                     .count(),
             ),
-            (Combination::Algebra(_), None) if count_members(&replies) > MEMBERS_MAX => error(format_args!(
-                "the keys of a set operation may have at most {MEMBERS_MAX} members in all; use fewer keys"
-            )),
+            (Combination::Algebra(_), None) if count_members(&replies) > MEMBERS_MAX => {
+                errors::limit(format_args!(
+                    "the keys of a set operation may have at most {MEMBERS_MAX} members in all; use fewer keys"
+                ))
+            }
             (Combination::Algebra(algebra), None) => algebra.frame(replies).unwrap_or_else(unexpected),
             (Combination::Error(error), None) => error.clone(),
         }

@@ -9,6 +9,7 @@
 
 mod inline;
 
+use crate::error_reply::ErrorClass;
 use crate::frame::Frame;
 use anser_model::key::VALUE_BYTES_MAX;
 use bytes::{Buf, Bytes, BytesMut};
@@ -76,7 +77,14 @@ pub enum DecodeError {
 impl DecodeError {
     /// The reply to send before closing the connection. An HTTP client gets none.
     pub fn frame(&self) -> Option<Frame> {
-        (*self != DecodeError::Http).then(|| Frame::error(format!("ERR Protocol error: {self}")))
+        let class = match self {
+            DecodeError::Http => return None,
+            DecodeError::LineTooLong(_)
+            | DecodeError::TooManyArguments(_)
+            | DecodeError::FrameTooLarge(_) => ErrorClass::Limit,
+            _ => ErrorClass::Ordinary,
+        };
+        Some(Frame::error_of(class, format!("ERR Protocol error: {self}")))
     }
 }
 

@@ -1,5 +1,6 @@
 //! Error replies. Where Redis 7.2 has the same error, the text is the same, since clients compare it.
 
+use crate::error_reply::ErrorClass;
 use crate::frame::Frame;
 use anser_model::operation::Rejection;
 use std::fmt::Display;
@@ -7,9 +8,19 @@ use std::fmt::Display;
 /// The most bytes of a client's input that an error repeats.
 pub(crate) const EXCERPT_BYTES_MAX: usize = 128;
 
-/// An error with the code `ERR`.
+/// An error with the code `ERR` that Redis has too.
 pub(crate) fn error(text: impl Display) -> Frame {
-    Frame::error(format!("ERR {text}"))
+    error_of(ErrorClass::Ordinary, text)
+}
+
+/// An error of any class, with the code `ERR`.
+pub(crate) fn error_of(class: ErrorClass, text: impl Display) -> Frame {
+    Frame::error_of(class, format!("ERR {text}"))
+}
+
+/// The refusal of a request beyond a limit that Redis lacks.
+pub(crate) fn limit(text: impl Display) -> Frame {
+    error_of(ErrorClass::Limit, text)
 }
 
 pub(crate) fn syntax() -> Frame {
@@ -17,7 +28,7 @@ pub(crate) fn syntax() -> Frame {
 }
 
 pub(crate) fn arity(name: &str) -> Frame {
-    error(format_args!("wrong number of arguments for '{name}' command"))
+    error_of(ErrorClass::Arity, format_args!("wrong number of arguments for '{name}' command"))
 }
 
 /// A client's input as part of an error: shortened, valid UTF-8, and on one line.
@@ -45,7 +56,7 @@ impl From<Rejection> for Frame {
             | Rejection::ValueTooLarge { .. }
             | Rejection::TooManyElements
             | Rejection::PagedTooLarge
-            | Rejection::ReplyTooLarge => error(rejection),
+            | Rejection::ReplyTooLarge => limit(rejection),
         }
     }
 }

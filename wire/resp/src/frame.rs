@@ -6,6 +6,7 @@
 //! 1e300 with 301 digits where Redis writes `1e+300`, and copies line breaks into errors. The tests use that
 //! crate to decode this module's output.
 
+use crate::error_reply::{ErrorClass, ErrorReply};
 use anser_model::operation::Score;
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -26,8 +27,8 @@ pub enum Protocol {
 pub enum Frame {
     /// A status, such as `OK`.
     Simple(Bytes),
-    /// An error, whose first word is its code, such as `ERR`.
-    Error(Bytes),
+    /// An error.
+    Error(ErrorReply),
     /// A number.
     Integer(i64),
     /// A string.
@@ -63,9 +64,14 @@ impl Frame {
         Frame::Simple(Bytes::from_static(text.as_bytes()))
     }
 
-    /// An error. The text starts with its code, such as `ERR`.
+    /// An error that Redis has too. The text starts with its code, such as `ERR`.
     pub fn error(text: impl Into<Bytes>) -> Frame {
-        Frame::Error(text.into())
+        Frame::error_of(ErrorClass::Ordinary, text)
+    }
+
+    /// An error of any class. The text starts with its code.
+    pub fn error_of(class: ErrorClass, text: impl Into<Bytes>) -> Frame {
+        Frame::Error(ErrorReply { text: text.into(), class })
     }
 
     /// A string.
@@ -81,6 +87,19 @@ impl Frame {
     /// Whether the frame is an error.
     pub fn is_error(&self) -> bool {
         matches!(self, Frame::Error(_))
+    }
+
+    /// The class of the frame, if it is an error.
+    pub fn error_class(&self) -> Option<ErrorClass> {
+        match self {
+            Frame::Error(error) => Some(error.class),
+            _ => None,
+        }
+    }
+
+    /// Whether the frame is an error that Redis would not have returned.
+    pub fn is_refusal(&self) -> bool {
+        self.error_class().is_some_and(ErrorClass::is_refusal)
     }
 
     /// The frame as a RESP2 client sees it: without `Verbatim`, `Double`, `Set`, `Map`, `Pairs` and `Push`.

@@ -14,6 +14,7 @@ mod action;
 mod combine;
 mod compound;
 mod decoder;
+mod error_reply;
 mod errors;
 mod frame;
 mod number;
@@ -32,6 +33,7 @@ pub use action::{
 pub use combine::Combine;
 pub use compound::Compound;
 pub use decoder::{DecodeError, Decoder, Limits};
+pub use error_reply::{ErrorClass, ErrorReply};
 pub use frame::{Frame, Protocol};
 pub use pattern::Pattern;
 pub use pubsub::{PubSubQuery, Publication, SubscriptionAction, TopicKind};

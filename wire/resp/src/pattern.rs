@@ -3,7 +3,7 @@
 //! Invariant: matching takes time linear in the text. It simulates the pattern's automaton with one bit per
 //! state (the shift-and algorithm), and never backtracks.
 
-use crate::errors::error;
+use crate::errors;
 use crate::frame::Frame;
 use bytes::Bytes;
 use std::ops::RangeInclusive;
@@ -39,7 +39,7 @@ impl Pattern {
             }
         }
         if wildcards.len() > WILDCARD_BYTES_MAX {
-            return Err(error(format_args!(
+            return Err(errors::limit(format_args!(
                 "the pattern is too long; the limit is {WILDCARD_BYTES_MAX} bytes from its first wildcard on"
             )));
         }

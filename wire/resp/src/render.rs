@@ -5,7 +5,8 @@
 //!
 //! [`Command`]: anser_model::operation::Command
 
-use crate::errors::error;
+use crate::error_reply::ErrorClass;
+use crate::errors::error_of;
 use crate::frame::Frame;
 use crate::number;
 use crate::pattern::Pattern;
@@ -147,7 +148,8 @@ pub(crate) fn plain(reply: Reply) -> Frame {
 
 /// The frame of a reply that the command cannot have.
 pub(crate) fn unexpected() -> Frame {
-    error("the reply does not match the command; check that all nodes run the same version")
+    let text = "the reply does not match the command; check that all nodes run the same version";
+    error_of(ErrorClass::Other, text)
 }
 
 fn scored((member, score): (Bytes, Score)) -> (Frame, Frame) {

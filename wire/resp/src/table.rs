@@ -14,7 +14,8 @@ pub(crate) use spec::Class;
 pub use spec::Spec;
 
 use crate::action::Action;
-use crate::errors::{self, EXCERPT_BYTES_MAX, error, excerpt};
+use crate::error_reply::ErrorClass;
+use crate::errors::{self, EXCERPT_BYTES_MAX, error_of, excerpt};
 use crate::frame::Frame;
 use bytes::Bytes;
 use commands::GROUPS;
@@ -71,7 +72,8 @@ pub fn find(arguments: &[Bytes]) -> Result<&'static Spec, Frame> {
         found = row(&[name, b"|", subcommand]).ok_or_else(|| {
             let name = excerpt(name).to_ascii_uppercase();
             let subcommand = excerpt(subcommand);
-            error(format_args!("unknown subcommand '{subcommand}'. Try {name} HELP."))
+            let class = if name == "CLIENT" { ErrorClass::UnknownProbe } else { ErrorClass::UnknownCommand };
+            error_of(class, format_args!("unknown subcommand '{subcommand}'. Try {name} HELP."))
         })?;
     }
     match (found.spec, found.refusal) {
@@ -87,7 +89,8 @@ fn unknown(name: &[u8], arguments: &[Bytes]) -> Frame {
         let Some(free @ 1..) = EXCERPT_BYTES_MAX.checked_sub(quoted.len()) else { break };
         quoted += &format!("'{}' ", excerpt(argument.get(..free).unwrap_or(argument)));
     }
-    error(format_args!("unknown command '{}', with args beginning with: {quoted}", excerpt(name)))
+    let text = format!("unknown command '{}', with args beginning with: {quoted}", excerpt(name));
+    error_of(ErrorClass::UnknownCommand, text)
 }
 
 /// Finds a request's command. An unknown or refused command, or a wrong arity, also aborts a transaction.

@@ -65,11 +65,13 @@ impl Account {
 
 /// Why a login failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum LoginError {
-    /// The name is unknown, or the password is wrong.
+pub(crate) enum LoginError {
+    /// The name is unknown or revoked, or the password is wrong.
     Wrong,
     /// Too many other passwords are waiting to be verified.
     Busy,
+    /// A password without a name was sent to a gateway without a password file.
+    NoPasswords,
 }
 
 /// The accounts of the password file.

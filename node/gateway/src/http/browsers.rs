@@ -6,8 +6,9 @@
 
 use super::hosts::{AllowedHosts, HOST_REFUSAL};
 use super::problem::Problem;
+use crate::cause::Cause;
 use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 
 static FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
@@ -22,11 +23,11 @@ static PROTECTIONS: [(HeaderName, HeaderValue); 4] = [
 /// Refuses a request for a foreign host name, or from a page of another origin.
 pub(super) fn check(hosts: &AllowedHosts, request: &Request) -> Result<(), Problem> {
     if !hosts.allows_request(request) {
-        return Err(Problem::new(StatusCode::FORBIDDEN, HOST_REFUSAL.trim_end()));
+        return Err(Problem::new(Cause::ForeignOrigin, HOST_REFUSAL.trim_end()));
     }
     if is_cross_origin(request.headers()) {
         let detail = "web pages of other origins cannot use this API; call it from your server";
-        return Err(Problem::new(StatusCode::FORBIDDEN, detail));
+        return Err(Problem::new(Cause::ForeignOrigin, detail));
     }
     Ok(())
 }

@@ -4,8 +4,9 @@
 //! request is charged as its bytes arrive, so a declared length reserves nothing.
 
 use super::problem::Problem;
+use crate::cause::Cause;
 use axum::body::{Body, HttpBody};
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -54,9 +55,8 @@ impl Buffers {
         if body.size_hint().lower() > limit as u64 {
             return Err(Problem::too_large(limit as u64));
         }
-        let too_slow = |_| {
-            Problem::new(StatusCode::REQUEST_TIMEOUT, "the value arrived too slowly; nothing was changed")
-        };
+        let too_slow =
+            |_| Problem::new(Cause::SlowRequest, "the value arrived too slowly; nothing was changed");
         let started = Instant::now();
         let mut deadline = started + BODY_PAUSE_MAX;
         let mut charge = self.no_charge();

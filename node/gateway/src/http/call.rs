@@ -10,13 +10,14 @@ use super::meter::Meter;
 use super::problem::Problem;
 use super::query::{Query, decode};
 use crate::auth::Caller;
+use crate::cause::Cause;
 use crate::store::{Scope, Store};
 use anser_model::ring::Permission;
 use anser_model::{Key, KeyspaceName, Level};
 use anser_proto::retry::TIMEOUT_MAX;
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderName, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, header};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -69,9 +70,10 @@ impl Call {
             if head.method.is_safe() { Permission::Read } else { Permission::Write },
         )?;
         let keyspace = store.keyspace_named(&name)?.ok_or_else(|| {
-            Problem::invalid(format!(
-                "there is no keyspace {name}; create it with `anser keyspace create {name}`"
-            ))
+            Problem::new(
+                Cause::UnknownKeyspace,
+                format!("there is no keyspace {name}; create it with `anser keyspace create {name}`"),
+            )
         })?;
         let mut query = Query::parse(head.uri.query().unwrap_or_default())?;
         let level = query.parsed("consistency", str::parse::<Level>)?;
@@ -87,7 +89,7 @@ impl Call {
 
 impl Session {
     async fn authenticate(&self, headers: &HeaderMap) -> Result<Caller, Problem> {
-        let refusal = |detail| Problem::new(StatusCode::UNAUTHORIZED, detail);
+        let refusal = |detail| Problem::new(Cause::LoginRequired, detail);
         let Some(authorization) = single_header(headers, &header::AUTHORIZATION)? else {
             return self.caller.clone().ok_or_else(|| {
                 refusal("a login is required; send `Authorization: Basic`, or a client certificate")

@@ -4,6 +4,7 @@ use super::call::{Call, single_header};
 use super::documents::{FoundJson, WrittenJson, revision_of};
 use super::openapi::{ConditionHeaders, ContextHeader, ExpiryOption, KeyPath, RawValue, RequestOptions};
 use super::problem::Problem;
+use crate::cause::Cause;
 use crate::store::{Scope, StoreError, Write};
 use anser_model::operation::{Condition, Reply, Revision};
 use anser_model::token::RevisionToken;
@@ -66,7 +67,7 @@ pub(super) async fn get_key(call: Call) -> Result<Response, Problem> {
     let GetReply { versions, context, receipt } = scope.get(&key).await?;
     let revision = revision_of(&versions);
     let mut response = match versions.as_slice() {
-        [] => Problem::new(StatusCode::NOT_FOUND, "the key does not exist").into_response(),
+        [] => Problem::new(Cause::KeyNotFound, "the key does not exist").into_response(),
         _ if required.is_some_and(|tag| !tag.matches(revision)) => {
             Problem::condition_failed(revision.map(Revision)).into_response()
         }
@@ -192,7 +193,8 @@ fn guard(call: &Call) -> Result<Guard, Problem> {
         (None, None, None) => Guard::Context(ContextArg::Blind),
         (Some("none"), None, None) => Guard::Context(ContextArg::Sibling),
         (Some(token), None, None) if token.is_empty() || replace::read_token(token).is_some() => {
-            return Err(Problem::invalid(
+            return Err(Problem::new(
+                Cause::BadContext,
                 "Anser-Context: expected the context of an earlier response, or none",
             ));
         }
@@ -214,11 +216,14 @@ fn tag(call: &Call, name: &HeaderName) -> Result<Option<Tag>, Problem> {
     let Some(text) = single_header(&call.headers, name)? else { return Ok(None) };
     let keyspace = &call.scope.keyspace;
     if !keyspace.is_linearizable {
-        return Err(Problem::invalid(format!(
-            "{name} needs a linearizable keyspace, unlike {}; send Anser-Context instead, or create one with \
+        return Err(Problem::new(
+            Cause::NotLinearizable,
+            format!(
+                "{name} needs a linearizable keyspace, unlike {}; send Anser-Context instead, or create one with \
              `anser keyspace create NAME --mode linearizable`",
-            keyspace.name
-        )));
+                keyspace.name
+            ),
+        ));
     }
     let digits = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(text);
     match digits.parse() {

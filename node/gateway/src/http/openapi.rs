@@ -8,11 +8,12 @@ use utoipa::openapi::{Content, OpenApi, Ref, RefOr, Response};
 use utoipa::{IntoParams, ToSchema};
 
 /// The errors that every route of a keyspace can return.
-const COMMON_ERRORS: [(&str, &str); 5] = [
+const COMMON_ERRORS: [(&str, &str); 6] = [
     ("400", "The input is invalid, or the keyspace does not exist. Nothing changed."),
     ("401", "A login is required, or has failed."),
     ("403", "The caller lacks a grant, or the request comes from a foreign web page."),
     ("404", "There is no such route."),
+    ("500", "Data was lost, or Anser has a bug. Nothing changed."),
     ("503", "The request was not applied. Repeat it after `Retry-After`."),
 ];
 

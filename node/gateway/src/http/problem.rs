@@ -2,6 +2,7 @@
 //!
 //! Invariant: only status 504 means that a write may have been applied.
 
+use crate::cause::{Cause, Report};
 use crate::store::StoreError;
 use anser_model::operation::Revision;
 use anser_proto::client::Failure;
@@ -13,10 +14,13 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 pub(super) const MEDIA_TYPE: &str = "application/problem+json";
+const TYPE_PREFIX: &str = "urn:anser:problem:";
 
 /// The reason why a request did not succeed.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Problem {
+    /// The cause, for programs, such as `urn:anser:problem:condition-failed`. Later releases add types.
+    r#type: String,
     /// The name of the status.
     title: &'static str,
     /// The HTTP status.
@@ -29,82 +33,75 @@ pub(super) struct Problem {
 }
 
 impl Problem {
-    pub fn new(status: StatusCode, detail: impl ToString) -> Problem {
-        let title = status.canonical_reason().unwrap_or_default();
-        Problem { title, status: status.as_u16(), detail: detail.to_string(), revision: None }
+    pub fn new(cause: Cause, detail: impl ToString) -> Problem {
+        let Report { name, status, .. } = cause.report();
+        let title = StatusCode::from_u16(status).ok().and_then(|status| status.canonical_reason());
+        Problem {
+            r#type: format!("{TYPE_PREFIX}{name}"),
+            title: title.unwrap_or_default(),
+            status,
+            detail: detail.to_string(),
+            revision: None,
+        }
     }
 
     pub fn invalid(detail: impl ToString) -> Problem {
-        Problem::new(StatusCode::BAD_REQUEST, detail)
+        Problem::new(Cause::InvalidRequest, detail)
     }
 
+    /// This node cannot take the request now.
     pub fn unavailable(detail: impl ToString) -> Problem {
-        Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail)
+        Problem::new(Cause::Busy, detail)
     }
 
     pub fn bug(detail: impl ToString) -> Problem {
-        Problem::new(StatusCode::INTERNAL_SERVER_ERROR, detail)
+        Problem::new(Cause::Internal, detail)
     }
 
     pub fn too_large(limit: u64) -> Problem {
         Problem::new(
-            StatusCode::PAYLOAD_TOO_LARGE,
+            Cause::ValueTooLarge,
             format!("the value exceeds {limit} bytes (`[limits] max_value`); nothing was changed"),
         )
     }
 
     pub fn condition_failed(current: Option<Revision>) -> Problem {
         let revision = current.map(|revision| revision.to_string());
-        Problem { revision, ..Problem::new(StatusCode::PRECONDITION_FAILED, Mismatch(current)) }
+        Problem { revision, ..Problem::new(Cause::ConditionFailed, Mismatch(current)) }
     }
 
     /// Whether the same request may succeed later.
     pub fn is_temporary(&self) -> bool {
         self.status == StatusCode::SERVICE_UNAVAILABLE
     }
-
-    fn of_failure(failure: &Failure, text: String) -> Problem {
-        if let Some(Mismatch(current)) = failure.mismatch() {
-            return Problem::condition_failed(current);
-        }
-        match failure {
-            Failure::ValueTooLarge { limit } => Problem::too_large(*limit),
-            Failure::TooManySiblings => Problem::new(
-                StatusCode::CONFLICT,
-                "the key has too many siblings; nothing was changed; read it, and write with its Anser-Context",
-            ),
-            Failure::ContextNeeded => Problem::invalid(
-                "the keyspace rejects blind writes; read the key, and write with its Anser-Context",
-            ),
-            Failure::UnmeetableLevel { asked, there } => Problem::invalid(format!(
-                "the consistency level requires {asked} replicas, but the key has {there}; choose a lower level"
-            )),
-            Failure::BadClock { .. } | Failure::TooOld => Problem::unavailable(text),
-            Failure::NotAllowed => Problem::new(StatusCode::FORBIDDEN, text),
-            _ => Problem::invalid(text),
-        }
-    }
 }
 
 impl From<StoreError> for Problem {
+    /// Keeps the error's text, unless its remedy is one for Redis clients.
     fn from(error: StoreError) -> Problem {
-        match error {
-            StoreError::Unavailable { .. }
-            | StoreError::TimedOut { .. }
-            | StoreError::Overloaded
-            | StoreError::NotReady
-            | StoreError::ReplicasNotReady
-            | StoreError::DiskFull => Problem::unavailable(error),
-            StoreError::WaitedTooLong => Problem::unavailable(StoreError::Overloaded),
-            StoreError::Unknown(why) => Problem::new(
-                StatusCode::GATEWAY_TIMEOUT,
-                format!("the write may or may not have been applied: {why}; read the key to find out"),
+        let detail = match &error {
+            StoreError::WaitedTooLong => StoreError::Overloaded.to_string(),
+            StoreError::Unknown(why) => format!(
+                "the write may or may not have been applied: {why}; it can still take effect later, even after \
+                 a read that missed it; repeat it if applying it twice is harmless"
             ),
-            StoreError::LoginExpired => Problem::new(StatusCode::UNAUTHORIZED, error),
-            StoreError::Revoked(_) | StoreError::NoGrant { .. } => Problem::new(StatusCode::FORBIDDEN, error),
-            StoreError::Refused(text) => Problem::invalid(text),
-            StoreError::Denied(failure, text) => Problem::of_failure(&failure, text),
-        }
+            StoreError::Denied(failure, _) if let Some(Mismatch(current)) = failure.mismatch() => {
+                return Problem::condition_failed(current);
+            }
+            StoreError::Denied(Failure::ValueTooLarge { limit }, _) => return Problem::too_large(*limit),
+            StoreError::Denied(Failure::TooManySiblings, _) => {
+                "the key has too many siblings; nothing was changed; read it, and write with its Anser-Context"
+                    .to_owned()
+            }
+            StoreError::Denied(Failure::ContextNeeded, _) => {
+                "the keyspace rejects blind writes; read the key, and write with its Anser-Context".to_owned()
+            }
+            StoreError::Denied(Failure::UnmeetableLevel { asked, there }, _) => format!(
+                "the consistency level requires {asked} replicas, but the key has {there}; choose a lower level"
+            ),
+            _ => error.to_string(),
+        };
+        Problem::new(error.cause(), detail)
     }
 }
 
@@ -122,5 +119,28 @@ impl IntoResponse for Problem {
             );
         }
         response
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use anser_proto::objection::Objection;
+
+    #[test]
+    fn status_and_type_follow_the_cause_and_not_the_text() {
+        let lost_in_old_node = Failure::BadContext(Objection::LostPage.to_string());
+        for (failure, status, name) in [
+            (Objection::LostPage.into(), 500, "data-lost"),
+            (lost_in_old_node, 500, "data-lost"),
+            (Objection::TooManyPages { mib: 64 }.into(), 400, "limit-exceeded"),
+            (Failure::BadContext("the context was lost".into()), 400, "bad-context"),
+            (Failure::BadContext(Mismatch(None).to_string()), 412, "condition-failed"),
+            (Failure::TooManySiblings, 409, "too-many-siblings"),
+            (Failure::TooOld, 503, "bad-clock"),
+        ] {
+            let problem = Problem::from(StoreError::Denied(failure, "any text".to_owned()));
+            assert_eq!((problem.status, problem.r#type), (status, format!("{TYPE_PREFIX}{name}")));
+        }
     }
 }

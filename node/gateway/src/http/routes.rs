@@ -7,10 +7,11 @@ use super::call::{Call, Session};
 use super::documents::ChangeJson;
 use super::problem::Problem;
 use super::{keys, openapi, pages, watches};
+use crate::cause::Cause;
 use axum::Router;
 use axum::extract::Request;
 use axum::handler::Handler;
-use axum::http::{StatusCode, header};
+use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use bytes::Bytes;
@@ -76,8 +77,8 @@ pub(super) fn router() -> Router {
         .route("/v1/watch/{keyspace}/{*key}", get(Local(watches::watch_key)))
         .route("/v1/watch/{keyspace}", get(Local(watches::watch_range)))
         .route("/v1/openapi.json", get(describe))
-        .fallback(move || ready(Problem::new(StatusCode::NOT_FOUND, no_route)))
-        .method_not_allowed_fallback(move || ready(Problem::new(StatusCode::METHOD_NOT_ALLOWED, no_method)))
+        .fallback(move || ready(Problem::new(Cause::RouteNotFound, no_route)))
+        .method_not_allowed_fallback(move || ready(Problem::new(Cause::MethodNotAllowed, no_method)))
         // Turns the handlers into routes once, instead of for every request.
         .with_state(())
 }

@@ -10,11 +10,12 @@ use super::documents::{ChangeJson, FoundJson};
 use super::meter::Slot;
 use super::openapi::{KeyPath, KeyspacePath, RangeBounds, RequestOptions};
 use super::problem::Problem;
+use crate::cause::Cause;
 use crate::store::{Scope, WatchLoop};
 use anser_model::Key;
 use anser_model::group::GroupRange;
 use anser_proto::client::GetReply;
-use anser_proto::watch::{Marker, RangeRead, Selection, Watcher, earliest_expiry_ms};
+use anser_proto::watch::{Marker, RangeRead, RangeReadError, Selection, Watcher, earliest_expiry_ms};
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -147,7 +148,10 @@ impl Watch {
             .unwrap_or_else(|| RangeRead::new(keyspace.clone(), range, self.scope.level));
         let request = read.request().ok_or_else(|| Problem::bug("a complete read was continued"))?;
         let page = self.scope.range_page(&request).await?;
-        let differences = read.advance(page, &self.marker).map_err(Problem::invalid)?;
+        let differences = read.advance(page, &self.marker).map_err(|error| match error {
+            RangeReadError::TooManyKeys => Problem::new(Cause::Limit, error),
+            RangeReadError::InvalidPage(_) => Problem::bug(error),
+        })?;
         let events: String = differences
             .iter()
             .map(|one| event(&ChangeJson::new(keyspace, &one.key, &one.versions)))

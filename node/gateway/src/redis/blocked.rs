@@ -6,6 +6,7 @@
 //! Invariant: while a counted element has not been offered, no client of its queue is idle. Deliberately
 //! absent: fairness between nodes, which would need state at the key's replicas.
 
+use crate::cause::Cause;
 use crate::store::{Scope, StoreError, WatchLoop};
 use anser_model::operation::{Command, Reply};
 use anser_model::{Key, KeyspaceId};
@@ -91,6 +92,7 @@ impl Blocked {
         let needed: usize = keys.iter().map(|key| PLACE_BYTES + queue_bytes(key)).sum();
         if self.bytes.get() + needed > BYTES_MAX {
             return Err(StoreError::Refused(
+                Cause::Limit,
                 "this node's clients are blocked on too many keys; block on fewer keys, or use more nodes"
                     .to_owned(),
             ));

@@ -262,9 +262,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             if due.frame.is_error() {
                 due.frame = self.neighbours(cx).protect(due.frame);
             }
-            if let Frame::Error(text) = &due.frame {
-                self.session.store().metrics().error(text);
-                self.session.report_refusal(text);
+            if let Frame::Error(error) = &due.frame {
+                self.session.store().metrics().error(error.code());
+                self.session.report_refusal(error);
             }
             due.frame.encode(due.protocol, &mut self.socket.output);
             self.is_output_due |= due.ends_batch;

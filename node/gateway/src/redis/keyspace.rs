@@ -7,6 +7,7 @@
 mod tests;
 
 use crate::auth::Caller;
+use crate::cause::Cause;
 use crate::store::{Keyspace, Scope, Store, StoreError, Walk, Walked};
 use anser_model::Key;
 use anser_model::operation::{Command, KeyCommand, Kind};
@@ -53,7 +54,7 @@ async fn flush(store: &Store, caller: &Caller, keyspaces: &[Keyspace]) -> Result
     keyspaces.iter().try_for_each(|keyspace| store.authorize(caller, &keyspace.name, Permission::Write))?;
     if !store.config().flush {
         let remedy = "FLUSHDB and FLUSHALL are disabled; allow them with `[redis] flush = true`";
-        return Err(StoreError::Refused(remedy.to_owned()));
+        return Err(StoreError::Refused(Cause::InvalidRequest, remedy.to_owned()));
     }
     let mut has_deleted = false;
     for keyspace in keyspaces {
@@ -96,10 +97,13 @@ impl Scope {
             let first_group = found.chunk_by(|(a, _), (b, _)| a == b).next().map_or(0, <[_]>::len);
             let is_within_first = walk.cursor() == Some(scan.cursor);
             if first_group > GROUP_KEYS_MAX || (is_within_first && bytes > REPLY_BYTES_MAX) {
-                return Err(StoreError::Refused(format!(
-                    "SCAN returns whole groups, and one has more than {GROUP_KEYS_MAX} matching keys, or {} MiB of them; use `anser scan` or `anser range`",
-                    REPLY_BYTES_MAX >> 20
-                )));
+                return Err(StoreError::Refused(
+                    Cause::Limit,
+                    format!(
+                        "SCAN returns whole groups, and one has more than {GROUP_KEYS_MAX} matching keys, or {} MiB of them; use `anser scan` or `anser range`",
+                        REPLY_BYTES_MAX >> 20
+                    ),
+                ));
             }
             let is_enough = examined >= count || bytes >= REPLY_BYTES_MAX || walk.pages() >= SCAN_PAGES_MAX;
             if is_enough && !is_within_first {
@@ -123,10 +127,13 @@ impl Scope {
                 found.push(Frame::Bulk(key.clone()));
             }
             if found.len() > KEYS_MAX || bytes > REPLY_BYTES_MAX {
-                return Err(StoreError::Refused(format!(
-                    "more than {KEYS_MAX} keys, or {} MiB of them, match the pattern; use SCAN",
-                    REPLY_BYTES_MAX >> 20
-                )));
+                return Err(StoreError::Refused(
+                    Cause::Limit,
+                    format!(
+                        "more than {KEYS_MAX} keys, or {} MiB of them, match the pattern; use SCAN",
+                        REPLY_BYTES_MAX >> 20
+                    ),
+                ));
             }
         }
         Ok(Frame::Array(found))

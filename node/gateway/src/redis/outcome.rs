@@ -2,8 +2,9 @@
 //!
 //! Invariant: a command fails with `UNKNOWN` if any of its parts may have written.
 
+use crate::cause::Cause;
 use crate::store::StoreError;
-use anser_resp::Frame;
+use anser_resp::{ErrorClass, Frame};
 
 /// The size limit of one reply.
 pub(crate) const REPLY_BYTES_MAX: usize = 64 << 20;
@@ -37,7 +38,8 @@ impl Parts {
     pub(crate) fn error(&self) -> Option<Frame> {
         let error = self.error.as_ref()?;
         Some(if self.has_written && !error.is_unknown() {
-            Frame::error(format!("UNKNOWN only some keys were written; for another key: {error}"))
+            let class = error.cause().report().class;
+            Frame::error_of(class, format!("UNKNOWN only some keys were written; for another key: {error}"))
         } else {
             error.frame()
         })
@@ -47,21 +49,24 @@ impl Parts {
 /// The error of a command or transaction that stops because its parts have returned [`REPLY_BYTES_MAX`].
 pub(crate) fn replies_too_large() -> StoreError {
     let limit = REPLY_BYTES_MAX >> 20;
-    StoreError::Refused(format!("the reply exceeds the limit of {limit} MiB; read fewer values at a time"))
+    StoreError::Refused(
+        Cause::Limit,
+        format!("the reply exceeds the limit of {limit} MiB; read fewer values at a time"),
+    )
 }
 
 /// The error that replaces a reply beyond [`REPLY_BYTES_MAX`], after its command has run.
 pub(crate) fn reply_too_large() -> Frame {
     let limit = REPLY_BYTES_MAX >> 20;
-    Frame::error(format!("UNKNOWN the command ran, but its reply exceeds the limit of {limit} MiB"))
+    let text = format!("UNKNOWN the command ran, but its reply exceeds the limit of {limit} MiB");
+    Frame::error_of(ErrorClass::Limit, text)
 }
 
 /// The memory of a frame, which is also about the size of its encoding or more.
 pub(crate) fn frame_bytes(frame: &Frame) -> usize {
     let content = match frame {
-        Frame::Simple(bytes) | Frame::Error(bytes) | Frame::Bulk(bytes) | Frame::Verbatim(bytes) => {
-            bytes.len()
-        }
+        Frame::Simple(bytes) | Frame::Bulk(bytes) | Frame::Verbatim(bytes) => bytes.len(),
+        Frame::Error(error) => error.len(),
         Frame::Integer(_) | Frame::Double(_) | Frame::Null | Frame::NullArray => 0,
         Frame::Array(items) | Frame::Set(items) | Frame::Push(items) | Frame::Several(items) => {
             items.iter().map(frame_bytes).sum()

@@ -26,11 +26,9 @@ impl Neighbours {
 
     /// Replaces the code of an error if a retry could repeat a write.
     pub(crate) fn protect(self, frame: Frame) -> Frame {
-        let Frame::Error(text) = &frame else { return frame };
-        let code_bytes = text.iter().position(|byte| *byte == b' ').unwrap_or(text.len());
-        let (code, reason) = text.split_at(code_bytes);
-        match self.replacement(code) {
-            Some(code) => Frame::error([code.as_bytes(), reason].concat()),
+        let Frame::Error(error) = &frame else { return frame };
+        match self.replacement(error.code()) {
+            Some(code) => Frame::Error(error.with_code(code)),
             None => frame,
         }
     }

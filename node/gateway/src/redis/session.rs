@@ -18,7 +18,7 @@ use crate::store::{Keyspace, Store, StoreError};
 use anser_model::Key;
 use anser_model::operation::{Command, Reply, Revision};
 use anser_quic::LogLimiter;
-use anser_resp::{Frame, KeyspaceAction, Protocol};
+use anser_resp::{ErrorReply, Frame, KeyspaceAction, Protocol};
 use anser_script::Scripts;
 use clients::{Client, Clients};
 use key_locks::KeyLocks;
@@ -169,7 +169,7 @@ impl Session {
     }
 
     /// Tells the operator about an error, if it is a refusal.
-    pub(crate) fn report_refusal(&self, error: &[u8]) {
+    pub(crate) fn report_refusal(&self, error: &ErrorReply) {
         self.service.refusals.report(error, self.client.address, self.database(), self.store().now_ms());
     }
 

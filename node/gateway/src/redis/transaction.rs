@@ -10,6 +10,7 @@ pub(super) mod atomic;
 pub(super) mod script;
 mod stage;
 
+use crate::cause::Cause;
 use crate::config::Multi;
 use crate::redis::keyspace;
 use crate::redis::outcome::Parts;
@@ -21,7 +22,9 @@ use anser_model::Key;
 use anser_model::operation::{COMMANDS_MAX, Command, KeyCommand, Reply, Revision, TRANSACTION_KEYS_MAX};
 use anser_model::ring::Permission;
 use anser_proto::transaction::Limit;
-use anser_resp::{Action, ConnectionAction, Frame, KeyspaceAction, ScriptAction, TransactionAction};
+use anser_resp::{
+    Action, ConnectionAction, ErrorClass, Frame, KeyspaceAction, ScriptAction, TransactionAction,
+};
 use atomic::{Item, Plan};
 use foldhash::HashMap;
 use futures_util::future::join_all;
@@ -38,7 +41,11 @@ const QUEUED_OVERHEAD_BYTES: usize = 256;
 /// The additional time to start a transaction's requests, for each key. Its client gets no reply meanwhile,
 /// so progress does not extend it.
 const WAIT_PER_KEY: Duration = Duration::from_micros(500);
+const DISCARDED: &str = "EXECABORT Transaction discarded because of";
 const NO_KEYSPACE_COMMAND: &str = "a command on all keys cannot be atomic; send it outside the transaction";
+const NO_SESSION_COMMAND: &str =
+    "SELECT, AUTH and HELLO are not allowed in a transaction; send them before MULTI";
+const NO_SUBSCRIPTION: &str = "changing subscriptions is not supported in a transaction; do so before MULTI";
 
 /// Whether an action waits for `EXEC` if it follows `MULTI`.
 pub(crate) fn is_queued(action: &Action) -> bool {
@@ -71,13 +78,13 @@ async fn add_watch(session: &Session, keys: &[Key], start_by: Instant) -> Result
     let mut watched = match session.watch.borrow().clone() {
         Watch::Nothing => Watched::new(),
         Watch::Keys(watched) => watched,
-        Watch::Broken(why) => return refuse(format!("{why}; send UNWATCH first")),
+        Watch::Broken(why) => return refuse(Cause::InvalidRequest, format!("{why}; send UNWATCH first")),
     };
     let added: BTreeSet<&Key> = keys.iter().filter(|key| !watched.contains_key(key)).collect();
     match watched.len() + added.len() {
         ..=1 => {}
         2..=TRANSACTION_KEYS_MAX => session.check_transaction()?,
-        _ => return refuse(format!("{}; watch fewer", Limit::Keys)),
+        _ => return refuse(Cause::Limit, format!("{}; watch fewer", Limit::Keys)),
     }
     let command = Command::Key(KeyCommand::Observe);
     session.check(&command)?;
@@ -109,15 +116,15 @@ pub(crate) struct Transaction {
     /// Whether a single command needs several keys to be atomic.
     spans_keys: bool,
     is_aborted: bool,
-    /// Why a limit of the gateway aborted it. Some libraries show only the error of `EXEC`.
-    reason: Option<String>,
+    /// The error of `EXEC`, if the gateway has aborted it. Some libraries show no other error.
+    reason: Option<Frame>,
 }
 
 impl Transaction {
     /// `MULTI`.
     pub(crate) fn begin(session: &Session) -> Transaction {
         let is_aborted = session.has_failed_watch.take();
-        let reason = is_aborted.then(|| "a failed WATCH".to_owned());
+        let reason = is_aborted.then(|| discarded(ErrorClass::Ordinary, "a failed WATCH"));
         Transaction { is_aborted, reason, ..Transaction::default() }
     }
 
@@ -136,7 +143,7 @@ impl Transaction {
         if !self.is_aborted {
             self.bytes += QUEUED_OVERHEAD_BYTES + bytes;
             if let Err(error) = self.admit(session, &action) {
-                self.reason = Some(error.to_string());
+                self.reason = Some(discarded(error.cause().report().class, &error));
                 self.abort();
                 // Sending only this command again would not repair the transaction.
                 return Neighbours::TRANSACTION.protect(error.frame());
@@ -149,9 +156,10 @@ impl Transaction {
     fn admit(&mut self, session: &Session, action: &Action) -> Result<(), StoreError> {
         if self.actions.len() >= QUEUED_MAX || self.bytes > QUEUED_BYTES_MAX {
             let mib = QUEUED_BYTES_MAX >> 20;
-            return refuse(format!(
-                "a transaction has at most {QUEUED_MAX} commands and {mib} MiB; split it"
-            ));
+            return refuse(
+                Cause::Limit,
+                format!("a transaction has at most {QUEUED_MAX} commands and {mib} MiB; split it"),
+            );
         }
         match action {
             Action::Key { key, command, .. } => self.admit_command(session, key, command),
@@ -172,16 +180,18 @@ impl Transaction {
                 keys.first()
                     .map_or(Ok(()), |key| self.admit_command(session, key, &Command::Key(KeyCommand::Read)))
             }
-            Action::Keyspace(_) if *session.watch.borrow() != Watch::Nothing => refuse(NO_KEYSPACE_COMMAND),
+            Action::Keyspace(_) if *session.watch.borrow() != Watch::Nothing => {
+                refuse(Cause::Unsupported, NO_KEYSPACE_COMMAND)
+            }
             Action::Keyspace(action) => {
                 self.stage += 1;
                 check_keyspace_command(session, action)
             }
             Action::Connection(
                 ConnectionAction::Select(_) | ConnectionAction::Auth(_) | ConnectionAction::Hello { .. },
-            ) => refuse("SELECT, AUTH and HELLO are not allowed in a transaction; send them before MULTI"),
+            ) => refuse(Cause::InvalidRequest, NO_SESSION_COMMAND),
             Action::Connection(ConnectionAction::Subscription(_)) => {
-                refuse("changing subscriptions is not supported in a transaction; do so before MULTI")
+                refuse(Cause::Unsupported, NO_SUBSCRIPTION)
             }
             Action::Publish(_) => Audience::of(session).map(drop),
             Action::Reply(_) | Action::Script(_) | Action::Transaction(_) | Action::Connection(_) => Ok(()),
@@ -201,7 +211,7 @@ impl Transaction {
         if is_needed {
             session.check_transaction()?;
             if self.stage > 0 {
-                refuse(NO_KEYSPACE_COMMAND)?;
+                refuse(Cause::Unsupported, NO_KEYSPACE_COMMAND)?;
             }
         }
         Ok(is_needed)
@@ -213,6 +223,7 @@ impl Transaction {
         let usage = self.keys.entry(key.clone()).or_insert(first);
         if usage.stage != self.stage {
             return refuse(
+                Cause::InvalidRequest,
                 "a transaction cannot use a key both before and after a keyspace command; split it",
             );
         }
@@ -222,21 +233,23 @@ impl Transaction {
         if (usage.commands > COMMANDS_MAX || usage.payload_bytes > bytes_max)
             && session.check_conditional().is_err()
         {
-            return refuse(format!(
-                "a transaction has at most {COMMANDS_MAX} commands and {bytes_max} bytes per key, unless \
+            return refuse(
+                Cause::Limit,
+                format!(
+                    "a transaction has at most {COMMANDS_MAX} commands and {bytes_max} bytes per key, unless \
                  conditional commands are allowed; split it, or use a pipeline without MULTI"
-            ));
+                ),
+            );
         }
         Ok(())
     }
 
     /// `EXEC`, which was read at `arrival`. No other command of the connection may be running.
     pub(crate) async fn exec(self, session: &Session, arrival: Instant) -> Frame {
-        let discarded = |why: &str| Frame::error(format!("EXECABORT Transaction discarded because of{why}"));
         let watched = match (session.watch.take(), &self.reason) {
-            (_, Some(why)) => return discarded(&format!(": {why}")),
-            _ if self.is_aborted => return discarded(" previous errors."),
-            (Watch::Broken(why), _) => return discarded(&format!(": {why}")),
+            (_, Some(reason)) => return reason.clone(),
+            _ if self.is_aborted => return Frame::error(format!("{DISCARDED} previous errors.")),
+            (Watch::Broken(why), _) => return discarded(ErrorClass::Other, why),
             (Watch::Keys(watched), _) => watched,
             (Watch::Nothing, _) => Watched::new(),
         };
@@ -251,7 +264,7 @@ impl Transaction {
             Ok(false) => {
                 run(session, self.actions, watched.into_iter().next(), &mut outgoing, start_by).await
             }
-            Err(why) => discarded(&format!(": {why}")),
+            Err(why) => discarded(why.cause().report().class, why),
         };
         session.transaction_bytes.set(0);
         let Frame::Array(replies) = &frame else { return frame };
@@ -278,13 +291,18 @@ fn check_keyspace_command(session: &Session, action: &KeyspaceAction) -> Result<
     };
     keyspaces.iter().try_for_each(|keyspace| store.authorize(&caller, &keyspace.name, needed))?;
     if needed == Permission::Write && !store.config().flush {
-        return refuse("FLUSHDB and FLUSHALL are disabled; allow them with `[redis] flush = true`");
+        let why = "FLUSHDB and FLUSHALL are disabled; allow them with `[redis] flush = true`";
+        return refuse(Cause::InvalidRequest, why);
     }
     Ok(())
 }
 
-fn refuse(why: impl Into<String>) -> Result<(), StoreError> {
-    Err(StoreError::Refused(why.into()))
+fn discarded(class: ErrorClass, why: impl std::fmt::Display) -> Frame {
+    Frame::error_of(class, format!("{DISCARDED}: {why}"))
+}
+
+fn refuse(cause: Cause, why: impl Into<String>) -> Result<(), StoreError> {
+    Err(StoreError::Refused(cause, why.into()))
 }
 
 /// Runs the commands as one transaction. Those on the connection run after its commit.

@@ -4,7 +4,8 @@
 //! connection.
 
 use super::{Store, StoreError};
-use crate::auth::{Caller, WRONG_PASSWORD};
+use crate::auth::{Caller, LoginError};
+use crate::cause::Cause;
 use crate::tls::Stream;
 use anser_model::KeyspaceName;
 use anser_model::ring::Permission;
@@ -31,22 +32,31 @@ impl Store {
     pub async fn authenticate(&self, name: Option<&[u8]>, password: &[u8]) -> Result<Caller, Frame> {
         let caller = self.verify(name, password).await;
         self.0.metrics.login(caller.is_ok());
-        caller
+        caller.map_err(|error| match error {
+            LoginError::Wrong => {
+                Frame::error("WRONGPASS invalid username-password pair or user is disabled.")
+            }
+            LoginError::Busy => Cause::Busy.frame("too many logins are waiting; try again later"),
+            LoginError::NoPasswords => Frame::error(
+                "ERR AUTH <password> called without any password configured for the default user. Are you \
+                 sure your configuration is correct?",
+            ),
+        })
     }
 
     /// Like [`Store::authenticate`], for other protocols. Returns `None` for a wrong name or password.
     pub async fn log_in(&self, name: &[u8], password: &[u8]) -> Result<Option<Caller>, StoreError> {
         match self.verify(Some(name), password).await {
             Ok(caller) => Ok(Some(caller)),
-            Err(reply) if reply == WRONG_PASSWORD => Ok(None),
-            Err(_) => Err(StoreError::Overloaded),
+            Err(LoginError::Wrong | LoginError::NoPasswords) => Ok(None),
+            Err(LoginError::Busy) => Err(StoreError::Overloaded),
         }
     }
 
-    async fn verify(&self, name: Option<&[u8]>, password: &[u8]) -> Result<Caller, Frame> {
+    async fn verify(&self, name: Option<&[u8]>, password: &[u8]) -> Result<Caller, LoginError> {
         let caller = self.0.authenticator.log_in(name, password).await;
-        let caller =
-            caller.and_then(|caller| if self.is_revoked(&caller) { Err(WRONG_PASSWORD) } else { Ok(caller) });
+        let caller = caller
+            .and_then(|caller| if self.is_revoked(&caller) { Err(LoginError::Wrong) } else { Ok(caller) });
         if caller.is_err()
             && let Some(suppressed) = self.0.warnings.admit(("login", String::new()))
         {

@@ -2,6 +2,7 @@
 
 use super::{Keyspace, Store, StoreError};
 use crate::auth::Caller;
+use crate::cause::Cause;
 use anser_model::KeyspaceId;
 use anser_model::ring::Permission;
 use anser_proto::channel::{self, ChannelReply, ChannelRequest};
@@ -23,7 +24,7 @@ impl Store {
         self.authorize(caller, &keyspace.name, needed)?;
         let version = self.0.exchange.node.cluster_version();
         channel::check_cluster(version, self.catalogue().record()?)
-            .map_err(|why| StoreError::Refused(why.to_string()))
+            .map_err(|why| StoreError::Refused(Cause::Unsupported, why.to_string()))
     }
 
     /// Whether a keyspace still exists, and the caller may read it.

@@ -3,10 +3,12 @@
 //! Invariant: `NOREPLICAS`, `TRYAGAIN` and `LOADING`, on which client libraries retry, mean that nothing
 //! happened. `LOADING` is only for a node that does not serve at all.
 
+use crate::cause::Cause;
 use anser_model::KeyspaceName;
 use anser_model::ring::Permission;
 use anser_proto::client::Failure;
-use anser_proto::retry::{Cause, OpError};
+use anser_proto::objection::Objection;
+use anser_proto::retry::{self, OpError};
 use anser_resp::Frame;
 
 /// Why a request did not succeed. Nothing changed, except after [`StoreError::Unknown`].
@@ -71,15 +73,20 @@ pub enum StoreError {
         /// The missing permission.
         needed: Permission,
     },
-    /// The request exceeds a limit or is not possible. The text has the reason and the remedy.
-    #[error("{0}")]
-    Refused(String),
+    /// The request exceeds a limit or is not possible. The text has the details and the remedy.
+    #[error("{1}")]
+    Refused(Cause, String),
     /// Like `Refused`, for a failure that the coordinator has reported.
     #[error("{1}")]
     Denied(Failure, String),
 }
 
 impl StoreError {
+    /// A refusal by the gateway itself.
+    pub(crate) fn refused(cause: Cause, why: impl ToString) -> StoreError {
+        StoreError::Refused(cause, why.to_string())
+    }
+
     /// Whether the request may have had an effect.
     pub fn is_unknown(&self) -> bool {
         matches!(self, StoreError::Unknown(_))
@@ -90,29 +97,42 @@ impl StoreError {
         matches!(self, StoreError::LoginExpired | StoreError::Revoked(_) | StoreError::NoGrant { .. })
     }
 
+    /// The cause, from which the error's status, code and metric follow.
+    pub fn cause(&self) -> Cause {
+        match self {
+            StoreError::Unavailable { .. } | StoreError::ReplicasNotReady => Cause::TooFewReplicas,
+            StoreError::TimedOut { .. } => Cause::TimedOut,
+            StoreError::WaitedTooLong | StoreError::Overloaded => Cause::Overloaded,
+            StoreError::NotReady => Cause::NotServing,
+            StoreError::Unknown(_) => Cause::UnknownOutcome,
+            StoreError::DiskFull => Cause::DiskFull,
+            StoreError::LoginExpired => Cause::LoginRequired,
+            StoreError::Revoked(_) | StoreError::NoGrant { .. } => Cause::Forbidden,
+            StoreError::Refused(cause, _) => *cause,
+            StoreError::Denied(failure, _) => cause_of_failure(failure),
+        }
+    }
+
     /// The reply, with the code that the command would get if it were sent alone.
     pub fn frame(&self) -> Frame {
-        let code = match self {
-            StoreError::Unavailable { .. } | StoreError::ReplicasNotReady => "NOREPLICAS",
-            StoreError::TimedOut { .. } | StoreError::WaitedTooLong | StoreError::Overloaded => "TRYAGAIN",
-            StoreError::NotReady => "LOADING",
-            StoreError::Unknown(_) => "UNKNOWN",
-            StoreError::DiskFull => "OOM",
-            StoreError::LoginExpired => "NOAUTH",
-            StoreError::Revoked(_) | StoreError::NoGrant { .. } => "NOPERM",
-            StoreError::Refused(_) | StoreError::Denied(..) => "ERR",
-        };
-        Frame::error(format!("{code} {self}"))
+        self.cause().frame(self)
     }
 
     /// The error of a `SELECT` index without a keyspace. Beyond the gateway's range, it is that of Redis.
     pub(super) fn no_keyspace(name: &KeyspaceName, is_in_range: bool) -> StoreError {
-        let remedy = format!(": there is no keyspace {name}; create it with `anser keyspace create {name}`");
-        StoreError::Refused(format!("DB index is out of range{}", if is_in_range { &remedy } else { "" }))
+        const OUT_OF_RANGE: &str = "DB index is out of range";
+        if !is_in_range {
+            return StoreError::refused(Cause::NoSuchDatabase, OUT_OF_RANGE);
+        }
+        let remedy = format!("there is no keyspace {name}; create it with `anser keyspace create {name}`");
+        StoreError::Refused(Cause::UnknownKeyspace, format!("{OUT_OF_RANGE}: {remedy}"))
     }
 
     pub(super) fn too_large(limit: u64) -> StoreError {
-        StoreError::Refused(format!("the command's data exceeds {limit} bytes (`[limits] max_value`)"))
+        StoreError::Refused(
+            Cause::ValueTooLarge,
+            format!("the command's data exceeds {limit} bytes (`[limits] max_value`)"),
+        )
     }
 
     /// The error of a request whose retries have ended. A read is never unknown.
@@ -120,11 +140,11 @@ impl StoreError {
         let OpError { maybe_applied, acked, needed, cause } = error;
         match cause {
             cause if maybe_applied && is_write => StoreError::Unknown(cause.to_string()),
-            Cause::Unconfirmed(_) => StoreError::TimedOut { needed, answered: acked },
-            Cause::Overloaded => StoreError::Overloaded,
-            Cause::NotReady | Cause::Unreachable { .. } => StoreError::NotReady,
-            Cause::Unavailable { needed, alive } => StoreError::Unavailable { needed, alive },
-            Cause::Denied(failure) => StoreError::of_failure(failure, keyspace),
+            retry::Cause::Unconfirmed(_) => StoreError::TimedOut { needed, answered: acked },
+            retry::Cause::Overloaded => StoreError::Overloaded,
+            retry::Cause::NotReady | retry::Cause::Unreachable { .. } => StoreError::NotReady,
+            retry::Cause::Unavailable { needed, alive } => StoreError::Unavailable { needed, alive },
+            retry::Cause::Denied(failure) => StoreError::of_failure(failure, keyspace),
         }
     }
 
@@ -161,6 +181,39 @@ impl StoreError {
             ),
         };
         StoreError::Denied(failure, text)
+    }
+}
+
+fn cause_of_failure(failure: &Failure) -> Cause {
+    match failure {
+        _ if failure.mismatch().is_some() => Cause::ConditionFailed,
+        _ if failure.is_data_loss() => Cause::DataLost,
+        Failure::UnknownKeyspace => Cause::UnknownKeyspace,
+        Failure::UnmeetableLevel { .. } => Cause::UnmeetableLevel,
+        Failure::BadContext(_) => Cause::BadContext,
+        Failure::ContextNeeded | Failure::SupersedeNeeded => Cause::ContextRequired,
+        Failure::ValueTooLarge { .. } => Cause::ValueTooLarge,
+        Failure::TooManySiblings => Cause::TooManySiblings,
+        Failure::BadClock { .. } | Failure::TooOld => Cause::BadClock,
+        Failure::Overloaded => Cause::Overloaded,
+        Failure::NotReady => Cause::NotServing,
+        Failure::Unavailable { .. } => Cause::TooFewReplicas,
+        Failure::NotAllowed => Cause::NotAllowed,
+        Failure::Unknown { .. } => Cause::UnknownOutcome,
+        Failure::DiskFull => Cause::DiskFull,
+        Failure::NotLinearizable => Cause::NotLinearizable,
+        Failure::RevisionMismatch(_) => Cause::ConditionFailed,
+        Failure::NotGrouped => Cause::NotGrouped,
+        Failure::Declined(objection) => match objection {
+            Objection::LostPage => Cause::DataLost,
+            Objection::TooManyPages { .. }
+            | Objection::TooManyCommands
+            | Objection::Unreadable(_)
+            | Objection::BoundTooLong => Cause::Limit,
+            Objection::OutsideRing | Objection::Grouped(_) | Objection::InvalidStep | Objection::Reserved => {
+                Cause::InvalidRequest
+            }
+        },
     }
 }
 

@@ -7,6 +7,7 @@
 
 use super::{Keyspace, Store, StoreError};
 use crate::auth::Caller;
+use crate::cause::Cause;
 use anser_model::ring::Permission;
 use anser_model::{Hlc, RequestId};
 use anser_proto::access::{self, Sender};
@@ -158,7 +159,10 @@ impl Store {
             }
             // A new keyspace of the same name may have the other mode, with other rules for retries.
             if record.keyspace_by_id(keyspace.id).is_none() {
-                return Err(StoreError::Refused(format!("keyspace {} was dropped", keyspace.name)));
+                return Err(StoreError::Refused(
+                    Cause::UnknownKeyspace,
+                    format!("keyspace {} was dropped", keyspace.name),
+                ));
             }
             self.0.exchange.call(envelope)
         };

@@ -3,6 +3,7 @@
 use super::request::Delivery;
 use super::{Keyspace, Store, StoreError};
 use crate::auth::Caller;
+use crate::cause::Cause;
 use anser_model::group::KeyGroup;
 use anser_model::operation::{Command, Condition, Expiry, Value};
 use anser_model::state::register::Request;
@@ -76,7 +77,7 @@ impl Scope {
         };
         match self.store.run(self.read(), request).await? {
             Outcome::Get(found) => Ok(found),
-            _ => Err(StoreError::Refused(UNEXPECTED_REPLY.to_owned())),
+            _ => Err(StoreError::Refused(Cause::Internal, UNEXPECTED_REPLY.to_owned())),
         }
     }
 
@@ -158,7 +159,7 @@ impl Scope {
 
     async fn page(&self, request: ClientRequest) -> Result<RangeReply, StoreError> {
         let outcome = self.store.run(self.read(), |_, _, _| request.clone()).await?;
-        outcome.into_page().ok_or_else(|| StoreError::Refused(UNEXPECTED_REPLY.to_owned()))
+        outcome.into_page().ok_or_else(|| StoreError::Refused(Cause::Internal, UNEXPECTED_REPLY.to_owned()))
     }
 
     async fn page_turn(&self) -> Result<SemaphorePermit<'_>, StoreError> {

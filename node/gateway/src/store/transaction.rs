@@ -6,6 +6,7 @@
 use super::request::{DEADLINE_MS, Delivery, transfer_time};
 use super::{Keyspace, Store, StoreError};
 use crate::auth::Caller;
+use crate::cause::Cause;
 use anser_model::Key;
 use anser_model::operation::{Command, Reply};
 use anser_model::ring::Permission;
@@ -38,6 +39,7 @@ impl Store {
             && !self.0.exchange.node.cluster_version().supports(Capability::Transactions)
         {
             return Err(StoreError::Refused(
+                Cause::Unsupported,
                 "using several keys atomically is not supported until every member runs release 0.4.0; see \
                  `anser cluster status`"
                     .to_owned(),
@@ -46,11 +48,14 @@ impl Store {
         if keyspace.is_linearizable {
             return Ok(());
         }
-        Err(StoreError::Refused(format!(
-            "the available keyspace {} cannot use several keys atomically; create a keyspace with `anser \
+        Err(StoreError::Refused(
+            Cause::NotLinearizable,
+            format!(
+                "the available keyspace {} cannot use several keys atomically; create a keyspace with `anser \
              keyspace create NAME --mode linearizable`",
-            keyspace.name
-        )))
+                keyspace.name
+            ),
+        ))
     }
 
     /// Begins a transaction. It waits for admission until `start_by`.

@@ -5,7 +5,7 @@ use crate::cache::sha1_hex;
 use crate::session::CommandError;
 use crate::{budget, convert};
 use anser_model::operation::Score;
-use anser_resp::{Frame, Protocol};
+use anser_resp::{ErrorClass, ErrorReply, Frame, Protocol};
 use bytes::Bytes;
 use mlua::{Error, Lua, LuaString, MultiValue, Table, Value, Variadic};
 
@@ -31,7 +31,7 @@ pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
     ])?;
     redis.set("REDIS_VERSION", "7.2.0")?;
     let call = |lua: &Lua, arguments| match call(lua, &arguments)? {
-        Frame::Error(text) => Err(raised(text)),
+        Frame::Error(error) => Err(Error::external(CommandError(error))),
         frame => result(lua, frame),
     };
     redis.set("call", lua.create_function(call)?)?;
@@ -52,9 +52,9 @@ pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
     Ok(redis)
 }
 
-/// The Lua error for an error reply.
+/// The Lua error for an error reply that Redis has too.
 fn raised(text: impl Into<Bytes>) -> Error {
-    Error::external(CommandError(text.into()))
+    Error::external(CommandError(ErrorReply { text: text.into(), class: ErrorClass::Ordinary }))
 }
 
 fn call(lua: &Lua, values: &MultiValue) -> mlua::Result<Frame> {
@@ -62,8 +62,10 @@ fn call(lua: &Lua, values: &MultiValue) -> mlua::Result<Frame> {
         Ok(arguments) => session(lua)?.call(&arguments),
         Err(text) => Ok(Frame::error(text)),
     };
-    if let Ok(Frame::Error(text)) = &reply {
-        session(lua)?.last_error = Some(text.clone());
+    if let Ok(Frame::Error(error)) = &reply
+        && error.class.is_refusal()
+    {
+        session(lua)?.last_refusal = Some(error.clone());
     }
     reply.map_err(|reason| budget::stop(lua, reason))
 }

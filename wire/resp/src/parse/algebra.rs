@@ -13,7 +13,9 @@ const OPERANDS_MAX: usize = 256;
 
 fn on_operands(keys: &[Bytes], command: Command, combination: Combination) -> Parsed {
     if keys.len() > OPERANDS_MAX {
-        return Err(error(format_args!("too many keys; a set operation takes at most {OPERANDS_MAX}")));
+        return Err(errors::limit(format_args!(
+            "too many keys; a set operation takes at most {OPERANDS_MAX}"
+        )));
     }
     on_keys(keys, command, combination)
 }

@@ -4,6 +4,7 @@ use super::{Parsed, Request, is, key, keyword, pop, string};
 use crate::action::{Action, Blocking};
 use crate::combine::{Algebra, Combination, Combine, Operator, Output};
 use crate::compound::{Compound, Operation, Route};
+use crate::error_reply::ErrorClass;
 use crate::errors::{self, error};
 use crate::frame::Frame;
 use anser_model::operation::End;
@@ -55,7 +56,8 @@ pub(crate) fn copy(request: &Request) -> Parsed {
         [] if request.at(1)? == request.at(2)? => Err(error("source and destination objects are the same")),
         [] => action(Operation::Copy { route: route(request)?, replaces: replacing > 0 }),
         [option, _, ..] if is(option, "db") => {
-            Err(error("COPY with DB is not supported: a transaction stays within one keyspace; omit DB"))
+            let text = "COPY with DB is not supported: a transaction stays within one keyspace; omit DB";
+            Err(errors::error_of(ErrorClass::Unsupported, text))
         }
         _ => Err(errors::syntax()),
     }

@@ -78,7 +78,7 @@ fn label(text: &Bytes, subject: &str) -> Result<Bytes, Frame> {
         return Err(error(format_args!("{subject} cannot contain spaces, newlines or special characters.")));
     }
     if text.len() > LABEL_BYTES_MAX {
-        return Err(error(format_args!("{subject} cannot be longer than {LABEL_BYTES_MAX} bytes")));
+        return Err(errors::limit(format_args!("{subject} cannot be longer than {LABEL_BYTES_MAX} bytes")));
     }
     Ok(text.clone())
 }
@@ -122,7 +122,7 @@ pub(crate) fn info(request: &Request) -> Parsed {
 
 pub(crate) fn config_get(request: &Request) -> Parsed {
     if request.rest(2).len() > PATTERNS_MAX {
-        return Err(error(format_args!("too many parameters; the limit is {PATTERNS_MAX}")));
+        return Err(errors::limit(format_args!("too many parameters; the limit is {PATTERNS_MAX}")));
     }
     let patterns = request.rest(2).iter().map(|pattern| Pattern::new(&pattern.to_ascii_lowercase()));
     Ok(Action::Connection(ConnectionAction::ConfigGet(patterns.collect::<Result<_, _>>()?)))

@@ -2,7 +2,7 @@
 
 use super::{Parsed, Request};
 use crate::action::{Action, ConnectionAction};
-use crate::errors::{error, excerpt};
+use crate::errors::{self, error, excerpt};
 use crate::frame::Frame;
 use crate::pattern::Pattern;
 use crate::pubsub::{PubSubQuery, Publication, SubscriptionAction, TopicKind};
@@ -15,7 +15,7 @@ const PAYLOAD_BYTES_MAX: usize = 1 << 20;
 /// Returns a copy, since an argument may keep the whole input buffer of its connection allocated.
 fn within(limit: usize, subject: &str, bytes: &[u8]) -> Result<Bytes, Frame> {
     if bytes.len() > limit {
-        return Err(error(format_args!("{subject} exceeds the limit of {limit} bytes; shorten it")));
+        return Err(errors::limit(format_args!("{subject} exceeds the limit of {limit} bytes; shorten it")));
     }
     Ok(Bytes::copy_from_slice(bytes))
 }

@@ -1,6 +1,7 @@
 //! The Redis commands that the gateway refuses, each with the reason and a remedy.
 
-use crate::errors::{error, excerpt};
+use crate::error_reply::ErrorClass::{self, Probe, Unsupported};
+use crate::errors::{error_of, excerpt};
 use crate::frame::Frame;
 use bytes::Bytes;
 
@@ -10,6 +11,7 @@ pub(super) struct Refusal {
     names: &'static str,
     pub reason: &'static str,
     pub remedy: &'static str,
+    class: ErrorClass,
 }
 
 impl Refusal {
@@ -20,11 +22,11 @@ impl Refusal {
     pub fn frame(&self, name: &[u8], subcommand: Option<&Bytes>) -> Frame {
         // Clients compare this text to detect a standalone server.
         if self.names == CLUSTER {
-            return error("This instance has cluster support disabled");
+            return error_of(self.class, "This instance has cluster support disabled");
         }
         let subcommand = subcommand.map(|name| format!(" {}", excerpt(name))).unwrap_or_default();
         let name = (excerpt(name) + &subcommand).to_ascii_uppercase();
-        error(format_args!("{name} is not supported: {}; {}", self.reason, self.remedy))
+        error_of(self.class, format_args!("{name} is not supported: {}; {}", self.reason, self.remedy))
     }
 }
 
@@ -35,85 +37,106 @@ pub(super) static REFUSALS: &[Refusal] = &[
         names: "move",
         reason: "a transaction stays within one keyspace",
         remedy: "read the key, write it in the other database, and delete it",
+        class: Unsupported,
     },
     Refusal {
         names: "sort sort_ro lcs bitop",
         reason: "the gateway does not compute this result",
         remedy: "read the values, and compute it in the client",
+        class: Unsupported,
     },
     Refusal {
         names: "ssubscribe sunsubscribe spublish pubsub|shardchannels pubsub|shardnumsub",
         reason: "channels are not sharded",
         remedy: "use SUBSCRIBE and PUBLISH",
+        class: Unsupported,
     },
     Refusal {
         names: "xadd xack xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup \
                 xrevrange xsetid xtrim",
         reason: "Anser has no streams",
         remedy: "use a list or a sorted set",
+        class: Unsupported,
     },
     Refusal {
         names: "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember \
                 georadiusbymember_ro geosearch geosearchstore",
         reason: "Anser has no geospatial indexes",
         remedy: "store geohashes as the scores of a sorted set",
+        class: Unsupported,
     },
     Refusal {
         names: "pfadd pfcount pfmerge pfdebug pfselftest",
         reason: "Anser has no HyperLogLog",
         remedy: "use a set or a counter",
+        class: Unsupported,
     },
     Refusal {
         names: "hexpire hpexpire hexpireat hpexpireat hexpiretime hpexpiretime httl hpttl hpersist hgetex hsetex",
         reason: "only whole keys expire",
         remedy: "use EXPIRE, with one key per field",
+        class: Unsupported,
     },
     Refusal {
         names: "function|load function|delete function|dump function|restore function|kill function|stats \
                 fcall fcall_ro",
         reason: "Anser stores no functions",
         remedy: "use EVAL",
+        class: Unsupported,
     },
     Refusal {
         names: "script|kill script|debug",
         reason: "scripts cannot be interrupted",
         remedy: "wait for the script's time limit",
+        class: Unsupported,
     },
     Refusal {
         names: "dump restore restore-asking migrate save bgsave bgrewriteaof lastsave",
         reason: "Anser does not use the file formats of Redis",
         remedy: "use `anser backup` and `anser restore`",
+        class: Unsupported,
     },
     Refusal {
         names: "client|tracking client|trackinginfo client|caching client|getredir",
         reason: "the gateway sends no invalidation messages",
         remedy: "turn off client-side caching",
+        class: Unsupported,
     },
     Refusal {
         names: "client|kill client|pause client|unpause client|unblock client|reply client|no-evict \
                 client|no-touch",
         reason: "the gateway has no such control over connections",
         remedy: "omit the command, or close the connection in the client",
+        class: Probe,
     },
     Refusal {
         names: "config|set config|rewrite config|resetstat",
         reason: "settings cannot be changed through the gateway",
         remedy: "edit the node's configuration file",
+        class: Unsupported,
     },
-    Refusal { names: "acl", reason: "Anser has its own access control", remedy: "use `anser access`" },
+    Refusal {
+        names: "acl",
+        reason: "Anser has its own access control",
+        remedy: "use `anser access`",
+        class: Unsupported,
+    },
     Refusal {
         names: "monitor slowlog latency memory object debug lolwut",
         reason: "it inspects the internals of Redis",
         remedy: "use `anser cluster status` and the node's metrics",
+        class: Probe,
     },
     Refusal {
         names: "replicaof slaveof replconf sync psync role failover waitaof shutdown swapdb module",
         reason: "it administers a Redis server",
         remedy: "use the `anser` command line",
+        class: Unsupported,
     },
     Refusal {
         names: CLUSTER,
         reason: "every node serves every key",
         remedy: "connect with a standalone client",
+        class: Probe,
     },
 ];

@@ -3,6 +3,7 @@
 //! Invariant: before a login, only the commands that perform one run, and requests are small.
 
 use super::pipeline::Pipeline;
+use crate::cause::Cause;
 use crate::redis::session::{Session, pubsub};
 use crate::redis::transaction::{self, Transaction, atomic, script};
 use crate::redis::{outcome, pop};
@@ -110,12 +111,12 @@ impl Dispatcher {
                 self.held = Some(Received { action: Action::Reply(error), bytes, arrival });
             }
             (Ok(action), _) => self.dispatch(Received { action, bytes, arrival }, pipeline),
-            (Err(Frame::Error(text)), transaction) if is_named(&arguments, "exec") => {
+            (Err(Frame::Error(error)), transaction) if is_named(&arguments, "exec") => {
                 // As in Redis, even a rejected `EXEC` ends the transaction.
                 *transaction = None;
                 self.session.unwatch();
-                let why = text.strip_prefix(b"ERR ").unwrap_or(&text[..]);
-                pipeline.reply(Frame::error([EXEC_REJECTED.as_bytes(), why].concat()));
+                let why = if error.code() == b"ERR" { error.message() } else { &error.text };
+                pipeline.reply(Frame::error_of(error.class, [EXEC_REJECTED.as_bytes(), why].concat()));
             }
             (Err(error), transaction) => {
                 transaction.iter_mut().for_each(Transaction::abort);
@@ -164,7 +165,7 @@ impl Dispatcher {
             | Action::Connection(_) => return Ok(action),
         };
         if keys > keys_max {
-            return Err(Frame::error(format!("ERR this command takes at most {keys_max} keys; split it")));
+            return Err(Cause::Limit.frame(format!("this command takes at most {keys_max} keys; split it")));
         }
         Ok(action)
     }

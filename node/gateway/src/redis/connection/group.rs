@@ -80,7 +80,7 @@ pub(super) fn may_spare_some(error: &StoreError) -> bool {
     match error {
         StoreError::DiskFull
         | StoreError::NoGrant { .. }
-        | StoreError::Refused(_)
+        | StoreError::Refused(..)
         | StoreError::Denied(..) => true,
         StoreError::Unavailable { .. }
         | StoreError::TimedOut { .. }

@@ -1,6 +1,7 @@
 //! The commands on the connection: `HELLO`, `AUTH`, `QUIT`, `RESET`, `SELECT`, `CLIENT` and `WAIT`.
 
 use super::{Session, Watch, info};
+use crate::cause::Cause;
 use crate::redis::session::clients::{Client, Details};
 use crate::redis::session::pubsub;
 use crate::store::StoreError;
@@ -175,7 +176,7 @@ fn number(protocol: Protocol) -> i64 {
 
 fn within_limit(name: Bytes) -> Result<Bytes, Frame> {
     if name.len() > NAME_BYTES_MAX {
-        return Err(Frame::error(format!("ERR the name exceeds the limit of {NAME_BYTES_MAX} bytes")));
+        return Err(Cause::Limit.frame(format!("the name exceeds the limit of {NAME_BYTES_MAX} bytes")));
     }
     Ok(name)
 }

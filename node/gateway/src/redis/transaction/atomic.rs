@@ -11,6 +11,7 @@ mod workspace;
 
 pub(crate) use workspace::Item;
 
+use crate::cause::Cause;
 use crate::redis::session::{Session, Watched, unexpected_reply};
 use crate::redis::transaction::script::{self, Answer, Answers, Call, RUN_GRACE, Step};
 use crate::store::{Locks, StoreError};
@@ -114,7 +115,10 @@ impl<'a> Plan<'a> {
                 }
                 Err(Ending::Conflict) => sleep(locks.restart().ok_or(StoreError::WaitedTooLong)?).await,
                 Err(Ending::TooLarge(limit)) => {
-                    return Err(StoreError::Refused(format!("{limit}; nothing was changed; split it")));
+                    return Err(StoreError::Refused(
+                        Cause::Limit,
+                        format!("{limit}; nothing was changed; split it"),
+                    ));
                 }
                 // The request may have left an intent, which is never committed.
                 Err(Ending::Failed(StoreError::Unknown(_))) => {
@@ -151,16 +155,21 @@ impl<'a> Plan<'a> {
                     undeclared += 1;
                     locked.lock(locks, &BTreeSet::from([key])).await?
                 }
-                Ok(Err(Halt::Missing(_))) => return Err(refused("a script in MULTI must declare its keys")),
+                Ok(Err(Halt::Missing(_))) => {
+                    return Err(refused(Cause::InvalidRequest, "a script in MULTI must declare its keys"));
+                }
                 Ok(Err(Halt::Unstaged(commands))) => {
                     locked.stage(locks, commands, environment.now_ms).await?
                 }
                 Ok(Err(Halt::Failed(error))) => return Err(Ending::Failed(error)),
                 Err(_) if undeclared > UNDECLARED_KEYS_USUAL => {
-                    return Err(refused(format!(
-                        "the script exceeded its time while it locked {undeclared} undeclared keys one by one; \
+                    return Err(refused(
+                        Cause::Limit,
+                        format!(
+                            "the script exceeded its time while it locked {undeclared} undeclared keys one by one; \
                          nothing was changed; pass its keys in KEYS"
-                    )));
+                        ),
+                    ));
                 }
                 Err(_) => return Err(Ending::Failed(StoreError::WaitedTooLong)),
             }
@@ -169,7 +178,7 @@ impl<'a> Plan<'a> {
         for reply in locks.stage(evaluated.writes).await? {
             // The replica may have lower limits than this node.
             if let Reply::Rejected(why) = reply {
-                return Err(refused(why));
+                return Err(refused(Cause::Limit, why));
             }
         }
         locks.commit().await?;

@@ -3,6 +3,7 @@
 //! Invariant: a script runs again only after a write that definitely had no effect. A transaction uses the
 //! same loop for a key whose commands cannot be sent as they are.
 
+use crate::cause::Cause;
 use crate::redis::outcome::{REPLY_BYTES_MAX, frame_bytes, replies_too_large};
 use crate::redis::session::pubsub::{Held, Outgoing};
 use crate::redis::session::{Session, unexpected_reply};
@@ -220,7 +221,7 @@ pub(crate) async fn answer(session: &Session, call: Call, start_by: Instant) -> 
     };
     let Some(answers) = run_steps(session, &key, &[Step::Script(call)], None, start_by).await? else {
         return Ok(Answer::Stopped(
-            Frame::error("ERR a script on a large collection needs a transaction"),
+            Cause::NotLinearizable.frame("a script on a large collection needs a transaction"),
             key,
         ));
     };

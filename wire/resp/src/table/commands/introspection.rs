@@ -41,7 +41,7 @@ fn requested(request: &Request) -> Result<Vec<Option<&'static Described>>, Frame
     match request.rest(2) {
         [] => Ok(top_level().map(Some).collect()),
         names if names.len() > NAMES_MAX => {
-            Err(error(format_args!("too many names; the limit is {NAMES_MAX}")))
+            Err(errors::limit(format_args!("too many names; the limit is {NAMES_MAX}")))
         }
         names => {
             Ok(names.iter().map(|name| DESCRIBED.iter().find(|command| is(name, command.name))).collect())

@@ -5,6 +5,7 @@
 
 use super::open_inbox;
 use super::topics::Topic;
+use crate::cause::Cause;
 use crate::metrics::CloseReason;
 use crate::redis::session::Session;
 use crate::redis::time_slice::TimeSlice;
@@ -63,8 +64,8 @@ fn subscribe(session: &Session, topics: Vec<Topic>) -> Result<Vec<Frame>, Frame>
     let mut subscriber = session.client.subscriber.borrow_mut();
     let added: BTreeSet<&Topic> = topics.iter().filter(|topic| !subscriber.has(topic)).collect();
     if subscriber.count() + added.len() > SUBSCRIPTIONS_MAX {
-        return Err(Frame::error(format!(
-            "ERR a connection has at most {SUBSCRIPTIONS_MAX} subscriptions; use a pattern, or another connection"
+        return Err(Cause::Limit.frame(format!(
+            "a connection has at most {SUBSCRIPTIONS_MAX} subscriptions; use a pattern, or another connection"
         )));
     }
     session.service.pubsub.topics.write().add(session.client.id, &added)?;

@@ -1,5 +1,6 @@
 //! The channels and patterns that have subscribers at this gateway.
 
+use crate::cause::Cause;
 use anser_model::KeyspaceId;
 use anser_resp::{Frame, Pattern, TopicKind};
 use bytes::Bytes;
@@ -64,8 +65,8 @@ impl Topics {
                 patterns.insert(topic, Box::new(Pattern::new(&topic.name)?));
             }
             if self.patterns + patterns.len() > PATTERNS_MAX {
-                return Err(Frame::error(format!(
-                    "ERR a node has at most {PATTERNS_MAX} distinct patterns; subscribe to channels instead"
+                return Err(Cause::Limit.frame(format!(
+                    "a node has at most {PATTERNS_MAX} distinct patterns; subscribe to channels instead"
                 )));
             }
         }

@@ -1,5 +1,6 @@
 //! The keys that a run has locked: copies of the small values, and the staged commands of paged collections.
 
+use crate::cause::Cause;
 use crate::redis::outcome::{REPLY_BYTES_MAX, replies_too_large};
 use crate::redis::session::unexpected_reply;
 use crate::redis::transaction::script::COPIED_BYTES_MAX;
@@ -61,9 +62,12 @@ impl Locked {
     ) -> Result<(), Ending<StoreError>> {
         self.rounds += 1;
         if self.rounds > ROUNDS_MAX {
-            return Err(refused(format_args!(
-                "a transaction has at most {ROUNDS_MAX} dependent commands on large collections"
-            )));
+            return Err(refused(
+                Cause::Limit,
+                format_args!(
+                    "a transaction has at most {ROUNDS_MAX} dependent commands on large collections"
+                ),
+            ));
         }
         let replies = locks.stage(commands.clone()).await?;
         for ((key, command), reply) in commands.into_iter().zip(replies) {
@@ -71,7 +75,7 @@ impl Locked {
             if let Reply::Rejected(why @ (Rejection::TooManyElements | Rejection::ReplyTooLarge)) = reply
                 && !command.is_read()
             {
-                return Err(refused(why));
+                return Err(refused(Cause::Limit, why));
             }
             self.has_staged_writes |= !command.is_read();
             self.reply_bytes += reply.payload_bytes();
@@ -106,6 +110,6 @@ fn read_up_to(bytes: usize) -> Command {
 }
 
 /// Ends a run whose staged commands are discarded.
-pub(super) fn refused(why: impl std::fmt::Display) -> Ending<StoreError> {
-    Ending::Failed(StoreError::Refused(format!("{why}; nothing was changed")))
+pub(super) fn refused(cause: Cause, why: impl std::fmt::Display) -> Ending<StoreError> {
+    Ending::Failed(StoreError::Refused(cause, format!("{why}; nothing was changed")))
 }

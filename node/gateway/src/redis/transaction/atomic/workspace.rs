@@ -4,6 +4,7 @@
 //! can be repeated.
 
 use super::locked::Locked;
+use crate::cause::Cause;
 use crate::redis::outcome::{REPLY_BYTES_MAX, frame_bytes, replies_too_large};
 use crate::redis::session::Session;
 use crate::redis::time_slice::TimeSlice;
@@ -68,7 +69,7 @@ pub(super) enum Halt {
 
 impl From<Diverged> for Halt {
     fn from(why: Diverged) -> Halt {
-        Halt::Failed(StoreError::Refused(format!("{why}; nothing was changed")))
+        Halt::Failed(StoreError::Refused(Cause::InvalidRequest, format!("{why}; nothing was changed")))
     }
 }
 
@@ -207,9 +208,9 @@ impl Workspace {
         match (outcome.replays, &outcome.reply) {
             (Some(replays), _) => self.replays = replays,
             // A script that exceeds a limit writes nothing, but its staged commands cannot be undone alone.
-            (None, Frame::Error(text)) if !self.replays.is_empty() => {
-                let why = String::from_utf8_lossy(text.strip_prefix(b"ERR ").unwrap_or(text));
-                return Err(Halt::Failed(StoreError::Refused(why.into_owned())));
+            (None, Frame::Error(error)) if !self.replays.is_empty() => {
+                let why = String::from_utf8_lossy(error.message());
+                return Err(Halt::Failed(StoreError::Refused(Cause::Limit, why.into_owned())));
             }
             (None, _) => {}
         }
@@ -233,7 +234,7 @@ impl Workspace {
         self.written_bytes += size_of::<Command>() + write.payload_bytes();
         if self.written_bytes > WRITTEN_BYTES_MAX {
             let why = format!("{}; nothing was changed; split it", Limit::CommandBytes);
-            return Err(Halt::Failed(StoreError::Refused(why)));
+            return Err(Halt::Failed(StoreError::Refused(Cause::Limit, why)));
         }
         self.writes.entry(key.clone()).or_default().push(write);
         Ok(())
