@@ -190,7 +190,7 @@ pub enum MintError {
 pub struct MergeOutcome {
     /// Whether the state changed.
     pub changed: bool,
-    /// The number of request IDs that had different content on the two sides, which indicates a client bug.
+    /// The number of request IDs that had different values on the two sides, which indicates a client bug.
     /// The value with the greater hash is kept.
     pub clashes: usize,
 }

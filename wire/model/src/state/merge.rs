@@ -90,7 +90,7 @@ impl KeyState {
         }
         let mut changed = add_dots(&mut mine.dots, &theirs.dots);
         if !same(&mine, theirs) {
-            *clashes += usize::from(!is_stub_of(&mine, theirs) && !is_stub_of(theirs, &mine));
+            *clashes += usize::from(!mine.is_stub && !theirs.is_stub && mine.body != theirs.body);
             if rank(&mine) < rank(theirs) {
                 mine.issued = theirs.issued;
                 mine.expires = theirs.expires;
@@ -133,13 +133,8 @@ fn same(a: &Version, b: &Version) -> bool {
         && (is_shared || a.body == b.body)
 }
 
-/// Whether shrinking `value` gives `stub`, apart from their dots.
-fn is_stub_of(stub: &Version, value: &Version) -> bool {
-    stub.is_stub && value.value().is_some() && stub.issued == value.issued && stub.expires == value.expires
-}
-
-/// A total order on the content of the versions of one request. A value outranks its stub (I-111). All other
-/// differences mean that a client has used one request ID for two writes.
+/// A total order on the content of the versions of one request. A value outranks its stub (I-111). Times
+/// differ if a write was repeated through another gateway, and values if a client has reused a request ID.
 fn rank(version: &Version) -> impl Ord {
     let value = version.value().map(|value| (xxhash_rust::xxh3::xxh3_64(value), value));
     (value, version.is_stub, version.issued, version.expires)

@@ -219,6 +219,23 @@ fn reused_request_id_resolves_equally_in_both_merge_orders() {
 }
 
 #[test]
+fn write_repeated_with_a_later_timestamp_is_one_version_and_no_clash() {
+    let old = minted(actor(3), &write(1, "old", Supersedes::Nothing));
+    let first = write(2, "new", seen(&old));
+    let repeat = Write { issued: Hlc::from_ms(5_000), expires: Some(9_000), ..first.clone() };
+    let [a, b] = [(1, first), (2, repeat)].map(|(node, write)| {
+        let mut state = old.clone();
+        state.mint(actor(node), 1, &write).unwrap();
+        state
+    });
+    let mut left = a.clone();
+    let mut right = b.clone();
+    assert_eq!((left.merge(&b).clashes, right.merge(&a).clashes), (0, 0));
+    assert_eq!(left, right);
+    assert_eq!(values(&left), ["new"]);
+}
+
+#[test]
 #[should_panic(expected = "minted before")]
 fn minting_a_known_dot_panics() {
     let mut state = KeyState::default();
