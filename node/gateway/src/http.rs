@@ -5,7 +5,7 @@
 //! | `connections`, `handover`, `config` | accepting connections; their limits and timeouts |
 //! | `browsers`, `hosts` | the defence against foreign web pages |
 //! | `routes`, `openapi` | the routes and their description |
-//! | `call`, `query`, `buffers` | a request's login, parameters and memory |
+//! | `call`, `query`, `etags`, `buffers` | a request's login, parameters, conditions and memory |
 //! | `keys`, `pages`, `watches` | the handlers |
 //! | [`documents`], `problem` | the JSON of results and errors |
 
@@ -16,6 +16,7 @@ mod config;
 mod connections;
 mod cursor;
 pub mod documents;
+mod etags;
 mod handover;
 mod hosts;
 mod keys;

@@ -14,6 +14,7 @@ fn api_serves_the_whole_data_model() {
     keys_and_values_are_any_bytes(&cluster, http);
     siblings_are_returned_limited_and_resolved(&cluster, http);
     conditions_compare_revisions(http);
+    weak_and_listed_tags_are_conditions(http);
     bad_input_changes_nothing(http);
     pages_equal_the_lines_of_the_command(&cluster, http);
     watches_stream_changes(&cluster, http);
@@ -79,6 +80,21 @@ fn conditions_compare_revisions(http: &mut Http) {
     assert_eq!(http.get("kv/bank/ada").body, b"3");
     http.call("DELETE /v1/kv/bank/ada", &[&format!("If-Match: {revision}")], b"").expect(200);
     http.get("kv/bank/ada").expect(404);
+}
+
+fn weak_and_listed_tags_are_conditions(http: &mut Http) {
+    let mut tag = http.put("kv/bank/page", &[], b"0").expect(200).headers["etag"].clone();
+    for form in ["W/TAG", "\"1\", \"abc\", TAG"] {
+        let tags = form.replace("TAG", &tag);
+        http.call("GET /v1/kv/bank/page", &[&format!("If-None-Match: {tags}")], b"").expect(304);
+        let condition = format!("If-Match: {tags}");
+        tag = http.put("kv/bank/page", &[&condition], b"new").expect(200).headers["etag"].clone();
+        http.put("kv/bank/page", &[&condition], b"stale").expect(412);
+        http.call("GET /v1/kv/bank/page", &[&condition], b"").expect(412);
+    }
+    let unknown = http.put("kv/bank/page", &["If-Match: \"abc\""], b"stale").expect(412);
+    assert_eq!(unknown.json()["revision"].to_string(), tag);
+    assert_eq!(http.get("kv/bank/page").body, b"new");
 }
 
 fn bad_input_changes_nothing(http: &mut Http) {

@@ -2,6 +2,7 @@
 
 use super::call::{Call, single_header};
 use super::documents::{FoundJson, WrittenJson, revision_of};
+use super::etags::{Tags, etag};
 use super::openapi::{ConditionHeaders, ContextHeader, ExpiryOption, KeyPath, RawValue, RequestOptions};
 use super::problem::Problem;
 use crate::cause::Cause;
@@ -21,17 +22,13 @@ static CONTEXT: HeaderName = HeaderName::from_static("anser-context");
 /// A hundred years.
 const TTL_MAX: Duration = Duration::from_secs(36_500 * 86_400);
 
-/// The value of `If-Match` or `If-None-Match`.
-#[derive(Clone, Copy)]
-enum Tag {
-    Any,
-    Revision(u64),
-}
-
 /// The versions that a write supersedes.
 enum Guard {
     Context(ContextArg),
-    Condition(Condition),
+    /// `If-Match`.
+    Matching(Tags),
+    /// `If-None-Match: *`.
+    Absent,
 }
 
 /// Read a key
@@ -60,18 +57,19 @@ enum Guard {
 )]
 pub(super) async fn get_key(call: Call) -> Result<Response, Problem> {
     let key = call.key()?;
-    let required = tag(&call, &header::IF_MATCH)?;
-    let excluded = tag(&call, &header::IF_NONE_MATCH)?;
+    let required = tags(&call, &header::IF_MATCH)?;
+    let excluded = tags(&call, &header::IF_NONE_MATCH)?;
     let Call { api, scope, query, .. } = call;
     query.finish()?;
     let GetReply { versions, context, receipt } = scope.get(&key).await?;
-    let revision = revision_of(&versions);
+    let revision = revision_of(&versions).map(Revision);
+    let matches = |tags: &Tags| revision.is_some_and(|revision| tags.matches(revision));
     let mut response = match versions.as_slice() {
         [] => Problem::new(Cause::KeyNotFound, "the key does not exist").into_response(),
-        _ if required.is_some_and(|tag| !tag.matches(revision)) => {
-            Problem::condition_failed(revision.map(Revision)).into_response()
+        _ if required.is_some_and(|tags| !matches(&tags)) => {
+            Problem::condition_failed(revision).into_response()
         }
-        _ if excluded.is_some_and(|tag| tag.matches(revision)) => StatusCode::NOT_MODIFIED.into_response(),
+        _ if excluded.is_some_and(|tags| matches(&tags)) => StatusCode::NOT_MODIFIED.into_response(),
         [version] => {
             let is_text = std::str::from_utf8(&version.value).is_ok();
             let media_type = if is_text { "text/plain; charset=utf-8" } else { "application/octet-stream" };
@@ -150,16 +148,16 @@ pub(super) async fn delete_key(call: Call) -> Result<Response, Problem> {
 }
 
 async fn write(scope: &Scope, write: &Write, guard: Guard) -> Result<Response, Problem> {
-    let condition = match guard {
-        Guard::Condition(condition) => condition,
+    let executed = match guard {
+        Guard::Absent => scope.put_if(write, Condition::Absent).await?,
+        Guard::Matching(tags) => write_if_matching(scope, write, &tags).await?,
         Guard::Context(context) => {
             let PutReply { context, receipt } = scope.put(write, &context).await?;
             let revision = RevisionToken::peek(&context).and_then(|token| token.0);
             return Ok(written(context, revision, receipt));
         }
     };
-    let ExecuteReply { replies, replicas, durable, fallbacks, ring_version } =
-        scope.put_if(write, condition).await?;
+    let ExecuteReply { replies, replicas, durable, fallbacks, ring_version } = executed;
     let receipt = PutReceipt { replicas, durable, fallbacks, step: ring_version, level: Level::Quorum };
     match replies.as_slice() {
         [Reply::Written { revision }] => Ok(written(String::new(), Some(*revision), receipt)),
@@ -169,76 +167,66 @@ async fn write(scope: &Scope, write: &Write, guard: Guard) -> Result<Response, P
     }
 }
 
+/// A condition names one revision, so the write is repeated while the key turns out to have another listed
+/// one. Revisions only increase, so each is tried at most once.
+async fn write_if_matching(scope: &Scope, write: &Write, tags: &Tags) -> Result<ExecuteReply, StoreError> {
+    let mut condition = tags.first_condition();
+    loop {
+        let executed = scope.put_if(write, condition).await?;
+        match executed.replies.as_slice() {
+            [Reply::ConditionFailed { current: Some(current) }] if tags.matches(*current) => {
+                condition = Condition::Revision(*current);
+            }
+            _ => return Ok(executed),
+        }
+    }
+}
+
 fn written(context: String, revision: Option<Revision>, receipt: PutReceipt) -> Response {
-    let revision = revision.map(|revision| revision.0);
-    let mut response = Json(WrittenJson::new(context.clone(), revision, receipt, None)).into_response();
+    let document = WrittenJson::new(context.clone(), revision.map(|revision| revision.0), receipt, None);
+    let mut response = Json(document).into_response();
     add_version_headers(response.headers_mut(), context, revision);
     response
 }
 
-fn add_version_headers(headers: &mut HeaderMap, context: String, revision: Option<u64>) {
+fn add_version_headers(headers: &mut HeaderMap, context: String, revision: Option<Revision>) {
     if !context.is_empty()
         && let Ok(context) = HeaderValue::try_from(context)
     {
         headers.insert(&CONTEXT, context);
     }
-    if let Some(Ok(tag)) = revision.map(|revision| HeaderValue::try_from(format!("\"{revision}\""))) {
+    if let Some(Ok(tag)) = revision.map(|revision| HeaderValue::try_from(etag(revision))) {
         headers.insert(header::ETAG, tag);
     }
 }
 
 fn guard(call: &Call) -> Result<Guard, Problem> {
     let context = single_header(&call.headers, &CONTEXT)?;
-    Ok(match (context, tag(call, &header::IF_MATCH)?, tag(call, &header::IF_NONE_MATCH)?) {
+    Ok(match (context, tags(call, &header::IF_MATCH)?, tags(call, &header::IF_NONE_MATCH)?) {
         (None, None, None) => Guard::Context(ContextArg::Blind),
         (Some("none"), None, None) => Guard::Context(ContextArg::Sibling),
         (Some(token), None, None) if token.is_empty() || replace::read_token(token).is_some() => {
-            return Err(Problem::new(
-                Cause::BadContext,
-                "Anser-Context: expected the context of an earlier response, or none",
-            ));
+            let detail = "Anser-Context: expected the context of an earlier response, or none";
+            return Err(Problem::new(Cause::BadContext, detail));
         }
         (Some(token), None, None) => Guard::Context(ContextArg::Token(token.to_owned())),
-        (None, Some(Tag::Revision(revision)), None) => {
-            Guard::Condition(Condition::Revision(Revision(revision)))
-        }
-        (None, Some(Tag::Any), None) => Guard::Condition(Condition::Present),
-        (None, None, Some(Tag::Any)) => Guard::Condition(Condition::Absent),
-        (None, None, Some(Tag::Revision(_))) => {
-            return Err(Problem::invalid("If-None-Match: a write accepts only *"));
-        }
+        (None, Some(required), None) => Guard::Matching(required),
+        (None, None, Some(excluded)) if excluded.is_any() => Guard::Absent,
+        (None, None, Some(_)) => return Err(Problem::invalid("If-None-Match: a write accepts only *")),
         _ => return Err(Problem::invalid("send only one of Anser-Context, If-Match and If-None-Match")),
     })
 }
 
-/// Parses a conditional header. The quotes are optional, so that a `revision` from a document can be used.
-fn tag(call: &Call, name: &HeaderName) -> Result<Option<Tag>, Problem> {
-    let Some(text) = single_header(&call.headers, name)? else { return Ok(None) };
+/// Parses a conditional header, which only a linearizable keyspace allows.
+fn tags(call: &Call, name: &HeaderName) -> Result<Option<Tags>, Problem> {
     let keyspace = &call.scope.keyspace;
-    if !keyspace.is_linearizable {
-        return Err(Problem::new(
-            Cause::NotLinearizable,
-            format!(
-                "{name} needs a linearizable keyspace, unlike {}; send Anser-Context instead, or create one with \
+    if call.headers.contains_key(name) && !keyspace.is_linearizable {
+        let detail = format!(
+            "{name} needs a linearizable keyspace, unlike {}; send Anser-Context instead, or create one with \
              `anser keyspace create NAME --mode linearizable`",
-                keyspace.name
-            ),
-        ));
+            keyspace.name
+        );
+        return Err(Problem::new(Cause::NotLinearizable, detail));
     }
-    let digits = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(text);
-    match digits.parse() {
-        Ok(revision) if !digits.starts_with('+') => Ok(Some(Tag::Revision(revision))),
-        _ if text == "*" => Ok(Some(Tag::Any)),
-        _ => Err(Problem::invalid(format!("{name}: expected * or one ETag, such as \"117857263452831744\""))),
-    }
-}
-
-impl Tag {
-    /// Whether it matches a key that exists.
-    fn matches(self, revision: Option<u64>) -> bool {
-        match self {
-            Tag::Any => true,
-            Tag::Revision(tagged) => Some(tagged) == revision,
-        }
-    }
+    Tags::parse(&call.headers, name)
 }

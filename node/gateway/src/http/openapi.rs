@@ -69,10 +69,10 @@ pub(super) struct ContextHeader {
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 pub(super) struct ConditionHeaders {
-    /// In a linearizable keyspace: the revision that the key must have, or `*` if it must exist.
+    /// In a linearizable keyspace: the ETags of which the key must have one, or `*` if it must exist.
     #[param(rename = "If-Match", nullable = false)]
     if_match: Option<String>,
-    /// In a linearizable keyspace: `*` if the key must not exist. A read also accepts a revision.
+    /// In a linearizable keyspace: `*` if the key must not exist. A read also accepts ETags.
     #[param(rename = "If-None-Match", nullable = false)]
     if_none_match: Option<String>,
 }
