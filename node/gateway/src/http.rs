@@ -5,7 +5,8 @@
 //! | `connections`, `handover`, `config` | accepting connections; their limits and timeouts |
 //! | `browsers`, `hosts` | the defence against foreign web pages |
 //! | `routes`, `openapi` | the routes and their description |
-//! | `call`, `query`, `etags`, `buffers` | a request's login, parameters, conditions and memory |
+//! | `call`, `query`, `buffers` | a request's login, parameters and memory |
+//! | `etags`, `expiry` | its conditions, and the expiry of its value |
 //! | `keys`, `pages`, `watches` | the handlers |
 //! | [`documents`], `problem` | the JSON of results and errors |
 
@@ -17,6 +18,7 @@ mod connections;
 mod cursor;
 pub mod documents;
 mod etags;
+mod expiry;
 mod handover;
 mod hosts;
 mod keys;

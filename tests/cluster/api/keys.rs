@@ -8,6 +8,8 @@ use serde_json::{Value, json};
 fn api_serves_the_whole_data_model() {
     let cluster = TestCluster::start_with(&["--no-restart"]);
     cluster.cli("keyspace create bank --mode linearizable --grouped").exits(0);
+    cluster.cli("keyspace create cache --ttl 2h").exits(0);
+    cluster.cli("keyspace create leases --mode linearizable --ttl 2h").exits(0);
     cluster.wait_ring_known();
     cluster.wait_healthy();
     let http = &mut Http::open(cluster.nodes[0].http);
@@ -15,6 +17,7 @@ fn api_serves_the_whole_data_model() {
     siblings_are_returned_limited_and_resolved(&cluster, http);
     conditions_compare_revisions(http);
     weak_and_listed_tags_are_conditions(http);
+    expiry_is_read_and_kept(&cluster, http);
     bad_input_changes_nothing(http);
     pages_equal_the_lines_of_the_command(&cluster, http);
     watches_stream_changes(&cluster, http);
@@ -97,8 +100,30 @@ fn weak_and_listed_tags_are_conditions(http: &mut Http) {
     assert_eq!(http.get("kv/bank/page").body, b"new");
 }
 
+fn expiry_is_read_and_kept(cluster: &TestCluster, http: &mut Http) {
+    const NAME: &str = "anser-expires-at-ms";
+    for (keyspace, guard) in [("cache", "Anser-Context"), ("leases", "Anser-Context"), ("leases", "If-Match")]
+    {
+        let path = format!("kv/{keyspace}/session");
+        let mut rewrite = |expiry: &str| {
+            http.put(&format!("{path}?ttl=1h"), &[], b"old").expect(200);
+            let old = http.get(&path).expect(200).headers;
+            let version = &old[if guard == "If-Match" { "etag" } else { "anser-context" }];
+            let expiry = format!("{NAME}: {}", expiry.replace("KEPT", &old[NAME]));
+            http.put(&path, &[&expiry, &format!("{guard}: {version}")], b"new").expect(200);
+            (old[NAME].clone(), http.get(&path))
+        };
+        let (before, kept) = rewrite("KEPT");
+        assert!(kept.body == b"new" && kept.headers[NAME] == before, "{kept:?}");
+        let shown = cluster.cli(&format!("get {keyspace}/session --json")).exits(0).json();
+        assert_eq!(shown["versions"][0]["expires_at_ms"].to_string(), before);
+        assert_eq!(rewrite("never").1.expect(200).headers.get(NAME), None);
+        rewrite("1000000000000").1.expect(404);
+    }
+}
+
 fn bad_input_changes_nothing(http: &mut Http) {
-    let writes: [(&str, &[&str], &str); 15] = [
+    let writes: [(&str, &[&str], &str); 17] = [
         ("missing/bad", &[], "no keyspace missing"),
         ("Default/bad", &[], "invalid keyspace name"),
         ("default/", &[], "the key is empty"),
@@ -108,6 +133,8 @@ fn bad_input_changes_nothing(http: &mut Http) {
         ("default/bad?ttl=30", &[], "ttl: expected"),
         ("default/bad?ttl=", &[], "ttl: expected"),
         ("default/bad?ttl=1s&ttl=2s", &[], "twice"),
+        ("default/bad", &["Anser-Expires-At-Ms: 1900000000"], "milliseconds"),
+        ("default/bad?ttl=1s", &["Anser-Expires-At-Ms: never"], "only one"),
         ("default/bad?timeout=1h", &[], "5m"),
         ("default/bad", &["If-None-Match: *"], "linearizable"),
         ("default/bad", &["Anser-Context:"], "Anser-Context"),

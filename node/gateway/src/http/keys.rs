@@ -3,24 +3,24 @@
 use super::call::{Call, single_header};
 use super::documents::{FoundJson, WrittenJson, revision_of};
 use super::etags::{Tags, etag};
-use super::openapi::{ConditionHeaders, ContextHeader, ExpiryOption, KeyPath, RawValue, RequestOptions};
+use super::expiry::{EXPIRES_AT, Expiry};
+use super::openapi::{
+    ConditionHeaders, ContextHeader, ExpiryHeader, ExpiryOption, KeyPath, RawValue, RequestOptions,
+};
 use super::problem::Problem;
 use crate::cause::Cause;
 use crate::store::{Scope, StoreError, Write};
 use anser_model::operation::{Condition, Reply, Revision};
 use anser_model::token::RevisionToken;
 use anser_model::{Body, Level};
-use anser_proto::client::{ContextArg, GetReply, PutReceipt, PutReply};
+use anser_proto::client::{ContextArg, GetReply, PutReceipt, PutReply, ShownVersion};
 use anser_proto::register::ExecuteReply;
 use anser_proto::replace;
 use axum::Json;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use std::time::Duration;
 
 static CONTEXT: HeaderName = HeaderName::from_static("anser-context");
-/// A hundred years.
-const TTL_MAX: Duration = Duration::from_secs(36_500 * 86_400);
 
 /// The versions that a write supersedes.
 enum Guard {
@@ -46,6 +46,7 @@ enum Guard {
             content((String = "text/plain"), (RawValue = "application/octet-stream")),
             headers(
                 ("Anser-Context" = String, description = "The causal context; also sent with 300 and 404."),
+                ("Anser-Expires-At-Ms" = u64, description = "The Unix time at which the value expires, if any."),
                 ("ETag" = String, description = "The revision, in a linearizable keyspace."),
             ),
         ),
@@ -83,6 +84,9 @@ pub(super) async fn get_key(call: Call) -> Result<Response, Problem> {
         }
     };
     add_version_headers(response.headers_mut(), context, revision);
+    if let [ShownVersion { expires_at_ms: Some(at_ms), .. }] = versions.as_slice() {
+        response.headers_mut().insert(&EXPIRES_AT, HeaderValue::from(*at_ms));
+    }
     Ok(response)
 }
 
@@ -93,7 +97,7 @@ pub(super) async fn get_key(call: Call) -> Result<Response, Problem> {
     put,
     path = "/v1/kv/{keyspace}/{key}",
     tag = "keys",
-    params(KeyPath, RequestOptions, ExpiryOption, ContextHeader, ConditionHeaders),
+    params(KeyPath, RequestOptions, ExpiryOption, ExpiryHeader, ContextHeader, ConditionHeaders),
     request_body(content = Option<RawValue>, content_type = "application/octet-stream"),
     responses(
         (status = 200, description = "The write met its consistency level.", body = WrittenJson),
@@ -107,7 +111,7 @@ pub(super) async fn get_key(call: Call) -> Result<Response, Problem> {
 pub(super) async fn put_key(mut call: Call) -> Result<Response, Problem> {
     let key = call.key()?;
     let guard = guard(&call)?;
-    let ttl = call.query.duration("ttl", TTL_MAX)?;
+    let expiry = Expiry::take(&mut call)?;
     // Neither header is stored, so readers would take a part or a compressed form for the value.
     if call.headers.contains_key(header::CONTENT_RANGE)
         || call.headers.get(header::CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity")
@@ -119,7 +123,7 @@ pub(super) async fn put_key(mut call: Call) -> Result<Response, Problem> {
     let Call { api, scope, query, body, .. } = call;
     query.finish()?;
     let put = async |value| {
-        let expires_at_ms = ttl.map(|ttl| api.store.now_ms() + ttl.as_millis() as u64);
+        let expires_at_ms = expiry.at_ms(api.store.now_ms());
         write(&scope, &Write { key, body: Body::Value(value), expires_at_ms }, guard).await
     };
     api.buffers.receive(body, api.store.config().value_bytes_max, put).await

@@ -60,6 +60,14 @@ pub(super) struct ExpiryOption {
 
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
+pub(super) struct ExpiryHeader {
+    /// Instead of `ttl`: the Unix time in milliseconds at which the value expires, or `never`.
+    #[param(rename = "Anser-Expires-At-Ms", nullable = false, pattern = r"^(never|\+?[0-9]{13,})$")]
+    expires_at_ms: Option<String>,
+}
+
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
 pub(super) struct ContextHeader {
     /// Supersedes only the versions that this causal context covers. `none` adds a sibling.
     #[param(rename = "Anser-Context", nullable = false)]

@@ -13,6 +13,7 @@ use anser_proto::client::{
 };
 use anser_proto::range::{RangeReply, RangeRequest};
 use anser_proto::register::{ExecuteReply, ExecuteRequest};
+use anser_proto::replace::EXPIRES_NEVER;
 use anser_proto::retry::Attempt;
 use anser_proto::scan::{KeySelection, ScanRequest};
 use anser_proto::watch::{WatchStep, Watcher};
@@ -44,7 +45,7 @@ pub struct Write {
     pub key: Key,
     /// The value, or a tombstone.
     pub body: Body,
-    /// The expiry time, as Unix time in milliseconds; `None` for the keyspace's TTL.
+    /// The expiry time, as Unix time in milliseconds, or [`EXPIRES_NEVER`]; `None` for the keyspace's TTL.
     pub expires_at_ms: Option<u64>,
 }
 
@@ -105,7 +106,11 @@ impl Scope {
 
     /// Writes a key of a linearizable keyspace if a condition holds.
     pub async fn put_if(&self, write: &Write, condition: Condition) -> Result<ExecuteReply, StoreError> {
-        let expiry = write.expires_at_ms.map_or(Expiry::KeyspaceDefault, Expiry::AtMs);
+        let expiry = match write.expires_at_ms {
+            None => Expiry::KeyspaceDefault,
+            Some(EXPIRES_NEVER) => Expiry::Never,
+            Some(at_ms) => Expiry::AtMs(at_ms),
+        };
         let command = match write.body.clone() {
             Body::Value(bytes) => Command::Put { value: Value::Bytes(bytes), expiry, condition },
             Body::Tombstone => Command::Delete { condition },

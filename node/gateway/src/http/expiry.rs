@@ -1,0 +1,50 @@
+//! The expiry of a value: the parameter `ttl`, and the header that reads return and writes send back.
+//!
+//! The header is an absolute time, so that a value keeps its exact expiry however long its update takes.
+
+use super::call::{Call, single_header};
+use super::problem::Problem;
+use anser_proto::replace::EXPIRES_NEVER;
+use axum::http::HeaderName;
+use std::time::Duration;
+
+pub(super) static EXPIRES_AT: HeaderName = HeaderName::from_static("anser-expires-at-ms");
+/// A hundred years.
+const TTL_MAX: Duration = Duration::from_secs(36_500 * 86_400);
+/// September 2001. A smaller number is probably in seconds, and would silently delete the value.
+const EXPIRES_AT_MS_MIN: u64 = 1_000_000_000_000;
+
+/// The expiry that a write asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Expiry {
+    KeyspaceDefault,
+    After(Duration),
+    /// Unix time in milliseconds, or [`EXPIRES_NEVER`].
+    AtMs(u64),
+}
+
+impl Expiry {
+    /// Takes the parameter or the header of a write.
+    pub fn take(call: &mut Call) -> Result<Expiry, Problem> {
+        match (call.query.duration("ttl", TTL_MAX)?, single_header(&call.headers, &EXPIRES_AT)?) {
+            (None, None) => Ok(Expiry::KeyspaceDefault),
+            (Some(ttl), None) => Ok(Expiry::After(ttl)),
+            (None, Some("never")) => Ok(Expiry::AtMs(EXPIRES_NEVER)),
+            (None, Some(text)) => {
+                let at_ms = text.parse().ok().filter(|at_ms| *at_ms >= EXPIRES_AT_MS_MIN);
+                let detail = "Anser-Expires-At-Ms: expected a Unix time in milliseconds, or never";
+                at_ms.map(Expiry::AtMs).ok_or_else(|| Problem::invalid(detail))
+            }
+            (Some(_), Some(_)) => Err(Problem::invalid("send only one of ttl and Anser-Expires-At-Ms")),
+        }
+    }
+
+    /// The expiry time of a write that starts at `now_ms`; `None` for the keyspace's TTL.
+    pub fn at_ms(self, now_ms: u64) -> Option<u64> {
+        match self {
+            Expiry::KeyspaceDefault => None,
+            Expiry::After(ttl) => Some(now_ms + ttl.as_millis() as u64),
+            Expiry::AtMs(at_ms) => Some(at_ms),
+        }
+    }
+}
