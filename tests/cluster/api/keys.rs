@@ -1,5 +1,6 @@
 //! Keys, pages and watches, and the statuses of their errors.
 
+use super::repeats;
 use anser_testkit::TestCluster;
 use anser_testkit::api_client::Http;
 use serde_json::{Value, json};
@@ -18,6 +19,8 @@ fn api_serves_the_whole_data_model() {
     conditions_compare_revisions(http);
     weak_and_listed_tags_are_conditions(http);
     expiry_is_read_and_kept(&cluster, http);
+    repeats::repeat_gets_the_first_result(&cluster);
+    repeats::repeat_adds_no_sibling(&cluster);
     bad_input_changes_nothing(http);
     pages_equal_the_lines_of_the_command(&cluster, http);
     watches_stream_changes(&cluster, http);
@@ -123,7 +126,7 @@ fn expiry_is_read_and_kept(cluster: &TestCluster, http: &mut Http) {
 }
 
 fn bad_input_changes_nothing(http: &mut Http) {
-    let writes: [(&str, &[&str], &str); 17] = [
+    let writes: [(&str, &[&str], &str); 18] = [
         ("missing/bad", &[], "no keyspace missing"),
         ("Default/bad", &[], "invalid keyspace name"),
         ("default/", &[], "the key is empty"),
@@ -135,6 +138,7 @@ fn bad_input_changes_nothing(http: &mut Http) {
         ("default/bad?ttl=1s&ttl=2s", &[], "twice"),
         ("default/bad", &["Anser-Expires-At-Ms: 1900000000"], "milliseconds"),
         ("default/bad?ttl=1s", &["Anser-Expires-At-Ms: never"], "only one"),
+        ("default/bad", &["Idempotency-Key:"], "1 to 255"),
         ("default/bad?timeout=1h", &[], "5m"),
         ("default/bad", &["If-None-Match: *"], "linearizable"),
         ("default/bad", &["Anser-Context:"], "Anser-Context"),

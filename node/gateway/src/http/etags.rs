@@ -50,6 +50,11 @@ impl Tags {
         Ok(Some(Tags { text, list }))
     }
 
+    /// The list as it was sent.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
     /// Whether the header is `*`.
     pub fn is_any(&self) -> bool {
         self.list == IfNoneMatch::any()

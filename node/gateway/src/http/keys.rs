@@ -5,7 +5,8 @@ use super::documents::{FoundJson, WrittenJson, revision_of};
 use super::etags::{Tags, etag};
 use super::expiry::{EXPIRES_AT, Expiry};
 use super::openapi::{
-    ConditionHeaders, ContextHeader, ExpiryHeader, ExpiryOption, KeyPath, RawValue, RequestOptions,
+    ConditionHeaders, ContextHeader, ExpiryHeader, ExpiryOption, IdempotencyHeader, KeyPath, RawValue,
+    RequestOptions,
 };
 use super::problem::Problem;
 use crate::cause::Cause;
@@ -19,8 +20,11 @@ use anser_proto::replace;
 use axum::Json;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 
 static CONTEXT: HeaderName = HeaderName::from_static("anser-context");
+static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
 
 /// The versions that a write supersedes.
 enum Guard {
@@ -97,7 +101,7 @@ pub(super) async fn get_key(call: Call) -> Result<Response, Problem> {
     put,
     path = "/v1/kv/{keyspace}/{key}",
     tag = "keys",
-    params(KeyPath, RequestOptions, ExpiryOption, ExpiryHeader, ContextHeader, ConditionHeaders),
+    params(KeyPath, RequestOptions, ExpiryOption, ExpiryHeader, ContextHeader, ConditionHeaders, IdempotencyHeader),
     request_body(content = Option<RawValue>, content_type = "application/octet-stream"),
     responses(
         (status = 200, description = "The write met its consistency level.", body = WrittenJson),
@@ -111,6 +115,7 @@ pub(super) async fn get_key(call: Call) -> Result<Response, Problem> {
 pub(super) async fn put_key(mut call: Call) -> Result<Response, Problem> {
     let key = call.key()?;
     let guard = guard(&call)?;
+    let idempotency_key = idempotency_key(&call, &guard)?;
     let expiry = Expiry::take(&mut call)?;
     // Neither header is stored, so readers would take a part or a compressed form for the value.
     if call.headers.contains_key(header::CONTENT_RANGE)
@@ -124,7 +129,7 @@ pub(super) async fn put_key(mut call: Call) -> Result<Response, Problem> {
     query.finish()?;
     let put = async |value| {
         let expires_at_ms = expiry.at_ms(api.store.now_ms());
-        write(&scope, &Write { key, body: Body::Value(value), expires_at_ms }, guard).await
+        write(&scope, &Write { key, body: Body::Value(value), expires_at_ms, idempotency_key }, guard).await
     };
     api.buffers.receive(body, api.store.config().value_bytes_max, put).await
 }
@@ -136,7 +141,7 @@ pub(super) async fn put_key(mut call: Call) -> Result<Response, Problem> {
     delete,
     path = "/v1/kv/{keyspace}/{key}",
     tag = "keys",
-    params(KeyPath, RequestOptions, ContextHeader, ConditionHeaders),
+    params(KeyPath, RequestOptions, ContextHeader, ConditionHeaders, IdempotencyHeader),
     responses(
         (status = 200, description = "The delete met its consistency level.", body = WrittenJson),
         (status = 409, description = "The key has too many siblings."),
@@ -147,8 +152,10 @@ pub(super) async fn put_key(mut call: Call) -> Result<Response, Problem> {
 pub(super) async fn delete_key(call: Call) -> Result<Response, Problem> {
     let key = call.key()?;
     let guard = guard(&call)?;
+    let idempotency_key = idempotency_key(&call, &guard)?;
     call.query.finish()?;
-    write(&call.scope, &Write { key, body: Body::Tombstone, expires_at_ms: None }, guard).await
+    let delete = Write { key, body: Body::Tombstone, expires_at_ms: None, idempotency_key };
+    write(&call.scope, &delete, guard).await
 }
 
 async fn write(scope: &Scope, write: &Write, guard: Guard) -> Result<Response, Problem> {
@@ -219,6 +226,20 @@ fn guard(call: &Call) -> Result<Guard, Problem> {
         (None, None, Some(_)) => return Err(Problem::invalid("If-None-Match: a write accepts only *")),
         _ => return Err(Problem::invalid("send only one of Anser-Context, If-Match and If-None-Match")),
     })
+}
+
+/// The quotes of a structured field are optional. The result includes the whole `If-Match`, of which the
+/// store sees one revision at a time.
+fn idempotency_key(call: &Call, guard: &Guard) -> Result<Option<Bytes>, Problem> {
+    let Some(text) = single_header(&call.headers, &IDEMPOTENCY_KEY)? else { return Ok(None) };
+    let key = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(text);
+    if !(1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len()) {
+        return Err(Problem::invalid(format!(
+            "Idempotency-Key: expected 1 to {IDEMPOTENCY_KEY_BYTES_MAX} characters, such as a UUID"
+        )));
+    }
+    let tags = if let Guard::Matching(tags) = guard { tags.text() } else { "" };
+    Ok(Some(format!("{key}\n{tags}").into()))
 }
 
 /// Parses a conditional header, which only a linearizable keyspace allows.

@@ -76,6 +76,16 @@ pub(super) struct ContextHeader {
 
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
+pub(super) struct IdempotencyHeader {
+    /// Identifies the write, such as by a UUID. In a linearizable keyspace, a repeat within 10 s and 128
+    /// writes of the key gets the first result. In an available one, a repeat with `Anser-Context` adds no
+    /// sibling.
+    #[param(rename = "Idempotency-Key", nullable = false, min_length = 1)]
+    idempotency_key: Option<String>,
+}
+
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
 pub(super) struct ConditionHeaders {
     /// In a linearizable keyspace: the ETags of which the key must have one, or `*` if it must exist.
     #[param(rename = "If-Match", nullable = false)]

@@ -83,7 +83,7 @@ impl From<StoreError> for Problem {
             StoreError::WaitedTooLong => StoreError::Overloaded.to_string(),
             StoreError::Unknown(why) => format!(
                 "the write may or may not have been applied: {why}; it can still take effect later, even after \
-                 a read that missed it; repeat it if applying it twice is harmless"
+                 a read that missed it; a repeat is a second write, except within the limits of Idempotency-Key"
             ),
             StoreError::Denied(failure, _) if let Some(Mismatch(current)) = failure.mismatch() => {
                 return Problem::condition_failed(current);

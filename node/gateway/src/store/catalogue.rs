@@ -3,7 +3,7 @@
 use super::error::StoreError;
 use super::mailbox::Mailbox;
 use crate::config::Config;
-use anser_model::ring::Record;
+use anser_model::ring::{Conflicts, Record};
 use anser_model::{KeyspaceId, KeyspaceName};
 use foldhash::HashMap;
 use std::ops::Deref;
@@ -25,6 +25,8 @@ pub struct KeyspaceInfo {
     pub is_linearizable: bool,
     /// Whether its keys are placed by their groups.
     pub is_grouped: bool,
+    /// Whether concurrent writes become siblings. It cannot be altered.
+    pub keeps_siblings: bool,
     /// The TTL of writes that specify none.
     pub ttl_ms: Option<u64>,
     /// The number of partitions.
@@ -40,6 +42,7 @@ impl Keyspace {
             name: name.clone(),
             is_linearizable: record.is_linearizable(definition.id),
             is_grouped: record.is_grouped(definition.id),
+            keeps_siblings: definition.conflicts == Conflicts::Siblings,
             ttl_ms: definition.ttl_ms,
             partitions: record.partitions,
         })))

@@ -1,5 +1,7 @@
 //! One caller's plain requests to one keyspace: gets, puts, pages and the waits of watches.
 
+mod idempotency;
+
 use super::request::Delivery;
 use super::{Keyspace, Store, StoreError};
 use crate::auth::Caller;
@@ -18,6 +20,7 @@ use anser_proto::retry::Attempt;
 use anser_proto::scan::{KeySelection, ScanRequest};
 use anser_proto::watch::{WatchStep, Watcher};
 use bytes::Bytes;
+use idempotency::{Precondition, request_id};
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -47,6 +50,8 @@ pub struct Write {
     pub body: Body,
     /// The expiry time, as Unix time in milliseconds, or [`EXPIRES_NEVER`]; `None` for the keyspace's TTL.
     pub expires_at_ms: Option<u64>,
+    /// The caller's name for the write, by which replicas recognize its repeats.
+    pub idempotency_key: Option<Bytes>,
 }
 
 impl Write {
@@ -84,17 +89,19 @@ impl Scope {
 
     /// Writes a key with a causal context. Dropping the future does not cancel the write.
     pub async fn put(&self, write: &Write, context: &ContextArg) -> Result<PutReply, StoreError> {
-        let request = |rid, issued, retry| {
+        let shared_id = request_id(self, write, Precondition::Context(context));
+        let may_repeat = shared_id.is_some() && self.keyspace.is_linearizable;
+        let request = |rid, issued, retry: bool| {
             ClientRequest::Put(Box::new(PutRequest {
                 keyspace: self.keyspace.name.clone(),
                 key: write.key.clone(),
-                rid,
+                rid: shared_id.unwrap_or(rid),
                 issued,
                 expires: write.expires_at_ms,
                 body: write.body.clone(),
                 context: context.clone(),
                 level: self.level,
-                retry,
+                retry: retry || may_repeat,
             }))
         };
         let delivery = Delivery { is_write: true, is_put: true, bytes: write.bytes(), ..self.read() };
@@ -115,7 +122,11 @@ impl Scope {
             Body::Value(bytes) => Command::Put { value: Value::Bytes(bytes), expiry, condition },
             Body::Tombstone => Command::Delete { condition },
         };
-        let request = |rid, issued, retry| {
+        let shared_id = request_id(self, write, Precondition::Condition(condition));
+        let request = |rid, issued, retry: bool| {
+            let rid = shared_id.unwrap_or(rid);
+            // Another node may have sent it before. The mark keeps that attempt from following this one.
+            let retry = retry || shared_id.is_some();
             ClientRequest::Execute(Box::new(ExecuteRequest {
                 keyspace: self.keyspace.name.clone(),
                 key: write.key.clone(),
