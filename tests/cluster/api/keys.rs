@@ -38,6 +38,7 @@ fn api_serves_the_whole_data_model() {
     assert_eq!(refused.headers["retry-after"], "1");
     assert_eq!(refused.json()["type"], "urn:anser:problem:too-few-replicas");
     http.get("kv/default/absent").expect(404);
+    event_source_is_invited_to_reconnect(&cluster);
     assert_eq!(cluster.nodes[0].metric("anser_api_responses_total", &[("status", "504")]), 1.0);
 }
 
@@ -212,4 +213,17 @@ fn watches_stream_changes(cluster: &TestCluster, http: &mut Http) {
         group.event(),
         Some(json!({ "keyspace": "bank", "key": "{w}1", "found": false, "versions": [] }))
     );
+}
+
+/// Needs a dead node.
+fn event_source_is_invited_to_reconnect(cluster: &TestCluster) {
+    let open = || Http::open(cluster.nodes[0].http);
+    let accept = ["Accept: text/event-stream"];
+    open().get("watch/default/k?consistency=all").expect(503);
+    open().call("GET /v1/watch/missing/k", &accept, b"").expect(400);
+    let mut watch = open();
+    let response = watch.call("GET /v1/watch/default/k?consistency=all", &accept, b"").expect(200);
+    assert!(response.headers["content-type"].starts_with("text/event-stream"));
+    assert_eq!(watch.event().unwrap()["status"], 503);
+    assert_eq!(watch.event(), None);
 }

@@ -9,7 +9,7 @@ use super::config::ApiConfig;
 use super::handover::{API_PATH_PREFIX, Handover};
 use super::meter::{Meter, Slot};
 use super::problem::{MEDIA_TYPE, Problem};
-use super::{browsers, routes};
+use super::{browsers, routes, watches};
 use crate::store::Store;
 use anser_quic::LogLimiter;
 use axum::Router;
@@ -188,6 +188,7 @@ impl Connection {
         {
             return console.call(request).await;
         }
+        let is_from_event_source = watches::is_from_event_source(&request);
         let mut response = match browsers::check(&self.api.config.hosts, &request) {
             Ok(()) => {
                 routes::attach(session, &mut request);
@@ -195,6 +196,9 @@ impl Connection {
             }
             Err(problem) => problem.into_response(),
         };
+        if is_from_event_source {
+            response = watches::invite_reconnection(response);
+        }
         browsers::protect(response.headers_mut());
         self.api.meter.count_response(response.status());
         Ok(response)

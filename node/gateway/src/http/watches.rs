@@ -16,10 +16,12 @@ use anser_model::Key;
 use anser_model::group::GroupRange;
 use anser_proto::client::GetReply;
 use anser_proto::watch::{Marker, RangeRead, RangeReadError, Selection, Watcher, earliest_expiry_ms};
-use axum::body::Body;
+use axum::body::{Body, to_bytes};
+use axum::extract::Request;
+use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, TryFutureExt, stream};
 use send_wrapper::SendWrapper;
 use serde::Serialize;
 use std::convert::Infallible;
@@ -28,6 +30,10 @@ use std::time::{Duration, Instant};
 
 /// A stream that has been silent for this long sends a comment, so that proxies keep it open.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// The pause of an `EventSource` whose watch could not start.
+const RECONNECT_MS: u64 = 1000;
+/// More than the document of any problem.
+const PROBLEM_BYTES_MAX: usize = 64 << 10;
 /// The last header stops nginx from buffering the events.
 const HEADERS: [(&str, &str); 2] =
     [("content-type", "text/event-stream; charset=utf-8"), ("x-accel-buffering", "no")];
@@ -46,7 +52,8 @@ struct Watch {
 /// Watch a key
 ///
 /// Sends the current state, and then the latest one whenever it differs. The data of each event is a `Found`.
-/// An event named `problem` has a `Problem`, and ends the stream unless its status is 503.
+/// An event named `problem` has a `Problem`, and ends the stream unless its status is 503. With `Accept:
+/// text/event-stream`, a watch that cannot start yet gets such an event instead of status 503, and ends.
 #[utoipa::path(
     get,
     path = "/v1/watch/{keyspace}/{key}",
@@ -79,6 +86,26 @@ pub(super) async fn watch_range(mut call: Call) -> Result<Response, Problem> {
     let missing = || Problem::invalid("a whole keyspace cannot be watched; add /KEY or ?group=GROUP");
     let range = call.query.range()?.ok_or_else(missing)?;
     respond(call, Selection::Range(range)).await
+}
+
+/// Whether a request is for a watch, and comes from a client such as `EventSource`.
+pub(super) fn is_from_event_source(request: &Request) -> bool {
+    let accepts_events = |accept: &HeaderValue| accept.as_bytes().starts_with(b"text/event-stream");
+    request.uri().path().starts_with("/v1/watch/")
+        && request.headers().get(header::ACCEPT).is_some_and(accepts_events)
+}
+
+/// Turns a response with status 503 into a stream that has only its problem, and leaves any other unchanged.
+/// An `EventSource` connects again after the end of a stream, but never after an error status.
+pub(super) fn invite_reconnection(response: Response) -> Response {
+    if response.status() != StatusCode::SERVICE_UNAVAILABLE {
+        return response;
+    }
+    let event = to_bytes(response.into_body(), PROBLEM_BYTES_MAX).map_ok(|problem| {
+        format!("retry: {RECONNECT_MS}\nevent: problem\ndata: {}\n\n", String::from_utf8_lossy(&problem))
+    });
+    // Otherwise waiting clients would hold the connections that are reserved for other requests.
+    (HEADERS, [(header::CONNECTION, "close")], Body::from_stream(stream::once(event))).into_response()
 }
 
 async fn respond(call: Call, selection: Selection) -> Result<Response, Problem> {
