@@ -65,7 +65,7 @@ section!(Redis {
     max_wait: OrOff,
     development: bool
 });
-section!(Api { max_connections: NonZeroUsize });
+section!(Api { max_connections: NonZeroUsize, idle_timeout: OrOff });
 section!(Log { level: String, format: LogFormat });
 section!(Testing { retry_window: String, disk_timeout: String });
 

@@ -207,6 +207,19 @@ fn api_is_off_unless_configured_and_needs_tls_beyond_loopback() {
 }
 
 #[test]
+fn idle_timeout_of_the_api_is_bounded() {
+    let seconds = |timeout| {
+        let config =
+            parse(GOOD, &[("ANSER_LISTEN_API", "127.0.0.1:7780"), ("ANSER_API_IDLE_TIMEOUT", timeout)]);
+        config.map(|config| config.api.unwrap().idle_timeout.as_secs())
+    };
+    assert_eq!(seconds("11m"), Ok(660));
+    for invalid in ["off", "500ms", "2h"] {
+        assert!(seconds(invalid).unwrap_err().contains("from 1s to 1h"), "{invalid}");
+    }
+}
+
+#[test]
 fn only_a_local_development_cluster_shares_the_address_of_the_console() {
     let api = |api, http, development| {
         let environment = [

@@ -2,6 +2,7 @@
 
 use super::hosts::AllowedHosts;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 /// Watches leave one in this many connections to other requests.
 const RESERVED_PARTS: usize = 4;
@@ -17,6 +18,8 @@ pub struct ApiConfig {
     pub hosts: AllowedHosts,
     /// Most open connections.
     pub connections_max: usize,
+    /// The time for the head of a connection's next request.
+    pub idle_timeout: Duration,
 }
 
 impl ApiConfig {

@@ -38,8 +38,6 @@ use tokio_util::sync::CancellationToken;
 /// Log filters name this target.
 const LOG_TARGET: &str = "anser_node::api::connections";
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time for the head of the next request, which also ends an idle connection.
-const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time for which a client may accept no byte of a response.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time for which unread input is discarded. Closing at once would reset the connection, and a client
@@ -164,7 +162,7 @@ impl Connection {
             let mut connection = pin!(
                 http1::Builder::new()
                     .timer(TokioTimer::new())
-                    .header_read_timeout(HEAD_TIMEOUT)
+                    .header_read_timeout(self.api.config.idle_timeout)
                     .max_buf_size(HEAD_BYTES_MAX)
                     // Otherwise hyper copies each body into a buffer of its own, which is not charged and
                     // never shrinks.
