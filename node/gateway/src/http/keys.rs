@@ -47,7 +47,8 @@ enum Guard {
         (
             status = 200,
             description = "The value. Its media type is `text/plain` if it is UTF-8.",
-            content((String = "text/plain"), (RawValue = "application/octet-stream")),
+            // A generator of clients takes the first entry, and would corrupt bytes that it decodes as text.
+            content((RawValue = "application/octet-stream"), (RawValue = "text/plain")),
             headers(
                 ("Anser-Context" = String, description = "The causal context; also sent with 300 and 404."),
                 ("Anser-Expires-At-Ms" = u64, description = "The Unix time at which the value expires, if any."),
@@ -102,7 +103,7 @@ pub(super) async fn get_key(call: Call) -> Result<Response, Problem> {
     path = "/v1/kv/{keyspace}/{key}",
     tag = "keys",
     params(KeyPath, RequestOptions, ExpiryOption, ExpiryHeader, ContextHeader, ConditionHeaders, IdempotencyHeader),
-    request_body(content = Option<RawValue>, content_type = "application/octet-stream"),
+    request_body(content = RawValue, content_type = "application/octet-stream"),
     responses(
         (status = 200, description = "The write met its consistency level.", body = WrittenJson),
         (status = 408, description = "The body arrived too slowly."),

@@ -4,7 +4,7 @@
 use super::problem::MEDIA_TYPE;
 use utoipa::openapi::path::Operation;
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
-use utoipa::openapi::{Content, OpenApi, Ref, RefOr, Response};
+use utoipa::openapi::{Content, OpenApi, Ref, RefOr, Required, Response};
 use utoipa::{IntoParams, ToSchema};
 
 /// The errors that every route of a keyspace can return.
@@ -129,6 +129,10 @@ pub(super) fn complete(mut description: OpenApi) -> OpenApi {
     components.add_security_scheme("password", SecurityScheme::Http(Http::new(HttpAuthScheme::Basic)));
     for path in description.paths.paths.values_mut() {
         [&mut path.get, &mut path.put, &mut path.delete].into_iter().flatten().for_each(add_errors);
+        // A missing body is the empty value. Not a nullable schema, which generators do not take for bytes.
+        if let Some(RefOr::T(body)) = path.put.as_mut().and_then(|put| put.request_body.as_mut()) {
+            body.required = Some(Required::False);
+        }
     }
     description
 }

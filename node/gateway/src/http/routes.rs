@@ -82,3 +82,22 @@ pub(super) fn router() -> Router {
         // Turns the handlers into routes once, instead of for every request.
         .with_state(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+
+    #[test]
+    fn description_declares_every_value_as_bytes() {
+        let text = openapi::complete(Description::openapi()).to_json().unwrap();
+        let description: Value = serde_json::from_str(&text).unwrap();
+        let key = &description["paths"]["/v1/kv/{keyspace}/{key}"];
+        let bytes = json!({ "schema": { "$ref": "#/components/schemas/RawValue" } });
+        assert_eq!(description["components"]["schemas"]["RawValue"]["format"], "binary");
+        assert_eq!(key["put"]["requestBody"]["content"], json!({ "application/octet-stream": bytes }));
+        let read = json!({ "application/octet-stream": bytes, "text/plain": bytes });
+        assert_eq!(key["get"]["responses"]["200"]["content"], read);
+        assert!(!text.contains(r#""content":{"text/plain""#), "generators take the first media type");
+    }
+}
