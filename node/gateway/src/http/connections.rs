@@ -28,6 +28,7 @@ use std::io;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
+use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -174,6 +175,8 @@ impl Connection {
                 let _outcome = connection.await;
             }
         }
+        // hyper leaves a connection open after a timeout, and its client would send a request into the void.
+        let _ = timeout(LINGER, stream.shutdown()).await;
         stopping
             .run_until_cancelled(timeout(LINGER, tokio::io::copy(&mut stream, &mut tokio::io::sink())))
             .await;
