@@ -7,7 +7,7 @@ use anser_machine::Op;
 use anser_model::RingVersion;
 use anser_model::operation::{
     COMMANDS_MAX, Command, KeyCommand, ListCommand, MapCommand, PieceCommand, Reply, SetCommand,
-    SortedSetCommand, StringCommand,
+    SortedSetCommand, StringCommand, count_commands,
 };
 use anser_model::state::register::Request;
 use anser_proto::Capability;
@@ -46,7 +46,7 @@ impl From<PutReceipt> for Receipt {
 
 /// Refuses too many commands, and more than `value_bytes_max` bytes in all of them together.
 pub(crate) fn check_limits(commands: &[Command], value_bytes_max: usize) -> Result<(), Failure> {
-    if commands.len() > COMMANDS_MAX {
+    if count_commands(commands) > COMMANDS_MAX {
         return Err(Objection::TooManyCommands.into());
     }
     // The keys that a transaction names have their own limit, and so have pages and bookmarks.
@@ -65,6 +65,7 @@ pub(crate) fn are_supported(commands: &[Command], view: &View) -> bool {
         Command::Transaction(_) => view.supports(Capability::Transactions),
         Command::Piece(_) => view.supports(Capability::Pages),
         Command::String(StringCommand::BitFields(_)) => view.supports(Capability::BitFields),
+        Command::Key(KeyCommand::AllOrNothing { .. }) => view.supports(Capability::AllOrNothing),
         _ => true,
     })
 }

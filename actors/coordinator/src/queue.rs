@@ -9,6 +9,7 @@ use crate::table::NEVER;
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use anser_model::operation::count_commands;
 use anser_model::state::register::Request;
 use anser_proto::Tick;
 use anser_proto::client::Failure;
@@ -45,7 +46,7 @@ impl BatchSize {
     pub fn with(self, request: &Request) -> BatchSize {
         BatchSize {
             requests: self.requests + 1,
-            commands: self.commands + request.commands.len(),
+            commands: self.commands + count_commands(&request.commands),
             costly: self.costly + usize::from(is_costly(request)),
             bytes: self.bytes + request.payload_bytes(),
         }

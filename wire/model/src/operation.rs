@@ -31,8 +31,8 @@ pub use command::{
 };
 pub use edit::{Edit, Edits};
 pub use environment::Environment;
-pub(crate) use execution::execute_over;
-pub use execution::{REQUEST_REPLY_BYTES_MAX, execute, run_request};
+pub use execution::{REQUEST_REPLY_BYTES_MAX, count_commands, execute, run_request};
+pub(crate) use execution::{execute_over, is_all_or_nothing, is_refused};
 pub use kind::Kind;
 pub use paged::{PAGED_BYTES_MAX, Paged};
 pub use score::Score;
@@ -47,8 +47,13 @@ use core::num::ParseIntError;
 use core::str::FromStr;
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of commands in one request.
+/// Maximum number of commands in one request, besides [`KeyCommand::AllOrNothing`].
 pub const COMMANDS_MAX: usize = 256;
+
+/// The memory of a reply without data. It covers the text of a rejection.
+const REPLY_MEMORY_BYTES: usize = 128;
+/// The memory of each string or number in a reply, besides its content.
+const ITEM_MEMORY_BYTES: usize = 48;
 
 /// Identifies one value of a key in a linearizable keyspace.
 ///
@@ -252,6 +257,21 @@ pub enum Reply {
 }
 
 impl Reply {
+    /// An upper bound on the memory that a gateway needs to return the reply, in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        let items = match self {
+            Reply::Integers(numbers) => numbers.len(),
+            Reply::Items(items) => items.len(),
+            Reply::OptionalItems(items) => items.len(),
+            Reply::OptionalScores(scores) => scores.len(),
+            Reply::Pairs(pairs) => 2 * pairs.len(),
+            Reply::Scored(members) => 2 * members.len(),
+            Reply::Scanned { elements, .. } => 2 * elements.len(),
+            _ => 0,
+        };
+        REPLY_MEMORY_BYTES + items * ITEM_MEMORY_BYTES + self.payload_bytes()
+    }
+
     /// The size of the data that the reply carries, in bytes. Each of several elements also counts
     /// [`ELEMENT_OVERHEAD_BYTES`].
     pub fn payload_bytes(&self) -> usize {
@@ -350,6 +370,30 @@ pub enum Rejection {
     /// The collection would grow past [`PAGED_BYTES_MAX`].
     #[error("the collection would exceed {} GiB; split it over several keys", PAGED_BYTES_MAX >> 30)]
     PagedTooLarge,
+}
+
+impl Rejection {
+    /// Whether a correct command exceeds a limit of the store. Otherwise it does not suit the key's value.
+    pub fn is_limit(self) -> bool {
+        match self {
+            Rejection::CollectionTooLarge
+            | Rejection::ValueTooLarge { .. }
+            | Rejection::ReplyTooLarge
+            | Rejection::TooManyElements
+            | Rejection::PagedTooLarge
+            | Rejection::RevisionTooLarge => true,
+            Rejection::NotAnInteger
+            | Rejection::Overflow
+            | Rejection::WrongType
+            | Rejection::NotADecimal
+            | Rejection::FieldNotAnInteger
+            | Rejection::FieldNotADecimal
+            | Rejection::DecimalOverflow
+            | Rejection::ScoreNotANumber
+            | Rejection::NoSuchKey
+            | Rejection::IndexOutOfRange => false,
+        }
+    }
 }
 
 #[cfg(test)]

@@ -74,6 +74,8 @@ pub enum Capability {
     RiskReports,
     /// [`Failure::Declined`](crate::client::Failure::Declined).
     Objections,
+    /// Requests that are [undone](anser_model::operation::KeyCommand::AllOrNothing) if they meet a limit.
+    AllOrNothing,
 }
 
 impl Capability {
@@ -96,7 +98,8 @@ impl Capability {
             | Capability::Stubs
             | Capability::ReplacementTimes
             | Capability::RiskReports
-            | Capability::Objections => Version::FIVE,
+            | Capability::Objections
+            | Capability::AllOrNothing => Version::FIVE,
         }
     }
 }

@@ -8,6 +8,7 @@ use super::{
     StringCommand, Value, apply, apply_over,
 };
 use crate::pages::{Base, Rows};
+use alloc::vec;
 use alloc::vec::Vec;
 
 /// Once the replies of a request exceed this size, its further reads are rejected, so that the replies fit
@@ -99,12 +100,49 @@ fn perform(
 
 /// Runs the commands of one request in order, and skips those after a failed
 /// [`Require`](KeyCommand::Require) or [`RequireSuccess`](KeyCommand::RequireSuccess). See also
-/// [`REQUEST_REPLY_BYTES_MAX`].
-pub fn run_request(commands: &[Command], mut run: impl FnMut(&Command) -> Reply) -> Vec<Reply> {
+/// [`REQUEST_REPLY_BYTES_MAX`]. The caller must undo a request whose
+/// [`AllOrNothing`](KeyCommand::AllOrNothing) is rejected.
+pub fn run_request(commands: &[Command], run: impl FnMut(&Command) -> Reply) -> Vec<Reply> {
+    let [Command::Key(KeyCommand::AllOrNothing { reply_bytes_max }), guarded @ ..] = commands else {
+        return run_in_order(commands, run).collect();
+    };
+    let mut replies = vec![Reply::Done];
+    let mut reply_bytes = 0;
+    for reply in run_in_order(guarded, run) {
+        reply_bytes += reply.memory_bytes() as u64;
+        let rejection = match reply {
+            Reply::Rejected(rejection) if rejection.is_limit() => rejection,
+            _ if reply_bytes > *reply_bytes_max => Rejection::ReplyTooLarge,
+            reply => {
+                replies.push(reply);
+                continue;
+            }
+        };
+        let skipped = guarded.iter().map(|_| Reply::Skipped);
+        return [Reply::Rejected(rejection)].into_iter().chain(skipped).collect();
+    }
+    replies
+}
+
+/// The number of a request's commands that count towards [`COMMANDS_MAX`](super::COMMANDS_MAX).
+pub fn count_commands(commands: &[Command]) -> usize {
+    commands.len() - usize::from(is_all_or_nothing(commands))
+}
+
+pub(crate) fn is_all_or_nothing(commands: &[Command]) -> bool {
+    matches!(commands.first(), Some(Command::Key(KeyCommand::AllOrNothing { .. })))
+}
+
+/// Whether a request with these replies must have no effect.
+pub(crate) fn is_refused(commands: &[Command], replies: &[Reply]) -> bool {
+    is_all_or_nothing(commands) && matches!(replies.first(), Some(Reply::Rejected(_)))
+}
+
+fn run_in_order(commands: &[Command], mut run: impl FnMut(&Command) -> Reply) -> impl Iterator<Item = Reply> {
     let mut is_aborted = false;
     let mut has_rejection = false;
     let mut reply_bytes = 0;
-    let run_one = |command: &Command| {
+    let run_one = move |command: &Command| {
         is_aborted |= has_rejection && matches!(command, Command::Key(KeyCommand::RequireSuccess));
         if is_aborted {
             return Reply::Skipped;
@@ -122,7 +160,7 @@ pub fn run_request(commands: &[Command], mut run: impl FnMut(&Command) -> Reply)
         );
         reply
     };
-    commands.iter().map(run_one).collect()
+    commands.iter().map(run_one)
 }
 
 /// Reads, pops, and writes that return a whole string. Never a `Require`, since the commands after it would

@@ -37,7 +37,7 @@ pub(super) fn apply(command: &KeyCommand, source: Source<'_>, environment: &Envi
         KeyCommand::TimeToLive => unchanged(time_since(environment.now_ms)),
         KeyCommand::ExpiryTime => unchanged(time_since(0)),
         KeyCommand::Observe => unchanged(Reply::Observed(revision)),
-        KeyCommand::RequireSuccess => unchanged(Reply::Done),
+        KeyCommand::RequireSuccess | KeyCommand::AllOrNothing { .. } => unchanged(Reply::Done),
         KeyCommand::Require(expected) if *expected == revision => unchanged(Reply::Done),
         KeyCommand::Require(_) => unchanged(Reply::ConditionFailed { current: revision }),
     }

@@ -43,6 +43,13 @@ pub enum KeyCommand {
     /// Checks that no earlier command of the request was rejected. Reply: `Done`; otherwise this and the
     /// remaining commands are `Skipped`.
     RequireSuccess,
+    /// As the first command of a request, undoes the request if one of its commands meets a
+    /// [limit](crate::operation::Rejection::is_limit). Reply: `Done`; otherwise that rejection, and all other
+    /// commands are `Skipped`.
+    AllOrNothing {
+        /// The limit on the [memory](crate::operation::Reply::memory_bytes) of all replies.
+        reply_bytes_max: u64,
+    },
 }
 
 impl KeyCommand {
@@ -54,7 +61,8 @@ impl KeyCommand {
             | Self::ExpiryTime
             | Self::Observe
             | Self::Require(_)
-            | Self::RequireSuccess => Effect::Reads,
+            | Self::RequireSuccess
+            | Self::AllOrNothing { .. } => Effect::Reads,
             Self::Delete | Self::Expire { .. } | Self::Persist => Effect::Removes,
             Self::Write { .. } => Effect::Stores,
         }

@@ -162,3 +162,23 @@ fn reads_after_large_replies_are_rejected_but_requirements_still_hold() {
         [Reply::Rejected(Rejection::ReplyTooLarge), Reply::Integer(1), failed, Reply::Skipped]
     );
 }
+
+#[test]
+fn all_or_nothing_stops_at_a_limit_but_not_at_another_rejection() {
+    let current = entry(string("v"), 5, None);
+    let request = |reply_bytes_max, second| {
+        let guard = Command::Key(KeyCommand::AllOrNothing { reply_bytes_max });
+        let commands = [guard, Command::String(StringCommand::Get), second];
+        assert_eq!(count_commands(&commands), 2);
+        run_request(&commands, |command| run(command.clone(), &current).0)
+    };
+    let refused = |rejection| [Reply::Rejected(rejection), Reply::Skipped, Reply::Skipped];
+    let wrong_type = Command::Set(SetCommand::Length);
+    let replies = [Reply::Done, Reply::Bytes("v".into()), Reply::Rejected(Rejection::WrongType)];
+    let needed_bytes = replies[1..].iter().map(Reply::memory_bytes).sum::<usize>() as u64;
+    assert_eq!(request(needed_bytes, wrong_type.clone()), replies);
+    assert_eq!(request(needed_bytes - 1, wrong_type), refused(Rejection::ReplyTooLarge));
+    let limit = ENVIRONMENT.value_bytes_max as u64;
+    let too_long = Command::String(StringCommand::SetRange { offset: limit, value: "x".into() });
+    assert_eq!(request(u64::MAX, too_long), refused(Rejection::ValueTooLarge { limit }));
+}

@@ -8,10 +8,12 @@ use super::{CellDot, Cells, Deadline, Total, number};
 use crate::hlc::Hlc;
 use crate::id::{Dot, DotAuthor, InstanceId, RequestId};
 use crate::operation::{
-    Command, Edit, Entry, Environment, Expiry, Kind, Reply, Revision, Value, apply_mergeable, run_request,
+    Command, Edit, Entry, Environment, Expiry, Kind, Reply, Revision, Value, apply_mergeable,
+    is_all_or_nothing, is_refused, run_request,
 };
 use crate::state::{Body, KeyState, Stamp, Version};
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::mem;
@@ -83,12 +85,34 @@ impl KeyState {
     pub fn update<'a>(
         &mut self,
         executor: &Executor,
-        requests: impl IntoIterator<Item = &'a [Command]>,
+        requests: impl IntoIterator<Item = &'a [Command], IntoIter: Clone>,
     ) -> Updated {
-        let mut update = Update::new(self, executor);
-        let run = |commands| run_request(commands, |command| update.execute(command));
-        let replies = requests.into_iter().map(run).collect();
-        update.finish(replies)
+        let requests = requests.into_iter();
+        // A request is undone by starting the batch again without it. Not a copy of the state per request,
+        // since a batch on a large collection can have a hundred, and refusals are rare.
+        let original = requests.clone().any(is_all_or_nothing).then(|| self.clone());
+        let mut undone: BTreeMap<usize, Vec<Reply>> = BTreeMap::new();
+        'batch: loop {
+            let mut update = Update::new(self, executor);
+            let mut all_replies = Vec::new();
+            for (position, commands) in requests.clone().enumerate() {
+                let last_edit = update.edited;
+                let replies = match undone.get(&position) {
+                    Some(replies) => replies.clone(),
+                    None => run_request(commands, |command| update.execute(command)),
+                };
+                if let Some(original) = &original
+                    && is_refused(commands, &replies)
+                    && update.edited != last_edit
+                {
+                    undone.insert(position, replies);
+                    self.clone_from(original);
+                    continue 'batch;
+                }
+                all_replies.push(replies);
+            }
+            return update.finish(all_replies);
+        }
     }
 
     /// Whether a blind put with this stamp can still take its place in the order of this replica's updates:

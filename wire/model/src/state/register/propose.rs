@@ -13,7 +13,9 @@ mod transaction;
 use super::{Backing, Ballot, Proposal, ProposalId, Register};
 use crate::hlc::Hlc;
 use crate::id::RequestId;
-use crate::operation::{Command, Entry, Environment, Reply, Revision, execute_over, run_request};
+use crate::operation::{
+    Command, Entry, Environment, Reply, Revision, execute_over, is_all_or_nothing, is_refused, run_request,
+};
 use crate::pages::{PageRef, PageSizes, Pages};
 use alloc::collections::BTreeSet;
 use alloc::vec;
@@ -178,6 +180,7 @@ impl Batch<'_> {
 
         let can_page = self.paging.sizes.is_some();
         let base = Backing::base(backing, self.paging.pages);
+        let original = is_all_or_nothing(commands).then(|| (entry.clone(), *revision));
         let replies = run_request(commands, |command| {
             // Reads leave the revision unchanged, and would otherwise repeat their random choices.
             self.writer = self.writer.wrapping_add(1);
@@ -189,6 +192,9 @@ impl Batch<'_> {
             *revision = changed.unwrap_or(*revision);
             reply
         });
+        if let Some(original) = original.filter(|_| is_refused(commands, &replies)) {
+            (*entry, *revision) = original;
+        }
         self.faults.extend(base.into_faults());
         replies
     }

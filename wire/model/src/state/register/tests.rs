@@ -5,7 +5,7 @@ mod transactions;
 use super::*;
 use crate::RequestId;
 use crate::merkle::Fingerprint;
-use crate::operation::{Command, Condition, Expiry, ListCommand, Reply, Score};
+use crate::operation::{Command, Condition, Expiry, KeyCommand, ListCommand, Reply, Score, StringCommand};
 use bytes::Bytes;
 
 const NOW_MS: u64 = 1_000_000;
@@ -299,4 +299,18 @@ fn decoder_accepts_only_canonical_encodings() {
             }
         }
     }
+}
+
+#[test]
+fn refused_request_keeps_the_value_and_its_revision() {
+    let proposer = proposer(1, NOW_MS);
+    let mut register = Register::default();
+    run(&mut register, &proposer, request(1, INCREMENT));
+    let before = run(&mut register, &proposer, request(2, Command::Get));
+    let too_long = StringCommand::SetRange { offset: 1 << 20, value: "x".into() };
+    let guard = KeyCommand::AllOrNothing { reply_bytes_max: u64::MAX };
+    let commands = vec![Command::Key(guard), INCREMENT, Command::String(too_long)];
+    let verdict = run(&mut register, &proposer, Request { commands, ..request(3, INCREMENT) });
+    assert!(matches!(verdict, Verdict::Replied(replies) if matches!(replies[0], Reply::Rejected(_))));
+    assert_eq!(run(&mut register, &proposer, request(4, Command::Get)), before);
 }

@@ -1,7 +1,7 @@
 //! Commands on plain versions, and plain puts, gets and tokens on keys with cells.
 
 use super::{MAC_KEY, bytes, heal, items, key, replicas, replicas_after};
-use crate::operation::Reply;
+use crate::operation::{Command, KeyCommand, Reply, StringCommand};
 use crate::state::{Body, SIBLING_BYTES_MAX, Supersedes, Write};
 use crate::token::BadToken;
 use crate::{Hlc, KeyspaceId, RequestId, Token};
@@ -126,4 +126,22 @@ fn sweep_that_removes_no_cell_still_changes_the_digest() {
     b.merge(&a.state);
     b.state.raise_watermark_to(Hlc::from_ms(20));
     assert!(a.state.digest() != b.state.digest() && !a.state.has_same_cells(&b.state));
+}
+
+#[test]
+fn refused_request_leaves_no_trace_in_its_batch() {
+    let increment = Command::String(StringCommand::Increment(1));
+    let guard = Command::Key(KeyCommand::AllOrNothing { reply_bytes_max: u64::MAX });
+    let too_long = Command::String(StringCommand::SetRange { offset: 1 << 20, value: "x".into() });
+    let accepted = vec![guard.clone(), increment.clone()];
+    let refused = vec![guard, Command::Key(KeyCommand::Delete), increment, too_long];
+    let [mut replica] = replicas();
+    let mut control = replica.clone();
+    let batch = [accepted.clone(), refused.clone(), refused.clone(), accepted.clone()];
+    let replies = replica.update(10, &batch).replies;
+    assert!(matches!(replies[1][..], [Reply::Rejected(_), Reply::Skipped, Reply::Skipped, Reply::Skipped]));
+    assert_eq!(replies[3], [Reply::Done, Reply::Integer(2)]);
+    control.update(10, &[accepted.clone(), accepted]);
+    assert_eq!(replica.state, control.state);
+    assert!(!replica.update(11, &[refused]).is_changed());
 }
