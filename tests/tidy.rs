@@ -15,14 +15,18 @@ use std::process::Command;
 use tidy::imports;
 
 /// Each workspace crate, and the workspace crates that it may depend on.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 22] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 23] = [
     ("anser-model", &[]),
     ("anser-proto", &["anser-model"]),
     ("anser-quic", &["anser-model", "anser-proto"]),
     ("anser-client", &["anser-model", "anser-proto", "anser-quic"]),
     ("anser-resp", &["anser-model"]),
-    ("anser-script", &["anser-model", "anser-resp"]),
-    ("anser-gateway", &["anser-model", "anser-proto", "anser-quic", "anser-resp", "anser-script"]),
+    ("anser-workspace", &["anser-model", "anser-resp"]),
+    ("anser-script", &["anser-model", "anser-resp", "anser-workspace"]),
+    (
+        "anser-gateway",
+        &["anser-model", "anser-proto", "anser-quic", "anser-resp", "anser-script", "anser-workspace"],
+    ),
     ("anser-machine", &["anser-model", "anser-proto"]),
     ("anser-storage", &["anser-model", "anser-machine"]),
     ("anser-membership", &["anser-model", "anser-proto", "anser-machine", "anser-storage"]),

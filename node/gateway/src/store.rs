@@ -131,6 +131,11 @@ impl Store {
         keyspace.is_linearizable && self.0.exchange.node.cluster_version().supports(Capability::Pages)
     }
 
+    /// Whether replicas can undo a request that meets a limit.
+    pub(crate) fn can_undo(&self) -> bool {
+        self.0.exchange.node.cluster_version().supports(Capability::AllOrNothing)
+    }
+
     /// The gateway's metrics.
     pub fn metrics(&self) -> &Metrics {
         &self.0.metrics

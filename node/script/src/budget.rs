@@ -3,10 +3,9 @@
 //! Invariant: between two checks a script does at most [`HOOK_INSTRUCTIONS`] operations, each in time that
 //! its memory limit bounds. Once a run is stopped every check fails, so `pcall` cannot continue it.
 
-use crate::replay::Diverged;
-use anser_model::Key;
-use anser_model::operation::Command;
-use anser_resp::ErrorClass;
+use crate::cache::SOURCE_BYTES_MAX;
+use anser_resp::ErrorReply;
+use anser_workspace::Halt;
 use mlua::Lua;
 use std::cell::{Cell, OnceCell};
 use std::time::{Duration, Instant};
@@ -22,6 +21,8 @@ pub struct Limits {
     pub memory_bytes_max: usize,
     /// The number of Lua instructions and pattern matching steps.
     pub instructions_max: u64,
+    /// The memory of the published messages.
+    pub published_bytes_max: usize,
     /// The running time.
     pub time_max: Duration,
     /// The running time after which a run counts as long. Only a few long runs execute at a time.
@@ -33,62 +34,60 @@ impl Default for Limits {
         Limits {
             memory_bytes_max: 32 << 20,
             instructions_max: 50_000_000,
+            published_bytes_max: 4 << 20,
             time_max: Duration::from_secs(1),
             short_time_max: Duration::from_millis(10),
         }
     }
 }
 
-/// The reason why a run was stopped.
+/// The reason why a run was stopped. It has no effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Stop {
+pub enum Stop {
+    /// The script's text is too long.
+    #[error("the script exceeds {} KiB; pass its data as arguments", SOURCE_BYTES_MAX >> 10)]
+    Source,
+    /// See [`Limits::time_max`].
     #[error("the script ran for more than {} ms; do less work per call", .0.as_millis())]
     Time(Duration),
+    /// See [`Limits::instructions_max`].
     #[error("the script executed more than {0} instructions; do less work per call")]
     Instructions(u64),
+    /// See [`Limits::memory_bytes_max`].
     #[error("the script needs more than {} MiB of memory; process less data per call", .0 >> 20)]
     Memory(usize),
+    /// See [`Limits::published_bytes_max`].
     #[error("the script publishes more than {} MiB; publish less per call", .0 >> 20)]
     Published(usize),
-    #[error("a command of the script returns more than {} MiB; read fewer keys per call", .0 >> 20)]
-    Replies(usize),
-    #[error(
-        "the script made more than {count} writes, or wrote more than {bytes} bytes; combine or split them"
-    )]
-    Writes { count: usize, bytes: usize },
-    #[error(
-        "a script that uses a key besides KEYS[1] must declare it in MULTI, and needs a linearizable keyspace; \
-         pass every key in KEYS or, if the keyspace is available, use one from `anser keyspace create NAME \
-         --mode linearizable`"
-    )]
-    OtherKey(Key),
-    /// The caller must stage this command, and repeat the run.
-    #[error("the script reached a large collection")]
-    Unstaged(Box<(Key, Command)>),
-    #[error(transparent)]
-    Diverged(#[from] Diverged),
+    /// A library function has met a limit that it lacks in Redis.
+    #[error("the script exceeds the limit of {limit} {unit}")]
+    Library {
+        /// The limit.
+        limit: usize,
+        /// The things that it counts.
+        unit: &'static str,
+    },
+    /// The script needs a library or a function of Redis that is missing here.
+    #[error("{0} is not supported in scripts; see the manual for the available libraries")]
+    MissingLibrary(String),
+    /// The script needs a command of Redis that is missing here, and whose error this is.
+    #[error("{0}")]
+    MissingCommand(ErrorReply),
+    /// The script has called a command such as `KEYS`.
     #[error("a script cannot run a command on all keys; pass the keys as arguments")]
     AllKeys,
-    /// The scheduler ended a long run, and decides whether to repeat it.
+    /// The workspace has halted.
+    #[error("a command of the script cannot run")]
+    Halted(Halt),
+    /// The node has no capacity for the run.
+    #[error("too many scripts are running on this node; retry later")]
+    Busy,
+    /// The interpreter did not start, or has panicked.
+    #[error("the interpreter failed: {0}; please report this bug")]
+    Failed(String),
+    /// The scheduler ended a long run, and decides whether to repeat it. No caller gets this.
     #[error("the script was interrupted")]
     Interrupted,
-}
-
-impl Stop {
-    /// The class of the run's error reply.
-    pub(crate) fn class(&self) -> ErrorClass {
-        match self {
-            Stop::Time(_)
-            | Stop::Instructions(_)
-            | Stop::Memory(_)
-            | Stop::Published(_)
-            | Stop::Replies(_)
-            | Stop::Writes { .. } => ErrorClass::Limit,
-            Stop::OtherKey(_) => ErrorClass::NotLinearizable,
-            Stop::AllKeys => ErrorClass::Unsupported,
-            Stop::Unstaged(_) | Stop::Diverged(_) | Stop::Interrupted => ErrorClass::Other,
-        }
-    }
 }
 
 /// The remaining resources of the current run.

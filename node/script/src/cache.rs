@@ -2,7 +2,7 @@
 //!
 //! The cache evicts the least recently used script. Clients send a script again after `NOSCRIPT`.
 
-use anser_resp::{ErrorClass, Frame};
+use anser_resp::Frame;
 use bytes::Bytes;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use std::collections::HashMap;
@@ -29,13 +29,6 @@ pub struct Script {
 
 impl Script {
     pub(crate) fn new(source: &[u8]) -> Result<Script, Frame> {
-        if source.len() > SOURCE_BYTES_MAX {
-            let limit = SOURCE_BYTES_MAX >> 10;
-            return Err(Frame::error_of(
-                ErrorClass::Limit,
-                format!("ERR the script exceeds {limit} KiB; pass its data as arguments"),
-            ));
-        }
         let mut script = Script {
             sha: sha1_hex(source).into(),
             body: Bytes::copy_from_slice(source),

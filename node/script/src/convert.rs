@@ -2,9 +2,9 @@
 //!
 //! Tables are read without their metatables, so a conversion never runs the script's code.
 
-use crate::budget;
+use crate::budget::{self, Stop};
 use anser_model::operation::Score;
-use anser_resp::{Frame, Protocol};
+use anser_resp::{Frame, Protocol, Scripted};
 use bytes::Bytes;
 use mlua::{IntoLua, Lua, LuaString, Table, Value};
 
@@ -48,6 +48,7 @@ pub(crate) fn to_lua(lua: &Lua, frame: Frame, protocol: Protocol) -> mlua::Resul
         Frame::Double(_) | Frame::Set(_) | Frame::Map(_) | Frame::Pairs(_) if protocol == Protocol::Resp2 => {
             convert(frame.into_resp2())
         }
+        Frame::Scripted(_) => unreachable!("no command has such a reply"),
         Frame::Double(score) => tagged(lua, "double", score.get()),
         Frame::Pairs(pairs) => {
             array(pairs.into_iter().map(|pair| Frame::Array(<[_; 2]>::from(pair).into())).collect())
@@ -76,9 +77,9 @@ fn dictionary(lua: &Lua, pairs: impl Iterator<Item = mlua::Result<(Value, Value)
     Ok(table)
 }
 
-/// The reply for a script's result.
-pub(crate) fn to_frame(lua: &Lua, value: &Value) -> mlua::Result<Frame> {
-    ReplyBuilder { lua, bytes: 0 }.frame(value, DEPTH_MAX)
+/// The reply for the result of a script that has chosen `protocol`.
+pub(crate) fn to_frame(lua: &Lua, value: &Value, protocol: Protocol) -> mlua::Result<Frame> {
+    ReplyBuilder { lua, protocol, bytes: 0 }.frame(value, DEPTH_MAX)
 }
 
 /// The value of a Lua number. `mlua` presents whole numbers as integers.
@@ -89,6 +90,7 @@ pub(crate) fn number(value: &Value) -> Option<f64> {
 /// Counts a reply's size, which shared tables and strings can make far larger than the heap.
 struct ReplyBuilder<'a> {
     lua: &'a Lua,
+    protocol: Protocol,
     bytes: usize,
 }
 
@@ -97,8 +99,12 @@ impl ReplyBuilder<'_> {
         self.reserve(size_of::<Frame>())?;
         Ok(match value {
             Value::String(string) => Frame::Bulk(self.copy(string)?),
+            Value::Boolean(flag) if self.protocol == Protocol::Resp3 => Scripted::Boolean(*flag).into(),
             Value::Boolean(true) => Frame::Integer(1),
-            Value::Table(_) if depth == 0 => Frame::error("ERR reached lua stack limit"),
+            Value::Table(_) if depth == 0 => {
+                let reason = Stop::Library { limit: DEPTH_MAX, unit: "nested tables in its result" };
+                return Err(budget::stop(self.lua, reason));
+            }
             Value::Table(table) => self.table(table, depth - 1)?,
             other => number(other).map_or(Frame::Null, |number| Frame::Integer(number as i64)),
         })
@@ -112,15 +118,16 @@ impl ReplyBuilder<'_> {
             return self.copy(&text).map(Frame::Simple);
         }
         if let Some(number) = number(&table.raw_get("double")?) {
-            return Ok(Score::new(number).map_or(Frame::bulk("nan"), Frame::Double));
+            return Ok(Score::new(number).map_or_else(|| Scripted::NotANumber.into(), Frame::Double));
         }
         if let Value::String(digits) = table.raw_get("big_number")? {
-            return self.copy(&digits).map(Frame::Bulk);
+            return self.copy(&digits).map(|digits| Scripted::big_number(&digits).into());
         }
         if let Value::Table(verbatim) = table.raw_get("verbatim_string")?
+            && let Value::String(format) = verbatim.raw_get("format")?
             && let Value::String(text) = verbatim.raw_get("string")?
         {
-            return self.copy(&text).map(Frame::Verbatim);
+            return Ok(Scripted::verbatim(&format.as_bytes(), self.copy(&text)?).into());
         }
         if let Value::Table(map) = table.raw_get("map")? {
             let pairs = map.pairs().map(|pair| {

@@ -9,6 +9,8 @@
 mod decoder;
 mod encoder;
 
+use crate::budget::{self, Stop};
+
 pub(crate) use decoder::decode;
 pub(crate) use encoder::encode;
 
@@ -17,6 +19,14 @@ pub(crate) use encoder::encode;
 const DEPTH_MAX: usize = 1000;
 /// The most significant digits that a script can ask for.
 pub(crate) const DIGITS_MAX: usize = 14;
+
+/// Stops the run beyond [`DEPTH_MAX`].
+fn check_depth(lua: &mlua::Lua, depth: usize) -> mlua::Result<()> {
+    if depth > DEPTH_MAX {
+        return Err(budget::stop(lua, Stop::Library { limit: DEPTH_MAX, unit: "levels of JSON" }));
+    }
+    Ok(())
+}
 
 /// The options that a script can change. The defaults are those of Redis.
 #[derive(Clone, Copy, Debug)]

@@ -1,8 +1,8 @@
 //! Lua 5.1 scripts, in a sandbox.
 //!
-//! A run is a pure function: it executes the script's commands on copies of its keys, and returns the
-//! reply and the writes. The caller sends the writes on the condition that the keys are unchanged. A run can
-//! therefore be stopped or repeated at any point. It stops at a key of which it has no copy.
+//! A run is a pure function: it executes the script's commands in a fork of a
+//! [`Workspace`](anser_workspace::Workspace), and returns the reply and that fork. A run can therefore be
+//! stopped or repeated at any point.
 //!
 //! Invariant: every run ends within its [`Limits`], and leaves nothing that another run can observe.
 //! Deliberately absent: commands on all keys, coroutines, and any way to load code.
@@ -14,20 +14,27 @@ mod invocation;
 mod json;
 mod library;
 mod pool;
-mod replay;
 mod sandbox;
 mod session;
 
-pub use budget::Limits;
+pub use budget::{Limits, Stop};
 pub use cache::{CACHED_BYTES_MAX, CACHED_MAX, SOURCE_BYTES_MAX, Script};
-pub use invocation::{Copies, Invocation, KeyChange, Outcome, ServerInfo, WRITES_MAX, replayable};
-pub use replay::{Diverged, Replay, Replays};
+pub use invocation::{Invocation, Outcome, ServerInfo};
 
 use anser_resp::Frame;
 use bytes::Bytes;
 use cache::Cache;
-use pool::{Pool, Task};
+use pool::Pool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Why a script was not cached.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LoadError {
+    /// Redis rejects the script too, with this reply.
+    Invalid(Frame),
+    /// It has met a limit.
+    Stopped(Stop),
+}
 
 /// A node's script cache and script threads. Clones share both, and the threads end with the last clone.
 #[derive(Clone)]
@@ -42,15 +49,18 @@ impl Scripts {
         Scripts { cache: Arc::default(), pool: Arc::new(Pool::new(limits)) }
     }
 
-    /// Compiles and caches a script, unless it is cached. The error is the reply for the client.
-    pub async fn load(&self, source: Bytes) -> Result<Script, Frame> {
-        let script = Script::new(&source)?;
+    /// Compiles and caches a script, unless it is cached.
+    pub async fn load(&self, source: Bytes) -> Result<Script, LoadError> {
+        if source.len() > SOURCE_BYTES_MAX {
+            return Err(LoadError::Stopped(Stop::Source));
+        }
+        let script = Script::new(&source).map_err(LoadError::Invalid)?;
         if let Ok(cached) = self.get(&script.sha()) {
             return Ok(cached);
         }
-        let outcome = self.pool.execute(Task::Compile(script.clone())).await;
-        if outcome.reply.is_error() {
-            return Err(outcome.reply);
+        let reply = self.pool.compile(script.clone()).await.map_err(LoadError::Stopped)?;
+        if reply.is_error() {
+            return Err(LoadError::Invalid(reply));
         }
         self.cache().insert(script.clone());
         Ok(script)
@@ -72,8 +82,8 @@ impl Scripts {
     }
 
     /// Runs a script on another thread. Dropping the future stops the run.
-    pub async fn run(&self, invocation: Invocation) -> Outcome {
-        self.pool.execute(Task::Run(Box::new(invocation))).await
+    pub async fn run(&self, invocation: Invocation) -> Result<Outcome, Stop> {
+        self.pool.run(invocation).await
     }
 
     fn cache(&self) -> MutexGuard<'_, Cache> {

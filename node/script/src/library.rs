@@ -8,7 +8,8 @@ mod pattern;
 mod redis;
 mod string;
 
-use crate::session::Session;
+use crate::budget::{self, Stop};
+use crate::session::{Missing, Session};
 use mlua::{AppDataRefMut, Error, Lua, Table};
 
 /// A table of libraries by name, which `sandbox.lua` completes.
@@ -19,7 +20,21 @@ pub(crate) fn create(lua: &Lua) -> mlua::Result<Table> {
         ("math", math(lua)?),
         ("cjson", json::create(lua)?),
         ("bit", bit::create(lua)?),
+        ("refuse", refusals(lua)?),
     ])
+}
+
+/// The functions with which `sandbox.lua` raises the errors that Redis lacks.
+fn refusals(lua: &Lua) -> mlua::Result<Table> {
+    let library = lua.create_function(|lua, name: String| -> mlua::Result<()> {
+        let reason = Stop::MissingLibrary(name);
+        let has_written = session(lua)?.has_written;
+        Err(if has_written { budget::stop(lua, reason) } else { Error::external(Missing(reason)) })
+    })?;
+    let unpack = lua.create_function(|lua, limit: usize| -> mlua::Result<()> {
+        Err(budget::stop(lua, Stop::Library { limit, unit: "results of `unpack`" }))
+    })?;
+    lua.create_table_from([("library", library), ("unpack", unpack)])
 }
 
 /// Not the native random numbers, since the whole process shares their state.
@@ -40,6 +55,6 @@ fn math(lua: &Lua) -> mlua::Result<Table> {
     lua.create_table_from([("random", random), ("randomseed", seed)])
 }
 
-fn session(lua: &Lua) -> mlua::Result<AppDataRefMut<'_, Session>> {
+pub(crate) fn session(lua: &Lua) -> mlua::Result<AppDataRefMut<'_, Session>> {
     lua.app_data_mut().ok_or_else(|| Error::runtime("no script is running"))
 }

@@ -8,8 +8,7 @@ use crate::budget::{Budget, Limits, Stop};
 use crate::cache::Script;
 use crate::invocation::{Invocation, Outcome};
 use crate::sandbox::Sandbox;
-use anser_model::operation::Entry;
-use anser_resp::{ErrorClass, Frame};
+use anser_resp::Frame;
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -29,30 +28,20 @@ const WAITING_LONG_MAX: usize = 256;
 /// Lua nests at most 200 native calls, each of which may match a pattern. Unused pages cost no memory.
 const STACK_BYTES: usize = 16 << 20;
 
-pub(crate) enum Task {
-    /// The reply is `OK` or the compiler's error.
+enum Task {
     Compile(Script),
     Run(Box<Invocation>),
 }
 
-impl Task {
-    fn entry(&self) -> Option<Entry> {
-        match self {
-            Task::Compile(_) => None,
-            Task::Run(invocation) => invocation.entry.clone(),
-        }
-    }
-
-    /// The outcome of a run that has no effect.
-    fn failed(&self, class: ErrorClass, reason: impl std::fmt::Display) -> Outcome {
-        let reply = Frame::error_of(class, format!("ERR {reason} (the script wrote nothing)"));
-        Outcome::unchanged(reply, self.entry())
-    }
+/// The result of a [`Task`] of the same kind.
+enum Product {
+    Compiled(Frame),
+    Ran(Box<Outcome>),
 }
 
 struct Job {
-    task: Arc<Task>,
-    outcome: oneshot::Sender<Outcome>,
+    task: Task,
+    outcome: oneshot::Sender<Result<Product, Stop>>,
     interruptions: u32,
 }
 
@@ -98,12 +87,25 @@ impl Pool {
         Pool(Arc::new(Shared { limits, queues: Mutex::default(), has_work: Condvar::new() }))
     }
 
-    pub(crate) async fn execute(&self, task: Task) -> Outcome {
-        let task = Arc::new(task);
+    /// Returns `OK` or the compiler's error.
+    pub(crate) async fn compile(&self, script: Script) -> Result<Frame, Stop> {
+        match self.execute(Task::Compile(script)).await? {
+            Product::Compiled(reply) => Ok(reply),
+            Product::Ran(_) => unreachable!("the script was only compiled"),
+        }
+    }
+
+    pub(crate) async fn run(&self, invocation: Invocation) -> Result<Outcome, Stop> {
+        match self.execute(Task::Run(Box::new(invocation))).await? {
+            Product::Ran(outcome) => Ok(*outcome),
+            Product::Compiled(_) => unreachable!("the script was run"),
+        }
+    }
+
+    async fn execute(&self, task: Task) -> Result<Product, Stop> {
         let (outcome, receiver) = oneshot::channel();
-        self.submit(Job { task: task.clone(), outcome, interruptions: 0 });
-        let reason = "too many scripts are running on this node; retry later";
-        receiver.await.unwrap_or_else(|_| task.failed(ErrorClass::Unavailable, reason))
+        self.submit(Job { task, outcome, interruptions: 0 });
+        receiver.await.unwrap_or(Err(Stop::Busy))
     }
 
     /// Drops the job if there is no capacity.
@@ -146,17 +148,19 @@ impl Shared {
     fn work(self: Arc<Self>) {
         let mut sandbox = None;
         while let Some(running) = self.next().map(Rc::new) {
-            let outcome =
-                if running.job.outcome.is_closed() { None } else { self.attempt(&running, &mut sandbox) };
+            let outcome = match running.job.outcome.is_closed() {
+                true => Err(Stop::Interrupted),
+                false => self.attempt(&running, &mut sandbox),
+            };
             let mut queues = self.queues();
             queues.long_runs -= usize::from(running.is_long.get());
             let Some(Running { job, .. }) = Rc::into_inner(running) else { continue };
-            if let Some(outcome) = outcome {
+            if matches!(outcome, Err(Stop::Interrupted)) {
+                queues.repeat(job);
+            } else {
                 drop(queues);
                 // The client may have disconnected.
                 let _ = job.outcome.send(outcome);
-            } else {
-                queues.repeat(job);
             }
         }
     }
@@ -182,8 +186,12 @@ impl Shared {
         None
     }
 
-    /// `None` if the run was interrupted. `sandbox` keeps the interpreter between runs while it is reusable.
-    fn attempt(self: &Arc<Self>, running: &Rc<Running>, sandbox: &mut Option<Sandbox>) -> Option<Outcome> {
+    /// `sandbox` keeps the interpreter between runs while it is reusable.
+    fn attempt(
+        self: &Arc<Self>,
+        running: &Rc<Running>,
+        sandbox: &mut Option<Sandbox>,
+    ) -> Result<Product, Stop> {
         let shared = self.clone();
         let this = running.clone();
         let task = &running.job.task;
@@ -194,25 +202,17 @@ impl Shared {
         let result = catch_unwind(AssertUnwindSafe(|| {
             let mut current = sandbox.take().map_or_else(|| Sandbox::new(&self.limits), Ok)?;
             let budget = Budget::new(self.limits, may_continue);
-            let result = match &**task {
-                Task::Compile(script) => current.check(script, budget),
-                Task::Run(invocation) => current.run(invocation, budget),
+            let result = match task {
+                Task::Compile(script) => current.check(script, budget).map(Product::Compiled),
+                Task::Run(invocation) => current.run(invocation, budget).map(Box::new).map(Product::Ran),
             };
             *sandbox = Some(current).filter(Sandbox::is_reusable);
             mlua::Result::Ok(result)
         }));
         match result {
-            Ok(Ok(Ok(outcome))) => Some(outcome),
-            Ok(Ok(Err(Stop::Interrupted))) => None,
-            Ok(Ok(Err(ref stop @ Stop::OtherKey(ref key)))) => {
-                Some(Outcome { missing: Some(key.clone()), ..task.failed(stop.class(), stop) })
-            }
-            Ok(Ok(Err(ref stop @ Stop::Unstaged(ref call)))) => {
-                Some(Outcome { unstaged: Some((**call).clone()), ..task.failed(stop.class(), stop) })
-            }
-            Ok(Ok(Err(stop))) => Some(task.failed(stop.class(), stop)),
-            Ok(Err(error)) => Some(task.failed(ErrorClass::Other, format_args!("cannot start Lua: {error}"))),
-            Err(_) => Some(task.failed(ErrorClass::Other, "the interpreter failed; please report this bug")),
+            Ok(Ok(result)) => result,
+            Ok(Err(error)) => Err(Stop::Failed(error.to_string())),
+            Err(_) => Err(Stop::Failed("it has panicked".to_owned())),
         }
     }
 }

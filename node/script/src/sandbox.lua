@@ -6,10 +6,13 @@
 local native, caught, locate = ...
 local error, rawget, rawset, select, type = error, rawget, rawset, select, type
 local tonumber, tostring = tonumber, tostring
+local refuse = native.refuse
 local native_pcall, native_xpcall, native_unpack, native_sort = pcall, xpcall, unpack, table.sort
 
 local READ_ONLY = "Attempt to modify a readonly table"
 local RESULTS_MAX = 7000
+-- From this number on, Redis fails too.
+local REDIS_RESULTS_LIMIT = 8000
 local is_view = {}
 
 local function view(content)
@@ -75,7 +78,9 @@ end
 function globals.unpack(list, first, last)
   check_table(list, "unpack")
   first, last = index(first, 1), index(last, #list)
-  if last - first >= RESULTS_MAX then error("too many results to unpack", 2) end
+  local count = last - first + 1
+  if count >= REDIS_RESULTS_LIMIT then error("too many results to unpack", 2) end
+  if count > RESULTS_MAX then refuse.unpack(RESULTS_MAX) end
   return native_unpack(list, first, last)
 end
 
@@ -112,6 +117,8 @@ function tables.remove(list, position)
   return removed
 end
 
+function tables.setn() error("'setn' is obsolete", 2) end
+
 local function is_less(left, right) return left < right end
 
 -- With a comparison function, every step of the sort is a call.
@@ -132,6 +139,10 @@ function strings.gmatch(subject, pattern)
   return function() return advance(next_match(subject, pattern, start)) end
 end
 
+strings.gfind = strings.gmatch
+
+function strings.dump() refuse.library("string.dump") end
+
 -- Methods of strings must not reach the native library.
 local string_metatable = getmetatable("")
 string_metatable.__index, string_metatable.__metatable = strings, false
@@ -144,8 +155,12 @@ globals.math = view(pick(math, [[
 globals.redis, globals.cjson, globals.bit = view(native.redis), view(native.cjson), view(native.bit)
 globals._G = view(globals)
 
+-- The globals that only Redis has.
+local is_missing = { cmsgpack = true, coroutine = true, gcinfo = true, load = true, loadstring = true, struct = true }
+
 setmetatable(globals, {
   __index = function(_, name)
+    if is_missing[name] then refuse.library(name) end
     error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
   end,
 })

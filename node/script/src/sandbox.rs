@@ -7,7 +7,7 @@
 use crate::budget::{self, Budget, HOOK_INSTRUCTIONS, Limits, Stop};
 use crate::cache::Script;
 use crate::invocation::{Invocation, Outcome};
-use crate::session::{CommandError, Session};
+use crate::session::{CommandError, Missing, Session};
 use crate::{convert, library};
 use anser_resp::{ErrorClass, Frame};
 use bytes::Bytes;
@@ -63,19 +63,19 @@ impl Sandbox {
     }
 
     /// Compiles a script. The reply is `OK` or the compiler's error.
-    pub(crate) fn check(&mut self, script: &Script, budget: Budget) -> Result<Outcome, Stop> {
-        let reply = self.within(budget, |sandbox| {
+    pub(crate) fn check(&mut self, script: &Script, budget: Budget) -> Result<Frame, Stop> {
+        self.within(budget, |sandbox| {
             let failed = |error| format!("ERR Error compiling script (new function): {}", describe(&error));
             Ok(sandbox.compile(script).map_or_else(|error| Frame::error(failed(error)), |_| Frame::OK))
-        })?;
-        Ok(Outcome::unchanged(reply, None))
+        })
     }
 
     pub(crate) fn run(&mut self, invocation: &Invocation, budget: Budget) -> Result<Outcome, Stop> {
-        self.lua.set_app_data(Session::new(invocation));
+        self.lua.set_app_data(Session::new(invocation, &self.limits));
         let reply = self.within(budget, |sandbox| sandbox.call(invocation));
         self.lua.remove_app_data::<ErrorLine>();
-        let session = self.lua.remove_app_data::<Session>().unwrap_or_else(|| Session::new(invocation));
+        let session = self.lua.remove_app_data::<Session>();
+        let session = session.ok_or_else(|| Stop::Failed("the run has lost its state".to_owned()))?;
         Ok(session.finish(reply?))
     }
 
@@ -97,12 +97,17 @@ impl Sandbox {
     fn call(&mut self, invocation: &Invocation) -> mlua::Result<Frame> {
         let function = self.compile(&invocation.script)?;
         let lua = &self.lua;
-        let keys =
-            convert::sequence(lua, invocation.keys.iter().map(|key| lua.create_string(key.as_bytes())))?;
+        let keys = convert::sequence(lua, invocation.keys.iter().map(|key| lua.create_string(key)))?;
         let arguments = convert::sequence(lua, invocation.arguments.iter().map(|it| lua.create_string(it)))?;
         let (is_success, result): (bool, Value) = self.runner.call((function, keys, arguments))?;
         if is_success {
-            return convert::to_frame(lua, &result);
+            let protocol = library::session(lua)?.protocol;
+            return convert::to_frame(lua, &result, protocol);
+        }
+        if let Value::Error(error) = &result
+            && let Some(Missing(reason)) = error.downcast_ref()
+        {
+            return Err(budget::stop(lua, reason.clone()));
         }
         let command_class = match &result {
             Value::Error(error) => error.downcast_ref::<CommandError>().map(|error| error.0.class),

@@ -1,30 +1,46 @@
-//! The commands of one run: `redis.call` on copies of its keys.
+//! The commands of one run: `redis.call` in its workspace.
+//!
+//! Invariant (I-64): a script never sees an error that Redis lacks. The exception is a missing command or
+//! library before its first write, so that a script can detect features.
 
-use crate::budget::Stop;
-use crate::invocation::{Copies, Invocation, KeyChange, Outcome, ServerInfo, WRITES_MAX, replayable};
+use crate::budget::{Limits, Stop};
+use crate::invocation::{Invocation, Outcome, ServerInfo};
 use crate::json;
-use crate::replay::Replays;
-use anser_model::Key;
-use anser_model::operation::{
-    Command, Environment, MERGED_BYTES_MAX, Reply, Revision, execute, is_absent_delete,
-};
 use anser_model::ring::Permission;
-use anser_resp::{Action, ConnectionAction, ErrorClass, ErrorReply, Frame, Pop, Protocol, Publication};
+use anser_resp::{Action, ConnectionAction, ErrorClass, ErrorReply, Frame, Protocol, Publication, Spec};
+use anser_workspace::{Refusal, Step, Workspace};
 use bytes::Bytes;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Maximum size of the replies to the parts of one command, which may name the script's key many times.
-const PARTS_BYTES_MAX: usize = 32 << 20;
-/// Maximum memory of the messages that one run publishes.
-const PUBLISHED_BYTES_MAX: usize = 4 << 20;
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
+const UNKNOWN_COMMAND: &str = "ERR Unknown Redis command called from script";
+const WRONG_ARITY: &str = "ERR Wrong number of args calling Redis command from script";
 
 /// The error reply of a command, with its code, as `redis.call` raises it.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", String::from_utf8_lossy(.0))]
 pub(crate) struct CommandError(pub(crate) ErrorReply);
+
+/// The error of a missing command or library. It stops the run, unless the script catches it.
+#[derive(Debug)]
+pub(crate) struct Missing(pub(crate) Stop);
+
+impl std::error::Error for Missing {}
+
+impl std::fmt::Display for Missing {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "ERR {}", self.0)
+    }
+}
+
+/// The result of a request that does not stop the run.
+pub(crate) enum Called {
+    /// Its reply, which may be an error.
+    Replied(Frame),
+    /// The error of a command that only Redis has.
+    Missing(ErrorReply),
+}
 
 /// The state of a run outside the Lua heap.
 pub(crate) struct Session {
@@ -36,99 +52,91 @@ pub(crate) struct Session {
     pub(crate) logged: usize,
     /// The settings of `cjson`.
     pub(crate) json: json::Settings,
-    /// The last refusal of a command.
-    pub(crate) last_refusal: Option<ErrorReply>,
+    /// Whether a write command or `PUBLISH` has succeeded, even if it changed nothing.
+    pub(crate) has_written: bool,
+    /// The last refusal that the script could catch.
+    last_refusal: Option<ErrorReply>,
     publications: Vec<Publication>,
     published_bytes: usize,
+    published_bytes_max: usize,
     permission: Permission,
     server: Arc<dyn ServerInfo>,
-    key: Option<Key>,
-    /// The keys that commands may use, besides `key`.
-    others: Arc<Copies>,
-    replays: Replays,
-    /// The state of `key`, and of the other keys that were used.
-    changes: BTreeMap<Key, KeyChange>,
-    environment: Environment,
+    workspace: Workspace,
     is_read_only: bool,
-    written_bytes: usize,
 }
 
 impl Session {
-    pub(crate) fn new(invocation: &Invocation) -> Session {
-        let key = invocation.keys.first().cloned();
-        let copied = key.clone().filter(|key| !invocation.replays.contains_key(key));
-        let first = KeyChange { writes: Vec::new(), entry: invocation.entry.clone() };
+    pub(crate) fn new(invocation: &Invocation, limits: &Limits) -> Session {
         Session {
             protocol: Protocol::Resp2,
             // A run that is repeated with one more key must choose the same keys again.
-            random: fastrand::Rng::with_seed(invocation.environment.writer),
+            random: fastrand::Rng::with_seed(invocation.workspace.seed()),
             logged: 0,
             json: json::Settings::default(),
+            has_written: false,
             last_refusal: None,
             publications: Vec::new(),
             published_bytes: 0,
+            published_bytes_max: limits.published_bytes_max,
             permission: invocation.permission,
             server: Arc::clone(&invocation.server),
-            changes: copied.map(|key| (key, first)).into_iter().collect(),
-            key,
-            others: Arc::clone(&invocation.others),
-            replays: invocation.replays.clone(),
-            environment: invocation.environment,
+            workspace: invocation.workspace.clone(),
             is_read_only: invocation.is_read_only || invocation.script.is_read_only,
-            written_bytes: 0,
         }
     }
 
-    pub(crate) fn finish(mut self, reply: Frame) -> Outcome {
-        let KeyChange { writes, entry } =
-            self.key.and_then(|key| self.changes.remove(&key)).unwrap_or_default();
+    pub(crate) fn finish(self, reply: Frame) -> Outcome {
         let caught = self.last_refusal.filter(|_| !reply.is_refusal());
-        Outcome {
-            reply,
-            publications: self.publications,
-            caught,
-            writes,
-            entry,
-            others: self.changes,
-            missing: None,
-            unstaged: None,
-            replays: Some(self.replays),
+        Outcome { reply, publications: self.publications, caught, workspace: self.workspace }
+    }
+
+    /// Executes a request.
+    pub(crate) fn call(&mut self, arguments: &[Bytes]) -> Result<Called, Stop> {
+        let called = match anser_resp::lookup(arguments) {
+            Ok(spec) if spec.is_missing_in_script() => Called::Missing(missing_in_script(spec)),
+            Ok(spec) => Called::Replied(self.execute(spec, arguments)?),
+            Err(Frame::Error(error)) => lookup_failed(error),
+            Err(other) => Called::Replied(other),
+        };
+        if let Called::Replied(Frame::Error(error)) | Called::Missing(error) = &called
+            && error.class.is_refusal()
+        {
+            self.last_refusal = Some(error.clone());
+        }
+        match called {
+            Called::Missing(error) if self.has_written => Err(Stop::MissingCommand(error)),
+            called => Ok(called),
         }
     }
 
-    /// Executes a request. The script can handle an error reply, but not a [`Stop`].
-    pub(crate) fn call(&mut self, arguments: &[Bytes]) -> Result<Frame, Stop> {
-        match self.parse(arguments) {
-            Ok(Action::Reply(frame)) | Err(frame) => Ok(frame),
-            Ok(Action::Key { key, command, render }) => Ok(render.frame(self.execute(&key, command)?)),
-            Ok(Action::Keys { parts, combine }) => {
-                let mut execute = self.parts();
-                let replies = parts.into_iter().map(|(key, command)| execute(&key, command));
-                Ok(combine.frame(replies.collect::<Result<_, _>>()?))
+    fn execute(&mut self, spec: &Spec, arguments: &[Bytes]) -> Result<Frame, Stop> {
+        if self.is_read_only && spec.needs_write_grant() {
+            return Ok(Frame::error(READ_ONLY));
+        }
+        let reply = match spec.parse(arguments, self.workspace.now_ms()).map(Step::try_from) {
+            Ok(Err(Action::Keyspace(_))) => return Err(Stop::AllKeys),
+            _ if !spec.is_allowed_in_script() => Frame::error(NOT_ALLOWED),
+            Ok(Ok(step)) => self.workspace.call(&step).map_err(Stop::Halted)?,
+            Ok(Err(Action::Reply(frame))) | Err(frame) => frame,
+            Ok(Err(Action::Publish(publication))) => self.publish(publication)?,
+            Ok(Err(Action::Connection(ConnectionAction::Info(sections)))) => self.server.info(&sections),
+            Ok(Err(_)) => Frame::error(NOT_ALLOWED),
+        };
+        self.has_written |= spec.needs_write_grant() && !reply.is_error();
+        match reply {
+            // The access control of Redis can deny a script's command too.
+            Frame::Error(error) if error.class.is_refusal() && error.class != ErrorClass::Access => {
+                Err(Stop::Halted(Refusal::Request(error).into()))
             }
-            Ok(Action::Pop(pop)) => {
-                for key in &pop.keys {
-                    if let Some(frame) = pop.frame(key, self.execute(key, pop.command.clone())?) {
-                        return Ok(frame);
-                    }
-                }
-                Ok(Pop::NOTHING)
-            }
-            Ok(Action::Compound { compound, .. }) => compound.run(self.parts()),
-            Ok(Action::Publish(publication)) => self.publish(publication),
-            Ok(Action::Keyspace(_)) => Err(Stop::AllKeys),
-            Ok(Action::Connection(ConnectionAction::Info(sections))) => Ok(self.server.info(&sections)),
-            Ok(Action::Transaction(_) | Action::Script(_) | Action::Connection(_)) => {
-                Ok(Frame::error(NOT_ALLOWED))
-            }
+            reply => Ok(reply),
         }
     }
 
     fn publish(&mut self, publication: Publication) -> Result<Frame, Stop> {
         self.published_bytes +=
             size_of::<Publication>() + publication.channel.len() + publication.payload.len();
-        if self.published_bytes > PUBLISHED_BYTES_MAX {
-            return Err(Stop::Published(PUBLISHED_BYTES_MAX));
+        if self.published_bytes > self.published_bytes_max {
+            return Err(Stop::Published(self.published_bytes_max));
         }
         let reply = self.server.receivers(&publication.channel);
         if !reply.is_error() {
@@ -149,72 +157,19 @@ impl Session {
             Err(_) => Some(false),
         }
     }
+}
 
-    fn parse(&self, arguments: &[Bytes]) -> Result<Action, Frame> {
-        let spec = anser_resp::lookup(arguments).map_err(reworded)?;
-        if self.is_read_only && spec.needs_write_grant() {
-            return Err(Frame::error(READ_ONLY));
-        }
-        match spec.parse(arguments, self.environment.now_ms) {
-            action @ Ok(Action::Keyspace(_)) => action,
-            action if spec.is_allowed_in_script() => action,
-            _ => Err(Frame::error(NOT_ALLOWED)),
-        }
-    }
-
-    /// Executes the parts of one command, up to the limit on their replies.
-    fn parts(&mut self) -> impl FnMut(&Key, Command) -> Result<Reply, Stop> {
-        let mut bytes = 0;
-        move |key, command| {
-            let reply = self.execute(key, command)?;
-            bytes += reply.payload_bytes();
-            if bytes > PARTS_BYTES_MAX { Err(Stop::Replies(PARTS_BYTES_MAX)) } else { Ok(reply) }
-        }
-    }
-
-    fn execute(&mut self, key: &Key, command: Command) -> Result<Reply, Stop> {
-        if let Some(replay) = self.replays.get_mut(key) {
-            if let Some(reply) = replay.repeat(&command)? {
-                return Ok(reply);
-            }
-            if !self.others.contains_key(key) {
-                return Err(Stop::Unstaged(Box::new((key.clone(), command))));
-            }
-        }
-        if !self.changes.contains_key(key)
-            && let Some(entry) = self.others.get(key)
-        {
-            self.changes.insert(key.clone(), KeyChange { writes: Vec::new(), entry: entry.clone() });
-        }
-        let KeyChange { writes, entry } =
-            self.changes.get_mut(key).ok_or_else(|| Stop::OtherKey(key.clone()))?;
-        // Each command needs its own list positions and random choices.
-        self.environment.next_revision = Revision(self.environment.next_revision.0.wrapping_add(1));
-        let needs_tombstone =
-            is_absent_delete(&command, entry.as_ref(), &self.environment) && writes.last() != Some(&command);
-        let (reply, changed) = execute(&command, entry, &self.environment);
-        if changed.is_some() || needs_tombstone {
-            let write = replayable(command, &reply);
-            self.written_bytes += write.payload_bytes();
-            let bytes_max = self.environment.value_bytes_max.max(MERGED_BYTES_MAX);
-            if writes.len() >= WRITES_MAX || self.written_bytes > bytes_max {
-                return Err(Stop::Writes { count: WRITES_MAX, bytes: bytes_max });
-            }
-            writes.push(write);
-        }
-        Ok(reply)
+/// Redis has two of these errors too, and words them differently for scripts.
+fn lookup_failed(error: ErrorReply) -> Called {
+    match error.class {
+        class if class.is_unknown_command() => Called::Replied(Frame::error_of(class, UNKNOWN_COMMAND)),
+        ErrorClass::Arity => Called::Replied(Frame::error_of(ErrorClass::Arity, WRONG_ARITY)),
+        _ => Called::Missing(error),
     }
 }
 
-/// Redis words two errors differently for scripts.
-fn reworded(error: Frame) -> Frame {
-    match error.error_class() {
-        Some(class) if class.is_unknown_command() => {
-            Frame::error_of(class, "ERR Unknown Redis command called from script")
-        }
-        Some(class @ ErrorClass::Arity) => {
-            Frame::error_of(class, "ERR Wrong number of args calling Redis command from script")
-        }
-        _ => error,
-    }
+fn missing_in_script(spec: &Spec) -> ErrorReply {
+    let name = spec.name().replace('|', " ").to_ascii_uppercase();
+    let text = format!("ERR {name} is not supported in scripts; send it outside the script");
+    ErrorReply { text: text.into(), class: ErrorClass::Unsupported }
 }

@@ -6,11 +6,12 @@ mod limits;
 mod patterns;
 mod transcript;
 
-use crate::{Invocation, Limits, Outcome, Scripts, ServerInfo};
+use crate::{Invocation, Limits, LoadError, Scripts, ServerInfo, Stop};
 use anser_model::Key;
-use anser_model::operation::{Entry, Environment, Revision, execute};
+use anser_model::operation::{Command, Entry, Environment, Reply, Revision, execute};
 use anser_model::ring::Permission;
 use anser_resp::{Frame, Protocol};
+use anser_workspace::{Snapshot, Workspace};
 use bytes::{Bytes, BytesMut};
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,37 +69,59 @@ impl Client {
         Client { scripts: Scripts::new(limits), entry: None, environment: ENVIRONMENT }
     }
 
-    fn invocation(&self, source: &str, arguments: &[&str]) -> Result<Invocation, Frame> {
+    fn workspace(&self) -> Workspace {
+        let mut snapshot = Snapshot::default();
+        snapshot.add_copy(Key::new("k").unwrap(), self.entry.clone());
+        Workspace::new(&snapshot, self.environment, anser_workspace::Limits::default())
+    }
+
+    fn invocation(&self, source: &str, arguments: &[&str]) -> Result<Invocation, LoadError> {
         Ok(Invocation {
-            replays: crate::Replays::new(),
             script: block_on(self.scripts.load(Bytes::copy_from_slice(source.as_bytes())))?,
-            keys: vec![Key::new("k").unwrap()],
-            others: Arc::default(),
+            keys: vec!["k".into()],
             arguments: arguments.iter().map(|it| Bytes::copy_from_slice(it.as_bytes())).collect(),
-            entry: self.entry.clone(),
-            environment: self.environment,
+            workspace: self.workspace(),
             is_read_only: false,
             permission: Permission::Write,
             server: Arc::new(Standalone),
         })
     }
 
-    /// Runs a script, and checks that its writes have the same effect at another replica.
-    fn run(&mut self, source: &str, arguments: &[&str]) -> Outcome {
+    /// Runs a script, and applies its writes as another replica would.
+    fn run(&mut self, source: &str, arguments: &[&str]) -> Result<Ran, Stop> {
         let outcome = match self.invocation(source, arguments) {
-            Ok(invocation) => block_on(self.scripts.run(invocation)),
-            Err(reply) => Outcome::unchanged(reply, self.entry.clone()),
+            Ok(invocation) => block_on(self.scripts.run(invocation))?,
+            Err(LoadError::Invalid(reply)) => return Ok(Ran { reply, writes: Vec::new() }),
+            Err(LoadError::Stopped(stop)) => return Err(stop),
         };
-        for write in &outcome.writes {
+        let mut workspace = outcome.workspace;
+        let read = |workspace: &mut Workspace| {
+            let Ok(Reply::Value(entry)) = workspace.execute(&Key::new("k").unwrap(), Command::Get) else {
+                panic!("the key has no copy");
+            };
+            entry.map(|entry| (entry.value.render(), entry.expires_at_ms))
+        };
+        let expected = read(&mut workspace);
+        let writes: Vec<_> = workspace.finish().unwrap().writes.into_iter().map(|(_, write)| write).collect();
+        for write in &writes {
             self.environment.writer += 1;
             execute(write, &mut self.entry, &self.environment);
         }
-        let content = |entry: &Option<Entry>| entry.as_ref().map(|it| (it.value.render(), it.expires_at_ms));
-        assert_eq!(content(&self.entry), content(&outcome.entry), "{source}");
-        outcome
+        assert_eq!(read(&mut self.workspace()), expected, "{source}");
+        Ok(Ran { reply: outcome.reply, writes })
     }
 
+    /// The encoded reply, or else the reason for the stop.
     fn eval(&mut self, source: &str, arguments: &[&str]) -> String {
-        text(&self.run(source, arguments).reply, Protocol::Resp2)
+        match self.run(source, arguments) {
+            Ok(ran) => text(&ran.reply, Protocol::Resp2),
+            Err(stop) => format!("stopped: {stop}"),
+        }
     }
+}
+
+#[derive(Debug)]
+struct Ran {
+    reply: Frame,
+    writes: Vec<Command>,
 }

@@ -49,6 +49,9 @@ fn queue_grows_beyond_one_reply(connection: &mut Connection, other: &mut Connect
     for line in ["LRANGE jobs 0 -1", "RENAME jobs renamed", "LREM jobs 0 absent"] {
         other.run(line).is_error("ERR", "at most 4 MiB");
     }
+    exec(other, &["LRANGE jobs 0 -1", "DEL jobs"]).is_error("EXECABORT", "at most 4 MiB");
+    let drain = "redis.pcall('lrange', KEYS[1], 0, -1) redis.call('del', KEYS[1])";
+    other.call(&["EVAL", drain, "1", "jobs"]).is_error("ERR", "at most 4 MiB");
     other.expect("LLEN jobs", &(LARGE - 1).to_string());
 }
 

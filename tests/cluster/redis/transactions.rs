@@ -39,6 +39,7 @@ fn available_keyspace_refuses_conditional_commands_unless_configured() {
     exec(&mut available, &["INCR k"; 257]).is_error("EXECABORT", "256");
     exec(&mut available, &["INCR k", "FLUSHDB"]).is_error("EXECABORT", "flush = true");
     available.expect("MGET k n", "[\"2\", nil]");
+    assert_eq!(exec(&mut available, &["INCR m"; 256]), Reply::Array((1..=256).map(Reply::Integer).collect()));
 }
 
 /// Runs lines between `MULTI` and `EXEC`, and returns the reply of `EXEC`.
@@ -67,8 +68,15 @@ fn exec_returns_each_reply(connection: &mut Connection) {
 }
 
 fn refused_command_aborts_the_transaction(connection: &mut Connection) {
-    let refused: [&[&str]; 5] =
-        [&["NOSUCH"], &["GET"], &["BLPOP a b 0", "DBSIZE"], &["SELECT 1"], &["DBSIZE", "GET aborted"]];
+    let refused: [&[&str]; 7] = [
+        &["NOSUCH"],
+        &["GET"],
+        &["BLPOP a b 0", "DBSIZE"],
+        &["SELECT 1"],
+        &["DBSIZE", "GET aborted"],
+        &["SETRANGE aborted 20000000 x"],
+        &["EVAL return(cmsgpack) 1 other"],
+    ];
     for lines in refused {
         exec(connection, &[&["INCR aborted"], lines].concat()).is_error("EXECABORT", "");
     }

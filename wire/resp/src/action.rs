@@ -154,8 +154,8 @@ pub enum ScriptAction {
     Eval {
         /// The script.
         source: ScriptSource,
-        /// The script's `KEYS`.
-        keys: Vec<Key>,
+        /// The script's `KEYS`. Only those that it uses must be valid keys.
+        keys: Vec<Bytes>,
         /// The script's `ARGV`.
         arguments: Vec<Bytes>,
         /// Whether the script must not write.

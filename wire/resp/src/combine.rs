@@ -70,11 +70,7 @@ impl Combine {
     pub fn frame(&self, replies: Vec<Reply>) -> Frame {
         let rejection = replies.iter().find(|reply| matches!(reply, Reply::Rejected(_)));
         match (&self.0, rejection) {
-            (Combination::Strings, _) => {
-                let is_other_type = |reply: &Reply| *reply == Reply::Rejected(Rejection::WrongType);
-                let string = |reply| if is_other_type(&reply) { Frame::Null } else { plain(reply) };
-                Frame::Array(replies.into_iter().map(string).collect())
-            }
+            (Combination::Strings, _) => Frame::Array(replies.into_iter().map(Combine::element).collect()),
             // Other keys were written, so the error must not suggest that nothing changed.
             (Combination::Ok, Some(Reply::Rejected(rejection))) if replies.contains(&Reply::Done) => {
                 let class = Frame::from(*rejection).error_class().unwrap_or(ErrorClass::Ordinary);
@@ -96,6 +92,21 @@ impl Combine {
             (Combination::Algebra(algebra), None) => algebra.frame(replies).unwrap_or_else(unexpected),
             (Combination::Error(error), None) => error.clone(),
         }
+    }
+
+    /// Whether the request's reply is an array with one [element](Combine::element) per part, as for `MGET`.
+    pub fn is_per_key(&self) -> bool {
+        self.0 == Combination::Strings
+    }
+
+    /// The element for the reply of one such part.
+    pub fn element(reply: Reply) -> Frame {
+        if reply == Reply::Rejected(Rejection::WrongType) { Frame::Null } else { plain(reply) }
+    }
+
+    /// Whether the request is a union, an intersection or a difference.
+    pub fn is_set_operation(&self) -> bool {
+        matches!(self.0, Combination::Algebra(_))
     }
 
     /// The result of a set operation as a value, or else the request's error.

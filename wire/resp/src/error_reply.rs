@@ -4,6 +4,7 @@
 //! text is sent to the client.
 
 use bytes::Bytes;
+use std::fmt;
 use std::ops::Deref;
 
 /// The kind of an error. All but the first two are *refusals*: Redis would have run the command.
@@ -73,6 +74,13 @@ impl ErrorReply {
     #[must_use]
     pub fn with_code(&self, code: &str) -> ErrorReply {
         ErrorReply { text: [code.as_bytes(), b" ", self.message()].concat().into(), class: self.class }
+    }
+}
+
+/// Shows the message, for use in another error.
+impl fmt::Display for ErrorReply {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        String::from_utf8_lossy(self.message()).fmt(f)
     }
 }
 

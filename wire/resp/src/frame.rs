@@ -53,6 +53,63 @@ pub enum Frame {
     Push(Vec<Frame>),
     /// Several frames that answer one command. It is never part of another frame.
     Several(Vec<Frame>),
+    /// A value of RESP3 that only a script can return.
+    Scripted(Box<Scripted>),
+}
+
+/// The types of RESP3 that no command uses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Scripted {
+    /// RESP2: 1 or 0.
+    Boolean(bool),
+    /// The double that is no score. RESP2: a string.
+    NotANumber,
+    /// The digits of an integer of any size. RESP2: a string.
+    BigNumber(Bytes),
+    /// Text for display. RESP2: a string.
+    Verbatim {
+        /// The format, such as `txt`.
+        format: [u8; 3],
+        /// The text.
+        text: Bytes,
+    },
+}
+
+impl Scripted {
+    /// As in Redis, line breaks become spaces, and the digits are not checked.
+    pub fn big_number(digits: &[u8]) -> Scripted {
+        Scripted::BigNumber(digits.iter().copied().map(without_line_break).collect())
+    }
+
+    /// As in Redis, the format is cut or padded to three bytes.
+    pub fn verbatim(name: &[u8], text: Bytes) -> Scripted {
+        let format = std::array::from_fn(|index| name.get(index).copied().unwrap_or(b' '));
+        Scripted::Verbatim { format, text }
+    }
+
+    /// The frame that a RESP2 client gets instead.
+    pub fn to_resp2(&self) -> Frame {
+        match self {
+            Scripted::Boolean(flag) => Frame::Integer((*flag).into()),
+            Scripted::NotANumber => Frame::bulk("nan"),
+            Scripted::BigNumber(text) | Scripted::Verbatim { text, .. } => Frame::Bulk(text.clone()),
+        }
+    }
+
+    fn encode_resp3(&self, out: &mut BytesMut) {
+        match self {
+            Scripted::Boolean(flag) => line(b'#', if *flag { b"t" } else { b"f" }, out),
+            Scripted::NotANumber => line(b',', b"nan", out),
+            Scripted::BigNumber(digits) => line(b'(', digits, out),
+            Scripted::Verbatim { format, text } => string(b'=', &[&format[..], b":"].concat(), text, out),
+        }
+    }
+}
+
+impl From<Scripted> for Frame {
+    fn from(value: Scripted) -> Frame {
+        Frame::Scripted(Box::new(value))
+    }
 }
 
 impl Frame {
@@ -102,10 +159,11 @@ impl Frame {
         self.error_class().is_some_and(ErrorClass::is_refusal)
     }
 
-    /// The frame as a RESP2 client sees it: without `Verbatim`, `Double`, `Set`, `Map`, `Pairs` and `Push`.
+    /// The frame as a RESP2 client sees it: without the types of RESP3.
     pub fn into_resp2(self) -> Frame {
         match self {
             Frame::Verbatim(text) => Frame::Bulk(text),
+            Frame::Scripted(value) => value.to_resp2(),
             Frame::Double(score) => Frame::bulk(score.to_string()),
             Frame::Several(frames) => Frame::Several(frames.into_iter().map(Frame::into_resp2).collect()),
             Frame::Array(items) | Frame::Set(items) | Frame::Push(items) => {
@@ -134,6 +192,8 @@ impl Frame {
             Frame::Bulk(bytes) | Frame::Verbatim(bytes) => string(b'$', b"", bytes, out),
             Frame::Double(score) if is_resp3 => line(b',', score.to_string().as_bytes(), out),
             Frame::Double(score) => string(b'$', b"", score.to_string().as_bytes(), out),
+            Frame::Scripted(value) if is_resp3 => value.encode_resp3(out),
+            Frame::Scripted(value) => value.to_resp2().encode(protocol, out),
             Frame::Null | Frame::NullArray if is_resp3 => out.put_slice(b"_\r\n"),
             Frame::Null => out.put_slice(b"$-1\r\n"),
             Frame::NullArray => out.put_slice(b"*-1\r\n"),
@@ -165,8 +225,12 @@ impl Frame {
 
 fn line(marker: u8, text: &[u8], out: &mut BytesMut) {
     out.put_u8(marker);
-    out.extend(text.iter().map(|&byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }));
+    out.extend(text.iter().copied().map(without_line_break));
     out.put_slice(b"\r\n");
+}
+
+fn without_line_break(byte: u8) -> u8 {
+    if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }
 }
 
 fn string(marker: u8, prefix: &[u8], bytes: &[u8], out: &mut BytesMut) {

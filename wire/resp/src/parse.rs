@@ -105,8 +105,12 @@ impl<'a> Request<'a> {
         self.on_key(Command::List(command), shape)
     }
 
-    /// Reports a bad argument only if the key exists and has the right type.
+    /// Reports a bad argument only if the key exists and has the right type. A refusal is reported at once,
+    /// so that it can abort a transaction.
     fn deferred(&self, kind: Kind, if_absent: Frame, error: Frame) -> Parsed {
+        if error.is_refusal() {
+            return Err(error);
+        }
         self.any_type(KeyCommand::Kind, Shape::Deferred(Box::new(Deferred { kind, if_absent, error })))
     }
 }
@@ -118,7 +122,7 @@ fn on_keys(names: &[Bytes], command: Command, combination: Combination) -> Parse
 }
 
 fn key(name: &Bytes) -> Result<Key, Frame> {
-    Key::new(name.clone()).map_err(error)
+    Key::new(name.clone()).map_err(errors::limit)
 }
 
 fn keys(names: &[Bytes]) -> Result<Vec<Key>, Frame> {

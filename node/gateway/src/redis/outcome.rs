@@ -5,9 +5,9 @@
 use crate::cause::Cause;
 use crate::store::StoreError;
 use anser_resp::{ErrorClass, Frame};
+pub(crate) use anser_workspace::REPLY_BYTES_MAX;
+use anser_workspace::Refusal;
 
-/// The size limit of one reply.
-pub(crate) const REPLY_BYTES_MAX: usize = 64 << 20;
 /// A connection closes beyond this size of unread output, if it is a subscriber or has stopped reading.
 pub(crate) const UNREAD_BYTES_MAX: usize = 64 << 20;
 
@@ -30,6 +30,10 @@ impl Parts {
         result.map_err(keep).ok()
     }
 
+    pub(crate) fn has_written(&self) -> bool {
+        self.has_written
+    }
+
     pub(crate) fn has_failed(&self) -> bool {
         self.error.is_some()
     }
@@ -48,11 +52,7 @@ impl Parts {
 
 /// The error of a command or transaction that stops because its parts have returned [`REPLY_BYTES_MAX`].
 pub(crate) fn replies_too_large() -> StoreError {
-    let limit = REPLY_BYTES_MAX >> 20;
-    StoreError::Refused(
-        Cause::Limit,
-        format!("the reply exceeds the limit of {limit} MiB; read fewer values at a time"),
-    )
+    StoreError::refused(Cause::Limit, Refusal::Replies)
 }
 
 /// The error that replaces a reply beyond [`REPLY_BYTES_MAX`], after its command has run.
@@ -67,6 +67,7 @@ pub(crate) fn frame_bytes(frame: &Frame) -> usize {
     let content = match frame {
         Frame::Simple(bytes) | Frame::Bulk(bytes) | Frame::Verbatim(bytes) => bytes.len(),
         Frame::Error(error) => error.len(),
+        Frame::Scripted(value) => frame_bytes(&value.to_resp2()),
         Frame::Integer(_) | Frame::Double(_) | Frame::Null | Frame::NullArray => 0,
         Frame::Array(items) | Frame::Set(items) | Frame::Push(items) | Frame::Several(items) => {
             items.iter().map(frame_bytes).sum()

@@ -2,8 +2,8 @@
 //!
 //! Invariant: a timeout or a closed input ends only the wait for a turn, never a pop that has been sent.
 
-use crate::redis::session::{Session, Watched};
-use crate::redis::transaction::atomic::{Item, Plan};
+use crate::redis::session::Session;
+use crate::redis::transaction;
 use crate::store::{Scope, StoreError};
 use anser_model::Key;
 use anser_model::operation::{Command, ListCommand, Reply};
@@ -39,8 +39,7 @@ pub(crate) async fn run_compound(
 ) -> Result<Frame, StoreError> {
     session.check_transaction()?;
     let source = compound.source_list().cloned();
-    let items = [Item::Compound(compound)];
-    let transact = async |start_by| Plan::new(session, &items, Watched::new(), start_by).run_single().await;
+    let transact = async |start_by| transaction::run_compound(session, compound.clone(), start_by).await;
     let Some(source) = source else { return transact(session.waits.start_by(arrival)).await };
     let probe = Command::List(ListCommand::Length);
     let attempt = async |key: &Key, start_by| {

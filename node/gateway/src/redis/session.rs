@@ -7,8 +7,11 @@ pub(crate) mod clients;
 mod commands;
 mod info;
 mod key_locks;
+mod limits;
 pub(crate) mod pubsub;
 mod waits;
+
+pub(crate) use limits::Limits;
 
 use crate::auth::Caller;
 use crate::redis::blocked::Blocked;
@@ -36,6 +39,7 @@ pub(crate) struct Service {
     pub(crate) store: Store,
     pub(crate) clients: Clients,
     pub(crate) scripts: Scripts,
+    pub(crate) limits: Limits,
     pub(crate) key_locks: KeyLocks,
     pub(crate) blocked: Rc<Blocked>,
     pub(crate) pubsub: PubSub,
@@ -50,6 +54,7 @@ impl Service {
         Service {
             clients: Clients::new(store.config().buffer_bytes_max),
             scripts: Scripts::new(anser_script::Limits::default()),
+            limits: Limits::default(),
             key_locks: KeyLocks::default(),
             blocked: Rc::default(),
             pubsub: PubSub::default(),

@@ -1,47 +1,57 @@
 //! `MULTI`, `EXEC` and `WATCH`.
 //!
-//! Invariant: a transaction's commands on one key take effect together. A command that would break this rule,
-//! or that is refused for any other reason, aborts the transaction before anything has run.
+//! Invariant (I-64): a transaction's commands on one key take effect together, or are all refused. A refusal
+//! that is known beforehand aborts the transaction before anything has run.
 //!
-//! A transaction is [atomic across keys](atomic) only if its commands, a `WATCH` or `[redis] multi`
-//! ask for that. Any other takes one request per key.
+//! A transaction is atomic across keys only if its commands, a `WATCH` or `[redis] multi` ask for that.
+//!
+//! | module | part |
+//! |---|---|
+//! | `block`, `per_key` | `EXEC`, and its division by key |
+//! | `call` | scripts and their cache |
+//! | `plan`, `failure` | the items that take effect together, and their evaluation in a workspace |
+//! | `commit` | the choice between committing by `request`, by `revision` and by `locks` |
 
-pub(super) mod atomic;
-pub(super) mod script;
-mod stage;
+mod block;
+mod call;
+mod commit;
+mod failure;
+mod locks;
+mod per_key;
+mod plan;
+mod request;
+mod revision;
+#[cfg(test)]
+mod tests;
+
+pub(super) use call::{Call, cached_call};
+pub(super) use commit::{run_compound, run_script, run_script_action};
 
 use crate::cause::Cause;
 use crate::config::Multi;
-use crate::redis::keyspace;
-use crate::redis::outcome::Parts;
 use crate::redis::retry_codes::Neighbours;
-use crate::redis::session::pubsub::{Audience, Outgoing};
-use crate::redis::session::{Session, Watch, Watched, unexpected_reply};
+use crate::redis::session::pubsub::Audience;
+use crate::redis::session::{Limits, Session, Watch, Watched, unexpected_reply};
 use crate::store::{StoreError, transfer_time};
 use anser_model::Key;
-use anser_model::operation::{COMMANDS_MAX, Command, KeyCommand, Reply, Revision, TRANSACTION_KEYS_MAX};
+use anser_model::operation::{Command, KeyCommand, Reply, TRANSACTION_KEYS_MAX};
 use anser_model::ring::Permission;
 use anser_proto::transaction::Limit;
 use anser_resp::{
     Action, ConnectionAction, ErrorClass, Frame, KeyspaceAction, ScriptAction, TransactionAction,
 };
-use atomic::{Item, Plan};
+use block::{DISCARDED, Queued, aborted, discarded};
 use foldhash::HashMap;
 use futures_util::future::join_all;
-use stage::Stage;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The limits on the commands between `MULTI` and `EXEC`.
-const QUEUED_MAX: usize = 100_000;
-const QUEUED_BYTES_MAX: usize = 64 << 20;
 /// The memory of a queued command, besides its arguments.
 const QUEUED_OVERHEAD_BYTES: usize = 256;
 /// The additional time to start a transaction's requests, for each key. Its client gets no reply meanwhile,
 /// so progress does not extend it.
 const WAIT_PER_KEY: Duration = Duration::from_micros(500);
-const DISCARDED: &str = "EXECABORT Transaction discarded because of";
 const NO_KEYSPACE_COMMAND: &str = "a command on all keys cannot be atomic; send it outside the transaction";
 const NO_SESSION_COMMAND: &str =
     "SELECT, AUTH and HELLO are not allowed in a transaction; send them before MULTI";
@@ -143,7 +153,7 @@ impl Transaction {
         if !self.is_aborted {
             self.bytes += QUEUED_OVERHEAD_BYTES + bytes;
             if let Err(error) = self.admit(session, &action) {
-                self.reason = Some(discarded(error.cause().report().class, &error));
+                self.reason = Some(aborted(&error));
                 self.abort();
                 // Sending only this command again would not repair the transaction.
                 return Neighbours::TRANSACTION.protect(error.frame());
@@ -154,12 +164,11 @@ impl Transaction {
     }
 
     fn admit(&mut self, session: &Session, action: &Action) -> Result<(), StoreError> {
-        if self.actions.len() >= QUEUED_MAX || self.bytes > QUEUED_BYTES_MAX {
-            let mib = QUEUED_BYTES_MAX >> 20;
-            return refuse(
-                Cause::Limit,
-                format!("a transaction has at most {QUEUED_MAX} commands and {mib} MiB; split it"),
-            );
+        let Limits { queued_max, queued_bytes_max, .. } = session.service.limits;
+        if self.actions.len() >= queued_max || self.bytes > queued_bytes_max {
+            let mib = queued_bytes_max >> 20;
+            let why = format!("a transaction has at most {queued_max} commands and {mib} MiB; split it");
+            return refuse(Cause::Limit, why);
         }
         match action {
             Action::Key { key, command, .. } => self.admit_command(session, key, command),
@@ -173,12 +182,14 @@ impl Transaction {
             },
             Action::Compound { .. } => self.admit_spanning(session),
             Action::Script(ScriptAction::Eval { keys, .. }) => {
+                let mut keys = call::valid_keys(keys);
+                let first = keys.next();
                 // Where transactions are refused, a script may still declare keys that it does not use.
                 if session.check_transaction().is_ok() {
-                    self.spans_keys |= keys.len() > 1 || session.store().config().multi == Multi::Atomic;
+                    self.spans_keys |=
+                        keys.next().is_some() || session.store().config().multi == Multi::Atomic;
                 }
-                keys.first()
-                    .map_or(Ok(()), |key| self.admit_command(session, key, &Command::Key(KeyCommand::Read)))
+                first.map_or(Ok(()), |key| self.admit_command(session, &key, &Command::Key(KeyCommand::Read)))
             }
             Action::Keyspace(_) if *session.watch.borrow() != Watch::Nothing => {
                 refuse(Cause::Unsupported, NO_KEYSPACE_COMMAND)
@@ -194,6 +205,9 @@ impl Transaction {
                 refuse(Cause::Unsupported, NO_SUBSCRIPTION)
             }
             Action::Publish(_) => Audience::of(session).map(drop),
+            Action::Reply(Frame::Error(error)) if error.class.is_refusal() => {
+                refuse(failure::cause_of_reply(error), error.to_string())
+            }
             Action::Reply(_) | Action::Script(_) | Action::Transaction(_) | Action::Connection(_) => Ok(()),
         }
     }
@@ -230,16 +244,15 @@ impl Transaction {
         usage.commands += 1;
         usage.payload_bytes += command.payload_bytes();
         let bytes_max = session.store().config().value_bytes_max;
-        if (usage.commands > COMMANDS_MAX || usage.payload_bytes > bytes_max)
+        let commands_max = session.service.limits.request_commands_max;
+        if (usage.commands > commands_max || usage.payload_bytes > bytes_max)
             && session.check_conditional().is_err()
         {
-            return refuse(
-                Cause::Limit,
-                format!(
-                    "a transaction has at most {COMMANDS_MAX} commands and {bytes_max} bytes per key, unless \
+            let why = format!(
+                "a transaction has at most {commands_max} commands and {bytes_max} bytes per key, unless \
                  conditional commands are allowed; split it, or use a pipeline without MULTI"
-                ),
             );
+            return refuse(Cause::Limit, why);
         }
         Ok(())
     }
@@ -253,27 +266,16 @@ impl Transaction {
             (Watch::Keys(watched), _) => watched,
             (Watch::Nothing, _) => Watched::new(),
         };
-        let keys = u32::try_from(self.keys.len()).unwrap_or(u32::MAX);
-        let allowance = WAIT_PER_KEY * keys + transfer_time(self.bytes);
-        let start_by = || session.waits.start_by(arrival) + allowance;
-        let mut outgoing = Outgoing::default();
-        let frame = match self.is_across_keys(session, &watched) {
-            Ok(true) => {
-                Box::pin(run_across_keys(session, self.actions, watched, &mut outgoing, start_by())).await
-            }
-            Ok(false) => {
-                run(session, self.actions, watched.into_iter().next(), &mut outgoing, start_by).await
-            }
-            Err(why) => discarded(why.cause().report().class, why),
+        let is_across_keys = match self.is_across_keys(session, &watched) {
+            Ok(is_across_keys) => is_across_keys,
+            Err(why) => return aborted(&why),
         };
-        session.transaction_bytes.set(0);
-        let Frame::Array(replies) = &frame else { return frame };
-        for reply in replies {
-            if let Frame::Error(error) = reply {
-                session.report_refusal(error);
-            }
-        }
-        outgoing.publish(session).await.map_or_else(|error| error.frame(), |()| frame)
+        let key_count = u32::try_from(self.keys.len()).unwrap_or(u32::MAX);
+        let allowance = WAIT_PER_KEY * key_count + transfer_time(self.bytes);
+        let only_watched = watched.keys().filter(|key| !self.keys.contains_key(*key));
+        let keys = self.keys.keys().chain(only_watched).cloned().collect();
+        let queued = Queued { actions: self.actions, watched, is_across_keys, keys, arrival, allowance };
+        block::run(session, queued).await
     }
 }
 
@@ -297,98 +299,6 @@ fn check_keyspace_command(session: &Session, action: &KeyspaceAction) -> Result<
     Ok(())
 }
 
-fn discarded(class: ErrorClass, why: impl std::fmt::Display) -> Frame {
-    Frame::error_of(class, format!("{DISCARDED}: {why}"))
-}
-
 fn refuse(cause: Cause, why: impl Into<String>) -> Result<(), StoreError> {
     Err(StoreError::Refused(cause, why.into()))
-}
-
-/// Runs the commands as one transaction. Those on the connection run after its commit.
-async fn run_across_keys(
-    session: &Session,
-    actions: Vec<Action>,
-    watched: Watched,
-    outgoing: &mut Outgoing,
-    start_by: Instant,
-) -> Frame {
-    let mut items = Vec::with_capacity(actions.len());
-    let mut deferred = HashMap::default();
-    for (position, action) in actions.into_iter().enumerate() {
-        items.push(match action {
-            Action::Reply(frame) => Item::Reply(frame),
-            Action::Key { key, command, render } => Item::Key { key, command, render },
-            Action::Keys { parts, combine } => Item::Keys { parts, combine },
-            Action::Pop(pop) => Item::Pop(pop),
-            Action::Publish(publication) => Item::Reply(outgoing.add(session, publication)),
-            Action::Compound { compound, .. } => Item::Compound(compound),
-            Action::Script(action) => {
-                script::prepare_queued(session, action, outgoing).await.map_or_else(Item::Reply, Item::Script)
-            }
-            // Only `UNWATCH` is queued, and `EXEC` has its effect anyway.
-            Action::Transaction(_) => Item::Reply(Frame::OK),
-            Action::Connection(action) => {
-                deferred.insert(position, action);
-                Item::Reply(Frame::OK)
-            }
-            Action::Keyspace(_) => unreachable!("such a transaction is discarded"),
-        });
-    }
-    let frames = match Plan::new(session, &items, watched, start_by).run().await {
-        Ok(Some(frames)) => frames,
-        Ok(None) => return Frame::NullArray,
-        Err(error) => return error.frame(),
-    };
-    let mut replies = Vec::with_capacity(frames.len());
-    for (position, mut frame) in frames.into_iter().enumerate() {
-        if let Some(action) = deferred.remove(&position) {
-            frame = session.run(action).await;
-        }
-        match stage::count(session, frame) {
-            Ok(frame) => replies.push(Neighbours::TRANSACTION.protect(frame)),
-            Err(reply) => return reply,
-        }
-    }
-    Frame::Array(replies)
-}
-
-/// Runs the commands between two keyspace commands concurrently, and each keyspace command alone. Each
-/// of these steps takes its time limit from `start_by`.
-async fn run(
-    session: &Session,
-    actions: Vec<Action>,
-    mut watched: Option<(Key, Option<Revision>)>,
-    outgoing: &mut Outgoing,
-    start_by: impl Fn() -> Instant,
-) -> Frame {
-    let mut frames = Vec::with_capacity(actions.len());
-    let mut parts = Parts::default();
-    let mut actions = actions.into_iter();
-    loop {
-        let mut stage = Stage::new(watched.take());
-        let mut next = None;
-        while next.is_none()
-            && let Some(action) = actions.next()
-        {
-            next = stage.add(session, action, outgoing).await;
-        }
-        match stage.run(session, &mut parts, start_by()).await {
-            Ok(replies) => frames.extend(replies),
-            Err(reply) => return reply,
-        }
-        let Some(action) = next else {
-            return Frame::Array(
-                frames.into_iter().map(|frame| Neighbours::TRANSACTION.protect(frame)).collect(),
-            );
-        };
-        let is_write = keyspace::is_write(&action);
-        let frame = session.run_on_keyspace(action, start_by()).await;
-        // Even a flush that failed may have deleted keys.
-        parts.record(is_write, Ok(()));
-        match stage::count(session, frame) {
-            Ok(frame) => frames.push(frame),
-            Err(reply) => return reply,
-        }
-    }
 }

@@ -6,9 +6,11 @@ use crate::config::{Conditional, Config};
 use anser_model::operation::Reply;
 use anser_model::ring::{ClusterSpec, DcName, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
 use anser_model::{ClusterId, DirectoryId, Hlc, Member, NodeId, RingVersion};
+use anser_proto::channel::{ChannelReply, ChannelRequest};
 use anser_proto::client::{ClientReply, ClientRequest, Outcome};
 use anser_proto::register::ExecuteReply;
 use anser_proto::{Address, Body, Envelope, Role, Tick, Version};
+use bytes::Bytes;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -24,9 +26,12 @@ type Coordinator = Box<dyn FnMut(&ClientRequest) -> Option<Body>>;
 pub(crate) struct Fake {
     /// The batches that were delivered.
     pub batches: RefCell<Vec<Vec<ClientRequest>>>,
+    /// The payloads of the published messages.
+    pub published: RefCell<Vec<Bytes>>,
     /// The time that each reply takes.
     pub delay: Cell<Duration>,
     pub is_serving: Cell<bool>,
+    pub version: Cell<Version>,
     started: Instant,
     coordinator: RefCell<Coordinator>,
     pub mailbox: Arc<Mailbox>,
@@ -60,6 +65,11 @@ impl Node for Rc<Fake> {
     fn deliver(&self, batch: Vec<Envelope>) {
         let mut requests = Vec::new();
         for envelope in batch {
+            if let Body::Channel(ChannelRequest::Publish(messages)) = &envelope.body {
+                self.published.borrow_mut().extend(messages.iter().map(|message| message.payload.clone()));
+                self.reply(Envelope { body: Body::ChannelReply(ChannelReply::Published(None)), ..envelope });
+                continue;
+            }
             let Body::Client(request) = &envelope.body else { panic!("{envelope:?}") };
             requests.push(request.clone());
             if let Some(body) = (self.coordinator.borrow_mut())(request) {
@@ -70,7 +80,7 @@ impl Node for Rc<Fake> {
     }
 
     fn cluster_version(&self) -> Version {
-        Version::NEWEST
+        self.version.get()
     }
 
     fn is_serving(&self) -> bool {
@@ -133,14 +143,25 @@ pub(crate) fn run_without_record(
 ) {
     let config =
         Config { requests_max: 4, flush: true, conditional: Conditional::BestEffort, ..Config::default() };
+    run_with(config, coordinator, test);
+}
+
+/// Like [`run_without_record`], with other settings.
+pub(crate) fn run_with(
+    config: Config,
+    coordinator: impl FnMut(&ClientRequest) -> Option<Body> + 'static,
+    test: impl AsyncFnOnce(&Store, &Caller, &Fake),
+) {
     let secrets = Secrets::load(&config, "test").unwrap();
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
     tokio::task::LocalSet::new().block_on(&runtime, async {
         let fake = Rc::new(Fake {
             batches: RefCell::default(),
+            published: RefCell::default(),
             delay: Cell::default(),
             is_serving: Cell::new(false),
+            version: Cell::new(Version::NEWEST),
             started: Instant::now(),
             coordinator: RefCell::new(Box::new(coordinator)),
             mailbox: Arc::default(),

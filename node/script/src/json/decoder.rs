@@ -4,7 +4,7 @@
 
 mod tokens;
 
-use super::{DEPTH_MAX, Settings};
+use super::{Settings, check_depth};
 use crate::budget;
 use mlua::{Error, Lua, Table, Value};
 use tokens::{Token, Tokens};
@@ -19,7 +19,7 @@ pub(crate) fn decode(lua: &Lua, settings: &Settings, text: &[u8]) -> mlua::Resul
     let mut decoder = Decoder {
         lua,
         tokens: Tokens::new(text, settings.decodes_invalid_numbers),
-        depth_max: settings.decode_depth_max.min(DEPTH_MAX),
+        depth_max: settings.decode_depth_max,
     };
     let first = decoder.tokens.read();
     let value = decoder.value(first, 0)?;
@@ -115,6 +115,7 @@ impl Decoder<'_> {
                 "Found too many nested data structures ({depth}) at character {position}"
             )));
         }
+        check_depth(self.lua, depth)?;
         self.lua.create_table()
     }
 

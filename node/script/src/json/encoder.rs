@@ -3,7 +3,7 @@
 //! Invariant: the text stays within the run's memory limit, although shared tables and strings can make it
 //! far larger than the heap. Tables are read without their metatables.
 
-use super::{DEPTH_MAX, NonFinite, Settings};
+use super::{NonFinite, Settings, check_depth};
 use crate::{budget, convert};
 use mlua::{Error, Lua, LuaString, Table, Value};
 
@@ -37,9 +37,10 @@ impl Encoder<'_> {
     }
 
     fn table(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
-        if depth > self.settings.encode_depth_max.min(DEPTH_MAX) {
+        if depth > self.settings.encode_depth_max {
             return Err(Error::runtime(format!("Cannot serialise, excessive nesting ({depth})")));
         }
+        check_depth(self.lua, depth)?;
         match self.array_length(table)? {
             0 => self.object(table, depth),
             length => self.array(table, length, depth),

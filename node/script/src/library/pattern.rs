@@ -3,7 +3,7 @@
 //! Not the native matcher, since it cannot be interrupted while it backtracks for exponential time, and
 //! overflows the stack on a long pattern.
 
-use crate::budget;
+use crate::budget::{self, Stop};
 use mlua::{Error, Lua, Result};
 use std::ops::Range;
 
@@ -81,7 +81,8 @@ impl<'a> Matcher<'a> {
 
     /// The end of a match of the whole pattern from `at`. A failed match leaves the captures unchanged.
     fn matches(&mut self, mut pattern: &[u8], mut at: usize, depth: usize) -> Result<Option<usize>> {
-        let depth = depth.checked_sub(1).ok_or_else(|| Error::runtime("pattern too complex"))?;
+        let too_complex = Stop::Library { limit: DEPTH_MAX, unit: "nested choices in a pattern" };
+        let depth = depth.checked_sub(1).ok_or_else(|| budget::stop(self.lua, too_complex))?;
         loop {
             self.spend(1)?;
             let (end, rest) = match pattern {

@@ -1,8 +1,9 @@
 //! The `redis` table.
 
 use super::session;
+use crate::budget::Stop;
 use crate::cache::sha1_hex;
-use crate::session::CommandError;
+use crate::session::{Called, CommandError, Missing};
 use crate::{budget, convert};
 use anser_model::operation::Score;
 use anser_resp::{ErrorClass, ErrorReply, Frame, Protocol};
@@ -30,12 +31,8 @@ pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
         ("REDIS_VERSION_NUM", 0x07_02_00),
     ])?;
     redis.set("REDIS_VERSION", "7.2.0")?;
-    let call = |lua: &Lua, arguments| match call(lua, &arguments)? {
-        Frame::Error(error) => Err(Error::external(CommandError(error))),
-        frame => result(lua, frame),
-    };
     redis.set("call", lua.create_function(call)?)?;
-    redis.set("pcall", lua.create_function(|lua, arguments| result(lua, self::call(lua, &arguments)?))?)?;
+    redis.set("pcall", lua.create_function(protected_call)?)?;
     redis.set("error_reply", lua.create_function(error_reply)?)?;
     redis
         .set("status_reply", lua.create_function(|lua, text: LuaString| convert::tagged(lua, "ok", text))?)?;
@@ -57,17 +54,27 @@ fn raised(text: impl Into<Bytes>) -> Error {
     Error::external(CommandError(ErrorReply { text: text.into(), class: ErrorClass::Ordinary }))
 }
 
-fn call(lua: &Lua, values: &MultiValue) -> mlua::Result<Frame> {
-    let reply = match request(lua, values)? {
-        Ok(arguments) => session(lua)?.call(&arguments),
-        Err(text) => Ok(Frame::error(text)),
-    };
-    if let Ok(Frame::Error(error)) = &reply
-        && error.class.is_refusal()
-    {
-        session(lua)?.last_refusal = Some(error.clone());
+fn call(lua: &Lua, values: MultiValue) -> mlua::Result<Value> {
+    match execute(lua, &values)? {
+        Called::Replied(Frame::Error(error)) => Err(Error::external(CommandError(error))),
+        Called::Replied(frame) => result(lua, frame),
+        Called::Missing(error) => Err(Error::external(Missing(Stop::MissingCommand(error)))),
     }
-    reply.map_err(|reason| budget::stop(lua, reason))
+}
+
+fn protected_call(lua: &Lua, values: MultiValue) -> mlua::Result<Value> {
+    match execute(lua, &values)? {
+        Called::Replied(frame) => result(lua, frame),
+        Called::Missing(error) => result(lua, Frame::Error(error)),
+    }
+}
+
+fn execute(lua: &Lua, values: &MultiValue) -> mlua::Result<Called> {
+    let called = match request(lua, values)? {
+        Ok(arguments) => session(lua)?.call(&arguments),
+        Err(text) => Ok(Called::Replied(Frame::error(text))),
+    };
+    called.map_err(|reason| budget::stop(lua, reason))
 }
 
 fn is_permitted(lua: &Lua, values: MultiValue) -> mlua::Result<bool> {

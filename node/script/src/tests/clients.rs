@@ -1,8 +1,9 @@
 //! The cache, the recorded writes, and the kinds of script that client libraries send.
 
 use super::*;
-use crate::{SOURCE_BYTES_MAX, WRITES_MAX};
-use anser_model::operation::{Command, SetCommand};
+use crate::SOURCE_BYTES_MAX;
+use anser_model::operation::SetCommand;
+use anser_workspace::Halt;
 
 #[test]
 fn scripts_are_cached_by_sha1_until_flushed() {
@@ -23,7 +24,7 @@ fn lock_is_extended_and_released_only_by_its_holder() {
     let release = held("redis.call('del', KEYS[1])");
     let mut client = Client::new(patient());
     assert_eq!(client.eval("return redis.call('set', KEYS[1], 'me', 'nx', 'px', 1e9)", &[]), "+OK");
-    assert_eq!(client.run(&release, &["other"]).writes, []);
+    assert_eq!(client.run(&release, &["other"]).unwrap().writes, []);
     assert_eq!(client.eval(&extend, &["me", "1000000000"]), ":1");
     assert_eq!(client.entry.as_ref().unwrap().expires_at_ms, Some(ENVIRONMENT.now_ms + 2_000_000_000));
     assert_eq!((client.eval(&release, &["me"]).as_str(), &client.entry), (":1", &None));
@@ -43,37 +44,80 @@ fn only_changes_are_recorded_and_random_choices_are_resolved() {
     let source = "for i = 1, 50 do redis.call('sadd', KEYS[1], i) end
         redis.call('srem', KEYS[1], 'absent') redis.call('scard', KEYS[1]) redis.pcall('incr', KEYS[1])
         return redis.call('spop', KEYS[1])";
-    let Outcome { reply: Frame::Bulk(member), writes, .. } = Client::new(patient()).run(source, &[]) else {
+    let Ok(Ran { reply: Frame::Bulk(member), writes }) = Client::new(patient()).run(source, &[]) else {
         panic!()
     };
     assert_eq!(writes[50..], [Command::Set(SetCommand::Remove(vec![member]))]);
 }
 
 #[test]
-fn writes_before_an_error_count_but_not_those_before_a_second_key_or_a_limit() {
+fn writes_before_an_error_of_redis_count() {
     let mut client = Client::new(patient());
-    let mut run = |rest: &str| {
-        let outcome = client.run(&format!("redis.call('set', KEYS[1], 1) {rest}"), &[]);
-        (outcome.reply.is_error(), outcome.writes.len())
-    };
-    assert_eq!(run("error('late')"), (true, 1));
-    for call in ["'get', 'other'", "'del', KEYS[1], 'other'", "'keys', '*'"] {
-        assert_eq!(run(&format!("pcall(redis.pcall, {call}) return 1")), (true, 0), "{call}");
+    for rest in [
+        "error('late')",
+        "redis.call('lpop', KEYS[1])",
+        "redis.call('nosuchcommand')",
+        "redis.call('multi')",
+        "return nosuchlibrary.f()",
+        "unpack({}, 1, 8000)",
+    ] {
+        let ran = client.run(&format!("redis.call('set', KEYS[1], 1) {rest}"), &[]).unwrap();
+        assert!(ran.reply.is_error() && ran.writes.len() == 1, "{rest}");
     }
-    let increments = |count| format!("for i = 1, {count} do redis.call('incr', KEYS[1]) end");
-    assert_eq!(run(&increments(WRITES_MAX - 1)), (false, WRITES_MAX));
-    assert_eq!(run(&increments(WRITES_MAX)), (true, 0));
-    assert_eq!(run("for i = 1, 5 do redis.call('set', KEYS[1], ('x'):rep(1e6)) end"), (true, 0));
 }
 
 #[test]
-fn read_only_and_keyless_runs_cannot_write() {
+fn limit_stops_the_script_even_inside_pcall() {
+    let mut client = Client::new(patient());
+    for body in [
+        "redis.pcall('get', 'other')",
+        "redis.pcall('del', KEYS[1], 'other')",
+        "redis.pcall('keys', '*')",
+        "redis.pcall('get', '')",
+        "redis.pcall('setrange', KEYS[1], 2e6, 'x')",
+        "redis.pcall('rpush', KEYS[1], ('x'):rep(2e6))",
+        "redis.pcall('publish', 'news', ('x'):rep(2e6))",
+        "redis.pcall('sscan', KEYS[1], 0, 'match', ('?'):rep(2000))",
+        "for i = 1, 70 do redis.pcall('set', KEYS[1], ('x'):rep(1e6)) end",
+        "unpack({}, 1, 7001)",
+    ] {
+        let result = client.run(&format!("pcall(function() {body} end) return 1"), &[]);
+        assert!(result.is_err(), "{body}: {result:?}");
+    }
+}
+
+#[test]
+fn missing_command_or_library_can_be_caught_only_before_the_first_write() {
+    let mut client = Client::new(patient());
+    let write = "redis.call('incr', KEYS[1])";
+    for body in [
+        "redis.call('xlen', 'stream')",
+        "redis.call('select', 1)",
+        "cmsgpack.pack(1)",
+        "struct.pack('b', 1)",
+        "string.dump(error)",
+    ] {
+        let caught = format!("local is_success = pcall(function() {body} end)");
+        let ran = client.run(&format!("redis.call('get', KEYS[1]) {caught} {write} return is_success"), &[]);
+        assert!(ran.is_ok_and(|ran| ran.reply == Frame::Null && ran.writes.len() == 1), "{body}");
+        for source in [body.to_owned(), format!("{write} {caught}")] {
+            let stop = client.run(&source, &[]).unwrap_err();
+            assert!(matches!(stop, Stop::MissingCommand(_) | Stop::MissingLibrary(_)), "{source}: {stop:?}");
+        }
+    }
+    assert!(
+        client.eval("return redis.pcall('xlen', 'stream')", &[]).starts_with("-ERR XLEN is not supported")
+    );
+    assert!(client.run(&format!("{write} redis.pcall('xlen', 'stream')"), &[]).is_err());
+}
+
+#[test]
+fn read_only_runs_cannot_write() {
     let mut client = Client::new(patient());
     let source = "return redis.pcall('set', 'k', 1)";
     let invocation = client.invocation(source, &[]).unwrap();
-    let run = |invocation| text(&block_on(client.scripts.run(invocation)).reply, Protocol::Resp2);
+    let run = |invocation| text(&block_on(client.scripts.run(invocation)).unwrap().reply, Protocol::Resp2);
     assert_eq!(run(invocation.clone()), "+OK");
-    assert!(run(Invocation { keys: Vec::new(), ..invocation.clone() }).contains("KEYS[1]"));
     assert!(run(Invocation { is_read_only: true, ..invocation }).contains("read-only"));
     assert!(client.eval(&format!("#!lua flags=no-writes\n{source}"), &[]).contains("read-only"));
     assert_eq!(client.eval(&format!("#!lua\n{source}"), &[]), "+OK");
@@ -81,11 +125,9 @@ fn read_only_and_keyless_runs_cannot_write() {
 }
 
 #[test]
-fn delete_of_an_absent_key_is_recorded_once() {
-    let source = "for i = 1, 1000 do redis.call('del', KEYS[1]) end return redis.call('del', KEYS[1])";
-    let outcome = Client::new(patient()).run(source, &[]);
-    assert_eq!(outcome.reply, Frame::Integer(0));
-    assert_eq!(outcome.writes, [Command::Key(anser_model::operation::KeyCommand::Delete)]);
+fn run_stops_at_a_key_without_a_copy() {
+    let stop = Client::new(patient()).run("redis.call('get', 'other')", &[]).unwrap_err();
+    assert_eq!(stop, Stop::Halted(Halt::Missing(Key::new("other").unwrap())));
 }
 
 #[test]
@@ -102,12 +144,12 @@ fn acl_check_follows_the_grant() {
         (Permission::Write, "ping get keys set flushdb"),
     ] {
         let invocation = Invocation { permission, ..client.invocation(source, &[]).unwrap() };
-        assert_eq!(block_on(client.scripts.run(invocation)).reply, Frame::bulk(expected));
+        assert_eq!(block_on(client.scripts.run(invocation)).unwrap().reply, Frame::bulk(expected));
     }
 }
 
 #[test]
 fn writes_are_replicated_whatever_set_repl_says() {
     let source = "redis.set_repl(redis.REPL_NONE) return redis.call('incr', KEYS[1])";
-    assert_eq!(Client::new(patient()).run(source, &[]).writes.len(), 1);
+    assert_eq!(Client::new(patient()).run(source, &[]).unwrap().writes.len(), 1);
 }

@@ -14,7 +14,7 @@ const FRAGMENTS: [&str; 24] = [
 fn run(client: &Client, source: &str, argument: Vec<u8>) -> Frame {
     let invocation =
         Invocation { arguments: vec![argument.into()], ..client.invocation(source, &[]).unwrap() };
-    block_on(client.scripts.run(invocation)).reply
+    block_on(client.scripts.run(invocation)).unwrap().reply
 }
 
 #[test]

@@ -83,11 +83,14 @@ fn greedy_scripts_end_at_the_memory_limit() {
 }
 
 #[test]
-fn command_that_repeats_the_key_ends_at_the_memory_limit() {
+fn command_that_repeats_the_key_ends_at_the_limit_on_replies() {
     let mut client = Client::new(patient());
     let script = "redis.call('sadd', KEYS[1], ('x'):rep(1e6))
         local keys = {} for i = 1, ARGV[1] do keys[i] = KEYS[1] end return #redis.call('sunion', unpack(keys))";
-    assert!(client.eval(script, &["40"]).contains("more than 32 MiB") && client.entry.is_none());
+    assert_eq!(
+        client.run(script, &["70"]).unwrap_err(),
+        Stop::Halted(anser_workspace::Refusal::Replies.into())
+    );
     assert_eq!(client.eval(script, &["30"]), ":1");
 }
 
@@ -97,13 +100,16 @@ fn deep_recursion_and_extreme_arguments_are_errors() {
     for (script, error) in [
         ("local function f() return 1 + f() end f()", "stack overflow"),
         ("local function f() ('x'):gsub('.', f) end f()", "stack overflow"),
-        ("return ('a'):rep(1e5):find(('a?'):rep(1e5))", "too complex"),
+        (
+            "return ('a'):rep(1e5):find(('a?'):rep(1e5))",
+            "stopped: the script exceeds the limit of 200 nested",
+        ),
         ("return unpack({}, -2e9, 2e9)", "too many results"),
         ("return unpack({}, 0, 2 ^ 31 - 1)", "bad argument"),
-        ("local t = {} t[1] = t return t", "stack limit"),
+        ("local t = {} t[1] = t return t", "stopped: the script exceeds the limit of 64 nested"),
         ("local t = {} t[1] = t return cjson.encode(t)", "nesting"),
-        ("cjson.encode_max_depth(1e9) local t = {} t.a = t return cjson.encode(t)", "nesting (1001)"),
-        ("cjson.decode_max_depth(1e9) return cjson.decode(('{\"a\":'):rep(1e5))", "structures (1001)"),
+        ("cjson.encode_max_depth(1e9) local t = {} t.a = t return cjson.encode(t)", "1000 levels of JSON"),
+        ("cjson.decode_max_depth(1e9) return cjson.decode(('{\"a\":'):rep(1e5))", "1000 levels of JSON"),
         (&format!("return {}1", "(".repeat(10_000)), "too many syntax levels"),
         ("\x1bLuaQ\0\x01\x04\x08\x04\x08\0", "Error compiling"),
     ] {
@@ -117,20 +123,24 @@ fn scripts_leave_nothing_behind_in_their_interpreter() {
     let mut sandbox = Sandbox::new(&patient()).unwrap();
     let mut template = Client::new(patient()).invocation("", &[]).unwrap();
     let mut eval = |source: &str| {
-        template.environment.writer += 1;
-        let invocation = Invocation { script: Script::new(source.as_bytes()).unwrap(), ..template.clone() };
-        let outcome = sandbox.run(&invocation, Budget::new(patient(), Box::new(|| true)));
-        text(&outcome.unwrap().reply, Protocol::Resp2)
+        let workspace = template.workspace.fork().unwrap();
+        let script = Script::new(source.as_bytes()).unwrap();
+        let invocation = Invocation { script, workspace, ..template.clone() };
+        match sandbox.run(&invocation, Budget::new(patient(), Box::new(|| true))) {
+            Ok(outcome) => text(&outcome.reply, Protocol::Resp2),
+            Err(stop) => stop.to_string(),
+        }
     };
-    let absent = "os io debug package require module dofile loadfile load loadstring setfenv getfenv newproxy
-        coroutine print gcinfo string.dump string.gfind table.setn ('').dump ('').gfind";
-    for name in absent.split_whitespace() {
-        assert_eq!(
-            eval(&format!("return select(2, pcall(function() return {name} end))")).contains("nonexistent"),
-            !name.contains('.')
-        );
-        assert!(!eval(&format!("return type({name})")).starts_with("$8 function"), "{name}");
+    for name in "os io debug package require module dofile loadfile setfenv getfenv newproxy print".split(' ')
+    {
+        assert!(eval(&format!("return {name}")).contains("nonexistent"), "{name}");
     }
+    for call in
+        ["load()", "loadstring('')", "coroutine.wrap()", "gcinfo()", "string.dump(error)", "(''):dump()"]
+    {
+        assert!(eval(&format!("return {call}")).contains("is not supported"), "{call}");
+    }
+    assert_eq!(eval("return string.gfind == string.gmatch and ('').gfind == string.gmatch"), ":1");
     for target in ["_G", "_G._G", "redis", "string", "table", "math", "cjson", "bit"] {
         for change in [
             "t.x = 1",
@@ -180,8 +190,9 @@ fn interrupted_runs_start_again_and_write_once() {
     std::thread::scope(|scope| {
         for _ in 0..12 {
             scope.spawn(|| {
-                let outcome = block_on(client.scripts.run(invocation.clone()));
-                assert_eq!((outcome.reply, outcome.writes.len()), (Frame::Integer(1), 1));
+                let outcome = block_on(client.scripts.run(invocation.clone())).unwrap();
+                assert_eq!(outcome.reply, Frame::Integer(1));
+                assert_eq!(outcome.workspace.finish().unwrap().writes.len(), 1);
             });
         }
     });

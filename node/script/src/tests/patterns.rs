@@ -28,7 +28,7 @@ fn patterns_match_as_in_native_lua() {
     let result = TestRunner::default().run(&inputs, |(subject, pattern)| {
         native.globals().set("ARGV", [&*subject, &*pattern]).unwrap();
         let expected = Frame::bulk(function.call::<String>(()).unwrap());
-        prop_assert_eq!(client.borrow_mut().run(SCRIPT, &[&subject, &pattern]).reply, expected);
+        prop_assert_eq!(client.borrow_mut().run(SCRIPT, &[&subject, &pattern]).unwrap().reply, expected);
         Ok(())
     });
     result.unwrap();

@@ -33,7 +33,17 @@ fn compare(transcript: &str) {
 
 #[test]
 fn tagged_tables_become_resp3_types() {
-    let source = "return {{double = 1.5}, {map = {a = 1}}, {set = {b = true}}, false}";
-    let reply = Client::new(patient()).run(source, &[]).reply;
-    assert_eq!(text(&reply, Protocol::Resp3), "*4 ,1.5 %1 $1 a :1 ~1 $1 b _");
+    let mut client = Client::new(patient());
+    for (source, resp2, resp3) in [
+        ("return {{double = 1.5}, {double = 0 / 0}}", "*2 $3 1.5 $3 nan", "*2 ,1.5 ,nan"),
+        ("return {{map = {a = 1}}, {set = {b = true}}}", "*2 *2 $1 a :1 *1 $1 b", "*2 %1 $1 a :1 ~1 $1 b"),
+        ("return {true, false}", "*2 :1 $-1", "*2 :1 _"),
+        ("redis.setresp(3) return {true, false}", "*2 :1 :0", "*2 #t #f"),
+        ("return {big_number = '1\\r2'}", "$3 1 2", "(1 2"),
+        ("return {verbatim_string = {format = 'md', string = 'x'}}", "$1 x", "=5 md :x"),
+        ("return {verbatim_string = {string = 'x'}}", "*0", "*0"),
+    ] {
+        let reply = client.run(source, &[]).unwrap().reply;
+        assert_eq!([Protocol::Resp2, Protocol::Resp3].map(|protocol| text(&reply, protocol)), [resp2, resp3]);
+    }
 }

@@ -1,7 +1,7 @@
 //! Commands that run and manage scripts.
 
 use super::key::is_flush_mode;
-use super::{Parsed, Request, is, keys, split_keys};
+use super::{Parsed, Request, is, split_keys};
 use crate::action::{Action, ScriptAction, ScriptSource};
 use crate::errors::{error, excerpt};
 use crate::frame::Frame;
@@ -29,7 +29,7 @@ fn run(request: &Request, source: ScriptSource) -> Parsed {
     let is_read_only = request.name.ends_with("_ro");
     Ok(Action::Script(ScriptAction::Eval {
         source,
-        keys: keys(names)?,
+        keys: names.to_vec(),
         arguments: arguments.to_vec(),
         is_read_only,
     }))

@@ -122,7 +122,7 @@ pub(super) static REFUSALS: &[Refusal] = &[
         class: Unsupported,
     },
     Refusal {
-        names: "monitor slowlog latency memory object debug lolwut",
+        names: "monitor slowlog latency memory object debug lolwut command|getkeysandflags",
         reason: "it inspects the internals of Redis",
         remedy: "use `anser cluster status` and the node's metrics",
         class: Probe,

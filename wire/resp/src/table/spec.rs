@@ -199,6 +199,12 @@ impl Spec {
         self.is_allowed_in_script
     }
 
+    /// Whether only Redis lets a script call the command.
+    pub fn is_missing_in_script(&self) -> bool {
+        let name = self.container().unwrap_or(self.name);
+        matches!(name, "select" | "wait" | "command" | "pubsub") || self.name.ends_with("|help")
+    }
+
     /// Parses the arguments that [`lookup`](super::lookup) accepted. In a transaction, an error is the
     /// command's reply.
     pub fn parse(&self, arguments: &[Bytes], now_ms: u64) -> Result<Action, Frame> {

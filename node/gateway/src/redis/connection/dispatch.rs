@@ -5,7 +5,7 @@
 use super::pipeline::Pipeline;
 use crate::cause::Cause;
 use crate::redis::session::{Session, pubsub};
-use crate::redis::transaction::{self, Transaction, atomic, script};
+use crate::redis::transaction::{self, Transaction};
 use crate::redis::{outcome, pop};
 use crate::store::StoreError;
 use anser_resp::{
@@ -181,7 +181,7 @@ impl Dispatcher {
             Action::Keys { parts, combine } => pipeline.add_parts(parts, combine, arrival),
             // In a linearizable keyspace a script may use any key, so it must run alone.
             Action::Script(action) if !self.session.is_linearizable() => {
-                match script::cached_call(&self.session, action) {
+                match transaction::cached_call(&self.session, action) {
                     Ok((key, call)) => pipeline.add_script(key, call, arrival),
                     Err(action) => {
                         self.held = Some(Received { action: Action::Script(action), bytes, arrival })
@@ -280,8 +280,5 @@ fn is_named(arguments: &[Bytes], command: &str) -> bool {
 }
 
 async fn run_script(session: Rc<Session>, action: ScriptAction, start_by: Instant) -> Frame {
-    match script::prepare(&session, action).await {
-        Ok(call) => call.run_and_publish(&session, |call| atomic::run_script(&session, call, start_by)).await,
-        Err(reply) => reply,
-    }
+    transaction::run_script_action(&session, action, start_by).await
 }

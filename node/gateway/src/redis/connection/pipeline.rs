@@ -11,7 +11,7 @@ use super::tasks::Tasks;
 use super::window::{RUNNING_MAX, Window};
 use crate::redis::outcome;
 use crate::redis::session::{Session, pubsub, unexpected_reply};
-use crate::redis::transaction::script::{self, Answer, Call};
+use crate::redis::transaction::{self, Call};
 use crate::store::StoreError;
 use anser_model::Key;
 use anser_model::operation::{COMMANDS_MAX, Command, Reply};
@@ -236,8 +236,8 @@ impl Pipeline {
             let start_by = session.waits.start_by(arrival);
             self.window.start(SCRIPT_WEIGHT);
             return self.tasks.push(async move {
-                let run = async |call| script::answer(&session, call, start_by).await.map(Answer::into_frame);
-                Finished::Script { frame: call.run_and_publish(&session, run).await, key, ticket, bytes }
+                let frame = transaction::run_script(&session, *call, start_by).await;
+                Finished::Script { frame, key, ticket, bytes }
             });
         }
         let mut group = Group::new(self.window.available(), session.store().config().value_bytes_max);

@@ -3,10 +3,7 @@
 
 use super::{Connection, Fault, coordinator};
 use crate::redis::session::{Service, Session};
-use crate::redis::transaction::script::{self, Step};
-use crate::store::StoreError;
 use crate::store::fake::{self, Fake};
-use anser_model::operation::{Command, StringCommand};
 use anser_model::ring::{Change, ChangeId, Properties, Record};
 use anser_model::{Key, KeyspaceName};
 use anser_proto::client::{ClientRequest, Failure};
@@ -281,15 +278,14 @@ fn blocking_does_not_count_as_waiting() {
 #[test]
 fn wait_for_the_lock_of_a_key_ends_at_the_time_limit() {
     converse(HEALTHY, async |client, fake| {
-        let session = &client.session;
+        let session = client.session.clone();
         let key = Key::new("n").unwrap();
         let lock = session.service.key_locks.find(session.keyspace().unwrap().id, &key);
         let _held = lock.acquire().await;
-        let steps = [Step::Command(Command::String(StringCommand::Increment(1)))];
-        let start_by = Instant::now() + Duration::from_millis(300);
-        let result = script::run_steps(session, &key, &steps, None, start_by).await;
-        assert_eq!(result.err(), Some(StoreError::WaitedTooLong));
-        assert!(start_by.elapsed() < Duration::from_millis(10) && targets(fake).is_empty());
+        // Too many commands for one request, so they need the lock.
+        client.send(&format!("MULTI\n{}EXEC\n", "INCR n\n".repeat(300))).await;
+        assert_eq!(client.words(302).await.last().unwrap(), "-TRYAGAIN");
+        assert!(targets(fake).is_empty());
     });
 }
 

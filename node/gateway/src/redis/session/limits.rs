@@ -1,0 +1,34 @@
+//! The limits of blocks and scripts. They are no settings, but tests lower them.
+
+use anser_model::operation::COMMANDS_MAX;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Limits {
+    pub(crate) workspace: anser_workspace::Limits,
+    /// The number of commands between `MULTI` and `EXEC`.
+    pub(crate) queued_max: usize,
+    /// Their memory.
+    pub(crate) queued_bytes_max: usize,
+    /// More commands on one key are evaluated on a copy.
+    pub(crate) request_commands_max: usize,
+    /// A larger paged collection is not copied. Its commands run at its replicas, in a transaction.
+    pub(crate) copied_bytes_max: usize,
+    /// After this many rounds of such commands, copying a collection of moderate size is cheaper.
+    pub(crate) rounds_before_copy: usize,
+    /// The number of such rounds in one run of a transaction.
+    pub(crate) rounds_max: usize,
+}
+
+impl Default for Limits {
+    fn default() -> Limits {
+        Limits {
+            workspace: anser_workspace::Limits::default(),
+            queued_max: 100_000,
+            queued_bytes_max: 64 << 20,
+            request_commands_max: COMMANDS_MAX,
+            copied_bytes_max: 64 << 10,
+            rounds_before_copy: 8,
+            rounds_max: 1024,
+        }
+    }
+}

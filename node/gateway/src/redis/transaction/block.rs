@@ -1,0 +1,251 @@
+//! `EXEC`: commits the commands of a block across keys or per key, and builds its reply.
+//!
+//! Invariant (I-64): a refusal aborts the whole block, unless another key of it has been written. The refused
+//! key's commands then get its error, and so does everything from the next command on the whole keyspace on.
+
+use super::call::{self, Prepared};
+use super::failure::Failure;
+use super::per_key::{Progress, Shares};
+use super::plan::{Answer, Item, Plan, Verdict};
+use super::revision::Obstacle;
+use super::{commit, locks};
+use crate::redis::keyspace;
+use crate::redis::outcome::{Parts, REPLY_BYTES_MAX, frame_bytes, reply_too_large};
+use crate::redis::retry_codes::Neighbours;
+use crate::redis::session::pubsub::Outgoing;
+use crate::redis::session::{Session, Watched};
+use crate::store::StoreError;
+use anser_model::Key;
+use anser_model::operation::TRANSACTION_KEYS_MAX;
+use anser_resp::{Action, ConnectionAction, ErrorClass, Frame, KeyspaceAction};
+use anser_workspace::{Refusal, Step};
+use std::time::Duration;
+use tokio::time::Instant;
+
+pub(super) const DISCARDED: &str = "EXECABORT Transaction discarded because of";
+
+/// The queued commands, and what is known about them.
+pub(super) struct Queued {
+    pub actions: Vec<Action>,
+    pub watched: Watched,
+    /// Whether they must be atomic across keys, whatever their scripts do.
+    pub is_across_keys: bool,
+    /// The keys that they name or watch.
+    pub keys: Vec<Key>,
+    /// When `EXEC` was read.
+    pub arrival: Instant,
+    /// The additional time to start their requests.
+    pub allowance: Duration,
+}
+
+/// The commands of a block, divided at those on the whole keyspace.
+struct Block<'a> {
+    session: &'a Session,
+    /// The items before the first such command.
+    items: Vec<Item>,
+    /// Each such command, with the items after it.
+    stages: Vec<(KeyspaceAction, Vec<Item>)>,
+    /// The commands on the connection, with their positions. They run last.
+    deferred: Vec<(usize, ConnectionAction)>,
+    outgoing: Outgoing,
+    /// Without its actions.
+    queued: Queued,
+}
+
+/// The reply of an `EXEC` that has had no effect.
+pub(super) fn discarded(class: ErrorClass, why: impl std::fmt::Display) -> Frame {
+    Frame::error_of(class, format!("{DISCARDED}: {why}"))
+}
+
+/// The reply of an `EXEC` that a refusal has aborted.
+pub(super) fn aborted(refusal: &StoreError) -> Frame {
+    discarded(refusal.cause().report().class, refusal)
+}
+
+fn failed(failure: Failure) -> Frame {
+    match failure.is_refusal() {
+        true => aborted(&failure.into()),
+        false => StoreError::from(failure).frame(),
+    }
+}
+
+/// Returns the reply of `EXEC`. No other command of the connection may be running.
+pub(super) async fn run(session: &Session, queued: Queued) -> Frame {
+    let result = match Block::prepare(session, queued).await {
+        Ok(block) => block.run().await,
+        Err(failure) => Err(failed(failure)),
+    };
+    session.transaction_bytes.set(0);
+    result.map_or_else(|reply| reply, Frame::Array)
+}
+
+impl<'a> Block<'a> {
+    async fn prepare(session: &'a Session, mut queued: Queued) -> Result<Block<'a>, Failure> {
+        let actions = std::mem::take(&mut queued.actions);
+        let mut block = Block {
+            session,
+            items: Vec::new(),
+            stages: Vec::new(),
+            deferred: Vec::new(),
+            outgoing: Outgoing::default(),
+            queued,
+        };
+        for (position, action) in actions.into_iter().enumerate() {
+            tokio::task::coop::consume_budget().await;
+            let item = match Step::try_from(action) {
+                Ok(step) => Item::Step(step),
+                Err(Action::Reply(frame)) => Item::Reply(frame),
+                Err(Action::Publish(publication)) => Item::Reply(block.outgoing.add(session, publication)),
+                Err(Action::Script(action)) => match call::prepare(session, action).await? {
+                    Prepared::Call(call) => {
+                        block.outgoing.add_script(&call.publications);
+                        Item::Script(call)
+                    }
+                    Prepared::Reply(frame) => Item::Reply(frame),
+                },
+                Err(Action::Connection(action)) => {
+                    block.deferred.push((position, action));
+                    Item::Reply(Frame::OK)
+                }
+                Err(Action::Keyspace(action)) => {
+                    block.stages.push((action, Vec::new()));
+                    continue;
+                }
+                // Only `UNWATCH` is left, and `EXEC` has its effect anyway.
+                Err(_) => Item::Reply(Frame::OK),
+            };
+            block.stages.last_mut().map_or(&mut block.items, |(_, items)| items).push(item);
+        }
+        Ok(block)
+    }
+
+    /// Returns the reply of each command, or else that of the whole block.
+    async fn run(mut self) -> Result<Vec<Frame>, Frame> {
+        let session = self.session;
+        let mut frames = self.commit().await?;
+        let mut reply_bytes: usize = frames.iter().map(frame_bytes).sum();
+        for (position, action) in self.deferred.drain(..) {
+            let frame = session.run(action).await;
+            reply_bytes += frame_bytes(&frame);
+            if reply_bytes > REPLY_BYTES_MAX {
+                return Err(reply_too_large());
+            }
+            if let Some(place) = frames.get_mut(position) {
+                *place = frame;
+            }
+        }
+        for frame in &frames {
+            if let Frame::Error(error) = frame {
+                session.report_refusal(error);
+            }
+        }
+        self.outgoing.publish(session).await.map_err(|error| error.frame())?;
+        Ok(frames.into_iter().map(|frame| Neighbours::TRANSACTION.protect(frame)).collect())
+    }
+
+    async fn commit(&self) -> Result<Vec<Frame>, Frame> {
+        let Queued { is_across_keys, keys, watched, .. } = &self.queued;
+        if *is_across_keys {
+            return self.commit_across_keys(None).await;
+        }
+        if self.is_one_scripted_plan() {
+            return replies(commit::on_key(&self.plan(), keys.first()).await);
+        }
+        let shares = Shares::new(self.session, &self.items, watched).await;
+        let may_lock = self.stages.is_empty() && keys.len() <= TRANSACTION_KEYS_MAX;
+        if may_lock && shares.writes_an_operand() && self.session.check_transaction().is_ok() {
+            return self.commit_across_keys(None).await;
+        }
+        match shares.rehearse(may_lock, self.start_by()).await {
+            Ok(()) => self.commit_per_key(shares).await,
+            Err(Obstacle::LargeValue) => self.commit_across_keys(None).await,
+            Err(Obstacle::OtherKey(key)) => {
+                let plan = Plan { may_add_keys: self.stages.is_empty(), ..self.plan() };
+                plan.check_added_key().map_err(|error| failed(error.into()))?;
+                self.commit_across_keys(Some(key)).await
+            }
+            Err(Obstacle::Failed(failure)) => Err(failed(failure)),
+        }
+    }
+
+    /// Whether the block has scripts, and they and all its commands have the same key, or none. It then needs
+    /// no rehearsal.
+    fn is_one_scripted_plan(&self) -> bool {
+        let keys = &self.queued.keys;
+        let has_that_key = |item: &Item| match item {
+            Item::Script(call) => call.key().as_ref() == keys.first(),
+            _ => true,
+        };
+        self.stages.is_empty()
+            && keys.len() <= 1
+            && self.items.iter().any(Item::is_script)
+            && self.items.iter().all(has_that_key)
+    }
+
+    async fn commit_across_keys(&self, added: Option<Key>) -> Result<Vec<Frame>, Frame> {
+        replies(Box::pin(locks::commit(&self.plan(), added)).await)
+    }
+
+    /// Runs the items between two commands on the whole keyspace concurrently, and each such command alone.
+    async fn commit_per_key(&self, first: Shares<'_>) -> Result<Vec<Frame>, Frame> {
+        let session = self.session;
+        let free_bytes = session.service.limits.workspace.reply_bytes_max;
+        let mut progress = Progress { parts: Parts::default(), free_bytes, refusal: None };
+        let mut frames = first.commit(&mut progress, self.start_by()).await?;
+        for (action, items) in &self.stages {
+            let frame = match &progress.refusal {
+                Some(refusal) => refusal.frame(),
+                None => self.run_on_keyspace(action.clone(), &mut progress).await,
+            };
+            frames.push(frame);
+            match &progress.refusal {
+                Some(refusal) => frames.extend(items.iter().map(|item| match item {
+                    Item::Reply(frame) => frame.clone(),
+                    _ => refusal.frame(),
+                })),
+                None => {
+                    let shares = Shares::new(session, items, &self.queued.watched).await;
+                    frames.extend(shares.commit(&mut progress, self.start_by()).await?);
+                }
+            }
+        }
+        match progress.refusal {
+            Some(refusal) if !progress.parts.has_written() => Err(aborted(&refusal)),
+            _ => Ok(frames),
+        }
+    }
+
+    async fn run_on_keyspace(&self, action: KeyspaceAction, progress: &mut Progress) -> Frame {
+        let is_write = keyspace::is_write(&action);
+        let frame = self.session.run_on_keyspace(action, self.start_by()).await;
+        // Even a flush that failed may have deleted keys.
+        progress.parts.record(is_write, Ok(()));
+        let bytes = frame_bytes(&frame);
+        let refusal = match frame {
+            frame if is_write => return frame,
+            Frame::Error(error) if error.class == ErrorClass::Limit => Refusal::Request(error),
+            _ if bytes > progress.free_bytes => Refusal::Replies,
+            frame => {
+                progress.spend(self.session, bytes);
+                return frame;
+            }
+        };
+        progress.refusal.insert(Failure::Refused(refusal).into()).frame()
+    }
+
+    fn plan(&self) -> Plan<'_> {
+        Plan { watched: self.queued.watched.clone(), ..Plan::new(self.session, &self.items, self.start_by()) }
+    }
+
+    /// The time limit of the next phase.
+    fn start_by(&self) -> Instant {
+        self.session.waits.start_by(self.queued.arrival) + self.queued.allowance
+    }
+}
+
+fn replies(result: Result<Verdict, Failure>) -> Result<Vec<Frame>, Frame> {
+    match result.map_err(failed)? {
+        Verdict::Committed { answers, .. } => Ok(answers.into_iter().map(Answer::into_frame).collect()),
+        Verdict::WatchFailed => Err(Frame::NullArray),
+    }
+}

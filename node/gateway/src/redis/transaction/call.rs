@@ -1,0 +1,134 @@
+//! A script with its arguments, and the commands on the script cache.
+
+use super::failure::Failure;
+use crate::redis::session::Session;
+use crate::redis::session::pubsub::Held;
+use crate::store::StoreError;
+use anser_model::Key;
+use anser_model::ring::Permission;
+use anser_resp::{Frame, ScriptAction, ScriptSource};
+use anser_script::{Invocation, LoadError, Script, Stop};
+use anser_workspace::Workspace;
+use bytes::Bytes;
+use futures_util::FutureExt;
+use std::sync::Arc;
+
+/// A script with its arguments.
+#[derive(Clone)]
+pub(crate) struct Call {
+    script: Script,
+    /// The script's `KEYS`.
+    names: Vec<Bytes>,
+    arguments: Vec<Bytes>,
+    is_read_only: bool,
+    /// The messages of its latest run. Clones share them.
+    pub(super) publications: Held,
+}
+
+/// A command on scripts, after its use of the cache.
+pub(super) enum Prepared {
+    Call(Call),
+    Reply(Frame),
+}
+
+/// The keys among a script's `KEYS`. Libraries also pass other values there, such as an empty prefix.
+pub(super) fn valid_keys(names: &[Bytes]) -> impl Iterator<Item = Key> {
+    names.iter().filter_map(|name| Key::new(name.clone()).ok())
+}
+
+impl Call {
+    /// The keys that the call declares.
+    pub(super) fn keys(&self) -> impl Iterator<Item = Key> {
+        valid_keys(&self.names)
+    }
+
+    /// The only key that the script may use outside a transaction across keys.
+    pub(super) fn key(&self) -> Option<Key> {
+        self.keys().next()
+    }
+
+    pub(super) fn is_read_only(&self) -> bool {
+        self.is_read_only
+    }
+
+    /// The memory of the arguments.
+    pub(crate) fn bytes(&self) -> usize {
+        self.names.iter().chain(&self.arguments).map(|bytes| size_of::<Bytes>() + bytes.len()).sum()
+    }
+
+    /// Runs the script in a fork of a workspace. Returns its reply, and the fork.
+    pub(super) async fn invoke(
+        &self,
+        session: &Session,
+        fork: Workspace,
+    ) -> Result<(Frame, Workspace), Stop> {
+        let _turn = session.script_turn.lock().await;
+        let invocation = Invocation {
+            script: self.script.clone(),
+            keys: self.names.clone(),
+            arguments: self.arguments.clone(),
+            workspace: fork,
+            is_read_only: self.is_read_only,
+            permission: permission(session).unwrap_or(Permission::None),
+            server: Arc::new(session.script_server()),
+        };
+        let outcome = session.service.scripts.run(invocation).await?;
+        self.publications.replace(outcome.publications);
+        if let Some(error) = &outcome.caught {
+            session.report_refusal(error);
+        }
+        Ok((outcome.reply, outcome.workspace))
+    }
+}
+
+/// The call and its key, if the action runs a cached script on a key. Otherwise returns the action.
+pub(crate) fn cached_call(session: &Session, action: ScriptAction) -> Result<(Key, Call), ScriptAction> {
+    let ScriptAction::Eval { source, keys, .. } = &action else { return Err(action) };
+    let found =
+        valid_keys(keys).next().and_then(|key| Some((key, find(session, source).now_or_never()?.ok()?)));
+    match (found, action) {
+        (Some((key, script)), ScriptAction::Eval { keys: names, arguments, is_read_only, .. }) => {
+            Ok((key, Call { script, names, arguments, is_read_only, publications: Held::default() }))
+        }
+        (_, action) => Err(action),
+    }
+}
+
+/// Performs the part of an action that concerns the cache.
+pub(super) async fn prepare(session: &Session, action: ScriptAction) -> Result<Prepared, Failure> {
+    let scripts = &session.service.scripts;
+    let prepared = match action {
+        ScriptAction::Eval { source, keys: names, arguments, is_read_only } => {
+            let call =
+                |script| Call { script, names, arguments, is_read_only, publications: Held::default() };
+            find(session, &source).await.map(call).map(Prepared::Call)
+        }
+        ScriptAction::Load(text) => {
+            scripts.load(text).await.map(|script| Prepared::Reply(Frame::Bulk(script.sha())))
+        }
+        ScriptAction::Exists(names) => {
+            let flags = names.iter().map(|name| Frame::Integer(scripts.exists(name).into()));
+            Ok(Prepared::Reply(Frame::Array(flags.collect())))
+        }
+        ScriptAction::Flush => {
+            scripts.flush();
+            Ok(Prepared::Reply(Frame::OK))
+        }
+    };
+    prepared.or_else(|error| match error {
+        LoadError::Invalid(reply) => Ok(Prepared::Reply(reply)),
+        LoadError::Stopped(stop) => Err(Failure::Stopped(stop)),
+    })
+}
+
+async fn find(session: &Session, source: &ScriptSource) -> Result<Script, LoadError> {
+    match source {
+        ScriptSource::Text(text) => session.service.scripts.load(text.clone()).await,
+        ScriptSource::Sha(sha) => session.service.scripts.get(sha).map_err(LoadError::Invalid),
+    }
+}
+
+/// The client's grant for its keyspace.
+fn permission(session: &Session) -> Result<Permission, StoreError> {
+    session.store().permission(&session.caller()?, &session.keyspace()?.name)
+}

@@ -1,0 +1,101 @@
+//! Chooses the cheapest way to commit a plan on one key, and runs the requests that are plans of their own.
+//!
+//! | plan | commit |
+//! |---|---|
+//! | commands that fit one request | that [request](super::request) |
+//! | any other on one small value | by [revision](super::revision) |
+//! | any other | by [locks](super::locks) |
+
+use super::call::{self, Call, Prepared};
+use super::failure::Failure;
+use super::plan::{Item, Plan, Verdict};
+use super::revision::Obstacle;
+use super::{locks, request, revision};
+use crate::redis::session::pubsub::Outgoing;
+use crate::redis::session::{Session, unexpected_reply};
+use crate::store::StoreError;
+use anser_model::Key;
+use anser_model::operation::Command;
+use anser_resp::{Compound, Frame, ScriptAction};
+use anser_workspace::Step;
+use tokio::time::Instant;
+
+/// Commits a plan whose items name only `key`.
+pub(super) async fn on_key(plan: &Plan<'_>, key: Option<&Key>) -> Result<Verdict, Failure> {
+    if let Some(key) = key
+        && let Some(commands) = one_request(plan)
+    {
+        return request::send(plan, key, plan.watched.get(key).copied(), commands).await;
+    }
+    // Boxed, since its state would enlarge the future of every key of a block.
+    Box::pin(on_copies(plan, key)).await
+}
+
+async fn on_copies(plan: &Plan<'_>, key: Option<&Key>) -> Result<Verdict, Failure> {
+    let added = match revision::commit(plan, key).await {
+        Ok(verdict) => return Ok(verdict),
+        Err(Obstacle::Failed(failure)) => return Err(failure),
+        Err(Obstacle::LargeValue) => None,
+        Err(Obstacle::OtherKey(other)) => {
+            plan.check_added_key()?;
+            Some(other)
+        }
+    };
+    locks::commit(plan, added).await
+}
+
+/// The commands of a plan that has no other items, if they fit one request.
+fn one_request(plan: &Plan<'_>) -> Option<Vec<Command>> {
+    let session = plan.session;
+    if plan.items.len() + plan.watched.len() > session.service.limits.request_commands_max {
+        return None;
+    }
+    let command = |item: &Item| match item {
+        Item::Command(_, command) => Some(command.clone()),
+        Item::Reply(_) | Item::Step(_) | Item::Script(_) => None,
+    };
+    let commands: Vec<Command> = plan.items.iter().map(command).collect::<Option<_>>()?;
+    let bytes: usize = commands.iter().map(Command::payload_bytes).sum();
+    (bytes <= session.store().config().value_bytes_max).then_some(commands)
+}
+
+/// Runs a command on scripts outside a block. No request starts after `start_by`.
+pub(crate) async fn run_script_action(session: &Session, action: ScriptAction, start_by: Instant) -> Frame {
+    match call::prepare(session, action).await {
+        Ok(Prepared::Call(call)) => run_script(session, call, start_by).await,
+        Ok(Prepared::Reply(reply)) => reply,
+        Err(failure) => StoreError::from(failure).frame(),
+    }
+}
+
+/// Runs a script outside a block, and publishes its messages unless its writes have failed.
+pub(crate) async fn run_script(session: &Session, call: Call, start_by: Instant) -> Frame {
+    let mut outgoing = Outgoing::default();
+    outgoing.add_script(&call.publications);
+    let key = call.key();
+    let items = [Item::Script(call)];
+    let result = match only_reply(on_copies(&Plan::new(session, &items, start_by), key.as_ref()).await) {
+        Ok(frame) => outgoing.publish(session).await.map(|()| frame),
+        Err(error) => Err(error),
+    };
+    result.unwrap_or_else(|error| error.frame())
+}
+
+/// Runs a command on several keys as a transaction of its own.
+pub(crate) async fn run_compound(
+    session: &Session,
+    compound: Compound,
+    start_by: Instant,
+) -> Result<Frame, StoreError> {
+    let items = [Item::Step(Step::Compound(compound))];
+    only_reply(locks::commit(&Plan::new(session, &items, start_by), None).await)
+}
+
+fn only_reply(result: Result<Verdict, Failure>) -> Result<Frame, StoreError> {
+    match result? {
+        Verdict::Committed { mut answers, .. } => {
+            Ok(answers.pop().ok_or_else(unexpected_reply)?.into_frame())
+        }
+        Verdict::WatchFailed => Err(unexpected_reply()),
+    }
+}

@@ -1,0 +1,91 @@
+//! The ways in which a block or a script ends without replies.
+
+use crate::cause::Cause;
+use crate::store::StoreError;
+use anser_model::operation::Rejection;
+use anser_resp::{ErrorClass, ErrorReply};
+use anser_script::Stop;
+use anser_workspace::Refusal;
+
+/// Why some commands have no replies. Nothing changed, except after [`StoreError::Unknown`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Failure {
+    /// A command has met a limit.
+    Refused(Refusal),
+    /// A script has met a limit, or lacks a command or a library.
+    Stopped(Stop),
+    Store(StoreError),
+}
+
+impl Failure {
+    /// Whether the commands themselves are the cause, and not the state of the cluster or the login.
+    pub(super) fn is_refusal(&self) -> bool {
+        match self {
+            Failure::Refused(_) | Failure::Stopped(_) => true,
+            Failure::Store(StoreError::Refused(..)) => true,
+            Failure::Store(error) => matches!(error.cause(), Cause::Limit | Cause::ValueTooLarge),
+        }
+    }
+
+    /// Whether the commands might succeed with more room for their replies.
+    pub(super) fn lacks_room(&self) -> bool {
+        matches!(self, Failure::Refused(Refusal::Replies | Refusal::Rejected(Rejection::ReplyTooLarge)))
+    }
+}
+
+impl From<StoreError> for Failure {
+    fn from(error: StoreError) -> Failure {
+        Failure::Store(error)
+    }
+}
+
+impl From<Rejection> for Failure {
+    fn from(rejection: Rejection) -> Failure {
+        Failure::Refused(Refusal::Rejected(rejection))
+    }
+}
+
+impl From<Failure> for StoreError {
+    fn from(failure: Failure) -> StoreError {
+        match failure {
+            Failure::Refused(refusal) => {
+                StoreError::Refused(cause_of_refusal(&refusal), format!("{refusal}; nothing was changed"))
+            }
+            Failure::Stopped(stop) => {
+                StoreError::Refused(cause_of_stop(&stop), format!("{stop} (the script wrote nothing)"))
+            }
+            Failure::Store(error) => error,
+        }
+    }
+}
+
+/// The cause of a request's refusal.
+pub(super) fn cause_of_reply(error: &ErrorReply) -> Cause {
+    match error.class {
+        ErrorClass::Limit => Cause::Limit,
+        ErrorClass::Unsupported | ErrorClass::Probe => Cause::Unsupported,
+        _ => Cause::InvalidRequest,
+    }
+}
+
+fn cause_of_refusal(refusal: &Refusal) -> Cause {
+    match refusal {
+        Refusal::Rejected(_) | Refusal::Replies | Refusal::Writes => Cause::Limit,
+        Refusal::Request(error) => cause_of_reply(error),
+        Refusal::Diverged => Cause::InvalidRequest,
+    }
+}
+
+fn cause_of_stop(stop: &Stop) -> Cause {
+    match stop {
+        Stop::Source
+        | Stop::Time(_)
+        | Stop::Instructions(_)
+        | Stop::Memory(_)
+        | Stop::Published(_)
+        | Stop::Library { .. } => Cause::Limit,
+        Stop::MissingLibrary(_) | Stop::MissingCommand(_) | Stop::AllKeys => Cause::Unsupported,
+        Stop::Busy => Cause::Busy,
+        Stop::Halted(_) | Stop::Failed(_) | Stop::Interrupted => Cause::Internal,
+    }
+}

@@ -1,0 +1,299 @@
+//! Commits the items of a block as one plan per key, all of them concurrently.
+//!
+//! Invariant (I-64): a key's items either all have their replies, or are all refused without effect. Each
+//! plan gets a part of the room for the block's reply, so that no reply of a write has to be dropped.
+
+use super::commit;
+use super::failure::Failure;
+use super::plan::{Answer, Item, Plan, Verdict};
+use super::revision::{self, Obstacle};
+use crate::redis::outcome::{Parts, frame_bytes};
+use crate::redis::session::{Session, Watched, unexpected_reply};
+use crate::redis::time_slice::TimeSlice;
+use crate::store::StoreError;
+use anser_model::Key;
+use anser_model::operation::{Command, Reply};
+use anser_resp::{Combine, Frame, Pop};
+use anser_workspace::{Refusal, Step};
+use foldhash::{HashMap, HashSet};
+use futures_util::StreamExt;
+use futures_util::stream::{self, FuturesUnordered};
+use std::collections::VecDeque;
+use std::vec::IntoIter;
+use tokio::time::Instant;
+
+/// The greatest number of concurrent plans of a block.
+const PLANS_MAX: usize = 64;
+
+/// The items of one key, or the scripts without a key.
+struct Share {
+    key: Option<Key>,
+    items: Vec<Item>,
+}
+
+/// The items of a block that no command on the whole keyspace separates.
+pub(super) struct Shares<'a> {
+    session: &'a Session,
+    items: &'a [Item],
+    /// At most one key, which is then the only one.
+    watched: &'a Watched,
+    shares: Vec<Share>,
+    /// Each key's position in `shares`.
+    positions: HashMap<Option<Key>, usize>,
+}
+
+/// The results of the plans of a block so far.
+pub(super) struct Progress {
+    pub parts: Parts,
+    /// The room that remains for replies.
+    pub free_bytes: usize,
+    /// The first refusal.
+    pub refusal: Option<StoreError>,
+}
+
+/// The answers of a share that are still to be rendered, or its refusal.
+type Answers = Result<IntoIter<Answer>, StoreError>;
+
+impl<'a> Shares<'a> {
+    /// Divides items, none of which may need several keys to be atomic.
+    pub(super) async fn new(session: &'a Session, items: &'a [Item], watched: &'a Watched) -> Shares<'a> {
+        let mut all = Shares { session, items, watched, shares: Vec::new(), positions: HashMap::default() };
+        let mut slice = TimeSlice::start();
+        for item in items {
+            slice.yield_if_spent().await;
+            match item {
+                Item::Reply(_) => {}
+                Item::Command(key, command) | Item::Step(Step::Key { key, command, .. }) => {
+                    all.add_command(key, command)
+                }
+                Item::Step(Step::Keys { parts, .. }) => {
+                    parts.iter().for_each(|(key, command)| all.add_command(key, command))
+                }
+                Item::Step(Step::Pop(pop)) => {
+                    pop.keys.iter().for_each(|key| all.add_command(key, &pop.command))
+                }
+                Item::Step(Step::Compound(_)) => unreachable!("such a block is atomic across keys"),
+                Item::Script(call) => all.items_of(call.key()).push(Item::Script(call.clone())),
+            }
+        }
+        for key in watched.keys() {
+            all.items_of(Some(key.clone()));
+        }
+        all
+    }
+
+    fn add_command(&mut self, key: &Key, command: &Command) {
+        self.items_of(Some(key.clone())).push(Item::Command(key.clone(), command.clone()));
+    }
+
+    fn items_of(&mut self, key: Option<Key>) -> &mut Vec<Item> {
+        let position = *self.positions.entry(key.clone()).or_insert(self.shares.len());
+        if position == self.shares.len() {
+            self.shares.push(Share { key, items: Vec::new() });
+        }
+        let Some(share) = self.shares.get_mut(position) else { unreachable!("every position has a share") };
+        &mut share.items
+    }
+
+    /// Whether a key of a set operation is also written. A refusal of the operation would then lose the
+    /// members of that key.
+    pub(super) fn writes_an_operand(&self) -> bool {
+        let operands = self.items.iter().flat_map(|item| match item {
+            Item::Step(Step::Keys { parts, combine }) if combine.is_set_operation() => parts.as_slice(),
+            _ => &[],
+        });
+        let positions: HashSet<usize> =
+            operands.filter_map(|(key, _)| self.positions.get(&Some(key.clone())).copied()).collect();
+        let mut items = positions.iter().filter_map(|at| self.shares.get(*at)).flat_map(|share| &share.items);
+        items.any(|item| !matches!(item, Item::Command(_, command) if command.is_read()))
+    }
+
+    /// Evaluates the shares that have scripts, and returns the first obstacle. Nothing is written. A large
+    /// value is an obstacle only if `reports_large` is set, since its scripts cannot be rehearsed.
+    pub(super) async fn rehearse(&self, reports_large: bool, start_by: Instant) -> Result<(), Obstacle> {
+        let scripted = self.shares.iter().filter(|share| share.items.iter().any(Item::is_script));
+        let rehearse = async |share: &Share| {
+            revision::rehearse(&Plan::new(self.session, &share.items, start_by), share.key.as_ref()).await
+        };
+        let mut results = stream::iter(scripted.map(rehearse)).buffer_unordered(PLANS_MAX);
+        while let Some(result) = results.next().await {
+            match result {
+                Err(Obstacle::LargeValue) if !reports_large => {}
+                result => result?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the reply of each item, or else that of the whole block.
+    pub(super) async fn commit(
+        &self,
+        progress: &mut Progress,
+        start_by: Instant,
+    ) -> Result<Vec<Frame>, Frame> {
+        progress.free_bytes = progress.free_bytes.saturating_sub(self.items.iter().map(fixed_bytes).sum());
+        let mut answers = self.commit_all(progress, start_by).await?;
+        for (share, answers) in self.shares.iter().zip(&answers) {
+            if answers.is_err() {
+                share.items.iter().for_each(Item::withdraw_messages);
+            }
+        }
+        let mut frames = Vec::with_capacity(self.items.len());
+        let mut slice = TimeSlice::start();
+        for item in self.items {
+            slice.yield_if_spent().await;
+            frames.push(self.render(item, &mut answers).unwrap_or_else(|error| error.frame()));
+        }
+        Ok(frames)
+    }
+
+    /// After a failure that is no refusal, it starts no further plan, but awaits the running ones.
+    async fn commit_all(&self, progress: &mut Progress, start_by: Instant) -> Result<Vec<Answers>, Frame> {
+        let no_room = StoreError::from(Failure::Refused(Refusal::Replies));
+        let mut all: Vec<Option<Answers>> = self.shares.iter().map(|_| None).collect();
+        let mut waiting = self.shares.iter().zip(&mut all);
+        // The plans that need more than their part of the room. Each runs again, alone.
+        let mut postponed = VecDeque::new();
+        let mut running = FuturesUnordered::new();
+        let mut is_full = false;
+        loop {
+            let mut starting = Vec::new();
+            if postponed.is_empty() {
+                starting.extend(waiting.by_ref().take(PLANS_MAX - running.len()));
+            } else if running.is_empty() {
+                starting.extend(postponed.pop_front());
+            }
+            if is_full || progress.parts.has_failed() {
+                starting.clear();
+            }
+            let is_alone = running.is_empty() && starting.len() == 1;
+            let room_bytes = progress.free_bytes / starting.len().max(1);
+            for (share, place) in starting {
+                progress.free_bytes -= room_bytes;
+                running.push(async move {
+                    let result = self.commit_share(share, room_bytes, start_by).await;
+                    (share, place, Attempt { result, room_bytes, is_alone })
+                });
+            }
+            let Some((share, place, attempt)) = running.next().await else { break };
+            progress.free_bytes += attempt.room_bytes;
+            match attempt.result {
+                Ok(Verdict::WatchFailed) => return Err(Frame::NullArray),
+                Ok(Verdict::Committed { answers, has_written }) => {
+                    progress.parts.record(has_written, Ok(()));
+                    progress.spend(self.session, answers.iter().map(Answer::bytes).sum());
+                    *place = Some(Ok(answers.into_iter()));
+                }
+                Err(failure) if failure.lacks_room() && !attempt.is_alone => {
+                    postponed.push_back((share, place))
+                }
+                Err(failure) if failure.is_refusal() => {
+                    is_full |= failure.lacks_room();
+                    let error = StoreError::from(failure);
+                    progress.refusal.get_or_insert_with(|| error.clone());
+                    *place = Some(Err(error));
+                }
+                Err(failure) => _ = progress.parts.record::<()>(false, Err(failure.into())),
+            }
+        }
+        drop((running, postponed));
+        match progress.parts.error() {
+            Some(error) => Err(error),
+            None => {
+                Ok(all.into_iter().map(|answers| answers.unwrap_or_else(|| Err(no_room.clone()))).collect())
+            }
+        }
+    }
+
+    async fn commit_share(
+        &self,
+        share: &Share,
+        room_bytes: usize,
+        start_by: Instant,
+    ) -> Result<Verdict, Failure> {
+        let plan = Plan {
+            watched: self.watched.clone(),
+            reply_bytes_max: room_bytes,
+            may_add_keys: false,
+            ..Plan::new(self.session, &share.items, start_by)
+        };
+        match commit::on_key(&plan, share.key.as_ref()).await? {
+            Verdict::Committed { answers, has_written: false }
+                if answers.iter().map(Answer::bytes).sum::<usize>() > room_bytes =>
+            {
+                Err(Failure::Refused(Refusal::Replies))
+            }
+            verdict => Ok(verdict),
+        }
+    }
+
+    fn render(&self, item: &Item, all: &mut [Answers]) -> Result<Frame, StoreError> {
+        match item {
+            Item::Reply(frame) => Ok(frame.clone()),
+            Item::Step(Step::Key { key, render, .. }) => Ok(render.frame(self.next_reply(key, all)?)),
+            Item::Step(Step::Keys { parts, combine }) => Ok(self.combine(parts, combine, all)),
+            Item::Step(Step::Pop(pop)) => {
+                let key = pop.keys.first().ok_or_else(unexpected_reply)?;
+                Ok(pop.frame(key, self.next_reply(key, all)?).unwrap_or(Pop::NOTHING))
+            }
+            Item::Script(call) => self.next_answer(call.key(), all).map(Answer::into_frame),
+            Item::Command(..) | Item::Step(Step::Compound(_)) => Err(unexpected_reply()),
+        }
+    }
+
+    fn combine(&self, commands: &[(Key, Command)], combine: &Combine, all: &mut [Answers]) -> Frame {
+        let results = commands.iter().map(|(key, command)| (command, self.next_reply(key, all)));
+        // The values of the other keys must not be lost, since the block may have deleted them.
+        if combine.is_per_key() {
+            let element = |result: Result<Reply, StoreError>| match result {
+                Ok(reply) => Combine::element(reply),
+                Err(refusal) => refusal.frame(),
+            };
+            return Frame::Array(results.map(|(_, result)| element(result)).collect());
+        }
+        let mut parts = Parts::default();
+        let replies =
+            results.filter_map(|(command, result)| parts.record(!command.is_read(), result)).collect();
+        parts.error().unwrap_or_else(|| combine.frame(replies))
+    }
+
+    fn next_reply(&self, key: &Key, all: &mut [Answers]) -> Result<Reply, StoreError> {
+        match self.next_answer(Some(key.clone()), all)? {
+            Answer::Reply(reply) => Ok(reply),
+            Answer::Frame(_) => Err(unexpected_reply()),
+        }
+    }
+
+    fn next_answer(&self, key: Option<Key>, all: &mut [Answers]) -> Result<Answer, StoreError> {
+        match self.positions.get(&key).and_then(|position| all.get_mut(*position)) {
+            Some(Ok(answers)) => answers.next().ok_or_else(unexpected_reply),
+            Some(Err(refusal)) => Err(refusal.clone()),
+            None => Err(unexpected_reply()),
+        }
+    }
+}
+
+/// One run of a share's plan.
+struct Attempt {
+    result: Result<Verdict, Failure>,
+    room_bytes: usize,
+    /// Whether it had all the remaining room.
+    is_alone: bool,
+}
+
+impl Progress {
+    /// Accounts for a reply that is kept until the block ends.
+    pub(super) fn spend(&mut self, session: &Session, bytes: usize) {
+        session.transaction_bytes.update(|held| held + bytes);
+        self.free_bytes = self.free_bytes.saturating_sub(bytes);
+    }
+}
+
+/// The memory of an item's reply that no answer accounts for.
+fn fixed_bytes(item: &Item) -> usize {
+    match item {
+        Item::Reply(frame) => frame_bytes(frame),
+        Item::Step(Step::Pop(pop)) => pop.keys.iter().map(|key| key.as_bytes().len()).sum(),
+        Item::Command(..) | Item::Step(_) | Item::Script(_) => 0,
+    }
+}

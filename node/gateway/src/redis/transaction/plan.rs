@@ -1,0 +1,214 @@
+//! Commands and scripts that take effect together, and their evaluation in a [`Workspace`].
+//!
+//! Invariant: an evaluation has no effect, and can be repeated.
+
+use super::call::Call;
+use super::failure::Failure;
+use crate::cause::Cause;
+use crate::redis::outcome::frame_bytes;
+use crate::redis::session::{Session, Watched, unexpected_reply};
+use crate::redis::time_slice::TimeSlice;
+use crate::store::StoreError;
+use anser_model::Key;
+use anser_model::operation::{Command, Environment, Reply, Revision};
+use anser_resp::Frame;
+use anser_script::Stop;
+use anser_workspace::{Changes, Halt, Limits, Snapshot, Step, Workspace};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long an evaluation may continue once no request may start. It can then still succeed if it writes
+/// nothing.
+const EVALUATION_GRACE: Duration = Duration::from_millis(1500);
+const ONLY_PER_KEY: &str = "cannot run in a transaction that is atomic only per key; pass every key in KEYS";
+const ONLY_AVAILABLE: &str = "needs a linearizable keyspace; pass its only key in KEYS, or use a keyspace from \
+                              `anser keyspace create NAME --mode linearizable`";
+
+/// One command of a plan.
+pub(super) enum Item {
+    /// A request whose reply depends on no key.
+    Reply(Frame),
+    /// A part of a request, whose answer is an [`Answer::Reply`].
+    Command(Key, Command),
+    Step(Step),
+    Script(Call),
+}
+
+impl Item {
+    /// The keys that are known before the item runs.
+    pub(super) fn keys(&self) -> Vec<Key> {
+        match self {
+            Item::Reply(_) => Vec::new(),
+            Item::Command(key, _) => vec![key.clone()],
+            Item::Step(step) => step.keys().into_iter().cloned().collect(),
+            Item::Script(call) => call.keys().collect(),
+        }
+    }
+
+    pub(super) fn is_script(&self) -> bool {
+        matches!(self, Item::Script(_))
+    }
+
+    /// Drops the messages of a script whose writes are refused.
+    pub(super) fn withdraw_messages(&self) {
+        if let Item::Script(call) = self {
+            call.publications.take();
+        }
+    }
+}
+
+/// The result of an [`Item`].
+pub(super) enum Answer {
+    Reply(Reply),
+    Frame(Frame),
+}
+
+impl Answer {
+    /// The memory that its frame needs.
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Answer::Reply(reply) => reply.memory_bytes(),
+            Answer::Frame(frame) => frame_bytes(frame),
+        }
+    }
+
+    /// The reply of an item that is a whole request.
+    pub(super) fn into_frame(self) -> Frame {
+        match self {
+            Answer::Frame(frame) => frame,
+            Answer::Reply(_) => unexpected_reply().frame(),
+        }
+    }
+}
+
+/// The end of a plan that has not failed.
+pub(super) enum Verdict {
+    /// It has taken effect.
+    Committed {
+        /// One per item.
+        answers: Vec<Answer>,
+        has_written: bool,
+    },
+    /// A watched key has changed, so it has had no effect.
+    WatchFailed,
+}
+
+/// A complete evaluation.
+pub(super) struct Evaluation {
+    /// One per item.
+    pub answers: Vec<Answer>,
+    pub changes: Changes,
+}
+
+/// Why an evaluation is incomplete.
+pub(super) enum Incomplete {
+    /// See [`Halt::Missing`].
+    Missing(Key),
+    /// See [`Halt::Unstaged`].
+    Unstaged(Vec<(Key, Command)>),
+    Failed(Failure),
+}
+
+impl From<Halt> for Incomplete {
+    fn from(halt: Halt) -> Incomplete {
+        match halt {
+            Halt::Missing(key) => Incomplete::Missing(key),
+            Halt::Unstaged(commands) => Incomplete::Unstaged(commands),
+            Halt::Refused(refusal) => Incomplete::Failed(Failure::Refused(refusal)),
+        }
+    }
+}
+
+impl From<Stop> for Incomplete {
+    fn from(stop: Stop) -> Incomplete {
+        match stop {
+            Stop::Halted(halt) => halt.into(),
+            stop => Incomplete::Failed(Failure::Stopped(stop)),
+        }
+    }
+}
+
+/// The input of a commit.
+pub(super) struct Plan<'a> {
+    pub session: &'a Session,
+    pub items: &'a [Item],
+    pub watched: Watched,
+    /// The room for the answers.
+    pub reply_bytes_max: usize,
+    /// Whether a script may use keys that no item names. It may not while other plans of its block run.
+    pub may_add_keys: bool,
+    /// No request starts after this time.
+    pub start_by: Instant,
+}
+
+impl<'a> Plan<'a> {
+    pub(super) fn new(session: &'a Session, items: &'a [Item], start_by: Instant) -> Plan<'a> {
+        let reply_bytes_max = session.service.limits.workspace.reply_bytes_max;
+        Plan { session, items, watched: Watched::new(), reply_bytes_max, may_add_keys: true, start_by }
+    }
+
+    /// The time at which an evaluation is abandoned.
+    pub(super) fn evaluate_by(&self) -> Instant {
+        self.start_by + EVALUATION_GRACE
+    }
+
+    /// Whether a key with this revision, or an absent one, fails its `WATCH`.
+    pub(super) fn has_changed(&self, key: &Key, revision: Option<Revision>) -> bool {
+        self.watched.get(key).is_some_and(|watched| *watched != revision)
+    }
+
+    /// The current time, and a new seed.
+    pub(super) fn environment(&self) -> Environment {
+        let store = self.session.store();
+        let keyspace = self.session.keyspace().ok();
+        Environment {
+            next_revision: Revision(1),
+            now_ms: store.now_ms(),
+            default_ttl_ms: keyspace.as_ref().and_then(|keyspace| keyspace.ttl_ms),
+            writer: store.random(),
+            value_bytes_max: store.config().value_bytes_max,
+            can_page: keyspace.is_some_and(|keyspace| store.can_page(&keyspace)),
+        }
+    }
+
+    /// Checks that a script may use a key that no item names.
+    pub(super) fn check_added_key(&self) -> Result<(), StoreError> {
+        let (cause, why) = match (self.session.is_linearizable(), self.may_add_keys) {
+            (true, true) => return self.session.check_transaction(),
+            (true, false) => (Cause::InvalidRequest, ONLY_PER_KEY),
+            (false, _) => (Cause::NotLinearizable, ONLY_AVAILABLE),
+        };
+        let text = format!("a script that uses a key besides KEYS[1] {why} (the script wrote nothing)");
+        Err(StoreError::Refused(cause, text))
+    }
+
+    /// Runs the items on a snapshot.
+    pub(super) async fn evaluate(
+        &self,
+        snapshot: &Snapshot,
+        environment: Environment,
+    ) -> Result<Evaluation, Incomplete> {
+        let limits =
+            Limits { reply_bytes_max: self.reply_bytes_max, ..self.session.service.limits.workspace };
+        let mut workspace = Workspace::new(snapshot, environment, limits);
+        let mut answers = Vec::with_capacity(self.items.len());
+        let mut slice = TimeSlice::start();
+        for item in self.items {
+            // A command may copy the whole value, and there may be thousands.
+            slice.yield_if_spent().await;
+            let answer = match item {
+                Item::Reply(frame) => Answer::Frame(frame.clone()),
+                Item::Command(key, command) => Answer::Reply(workspace.execute(key, command.clone())?),
+                Item::Step(step) => Answer::Frame(workspace.run(step)?),
+                Item::Script(call) => {
+                    let (reply, fork) = call.invoke(self.session, workspace.fork()?).await?;
+                    workspace.join(fork);
+                    Answer::Frame(reply)
+                }
+            };
+            workspace.count_reply(answer.bytes())?;
+            answers.push(answer);
+        }
+        Ok(Evaluation { answers, changes: workspace.finish()? })
+    }
+}

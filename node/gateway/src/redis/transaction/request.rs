@@ -1,0 +1,48 @@
+//! Sends commands on one key as one request, which a limit undoes as a whole.
+//!
+//! Invariant (I-64): a refused request has had no effect. Until every member runs 0.5.0, replicas cannot undo
+//! a request, and a limit rejects only its command.
+
+use super::failure::Failure;
+use super::plan::{Answer, Plan, Verdict};
+use anser_model::Key;
+use anser_model::operation::{Command, KeyCommand, Reply, Revision, StringCommand};
+
+/// Runs commands that fit one request. `required` is the revision, or absence, that the key must have.
+pub(super) async fn send(
+    plan: &Plan<'_>,
+    key: &Key,
+    required: Option<Option<Revision>>,
+    commands: Vec<Command>,
+) -> Result<Verdict, Failure> {
+    let count = commands.len();
+    let has_written = !commands.iter().all(Command::is_read);
+    let needs_undo = has_written && (count > 1 || commands.iter().any(returns_data));
+    let can_undo = plan.session.store().can_undo();
+    let undo = KeyCommand::AllOrNothing { reply_bytes_max: plan.reply_bytes_max as u64 };
+    let guards =
+        (needs_undo && can_undo).then_some(undo).into_iter().chain(required.map(KeyCommand::Require));
+    let request = guards.map(Command::Key).chain(commands).collect();
+    let replies = plan.session.execute(key.clone(), request, plan.start_by).await?;
+    let is_partial = has_written && count > 1 && !can_undo;
+    for reply in &replies {
+        match reply {
+            Reply::ConditionFailed { .. } => return Ok(Verdict::WatchFailed),
+            Reply::Rejected(why) if why.is_limit() && !is_partial => return Err((*why).into()),
+            _ => {}
+        }
+    }
+    let guard_count = replies.len().saturating_sub(count);
+    let answers = replies.into_iter().skip(guard_count).map(Answer::Reply).collect();
+    Ok(Verdict::Committed { answers, has_written })
+}
+
+/// Whether a write can have a large reply.
+fn returns_data(command: &Command) -> bool {
+    use StringCommand::{BitFields, GetAndDelete, GetAndExpire, Set};
+    command.is_pop()
+        || matches!(
+            command,
+            Command::String(GetAndDelete | GetAndExpire(_) | Set { returns_old: true, .. } | BitFields(_))
+        )
+}

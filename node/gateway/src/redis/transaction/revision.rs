@@ -1,0 +1,154 @@
+//! Commits by revision: reads one key, evaluates on the copy, and writes if the key is unchanged.
+//!
+//! Invariant: an evaluation is repeated only after a write that definitely had no effect.
+
+use super::failure::Failure;
+use super::plan::{Answer, Evaluation, Incomplete, Item, Plan, Verdict};
+use super::request;
+use crate::redis::session::unexpected_reply;
+use crate::store::StoreError;
+use anser_model::Key;
+use anser_model::backoff;
+use anser_model::operation::{COMMAND_BYTES_MAX, Command, KeyCommand, PieceCommand, Reply, Revision};
+use anser_workspace::Snapshot;
+use std::pin::pin;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+/// The range of the random pause after a conflict.
+const BACKOFF_US_FIRST: u64 = 1000;
+const BACKOFF_US_MAX: u64 = 50_000;
+/// An evaluation that runs longer gives up its key's lock, so that it delays no other script.
+const LOCKED_RUN_MAX: Duration = Duration::from_millis(20);
+
+/// Why a plan was not committed by revision.
+pub(super) enum Obstacle {
+    /// A script uses this other key.
+    OtherKey(Key),
+    /// The value is too large to copy.
+    LargeValue,
+    Failed(Failure),
+}
+
+impl<E: Into<Failure>> From<E> for Obstacle {
+    fn from(error: E) -> Obstacle {
+        Obstacle::Failed(error.into())
+    }
+}
+
+/// A copy of a plan's key.
+#[derive(Default)]
+struct Loaded {
+    snapshot: Snapshot,
+    /// `None` for an absent key.
+    revision: Option<Revision>,
+}
+
+/// Commits a plan whose items name only `key`.
+pub(super) async fn commit(plan: &Plan<'_>, key: Option<&Key>) -> Result<Verdict, Obstacle> {
+    let Plan { session, start_by, .. } = *plan;
+    let Some(key) = key else {
+        let started = Instant::now();
+        let Evaluation { answers, .. } = evaluate(plan, &Snapshot::default()).await?;
+        session.waits.record_success(started, 0);
+        return Ok(Verdict::Committed { answers, has_written: false });
+    };
+    let lock = session.service.key_locks.find(session.keyspace()?.id, key);
+    let needs_lock = !plan.items.iter().all(|item| matches!(item, Item::Script(call) if call.is_read_only()));
+    let mut held = None;
+    let mut conflicts = 0;
+    while Instant::now() < start_by {
+        if needs_lock && held.is_none() {
+            held = Some(timeout_at(start_by, lock.acquire()).await.map_err(|_| StoreError::WaitedTooLong)?);
+        }
+        let Loaded { snapshot, revision } = load(plan, key).await?;
+        if plan.has_changed(key, revision) {
+            return Ok(Verdict::WatchFailed);
+        }
+        let mut running = pin!(evaluate(plan, &snapshot));
+        let Evaluation { answers, changes } = match timeout(LOCKED_RUN_MAX, &mut running).await {
+            Ok(evaluation) => evaluation?,
+            Err(_) => {
+                held = None;
+                running.await?
+            }
+        };
+        let has_written = changes.has_written;
+        if !has_written || write_if_unchanged(plan, key, revision, changes.writes).await? {
+            return Ok(Verdict::Committed { answers, has_written });
+        }
+        session.store().metrics().script_retry();
+        let pause_us = session.store().random() % backoff(BACKOFF_US_FIRST, BACKOFF_US_MAX, conflicts);
+        sleep(Duration::from_micros(pause_us)).await;
+        conflicts += 1;
+    }
+    Err(StoreError::WaitedTooLong.into())
+}
+
+/// Finds the obstacle that [`commit`] would meet now, without writing.
+pub(super) async fn rehearse(plan: &Plan<'_>, key: Option<&Key>) -> Result<(), Obstacle> {
+    let loaded = match key {
+        Some(key) => load(plan, key).await?,
+        None => Loaded::default(),
+    };
+    evaluate(plan, &loaded.snapshot).await.map(drop)
+}
+
+async fn load(plan: &Plan<'_>, key: &Key) -> Result<Loaded, Obstacle> {
+    let session = plan.session;
+    let read_up_to = |bytes: usize| Command::Piece(PieceCommand::ReadUpTo(bytes as u64));
+    let read = match session.store().can_page(&session.keyspace()?) {
+        false => Command::Key(KeyCommand::Read),
+        true if session.check_transaction().is_ok() => read_up_to(session.service.limits.copied_bytes_max),
+        // A client without a write grant can only copy.
+        true => read_up_to(COMMAND_BYTES_MAX),
+    };
+    session.check(&read)?;
+    let entry = match session.execute_one(key, read, plan.start_by).await? {
+        Reply::Value(entry) => entry,
+        Reply::Summary(_) => return Err(Obstacle::LargeValue),
+        _ => return Err(unexpected_reply().into()),
+    };
+    let revision = entry.as_ref().map(|entry| entry.revision);
+    let mut snapshot = Snapshot::default();
+    snapshot.add_copy(key.clone(), entry);
+    Ok(Loaded { snapshot, revision })
+}
+
+/// Evaluates the plan, and checks that the client may send its writes.
+async fn evaluate(plan: &Plan<'_>, snapshot: &Snapshot) -> Result<Evaluation, Obstacle> {
+    let running = timeout_at(plan.evaluate_by(), plan.evaluate(snapshot, plan.environment()));
+    let evaluation = match running.await.map_err(|_| StoreError::WaitedTooLong)? {
+        Ok(evaluation) => evaluation,
+        Err(Incomplete::Missing(key)) => return Err(Obstacle::OtherKey(key)),
+        Err(Incomplete::Unstaged(_)) => return Err(Obstacle::LargeValue),
+        Err(Incomplete::Failed(failure)) => return Err(Obstacle::Failed(failure)),
+    };
+    if evaluation.changes.has_written {
+        plan.session.check_conditional()?;
+        evaluation.changes.writes.iter().try_for_each(|(_, write)| plan.session.check(write))?;
+    }
+    Ok(evaluation)
+}
+
+/// Returns whether the key still had the revision. If not, nothing was written.
+async fn write_if_unchanged(
+    plan: &Plan<'_>,
+    key: &Key,
+    revision: Option<Revision>,
+    writes: Vec<(Key, Command)>,
+) -> Result<bool, Failure> {
+    let writes = writes.into_iter().map(|(_, write)| write).collect();
+    // The replies of these writes are dropped, and so need no room.
+    let plan = Plan { reply_bytes_max: usize::MAX, ..Plan::new(plan.session, plan.items, plan.start_by) };
+    let Verdict::Committed { answers, .. } = request::send(&plan, key, Some(revision), writes).await? else {
+        return Ok(false);
+    };
+    for answer in answers {
+        // The replica may have another clock or lower limits than this node.
+        if let Answer::Reply(Reply::Rejected(why)) = answer {
+            return Err(StoreError::Unknown(format!("a replica rejected one of its writes: {why}")).into());
+        }
+    }
+    Ok(true)
+}

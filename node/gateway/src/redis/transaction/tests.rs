@@ -1,0 +1,148 @@
+//! Tests of blocks and scripts on a whole connection, against the real states of keys in both modes.
+
+mod examples;
+mod oracle;
+mod programs;
+mod properties;
+mod replicas;
+
+use crate::config::{Conditional, Config};
+use crate::redis::connection::Connection;
+use crate::redis::session::{Limits, Service, Session};
+use crate::store::fake::{self, Fake};
+use anser_model::KeyspaceName;
+use anser_model::ring::{Change, ChangeId, Properties};
+use anser_resp::{Frame, Protocol};
+use anser_script::Scripts;
+use bytes::{Bytes, BytesMut};
+use replicas::Replicas;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream};
+
+/// A time limit that a busy machine does not reach.
+const PATIENCE: Duration = Duration::from_secs(600);
+
+/// The mode and the limits of a test.
+#[derive(Clone, Copy, Debug)]
+struct Setup {
+    is_linearizable: bool,
+    value_bytes_max: usize,
+    /// A larger collection is paged.
+    unpaged_bytes: usize,
+    limits: Limits,
+    scripts: anser_script::Limits,
+}
+
+impl Setup {
+    /// The real limits, except for those on time.
+    fn real(is_linearizable: bool) -> Setup {
+        Setup {
+            is_linearizable,
+            value_bytes_max: Config::default().value_bytes_max,
+            unpaged_bytes: anser_model::pages::PageSizes::default().unpaged_bytes,
+            limits: Limits::default(),
+            scripts: anser_script::Limits { time_max: PATIENCE, ..anser_script::Limits::default() },
+        }
+    }
+
+    fn run(self, test: impl AsyncFnOnce(&mut Client<'_>)) {
+        let name = KeyspaceName::new("tested").unwrap();
+        let config = Config {
+            keyspaces: vec![name.clone()],
+            conditional: Conditional::BestEffort,
+            flush: true,
+            value_bytes_max: self.value_bytes_max,
+            wait_max: PATIENCE,
+            ..Config::default()
+        };
+        let mut replicas = Replicas::new(self);
+        fake::run_with(
+            config,
+            move |request| replicas.answer(request),
+            async |store, caller, fake| {
+                // Virtual time would jump to the next timeout whenever a script runs on its thread.
+                tokio::time::resume();
+                let properties = Properties::default();
+                let change = match self.is_linearizable {
+                    true => Change::CreateLinearizable { name, properties },
+                    false => Change::CreateKeyspace { name, properties },
+                };
+                fake.join(fake::record().next(ChangeId(1), &change).unwrap().unwrap());
+                let mut service = Service::new(store.clone());
+                service.limits = self.limits;
+                service.scripts = Scripts::new(self.scripts);
+                let client = service.clients.add(store.config().reported_address());
+                let session = Session::new(Rc::new(service), client, Some(caller.clone()));
+                let (near, far) = tokio::io::duplex(1 << 20);
+                tokio::task::spawn_local(Connection::new(session, far).run());
+                test(&mut Client { stream: BufReader::new(near), fake }).await;
+            },
+        );
+    }
+}
+
+type Request = Vec<Bytes>;
+
+fn request(line: &str) -> Request {
+    line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect()
+}
+
+struct Client<'a> {
+    stream: BufReader<DuplexStream>,
+    fake: &'a Fake,
+}
+
+impl Client<'_> {
+    async fn call(&mut self, request: Request) -> Frame {
+        let mut encoded = BytesMut::new();
+        Frame::Array(request.into_iter().map(Frame::Bulk).collect()).encode(Protocol::Resp2, &mut encoded);
+        self.stream.write_all(&encoded).await.unwrap();
+        self.read().await
+    }
+
+    async fn run(&mut self, line: &str) -> Frame {
+        self.call(request(line)).await
+    }
+
+    /// Returns the reply of `EXEC`.
+    async fn exec(&mut self, requests: impl IntoIterator<Item = Request>) -> Frame {
+        assert_eq!(self.run("MULTI").await, Frame::OK);
+        for request in requests {
+            self.call(request).await;
+        }
+        self.run("EXEC").await
+    }
+
+    async fn read(&mut self) -> Frame {
+        let mut line = String::new();
+        self.stream.read_line(&mut line).await.unwrap();
+        let (marker, text) = line.trim_end().split_at(1);
+        match (marker, text) {
+            ("+", _) => Frame::Simple(text.to_owned().into()),
+            ("-", _) => Frame::error(text.to_owned()),
+            (":", _) => Frame::Integer(text.parse().unwrap()),
+            ("$" | "*", "-1") => Frame::Null,
+            ("$", _) => {
+                let length: usize = text.parse().unwrap();
+                let mut content = vec![0; length + 2];
+                self.stream.read_exact(&mut content).await.unwrap();
+                content.truncate(length);
+                Frame::bulk(content)
+            }
+            ("*", _) => {
+                let mut items = Vec::new();
+                for _ in 0..text.parse().unwrap() {
+                    items.push(Box::pin(self.read()).await);
+                }
+                Frame::Array(items)
+            }
+            _ => panic!("{line}"),
+        }
+    }
+}
+
+/// Whether a frame is an error that starts with a text.
+fn is_error(frame: &Frame, start: &str) -> bool {
+    matches!(frame, Frame::Error(text) if text.starts_with(start.as_bytes()))
+}

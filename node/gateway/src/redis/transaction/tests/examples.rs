@@ -1,0 +1,154 @@
+//! Single blocks and scripts at their limits.
+
+use super::{Client, Request, Setup, is_error, request};
+use crate::redis::outcome::frame_bytes;
+use anser_model::operation::{Reply, Score};
+use anser_proto::Version;
+use anser_proto::client::ClientRequest;
+use anser_resp::{Action, Frame};
+use bytes::Bytes;
+
+fn eval(source: &str, keys: &str) -> Request {
+    ["EVAL".into(), source.to_owned().into()].into_iter().chain(request(keys)).collect()
+}
+
+/// Fills a list with more than one command may read.
+async fn fill(client: &mut Client<'_>, key: &str) {
+    for _ in 0..5 {
+        let push = request(&format!("RPUSH {key}")).into_iter().chain([vec![b'x'; 1_000_000].into()]);
+        assert!(!client.call(push.collect()).await.is_error());
+    }
+}
+
+fn requests(client: &Client<'_>) -> Vec<ClientRequest> {
+    client.fake.batches.take().concat()
+}
+
+#[test]
+fn refused_read_keeps_the_list_that_its_block_would_delete() {
+    Setup::real(true).run(async |client| {
+        fill(client, "events").await;
+        requests(client);
+        let reply = client.exec(["LRANGE events 0 -1", "DEL events"].map(request)).await;
+        assert!(is_error(&reply, "EXECABORT"), "{reply:?}");
+        assert_eq!(requests(client).len(), 1, "a plain block must not need a read");
+        assert_eq!(client.run("LLEN events").await, Frame::Integer(5));
+    });
+}
+
+#[test]
+fn block_reports_its_writes_while_replicas_cannot_undo_them() {
+    Setup::real(true).run(async |client| {
+        client.fake.version.set(Version::FOUR);
+        let reply = client.exec(["INCR n", "SETRANGE n 20000000 x"].map(request)).await;
+        assert!(matches!(&reply, Frame::Array(all) if all[0] == Frame::Integer(1) && all[1].is_error()));
+        assert_eq!(client.run("GET n").await, Frame::bulk("1"));
+    });
+}
+
+#[test]
+fn refused_key_keeps_the_replies_of_other_keys_and_stops_a_later_flush() {
+    Setup::real(true).run(async |client| {
+        fill(client, "events").await;
+        client.run("SET job 7").await;
+        let lines = ["LRANGE events 0 -1", "GETDEL job", "DEL events", "FLUSHDB", "SET later 1"];
+        let Frame::Array(replies) = client.exec(lines.map(request)).await else { panic!() };
+        assert_eq!(replies[1], Frame::bulk("7"));
+        assert!([0, 2, 3, 4].iter().all(|index| is_error(&replies[*index], "ERR at most")), "{replies:?}");
+        assert!(requests(client).iter().all(|request| matches!(request, ClientRequest::Execute(_))));
+        assert_eq!(client.run("EXISTS events later").await, Frame::Integer(1));
+    });
+}
+
+#[test]
+fn refused_set_operation_keeps_all_its_sets() {
+    Setup::real(true).run(async |client| {
+        for letter in b'a'..=b'e' {
+            client
+                .call(request("SADD large").into_iter().chain([vec![letter; 1_000_000].into()]).collect())
+                .await;
+        }
+        client.run("SADD small member").await;
+        let reply = client.exec(["SUNION large small", "DEL large small"].map(request)).await;
+        assert!(is_error(&reply, "EXECABORT"), "{reply:?}");
+        assert_eq!(client.run("EXISTS large small").await, Frame::Integer(2));
+    });
+}
+
+#[test]
+fn block_deletes_no_value_that_its_reply_has_no_room_for() {
+    for is_linearizable in [false, true] {
+        let mut setup = Setup::real(is_linearizable);
+        setup.limits.workspace.reply_bytes_max = 100_000;
+        setup.run(async |client| {
+            // Each value exceeds the room of a plan that runs beside 63 others.
+            let value = "x".repeat(2000);
+            for key in 0..100 {
+                client.run(&format!("SET {key} {value}")).await;
+            }
+            let reply = client.exec((0..100).map(|key| request(&format!("GETDEL {key}")))).await;
+            let Frame::Array(replies) = reply else { panic!("{reply:?}") };
+            for (key, reply) in replies.iter().enumerate() {
+                let is_kept = client.run(&format!("EXISTS {key}")).await == Frame::Integer(1);
+                assert_eq!(is_kept, reply.is_error(), "{key}");
+            }
+            let returned = replies.iter().filter(|reply| !reply.is_error()).count();
+            assert!((45..50).contains(&returned), "{returned}");
+        });
+    }
+}
+
+#[test]
+fn block_becomes_atomic_before_any_write_if_its_script_uses_another_key() {
+    let block = [request("INCR n"), eval("return redis.call('INCR', 'n')", "1 other"), request("INCR n")];
+    Setup::real(true).run(async |client| {
+        assert_eq!(client.exec(block.clone()).await, Frame::Array([1, 2, 3].map(Frame::Integer).into()));
+    });
+    Setup::real(false).run(async |client| {
+        assert!(is_error(&client.exec(block.clone()).await, "EXECABORT"));
+        assert_eq!(client.run("GET n").await, Frame::Null);
+    });
+}
+
+#[test]
+fn script_writes_as_much_as_a_block() {
+    for is_linearizable in [false, true] {
+        Setup::real(is_linearizable).run(async |client| {
+            let pushes = eval("for i = 1, 3000 do redis.call('RPUSH', KEYS[1], i) end return 1", "1 jobs");
+            assert_eq!(client.call(pushes).await, Frame::Integer(1));
+            assert_eq!(client.run("LINDEX jobs 2999").await, Frame::bulk("3000"));
+        });
+    }
+}
+
+#[test]
+fn script_may_declare_an_empty_key_but_not_use_it() {
+    for is_linearizable in [false, true] {
+        Setup::real(is_linearizable).run(async |client| {
+            let unused = eval("return redis.call('INCR', KEYS[1] .. KEYS[2])", "2  n");
+            assert_eq!(client.call(unused).await, Frame::Integer(1));
+            let used = eval("redis.call('INCR', KEYS[2]) redis.pcall('GET', KEYS[1])", "2  n");
+            assert!(is_error(&client.call(used).await, "ERR the key is empty"));
+            assert_eq!(client.run("GET n").await, Frame::bulk("1"));
+        });
+    }
+}
+
+#[test]
+fn replicas_count_at_least_the_memory_of_a_rendered_reply() {
+    let names = || std::iter::repeat_n(Bytes::new(), 1000);
+    let replies = [
+        Reply::Items(names().collect()),
+        Reply::OptionalItems(vec![None; 1000]),
+        Reply::Integers(vec![0; 1000]),
+        Reply::OptionalScores(vec![None; 1000]),
+        Reply::Pairs(names().zip(names()).collect()),
+        Reply::Scored(names().map(|name| (name, Score::ONE)).collect()),
+        Reply::Rank(1, Score::ONE),
+        Reply::Rejected(anser_model::operation::Rejection::WrongType),
+    ];
+    let Ok(Action::Key { render, .. }) = anser_resp::parse(&request("GET k"), 0) else { panic!() };
+    for reply in replies {
+        assert!(frame_bytes(&render.frame(reply.clone())) <= reply.memory_bytes(), "{reply:?}");
+    }
+}

@@ -1,0 +1,119 @@
+//! One replica of every key, with the states that real replicas keep.
+//!
+//! Deliberately absent: flushes. A paged collection keeps its rows in its register.
+
+use super::Setup;
+use crate::store::fake::{WALL_MS, reply};
+use anser_model::operation::{COMMANDS_MAX, Command, Reply, TransactionCommand, count_commands};
+use anser_model::pages::{PageSizes, Pages};
+use anser_model::state::Executor;
+use anser_model::state::register::{Paging, Proposer, Register, Request, Step, Verdict};
+use anser_model::{DotAuthor, Hlc, InstanceId, Key, KeyState, NodeId, RingVersion};
+use anser_proto::Body;
+use anser_proto::client::{ClientRequest, Failure, Outcome};
+use anser_proto::register::ExecuteReply;
+use std::collections::HashMap;
+
+pub(super) struct Replicas {
+    setup: Setup,
+    registers: HashMap<Key, Register>,
+    states: HashMap<Key, KeyState>,
+    /// See [`Executor::counter`].
+    counter: u64,
+}
+
+impl Replicas {
+    pub(super) fn new(setup: Setup) -> Replicas {
+        Replicas { setup, registers: HashMap::new(), states: HashMap::new(), counter: 0 }
+    }
+
+    /// The coordinator's reply. It fails all scans.
+    pub(super) fn answer(&mut self, request: &ClientRequest) -> Option<Body> {
+        let ClientRequest::Execute(execute) = request else {
+            return reply(Outcome::Failed(Failure::NotAllowed));
+        };
+        let commands = &execute.request.commands;
+        assert!(count_commands(commands) <= COMMANDS_MAX);
+        let on_value =
+            commands.iter().filter(|it| !matches!(it, Command::Transaction(_) | Command::Piece(_)));
+        let limit = self.setup.value_bytes_max;
+        if on_value.map(Command::payload_bytes).sum::<usize>() > limit {
+            return reply(Outcome::Failed(Failure::ValueTooLarge { limit: limit as u64 }));
+        }
+        let replies = match self.setup.is_linearizable {
+            true => self.decide(&execute.key, &execute.request),
+            false => self.update(&execute.key, &execute.request),
+        };
+        let ring_version = RingVersion(1);
+        reply(Outcome::Executed(ExecuteReply {
+            replies,
+            replicas: 1,
+            durable: 1,
+            fallbacks: 0,
+            ring_version,
+        }))
+    }
+
+    fn update(&mut self, key: &Key, request: &Request) -> Vec<Reply> {
+        let state = self.states.entry(key.clone()).or_default();
+        if request.is_read() {
+            return state.read(&request.commands, WALL_MS, 0);
+        }
+        let executor = Executor {
+            writer: 1,
+            author: DotAuthor { node: NodeId([1; 16]), life: InstanceId(1) },
+            counter: self.counter,
+            now_ms: WALL_MS,
+            clock: Hlc::from_ms(WALL_MS),
+            floor: Hlc::default(),
+            default_ttl_ms: None,
+            value_bytes_max: self.setup.value_bytes_max,
+        };
+        let mut updated = state.update(&executor, [request.commands.as_slice()]);
+        self.counter = updated.counter;
+        updated.replies.remove(0)
+    }
+
+    /// Also finishes a committed transaction, as the coordinator of its primary does.
+    fn decide(&mut self, key: &Key, request: &Request) -> Vec<Reply> {
+        let replies = self.propose(key, request.clone());
+        if let Some(TransactionCommand::Commit { id, secondaries }) = request.transaction() {
+            assert_eq!(replies, [Reply::Committed]);
+            let step = |step: TransactionCommand| Request { commands: vec![step.into()], ..request.clone() };
+            for secondary in secondaries {
+                self.propose(secondary, step(TransactionCommand::Release { id: *id, commits: true }));
+            }
+            self.propose(key, step(TransactionCommand::Forget { id: *id }));
+        }
+        replies
+    }
+
+    fn propose(&mut self, key: &Key, request: Request) -> Vec<Reply> {
+        let proposer = Proposer {
+            owner: 1,
+            clock: Hlc::from_ms(WALL_MS),
+            floor: Hlc::default(),
+            issued_max: Hlc(u64::MAX),
+            default_ttl_ms: None,
+            value_bytes_max: self.setup.value_bytes_max,
+        };
+        let sizes = PageSizes {
+            unpaged_bytes: self.setup.unpaged_bytes,
+            backlog_bytes: usize::MAX,
+            ..PageSizes::default()
+        };
+        let paging = Paging { sizes: Some(sizes), pages: &Pages::default() };
+        let register = self.registers.entry(key.clone()).or_default();
+        let requests = [request];
+        let step = match register.propose_paged(&proposer, None, &requests, paging) {
+            Step::Preparing(ballot) => register.propose_paged(&proposer, Some(ballot), &requests, paging),
+            step => step,
+        };
+        let Step::Proposed(mut verdicts) = step else { panic!("{step:?}") };
+        match verdicts.remove(0) {
+            Verdict::Replied(replies) => replies,
+            // In particular, no transaction may leave a key locked.
+            verdict => panic!("{key:?}: {verdict:?}"),
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! The reasons why an evaluation ends without changes.
+
+use anser_model::Key;
+use anser_model::operation::{Command, Rejection};
+use anser_resp::ErrorReply;
+
+/// The size limit of the replies to one command or block.
+pub const REPLY_BYTES_MAX: usize = 64 << 20;
+/// The limit on the memory of an evaluation's writes.
+pub const WRITTEN_BYTES_MAX: usize = 64 << 20;
+
+/// Why an evaluation has no changes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Halt {
+    /// It needs a key that its snapshot lacks.
+    Missing(Key),
+    /// It needs the replies of these commands on large collections.
+    Unstaged(Vec<(Key, Command)>),
+    /// It cannot succeed on these values.
+    Refused(Refusal),
+}
+
+/// An error that Redis would not have returned.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// A command on one key has met a [limit](Rejection::is_limit).
+    #[error(transparent)]
+    Rejected(Rejection),
+    /// A request is refused with this error reply.
+    #[error("{0}")]
+    Request(ErrorReply),
+    /// The replies exceed their limit.
+    #[error("the reply exceeds the limit of {} MiB; read fewer values at a time", REPLY_BYTES_MAX >> 20)]
+    Replies,
+    /// The writes exceed their limit.
+    #[error("the writes exceed the limit of {} MiB; split them", WRITTEN_BYTES_MAX >> 20)]
+    Writes,
+    /// A repeated evaluation has issued other commands than before.
+    #[error("a script on a large collection runs several times, and must issue the same commands each time")]
+    Diverged,
+}
+
+impl From<Refusal> for Halt {
+    fn from(refusal: Refusal) -> Halt {
+        Halt::Refused(refusal)
+    }
+}

@@ -1,0 +1,26 @@
+//! Evaluates the commands of a `MULTI` block or a script on copies of their keys.
+//!
+//! 1. The caller loads keys into a [`Snapshot`].
+//! 2. A [`Workspace`] runs each [`Step`] on it. A script runs in a [fork](Workspace::fork).
+//! 3. The evaluation ends with its [`Changes`], which the caller commits if the keys are unchanged or locked.
+//!    Or it [halts](Halt), and the caller extends the snapshot and starts again, or gives up.
+//!
+//! Invariant (I-64): an evaluation that meets a limit which Redis lacks has no changes. An evaluation depends
+//! only on its snapshot, environment and steps, so it can be abandoned or repeated at any point.
+//!
+//! Deliberately absent: I/O, clocks, Lua, and the way in which changes are committed.
+
+mod changes;
+mod halt;
+mod replay;
+mod snapshot;
+mod step;
+#[cfg(test)]
+mod tests;
+mod workspace;
+
+pub use changes::Changes;
+pub use halt::{Halt, REPLY_BYTES_MAX, Refusal, WRITTEN_BYTES_MAX};
+pub use snapshot::Snapshot;
+pub use step::Step;
+pub use workspace::{Limits, Workspace};

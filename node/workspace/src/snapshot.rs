@@ -1,0 +1,44 @@
+//! The keys that an evaluation can use: copies of values, and the staged commands of large collections.
+
+use crate::replay::Replay;
+use anser_model::Key;
+use anser_model::operation::{Command, Entry, Reply};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The loaded keys. A clone shares their values.
+#[derive(Clone, Debug, Default)]
+pub struct Snapshot {
+    pub(crate) sources: BTreeMap<Key, Source>,
+}
+
+/// Provides the replies to the commands on one key.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Source {
+    /// Set for a large collection, and used first.
+    pub(crate) replay: Option<Replay>,
+    /// The key's content after the commands of the replay. The inner `None` is an absent key.
+    pub(crate) copy: Option<Arc<Option<Entry>>>,
+}
+
+impl Snapshot {
+    /// Adds a key's content, which includes the effects of its recorded commands. `None` is an absent key.
+    pub fn add_copy(&mut self, key: Key, entry: Option<Entry>) {
+        self.sources.entry(key).or_default().copy = Some(Arc::new(entry));
+    }
+
+    /// Adds a key that is too large to copy. Its commands must be staged at its replicas.
+    pub fn add_large(&mut self, key: Key) {
+        self.sources.entry(key).or_default().replay.get_or_insert_default();
+    }
+
+    /// Records the reply of a staged command.
+    pub fn record(&mut self, key: Key, command: Command, reply: Reply) {
+        self.sources.entry(key).or_default().replay.get_or_insert_default().record(command, reply);
+    }
+
+    /// The large keys that have no copy.
+    pub fn uncopied(&self) -> impl Iterator<Item = &Key> {
+        self.sources.iter().filter(|(_, source)| source.copy.is_none()).map(|(key, _)| key)
+    }
+}

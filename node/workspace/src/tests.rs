@@ -1,0 +1,200 @@
+//! Tests of single evaluations.
+
+use crate::{Changes, Halt, Limits, Refusal, Snapshot, Step, Workspace};
+use anser_model::Key;
+use anser_model::operation::{
+    Command, Entry, Environment, Expiry, KeyCommand, Rejection, Reply, Revision, SetCommand, Value,
+};
+use anser_resp::Frame;
+use bytes::Bytes;
+
+const ENVIRONMENT: Environment = Environment {
+    next_revision: Revision(1),
+    now_ms: 1000,
+    default_ttl_ms: None,
+    writer: 1,
+    value_bytes_max: 1000,
+    can_page: true,
+};
+
+fn key(name: &str) -> Key {
+    Key::new(name.to_owned()).unwrap()
+}
+
+fn step(line: &str) -> Step {
+    let arguments: Vec<Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
+    anser_resp::parse(&arguments, ENVIRONMENT.now_ms).unwrap().try_into().unwrap()
+}
+
+/// The key and the command of a request on one key.
+fn command(line: &str) -> (Key, Command) {
+    let Step::Key { key, command, .. } = step(line) else { panic!("{line}") };
+    (key, command)
+}
+
+fn string(text: &'static str, expires_at_ms: Option<u64>) -> Option<Entry> {
+    Some(Entry { value: Value::Bytes(text.into()), revision: Revision(1), expires_at_ms })
+}
+
+/// The string `text`, the absent keys `a` and `b`, and the large collection `large`.
+fn snapshot() -> Snapshot {
+    let mut snapshot = Snapshot::default();
+    snapshot.add_copy(key("text"), string("0123456789", None));
+    snapshot.add_copy(key("a"), None);
+    snapshot.add_copy(key("b"), None);
+    snapshot.add_large(key("large"));
+    snapshot
+}
+
+fn record(snapshot: &mut Snapshot, line: &str, reply: Reply) {
+    let (key, command) = command(line);
+    snapshot.record(key, command, reply);
+}
+
+fn evaluate_within(
+    limits: Limits,
+    snapshot: &Snapshot,
+    lines: &[&str],
+) -> Result<(Vec<Frame>, Changes), Halt> {
+    let mut workspace = Workspace::new(snapshot, ENVIRONMENT, limits);
+    let frames = lines.iter().map(|line| workspace.run(&step(line))).collect::<Result<_, _>>()?;
+    Ok((frames, workspace.finish()?))
+}
+
+fn evaluate(snapshot: &Snapshot, lines: &[&str]) -> Result<(Vec<Frame>, Changes), Halt> {
+    evaluate_within(Limits::default(), snapshot, lines)
+}
+
+fn writes(lines: &[&str]) -> Vec<(Key, Command)> {
+    evaluate(&snapshot(), lines).unwrap().1.writes
+}
+
+#[test]
+fn steps_see_earlier_writes_and_only_changes_are_recorded() {
+    let lines = ["INCR a", "GET a", "LPOP a", "SREM b x", "INCR a"];
+    let (frames, changes) = evaluate(&snapshot(), &lines).unwrap();
+    let wrong_type = Rejection::WrongType.into();
+    assert_eq!(
+        frames,
+        [Frame::Integer(1), Frame::bulk("1"), wrong_type, Frame::Integer(0), Frame::Integer(2)]
+    );
+    assert_eq!(changes, Changes { writes: vec![command("INCR a"); 2], has_written: true });
+    assert!(!evaluate(&snapshot(), &["GET text", "SREM b x"]).unwrap().1.has_written);
+}
+
+#[test]
+fn limit_of_a_copy_or_of_a_replica_refuses_the_evaluation() {
+    let too_long = Refusal::Rejected(Rejection::ValueTooLarge { limit: 1000 });
+    assert_eq!(evaluate(&snapshot(), &["INCR a", "SETRANGE text 1000 x"]), Err(too_long.into()));
+    let mut staged = snapshot();
+    record(&mut staged, "LRANGE large 0 -1", Reply::Rejected(Rejection::TooManyElements));
+    let too_many = Refusal::Rejected(Rejection::TooManyElements);
+    assert_eq!(evaluate(&staged, &["LRANGE large 0 -1", "DEL text"]), Err(too_many.into()));
+}
+
+#[test]
+fn limit_of_a_set_operation_refuses_the_evaluation() {
+    let mut staged = snapshot();
+    record(&mut staged, "SMEMBERS large", Reply::Items(vec![Bytes::new(); 300_000]));
+    for line in ["SUNION large a", "SUNIONSTORE b large a"] {
+        let halt = evaluate(&staged, &[line]).unwrap_err();
+        assert!(matches!(halt, Halt::Refused(Refusal::Request(_))), "{line}: {halt:?}");
+    }
+}
+
+#[test]
+fn replies_and_writes_are_bounded() {
+    let limits =
+        Limits { reply_bytes_max: 25, written_bytes_max: 2 * size_of::<Command>(), ..Limits::default() };
+    let halt = |lines: &[&str]| evaluate_within(limits, &snapshot(), lines).err();
+    assert_eq!(halt(&["MGET text text", "INCR a", "INCR b"]), None);
+    assert_eq!(halt(&["MGET text text text"]), Some(Refusal::Replies.into()));
+    assert_eq!(halt(&["INCR a", "INCR b", "INCR a"]), Some(Refusal::Writes.into()));
+    let mut workspace = Workspace::new(&snapshot(), ENVIRONMENT, limits);
+    assert_eq!(workspace.count_reply(25), Ok(()));
+    assert_eq!(workspace.count_reply(1), Err(Refusal::Replies.into()));
+}
+
+#[test]
+fn key_outside_the_snapshot_halts_the_evaluation() {
+    assert_eq!(evaluate(&snapshot(), &["INCR a", "MGET a other"]), Err(Halt::Missing(key("other"))));
+}
+
+#[test]
+fn commands_on_a_large_collection_share_a_round_until_a_reply_decides() {
+    let unstaged = |lines: &[&str]| Err(Halt::Unstaged(lines.iter().map(|line| command(line)).collect()));
+    let lines = ["RPUSH large x", "INCR a", "LLEN large", "LMOVE large b LEFT LEFT"];
+    assert_eq!(evaluate(&snapshot(), &lines[..3]), unstaged(&[lines[0], lines[2]]));
+    assert_eq!(evaluate(&snapshot(), &lines), unstaged(&[lines[0], lines[2]]));
+    assert_eq!(evaluate(&snapshot(), &lines[3..]), unstaged(&["LINDEX large 0"]));
+    assert_eq!(evaluate(&snapshot(), &["BLPOP large a 0"]), unstaged(&["LPOP large"]));
+    let mut workspace = Workspace::new(&snapshot(), ENVIRONMENT, Limits::default());
+    assert_eq!(workspace.call(&step("LLEN large")), Err(Halt::Unstaged(vec![command("LLEN large")])));
+}
+
+#[test]
+fn repeated_evaluation_must_issue_exactly_the_staged_commands() {
+    let mut staged = snapshot();
+    record(&mut staged, "RPUSH large x", Reply::Integer(9));
+    let changes = Changes { writes: Vec::new(), has_written: true };
+    assert_eq!(evaluate(&staged, &["RPUSH large x"]), Ok((vec![Frame::Integer(9)], changes)));
+    assert_eq!(evaluate(&staged, &["RPUSH large y"]), Err(Refusal::Diverged.into()));
+    assert_eq!(evaluate(&staged, &["GET a"]), Err(Refusal::Diverged.into()));
+}
+
+#[test]
+fn many_writes_become_one_unless_their_key_is_large() {
+    let overwrite = |text: &'static str| {
+        let write = KeyCommand::Write { value: Value::Bytes(text.into()), expiry: Expiry::Never };
+        vec![(key("a"), Command::Key(write))]
+    };
+    assert_eq!(writes(&["INCR a"; 255]).len(), 255);
+    assert_eq!(writes(&["INCR a"; 256]), overwrite("256"));
+    let long = format!("SET a {}", "x".repeat(1000));
+    assert_eq!(writes(&[&long, "SET a short"]), overwrite("short"));
+
+    let mut copied = snapshot();
+    copied.add_copy(key("large"), None);
+    assert_eq!(evaluate(&copied, &["RPUSH large x"; 300]).unwrap().1.writes.len(), 300);
+}
+
+#[test]
+fn random_choice_is_resolved_and_repeated() {
+    let lines = ["SADD a 1 2 3 4 5 6 7 8 9", "SPOP a"];
+    let (frames, changes) = evaluate(&snapshot(), &lines).unwrap();
+    let Frame::Bulk(member) = &frames[1] else { panic!("{frames:?}") };
+    assert_eq!(changes.writes[1].1, Command::Set(SetCommand::Remove(vec![member.clone()])));
+    assert_eq!(evaluate(&snapshot(), &lines).unwrap().0, frames);
+}
+
+#[test]
+fn delete_of_an_absent_key_is_recorded_once() {
+    assert_eq!(writes(&["DEL a"; 3]), [(key("a"), Command::Key(KeyCommand::Delete))]);
+}
+
+#[test]
+fn expired_value_is_absent_and_is_deleted_before_its_writes() {
+    let mut snapshot = snapshot();
+    snapshot.add_copy(key("a"), string("7", Some(ENVIRONMENT.now_ms)));
+    let delete = (key("a"), Command::Key(KeyCommand::Delete));
+    let changes = Changes { writes: vec![delete.clone()], has_written: false };
+    assert_eq!(evaluate(&snapshot, &["GET a"]), Ok((vec![Frame::Null], changes)));
+    assert_eq!(evaluate(&snapshot, &["INCR a"]).unwrap().1.writes, [delete, command("INCR a")]);
+}
+
+#[test]
+fn fork_counts_only_once_it_is_joined() {
+    let limits = Limits { written_bytes_max: 2 * size_of::<Command>(), ..Limits::default() };
+    let mut workspace = Workspace::new(&snapshot(), ENVIRONMENT, limits);
+    let increment = step("INCR a");
+    workspace.run(&increment).unwrap();
+    let mut dropped = workspace.fork().unwrap();
+    let mut joined = workspace.fork().unwrap();
+    assert_ne!(dropped.seed(), joined.seed());
+    assert_eq!(dropped.call(&increment), Ok(Frame::Integer(2)));
+    assert_eq!(joined.call(&increment), Ok(Frame::Integer(2)));
+    workspace.join(joined);
+    assert_eq!(workspace.run(&step("GET a")), Ok(Frame::bulk("2")));
+    assert_eq!(workspace.clone().run(&increment), Err(Refusal::Writes.into()));
+    assert_eq!(workspace.finish().unwrap().writes, vec![command("INCR a"); 2]);
+}

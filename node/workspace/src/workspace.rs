@@ -1,0 +1,269 @@
+//! Runs steps on a snapshot, and collects their writes.
+//!
+//! Invariant: no step sees the rejection of a limit, whether a copy or a replica produced it.
+
+use crate::changes::{Changes, overwrite, replayable};
+use crate::halt::{Halt, REPLY_BYTES_MAX, Refusal, WRITTEN_BYTES_MAX};
+use crate::snapshot::{Snapshot, Source};
+use crate::step::Step;
+use anser_model::Key;
+use anser_model::operation::{
+    COMMANDS_MAX, Command, Environment, KeyCommand, Reply, apply, execute, is_absent_delete,
+};
+use anser_resp::{Frame, Pop};
+use std::collections::BTreeMap;
+use std::mem;
+use std::sync::Arc;
+
+const DELETE: Command = Command::Key(KeyCommand::Delete);
+
+/// The limits of one evaluation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    /// The size of all replies, and separately of the values that one step reads.
+    pub reply_bytes_max: usize,
+    /// The memory of all writes.
+    pub written_bytes_max: usize,
+    /// More writes to one key are replaced with a write of their result.
+    pub key_writes_max: usize,
+}
+
+impl Default for Limits {
+    fn default() -> Limits {
+        Limits {
+            reply_bytes_max: REPLY_BYTES_MAX,
+            written_bytes_max: WRITTEN_BYTES_MAX,
+            // Their request also holds a condition, or a step of a transaction.
+            key_writes_max: COMMANDS_MAX - 1,
+        }
+    }
+}
+
+/// An evaluation in progress. After a [`Halt`] it must be discarded.
+#[derive(Clone, Debug)]
+pub struct Workspace {
+    /// The keys, with the effects of all steps so far.
+    state: Snapshot,
+    environment: Environment,
+    limits: Limits,
+    /// The keys that were loaded with an expired value.
+    expired: Vec<Key>,
+    writes: BTreeMap<Key, Vec<Command>>,
+    /// The commands on large collections whose replies are still unknown.
+    deferred: Vec<(Key, Command)>,
+    reply_bytes: usize,
+    written_bytes: usize,
+}
+
+impl Workspace {
+    /// Begins an evaluation. Its time stands still, and its random choices follow from the environment.
+    pub fn new(snapshot: &Snapshot, environment: Environment, limits: Limits) -> Workspace {
+        let mut state = snapshot.clone();
+        let mut expired = Vec::new();
+        for (key, source) in &mut state.sources {
+            let entry = source.copy.as_deref().and_then(Option::as_ref);
+            if entry.is_some_and(|entry| entry.is_expired(environment.now_ms)) {
+                source.copy = Some(Arc::new(None));
+                expired.push(key.clone());
+            }
+        }
+        Workspace {
+            state,
+            environment,
+            limits,
+            expired,
+            writes: BTreeMap::new(),
+            deferred: Vec::new(),
+            reply_bytes: 0,
+            written_bytes: 0,
+        }
+    }
+
+    /// The time of the evaluation, as Unix time in milliseconds.
+    pub fn now_ms(&self) -> u64 {
+        self.environment.now_ms
+    }
+
+    /// A seed for random choices. It differs for each fork, and is the same in a repeated evaluation.
+    pub fn seed(&self) -> u64 {
+        self.environment.writer
+    }
+
+    /// Runs a step whose reply may decide the later steps.
+    pub fn call(&mut self, step: &Step) -> Result<Frame, Halt> {
+        let frame = self.run(step)?;
+        self.require_replies()?;
+        Ok(frame)
+    }
+
+    /// Runs a step whose reply decides nothing. Commands on large collections are deferred, so that they
+    /// share a round. The reply is then a placeholder, and the evaluation halts before it finishes.
+    pub fn run(&mut self, step: &Step) -> Result<Frame, Halt> {
+        let frame = match step {
+            Step::Key { key, command, render } => render.frame(self.execute(key, command.clone())?),
+            Step::Keys { parts, combine } => {
+                let mut read_bytes = 0;
+                let mut replies = Vec::with_capacity(parts.len());
+                for (key, command) in parts {
+                    replies.push(self.execute_part(key, command.clone(), &mut read_bytes)?);
+                }
+                combine.frame(replies)
+            }
+            Step::Pop(pop) => self.pop(pop)?,
+            Step::Compound(compound) => {
+                self.require_replies()?;
+                let mut read_bytes = 0;
+                compound.run(|key, command| {
+                    let reply = self.execute_part(key, command, &mut read_bytes)?;
+                    self.require_replies().map(|()| reply)
+                })?
+            }
+        };
+        match frame {
+            _ if !self.deferred.is_empty() => Ok(Frame::Null),
+            Frame::Error(error) if error.class.is_refusal() => Err(Refusal::Request(error).into()),
+            frame => Ok(frame),
+        }
+    }
+
+    /// Like [`Workspace::run`], for one command.
+    pub fn execute(&mut self, key: &Key, command: Command) -> Result<Reply, Halt> {
+        self.advance_seed();
+        let source = self.state.sources.get_mut(key).ok_or_else(|| Halt::Missing(key.clone()))?;
+        let recorded = match &mut source.replay {
+            Some(replay) => replay.repeat(&command)?,
+            None => None,
+        };
+        let reply = match (recorded, &mut source.copy) {
+            (Some(reply), _) => reply,
+            (None, None) => {
+                self.deferred.push((key.clone(), command));
+                Reply::Skipped
+            }
+            // Only a write needs its own copy of the value.
+            (None, Some(copy)) if command.is_read() => {
+                apply(&command, Option::as_ref(copy), &self.environment).0
+            }
+            (None, Some(copy)) => {
+                let entry = Arc::make_mut(copy);
+                let needs_tombstone = is_absent_delete(&command, entry.as_ref(), &self.environment);
+                let (reply, revision) = execute(&command, entry, &self.environment);
+                let is_repeated = self.writes.get(key).and_then(|writes| writes.last()) == Some(&command);
+                if revision.is_some() || (needs_tombstone && !is_repeated) {
+                    self.add_write(key, replayable(command, &reply))?;
+                }
+                reply
+            }
+        };
+        match reply {
+            Reply::Rejected(rejection) if rejection.is_limit() => Err(Refusal::Rejected(rejection).into()),
+            reply => Ok(reply),
+        }
+    }
+
+    /// Counts a reply that the caller keeps until the commit.
+    pub fn count_reply(&mut self, bytes: usize) -> Result<(), Halt> {
+        self.reply_bytes += bytes;
+        self.check_replies(self.reply_bytes)
+    }
+
+    /// A workspace that continues this one. Its steps have no effect here, unless it is
+    /// [joined](Workspace::join) before any further step.
+    pub fn fork(&mut self) -> Result<Workspace, Halt> {
+        self.require_replies()?;
+        self.advance_seed();
+        Ok(Workspace {
+            state: self.state.clone(),
+            expired: Vec::new(),
+            writes: BTreeMap::new(),
+            deferred: Vec::new(),
+            ..*self
+        })
+    }
+
+    /// Adopts the steps of a fork.
+    pub fn join(&mut self, fork: Workspace) {
+        for (key, writes) in fork.writes {
+            self.writes.entry(key).or_default().extend(writes);
+        }
+        self.state = fork.state;
+        self.environment = fork.environment;
+        self.deferred = fork.deferred;
+        self.reply_bytes = fork.reply_bytes;
+        self.written_bytes = fork.written_bytes;
+    }
+
+    /// Ends the evaluation.
+    pub fn finish(mut self) -> Result<Changes, Halt> {
+        self.require_replies()?;
+        let mut has_written = !self.writes.is_empty();
+        for replay in self.state.sources.values().filter_map(|source| source.replay.as_ref()) {
+            if !replay.is_complete() {
+                return Err(Refusal::Diverged.into());
+            }
+            has_written |= replay.has_writes();
+        }
+        // A replica may still have the value: its clock may be behind, and a locked value does not age.
+        for key in mem::take(&mut self.expired) {
+            self.writes.entry(key).or_default().insert(0, DELETE);
+        }
+        let mut writes = Vec::new();
+        for (key, commands) in mem::take(&mut self.writes) {
+            writes.extend(self.condense(&key, commands).into_iter().map(|command| (key.clone(), command)));
+        }
+        Ok(Changes { writes, has_written })
+    }
+
+    /// Replaces writes that exceed one request with a write of their result. Not for a large collection,
+    /// since that would replace all its pages.
+    fn condense(&self, key: &Key, writes: Vec<Command>) -> Vec<Command> {
+        let bytes: usize = writes.iter().map(Command::payload_bytes).sum();
+        let fits = writes.len() <= self.limits.key_writes_max && bytes <= self.environment.value_bytes_max;
+        match self.state.sources.get(key) {
+            Some(Source { replay: None, copy: Some(copy) }) if !fits => vec![overwrite(Option::as_ref(copy))],
+            _ => writes,
+        }
+    }
+
+    fn pop(&mut self, pop: &Pop) -> Result<Frame, Halt> {
+        self.require_replies()?;
+        for key in &pop.keys {
+            let reply = self.execute(key, pop.command.clone())?;
+            self.require_replies()?;
+            if let Some(frame) = pop.frame(key, reply) {
+                return Ok(frame);
+            }
+        }
+        Ok(Pop::NOTHING)
+    }
+
+    /// Executes one of the commands of a step, which may name a large value many times.
+    fn execute_part(&mut self, key: &Key, command: Command, read_bytes: &mut usize) -> Result<Reply, Halt> {
+        let reply = self.execute(key, command)?;
+        *read_bytes += reply.payload_bytes();
+        self.check_replies(*read_bytes)?;
+        Ok(reply)
+    }
+
+    fn check_replies(&self, bytes: usize) -> Result<(), Halt> {
+        if bytes > self.limits.reply_bytes_max { Err(Refusal::Replies.into()) } else { Ok(()) }
+    }
+
+    fn require_replies(&mut self) -> Result<(), Halt> {
+        if self.deferred.is_empty() { Ok(()) } else { Err(Halt::Unstaged(mem::take(&mut self.deferred))) }
+    }
+
+    /// Each command and script needs its own list positions and random choices.
+    fn advance_seed(&mut self) {
+        self.environment.writer = self.environment.writer.wrapping_add(1);
+    }
+
+    fn add_write(&mut self, key: &Key, write: Command) -> Result<(), Halt> {
+        self.written_bytes += size_of::<Command>() + write.payload_bytes();
+        if self.written_bytes > self.limits.written_bytes_max {
+            return Err(Refusal::Writes.into());
+        }
+        self.writes.entry(key.clone()).or_default().push(write);
+        Ok(())
+    }
+}
