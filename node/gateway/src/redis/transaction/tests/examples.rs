@@ -99,6 +99,23 @@ fn block_deletes_no_value_that_its_reply_has_no_room_for() {
 }
 
 #[test]
+fn refused_script_publishes_nothing_although_its_block_does() {
+    let mut setup = Setup::real(true);
+    // There is room for the reply of either script, but not of both.
+    setup.limits.workspace.reply_bytes_max = 3000;
+    setup.run(async |client| {
+        let source =
+            "redis.call('INCR', KEYS[1]) redis.call('PUBLISH', 'news', KEYS[1]) return ('x'):rep(2000)";
+        let Frame::Array(replies) = client.exec([eval(source, "1 a"), eval(source, "1 b")]).await else {
+            panic!("the block is aborted");
+        };
+        let (written, refused) = if replies[0].is_error() { ("b", "a") } else { ("a", "b") };
+        assert_eq!(client.fake.published.take(), [written]);
+        assert_eq!(client.run(&format!("GET {refused}")).await, Frame::Null);
+    });
+}
+
+#[test]
 fn block_becomes_atomic_before_any_write_if_its_script_uses_another_key() {
     let block = [request("INCR n"), eval("return redis.call('INCR', 'n')", "1 other"), request("INCR n")];
     Setup::real(true).run(async |client| {
