@@ -8,6 +8,9 @@ documented differences, which are counted: the rounding of decimal sums, increme
 and a script's result of 2^63.
 
 The mode `paged` uses a linearizable keyspace, and keeps its collections large enough to be paged.
+
+The other modes also run the cases of `boundaries.py`, which cross the gateway's limits. All modes compare the
+types of scripts' results.
 """
 
 import math
@@ -15,6 +18,8 @@ import sys
 import time
 from collections import Counter
 
+import boundaries
+import results
 import servers
 import subscriptions
 from grammar import ALONE, KEYS, Grammar
@@ -43,6 +48,7 @@ SCRIPT = "return {redis.pcall(unpack(ARGV)), redis.call('TYPE', KEYS[1]), redis.
 GREATEST, LEAST = Reply(":", b"%d" % (2**63 - 1)), Reply(":", b"%d" % -(2**63))
 MISMATCHES_MAX = 25
 PUBSUB_COMMANDS_PER_KILL = 200
+RESULTS_PER_KILL = 200
 MODES = {**servers.DATABASES, "paged": servers.DATABASES["linearizable"]}
 SHOWN_LENGTH_MAX = 600
 
@@ -98,9 +104,10 @@ class Comparison:
             self.transaction(commands)
         else:
             is_scriptable = [c[0] not in UNORDERED | UNORDERED_PAIRS | set(SLACK) for c in commands]
+            source = f"redis.setresp({random.choice([2, 3])}) {SCRIPT}"
             for command, is_fit in zip(commands, is_scriptable, strict=True):
                 if is_fit:
-                    self.batch([["EVAL", SCRIPT, "1", key, *command]])
+                    self.batch([["EVAL", source, "1", key, *command]])
 
     def single(self, command: list[str]) -> None:
         if command[0] in CANDIDATES and len(command) > 1:
@@ -185,6 +192,20 @@ class Comparison:
         at_anser.close()
         at_redis.close()
 
+    def script_results(self) -> None:
+        for _ in range(RESULTS_PER_KILL):
+            self.batch([results.command(self.grammar.random)])
+
+    def cross_limits(self, is_linearizable: bool) -> None:
+        for case in boundaries.cases(is_linearizable):
+            self.counts["cases beyond a limit" if case.is_refused else "cases within the limits"] += 1
+            problem = boundaries.check(case, self.anser, self.redis)
+            if problem:
+                self.counts["mismatches"] += 1
+                print(f"{case.name}: {problem}", flush=True)
+        for server in (self.anser, self.redis):
+            server.call("DEL", boundaries.KEY, boundaries.OTHER)
+
     def compare_values(self) -> None:
         for key in KEYS:
             name, *options = WHOLE_VALUE[self.redis.call("TYPE", key).text]
@@ -196,6 +217,8 @@ def run(cluster: servers.Cluster, redis_port: int, mode: str, total: int, every:
     grammar = Grammar(seed, has_transactions=mode != "available", is_paged=mode == "paged")
     comparison = Comparison(Connection(cluster.ports[0], database), Connection(redis_port, database), grammar)
     counts, random = comparison.counts, comparison.grammar.random
+    if mode != "paged":
+        comparison.cross_limits(is_linearizable=mode == "linearizable")
     while counts["commands"] < total and counts["mismatches"] < MISMATCHES_MAX:
         victim, node = random.sample(range(len(cluster.ports)), 2)
         protocol = random.choice([2, 3])
@@ -204,6 +227,7 @@ def run(cluster: servers.Cluster, redis_port: int, mode: str, total: int, every:
         comparison.anser = Connection(cluster.ports[node], database, protocol)
         comparison.redis = Connection(redis_port, database, protocol)
         comparison.compare_values()
+        comparison.script_results()
         pid = cluster.kill(victim)
         counts["kills"] += 1
         until = counts["commands"] + every
