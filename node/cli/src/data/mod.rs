@@ -3,17 +3,16 @@
 pub mod backup;
 pub mod backup_file;
 pub mod bench;
+mod bulk;
 mod collections;
 pub mod export;
 mod full_scan;
-mod in_flight;
 pub mod keys;
 mod lines;
 pub mod load;
 mod preflight;
 mod quorum_advice;
 pub mod range;
-mod replacer;
 pub mod restore;
 mod saved;
 pub mod scan;

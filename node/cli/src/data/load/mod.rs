@@ -8,6 +8,7 @@ mod duplicates;
 mod float_keys;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod import;
 mod input;
 mod json;
 mod lines;
@@ -20,8 +21,6 @@ mod table;
 mod tally;
 #[cfg(test)]
 mod tests;
-mod verify;
-mod workers;
 
 use super::preflight::require_keyspace;
 use super::siblings;
@@ -31,6 +30,7 @@ use crate::{ClientArgs, parse};
 use anser_client::{KeyspaceName, Level};
 use duplicates::KEYS_REMEMBERED_MAX;
 use encoding_rs::Encoding;
+use import::{Import, StopReason, Task};
 use input::Input;
 use reader::{Reader, ReaderResult};
 pub use redis::login_of;
@@ -43,7 +43,6 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tally::Tally;
 use tokio::sync::{Notify, OnceCell, watch};
-use workers::{Import, StopReason, Task};
 
 /// Arguments of `anser load`.
 #[derive(Debug, clap::Args)]

@@ -5,10 +5,10 @@
 //! one; and files, unlike pipes, are verified completely before anything changes.
 
 mod access;
+mod keys;
 mod parts;
 mod source;
 mod targets;
-mod writers;
 
 use super::backup::contents::{Contents, KeyCounts};
 use super::backup_file::{Definition, Summary};
@@ -21,13 +21,13 @@ use crate::output::{self, progress};
 use crate::{ClientArgs, parse};
 use access::AccessReport;
 use anser_client::{Client, HostProfile, KeyspaceName, Level};
+use keys::{Counts, WriteOptions, Writers};
 use serde_json::json;
 use source::Source;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use targets::{SavedSiblings, Target};
-use writers::{Counts, WriteOptions, Writers};
 
 /// Arguments of `anser restore`.
 #[derive(Debug, clap::Args)]

@@ -6,22 +6,22 @@
 
 mod commands;
 mod connection;
-mod copier;
+mod keys;
 mod pieces;
 mod reader;
 mod survey;
 mod tls;
 mod url;
 
+use crate::data::bulk::target::Replacer;
 use crate::data::preflight::{definitions, no_keyspace, require_current_release, require_keyspace};
-use crate::data::replacer::Replacer;
 use crate::data::siblings::KeyModel;
 use crate::failure::Failure;
 use crate::interruption::interruptible;
 use crate::{ClientArgs, output};
 use anser_client::{Client, KeyspaceHandle, KeyspaceName, Level};
 use connection::Server;
-use copier::{Copier, Counts};
+use keys::{Copier, Counts};
 use serde_json::json;
 use std::os::unix::ffi::OsStringExt;
 use std::time::{Duration, Instant};

@@ -4,7 +4,8 @@
 //! Unlike in a row, an unknown field of a version is an error. It may be an addition of a later release,
 //! or a misspelled expiry, and ignoring either would lose data.
 
-use super::{Content, Object, value_of};
+use super::{Object, value_of};
+use crate::data::bulk::row::Content;
 use crate::data::saved::Piece;
 use anser_client::types::StoredCollection;
 use anser_client::{Revision, StoredValue};
@@ -116,9 +117,10 @@ fn expiry(raw: &RawValue) -> Result<u64, &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::data::bulk::row::Row;
     use crate::data::export;
     use crate::data::load::record::Record;
-    use crate::data::load::row::{self, Row};
+    use crate::data::load::row;
     use crate::data::load::source::{self, ParseOptions};
     use crate::data::saved::SavedKey;
     use anser_client::Key;

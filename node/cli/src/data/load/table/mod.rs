@@ -10,7 +10,8 @@ mod rows;
 
 use super::lines::Lines;
 use super::record::{Position, Record, Sink, excerpt};
-use super::row::{self, Row};
+use super::row;
+use crate::data::bulk::row::Row;
 use crate::failure::Failure;
 use fields::Field;
 use header::Column;

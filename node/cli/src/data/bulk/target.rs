@@ -1,8 +1,8 @@
 //! Replaces the whole values of keys, for `restore` and for `load` from Redis.
 
-use super::collections;
-use super::saved::SavedKey;
-use super::siblings::KeyModel;
+use crate::data::collections;
+use crate::data::saved::SavedKey;
+use crate::data::siblings::KeyModel;
 use anser_client::{Error, ErrorKind, KeyspaceHandle, Revision};
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Writes keys to one keyspace.
 #[derive(Clone)]
-pub(super) struct Replacer {
+pub(in crate::data) struct Replacer {
     pub keyspace: KeyspaceHandle,
     pub model: KeyModel,
     /// Whether the keyspace may hold keys, which must be read in order to replace them.

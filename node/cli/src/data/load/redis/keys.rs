@@ -2,11 +2,11 @@
 //!
 //! Invariant: a key has one request in flight, since its pieces have an order, and a scan can repeat a key.
 
-use super::super::row::Content;
-use super::super::verify;
 use super::reader::Event;
-use crate::data::in_flight::InFlight;
-use crate::data::replacer::Replacer;
+use crate::data::bulk::in_flight::InFlight;
+use crate::data::bulk::row::Content;
+use crate::data::bulk::target::Replacer;
+use crate::data::bulk::verify;
 use crate::data::saved::SavedKey;
 use crate::failure::{Failure, FailureKind};
 use crate::output::{self, progress};

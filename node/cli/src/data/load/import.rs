@@ -2,9 +2,9 @@
 
 use super::reader::QueuedRow;
 use super::record::Position;
-use super::row::{Content, Row};
 use super::tally::Tally;
-use super::verify;
+use crate::data::bulk::row::{Content, Row};
+use crate::data::bulk::verify;
 use crate::data::collections;
 use crate::data::preflight::{definitions, require_current_release};
 use crate::data::siblings::{self, KeyModel};

@@ -9,7 +9,11 @@ use anser_client::{ErrorKind, Key, KeyspaceHandle, StoredValue, Version};
 use bytes::Bytes;
 
 /// Reads a key, and compares it with its row. A collection never equals a string that holds its JSON.
-pub(super) async fn check(keyspace: &KeyspaceHandle, key: &Key, row: &Content) -> Result<(), Failure> {
+pub(in crate::data) async fn check(
+    keyspace: &KeyspaceHandle,
+    key: &Key,
+    row: &Content,
+) -> Result<(), Failure> {
     let Content::Collection { collection: expected, piece, .. } = row else {
         let found = keyspace.entry(key).await?.versions;
         compare(row, &found, now_ms())?;

@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 const BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The requests in flight. Dropping it cancels them.
-pub(super) struct InFlight<T> {
+pub(in crate::data) struct InFlight<T> {
     tasks: JoinSet<(usize, T)>,
     tasks_max: usize,
     bytes: usize,

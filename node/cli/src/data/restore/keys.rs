@@ -2,9 +2,9 @@
 
 use super::targets::Target;
 use crate::data::backup::contents::now_ms;
+use crate::data::bulk::in_flight::InFlight;
+use crate::data::bulk::target::Replacer;
 use crate::data::collections;
-use crate::data::in_flight::InFlight;
-use crate::data::replacer::Replacer;
 use crate::data::saved::SavedKey;
 use crate::data::siblings::{self, KeyModel};
 use crate::failure::{Failure, FailureKind};
