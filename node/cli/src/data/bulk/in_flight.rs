@@ -1,38 +1,75 @@
-//! Concurrent requests of a bulk command, within bounds on their number and size.
+//! The concurrent requests of the writer, within bounds on their number and size, and with one per key.
 
 use crate::failure::Failure;
+use anser_client::Key;
+use std::collections::BTreeSet;
 use tokio::task::JoinSet;
 
-/// Maximum size of the keys in flight. A larger key is sent alone.
+/// Maximum size of the requests in flight. A larger one is sent alone.
 const BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The requests in flight. Dropping it cancels them.
-pub(in crate::data) struct InFlight<T> {
-    tasks: JoinSet<(usize, T)>,
+pub(super) struct InFlight<T> {
+    tasks: JoinSet<Finished<T>>,
     tasks_max: usize,
+    keys: BTreeSet<Key>,
+    bytes: usize,
+}
+
+/// A request that has ended.
+pub(super) struct Finished<T> {
+    pub key: Key,
+    pub output: T,
     bytes: usize,
 }
 
 impl<T: Send + 'static> InFlight<T> {
     pub fn new(tasks_max: usize) -> Self {
-        InFlight { tasks: JoinSet::new(), tasks_max, bytes: 0 }
+        InFlight { tasks: JoinSet::new(), tasks_max, keys: BTreeSet::new(), bytes: 0 }
     }
 
-    /// Whether a request of this size may start now.
-    pub fn has_room(&self, bytes: usize) -> bool {
-        self.tasks.is_empty() || (self.tasks.len() < self.tasks_max && self.bytes + bytes <= BYTES_MAX)
+    pub fn is_empty(&self) -> bool {
+        self.tasks.is_empty()
     }
 
-    pub fn start(&mut self, bytes: usize, request: impl Future<Output = T> + Send + 'static) {
+    /// Whether a request of this size may start now. It waits for an earlier one with its key, so that the
+    /// last row of a key wins, duplicates never become siblings, and pieces stay in order.
+    pub fn admits(&self, key: &Key, bytes: usize) -> bool {
+        let has_room = self.tasks.len() < self.tasks_max && self.bytes + bytes <= BYTES_MAX;
+        self.is_empty() || (has_room && !self.keys.contains(key))
+    }
+
+    pub fn start(&mut self, key: Key, bytes: usize, request: impl Future<Output = T> + Send + 'static) {
         self.bytes += bytes;
-        self.tasks.spawn(async move { (bytes, request.await) });
+        self.keys.insert(key.clone());
+        self.tasks.spawn(async move { Finished { key, output: request.await, bytes } });
     }
 
-    /// Waits for the next outcome; `None` if nothing is in flight.
-    pub async fn next(&mut self) -> Result<Option<T>, Failure> {
+    /// Waits for the next request to end; `None` if nothing is in flight. Cancel-safe.
+    pub async fn next(&mut self) -> Result<Option<Finished<T>>, Failure> {
         let Some(joined) = self.tasks.join_next().await else { return Ok(None) };
-        let (bytes, outcome) = joined.map_err(Failure::bug)?;
-        self.bytes -= bytes;
-        Ok(Some(outcome))
+        let finished =
+            joined.map_err(|error| Failure::bug(error).and("the outcome of its key is unknown"))?;
+        self.bytes -= finished.bytes;
+        self.keys.remove(&finished.key);
+        Ok(Some(finished))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn request_waits_for_its_key_for_bytes_and_for_a_task() {
+        let [a, b, c] = ["a", "b", "c"].map(|name| Key::new(name).unwrap());
+        let mut requests = InFlight::new(2);
+        assert!(requests.admits(&a, 10 * BYTES_MAX), "a large request goes alone");
+        requests.start(a.clone(), BYTES_MAX - 1, async {});
+        assert!(!requests.admits(&a, 1) && !requests.admits(&b, 2) && requests.admits(&b, 1));
+        requests.start(b, 0, std::future::pending());
+        assert!(!requests.admits(&c, 0));
+        assert_eq!(requests.next().await.unwrap().unwrap().key, a);
+        assert!(requests.admits(&a, BYTES_MAX));
     }
 }

@@ -1,6 +1,20 @@
-//! The parts that `load` and `restore` share.
+//! The writer behind `load` and `restore`. Files, backups and Redis servers are its [`Source`]s.
+//!
+//! A source reads on a thread of its own, behind a [`queue`]. It turns what it reads into [`Job`]s, and
+//! decides what each outcome means for its command. The [`Writer`] runs the jobs against their [`Target`]s.
+//!
+//! Invariants: the queue and the requests in flight are bounded in bytes; the jobs of one key run one at a
+//! time, in the source's order; and SIGINT or SIGTERM ends a run promptly, with every finished job recorded.
 
-pub mod in_flight;
-pub mod row;
-pub mod target;
-pub mod verify;
+mod in_flight;
+mod job;
+pub mod queue;
+mod row;
+mod target;
+mod verify;
+mod writer;
+
+pub(super) use job::{Job, Outcome};
+pub(super) use row::{Content, Row};
+pub(super) use target::{JobError, Model, Target};
+pub(super) use writer::{Source, Writer};

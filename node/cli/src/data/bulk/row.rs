@@ -1,6 +1,6 @@
 //! A key with the content that a bulk command stores or verifies.
 
-use crate::data::saved::Piece;
+use crate::data::saved::{Piece, SavedKey};
 use anser_client::types::StoredCollection;
 use anser_client::{Key, Revision, StoredValue};
 use bytes::Bytes;
@@ -15,7 +15,24 @@ pub struct Row {
 impl Row {
     /// Whether the row adds to the collection of an earlier row, and so is no duplicate of it.
     pub fn is_continuation(&self) -> bool {
-        matches!(self.content, Content::Collection { piece: Some(Piece { offset: 1.., .. }), .. })
+        self.content.piece().is_some_and(|piece| piece.offset > 0)
+    }
+
+    /// The size of the key and its values.
+    pub fn bytes(&self) -> usize {
+        self.key.as_bytes().len() + self.content.bytes()
+    }
+}
+
+impl From<SavedKey> for Row {
+    fn from(saved: SavedKey) -> Row {
+        let hidden = saved.hidden();
+        let SavedKey { key, versions, collections, revision, piece } = saved;
+        let content = match collections.into_iter().next() {
+            Some(collection) => Content::Collection { collection, hidden, revision, piece },
+            None => Content::Versions(versions, revision),
+        };
+        Row { key, content }
     }
 }
 
@@ -35,9 +52,26 @@ pub enum Content {
     },
 }
 
-#[cfg(any(test, feature = "fuzzing"))]
 impl Content {
+    /// The place of the content in a large collection, if it is only a part of one.
+    pub fn piece(&self) -> Option<Piece> {
+        match self {
+            Content::Collection { piece, .. } => *piece,
+            Content::Value(_) | Content::Versions(..) => None,
+        }
+    }
+
+    /// The size of the values.
+    pub fn bytes(&self) -> usize {
+        match self {
+            Content::Value(value) => value.len(),
+            Content::Versions(versions, _) => versions.iter().map(|version| version.value.len()).sum(),
+            Content::Collection { collection, .. } => collection.elements().payload_bytes(),
+        }
+    }
+
     /// The value of each version.
+    #[cfg(any(test, feature = "fuzzing"))]
     pub fn values(&self) -> Vec<&Bytes> {
         match self {
             Content::Value(value) => vec![value],

@@ -1,49 +1,153 @@
-//! Replaces the whole values of keys, for `restore` and for `load` from Redis.
+//! The keyspace that a bulk command writes to, and the writes that give a key its content.
 
+use super::row::Content;
 use crate::data::collections;
-use crate::data::saved::SavedKey;
-use crate::data::siblings::KeyModel;
-use anser_client::{Error, ErrorKind, KeyspaceHandle, Revision};
+use crate::data::preflight::{definitions, no_keyspace, require_current_release};
+use crate::data::siblings::{self, KeyModel};
+use crate::failure::{Failure, FailureKind};
+use anser_client::{Client, Error, ErrorKind, Key, KeyspaceHandle, KeyspaceName, Revision, StoredValue};
 use std::time::Duration;
+use tokio::sync::OnceCell;
 
 /// Most attempts per key. Replacing a key is idempotent, so an *unknown* outcome is retried too.
 const ATTEMPTS_MAX: u32 = 3;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Writes keys to one keyspace.
-#[derive(Clone)]
-pub(in crate::data) struct Replacer {
+/// A keyspace, with the options of its writes.
+pub(in crate::data) struct Target {
+    /// Has the level, timeout and TTL of the command.
     pub keyspace: KeyspaceHandle,
-    pub model: KeyModel,
+    pub name: KeyspaceName,
     /// Whether the keyspace may hold keys, which must be read in order to replace them.
     pub may_hold_keys: bool,
+    /// Whether a replacement is tried again after its timeout. A command that can be resumed need not.
+    pub retries: bool,
+    pub model: Model,
 }
 
-impl Replacer {
+/// How a keyspace stores keys.
+pub(in crate::data) enum Model {
+    Known(KeyModel),
+    /// Looked up for the first key that is replaced. Plain values need neither it nor a current release.
+    OnDemand {
+        client: Client,
+        timeout: Duration,
+        found: OnceCell<KeyModel>,
+    },
+}
+
+/// Why a job failed.
+#[derive(Clone, Debug)]
+pub(in crate::data) struct JobError {
+    pub failure: Failure,
+    /// Whether the content is more than one key of the cluster can be given. Other keys can still succeed.
+    pub exceeds_limit: bool,
+}
+
+impl From<Failure> for JobError {
+    fn from(failure: Failure) -> JobError {
+        JobError { failure, exceeds_limit: false }
+    }
+}
+
+impl From<Error> for JobError {
+    fn from(error: Error) -> JobError {
+        JobError { exceeds_limit: error.exceeds_limit(), failure: error.into() }
+    }
+}
+
+impl Model {
+    pub fn on_demand(client: &Client, timeout: Duration) -> Model {
+        Model::OnDemand { client: client.clone(), timeout, found: OnceCell::new() }
+    }
+
+    /// Checks that every member supports the writes that replace a key, and finds a keyspace's model.
+    pub async fn look_up(client: &Client, name: &KeyspaceName) -> Result<KeyModel, Failure> {
+        require_current_release(client).await?;
+        let definition = definitions(client).await?.into_iter().find(|known| known.name == *name);
+        Ok(KeyModel::of(&definition.ok_or_else(|| no_keyspace(name))?))
+    }
+
+    /// The model, unless no key has needed it yet.
+    pub fn get(&self) -> Option<KeyModel> {
+        match self {
+            Model::Known(model) => Some(*model),
+            Model::OnDemand { found, .. } => found.get().copied(),
+        }
+    }
+}
+
+impl Target {
+    /// After a failure the next key looks again. The keys take turns, so each one's wait is bounded.
+    pub(super) async fn model(&self) -> Result<KeyModel, Failure> {
+        match &self.model {
+            Model::Known(model) => Ok(*model),
+            Model::OnDemand { client, timeout, found } => {
+                let lookup = found.get_or_try_init(|| Model::look_up(client, &self.name));
+                let late = "the members' releases could not be checked in time; nothing was written; try again later";
+                let model = tokio::time::timeout(*timeout, lookup).await;
+                model.map_err(|_| Failure::new(FailureKind::Unavailable, late))?.copied()
+            }
+        }
+    }
+
     /// Writes a key, or a piece of one.
-    pub async fn replace(&self, entry: &SavedKey) -> Result<(), Error> {
+    pub(super) async fn store(&self, key: &Key, content: &Content) -> Result<(), JobError> {
+        match content {
+            Content::Value(value) => Ok(self.keyspace.put(key, value.clone()).send().await.map(drop)?),
+            Content::Versions(versions, revision) => self.store_versions(key, versions, *revision).await,
+            Content::Collection { collection, hidden, revision, piece } => {
+                let model = self.model().await?;
+                if piece.is_some() && model != KeyModel::Register {
+                    return Err(collections::needs_linearizable().into());
+                }
+                let write =
+                    || collections::replace(&self.keyspace, model, key, collection, *revision, *piece);
+                self.retry(write).await?;
+                match *hidden {
+                    0 => Ok(()),
+                    hidden => {
+                        Err(JobError { failure: collections::hidden_left_out(hidden), exceeds_limit: true })
+                    }
+                }
+            }
+        }
+    }
+
+    async fn store_versions(
+        &self,
+        key: &Key,
+        versions: &[StoredValue],
+        revision: Option<Revision>,
+    ) -> Result<(), JobError> {
         let keyspace = &self.keyspace;
+        match (self.model().await?, versions) {
+            (KeyModel::Register, [only]) => {
+                let saved = revision.unwrap_or(Revision::new(0));
+                self.retry(|| keyspace.restore(key, only, saved)).await?;
+            }
+            (KeyModel::Register, _) => return Err(siblings::in_register(versions.len()).into()),
+            _ if self.may_hold_keys => self.retry(|| keyspace.replace(key, versions)).await?,
+            _ => self.retry(|| keyspace.replace_absent(key, versions)).await?,
+        }
+        Ok(())
+    }
+
+    async fn retry<T, F>(&self, write: impl Fn() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        // A node may not have learned of a new keyspace yet.
+        let may_pass = |error: &Error| {
+            error.is_retryable() || error.is_unknown() || error.kind() == ErrorKind::UnknownKeyspace
+        };
+        let attempts_max = if self.retries { ATTEMPTS_MAX } else { 1 };
         let mut attempts = 0;
         loop {
             attempts += 1;
-            let result = match (entry.collections.first(), entry.versions.as_slice()) {
-                (Some(first), _) => {
-                    collections::replace(keyspace, self.model, &entry.key, first, entry.revision, entry.piece)
-                        .await
-                }
-                (None, [only]) if self.model == KeyModel::Register => keyspace
-                    .restore(&entry.key, only, entry.revision.unwrap_or(Revision::new(0)))
-                    .await
-                    .map(drop),
-                _ if self.may_hold_keys => keyspace.replace(&entry.key, &entry.versions).await,
-                _ => keyspace.replace_absent(&entry.key, &entry.versions).await,
-            };
-            // A node may not have learned of a new keyspace yet.
-            let may_pass = |error: &Error| {
-                error.is_retryable() || error.is_unknown() || error.kind() == ErrorKind::UnknownKeyspace
-            };
-            if attempts == ATTEMPTS_MAX || !result.as_ref().is_err_and(may_pass) {
-                return result;
+            match write().await {
+                Err(error) if attempts < attempts_max && may_pass(&error) => {}
+                result => return result,
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }

@@ -8,12 +8,45 @@ use anser_client::types::StoredCollection;
 use anser_client::{ErrorKind, Key, KeyspaceHandle, StoredValue, Version};
 use bytes::Bytes;
 
-/// Reads a key, and compares it with its row. A collection never equals a string that holds its JSON.
-pub(in crate::data) async fn check(
+/// Reads a key, and compares it with its row. Expiry times count as equal within the tolerance.
+pub(super) async fn check(
     keyspace: &KeyspaceHandle,
     key: &Key,
-    row: &Content,
+    mut row: Content,
+    expiry_tolerance_ms: u64,
 ) -> Result<(), Failure> {
+    if expiry_tolerance_ms > 0 {
+        adopt_close_expiry(keyspace, key, &mut row, expiry_tolerance_ms).await;
+    }
+    check_exactly(keyspace, key, &row).await
+}
+
+/// Takes over the key's expiry time if it is within the tolerance. The comparison reports a failed read.
+async fn adopt_close_expiry(keyspace: &KeyspaceHandle, key: &Key, row: &mut Content, tolerance_ms: u64) {
+    let adopt = |expected: &mut u64, found: Option<u64>| {
+        *expected = found.filter(|found| found.abs_diff(*expected) <= tolerance_ms).unwrap_or(*expected);
+    };
+    match row {
+        Content::Versions(versions, _) => {
+            if let Some(expected) = versions.first_mut().and_then(|version| version.expires_at_ms.as_mut())
+                && let Ok(entry) = keyspace.entry(key).await
+            {
+                adopt(expected, entry.versions.first().and_then(|version| version.expires_at_ms));
+            }
+        }
+        Content::Collection { collection, piece: None | Some(Piece { offset: 0, .. }), .. } => {
+            if let Some(expected) = &mut collection.expires_at_ms
+                && let Some(Ok(first)) = keyspace.collection_pieces(key).next().await
+            {
+                adopt(expected, first.expires_at_ms);
+            }
+        }
+        Content::Value(_) | Content::Collection { .. } => {}
+    }
+}
+
+/// A collection never equals a string that holds its JSON.
+async fn check_exactly(keyspace: &KeyspaceHandle, key: &Key, row: &Content) -> Result<(), Failure> {
     let Content::Collection { collection: expected, piece, .. } = row else {
         let found = keyspace.entry(key).await?.versions;
         compare(row, &found, now_ms())?;

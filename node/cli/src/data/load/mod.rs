@@ -1,7 +1,7 @@
 //! `anser load`: imports the rows of a JSON, CSV or TSV file into a keyspace, or verifies an earlier import.
 //!
-//! A `reader` thread decodes the `input` and parses it into rows (`source`, `json`, `table`). Concurrent
-//! `workers` store or verify the rows, and the `tally` reports failures and the line from which to resume.
+//! A `reader` thread decodes the `input` and parses it into rows (`source`, `json`, `table`). The
+//! `import` passes them to the bulk writer, and the `tally` reports failures and the line to resume from.
 //! A URL instead of a file selects the copy of a `redis` database.
 
 mod duplicates;
@@ -22,15 +22,16 @@ mod tally;
 #[cfg(test)]
 mod tests;
 
+use super::bulk::{Model, Target, Writer};
 use super::preflight::require_keyspace;
 use super::siblings;
 use crate::failure::{Failure, FailureKind};
 use crate::output::{self, progress};
 use crate::{ClientArgs, parse};
-use anser_client::{KeyspaceName, Level};
+use anser_client::{Client, KeyspaceName, Level};
 use duplicates::KEYS_REMEMBERED_MAX;
 use encoding_rs::Encoding;
-use import::{Import, StopReason, Task};
+use import::Import;
 use input::Input;
 use reader::{Reader, ReaderResult};
 pub use redis::login_of;
@@ -38,11 +39,10 @@ use redis::{RedisLoad, TlsArgs, is_url_like};
 use serde::Serialize;
 use source::{Format, ParseOptions};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tally::Tally;
-use tokio::sync::{Notify, OnceCell, watch};
 
 /// Arguments of `anser load`.
 #[derive(Debug, clap::Args)]
@@ -152,15 +152,27 @@ impl LoadArgs {
             return self.for_redis()?.run(&source).await;
         }
         self.tls.require_none()?;
-        let at = |failure: Failure| failure.at(format_args!("load {}", self.file.display()));
-        let (import, reader) = self.start().await.map_err(at)?;
-        let end = import.run(self.concurrency).await;
+        self.load_file().await.map_err(|failure| failure.at(format_args!("load {}", self.file.display())))
+    }
+
+    async fn load_file(&self) -> Result<(), Failure> {
+        if self.format == Some(Format::Json) && (self.separator.is_some() || self.plain_quotes) {
+            return Err(Failure::usage("--separator and --plain-quotes apply only to CSV and TSV"));
+        }
+        let input = Input::open(&self.file)?;
+        self.client.run(async |client: &Client| self.import(client, input).await).await
+    }
+
+    async fn import(&self, client: &Client, input: Input) -> Result<(), Failure> {
+        require_keyspace(client, &self.keyspace).await?;
+        let mut writer = Writer::new(self.concurrency)?;
+        let (mut import, reader) = self.start(client, input);
+        let written = writer.run(&mut import).await;
         import.bar.finish_and_clear();
         // After an early stop, the reader may be blocked on its input, so do not wait for it.
-        let ended = (end == StopReason::Finished || reader.is_finished()).then(|| reader.join());
-        import.client.close().await;
-        let ended = ended.transpose().map_err(|_| at(Failure::bug("the reader thread panicked")))?;
-        import.tally(|tally| self.end(tally, import.started.elapsed(), end, ended)).map_err(at)
+        let read = (written.is_ok() || reader.is_finished()).then(|| reader.join());
+        let read = read.transpose().map_err(|_| Failure::bug("the reader thread panicked"))?;
+        self.end(&import.tally, import.started.elapsed(), written, read)
     }
 
     fn for_redis(&self) -> Result<RedisLoad<'_>, Failure> {
@@ -187,15 +199,9 @@ impl LoadArgs {
         })
     }
 
-    /// Connects to the cluster and starts the reader thread.
-    async fn start(&self) -> Result<(Arc<Import>, JoinHandle<ReaderResult>), Failure> {
-        if self.format == Some(Format::Json) && (self.separator.is_some() || self.plain_quotes) {
-            return Err(Failure::usage("--separator and --plain-quotes apply only to CSV and TSV"));
-        }
-        let input = Input::open(&self.file)?;
+    /// Starts the reader thread.
+    fn start(&self, client: &Client, input: Input) -> (Import, JoinHandle<ReaderResult>) {
         let bar = progress::bar(if self.verify { "verifying" } else { "loading" }, input.length(), true);
-        let client = self.client.connect().await?;
-        require_keyspace(&client, &self.keyspace).await?;
         let options = ParseOptions {
             format: self.format,
             key_field: self.key_field.clone(),
@@ -212,22 +218,22 @@ impl LoadArgs {
         };
         let (rows, reader) = reader.start();
         let keyspace = client.keyspace(self.keyspace.as_str()).with_level(self.consistency.or(self.w));
-        let import = Import {
-            client,
+        let target = Target {
             keyspace: keyspace.with_timeout(self.timeout).with_ttl(self.ttl),
             name: self.keyspace.clone(),
-            timeout: self.timeout,
-            model: OnceCell::new(),
-            task: if self.verify { Task::Verify } else { Task::Store },
-            tally: Mutex::new(Tally::default()),
-            rows: tokio::sync::Mutex::new(rows),
-            in_flight: Mutex::default(),
-            released: Notify::new(),
-            stop: watch::Sender::new(false),
+            may_hold_keys: true,
+            retries: false,
+            model: Model::on_demand(client, self.timeout),
+        };
+        let import = Import {
+            target: Arc::new(target),
+            verifies: self.verify,
+            rows,
+            tally: Tally::default(),
             bar,
             started: Instant::now(),
         };
-        Ok((Arc::new(import), reader))
+        (import, reader)
     }
 
     /// Prints the summary, and returns the command's result.
@@ -235,7 +241,7 @@ impl LoadArgs {
         &self,
         tally: &Tally,
         took: Duration,
-        end: StopReason,
+        written: Result<(), Failure>,
         reader: Option<ReaderResult>,
     ) -> Result<(), Failure> {
         reader.iter().flat_map(|reader| &reader.notes).for_each(|note| output::note(note));
@@ -245,7 +251,7 @@ impl LoadArgs {
             return Err(reason.clone());
         }
         let broken = reader.as_ref().is_some_and(|reader| reader.read.is_err());
-        let stopped = end != StopReason::Finished || broken;
+        let stopped = written.is_err() || broken;
         for line in tally.report().chain(tally.advice(stopped, broken)) {
             output::note(&line);
         }
@@ -269,12 +275,12 @@ impl LoadArgs {
                 "{verb} {done} rows in {seconds:.2} s ({rate:.0} rows/s), {failed} failed"
             ))?;
         }
-        match end {
-            StopReason::Interrupted => Err(Failure::new(FailureKind::Interrupted, "interrupted")),
-            StopReason::Bug => Err(Failure::bug("a worker panicked, and the outcome of its row is unknown")),
-            StopReason::Finished | StopReason::TooManyFailures => {
-                reader.map_or(Ok(()), |reader| reader.read).and(tally.end())
+        match written {
+            Err(failure) if matches!(failure.kind, FailureKind::Interrupted | FailureKind::Bug) => {
+                Err(failure)
             }
+            // The tally also has the rows that were in flight when too many had failed.
+            Ok(()) | Err(_) => reader.map_or(Ok(()), |reader| reader.read).and(tally.end()),
         }
     }
 

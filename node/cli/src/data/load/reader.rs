@@ -1,21 +1,17 @@
-//! The thread that parses the input and queues its rows for the workers.
+//! The thread that parses the input and queues its rows for the writer.
 
 use super::duplicates::{LastRows, SeenKeys};
 use super::float_keys::FloatKeys;
 use super::input::Input;
 use super::record::{Position, Record};
 use super::source::{self, ParseOptions};
-use crate::data::bulk::row::{Content, Row};
+use crate::data::bulk::{Row, queue};
 use crate::failure::Failure;
 use encoding_rs::Encoding;
 use indicatif::ProgressBar;
 use std::thread::JoinHandle;
-use tokio::sync::mpsc;
 
-/// Capacity of the queue between the reader and the workers.
-const READ_AHEAD_ROWS: usize = 64;
-
-/// A row in the workers' queue.
+/// A row in the queue.
 pub(super) struct QueuedRow {
     pub position: Position,
     /// The parsed row, or the reason why it is invalid.
@@ -49,19 +45,19 @@ pub(super) struct ReaderResult {
 
 impl Reader {
     /// Spawns the reader thread.
-    pub fn start(self) -> (mpsc::Receiver<QueuedRow>, JoinHandle<ReaderResult>) {
-        let (sender, rows) = mpsc::channel(READ_AHEAD_ROWS);
+    pub fn start(self) -> (queue::Receiver<QueuedRow>, JoinHandle<ReaderResult>) {
+        let (sender, rows) = queue::new();
         (rows, std::thread::spawn(move || self.read(&sender)))
     }
 
-    fn read(self, sender: &mpsc::Sender<QueuedRow>) -> ReaderResult {
+    fn read(self, sender: &queue::Sender<QueuedRow>) -> ReaderResult {
         let mut result =
             ReaderResult { read: Ok(()), last_skipped: None, key_limit_reached: false, notes: Vec::new() };
         result.read = self.read_rows(sender, &mut result);
         result
     }
 
-    fn read_rows(self, sender: &mpsc::Sender<QueuedRow>, result: &mut ReaderResult) -> Result<(), Failure> {
+    fn read_rows(self, sender: &queue::Sender<QueuedRow>, result: &mut ReaderResult) -> Result<(), Failure> {
         let Reader { mut input, options, encoding, from, verify, bar } = self;
         let mut keys = SeenKeys::default();
         let mut last_rows = LastRows::default();
@@ -90,14 +86,14 @@ impl Reader {
             }
             if let Ok(row) = &row {
                 float_keys.check(position, &row.key);
-                ends_in_collection =
-                    matches!(row.content, Content::Collection { piece: Some(piece), .. } if !piece.is_last);
+                ends_in_collection = row.content.piece().is_some_and(|piece| !piece.is_last);
             }
             let repeated = row.as_ref().is_ok_and(|row| match verify {
                 true => last_rows.has_later_row(&row.key, position.number()),
                 false => !row.is_continuation() && keys.is_duplicate(&row.key),
             });
-            sender.blocking_send(QueuedRow { position, row, repeated }).is_ok()
+            let bytes = row.as_ref().map_or_else(String::len, Row::bytes);
+            sender.send(QueuedRow { position, row, repeated }, bytes).is_ok()
         };
         let read = source::read(&mut input.text(encoding, &bar)?, &options, &mut result.notes, &mut sink);
         result.notes.extend(float_keys.warning());

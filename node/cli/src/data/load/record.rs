@@ -1,6 +1,6 @@
 //! The output of the JSON and table parsers: each row or its error, with its position in the input.
 
-use crate::data::bulk::row::Row;
+use crate::data::bulk::Row;
 use std::fmt;
 
 /// A row of the input and its position.

@@ -2,7 +2,7 @@
 
 mod versions;
 
-use crate::data::bulk::row::{Content, Row};
+use crate::data::bulk::{Content, Row};
 use anser_client::Key;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -2,6 +2,7 @@
 
 use super::record::Position;
 use crate::failure::{Failure, FailureKind};
+use std::collections::BTreeSet;
 
 /// Maximum number of failures that are listed.
 const LISTED_MAX: usize = 10;
@@ -17,9 +18,9 @@ pub(super) struct Tally {
     pub repeated: u64,
     /// Rows with siblings in a last-write-wins keyspace, which keeps only the newest.
     pub resolved: u64,
-    /// Workers that panicked.
-    pub bugs: u64,
     taken: Option<(Position, Position)>,
+    /// The rows that were taken, and have no outcome yet.
+    unfinished: BTreeSet<Position>,
     first_failed: Option<Position>,
     consecutive_failures: u64,
     listed: Vec<String>,
@@ -30,10 +31,11 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    /// Records that a worker has started on a row.
+    /// Records that a row was taken from the reader.
     pub fn take(&mut self, position: Position, repeated: bool) {
         let (first, last) = self.taken.unwrap_or((position, position));
         self.taken = Some((first.min(position), last.max(position)));
+        self.unfinished.insert(position);
         self.repeated += u64::from(repeated);
     }
 
@@ -42,14 +44,21 @@ impl Tally {
         self.taken.is_none()
     }
 
+    /// Records a row that needs no request.
+    pub fn skip(&mut self, position: Position) {
+        self.unfinished.remove(&position);
+    }
+
     /// Records a row that was stored or verified.
-    pub fn done(&mut self) {
+    pub fn done(&mut self, position: Position) {
+        self.unfinished.remove(&position);
         self.done += 1;
         self.consecutive_failures = 0;
     }
 
     /// Records a row that failed, or whose outcome is unknown.
     pub fn failed(&mut self, position: Position, failure: Failure) {
+        self.unfinished.remove(&position);
         self.failed += 1;
         self.consecutive_failures += 1;
         self.first_failed = Some(self.first_failed.map_or(position, |first| first.min(position)));
@@ -87,10 +96,8 @@ impl Tally {
     /// The `--from` value that misses no row; `None` if all rows succeeded or none was started.
     pub fn resume_from(&self, stopped: bool) -> Option<u64> {
         let next = self.taken.filter(|_| stopped).map(|(_, last)| last.number() + 1);
-        match (self.first_failed.map(Position::number), next) {
-            (Some(failed), Some(next)) => Some(failed.min(next)),
-            (failed, next) => failed.or(next),
-        }
+        let missed = self.first_failed.iter().chain(self.unfinished.first());
+        missed.map(|position| position.number()).chain(next).min()
     }
 
     /// Advice on resuming, if that would skip some rows and could succeed. Running again does not fix a value
@@ -128,6 +135,7 @@ mod tests {
         let mut tally = Tally::default();
         for line in 1..=rows {
             tally.take(Position::Line(line), false);
+            tally.skip(Position::Line(line));
         }
         tally
     }
@@ -135,7 +143,7 @@ mod tests {
     #[test]
     fn load_without_failures_succeeds() {
         let mut tally = taken(1);
-        tally.done();
+        tally.done(Position::Line(1));
         assert_eq!(tally.end(), Ok(()));
         assert_eq!(tally.resume_from(false), None);
         assert_eq!(tally.resume_from(true), Some(2));
@@ -149,6 +157,15 @@ mod tests {
         tally.failed(Position::Line(4), failure(FailureKind::Unavailable));
         assert_eq!(tally.resume_from(false), Some(4));
         assert_eq!(tally.resume_from(true), Some(4));
+    }
+
+    #[test]
+    fn resumes_at_the_first_row_that_an_interruption_abandoned() {
+        let mut tally = taken(3);
+        (4..=6).for_each(|line| tally.take(Position::Line(line), false));
+        tally.done(Position::Line(4));
+        tally.done(Position::Line(6));
+        assert_eq!(tally.resume_from(true), Some(5));
     }
 
     #[test]
@@ -185,7 +202,7 @@ mod tests {
         }
         assert!(tally.should_abort());
         assert_eq!(tally.report().count(), LISTED_MAX + 1);
-        tally.done();
+        tally.done(Position::Line(1));
         assert!(!tally.should_abort());
     }
 }

@@ -11,21 +11,23 @@ mod source;
 mod targets;
 
 use super::backup::contents::{Contents, KeyCounts};
-use super::backup_file::{Definition, Summary};
+use super::backup_file::Definition;
+use super::bulk::{self, Model, Writer};
 use super::preflight::require_current_release;
 use super::siblings::{self, KeyModel};
 use crate::access::operator_name;
 use crate::failure::Failure;
-use crate::interruption::interruptible;
 use crate::output::{self, progress};
 use crate::{ClientArgs, parse};
 use access::AccessReport;
 use anser_client::{Client, HostProfile, KeyspaceName, Level};
-use keys::{Counts, WriteOptions, Writers};
+use indicatif::ProgressBar;
+use keys::{BackupKeys, Counts};
 use serde_json::json;
 use source::Source;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use targets::{SavedSiblings, Target};
 
@@ -187,22 +189,9 @@ impl RestoreArgs {
         parts::missing(sources.iter().map(Source::header)).iter().for_each(|line| output::note(line));
         let access = self.restore_access(client, profile, &sources).await?;
         let bar = progress::bar("restoring", keys, false);
-        let level = self.consistency;
-        let timeout = self.timeout;
-        let concurrency = self.concurrency.into();
-        let mut writers = Writers::new(client, WriteOptions { level, timeout, concurrency }, &bar);
-        let written = interruptible(async {
-            for source in sources {
-                let path = source.path.clone();
-                let summary = self.write(source, &targets, &mut writers).await;
-                let summary = summary.map_err(|failure| failure.at(path.display()))?;
-                bar.suspend(|| Contents::warn_of_omissions(&summary));
-            }
-            Ok(())
-        });
-        let written = written.await;
+        let mut counts = Counts::default();
+        let written = self.write(client, sources, &targets, &bar, &mut counts).await;
         bar.finish_and_clear();
-        let counts = writers.counts;
         written.map_err(|failure| {
             let restored = counts.restored;
             failure
@@ -296,24 +285,39 @@ impl RestoreArgs {
         keyspaces.filter_map(|(definition, _)| self.target_name(definition)).collect()
     }
 
-    /// Writes the selected keys of one backup. They are all acknowledged before a later file can replace
+    /// Writes the selected keys. Those of one backup are all acknowledged before a later file can replace
     /// them.
     async fn write(
         &self,
-        source: Source,
+        client: &Client,
+        sources: Vec<Source>,
         targets: &BTreeMap<KeyspaceName, Target>,
-        writers: &mut Writers<'_>,
-    ) -> Result<Summary, Failure> {
-        let target = |definition| targets.get(self.target_name(definition)?);
-        let targets: Vec<Option<&Target>> = source.header().keyspaces.iter().map(target).collect();
-        let mut batches = source.read();
-        while let Some(entry) = batches.next().await? {
-            if let Some(Some(target)) = targets.get(entry.keyspace) {
-                writers.write(target, entry.saved).await?;
-            }
+        bar: &ProgressBar,
+        counts: &mut Counts,
+    ) -> Result<(), Failure> {
+        let mut writer = Writer::new(self.concurrency)?;
+        for source in sources {
+            let path = source.path.clone();
+            let at = |failure: Failure| failure.at(path.display());
+            let target = |definition| Some(self.open(client, targets.get(self.target_name(definition)?)?));
+            let targets = source.header().keyspaces.iter().map(target).collect();
+            let mut keys = BackupKeys { batches: source.read(), targets, bar, counts };
+            writer.run(&mut keys).await.map_err(at)?;
+            let summary = keys.batches.finish().await.map_err(at)?;
+            bar.suspend(|| Contents::warn_of_omissions(&summary));
         }
-        writers.drain().await?;
-        batches.finish().await
+        Ok(())
+    }
+
+    fn open(&self, client: &Client, target: &Target) -> Arc<bulk::Target> {
+        let keyspace = client.keyspace(target.name.as_str());
+        Arc::new(bulk::Target {
+            keyspace: keyspace.with_level(self.consistency).with_timeout(self.timeout),
+            name: target.name.clone(),
+            may_hold_keys: target.may_hold_keys,
+            retries: true,
+            model: Model::Known(target.model),
+        })
     }
 
     /// Prints the summary, and fails if any key was refused.

@@ -1,20 +1,13 @@
-//! Writes or verifies the keys that the reader sends, and lists each one that fails.
-//!
-//! Invariant: a key has one request in flight, since its pieces have an order, and a scan can repeat a key.
+//! The keys of a Redis database as a source of the bulk writer. Each one that fails is listed.
 
 use super::reader::Event;
-use crate::data::bulk::in_flight::InFlight;
-use crate::data::bulk::row::Content;
-use crate::data::bulk::target::Replacer;
-use crate::data::bulk::verify;
-use crate::data::saved::SavedKey;
+use crate::data::bulk::{Job, Outcome, Row, Source, Target, queue};
+use crate::data::saved::Piece;
 use crate::failure::{Failure, FailureKind};
 use crate::output::{self, progress};
-use anser_client::{Key, KeyspaceHandle};
 use indicatif::ProgressBar;
-use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::mpsc;
 
 /// Expiry times that were derived from a remaining time count as equal within this difference.
 const EXPIRY_TOLERANCE_MS: u64 = 2_000;
@@ -36,59 +29,65 @@ pub(super) struct Counts {
     pub failure_kind: Option<FailureKind>,
 }
 
-/// One run of the command.
-pub(super) struct Copier {
-    target: Replacer,
+/// The keys that the reader sends.
+pub(super) struct RedisKeys {
+    events: queue::Receiver<Event>,
+    target: Arc<Target>,
     verifies: bool,
-    has_exact_expiry: bool,
-    requests: InFlight<(Key, Result<(), Failure>)>,
-    keys_in_flight: BTreeSet<Key>,
-    /// The outcome of the pieces so far, while a collection awaits its last one.
-    open_collection: Option<Result<(), Failure>>,
+    expiry_tolerance_ms: u64,
     bar: ProgressBar,
     progress_shown: Instant,
     counts: Counts,
 }
 
-impl Copier {
-    pub fn new(target: Replacer, verifies: bool, concurrency: usize) -> Copier {
-        Copier {
+impl Source for RedisKeys {
+    type Tag = Option<Piece>;
+
+    async fn next(&mut self) -> Result<Option<Job<Self::Tag>>, Failure> {
+        loop {
+            match self.events.next().await.ok_or_else(|| Failure::bug("the reader thread panicked"))? {
+                Event::Connected(survey) => {
+                    survey.warnings.iter().for_each(|warning| output::note(&format!("warning: {warning}")));
+                    self.counts.expected = survey.keys;
+                    self.expiry_tolerance_ms = if survey.has_exact_expiry { 0 } else { EXPIRY_TOLERANCE_MS };
+                    self.bar = progress::bar(self.activity(), survey.keys, false);
+                }
+                Event::Read(saved) => return Ok(Some(self.job(saved.into()))),
+                Event::Refused { key, failure } => self.count(&key, Err(failure))?,
+                Event::Ended(result) => return result.map(|()| None),
+            }
+        }
+    }
+
+    /// A collection in pieces counts with its last one, which fails if any has.
+    fn record(&mut self, Outcome { tag, key, result }: Outcome<Self::Tag>) -> Result<(), Failure> {
+        let mut result = result.map_err(|error| error.failure);
+        if let Some(Piece { offset, is_last }) = tag {
+            if !is_last {
+                self.bar.set_message(format!("element {offset} of a collection"));
+                self.show_progress();
+                return Ok(());
+            }
+            self.bar.set_message("");
+            if !self.verifies {
+                result = result.map_err(|failure| failure.and("the keyspace may hold a part of it"));
+            }
+        }
+        self.count(key.as_bytes(), result)
+    }
+}
+
+impl RedisKeys {
+    pub fn new(events: queue::Receiver<Event>, target: Arc<Target>, verifies: bool) -> RedisKeys {
+        RedisKeys {
+            events,
             target,
             verifies,
-            has_exact_expiry: true,
-            requests: InFlight::new(concurrency),
-            keys_in_flight: BTreeSet::new(),
-            open_collection: None,
+            expiry_tolerance_ms: 0,
             bar: ProgressBar::hidden(),
             progress_shown: Instant::now(),
             counts: Counts::default(),
         }
-    }
-
-    /// Handles all events. A failure that does not concern one key ends the run.
-    pub async fn run(&mut self, mut batches: mpsc::Receiver<Vec<Event>>) -> Result<(), Failure> {
-        while let Some(batch) = batches.recv().await {
-            for event in batch {
-                match event {
-                    Event::Connected(survey) => {
-                        survey
-                            .warnings
-                            .iter()
-                            .for_each(|warning| output::note(&format!("warning: {warning}")));
-                        self.counts.expected = survey.keys;
-                        self.has_exact_expiry = survey.has_exact_expiry;
-                        self.bar = progress::bar(self.activity(), survey.keys, false);
-                    }
-                    Event::Read(saved) => self.handle(saved).await?,
-                    Event::Refused { key, failure } => self.end_key(&key, Err(failure))?,
-                    Event::Ended(result) => {
-                        while self.count_next().await? {}
-                        return result;
-                    }
-                }
-            }
-        }
-        Err(Failure::bug("the reader thread panicked"))
     }
 
     pub fn finish(self) -> Counts {
@@ -100,56 +99,15 @@ impl Copier {
         if self.verifies { "verifying" } else { "loading" }
     }
 
-    async fn handle(&mut self, saved: SavedKey) -> Result<(), Failure> {
-        let key = saved.key.clone();
-        let bytes = saved.bytes();
-        let piece = saved.piece;
-        while !self.requests.has_room(bytes) || self.keys_in_flight.contains(&key) {
-            self.count_next().await?;
-        }
-        let request = self.request(saved);
-        let Some(piece) = piece else {
-            self.keys_in_flight.insert(key.clone());
-            self.requests.start(bytes, async move { (key, request.await) });
-            return Ok(());
-        };
-        self.bar.set_message(format!("element {} of a collection", piece.offset));
-        self.show_progress();
-        let result = match self.open_collection.take() {
-            Some(Err(earlier)) => Err(earlier),
-            Some(Ok(())) | None => request.await,
-        };
-        self.open_collection = Some(result.clone());
-        if piece.is_last { self.end_key(key.as_bytes(), result) } else { Ok(()) }
-    }
-
-    fn request(&self, saved: SavedKey) -> impl Future<Output = Result<(), Failure>> + use<> {
-        let target = self.target.clone();
-        let Copier { verifies, has_exact_expiry, .. } = *self;
-        async move {
-            match verifies {
-                true => check(&target.keyspace, saved, has_exact_expiry).await,
-                false => Ok(target.replace(&saved).await?),
-            }
+    fn job(&self, row: Row) -> Job<Option<Piece>> {
+        let piece = row.content.piece();
+        match self.verifies {
+            true => Job::verify(piece, &self.target, row, self.expiry_tolerance_ms),
+            false => Job::store(piece, &self.target, row),
         }
     }
 
-    /// Counts the key that the reader sent last, of which some pieces may have been written.
-    fn end_key(&mut self, key: &[u8], mut result: Result<(), Failure>) -> Result<(), Failure> {
-        self.bar.set_message("");
-        if self.open_collection.take().is_some() && !self.verifies {
-            result = result.map_err(|failure| failure.and("the keyspace may hold a part of it"));
-        }
-        self.count(key, result)
-    }
-
-    /// Waits for a request, and counts it. Returns false if none is in flight.
-    async fn count_next(&mut self) -> Result<bool, Failure> {
-        let Some((key, result)) = self.requests.next().await? else { return Ok(false) };
-        self.keys_in_flight.remove(&key);
-        self.count(key.as_bytes(), result).map(|()| true)
-    }
-
+    /// Counts a key. A failure that does not concern only that key ends the run.
     fn count(&mut self, key: &[u8], result: Result<(), Failure>) -> Result<(), Failure> {
         self.bar.inc(1);
         self.show_progress();
@@ -183,39 +141,5 @@ fn quoted(key: &[u8]) -> String {
     match key.split_at_checked(SHOWN_KEY_BYTES_MAX) {
         Some((start, [_, ..])) => format!("\"{}\"…", start.escape_ascii()),
         _ => format!("\"{}\"", key.escape_ascii()),
-    }
-}
-
-/// Compares a key of the source with its copy.
-async fn check(
-    keyspace: &KeyspaceHandle,
-    mut saved: SavedKey,
-    has_exact_expiry: bool,
-) -> Result<(), Failure> {
-    if !has_exact_expiry && !saved.is_continuation() {
-        adopt_close_expiry(keyspace, &mut saved).await;
-    }
-    let content = match saved.collections.pop() {
-        Some(collection) => Content::Collection { collection, hidden: 0, revision: None, piece: saved.piece },
-        None => Content::Versions(saved.versions, None),
-    };
-    verify::check(keyspace, &saved.key, &content).await
-}
-
-/// Takes over the copy's expiry time if it is within the tolerance. The comparison reports a failed read.
-async fn adopt_close_expiry(keyspace: &KeyspaceHandle, saved: &mut SavedKey) {
-    let adopt = |expected: &mut u64, found: Option<u64>| {
-        *expected =
-            found.filter(|found| found.abs_diff(*expected) <= EXPIRY_TOLERANCE_MS).unwrap_or(*expected);
-    };
-    if let Some(expected) = saved.versions.first_mut().and_then(|version| version.expires_at_ms.as_mut())
-        && let Ok(entry) = keyspace.entry(&saved.key).await
-    {
-        adopt(expected, entry.versions.first().and_then(|version| version.expires_at_ms));
-    }
-    if let Some(expected) = saved.collections.first_mut().and_then(|first| first.expires_at_ms.as_mut())
-        && let Some(Ok(first)) = keyspace.collection_pieces(&saved.key).next().await
-    {
-        adopt(expected, first.expires_at_ms);
     }
 }

@@ -1,7 +1,7 @@
 //! `anser load redis://…`: copies a running Redis or Valkey database into a keyspace, or verifies the copy.
 //!
-//! A `reader` thread scans the source, and the `copier` replaces each key's whole value, so a run can be
-//! repeated. Deliberately absent: `SYNC` and RDB files, since hosted servers forbid the first, and the format
+//! A `reader` thread scans the source, and the bulk writer replaces each key's whole value, so a run can
+//! be repeated. Deliberately absent: `SYNC` and RDB files, since hosted servers forbid the first, and the format
 //! of both changes with the server's releases.
 
 mod commands;
@@ -13,17 +13,18 @@ mod survey;
 mod tls;
 mod url;
 
-use crate::data::bulk::target::Replacer;
-use crate::data::preflight::{definitions, no_keyspace, require_current_release, require_keyspace};
+use crate::data::bulk::{Model, Target, Writer};
+use crate::data::preflight::require_keyspace;
 use crate::data::siblings::KeyModel;
 use crate::failure::Failure;
 use crate::interruption::interruptible;
 use crate::{ClientArgs, output};
 use anser_client::{Client, KeyspaceHandle, KeyspaceName, Level};
 use connection::Server;
-use keys::{Copier, Counts};
+use keys::{Counts, RedisKeys};
 use serde_json::json;
 use std::os::unix::ffi::OsStringExt;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 pub use tls::TlsArgs;
 use url::RedisUrl;
@@ -66,23 +67,26 @@ impl RedisLoad<'_> {
         Ok(Server { url, tls, timeout: self.timeout })
     }
 
-    async fn target(&self, client: &Client) -> Result<Replacer, Failure> {
+    async fn target(&self, client: &Client) -> Result<Arc<Target>, Failure> {
         require_keyspace(client, self.keyspace).await?;
-        require_current_release(client).await?;
-        let definition = definitions(client).await?.into_iter().find(|known| known.name == *self.keyspace);
-        let model = KeyModel::of(&definition.ok_or_else(|| no_keyspace(self.keyspace))?);
         let keyspace = client.keyspace(self.keyspace.as_str()).with_level(self.level);
-        let keyspace = keyspace.with_timeout(self.timeout).with_ttl(self.ttl);
-        Ok(Replacer { keyspace, model, may_hold_keys: true })
+        Ok(Arc::new(Target {
+            keyspace: keyspace.with_timeout(self.timeout).with_ttl(self.ttl),
+            name: self.keyspace.clone(),
+            may_hold_keys: true,
+            retries: true,
+            model: Model::Known(Model::look_up(client, self.keyspace).await?),
+        }))
     }
 
     async fn copy(&self, client: &Client, server: Server) -> Result<(), Failure> {
         let started = Instant::now();
         let target = self.target(client).await?;
-        let events = reader::start(server, target.model == KeyModel::Register);
-        let mut copier = Copier::new(target.clone(), self.verify, self.concurrency.into());
-        let ended = interruptible(copier.run(events)).await;
-        let Counts { expected, done, failed, different, failure_kind } = copier.finish();
+        let mut writer = Writer::new(self.concurrency)?;
+        let events = reader::start(server, target.model.get() == Some(KeyModel::Register));
+        let mut keys = RedisKeys::new(events, Arc::clone(&target), self.verify);
+        let ended = writer.run(&mut keys).await;
+        let Counts { expected, done, failed, different, failure_kind } = keys.finish();
         ended.map_err(|failure| match done {
             0 => failure,
             _ => failure.and(format!("stopped after {done} keys; it is safe to run the command again")),

@@ -9,6 +9,7 @@ use super::connection::{Connection, ReadError, Server};
 use super::pieces::Pieces;
 use super::survey::Survey;
 use crate::data::backup::contents::now_ms;
+use crate::data::bulk::queue;
 use crate::data::saved::SavedKey;
 use crate::failure::{Failure, FailureKind};
 use anser_client::{Key, StoredValue};
@@ -17,13 +18,11 @@ use anser_model::operation::Kind;
 use bytes::Bytes;
 use redis::{Cmd, cmd};
 use std::mem;
-use tokio::sync::mpsc;
 
-/// The keys per `SCAN`, and the most events in a batch.
+/// The keys per `SCAN`.
 const BATCH_KEYS: usize = 256;
-/// The size at which a pipeline of reads, a page of a collection or a batch of events ends.
+/// The size at which a pipeline of reads or a page of a collection ends.
 const BATCH_BYTES: usize = 1024 * 1024;
-const QUEUED_BATCHES_MAX: usize = 1;
 /// A longer collection is read in pages of up to about this length.
 const PAGE_ELEMENTS_MAX: usize = 1_000;
 /// The size of an element, for planning a pipeline.
@@ -46,15 +45,14 @@ pub(super) enum Event {
 }
 
 /// Starts the thread. It ends when the receiver is dropped.
-pub(super) fn start(server: Server, is_linearizable: bool) -> mpsc::Receiver<Vec<Event>> {
-    let (sender, batches) = mpsc::channel(QUEUED_BATCHES_MAX);
+pub(super) fn start(server: Server, is_linearizable: bool) -> queue::Receiver<Event> {
+    let (sender, events) = queue::new();
     std::thread::spawn(move || {
-        let mut outbox = Outbox { sender, events: Vec::new(), bytes: 0 };
+        let mut outbox = Outbox { sender };
         let result = read_database(&server, is_linearizable, &mut outbox);
-        outbox.events.push(Event::Ended(result));
-        let _receiver_is_gone = outbox.flush();
+        let _receiver_is_gone = outbox.push(Event::Ended(result));
     });
-    batches
+    events
 }
 
 fn read_database(server: &Server, is_linearizable: bool, outbox: &mut Outbox) -> Result<(), Failure> {
@@ -75,20 +73,16 @@ fn read_database(server: &Server, is_linearizable: bool, outbox: &mut Outbox) ->
     }
 }
 
-/// Collects events into batches.
+/// Queues events.
 struct Outbox {
-    sender: mpsc::Sender<Vec<Event>>,
-    events: Vec<Event>,
-    bytes: usize,
+    sender: queue::Sender<Event>,
 }
 
 impl Outbox {
     fn push(&mut self, event: Event) -> Result<(), ReadError> {
-        if let Event::Read(saved) = &event {
-            self.bytes += saved.bytes();
-        }
-        self.events.push(event);
-        if self.events.len() >= BATCH_KEYS || self.bytes >= BATCH_BYTES { self.flush() } else { Ok(()) }
+        let bytes = if let Event::Read(saved) = &event { saved.bytes() } else { 0 };
+        let sent = self.sender.send(event, bytes);
+        sent.map_err(|_| ReadError::Fatal(Failure::new(FailureKind::Interrupted, "the copy has stopped")))
     }
 
     fn push_read(&mut self, saved: Option<SavedKey>) -> Result<(), ReadError> {
@@ -103,12 +97,6 @@ impl Outbox {
     ) -> Result<Option<T>, ReadError> {
         let Err(ReadError::Refused(reason)) = result else { return result.map(Some) };
         self.push(Event::Refused { key: key.clone(), failure: Failure::usage(reason) }).map(|()| None)
-    }
-
-    fn flush(&mut self) -> Result<(), ReadError> {
-        self.bytes = 0;
-        let sent = self.sender.blocking_send(mem::take(&mut self.events));
-        sent.map_err(|_| ReadError::Fatal(Failure::new(FailureKind::Interrupted, "the copy has stopped")))
     }
 }
 

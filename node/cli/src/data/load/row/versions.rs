@@ -5,7 +5,7 @@
 //! or a misspelled expiry, and ignoring either would lose data.
 
 use super::{Object, value_of};
-use crate::data::bulk::row::Content;
+use crate::data::bulk::Content;
 use crate::data::saved::Piece;
 use anser_client::types::StoredCollection;
 use anser_client::{Revision, StoredValue};
@@ -117,7 +117,7 @@ fn expiry(raw: &RawValue) -> Result<u64, &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::data::bulk::row::Row;
+    use crate::data::bulk::Row;
     use crate::data::export;
     use crate::data::load::record::Record;
     use crate::data::load::row;

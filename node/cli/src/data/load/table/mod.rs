@@ -11,7 +11,7 @@ mod rows;
 use super::lines::Lines;
 use super::record::{Position, Record, Sink, excerpt};
 use super::row;
-use crate::data::bulk::row::Row;
+use crate::data::bulk::Row;
 use crate::failure::Failure;
 use fields::Field;
 use header::Column;

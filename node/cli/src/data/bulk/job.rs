@@ -1,0 +1,62 @@
+//! The writer's unit of work, and its outcome.
+
+use super::row::{Content, Row};
+use super::target::{JobError, Target};
+use super::verify;
+use anser_client::Key;
+use std::sync::Arc;
+
+/// An action on one key. The source gets `tag` back with the outcome.
+pub(in crate::data) struct Job<T> {
+    pub tag: T,
+    pub target: Arc<Target>,
+    pub key: Key,
+    pub action: Action,
+}
+
+/// What is done with a key.
+pub(in crate::data) enum Action {
+    Store(Content),
+    /// Compares the key with the content. Expiry times count as equal within the tolerance.
+    Verify {
+        content: Content,
+        expiry_tolerance_ms: u64,
+    },
+}
+
+/// A finished job.
+pub(in crate::data) struct Outcome<T> {
+    pub tag: T,
+    pub key: Key,
+    pub result: Result<(), JobError>,
+}
+
+impl<T> Job<T> {
+    /// The job that stores a row.
+    pub fn store(tag: T, target: &Arc<Target>, Row { key, content }: Row) -> Job<T> {
+        Job { tag, target: Arc::clone(target), key, action: Action::Store(content) }
+    }
+
+    /// The job that verifies a row.
+    pub fn verify(tag: T, target: &Arc<Target>, row: Row, expiry_tolerance_ms: u64) -> Job<T> {
+        let action = Action::Verify { content: row.content, expiry_tolerance_ms };
+        Job { tag, target: Arc::clone(target), key: row.key, action }
+    }
+}
+
+impl Action {
+    pub(super) fn content(&self) -> Option<&Content> {
+        match self {
+            Action::Store(content) | Action::Verify { content, .. } => Some(content),
+        }
+    }
+
+    pub(super) async fn run(self, target: &Target, key: &Key) -> Result<(), JobError> {
+        match self {
+            Action::Store(content) => target.store(key, &content).await,
+            Action::Verify { content, expiry_tolerance_ms } => {
+                Ok(verify::check(&target.keyspace, key, content, expiry_tolerance_ms).await?)
+            }
+        }
+    }
+}
