@@ -3,6 +3,8 @@
 use super::row::{Content, Row};
 use super::target::{JobError, Target};
 use super::verify;
+use super::window::Window;
+use crate::data::saved::Piece;
 use anser_client::Key;
 use std::sync::Arc;
 
@@ -17,6 +19,8 @@ pub(in crate::data) struct Job<T> {
 /// What is done with a key.
 pub(in crate::data) enum Action {
     Store(Content),
+    /// Stores several pieces of a sorted set. The writer combines their jobs into this one.
+    StoreWindow(Box<Window>),
     /// Compares the key with the content. Expiry times count as equal within the tolerance.
     Verify {
         content: Content,
@@ -45,15 +49,24 @@ impl<T> Job<T> {
 }
 
 impl Action {
-    pub(super) fn content(&self) -> Option<&Content> {
+    pub(super) fn bytes(&self) -> usize {
         match self {
-            Action::Store(content) | Action::Verify { content, .. } => Some(content),
+            Action::Store(content) | Action::Verify { content, .. } => content.bytes(),
+            Action::StoreWindow(window) => window.bytes(),
+        }
+    }
+
+    pub(super) fn piece(&self) -> Option<Piece> {
+        match self {
+            Action::Store(content) | Action::Verify { content, .. } => content.piece(),
+            Action::StoreWindow(window) => Some(window.place),
         }
     }
 
     pub(super) async fn run(self, target: &Target, key: &Key) -> Result<(), JobError> {
         match self {
             Action::Store(content) => target.store(key, &content).await,
+            Action::StoreWindow(window) => target.store_window(key, &window).await,
             Action::Verify { content, expiry_tolerance_ms } => {
                 Ok(verify::check(&target.keyspace, key, content, expiry_tolerance_ms).await?)
             }

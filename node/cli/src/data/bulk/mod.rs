@@ -12,6 +12,7 @@ pub mod queue;
 mod row;
 mod target;
 mod verify;
+mod window;
 mod writer;
 
 pub(super) use job::{Job, Outcome};

@@ -1,6 +1,7 @@
 //! The keyspace that a bulk command writes to, and the writes that give a key its content.
 
 use super::row::Content;
+use super::window::{Order, Window};
 use crate::data::collections;
 use crate::data::preflight::{definitions, no_keyspace, require_current_release};
 use crate::data::siblings::{self, KeyModel};
@@ -11,6 +12,9 @@ use tokio::sync::OnceCell;
 
 /// Most attempts per key. Replacing a key is idempotent, so an *unknown* outcome is retried too.
 const ATTEMPTS_MAX: u32 = 3;
+/// Most attempts for a piece that is refused as overloaded. It waits for the flush of the earlier pieces,
+/// which can take longer than any one request should.
+const WAITING_ATTEMPTS_MAX: u32 = 30;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// A keyspace, with the options of its writes.
@@ -103,7 +107,7 @@ impl Target {
                 }
                 let write =
                     || collections::replace(&self.keyspace, model, key, collection, *revision, *piece);
-                self.retry(write).await?;
+                self.retry(piece.is_some(), write).await?;
                 match *hidden {
                     0 => Ok(()),
                     hidden => {
@@ -112,6 +116,24 @@ impl Target {
                 }
             }
         }
+    }
+
+    /// Writes several pieces of a sorted set.
+    pub(super) async fn store_window(&self, key: &Key, window: &Window) -> Result<(), JobError> {
+        match self.store_pieces(key, window, Order::ByScore).await {
+            // An earlier import may have ended within the window, and then has written whole pieces of it.
+            Err(error) if error.failure.kind == FailureKind::Conflict && window.place.offset > 0 => {
+                self.store_pieces(key, window, Order::Original).await
+            }
+            result => result,
+        }
+    }
+
+    async fn store_pieces(&self, key: &Key, window: &Window, order: Order) -> Result<(), JobError> {
+        for piece in window.pieces(order) {
+            self.store(key, &piece).await?;
+        }
+        Ok(())
     }
 
     async fn store_versions(
@@ -124,16 +146,16 @@ impl Target {
         match (self.model().await?, versions) {
             (KeyModel::Register, [only]) => {
                 let saved = revision.unwrap_or(Revision::new(0));
-                self.retry(|| keyspace.restore(key, only, saved)).await?;
+                self.retry(false, || keyspace.restore(key, only, saved)).await?;
             }
             (KeyModel::Register, _) => return Err(siblings::in_register(versions.len()).into()),
-            _ if self.may_hold_keys => self.retry(|| keyspace.replace(key, versions)).await?,
-            _ => self.retry(|| keyspace.replace_absent(key, versions)).await?,
+            _ if self.may_hold_keys => self.retry(false, || keyspace.replace(key, versions)).await?,
+            _ => self.retry(false, || keyspace.replace_absent(key, versions)).await?,
         }
         Ok(())
     }
 
-    async fn retry<T, F>(&self, write: impl Fn() -> F) -> Result<T, Error>
+    async fn retry<T, F>(&self, is_piece: bool, write: impl Fn() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {
@@ -141,12 +163,16 @@ impl Target {
         let may_pass = |error: &Error| {
             error.is_retryable() || error.is_unknown() || error.kind() == ErrorKind::UnknownKeyspace
         };
-        let attempts_max = if self.retries { ATTEMPTS_MAX } else { 1 };
+        let attempts_max = |error: &Error| match error.kind() {
+            ErrorKind::Overloaded if is_piece => WAITING_ATTEMPTS_MAX,
+            _ if self.retries => ATTEMPTS_MAX,
+            _ => 1,
+        };
         let mut attempts = 0;
         loop {
             attempts += 1;
             match write().await {
-                Err(error) if attempts < attempts_max && may_pass(&error) => {}
+                Err(error) if attempts < attempts_max(&error) && may_pass(&error) => {}
                 result => return result,
             }
             tokio::time::sleep(RETRY_PAUSE).await;

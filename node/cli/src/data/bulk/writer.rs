@@ -1,12 +1,13 @@
 //! Runs the jobs of a source concurrently, until the source ends, fails or is interrupted.
 
 use super::in_flight::{Finished, InFlight};
-use super::job::{Job, Outcome};
-use super::row::Content;
+use super::job::{Action, Job, Outcome};
 use super::target::JobError;
+use super::window::Window;
 use crate::failure::Failure;
 use crate::interruption::Signals;
 use anser_client::Key;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long the requests in flight may still take after a signal. Supervisors wait 10 s or more before they
@@ -41,10 +42,20 @@ struct Run<'a, S: Source> {
 
 /// The output of a request.
 struct Reply<T> {
-    tag: T,
+    /// The tags of the jobs that it combined.
+    tags: Vec<T>,
     /// Whether further pieces of the key follow.
     is_continued: bool,
     result: Result<(), JobError>,
+}
+
+/// Why a window takes no further job.
+enum Filled<T> {
+    Completely,
+    /// This job does not continue it.
+    Before(Job<T>),
+    /// The source has ended.
+    AtEnd,
 }
 
 impl Writer {
@@ -75,10 +86,38 @@ impl<S: Source> Run<'_, S> {
     }
 
     async fn start_all(&mut self) -> Result<(), Failure> {
-        while let Some(job) = self.next_job().await? {
+        let mut following = None;
+        loop {
+            let next = if following.is_some() { following.take() } else { self.next_job().await? };
+            let Some(Job { tag, target, key, action }) = next else { return Ok(()) };
+            let mut job = Job { tag: vec![tag], target, key, action };
+            if let Action::Store(content) = &job.action
+                && let Some(window) = Window::open(content)
+            {
+                job.action = Action::StoreWindow(Box::new(window));
+                match self.fill_window(&mut job).await? {
+                    Filled::Completely => {}
+                    Filled::Before(other) => following = Some(other),
+                    Filled::AtEnd => return self.start(job).await,
+                }
+            }
             self.start(job).await?;
         }
-        Ok(())
+    }
+
+    /// Adds the source's next jobs to a window, as long as they continue it.
+    async fn fill_window(&mut self, job: &mut Job<Vec<S::Tag>>) -> Result<Filled<S::Tag>, Failure> {
+        while let Action::StoreWindow(window) = &mut job.action
+            && !window.is_full()
+        {
+            let Some(next) = self.next_job().await? else { return Ok(Filled::AtEnd) };
+            let is_same_key = next.key == job.key && Arc::ptr_eq(&next.target, &job.target);
+            if !(is_same_key && matches!(&next.action, Action::Store(content) if window.take(content))) {
+                return Ok(Filled::Before(next));
+            }
+            job.tag.push(next.tag);
+        }
+        Ok(Filled::Completely)
     }
 
     /// Records outcomes while it waits, since a source can be silent for long.
@@ -92,9 +131,10 @@ impl<S: Source> Run<'_, S> {
         }
     }
 
-    async fn start(&mut self, Job { tag, target, key, action }: Job<S::Tag>) -> Result<(), Failure> {
-        let bytes = key.as_bytes().len() + action.content().map_or(0, Content::bytes);
-        let piece = action.content().and_then(Content::piece);
+    async fn start(&mut self, job: Job<Vec<S::Tag>>) -> Result<(), Failure> {
+        let Job { tag: tags, target, key, action } = job;
+        let bytes = key.as_bytes().len() + action.bytes();
+        let piece = action.piece();
         while !self.requests.admits(&key, bytes) {
             let finished = self.requests.next().await?;
             self.record(finished)?;
@@ -107,7 +147,7 @@ impl<S: Source> Run<'_, S> {
                 Some((_, error)) => Err(error),
                 None => action.run(&target, &key).await,
             };
-            Reply { tag, is_continued, result }
+            Reply { tags, is_continued, result }
         });
         Ok(())
     }
@@ -124,10 +164,11 @@ impl<S: Source> Run<'_, S> {
 
     fn record(&mut self, finished: Option<Finished<Reply<S::Tag>>>) -> Result<(), Failure> {
         let Some(Finished { key, output, .. }) = finished else { return Ok(()) };
-        let Reply { tag, is_continued, result } = output;
+        let Reply { tags, is_continued, result } = output;
         if is_continued && let Err(error) = &result {
             self.broken = Some((key.clone(), error.clone()));
         }
-        self.source.record(Outcome { tag, key, result })
+        let outcome = |tag| Outcome { tag, key: key.clone(), result: result.clone() };
+        tags.into_iter().try_for_each(|tag| self.source.record(outcome(tag)))
     }
 }

@@ -1,7 +1,9 @@
 //! The commands that read each Redis type, and the conversion of their replies. None of them writes.
 
 use super::connection::{ReadError, printable};
+use super::spool::Element;
 use anser_client::Key;
+use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::operation::{Collection, Kind, Score};
 use bytes::Bytes;
 use redis::{Cmd, cmd};
@@ -73,28 +75,36 @@ pub(super) fn field_ttls(key: &Key, fields: &[&[u8]]) -> Cmd {
     on_key("HPTTL", key).arg("FIELDS").arg(fields.len()).arg(fields).take()
 }
 
-/// The name and content of each element. The items of a list have empty names.
-pub(super) fn elements(kind: Kind, reply: Strings) -> impl Iterator<Item = (Bytes, Bytes)> {
+/// The name and content of each element, with scores as Anser stores them. A list's items have empty names.
+pub(super) fn elements(kind: Kind, reply: Strings) -> Result<Vec<Element>, ReadError> {
     let mut strings = reply.into_iter().map(Bytes::from);
-    std::iter::from_fn(move || match kind {
+    let elements = std::iter::from_fn(move || match kind {
         Kind::Map | Kind::SortedSet => strings.next().zip(strings.next()),
         Kind::Set => Some((strings.next()?, Bytes::new())),
         Kind::List | Kind::String => Some((Bytes::new(), strings.next()?)),
-    })
+    });
+    if kind != Kind::SortedSet {
+        return Ok(elements.collect());
+    }
+    let parse = |text: &[u8]| Score::new(std::str::from_utf8(text).ok()?.parse().ok()?);
+    let members: Option<_> =
+        elements.map(|(member, score)| Some((member, parse(&score)?.to_bytes()))).collect();
+    members.ok_or_else(|| ReadError::Refused("a score is no number".to_owned()))
 }
 
 /// The collection of some [`elements`].
-pub(super) fn collection(kind: Kind, elements: Vec<(Bytes, Bytes)>) -> Result<Collection, ReadError> {
+pub(super) fn collection(kind: Kind, elements: Vec<Element>) -> Collection {
     let elements = elements.into_iter();
-    Ok(match kind {
+    match kind {
         Kind::Map => Collection::map(elements),
         Kind::Set => Collection::set(elements.map(|(member, _)| member)),
         Kind::List | Kind::String => Collection::list(elements.map(|(_, item)| item)),
-        Kind::SortedSet => {
-            let parse = |text: &[u8]| Score::new(std::str::from_utf8(text).ok()?.parse().ok()?);
-            let members: Option<Vec<_>> =
-                elements.map(|(member, score)| Some((member, parse(&score)?))).collect();
-            Collection::sorted_set(members.ok_or_else(|| ReadError::Refused("a score is no number".into()))?)
-        }
-    })
+        Kind::SortedSet => Collection::sorted_set(
+            elements.filter_map(|(member, score)| Some((member, Score::from_bytes(&score)?))),
+        ),
+    }
+}
+
+pub(super) fn too_large() -> ReadError {
+    ReadError::Refused(format!("its value or one of its elements exceeds {} MiB", VALUE_BYTES_MAX >> 20))
 }

@@ -7,8 +7,10 @@
 mod commands;
 mod connection;
 mod keys;
+mod paged;
 mod pieces;
 mod reader;
+mod spool;
 mod survey;
 mod tls;
 mod url;

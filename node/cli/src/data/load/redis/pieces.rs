@@ -1,27 +1,55 @@
-//! Cuts the elements of a collection into pieces that each fit one request. Performs no I/O.
+//! Checks the size of a collection, and cuts it into pieces that each fit one request. Performs no I/O.
 
 use super::commands;
 use super::connection::ReadError;
+use super::spool::Element;
 use crate::data::saved::{Piece, SavedKey};
 use anser_client::Key;
 use anser_client::types::StoredCollection;
-use anser_model::operation::{COLLECTION_BYTES_MAX, ELEMENT_OVERHEAD_BYTES, Kind, MERGED_BYTES_MAX};
-use bytes::Bytes;
+use anser_model::operation::{
+    COLLECTION_BYTES_MAX, ELEMENT_OVERHEAD_BYTES, Kind, MERGED_BYTES_MAX, PAGED_BYTES_MAX,
+};
 use std::mem;
 
 /// The size of a piece, unless one element is larger.
 const PIECE_BYTES_MAX: usize = 512 * 1024;
-/// Most elements of a piece. Each may touch another page, and a request loads a limited number of pages.
-const PIECE_ELEMENTS_MAX: usize = 2_000;
 
-/// A collection that is being read.
+/// The size of the elements that have been read, by which a collection is refused before any is written.
+pub(super) struct Size {
+    is_linearizable: bool,
+    bytes: usize,
+}
+
+impl Size {
+    pub fn new(is_linearizable: bool) -> Size {
+        Size { is_linearizable, bytes: 0 }
+    }
+
+    pub fn add(&mut self, element: &Element) -> Result<(), ReadError> {
+        let bytes = element_bytes(element);
+        self.bytes += bytes;
+        if bytes > MERGED_BYTES_MAX {
+            return Err(ReadError::Refused(format!("an element exceeds {} MiB", MERGED_BYTES_MAX >> 20)));
+        }
+        // This only bounds the memory. The exact size is known once repeated elements are removed.
+        if !self.is_linearizable && self.bytes > MERGED_BYTES_MAX {
+            return Err(needs_linearizable());
+        }
+        if self.bytes > PAGED_BYTES_MAX {
+            return Err(ReadError::Refused(format!("the collection exceeds {} GiB", PAGED_BYTES_MAX >> 30)));
+        }
+        Ok(())
+    }
+}
+
+/// A collection that is being passed on.
 pub(super) struct Pieces {
     key: Key,
     kind: Kind,
     expires_at_ms: Option<u64>,
     /// Only a linearizable keyspace takes a collection in several pieces.
     is_linearizable: bool,
-    elements: Vec<(Bytes, Bytes)>,
+    elements: Vec<Element>,
     bytes: usize,
     offset: u64,
 }
@@ -32,19 +60,12 @@ impl Pieces {
     }
 
     /// Adds an element, and returns the piece before it if that is full.
-    pub fn push(&mut self, (name, content): (Bytes, Bytes)) -> Result<Option<SavedKey>, ReadError> {
-        let bytes = name.len() + content.len() + ELEMENT_OVERHEAD_BYTES;
-        if bytes > MERGED_BYTES_MAX {
-            return Err(ReadError::Refused(format!("an element exceeds {} MiB", MERGED_BYTES_MAX >> 20)));
-        }
-        // This only bounds the memory. The exact size is known once the scores are parsed.
-        if self.bytes > MERGED_BYTES_MAX {
-            return Err(needs_linearizable());
-        }
-        let is_full = self.bytes + bytes > PIECE_BYTES_MAX || self.elements.len() >= PIECE_ELEMENTS_MAX;
+    pub fn push(&mut self, element: Element) -> Result<Option<SavedKey>, ReadError> {
+        let bytes = element_bytes(&element);
+        let is_full = self.bytes + bytes > PIECE_BYTES_MAX;
         let full = if is_full && self.is_linearizable { self.take(false)? } else { None };
         self.bytes += bytes;
-        self.elements.push((name, content));
+        self.elements.push(element);
         Ok(full)
     }
 
@@ -57,7 +78,7 @@ impl Pieces {
         if self.elements.is_empty() {
             return Ok(None);
         }
-        let collection = commands::collection(self.kind, mem::take(&mut self.elements))?;
+        let collection = commands::collection(self.kind, mem::take(&mut self.elements));
         // An available keyspace would accept a somewhat larger one, but then refuse every addition to it.
         if !self.is_linearizable && collection.payload_bytes() > COLLECTION_BYTES_MAX {
             return Err(needs_linearizable());
@@ -68,6 +89,10 @@ impl Pieces {
         let collections = vec![StoredCollection::new(collection, self.expires_at_ms)];
         Ok(Some(SavedKey { key: self.key.clone(), versions: Vec::new(), collections, revision: None, piece }))
     }
+}
+
+fn element_bytes((name, content): &Element) -> usize {
+    name.len() + content.len() + ELEMENT_OVERHEAD_BYTES
 }
 
 fn needs_linearizable() -> ReadError {

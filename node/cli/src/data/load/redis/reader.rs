@@ -1,12 +1,13 @@
 //! The thread that scans a Redis database and reads its keys.
 //!
 //! Sizes are read before values, so that no command blocks the source for long or fills its output buffer.
-//! Invariant: each key that the scan returns ends in a whole value, a last piece or a refusal, unless it has
-//! been deleted. A key's pieces are consecutive.
+//! Invariant: each key that the scan returns is passed on whole, in consecutive pieces, or as a refusal,
+//! unless it has been deleted.
 
-use super::commands::{self, Described, Strings, on_key};
+use super::commands::{self, Described, Strings, on_key, too_large};
 use super::connection::{Connection, ReadError, Server};
-use super::pieces::Pieces;
+use super::paged::{PAGE_ELEMENTS_MAX, PagedRead, cannot_spool};
+use super::pieces::{Pieces, Size};
 use super::survey::Survey;
 use crate::data::backup::contents::now_ms;
 use crate::data::bulk::queue;
@@ -17,14 +18,11 @@ use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::operation::Kind;
 use bytes::Bytes;
 use redis::{Cmd, cmd};
-use std::mem;
 
 /// The keys per `SCAN`.
 const BATCH_KEYS: usize = 256;
-/// The size at which a pipeline of reads or a page of a collection ends.
+/// The size at which a pipeline of reads ends.
 const BATCH_BYTES: usize = 1024 * 1024;
-/// A longer collection is read in pages of up to about this length.
-const PAGE_ELEMENTS_MAX: usize = 1_000;
 /// The size of an element, for planning a pipeline.
 const ASSUMED_ELEMENT_BYTES: usize = 256;
 /// The reply to `PTTL` and `PEXPIRETIME` for a key that does not exist.
@@ -203,14 +201,16 @@ impl Reader<'_> {
                 piece: None,
             }));
         }
+        let elements = commands::elements(*kind, strings?)?;
+        let mut size = Size::new(self.is_linearizable);
+        elements.iter().try_for_each(|element| size.add(element))?;
         let mut pieces = Pieces::new(key.clone(), *kind, expires_at_ms, self.is_linearizable);
-        for element in commands::elements(*kind, strings?) {
+        for element in elements {
             self.outbox.push_read(pieces.push(element)?)?;
         }
         self.outbox.push_read(pieces.finish()?)
     }
 
-    /// Reads a collection in pages, which start small and grow while their replies are small.
     fn read_pages(&mut self, key: &Key, kind: Kind) -> Result<(), ReadError> {
         if kind == Kind::String {
             return Err(too_large());
@@ -221,62 +221,15 @@ impl Reader<'_> {
         }
         let mut pieces =
             Pieces::new(key.clone(), kind, self.expiry_time(expiry, now_ms()), self.is_linearizable);
-        let length: usize = self.connection.call(commands::length(key, kind))?;
-        let mut elements_read = 0;
-        let mut next = Some(0);
-        let mut count = 1;
-        let mut last_item = None;
-        // A collection that keeps growing would never end. A scan can also return an element twice.
-        while let Some(cursor) = next.filter(|_| elements_read <= length.saturating_mul(2)) {
-            let mut page = match self.read_page(key, kind, cursor, count) {
-                Err(ReadError::TooLarge) if count > 1 => {
-                    count = 1;
-                    continue;
-                }
-                Err(ReadError::TooLarge) => return Err(too_large()),
-                page => page?,
-            };
-            // Pushes and pops can move the items of a list without changing its length.
-            if kind == Kind::List {
-                let overlap = mem::replace(&mut last_item, page.strings.last().cloned());
-                if overlap.is_some() && page.strings.first() != overlap.as_ref() {
-                    break;
-                }
-                page.strings.drain(..usize::from(overlap.is_some()));
-            }
-            let is_small = page.strings.iter().map(Vec::len).sum::<usize>() < BATCH_BYTES;
-            count = if is_small { count * 2 } else { count / 2 }.clamp(1, PAGE_ELEMENTS_MAX as u64);
-            next = page.next;
-            for element in commands::elements(kind, page.strings) {
-                elements_read += 1;
+        let size = Size::new(self.is_linearizable);
+        let read = PagedRead { key, kind, may_expire_fields: self.survey.may_expire_fields, size };
+        let mut spool = read.run(&mut self.connection)?;
+        while let Some(elements) = spool.next_run().map_err(cannot_spool)? {
+            for element in elements {
                 self.outbox.push_read(pieces.push(element)?)?;
             }
         }
-        let final_length: usize = self.connection.call(commands::length(key, kind))?;
-        if next.is_some() || elements_read < length || final_length != length {
-            let reason =
-                "it changed or expired while it was read; stop its writers, and run the command again";
-            return Err(ReadError::Refused(reason.to_owned()));
-        }
         self.outbox.push_read(pieces.finish()?)
-    }
-
-    fn read_page(&mut self, key: &Key, kind: Kind, cursor: u64, count: u64) -> Result<Page, ReadError> {
-        let request = commands::page(key, kind, cursor, count);
-        if kind == Kind::List {
-            let strings: Strings = self.connection.call(request)?;
-            return Ok(Page { next: (strings.len() as u64 > count).then_some(cursor + count), strings });
-        }
-        let (next, strings): (u64, Strings) = self.connection.call(request)?;
-        if kind == Kind::Map && self.survey.may_expire_fields && !strings.is_empty() {
-            let fields: Vec<&[u8]> = strings.iter().step_by(2).map(Vec::as_slice).collect();
-            let ttls: Vec<i64> = self.connection.call(commands::field_ttls(key, &fields))?;
-            if ttls.iter().any(|ttl| *ttl >= 0) {
-                let reason = "some of its fields have expiry times, and in Anser only whole keys expire";
-                return Err(ReadError::Refused(reason.to_owned()));
-            }
-        }
-        Ok(Page { strings, next: (next != 0).then_some(next) })
     }
 
     fn expiry_request(&self, key: &Key) -> Cmd {
@@ -287,15 +240,4 @@ impl Reader<'_> {
         let start_ms = if self.survey.has_exact_expiry { 0 } else { sent_at_ms };
         u64::try_from(reply).ok().map(|ms| start_ms.saturating_add(ms))
     }
-}
-
-/// Some elements of a collection.
-struct Page {
-    strings: Strings,
-    /// The cursor of the next page, if there is one.
-    next: Option<u64>,
-}
-
-fn too_large() -> ReadError {
-    ReadError::Refused(format!("its value or one of its elements exceeds {} MiB", VALUE_BYTES_MAX >> 20))
 }
