@@ -1,7 +1,6 @@
 //! A blocking connection to a Redis server, with bounds on the size of a reply and on each wait.
 //!
-//! Not the `redis` crate's connection, which buffers a reply of any size. A lost connection is not reopened:
-//! after a restart or a failover, the cursor of a scan would silently skip keys.
+//! Not the `redis` crate's connection, which buffers a reply of any size.
 
 use super::url::RedisUrl;
 use crate::failure::{Failure, FailureKind};
@@ -19,9 +18,14 @@ use std::time::Duration;
 const REPLY_BYTES_MAX: u64 = VALUE_BYTES_MAX as u64 + 1024 * 1024;
 /// Most characters that are shown of a text from the server.
 const QUOTED_CHARS_MAX: usize = 200;
+/// The errors with which a server refuses every key for a while.
+const PASSING_ERRORS: [&str; 6] = ["BUSY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "NOREPLICAS", "TRYAGAIN"];
+/// The errors with which a node of a cluster refers to another one.
+const REDIRECTIONS: [&str; 2] = ["ASK", "MOVED"];
 const LOGIN_ADVICE: &str = "give the password in REDISCLI_AUTH, and a user as in redis://USER:@HOST";
 
 /// Everything that is needed to connect.
+#[derive(Clone)]
 pub(super) struct Server {
     pub url: RedisUrl,
     pub tls: Option<Arc<ClientConfig>>,
@@ -32,8 +36,10 @@ pub(super) struct Server {
 pub(super) enum ReadError {
     /// The reason concerns one command or key, and the connection is intact.
     Refused(String),
-    /// The reply was too large. The connection is a new one, so the rest of a pipeline is lost.
+    /// The reply was too large. The connection is unusable, and the rest of a pipeline is lost.
     TooLarge,
+    /// The connection has failed, or the server does not serve. A new connection may succeed.
+    Lost(Failure),
     /// The copy cannot continue.
     Fatal(Failure),
 }
@@ -43,39 +49,38 @@ impl From<ReadError> for Failure {
         match error {
             ReadError::Refused(reason) => Failure::usage(reason),
             ReadError::TooLarge => Failure::usage(format!("a reply exceeds {} MiB", REPLY_BYTES_MAX >> 20)),
-            ReadError::Fatal(failure) => failure,
+            ReadError::Lost(failure) | ReadError::Fatal(failure) => failure,
         }
     }
 }
 
-trait Stream: Read + Write {}
+trait Stream: Read + Write + Send {}
 
-impl<T: Read + Write> Stream for T {}
+impl<T: Read + Write + Send> Stream for T {}
 
 /// A connection that has logged in and selected its database.
-pub(super) struct Connection<'a> {
-    server: &'a Server,
+pub(super) struct Connection {
     stream: Box<dyn Stream>,
     parser: Parser,
 }
 
-impl<'a> Connection<'a> {
-    pub fn open(server: &'a Server) -> Result<Connection<'a>, Failure> {
+impl Connection {
+    pub fn open(server: &Server) -> Result<Connection, Failure> {
         let stream =
             server.connect().map_err(|error| unreachable(format_args!("cannot connect: {error}")))?;
-        let mut connection = Connection { server, stream, parser: Parser::new() };
+        let mut connection = Connection { stream, parser: Parser::new() };
         let advice = match server.tls {
             Some(_) => "check --source-ca and --source-cert, or use redis:// if the server has no TLS",
             None => "check the port, or use rediss:// if the server requires TLS",
         };
-        match connection.log_in() {
+        match connection.log_in(&server.url) {
             Err(failure) if failure.kind == FailureKind::Unreachable => Err(failure.and(advice)),
             result => result.map(|()| connection),
         }
     }
 
-    fn log_in(&mut self) -> Result<(), Failure> {
-        let RedisUrl { user, password, database, .. } = &self.server.url;
+    fn log_in(&mut self, url: &RedisUrl) -> Result<(), Failure> {
+        let RedisUrl { user, password, database, .. } = url;
         let not_allowed = |reason| Err(Failure::new(FailureKind::NotAllowed, reason).and(LOGIN_ADVICE));
         if !user.is_empty() || !password.is_empty() {
             self.send([cmd("AUTH").arg((!user.is_empty()).then_some(user)).arg(password).take()])?;
@@ -95,20 +100,20 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// Sends a pipeline. Each command needs a call of [`Self::receive`].
-    pub fn send(&mut self, commands: impl IntoIterator<Item = Cmd>) -> Result<(), ReadError> {
+    /// Sends a pipeline, and returns its length. Each command needs a call of [`Self::receive`].
+    pub fn send(&mut self, commands: impl IntoIterator<Item = Cmd>) -> Result<usize, ReadError> {
         let mut bytes = Vec::new();
-        commands.into_iter().for_each(|command| command.write_packed_command(&mut bytes));
+        let mut count = 0;
+        for command in commands {
+            command.write_packed_command(&mut bytes);
+            count += 1;
+        }
         let sent = self.stream.write_all(&bytes).and_then(|()| self.stream.flush());
-        sent.map_err(|error| broken(&error.into()))
+        sent.map(|()| count).map_err(|error| broken(&error.into()))
     }
 
     pub fn receive<T: FromRedisValue>(&mut self) -> Result<T, ReadError> {
-        let reply = self.parse();
-        if matches!(reply, Err(ReadError::TooLarge)) {
-            *self = Connection::open(self.server).map_err(ReadError::Fatal)?;
-        }
-        convert(reply?)
+        convert(self.parse()?)
     }
 
     pub fn call<T: FromRedisValue>(&mut self, command: Cmd) -> Result<T, ReadError> {
@@ -157,14 +162,28 @@ pub(super) fn printable(text: &str) -> String {
 fn convert<T: FromRedisValue>(reply: Value) -> Result<T, ReadError> {
     if let Value::ServerError(error) = reply {
         let text = printable(&format!("{} {}", error.code(), error.details().unwrap_or_default()));
-        return Err(ReadError::Refused(format!("the source answered: {text}")));
+        let reason = format!("the source answered: {text}");
+        return Err(match error.code() {
+            code if PASSING_ERRORS.contains(&code) => {
+                ReadError::Lost(Failure::new(FailureKind::Unavailable, reason))
+            }
+            code if REDIRECTIONS.contains(&code) => ReadError::Fatal(slots_moved()),
+            _ => ReadError::Refused(reason),
+        });
     }
     T::from_redis_value(reply)
         .map_err(|_| ReadError::Refused("the source sent an unexpected reply".to_owned()))
 }
 
+/// The failure for a Redis Cluster whose keys may have escaped the scans of its primaries.
+pub(super) fn slots_moved() -> Failure {
+    let line = "slots of the Redis Cluster are moving or have moved, so keys may be missed; wait until the \
+                resharding or failover has ended";
+    Failure::new(FailureKind::Conflict, line)
+}
+
 fn broken(error: &redis::RedisError) -> ReadError {
-    ReadError::Fatal(match error {
+    ReadError::Lost(match error {
         _ if error.is_timeout() => unreachable("the source did not answer within --timeout"),
         _ if error.is_io_error() => unreachable(format_args!("the connection to the source failed: {error}")),
         _ => unreachable("the source does not speak the Redis protocol"),

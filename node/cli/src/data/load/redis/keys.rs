@@ -38,6 +38,8 @@ pub(super) struct RedisKeys {
     bar: ProgressBar,
     progress_shown: Instant,
     counts: Counts,
+    /// The keys of scans that were cut short. A later scan counts them again.
+    repeated: u64,
 }
 
 impl Source for RedisKeys {
@@ -46,11 +48,16 @@ impl Source for RedisKeys {
     async fn next(&mut self) -> Result<Option<Job<Self::Tag>>, Failure> {
         loop {
             match self.events.next().await.ok_or_else(|| Failure::bug("the reader thread panicked"))? {
-                Event::Connected(survey) => {
-                    survey.warnings.iter().for_each(|warning| output::note(&format!("warning: {warning}")));
-                    self.counts.expected = survey.keys;
-                    self.expiry_tolerance_ms = if survey.has_exact_expiry { 0 } else { EXPIRY_TOLERANCE_MS };
-                    self.bar = progress::bar(self.activity(), survey.keys, false);
+                Event::Connected { keys, has_exact_expiry } => {
+                    self.counts.expected = keys;
+                    self.expiry_tolerance_ms = if has_exact_expiry { 0 } else { EXPIRY_TOLERANCE_MS };
+                    self.bar = progress::bar(self.activity(), keys, false);
+                }
+                Event::Restarted { keys } => {
+                    self.repeated += keys;
+                    self.bar.inc_length(keys);
+                    let warning = "warning: the server may have restarted, so its scan starts again";
+                    self.bar.suspend(|| output::note(warning));
                 }
                 Event::Read(saved) => return Ok(Some(self.job(saved.into()))),
                 Event::Refused { key, failure } => self.count(&key, Err(failure))?,
@@ -87,11 +94,16 @@ impl RedisKeys {
             bar: ProgressBar::hidden(),
             progress_shown: Instant::now(),
             counts: Counts::default(),
+            repeated: 0,
         }
     }
 
-    pub fn finish(self) -> Counts {
+    /// Returns the counts. Those of a complete run have each key once.
+    pub fn finish(mut self, is_complete: bool) -> Counts {
         self.bar.finish_and_clear();
+        if is_complete {
+            self.counts.done = self.counts.done.saturating_sub(self.repeated);
+        }
         self.counts
     }
 

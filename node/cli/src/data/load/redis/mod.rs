@@ -4,9 +4,13 @@
 //! be repeated. Deliberately absent: `SYNC` and RDB files, since hosted servers forbid the first, and the format
 //! of both changes with the server's releases.
 
+mod cluster;
 mod commands;
 mod connection;
+mod database;
+mod info;
 mod keys;
+mod link;
 mod paged;
 mod pieces;
 mod reader;
@@ -88,7 +92,7 @@ impl RedisLoad<'_> {
         let events = reader::start(server, target.model.get() == Some(KeyModel::Register));
         let mut keys = RedisKeys::new(events, Arc::clone(&target), self.verify);
         let ended = writer.run(&mut keys).await;
-        let Counts { expected, done, failed, different, failure_kind } = keys.finish();
+        let Counts { expected, done, failed, different, failure_kind } = keys.finish(ended.is_ok());
         ended.map_err(|failure| match done {
             0 => failure,
             _ => failure.and(format!("stopped after {done} keys; it is safe to run the command again")),

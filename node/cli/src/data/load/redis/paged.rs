@@ -1,7 +1,8 @@
 //! Reads a long collection in pages, and notices most changes that happen meanwhile.
 
 use super::commands::{self, Strings, too_large};
-use super::connection::{Connection, ReadError};
+use super::connection::ReadError;
+use super::link::Link;
 use super::pieces::Size;
 use super::spool::Spool;
 use crate::failure::Failure;
@@ -32,9 +33,9 @@ struct Page {
 
 impl PagedRead<'_> {
     /// Reads all elements. The pages start small, and grow while their replies are small.
-    pub fn run(mut self, connection: &mut Connection) -> Result<Spool, ReadError> {
+    pub fn run(mut self, link: &mut Link) -> Result<Spool, ReadError> {
         let PagedRead { key, kind, .. } = self;
-        let length: usize = connection.call(commands::length(key, kind))?;
+        let length: usize = link.call(commands::length(key, kind))?;
         let mut spool = Spool::new(kind);
         let mut elements_read = 0;
         let mut next = Some(0);
@@ -42,7 +43,7 @@ impl PagedRead<'_> {
         let mut last_item = None;
         // A collection that keeps growing would never end. A scan can also return an element twice.
         while let Some(cursor) = next.filter(|_| elements_read <= length.saturating_mul(2)) {
-            let mut page = match self.read_page(connection, cursor, count) {
+            let mut page = match self.read_page(link, cursor, count) {
                 Err(ReadError::TooLarge) if count > 1 => {
                     count = 1;
                     continue;
@@ -67,7 +68,7 @@ impl PagedRead<'_> {
                 spool.push(&element).map_err(cannot_spool)?;
             }
         }
-        let final_length: usize = connection.call(commands::length(key, kind))?;
+        let final_length: usize = link.call(commands::length(key, kind))?;
         if next.is_some() || elements_read < length || final_length != length {
             let reason =
                 "it changed or expired while it was read; stop its writers, and run the command again";
@@ -76,16 +77,16 @@ impl PagedRead<'_> {
         Ok(spool)
     }
 
-    fn read_page(&self, connection: &mut Connection, cursor: u64, count: u64) -> Result<Page, ReadError> {
+    fn read_page(&self, link: &mut Link, cursor: u64, count: u64) -> Result<Page, ReadError> {
         let request = commands::page(self.key, self.kind, cursor, count);
         if self.kind == Kind::List {
-            let strings: Strings = connection.call(request)?;
+            let strings: Strings = link.call(request)?;
             return Ok(Page { next: (strings.len() as u64 > count).then_some(cursor + count), strings });
         }
-        let (next, strings): (u64, Strings) = connection.call(request)?;
+        let (next, strings): (u64, Strings) = link.call(request)?;
         if self.kind == Kind::Map && self.may_expire_fields && !strings.is_empty() {
             let fields: Vec<&[u8]> = strings.iter().step_by(2).map(Vec::as_slice).collect();
-            let ttls: Vec<i64> = connection.call(commands::field_ttls(self.key, &fields))?;
+            let ttls: Vec<i64> = link.call(commands::field_ttls(self.key, &fields))?;
             if ttls.iter().any(|ttl| *ttl >= 0) {
                 let reason = "some of its fields have expiry times, and in Anser only whole keys expire";
                 return Err(ReadError::Refused(reason.to_owned()));

@@ -2,10 +2,12 @@
 //!
 //! Sizes are read before values, so that no command blocks the source for long or fills its output buffer.
 //! Invariant: each key that the scan returns is passed on whole, in consecutive pieces, or as a refusal,
-//! unless it has been deleted.
+//! unless it has been deleted. A step that loses its connection has passed on nothing that it repeats.
 
 use super::commands::{self, Described, Strings, on_key, too_large};
 use super::connection::{Connection, ReadError, Server};
+use super::database::{Database, Shard};
+use super::link::Link;
 use super::paged::{PAGE_ELEMENTS_MAX, PagedRead, cannot_spool};
 use super::pieces::{Pieces, Size};
 use super::survey::Survey;
@@ -13,11 +15,14 @@ use crate::data::backup::contents::now_ms;
 use crate::data::bulk::queue;
 use crate::data::saved::SavedKey;
 use crate::failure::{Failure, FailureKind};
+use crate::output;
 use anser_client::{Key, StoredValue};
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::operation::Kind;
 use bytes::Bytes;
 use redis::{Cmd, cmd};
+use std::collections::{BTreeSet, VecDeque};
+use std::mem;
 
 /// The keys per `SCAN`.
 const BATCH_KEYS: usize = 256;
@@ -27,16 +32,25 @@ const BATCH_BYTES: usize = 1024 * 1024;
 const ASSUMED_ELEMENT_BYTES: usize = 256;
 /// The reply to `PTTL` and `PEXPIRETIME` for a key that does not exist.
 const NO_KEY: i64 = -2;
+/// Most scans of one server. A further one starts when a lost connection has voided the cursor.
+const SCANS_MAX: u32 = 4;
 
 /// A message from the reader thread.
 pub(super) enum Event {
-    /// The first event after a successful login.
-    Connected(Survey),
+    /// The first event, once every server has been reached.
+    Connected {
+        keys: Option<u64>,
+        has_exact_expiry: bool,
+    },
     /// A key, or a piece of one.
     Read(SavedKey),
     Refused {
         key: Bytes,
         failure: Failure,
+    },
+    /// A server is scanned again, after this many of its keys were read.
+    Restarted {
+        keys: u64,
     },
     /// The last event.
     Ended(Result<(), Failure>),
@@ -46,124 +60,136 @@ pub(super) enum Event {
 pub(super) fn start(server: Server, is_linearizable: bool) -> queue::Receiver<Event> {
     let (sender, events) = queue::new();
     std::thread::spawn(move || {
-        let mut outbox = Outbox { sender };
-        let result = read_database(&server, is_linearizable, &mut outbox);
-        let _receiver_is_gone = outbox.push(Event::Ended(result));
+        let result = read_database(server, is_linearizable, &sender);
+        let _receiver_is_gone = send(&sender, Event::Ended(result));
     });
     events
 }
 
-fn read_database(server: &Server, is_linearizable: bool, outbox: &mut Outbox) -> Result<(), Failure> {
-    let mut connection = Connection::open(server)?;
-    let survey = Survey::take(&mut connection, server.url.database)?;
-    outbox.push(Event::Connected(survey.clone()))?;
-    let mut reader = Reader { connection, survey, is_linearizable, outbox };
-    let mut cursor = 0;
-    loop {
-        let scan = cmd("SCAN").arg(cursor).arg("COUNT").arg(BATCH_KEYS).take();
-        let (next, names): (u64, Strings) = reader.connection.call(scan)?;
-        let keys = reader.describe(names)?;
-        reader.read_values(keys)?;
-        if next == 0 {
-            return Ok(());
-        }
-        cursor = next;
-    }
-}
-
-/// Queues events.
-struct Outbox {
-    sender: queue::Sender<Event>,
-}
-
-impl Outbox {
-    fn push(&mut self, event: Event) -> Result<(), ReadError> {
-        let bytes = if let Event::Read(saved) = &event { saved.bytes() } else { 0 };
-        let sent = self.sender.send(event, bytes);
-        sent.map_err(|_| ReadError::Fatal(Failure::new(FailureKind::Interrupted, "the copy has stopped")))
-    }
-
-    fn push_read(&mut self, saved: Option<SavedKey>) -> Result<(), ReadError> {
-        saved.map_or(Ok(()), |saved| self.push(Event::Read(saved)))
-    }
-
-    /// Reports the key if `result` is a refusal, and passes other errors on.
-    fn unless_refused<T>(
-        &mut self,
-        key: &Bytes,
-        result: Result<T, ReadError>,
-    ) -> Result<Option<T>, ReadError> {
-        let Err(ReadError::Refused(reason)) = result else { return result.map(Some) };
-        self.push(Event::Refused { key: key.clone(), failure: Failure::usage(reason) }).map(|()| None)
-    }
-}
-
-struct Reader<'a> {
-    connection: Connection<'a>,
-    survey: Survey,
+fn read_database(
+    server: Server,
     is_linearizable: bool,
-    outbox: &'a mut Outbox,
+    sender: &queue::Sender<Event>,
+) -> Result<(), Failure> {
+    let mut database = Database::open(server)?;
+    let shards = || database.shards.iter();
+    for warning in shards().flat_map(|shard| &shard.survey.warnings).collect::<BTreeSet<_>>() {
+        output::note(&format!("warning: {warning}"));
+    }
+    let keys = shards().try_fold(0, |sum: u64, shard| sum.checked_add(shard.link.keys?));
+    let has_exact_expiry = shards().all(|shard| shard.survey.has_exact_expiry);
+    send(sender, Event::Connected { keys, has_exact_expiry })?;
+    database.each(|Shard { link, survey, .. }| {
+        Reader { survey, is_linearizable, sender, keys_read: 0 }.read_server(link)
+    })?;
+    database.require_unchanged()
+}
+
+fn send(sender: &queue::Sender<Event>, event: Event) -> Result<(), ReadError> {
+    let bytes = match &event {
+        Event::Read(saved) => saved.bytes(),
+        Event::Refused { key, .. } => key.len(),
+        _ => 0,
+    };
+    let sent = sender.send(event, bytes);
+    sent.map_err(|_| ReadError::Fatal(Failure::new(FailureKind::Interrupted, "the copy has stopped")))
+}
+
+/// Reads one server.
+struct Reader<'a> {
+    survey: &'a Survey,
+    is_linearizable: bool,
+    sender: &'a queue::Sender<Event>,
+    /// The keys that the current scan has passed on.
+    keys_read: u64,
 }
 
 impl Reader<'_> {
-    /// Reads the types and then the lengths of some keys, in a pipeline each.
-    fn describe(&mut self, names: Strings) -> Result<Vec<Described>, ReadError> {
+    fn read_server(mut self, link: &mut Link) -> Result<(), Failure> {
+        for _ in 0..SCANS_MAX {
+            if self.scan(link)? {
+                return Ok(());
+            }
+            send(self.sender, Event::Restarted { keys: mem::take(&mut self.keys_read) })?;
+        }
+        let line = format!(
+            "{SCANS_MAX} scans were cut short by lost connections; a scan can continue only if `INFO` shows \
+             that the server has not restarted"
+        );
+        Err(Failure::new(FailureKind::Unreachable, line))
+    }
+
+    /// Reads all keys. Returns false if the cursor has become void.
+    fn scan(&mut self, link: &mut Link) -> Result<bool, ReadError> {
+        let generation = link.generation;
+        let mut cursor = 0;
+        loop {
+            let scan = cmd("SCAN").arg(cursor).arg("COUNT").arg(BATCH_KEYS).take();
+            let (next, names): (u64, Strings) = link.call(scan)?;
+            let keys = self.describe(link, names)?;
+            self.read_values(link, keys)?;
+            if link.generation != generation || next == 0 {
+                return Ok(link.generation == generation);
+            }
+            cursor = next;
+        }
+    }
+
+    fn describe(&self, link: &mut Link, names: Strings) -> Result<Vec<Described>, ReadError> {
         let mut keys = Vec::new();
         for name in names.into_iter().map(Bytes::from) {
             let key = Key::new(name.clone()).map_err(|error| ReadError::Refused(error.to_string()));
-            keys.extend(self.outbox.unless_refused(&name, key)?);
+            keys.extend(self.unless_refused(&name, key)?);
         }
-        self.connection.send(keys.iter().map(|key| on_key("TYPE", key)))?;
+        let names = link.pipeline::<String>(keys.iter().map(|key| on_key("TYPE", key)))?;
         let mut typed = Vec::new();
-        for key in keys {
-            let kind = self.connection.receive().and_then(|name: String| commands::kind(&name));
-            let kind = self.outbox.unless_refused(key.as_bytes(), kind)?.flatten();
+        for (key, name) in keys.into_iter().zip(names) {
+            let kind = name.and_then(|name| commands::kind(&name));
+            let kind = self.unless_refused(key.as_bytes(), kind)?.flatten();
             typed.extend(kind.map(|kind| (key, kind)));
         }
-        self.connection.send(typed.iter().map(|(key, kind)| commands::length(key, *kind)))?;
+        let lengths = link.pipeline(typed.iter().map(|(key, kind)| commands::length(key, *kind)))?;
         let mut described = Vec::new();
-        for (key, kind) in typed {
-            let length = match self.connection.receive() {
+        for ((key, kind), length) in typed.into_iter().zip(lengths) {
+            let length = match length {
                 Ok(bytes) if kind == Kind::String && bytes > VALUE_BYTES_MAX => Err(too_large()),
                 length => length,
             };
-            let length = self.outbox.unless_refused(key.as_bytes(), length)?;
+            let length = self.unless_refused(key.as_bytes(), length)?;
             described.extend(length.map(|length| Described { key, kind, length }));
         }
         Ok(described)
     }
 
-    fn read_values(&mut self, keys: Vec<Described>) -> Result<(), ReadError> {
-        let (mut paged, small): (Vec<_>, Vec<_>) = keys.iter().partition(|one| match one.kind {
-            Kind::String => false,
-            Kind::Map if self.survey.may_expire_fields => true,
-            _ => one.length > PAGE_ELEMENTS_MAX,
-        });
-        let mut unread = small.iter();
-        while !unread.as_slice().is_empty() {
-            let sent_at_ms = now_ms();
-            let count = self.request_values(unread.as_slice())?;
-            for one in unread.by_ref().take(count) {
-                let result = self.receive_value(one, sent_at_ms);
-                if matches!(result, Err(ReadError::TooLarge)) {
-                    paged.push(one);
-                    break;
-                }
-                self.outbox.unless_refused(one.key.as_bytes(), result)?;
+    fn read_values(&mut self, link: &mut Link, keys: Vec<Described>) -> Result<(), ReadError> {
+        let (mut paged, mut unread): (VecDeque<_>, VecDeque<_>) =
+            keys.into_iter().partition(|one| match one.kind {
+                Kind::String => false,
+                Kind::Map if self.survey.may_expire_fields => true,
+                _ => one.length > PAGE_ELEMENTS_MAX,
+            });
+        while !unread.is_empty() {
+            match link.run(|connection| self.read_first_values(connection, &mut unread)) {
+                Err(ReadError::TooLarge) => paged.extend(unread.pop_front()),
+                result => result?,
             }
         }
         for one in paged {
-            let result = self.read_pages(&one.key, one.kind);
-            self.outbox.unless_refused(one.key.as_bytes(), result)?;
+            let result = self.read_pages(link, &one.key, one.kind);
+            self.unless_refused(one.key.as_bytes(), result)?;
         }
         Ok(())
     }
 
-    /// Requests the values and expiry times of the first keys, and returns their number.
-    fn request_values(&mut self, keys: &[&Described]) -> Result<usize, ReadError> {
+    /// Reads the values and expiry times of the first keys in one pipeline, and removes each that is done.
+    fn read_first_values(
+        &mut self,
+        connection: &mut Connection,
+        unread: &mut VecDeque<Described>,
+    ) -> Result<(), ReadError> {
         let mut requests = Vec::new();
         let mut bytes = 0;
-        for Described { key, kind, length } in keys {
+        for Described { key, kind, length } in unread.iter() {
             requests.push([commands::whole_value(key, *kind), self.expiry_request(key)]);
             bytes += if *kind == Kind::String { *length } else { length * ASSUMED_ELEMENT_BYTES };
             if bytes >= BATCH_BYTES {
@@ -171,29 +197,38 @@ impl Reader<'_> {
             }
         }
         let count = requests.len();
-        self.connection.send(requests.into_iter().flatten()).map(|()| count)
+        let sent_at_ms = now_ms();
+        connection.send(requests.into_iter().flatten())?;
+        for _ in 0..count {
+            let Some(one) = unread.front() else { break };
+            let result = self.receive_value(connection, one, sent_at_ms);
+            self.unless_refused(one.key.as_bytes(), result)?;
+            unread.pop_front();
+        }
+        Ok(())
     }
 
     fn receive_value(
         &mut self,
+        connection: &mut Connection,
         Described { key, kind, .. }: &Described,
         sent_at_ms: u64,
     ) -> Result<(), ReadError> {
         let strings = match kind {
-            Kind::String => self.connection.receive::<Option<Vec<u8>>>().map(Strings::from_iter),
-            _ => self.connection.receive(),
+            Kind::String => connection.receive::<Option<Vec<u8>>>().map(Strings::from_iter),
+            _ => connection.receive(),
         };
         // After a refusal, the reply with the expiry time still follows.
-        if let Err(error @ (ReadError::TooLarge | ReadError::Fatal(_))) = strings {
+        if let Err(error @ (ReadError::TooLarge | ReadError::Lost(_) | ReadError::Fatal(_))) = strings {
             return Err(error);
         }
-        let expiry = self.connection.receive()?;
+        let expiry = connection.receive()?;
         if expiry == NO_KEY {
             return Ok(());
         }
         let expires_at_ms = self.expiry_time(expiry, sent_at_ms);
         if *kind == Kind::String {
-            return self.outbox.push_read(strings?.pop().map(|value| SavedKey {
+            return self.pass_on(strings?.pop().map(|value| SavedKey {
                 key: key.clone(),
                 versions: vec![StoredValue::new(value, expires_at_ms)],
                 collections: Vec::new(),
@@ -206,30 +241,35 @@ impl Reader<'_> {
         elements.iter().try_for_each(|element| size.add(element))?;
         let mut pieces = Pieces::new(key.clone(), *kind, expires_at_ms, self.is_linearizable);
         for element in elements {
-            self.outbox.push_read(pieces.push(element)?)?;
+            self.pass_on(pieces.push(element)?)?;
         }
-        self.outbox.push_read(pieces.finish()?)
+        self.pass_on(pieces.finish()?)
     }
 
-    fn read_pages(&mut self, key: &Key, kind: Kind) -> Result<(), ReadError> {
+    fn read_pages(&mut self, link: &mut Link, key: &Key, kind: Kind) -> Result<(), ReadError> {
         if kind == Kind::String {
             return Err(too_large());
         }
-        let expiry = self.connection.call(self.expiry_request(key))?;
+        let expiry = link.call(self.expiry_request(key))?;
         if expiry == NO_KEY {
             return Ok(());
         }
         let mut pieces =
             Pieces::new(key.clone(), kind, self.expiry_time(expiry, now_ms()), self.is_linearizable);
         let size = Size::new(self.is_linearizable);
-        let read = PagedRead { key, kind, may_expire_fields: self.survey.may_expire_fields, size };
-        let mut spool = read.run(&mut self.connection)?;
+        let generation = link.generation;
+        let read = PagedRead { key, kind, may_expire_fields: self.survey.may_expire_fields, size }.run(link);
+        let mut spool = match read {
+            // The collection's cursor has become void too. The next scan reads it again.
+            Ok(_) | Err(ReadError::Refused(_)) if link.generation != generation => return Ok(()),
+            read => read?,
+        };
         while let Some(elements) = spool.next_run().map_err(cannot_spool)? {
             for element in elements {
-                self.outbox.push_read(pieces.push(element)?)?;
+                self.pass_on(pieces.push(element)?)?;
             }
         }
-        self.outbox.push_read(pieces.finish()?)
+        self.pass_on(pieces.finish()?)
     }
 
     fn expiry_request(&self, key: &Key) -> Cmd {
@@ -239,5 +279,17 @@ impl Reader<'_> {
     fn expiry_time(&self, reply: i64, sent_at_ms: u64) -> Option<u64> {
         let start_ms = if self.survey.has_exact_expiry { 0 } else { sent_at_ms };
         u64::try_from(reply).ok().map(|ms| start_ms.saturating_add(ms))
+    }
+
+    fn pass_on(&mut self, saved: Option<SavedKey>) -> Result<(), ReadError> {
+        let Some(saved) = saved else { return Ok(()) };
+        self.keys_read += u64::from(!saved.is_continuation());
+        send(self.sender, Event::Read(saved))
+    }
+
+    /// Reports the key if `result` is a refusal, and passes other errors on.
+    fn unless_refused<T>(&self, key: &Bytes, result: Result<T, ReadError>) -> Result<Option<T>, ReadError> {
+        let Err(ReadError::Refused(reason)) = result else { return result.map(Some) };
+        send(self.sender, Event::Refused { key: key.clone(), failure: Failure::usage(reason) }).map(|()| None)
     }
 }

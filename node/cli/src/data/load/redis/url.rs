@@ -14,6 +14,7 @@ const PASSWORD_PARAMETER: &str = "password=";
 const FORM: &str = "expected redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS";
 
 /// The address and the login of a database. It is displayed without the login.
+#[derive(Clone)]
 pub(super) struct RedisUrl {
     pub uses_tls: bool,
     pub user: Vec<u8>,
