@@ -105,6 +105,13 @@ impl Client {
         let _sent = tokio::time::timeout(CLOSE_TIMEOUT, self.shared.endpoint.close()).await;
     }
 
+    /// The client's estimate of the nodes' time, as Unix time in milliseconds. This may change in any
+    /// release.
+    #[doc(hidden)]
+    pub fn cluster_time_ms(&self) -> u64 {
+        self.shared.clock.now_ms()
+    }
+
     /// Returns the client's counters.
     pub fn counts(&self) -> Counts {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);

@@ -142,6 +142,7 @@ mod counter;
 mod extend;
 mod list;
 mod map;
+mod observe;
 mod pieces;
 mod place;
 mod reply;

@@ -2,8 +2,8 @@
 
 use super::row::{Content, Row};
 use super::target::{JobError, Target};
-use super::verify;
 use super::window::Window;
+use super::{delete, verify};
 use crate::data::saved::Piece;
 use anser_client::Key;
 use std::sync::Arc;
@@ -26,6 +26,10 @@ pub(in crate::data) enum Action {
         content: Content,
         expiry_tolerance_ms: u64,
     },
+    /// Deletes the key. Fails with a conflict if it was written at or after this time.
+    DeleteIfOlder {
+        time_ms: u64,
+    },
 }
 
 /// A finished job.
@@ -46,6 +50,10 @@ impl<T> Job<T> {
         let action = Action::Verify { content: row.content, expiry_tolerance_ms };
         Job { tag, target: Arc::clone(target), key: row.key, action }
     }
+
+    pub fn delete_if_older(tag: T, target: &Arc<Target>, key: Key, time_ms: u64) -> Job<T> {
+        Job { tag, target: Arc::clone(target), key, action: Action::DeleteIfOlder { time_ms } }
+    }
 }
 
 impl Action {
@@ -53,6 +61,7 @@ impl Action {
         match self {
             Action::Store(content) | Action::Verify { content, .. } => content.bytes(),
             Action::StoreWindow(window) => window.bytes(),
+            Action::DeleteIfOlder { .. } => 0,
         }
     }
 
@@ -60,6 +69,7 @@ impl Action {
         match self {
             Action::Store(content) | Action::Verify { content, .. } => content.piece(),
             Action::StoreWindow(window) => Some(window.place),
+            Action::DeleteIfOlder { .. } => None,
         }
     }
 
@@ -67,6 +77,7 @@ impl Action {
         match self {
             Action::Store(content) => target.store(key, &content).await,
             Action::StoreWindow(window) => target.store_window(key, &window).await,
+            Action::DeleteIfOlder { time_ms } => Ok(delete::if_older(target, key, time_ms).await?),
             Action::Verify { content, expiry_tolerance_ms } => {
                 Ok(verify::check(&target.keyspace, key, content, expiry_tolerance_ms).await?)
             }

@@ -155,7 +155,8 @@ impl Target {
         Ok(())
     }
 
-    async fn retry<T, F>(&self, is_piece: bool, write: impl Fn() -> F) -> Result<T, Error>
+    /// Repeats an idempotent request while its failure may pass.
+    pub(super) async fn retry<T, F>(&self, is_piece: bool, write: impl Fn() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {

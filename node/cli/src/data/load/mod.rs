@@ -54,6 +54,7 @@ Examples:
   anser load prices.csv --separator ';' --encoding windows-1252
   anser load users.jsonl --verify
   anser load redis://127.0.0.1:6379/0 --keyspace sessions
+  anser load redis://127.0.0.1:6379/0 --keyspace sessions --mirror
 
 Redis and Valkey:
   redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE] copies the strings, hashes, lists, sets and sorted
@@ -61,6 +62,8 @@ Redis and Valkey:
   password if the URL has none. The server is only read. Each key replaces its whole value, and each
   key that cannot be copied is listed with the reason. Collections of over 1 MiB need a linearizable
   keyspace. The copy is no snapshot, so stop the writers first.
+  --mirror keeps the keys that were written to the keyspace after the command began. It deletes nothing
+  if a key failed, the source is empty, slots moved, or the login cannot see all keys.
 
 JSON:
   Each row is {\"key\":…,\"value\":…}. A string value is stored as text and any other value as JSON;
@@ -113,6 +116,9 @@ pub struct LoadArgs {
     /// Instead of writing, check that each key has exactly the value of its last row
     #[arg(long, conflicts_with = "ttl")]
     verify: bool,
+    /// After a complete copy of a Redis database, delete the keys that it lacks; with --verify, fail for them
+    #[arg(long)]
+    mirror: bool,
     /// Consistency level of the writes or, with --verify, of the reads [default: the keyspace's]
     #[arg(long, value_name = "LEVEL", value_parser = parse::level)]
     consistency: Option<Level>,
@@ -159,6 +165,9 @@ impl LoadArgs {
         if self.format == Some(Format::Json) && (self.separator.is_some() || self.plain_quotes) {
             return Err(Failure::usage("--separator and --plain-quotes apply only to CSV and TSV"));
         }
+        if self.mirror {
+            return Err(Failure::usage("--mirror applies only to redis:// URLs"));
+        }
         let input = Input::open(&self.file)?;
         self.client.run(async |client: &Client| self.import(client, input).await).await
     }
@@ -194,6 +203,7 @@ impl LoadArgs {
             timeout: self.timeout,
             concurrency: self.concurrency,
             verify: self.verify,
+            mirror: self.mirror,
             tls: &self.tls,
             client: &self.client,
         })

@@ -29,6 +29,10 @@ impl Assignment {
         Assignment::parse(&nodes).ok_or_else(|| unexpected("NODES"))
     }
 
+    pub fn has(&self, slot: u16) -> bool {
+        self.slots.iter().any(|range| range.contains(&slot))
+    }
+
     fn parse(nodes: &str) -> Option<Assignment> {
         let is_own = |line: &&str| line.split(' ').nth(2).is_some_and(|flags| flags.contains("myself"));
         let line = nodes.lines().find(is_own)?;

@@ -3,15 +3,24 @@
 //! Invariant: a copy counts as complete only if every server had the same share of the keys before and after.
 
 use super::cluster::{self, Assignment};
-use super::connection::{Server, slots_moved};
-use super::info::Info;
+use super::commands::on_key;
+use super::connection::{ReadError, Server, slots_moved};
+use super::info::Replication;
 use super::link::Link;
 use super::survey::Survey;
-use crate::failure::Failure;
+use crate::failure::{Failure, FailureKind};
+use anser_client::Key;
+use redis::cmd;
+use redis_protocol::redis_keyslot;
+
+/// The random keys with which a login's access is tested. No pattern but `*` is likely to match them all.
+const PROBES: usize = 16;
 
 /// A database whose servers have all been reached.
 pub(super) struct Database {
     pub shards: Vec<Shard>,
+    /// For each slot of a cluster, the index of its shard. Otherwise empty.
+    owners: Vec<usize>,
 }
 
 /// One server.
@@ -26,7 +35,7 @@ impl Database {
     pub fn open(server: Server) -> Result<Database, Failure> {
         let mut seed = Link::open(server)?;
         if !seed.info.is_cluster() {
-            return Ok(Database { shards: vec![Shard::new(seed, None)?] });
+            return Ok(Database { shards: vec![Shard::new(seed, None)?], owners: Vec::new() });
         }
         let open = |server: Server| {
             let name = format!("primary {}", server.url);
@@ -34,8 +43,8 @@ impl Database {
         };
         let shards: Vec<Shard> =
             cluster::primaries(&mut seed)?.into_iter().map(open).collect::<Result<_, _>>()?;
-        cluster::owners(shards.iter().filter_map(|shard| shard.assignment.as_ref()))?;
-        Ok(Database { shards })
+        let owners = cluster::owners(shards.iter().filter_map(|shard| shard.assignment.as_ref()))?;
+        Ok(Database { shards, owners })
     }
 
     /// Runs `action` on each server in turn.
@@ -53,15 +62,73 @@ impl Database {
         self.each(|Shard { link, assignment, .. }| match assignment {
             Some(before) if Assignment::read(link)? != *before => Err(slots_moved()),
             Some(_) => Ok(()),
-            None => link.run(Info::read)?.require_synced(),
+            None => link.refresh_info()?.require_synced(),
         })
     }
+
+    /// Like [`Self::require_unchanged`], but also fails for a replica that may be stale.
+    pub fn require_current(&mut self) -> Result<(), Failure> {
+        self.require_unchanged()?;
+        if self.shards.iter().all(|shard| shard.link.info.replication() == Replication::Current) {
+            return Ok(());
+        }
+        let line = "the source is a replica that is not known to follow its primary; load from the primary";
+        Err(Failure::new(FailureKind::Unavailable, line))
+    }
+
+    /// Fails if the login is restricted to some keys. Its rules are tried, since only administrators may
+    /// read them.
+    pub fn require_all_keys_visible(&mut self) -> Result<(), Failure> {
+        self.each(|Shard { link, assignment, .. }| {
+            let is_served =
+                |name: &[u8; 16]| assignment.as_ref().is_none_or(|it| it.has(redis_keyslot(name)));
+            let names = std::iter::repeat_with(|| fastrand::u128(..).to_le_bytes());
+            let names: Vec<_> = names.filter(is_served).take(PROBES).collect();
+            let replies = link.pipeline::<String>(names.iter().map(|name| cmd("TYPE").arg(name).take()))?;
+            replies.into_iter().try_for_each(|reply| reply.map(drop).map_err(hidden_keys))
+        })
+    }
+
+    /// The keys that the source does not have. Unless certainty is needed, they include those that it hides.
+    pub fn lacking(&mut self, keys: &[Key], needs_certainty: bool) -> Result<Vec<Key>, Failure> {
+        let mut shares = vec![Vec::new(); self.shards.len()];
+        for key in keys {
+            let owner = self.owners.get(usize::from(redis_keyslot(key.as_bytes()))).copied().unwrap_or(0);
+            shares.get_mut(owner).ok_or_else(|| Failure::bug("a slot has no primary"))?.push(key);
+        }
+        let mut shares = shares.into_iter();
+        let mut lacking = Vec::new();
+        self.each(|shard| {
+            let share = shares.next().unwrap_or_default();
+            let replies = shard.link.pipeline::<String>(share.iter().map(|key| on_key("TYPE", key)))?;
+            for (key, reply) in share.into_iter().zip(replies) {
+                match reply {
+                    Ok(name) if name != "none" => {}
+                    Err(refusal) if needs_certainty => return Err(hidden_keys(refusal)),
+                    Ok(_) | Err(_) => lacking.push(key.clone()),
+                }
+            }
+            Ok(())
+        })?;
+        Ok(lacking)
+    }
+}
+
+fn hidden_keys(refusal: ReadError) -> Failure {
+    let reason = Failure::from(refusal);
+    Failure::new(
+        FailureKind::NotAllowed,
+        format!("the login cannot see all keys: {reason}; give the user ~*"),
+    )
 }
 
 impl Shard {
     fn of_primary(server: Server) -> Result<Shard, Failure> {
         let mut link = Link::open(server)?;
         let assignment = Assignment::read(&mut link)?;
+        if !(0..cluster::SLOTS as u16).any(|slot| assignment.has(slot)) {
+            return Err(slots_moved());
+        }
         Shard::new(link, Some(assignment))
     }
 

@@ -1,5 +1,6 @@
 //! The keys of a Redis database as a source of the bulk writer. Each one that fails is listed.
 
+use super::database::Database;
 use super::reader::Event;
 use crate::data::bulk::{Job, Outcome, Row, Source, Target, queue};
 use crate::data::saved::Piece;
@@ -23,14 +24,14 @@ pub(super) struct Counts {
     pub expected: Option<u64>,
     pub done: u64,
     pub failed: u64,
-    /// The failed keys of which the keyspace has another value.
-    pub different: u64,
     /// The most serious kind among the failures.
     pub failure_kind: Option<FailureKind>,
 }
 
 /// The keys that the reader sends.
 pub(super) struct RedisKeys {
+    /// Set once all keys have been read.
+    pub database: Option<Database>,
     events: queue::Receiver<Event>,
     target: Arc<Target>,
     verifies: bool,
@@ -61,7 +62,10 @@ impl Source for RedisKeys {
                 }
                 Event::Read(saved) => return Ok(Some(self.job(saved.into()))),
                 Event::Refused { key, failure } => self.count(&key, Err(failure))?,
-                Event::Ended(result) => return result.map(|()| None),
+                Event::Ended(result) => {
+                    self.database = Some(result?);
+                    return Ok(None);
+                }
             }
         }
     }
@@ -87,6 +91,7 @@ impl Source for RedisKeys {
 impl RedisKeys {
     pub fn new(events: queue::Receiver<Event>, target: Arc<Target>, verifies: bool) -> RedisKeys {
         RedisKeys {
+            database: None,
             events,
             target,
             verifies,
@@ -127,13 +132,11 @@ impl RedisKeys {
             self.counts.done += 1;
             return Ok(());
         };
-        // The SDK's messages can quote the key.
-        let failure = Failure::new(failure.kind, failure.line.replace(char::is_control, "?"));
+        let failure = printable_failure(&failure);
         if !matches!(failure.kind, FailureKind::Missing | FailureKind::Usage | FailureKind::Conflict) {
             return Err(failure.at(quoted(key)));
         }
         self.counts.failed += 1;
-        self.counts.different += u64::from(failure.kind == FailureKind::Conflict);
         self.counts.failure_kind = self.counts.failure_kind.max(Some(failure.kind));
         let verdict = if self.verifies { "not verified" } else { "not copied" };
         self.bar.suspend(|| output::note(&format!("{verdict}: {}: {failure}", quoted(key))));
@@ -148,8 +151,13 @@ impl RedisKeys {
     }
 }
 
+/// A failure without control characters. The SDK's messages can quote the key.
+pub(super) fn printable_failure(failure: &Failure) -> Failure {
+    Failure::new(failure.kind, failure.line.replace(char::is_control, "?"))
+}
+
 /// A key as redis-cli accepts it.
-fn quoted(key: &[u8]) -> String {
+pub(super) fn quoted(key: &[u8]) -> String {
     match key.split_at_checked(SHOWN_KEY_BYTES_MAX) {
         Some((start, [_, ..])) => format!("\"{}\"…", start.escape_ascii()),
         _ => format!("\"{}\"", key.escape_ascii()),

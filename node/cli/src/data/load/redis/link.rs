@@ -20,7 +20,7 @@ const PAUSE_MS_MAX: u64 = 5_000;
 /// The way to one server.
 pub(super) struct Link {
     pub server: Server,
-    /// What the server said on the latest connection.
+    /// What the server last said about itself.
     pub info: Info,
     /// The number of keys that the server had at the start.
     pub keys: Option<u64>,
@@ -65,6 +65,12 @@ impl Link {
             std::thread::sleep(Duration::from_millis(backoff(PAUSE_MS_FIRST, PAUSE_MS_MAX, reconnects)));
             reconnects += 1;
         }
+    }
+
+    /// Asks the server about itself again.
+    pub fn refresh_info(&mut self) -> Result<&Info, ReadError> {
+        self.info = self.run(Info::read)?;
+        Ok(&self.info)
     }
 
     pub fn call<T: FromRedisValue>(&mut self, command: Cmd) -> Result<T, ReadError> {

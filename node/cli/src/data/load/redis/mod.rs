@@ -11,6 +11,7 @@ mod database;
 mod info;
 mod keys;
 mod link;
+mod mirror;
 mod paged;
 mod pieces;
 mod reader;
@@ -22,13 +23,14 @@ mod url;
 use crate::data::bulk::{Model, Target, Writer};
 use crate::data::preflight::require_keyspace;
 use crate::data::siblings::KeyModel;
-use crate::failure::Failure;
-use crate::interruption::interruptible;
+use crate::failure::{Failure, FailureKind};
 use crate::{ClientArgs, output};
-use anser_client::{Client, KeyspaceHandle, KeyspaceName, Level};
+use anser_client::{Client, KeyspaceName, Level};
 use connection::Server;
+use database::Database;
 use keys::{Counts, RedisKeys};
-use serde_json::json;
+use mirror::{Extra, ExtraKeys, Treatment};
+use serde::Serialize;
 use std::os::unix::ffi::OsStringExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -47,18 +49,35 @@ pub(super) struct RedisLoad<'a> {
     pub timeout: Duration,
     pub concurrency: u16,
     pub verify: bool,
+    pub mirror: bool,
     pub tls: &'a TlsArgs,
     pub client: &'a ClientArgs,
 }
 
+/// The output of `--json`.
+#[derive(Serialize)]
+struct CopiedJson {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    loaded: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    verified: Option<u64>,
+    failed: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deleted: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    kept: Option<u64>,
+    seconds: f64,
+}
+
 impl RedisLoad<'_> {
     pub async fn run(&self, url: &str) -> Result<(), Failure> {
+        let started = Instant::now();
         let invalid =
             |reason| Failure::usage(reason).at("load: the source is neither a file nor a valid URL");
         let url: RedisUrl = url.parse().map_err(invalid)?;
         let context = format!("load {url}");
         let server = self.server(url).map_err(|failure| failure.at(&context))?;
-        let copy = async |client: &Client| self.copy(client, server).await;
+        let copy = async |client: &Client| self.copy(client, server, started).await;
         self.client.run(copy).await.map_err(|failure| failure.at(&context))
     }
 
@@ -85,14 +104,49 @@ impl RedisLoad<'_> {
         }))
     }
 
-    async fn copy(&self, client: &Client, server: Server) -> Result<(), Failure> {
-        let started = Instant::now();
+    async fn copy(&self, client: &Client, server: Server, started: Instant) -> Result<(), Failure> {
+        let started_at_ms = client.cluster_time_ms().saturating_sub(started.elapsed().as_millis() as u64);
         let target = self.target(client).await?;
         let mut writer = Writer::new(self.concurrency)?;
+        let (mut counts, database) = self.copy_keys(&mut writer, server, &target).await?;
+        let mut extra = Extra::default();
+        let mut compared = Ok(());
+        if let Some(treatment) = self.treatment(&counts, started_at_ms) {
+            let mut keys = ExtraKeys::start(database, target, self.level.unwrap_or(Level::Quorum), treatment);
+            compared = writer.run(&mut keys).await;
+            extra = keys.finish();
+        }
+        if self.verify && extra.found > 0 {
+            if self.mirror {
+                counts.failed += extra.found;
+                counts.failure_kind = counts.failure_kind.max(Some(FailureKind::Conflict));
+            } else {
+                output::note(&format!(
+                    "warning: the keyspace has {} more keys than the source; a copy with --mirror deletes them",
+                    extra.found
+                ));
+            }
+        }
+        self.print_summary(&counts, extra, started.elapsed())?;
+        let Counts { done, failed, failure_kind, .. } = counts;
+        let line = format!("{failed} of {} keys failed; each is listed above", failed + done);
+        let result = compared.and(failure_kind.map_or(Ok(()), |kind| Err(Failure::new(kind, line))));
+        result.map_err(|failure| self.with_deletions(failure, extra))
+    }
+
+    /// Copies or verifies the keys of the source.
+    async fn copy_keys(
+        &self,
+        writer: &mut Writer,
+        server: Server,
+        target: &Arc<Target>,
+    ) -> Result<(Counts, Database), Failure> {
         let events = reader::start(server, target.model.get() == Some(KeyModel::Register));
-        let mut keys = RedisKeys::new(events, Arc::clone(&target), self.verify);
+        let mut keys = RedisKeys::new(events, Arc::clone(target), self.verify);
         let ended = writer.run(&mut keys).await;
-        let Counts { expected, done, failed, different, failure_kind } = keys.finish(ended.is_ok());
+        let database = keys.database.take();
+        let counts = keys.finish(ended.is_ok());
+        let Counts { expected, done, failed, .. } = counts;
         ended.map_err(|failure| match done {
             0 => failure,
             _ => failure.and(format!("stopped after {done} keys; it is safe to run the command again")),
@@ -102,37 +156,55 @@ impl RedisLoad<'_> {
                 "warning: {gone} keys of the source expired or were deleted before their turn"
             ));
         }
-        if self.verify {
-            interruptible(warn_of_extra_keys(&target.keyspace, done + different)).await?;
-        }
-        let seconds = started.elapsed().as_secs_f64();
-        let verb = if self.verify { "verified" } else { "loaded" };
-        if self.client.json {
-            output::json(&json!({ verb: done, "failed": failed, "seconds": seconds }))?;
-        } else {
-            let rate = done as f64 / seconds.max(f64::EPSILON);
-            output::line(&format!(
-                "{verb} {done} keys in {seconds:.2} s ({rate:.0} keys/s), {failed} failed"
-            ))?;
-        }
-        let line = format!("{failed} of {} keys failed; each is listed above", failed + done);
-        failure_kind.map_or(Ok(()), |kind| Err(Failure::new(kind, line)))
+        Ok((counts, database.ok_or_else(|| Failure::bug("the source was not read to its end"))?))
     }
-}
 
-/// A copy deletes nothing, so a key that was deleted in the source between two runs remains.
-async fn warn_of_extra_keys(keyspace: &KeyspaceHandle, source_keys: u64) -> Result<(), Failure> {
-    let mut scan = keyspace.scan().keys_only();
-    let bar = output::progress::bar("counting", Some(source_keys), false);
-    while scan.next().await.transpose()?.is_some() {
-        bar.inc(1);
+    /// What happens to the keys that the source lacks; `None` if they are not looked for.
+    fn treatment(&self, counts: &Counts, started_at_ms: u64) -> Option<Treatment> {
+        match (self.verify, self.mirror) {
+            (true, true) => Some(Treatment::List),
+            (true, false) => Some(Treatment::Count),
+            (false, false) => None,
+            (false, true) if counts.failed > 0 => None,
+            (false, true) if counts.done == 0 => Some(Treatment::Refuse),
+            (false, true) => Some(Treatment::Delete { started_at_ms }),
+        }
     }
-    bar.finish_and_clear();
-    if let extra @ 1.. = bar.position().saturating_sub(source_keys) {
-        output::note(&format!(
-            "warning: the keyspace has {extra} more keys than the source; `load` deletes none, so use an empty \
-             keyspace for an exact copy"
-        ));
+
+    fn deletes(&self) -> bool {
+        self.mirror && !self.verify
     }
-    Ok(())
+
+    /// Adds to a failure how far `--mirror` has come.
+    fn with_deletions(&self, failure: Failure, Extra { found, deleted, .. }: Extra) -> Failure {
+        match deleted {
+            _ if !self.deletes() => failure,
+            // A delete that was cut short may have been applied.
+            0 if found == 0 || failure.kind == FailureKind::Usage => failure.and("--mirror deleted nothing"),
+            _ => failure.and(format!("--mirror stopped after {deleted} keys; run the command again")),
+        }
+    }
+
+    fn print_summary(&self, counts: &Counts, extra: Extra, took: Duration) -> Result<(), Failure> {
+        let Counts { done, failed, .. } = *counts;
+        let Extra { deleted, kept, .. } = extra;
+        let seconds = took.as_secs_f64();
+        if self.client.json {
+            return output::json(&CopiedJson {
+                loaded: (!self.verify).then_some(done),
+                verified: self.verify.then_some(done),
+                failed,
+                deleted: self.deletes().then_some(deleted),
+                kept: self.deletes().then_some(kept),
+                seconds,
+            });
+        }
+        let verb = if self.verify { "verified" } else { "loaded" };
+        let rate = done as f64 / seconds.max(f64::EPSILON);
+        output::line(&format!("{verb} {done} keys in {seconds:.2} s ({rate:.0} keys/s), {failed} failed"))?;
+        if self.deletes() {
+            output::line(&format!("deleted {deleted} keys that the source lacks, and kept {kept} new ones"))?;
+        }
+        Ok(())
+    }
 }

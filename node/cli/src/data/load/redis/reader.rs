@@ -52,8 +52,8 @@ pub(super) enum Event {
     Restarted {
         keys: u64,
     },
-    /// The last event.
-    Ended(Result<(), Failure>),
+    /// The last event. It hands over the connections.
+    Ended(Result<Database, Failure>),
 }
 
 /// Starts the thread. It ends when the receiver is dropped.
@@ -70,7 +70,7 @@ fn read_database(
     server: Server,
     is_linearizable: bool,
     sender: &queue::Sender<Event>,
-) -> Result<(), Failure> {
+) -> Result<Database, Failure> {
     let mut database = Database::open(server)?;
     let shards = || database.shards.iter();
     for warning in shards().flat_map(|shard| &shard.survey.warnings).collect::<BTreeSet<_>>() {
@@ -82,7 +82,8 @@ fn read_database(
     database.each(|Shard { link, survey, .. }| {
         Reader { survey, is_linearizable, sender, keys_read: 0 }.read_server(link)
     })?;
-    database.require_unchanged()
+    database.require_unchanged()?;
+    Ok(database)
 }
 
 fn send(sender: &queue::Sender<Event>, event: Event) -> Result<(), ReadError> {
