@@ -2,6 +2,7 @@
 
 use super::database::Database;
 use super::reader::Event;
+use super::unusable::Unusable;
 use crate::data::bulk::{Job, Outcome, Row, Source, Target, queue};
 use crate::data::saved::Piece;
 use crate::failure::{Failure, FailureKind};
@@ -39,6 +40,7 @@ pub(super) struct RedisKeys {
     bar: ProgressBar,
     progress_shown: Instant,
     counts: Counts,
+    unusable: Unusable,
     /// The keys of scans that were cut short. A later scan counts them again.
     repeated: u64,
 }
@@ -99,13 +101,15 @@ impl RedisKeys {
             bar: ProgressBar::hidden(),
             progress_shown: Instant::now(),
             counts: Counts::default(),
+            unusable: Unusable::default(),
             repeated: 0,
         }
     }
 
-    /// Returns the counts. Those of a complete run have each key once.
+    /// Prints the warnings, and returns the counts. Those of a complete run have each key once.
     pub fn finish(mut self, is_complete: bool) -> Counts {
         self.bar.finish_and_clear();
+        self.unusable.warnings(quoted).for_each(|warning| output::note(&warning));
         if is_complete {
             self.counts.done = self.counts.done.saturating_sub(self.repeated);
         }
@@ -116,7 +120,8 @@ impl RedisKeys {
         if self.verifies { "verifying" } else { "loading" }
     }
 
-    fn job(&self, row: Row) -> Job<Option<Piece>> {
+    fn job(&mut self, row: Row) -> Job<Option<Piece>> {
+        self.unusable.inspect(&row);
         let piece = row.content.piece();
         match self.verifies {
             true => Job::verify(piece, &self.target, row, self.expiry_tolerance_ms),

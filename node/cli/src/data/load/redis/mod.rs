@@ -18,6 +18,7 @@ mod reader;
 mod spool;
 mod survey;
 mod tls;
+mod unusable;
 mod url;
 
 use crate::data::bulk::{Model, Target, Writer};

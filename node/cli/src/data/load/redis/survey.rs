@@ -6,7 +6,7 @@ use super::connection::ReadError;
 use super::info::Replication;
 use super::link::Link;
 use crate::failure::{Failure, FailureKind};
-use redis::cmd;
+use redis::{Value, cmd};
 
 /// What is known of a server before its keys are read.
 pub(super) struct Survey {
@@ -23,6 +23,10 @@ impl Survey {
         let mut warnings = Vec::from_iter(replica_warning(link)?.map(str::to_owned));
         for other in link.info.databases().filter(|other| *other != database) {
             warnings.push(format!("database {other} also has keys; it needs a command of its own"));
+        }
+        if has_functions(link)? {
+            let warning = "the source has functions, which are not copied; Anser has no FCALL, so use EVAL";
+            warnings.push(warning.to_owned());
         }
         let counts = link.info.field(&format!("db{database}")).unwrap_or_default();
         let has_no_field_ttl =
@@ -41,6 +45,15 @@ fn has_command(link: &mut Link, name: &str) -> Result<bool, ReadError> {
         Err(ReadError::Refused(reason)) => Ok(reason.contains("wrong number of arguments")),
         reply => reply.map(|()| true),
     }
+}
+
+fn has_functions(link: &mut Link) -> Result<bool, ReadError> {
+    if let Some(libraries) = link.info.number("number_of_libraries") {
+        return Ok(libraries > 0);
+    }
+    let list = || cmd("FUNCTION").arg("LIST").take();
+    let libraries: Option<Vec<Value>> = link.run(|connection| connection.try_call(list()))?;
+    Ok(libraries.is_some_and(|libraries| !libraries.is_empty()))
 }
 
 fn replica_warning(link: &Link) -> Result<Option<&'static str>, Failure> {
