@@ -1,7 +1,9 @@
 //! `anser load` either stores every row, or reports the error in the file and exits with a failure status.
 
-use anser_testkit::TestCluster;
-use std::fs;
+use anser_testkit::{Running, SOON, Signal, TestCluster, signal, wait_for};
+use std::fs::{self, File};
+use std::io::Write;
+use std::process::Stdio;
 
 /// Repetitions for a file with an error at its end. Not waiting for the reader would hide the error in only
 /// some runs.
@@ -15,6 +17,7 @@ fn files_load_completely_or_report_their_error() {
     resuming_is_suggested_where_it_helps(&cluster);
     unusable_files_are_explained(&cluster);
     spreadsheet_export_loads_with_notes(&cluster);
+    sigterm_during_a_stall_names_the_first_unfinished_row(&cluster);
 }
 
 fn file(cluster: &TestCluster, name: &str, content: impl AsRef<[u8]>) -> String {
@@ -85,4 +88,28 @@ fn spreadsheet_export_loads_with_notes(cluster: &TestCluster) {
     assert_eq!(cluster.anser(&["get", "102.0"]).exits(0).text(), r#"{"ID":"102.0","name":"Bob"}"#);
     cluster.anser(&["load", &path, "--keyspace", "missing"]).refused(2, &["no keyspace missing"]);
     cluster.anser(&["bench", "--keyspace", "missing"]).refused(2, &["no keyspace missing"]);
+}
+
+fn sigterm_during_a_stall_names_the_first_unfinished_row(cluster: &TestCluster) {
+    let log = cluster.scratch().join("stderr");
+    let mut load = cluster.command();
+    load.args(["load", "-", "--timeout", "5m"]).stdin(Stdio::piped()).stdout(Stdio::null());
+    let mut load = Running::spawn(load.stderr(File::create(&log).unwrap()));
+    let mut rows = load.stdin.take().unwrap();
+    let mut write =
+        |key: &str, value: &str| writeln!(rows, r#"{{"key":"{key}","value":"{value}"}}"#).unwrap();
+    // The second row starts only after the outcome of the first.
+    write("stalled", "first");
+    write("stalled", "second");
+    wait_for("two rows are stored", SOON, || cluster.cli("get stalled").text() == "second");
+    let _paused = cluster.nodes[0].pause();
+    // These exceed the pipe's buffer, so the command has read the first of them.
+    for key in ["third", "fourth", "fifth"] {
+        write(key, &"x".repeat(200_000));
+    }
+    signal(load.id(), Signal::TERM);
+    wait_for("the command ends before its timeout", SOON, || load.try_wait().unwrap().is_some());
+    assert_eq!(load.wait().unwrap().code(), Some(130));
+    let log = fs::read_to_string(&log).unwrap();
+    assert!(log.contains("--from 3") || log.contains("--from 2"), "{log}");
 }

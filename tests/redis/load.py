@@ -1,66 +1,34 @@
 """Copies real Redis or Valkey servers with `anser load`, and compares the copies through the gateway.
 
-Each server is checked with unusual keys, TLS and a user who may only read. The first one then gets --keys
-mixed keys, whose copy is interrupted, repeated and verified within the limit on memory.
+Each server is checked with unusual keys, TLS, a user who may only read, --mirror, lost connections, replicas
+and a Redis Cluster. The first one also shows what large collections cost. It then gets --keys mixed keys,
+whose copy is interrupted, repeated and verified within the limit on memory.
 """
 
 import json
-import os
 import random
-import signal
+import socket
 import subprocess
-import tempfile
-import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from itertools import islice
-from pathlib import Path
-from typing import NamedTuple
 
 import servers
+from load_command import Disturbance, Run, load
 from resp import Command, Connection
 
 MEMORY_BYTES_MAX = 128_000_000
-RUN_SECONDS_MAX = 3600
 EXPIRY_TOLERANCE_MS = 2000
 COMPARED_KEYS = 5000
 PASSWORD = "correct/horse@battery"
 FAR_FUTURE_MS = 4_000_000_000_000
 KEYSPACES = {"default": 0, "db2": 2}
-
-
-class Run(NamedTuple):
-    status: int
-    output: str
-    errors: str
-    memory_bytes: int
-
-    def listed(self) -> set[str]:
-        """The keys that were reported as failed."""
-        return {line.split('"')[1] for line in self.errors.splitlines() if line.startswith("not ")}
-
-
-def load(cluster: servers.Cluster, *words: str, password: str = "", stop_after_s: float = 0) -> Run:
-    command = [str(cluster.binary), "load", "--json", "--profile", str(cluster.directory / "client.toml")]
-    environment = os.environ | {"REDISCLI_AUTH": password}
-    with tempfile.TemporaryFile("w+") as errors:
-        process = subprocess.Popen([*command, *words], env=environment, stdout=subprocess.PIPE, stderr=errors)
-        deadline = time.monotonic() + (stop_after_s or RUN_SECONDS_MAX)
-        memory_bytes = 0
-        while process.poll() is None and time.monotonic() < deadline:
-            memory_bytes = max(memory_bytes, peak_memory(process.pid))
-            time.sleep(0.02)
-        process.send_signal(signal.SIGINT)
-        output = process.communicate(timeout=30)[0].decode()
-        errors.seek(0)
-        run = Run(process.returncode, output, errors.read(), memory_bytes)
-    assert "horse" not in run.output + run.errors, run
-    return run
-
-
-def peak_memory(pid: int) -> int:
-    lines = Path(f"/proc/{pid}/status").read_text().splitlines()
-    return sum(int(line.split()[1]) * 1024 for line in lines if line.startswith("VmHWM"))
+# Enough keys that a copy is still running when a check disturbs it.
+DISTURBED_KEYS = 20_000
+SLOTS = 16_384
+# The bytes of commit log per element of a large collection, whose elements have about 30 bytes.
+LOGGED_BYTES_MAX = {"HSET": 400, "ZADD": 1000}
 
 
 def fill(source: Connection, commands: Iterable[Command]) -> None:
@@ -212,14 +180,211 @@ def check_tls_and_login(cluster: servers.Cluster, binary: str) -> None:
 
 
 def check_rotating_list(cluster: servers.Cluster, port: int) -> None:
-    """Its length stays the same while its items move."""
+    """Its length stays the same while its items move. Its earlier copy stays intact."""
     source = Connection(port, 5)
     fill(source, (["RPUSH", "queue", str(number)] for number in range(100_000)))
+    words = [f"redis://127.0.0.1:{port}/5", "--keyspace", "db2"]
+    load(cluster, *words).expect(0)
     with ThreadPoolExecutor() as pool:
-        copy = pool.submit(load, cluster, f"redis://127.0.0.1:{port}/5", "--keyspace", "db2")
+        copy = pool.submit(load, cluster, *words)
         while not copy.done():
             source.call("RPOPLPUSH", "queue", "queue")
     assert copy.result().listed() == {"queue"}, copy.result()
+    assert Connection(cluster.ports[0], KEYSPACES["db2"]).call("LLEN", "queue").text == b"100000"
+
+
+def numbered_keys(count: int) -> Iterator[Command]:
+    return (["SET", f"key:{number}", str(number)] for number in range(count))
+
+
+def new_keyspace(cluster: servers.Cluster, name: str) -> list[str]:
+    """Creates a keyspace with one key that no source has, and returns the options that select it."""
+    cluster.run("keyspace", "create", name)
+    cluster.run("put", f"{name}/stale", "1")
+    return ["--keyspace", name]
+
+
+def has_stale_key(cluster: servers.Cluster, target: list[str]) -> bool:
+    return "stale" in cluster.run("scan", target[-1], "--prefix", "stale")
+
+
+def add_user(source: Connection, *rules: str) -> None:
+    fill(source, [["ACL", "SETUSER", "reader", "reset", "on", f">{PASSWORD}", "+@read", *rules]])
+
+
+def check_unusable_data(cluster: servers.Cluster, port: int) -> None:
+    source = Connection(port, 6)
+    fill(source, [["PFADD", "visitors", "ada"], ["GEOADD", "places", "13.4", "52.5", "Berlin"]])
+    library = "#!lua name=shop\nredis.register_function('one', function() return 1 end)"
+    has_functions = not source.call("FUNCTION", "LOAD", library).is_error
+    run = load(cluster, f"redis://127.0.0.1:{port}/6", "--keyspace", "db2")
+    run.expect(0, '"visitors", are HyperLogLogs', '"places", may be geospatial')
+    assert ("has functions" in run.errors) == has_functions, run
+
+
+def check_mirror(cluster: servers.Cluster, binary: str) -> None:
+    target = new_keyspace(cluster, "mirrored")
+    with servers.redis_server(binary) as port:
+        source = Connection(port)
+        words = [f"redis://127.0.0.1:{port}", *target, "--mirror"]
+        load(cluster, *words).expect(2, "the source is empty", "deleted nothing")
+        fill(source, [*numbered_keys(DISTURBED_KEYS), ["XADD", "stream", "*", "field", "value"]])
+        load(cluster, *words).expect(2, "deleted nothing")
+        source.call("DEL", "stream")
+        add_user(source, "~key:*", "~stale")
+        restricted = f"redis://reader:@127.0.0.1:{port}"
+        load(cluster, restricted, *words[1:], password=PASSWORD).expect(6, "cannot see all keys")
+        verified = load(cluster, *words, "--verify")
+        assert verified.status == 5 and verified.listed() == {"stale"} and has_stale_key(cluster, target)
+
+        def write_meanwhile() -> None:
+            cluster.run("put", "mirrored/new", "1")
+            source.call("SET", "returned", "1")
+
+        cluster.run("put", "mirrored/returned", "1")
+        run = load(cluster, *words, disturbance=Disturbance([source], write_meanwhile))
+        run.expect(0, '"deleted":1,"kept":1', 'not deleted: "new"')
+        load(cluster, *words, "--verify").expect(5, f"1 of {DISTURBED_KEYS + 2} keys", '"new"')
+
+
+def check_lost_connections(cluster: servers.Cluster, binary: str) -> None:
+    with ExitStack() as running:
+        port = running.enter_context(servers.redis_server(binary))
+        fill(Connection(port), numbered_keys(DISTURBED_KEYS))
+        add_user(Connection(port), "~*")
+
+        def disconnect() -> None:
+            Connection(port).call("CLIENT", "KILL", "TYPE", "normal")
+
+        def restart(keys: int) -> None:
+            running.close()
+            running.enter_context(servers.redis_server(binary, port=port))
+            fill(Connection(port), numbered_keys(keys))
+
+        def copy(keyspace: str, login: str, action: Callable[[], None]) -> Run:
+            words = [f"redis://{login}127.0.0.1:{port}", *new_keyspace(cluster, keyspace)]
+            return load(cluster, *words, disturbance=Disturbance([Connection(port)], action))
+
+        for keyspace, login, action, starts_again in [
+            ("continued", "", disconnect, False),
+            ("unidentified", f"reader:{PASSWORD}@", disconnect, True),
+            ("restarted", "", lambda: restart(DISTURBED_KEYS), True),
+        ]:
+            run = copy(keyspace, login, action)
+            run.expect(0, "connecting again", f'"loaded":{DISTURBED_KEYS},')
+            assert ("scan starts again" in run.errors) == starts_again, run
+            assert int(cluster.run("scan", keyspace, "--count")) == DISTURBED_KEYS + 1
+        copy("emptied", "", lambda: restart(0)).expect(3, "restarted without its data")
+
+
+def check_replica(cluster: servers.Cluster, binary: str) -> None:
+    target = new_keyspace(cluster, "replicated")
+    with socket.create_server(("127.0.0.1", 0)) as silent, ExitStack() as running:
+        following = ["--replicaof", "127.0.0.1", str(silent.getsockname()[1])]
+        port = running.enter_context(servers.redis_server(binary, *following))
+        replica = Connection(port)
+        add_user(replica, "~*")
+        url = f"redis://127.0.0.1:{port}"
+        without_info = f"redis://reader:{PASSWORD}@127.0.0.1:{port}"
+
+        def await_link(state: bytes) -> None:
+            field = b"master_link_status:" + state
+            servers.wait_for(field.decode(), lambda: field in replica.call("INFO", "replication").text)
+
+        for options in ([], ["--verify"]):
+            load(cluster, url, *target, *options).expect(3, "has not synced")
+        load(cluster, without_info, *target).expect(3, "may not have synced")
+        with servers.redis_server(binary, "--repl-diskless-sync-delay", "0") as primary:
+            fill(Connection(primary), numbered_keys(100))
+            replica.call("REPLICAOF", "127.0.0.1", str(primary))
+            await_link(b"up")
+            load(cluster, url, *target).expect(0, '"loaded":100')
+            load(cluster, without_info, *target, "--mirror").expect(3, "may be stale", "deleted nothing")
+        await_link(b"down")
+        load(cluster, url, *target).expect(0, "has lost its primary")
+        load(cluster, url, *target, "--mirror").expect(3, "deleted nothing")
+    assert has_stale_key(cluster, target)
+
+
+def form_cluster(ports: list[int]) -> list[Connection]:
+    """Divides the slots among the servers, and fills them. The first one has slot 0, which stays empty."""
+    nodes = [Connection(port) for port in ports]
+    for index, node in enumerate(nodes):
+        slots = range(index * SLOTS // len(nodes), (index + 1) * SLOTS // len(nodes))
+        fill(
+            node, [["CLUSTER", "SET-CONFIG-EPOCH", str(index + 1)], ["CLUSTER", "ADDSLOTS", *map(str, slots)]]
+        )
+    fill(nodes[0], (["CLUSTER", "MEET", "127.0.0.1", str(port)] for port in ports[1:]))
+
+    def is_formed() -> bool:
+        return all(b"cluster_state:ok" in node.call("CLUSTER", "INFO").text for node in nodes)
+
+    servers.wait_for("the Redis Cluster has formed", is_formed)
+    for node in nodes:
+        # Each server refuses the keys of the others.
+        node.pipeline([["SET", f"{{{number % 100}}}:{number}", "1"] for number in range(DISTURBED_KEYS)])
+    assert nodes[0].call("CLUSTER", "COUNTKEYSINSLOT", "0").text == b"0"
+    return nodes
+
+
+def check_redis_cluster(cluster: servers.Cluster, binary: str) -> None:
+    target = new_keyspace(cluster, "sharded")
+    with ExitStack() as running, ExitStack() as last:
+        settings = ["--cluster-enabled", "yes", "--cluster-require-full-coverage", "yes"]
+        ports = [
+            stack.enter_context(servers.redis_server(binary, *settings)) for stack in (running, running, last)
+        ]
+        nodes = form_cluster(ports)
+        words = [f"redis://127.0.0.1:{ports[0]}", *target, "--mirror"]
+        receiver = nodes[1].call("CLUSTER", "MYID").text
+
+        add_user(nodes[0], "~*")
+        load(cluster, f"redis://reader:{PASSWORD}@127.0.0.1:{ports[0]}", *target).expect(6, "+cluster|slots")
+        fill(nodes[0], [["CLUSTER", "SETSLOT", "0", "MIGRATING", receiver]])
+        load(cluster, *words).expect(5, "are moving or have moved")
+        fill(nodes[0], [["CLUSTER", "SETSLOT", "0", "STABLE"]])
+
+        def move_slot() -> None:
+            fill(nodes[1], [["CLUSTER", "SETSLOT", "0", "NODE", receiver], ["CLUSTER", "BUMPEPOCH"]])
+            fill(nodes[0], [["CLUSTER", "SETSLOT", "0", "NODE", receiver]])
+
+        load(cluster, *words, disturbance=Disturbance(nodes, move_slot)).expect(5, "are moving or have moved")
+        assert has_stale_key(cluster, target)
+        load(cluster, *words).expect(0, f'"loaded":{DISTURBED_KEYS},', '"deleted":1,')
+        load(cluster, f"redis://127.0.0.1:{ports[2]}", *words[1:], "--verify").expect(0)
+        last.close()
+        load(cluster, *words).expect(7, f"primary redis://127.0.0.1:{ports[2]}")
+    assert int(cluster.run("scan", target[-1], "--count")) == DISTURBED_KEYS
+
+
+def check_cost(cluster: servers.Cluster, port: int, length: int) -> None:
+    """Measures the commit log that one large collection writes when it is loaded, restored and imported."""
+    source = Connection(port, 7)
+    backup = str(cluster.directory / "large.anser")
+    export = cluster.directory / "large.jsonl"
+    generator = random.Random(2)
+    for command, bytes_max in LOGGED_BYTES_MAX.items():
+        source.call("FLUSHDB")
+        pairs = ([str(generator.randrange(10**6)), f"player:{number:012}"] for number in range(length))
+        fill(source, ([command, "large", *(pair if command == "ZADD" else pair[::-1])] for pair in pairs))
+        url = f"redis://127.0.0.1:{port}/7"
+        first = f"{command.lower()}-loaded"
+        for way, words in [
+            ("loaded", ["load", url, "--keyspace"]),
+            ("restored", ["restore", backup, "--keyspace", first, "--into"]),
+            ("imported", ["load", str(export), "--keyspace"]),
+        ]:
+            keyspace = f"{command.lower()}-{way}"
+            cluster.run("keyspace", "create", keyspace, "--mode", "linearizable")
+            before = cluster.metric(0, "anser_log_bytes_total")
+            cluster.run(*words, keyspace)
+            load(cluster, url, "--keyspace", keyspace, "--verify").expect(0)
+            logged = (cluster.metric(0, "anser_log_bytes_total") - before) / length
+            print(f"{keyspace}: {logged:.0f} bytes of commit log for each of {length} elements", flush=True)
+            assert logged < bytes_max
+            if keyspace == first:
+                cluster.run("backup", backup, "--keyspace", first)
+                export.write_text(cluster.run("export", first))
 
 
 def check_many_keys(cluster: servers.Cluster, port: int, count: int) -> None:
@@ -243,13 +408,22 @@ def main() -> None:
     parser = servers.arguments(__doc__)
     parser.add_argument("servers", nargs="+", help="binaries of Redis or Valkey, from 6.2 and with TLS")
     parser.add_argument("--keys", type=int, default=1_000_000, help="the size of the large copy; 0 skips it")
+    parser.add_argument("--elements", type=int, default=500_000, help="the size of a large collection")
     options = parser.parse_args()
     for binary in options.servers:
         with servers.anser(options.anser, "--nodes", "1") as cluster, servers.redis_server(binary) as port:
             check_unusual_keys(cluster, port)
             check_rotating_list(cluster, port)
             check_tls_and_login(cluster, binary)
-        print(f"{binary}: unusual keys, TLS and logins passed", flush=True)
+            check_unusable_data(cluster, port)
+            for check in (check_mirror, check_lost_connections, check_replica, check_redis_cluster):
+                check(cluster, binary)
+        print(f"{binary}: passed", flush=True)
+    with (
+        servers.anser(options.anser, "--nodes", "1") as cluster,
+        servers.redis_server(options.servers[0]) as port,
+    ):
+        check_cost(cluster, port, options.elements)
     if options.keys:
         with servers.anser(options.anser) as cluster, servers.redis_server(options.servers[0]) as port:
             check_many_keys(cluster, port, options.keys)

@@ -116,6 +116,13 @@ class Cluster:
         with opener.open(f"http://127.0.0.1:{self.ports[node] + 1}/ready", timeout=5):
             return True
 
+    def metric(self, node: int, name: str) -> float:
+        """The sum of a metric's series."""
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with opener.open(f"http://127.0.0.1:{self.ports[node] + 1}/metrics", timeout=5) as page:
+            lines = page.read().decode().splitlines()
+        return sum(float(line.split()[-1]) for line in lines if line.startswith((name + " ", name + "{")))
+
     def wait_serving(self, node: int, database: int) -> None:
         def serves() -> bool:
             connection = Connection(self.ports[node], database)
@@ -146,9 +153,9 @@ def anser(binary: Path, *options: str) -> Iterator[Cluster]:
 
 
 @contextmanager
-def redis_server(binary: str, *options: str) -> Iterator[int]:
+def redis_server(binary: str, *options: str, port: int = 0) -> Iterator[int]:
     """Runs Redis without persistence, and yields its port."""
-    port = free_ports()
+    port = port or free_ports()
     command = [binary, "--bind", "127.0.0.1", "--port", str(port), "--save", "", *options]
     with tempfile.TemporaryDirectory() as root:
         with processes.running([*command, "--dir", root], Path(root, "log")):

@@ -4,6 +4,7 @@ use super::{LARGE, await_no_pages, element};
 use anser_client::types::Elements;
 use anser_client::{ErrorKind, KeyspaceHandle};
 use anser_testkit::{READY_WITHIN, SOON, Setup, TestCluster, block_on};
+use serde_json::json;
 use std::time::Duration;
 
 const JOBS: &str = "{app}jobs";
@@ -52,6 +53,7 @@ fn large_collections_survive_a_restart_an_export_and_a_backup() {
         let keys = |name| client.keyspace(name).with_timeout(READY_WITHIN);
         whole_reads_are_refused_or_summarized(&cluster, &keys("app")).await;
         export_continues_over_several_rows(&cluster);
+        sorted_set_resumes_at_any_of_its_rows(&cluster);
         backup_needs_a_linearizable_target(&cluster);
         assert_filled(&keys("restored")).await;
         range_watch_reports_the_new_length(&keys("app")).await;
@@ -90,6 +92,28 @@ fn export_continues_over_several_rows(cluster: &TestCluster) {
     // Resuming repeats the second row.
     assert!(!load(&["loaded", "--from", "2"], &rows).exits(0).err.contains("duplicate"));
     load(&["loaded", "--verify"], &rows).exits(0);
+}
+
+/// The rows of a sorted set are combined, and written in another order.
+fn sorted_set_resumes_at_any_of_its_rows(cluster: &TestCluster) {
+    const ROW_MEMBERS: usize = LARGE / 4;
+    let row = |offset: usize| {
+        let items: Vec<_> = (offset..offset + ROW_MEMBERS).map(|n| (element(n), n * 37 % LARGE)).collect();
+        let is_last = offset + ROW_MEMBERS == LARGE;
+        let piece = json!({"type": "sorted_set", "items": items, "offset": offset, "last": is_last});
+        json!({"key": "board", "versions": [piece]}).to_string()
+    };
+    let rows: Vec<String> = (0..LARGE).step_by(ROW_MEMBERS).map(row).collect();
+    let load = |options: &[&str], rows: &[String]| {
+        let words = [&["load", "-", "--timeout", "30s", "--keyspace", "loaded", "--json"], options].concat();
+        cluster.anser_with_input(&words, rows.join("\n").as_bytes())
+    };
+    assert_eq!(load(&[], &rows).exits(0).json()["loaded"], 4);
+    load(&["--verify"], &rows).exits(0);
+    load(&[], &rows[..2]).exits(0).reports(&["before the last row"]);
+    load(&["--from", "4"], &rows).exits(5).reports(&["precede this piece"]);
+    load(&["--from", "2"], &rows).exits(0);
+    load(&["--verify"], &rows).exits(0);
 }
 
 fn backup_needs_a_linearizable_target(cluster: &TestCluster) {

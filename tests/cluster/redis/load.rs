@@ -3,8 +3,9 @@
 use super::security::{password, start};
 use super::{AVAILABLE, Gateways, LINEARIZABLE};
 use anser_testkit::Setup;
-use std::io::{Read, Write};
-use std::net::TcpListener;
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::thread;
 
 #[test]
 fn every_type_is_copied_and_a_difference_is_found_and_repaired() {
@@ -35,6 +36,74 @@ fn every_type_is_copied_and_a_difference_is_found_and_repaired() {
     for read in values.into_iter().chain(["PEXPIRETIME n", "PEXPIRETIME h", "PTTL l"]) {
         assert_eq!(copy.run(read), source.run(read), "{read}");
     }
+    mirror_deletes_only_old_keys_that_the_source_lacks(&gateways);
+    lost_connection_restarts_the_scan(&gateways);
+}
+
+/// Forwards a connection in the background, and ends it after this many bytes of replies.
+fn forward(client: TcpStream, server: SocketAddr, reply_bytes_max: u64) {
+    let server = TcpStream::connect(server).unwrap();
+    let mut requests = client.try_clone().unwrap();
+    let mut upstream = server.try_clone().unwrap();
+    thread::spawn(move || io::copy(&mut requests, &mut upstream).and(upstream.shutdown(Shutdown::Both)));
+    thread::spawn(move || {
+        io::copy(&mut server.take(reply_bytes_max), &mut &client).and(client.shutdown(Shutdown::Both))
+    });
+}
+
+fn mirror_deletes_only_old_keys_that_the_source_lacks(gateways: &Gateways) {
+    let cli = |line: String| gateways.cluster.cli(&line);
+    cli("keyspace create db7 --mode linearizable".to_owned()).exits(0);
+    cli("keyspace create newest --conflicts last_write_wins".to_owned()).exits(0);
+    let source = gateways.url(0, LINEARIZABLE);
+    for keyspace in ["default", "all", "newest"] {
+        let keys = || cli(format!("scan {keyspace}")).exits(0).text();
+        let mirror =
+            |url: &str, words: &str| cli(format!("load {url} --keyspace {keyspace} --mirror {words}"));
+        cli(format!("put {keyspace}/old-string 1")).exits(0);
+        cli(format!("set add {keyspace}/old-set a")).exits(0);
+        cli(format!("counter add {keyspace}/old-counter 1")).exits(0);
+        let before = keys();
+        mirror(&source, "--verify").exits(5).reports(&["\"old-set\": the source does not have this key"]);
+        mirror(&gateways.url(0, 7), "--json").exits(2).reports(&["the source is empty", "deleted nothing"]);
+        assert_eq!(keys(), before);
+
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("redis://{}/{LINEARIZABLE}", listener.local_addr().unwrap());
+        let output = thread::scope(|scope| {
+            let running = scope.spawn(|| mirror(&url, "--json"));
+            let (client, _) = listener.accept().unwrap();
+            cli(format!("put {keyspace}/new-string 1")).exits(0);
+            cli(format!("set add {keyspace}/new-set a")).exits(0);
+            forward(client, gateways.address(0), u64::MAX);
+            running.join().unwrap()
+        });
+        assert_eq!(output.exits(0).reports(&["not deleted: \"new-set\""]).json()["kept"], 2);
+        assert!(!keys().contains("old-") && keys().matches("new-").count() == 2, "{}", keys());
+        assert_eq!(mirror(&source, "--json").exits(0).json()["deleted"], 2);
+        mirror(&source, "--verify").exits(0);
+    }
+    cli("load rows.jsonl --mirror".to_owned()).refused(2, &["applies only to redis://"]);
+}
+
+/// The gateway has no `run_id`, so a cursor cannot be trusted on a new connection.
+fn lost_connection_restarts_the_scan(gateways: &Gateways) {
+    let mut source = gateways.connect(0, LINEARIZABLE);
+    for number in 0..10 {
+        source.call(&["SET", &format!("long{number}"), &"x".repeat(10_000)]);
+    }
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("redis://{}/{LINEARIZABLE}", listener.local_addr().unwrap());
+    let gateway = gateways.address(0);
+    thread::spawn(move || {
+        for reply_bytes_max in [50_000, u64::MAX] {
+            forward(listener.accept().unwrap().0, gateway, reply_bytes_max);
+        }
+    });
+    let load = |url: &str, words: &str| gateways.cluster.cli(&format!("load {url} --keyspace db7 {words}"));
+    let report = load(&url, "--json").exits(0).reports(&["connecting again", "scan starts again"]).json();
+    assert_eq!(report["loaded"], 16);
+    load(&gateways.url(0, LINEARIZABLE), "--verify --mirror").exits(0);
 }
 
 #[test]
@@ -48,7 +117,7 @@ fn password_is_used_and_appears_in_no_message() {
     let listeners = [0; 2].map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
     let [silent, echoing] = listeners.each_ref().map(|listener| listener.local_addr().unwrap());
     let [_never_accepts, listener] = listeners;
-    std::thread::spawn(move || {
+    thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
         write!(stream, "-ERR unknown command 'AUTH', with args beginning with: '{SECRET}'\r\n").unwrap();
         stream.read_to_end(&mut Vec::new())
