@@ -205,7 +205,7 @@ def new_keyspace(cluster: servers.Cluster, name: str) -> list[str]:
 
 
 def has_stale_key(cluster: servers.Cluster, target: list[str]) -> bool:
-    return "stale" in cluster.run("scan", target[-1], "--prefix", "stale")
+    return "stale" in cluster.run("scan", f"{target[-1]}/stale")
 
 
 def add_user(source: Connection, *rules: str) -> None:
@@ -245,6 +245,12 @@ def check_mirror(cluster: servers.Cluster, binary: str) -> None:
         run = load(cluster, *words, disturbance=Disturbance([source], write_meanwhile))
         run.expect(0, '"deleted":1,"kept":1', 'not deleted: "new"')
         load(cluster, *words, "--verify").expect(5, f"1 of {DISTURBED_KEYS + 2} keys", '"new"')
+
+        def flush_during_the_copy() -> None:
+            source.call("FLUSHALL")
+
+        load(cluster, *words, disturbance=Disturbance([source], flush_during_the_copy)).expect(2, "is empty")
+        assert int(cluster.run("scan", target[-1], "--count")) == DISTURBED_KEYS + 2
 
 
 def check_lost_connections(cluster: servers.Cluster, binary: str) -> None:

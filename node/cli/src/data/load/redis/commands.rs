@@ -8,6 +8,9 @@ use anser_model::operation::{Collection, Kind, Score};
 use bytes::Bytes;
 use redis::{Cmd, cmd};
 
+/// The keys per `SCAN`.
+const SCAN_KEYS: usize = 256;
+
 /// The reply with a collection's elements. A map or sorted set has two strings per element.
 pub(super) type Strings = Vec<Vec<u8>>;
 
@@ -22,6 +25,10 @@ pub(super) struct Described {
 /// A command whose first argument is a key.
 pub(super) fn on_key(name: &str, key: &Key) -> Cmd {
     cmd(name).arg(key.as_bytes().as_ref()).take()
+}
+
+pub(super) fn scan(cursor: u64) -> Cmd {
+    cmd("SCAN").arg(cursor).arg("COUNT").arg(SCAN_KEYS).take()
 }
 
 /// Interprets the reply to `TYPE`; `None` if the key no longer exists.

@@ -3,7 +3,7 @@
 //! Invariant: a copy counts as complete only if every server had the same share of the keys before and after.
 
 use super::cluster::{self, Assignment};
-use super::commands::on_key;
+use super::commands::{self, Strings, on_key};
 use super::connection::{ReadError, Server, slots_moved};
 use super::info::Replication;
 use super::link::Link;
@@ -87,6 +87,21 @@ impl Database {
             let replies = link.pipeline::<String>(names.iter().map(|name| cmd("TYPE").arg(name).take()))?;
             replies.into_iter().try_for_each(|reply| reply.map(drop).map_err(hidden_keys))
         })
+    }
+
+    /// Whether no server has a key. Not `DBSIZE`, which some servers lack, and others answer with a full scan.
+    pub fn is_empty(&mut self) -> Result<bool, Failure> {
+        let mut is_empty = true;
+        self.each(|shard| {
+            let mut next = Some(0);
+            while let Some(cursor) = next.filter(|_| is_empty) {
+                let (following, keys): (u64, Strings) = shard.link.call(commands::scan(cursor))?;
+                is_empty = keys.is_empty();
+                next = (following != 0).then_some(following);
+            }
+            Ok(())
+        })?;
+        Ok(is_empty)
     }
 
     /// The keys that the source does not have. Unless certainty is needed, they include those that it hides.

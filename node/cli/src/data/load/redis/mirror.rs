@@ -30,7 +30,7 @@ pub(super) enum Treatment {
     List,
     /// It is deleted, unless it was written at or after this time.
     Delete { started_at_ms: u64 },
-    /// It ends the command, since the source is empty. That is more often a wrong address than an intention.
+    /// It ends the command, since the copy found the source empty.
     Refuse,
 }
 
@@ -93,9 +93,7 @@ impl Source for ExtraKeys {
                 Treatment::Delete { started_at_ms } => {
                     return Ok(Some(Job::delete_if_older((), &self.target, key, started_at_ms)));
                 }
-                Treatment::Refuse => {
-                    return Err(Failure::usage("the source is empty; check its address and database number"));
-                }
+                Treatment::Refuse => return Err(empty_source()),
             }
         }
         Ok(None)
@@ -154,6 +152,9 @@ fn send_lacking(
         let lacking = database.lacking(&batch, needs_certainty)?;
         if needs_certainty && !lacking.is_empty() {
             database.require_current()?;
+            if matches!(treatment, Treatment::Delete { .. }) && database.is_empty()? {
+                return Err(empty_source());
+            }
         }
         for key in lacking {
             let bytes = key.as_bytes().len();
@@ -161,4 +162,9 @@ fn send_lacking(
         }
     }
     Ok(())
+}
+
+/// An empty source is more often a wrong address or an accident than an intention.
+fn empty_source() -> Failure {
+    Failure::usage("the source is empty; check its address and database number")
 }

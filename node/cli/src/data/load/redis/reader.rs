@@ -20,12 +20,10 @@ use anser_client::{Key, StoredValue};
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::operation::Kind;
 use bytes::Bytes;
-use redis::{Cmd, cmd};
+use redis::Cmd;
 use std::collections::{BTreeSet, VecDeque};
 use std::mem;
 
-/// The keys per `SCAN`.
-const BATCH_KEYS: usize = 256;
 /// The size at which a pipeline of reads ends.
 const BATCH_BYTES: usize = 1024 * 1024;
 /// The size of an element, for planning a pipeline.
@@ -125,8 +123,7 @@ impl Reader<'_> {
         let generation = link.generation;
         let mut cursor = 0;
         loop {
-            let scan = cmd("SCAN").arg(cursor).arg("COUNT").arg(BATCH_KEYS).take();
-            let (next, names): (u64, Strings) = link.call(scan)?;
+            let (next, names): (u64, Strings) = link.call(commands::scan(cursor))?;
             let keys = self.describe(link, names)?;
             self.read_values(link, keys)?;
             if link.generation != generation || next == 0 {
