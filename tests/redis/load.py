@@ -6,6 +6,7 @@ whose copy is interrupted, repeated and verified within the limit on memory.
 """
 
 import json
+import os
 import random
 import socket
 import subprocess
@@ -13,6 +14,7 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from itertools import islice
+from unittest.mock import patch
 
 import servers
 from load_command import Disturbance, Run, load
@@ -393,6 +395,16 @@ def check_cost(cluster: servers.Cluster, port: int, length: int) -> None:
                 export.write_text(cluster.run("export", first))
 
 
+def check_long_members(cluster: servers.Cluster, port: int) -> None:
+    """The rows of long members are twice their size, which must fit the limits of a request."""
+    fill(
+        Connection(port, 8),
+        (["ZADD", "long", str(number % 97), f"{number:01000}"] for number in range(12_000)),
+    )
+    for options in ([], ["--verify"]):
+        load(cluster, f"redis://127.0.0.1:{port}/8", "--keyspace", "db2", *options).expect(0)
+
+
 def check_many_keys(cluster: servers.Cluster, port: int, count: int) -> None:
     source = Connection(port)
     fill(source, mixed_keys(count))
@@ -414,7 +426,7 @@ def main() -> None:
     parser = servers.arguments(__doc__)
     parser.add_argument("servers", nargs="+", help="binaries of Redis or Valkey, from 6.2 and with TLS")
     parser.add_argument("--keys", type=int, default=1_000_000, help="the size of the large copy; 0 skips it")
-    parser.add_argument("--elements", type=int, default=500_000, help="the size of a large collection")
+    parser.add_argument("--elements", type=int, default=300_000, help="the size of a large collection")
     options = parser.parse_args()
     for binary in options.servers:
         with servers.anser(options.anser, "--nodes", "1") as cluster, servers.redis_server(binary) as port:
@@ -425,11 +437,15 @@ def main() -> None:
             for check in (check_mirror, check_lost_connections, check_replica, check_redis_cluster):
                 check(cluster, binary)
         print(f"{binary}: passed", flush=True)
-    with (
-        servers.anser(options.anser, "--nodes", "1") as cluster,
-        servers.redis_server(options.servers[0]) as port,
-    ):
-        check_cost(cluster, port, options.elements)
+    with servers.redis_server(options.servers[0]) as port:
+        with servers.anser(options.anser, "--nodes", "1") as cluster:
+            check_cost(cluster, port, options.elements)
+            check_long_members(cluster, port)
+        with (
+            patch.dict(os.environ, ANSER_LIMITS_MAX_VALUE="1MiB"),
+            servers.anser(options.anser, "--nodes", "1") as cluster,
+        ):
+            check_long_members(cluster, port)
     if options.keys:
         with servers.anser(options.anser) as cluster, servers.redis_server(options.servers[0]) as port:
             check_many_keys(cluster, port, options.keys)

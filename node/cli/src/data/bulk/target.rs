@@ -12,7 +12,7 @@ use tokio::sync::OnceCell;
 
 /// Most attempts per key. Replacing a key is idempotent, so an *unknown* outcome is retried too.
 const ATTEMPTS_MAX: u32 = 3;
-/// Most attempts for a piece that is refused as overloaded. It waits for the flush of the earlier pieces,
+/// Most attempts for a piece that times out while it waits. It waits for the flush of the earlier pieces,
 /// which can take longer than any one request should.
 const WAITING_ATTEMPTS_MAX: u32 = 30;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -120,13 +120,14 @@ impl Target {
 
     /// Writes several pieces of a sorted set.
     pub(super) async fn store_window(&self, key: &Key, window: &Window) -> Result<(), JobError> {
-        match self.store_pieces(key, window, Order::ByScore).await {
-            // An earlier import may have ended within the window, and then has written whole pieces of it.
-            Err(error) if error.failure.kind == FailureKind::Conflict && window.place.offset > 0 => {
-                self.store_pieces(key, window, Order::Original).await
-            }
-            result => result,
+        let Err(error) = self.store_pieces(key, window, Order::ByScore).await else { return Ok(()) };
+        // An earlier import may have ended within the window, and then has written whole pieces of it.
+        let may_be_begun = error.failure.kind == FailureKind::Conflict && window.place.offset > 0;
+        // The original pieces are smaller, and may fit the cluster's `max_value`.
+        if may_be_begun || error.exceeds_limit {
+            return self.store_pieces(key, window, Order::Original).await;
         }
+        Err(error)
     }
 
     async fn store_pieces(&self, key: &Key, window: &Window, order: Order) -> Result<(), JobError> {
@@ -164,10 +165,13 @@ impl Target {
         let may_pass = |error: &Error| {
             error.is_retryable() || error.is_unknown() || error.kind() == ErrorKind::UnknownKeyspace
         };
-        let attempts_max = |error: &Error| match error.kind() {
-            ErrorKind::Overloaded if is_piece => WAITING_ATTEMPTS_MAX,
-            _ if self.retries => ATTEMPTS_MAX,
-            _ => 1,
+        let attempts_max = |error: &Error| {
+            let may_have_waited = error.kind() == ErrorKind::Overloaded || error.is_unknown();
+            match self.retries {
+                _ if is_piece && may_have_waited => WAITING_ATTEMPTS_MAX,
+                true => ATTEMPTS_MAX,
+                false => 1,
+            }
         };
         let mut attempts = 0;
         loop {

@@ -18,11 +18,12 @@ use std::ops::Range;
 
 /// A window is full at this size. A request may load all its pages in hash order, and the limit for that is
 /// 64 MiB.
-const WINDOW_BYTES: usize = 16 * 1024 * 1024;
+const WINDOW_BYTES: usize = 14 * 1024 * 1024;
 /// Most pieces that a window takes.
 const WINDOW_PIECES_MAX: usize = 1024;
-/// The size of a rearranged piece, unless one member is larger.
-const PIECE_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// The size of a rearranged piece, unless one member is larger. Its rows take twice as much, and a key
+/// holds at most 8 MiB of edits, including 1 MiB of earlier ones.
+const PIECE_BYTES_MAX: usize = 3 * 1024 * 1024;
 
 /// The members of consecutive pieces. They share one buffer, which takes a quarter of the pieces' memory.
 pub(in crate::data) struct Window {
