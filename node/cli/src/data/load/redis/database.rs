@@ -89,7 +89,7 @@ impl Database {
         })
     }
 
-    /// Whether no server has a key. Not `DBSIZE`, which some servers lack, and others answer with a full scan.
+    /// Whether no server has a key. Not `DBSIZE`, which some servers lack, and others answer with a scan.
     pub fn is_empty(&mut self) -> Result<bool, Failure> {
         let mut is_empty = true;
         self.each(|shard| {

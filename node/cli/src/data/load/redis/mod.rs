@@ -1,8 +1,10 @@
 //! `anser load redis://…`: copies a running Redis or Valkey database into a keyspace, or verifies the copy.
 //!
-//! A `reader` thread scans the source, and the bulk writer replaces each key's whole value, so a run can
-//! be repeated. Deliberately absent: `SYNC` and RDB files, since hosted servers forbid the first, and the format
-//! of both changes with the server's releases.
+//! A `reader` thread scans each server of the `database`, and the bulk writer replaces each key's whole
+//! value, so a run can be repeated. The `mirror` then finds the keys that only the keyspace has.
+//!
+//! Deliberately absent: `SYNC` and RDB files, since hosted servers forbid the first, and the format of both
+//! changes with the server's releases.
 
 mod cluster;
 mod commands;

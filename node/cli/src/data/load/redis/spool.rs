@@ -1,4 +1,4 @@
-//! Holds a large collection between reading it from the source and writing it, and puts it into Anser's order.
+//! Holds a large collection between its read and its write, and puts it into Anser's order.
 //!
 //! Nothing is written before the whole collection has been read, so one that changes meanwhile leaves its
 //! earlier copy intact. Anser stores named elements in the order of their hashes. Pieces in that order only
