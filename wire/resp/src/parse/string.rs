@@ -111,7 +111,12 @@ pub(crate) fn getrange(request: &Request) -> Parsed {
 
 pub(crate) fn setrange(request: &Request) -> Parsed {
     let offset = u64::try_from(request.integer(2)?).map_err(|_| error("offset is out of range"))?;
-    request.string(StringCommand::SetRange { offset, value: request.bytes(3)? }, Shape::Plain)
+    let value = request.bytes(3)?;
+    // Beyond this size Redis fails too, so the error is no refusal.
+    if !value.is_empty() && offset + value.len() as u64 > BITS_MAX / 8 {
+        return Err(error("string exceeds maximum allowed size (proto-max-bulk-len)"));
+    }
+    request.string(StringCommand::SetRange { offset, value }, Shape::Plain)
 }
 
 /// Parses an offset in units of `unit_bits`, and returns it in bits.
