@@ -5,7 +5,7 @@
 
 use super::call::{self, Prepared};
 use super::failure::Failure;
-use super::per_key::{Progress, Shares};
+use super::per_key::{Progress, Rehearsal, Shares};
 use super::plan::{Answer, Item, Plan, Verdict};
 use super::revision::Obstacle;
 use super::{commit, locks};
@@ -156,8 +156,12 @@ impl<'a> Block<'a> {
         if may_lock && shares.writes_an_operand() && self.session.check_transaction().is_ok() {
             return self.commit_across_keys(None).await;
         }
-        match shares.rehearse(may_lock, self.start_by()).await {
-            Ok(()) => self.commit_per_key(shares).await,
+        let mut later = Vec::with_capacity(self.stages.len());
+        for (_, items) in &self.stages {
+            later.push(Shares::new(self.session, items, watched).await);
+        }
+        match self.rehearse(&shares, &later, may_lock).await {
+            Ok(()) => self.commit_per_key(&shares, &later).await,
             Err(Obstacle::LargeValue) => self.commit_across_keys(None).await,
             Err(Obstacle::OtherKey(key)) => {
                 let plan = Plan { may_add_keys: self.stages.is_empty(), ..self.plan() };
@@ -166,6 +170,22 @@ impl<'a> Block<'a> {
             }
             Err(Obstacle::Failed(failure)) => Err(failed(failure)),
         }
+    }
+
+    /// Rehearses the scripts of all stages. No key is in two stages, so only a flush connects them.
+    async fn rehearse(
+        &self,
+        first: &Shares<'_>,
+        later: &[Shares<'_>],
+        may_lock: bool,
+    ) -> Result<(), Obstacle> {
+        let mut rehearsal = Rehearsal { reports_large: may_lock, follows_flush: false };
+        first.rehearse(rehearsal, self.start_by()).await?;
+        for ((action, _), shares) in self.stages.iter().zip(later) {
+            rehearsal.follows_flush |= keyspace::is_write(action);
+            shares.rehearse(rehearsal, self.start_by()).await?;
+        }
+        Ok(())
     }
 
     /// Whether the block has scripts, and they and all its commands have the same key, or none. It then needs
@@ -187,12 +207,13 @@ impl<'a> Block<'a> {
     }
 
     /// Runs the items between two commands on the whole keyspace concurrently, and each such command alone.
-    async fn commit_per_key(&self, first: Shares<'_>) -> Result<Vec<Frame>, Frame> {
+    async fn commit_per_key(&self, first: &Shares<'_>, later: &[Shares<'_>]) -> Result<Vec<Frame>, Frame> {
         let session = self.session;
-        let free_bytes = session.service.limits.workspace.reply_bytes_max;
+        let reserved_bytes = later.iter().chain([first]).map(Shares::reserved_bytes).sum();
+        let free_bytes = session.service.limits.workspace.reply_bytes_max.saturating_sub(reserved_bytes);
         let mut progress = Progress { parts: Parts::default(), free_bytes, refusal: None };
         let mut frames = first.commit(&mut progress, self.start_by()).await?;
-        for (action, items) in &self.stages {
+        for ((action, items), shares) in self.stages.iter().zip(later) {
             let frame = match &progress.refusal {
                 Some(refusal) => refusal.frame(),
                 None => self.run_on_keyspace(action.clone(), &mut progress).await,
@@ -203,10 +224,7 @@ impl<'a> Block<'a> {
                     Item::Reply(frame) => frame.clone(),
                     _ => refusal.frame(),
                 })),
-                None => {
-                    let shares = Shares::new(session, items, &self.queued.watched).await;
-                    frames.extend(shares.commit(&mut progress, self.start_by()).await?);
-                }
+                None => frames.extend(shares.commit(&mut progress, self.start_by()).await?),
             }
         }
         match progress.refusal {

@@ -24,11 +24,19 @@ use tokio::time::Instant;
 
 /// The greatest number of concurrent plans of a block.
 const PLANS_MAX: usize = 64;
+/// The memory of a refusal's error. Each command reserves it until its plan has committed.
+const REFUSAL_BYTES: usize = 320;
 
 /// The items of one key, or the scripts without a key.
 struct Share {
     key: Option<Key>,
     items: Vec<Item>,
+}
+
+impl Share {
+    fn reserved_bytes(&self) -> usize {
+        self.items.len() * REFUSAL_BYTES
+    }
 }
 
 /// The items of a block that no command on the whole keyspace separates.
@@ -40,6 +48,15 @@ pub(super) struct Shares<'a> {
     shares: Vec<Share>,
     /// Each key's position in `shares`.
     positions: HashMap<Option<Key>, usize>,
+}
+
+/// The circumstances in which scripts are rehearsed.
+#[derive(Clone, Copy)]
+pub(super) struct Rehearsal {
+    /// Whether a large value is an obstacle, since its scripts cannot be rehearsed.
+    pub reports_large: bool,
+    /// Whether the scripts will find their keys absent.
+    pub follows_flush: bool,
 }
 
 /// The results of the plans of a block so far.
@@ -108,17 +125,24 @@ impl<'a> Shares<'a> {
         items.any(|item| !matches!(item, Item::Command(_, command) if command.is_read()))
     }
 
-    /// Evaluates the shares that have scripts, and returns the first obstacle. Nothing is written. A large
-    /// value is an obstacle only if `reports_large` is set, since its scripts cannot be rehearsed.
-    pub(super) async fn rehearse(&self, reports_large: bool, start_by: Instant) -> Result<(), Obstacle> {
+    /// The room that the reply needs whatever the plans return, or if they are refused.
+    pub(super) fn reserved_bytes(&self) -> usize {
+        let fixed: usize = self.items.iter().map(fixed_bytes).sum();
+        // One more for the command on the whole keyspace that precedes the items, or for their array.
+        fixed + self.shares.iter().map(Share::reserved_bytes).sum::<usize>() + REFUSAL_BYTES
+    }
+
+    /// Evaluates the shares that have scripts, and returns the first obstacle. Nothing is written.
+    pub(super) async fn rehearse(&self, rehearsal: Rehearsal, start_by: Instant) -> Result<(), Obstacle> {
         let scripted = self.shares.iter().filter(|share| share.items.iter().any(Item::is_script));
         let rehearse = async |share: &Share| {
-            revision::rehearse(&Plan::new(self.session, &share.items, start_by), share.key.as_ref()).await
+            let plan = Plan::new(self.session, &share.items, start_by);
+            revision::rehearse(&plan, share.key.as_ref(), rehearsal.follows_flush).await
         };
         let mut results = stream::iter(scripted.map(rehearse)).buffer_unordered(PLANS_MAX);
         while let Some(result) = results.next().await {
             match result {
-                Err(Obstacle::LargeValue) if !reports_large => {}
+                Err(Obstacle::LargeValue) if !rehearsal.reports_large => {}
                 result => result?,
             }
         }
@@ -131,7 +155,6 @@ impl<'a> Shares<'a> {
         progress: &mut Progress,
         start_by: Instant,
     ) -> Result<Vec<Frame>, Frame> {
-        progress.free_bytes = progress.free_bytes.saturating_sub(self.items.iter().map(fixed_bytes).sum());
         let mut answers = self.commit_all(progress, start_by).await?;
         for (share, answers) in self.shares.iter().zip(&answers) {
             if answers.is_err() {
@@ -149,13 +172,13 @@ impl<'a> Shares<'a> {
 
     /// After a failure that is no refusal, it starts no further plan, but awaits the running ones.
     async fn commit_all(&self, progress: &mut Progress, start_by: Instant) -> Result<Vec<Answers>, Frame> {
-        let no_room = StoreError::from(Failure::Refused(Refusal::Replies));
         let mut all: Vec<Option<Answers>> = self.shares.iter().map(|_| None).collect();
         let mut waiting = self.shares.iter().zip(&mut all);
         // The plans that need more than their part of the room. Each runs again, alone.
         let mut postponed = VecDeque::new();
         let mut running = FuturesUnordered::new();
         let mut is_full = false;
+        let ample_bytes = self.session.service.limits.workspace.reply_bytes_max / 2;
         loop {
             let mut starting = Vec::new();
             if postponed.is_empty() {
@@ -171,7 +194,8 @@ impl<'a> Shares<'a> {
             for (share, place) in starting {
                 progress.free_bytes -= room_bytes;
                 running.push(async move {
-                    let result = self.commit_share(share, room_bytes, start_by).await;
+                    let result =
+                        self.commit_share(share, room_bytes + share.reserved_bytes(), start_by).await;
                     (share, place, Attempt { result, room_bytes, is_alone })
                 });
             }
@@ -181,14 +205,19 @@ impl<'a> Shares<'a> {
                 Ok(Verdict::WatchFailed) => return Err(Frame::NullArray),
                 Ok(Verdict::Committed { answers, has_written }) => {
                     progress.parts.record(has_written, Ok(()));
-                    progress.spend(self.session, answers.iter().map(Answer::bytes).sum());
+                    progress.free_bytes += share.reserved_bytes();
+                    let bytes = answers.iter().map(Answer::bytes).sum();
+                    // Replicas that cannot undo a request ignore its room.
+                    is_full |= bytes > progress.free_bytes;
+                    progress.spend(self.session, bytes);
                     *place = Some(Ok(answers.into_iter()));
                 }
                 Err(failure) if failure.lacks_room() && !attempt.is_alone => {
                     postponed.push_back((share, place))
                 }
                 Err(failure) if failure.is_refusal() => {
-                    is_full |= failure.lacks_room();
+                    // With ample room, the plan has met a limit of its own, which says nothing about others.
+                    is_full |= failure.lacks_room() && attempt.room_bytes < ample_bytes;
                     let error = StoreError::from(failure);
                     progress.refusal.get_or_insert_with(|| error.clone());
                     *place = Some(Err(error));
@@ -197,12 +226,7 @@ impl<'a> Shares<'a> {
             }
         }
         drop((running, postponed));
-        match progress.parts.error() {
-            Some(error) => Err(error),
-            None => {
-                Ok(all.into_iter().map(|answers| answers.unwrap_or_else(|| Err(no_room.clone()))).collect())
-            }
-        }
+        progress.finish(all)
     }
 
     async fn commit_share(
@@ -282,6 +306,18 @@ struct Attempt {
 }
 
 impl Progress {
+    /// Refuses the shares that have not run, unless the whole block has failed.
+    fn finish(&mut self, all: Vec<Option<Answers>>) -> Result<Vec<Answers>, Frame> {
+        if let Some(error) = self.parts.error() {
+            return Err(error);
+        }
+        let no_room = StoreError::from(Failure::Refused(Refusal::Replies));
+        if all.iter().any(Option::is_none) {
+            self.refusal.get_or_insert_with(|| no_room.clone());
+        }
+        Ok(all.into_iter().map(|answers| answers.unwrap_or_else(|| Err(no_room.clone()))).collect())
+    }
+
     /// Accounts for a reply that is kept until the block ends.
     pub(super) fn spend(&mut self, session: &Session, bytes: usize) {
         session.transaction_bytes.update(|held| held + bytes);

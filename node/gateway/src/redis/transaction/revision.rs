@@ -37,7 +37,6 @@ impl<E: Into<Failure>> From<E> for Obstacle {
 }
 
 /// A copy of a plan's key.
-#[derive(Default)]
 struct Loaded {
     snapshot: Snapshot,
     /// `None` for an absent key.
@@ -85,13 +84,15 @@ pub(super) async fn commit(plan: &Plan<'_>, key: Option<&Key>) -> Result<Verdict
     Err(StoreError::WaitedTooLong.into())
 }
 
-/// Finds the obstacle that [`commit`] would meet now, without writing.
-pub(super) async fn rehearse(plan: &Plan<'_>, key: Option<&Key>) -> Result<(), Obstacle> {
-    let loaded = match key {
-        Some(key) => load(plan, key).await?,
-        None => Loaded::default(),
-    };
-    evaluate(plan, &loaded.snapshot).await.map(drop)
+/// Finds the obstacle that [`commit`] would meet now, or after a flush, without writing.
+pub(super) async fn rehearse(plan: &Plan<'_>, key: Option<&Key>, is_flushed: bool) -> Result<(), Obstacle> {
+    let mut snapshot = Snapshot::default();
+    match key {
+        Some(key) if is_flushed => snapshot.add_copy(key.clone(), None),
+        Some(key) => snapshot = load(plan, key).await?.snapshot,
+        None => {}
+    }
+    evaluate(plan, &snapshot).await.map(drop)
 }
 
 async fn load(plan: &Plan<'_>, key: &Key) -> Result<Loaded, Obstacle> {

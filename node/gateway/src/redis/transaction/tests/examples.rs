@@ -87,22 +87,59 @@ fn block_deletes_no_value_that_its_reply_has_no_room_for() {
                 client.run(&format!("SET {key} {value}")).await;
             }
             let reply = client.exec((0..100).map(|key| request(&format!("GETDEL {key}")))).await;
+            assert!(frame_bytes(&reply) <= 100_000, "the errors need room too");
             let Frame::Array(replies) = reply else { panic!("{reply:?}") };
             for (key, reply) in replies.iter().enumerate() {
                 let is_kept = client.run(&format!("EXISTS {key}")).await == Frame::Integer(1);
                 assert_eq!(is_kept, reply.is_error(), "{key}");
             }
             let returned = replies.iter().filter(|reply| !reply.is_error()).count();
-            assert!((45..50).contains(&returned), "{returned}");
+            assert!((35..50).contains(&returned), "{returned}");
         });
     }
+}
+
+#[test]
+fn block_stops_at_a_full_reply_while_replicas_cannot_undo() {
+    let mut setup = Setup::real(true);
+    setup.limits.workspace.reply_bytes_max = 100_000;
+    setup.run(async |client| {
+        client.fake.version.set(Version::FOUR);
+        for key in 0..200 {
+            client.run(&format!("SET {key} {}", "x".repeat(2000))).await;
+        }
+        client.exec((0..200).map(|key| request(&format!("GETDEL {key}")))).await;
+        assert_eq!(client.run("EXISTS 199").await, Frame::Integer(1));
+    });
+}
+
+#[test]
+fn limit_on_the_replies_of_one_key_refuses_no_other_key() {
+    Setup::real(true).run(async |client| {
+        client.run("SETRANGE large 9000000 x").await;
+        let writes = (0..200).map(|key| request(&format!("SET {key} 1")));
+        let reply = client.exec(["GET large"; 3].map(request).into_iter().chain(writes)).await;
+        let Frame::Array(replies) = reply else { panic!("{reply:?}") };
+        assert!(replies[0].is_error() && replies[3..].iter().all(|reply| *reply == Frame::OK));
+    });
+}
+
+#[test]
+fn script_after_a_command_on_all_keys_is_rehearsed_too() {
+    Setup::real(true).run(async |client| {
+        for on_all_keys in ["DBSIZE", "FLUSHDB"] {
+            let block = [request("SET a 1"), request(on_all_keys), eval("redis.call('SET', 'c', 1)", "1 b")];
+            assert!(is_error(&client.exec(block).await, "EXECABORT"));
+            assert_eq!(client.run("EXISTS a c").await, Frame::Integer(0));
+        }
+    });
 }
 
 #[test]
 fn refused_script_publishes_nothing_although_its_block_does() {
     let mut setup = Setup::real(true);
     // There is room for the reply of either script, but not of both.
-    setup.limits.workspace.reply_bytes_max = 3000;
+    setup.limits.workspace.reply_bytes_max = 3500;
     setup.run(async |client| {
         let source =
             "redis.call('INCR', KEYS[1]) redis.call('PUBLISH', 'news', KEYS[1]) return ('x'):rep(2000)";

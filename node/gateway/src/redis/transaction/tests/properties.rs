@@ -11,7 +11,7 @@ use bytes::Bytes;
 use fastrand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 
-const SEEDS: u64 = 240;
+const SEEDS: u64 = 300;
 const PROGRAMS_PER_SEED: usize = 8;
 /// With values of this scale, programs also meet the fixed limits of collections and their commands.
 const LARGE_SCALE: usize = 20_000;
@@ -96,7 +96,7 @@ fn low_limits(is_linearizable: bool, scale: usize, random: &mut Rng) -> Setup {
         published_bytes_max: 64 + value_bytes,
         ..real.scripts
     };
-    let value_bytes_max = 12 + random.usize(1..8) * value_bytes;
+    let value_bytes_max = 12 + value_bytes * if random.bool() { 1 } else { random.usize(2..8) };
     Setup { value_bytes_max, unpaged_bytes: 2 * value_bytes, limits, scripts, ..real }
 }
 
