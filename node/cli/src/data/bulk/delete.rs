@@ -2,6 +2,7 @@
 //!
 //! Invariant: the delete depends on the read that found the key old, so a write between the two survives.
 
+use super::context_clock;
 use super::target::Target;
 use crate::data::siblings::KeyModel;
 use crate::failure::{Failure, FailureKind};
@@ -16,6 +17,8 @@ enum Verdict {
     Gone,
     Newer,
     Changed,
+    /// The time of the latest change is unknown, so the key was kept.
+    Undated,
 }
 
 /// Deletes the key. Fails with [`FailureKind::Conflict`] only if it was written at or after `time_ms`, by the
@@ -27,6 +30,12 @@ pub(super) async fn if_older(target: &Target, key: &Key, time_ms: u64) -> Result
             Ok(Verdict::Gone) => return Ok(()),
             Ok(Verdict::Newer) => {
                 return Err(Failure::new(FailureKind::Conflict, "it was written after the command began"));
+            }
+            Ok(Verdict::Undated) => {
+                return Err(Failure::usage(
+                    "the time of the key's last write cannot be read, so it was not deleted; use the \
+                     cluster's release of `anser`",
+                ));
             }
             Ok(Verdict::Changed) => {}
             Err(error) => match Failure::from(error) {
@@ -51,7 +60,11 @@ async fn attempt(
         }
     } else {
         let entry = keyspace.entry(key).await?;
-        if entry.versions.iter().any(|version| version.written_at_ms >= time_ms) {
+        if entry.versions.is_empty() {
+            return Ok(Verdict::Gone);
+        }
+        let Some(newest) = context_clock::newest(&entry.context) else { return Ok(Verdict::Undated) };
+        if newest.ms() >= time_ms {
             return Ok(Verdict::Newer);
         }
         // A context spares concurrent writes on every replica. Counters and collections have none.

@@ -6,6 +6,7 @@
 //! Invariants: the queue and the requests in flight are bounded in bytes; the jobs of one key run one at a
 //! time, in the source's order; and SIGINT or SIGTERM ends a run promptly, with every finished job recorded.
 
+mod context_clock;
 mod delete;
 mod in_flight;
 mod job;
