@@ -57,10 +57,10 @@ pub(super) struct ExtraKeys {
 
 impl ExtraKeys {
     /// Starts a task that scans the keyspace, and a thread that asks the source.
-    pub fn start(database: Database, target: Arc<Target>, level: Level, treatment: Treatment) -> ExtraKeys {
+    pub fn start(database: Database, target: Arc<Target>, treatment: Treatment) -> ExtraKeys {
         let bar = progress::bar("looking for extra keys", None, false);
         let (batch_sender, batches) = mpsc::channel(1);
-        let scan = target.keyspace.scan().keys_only().level(level);
+        let scan = target.keyspace.scan().keys_only();
         let scanner = tokio::spawn(send_batches(scan, batch_sender, bar.clone()));
         let (sender, keys) = queue::new();
         std::thread::spawn(move || {
@@ -110,6 +110,13 @@ impl Source for ExtraKeys {
         }
         Ok(())
     }
+}
+
+/// The level of the reads and writes that delete keys, given those of the copy. It is at least a quorum of
+/// all replicas, since a stale read would make a new key look old.
+pub(super) fn delete_level(levels: &[Level]) -> Level {
+    let above_quorum = [Level::All, Level::EachQuorum];
+    above_quorum.into_iter().find(|level| levels.contains(level)).unwrap_or(Level::Quorum)
 }
 
 async fn send_batches(mut scan: Scan, sender: mpsc::Sender<Next<Vec<Key>>>, bar: ProgressBar) {
@@ -167,4 +174,19 @@ fn send_lacking(
 /// An empty source is more often a wrong address or an accident than an intention.
 fn empty_source() -> Failure {
     Failure::usage("the source is empty; check its address and database number")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deletes_need_at_least_a_quorum() {
+        for level in [Level::Count(1), Level::LocalOne, Level::LocalQuorum, Level::Quorum] {
+            assert_eq!(delete_level(&[level, level]), Level::Quorum);
+            assert_eq!(delete_level(&[level, Level::EachQuorum]), Level::EachQuorum);
+            assert_eq!(delete_level(&[Level::All, level]), Level::All);
+        }
+        assert_eq!(delete_level(&[Level::EachQuorum, Level::All]), Level::All);
+    }
 }

@@ -24,7 +24,7 @@ mod unusable;
 mod url;
 
 use crate::data::bulk::{Model, Target, Writer};
-use crate::data::preflight::require_keyspace;
+use crate::data::preflight::{definitions, no_keyspace, require_keyspace};
 use crate::data::siblings::KeyModel;
 use crate::failure::{Failure, FailureKind};
 use crate::{ClientArgs, output};
@@ -95,9 +95,9 @@ impl RedisLoad<'_> {
         Ok(Server { url, tls, timeout: self.timeout })
     }
 
-    async fn target(&self, client: &Client) -> Result<Arc<Target>, Failure> {
+    async fn target(&self, client: &Client, level: Option<Level>) -> Result<Arc<Target>, Failure> {
         require_keyspace(client, self.keyspace).await?;
-        let keyspace = client.keyspace(self.keyspace.as_str()).with_level(self.level);
+        let keyspace = client.keyspace(self.keyspace.as_str()).with_level(level);
         Ok(Arc::new(Target {
             keyspace: keyspace.with_timeout(self.timeout).with_ttl(self.ttl),
             name: self.keyspace.clone(),
@@ -107,15 +107,27 @@ impl RedisLoad<'_> {
         }))
     }
 
+    /// The target whose level applies to the search for extra keys, and to their deletion.
+    async fn target_of_extra_keys(&self, client: &Client) -> Result<Arc<Target>, Failure> {
+        if self.verify {
+            return self.target(client, Some(self.level.unwrap_or(Level::Quorum))).await;
+        }
+        let definition = definitions(client).await?.into_iter().find(|known| known.name == *self.keyspace);
+        let keyspace = definition.ok_or_else(|| no_keyspace(self.keyspace))?.keyspace();
+        let levels = [keyspace.read, keyspace.write].map(|default| self.level.unwrap_or(default));
+        self.target(client, Some(mirror::delete_level(&levels))).await
+    }
+
     async fn copy(&self, client: &Client, server: Server, started: Instant) -> Result<(), Failure> {
         let started_at_ms = client.cluster_time_ms().saturating_sub(started.elapsed().as_millis() as u64);
-        let target = self.target(client).await?;
+        let target = self.target(client, self.level).await?;
+        let extra_target = self.target_of_extra_keys(client).await?;
         let mut writer = Writer::new(self.concurrency)?;
         let (mut counts, database) = self.copy_keys(&mut writer, server, &target).await?;
         let mut extra = Extra::default();
         let mut compared = Ok(());
         if let Some(treatment) = self.treatment(&counts, started_at_ms) {
-            let mut keys = ExtraKeys::start(database, target, self.level.unwrap_or(Level::Quorum), treatment);
+            let mut keys = ExtraKeys::start(database, extra_target, treatment);
             compared = writer.run(&mut keys).await;
             extra = keys.finish();
         }
