@@ -107,8 +107,8 @@ impl RedisLoad<'_> {
         }))
     }
 
-    /// The target whose level applies to the search for extra keys, and to their deletion.
-    async fn target_of_extra_keys(&self, client: &Client) -> Result<Arc<Target>, Failure> {
+    /// The target with the level at which `--mirror` looks for extra keys, and deletes them.
+    async fn mirror_target(&self, client: &Client) -> Result<Arc<Target>, Failure> {
         if self.verify {
             return self.target(client, Some(self.level.unwrap_or(Level::Quorum))).await;
         }
@@ -121,7 +121,10 @@ impl RedisLoad<'_> {
     async fn copy(&self, client: &Client, server: Server, started: Instant) -> Result<(), Failure> {
         let started_at_ms = client.cluster_time_ms().saturating_sub(started.elapsed().as_millis() as u64);
         let target = self.target(client, self.level).await?;
-        let extra_target = self.target_of_extra_keys(client).await?;
+        let extra_target = match self.mirror {
+            true => self.mirror_target(client).await?,
+            false => Arc::clone(&target),
+        };
         let mut writer = Writer::new(self.concurrency)?;
         let (mut counts, database) = self.copy_keys(&mut writer, server, &target).await?;
         let mut extra = Extra::default();
