@@ -3,7 +3,7 @@
 use super::row::{Content, Row};
 use super::target::{JobError, Target};
 use super::window::Window;
-use super::{delete, verify};
+use super::{delete, verify, window_write};
 use crate::data::saved::Piece;
 use anser_client::Key;
 use std::sync::Arc;
@@ -76,7 +76,9 @@ impl Action {
     pub(super) async fn run(self, target: &Target, key: &Key) -> Result<(), JobError> {
         match self {
             Action::Store(content) => target.store(key, &content).await,
-            Action::StoreWindow(window) => target.store_window(key, &window).await,
+            Action::StoreWindow(window) => {
+                window_write::store(&window, |piece| async move { target.store(key, &piece).await }).await
+            }
             Action::DeleteIfOlder { time_ms } => Ok(delete::if_older(target, key, time_ms).await?),
             Action::Verify { content, expiry_tolerance_ms } => {
                 Ok(verify::check(&target.keyspace, key, content, expiry_tolerance_ms).await?)

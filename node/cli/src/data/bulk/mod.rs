@@ -15,6 +15,7 @@ mod row;
 mod target;
 mod verify;
 mod window;
+mod window_write;
 mod writer;
 
 pub(super) use job::{Job, Outcome};

@@ -1,7 +1,6 @@
 //! The keyspace that a bulk command writes to, and the writes that give a key its content.
 
 use super::row::Content;
-use super::window::{Order, Window};
 use crate::data::collections;
 use crate::data::preflight::{definitions, no_keyspace, require_current_release};
 use crate::data::siblings::{self, KeyModel};
@@ -116,25 +115,6 @@ impl Target {
                 }
             }
         }
-    }
-
-    /// Writes several pieces of a sorted set.
-    pub(super) async fn store_window(&self, key: &Key, window: &Window) -> Result<(), JobError> {
-        let Err(error) = self.store_pieces(key, window, Order::ByScore).await else { return Ok(()) };
-        // An earlier import may have ended within the window, and then has written whole pieces of it.
-        let may_be_begun = error.failure.kind == FailureKind::Conflict && window.place.offset > 0;
-        // The original pieces are smaller, and may fit the cluster's `max_value`.
-        if may_be_begun || error.exceeds_limit {
-            return self.store_pieces(key, window, Order::Original).await;
-        }
-        Err(error)
-    }
-
-    async fn store_pieces(&self, key: &Key, window: &Window, order: Order) -> Result<(), JobError> {
-        for piece in window.pieces(order) {
-            self.store(key, &piece).await?;
-        }
-        Ok(())
     }
 
     async fn store_versions(
