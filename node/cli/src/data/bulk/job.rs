@@ -37,6 +37,8 @@ pub(in crate::data) struct Outcome<T> {
     pub tag: T,
     pub key: Key,
     pub result: Result<(), JobError>,
+    /// Whether the result repeats that of an earlier piece of the key, and had no request of its own.
+    pub is_inherited: bool,
 }
 
 impl<T> Job<T> {

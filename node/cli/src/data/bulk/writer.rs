@@ -46,6 +46,8 @@ struct Reply<T> {
     tags: Vec<T>,
     /// Whether further pieces of the key follow.
     is_continued: bool,
+    /// Whether the result is the failure of an earlier piece.
+    is_inherited: bool,
     result: Result<(), JobError>,
 }
 
@@ -143,11 +145,12 @@ impl<S: Source> Run<'_, S> {
         let broken = self.broken.take_if(|(broken, _)| *broken == key);
         let earlier_error = broken.filter(|_| piece.is_some_and(|piece| piece.offset > 0));
         self.requests.start(key.clone(), bytes, async move {
+            let is_inherited = earlier_error.is_some();
             let result = match earlier_error {
                 Some((_, error)) => Err(error),
                 None => action.run(&target, &key).await,
             };
-            Reply { tags, is_continued, result }
+            Reply { tags, is_continued, is_inherited, result }
         });
         Ok(())
     }
@@ -164,11 +167,14 @@ impl<S: Source> Run<'_, S> {
 
     fn record(&mut self, finished: Option<Finished<Reply<S::Tag>>>) -> Result<(), Failure> {
         let Some(Finished { key, output, .. }) = finished else { return Ok(()) };
-        let Reply { tags, is_continued, result } = output;
+        let Reply { tags, is_continued, is_inherited, result } = output;
         if is_continued && let Err(error) = &result {
             self.broken = Some((key.clone(), error.clone()));
         }
-        let outcome = |tag| Outcome { tag, key: key.clone(), result: result.clone() };
-        tags.into_iter().try_for_each(|tag| self.source.record(outcome(tag)))
+        for (index, tag) in tags.into_iter().enumerate() {
+            let is_inherited = is_inherited || index > 0;
+            self.source.record(Outcome { tag, key: key.clone(), result: result.clone(), is_inherited })?;
+        }
+        Ok(())
     }
 }

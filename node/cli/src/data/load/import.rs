@@ -49,10 +49,17 @@ impl Source for Import {
         Ok(None)
     }
 
-    fn record(&mut self, Outcome { tag, key, result }: Outcome<StartedRow>) -> Result<(), Failure> {
+    fn record(&mut self, outcome: Outcome<StartedRow>) -> Result<(), Failure> {
+        let Outcome { tag, key, result, is_inherited } = outcome;
         let keeps_newest = self.target.model.get() == Some(KeyModel::LastWriteWins);
         self.tally.resolved += u64::from(result.is_ok() && tag.has_siblings && keeps_newest);
-        self.count(tag.position, result.map_err(|error| error.failure.at(output::key(&key))))
+        match result.map_err(|error| error.failure.at(output::key(&key))) {
+            Err(failure) if is_inherited => {
+                self.tally.failed_with_earlier_row(tag.position, failure);
+                Ok(())
+            }
+            result => self.count(tag.position, result),
+        }
     }
 }
 

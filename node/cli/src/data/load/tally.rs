@@ -58,9 +58,15 @@ impl Tally {
 
     /// Records a row that failed, or whose outcome is unknown.
     pub fn failed(&mut self, position: Position, failure: Failure) {
+        self.consecutive_failures += 1;
+        self.failed_with_earlier_row(position, failure);
+    }
+
+    /// Records a row that failed with an earlier piece of its collection. That says nothing new about the
+    /// cluster or the file, so it does not count towards the consecutive failures.
+    pub fn failed_with_earlier_row(&mut self, position: Position, failure: Failure) {
         self.unfinished.remove(&position);
         self.failed += 1;
-        self.consecutive_failures += 1;
         self.first_failed = Some(self.first_failed.map_or(position, |first| first.min(position)));
         match failure.kind {
             FailureKind::Usage => self.input_failure = true,
@@ -191,6 +197,18 @@ mod tests {
         tally.failed(Position::Line(2), failure(FailureKind::Unknown));
         tally.failed(Position::Line(3), failure(FailureKind::Usage));
         assert_eq!(tally.end().unwrap_err().kind, FailureKind::Unknown);
+    }
+
+    #[test]
+    fn later_pieces_of_a_failed_collection_do_not_abort() {
+        let mut tally = Tally::default();
+        tally.failed(Position::Line(1), failure(FailureKind::Conflict));
+        for line in 2..=2 * CONSECUTIVE_FAILURES_MAX {
+            tally.failed_with_earlier_row(Position::Line(line), failure(FailureKind::Conflict));
+        }
+        assert!(!tally.should_abort());
+        assert_eq!(tally.failed, 2 * CONSECUTIVE_FAILURES_MAX);
+        assert_eq!(tally.resume_from(false), Some(1));
     }
 
     #[test]

@@ -58,7 +58,7 @@ impl Source for BackupKeys<'_> {
     }
 
     /// A key that exceeds a limit is reported; any other failure ends the restore.
-    fn record(&mut self, Outcome { tag, key, result }: Outcome<StartedKey>) -> Result<(), Failure> {
+    fn record(&mut self, Outcome { tag, key, result, .. }: Outcome<StartedKey>) -> Result<(), Failure> {
         let StartedKey { target, is_continued, is_expired, left_out } = tag;
         let at = |failure: Failure| failure.at(format_args!("{}/{}", target.name, output::key(&key)));
         if is_continued {

@@ -73,7 +73,7 @@ impl Source for RedisKeys {
     }
 
     /// A collection in pieces counts with its last one, which fails if any has.
-    fn record(&mut self, Outcome { tag, key, result }: Outcome<Self::Tag>) -> Result<(), Failure> {
+    fn record(&mut self, Outcome { tag, key, result, .. }: Outcome<Self::Tag>) -> Result<(), Failure> {
         let mut result = result.map_err(|error| error.failure);
         if let Some(Piece { offset, is_last }) = tag {
             if !is_last {
