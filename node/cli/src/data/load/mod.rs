@@ -128,7 +128,8 @@ pub struct LoadArgs {
     /// Expire the values after this time, such as 30s, 12h or 7d, unless they have their own expiry time
     #[arg(long, value_name = "DURATION", value_parser = anser_node::duration::parse)]
     ttl: Option<Duration>,
-    /// Timeout per row, including retries
+    /// Timeout per request. A piece of a large collection gets up to 30 attempts with this timeout, and
+    /// another key from Redis up to 3
     #[arg(long, value_name = "DURATION", value_parser = parse::timeout, default_value = "10s")]
     timeout: Duration,
     #[command(flatten)]

@@ -85,7 +85,8 @@ pub struct RestoreArgs {
     /// Maximum number of keys in flight
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = clap::value_parser!(u16).range(1..=4096))]
     concurrency: u16,
-    /// Timeout per request, including retries
+    /// Timeout per request. A key gets up to 3 attempts with this timeout, and a piece of a large collection
+    /// up to 30
     #[arg(long, value_name = "DURATION", value_parser = parse::timeout, default_value = "30s")]
     timeout: Duration,
     #[command(flatten)]
