@@ -41,6 +41,8 @@ pub(crate) struct Host {
     pub(crate) taken: u64,
     /// Events that may still be handled before yielding.
     pub(crate) budget: u32,
+    /// The duration of the drains since the actor last yielded.
+    pub(crate) turn_time: Duration,
     pub(crate) nudged: bool,
     pub(crate) out: Outbox,
     /// The number of effects in `out` that belong to completed steps.
@@ -137,11 +139,16 @@ impl Host {
             Ok(machine) => {
                 self.machine = Some(machine);
                 self.shared.running.store(true, Relaxed);
-                self.budget = self.shared.config.yield_every.max(1);
+                self.begin_turn();
                 self.run_with(self.facts.all(), ctx);
             }
             Err(message) => self.crash(&message, ctx),
         }
+    }
+
+    fn begin_turn(&mut self) {
+        self.budget = self.shared.config.yield_every.max(1);
+        self.turn_time = Duration::ZERO;
     }
 
     /// Runs one drain.
@@ -160,13 +167,15 @@ impl Host {
             let is_membership = self.shared.config.role == Role::Membership;
             let now = if is_membership { self.shared.node.system_now() } else { self.shared.node.now() };
             self.shared.begin(now.tick);
-            let wake_at = self.run_steps(now, replay);
+            let wake_at = self.run_steps(now, begun, replay);
             self.phase = Cause::Effects;
             self.carry_out();
             (now.tick, wake_at)
         });
         self.shared.end();
-        self.meter.drained(begun.elapsed());
+        let took = begun.elapsed();
+        self.turn_time += took;
+        self.meter.drained(took);
         self.release();
         match result {
             Ok((now, wake_at)) => {
@@ -184,7 +193,7 @@ impl Host {
     fn yield_now(ctx: &mut Context<Self>) {
         let turn = tokio::task::yield_now();
         ctx.wait(wrap_future(turn).map(|(), host: &mut Host, ctx: &mut Context<Host>| {
-            host.budget = host.shared.config.yield_every.max(1);
+            host.begin_turn();
             host.run(ctx);
         }));
     }

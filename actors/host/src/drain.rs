@@ -11,16 +11,21 @@ use crate::supervision::Cause;
 use anser_machine::{DiskRequest, Effect, Event, Fact, Now};
 use anser_proto::{Envelope, Refusal, Tick};
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Interval between scans for requests that are past their deadline.
 const EXPIRE_EVERY_MS: u64 = 1000;
 /// Most block reads attempted inline after one event: enough for a lookup with Bloom filter false positives.
 /// They do not count against the budget, which would split the batch and its replies.
 pub(crate) const INLINE_FETCHES_MAX: usize = 4;
+/// An actor yields once its steps have taken this long. A step on a large value can take milliseconds, so the
+/// number of steps alone does not bound the wait of the thread's other tasks.
+const TURN_TIME_MAX: Duration = Duration::from_millis(5);
 
 impl Host {
     /// Runs steps up to the budget, with due timeouts before and after. Returns the next wake-up time.
-    pub(crate) fn run_steps(&mut self, now: Now, replay: Vec<Fact>) -> Option<Tick> {
+    pub(crate) fn run_steps(&mut self, now: Now, begun: Instant, replay: Vec<Fact>) -> Option<Tick> {
         self.phase = Cause::Panic;
         for fact in replay {
             self.step(now, Event::Fact(fact));
@@ -31,6 +36,9 @@ impl Host {
             let Some(event) = self.batch.next() else { break };
             self.taken += 1;
             self.take(now, event);
+            if self.turn_time + begun.elapsed() >= TURN_TIME_MAX {
+                self.budget = 0;
+            }
             // Only after the first step, so that the batch still shrinks if prefetching panics every time.
             if std::mem::take(&mut is_first) {
                 self.prefetch();

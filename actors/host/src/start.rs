@@ -16,6 +16,7 @@ use actix_rt::ArbiterHandle;
 use anser_machine::{Facts, Outbox};
 use anser_proto::Tick;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Starts an actor on `arbiter`, and builds its machine there. The metrics recorder must already be
 /// installed.
@@ -48,6 +49,7 @@ fn start(arbiter: &ArbiterHandle, shared: Shared, factory: Factory) -> Handle {
         batch: Batch::empty(),
         taken: 0,
         budget: shared.config.yield_every.max(1),
+        turn_time: Duration::ZERO,
         nudged: false,
         out: Outbox::new(),
         done: 0,

@@ -36,6 +36,17 @@ fn long_batch_is_split_by_the_budget() {
     });
 }
 
+/// Runs in real time. Each step outlasts a turn, however slow the machine is.
+#[test]
+fn slow_steps_yield_before_the_budget_is_spent() {
+    System::new().block_on(async {
+        let fixture = Fixture::new(config());
+        fixture.actor.deliver((0..8).map(|seq| ask(seq, "spin:6000")).collect());
+        fixture.sent(8).await;
+        assert_eq!(fixture.recorder.send_calls.load(SeqCst), 8);
+    });
+}
+
 #[test]
 fn batches_that_fit_the_budget_are_not_split() {
     in_virtual_time(async {
