@@ -27,7 +27,7 @@ pub struct HostConfig {
     pub requests_max: usize,
     /// Most bytes of such requests.
     pub request_bytes_max: usize,
-    /// Events after which the actor yields to the other tasks of its arbiter. It yields earlier if they are slow.
+    /// Events after which the actor yields to the other tasks of its arbiter. Slow steps yield sooner.
     pub yield_every: u32,
     /// Backoff and health limits for restarts.
     pub restart: RestartPolicy,

@@ -11,12 +11,12 @@ pub use password_file::{BadPasswordFile, PASSWORD_BYTES_MAX, PasswordFile, Passw
 pub(crate) use passwords::LoginError;
 
 use crate::config::Config;
+use crate::stalls::WatchedSocket;
 use crate::tls::{Certificates, ClientCertificate, Stream, Tls};
 use crate::watched_files::WatchedFiles;
 use passwords::{Account, Passwords};
 use std::io;
 use std::rc::Rc;
-use tokio::net::TcpStream;
 
 /// The name of a client that needs no login, or that sends a password without a name.
 pub const DEFAULT_NAME: &str = "default";
@@ -105,7 +105,7 @@ impl Authenticator {
     }
 
     /// Performs the TLS handshake, if there is one. Returns the caller, unless it must send a password.
-    pub(crate) async fn accept(&self, socket: TcpStream) -> io::Result<(Stream, Option<Caller>)> {
+    pub(crate) async fn accept(&self, socket: WatchedSocket) -> io::Result<(Stream, Option<Caller>)> {
         let Some(tls) = &self.tls else { return Ok((Stream::Plain(socket), self.anonymous.clone())) };
         // Boxed, since every connection's task would otherwise have room for a handshake.
         let (stream, certificate) = Box::pin(tls.accept(socket)).await?;

@@ -3,6 +3,7 @@
 //! | module | part |
 //! |---|---|
 //! | `connections`, `handover`, `config` | accepting connections; their limits and timeouts |
+//! | `stale_input` | the refusal of requests that waited through a stall |
 //! | `browsers`, `hosts` | the defence against foreign web pages |
 //! | `routes`, `openapi` | the routes and their description |
 //! | `call`, `query`, `buffers` | a request's login, parameters and memory |
@@ -28,6 +29,7 @@ mod pages;
 mod problem;
 mod query;
 mod routes;
+mod stale_input;
 mod watches;
 
 pub use config::ApiConfig;

@@ -6,6 +6,7 @@
 //! | [`store`] | their requests to the coordinator |
 //! | [`cause`] | why requests fail, with the status, code and class of each cause |
 //! | [`auth`], [`tls`] | identifying clients |
+//! | [`stalls`] | input that has waited while the process did not run |
 //! | [`config`], [`duration`] | settings |
 //! | [`refusals`], [`metrics`], [`process`] | reports for the operator |
 //!
@@ -24,6 +25,7 @@ pub mod metrics;
 pub mod process;
 pub mod redis;
 pub mod refusals;
+pub mod stalls;
 pub mod store;
 pub mod tls;
 mod watched_files;

@@ -44,10 +44,12 @@ pub enum CloseReason {
     Shutdown,
     /// It had subscriptions, and may have missed messages.
     Gap,
+    /// Its commands waited while the process did not run.
+    Stall,
 }
 
 impl CloseReason {
-    const ALL: [CloseReason; 7] = [
+    const ALL: [CloseReason; 8] = [
         CloseReason::Client,
         CloseReason::Protocol,
         CloseReason::Buffers,
@@ -55,6 +57,7 @@ impl CloseReason {
         CloseReason::Handshake,
         CloseReason::Shutdown,
         CloseReason::Gap,
+        CloseReason::Stall,
     ];
 
     fn name(self) -> &'static str {
@@ -66,6 +69,7 @@ impl CloseReason {
             CloseReason::Handshake => "handshake",
             CloseReason::Shutdown => "shutdown",
             CloseReason::Gap => "gap",
+            CloseReason::Stall => "stall",
         }
     }
 }

@@ -21,6 +21,7 @@ mod tests;
 mod transaction;
 mod walk;
 
+pub(crate) use access::Opened;
 pub use catalogue::{Keyspace, KeyspaceInfo};
 pub use error::StoreError;
 pub use mailbox::{Mailbox, Node};
@@ -33,6 +34,7 @@ use crate::auth::{Authenticator, Caller, Secrets};
 use crate::cause::Cause;
 use crate::config::{Conditional, Config, DATABASES};
 use crate::metrics::Metrics;
+use crate::stalls::Sockets;
 use anser_model::operation::{Command, Reply};
 use anser_model::ring::{Change, ChangeId, Permission, Properties};
 use anser_model::state::register::Request;
@@ -70,6 +72,7 @@ struct Shared {
     config: Config,
     metrics: Metrics,
     authenticator: Authenticator,
+    sockets: Rc<Sockets>,
     exchange: Rc<Exchange>,
     catalogue: RefCell<Catalogue>,
     identities: Identities,
@@ -108,6 +111,7 @@ impl Store {
         Store(Rc::new(Shared {
             metrics: Metrics::register(),
             authenticator: Authenticator::start(&config, secrets),
+            sockets: Sockets::start(node.stalls()),
             exchange: Exchange::start(node, mailbox),
             catalogue: RefCell::new(Catalogue::new(&config)),
             identities: Identities::new(writer),
@@ -134,6 +138,11 @@ impl Store {
     /// Whether replicas can undo a request that meets a limit.
     pub(crate) fn can_undo(&self) -> bool {
         self.0.exchange.node.cluster_version().supports(Capability::AllOrNothing)
+    }
+
+    /// The open sockets.
+    pub(crate) fn sockets(&self) -> &Rc<Sockets> {
+        &self.0.sockets
     }
 
     /// The gateway's metrics.

@@ -5,9 +5,10 @@
 
 mod stream;
 
-pub use stream::Stream;
+pub(crate) use stream::Stream;
 
 use crate::config::TlsFiles;
+use crate::stalls::WatchedSocket;
 use crate::watched_files::WatchedFiles;
 use anser_quic::{CertificateInfo, Kind};
 use rustls::pki_types::pem::PemObject;
@@ -19,7 +20,6 @@ use std::cell::{Cell, RefCell};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_rustls::LazyConfigAcceptor;
 
@@ -116,7 +116,10 @@ impl Tls {
     }
 
     /// Performs the handshake. Returns the client's certificate, if it presented one.
-    pub(crate) async fn accept(&self, socket: TcpStream) -> io::Result<(Stream, Option<ClientCertificate>)> {
+    pub(crate) async fn accept(
+        &self,
+        socket: WatchedSocket,
+    ) -> io::Result<(Stream, Option<ClientCertificate>)> {
         let handshake = async {
             let hello = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
             let wait = reserve_turn(&self.paced_until, Instant::now());

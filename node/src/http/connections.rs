@@ -5,8 +5,10 @@
 //! health probes.
 
 use anser_gateway::http::{Handover, is_for_api};
+use anser_gateway::stalls::{Accepted, ListenQueue};
 use axum::Router;
 use axum::serve::Listener;
+use futures_util::FutureExt;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
@@ -24,12 +26,23 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Largest request head.
 const BUFFER_BYTES_MAX: usize = 64 * 1024;
 
+/// The destination of the data API's connections.
+pub(crate) struct SharedApi {
+    pub(crate) handovers: mpsc::Sender<Handover>,
+    pub(crate) queue: ListenQueue,
+}
+
 /// Serves until the task is aborted. The connections of the data API go to `api`, if it shares the address.
-pub(super) async fn accept(listener: &mut TcpListener, router: Router, api: Option<mpsc::Sender<Handover>>) {
+pub(super) async fn accept(listener: &mut TcpListener, router: Router, mut api: Option<SharedApi>) {
     let mut open: VecDeque<JoinHandle<()>> = VecDeque::new();
     loop {
-        // axum's `accept` pauses and retries after errors.
-        let (stream, _) = Listener::accept(listener).await;
+        let connection = match &mut api {
+            Some(api) => {
+                route(api.queue.accept(listener).await, router.clone(), api.handovers.clone()).left_future()
+            }
+            // axum's `accept` pauses and retries after errors.
+            None => serve(Listener::accept(listener).await.0, router.clone()).right_future(),
+        };
         if api.is_some() && open.len() >= CONNECTIONS_MAX {
             // A burst of the API's connections must be handed over before it counts against this limit.
             tokio::task::yield_now().await;
@@ -42,23 +55,24 @@ pub(super) async fn accept(listener: &mut TcpListener, router: Router, api: Opti
             // The descriptor is released only once the task has been dropped.
             let _cancelled = oldest.await;
         }
-        open.push_back(tokio::spawn(serve(stream, router.clone(), api.clone())));
+        open.push_back(tokio::spawn(connection));
     }
 }
 
-async fn serve(stream: TcpStream, router: Router, api: Option<mpsc::Sender<Handover>>) {
-    if let Some(api) = api {
-        let Ok(Ok(is_for_api)) = tokio::time::timeout(REQUEST_TIMEOUT, is_for_api(&stream)).await else {
-            return;
-        };
-        if is_for_api {
-            if let Ok(socket) = stream.into_std() {
-                // It fails only while the node stops.
-                let _sent = api.send(Handover { socket, console: router }).await;
-            }
-            return;
-        }
+/// Hands a connection over if its first request is for the data API, and otherwise serves it.
+async fn route(accepted: Accepted, router: Router, api: mpsc::Sender<Handover>) {
+    let Accepted { socket, address, newer_than } = accepted;
+    let Ok(Ok(is_for_api)) = tokio::time::timeout(REQUEST_TIMEOUT, is_for_api(&socket)).await else { return };
+    if !is_for_api {
+        return serve(socket, router).await;
     }
+    if let Ok(socket) = socket.into_std() {
+        // It fails only while the node stops.
+        let _sent = api.send(Handover { socket, address, newer_than, console: router }).await;
+    }
+}
+
+async fn serve(stream: TcpStream, router: Router) {
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(REQUEST_TIMEOUT)

@@ -7,9 +7,10 @@ mod connections;
 mod console;
 mod probe;
 
+pub(crate) use connections::SharedApi;
 pub use probe::{get, get_within, status_of};
 
-use anser_gateway::http::{AllowedHosts, Handover};
+use anser_gateway::http::AllowedHosts;
 use anyhow::Context;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
@@ -21,7 +22,6 @@ use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
-use tokio::sync::mpsc;
 
 const NO_DATA_API: &str = "this is the console's port; the data API has the address in `[listen] api`\n";
 
@@ -106,7 +106,7 @@ pub(crate) async fn serve(
     hosts: AllowedHosts,
     view: Arc<dyn View>,
     metrics: PrometheusHandle,
-    api: Option<mpsc::Sender<Handover>>,
+    api: Option<SharedApi>,
 ) {
     let router = Router::new()
         .route("/metrics", on_get(metrics_page))

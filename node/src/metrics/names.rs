@@ -98,6 +98,7 @@ const COUNTERS: &[(&str, &str)] = &[
     ("anser_pubsub_dropped_total", "Published messages that were dropped before every member had them"),
     ("anser_pubsub_gaps_total", "Gaps in the messages from other members; each disconnects the subscribers"),
     ("anser_collection_warnings_total", "Writes that left a collection above three quarters of its limit"),
+    ("anser_stalls_total", "Times that the process did not run for over 2 s"),
     ("anser_redis_connections_closed_total", "Closed Redis connections, by reason"),
     ("anser_redis_connections_rejected_total", "Redis connections rejected at the connection limit"),
     ("anser_redis_logins_total", "Password logins at the Redis gateway, by outcome"),

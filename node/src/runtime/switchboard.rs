@@ -16,6 +16,7 @@ use super::actors::clock::Clock;
 use super::actors::registry::ActorRegistry;
 use crate::disk::{DiskHandle, FeedbackSink};
 use crate::metrics::Meter;
+use anser_gateway::stalls::StallDetector;
 use anser_gateway::store::Mailbox;
 use anser_host::EffectSink;
 use anser_machine::{Count, DiskClient, DiskRequest, Fact, Feedback, Now};
@@ -33,10 +34,15 @@ use std::ptr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+/// After a stall, the coordinator takes no write from the network for this long. Those that waited in the
+/// socket, and the retransmissions of those that found it full, arrive meanwhile.
+const REFUSAL_AFTER_STALL_MS: u64 = 1000;
+
 /// The router shared by all threads of a node.
 pub(crate) struct Switchboard {
     me: NodeId,
     clock: Clock,
+    stalls: Arc<StallDetector>,
     disk: OnceLock<DiskHandle>,
     actors: OnceLock<ActorRegistry>,
     peers: PeerTracker,
@@ -49,10 +55,16 @@ pub(crate) struct Switchboard {
 impl Switchboard {
     /// Creates an unconnected switchboard. Calls that need the disk or the actors block until those are set
     /// during startup.
-    pub(crate) fn new(me: NodeId, clock: Clock, gateway: Option<Arc<Mailbox>>) -> Switchboard {
+    pub(crate) fn new(
+        me: NodeId,
+        clock: Clock,
+        stalls: Arc<StallDetector>,
+        gateway: Option<Arc<Mailbox>>,
+    ) -> Switchboard {
         Switchboard {
             me,
             clock,
+            stalls,
             disk: OnceLock::new(),
             actors: OnceLock::new(),
             peers: PeerTracker::default(),
@@ -64,6 +76,10 @@ impl Switchboard {
 
     pub(crate) fn clock(&self) -> &Clock {
         &self.clock
+    }
+
+    pub(crate) fn stalls(&self) -> &Arc<StallDetector> {
+        &self.stalls
     }
 
     pub(crate) fn meter(&self) -> &Meter {
@@ -163,6 +179,17 @@ impl Switchboard {
         if !refused.is_empty() {
             self.send(refused);
         }
+    }
+}
+
+/// Whether a message is a client's write, or one that another coordinator has forwarded.
+fn starts_a_write(body: &Body) -> bool {
+    match body {
+        Body::Client(ClientRequest::Put(_)) | Body::ForwardPut(_) => true,
+        Body::Client(ClientRequest::Execute(execute)) | Body::ForwardExecute(execute) => {
+            !execute.request.is_read()
+        }
+        _ => false,
     }
 }
 
@@ -270,7 +297,7 @@ impl InboundSink for Switchboard {
         authorizer::count_denial(reason);
     }
 
-    fn deliver(&self, _from: Source, mut batch: Vec<Envelope>) {
+    fn deliver(&self, from: Source, mut batch: Vec<Envelope>) {
         if self.fenced().is_some() {
             // A duplicate may hold a stale copy of the original's data. It only identifies itself, so that
             // `join` can name it.
@@ -278,6 +305,10 @@ impl InboundSink for Switchboard {
                 envelope.body.is_request() && envelope.body != Body::Admin(AdminRequest::DescribeNode)
             };
             self.refuse(batch.extract_if(.., is_refused).collect());
+        }
+        // The gateway finds its own stale input.
+        if from != Source::Session(LOCAL_SESSION) && self.stalls.has_ended_within_ms(REFUSAL_AFTER_STALL_MS) {
+            self.refuse(batch.extract_if(.., |envelope| starts_a_write(&envelope.body)).collect());
         }
         batch.iter_mut().for_each(|envelope| self.answer_from_meter(envelope));
         // Use `send`, because the network's own refusals may be addressed to a client session.

@@ -4,6 +4,7 @@
 //! request is charged as its bytes arrive, so a declared length reserves nothing.
 
 use super::problem::Problem;
+use super::stale_input::{self, StaleBody};
 use crate::cause::Cause;
 use axum::body::{Body, HttpBody};
 use axum::http::{HeaderValue, header};
@@ -63,8 +64,10 @@ impl Buffers {
         let mut content = Vec::new();
         let mut chunks = body.into_data_stream();
         while let Some(chunk) = timeout_at(deadline, chunks.next()).await.map_err(too_slow)? {
-            let chunk =
-                chunk.map_err(|_| Problem::invalid("the value is incomplete; nothing was changed"))?;
+            let chunk = chunk.map_err(|error| match error.into_inner().is::<StaleBody>() {
+                true => stale_input::refusal(),
+                false => Problem::invalid("the value is incomplete; nothing was changed"),
+            })?;
             let bytes = content.len() + chunk.len();
             if bytes > limit {
                 return Err(Problem::too_large(limit as u64));

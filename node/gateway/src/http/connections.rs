@@ -9,14 +9,13 @@ use super::config::ApiConfig;
 use super::handover::{API_PATH_PREFIX, Handover};
 use super::meter::{Meter, Slot};
 use super::problem::{MEDIA_TYPE, Problem};
-use super::{browsers, routes, watches};
-use crate::store::Store;
+use super::{browsers, routes, stale_input, watches};
+use crate::stalls::{Accepted, InputWatch, ListenQueue};
+use crate::store::{Opened, Store};
 use anser_quic::LogLimiter;
 use axum::Router;
-use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
-use axum::serve::Listener;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
@@ -83,17 +82,16 @@ impl Server {
     async fn accept(&mut self, source: Source) -> io::Result<()> {
         match source {
             Source::Listener(listener) => {
-                let mut listener = TcpListener::from_std(listener)?;
+                let listener = TcpListener::from_std(listener)?;
+                let mut queue = ListenQueue::new(self.api.store.sockets().detector().clone());
                 loop {
-                    // axum's `accept` pauses and retries after errors.
-                    let (socket, _) = Listener::accept(&mut listener).await;
-                    self.admit(socket, None);
+                    self.admit(queue.accept(&listener).await, None);
                 }
             }
             Source::Console(mut handovers) => {
-                while let Some(Handover { socket, console }) = handovers.recv().await {
+                while let Some(Handover { socket, address, newer_than, console }) = handovers.recv().await {
                     if let Ok(socket) = TcpStream::from_std(socket) {
-                        self.admit(socket, Some(Routes::new(console)));
+                        self.admit(Accepted { socket, address, newer_than }, Some(Routes::new(console)));
                     }
                 }
                 Ok(())
@@ -101,7 +99,7 @@ impl Server {
         }
     }
 
-    fn admit(&mut self, socket: TcpStream, console: Option<Routes>) {
+    fn admit(&mut self, accepted: Accepted, console: Option<Routes>) {
         while self.connections.try_join_next().is_some() {}
         let limit = self.api.config.connections_max;
         let Some(slot) = self.api.meter.connections.take(limit) else {
@@ -116,13 +114,13 @@ impl Server {
             }
             if self.api.store.config().tls.is_none() {
                 // A new socket has room for the response. If it has failed, nobody needs the response.
-                let _ = SockRef::from(&socket).send(too_many_connections().as_bytes());
+                let _ = SockRef::from(&accepted.socket).send(too_many_connections().as_bytes());
             }
             return;
         };
         let connection =
             Connection { api: Rc::clone(&self.api), routes: self.routes.clone(), console, _slot: slot };
-        self.connections.spawn_local(connection.run(socket));
+        self.connections.spawn_local(connection.run(accepted));
     }
 }
 
@@ -148,18 +146,21 @@ struct Connection {
 
 impl Connection {
     /// Failures are not logged: anyone who reaches the port could fill the log.
-    async fn run(self, socket: TcpStream) {
+    async fn run(self, accepted: Accepted) {
         let stopping = &self.api.stopping;
         // If this fails, so does the first read.
-        let _ = socket.set_nodelay(true);
-        let handshake = timeout(HANDSHAKE_TIMEOUT, self.api.store.accept(socket));
-        let Some(Ok(Ok((stream, caller)))) = stopping.run_until_cancelled(handshake).await else { return };
+        let _ = accepted.socket.set_nodelay(true);
+        let handshake = timeout(HANDSHAKE_TIMEOUT, self.api.store.accept(accepted));
+        let Some(Ok(Ok(Opened { stream, input, caller }))) = stopping.run_until_cancelled(handshake).await
+        else {
+            return;
+        };
         let session = Session { api: Rc::clone(&self.api), caller };
         let mut stream = TimeoutWriter::new(stream);
         stream.set_timeout(Some(WRITE_TIMEOUT));
         let mut stream = pin!(stream);
         {
-            let service = service_fn(|request| self.respond(&session, request));
+            let service = service_fn(|request| self.respond(&session, &input, request));
             let mut connection = pin!(
                 http1::Builder::new()
                     .timer(TokioTimer::new())
@@ -182,15 +183,22 @@ impl Connection {
             .await;
     }
 
-    async fn respond(&self, session: &Session, request: Request<Incoming>) -> Result<Response, Infallible> {
-        let mut request = request.map(Body::new);
+    async fn respond(
+        &self,
+        session: &Session,
+        input: &InputWatch,
+        request: Request<Incoming>,
+    ) -> Result<Response, Infallible> {
+        let mut request = request.map(|body| stale_input::guard(body, input));
         if let Some(console) =
             self.console.as_ref().filter(|_| !request.uri().path().starts_with(API_PATH_PREFIX))
         {
             return console.call(request).await;
         }
         let is_from_event_source = watches::is_from_event_source(&request);
-        let mut response = match browsers::check(&self.api.config.hosts, &request) {
+        let mut response = match stale_input::check(input)
+            .and_then(|()| browsers::check(&self.api.config.hosts, &request))
+        {
             Ok(()) => {
                 routes::attach(session, &mut request);
                 self.routes.call(request).await?
@@ -200,6 +208,7 @@ impl Connection {
         if is_from_event_source {
             response = watches::invite_reconnection(response);
         }
+        stale_input::close_if_stale(input, &mut response);
         browsers::protect(response.headers_mut());
         self.api.meter.count_response(response.status());
         Ok(response)

@@ -1,8 +1,10 @@
 //! Separates the data API's connections from the console's, where a development cluster serves both on one
 //! address. They have separate limits, so watches cannot lock out health probes, nor probes end watches.
 
+use anser_proto::Tick;
 use axum::Router;
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::net::TcpStream;
 
@@ -19,6 +21,10 @@ const PEEK_INTERVAL: Duration = Duration::from_millis(10);
 pub struct Handover {
     /// The accepted connection.
     pub socket: std::net::TcpStream,
+    /// The client's address.
+    pub address: SocketAddr,
+    /// See [`Accepted::newer_than`](crate::stalls::Accepted::newer_than).
+    pub newer_than: Tick,
     /// The routes for its later requests to the console.
     pub console: Router,
 }

@@ -22,6 +22,7 @@ use crate::redis::outcome::UNREAD_BYTES_MAX;
 use crate::redis::retry_codes::Neighbours;
 use crate::redis::session::Session;
 use crate::redis::session::pubsub;
+use crate::stalls::InputWatch;
 use anser_resp::Frame;
 use dispatch::{Dispatched, Dispatcher};
 use pipeline::Pipeline;
@@ -67,6 +68,7 @@ enum Turn {
 pub(crate) struct Connection<S> {
     session: Rc<Session>,
     socket: Socket<S>,
+    input_watch: InputWatch,
     dispatcher: Dispatcher,
     pipeline: Pipeline,
     /// Set once no further command will be dispatched.
@@ -88,10 +90,11 @@ pub(crate) struct Connection<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
-    pub(crate) fn new(session: Session, stream: S) -> Connection<S> {
+    pub(crate) fn new(session: Session, stream: S, input_watch: InputWatch) -> Connection<S> {
         let session = Rc::new(session);
         Connection {
             socket: Socket::new(stream, session.store().metrics().totals()),
+            input_watch,
             dispatcher: Dispatcher::new(session.clone()),
             pipeline: Pipeline::new(session.clone()),
             session,
@@ -171,9 +174,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
     /// Advances every stage once. Returns whether another pass may advance further.
     fn pass(&mut self, cx: &mut Context<'_>, turn_bytes: &mut usize) -> bool {
+        let has_waited = self.has_stalled_commands();
         // An empty input is refilled even behind a barrier, whose error depends on whether commands follow.
         let wants_input = self.needs_input || self.socket.input.is_empty() || self.dispatcher.is_blocking();
         let mut has_advanced = wants_input && self.closing.is_none() && self.socket.read(cx);
+        if has_waited || self.input_watch.is_stale() {
+            self.closing.get_or_insert(CloseReason::Stall);
+            self.pipeline.halt();
+        }
         if self.session.service.clients.is_stopping() {
             self.closing.get_or_insert(CloseReason::Shutdown);
         }
@@ -229,6 +237,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// Whether the client has sent anything after the commands in the pipeline.
     fn has_further_commands(&self) -> bool {
         self.dispatcher.has_command() || !self.socket.input.is_empty()
+    }
+
+    /// Whether commands that were read before a stall have not started. They never do, nor do any later ones.
+    fn has_stalled_commands(&self) -> bool {
+        (self.has_further_commands() || !self.pipeline.is_idle())
+            && self.input_watch.has_stalled_since_read()
+            && (self.has_further_commands() || self.pipeline.has_waiting_commands())
     }
 
     /// The protocol does not mark the end of a client's pipeline. It counts as ended once no further command
@@ -342,7 +357,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             return Some(self.overflow("too many commands wait behind its blocking pop"));
         }
         let reason = self.closing?;
-        if self.pipeline.replies.is_empty() && self.socket.is_flushed() {
+        if self.pipeline.has_finished() && self.socket.is_flushed() {
             return Some(Turn::Close(reason));
         }
         self.has_stalled_for(STALL_WHEN_CLOSING_MAX).then_some(Turn::Abort(reason))

@@ -7,22 +7,20 @@ use crate::metrics::CloseReason;
 use crate::redis::connection::{Connection, LOGIN_TIMEOUT};
 use crate::redis::session::clients::Client;
 use crate::redis::session::{Service, Session};
-use crate::store::Store;
+use crate::stalls::{Accepted, ListenQueue};
+use crate::store::{Opened, Store};
 use socket2::{SockRef, TcpKeepalive};
-use std::io;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{MissedTickBehavior, interval, timeout};
 
 /// Log filters name this target.
 const LOG_TARGET: &str = "anser_gateway::listener";
 /// The time for running commands to be answered at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(2500);
-/// The pause after a failed `accept`, which usually means that the process has no free file descriptor.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// The idle time after which TCP checks that the client's machine still exists.
 const KEEPALIVE: Duration = Duration::from_secs(60);
 /// The interval at which idle connections check that their login is still valid.
@@ -36,6 +34,7 @@ pub async fn serve(listener: std::net::TcpListener, store: Store, shutdown: impl
         Ok(listener) => listener,
         Err(error) => return tracing::error!(target: LOG_TARGET, "cannot serve Redis clients: {error}"),
     };
+    let mut queue = ListenQueue::new(store.sockets().detector().clone());
     let service = Rc::new(Service::new(store));
     let mut tasks = JoinSet::new();
     let mut shutdown = pin!(shutdown);
@@ -43,7 +42,7 @@ pub async fn serve(listener: std::net::TcpListener, store: Store, shutdown: impl
     login_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
+            accepted = queue.accept(&listener) => accepted,
             Some(_) = tasks.join_next() => continue,
             _ = login_checks.tick() => {
                 service.clients.wake_all();
@@ -52,31 +51,17 @@ pub async fn serve(listener: std::net::TcpListener, store: Store, shutdown: impl
             () = &mut shutdown => break,
         };
         let limit = service.store.config().connections_max;
-        match accepted {
-            Ok((socket, address)) if service.clients.count() < limit => {
-                tasks.spawn_local(run(Registration::new(&service, service.clients.add(address)), socket));
-            }
-            Ok((socket, _)) => {
-                service.store.metrics().connection_rejected();
-                if let Some(suppressed) = service.warnings.admit("limit") {
-                    tracing::warn!(
-                        target: LOG_TARGET,
-                        limit,
-                        suppressed,
-                        "rejected a Redis client: too many connections"
-                    );
-                }
-                // A new socket has room for the error. If it has failed, nobody needs the error.
-                let _ = SockRef::from(&socket).send(TOO_MANY_CLIENTS);
-            }
-            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
-            Err(error) => {
-                if let Some(suppressed) = service.warnings.admit("accept") {
-                    tracing::warn!(target: LOG_TARGET, suppressed, "cannot accept a Redis client: {error}");
-                }
-                sleep(ACCEPT_PAUSE).await;
-            }
+        if service.clients.count() < limit {
+            let client = service.clients.add(accepted.address);
+            tasks.spawn_local(run(Registration::new(&service, client), accepted));
+            continue;
         }
+        service.store.metrics().connection_rejected();
+        if let Some(suppressed) = service.warnings.admit("limit") {
+            tracing::warn!(target: LOG_TARGET, limit, suppressed, "rejected a Redis client: too many connections");
+        }
+        // A new socket has room for the error. If it has failed, nobody needs the error.
+        let _ = SockRef::from(&accepted.socket).send(TOO_MANY_CLIENTS);
     }
     drop(listener);
     service.clients.stop();
@@ -86,15 +71,15 @@ pub async fn serve(listener: std::net::TcpListener, store: Store, shutdown: impl
     }
 }
 
-async fn run(mut registration: Registration, socket: TcpStream) {
+async fn run(mut registration: Registration, accepted: Accepted) {
     let service = registration.service.clone();
     let client = registration.client.clone();
     // If these fail, so does the first read.
-    let _ = socket.set_nodelay(true);
-    let _ = SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE));
-    registration.reason = match timeout(LOGIN_TIMEOUT, service.store.accept(socket)).await {
-        Ok(Ok((stream, caller))) => {
-            Connection::new(Session::new(service, client, caller), stream).run().await
+    let _ = accepted.socket.set_nodelay(true);
+    let _ = SockRef::from(&accepted.socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE));
+    registration.reason = match timeout(LOGIN_TIMEOUT, service.store.accept(accepted)).await {
+        Ok(Ok(Opened { stream, input, caller })) => {
+            Connection::new(Session::new(service, client, caller), stream, input).run().await
         }
         Ok(Err(_)) | Err(_) => CloseReason::Handshake,
     };

@@ -6,26 +6,36 @@
 use super::{Store, StoreError};
 use crate::auth::{Caller, LoginError};
 use crate::cause::Cause;
+use crate::stalls::{Accepted, InputWatch};
 use crate::tls::Stream;
 use anser_model::KeyspaceName;
 use anser_model::ring::Permission;
 use anser_proto::access::Denial;
 use anser_resp::Frame;
 use std::io;
-use tokio::net::TcpStream;
+
+/// A connection after its handshake.
+pub(crate) struct Opened {
+    pub stream: Stream,
+    pub input: InputWatch,
+    /// The caller of requests without a password: from a certificate, or anonymous on loopback.
+    pub caller: Option<Caller>,
+}
 
 impl Store {
     /// Performs the TLS handshake, if the listener has TLS. Returns the caller, unless it must send `AUTH`.
-    pub async fn accept(&self, socket: TcpStream) -> io::Result<(Stream, Option<Caller>)> {
-        let address = socket.peer_addr()?;
-        self.0.authenticator.accept(socket).await.inspect_err(|error| {
+    pub(crate) async fn accept(&self, accepted: Accepted) -> io::Result<Opened> {
+        let address = accepted.address;
+        let (socket, input) = self.0.sockets.watch(accepted);
+        let (stream, caller) = self.0.authenticator.accept(socket).await.inspect_err(|error| {
             // Health checks connect and close without sending anything.
             if error.kind() != io::ErrorKind::UnexpectedEof
                 && let Some(suppressed) = self.0.warnings.admit(("handshake", String::new()))
             {
                 tracing::warn!(%address, suppressed, "a gateway client's TLS handshake failed: {error}");
             }
-        })
+        })?;
+        Ok(Opened { stream, input, caller })
     }
 
     /// Verifies the arguments of `AUTH`, on another thread. A connection must not run two at a time.

@@ -3,6 +3,7 @@
 use super::{Mailbox, Node, Store};
 use crate::auth::{Caller, Secrets};
 use crate::config::{Conditional, Config};
+use crate::stalls::StallDetector;
 use anser_model::operation::Reply;
 use anser_model::ring::{ClusterSpec, DcName, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
 use anser_model::{ClusterId, DirectoryId, Hlc, Member, NodeId, RingVersion};
@@ -14,6 +15,7 @@ use bytes::Bytes;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -32,7 +34,13 @@ pub(crate) struct Fake {
     pub delay: Cell<Duration>,
     pub is_serving: Cell<bool>,
     pub version: Cell<Version>,
+    /// Whether replies wait for [`Fake::release`].
+    pub is_holding: Cell<bool>,
+    held: RefCell<Vec<Envelope>>,
     started: Instant,
+    /// The clock of the stall detector, which advances only in stalls.
+    stalled_us: Arc<AtomicU64>,
+    stalls: Arc<StallDetector>,
     coordinator: RefCell<Coordinator>,
     pub mailbox: Arc<Mailbox>,
 }
@@ -44,7 +52,21 @@ impl Fake {
         self.is_serving.set(true);
     }
 
+    /// Lets time pass in which the process does not run.
+    pub fn stall(&self, time: Duration) {
+        self.stalled_us.fetch_add(time.as_micros() as u64, Relaxed);
+    }
+
+    /// Sends the held replies, and holds no more.
+    pub fn release(&self) {
+        self.is_holding.set(false);
+        self.mailbox.push(self.held.take());
+    }
+
     fn reply(&self, reply: Envelope) {
+        if self.is_holding.get() {
+            return self.held.borrow_mut().push(reply);
+        }
         let delay = self.delay.get();
         if delay.is_zero() {
             return self.mailbox.push([reply]);
@@ -93,6 +115,10 @@ impl Node for Rc<Fake> {
 
     fn wall_ms(&self) -> u64 {
         WALL_MS
+    }
+
+    fn stalls(&self) -> Arc<StallDetector> {
+        self.stalls.clone()
     }
 }
 
@@ -156,12 +182,17 @@ pub(crate) fn run_with(
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
     tokio::task::LocalSet::new().block_on(&runtime, async {
+        let stalled_us = Arc::<AtomicU64>::default();
         let fake = Rc::new(Fake {
+            stalled_us: stalled_us.clone(),
+            stalls: Arc::new(StallDetector::new(move || Tick(stalled_us.load(Relaxed)))),
             batches: RefCell::default(),
             published: RefCell::default(),
             delay: Cell::default(),
             is_serving: Cell::new(false),
             version: Cell::new(Version::NEWEST),
+            is_holding: Cell::new(false),
+            held: RefCell::default(),
             started: Instant::now(),
             coordinator: RefCell::new(Box::new(coordinator)),
             mailbox: Arc::default(),

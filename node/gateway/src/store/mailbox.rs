@@ -1,6 +1,7 @@
 //! The boundary between the gateway and its node: requests leave through [`Node`], and replies and ring
 //! records arrive in the [`Mailbox`].
 
+use crate::stalls::StallDetector;
 use anser_model::ring::Record;
 use anser_proto::{Address, Envelope, Tick, Version};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,6 +22,8 @@ pub trait Node {
     fn tick(&self) -> Tick;
     /// The wall clock, corrected for skew, as Unix time in milliseconds.
     fn wall_ms(&self) -> u64;
+    /// The stalls of the process.
+    fn stalls(&self) -> Arc<StallDetector>;
 }
 
 /// The node's input to the gateway. Any thread may write to it.

@@ -136,8 +136,21 @@ impl Store {
             return Ok(admitted);
         }
         let _waiting = Waiting::count(&self.0.metrics.requests_waiting);
-        let admitted = Box::pin(timeout_at(start_by, self.0.admission.acquire_many(permits)));
-        admitted.await.ok().and_then(Result::ok).ok_or(StoreError::WaitedTooLong)
+        let admitted = Box::pin(self.wait_to_start(start_by, self.0.admission.acquire_many(permits)));
+        admitted.await?.map_err(|_closed| StoreError::WaitedTooLong)
+    }
+
+    /// Waits for something that a request needs before it has any effect. Fails at `start_by`, and if the
+    /// process stalls meanwhile.
+    pub(crate) async fn wait_to_start<T>(
+        &self,
+        start_by: Instant,
+        wait: impl Future<Output = T>,
+    ) -> Result<T, StoreError> {
+        let stalls = self.0.sockets.detector();
+        let last_stall = stalls.last_end();
+        let result = timeout_at(start_by, wait).await;
+        result.ok().filter(|_| stalls.last_end() == last_stall).ok_or(StoreError::WaitedTooLong)
     }
 
     /// Sends one attempt. Fails, without effect, if it is not authorized or its keyspace is gone.

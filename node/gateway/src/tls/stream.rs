@@ -1,18 +1,18 @@
 //! An accepted connection, with or without TLS.
 
+use crate::stalls::WatchedSocket;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
 /// The byte stream of a client. Writes to a TLS stream must be flushed.
-pub enum Stream {
+pub(crate) enum Stream {
     /// Plain TCP.
-    Plain(TcpStream),
+    Plain(WatchedSocket),
     /// TLS, after its handshake.
-    Tls(Box<TlsStream<TcpStream>>),
+    Tls(Box<TlsStream<WatchedSocket>>),
 }
 
 impl AsyncRead for Stream {

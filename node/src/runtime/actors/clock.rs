@@ -1,5 +1,6 @@
 //! The node's clocks, the only source of time for its machines.
 
+use anser_gateway::stalls::StallDetector;
 use anser_machine::{ClockCorrection, Now};
 use anser_proto::Tick;
 use rustix::time::{ClockId, clock_gettime};
@@ -43,6 +44,12 @@ impl Clock {
     pub(crate) fn correct(&self, correction: ClockCorrection) {
         self.correction.offset_ms.store(correction.offset_ms, Ordering::Relaxed);
         self.correction.base_ms.store(correction.base_ms.unwrap_or(NO_BASE), Ordering::Relaxed);
+    }
+
+    /// Starts a thread that notices stalls on this clock.
+    pub(crate) fn watch_for_stalls(&self) -> std::io::Result<Arc<StallDetector>> {
+        let clock = self.clone();
+        StallDetector::start(move || clock.tick())
     }
 
     /// Monotonic microseconds.

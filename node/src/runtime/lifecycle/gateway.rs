@@ -7,12 +7,13 @@
 
 use super::spawn::random_u64;
 use crate::config::{ApiConfig, Config};
-use crate::http::View;
+use crate::http::{SharedApi, View};
 use crate::runtime::actors::threads::run_on;
 use crate::runtime::status::view::NodeView;
 use crate::runtime::switchboard::Switchboard;
 use anser_gateway::auth::Secrets;
 use anser_gateway::http::{self as api, Handover};
+use anser_gateway::stalls::{ListenQueue, StallDetector};
 use anser_gateway::store::{self, Mailbox, Store};
 use anser_host::runtime::Arbiter;
 use anser_proto::{Address, Envelope, Refusal, Role, Tick, Version};
@@ -61,7 +62,7 @@ pub(super) struct Loading {
     api: Option<(ApiPort, ApiConfig)>,
     start_api: oneshot::Sender<(api::Source, ApiConfig)>,
     /// For the console's listener, if the API shares its address.
-    pub(super) handovers: Option<mpsc::Sender<Handover>>,
+    pub(super) shared_api: Option<SharedApi>,
 }
 
 /// A serving gateway.
@@ -117,6 +118,8 @@ impl Bound {
         if let Some(address) = config.redis_address {
             tracing::info!(%address, tls, login, "Redis gateway started");
         }
+        let queue = ListenQueue::new(switchboard.stalls().clone());
+        let shared_api = handovers.map(|handovers| SharedApi { handovers, queue });
         let view = Arc::new(OnceLock::new());
         let session = Session { switchboard, view: view.clone(), mailbox: mailbox.clone() };
         let (start_api, api_started) = oneshot::channel::<(api::Source, ApiConfig)>();
@@ -142,7 +145,7 @@ impl Bound {
             Gateway { stopping, tasks }
         };
         let gateway = run_on(network, start).await?;
-        Ok(Loading { gateway, view, api, start_api, handovers })
+        Ok(Loading { gateway, view, api, start_api, shared_api })
     }
 }
 
@@ -209,6 +212,10 @@ impl store::Node for Session {
 
     fn wall_ms(&self) -> u64 {
         self.switchboard.clock().wall_ms()
+    }
+
+    fn stalls(&self) -> Arc<StallDetector> {
+        self.switchboard.stalls().clone()
     }
 }
 

@@ -60,7 +60,7 @@ impl Node {
             page,
             switchboard,
             network_thread,
-            gateway,
+            mut gateway,
             probes,
             directory,
         } = opened;
@@ -95,12 +95,12 @@ impl Node {
             quarantined: disk::quarantined_directories(&config.data_dir),
             overview: ClusterOverview::default(),
         });
-        let handovers = gateway.as_ref().and_then(|gateway| gateway.handovers.clone());
+        let shared_api = gateway.as_mut().and_then(|gateway| gateway.shared_api.take());
         let gateway = gateway.map(|gateway| gateway.serve(view.clone())).transpose()?;
         let listener = probes.stop().await?;
         let samples = tokio::spawn(metrics::run_upkeep(page.clone(), metrics::UPKEEP_INTERVAL));
         let pages =
-            tokio::spawn(http::serve(listener, config.http_hosts.clone(), view.clone(), page, handovers));
+            tokio::spawn(http::serve(listener, config.http_hosts.clone(), view.clone(), page, shared_api));
         tracing::info!(
             node = identity.name, id = %identity.node, directory = %member.folder, quic = %config.quic,
             http = %config.http, request_threads = config.request_threads.size(), "node started"

@@ -57,7 +57,9 @@ pub(super) async fn open(config: &Config, commit: &'static str) -> Result<Opened
     let page = metrics::install(commit)?;
     let gateway = Bound::open(config, &identity.cluster)?;
     let mailbox = gateway.as_ref().map(Bound::mailbox);
-    let switchboard = Arc::new(Switchboard::new(identity.node, Clock::new(), mailbox));
+    let clock = Clock::new();
+    let stalls = clock.watch_for_stalls().context("cannot start the heartbeat thread")?;
+    let switchboard = Arc::new(Switchboard::new(identity.node, clock, stalls, mailbox));
     let network_thread = Arbiters::start_network();
     let gateway = match gateway {
         Some(gateway) => Some(gateway.start(switchboard.clone(), &network_thread).await?),

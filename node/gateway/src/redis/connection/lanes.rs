@@ -31,6 +31,10 @@ impl<T> Lanes<T> {
         self.queues.is_empty()
     }
 
+    pub(super) fn has_waiting(&self) -> bool {
+        self.queues.values().any(|queue| !queue.is_empty())
+    }
+
     pub(super) fn has_ready(&self) -> bool {
         !self.ready.is_empty()
     }

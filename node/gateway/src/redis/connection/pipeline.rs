@@ -104,6 +104,8 @@ pub(super) struct Pipeline {
     window: Window,
     tasks: Tasks<Finished>,
     is_at_barrier: bool,
+    /// Whether no further request may start.
+    is_halted: bool,
     publications: Option<Publications>,
     /// The memory of the unfinished commands.
     command_bytes: usize,
@@ -118,6 +120,7 @@ impl Pipeline {
             window: Window::new(),
             tasks: Tasks::new(),
             is_at_barrier: false,
+            is_halted: false,
             publications: None,
             command_bytes: 0,
         }
@@ -126,6 +129,21 @@ impl Pipeline {
     /// Whether no command is waiting or running, so that a barrier may start.
     pub(super) fn is_idle(&self) -> bool {
         self.lanes.is_idle() && !self.is_at_barrier && !self.has_publications()
+    }
+
+    /// Whether a command has no request yet.
+    pub(super) fn has_waiting_commands(&self) -> bool {
+        self.lanes.has_waiting() || self.has_publications()
+    }
+
+    /// Lets the running requests finish, and never starts another.
+    pub(super) fn halt(&mut self) {
+        self.is_halted = true;
+    }
+
+    /// Whether no further reply will become due.
+    pub(super) fn has_finished(&self) -> bool {
+        self.replies.is_empty() || (self.is_halted && self.tasks.is_empty())
     }
 
     /// Whether another command may be added.
@@ -211,6 +229,9 @@ impl Pipeline {
     /// Starts a request for each key that has none, as far as the limits allow. Returns whether it started
     /// any.
     pub(super) fn start_requests(&mut self) -> bool {
+        if self.is_halted {
+            return false;
+        }
         if let Some(publications) = self.publications.take() {
             self.start_publications(publications);
             return true;

@@ -99,7 +99,7 @@ fn serve(is_logged_in: bool, input: &str, fault: Fault) -> Served {
         let client = service.clients.add(store.config().reported_address());
         let session = Session::new(service, client, is_logged_in.then(|| caller.clone()));
         let stream = tokio::io::join(input.as_bytes(), Writes(&mut served.writes));
-        served.reason = Some(Connection::new(session, stream).run().await);
+        served.reason = Some(Connection::new(session, stream, store.sockets().watch_nothing()).run().await);
         for request in fake.batches.borrow().iter().flatten() {
             let ClientRequest::Execute(execute) = request else { continue };
             served.requests.push(format!("{}{}", execute.key, execute.request.commands.len()));
@@ -222,7 +222,7 @@ fn connection_without_a_valid_login_closes_at_its_deadline() {
             fake.mailbox.set_record(fake::record().next(ChangeId(1), &change).unwrap().unwrap().into());
             for session in sessions {
                 let (_client_side, stream) = tokio::io::duplex(64);
-                let mut connection = Connection::new(session, stream);
+                let mut connection = Connection::new(session, stream, store.sockets().watch_nothing());
                 connection.login_deadline = Some(Instant::now() + Duration::from_millis(20));
                 assert_eq!(timeout(Duration::from_secs(5), connection.run()).await, Ok(CloseReason::Access));
             }

@@ -75,7 +75,9 @@ impl Setup {
                 let client = service.clients.add(store.config().reported_address());
                 let session = Session::new(Rc::new(service), client, Some(caller.clone()));
                 let (near, far) = tokio::io::duplex(1 << 20);
-                tokio::task::spawn_local(Connection::new(session, far).run());
+                tokio::task::spawn_local(
+                    Connection::new(session, far, store.sockets().watch_nothing()).run(),
+                );
                 test(&mut Client { stream: BufReader::new(near), fake }).await;
             },
         );

@@ -59,8 +59,11 @@ fn start(fault: Fault, test: impl AsyncFnOnce(&dyn Fn() -> Client, &Fake)) {
         let connect = || {
             let (near, far) = tokio::io::duplex(1 << 20);
             let client = service.clients.add(store.config().reported_address());
-            let connection =
-                Connection::new(Session::new(service.clone(), client, Some(caller.clone())), far);
+            let connection = Connection::new(
+                Session::new(service.clone(), client, Some(caller.clone())),
+                far,
+                store.sockets().watch_nothing(),
+            );
             let session = connection.session.clone();
             tokio::task::spawn_local(connection.run());
             Client { stream: BufReader::new(near), session }

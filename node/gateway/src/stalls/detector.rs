@@ -1,0 +1,99 @@
+//! Notices that the process has not run: it was stopped, swapped out, or its machine was suspended.
+//!
+//! A thread of its own records the time at short intervals, so a busy thread is no stall.
+//!
+//! Invariant: the first query after a stall reports it, even if that thread has not run yet.
+
+use anser_proto::Tick;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// The process has stalled if it has not run for longer than this.
+const STALL_US: u64 = 2_000_000;
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
+const STALLS: &str = "anser_stalls_total";
+
+/// Tracks the stalls of the process.
+pub struct StallDetector {
+    clock: Box<dyn Fn() -> Tick + Send + Sync>,
+    /// The last time at which the process is known to have run.
+    running_at: AtomicU64,
+    /// The end of the last stall; 0 before the first.
+    ended_at: AtomicU64,
+    ends: watch::Sender<()>,
+}
+
+impl StallDetector {
+    /// Starts a detector. Its clock must also count the time of a suspension.
+    pub fn start(clock: impl Fn() -> Tick + Send + Sync + 'static) -> io::Result<Arc<StallDetector>> {
+        let detector = Arc::new(StallDetector::new(clock));
+        let weak = Arc::downgrade(&detector);
+        std::thread::Builder::new().name("heartbeat".to_owned()).spawn(move || {
+            while let Some(detector) = weak.upgrade() {
+                detector.heartbeat();
+                std::thread::sleep(HEARTBEAT_INTERVAL);
+            }
+        })?;
+        Ok(detector)
+    }
+
+    pub(crate) fn new(clock: impl Fn() -> Tick + Send + Sync + 'static) -> StallDetector {
+        metrics::counter!(STALLS).increment(0);
+        StallDetector {
+            running_at: AtomicU64::new(clock().0),
+            clock: Box::new(clock),
+            ended_at: AtomicU64::new(0),
+            ends: watch::Sender::new(()),
+        }
+    }
+
+    /// The end of the last stall; tick 0 before the first.
+    pub fn last_end(&self) -> Tick {
+        self.last_end_at((self.clock)())
+    }
+
+    /// Whether a stall has ended within the last `ms` milliseconds.
+    pub fn has_ended_within_ms(&self, ms: u64) -> bool {
+        let now = (self.clock)();
+        let end = self.last_end_at(now);
+        end != Tick(0) && now < end.plus_ms(ms)
+    }
+
+    /// Changes at the end of each stall.
+    pub(super) fn subscribe(&self) -> watch::Receiver<()> {
+        self.ends.subscribe()
+    }
+
+    /// Records that the process is running.
+    pub(super) fn heartbeat(&self) {
+        let now = (self.clock)();
+        self.last_end_at(now);
+        self.running_at.fetch_max(now.0, SeqCst);
+    }
+
+    fn last_end_at(&self, now: Tick) -> Tick {
+        let running_at = Tick(self.running_at.load(SeqCst));
+        if now.since_us(running_at) > STALL_US {
+            self.record_stall(running_at, now);
+        }
+        Tick(self.ended_at.load(SeqCst))
+    }
+
+    #[cold]
+    fn record_stall(&self, start: Tick, end: Tick) {
+        self.ended_at.fetch_max(end.0, SeqCst);
+        // Several threads may notice the same stall.
+        if self.running_at.compare_exchange(start.0, end.0, SeqCst, SeqCst).is_ok() {
+            metrics::counter!(STALLS).increment(1);
+            let seconds = end.since_us(start) as f64 / 1e6;
+            tracing::warn!(
+                "the process did not run for {seconds:.1} s, so the client requests that waited are not \
+                 executed; check the machine for swapping, CPU limits and suspension"
+            );
+        }
+        self.ends.send_replace(());
+    }
+}

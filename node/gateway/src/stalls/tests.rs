@@ -1,0 +1,218 @@
+//! Tests of the stall rule, with real sockets and both protocols. A stall is a jump of the detector's clock.
+
+use super::StallDetector;
+use crate::http::{self, AllowedHosts, ApiConfig, Source};
+use crate::redis;
+use crate::store::Store;
+use crate::store::fake::{self, Fake};
+use anser_proto::Tick;
+use std::io::Write;
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+use tokio::io::AsyncReadExt;
+use tokio::task::spawn_local;
+use tokio_util::sync::CancellationToken;
+
+const STALL: Duration = Duration::from_millis(2001);
+const SET: &str = "SET a 1\r\n";
+const PUT_HEAD: &str = "PUT /v1/kv/default/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n";
+const GET: &str = "GET /v1/none HTTP/1.1\r\nHost: localhost\r\n\r\n";
+
+/// A client that sends without letting the gateway run.
+struct Client(TcpStream);
+
+impl Client {
+    fn connect(address: SocketAddr) -> Client {
+        let stream = TcpStream::connect(address).unwrap();
+        stream.set_nodelay(true).unwrap();
+        stream.set_nonblocking(true).unwrap();
+        Client(stream)
+    }
+
+    fn send(&mut self, input: &str) {
+        self.0.write_all(input.as_bytes()).unwrap();
+    }
+
+    /// The next output; empty once the gateway has closed the connection.
+    async fn receive(&mut self) -> String {
+        let mut stream = tokio::net::TcpStream::from_std(self.0.try_clone().unwrap()).unwrap();
+        let mut output = Vec::with_capacity(4096);
+        stream.read_buf(&mut output).await.unwrap();
+        String::from_utf8(output).unwrap()
+    }
+
+    async fn ask(&mut self, input: &str) -> String {
+        self.send(input);
+        self.receive().await
+    }
+
+    async fn expect_refusal(&mut self) {
+        let response = self.receive().await;
+        assert!(response.starts_with("HTTP/1.1 503") && response.contains("connection: close"), "{response}");
+    }
+}
+
+fn listen() -> (TcpListener, SocketAddr) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let address = listener.local_addr().unwrap();
+    (listener, address)
+}
+
+fn serve_redis(store: &Store) -> SocketAddr {
+    let (listener, address) = listen();
+    spawn_local(redis::serve(listener, store.clone(), std::future::pending()));
+    address
+}
+
+fn serve_http(store: &Store) -> SocketAddr {
+    let (listener, address) = listen();
+    let hosts = AllowedHosts::new(address, &address.to_string().parse().unwrap(), None);
+    let config = ApiConfig {
+        address,
+        shares_console: false,
+        connections_max: 10,
+        hosts,
+        idle_timeout: Duration::from_secs(60),
+    };
+    spawn_local(http::serve(Source::Listener(listener), config, store.clone(), CancellationToken::new()));
+    address
+}
+
+fn requests(fake: &Fake) -> usize {
+    fake.batches.borrow().iter().map(Vec::len).sum()
+}
+
+/// Runs a test in real time, since virtual time would skip ahead while the kernel delivers.
+fn run(test: impl AsyncFnOnce(&Store, &Fake)) {
+    fake::run(
+        |_| fake::done(),
+        async |store, _, fake| {
+            tokio::time::resume();
+            tokio::time::timeout(Duration::from_secs(60), test(store, fake)).await.unwrap();
+        },
+    );
+}
+
+async fn until(condition: impl Fn() -> bool) {
+    while !condition() {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}
+
+#[test]
+fn only_a_gap_between_heartbeats_is_a_stall() {
+    let now = Arc::new(AtomicU64::new(1));
+    let clock = now.clone();
+    let detector = StallDetector::new(move || Tick(clock.load(Relaxed)));
+    for _ in 0..5 {
+        now.fetch_add(2_000_000, Relaxed);
+        detector.heartbeat();
+    }
+    assert!(!detector.has_ended_within_ms(60_000));
+
+    now.fetch_add(2_000_001, Relaxed);
+    let end = Tick(now.load(Relaxed));
+    assert_eq!(detector.last_end(), end, "no heartbeat is needed to report it");
+    now.fetch_add(1_000_000, Relaxed);
+    assert_eq!(detector.last_end(), end);
+    assert_eq!([1000, 1001].map(|ms| detector.has_ended_within_ms(ms)), [false, true]);
+}
+
+#[test]
+fn redis_input_that_waited_closes_its_connection_and_idle_ones_stay_open() {
+    run(async |store, fake| {
+        let address = serve_redis(store);
+        let mut clients = [(); 3].map(|()| Client::connect(address));
+        for client in &mut clients {
+            assert_eq!(client.ask("PING\r\n").await, "+PONG\r\n");
+        }
+        let [first, second, idle] = &mut clients;
+        let mut queued = [(); 2].map(|()| Client::connect(address));
+        let mut waiting: Vec<&mut Client> = queued.iter_mut().chain([first, second]).collect();
+        waiting.iter_mut().for_each(|client| client.send(SET));
+        fake.stall(STALL);
+        for client in waiting {
+            assert_eq!(client.receive().await, "");
+        }
+        assert_eq!(requests(fake), 0);
+        assert_eq!(idle.ask(SET).await, "+OK\r\n");
+        assert_eq!(Client::connect(address).ask(SET).await, "+OK\r\n");
+    });
+}
+
+#[test]
+fn first_input_long_after_a_stall_is_fresh() {
+    run(async |store, fake| {
+        let address = serve_redis(store);
+        let mut idle = Client::connect(address);
+        assert_eq!(idle.ask("PING\r\n").await, "+PONG\r\n");
+        fake.stall(STALL);
+        store.sockets().detector().heartbeat();
+        // The woken tasks run before this timer.
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        assert_eq!(idle.ask(SET).await, "+OK\r\n");
+        assert_eq!(Client::connect(address).ask(SET).await, "+OK\r\n");
+    });
+}
+
+#[test]
+fn running_command_is_answered_and_those_behind_it_never_start() {
+    for waiting in ["", "SET a 2\r\n", "MULTI\r\nSET b 1\r\nEXEC\r\n"] {
+        run(async |store, fake| {
+            let mut client = Client::connect(serve_redis(store));
+            fake.is_holding.set(true);
+            client.send(SET);
+            until(|| requests(fake) == 1).await;
+            client.send(waiting);
+            let sent_bytes = (SET.len() + waiting.len()) as u64;
+            until(|| store.metrics().totals().input_bytes.get() == sent_bytes).await;
+            fake.stall(STALL);
+            fake.release();
+            assert_eq!(client.receive().await, "+OK\r\n");
+            let next = if waiting.is_empty() { client.ask("PING\r\n").await } else { client.receive().await };
+            assert_eq!(next, if waiting.is_empty() { "+PONG\r\n" } else { "" });
+            assert_eq!(requests(fake), 1, "{waiting:?}");
+        });
+    }
+}
+
+#[test]
+fn request_that_waited_for_admission_does_not_start() {
+    run(async |store, fake| {
+        let mut client = Client::connect(serve_redis(store));
+        fake.is_holding.set(true);
+        client.send("SET a 1\r\nSET b 1\r\nSET c 1\r\nSET d 1\r\nSET e 1\r\n");
+        until(|| requests(fake) == store.config().requests_max).await;
+        fake.stall(STALL);
+        fake.release();
+        while !client.receive().await.contains('-') {}
+        assert_eq!(requests(fake), store.config().requests_max);
+    });
+}
+
+#[test]
+fn http_request_that_waited_is_refused_and_idle_connections_stay_open() {
+    run(async |store, fake| {
+        let address = serve_http(store);
+        let mut clients = [(); 4].map(|()| Client::connect(address));
+        let [sending, open, bodiless, idle] = &mut clients;
+        sending.send(PUT_HEAD);
+        for client in [&mut *open, &mut *bodiless, &mut *idle] {
+            assert!(client.ask(GET).await.starts_with("HTTP/1.1 404"));
+        }
+        let mut queued = Client::connect(address);
+        sending.send("xy");
+        open.send(&format!("{PUT_HEAD}xy"));
+        queued.send(&format!("{PUT_HEAD}xy"));
+        bodiless.send("DELETE /v1/kv/default/a HTTP/1.1\r\nHost: localhost\r\n\r\n");
+        fake.stall(STALL);
+        for client in [sending, open, bodiless, &mut queued] {
+            client.expect_refusal().await;
+        }
+        assert_eq!(requests(fake), 0);
+        assert!(idle.ask(GET).await.starts_with("HTTP/1.1 404"));
+    });
+}
