@@ -9,6 +9,7 @@
 mod dispatch;
 mod group;
 mod lanes;
+mod output;
 mod pipeline;
 mod replies;
 mod socket;
@@ -21,6 +22,7 @@ use crate::metrics::CloseReason;
 use crate::redis::outcome::UNREAD_BYTES_MAX;
 use crate::redis::retry_codes::Neighbours;
 use crate::redis::session::Session;
+use crate::redis::session::clients::Usage;
 use crate::redis::session::pubsub;
 use crate::stalls::InputWatch;
 use anser_resp::Frame;
@@ -162,8 +164,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             CloseReason::Buffers => self.overflow(TOO_SLOW),
             reason => Turn::Abort(reason),
         })?;
-        for message in messages.iter().filter(|_| self.closing.is_none()) {
-            message.encode(self.session.protocol(), &mut self.socket.output);
+        for message in messages.into_iter().filter(|_| self.closing.is_none()) {
+            self.socket.output.push(message);
             self.is_output_due = true;
             if self.socket.output.len() > UNREAD_BYTES_MAX {
                 return Err(self.overflow(TOO_SLOW));
@@ -281,7 +283,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 self.session.store().metrics().error(error.code());
                 self.session.report_refusal(error);
             }
-            due.frame.encode(due.protocol, &mut self.socket.output);
+            due.frame.encode(due.protocol, &mut self.socket.output.replies);
             self.is_output_due |= due.ends_batch;
         }
         self.pipeline.replies.len() < unanswered
@@ -333,13 +335,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// Reports the connection's memory, and decides whether it ends.
     fn check_limits(&mut self) -> Option<Turn> {
         let Session { service, client, transaction_bytes, .. } = &*self.session;
-        let bytes = self.socket.bytes()
+        let own = self.socket.bytes()
             + self.dispatcher.bytes()
             + self.pipeline.bytes()
             + transaction_bytes.get()
-            + client.subscriber.borrow().bytes();
-        if bytes != client.bytes() {
-            service.clients.report(client, bytes);
+            + client.subscriber.borrow().own_bytes();
+        let shared = self.socket.output.message_bytes() + client.subscriber.borrow().message_bytes();
+        let usage = Usage { own, shared };
+        if usage != client.usage() {
+            service.clients.report(client, usage);
             service.store.metrics().buffer_bytes(service.clients.bytes());
         }
         let unread_bytes = self.socket.output.len();

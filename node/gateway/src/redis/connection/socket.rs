@@ -2,8 +2,9 @@
 //!
 //! Buffers grow with the traffic and are released when empty, so that idle connections use little memory.
 
+use super::output::{IDLE_BUFFER_BYTES_MAX, Output};
 use crate::metrics::Totals;
-use bytes::{Buf, BufMut, BytesMut};
+use bytes::{BufMut, BytesMut};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll};
@@ -14,8 +15,8 @@ use tokio::time::Instant;
 /// The size of a read. It doubles when a read fills it, and halves when a read uses little of it.
 const READ_BYTES_MIN: usize = 1 << 10;
 const READ_BYTES_MAX: usize = 64 << 10;
-/// An empty buffer is released if it has held more than this.
-const IDLE_BUFFER_BYTES_MAX: usize = 16 << 10;
+/// The most messages in one write.
+const WRITE_SLICES_MAX: usize = 256;
 /// How long a closing connection discards input. Closing with unread input resets the connection, which can
 /// destroy the last replies.
 const LINGER: Duration = Duration::from_secs(1);
@@ -24,13 +25,12 @@ pub(super) struct Socket<S> {
     stream: S,
     totals: Rc<Totals>,
     pub(super) input: BytesMut,
-    pub(super) output: BytesMut,
+    pub(super) output: Output,
     /// When input was last read.
     pub(super) arrival: Instant,
     read_bytes: usize,
-    /// The greatest length of each buffer since its release. `capacity` omits the consumed part.
+    /// The greatest length of the input since its release. `capacity` omits the consumed part.
     input_peak_bytes: usize,
-    output_peak_bytes: usize,
     is_drained: bool,
     has_ended: bool,
     is_broken: bool,
@@ -43,11 +43,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             stream,
             totals,
             input: BytesMut::new(),
-            output: BytesMut::new(),
+            output: Output::default(),
             arrival: Instant::now(),
             read_bytes: READ_BYTES_MIN,
             input_peak_bytes: 0,
-            output_peak_bytes: 0,
             is_drained: false,
             has_ended: false,
             is_broken: false,
@@ -70,9 +69,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         self.output.is_empty() && !self.is_unflushed
     }
 
-    /// The memory of both buffers.
+    /// The memory of both buffers, without shared messages.
     pub(super) fn bytes(&self) -> usize {
-        self.input_peak_bytes + self.output_peak_bytes.max(self.output.len())
+        self.input_peak_bytes + self.output.own_bytes()
     }
 
     /// Reads once. Returns whether input, or its end, has arrived.
@@ -108,9 +107,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// After an error, output is discarded, so that commands which have arrived still run, as in Redis.
     pub(super) fn write(&mut self, cx: &mut Context<'_>) -> bool {
         let before = self.output.len();
-        self.output_peak_bytes = self.output_peak_bytes.max(before);
         while !self.output.is_empty() && !self.is_broken {
-            match Pin::new(&mut self.stream).poll_write(cx, &self.output) {
+            let stream = Pin::new(&mut self.stream);
+            let polled = match self.output.slices(WRITE_SLICES_MAX) {
+                Some(slices) => stream.poll_write_vectored(cx, &slices),
+                None => stream.poll_write(cx, &self.output.replies),
+            };
+            match polled {
                 Poll::Pending => return self.output.len() < before,
                 Poll::Ready(Ok(0) | Err(_)) => self.is_broken = true,
                 Poll::Ready(Ok(bytes)) => {
@@ -122,10 +125,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         // TLS has a buffer of its own.
         self.is_unflushed = !self.is_broken && Pin::new(&mut self.stream).poll_flush(cx).is_pending();
         self.output.clear();
-        if self.output_peak_bytes > IDLE_BUFFER_BYTES_MAX {
-            self.output = BytesMut::new();
-            self.output_peak_bytes = 0;
-        }
         before > 0
     }
 

@@ -2,9 +2,13 @@
 //!
 //! Invariant: whenever the connections together report more than the budget, the largest ones are evicted
 //! until the rest fits. Not backpressure on all of them, since one client could then stall every other.
+//!
+//! A message counts once, however many subscribers have not read it. It adds to the size of each of them.
 
 use super::pubsub::PubSub;
+use super::pubsub::broadcast::{Broadcast, BroadcastBytes, REFERENCE_BYTES};
 use super::pubsub::subscriber::Subscriber;
+use crate::metrics::CloseReason;
 use anser_resp::Protocol;
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
@@ -21,9 +25,23 @@ pub(crate) struct Client {
     pub(crate) opened: Instant,
     pub(crate) details: RefCell<Details>,
     pub(crate) subscriber: RefCell<Subscriber>,
-    bytes: Cell<usize>,
+    usage: Cell<Usage>,
     is_evicted: Cell<bool>,
     waker: RefCell<Option<Waker>>,
+}
+
+/// The memory that a connection keeps in use, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Usage {
+    pub(crate) own: usize,
+    /// Its unread messages.
+    pub(crate) shared: usize,
+}
+
+impl Usage {
+    pub(crate) fn total(self) -> usize {
+        self.own + self.shared
+    }
 }
 
 /// The fields of `CLIENT LIST` that commands change.
@@ -39,8 +57,8 @@ pub(crate) struct Details {
 
 impl Client {
     /// The memory that the connection last reported.
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes.get()
+    pub(crate) fn usage(&self) -> Usage {
+        self.usage.get()
     }
 
     /// Whether the connection must close to free its memory.
@@ -73,15 +91,26 @@ impl Client {
 pub(crate) struct Clients {
     open: RefCell<BTreeMap<u64, Rc<Client>>>,
     last_id: Cell<u64>,
-    bytes: Cell<usize>,
+    /// The connections' own memory.
+    own_bytes: Cell<usize>,
+    broadcast_bytes: BroadcastBytes,
+    /// The most memory that the evicted connections can free by closing.
+    evicted_bytes: Cell<usize>,
     bytes_max: usize,
     is_stopping: Cell<bool>,
 }
 
 impl Clients {
     pub(crate) fn new(bytes_max: usize) -> Clients {
-        let (last_id, bytes, is_stopping) = Default::default();
-        Clients { open: RefCell::default(), last_id, bytes, bytes_max, is_stopping }
+        Clients {
+            open: RefCell::default(),
+            last_id: Cell::new(0),
+            own_bytes: Cell::new(0),
+            broadcast_bytes: BroadcastBytes::default(),
+            evicted_bytes: Cell::new(0),
+            bytes_max,
+            is_stopping: Cell::new(false),
+        }
     }
 
     pub(crate) fn add(&self, address: SocketAddr) -> Rc<Client> {
@@ -92,7 +121,7 @@ impl Clients {
             opened: Instant::now(),
             details: RefCell::default(),
             subscriber: RefCell::default(),
-            bytes: Cell::new(0),
+            usage: Cell::default(),
             is_evicted: Cell::new(false),
             waker: RefCell::new(None),
         });
@@ -100,9 +129,15 @@ impl Clients {
         client
     }
 
+    /// Forgets a connection that has dropped its buffers.
     pub(crate) fn remove(&self, client: &Client) {
-        self.set_bytes(client, 0);
+        if client.is_evicted() {
+            self.evicted_bytes.update(|bytes| bytes - client.usage().total());
+        }
+        self.set_usage(client, Usage::default());
         self.open.borrow_mut().remove(&client.id);
+        // Other subscribers may keep its messages in memory.
+        self.evict();
     }
 
     pub(crate) fn find(&self, id: u64) -> Option<Rc<Client>> {
@@ -120,7 +155,11 @@ impl Clients {
 
     /// The memory of all connections.
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes.get()
+        self.own_bytes.get() + self.broadcast_bytes.get()
+    }
+
+    pub(crate) fn broadcast_bytes(&self) -> &BroadcastBytes {
+        &self.broadcast_bytes
     }
 
     /// The open connections, oldest first.
@@ -129,22 +168,37 @@ impl Clients {
     }
 
     /// Records a connection's memory. This may evict any connection, including that one.
-    pub(crate) fn report(&self, client: &Client, bytes: usize) {
-        if client.is_evicted() {
-            return;
+    pub(crate) fn report(&self, client: &Client, usage: Usage) {
+        if !client.is_evicted() {
+            self.set_usage(client, usage);
+            self.evict();
         }
-        self.set_bytes(client, bytes);
-        while self.bytes.get() > self.bytes_max {
+    }
+
+    /// Queues a message for a subscriber. This may evict any connection too.
+    pub(crate) fn queue_message(&self, client: &Client, message: &Rc<Broadcast>) {
+        if client.subscriber.borrow_mut().push(message) {
+            let Usage { own, shared } = client.usage();
+            self.report(client, Usage { own: own + REFERENCE_BYTES, shared: shared + message.bytes().len() });
+        }
+        if client.is_evicted() {
+            client.subscriber.borrow_mut().end(CloseReason::Buffers);
+        }
+    }
+
+    fn evict(&self) {
+        while self.bytes() > self.bytes_max.saturating_add(self.evicted_bytes.get()) {
             let open = self.open.borrow();
-            let Some(largest) = open.values().max_by_key(|client| client.bytes()) else { return };
-            self.set_bytes(largest, 0);
+            let remaining = open.values().filter(|client| !client.is_evicted());
+            let Some(largest) = remaining.max_by_key(|client| client.usage().total()) else { return };
+            self.evicted_bytes.update(|bytes| bytes + largest.usage().total());
             largest.is_evicted.set(true);
             largest.wake();
         }
     }
 
-    fn set_bytes(&self, client: &Client, bytes: usize) {
-        self.bytes.update(|total| total - client.bytes.replace(bytes) + bytes);
+    fn set_usage(&self, client: &Client, usage: Usage) {
+        self.own_bytes.update(|total| total - client.usage.replace(usage).own + usage.own);
     }
 
     /// Asks every connection to answer its running commands and close.
@@ -165,22 +219,48 @@ impl Clients {
 
 #[cfg(test)]
 mod tests {
-    use super::Clients;
+    use super::{Broadcast, Clients, Usage};
+    use anser_resp::{Frame, Protocol};
+
+    fn own(bytes: usize) -> Usage {
+        Usage { own: bytes, shared: 0 }
+    }
 
     #[test]
     fn exceeding_the_budget_evicts_the_largest_connection_only() {
         let clients = Clients::new(100);
         let [large, medium, small] = [(); 3].map(|()| clients.add(([127, 0, 0, 1], 1).into()));
-        clients.report(&large, 60);
-        clients.report(&medium, 40);
+        clients.report(&large, own(60));
+        clients.report(&medium, own(40));
         assert!(!large.is_evicted());
-        clients.report(&small, 1);
+        clients.report(&small, own(1));
         assert_eq!([&large, &medium, &small].map(|client| client.is_evicted()), [true, false, false]);
 
-        clients.report(&large, 90);
-        assert_eq!(clients.bytes(), 41, "an evicted connection cannot evict another");
+        clients.report(&large, own(200));
+        assert!(!medium.is_evicted(), "an evicted connection cannot evict another");
         clients.remove(&large);
         clients.remove(&medium);
         assert_eq!((clients.count(), clients.bytes()), (1, 1));
+    }
+
+    #[test]
+    fn message_counts_once_and_evicts_only_the_subscribers_that_keep_it() {
+        let clients = Clients::new(10_000);
+        let [first, second, publisher] = [(); 3].map(|()| clients.add(([127, 0, 0, 1], 1).into()));
+        let frame = Frame::Bulk(vec![0; 8000].into());
+        let message = Broadcast::new(&frame, Protocol::Resp2, clients.broadcast_bytes());
+        for subscriber in [&first, &second] {
+            clients.report(subscriber, Usage { own: 0, shared: message.bytes().len() });
+        }
+        let evicted = || [&first, &second, &publisher].map(|client| client.is_evicted());
+        assert_eq!(evicted(), [false; 3]);
+
+        clients.report(&publisher, own(3000));
+        assert_eq!(evicted(), [false, true, false]);
+        clients.remove(&second);
+        assert_eq!(evicted(), [true, true, false]);
+        drop(message);
+        clients.remove(&first);
+        assert_eq!((clients.bytes(), publisher.is_evicted()), (3000, false));
     }
 }

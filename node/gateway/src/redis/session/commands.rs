@@ -159,7 +159,7 @@ impl Session {
                 client.address,
                 self.store().config().reported_address(),
                 client.opened.elapsed().as_secs(),
-                client.bytes(),
+                client.usage().total(),
                 number(*protocol),
             );
         }

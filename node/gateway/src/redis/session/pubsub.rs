@@ -4,6 +4,7 @@
 //! before any further message is delivered. Deliberately absent: the broadcast, which the coordinator
 //! performs.
 
+pub(crate) mod broadcast;
 pub(crate) mod commands;
 mod publishing;
 pub(super) mod subscriber;
@@ -16,7 +17,8 @@ use crate::redis::session::Service;
 use crate::redis::time_slice::TimeSlice;
 use crate::store::StoreError;
 use anser_proto::channel::{ChannelReply, ChannelRequest, Message, Position};
-use anser_resp::Publication;
+use anser_resp::{Protocol, Publication};
+use broadcast::Broadcast;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -56,13 +58,16 @@ impl PubSub {
         let Message { keyspace, channel, payload } = message;
         let publication = Publication { channel, payload };
         for (pattern, ids) in self.topics.read().matching(keyspace, &publication.channel) {
-            let frame = Rc::new(publication.frame(pattern));
+            let frame = publication.frame(pattern);
+            let mut resp2 = None;
+            let mut resp3 = None;
             for client in ids.iter().filter_map(|id| clients.find(*id)) {
-                let added = client.subscriber.borrow_mut().push(&frame);
-                clients.report(&client, client.bytes() + added);
-                if client.is_evicted() {
-                    client.subscriber.borrow_mut().end(CloseReason::Buffers);
-                }
+                // A connection takes its messages before its next command, which may change the protocol.
+                let protocol = client.details.borrow().protocol;
+                let encoded = if protocol == Protocol::Resp2 { &mut resp2 } else { &mut resp3 };
+                let message = encoded
+                    .get_or_insert_with(|| Broadcast::new(&frame, protocol, clients.broadcast_bytes()));
+                clients.queue_message(&client, message);
                 client.wake();
             }
         }

@@ -3,6 +3,7 @@
 //! Invariant: a subscription is in effect before its confirmation, and its connection gets messages only
 //! while it has a read grant.
 
+use super::broadcast::Broadcast;
 use super::open_inbox;
 use super::topics::Topic;
 use crate::cause::Cause;
@@ -88,7 +89,7 @@ fn unsubscribe(session: &Session, topics: Vec<Topic>) -> Vec<Frame> {
 }
 
 /// Removes a connection's queued messages, unless it must close.
-pub(crate) fn take_messages(session: &Session) -> Result<Vec<Rc<Frame>>, CloseReason> {
+pub(crate) fn take_messages(session: &Session) -> Result<Vec<Rc<Broadcast>>, CloseReason> {
     let mut subscriber = session.client.subscriber.borrow_mut();
     let caller = session.caller().map_err(|_| CloseReason::Access)?;
     if !subscriber.keyspaces().all(|keyspace| session.store().may_read(&caller, keyspace)) {

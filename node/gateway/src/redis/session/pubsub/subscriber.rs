@@ -1,10 +1,11 @@
 //! One connection's subscriptions, and the messages that its task has not taken yet.
 
+use super::broadcast::{Broadcast, REFERENCE_BYTES};
 use super::topics::Topic;
 use crate::metrics::CloseReason;
-use crate::redis::outcome::{UNREAD_BYTES_MAX, frame_bytes};
+use crate::redis::outcome::UNREAD_BYTES_MAX;
 use anser_model::KeyspaceId;
-use anser_resp::{Frame, TopicKind};
+use anser_resp::TopicKind;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
@@ -17,7 +18,7 @@ pub(crate) struct Subscriber {
     topics: BTreeMap<KeyspaceId, BTreeSet<Topic>>,
     patterns: usize,
     topic_bytes: usize,
-    messages: Vec<Rc<Frame>>,
+    messages: Vec<Rc<Broadcast>>,
     message_bytes: usize,
     /// Set once it has missed a message, so that its connection must close.
     ended: Option<CloseReason>,
@@ -37,9 +38,14 @@ impl Subscriber {
         self.topics.is_empty()
     }
 
-    /// The memory of the subscriptions, and of the messages once they are encoded.
-    pub fn bytes(&self) -> usize {
-        self.topic_bytes + self.message_bytes
+    /// The memory that it shares with no other connection.
+    pub fn own_bytes(&self) -> usize {
+        self.topic_bytes + self.messages.len() * REFERENCE_BYTES
+    }
+
+    /// The size of the queued messages.
+    pub fn message_bytes(&self) -> usize {
+        self.message_bytes
     }
 
     pub fn keyspaces(&self) -> impl Iterator<Item = KeyspaceId> {
@@ -69,18 +75,17 @@ impl Subscriber {
         }
     }
 
-    /// Queues a message, and returns the memory that this adds.
-    pub fn push(&mut self, frame: &Rc<Frame>) -> usize {
+    /// Queues a message, unless the connection must close. Returns whether it did.
+    pub fn push(&mut self, message: &Rc<Broadcast>) -> bool {
         if self.message_bytes > UNREAD_BYTES_MAX {
             self.end(CloseReason::Buffers);
         }
         if self.ended.is_some() {
-            return 0;
+            return false;
         }
-        let bytes = frame_bytes(frame);
-        self.messages.push(Rc::clone(frame));
-        self.message_bytes += bytes;
-        bytes
+        self.messages.push(Rc::clone(message));
+        self.message_bytes += message.bytes().len();
+        true
     }
 
     /// Drops the queued messages, and all later ones.
@@ -91,7 +96,7 @@ impl Subscriber {
     }
 
     /// Removes the queued messages, unless the connection must close.
-    pub fn take_messages(&mut self) -> Result<Vec<Rc<Frame>>, CloseReason> {
+    pub fn take_messages(&mut self) -> Result<Vec<Rc<Broadcast>>, CloseReason> {
         self.message_bytes = 0;
         self.ended.map_or_else(|| Ok(std::mem::take(&mut self.messages)), Err)
     }

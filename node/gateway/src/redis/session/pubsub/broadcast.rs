@@ -1,0 +1,47 @@
+//! A message that is encoded once, and shared by all its subscribers.
+//!
+//! Invariant: its memory counts once, until the last subscriber has written it or has closed.
+
+use anser_resp::{Frame, Protocol};
+use bytes::BytesMut;
+use std::cell::Cell;
+use std::rc::Rc;
+
+/// The memory of a broadcast, besides its content.
+const OVERHEAD_BYTES: usize = 96;
+/// The memory of a connection's reference to a broadcast.
+pub(crate) const REFERENCE_BYTES: usize = 32;
+
+/// The memory of all broadcasts. Clones share the total.
+#[derive(Clone, Default)]
+pub(crate) struct BroadcastBytes(Rc<Cell<usize>>);
+
+impl BroadcastBytes {
+    pub(crate) fn get(&self) -> usize {
+        self.0.get()
+    }
+}
+
+pub(crate) struct Broadcast {
+    encoded: Box<[u8]>,
+    total: BroadcastBytes,
+}
+
+impl Broadcast {
+    pub(crate) fn new(frame: &Frame, protocol: Protocol, total: &BroadcastBytes) -> Rc<Broadcast> {
+        let mut encoded = BytesMut::new();
+        frame.encode(protocol, &mut encoded);
+        total.0.update(|total| total + OVERHEAD_BYTES + encoded.len());
+        Rc::new(Broadcast { encoded: Vec::from(encoded).into(), total: total.clone() })
+    }
+
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.encoded
+    }
+}
+
+impl Drop for Broadcast {
+    fn drop(&mut self) {
+        self.total.0.update(|total| total - OVERHEAD_BYTES - self.encoded.len());
+    }
+}
