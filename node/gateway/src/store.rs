@@ -13,6 +13,7 @@ mod exchange;
 #[cfg(test)]
 pub(crate) mod fake;
 mod identities;
+mod large_reads;
 mod mailbox;
 mod request;
 mod scope;
@@ -47,6 +48,7 @@ use anser_quic::LogLimiter;
 use catalogue::Catalogue;
 use exchange::Exchange;
 use identities::Identities;
+use large_reads::{LargeReads, Read};
 use request::Delivery;
 use std::cell::{Cell, RefCell, RefMut};
 use std::rc::Rc;
@@ -78,6 +80,7 @@ struct Shared {
     identities: Identities,
     random: RefCell<fastrand::Rng>,
     admission: Semaphore,
+    large_reads: LargeReads,
     pages: Semaphore,
     /// Held while a keyspace is being created.
     creation: Mutex<()>,
@@ -117,6 +120,7 @@ impl Store {
             identities: Identities::new(writer),
             random: RefCell::new(fastrand::Rng::with_seed(writer as u64)),
             admission: Semaphore::new(config.requests_max),
+            large_reads: LargeReads::new(),
             pages: Semaphore::new(PAGES_MAX),
             creation: Mutex::new(()),
             serving_until: Cell::default(),
@@ -266,9 +270,25 @@ impl Store {
     ) -> Result<Executed, StoreError> {
         let is_write = !commands.iter().all(Command::is_read);
         let bytes = key.as_bytes().len() + commands.iter().map(Command::payload_bytes).sum::<usize>();
-        let start_by = Some(start_by);
-        let delivery = Delivery { caller, keyspace, is_write, bytes, start_by, is_put: false, timeout: None };
-        self.deliver(delivery, key, commands).await
+        let delivery = Delivery {
+            caller,
+            keyspace,
+            is_write,
+            bytes,
+            start_by: Some(start_by),
+            is_put: false,
+            timeout: None,
+        };
+        if !commands.iter().any(large_reads::may_list) {
+            return self.deliver(delivery, key, commands).await;
+        }
+        let reads: Vec<Command> =
+            commands.iter().filter(|command| large_reads::may_list(command)).cloned().collect();
+        let read = Read { keyspace: keyspace.id, key: &key, commands: &reads };
+        let _admitted = self.admit_read(read, start_by).await?;
+        let executed = Box::pin(self.deliver(delivery, key.clone(), commands)).await?;
+        self.0.large_reads.record(read, large_reads::listed_bytes(&executed.replies));
+        Ok(executed)
     }
 
     async fn deliver(

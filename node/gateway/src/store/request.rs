@@ -5,6 +5,7 @@
 //!
 //! Each attempt gets all the remaining time, since the coordinator itself fails over between replicas.
 
+use super::large_reads::Read;
 use super::{Keyspace, Store, StoreError};
 use crate::auth::Caller;
 use crate::cause::Cause;
@@ -138,6 +139,18 @@ impl Store {
         let _waiting = Waiting::count(&self.0.metrics.requests_waiting);
         let admitted = Box::pin(self.wait_to_start(start_by, self.0.admission.acquire_many(permits)));
         admitted.await?.map_err(|_closed| StoreError::WaitedTooLong)
+    }
+
+    /// Waits, in order of arrival, until the large reads in flight leave room for one more.
+    pub(super) async fn admit_read(
+        &self,
+        read: Read<'_>,
+        start_by: Instant,
+    ) -> Result<Option<SemaphorePermit<'_>>, StoreError> {
+        let large_reads = &self.0.large_reads;
+        let Some(cost) = large_reads.cost(read) else { return Ok(None) };
+        let _waiting = Waiting::count(&self.0.metrics.requests_waiting);
+        Ok(Box::pin(self.wait_to_start(start_by, large_reads.in_flight.acquire_many(cost))).await?.ok())
     }
 
     /// Waits for something that a request needs before it has any effect. Fails at `start_by`, and if the

@@ -2,6 +2,7 @@
 
 mod idempotency;
 
+use super::large_reads::{self, Read};
 use super::request::Delivery;
 use super::{Keyspace, Store, StoreError};
 use crate::auth::Caller;
@@ -81,8 +82,13 @@ impl Scope {
                 level: self.level,
             })
         };
+        let read = Read { keyspace: self.keyspace.id, key, commands: &[] };
+        let _admitted = self.store.admit_read(read, self.start_by()).await?;
         match self.store.run(self.read(), request).await? {
-            Outcome::Get(found) => Ok(found),
+            Outcome::Get(found) => {
+                self.store.0.large_reads.record(read, large_reads::rendered_bytes(&found));
+                Ok(found)
+            }
             _ => Err(StoreError::Refused(Cause::Internal, UNEXPECTED_REPLY.to_owned())),
         }
     }

@@ -3,14 +3,16 @@
 use super::fake::{self, Fake, WALL_MS, done, reply};
 use super::{Executed, Store, StoreError};
 use crate::auth::Caller;
-use anser_model::operation::{Command, StringCommand};
+use anser_model::operation::{Command, Reply, SetCommand, StringCommand};
 use anser_model::state::register::Request;
-use anser_model::{Hlc, Key, KeyspaceId};
+use anser_model::{Hlc, Key, KeyspaceId, RingVersion};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
+use anser_proto::register::ExecuteReply;
 use anser_proto::{Body, Refusal};
 use anser_resp::Frame;
 use futures_util::future::join_all;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::Instant;
 
 const READ: Command = Command::String(StringCommand::Get);
@@ -123,4 +125,36 @@ fn request_never_reaches_a_new_keyspace_of_the_same_name() {
             assert_eq!(store.keyspace(0).unwrap().id, KeyspaceId(2));
         },
     );
+}
+
+#[test]
+fn large_reads_run_few_at_a_time_and_other_reads_pass_them() {
+    const MEMBERS: Command = Command::Set(SetCommand::Members);
+    let coordinator = |request: &ClientRequest| {
+        let ClientRequest::Execute(execute) = request else { panic!("{request:?}") };
+        let replies = vec![match execute.request.commands[0] {
+            Command::Set(_) => Reply::Items(vec![vec![0; 1000].into(); 3000]),
+            _ => Reply::Bytes(vec![0; 3_000_000].into()),
+        }];
+        let ring_version = RingVersion(1);
+        reply(Outcome::Executed(ExecuteReply {
+            replies,
+            replicas: 3,
+            durable: 2,
+            fallbacks: 0,
+            ring_version,
+        }))
+    };
+    fake::run(coordinator, async |store, caller, fake| {
+        fake.delay.set(Duration::from_millis(800));
+        for command in [MEMBERS, READ] {
+            execute(store, caller, command).await.unwrap();
+        }
+        let started = Instant::now();
+        let finish_ms = async |command| {
+            execute(store, caller, command).await.map(|_| started.elapsed().as_millis() / 100 * 100)
+        };
+        let results = join_all([MEMBERS, MEMBERS, MEMBERS, MEMBERS, READ, READ].map(finish_ms)).await;
+        assert_eq!(results, [Ok(800), Ok(1600), Ok(2400), Err(StoreError::WaitedTooLong), Ok(800), Ok(800)]);
+    });
 }

@@ -1,0 +1,104 @@
+//! Admits the reads of large collections by their cost.
+//!
+//! A coordinator lists a collection in one step, and takes its requests in order. Many such reads at once
+//! would therefore delay every other client. The cost of a read is the size of its last reply, so a read
+//! passes freely until it has been answered once.
+//!
+//! Deliberately absent: strings, whose bytes are shared instead of copied element by element.
+
+use anser_model::operation::{Command, Reply, Value};
+use anser_model::{Key, KeyspaceId};
+use anser_proto::client::GetReply;
+use foldhash::HashMap;
+use std::cell::RefCell;
+use std::hash::{BuildHasher, Hash, Hasher};
+use tokio::sync::Semaphore;
+
+/// Smaller replies cost about as much as the rest of their request.
+const LARGE_BYTES_MIN: usize = 32 << 10;
+/// The expected size of the large replies in flight. A larger reply runs alone.
+const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
+/// The number of remembered reads. Beyond it, the cheapest is forgotten.
+const READS_MAX: usize = 1024;
+
+/// The reads of one request.
+#[derive(Clone, Copy)]
+pub(super) struct Read<'a> {
+    pub keyspace: KeyspaceId,
+    pub key: &'a Key,
+    /// Empty for a plain get.
+    pub commands: &'a [Command],
+}
+
+pub(super) struct LargeReads {
+    /// The size of the last reply, by the hash of its read. A collision only misjudges a cost.
+    costs: RefCell<HashMap<u64, u32>>,
+    /// One permit per byte.
+    pub(super) in_flight: Semaphore,
+}
+
+impl LargeReads {
+    pub(super) fn new() -> LargeReads {
+        LargeReads { costs: RefCell::default(), in_flight: Semaphore::new(IN_FLIGHT_BYTES_MAX) }
+    }
+
+    /// The permits that a read needs, if its last reply was large.
+    pub(super) fn cost(&self, read: Read<'_>) -> Option<u32> {
+        let costs = self.costs.borrow();
+        if costs.is_empty() {
+            return None;
+        }
+        costs.get(&read.hash(costs.hasher())).copied()
+    }
+
+    /// Records the bytes of collections in a reply.
+    pub(super) fn record(&self, read: Read<'_>, bytes: usize) {
+        let mut costs = self.costs.borrow_mut();
+        if bytes < LARGE_BYTES_MIN && costs.is_empty() {
+            return;
+        }
+        let hash = read.hash(costs.hasher());
+        costs.remove(&hash);
+        if bytes < LARGE_BYTES_MIN {
+            return;
+        }
+        if costs.len() >= READS_MAX
+            && let Some((&cheapest, _)) = costs.iter().min_by_key(|(_, cost)| **cost)
+        {
+            costs.remove(&cheapest);
+        }
+        costs.insert(hash, bytes.min(IN_FLIGHT_BYTES_MAX) as u32);
+    }
+}
+
+impl Read<'_> {
+    fn hash(self, hasher: &impl BuildHasher) -> u64 {
+        let mut state = hasher.build_hasher();
+        (self.keyspace.0, self.key.as_bytes()).hash(&mut state);
+        // A pipeline groups its commands by chance, so repetitions do not count.
+        for run in self.commands.chunk_by(|one, next| one == next) {
+            state.write(&postcard::to_allocvec(&run.first()).unwrap_or_default());
+        }
+        state.finish()
+    }
+}
+
+/// Whether a command reads elements of a collection.
+pub(super) fn may_list(command: &Command) -> bool {
+    !matches!(command, Command::String(_)) && command.is_read()
+}
+
+/// The bytes of the collections in some replies.
+pub(super) fn listed_bytes(replies: &[Reply]) -> usize {
+    let is_string = |reply: &Reply| match reply {
+        Reply::Value(Some(entry)) => matches!(entry.value, Value::Bytes(_)),
+        reply => matches!(reply, Reply::Bytes(_)),
+    };
+    replies.iter().filter(|reply| !is_string(reply)).map(Reply::payload_bytes).sum()
+}
+
+/// The bytes of a get's values that may be collections. It shows those as JSON, without their type.
+pub(super) fn rendered_bytes(found: &GetReply) -> usize {
+    let values = found.versions.iter().map(|version| &version.value);
+    values.filter(|value| matches!(value.first(), Some(b'[' | b'{'))).map(|value| value.len()).sum()
+}
