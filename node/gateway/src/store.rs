@@ -6,6 +6,7 @@
 //! Invariant: every error except [`StoreError::Unknown`] means that nothing changed.
 
 mod access;
+mod bulk_writes;
 mod catalogue;
 mod channels;
 mod error;
@@ -45,6 +46,7 @@ use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::register::ExecuteRequest;
 use anser_proto::{Body, Capability, Role, Tick};
 use anser_quic::LogLimiter;
+use bulk_writes::{BULK_TIMEOUT, BulkWrites};
 use catalogue::Catalogue;
 use exchange::Exchange;
 use identities::Identities;
@@ -81,6 +83,7 @@ struct Shared {
     random: RefCell<fastrand::Rng>,
     admission: Semaphore,
     large_reads: LargeReads,
+    bulk_writes: BulkWrites,
     pages: Semaphore,
     /// Held while a keyspace is being created.
     creation: Mutex<()>,
@@ -121,6 +124,7 @@ impl Store {
             random: RefCell::new(fastrand::Rng::with_seed(writer as u64)),
             admission: Semaphore::new(config.requests_max),
             large_reads: LargeReads::new(),
+            bulk_writes: BulkWrites::default(),
             pages: Semaphore::new(PAGES_MAX),
             creation: Mutex::new(()),
             serving_until: Cell::default(),
@@ -270,15 +274,12 @@ impl Store {
     ) -> Result<Executed, StoreError> {
         let is_write = !commands.iter().all(Command::is_read);
         let bytes = key.as_bytes().len() + commands.iter().map(Command::payload_bytes).sum::<usize>();
-        let delivery = Delivery {
-            caller,
-            keyspace,
-            is_write,
-            bytes,
-            start_by: Some(start_by),
-            is_put: false,
-            timeout: None,
-        };
+        let is_bulk = commands.iter().any(bulk_writes::is_scattered)
+            && self.can_page(keyspace)
+            && self.0.bulk_writes.record(keyspace.id, &key, &commands);
+        let timeout = is_bulk.then_some(BULK_TIMEOUT);
+        let delivery =
+            Delivery { caller, keyspace, is_write, bytes, start_by: Some(start_by), is_put: false, timeout };
         if !commands.iter().any(large_reads::may_list) {
             return self.deliver(delivery, key, commands).await;
         }
@@ -289,6 +290,11 @@ impl Store {
         let executed = Box::pin(self.deliver(delivery, key.clone(), commands)).await?;
         self.0.large_reads.record(read, large_reads::listed_bytes(&executed.replies));
         Ok(executed)
+    }
+
+    /// Whether a collection is being filled so quickly that its writes may wait for long.
+    pub(crate) fn is_being_filled(&self, keyspace: &Keyspace, key: &Key) -> bool {
+        self.0.bulk_writes.is_bulk(keyspace.id, key)
     }
 
     async fn deliver(

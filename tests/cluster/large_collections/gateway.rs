@@ -3,6 +3,7 @@
 use super::{LARGE, await_no_pages, element, pages};
 use crate::redis::{Connection, Gateways, LINEARIZABLE, Reply};
 use anser_model::pages::PAGE_KEY_PREFIX;
+use std::time::{Duration, Instant};
 
 /// The length of a collection of short elements that is paged, and too large for a script to copy.
 const MEMBERS: usize = 5_000;
@@ -111,4 +112,34 @@ fn transactions_stage_their_commands(connection: &mut Connection, other: &mut Co
     let sums = Reply::Array((2..302).map(Reply::Integer).collect());
     assert_eq!(exec(connection, &["HINCRBY users 1 1"; 300]), sums);
     other.expect_pipeline(&[("HGET users 1", r#""301""#), ("LINDEX jobs 0", r#""first""#)]);
+}
+
+#[test]
+#[ignore = "takes many minutes: it rewrites gigabytes of pages"]
+fn one_client_fills_a_sorted_set_with_two_million_members() {
+    const MEMBERS: u64 = 2_000_000;
+    const PER_COMMAND: u64 = 1_000;
+    let gateways = Gateways::start();
+    let connection = &mut gateways.connect(0, LINEARIZABLE);
+    let started = Instant::now();
+    let mut slowest = Duration::ZERO;
+    for first in (0..MEMBERS).step_by(PER_COMMAND as usize) {
+        let members: String =
+            (first..first + PER_COMMAND).map(|number| format!(" {number} user:{number}")).collect();
+        let sent = Instant::now();
+        assert_eq!(
+            connection.run(&format!("ZADD board{members}")),
+            Reply::Integer(PER_COMMAND as i64),
+            "at {first}"
+        );
+        slowest = slowest.max(sent.elapsed());
+        if first.is_multiple_of(100_000) {
+            eprintln!(
+                "{first} members after {:.0?}; the slowest command took {slowest:.1?}",
+                started.elapsed()
+            );
+        }
+    }
+    assert_eq!(connection.run("ZCARD board"), Reply::Integer(MEMBERS as i64));
+    connection.expect("ZRANK board user:1999999", "1999999");
 }

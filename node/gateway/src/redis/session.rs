@@ -235,10 +235,16 @@ impl Session {
         let is_write = !commands.iter().all(Command::is_read);
         let bytes = commands.iter().map(Command::payload_bytes).sum();
         self.writes.update(|writes| writes + u64::from(is_write));
+        let is_bulk = is_write && self.store().is_being_filled(&keyspace, &key);
         let result = self.store().execute(&caller, &keyspace, key, commands, start_by).await;
         let durable = match &result {
             Ok(executed) => {
-                self.waits.record_success(started, bytes);
+                if is_bulk {
+                    // The commands behind it have waited for backpressure, which is no failure.
+                    self.waits.restart();
+                } else {
+                    self.waits.record_success(started, bytes);
+                }
                 is_write.then_some(executed.durable)
             }
             Err(error) if error.is_unknown() => Some(0),

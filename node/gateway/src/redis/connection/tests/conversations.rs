@@ -5,7 +5,7 @@ use super::{Connection, Fault, coordinator};
 use crate::redis::session::{Service, Session};
 use crate::store::fake::{self, Fake};
 use anser_model::ring::{Change, ChangeId, Properties, Record};
-use anser_model::{Key, KeyspaceName};
+use anser_model::{Key, KeyspaceId, KeyspaceName};
 use anser_proto::client::{ClientRequest, Failure};
 use std::rc::Rc;
 use std::time::Duration;
@@ -306,5 +306,26 @@ fn slow_replicas_are_not_reported_as_missing() {
             let line = client.line().await;
             assert!(line.starts_with("-TRYAGAIN timed out: 1 of the 2 required replicas answered"), "{line}");
         }
+    });
+}
+
+#[test]
+fn fast_writer_of_a_collection_is_slowed_and_other_writes_keep_their_time_limit() {
+    start(HEALTHY, async |connect, fake| {
+        let mut record = fake::record();
+        record.linearizable.insert(KeyspaceId(1));
+        fake.join(record);
+        let mut writer = connect();
+        for number in 0..10 {
+            writer.expect(&format!("SADD large {number}{}\n", "x".repeat(30_000)), ":1").await;
+        }
+        fake.is_holding.set(true);
+        writer.send("SADD large a\nSADD large b\n").await;
+        sleep(Duration::from_secs(1)).await;
+        writer.send("SADD large c\n").await;
+        connect().expect("SADD small a\n", "-UNKNOWN").await;
+        sleep(Duration::from_secs(20)).await;
+        fake.release();
+        assert_eq!(writer.words(3).await, [":1"; 3]);
     });
 }

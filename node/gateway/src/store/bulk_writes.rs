@@ -1,0 +1,83 @@
+//! Finds the collections that are being filled quickly, whose writes get more time.
+//!
+//! Scattered writes to a paged collection wait while its earlier edits are flushed, which can take many
+//! seconds. That wait is backpressure, and must not end in an error. Not more time for every write, since a
+//! client library repeats a command whose reply is late.
+//!
+//! Deliberately absent: lists, whose flushes write few pages.
+
+use anser_model::operation::Command;
+use anser_model::{Key, KeyspaceId};
+use foldhash::HashMap;
+use std::cell::RefCell;
+use std::hash::BuildHasher;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The time limit of a write to such a collection. The collection keeps that status for as long.
+pub(super) const BULK_TIMEOUT: Duration = Duration::from_secs(60);
+/// A collection is being filled if it gets this many bytes within [`WINDOW`]. Fewer cause no backlog.
+const BULK_BYTES_MIN: usize = 256 << 10;
+const WINDOW: Duration = Duration::from_secs(10);
+/// Smaller requests are not counted, since they are too slow to cause a backlog.
+const REQUEST_BYTES_MIN: usize = 512;
+/// The number of tracked keys. Beyond it, those that are not being filled are forgotten.
+const KEYS_MAX: usize = 1024;
+
+/// The recent writes, by the hash of their key. A collision only grants more time.
+#[derive(Default)]
+pub(super) struct BulkWrites(RefCell<HashMap<u64, Volume>>);
+
+struct Volume {
+    window_start: Instant,
+    bytes: usize,
+    is_bulk_until: Instant,
+}
+
+impl BulkWrites {
+    /// Counts a request to a keyspace with pages. Returns whether it gets [`BULK_TIMEOUT`].
+    pub(super) fn record(&self, keyspace: KeyspaceId, key: &Key, commands: &[Command]) -> bool {
+        let bytes: usize =
+            commands.iter().filter(|command| is_scattered(command)).map(Command::payload_bytes).sum();
+        if bytes >= REQUEST_BYTES_MIN {
+            self.add(keyspace, key, bytes);
+        }
+        bytes > 0 && self.is_bulk(keyspace, key)
+    }
+
+    pub(super) fn is_bulk(&self, keyspace: KeyspaceId, key: &Key) -> bool {
+        let volumes = self.0.borrow();
+        if volumes.is_empty() {
+            return false;
+        }
+        let volume = volumes.get(&volumes.hasher().hash_one((keyspace.0, key.as_bytes())));
+        volume.is_some_and(|volume| Instant::now() < volume.is_bulk_until)
+    }
+
+    fn add(&self, keyspace: KeyspaceId, key: &Key, bytes: usize) {
+        let now = Instant::now();
+        let mut volumes = self.0.borrow_mut();
+        let hash = volumes.hasher().hash_one((keyspace.0, key.as_bytes()));
+        if volumes.len() >= KEYS_MAX && !volumes.contains_key(&hash) {
+            volumes.retain(|_, volume| now < volume.is_bulk_until);
+            if volumes.len() >= KEYS_MAX {
+                return;
+            }
+        }
+        let volume =
+            volumes.entry(hash).or_insert(Volume { window_start: now, bytes: 0, is_bulk_until: now });
+        if now >= volume.window_start + WINDOW {
+            volume.window_start = now;
+            volume.bytes = 0;
+        }
+        volume.bytes += bytes;
+        if volume.bytes >= BULK_BYTES_MIN {
+            volume.is_bulk_until = now + BULK_TIMEOUT;
+        }
+    }
+}
+
+/// Whether a command changes elements that are ordered by the hash of their name.
+pub(super) fn is_scattered(command: &Command) -> bool {
+    matches!(command, Command::Map(_) | Command::Set(_) | Command::SortedSet(_)) && !command.is_read()
+}
