@@ -10,6 +10,7 @@
 
 mod cooldown;
 mod downtime;
+mod replacements;
 mod shards;
 
 pub(crate) use shards::LocalShards;

@@ -15,7 +15,7 @@ use std::sync::Arc;
 const REPLACE_AFTER_MS: u64 = 10_000;
 const HOUR_MS: u64 = 3_600_000;
 
-/// Node 0 as the only voter of five members. Member 4 never answers.
+/// Node 0 as the only voter. The members from 4 on never answer.
 struct Driver {
     node: SingleNode,
     /// The guards that were published last.
@@ -24,11 +24,12 @@ struct Driver {
 
 impl Driver {
     fn new(mut record: Record, remove_after: RemoveAfter, cluster_version: Version) -> Driver {
+        let members = record.roster.len();
         record.voters = vec![member(0)];
         let replace_after_ms = Some(REPLACE_AFTER_MS);
         let protocol = cluster_version;
         let config = Config { replace_after_ms, remove_after, protocol, cluster_version, ..config(0, 1) };
-        Driver { node: SingleNode::configured(config).join(5, Some(&record)), guards: Vec::new() }
+        Driver { node: SingleNode::configured(config).join(members, Some(&record)), guards: Vec::new() }
     }
 
     /// The first record that the node proposes within `seconds`.
@@ -187,4 +188,20 @@ fn reported_disk_space_holds_the_replacement_back_until_the_replicas_fit() {
     assert_eq!(driver.guards, [Guard::DiskSpace]);
     driver.node.event(reports(500_000));
     assert!(driver.proposal_within(2).is_some());
+}
+
+#[test]
+fn stalled_replacement_does_not_hold_back_the_next() {
+    let mut record = genesis(6).with_transitions(&[(dead(), MemberState::Replaced)]).unwrap();
+    let is_up = |node: &NodeId| (0..4).any(|n| member(n).node == *node);
+    record = record.advance_moves(|_| MoveProgress::InFlight, |to| is_up(&to.node), is_up).unwrap();
+    let mut driver = Driver::new(record.clone(), RemoveAfter::Off, Version::FIVE);
+    assert_eq!(driver.proposal_within(20), None);
+    assert_eq!(driver.guards, [Guard::OtherReplacements]);
+
+    let first = record.moves.iter().find(|one| one.leaves == Some(member(4))).unwrap();
+    let progress = |one: &_| if one == first { MoveProgress::Complete } else { MoveProgress::InFlight };
+    driver.adopt(record.advance_moves(progress, |to| is_up(&to.node), is_up).unwrap());
+    assert_eq!(driver.proposal_within(28), None, "a replica has moved");
+    assert_eq!(driver.proposal_within(4).unwrap().replaced_members().count(), 2);
 }

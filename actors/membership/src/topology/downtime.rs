@@ -4,6 +4,7 @@
 //! Invariant (I-122): the wall clock alone removes no member. This process must also have seen the member
 //! dead and replaced for `replace_after`, on its monotonic clock.
 
+use super::replacements::Replacements;
 use crate::context::Context;
 use crate::swim::PeerTable;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -21,6 +22,7 @@ pub(super) struct Downtime {
     replaced_since: BTreeMap<NodeId, Tick>,
     /// The recorded times of the replacements that `replaced_since` refers to.
     replaced_at_ms: BTreeMap<NodeId, u64>,
+    replacements: Replacements,
     /// The disks of the members that report theirs.
     disks: BTreeMap<NodeId, DiskUsage>,
     /// The members that refuse writes, which older releases report too.
@@ -31,7 +33,7 @@ pub(super) struct Downtime {
     has_change: bool,
     /// The published members that a guard holds back.
     held: Arc<[HeldHealing]>,
-    /// The time at which the next member becomes overdue or expires.
+    /// The time at which the next member becomes overdue or expires, or its replacement stalls.
     next_deadline: Option<Tick>,
 }
 
@@ -40,6 +42,7 @@ pub(super) struct Downtime {
 struct Inputs {
     version: RingVersion,
     overdue: usize,
+    stalled: usize,
     expired: BTreeSet<NodeId>,
 }
 
@@ -75,13 +78,19 @@ impl Downtime {
         let Some(record) = cx.record() else { return };
         if self.reviewed.as_ref().is_none_or(|inputs| inputs.version != record.ring_version) {
             self.track_dead_members(cx.now, peers, &record);
+            if let Some(replace_after_ms) = cx.local.config.replace_after_ms {
+                self.replacements.track(cx.now, &record, replace_after_ms);
+            }
         }
         let overdue_at = self.dead_since.keys().filter_map(|node| self.overdue_at(cx, node));
         let expires_at = self.replaced_since.keys().filter_map(|node| self.expires_at(cx, &record, node));
         let overdue = overdue_at.clone().filter(|at| *at <= cx.now).count();
-        self.next_deadline = overdue_at.chain(expires_at).filter(|at| *at > cx.now).min();
+        let stalls_at = self.replacements.stall_times();
+        let stalled = stalls_at.clone().filter(|at| *at <= cx.now).count();
+        self.next_deadline = overdue_at.chain(expires_at).chain(stalls_at).filter(|at| *at > cx.now).min();
         let expired = self.replaced_since.keys().filter(|node| self.is_expired(cx, peers, &record, node));
-        let inputs = Inputs { version: record.ring_version, overdue, expired: expired.copied().collect() };
+        let inputs =
+            Inputs { version: record.ring_version, overdue, stalled, expired: expired.copied().collect() };
         if self.reviewed.as_ref() == Some(&inputs) {
             return;
         }
@@ -112,7 +121,8 @@ impl Downtime {
             let full = DiskUsage { stored_bytes: 0, free_bytes: 0 };
             self.disks.get(node).copied().or_else(|| self.full_disks.contains(node).then_some(full))
         };
-        record.plan_healing(|node| self.liveness(cx, peers, node), disk)
+        let has_stalled = |node: &NodeId| self.replacements.has_stalled(cx.now, node);
+        record.plan_healing(|node| self.liveness(cx, peers, node), disk, has_stalled)
     }
 
     /// Whether a replaced member has been dead for long enough to be removed.

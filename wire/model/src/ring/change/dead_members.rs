@@ -64,10 +64,12 @@ impl Record {
     /// most one long-dead member becomes [`MemberState::Replaced`].
     ///
     /// A member whose `disk` is unknown is assumed to have space, since older releases report none.
+    /// `has_stalled` tells whether a replaced member has not given up any replica for a long time.
     pub fn plan_healing(
         &self,
         liveness: impl Fn(&NodeId) -> Liveness,
         disk: impl Fn(&NodeId) -> Option<DiskUsage>,
+        has_stalled: impl Fn(&NodeId) -> bool,
     ) -> HealingPlan {
         let returned = self.replaced_members().filter(|node| liveness(node) == Liveness::Alive);
         let transitions = returned.map(|node| (node, MemberState::Serving)).collect();
@@ -80,7 +82,7 @@ impl Record {
         let members: usize = dcs.values().map(|census| census.members).sum();
         let slots = members.div_ceil(MEMBERS_PER_REPLACEMENT);
         let is_up = |node: &NodeId| matches!(liveness(node), Liveness::Alive | Liveness::Unconfirmed);
-        let has_slot = self.count_replacements_in_progress(is_up) < slots;
+        let has_slot = self.count_replacements_in_progress(is_up, has_stalled) < slots;
         let mut replacement = None;
         for (dc, census) in &dcs {
             let Some(first) = census.overdue.first() else { continue };
@@ -162,10 +164,14 @@ impl Record {
     }
 
     /// The number of replaced members with a replica that can still move. The others occupy no slot: they
-    /// are fully re-replicated, or wait for members that are down and may be next in line.
-    fn count_replacements_in_progress(&self, is_up: impl Fn(&NodeId) -> bool) -> usize {
+    /// are fully re-replicated, have stalled, or wait for members that are down and may be next in line.
+    fn count_replacements_in_progress(
+        &self,
+        is_up: impl Fn(&NodeId) -> bool,
+        has_stalled: impl Fn(&NodeId) -> bool,
+    ) -> usize {
         let Some(target) = &self.target else { return 0 };
-        let mut idle: BTreeSet<NodeId> = self.replaced_members().collect();
+        let mut idle: BTreeSet<NodeId> = self.replaced_members().filter(|node| !has_stalled(node)).collect();
         let replaced = idle.len();
         for row in self.pending_rows(target) {
             let (partition, profile) = &row;

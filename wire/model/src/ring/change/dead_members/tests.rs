@@ -13,7 +13,7 @@ fn cluster(sizes: &[u8]) -> Record {
 
 fn plan_with_disks(record: &Record, dead: &[u8], disks: &BTreeMap<NodeId, DiskUsage>) -> HealingPlan {
     let liveness = |id: &NodeId| if dead.contains(&id.0[0]) { Liveness::LongDead } else { Liveness::Alive };
-    record.plan_healing(liveness, |node| disks.get(node).copied())
+    record.plan_healing(liveness, |node| disks.get(node).copied(), |_| false)
 }
 
 fn plan(record: &Record, dead: &[u8]) -> HealingPlan {
