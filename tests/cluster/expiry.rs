@@ -26,18 +26,23 @@ fn expired_values_free_their_space_while_a_member_is_down() {
     cluster.wait_ring_known();
     cluster.cli("put tokens/lasting kept").exits(0);
     cluster.take_down(&[2]);
-    for keyspace in KEYSPACES {
-        for number in 0..VALUES {
-            let words = ["put", &format!("{keyspace}/{number}"), "--ttl", "10s"];
-            cluster.anser_with_input(&words, &vec![b'v'; VALUE_BYTES]).exits(0);
-        }
-    }
     let survivors = &cluster.nodes[..2];
-    for node in survivors {
-        let table_bytes = || node.metric("anser_table_bytes", &[]);
-        wait_for("values are flushed", PATIENCE, || table_bytes() > 4.0 * VALUE_BYTES as f64);
-        wait_for("they count as expired", PATIENCE, || node.metric("anser_expired_bytes", &[]) > 0.0);
-    }
+    std::thread::scope(|scope| {
+        // On a slow machine, the first values are freed before the last are written.
+        for node in survivors {
+            scope.spawn(|| {
+                let table_bytes = || node.metric("anser_table_bytes", &[]);
+                wait_for("values are flushed", PATIENCE, || table_bytes() > VALUE_BYTES as f64);
+                wait_for("they count as expired", PATIENCE, || node.metric("anser_expired_bytes", &[]) > 0.0);
+            });
+        }
+        for keyspace in KEYSPACES {
+            for number in 0..VALUES {
+                let words = ["put", &format!("{keyspace}/{number}"), "--ttl", "10s", "--timeout", "30s"];
+                cluster.anser_with_input(&words, &vec![b'v'; VALUE_BYTES]).exits(0);
+            }
+        }
+    });
     for node in survivors {
         let stored_bytes =
             || node.metric("anser_table_bytes", &[]) + node.metric("anser_memtable_bytes", &[]);

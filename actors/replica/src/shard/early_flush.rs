@@ -14,7 +14,7 @@ use anser_storage::{Engine, LOG_PER_MEMTABLE, Limits};
 /// Interval between checks, and over which the write rate is measured.
 const CHECK_INTERVAL_MS: u64 = 10_000;
 /// Fewer obsolete bytes are not worth a flush, unless they exceed the log that a memtable may pin.
-const PINNED_BYTES_MIN: usize = 8 << 20;
+const PINNED_BYTES_MIN: usize = 1 << 20;
 /// The obsolete bytes must be at least this share (one in n) of the shard's data.
 const PINNED_SHARE: u64 = 4;
 /// They must also equal the writes of this many intervals. A busier shard soon flushes anyway.
