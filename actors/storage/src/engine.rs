@@ -236,9 +236,13 @@ impl Engine {
     /// Whether the active memtable should be frozen: it is full, pins too much of the log or too many drop
     /// markers, or delays a repair.
     pub fn is_due(&self) -> bool {
+        self.is_active_full() || self.active.drops() >= DROPS_MAX || self.is_active_outdated()
+    }
+
+    /// Whether the active memtable, or its part of the log, has reached its size limit.
+    pub fn is_active_full(&self) -> bool {
         let log_bytes = self.limits.memtable_bytes.saturating_mul(LOG_PER_MEMTABLE);
-        let is_full = self.active.bytes() >= self.limits.memtable_bytes || self.active.logged() >= log_bytes;
-        is_full || self.active.drops() >= DROPS_MAX || self.is_active_outdated()
+        self.active.bytes() >= self.limits.memtable_bytes || self.active.logged() >= log_bytes
     }
 
     /// Freezes the active memtable if it is due and the flush queue has capacity. Returns the memtable to

@@ -44,6 +44,9 @@ pub(crate) fn on_corrupt_part(shard: &mut Shard, damage: Damage, out: &mut Outbo
 }
 
 /// The holes that some damage would open, or `None` if it must not open any.
+///
+/// The keys of one hole have the same sources. Otherwise a keyspace that lacks sources would keep the hole of
+/// another open, and could thereby fail the move that brings those sources.
 pub(super) fn spans_of(shard: &Shard, extent: &Extent) -> Option<Vec<KeySpan>> {
     let ring = shard.assignment.as_ref().filter(|_| shard.has_tables() && !shard.log.is_closed())?;
     let partitions =
@@ -52,7 +55,9 @@ pub(super) fn spans_of(shard: &Shard, extent: &Extent) -> Option<Vec<KeySpan>> {
         Some(keys) => span::within(partition, &keys.start, Some(&keys.end)),
         None => span::of_partition(partition),
     };
-    let spans: Vec<KeySpan> = partitions.map(lost).filter(|keys| !span::is_empty(keys)).collect();
+    let boundaries = ring.replication_boundaries();
+    let spans = partitions.map(lost).filter(|keys| !span::is_empty(keys));
+    let spans: Vec<KeySpan> = spans.flat_map(|keys| span::split(keys, &boundaries)).collect();
     let has_sole_replica = |keys: &KeySpan| ring.trees_in(keys).any(|tree| ring.is_sole_replica(tree));
     Some(spans).filter(|spans| !spans.is_empty() && !spans.iter().any(has_sole_replica))
 }

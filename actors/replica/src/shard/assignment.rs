@@ -205,6 +205,11 @@ impl Assignment {
         self.held.contains(partition)
     }
 
+    /// Whether this shard is a replica of the partition in every keyspace.
+    pub fn holds_every_keyspace(&self, partition: PartitionId) -> bool {
+        self.keyspaces.values().all(|entry| entry.writable.contains(partition))
+    }
+
     /// Whether this shard is the only replica of the partition in some keyspace.
     pub fn has_sole_replica(&self, partition: PartitionId) -> bool {
         self.sole.contains(partition)
@@ -238,6 +243,15 @@ impl Assignment {
             held.map(|keyspace| (&keyspace.replicas, self.is_linearizable(keyspace.id))).collect();
         let sites = |profile| self.record.placement.sites(profile, partition);
         kinds.into_iter().map(|(profile, is_linearizable)| (sites(profile), is_linearizable)).collect()
+    }
+
+    /// The keyspaces whose replication setting or mode differs from that of the keyspace before them.
+    pub fn replication_boundaries(&self) -> Vec<KeyspaceId> {
+        let kind = |(id, entry): (&KeyspaceId, &KeyspaceAssignment)| {
+            (entry.replicas.clone(), self.is_linearizable(*id))
+        };
+        let neighbours = self.keyspaces.iter().zip(self.keyspaces.iter().skip(1));
+        neighbours.filter(|(before, next)| kind(*before) != kind(*next)).map(|(_, (id, _))| *id).collect()
     }
 
     pub fn is_linearizable(&self, keyspace: KeyspaceId) -> bool {

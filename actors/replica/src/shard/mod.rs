@@ -327,7 +327,7 @@ impl Shard {
         if !self.disk_space.admits(footprint) {
             return Err(Refusal::DiskFull);
         }
-        let is_full = self.engine.is_full() || (self.status.is_wiping() && self.engine.is_due());
+        let is_full = self.engine.is_full() || self.status.holds_back_flush(&self.engine);
         let may_queue = self.log.budget.admits(0) && self.log.unsynced() < self.config.limits.pending_max;
         if !is_full && may_queue { Ok(()) } else { Err(Refusal::Busy) }
     }

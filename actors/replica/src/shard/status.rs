@@ -22,6 +22,7 @@ use anser_model::merkle::TreeId;
 use anser_model::ring::MoveProgress;
 use anser_model::{DirectoryId, PartitionId};
 use anser_proto::replicate::KeySpan;
+use anser_storage::Engine;
 use bytes::Bytes;
 pub(crate) use holes::HoleId;
 use holes::Holes;
@@ -244,6 +245,11 @@ impl ReplicaStatus {
     /// Whether a hole is not durably recorded yet. No memtable is flushed meanwhile.
     pub fn is_recording_holes(&self) -> bool {
         self.holes.is_recording(self.saves_done)
+    }
+
+    /// Whether a memtable that must not grow waits for a wipe, or for the record of a hole.
+    pub fn holds_back_flush(&self, engine: &Engine) -> bool {
+        (self.is_wiping() && engine.is_due()) || (self.is_recording_holes() && engine.is_active_full())
     }
 
     /// Whether the shard has lost none of the data that a move brings or keeps.

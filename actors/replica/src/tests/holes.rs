@@ -57,11 +57,10 @@ impl Node {
     fn empty(ring: Record) -> Node {
         let mut disk = FakeDisk::default();
         disk.store = Some(RefCell::default().into());
-        Node { bench: Node::start(1, disk, ring), peers: BTreeMap::new(), restarts: 0 }
+        Node { bench: Node::start(config(1), disk, ring), peers: BTreeMap::new(), restarts: 0 }
     }
 
-    fn start(instance: u64, disk: FakeDisk, ring: Record) -> Bench {
-        let mut config = config(instance);
+    fn start(mut config: ReplicaConfig, disk: FakeDisk, ring: Record) -> Bench {
         config.limits.engine.cache_bytes = 0;
         config.limits.separation = Separation { table_bytes_min: 0, ..Separation::default() };
         let mut bench = Bench::cold(config, disk);
@@ -268,7 +267,7 @@ impl Node {
         disk.crash();
         self.restarts += 1;
         // Generation 4 is that of the test's own requests.
-        self.bench = Node::start(10 + self.restarts, disk, Record::clone(&self.bench.ring));
+        self.bench = Node::start(config(10 + self.restarts), disk, Record::clone(&self.bench.ring));
     }
 
     /// Checks that the shard serves the data of its peers, and that each Merkle leaf is the sum of its keys.

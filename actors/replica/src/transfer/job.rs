@@ -9,7 +9,7 @@ use super::sources::{GRACE_MS, Sources};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_model::merkle::TreeId;
-use anser_model::{NodeId, RingVersion, backoff};
+use anser_model::{NodeId, PartitionId, RingVersion, backoff};
 use anser_proto::Tick;
 use anser_proto::replicate::{KeySpan, PageKey};
 
@@ -119,6 +119,11 @@ impl Job {
         unread.min_by_key(|scope| self.read_around_holes.contains(&(node, *scope)))
     }
 
+    /// Whether a full read of a source has met a hole.
+    pub fn has_met_hole(&self, source: NodeId, partition: PartitionId) -> bool {
+        self.read_around_holes.contains(&(source, Scope::Partition(partition)))
+    }
+
     /// Counts a source of a rebuild as lost once nothing but its holes remains to be read.
     pub fn note_sources_with_holes(&mut self, sources: &Sources) {
         let has_only_holes_left =
@@ -196,7 +201,7 @@ impl Job {
     /// Starts or resumes a full read of the job's keys.
     pub fn start_full_read(&mut self, now: Tick, source: NodeId, keys: KeySpan, merges: bool) -> Session {
         self.is_running = true;
-        let stops_at_hole = self.read_around_holes.contains(&(source, Scope::Partition(keys.partition)));
+        let stops_at_hole = self.has_met_hole(source, keys.partition);
         let read = FullRead::new(keys, self.history.entry(source).or_default().cursor.clone(), merges);
         let mut session = Session::full_read(source, read, self.page_timeout_ms(source), now);
         session.stops_at_hole = stops_at_hole;
@@ -266,9 +271,9 @@ impl Job {
 mod tests {
     use super::*;
     use crate::shard::assignment::IncomingMove;
+    use anser_model::KeyspaceId;
     use anser_model::level::ReplicaSite;
     use anser_model::ring::{DcName, Replicas};
-    use anser_model::{KeyspaceId, PartitionId};
 
     const THREE: [(u8, &str); 3] = [(1, "a"), (2, "a"), (3, "a")];
 

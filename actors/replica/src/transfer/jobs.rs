@@ -182,7 +182,8 @@ impl Jobs {
                 // A verification must prove that the sources can read all their data. The Merkle tree of a
                 // hole still includes the lost keys.
                 let may_diff = matches!(id, JobId::Rebuild(_));
-                let sources = if may_diff { sources.with_remote_diffs(ring) } else { sources };
+                let has_hole = |node| job.has_met_hole(node, id.keys().partition);
+                let sources = if may_diff { sources.with_diffs(ring, has_hole) } else { sources };
                 job.note_sources_with_holes(&sources);
                 Some(sources)
             }

@@ -58,8 +58,8 @@ pub(super) struct Sources {
     removed: Vec<NodeId>,
     /// The sessions that make up a complete read of one source.
     scopes: Vec<Scope>,
-    /// Replaces `scopes` for the remote sources of a rebuild.
-    remote_scopes: BTreeMap<NodeId, Vec<Scope>>,
+    /// Replaces `scopes` for the sources that a rebuild reads by Merkle diff.
+    diff_scopes: BTreeMap<NodeId, Vec<Scope>>,
 }
 
 impl Sources {
@@ -79,17 +79,21 @@ impl Sources {
         });
         let sets = sets.collect();
         let scopes = [Scope::Partition(partition)].into();
-        let (removed, remote_scopes) = Default::default();
-        Sources { me, partition, sets, is_lost: true, leaving: None, removed, scopes, remote_scopes }
+        let (removed, diff_scopes) = Default::default();
+        Sources { me, partition, sets, is_lost: true, leaving: None, removed, scopes, diff_scopes }
     }
 
-    /// Reads the sources in other data centres by Merkle diff, so that no key crosses the WAN twice, or at
-    /// all if a local source had it.
-    pub fn with_remote_diffs(mut self, ring: &Assignment) -> Sources {
+    /// Reads some sources by a Merkle diff of each tree:
+    ///
+    /// - Those in other data centres, so that no key crosses the WAN twice, or at all if a local source had it.
+    /// - Those for which `has_hole` holds, if the hole may lie in a keyspace that this node does not hold. Such
+    ///   a hole may be waiting for this node to join that keyspace, which it cannot before its rebuild ends.
+    pub fn with_diffs(mut self, ring: &Assignment, has_hole: impl Fn(NodeId) -> bool) -> Sources {
+        let lacks_keyspaces = !ring.holds_every_keyspace(self.partition);
         for tree in ring.trees_of(self.partition) {
             let replicas = ring.current_replicas(tree);
-            for node in replicas.filter(|node| ring.is_remote(node)) {
-                self.remote_scopes.entry(node).or_default().push(Scope::Tree(tree));
+            for node in replicas.filter(|node| ring.is_remote(node) || (lacks_keyspaces && has_hole(*node))) {
+                self.diff_scopes.entry(node).or_default().push(Scope::Tree(tree));
             }
         }
         self
@@ -100,13 +104,13 @@ impl Sources {
         let IncomingMove { partition, replicas, dc, leaving, removed, trees, .. } = incoming.clone();
         let scopes = trees.into_iter().map(Scope::Tree).collect();
         let sets = [SourceSet { sites: replicas, dc, is_linearizable: false }].into();
-        let remote_scopes = BTreeMap::new();
-        Sources { me, partition, sets, is_lost: false, leaving, removed, scopes, remote_scopes }
+        let diff_scopes = BTreeMap::new();
+        Sources { me, partition, sets, is_lost: false, leaving, removed, scopes, diff_scopes }
     }
 
     /// The sessions that make up a complete read of `source`.
     pub fn scopes_of(&self, source: &NodeId) -> &[Scope] {
-        self.remote_scopes.get(source).unwrap_or(&self.scopes)
+        self.diff_scopes.get(source).unwrap_or(&self.scopes)
     }
 
     pub fn partition_scope(&self) -> Scope {
@@ -200,7 +204,7 @@ mod tests {
             leaving: None,
             removed: vec![],
             scopes: vec![],
-            remote_scopes: BTreeMap::new(),
+            diff_scopes: BTreeMap::new(),
         }
     }
 

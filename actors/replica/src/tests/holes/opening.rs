@@ -119,6 +119,23 @@ fn no_memtable_is_flushed_before_its_hole_is_durable() {
 }
 
 #[test]
+fn a_full_memtable_takes_no_writes_while_a_hole_is_being_recorded() {
+    let mut node = Node::filled(ring(), SMALL_BYTES);
+    let mut config = config(10);
+    config.limits.engine.memtable_bytes = 1;
+    node.bench = Node::start(config, node.bench.disk.clone(), ring());
+    node.bench.own(Feedback::GroupCorrupt { group: 0, damage: vec![node.corrupt("k0")] });
+    assert_eq!(node.bench.replica.shard.check_capacity(|| false), Ok(()));
+
+    let place = node.bench.place(&key("k0"));
+    let store = ReplicaRequest::StoreState { place, key: key("k0"), state: version(700, 10).encode() };
+    node.bench.ask(node.header(), store);
+    assert_eq!(node.bench.replica.shard.check_capacity(|| false), Err(Refusal::Busy));
+    node.bench.run_until_idle();
+    assert_eq!(node.bench.replica.shard.check_capacity(|| false), Ok(()));
+}
+
+#[test]
 fn a_hole_serves_only_once_both_peers_are_read_and_that_is_durable() {
     let mut node = with_hole();
     let last = node.fetch_except(|asked| asked.to.node == member(3).node);

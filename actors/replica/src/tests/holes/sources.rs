@@ -6,6 +6,7 @@ use crate::tests::rebuild::{answer_with_empty_pages, replacement_config};
 use crate::tests::repair::request_repair;
 use anser_machine::AcceptedLoss;
 use anser_model::KeyspaceName;
+use anser_model::merkle::TreeId;
 use anser_model::ring::{Keyspace, Move, MoveProgress};
 use std::collections::BTreeSet;
 
@@ -232,8 +233,8 @@ fn a_replica_that_stays_completes_its_move_only_without_a_hole() {
     assert_eq!(progress(&node), [MoveProgress::Complete]);
 }
 
-#[test]
-fn a_replica_that_is_a_fallback_of_another_keyspace_does_not_read_itself() {
+/// Five nodes. The first keyspace has five replicas, and the second has three.
+fn ring_with_two_factors() -> Record {
     let mut ring = ring_with_factor(5, 5);
     let narrow =
         Keyspace { id: KeyspaceId(2), name: KeyspaceName::new("narrow").unwrap(), ..Keyspace::first() };
@@ -241,7 +242,55 @@ fn a_replica_that_is_a_fallback_of_another_keyspace_does_not_read_itself() {
     ring.placement = Placement::compute(ring.ring_version, 8, &profiles, &ring.roster, None).unwrap();
     ring.last_keyspace = narrow.id;
     ring.keyspaces.push(narrow);
-    let mut node = Node::filled(ring, SMALL_BYTES);
+    ring
+}
+
+#[test]
+fn a_keyspace_without_sources_does_not_keep_the_hole_of_another_open() {
+    let ring = ring_with_two_factors();
+    let mut node = Node::filled(ring.clone(), SMALL_BYTES);
+    let sstable = node.store().manifest.tables[0].clone();
+    node.store().flip_bit(TableId(sstable.id), sstable.meta_at);
+    node.crash();
+    node.fetch_except(|_| true);
+
+    let is_foreign = |partition: &PartitionId| {
+        ring.placement.replicas(&ring.keyspaces[1].replicas, *partition).all(|replica| replica != member(1))
+    };
+    let partition = (0..8).map(PartitionId).find(is_foreign).unwrap();
+    let lacks = |keyspace: &Keyspace| {
+        let keys = span::of_tree(TreeId { partition, keyspace: keyspace.id });
+        node.bench.replica.shard.status.holes.lacks_part_of(&keys)
+    };
+    assert_eq!(ring.keyspaces.iter().map(lacks).collect::<Vec<_>>(), [true, false]);
+}
+
+#[test]
+fn a_rebuild_does_not_wait_for_a_hole_in_a_keyspace_that_it_does_not_hold() {
+    let ring = ring_with_two_factors();
+    let mut node = Node::empty(ring.clone());
+    node.bench = Node::start(replacement_config(2), FakeDisk::default(), ring.clone());
+    let is_full_read =
+        |asked: &Envelope| matches!(asked.body, Body::Replicate(ReplicaRequest::ReadPage { .. }));
+    let is_in_hole = |asked: &Envelope| match &asked.body {
+        Body::Replicate(ReplicaRequest::ReadRange { range, .. }) => range.keyspace != KEYSPACE,
+        _ => is_full_read(asked),
+    };
+    for _ in 0..ROUNDS_MAX {
+        for asked in node.fetch_except(|asked| is_for_node_two(asked) && is_in_hole(asked)) {
+            node.bench.answer(&asked, partial(Vec::new(), None));
+        }
+    }
+    let holds_both = |partition: &PartitionId| {
+        ring.placement.replicas(&ring.keyspaces[1].replicas, *partition).any(|replica| replica == member(1))
+    };
+    let waiting = &node.bench.summary.joining;
+    assert!(!waiting.is_empty() && waiting.iter().all(holds_both), "{waiting:?}");
+}
+
+#[test]
+fn a_replica_that_is_a_fallback_of_another_keyspace_does_not_read_itself() {
+    let mut node = Node::filled(ring_with_two_factors(), SMALL_BYTES);
     let assignment = node.bench.replica.shard.assignment.as_ref().unwrap();
     let is_fallback = |name: &String| assignment.fallbacks(node.partition(name)).contains(&member(1).node);
     let damaged = (0..KEYS).map(name).find(is_fallback).unwrap();
