@@ -91,6 +91,20 @@ fn machines_needed(oracle: &Oracle, dc: &DcName) -> usize {
     factors.max().map_or(0, usize::from)
 }
 
+/// The members of a data centre that are dead for good, and are not fully replaced. Healing needs more
+/// machines than these, since it stops while half of a data centre is down.
+fn unreplaced_deaths(cluster: &Cluster, dc: &DcName) -> usize {
+    let record = &cluster.oracle.newest;
+    let replicas = record.placement.replica_counts();
+    let is_unreplaced = |entry: &&RosterEntry| {
+        let node = &entry.member.node;
+        entry.dc == *dc
+            && cluster.nodes[cluster.oracle.node(node)].presence == Presence::Gone
+            && (entry.state == MemberState::Serving || replicas.contains_key(node))
+    };
+    record.roster.iter().filter(is_unreplaced).count()
+}
+
 fn unused_machines<'a>(cluster: &'a Cluster, dc: &'a DcName) -> impl Iterator<Item = usize> + 'a {
     let is_unused = |n: &usize| cluster.nodes[*n].presence == Presence::Unused;
     (0..cluster.nodes.len()).filter(is_unused).filter(|n| cluster.nodes[*n].entry.dc == *dc)
@@ -100,7 +114,8 @@ fn unused_machines<'a>(cluster: &'a Cluster, dc: &'a DcName) -> impl Iterator<It
 /// is only down may be removed too.
 pub(crate) fn can_replace(cluster: &Cluster, n: usize) -> bool {
     let dc = &cluster.nodes[n].entry.dc;
-    machines_in(cluster, dc) + unused_machines(cluster, dc).count() > machines_needed(&cluster.oracle, dc) + 1
+    let needed = machines_needed(&cluster.oracle, dc).max(unreplaced_deaths(cluster, dc) + 2);
+    machines_in(cluster, dc) + unused_machines(cluster, dc).count() > needed + 1
 }
 
 fn joining_machines(cluster: &Cluster) -> impl Iterator<Item = usize> + '_ {
@@ -114,7 +129,7 @@ pub(crate) fn is_joining(cluster: &Cluster) -> bool {
 }
 
 /// Repeats the joins that are pending, and starts a machine in each data centre that has too few for its
-/// replication factors. With `restores_size`, also in each that has fewer than at first.
+/// replication factors, or for a majority. With `restores_size`, instead in each that has fewer than at first.
 pub(crate) fn join_machines(cluster: &mut Cluster, restores_size: bool) {
     let has_ring = |n: &usize| cluster.nodes[*n].up && cluster.nodes[*n].ring_version > RingVersion(0);
     let members: Vec<usize> = cluster.oracle.members().into_iter().filter(has_ring).collect();
@@ -127,11 +142,19 @@ pub(crate) fn join_machines(cluster: &mut Cluster, restores_size: bool) {
         let at = members[usize::try_from(cluster.oracle.rings.asked).unwrap_or(0) % members.len()];
         request_change(cluster, at, TIMEOUT_MS.1, change);
     }
+    // A node may have lost its introduction, so that no member has its address. `anser join` is then repeated.
+    let knows = |other: &usize, n: usize| {
+        cluster.nodes[*other].view.as_ref().is_some_and(|peers| peers.contains_key(&cluster.nodes[n].id()))
+    };
+    let is_unknown = |n: &usize| !members.iter().any(|other| knows(other, *n));
+    let unknown: Vec<usize> = cluster.oracle.members().into_iter().filter(is_unknown).collect();
+    unknown.into_iter().for_each(|n| introduce(cluster, n));
     let founders = &cluster.oracle.initial.roster;
     let dcs: BTreeSet<DcName> = founders.iter().map(|entry| entry.dc.clone()).collect();
     let initial_size = founders.len() / dcs.len();
     for dc in dcs {
-        let wanted = if restores_size { initial_size } else { machines_needed(&cluster.oracle, &dc) };
+        let needed = machines_needed(&cluster.oracle, &dc).max(unreplaced_deaths(cluster, &dc) + 1);
+        let wanted = if restores_size { initial_size } else { needed };
         let unused = unused_machines(cluster, &dc).next();
         if let Some(n) = unused.filter(|_| machines_in(cluster, &dc) < wanted) {
             cluster.nodes[n].presence = Presence::InService;

@@ -13,7 +13,7 @@ use anser_storage::table::{Head, Table, block, chunk};
 use anser_storage::{group_of, partitions_of};
 use bytes::Bytes;
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 /// The start of a store key: its partition, keyspace and hash position.
 pub(crate) type Position = [u8; 10];
@@ -28,6 +28,21 @@ pub(crate) fn position_of(prefix: &[u8]) -> Position {
 /// All positions that start with `prefix`.
 pub(crate) fn span_of(prefix: &[u8]) -> Span {
     padded(prefix, 0)..=padded(prefix, u8::MAX)
+}
+
+/// The positions of the keys in a range.
+pub(crate) fn span_of_range(keys: &Range<Bytes>) -> Span {
+    let mut last = position_of(&keys.end);
+    // Every key of that position lies at or after an end that is no longer than a position.
+    if keys.end.len() <= last.len() {
+        for byte in last.iter_mut().rev() {
+            *byte = byte.wrapping_sub(1);
+            if *byte != u8::MAX {
+                break;
+            }
+        }
+    }
+    position_of(&keys.start)..=last
 }
 
 fn padded(prefix: &[u8], padding: u8) -> Position {
@@ -124,7 +139,13 @@ impl Disk {
         let from = bounds.next()?;
         let to = bounds.next()?;
         let rot = Rot { block, offset: from + rng.index(to - from), bit: 1 << rng.below(8) };
+        let was_rotten = self.is_rotten(block);
         self.flip(rot);
+        // The same bit has flipped before, and a fault never repairs a block.
+        if was_rotten && !self.is_rotten(block) {
+            self.flip(rot);
+            return None;
+        }
         self.was_corrupted = true;
         Some(rot)
     }

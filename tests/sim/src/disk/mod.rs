@@ -19,7 +19,7 @@ use anser_storage::store::cell::DurableCell;
 use anser_storage::store::recovery::Unflushed;
 use anser_storage::store::{Manifest, Segments, StoreError, TreeName, TreeStore, log, recovery};
 use commit::Batch;
-pub(crate) use damage::{Block, Damage, Found, Position, RotSite, Span, position_of, span_of};
+pub(crate) use damage::{Block, Damage, Found, Position, RotSite, Span, position_of, span_of, span_of_range};
 use std::collections::{BTreeMap, VecDeque};
 use tables::TableJob;
 pub(crate) use trees::FreeSpace;

@@ -14,17 +14,16 @@ pub(crate) fn check(oracle: &Oracle, nodes: &[Node], gaps: &[Gap]) -> Result<(),
         let is_stuck_hole_of_shard = |other: &Gap| {
             other.cause == Cause::Hole && other.node == gap.node && shard_of(other) == shard_of(gap)
         };
+        let has_stuck_move = oracle.attrition.blocked.contains(&gap.partition)
+            && stuck.iter().any(|other| other.partition == gap.partition)
+            && oracle.newest.moves.iter().any(|one| one.partition == gap.partition);
         let flaw = match gap.cause {
             Cause::ObsoleteDamage => continue,
             // A group's older SSTables are not scrubbed while one of them awaits its repair.
             Cause::Damage if stuck.iter().any(is_stuck_hole_of_shard) => continue,
             Cause::Damage => "was not found",
-            // A replacement that waits for a hole keeps its slot, and the guard reports that.
-            Cause::Death
-                if stuck.iter().any(|other| other.cause == Cause::Death && other.node != gap.node) =>
-            {
-                continue;
-            }
+            // A replica set has one move at a time, and that one may wait for a gap without sources.
+            Cause::Death if has_stuck_move => continue,
             _ if !stuck.contains(gap) => "has enough sources, but remains",
             _ if !oracle.attrition.blocked.contains(&gap.partition) => {
                 "has too few sources, although the faults had left enough"

@@ -6,7 +6,7 @@
 use super::types::writers;
 use super::{View, merkle};
 use crate::actor::SHARDS;
-use crate::disk::{Block, FIRST_SHARD, Found, position_of};
+use crate::disk::{Block, FIRST_SHARD, Found, span_of_range};
 use crate::invariants::{
     holes_are_silent, losses_have_a_cause, rebuilds_keep_acked_writes, tables_match_the_log,
 };
@@ -201,9 +201,7 @@ fn follow(view: &mut View<'_>, n: usize, shard: u32, report: &Report) {
             view.recorder.verify(Invariant::RebuildsKeepAckedWrites, result);
         }
     }
-    let span = |(partition, keys): &(PartitionId, Range<Bytes>)| {
-        (*partition, position_of(&keys.start)..=position_of(&keys.end))
-    };
+    let span = |(partition, keys): &(PartitionId, Range<Bytes>)| (*partition, span_of_range(keys));
     match *report == Report::default() {
         true => view.oracle.holes[n].shards.remove(&shard),
         false => view.oracle.holes[n].shards.insert(shard, report.holes.iter().map(span).collect()),

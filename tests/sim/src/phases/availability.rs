@@ -135,8 +135,10 @@ fn check_types_available(world: &mut World) {
 
 fn check_replicas(world: &mut World) {
     if world.cluster.profile.has_gc {
-        // Replicas collect a tombstone at different times.
-        let _late = world.wait_for(CONVERGENCE_US, |cluster| conditions::replicas_agree(cluster).is_ok());
+        // Replicas collect a tombstone at different times, and a rival proposer may still be in its round.
+        let _late = world.wait_for(CONVERGENCE_US, |cluster| {
+            conditions::replicas_agree(cluster).is_ok() && conditions::all_states_are_durable(cluster)
+        });
     }
     for slot in 0..world.cluster.oracle.slots.len() {
         world

@@ -83,6 +83,14 @@ pub(super) fn replicas_agree(cluster: &Cluster) -> Result<(), String> {
     (0..cluster.oracle.slots.len()).try_for_each(|slot| replicas_agree::check(&cluster.oracle, slot))
 }
 
+pub(super) fn all_states_are_durable(cluster: &Cluster) -> bool {
+    let oracle = &cluster.oracle;
+    (0..oracle.slots.len()).all(|slot| {
+        let mut stores = oracle.intact_replicas(slot).map(|n| &oracle.stores[n]);
+        stores.all(|store| store.memory(slot).digest() == store.durable(slot).digest())
+    })
+}
+
 /// The removed nodes that have a ring record and still serve.
 pub(super) fn removed_that_serve(cluster: &Cluster) -> Vec<usize> {
     let serves = |n: &usize| {
