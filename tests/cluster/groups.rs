@@ -81,7 +81,11 @@ fn group_is_read_in_both_directions_while_a_node_is_killed_and_another_joins() {
         for range in ranges.as_flattened_mut() {
             assert!(range.next().await.is_none() && range.is_complete());
         }
-        assert_eq!(client.ring().await.unwrap().members().len(), 4);
+        // The node that answers may be busy, or not have the newest ring yet.
+        let deadline = Instant::now() + READY_WITHIN;
+        while !client.ring().await.is_ok_and(|ring| ring.members().len() == 4) {
+            assert!(Instant::now() < deadline, "n4 has not joined");
+        }
         eprintln!("read {} keys in both directions and both modes in {:?}", live.len(), started.elapsed());
     });
 }
