@@ -274,21 +274,51 @@ impl Store {
     ) -> Result<Executed, StoreError> {
         let is_write = !commands.iter().all(Command::is_read);
         let bytes = key.as_bytes().len() + commands.iter().map(Command::payload_bytes).sum::<usize>();
-        let is_bulk = commands.iter().any(bulk_writes::is_scattered)
-            && self.can_page(keyspace)
-            && self.0.bulk_writes.record(keyspace.id, &key, &commands);
-        let timeout = is_bulk.then_some(BULK_TIMEOUT);
-        let delivery =
-            Delivery { caller, keyspace, is_write, bytes, start_by: Some(start_by), is_put: false, timeout };
-        if !commands.iter().any(large_reads::may_list) {
-            return self.deliver(delivery, key, commands).await;
+        let delivery = Delivery {
+            caller,
+            keyspace,
+            is_write,
+            bytes,
+            start_by: Some(start_by),
+            is_put: false,
+            has_shared_id: false,
+            timeout: None,
+        };
+        if commands.iter().any(|command| large_reads::may_list(command) || bulk_writes::is_scattered(command))
+        {
+            // Boxed, so that it does not enlarge the future of a plain get or put.
+            return Box::pin(self.deliver_to_collection(delivery, key, commands, start_by)).await;
+        }
+        self.deliver(delivery, key, commands).await
+    }
+
+    /// Applies the rules for large reads and for bulk writes.
+    async fn deliver_to_collection(
+        &self,
+        mut delivery: Delivery<'_>,
+        key: Key,
+        commands: Vec<Command>,
+        start_by: Instant,
+    ) -> Result<Executed, StoreError> {
+        let Delivery { keyspace, bytes, .. } = delivery;
+        let is_scattered = commands.iter().any(bulk_writes::is_scattered) && self.can_page(keyspace);
+        if is_scattered && self.is_being_filled(keyspace, &key) {
+            delivery.timeout = Some(BULK_TIMEOUT);
         }
         let reads: Vec<Command> =
             commands.iter().filter(|command| large_reads::may_list(command)).cloned().collect();
-        let read = Read { keyspace: keyspace.id, key: &key, commands: &reads };
-        let _admitted = self.admit_read(read, start_by).await?;
-        let executed = Box::pin(self.deliver(delivery, key.clone(), commands)).await?;
-        self.0.large_reads.record(read, large_reads::listed_bytes(&executed.replies));
+        let read = (!reads.is_empty()).then_some(Read { keyspace: keyspace.id, key: &key, commands: &reads });
+        let _admitted = match read {
+            Some(read) => self.admit_read(read, start_by).await?,
+            None => None,
+        };
+        let executed = self.deliver(delivery, key.clone(), commands).await?;
+        if let Some(read) = read {
+            self.0.large_reads.record(read, large_reads::listed_bytes(&executed.replies));
+        }
+        if is_scattered {
+            self.0.bulk_writes.record(keyspace.id, &key, bytes, &executed.replies);
+        }
         Ok(executed)
     }
 

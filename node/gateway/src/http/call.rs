@@ -9,6 +9,7 @@ use super::config::ApiConfig;
 use super::meter::Meter;
 use super::problem::Problem;
 use super::query::{Query, decode};
+use super::stale_input;
 use crate::auth::Caller;
 use crate::cause::Cause;
 use crate::store::{Scope, Store};
@@ -57,8 +58,13 @@ impl Call {
     /// Begins a request whose path is `/v1/ROUTE/KEYSPACE`, and perhaps `/KEY`.
     pub async fn begin(session: Session, request: Request) -> Result<Call, Problem> {
         let (head, body) = request.into_parts();
-        let caller = session.authenticate(&head.headers).await?;
         let store = session.api.store.clone();
+        let last_stall = store.sockets().detector().last_end();
+        let caller = session.authenticate(&head.headers).await?;
+        // A password may have waited for its verification.
+        if store.sockets().detector().last_end() != last_stall {
+            return Err(stale_input::refusal());
+        }
         let mut segments = head.uri.path().splitn(5, '/').skip(3);
         let name = decode(segments.next().unwrap_or_default())?;
         let name = KeyspaceName::new(String::from_utf8_lossy(&name)).map_err(Problem::invalid)?;

@@ -6,7 +6,7 @@
 //!
 //! Deliberately absent: lists, whose flushes write few pages.
 
-use anser_model::operation::Command;
+use anser_model::operation::{Command, Reply};
 use anser_model::{Key, KeyspaceId};
 use foldhash::HashMap;
 use std::cell::RefCell;
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 /// The time limit of a write to such a collection. The collection keeps that status for as long.
 pub(super) const BULK_TIMEOUT: Duration = Duration::from_secs(60);
-/// A collection is being filled if it gets this many bytes within [`WINDOW`]. Fewer cause no backlog.
+/// A collection is being filled if it grows by this many bytes within [`WINDOW`]. Fewer cause no backlog.
 const BULK_BYTES_MIN: usize = 256 << 10;
 const WINDOW: Duration = Duration::from_secs(10);
 /// Smaller requests are not counted, since they are too slow to cause a backlog.
@@ -35,16 +35,15 @@ struct Volume {
 }
 
 impl BulkWrites {
-    /// Counts a request to a keyspace with pages. Returns whether it gets [`BULK_TIMEOUT`].
-    pub(super) fn record(&self, keyspace: KeyspaceId, key: &Key, commands: &[Command]) -> bool {
-        let bytes: usize =
-            commands.iter().filter(|command| is_scattered(command)).map(Command::payload_bytes).sum();
-        if bytes >= REQUEST_BYTES_MIN {
+    /// Counts a request with `bytes` of data, if it has added or removed elements. Rewriting the fields of a
+    /// small map causes no backlog.
+    pub(super) fn record(&self, keyspace: KeyspaceId, key: &Key, bytes: usize, replies: &[Reply]) {
+        if bytes >= REQUEST_BYTES_MIN && replies.iter().any(|reply| matches!(reply, Reply::Integer(1..))) {
             self.add(keyspace, key, bytes);
         }
-        bytes > 0 && self.is_bulk(keyspace, key)
     }
 
+    /// Whether the scattered writes to a key get [`BULK_TIMEOUT`].
     pub(super) fn is_bulk(&self, keyspace: KeyspaceId, key: &Key) -> bool {
         let volumes = self.0.borrow();
         if volumes.is_empty() {

@@ -36,6 +36,8 @@ pub(super) struct Delivery<'a> {
     pub start_by: Option<Instant>,
     /// Whether the request is a plain put or delete, instead of commands.
     pub is_put: bool,
+    /// Whether other nodes may send the write under the same request ID.
+    pub has_shared_id: bool,
     /// `None` for the default.
     pub timeout: Option<Duration>,
 }
@@ -83,9 +85,18 @@ impl Store {
         let mut driver = Driver::new(delivery.kind(), bytes, Duration::from_millis(timeout_ms), route);
         let mut now = started;
         let mut has_timed_out = false;
+        let mut is_first_attempt = true;
         loop {
             let jitter = self.0.random.borrow_mut().f64();
             match driver.next(Duration::from_micros(now.since_us(started)), jitter) {
+                // Its client may have given up during the stall. Only a write in doubt needs an answer.
+                Step::Try { retry: false, .. }
+                    if !std::mem::take(&mut is_first_attempt)
+                        && is_write
+                        && self.0.sockets.detector().last_end() > started =>
+                {
+                    return Err(StoreError::WaitedTooLong);
+                }
                 Step::Try { retry, .. } => {
                     let attempt = match self.attempt(&delivery, request(rid, issued, retry), deadline).await {
                         Ok(attempt) => attempt,
@@ -100,6 +111,12 @@ impl Store {
                     has_timed_out = node.tick().since_us(now) > deadline.since_us(now) / 2;
                 }
                 Step::Wait(wait) => Box::pin(tokio::time::sleep(wait)).await,
+                // A new timestamp would let it pass a register that has forgotten another node's attempt.
+                Step::Reissue { node_ms: None } if delivery.has_shared_id && keyspace.is_linearizable => {
+                    return Err(StoreError::Unknown(
+                        "the key no longer remembers requests of its age".to_owned(),
+                    ));
+                }
                 Step::Reissue { node_ms } => {
                     (rid, issued) = identities.reissue(issued, node_ms, node.wall_ms())
                 }

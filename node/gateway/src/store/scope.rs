@@ -110,7 +110,13 @@ impl Scope {
                 retry: retry || may_repeat,
             }))
         };
-        let delivery = Delivery { is_write: true, is_put: true, bytes: write.bytes(), ..self.read() };
+        let delivery = Delivery {
+            is_write: true,
+            is_put: true,
+            has_shared_id: shared_id.is_some(),
+            bytes: write.bytes(),
+            ..self.read()
+        };
         match self.store.run(delivery, request).await? {
             Outcome::Put(written) => Ok(written),
             _ => Err(StoreError::Unknown(UNEXPECTED_REPLY.to_owned())),
@@ -141,11 +147,13 @@ impl Scope {
                 write_level: None,
             }))
         };
-        match self
-            .store
-            .run(Delivery { is_write: true, bytes: write.bytes(), ..self.read() }, request)
-            .await?
-        {
+        let delivery = Delivery {
+            is_write: true,
+            has_shared_id: shared_id.is_some(),
+            bytes: write.bytes(),
+            ..self.read()
+        };
+        match self.store.run(delivery, request).await? {
             Outcome::Executed(executed) => Ok(executed),
             _ => Err(StoreError::Unknown(UNEXPECTED_REPLY.to_owned())),
         }
@@ -200,6 +208,7 @@ impl Scope {
             keyspace: &self.keyspace,
             is_write: false,
             is_put: false,
+            has_shared_id: false,
             bytes: 0,
             start_by: Some(self.start_by()),
             timeout: self.timeout,

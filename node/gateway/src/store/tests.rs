@@ -158,3 +158,15 @@ fn large_reads_run_few_at_a_time_and_other_reads_pass_them() {
         assert_eq!(results, [Ok(800), Ok(1600), Ok(2400), Err(StoreError::WaitedTooLong), Ok(800), Ok(800)]);
     });
 }
+
+#[test]
+fn refused_write_is_not_sent_again_after_a_stall() {
+    fake::run(
+        |_| failed(Failure::Overloaded),
+        async |store, caller, fake| {
+            let stall = async { fake.stall(Duration::from_secs(3)) };
+            let (result, ()) = tokio::join!(biased; execute(store, caller, WRITE), stall);
+            assert_eq!((result, attempts(fake).len()), (Err(StoreError::WaitedTooLong), 1));
+        },
+    );
+}

@@ -129,6 +129,7 @@ impl Locks<'_> {
             bytes,
             start_by: None,
             is_put: false,
+            has_shared_id: false,
             timeout: Some(self.driver.timeout(Duration::from_millis(DEADLINE_MS) + transfer_time(bytes))),
         };
         let result = self.store.deliver(delivery, key, commands).await;

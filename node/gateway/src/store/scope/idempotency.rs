@@ -65,6 +65,7 @@ mod tests {
     use anser_model::operation::Revision;
     use anser_model::ring::Conflicts;
     use anser_model::{Key, KeyspaceId};
+    use anser_proto::client::{Failure, Outcome};
     use std::collections::BTreeSet;
 
     const SIBLING: Precondition<'_> = Precondition::Context(&ContextArg::Sibling);
@@ -76,6 +77,23 @@ mod tests {
             expires_at_ms: None,
             idempotency_key: Some(idempotency_key.into()),
         }
+    }
+
+    #[test]
+    fn write_that_its_register_has_forgotten_gets_no_new_timestamp() {
+        fake::run(
+            |_| fake::reply(Outcome::Failed(Failure::TooOld)),
+            async |store, caller, fake| {
+                let mut record = fake::record();
+                record.linearizable.extend([KeyspaceId(1)]);
+                fake.join(record);
+                let scope = Scope::new(store, caller, &store.keyspace(0).unwrap());
+                let write = write("k", Some("v"), "i");
+                assert!(scope.put(&write, &ContextArg::Blind).await.unwrap_err().is_unknown());
+                assert!(scope.put_if(&write, Condition::Absent).await.unwrap_err().is_unknown());
+                assert_eq!(fake.batches.borrow().len(), 2);
+            },
+        );
     }
 
     #[test]

@@ -319,11 +319,15 @@ fn fast_writer_of_a_collection_is_slowed_and_other_writes_keep_their_time_limit(
         for number in 0..10 {
             writer.expect(&format!("SADD large {number}{}\n", "x".repeat(30_000)), ":1").await;
         }
+        let rewrite = format!("HSET small blob {}\n", "x".repeat(30_000));
+        for added in [":1"].into_iter().chain([":0"; 10]) {
+            writer.expect(&rewrite, added).await;
+        }
         fake.is_holding.set(true);
         writer.send("SADD large a\nSADD large b\n").await;
         sleep(Duration::from_secs(1)).await;
         writer.send("SADD large c\n").await;
-        connect().expect("SADD small a\n", "-UNKNOWN").await;
+        connect().expect("HINCRBY small count 1\n", "-UNKNOWN").await;
         sleep(Duration::from_secs(20)).await;
         fake.release();
         assert_eq!(writer.words(3).await, [":1"; 3]);
