@@ -277,7 +277,7 @@ fn a_rebuild_does_not_wait_for_a_hole_in_a_keyspace_that_it_does_not_hold() {
         _ => is_full_read(asked),
     };
     for _ in 0..ROUNDS_MAX {
-        for asked in node.fetch_except(|asked| is_for_node_two(asked) && is_in_hole(asked)) {
+        for asked in node.fetch_except(|asked| asked.to.node == member(2).node && is_in_hole(asked)) {
             node.bench.answer(&asked, partial(Vec::new(), None));
         }
     }
