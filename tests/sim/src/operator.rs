@@ -129,7 +129,8 @@ pub(crate) fn is_joining(cluster: &Cluster) -> bool {
 }
 
 /// Repeats the joins that are pending, and starts a machine in each data centre that has too few for its
-/// replication factors, or for a majority. With `restores_size`, instead in each that has fewer than at first.
+/// replication factors, or for a majority. With `restores_size`, instead in each that has fewer than at
+/// first.
 pub(crate) fn join_machines(cluster: &mut Cluster, restores_size: bool) {
     let has_ring = |n: &usize| cluster.nodes[*n].up && cluster.nodes[*n].ring_version > RingVersion(0);
     let members: Vec<usize> = cluster.oracle.members().into_iter().filter(has_ring).collect();
@@ -142,7 +143,7 @@ pub(crate) fn join_machines(cluster: &mut Cluster, restores_size: bool) {
         let at = members[usize::try_from(cluster.oracle.rings.asked).unwrap_or(0) % members.len()];
         request_change(cluster, at, TIMEOUT_MS.1, change);
     }
-    // A node may have lost its introduction, so that no member has its address. `anser join` is then repeated.
+    // A node may have lost its introduction, so that no member has its address. Its join is repeated.
     let knows = |other: &usize, n: usize| {
         cluster.nodes[*other].view.as_ref().is_some_and(|peers| peers.contains_key(&cluster.nodes[n].id()))
     };

@@ -192,16 +192,18 @@ fn reported_disk_space_holds_the_replacement_back_until_the_replicas_fit() {
 
 #[test]
 fn stalled_replacement_does_not_hold_back_the_next() {
-    let mut record = genesis(6).with_transitions(&[(dead(), MemberState::Replaced)]).unwrap();
-    let is_up = |node: &NodeId| (0..4).any(|n| member(n).node == *node);
-    record = record.advance_moves(|_| MoveProgress::InFlight, |to| is_up(&to.node), is_up).unwrap();
-    let mut driver = Driver::new(record.clone(), RemoveAfter::Off, Version::FIVE);
-    assert_eq!(driver.proposal_within(20), None);
+    let mut driver = Driver::new(genesis(6), RemoveAfter::Off, Version::FIVE);
+    let replaced = driver.proposal_within(30).unwrap();
+    driver.adopt(replaced);
+    let moving = Record { voters: vec![member(0)], ..driver.proposal_within(1).unwrap() };
+    driver.adopt(moving.clone());
+    assert!(driver.proposal_within(20).is_none());
     assert_eq!(driver.guards, [Guard::OtherReplacements]);
 
-    let first = record.moves.iter().find(|one| one.leaves == Some(member(4))).unwrap();
+    let is_up = |node: &NodeId| (0..4).any(|n| member(n).node == *node);
+    let first = moving.moves.iter().find(|one| one.leaves.is_some_and(|from| !is_up(&from.node))).unwrap();
     let progress = |one: &_| if one == first { MoveProgress::Complete } else { MoveProgress::InFlight };
-    driver.adopt(record.advance_moves(progress, |to| is_up(&to.node), is_up).unwrap());
-    assert_eq!(driver.proposal_within(28), None, "a replica has moved");
+    driver.adopt(moving.advance_moves(progress, |to| is_up(&to.node), is_up).unwrap());
+    assert!(driver.proposal_within(28).is_none(), "a replica has moved");
     assert_eq!(driver.proposal_within(4).unwrap().replaced_members().count(), 2);
 }

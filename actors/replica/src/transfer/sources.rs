@@ -85,9 +85,11 @@ impl Sources {
 
     /// Reads some sources by a Merkle diff of each tree:
     ///
-    /// - Those in other data centres, so that no key crosses the WAN twice, or at all if a local source had it.
-    /// - Those for which `has_hole` holds, if the hole may lie in a keyspace that this node does not hold. Such
-    ///   a hole may be waiting for this node to join that keyspace, which it cannot before its rebuild ends.
+    /// - Those in other data centres, so that no key crosses the WAN twice, or at all if a local source had
+    ///   it.
+    /// - Those for which `has_hole` holds, if the hole may lie in a keyspace that this node does not hold.
+    ///   The hole may be waiting for this node to join that keyspace, which it cannot before its rebuild
+    ///   ends.
     pub fn with_diffs(mut self, ring: &Assignment, has_hole: impl Fn(NodeId) -> bool) -> Sources {
         let lacks_keyspaces = !ring.holds_every_keyspace(self.partition);
         for tree in ring.trees_of(self.partition) {

@@ -131,7 +131,8 @@ fn a_full_memtable_takes_no_writes_while_a_hole_is_being_recorded() {
     let store = ReplicaRequest::StoreState { place, key: key("k0"), state: version(700, 10).encode() };
     node.bench.ask(node.header(), store);
     assert_eq!(node.bench.replica.shard.check_capacity(|| false), Err(Refusal::Busy));
-    node.bench.run_until_idle();
+    node.bench.serve_disk();
+    node.bench.sync();
     assert_eq!(node.bench.replica.shard.check_capacity(|| false), Ok(()));
 }
 
