@@ -58,7 +58,7 @@ pub(super) async fn commit(plan: &Plan<'_>, key: Option<&Key>) -> Result<Verdict
     let mut conflicts = 0;
     while Instant::now() < start_by {
         if needs_lock && held.is_none() {
-            held = Some(timeout_at(start_by, lock.acquire()).await.map_err(|_| StoreError::WaitedTooLong)?);
+            held = Some(session.store().wait_to_start(start_by, lock.acquire()).await?);
         }
         let Loaded { snapshot, revision } = load(plan, key).await?;
         if plan.has_changed(key, revision) {
