@@ -160,21 +160,29 @@ fn first_input_long_after_a_stall_is_fresh() {
 
 #[test]
 fn running_command_is_answered_and_those_behind_it_never_start() {
-    for waiting in ["", "SET a 2\r\n", "MULTI\r\nSET b 1\r\nEXEC\r\n"] {
+    const RUNNING: &str = "SET a 1\r\nSET b 1\r\n";
+    for waiting in ["", "SET a 2\r\n", "MULTI\r\nSET c 1\r\nEXEC\r\n"] {
         run(async |store, fake| {
             let mut client = Client::connect(serve_redis(store));
             fake.is_holding.set(true);
-            client.send(SET);
-            until(|| requests(fake) == 1).await;
+            client.send(RUNNING);
+            until(|| requests(fake) == 2).await;
             client.send(waiting);
-            let sent_bytes = (SET.len() + waiting.len()) as u64;
+            let sent_bytes = (RUNNING.len() + waiting.len()) as u64;
             until(|| store.metrics().totals().input_bytes.get() == sent_bytes).await;
             fake.stall(STALL);
-            fake.release();
-            assert_eq!(client.receive().await, "+OK\r\n");
-            let next = if waiting.is_empty() { client.ask("PING\r\n").await } else { client.receive().await };
-            assert_eq!(next, if waiting.is_empty() { "+PONG\r\n" } else { "" });
-            assert_eq!(requests(fake), 1, "{waiting:?}");
+            store.sockets().detector().heartbeat();
+            // The first key becomes free while the connection still awaits the second.
+            for _ in 0..2 {
+                fake.release_oldest();
+                assert_eq!(client.receive().await, "+OK\r\n");
+            }
+            assert_eq!(requests(fake), 2, "{waiting:?}");
+            if waiting.is_empty() {
+                assert_eq!(client.ask("PING\r\n").await, "+PONG\r\n");
+            } else {
+                assert_eq!(client.receive().await, "");
+            }
         });
     }
 }
@@ -188,7 +196,10 @@ fn request_that_waited_for_admission_does_not_start() {
         until(|| requests(fake) == store.config().requests_max).await;
         fake.stall(STALL);
         fake.release();
-        while !client.receive().await.contains('-') {}
+        let mut replies = String::new();
+        while replies.lines().count() < 5 {
+            replies += &client.receive().await;
+        }
         assert_eq!(requests(fake), store.config().requests_max);
     });
 }

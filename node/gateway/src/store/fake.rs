@@ -57,6 +57,10 @@ impl Fake {
         self.stalled_us.fetch_add(time.as_micros() as u64, Relaxed);
     }
 
+    pub fn release_oldest(&self) {
+        self.mailbox.push([self.held.borrow_mut().remove(0)]);
+    }
+
     /// Sends the held replies, and holds no more.
     pub fn release(&self) {
         self.is_holding.set(false);
