@@ -160,15 +160,16 @@ fn first_input_long_after_a_stall_is_fresh() {
 
 #[test]
 fn running_command_is_answered_and_those_behind_it_never_start() {
-    const RUNNING: &str = "SET a 1\r\nSET b 1\r\n";
     for waiting in ["", "SET a 2\r\n", "MULTI\r\nSET c 1\r\nEXEC\r\n"] {
         run(async |store, fake| {
             let mut client = Client::connect(serve_redis(store));
             fake.is_holding.set(true);
-            client.send(RUNNING);
+            client.send(SET);
+            until(|| requests(fake) == 1).await;
+            client.send("SET b 1\r\n");
             until(|| requests(fake) == 2).await;
             client.send(waiting);
-            let sent_bytes = (RUNNING.len() + waiting.len()) as u64;
+            let sent_bytes = (2 * SET.len() + waiting.len()) as u64;
             until(|| store.metrics().totals().input_bytes.get() == sent_bytes).await;
             fake.stall(STALL);
             store.sockets().detector().heartbeat();
