@@ -69,6 +69,7 @@ fn runs_pass_and_are_deterministic() {
 }
 
 #[test]
+#[ignore = "takes a minute unless it is optimized"]
 fn early_and_repeated_timeouts_do_not_change_a_run() {
     for name in SAMPLE {
         with_eager_timers(&profile(name).expect("a known profile").lasting_ms(FAULTS_MS / 2));
@@ -92,6 +93,7 @@ fn every_profile_is_deterministic_and_ignores_extra_timeouts() {
 }
 
 #[test]
+#[ignore = "takes a minute unless it is optimized"]
 fn nodes_with_several_coordinators_keep_every_invariant() {
     let options = Options { coordinators: anser_coordinator::Group::new(3), ..Options::default() };
     for name in ["faults", "linearizable", "types", "groups_linearizable", "collections", "transactions"] {

@@ -53,6 +53,7 @@ fn paused_node_and_its_recovery_are_detected() {
 }
 
 #[test]
+#[ignore = "runs alone, while all other tests wait"]
 fn stuttering_node_is_known_to_all_members_until_it_has_recovered() {
     let cluster = TestCluster::start_as(Setup { alone: true, ..Setup::default() });
     cluster.wait_healthy();

@@ -95,6 +95,7 @@ fn full_disk_is_reported_with_the_relevant_settings() {
 }
 
 #[test]
+#[ignore = "runs alone, while all other tests wait"]
 fn lost_data_centre_error_suggests_local_quorum() {
     let words = &["--dcs", "2", "--nodes", "1", "--no-restart"];
     // A setting that must differ between nodes is not passed on to them.

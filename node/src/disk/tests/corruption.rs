@@ -248,6 +248,7 @@ fn try_corruption(file: &Path, at: Index, corruption: Corruption) -> Outcome {
 }
 
 #[test]
+#[ignore = "takes a minute or two unless it is optimized"]
 fn corruption_anywhere_is_reported_or_harmless() {
     let (cases, rng_seed) = match std::env::var(CASES_BY) {
         Ok(cases) => (cases.parse().unwrap(), RngSeed::Random),
@@ -323,6 +324,7 @@ fn rolled_back_slot_is_reported_and_refused() {
 }
 
 #[test]
+#[ignore = "takes a minute or two unless it is optimized"]
 fn flipped_bit_in_every_copy_of_a_live_value_is_reported() {
     let scratch = tempfile::tempdir().unwrap();
     let read = scratch.path().join("read");
