@@ -200,7 +200,8 @@ impl Run<'_, '_> {
     }
 }
 
-fn read_up_to(bytes: usize) -> Command {
+/// Reads a value, or only the summary of a paged collection that is larger.
+pub(super) fn read_up_to(bytes: usize) -> Command {
     Command::Piece(PieceCommand::ReadUpTo(bytes as u64))
 }
 

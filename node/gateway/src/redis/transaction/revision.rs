@@ -3,13 +3,14 @@
 //! Invariant: an evaluation is repeated only after a write that definitely had no effect.
 
 use super::failure::Failure;
+use super::locks::read_up_to;
 use super::plan::{Answer, Evaluation, Incomplete, Item, Plan, Verdict};
 use super::request;
 use crate::redis::session::unexpected_reply;
 use crate::store::StoreError;
 use anser_model::Key;
 use anser_model::backoff;
-use anser_model::operation::{COMMAND_BYTES_MAX, Command, KeyCommand, PieceCommand, Reply, Revision};
+use anser_model::operation::{COMMAND_BYTES_MAX, Command, KeyCommand, Reply, Revision};
 use anser_workspace::Snapshot;
 use std::pin::pin;
 use std::time::Duration;
@@ -97,7 +98,6 @@ pub(super) async fn rehearse(plan: &Plan<'_>, key: Option<&Key>, is_flushed: boo
 
 async fn load(plan: &Plan<'_>, key: &Key) -> Result<Loaded, Obstacle> {
     let session = plan.session;
-    let read_up_to = |bytes: usize| Command::Piece(PieceCommand::ReadUpTo(bytes as u64));
     let read = match session.store().can_page(&session.keyspace()?) {
         false => Command::Key(KeyCommand::Read),
         true if session.check_transaction().is_ok() => read_up_to(session.service.limits.copied_bytes_max),
