@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Builds the manual into target/site with mdBook, and checks its links and anchors with lychee.
 
-SUMMARY.md is the navigation, and must list every Markdown file that Git tracks. Each source file or directory
+node/docs/README.md is the navigation, and must list every tracked Markdown file. Each file or directory
 that a page links to becomes a page too, so the site needs no repository host. Links to other sites are not
 checked. micromamba installs the versions in tools.txt on first use.
 """
@@ -18,7 +18,7 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 SITE = ROOT / "target/site"
 TOOLS = ROOT / "target/site-tools"
-SUMMARY = HERE.relative_to(ROOT) / "SUMMARY.md"
+SUMMARY = Path("node/docs/README.md")
 IMAGES = {".png", ".svg"}
 
 # Code matches first, so that nothing in it is taken for a link.
@@ -37,7 +37,7 @@ def tracked(pattern: str | Path) -> list[Path]:
 def location(file: Path) -> Path:
     """Maps a path in the repository to its path in the book."""
     if file == SUMMARY:
-        return Path(file.name)
+        return Path("SUMMARY.md")
     if file.name == "README.md":
         return file.with_name("index.md")
     if file.suffix == ".md" or file.suffix in IMAGES:

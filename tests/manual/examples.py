@@ -27,9 +27,14 @@ import servers  # noqa: E402
 
 # The pages of a suite share a cluster. It has the options of the first page's `sh` block with `anser dev`.
 SUITES = {
-    "reference": ["README.md", "node/docs/http.md", "node/docs/groups.md", "node/docs/watch.md"],
-    "tutorial": ["node/docs/tutorial.md"],
-    "how-it-works": ["node/docs/how-it-works.md"],
+    "reference": [
+        "README.md",
+        "node/docs/reference/http.md",
+        "node/docs/reference/groups.md",
+        "node/docs/reference/watch.md",
+    ],
+    "tutorial": ["node/docs/guides/tutorial.md"],
+    "how-it-works": ["node/docs/guides/how-it-works.md"],
     "sessions": ["node/docs/guides/sessions.md"],
     "carts": ["node/docs/guides/carts.md"],
     "locks": ["node/docs/guides/locks.md"],

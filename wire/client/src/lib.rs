@@ -126,21 +126,21 @@ mod manual {
     #[doc = include_str!("../../../README.md")]
     struct Readme;
 
-    #[doc = include_str!("../../../node/docs/scan.md")]
+    #[doc = include_str!("../../../node/docs/reference/scan.md")]
     struct Scans;
-    #[doc = include_str!("../../../node/docs/groups.md")]
+    #[doc = include_str!("../../../node/docs/reference/groups.md")]
     struct Groups;
-    #[doc = include_str!("../../../node/docs/watch.md")]
+    #[doc = include_str!("../../../node/docs/reference/watch.md")]
     struct Watches;
-    #[doc = include_str!("../../../node/docs/transactions.md")]
+    #[doc = include_str!("../../../node/docs/reference/transactions.md")]
     struct Transactions;
 
-    #[doc = include_str!("../../../node/docs/types.md")]
+    #[doc = include_str!("../../../node/docs/reference/types.md")]
     struct Types;
-    #[doc = include_str!("../../../node/docs/large-collections.md")]
+    #[doc = include_str!("../../../node/docs/reference/large-collections.md")]
     struct LargeCollections;
 
     #[cfg(feature = "blocking")]
-    #[doc = include_str!("../../../node/docs/sdk.md")]
+    #[doc = include_str!("../../../node/docs/reference/sdk.md")]
     struct Sdk;
 }

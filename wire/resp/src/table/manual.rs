@@ -4,7 +4,7 @@ use super::commands::introspection::display_name;
 use super::spec::{Class, Spec};
 use super::{GROUPS, REFUSALS};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../node/docs/redis-commands.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../node/docs/reference/redis-commands.md");
 
 fn code(name: &str) -> String {
     format!("`{}`", display_name(name))
