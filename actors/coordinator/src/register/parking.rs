@@ -29,6 +29,9 @@ const RETRY_MS_MAX: u64 = 200;
 /// That pause if only tombstone GC waits. Its reads may be parked at every replica, and each of their ballots
 /// interrupts the proposer that releases the intent, which needs two rounds.
 const RETRY_MS_GC: u64 = 1_000;
+/// The longest pause before the writes that wait for a flush are proposed again. Each proposal logs and sends
+/// all unflushed edits, which slows that flush. Its end usually passes through the same proposer.
+const BACKLOG_RETRY_MS_MAX: u64 = 1_600;
 /// A lease lasts at least this many of the proposer's rounds, so that transactions finish on slow disks too.
 const LEASE_ROUNDS_MIN: u64 = 8;
 
@@ -44,6 +47,8 @@ pub(super) struct Parking {
     review_at: Tick,
     /// When the writes that wait for a flush are proposed again, unless it ends before.
     backlogged_until: Tick,
+    /// The number of batches that have held back such writes since one was last let through.
+    backlog_retries: u32,
 }
 
 impl Parking {
@@ -55,6 +60,7 @@ impl Parking {
             retry_at: NEVER,
             review_at: NEVER,
             backlogged_until: Tick(0),
+            backlog_retries: 0,
         }
     }
 
@@ -128,7 +134,11 @@ impl Parking {
         if verdicts.contains(&Verdict::Backlogged) {
             count(PageCount::Backlogged, cx);
             queue.put_back(|at| verdicts.get(at) == Some(&Verdict::Backlogged));
-            self.backlogged_until = cx.now.tick.plus_ms(RETRY_MS_MAX);
+            let pause_ms = backoff(RETRY_MS_MAX, BACKLOG_RETRY_MS_MAX, self.backlog_retries);
+            self.backlogged_until = cx.now.tick.plus_ms(pause_ms);
+            self.backlog_retries = self.backlog_retries.saturating_add(1);
+        } else if queue.batched().any(|call| call.request.waits_for_flush()) {
+            self.backlog_retries = 0;
         }
     }
 

@@ -48,11 +48,15 @@ impl Store {
 
     fn propose(&mut self, commands: Vec<Command>) -> Verdict {
         self.requests += 1;
-        self.loaded = 0;
         // So old that the next proposal drops its result.
         let issued = Hlc(1);
-        let requests =
-            [Request { rid: RequestId { writer: 1, seq: self.requests }, issued, retry: false, commands }];
+        let rid = RequestId { writer: 1, seq: self.requests };
+        self.propose_request(Request { rid, issued, retry: false, commands })
+    }
+
+    fn propose_request(&mut self, request: Request) -> Verdict {
+        self.loaded = 0;
+        let requests = [request];
         let mut pages = Pages::default();
         loop {
             self.proposer.clock.0 += 1;

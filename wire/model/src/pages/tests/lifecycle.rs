@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::operation::{Comparison, Expiry, KeyCommand, Presence};
-use crate::state::register::RETIRED_MAX;
+use crate::state::register::{RECENT_MS, RETIRED_MAX};
 
 const DELETE: Command = Command::Key(KeyCommand::Delete);
 
@@ -99,6 +99,26 @@ fn writes_wait_beyond_the_bounds_on_edits_and_retired_trees() {
     assert_eq!(store.propose(vec![push(0..1, 1)]), Verdict::Backlogged);
     assert_eq!(store.run(Command::List(ListCommand::Length)), Reply::Integer(298));
     assert_eq!(store.run(DELETE), Reply::Integer(1));
+}
+
+#[test]
+fn write_that_waited_for_a_slow_flush_keeps_its_result() {
+    let mut store = list(PageSizes { backlog_bytes: 100, ..TINY });
+    store.run(push(0..1, 100));
+    store.run(push(0..1, 100));
+    let issued = store.proposer.clock;
+    let commands = vec![push(0..1, 1)];
+    let retry = Request { rid: RequestId { writer: 2, seq: 0 }, issued, retry: true, commands };
+    assert_eq!(store.propose_request(retry.clone()), Verdict::Backlogged);
+
+    store.proposer.clock = Hlc::from_ms(NOW_MS + 3 * RECENT_MS);
+    store.flush();
+    let applied = Verdict::Replied(vec![Reply::Integer(43)]);
+    assert_eq!(store.propose_request(retry.clone()), applied);
+    assert_eq!(store.propose_request(retry.clone()), applied);
+
+    store.settle();
+    assert_eq!(store.propose_request(retry), Verdict::TooOld { after: issued });
 }
 
 #[test]

@@ -82,10 +82,14 @@ impl Proposal {
 
     /// Whether the key has too many edits for further ones, until a flush or a sweep ends.
     pub(super) fn is_backlogged(&self, batch: &Batch<'_>) -> bool {
-        let is_busy = self.backing.as_ref().is_some_and(|backing| backing.pending_since_ms().is_some());
         let bytes_max = batch.paging.sizes.unwrap_or_default().backlog_bytes;
         let is_large = |value: &Value| !matches!(value, Value::Bytes(_)) && value.stored_bytes() > bytes_max;
-        is_busy && self.entry.as_ref().is_some_and(|entry| is_large(&entry.value))
+        self.has_pending_upkeep() && self.entry.as_ref().is_some_and(|entry| is_large(&entry.value))
+    }
+
+    /// Whether a flush or a sweep is pending.
+    pub(super) fn has_pending_upkeep(&self) -> bool {
+        self.backing.as_ref().is_some_and(|backing| backing.pending_since_ms().is_some())
     }
 
     /// Retires a tree that nothing uses.
