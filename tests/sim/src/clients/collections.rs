@@ -1,5 +1,6 @@
 //! The state and the random requests of the clients that work on paged collections.
 
+use super::all_or_nothing;
 use crate::oracle::collections::{COLLECTIONS, Collections};
 use crate::rng::SimRng;
 use anser_model::operation::{
@@ -41,6 +42,7 @@ impl CollectionClient {
         let requests = match rng.below(10) {
             0 => transaction(kind, rng),
             1..4 => vec![vec![read(kind, rng), OBSERVE]],
+            4 => vec![vec![all_or_nothing(rng), write(kind, rng), write(kind, rng), OBSERVE]],
             _ => vec![vec![write(kind, rng), OBSERVE]],
         };
         self.script.extend(requests.into_iter().map(|commands| (Collections::key(index), commands)));

@@ -14,6 +14,7 @@ use crate::invariants::sessions_are_monotonic::SessionHistory;
 use crate::invariants::slow_is_not_down::Tally;
 use crate::profile::Profile;
 use crate::rng::SimRng;
+use anser_model::operation::{Command, KeyCommand};
 use anser_model::{Context, Hlc, Level};
 use anser_proto::client::ClientRequest;
 pub(crate) use collections::{CollectionClient, CollectionRequest};
@@ -26,6 +27,14 @@ use std::collections::VecDeque;
 pub(crate) use transactions::{Program, Transaction};
 pub(crate) use types::{TypedClient, TypedIntent, TypedOperation, availability_probe};
 pub(crate) use workload::owner;
+
+/// The greatest limit on the replies of a request that may be undone. It allows about six replies.
+const REPLY_LIMIT_BYTES_MAX: u64 = 800;
+
+/// A first command that undoes its request after a random number of replies, or not at all.
+fn all_or_nothing(rng: &mut SimRng) -> Command {
+    Command::Key(KeyCommand::AllOrNothing { reply_bytes_max: rng.below(REPLY_LIMIT_BYTES_MAX) })
+}
 
 /// The context that a write carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,7 +4,7 @@
 //! parts. Names come from a small pool, so that updates meet. Deliberately absent: commands with random
 //! results.
 
-use super::{Client, ContextKind, Intent, OpKind};
+use super::{Client, ContextKind, Intent, OpKind, all_or_nothing};
 use crate::kernel::MS;
 use crate::kernel::true_wall_ms;
 use crate::rng::SimRng;
@@ -263,7 +263,8 @@ impl Draw<'_> {
             (21..25, _) if kind == Kind::String => return vec![self.set(true)],
             (25..33, Some(revision)) => (vec![Command::Key(KeyCommand::Require(*revision))], 2),
             (33..45, _) => (vec![Command::Key(KeyCommand::Read)], 1),
-            (45..65, _) => (Vec::new(), self.rng.between(2, 4)),
+            (45..51, _) => (vec![all_or_nothing(self.rng)], self.rng.between(2, 3)),
+            (51..65, _) => (Vec::new(), self.rng.between(2, 4)),
             _ => (Vec::new(), 1),
         };
         commands.extend((0..more).map(|_| self.command(kind)));

@@ -1,6 +1,7 @@
 //! I-70: the replies of a paged collection equal those of an unpaged one.
 
 use crate::oracle::collections::{Collections, Twin};
+use crate::oracle::is_refused;
 use anser_model::operation::{Entry, Environment, Reply, Revision, apply};
 use anser_model::state::register::{Proposer, Request, Step, Verdict};
 use anser_model::{Hlc, Key};
@@ -28,7 +29,10 @@ pub(crate) fn check_proposed(twin: &mut Twin, request: &Request, replies: &[Repl
     if twin.register.is_empty() {
         twin.register.propose(&PROPOSER, None, &[]);
     }
-    match twin.register.propose(&PROPOSER, Some(twin.register.promised()), &requests) {
+    // A refused request runs on a copy, so that later replies reveal any effect that it has had.
+    let mut copy = is_refused(&request.commands, replies).then(|| twin.register.clone());
+    let register = copy.as_mut().unwrap_or(&mut twin.register);
+    match register.propose(&PROPOSER, Some(register.promised()), &requests) {
         Step::Proposed(verdicts) if matches!(&verdicts[0], Verdict::Replied(plain) if are_equal(plain, replies)) => {
             Ok(())
         }

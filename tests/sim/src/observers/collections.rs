@@ -5,6 +5,7 @@
 use super::View;
 use crate::invariants::{paging_is_invisible, trees_are_complete};
 use crate::oracle::collections::{COLLECTIONS, Collections};
+use crate::oracle::is_refused;
 use crate::recorder::{Invariant, Situation};
 use anser_machine::PageCount;
 use anser_model::operation::{PageCommand, Reply};
@@ -188,6 +189,7 @@ fn observe_root<'a>(
         if !request.is_read() && !request.is_cleanup() {
             twin.applied.push(request.rid);
         }
+        view.recorder.sometimes_if(Situation::CollectionWriteRefused, is_refused(&request.commands, replies));
         let result = paging_is_invisible::check_proposed(&mut twin, request, replies);
         view.recorder.verify(Invariant::PagingIsInvisible, result);
         history(view).checked.entry(request.rid).or_default().push(replies.clone());

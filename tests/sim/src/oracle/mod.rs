@@ -46,7 +46,7 @@ use std::sync::Arc;
 pub(crate) use store::{Backup, NodeStore, Stored};
 pub(crate) use types::{
     Bounds, Change, Execution, Expected, Fate, Likelihood, Mark, Replay, Step, TYPED_KEYSPACE, TypedHistory,
-    TypedRequest, Types, WriterHistory, comparable, comparable_replies,
+    TypedRequest, Types, WriterHistory, comparable, comparable_replies, is_refused,
 };
 
 /// The size of a replica set with the default replication factor and one data centre.

@@ -14,7 +14,7 @@ use anser_model::{Hlc, Key, KeyState, KeyspaceId, PartitionId, RequestId, RingVe
 use bytes::Bytes;
 pub(crate) use effects::{Change, Fate, Mark, TypedHistory};
 pub(crate) use expectation::Expected;
-pub(crate) use replay::{Replay, Step, comparable, comparable_replies};
+pub(crate) use replay::{Replay, Step, comparable, comparable_replies, is_refused};
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::rc::Rc;

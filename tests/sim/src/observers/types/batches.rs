@@ -11,7 +11,7 @@ use crate::invariants::{
 };
 use crate::kernel::true_wall_ms;
 use crate::observers::View;
-use crate::oracle::{Bounds, Change, Execution, Fate, Mark, Replay, Step};
+use crate::oracle::{Bounds, Change, Execution, Fate, Mark, Replay, Step, is_refused};
 use crate::recorder::{Invariant, Situation};
 use anser_machine::Now;
 use anser_model::operation::{Command, Reply};
@@ -275,6 +275,7 @@ impl TypedKeys {
         let before = Rc::new(before);
         for (commands, (replies, edits)) in requests_of(&batch.request).iter().zip(requests) {
             let Some(request) = view.oracle.types.request_with(commands) else { continue };
+            view.recorder.sometimes_if(Situation::UpdateRefused, is_refused(commands, &replies));
             let execution = Execution { before: Rc::clone(&before), replies, epoch: batch.epoch };
             view.oracle.types.requests[request].execution = Some(execution);
             if edits {

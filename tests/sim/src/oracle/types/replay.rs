@@ -1,8 +1,8 @@
 //! Runs requests on a plain value, and translates their edits into the oracle's terms.
 
 use anser_model::operation::{
-    Collection, Command, Edit, Entry, Environment, Kind, Reply, Revision, Score, Value, apply_mergeable,
-    run_request,
+    Collection, Command, Edit, Entry, Environment, KeyCommand, Kind, Reply, Revision, Score, Value,
+    apply_mergeable, run_request,
 };
 use anser_model::state::Executor;
 use anser_model::{DotAuthor, Hlc, InstanceId, KeyState, NodeId};
@@ -35,7 +35,7 @@ pub(crate) enum Step {
 }
 
 /// A plain value, and the edits that it has received.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Replay<'a> {
     /// The value, which may have expired.
     pub entry: Option<Entry>,
@@ -45,6 +45,15 @@ pub(crate) struct Replay<'a> {
     stamp_ms: u64,
     /// The state behind the value if it has several types, and the commands so far.
     clash: Option<(&'a KeyState, Vec<Command>)>,
+}
+
+fn is_guarded(commands: &[Command]) -> bool {
+    matches!(commands.first(), Some(Command::Key(KeyCommand::AllOrNothing { .. })))
+}
+
+/// Whether the replies tell the client that its request met a limit, and had no effect.
+pub(crate) fn is_refused(commands: &[Command], replies: &[Reply]) -> bool {
+    is_guarded(commands) && matches!(replies.first(), Some(Reply::Rejected(_)))
 }
 
 /// The number in an element. Clients use only numbers whose sums are exact.
@@ -110,9 +119,14 @@ impl<'a> Replay<'a> {
         self.entry.as_ref().filter(|entry| !entry.is_expired(self.environment.now_ms))
     }
 
-    /// Runs one request.
+    /// Runs one request. A refused one leaves no trace.
     pub fn run(&mut self, commands: &[Command]) -> Vec<Reply> {
-        run_request(commands, |command| self.execute(command))
+        let before = is_guarded(commands).then(|| self.clone());
+        let replies = run_request(commands, |command| self.execute(command));
+        if let Some(before) = before.filter(|_| is_refused(commands, &replies)) {
+            *self = before;
+        }
+        replies
     }
 
     fn execute(&mut self, command: &Command) -> Reply {
