@@ -65,6 +65,7 @@ mod service_unit;
 mod siblings;
 mod soak;
 mod stale_metrics;
+mod stalls;
 mod store_check;
 mod tombstone_gc;
 mod twenty_nodes;
