@@ -1,18 +1,17 @@
 //! Scrubbing finds corruption in an SSTable that no client reads, and the node fetches the damaged keys
 //! from other replicas.
 
-use crate::healing::bit_rot::{HOLES_FOUND, HOLES_REPAIRED, flip_first};
+use crate::healing::bit_rot::{HOLES_FOUND, HOLES_REPAIRED, flip_first, places};
 use crate::store_check::store;
 use anser_client::Level;
-use anser_testkit::{SOON, Setup, TestCluster, wait_for};
+use anser_testkit::{READY_WITHIN, SOON, Setup, TestCluster, wait_for};
 
-/// Scrubs all SSTables every two seconds. The memory limit is low enough to force flushes.
-const SCRUBBED: Setup = Setup {
-    words: &["--no-restart"],
-    settings: &[("ANSER_LIMITS_SCRUB", "2s"), ("ANSER_LIMITS_MEMORY", "128MiB")],
-    alone: false,
-    confined: false,
-};
+/// The memory limit is low enough to force flushes.
+const SMALL_MEMORY: (&str, &str) = ("ANSER_LIMITS_MEMORY", "128MiB");
+const UNSCRUBBED: Setup =
+    Setup { words: &["--no-restart"], settings: &[SMALL_MEMORY], alone: false, confined: false };
+/// Scrubs all SSTables every two seconds.
+const SCRUBBED: &[(&str, &str)] = &[("ANSER_LIMITS_SCRUB", "2s"), SMALL_MEMORY];
 const VALUES: u64 = 400;
 /// Eight-byte words per value.
 const WORDS: u64 = 8 << 10;
@@ -25,19 +24,24 @@ fn value(number: u64) -> Vec<u8> {
 
 #[test]
 fn scrub_finds_and_repairs_corruption_in_unread_data() {
-    let mut cluster = TestCluster::start_as(SCRUBBED);
+    let mut cluster = TestCluster::start_as(UNSCRUBBED);
     cluster.put_all(Level::All, (0..VALUES).map(|number| (format!("key-{number}"), value(number))));
     cluster.stop();
-    // Startup verifies the data written since the previous start. Restart once, so that only the scrub can
-    // find the corruption.
-    cluster.run_dev();
-    cluster.stop();
+    // Startup verifies the data written since the previous start. Only the scrub can find the corruption once
+    // the value has stayed in its place for a whole run.
     let data = cluster.nodes[2].directory.join("data");
+    wait_for("a run leaves the value in its place", 4 * READY_WITHIN, || {
+        let before = places(&data, &value(0));
+        cluster.run_dev();
+        cluster.stop();
+        places(&data, &value(0)) == before
+    });
     let check = || store(&["check"], &data);
     check().exits(0);
     assert!(flip_first(&data, [value(0)]).is_some(), "the value is not in any table");
     check().exits(2);
 
+    cluster.set_settings(SCRUBBED);
     cluster.run_dev();
     let metric = |name| cluster.nodes[2].metric(name, &[]);
     wait_for("the corruption is found", SOON, || metric(HOLES_FOUND) > 0.0);

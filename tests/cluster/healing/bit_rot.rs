@@ -12,6 +12,8 @@ use std::path::Path;
 /// The metrics that count corrupt key ranges.
 pub const HOLES_FOUND: &str = "anser_holes_found_total";
 pub const HOLES_REPAIRED: &str = "anser_holes_repaired_total";
+/// The file of all tables, within a data directory.
+const TABLES: &str = "store/tables/db";
 /// The part of a value that is searched for. LZ4 and the ends of chunks rarely split it.
 const NEEDLE: std::ops::Range<usize> = 40..72;
 
@@ -28,14 +30,23 @@ pub async fn sort_as_stored(client: &Client, keyspace: &str, keys: &mut [String]
     keys.sort_by_cached_key(|key| ring.scan_position(keyspace.id, &Key::new(key.clone()).unwrap()));
 }
 
+/// The offsets of a value's copies in the tables of a data directory.
+pub fn places(data: &Path, value: &[u8]) -> Vec<usize> {
+    places_in(&fs::read(data.join(TABLES)).unwrap(), value)
+}
+
+fn places_in(content: &[u8], value: &[u8]) -> Vec<usize> {
+    memchr::memmem::find_iter(content, &value[NEEDLE]).collect()
+}
+
 /// Flips one bit in the first of these values that is in the tables of a data directory, and in the obsolete
 /// copies of it. Returns the value's index. The node must not run, so that it moves nothing meanwhile.
 pub fn flip_first(data: &Path, values: impl IntoIterator<Item = Vec<u8>>) -> Option<usize> {
-    let path = data.join("store/tables/db");
+    let path = data.join(TABLES);
     let content = fs::read(&path).unwrap();
     let file = File::options().write(true).open(&path).unwrap();
     values.into_iter().position(|value| {
-        let places = Vec::from_iter(memchr::memmem::find_iter(&content, &value[NEEDLE]));
+        let places = places_in(&content, &value);
         for place in &places {
             file.write_all_at(&[content[*place] ^ 1], *place as u64).unwrap();
         }

@@ -111,6 +111,11 @@ impl TestCluster {
         command
     }
 
+    /// Replaces the environment variables of later runs of `anser dev`.
+    pub fn set_settings(&mut self, settings: &'static [(&'static str, &'static str)]) {
+        self.setup.settings = settings;
+    }
+
     /// Starts `anser dev` in the cluster's directory, and waits until it is ready.
     pub fn run_dev(&mut self) {
         let log = File::options().create(true).append(true).open(self.dev_log()).expect("a log");
