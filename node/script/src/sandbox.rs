@@ -24,7 +24,7 @@ const SHORT_SOURCE_BYTES_MAX: usize = 8 << 10;
 /// The number of stack frames searched for the script's line of an error.
 const ERROR_FRAMES_MAX: usize = 8;
 const CHUNK_NAME: &str = "@user_script";
-/// The error value of a failed allocation.
+/// The fixed error value of a failed allocation. Lua's `pcall` drops the status code, and returns only this.
 const OUT_OF_MEMORY: &str = "not enough memory";
 
 /// The script's line at which an uncaught error was raised.

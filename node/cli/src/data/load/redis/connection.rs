@@ -22,6 +22,8 @@ const QUOTED_CHARS_MAX: usize = 200;
 const PASSING_ERRORS: [&str; 6] = ["BUSY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "NOREPLICAS", "TRYAGAIN"];
 /// The errors with which a node of a cluster refers to another one.
 const REDIRECTIONS: [&str; 2] = ["ASK", "MOVED"];
+/// The errors with which a server refuses the key of a command that it knows.
+const KEY_ERRORS: [&str; 4] = ["ASK", "MOVED", "NOPERM", "WRONGTYPE"];
 const LOGIN_ADVICE: &str = "give the password in REDISCLI_AUTH, and a user as in redis://USER:@HOST";
 
 /// Everything that is needed to connect.
@@ -126,6 +128,19 @@ impl Connection {
         match self.call(command) {
             Err(ReadError::Refused(_)) => Ok(None),
             reply => reply.map(Some),
+        }
+    }
+
+    /// Whether the server knows a command, which must be well formed and have a key. A server looks the
+    /// command up before it checks the user's access to the key, the key's slot, and its type.
+    pub fn knows(&mut self, command: Cmd) -> Result<bool, ReadError> {
+        self.send([command])?;
+        match self.parse()? {
+            Value::ServerError(error) if KEY_ERRORS.contains(&error.code()) => Ok(true),
+            reply => match convert::<Value>(reply) {
+                Err(ReadError::Refused(_)) => Ok(false),
+                reply => reply.map(|_| true),
+            },
         }
     }
 

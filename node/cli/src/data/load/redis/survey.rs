@@ -8,6 +8,9 @@ use super::link::Link;
 use crate::failure::{Failure, FailureKind};
 use redis::{Value, cmd};
 
+/// The key of the commands that only test whether the server knows them. It need not exist.
+const PROBED_KEY: &str = "anser-load-probe";
+
 /// What is known of a server before its keys are read.
 pub(super) struct Survey {
     /// Whether the server reports absolute expiry times, as Redis does from 7.0.
@@ -32,19 +35,16 @@ impl Survey {
         let has_no_field_ttl =
             counts.split(',').any(|count| ["subexpiry=0", "keys_with_volatile_items=0"].contains(&count));
         Ok(Survey {
-            has_exact_expiry: has_command(link, "PEXPIRETIME")?,
-            may_expire_fields: !has_no_field_ttl && has_command(link, "HPTTL")?,
+            has_exact_expiry: has_command(link, "PEXPIRETIME", &[])?,
+            may_expire_fields: !has_no_field_ttl && has_command(link, "HPTTL", &["FIELDS", "1", "field"])?,
             warnings,
         })
     }
 }
 
-/// Sends the command without arguments, since the user may have no access to a key that is made up.
-fn has_command(link: &mut Link, name: &str) -> Result<bool, ReadError> {
-    match link.call::<()>(cmd(name)) {
-        Err(ReadError::Refused(reason)) => Ok(reason.contains("wrong number of arguments")),
-        reply => reply.map(|()| true),
-    }
+/// Sends a read of a made-up key.
+fn has_command(link: &mut Link, name: &str, arguments: &[&str]) -> Result<bool, ReadError> {
+    link.run(|connection| connection.knows(cmd(name).arg(PROBED_KEY).arg(arguments).take()))
 }
 
 fn has_functions(link: &mut Link) -> Result<bool, ReadError> {
