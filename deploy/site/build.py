@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
 """Builds the manual into target/site with mdBook, and checks its links and anchors with lychee.
 
-node/docs/README.md is the navigation, and must list every tracked Markdown file. Each file or directory
-that a page links to becomes a page too, so the site needs no repository host. Links to other sites are not
-checked. micromamba installs the versions in tools.txt on first use.
+The navigation derives from the contents page, node/docs/README.md, which must list every Markdown file that
+Git tracks. Each source file or directory that a page links to becomes a page too, so the site needs no
+repository host. Links to other sites are not checked. micromamba installs the versions in tools.txt on first
+use.
 """
 
 import os
@@ -18,7 +19,8 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 SITE = ROOT / "target/site"
 TOOLS = ROOT / "target/site-tools"
-SUMMARY = Path("node/docs/README.md")
+HOME = Path("README.md")
+CONTENTS = Path("node/docs/README.md")
 IMAGES = {".png", ".svg"}
 
 # Code matches first, so that nothing in it is taken for a link.
@@ -27,6 +29,8 @@ CODE_OR_LINK = re.compile(
       | (?P<opening>\]\(|\b(?:src|srcset|href)=") (?![a-z]+:) (?P<path>[^)"\#\s]+)""",
     re.DOTALL | re.VERBOSE,
 )
+# An item of the contents page. A description may follow its link.
+CONTENTS_ITEM = re.compile(r"- \[(?P<title>[^]]+)\]\((?P<path>[^)#]+)\)")
 
 
 def tracked(pattern: str | Path) -> list[Path]:
@@ -36,8 +40,6 @@ def tracked(pattern: str | Path) -> list[Path]:
 
 def location(file: Path) -> Path:
     """Maps a path in the repository to its path in the book."""
-    if file == SUMMARY:
-        return Path("SUMMARY.md")
     if file.name == "README.md":
         return file.with_name("index.md")
     if file.suffix == ".md" or file.suffix in IMAGES:
@@ -51,6 +53,7 @@ class Book:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
+        self.navigation: list[str] = []
         self.sources: set[Path] = set()
         self.errors: list[str] = []
 
@@ -58,6 +61,19 @@ class Book:
         destination = self.directory / location(file)
         destination.parent.mkdir(parents=True, exist_ok=True)
         destination.write_bytes(content)
+
+    def add_navigation(self) -> set[Path]:
+        """Makes a part of each section of the contents, and a chapter of each item. Returns all pages."""
+        pages = {HOME, CONTENTS}
+        self.navigation += [f"[Overview]({location(HOME)})", f"[Contents]({location(CONTENTS)})"]
+        for line in (ROOT / CONTENTS).read_text(encoding="utf-8").splitlines():
+            if line.startswith("## "):
+                self.navigation += ["", line.removeprefix("#"), ""]
+            elif item := CONTENTS_ITEM.match(line):
+                page = Path(os.path.normpath(CONTENTS.parent / item["path"]))
+                self.navigation.append(f"- [{item['title']}]({location(page)})")
+                pages.add(page)
+        return pages
 
     def add_page(self, page: Path) -> set[Path]:
         """Copies a page with its links adapted to the book. Returns the targets of those links."""
@@ -103,12 +119,11 @@ class Book:
 
     def add_source_index(self) -> None:
         """Appends the source files to the navigation, since mdBook renders no other pages."""
-        links = [f"- [{file}]({location(file)})\n" for file in sorted(self.sources)]
-        index = "# Source files\n\nThe manual links to these files of the repository.\n\n" + "".join(links)
+        links = [f"- [{file}]({location(file)})" for file in sorted(self.sources)]
+        index = "# Source files\n\nThe manual links to these files of the repository.\n\n" + "\n".join(links)
         self.write(Path("sources.md"), index.encode())
-        with (self.directory / location(SUMMARY)).open("a", encoding="utf-8") as summary:
-            summary.write("- [Source files](sources.md)\n")
-            summary.writelines(f"  {link}" for link in links)
+        self.navigation.append("- [Source files](sources.md)")
+        self.navigation += [f"  {link}" for link in links]
 
 
 def assemble(directory: Path) -> list[str]:
@@ -119,13 +134,14 @@ def assemble(directory: Path) -> list[str]:
     shutil.copy(ROOT / "node/console/icon.svg", directory / "theme/favicon.svg")
 
     book = Book(directory / "src")
-    pages = book.add_page(SUMMARY)
+    pages = book.add_navigation()
     for page in sorted(pages):
         for target in book.add_page(page):
             book.add_target(target)
     book.add_source_index()
-    unlisted = set(tracked("*.md")) - pages - {SUMMARY}
-    return book.errors + [f"{page}: add this page to {SUMMARY}" for page in sorted(unlisted)]
+    book.write(Path("SUMMARY.md"), "\n".join(book.navigation).encode())
+    unlisted = set(tracked("*.md")) - pages
+    return book.errors + [f"{page}: add this page to {CONTENTS}" for page in sorted(unlisted)]
 
 
 def run(*command: str | Path) -> None:
