@@ -1,4 +1,4 @@
-//! The entry point of `cargo scale`. See `deploy/docs/sizing.md`.
+//! The entry point of `cargo scale`. See `benches/methods.md`.
 
 use clap::Parser;
 use std::process::ExitCode;

@@ -1,5 +1,5 @@
 //! `cargo scale`: measures the real membership machine and placement in clusters of up to thousands of
-//! members, and compares the results with their targets. `deploy/docs/sizing.md` describes the method.
+//! members, and compares the results with their targets. `benches/methods.md` describes the method.
 //!
 //! Every figure except CPU time is a pure function of the options. Deliberately absent: storage and client
 //! requests, which the main simulator covers at small sizes.
