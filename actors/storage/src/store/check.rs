@@ -94,13 +94,13 @@ impl Location {
                  and rebuilds from other replicas"
             }
             Location::Table { .. } => {
-                "none of its keys can be read; the node drops the partition group and rebuilds it \
-                 from other replicas"
+                "none of its keys can be read; the node fetches the keys of its partition group from other \
+                 replicas"
             }
             Location::MerkleDeltas { .. } => "anti-entropy may miss differences or report false ones",
             Location::Block { .. } | Location::Value { .. } => {
                 "its keys cannot be read from this replica; when a read or compaction reaches the block, \
-                 the node drops the partition group and rebuilds it from other replicas"
+                 the node fetches those that it still needs from other replicas"
             }
         }
     }
