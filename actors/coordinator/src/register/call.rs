@@ -35,6 +35,9 @@ const ATTEMPTS_MAX: Attempt = Attempt(64);
 /// A call keeps its remaining time divided by this number for another proposer, unless the first is known to
 /// be slow. Not more, since a rival helps only if rounds are quick.
 const RESERVE_PARTS: u64 = 4;
+/// The first wait before a running proposer gets a request again, unless it is known to be slower. The wait
+/// then doubles. A request is lost with its connection, while probes succeed on the next one.
+const RESEND_US_FIRST: u64 = 2_000_000;
 
 type Next = dispatcher::Next<Vec<Reply>>;
 
@@ -52,6 +55,8 @@ struct Patience {
     forward: Forward,
     /// The next check that the proposer is running.
     until: Tick,
+    /// When a running proposer gets the request again.
+    resend_at: Tick,
     /// From this time on, even a running proposer is replaced. It may be cut off from the other replicas.
     limit: Tick,
 }
@@ -249,7 +254,7 @@ impl Call {
         match preference.check(node, sent, &self.target, cx) {
             Some(check_at) if now < patience.limit => {
                 patience.until = check_at.min(patience.limit);
-                return Next::Wait;
+                return self.resend_if_due(cx);
             }
             Some(_) => {}
             None => preference.tracker.avoid(node, now),
@@ -295,12 +300,37 @@ impl Call {
     }
 
     fn forward(&mut self, node: NodeId, preference: &Preference, cx: &mut Cx<'_>) -> Next {
-        let Some(keyspace) = self.target.keyspace_name(cx.view) else {
-            return self.fail(Failure::UnknownKeyspace);
-        };
+        let Some(forward) = self.send_forward(node, cx) else { return self.fail(Failure::UnknownKeyspace) };
         let now = cx.now.tick;
+        let left_us = self.answer_by.since_us(now);
+        let share_us = left_us - left_us / RESERVE_PARTS;
+        let usual_us = preference.patience_us(&node);
+        let limit = now.plus_us(share_us.max(usual_us));
+        let sent_by = now.plus_us(transfer_us(self.request.payload_bytes()));
+        let until = sent_by.plus_us(SILENCE_US_MAX).min(limit);
+        let resend_at = sent_by.plus_us(RESEND_US_FIRST.max(usual_us));
+        self.patience = Some(Patience { forward, until, resend_at, limit });
+        self.tried.push(node);
+        Next::Wait
+    }
+
+    /// Repeats the latest forward. Not to the next proposer, since this one may only be waiting for a flush.
+    fn resend_if_due(&mut self, cx: &mut Cx<'_>) -> Next {
+        let now = cx.now.tick;
+        let is_due = |patience: &Patience| patience.resend_at <= now && self.attempt < ATTEMPTS_MAX;
+        let Some(patience) = self.patience.filter(is_due) else { return Next::Wait };
+        let Forward { node, sent, .. } = patience.forward;
+        self.attempt = self.attempt.next();
+        let Some(forward) = self.send_forward(node, cx) else { return self.fail(Failure::UnknownKeyspace) };
+        let resend_at = now.plus_us(2 * now.since_us(sent));
+        self.patience = Some(Patience { forward, resend_at, ..patience });
+        Next::Wait
+    }
+
+    /// Sends the current attempt to another node's proposer, unless the keyspace was dropped.
+    fn send_forward(&mut self, node: NodeId, cx: &mut Cx<'_>) -> Option<Forward> {
         let request = ExecuteRequest {
-            keyspace,
+            keyspace: self.target.keyspace_name(cx.view)?,
             key: self.target.key.clone(),
             request: self.next_attempt(),
             read_level: None,
@@ -308,15 +338,9 @@ impl Call {
         };
         cx.view.forward(node, self.header(), Body::ForwardExecute(Box::new(request)), cx.out);
         cx.out.count(Count::Register(RegisterCount::Forward));
-        let forward = Forward { node, attempt: self.attempt, sent: now };
-        let left_us = self.answer_by.since_us(now);
-        let share_us = left_us - left_us / RESERVE_PARTS;
-        let limit = now.plus_us(share_us.max(preference.patience_us(&node)));
-        let until = now.plus_us(SILENCE_US_MAX + transfer_us(self.request.payload_bytes()));
-        self.patience = Some(Patience { forward, until: until.min(limit), limit });
+        let forward = Forward { node, attempt: self.attempt, sent: cx.now.tick };
         self.forwards.push(forward);
-        self.tried.push(node);
-        Next::Wait
+        Some(forward)
     }
 
     fn on_forwarded(
@@ -363,6 +387,10 @@ impl Call {
         if self.patience.is_some_and(|patience| patience.forward.attempt != attempt) {
             // A later attempt is in flight.
             self.is_proposed |= setback == Setback::Open;
+            return Next::Wait;
+        }
+        // The proposer has refused a repetition, and may still be working on the original.
+        if matches!(setback, Setback::Final(_)) && self.forwards.iter().any(|forward| forward.node == node) {
             return Next::Wait;
         }
         self.on_undecided(setback, preference, cx)

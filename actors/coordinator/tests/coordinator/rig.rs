@@ -291,12 +291,16 @@ impl Rig {
     }
 
     pub fn ask(&mut self, from: Address, body: Body) -> Vec<Envelope> {
+        self.ask_within(TIMEOUT_US, from, body)
+    }
+
+    pub fn ask_within(&mut self, timeout_us: u64, from: Address, body: Body) -> Vec<Envelope> {
         let envelope = Envelope {
             from,
             to: coordinator_of(1),
             op: OpId { generation: 0, seq: 77 },
             ring_version: RingVersion(1),
-            deadline: self.tick.plus_us(TIMEOUT_US),
+            deadline: self.tick.plus_us(timeout_us),
             body,
         };
         self.handle(Event::Message(envelope))

@@ -112,6 +112,52 @@ fn proposer_that_answers_other_requests_is_not_replaced() {
     );
 }
 
+/// Starts a write with a timeout of a minute.
+fn start_patiently(bank: &mut Bank) -> Vec<Envelope> {
+    let request = ClientRequest::Execute(Box::new(bank.request(INCREMENT)));
+    bank.rig.ask_within(60_000_000, session(), Body::Client(request))
+}
+
+/// Answers only probes until something else is sent. Returns that, and the seconds that have passed.
+fn answer_probes(bank: &mut Bank) -> (Vec<Envelope>, u64) {
+    const STEP_US: u64 = 20_000;
+    for steps in 1..=3_000 {
+        let (probes, others): (Vec<_>, Vec<_>) = bank.rig.pass(STEP_US).into_iter().partition(is_probe);
+        if !others.is_empty() {
+            return (others, steps * STEP_US / 1_000_000);
+        }
+        for probe in &probes {
+            answer(bank, probe, deleted());
+        }
+    }
+    panic!("the request outlasts its timeout");
+}
+
+#[test]
+fn request_that_a_running_proposer_has_lost_is_sent_again() {
+    let mut bank = outsider();
+    assert_eq!(attempt(&start_patiently(&mut bank)), (2, false));
+    for (node, seconds) in [(2, 2), (2, 4), (2, 8), (2, 16), (3, 14)] {
+        let (sent, waited) = answer_probes(&mut bank);
+        assert_eq!((attempt(&sent), waited), ((node, true), seconds));
+    }
+}
+
+#[test]
+fn either_copy_of_a_repeated_request_can_answer_it() {
+    for is_original_lost in [true, false] {
+        let mut bank = outsider();
+        let original = start_patiently(&mut bank);
+        let (repeated, _) = answer_probes(&mut bank);
+        if !is_original_lost {
+            assert!(bank.rig.refuse(&repeated[0], Refusal::Busy).is_empty());
+        }
+        let answered = if is_original_lost { &repeated[0] } else { &original[0] };
+        assert_eq!(outcome(&answer(&mut bank, answered, deleted())), deleted());
+        bank.assert_idle();
+    }
+}
+
 #[test]
 fn refusals_keep_the_attempt_first_and_the_failure_definite() {
     let mut bank = outsider();
