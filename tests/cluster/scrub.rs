@@ -48,6 +48,14 @@ fn scrub_finds_and_repairs_corruption_in_unread_data() {
     wait_for("the hole is repaired", SOON, || metric(HOLES_REPAIRED) == metric(HOLES_FOUND));
     assert!(cluster.cli("get key-0 --consistency all").exits(0).out == value(0));
     cluster.wait_healthy();
-    cluster.stop();
-    check().exits(0);
+    // The repair leaves the bad block as garbage in its value table, until later scrubs have vacated that.
+    wait_for("the bad block is gone", 4 * READY_WITHIN, || {
+        cluster.stop();
+        let is_intact = check().code == 0;
+        if !is_intact {
+            cluster.run_dev();
+            cluster.wait_healthy();
+        }
+        is_intact
+    });
 }
