@@ -1,5 +1,6 @@
 //! A snapshot of the node's latest facts, for logs, metrics and the HTTP endpoints.
 
+use super::rebuild_progress::RebuildProgress;
 use anser_machine::{ClockOffsets, DirectoryTrust, DiskSpace, GcPause, Peers, ReplicaSummary};
 use anser_model::ring::{HeldHealing, Record};
 use anser_model::{KeyspaceId, NodeId, PartitionId};
@@ -24,6 +25,8 @@ pub(crate) struct Facts {
     pub(crate) serving: BTreeMap<u32, bool>,
     /// The state of each shard's replicas.
     pub(crate) copies: BTreeMap<u32, Arc<ReplicaSummary>>,
+    /// The progress of each shard's rebuild, while there is one.
+    pub(crate) rebuilds: BTreeMap<u32, Option<RebuildProgress>>,
     /// When the current rebuild stalled, if it has.
     pub(crate) waiting_since: Option<Instant>,
     /// Whether the data directory is current, once the other members have confirmed or denied that.

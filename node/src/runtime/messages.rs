@@ -4,10 +4,12 @@
 //! which the actors make.
 
 use super::facts::Facts;
+use super::rebuild_progress::{Estimate, RebuildProgress};
 use anser_machine::{ClockOffsets, DirectoryTrust, Peers, ReplicaSummary};
 use anser_model::NodeId;
 use anser_proto::gossip::PeerState;
 use std::collections::BTreeSet;
+use std::time::Instant;
 
 /// Rebuild progress is logged once per this many partitions.
 const PROGRESS_PARTITIONS: usize = 16;
@@ -41,10 +43,13 @@ pub(crate) fn log_stuttering(facts: &Facts, now: &BTreeSet<NodeId>) {
 }
 
 /// Logs the start, progress and end of a shard's rebuild, and any data that cannot be rebuilt.
-pub(crate) fn log_rebuild(shard: u32, before: Option<&ReplicaSummary>, now: &ReplicaSummary) {
+pub(crate) fn log_rebuild(facts: &mut Facts, shard: u32, now: &ReplicaSummary) {
+    let before = facts.copies.get(&shard).map(AsRef::as_ref);
     let joining = |copies: &ReplicaSummary| copies.joining.len();
     let was = before.map_or(0, joining);
     let left = joining(now);
+    let progress = facts.rebuilds.entry(shard).or_default();
+    *progress = RebuildProgress::update(*progress, was, left, Instant::now());
     let lost = before.map_or(!now.losses.is_empty(), |before| before.losses != now.losses);
     if lost || left > was {
         tracing::warn!(
@@ -54,8 +59,12 @@ pub(crate) fn log_rebuild(shard: u32, before: Option<&ReplicaSummary>, now: &Rep
         );
     } else if left == 0 && was > 0 {
         tracing::info!(shard, "rebuild complete");
-    } else if left < was && (left / PROGRESS_PARTITIONS) < (was / PROGRESS_PARTITIONS) {
-        tracing::info!(shard, left, "rebuild in progress");
+    } else if left < was
+        && (left / PROGRESS_PARTITIONS) < (was / PROGRESS_PARTITIONS)
+        && let Some(estimate) = progress.and_then(|progress| progress.estimate(left, Instant::now()))
+    {
+        let Estimate { partitions_per_hour, seconds_left } = estimate;
+        tracing::info!(shard, left, partitions_per_hour, seconds_left, "rebuild in progress");
     }
     if now.alone > 0 && before.is_none_or(|before| before.alone != now.alone) {
         tracing::error!(

@@ -10,6 +10,7 @@ mod lifecycle;
 mod messages;
 mod monitors;
 mod network;
+mod rebuild_progress;
 mod status;
 mod switchboard;
 

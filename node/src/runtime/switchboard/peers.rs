@@ -76,7 +76,7 @@ impl PeerTracker {
                 facts.serving.insert(*shard, *serving);
             }
             Fact::ReplicasChanged { shard, copies } => {
-                messages::log_rebuild(*shard, facts.copies.get(shard).map(AsRef::as_ref), copies);
+                messages::log_rebuild(&mut facts, *shard, copies);
                 messages::log_holes(*shard, facts.copies.get(shard).map(AsRef::as_ref), copies);
                 facts.copies.insert(*shard, copies.clone());
                 let waits = facts.copies.values().any(|copies| copies.waiting > 0);
