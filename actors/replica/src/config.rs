@@ -48,6 +48,8 @@ pub struct Limits {
     pub page_bytes: usize,
     /// Maximum rate at which transfers read pages from other data centres. `None` for no limit.
     pub wan_bytes_per_second: Option<NonZeroU64>,
+    /// The rate at which rebalancing reads while the shard serves requests. Rebuilds are faster in proportion.
+    pub rebalance_bytes_per_second: NonZeroU64,
     /// Limits of the memtables and the block cache.
     pub engine: anser_storage::Limits,
     /// Which states go to value tables, once every member supports those.
@@ -66,6 +68,7 @@ impl Default for Limits {
             retry_window_ms: 5 * 60_000,
             page_bytes: 128 << 10,
             wan_bytes_per_second: None,
+            rebalance_bytes_per_second: const { NonZeroU64::new(16_000_000).expect("a rate") },
             engine: anser_storage::Limits::default(),
             separation: Separation::default(),
             paging: PageSizes::default(),

@@ -38,6 +38,8 @@ use std::time::Duration;
 pub const MEMORY_BYTES_MIN: u64 = 128 << 20;
 /// The minimum of `[limits] wan_bandwidth`. Below it, the pause after one page could outlast a transfer.
 const WAN_BYTES_PER_SECOND_MIN: u64 = 64 << 10;
+/// The minimum of `[limits] rebalance_bandwidth`, for the same reason.
+const REBALANCE_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 const SEEDS_MAX: usize = 64;
 /// The default of `[limits] max_inflight`.
 const INFLIGHT_DEFAULT: usize = 8192;
@@ -96,6 +98,8 @@ pub struct Config {
     pub scrub_within: Option<Duration>,
     /// The maximum rate at which background transfers read from other data centres. `None` for no limit.
     pub wan_bytes_per_second: Option<u64>,
+    /// The rate at which rebalancing reads while the node serves requests. `None` for a default per shard.
+    pub rebalance_bytes_per_second: Option<u64>,
     /// Where the commit log is written.
     pub commit_log: CommitLog,
     /// The settings of the gateway; `None` if it serves neither Redis clients nor the HTTP API.
@@ -241,6 +245,11 @@ impl Config {
             disk_reserve_bytes: raw.limits.disk_reserve.map_or(256 << 20, |size| size.0),
             scrub_within: raw.limits.scrub.map_or(Some(SCRUB_WITHIN_DEFAULT), |scrub| scrub.0),
             wan_bytes_per_second: raw.limits.wan_bandwidth.map(check_wan_bandwidth).transpose()?,
+            rebalance_bytes_per_second: raw
+                .limits
+                .rebalance_bandwidth
+                .map(check_rebalance_bandwidth)
+                .transpose()?,
             commit_log: raw.storage.commit_log.unwrap_or_default(),
             gateway: None,
             api: None,
@@ -263,6 +272,13 @@ fn check_wan_bandwidth(size: ByteSize) -> Result<u64, String> {
     (size.0 >= WAN_BYTES_PER_SECOND_MIN).then_some(size.0).ok_or_else(|| {
         let min = ByteSize(WAN_BYTES_PER_SECOND_MIN);
         format!("[limits] wan_bandwidth: {size} per second is too low; set at least {min}, or remove it for no limit")
+    })
+}
+
+fn check_rebalance_bandwidth(size: ByteSize) -> Result<u64, String> {
+    (size.0 >= REBALANCE_BYTES_PER_SECOND_MIN).then_some(size.0).ok_or_else(|| {
+        let min = ByteSize(REBALANCE_BYTES_PER_SECOND_MIN);
+        format!("[limits] rebalance_bandwidth: {size} per second is too low; set at least {min}")
     })
 }
 

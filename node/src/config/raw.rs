@@ -50,7 +50,8 @@ section!(Limits {
     request_threads: u32,
     disk_reserve: ByteSize,
     scrub: OrOff,
-    wan_bandwidth: ByteSize
+    wan_bandwidth: ByteSize,
+    rebalance_bandwidth: ByteSize
 });
 section!(Storage { commit_log: CommitLog });
 section!(Redis {

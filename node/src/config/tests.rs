@@ -47,6 +47,7 @@ fn environment_overrides_the_file() {
         ("ANSER_LIMITS_REQUEST_THREADS", "5"),
         ("ANSER_LIMITS_SCRUB", "7d"),
         ("ANSER_LIMITS_WAN_BANDWIDTH", "10MiB"),
+        ("ANSER_LIMITS_REBALANCE_BANDWIDTH", "200MiB"),
         ("ANSER_CLUSTER_SEEDS", "127.0.0.1:1,n2.shop.test:2"),
         ("ANSER_LISTEN_ADVERTISE", "n1.shop.test:7400"),
         ("ANSER_LOG_FORMAT", "json"),
@@ -59,6 +60,7 @@ fn environment_overrides_the_file() {
     assert_eq!(config.max_inflight, 7);
     assert_eq!(config.request_threads.size(), 5);
     assert_eq!(config.wan_bytes_per_second, Some(10 << 20));
+    assert_eq!(config.rebalance_bytes_per_second, Some(200 << 20));
     assert_eq!(config.scrub_within, Some(Duration::from_secs(7 * 86400)));
     assert_eq!(parse(GOOD, &[("ANSER_LIMITS_SCRUB", "off")]).unwrap().scrub_within, None);
     assert_eq!(config.remove_after, None, "the cluster's default applies");
@@ -97,7 +99,7 @@ fn commit_log_is_sled_unless_configured() {
 #[test]
 fn every_error_is_one_line_that_names_the_setting() {
     type Case = (&'static str, &'static [(&'static str, &'static str)], &'static [&'static str]);
-    let cases: [Case; 17] = [
+    let cases: [Case; 18] = [
         ("[node]\nnmae = \"n1\"\n", &[], &["/etc/anser/node.toml:2", "nmae", "unknown field"]),
         ("[nod]\nname = \"n1\"\n", &[], &["/etc/anser/node.toml:1", "nod"]),
         ("[node]\nname = \"N 1\"\n", &[], &["node.toml:2", "name"]),
@@ -111,6 +113,7 @@ fn every_error_is_one_line_that_names_the_setting() {
         (GOOD, &[("ANSER_STORAGE_COMMIT_LOG", "wal")], &["ANSER_STORAGE_COMMIT_LOG", "`sled` or `files`"]),
         ("[limits]\nwan_bandwidth = \"20Mbit\"\n", &[], &["node.toml:2", "wan_bandwidth", "not a size"]),
         (GOOD, &[("ANSER_LIMITS_WAN_BANDWIDTH", "0")], &["wan_bandwidth", "64KiB", "no limit"]),
+        (GOOD, &[("ANSER_LIMITS_REBALANCE_BANDWIDTH", "0")], &["rebalance_bandwidth", "1MiB"]),
         (GOOD, &[("ANSER_LIMITS_REQUEST_THREADS", "0")], &["[limits] request_threads", "1 and 16"]),
         (GOOD, &[("ANSER_LIMITS_REQUEST_THREADS", "17")], &["[limits] request_threads", "1 and 16"]),
         (GOOD, &[("ANSER_NODE_WIEGHT", "2")], &["ANSER_NODE_WIEGHT", "unknown field"]),

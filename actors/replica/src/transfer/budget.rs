@@ -6,6 +6,7 @@
 //! Pauses follow from the bytes and keys that sessions have read. Not from the time that they took, since on
 //! a long link most of that is waiting, which costs nothing.
 
+use crate::config::Limits;
 use anser_proto::Tick;
 use core::num::NonZeroU64;
 
@@ -24,6 +25,8 @@ const WAN_BURST_US: u64 = 1_000_000;
 const BUSY_MS: u64 = 1_000;
 /// Handling a key is about as much work as copying this many bytes.
 const KEY_WORK_BYTES: usize = 256;
+/// On a busy shard, a rebuild may work this many times as fast as rebalancing.
+const REBUILD_SPEEDUP: u64 = 4;
 
 /// The classes of transfers, most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +63,7 @@ pub(super) enum Link {
 #[derive(Debug)]
 pub(super) struct Budget {
     busy_until: Tick,
+    rebalance_bytes_per_second: u64,
     rebuild_paused_until: Tick,
     rebalance_paused_until: Tick,
     /// The size of the largest recent reply from another data centre.
@@ -80,7 +84,7 @@ struct WanCap {
 }
 
 impl Budget {
-    pub fn new(wan_bytes_per_second: Option<NonZeroU64>) -> Budget {
+    pub fn new(limits: &Limits) -> Budget {
         let never = Tick(0);
         let cap = |bytes_per_second| WanCap {
             bytes_per_second,
@@ -90,10 +94,11 @@ impl Budget {
         };
         Budget {
             busy_until: never,
+            rebalance_bytes_per_second: limits.rebalance_bytes_per_second.get(),
             rebuild_paused_until: never,
             rebalance_paused_until: never,
             wan_page_bytes: FIRST_PAGE_BYTES,
-            wan_cap: wan_bytes_per_second.map(cap),
+            wan_cap: limits.wan_bytes_per_second.map(cap),
         }
     }
 
@@ -134,10 +139,10 @@ impl Budget {
     /// Accounts for a reply with `keys` keys in `bytes` bytes, from a source or from the local replica.
     pub fn charge(&mut self, now: Tick, priority: Priority, link: Link, keys: usize, bytes: usize) {
         if now < self.busy_until
-            && let Some((paused_until, bytes_per_us)) = self.throttle(priority)
+            && let Some((paused_until, bytes_per_second)) = self.throttle(priority)
         {
             let work = (bytes + keys * KEY_WORK_BYTES) as u64;
-            *paused_until = now.max(*paused_until).plus_us(work / bytes_per_us);
+            *paused_until = now.max(*paused_until).plus_us(work * 1_000_000 / bytes_per_second);
         }
         if link == Link::Wan {
             self.wan_page_bytes = bytes.max(self.wan_page_bytes - self.wan_page_bytes / 8);
@@ -150,11 +155,12 @@ impl Budget {
         }
     }
 
-    /// The pause of a priority, and its rate of work on a busy shard in bytes per microsecond.
+    /// The pause of a priority, and its rate of work on a busy shard in bytes per second.
     fn throttle(&mut self, priority: Priority) -> Option<(&mut Tick, u64)> {
+        let rate = self.rebalance_bytes_per_second;
         match priority {
-            Priority::Rebuild => Some((&mut self.rebuild_paused_until, 64)),
-            Priority::Rebalance => Some((&mut self.rebalance_paused_until, 16)),
+            Priority::Rebuild => Some((&mut self.rebuild_paused_until, rate.saturating_mul(REBUILD_SPEEDUP))),
+            Priority::Rebalance => Some((&mut self.rebalance_paused_until, rate)),
             Priority::Repair => None,
         }
     }
@@ -166,9 +172,13 @@ mod tests {
 
     const ALL: [Priority; 3] = [Priority::Rebuild, Priority::Rebalance, Priority::Repair];
 
+    fn with_wan_cap(bytes_per_second: u64) -> Budget {
+        Budget::new(&Limits { wan_bytes_per_second: NonZeroU64::new(bytes_per_second), ..Limits::default() })
+    }
+
     #[test]
     fn a_local_session_needs_a_slot_in_its_share_and_in_the_total() {
-        let budget = Budget::new(None);
+        let budget = Budget::new(&Limits::default());
         for priority in ALL {
             let share = priority.share();
             assert!(budget.has_slot(priority, Link::Local, share - 1, LOCAL_SESSIONS_MAX - 1));
@@ -179,7 +189,7 @@ mod tests {
 
     #[test]
     fn jobs_run_fewer_wan_sessions_while_pages_are_large() {
-        let mut budget = Budget::new(None);
+        let mut budget = Budget::new(&Limits::default());
         for (page_bytes, sessions) in [(128 << 10, 16), (1 << 20, 4), (16 << 20, 2), (0, 16)] {
             (0..50).for_each(|_| budget.charge(Tick(0), Priority::Rebalance, Link::Wan, 1, page_bytes));
             let slots = (0..).take_while(|n| budget.has_slot(Priority::Rebalance, Link::Wan, *n, *n));
@@ -190,7 +200,7 @@ mod tests {
     #[test]
     fn only_jobs_on_a_busy_shard_pause_and_in_proportion_to_their_work() {
         for (priority, pause_us) in ALL.into_iter().zip([1_400, 5_600, 0]) {
-            let mut budget = Budget::new(None);
+            let mut budget = Budget::new(&Limits::default());
             let now = Tick(5_000_000);
             budget.on_foreground_request(now);
             budget.charge(now, priority, Link::Local, 100, 64_000);
@@ -203,8 +213,24 @@ mod tests {
     }
 
     #[test]
+    fn the_configured_rate_sets_the_pauses_of_rebalancing_and_rebuilds() {
+        for (rate, pauses_us) in
+            [(100_000, [250_000, 1_000_000]), (1_000_000_000, [25, 100]), (u64::MAX, [0, 0])]
+        {
+            let rebalance_bytes_per_second = NonZeroU64::new(rate).unwrap();
+            let mut budget = Budget::new(&Limits { rebalance_bytes_per_second, ..Limits::default() });
+            budget.on_foreground_request(Tick(0));
+            let opens_at = Priority::OF_JOBS.map(|priority| {
+                budget.charge(Tick(0), priority, Link::Local, 0, 100_000);
+                budget.admit(Tick(0), priority, Link::Local).err().unwrap_or_default()
+            });
+            assert_eq!(opens_at, pauses_us.map(Tick), "{rate}");
+        }
+    }
+
+    #[test]
     fn a_large_value_is_paid_for_once() {
-        let mut budget = Budget::new(NonZeroU64::new(1_000_000));
+        let mut budget = with_wan_cap(1_000_000);
         budget.charge(Tick(0), Priority::Repair, Link::Wan, 1, 16_000_000);
         let paid_at = Tick(16_000_000);
         let answers = [Tick(0), paid_at, paid_at].map(|now| budget.admit(now, Priority::Repair, Link::Wan));
@@ -215,7 +241,7 @@ mod tests {
     fn the_wan_cap_limits_concurrent_sessions_together_and_spares_local_ones() {
         const PAGE_BYTES: usize = 100_000;
         const ROUND_TRIP_MS: u64 = 200;
-        let mut budget = Budget::new(NonZeroU64::new(1_000_000));
+        let mut budget = with_wan_cap(1_000_000);
         // When the page of each session arrives, if it has requested one.
         let mut sessions = [None; 8];
         let mut bytes = 0;

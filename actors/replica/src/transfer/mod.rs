@@ -84,7 +84,7 @@ fn link_to(shard: &Shard, node: &NodeId) -> Link {
 
 impl Transfers {
     pub fn new(limits: &Limits) -> Transfers {
-        let budget = Budget::new(limits.wan_bytes_per_second);
+        let budget = Budget::new(limits);
         Transfers {
             sessions: Vec::new(),
             jobs: Jobs::default(),

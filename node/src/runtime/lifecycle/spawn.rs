@@ -154,15 +154,17 @@ fn replica(config: &Config, member: Member, shard: u32, shards: u32, budget: Bud
         cache_bytes: budget.cache,
         ..EngineLimits::default()
     };
-    let wan_bytes_per_second =
-        config.wan_bytes_per_second.and_then(|rate| NonZeroU64::new(rate / u64::from(shards)));
+    let per_shard = |rate: Option<u64>| NonZeroU64::new(rate? / u64::from(shards));
+    let defaults = Limits::default();
     let limits = Limits {
         pending_bytes_max: budget.shard_requests,
         value_bytes_max: config.max_value_bytes,
         retry_window_ms: millis(config.timers.retry_window),
-        wan_bytes_per_second,
+        wan_bytes_per_second: per_shard(config.wan_bytes_per_second),
+        rebalance_bytes_per_second: per_shard(config.rebalance_bytes_per_second)
+            .unwrap_or(defaults.rebalance_bytes_per_second),
         engine,
-        ..Limits::default()
+        ..defaults
     };
     Arc::new(move |generation| {
         // A new instance ID for every start and restart ensures that no dot is minted twice.
