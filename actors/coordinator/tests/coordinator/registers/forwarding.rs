@@ -123,11 +123,11 @@ fn answer_probes(bank: &mut Bank) -> (Vec<Envelope>, u64) {
     const STEP_US: u64 = 20_000;
     for steps in 1..=3_000 {
         let (probes, others): (Vec<_>, Vec<_>) = bank.rig.pass(STEP_US).into_iter().partition(is_probe);
-        if !others.is_empty() {
-            return (others, steps * STEP_US / 1_000_000);
-        }
         for probe in &probes {
             answer(bank, probe, deleted());
+        }
+        if !others.is_empty() {
+            return (others, steps * STEP_US / 1_000_000);
         }
     }
     panic!("the request outlasts its timeout");
