@@ -10,7 +10,6 @@
 mod paging;
 mod transaction;
 
-use super::recent::{RECENT_DURING_UPKEEP_MS, RECENT_MS};
 use super::{Backing, Ballot, Proposal, ProposalId, Register};
 use crate::hlc::Hlc;
 use crate::id::RequestId;
@@ -143,8 +142,8 @@ impl Register {
         let seq = if proposal.id.ballot == self.promised { proposal.id.seq.saturating_add(1) } else { 0 };
         proposal.id = ProposalId { ballot: self.promised, seq };
         proposal.expire(proposer.clock.ms());
-        let recent_ms = if proposal.has_pending_upkeep() { RECENT_DURING_UPKEEP_MS } else { RECENT_MS };
-        proposal.recent.evict_older_than(proposer.clock.ms().saturating_sub(recent_ms));
+        let has_pending_upkeep = proposal.has_pending_upkeep();
+        proposal.recent.evict_old(proposer.clock.ms(), has_pending_upkeep);
         proposal.retire_unused(proposer.clock.ms());
         let writer = proposal.first_writer();
         let mut batch = Batch { proposer, paging, writer, faults: BTreeSet::new() };

@@ -17,7 +17,7 @@ use alloc::vec::Vec;
 pub const RECENT_MS: u64 = 10_000;
 /// That time while a paged collection has a flush or a sweep pending. A write may have waited for those until
 /// its timeout, which is at most this long.
-pub(super) const RECENT_DURING_UPKEEP_MS: u64 = 300_000;
+const RECENT_DURING_UPKEEP_MS: u64 = 300_000;
 /// Maximum number of results kept for a key.
 pub const RECENT_MAX: usize = 128;
 /// Maximum encoded size of the results kept for a key.
@@ -69,9 +69,10 @@ impl RecentRequests {
         put_length_prefixed(&mut self.records, &encoded);
     }
 
-    /// Evicts the results of the requests that were issued before a time.
-    pub(super) fn evict_older_than(&mut self, oldest_ms: u64) {
-        let oldest = Hlc::from_ms(oldest_ms);
+    /// Evicts the results that are older than [`RECENT_MS`], or than [`RECENT_DURING_UPKEEP_MS`].
+    pub(super) fn evict_old(&mut self, now_ms: u64, has_pending_upkeep: bool) {
+        let kept_ms = if has_pending_upkeep { RECENT_DURING_UPKEEP_MS } else { RECENT_MS };
+        let oldest = Hlc::from_ms(now_ms.saturating_sub(kept_ms));
         self.evict(|record| record.issued < oldest);
     }
 
