@@ -48,7 +48,7 @@ pub struct Limits {
     pub page_bytes: usize,
     /// Maximum rate at which transfers read pages from other data centres. `None` for no limit.
     pub wan_bytes_per_second: Option<NonZeroU64>,
-    /// The rate at which rebalancing reads while the shard serves requests. Rebuilds are faster in proportion.
+    /// The rate of rebalancing while the shard serves requests. It also scales that of rebuilds.
     pub rebalance_bytes_per_second: NonZeroU64,
     /// Limits of the memtables and the block cache.
     pub engine: anser_storage::Limits,

@@ -1,7 +1,7 @@
 //! Estimates the rate and the remaining time of a shard's rebuild.
 //!
-//! Keys are spread evenly, so the estimate counts partitions. Deliberately absent: bytes, since a lost replica
-//! does not know how many it had.
+//! Keys are spread evenly, so the estimate counts partitions. Deliberately absent: bytes, since a lost
+//! replica does not know how many it had.
 
 use std::time::Instant;
 
