@@ -15,7 +15,7 @@ use std::process::Command;
 use tidy::imports;
 
 /// Each workspace crate, and the workspace crates that it may depend on.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 23] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 24] = [
     ("anser-model", &[]),
     ("anser-proto", &["anser-model"]),
     ("anser-quic", &["anser-model", "anser-proto"]),
@@ -36,6 +36,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 23] = [
     ("anser-syncer", &["anser-model", "anser-proto", "anser-machine"]),
     ("anser-hints", &["anser-model", "anser-proto", "anser-machine"]),
     ("anser-host", &["anser-model", "anser-proto", "anser-machine"]),
+    ("anser-disk", &["anser-model", "anser-proto", "anser-machine", "anser-storage"]),
     (
         "anser-sim",
         &[
@@ -66,6 +67,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 23] = [
             "anser-syncer",
             "anser-hints",
             "anser-host",
+            "anser-disk",
             "anser-gateway",
         ],
     ),
@@ -86,7 +88,7 @@ const RESERVED: [(&str, &[&str]); 11] = [
     ("rcgen", &["anser-quic"]),
     ("actix", &["anser-host"]),
     ("actix-rt", &["anser-host"]),
-    ("sled", &["anser-node"]),
+    ("sled", &["anser-disk"]),
     ("axum", &["anser-gateway", "anser-node"]),
     ("clap", &["anser-cli", "anser-sim"]),
     ("anyhow", &["anser-node", "anser-cli", "anser"]),
@@ -97,6 +99,7 @@ const RESERVED: [(&str, &[&str]); 11] = [
             "anser-client",
             "anser-host",
             "anser-script",
+            "anser-disk",
             "anser-gateway",
             "anser-node",
             "anser-cli",

@@ -1,0 +1,52 @@
+//! Quarantine of untrusted data directories, which are renamed and never deleted.
+
+use super::error::OpenError;
+use crate::durable::sync_dir;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+/// Maximum number of quarantined directories, since each occupies disk space.
+const QUARANTINED_MAX: u32 = 9;
+
+/// The possible quarantine paths of a directory.
+fn quarantine_paths(real: &Path) -> impl Iterator<Item = PathBuf> {
+    (1..=QUARANTINED_MAX).map(|number| {
+        let mut name = real.to_path_buf().into_os_string();
+        name.push(format!(".aside-{number}"));
+        PathBuf::from(name)
+    })
+}
+
+/// Lists the quarantined predecessors of `dir` that still exist, from this or an earlier start.
+pub fn quarantined_directories(dir: &Path) -> Vec<PathBuf> {
+    let real = dir.canonicalize().unwrap_or_else(|_| dir.to_path_buf());
+    quarantine_paths(&real).filter(|quarantined| quarantined.is_dir()).collect()
+}
+
+/// Renames `dir` to a free `.aside-N` name for an operator to inspect, and returns the new path. The contents
+/// are unchanged.
+pub fn quarantine(dir: &Path) -> Result<PathBuf, OpenError> {
+    let io = |error: io::Error| OpenError::io(dir, &error);
+    let real = dir.canonicalize().map_err(io)?;
+    for quarantined in quarantine_paths(&real) {
+        if !quarantined.exists() {
+            fs::rename(&real, &quarantined).map_err(|error| match error.kind() {
+                ErrorKind::ResourceBusy => OpenError::Failed {
+                    dir: dir.to_path_buf(),
+                    reason:
+                        "it is a mount point, so it cannot be quarantined; empty it, or set data_dir to a \
+                           subdirectory"
+                            .to_owned(),
+                },
+                _ => io(error),
+            })?;
+            real.parent().map_or(Ok(()), sync_dir).map_err(io)?;
+            return Ok(quarantined);
+        }
+    }
+    let reason = format!(
+        "there are already {QUARANTINED_MAX} quarantined directories next to it; inspect and remove them"
+    );
+    Err(OpenError::Failed { dir: dir.to_path_buf(), reason })
+}

@@ -1,0 +1,21 @@
+//! File system calls needed for durability.
+
+use rustix::fs::{Advice, fadvise};
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+const LOG_TARGET: &str = "anser_node::disk::durable";
+
+/// Makes a directory's entries durable.
+pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
+    File::open(dir)?.sync_all()
+}
+
+/// Drops a file's pages from the OS page cache, so that later reads reach the disk. After a failed write the
+/// cache would otherwise keep serving the unwritten data, even to the next process.
+pub(super) fn drop_page_cache(file: &File) {
+    if let Err(error) = fadvise(file, 0, None, Advice::DontNeed) {
+        tracing::warn!(target: LOG_TARGET, "cannot drop unwritten data from the page cache: {error}");
+    }
+}

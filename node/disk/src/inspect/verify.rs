@@ -1,0 +1,112 @@
+//! The thread that verifies the copy of a store. It is never joined, because corruption can make sled hang.
+
+use super::report::{Corruption, InspectEvent, STORE, UNREADABLE};
+use crate::sled_trees::errors::guarded;
+use crate::store_trees::StoreTrees;
+use crate::witness::SyncedPositions;
+use anser_storage::store::check::{Finding, check};
+use anser_storage::store::recovery::RecoveredStore;
+use anser_storage::store::{Part, StoreError, TreeName, TreeStore, Visit};
+use bytes::Bytes;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
+use tokio::sync::mpsc::Sender;
+
+/// sled's cache can be small, since each block is read once.
+const CACHE_BYTES: u64 = 16 << 20;
+
+/// Spawns the thread, which sends its findings to `found`.
+pub(super) fn start(
+    store: PathBuf,
+    shards: u32,
+    positions: SyncedPositions,
+    found: Sender<InspectEvent>,
+) -> std::io::Result<()> {
+    let body = move || {
+        // A closed channel means that the inspection was cancelled.
+        let mut report = |event| drop(found.blocking_send(event));
+        let read = catch_unwind(AssertUnwindSafe(|| read(store, shards, positions, &mut report)));
+        if read.is_err() {
+            report(damage("reading the store panicked".into()));
+        }
+    };
+    std::thread::Builder::new().name("anser-inspect".into()).spawn(body).map(drop)
+}
+
+fn damage(description: String) -> InspectEvent {
+    InspectEvent::Corruption(Corruption { place: STORE, description, meaning: UNREADABLE })
+}
+
+fn read(store: PathBuf, shards: u32, positions: SyncedPositions, report: &mut dyn FnMut(InspectEvent)) {
+    let trees = match guarded(|| StoreTrees::open(&store, CACHE_BYTES)) {
+        Ok(trees) => Guarded(trees),
+        Err(
+            StoreError::Failed(description)
+            | StoreError::Unreadable(description)
+            | StoreError::Corrupt(description),
+        ) => {
+            return report(damage(description));
+        }
+    };
+    let mut opened = None;
+    check(&trees, shards, &mut |finding| {
+        if let Finding::Manifest(manifest, _) = &finding {
+            opened = Some(RecoveredStore { manifest: manifest.clone(), ..RecoveredStore::default() });
+        } else if let (Finding::Segment(seen), Some(opened)) = (&finding, &mut opened) {
+            opened.pieces.insert(seen.segment, seen.pieces);
+        }
+        report(InspectEvent::Store(finding));
+    });
+    for (slot, saves) in positions.slots() {
+        // An unreadable slot has already been reported.
+        if let Ok(found) = slot.generation(&trees)
+            && found < saves
+        {
+            let description =
+                format!("slot {} was rolled back from write {saves} to write {found}", slot.name);
+            let meaning = "the node would revoke state that it has announced to its peers";
+            report(InspectEvent::Corruption(Corruption { place: STORE, description, meaning }));
+        }
+    }
+    let SyncedPositions { changes, segment, pieces, saves: _ } = positions;
+    if opened.is_some_and(|opened| !opened.has_reached(changes, segment, pieces)) {
+        let description = format!(
+            "synced data is missing: expected manifest change {changes}, and piece {pieces} of log segment {segment}"
+        );
+        let meaning = "acknowledged writes are missing, so no node will open it";
+        report(InspectEvent::Corruption(Corruption { place: STORE, description, meaning }));
+    }
+}
+
+/// A [`TreeStore`] that turns panics into errors, since sled panics on some kinds of corruption.
+struct Guarded(StoreTrees);
+
+impl TreeStore for Guarded {
+    fn get(&self, tree: TreeName, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        guarded(|| self.0.get(tree, key))
+    }
+
+    fn put(&self, tree: TreeName, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+        guarded(|| self.0.put(tree, key, value))
+    }
+
+    fn remove(&self, tree: TreeName, key: &[u8]) -> Result<(), StoreError> {
+        guarded(|| self.0.remove(tree, key))
+    }
+
+    fn walk(&self, tree: TreeName, visit: &mut Visit<'_>) -> Result<(), StoreError> {
+        guarded(|| self.0.walk(tree, visit))
+    }
+
+    fn names(&self) -> Result<Vec<TreeName>, StoreError> {
+        guarded(|| self.0.names())
+    }
+
+    fn drop_tree(&self, tree: TreeName) -> Result<(), StoreError> {
+        guarded(|| self.0.drop_tree(tree))
+    }
+
+    fn sync_part(&self, part: Part) -> Result<(), StoreError> {
+        guarded(|| self.0.sync_part(part))
+    }
+}

@@ -1,0 +1,174 @@
+//! The node's disk: executes the machines' [`DiskRequest`](anser_machine::DiskRequest)s in a data directory,
+//! on sled 0.34.7 and dedicated threads.
+//!
+//! - `anser-commit` writes everything queued during its previous sync as one log group, syncs once and
+//!   replies.
+//! - `anser-tables` flushes memtables, compacts SSTables, recovers shards, prepares and drops log
+//!   segments, and returns unused space to the file system.
+//! - `anser-fetch-N`, one per CPU, read blocks, and `anser-again` retries failed reads. Blocks in the OS page
+//!   cache are read on the requesting thread (`sled_trees/block_reader.rs`).
+//!
+//! Each layer of modules uses only the layers below it:
+//!
+//! - `handle` accepts requests, `threads` execute them, and `inspect` checks a closed directory.
+//!   `retired` reads and converts a directory of formats 6 to 8.
+//! - `store` is the state shared by the threads.
+//! - `port` holds the job queues and the reply sink; `directory` and `witness` manage the files next to the
+//!   store; `background` yields the CPU.
+//! - `store_trees` routes each tree to `sled_trees` (all sled-specific code) or `segment_files` (the opt-in
+//!   file log).
+//! - `jobs`, `config`, `progress` and the generic parts: queues, retries, time slices, syncs, free space and
+//!   injected delays.
+//!
+//! Invariants:
+//! - Nothing is reported durable before a completed flush and `fdatasync`.
+//! - After a failed write or sync, nothing is written until the process restarts. Reads continue only if the
+//!   disk is full or read-only.
+//! - No value goes to sled's `blobs/` directory, which is never synced.
+//!
+//! Deliberately absent: admission control and blocking calls. The queues are unbounded, because submitters
+//! have already been admitted with credits for their bytes.
+//!
+//! Operators filter the log by `anser_node::disk`, so each module that logs names its `LOG_TARGET`.
+
+mod affinity_queue;
+mod background;
+mod config;
+mod directory;
+mod durable;
+mod handle;
+pub mod inspect;
+mod jobs;
+mod port;
+mod probes;
+mod progress;
+mod queue;
+mod retired;
+mod retry;
+mod segment_files;
+mod sled_trees;
+mod space;
+mod store;
+mod store_trees;
+mod threads;
+mod time_slice;
+mod witness;
+
+#[cfg(test)]
+mod tests;
+
+pub use config::{CommitLog, DiskConfig};
+pub use directory::{FORMAT, OpenError, quarantine, quarantined_directories};
+pub use handle::DiskHandle;
+pub use port::FeedbackSink;
+pub use progress::{OpenProgress, OpenStage};
+pub use retired::RetiredDirectory;
+pub use space::{Space, try_to_write};
+
+use anser_model::DirectoryId;
+use anser_proto::Version;
+use port::Port;
+use sled_trees::errors::guarded;
+use std::path::Path;
+use std::sync::Arc;
+use store::Store;
+use threads::Threads;
+
+const LOG_TARGET: &str = "anser_node::disk";
+
+/// The result of opening a data directory.
+#[derive(Debug)]
+pub struct OpenedDirectory {
+    /// The running disk; shut it down with [`Disk::close`].
+    pub disk: Disk,
+    /// The directory's ID. Together with the node ID it identifies a member.
+    pub directory: DirectoryId,
+    /// The number of shards, fixed at creation.
+    pub shards: u32,
+    /// Whether this call created the directory.
+    pub created: bool,
+    /// The protocol version that a build must support to open the directory.
+    pub required_version: Version,
+}
+
+/// Owns the store, threads and lock of an open data directory.
+#[derive(Debug)]
+pub struct Disk {
+    port: Arc<Port>,
+    store: Option<Arc<Store>>,
+    threads: Threads,
+    // Declared last, so that the lock is released after everything else is dropped.
+    _lock: directory::Lock,
+}
+
+impl Disk {
+    /// Opens or creates a data directory. Reads and verifies the whole commit log and the SSTable metadata.
+    pub fn open(
+        dir: &Path,
+        config: &DiskConfig,
+        sink: Arc<dyn FeedbackSink>,
+    ) -> Result<OpenedDirectory, OpenError> {
+        let directory = directory::open(dir, config)?;
+        let port = Arc::new(Port::new(sink));
+        let store = guarded(|| Store::open(&directory, config, port.clone()))
+            .map_err(|error| OpenError::of(dir, &error))?;
+        let store = Arc::new(store);
+        let mut disk = Disk { port, store: None, threads: Threads::default(), _lock: directory.lock };
+        disk.threads
+            .start(&store)
+            .map_err(|error| OpenError::Failed { dir: dir.to_path_buf(), reason: error.to_string() })?;
+        disk.store = Some(store);
+        Ok(OpenedDirectory {
+            disk,
+            directory: directory.identity.directory,
+            shards: directory.identity.shards,
+            created: directory.created,
+            required_version: directory.identity.required_version,
+        })
+    }
+
+    /// Like [`Disk::open`], but quarantines a corrupt directory and creates an empty one in its place.
+    pub fn open_or_quarantine(
+        dir: &Path,
+        config: &DiskConfig,
+        sink: &Arc<dyn FeedbackSink>,
+    ) -> Result<OpenedDirectory, OpenError> {
+        match Disk::open(dir, config, sink.clone()) {
+            Err(error @ OpenError::Corrupt { .. }) => {
+                let quarantined = directory::quarantine(dir)?;
+                tracing::error!(
+                    target: LOG_TARGET,
+                    "{error}; quarantined it as {} and starting with an empty directory",
+                    quarantined.display()
+                );
+                Disk::open(dir, config, sink.clone())
+            }
+            opened => opened,
+        }
+    }
+
+    /// Returns a handle for submitting requests.
+    pub fn handle(&self) -> DiskHandle {
+        DiskHandle { port: self.port.clone() }
+    }
+
+    /// Completes the submitted requests, syncs, stops the threads and unlocks the directory. Later requests
+    /// are answered with `DiskFailed`.
+    pub fn close(mut self) {
+        self.end();
+    }
+
+    fn end(&mut self) {
+        self.port.set_block_reader(None);
+        self.threads.end(&self.port);
+        if let Some(store) = self.store.take() {
+            store.end();
+        }
+    }
+}
+
+impl Drop for Disk {
+    fn drop(&mut self) {
+        self.end();
+    }
+}

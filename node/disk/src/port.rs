@@ -1,0 +1,146 @@
+//! The state shared by disk handles and disk threads: job queues, the reply sink and failure flags. It does
+//! not own the store, so a leftover handle does not keep the directory open.
+
+use super::affinity_queue::AffinityQueue;
+use super::jobs::{CommitJob, FetchJob, Origin, TableJob};
+use super::probes::Probes;
+use super::queue::Queue;
+use super::sled_trees::block_reader::{BlockReader, Wait};
+use anser_machine::{DiskClient, Feedback, TableId};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use tokio::sync::Notify;
+
+const LOG_TARGET: &str = "anser_node::disk::port";
+
+/// Receives the disk's replies, in batches per actor. It is called from the disk threads and from within
+/// `submit`, so it must neither block nor submit.
+pub trait FeedbackSink: Send + Sync {
+    /// Delivers replies. `generation` is the one given with the requests.
+    fn feed(&self, client: DiskClient, generation: u32, feedback: Vec<Feedback>);
+}
+
+/// The job queues and the disk's status.
+pub(super) struct Port {
+    pub commit: Queue<CommitJob>,
+    pub tables: Queue<TableJob>,
+    pub fetch: AffinityQueue<FetchJob>,
+    /// Reads to retry after an I/O error.
+    pub retry: Queue<FetchJob>,
+    pub probes: Probes,
+    /// Reusable bytes within the SSTable database file.
+    pub vacant_bytes: AtomicU64,
+    /// Whether the number of SSTables is near the store's limit.
+    pub is_near_table_limit: AtomicBool,
+    /// Reads blocks on the calling thread. `None` once the directory is closed.
+    block_reader: RwLock<Option<Arc<BlockReader>>>,
+    sink: Arc<dyn FeedbackSink>,
+    /// Writes have stopped, but blocks are still read.
+    read_only: AtomicBool,
+    failed: AtomicBool,
+    /// Notified when the store fails.
+    pub failure: Notify,
+    /// The latest generation of each actor.
+    pub generations: Mutex<BTreeMap<DiskClient, u32>>,
+}
+
+impl Port {
+    pub fn new(sink: Arc<dyn FeedbackSink>) -> Port {
+        Port {
+            commit: Queue::new(),
+            tables: Queue::new(),
+            fetch: AffinityQueue::new(),
+            retry: Queue::new(),
+            probes: Probes::default(),
+            vacant_bytes: AtomicU64::new(0),
+            is_near_table_limit: AtomicBool::new(false),
+            block_reader: RwLock::new(None),
+            sink,
+            read_only: AtomicBool::new(false),
+            failed: AtomicBool::new(false),
+            failure: Notify::new(),
+            generations: Mutex::new(BTreeMap::new()),
+        }
+    }
+
+    /// Sends unsolicited feedback to a shard, unless it has not submitted anything yet.
+    pub fn notify_shard(&self, shard: u32, feedback: Feedback) {
+        let client = DiskClient::Shard(shard);
+        let generation =
+            self.generations.lock().unwrap_or_else(PoisonError::into_inner).get(&client).copied();
+        if let Some(generation) = generation {
+            self.feed(Origin { client, generation }, vec![feedback]);
+        }
+    }
+
+    pub fn set_block_reader(&self, block_reader: Option<Arc<BlockReader>>) {
+        *self.block_reader.write().unwrap_or_else(PoisonError::into_inner) = block_reader;
+    }
+
+    /// Reads one block on the calling thread, if it is in the OS page cache.
+    pub fn read_cached(&self, table: TableId, block: u32) -> Option<Vec<Bytes>> {
+        if self.probes.is_delayed() || self.has_failed() {
+            return None;
+        }
+        let block_reader = self.block_reader.try_read().ok()?;
+        block_reader.as_ref()?.blocks(table, block, 1, Wait::Never)
+    }
+
+    pub fn feed(&self, origin: Origin, feedback: Vec<Feedback>) {
+        self.sink.feed(origin.client, origin.generation, feedback);
+    }
+
+    pub fn has_failed(&self) -> bool {
+        self.failed.load(Ordering::Acquire)
+    }
+
+    pub fn is_read_only(&self) -> bool {
+        self.read_only.load(Ordering::Acquire)
+    }
+
+    pub fn accepts_writes(&self) -> bool {
+        !self.is_read_only() && !self.has_failed()
+    }
+
+    /// Stops the store permanently, and notifies every actor once.
+    pub fn fail(&self, error: &dyn fmt::Display) {
+        if !self.failed.swap(true, Ordering::AcqRel) {
+            tracing::error!(target: LOG_TARGET, "the store has stopped and must be reopened: {error}");
+            self.notify_all_actors();
+            self.failure.notify_one();
+        }
+    }
+
+    /// Stops writes permanently, and notifies every actor once. Shards continue to serve reads.
+    pub fn stop_writes(&self, error: &dyn fmt::Display) {
+        if !self.read_only.swap(true, Ordering::AcqRel) {
+            tracing::error!(target: LOG_TARGET, "the disk is not writable ({error}); serving only reads until it is");
+            self.commit.close();
+            self.tables.close();
+            // Notify last: this covers actors whose jobs are already queued, and later ones see their push
+            // fail.
+            self.notify_all_actors();
+        }
+    }
+
+    fn notify_all_actors(&self) {
+        let generations = self.generations.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        generations.into_iter().for_each(|(client, generation)| self.refuse(Origin { client, generation }));
+    }
+
+    /// Tells an actor that its writes will not be executed, and whether it can still read.
+    pub fn refuse(&self, origin: Origin) {
+        let can_read =
+            matches!(origin.client, DiskClient::Shard(_)) && self.is_read_only() && !self.has_failed();
+        self.feed(origin, vec![if can_read { Feedback::ReadOnly } else { Feedback::DiskFailed }]);
+    }
+}
+
+impl fmt::Debug for Port {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Port")
+    }
+}

@@ -1,0 +1,89 @@
+//! A data directory of formats 6 to 8, whose cluster may still have members of release 0.1.0 or 0.2.0.
+//!
+//! Invariant: none of its files changes before [`RetiredDirectory::convert`]. sled rewrites a database when
+//! it opens it, so the slots are read from a temporary copy of the log database.
+
+use super::config::DiskConfig;
+use super::directory::{self, Directory, IDENTITY, Identity, OpenError};
+use super::sled_trees::errors::guarded;
+use super::sled_trees::{DATABASES, SledTrees};
+use anser_machine::SlotName;
+use anser_model::{Member, NodeId};
+use anser_proto::Version;
+use anser_storage::store::cell::DurableCell;
+use bytes::Bytes;
+use std::path::Path;
+use std::{fs, io};
+
+const LOG_TARGET: &str = "anser_node::disk::retired";
+
+/// The temporary copy, inside the data directory. Every release ignores a leftover.
+const COPY: &str = "slots.copy";
+/// sled's cache for the copy.
+const CACHE_BYTES: u64 = 1 << 20;
+
+/// A locked data directory that must be converted before a node can serve from it.
+#[derive(Debug)]
+pub struct RetiredDirectory(Directory);
+
+impl RetiredDirectory {
+    /// Locks `dir` if it has a retired format. Any other directory, including a missing one or one with a
+    /// corrupt identity, is left to [`Disk::open`](super::Disk::open).
+    pub fn find(dir: &Path, node: NodeId) -> Result<Option<RetiredDirectory>, OpenError> {
+        let Ok(text) = fs::read_to_string(dir.join(IDENTITY)) else { return Ok(None) };
+        match Identity::parse(dir, &text) {
+            Ok(identity) if identity.required_version < Version::OLDEST => {
+                let directory = directory::open(dir, &DiskConfig::new(node, identity.shards))?;
+                Ok(Some(RetiredDirectory(directory)))
+            }
+            Ok(_) | Err(_) => Ok(None),
+        }
+    }
+
+    /// The IDs of the node and the directory.
+    pub fn member(&self) -> Member {
+        Member { node: self.0.identity.node, folder: self.0.identity.directory }
+    }
+
+    /// Reads the ring slot and the peers slot.
+    pub fn membership_slots(&self) -> Result<[Option<Bytes>; 2], OpenError> {
+        let dir = &self.0.dir;
+        let copy = dir.join(COPY);
+        let read = || {
+            let trees = SledTrees::open(&copy, CACHE_BYTES)?;
+            let ring = DurableCell::of(SlotName::Ring, 0).read(&trees)?;
+            let peers = DurableCell::of(SlotName::Peers, 0).read(&trees)?;
+            Ok([ring, peers])
+        };
+        let slots = match self.copy_log(&copy) {
+            Ok(()) => guarded(read).map_err(|error| OpenError::of(dir, &error)),
+            Err(error) => Err(OpenError::io(dir, &error)),
+        };
+        if let Err(error) = fs::remove_dir_all(&copy) {
+            tracing::warn!(target: LOG_TARGET, "cannot remove the temporary directory {}: {error}", copy.display());
+        }
+        slots
+    }
+
+    fn copy_log(&self, copy: &Path) -> io::Result<()> {
+        let [log, _tables] = DATABASES;
+        if copy.try_exists()? {
+            fs::remove_dir_all(copy)?;
+        }
+        fs::create_dir_all(copy.join(log))?;
+        for entry in fs::read_dir(self.0.store.join(log))? {
+            let entry = entry?;
+            if entry.path().is_file() {
+                fs::copy(entry.path(), copy.join(log).join(entry.file_name()))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Irreversibly raises the directory to format 9, which may contain everything that the retired ones do.
+    pub fn convert(self) -> Result<(), OpenError> {
+        let Directory { dir, identity, .. } = &self.0;
+        let converted = Identity { required_version: Version::OLDEST, ..*identity };
+        converted.replace_in(dir).map_err(|error| OpenError::io(dir, &error))
+    }
+}

@@ -1,0 +1,145 @@
+//! The state shared by the disk threads: the trees, the manifest and the bookkeeping of log segments.
+
+mod opening;
+mod replacement;
+mod segments;
+mod space;
+mod tables;
+
+pub(super) use replacement::ReplaceError;
+pub(super) use tables::listed;
+
+use super::background::BackgroundTrees;
+use super::config::DiskConfig;
+use super::directory::Identity;
+use super::port::Port;
+use super::space::try_to_write;
+use super::store_trees::StoreTrees;
+use super::witness::{SyncedPositions, Witness};
+use anser_machine::TableId;
+use anser_proto::Version;
+use anser_storage::store::recovery::Unflushed;
+use anser_storage::store::{Manifest, Part, Segments, StoreError, TreeStore as _};
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+
+const LOG_TARGET: &str = "anser_node::disk::store";
+
+/// An open store. Locks are acquired in field order.
+#[derive(Debug)]
+pub(super) struct Store {
+    pub port: Arc<Port>,
+    pub trees: StoreTrees,
+    pub config: DiskConfig,
+    /// The bytes appended to the log since the store was opened.
+    pub logged_bytes: AtomicU64,
+    dir: PathBuf,
+
+    /// Locked during each commit, and while a database is replaced.
+    committing: Mutex<()>,
+    /// The log records found at startup, kept until each shard has recovered.
+    unflushed: Mutex<Unflushed>,
+    /// The next log segment, already created and listed in the manifest.
+    prepared: Mutex<Option<u64>>,
+    /// Locked while it is written and synced.
+    manifest: Mutex<Manifest>,
+    /// The existing tables. Read-locked during a block read, so that the table is not dropped meanwhile.
+    live: RwLock<BTreeSet<TableId>>,
+    /// The next SSTable ID. It runs ahead of the manifest while tables are being written.
+    next_table: AtomicU64,
+    /// Locked only briefly.
+    segments: Mutex<Segments>,
+    witness: Mutex<Witness>,
+    identity: Mutex<Identity>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Store {
+    /// A view of the trees for background work, which yields the CPU regularly.
+    pub fn background(&self) -> BackgroundTrees<'_> {
+        BackgroundTrees::of(&self.trees)
+    }
+
+    /// Keeps both databases in place while the commit thread holds the guard.
+    pub fn begin_commit(&self) -> MutexGuard<'_, ()> {
+        lock(&self.committing)
+    }
+
+    pub fn manifest(&self) -> MutexGuard<'_, Manifest> {
+        lock(&self.manifest)
+    }
+
+    /// Durably applies `change` to the manifest.
+    pub fn change_manifest(&self, change: impl FnOnce(&mut Manifest)) -> Result<(), StoreError> {
+        let mut manifest = self.manifest();
+        let mut changed = manifest.clone();
+        change(&mut changed);
+        changed.changes += 1;
+        let stale = Manifest::CELL.write(&self.trees, &changed.encode())?;
+        self.trees.sync_part(Part::Tables)?;
+        self.update_witness(|positions| positions.changes = changed.changes)?;
+        *manifest = changed;
+        stale.sweep(&self.trees)
+    }
+
+    /// Durably raises the directory's format to that of `version`, and returns the version now required. If
+    /// the write fails, the store continues in its old format.
+    pub fn raise_format(&self, version: Version) -> Version {
+        let mut identity = lock(&self.identity);
+        if let Some(next) = identity.raised_to(version) {
+            match next.replace_in(&self.dir) {
+                Ok(()) => *identity = next,
+                Err(error) => tracing::warn!(
+                    target: LOG_TARGET,
+                    "cannot raise the data directory's format to {}, will retry later: {error}",
+                    next.format()
+                ),
+            }
+        }
+        identity.required_version
+    }
+
+    /// Updates the witness. Call it after the sync that it records.
+    pub fn update_witness(&self, change: impl FnOnce(&mut SyncedPositions)) -> Result<(), StoreError> {
+        let mut witness = lock(&self.witness);
+        self.port.probes.delay();
+        witness.record(change)
+    }
+
+    /// Handles a failed write. If the disk is read-only or full, durable data is intact and reads continue.
+    /// Any other error stops the store.
+    ///
+    /// sled stays readable: it writes nothing after its first failure, and refuses to read data that is
+    /// neither cached nor written. SSTable blocks are synced before installation, so only blocks relocated
+    /// since then are unreadable until a restart.
+    pub fn write_failed(&self, error: &StoreError) {
+        use ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
+        match try_to_write(&self.dir).map_err(|error| error.kind()) {
+            Err(ReadOnlyFilesystem | StorageFull | QuotaExceeded) => self.port.stop_writes(error),
+            Ok(()) | Err(_) => self.port.fail(error),
+        }
+    }
+
+    /// Performs the final sync, unless writes have stopped.
+    pub fn end(&self) {
+        let sync = || {
+            self.trees.sync()?;
+            lock(&self.witness).sync()?;
+            self.trees.sled.check_blobs()
+        };
+        if self.port.accepts_writes()
+            && let Err(error) = sync()
+        {
+            self.port.fail(&error);
+        }
+        if !self.port.accepts_writes() {
+            self.trees.disable_writes();
+        }
+    }
+}

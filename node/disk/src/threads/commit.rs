@@ -1,0 +1,254 @@
+//! The `anser-commit` thread: group commit. It writes the queued jobs as one group, syncs once and sends one
+//! reply per actor. Jobs that arrive meanwhile form the next group.
+
+mod pacing;
+
+use crate::jobs::{CommitJob, DroppedTrees, Origin, TableJob, shard_of};
+use crate::sled_trees::garbage;
+use crate::store::Store;
+use anser_machine::{DiskClient, DiskRequest, Feedback, Lsn, SlotName};
+use anser_storage::store::cell::{DurableCell, StalePieces};
+use anser_storage::store::{Part, StoreError, TreeStore as _, log};
+use bytes::Bytes;
+use pacing::{BATCH_JOBS, GROUP_BYTES, LastCommit, backlog_pause};
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// Maximum number of jobs in a group.
+const GROUP_JOBS_MAX: usize = 16_384;
+/// sled's garbage, which includes its full write buffers, is collected after a group of this size.
+const COLLECT_AFTER_BYTES: usize = 256 << 10;
+/// A smaller segment is not worth sealing early to reclaim its space.
+const RECLAIMED_SEGMENT_BYTES_MIN: u64 = 1 << 20;
+
+/// The cell that stores an actor's slot.
+fn cell_of(client: DiskClient, slot: SlotName) -> DurableCell {
+    match client {
+        DiskClient::Shard(shard) => DurableCell::of(slot, shard),
+        DiskClient::Control | DiskClient::Compactor => DurableCell::of(slot, 0),
+    }
+}
+
+/// The log segment being written.
+struct OpenSegment {
+    tail: log::SegmentWriter,
+    /// Whether preparation of the next segment was requested.
+    next_requested: bool,
+}
+
+/// The writes that one sync makes durable, and their replies.
+#[derive(Default)]
+struct Group {
+    content: log::Content,
+    /// The number and size of the new records, as opposed to relocated ones.
+    records: u32,
+    record_bytes: u64,
+    /// Each shard's last LSN, and the size of its records.
+    shards: BTreeMap<u32, (Lsn, u64)>,
+    durable: BTreeMap<Origin, Lsn>,
+    answers: BTreeMap<Origin, Vec<Feedback>>,
+    saves: bool,
+    seals: bool,
+    stale: Vec<StalePieces>,
+    /// Jobs for the SSTable thread, queued in this order after the sync.
+    for_tables: Vec<TableJob>,
+    relocated: Vec<u64>,
+}
+
+/// Runs until the queue is closed and empty, or writes stop.
+pub(super) fn run(store: &Store) {
+    let mut open = None;
+    let mut pause = Duration::ZERO;
+    let mut enough = BATCH_JOBS;
+    loop {
+        let backlog = backlog_pause(store.port.tables.len());
+        if !backlog.is_zero() {
+            std::thread::sleep(pause.max(backlog));
+            pause = Duration::ZERO;
+        }
+        let taken = store.port.commit.take_batch(GROUP_JOBS_MAX, enough, pause);
+        let Some(jobs) = taken else { return };
+        let began = Instant::now();
+        let mut load = LastCommit { jobs: jobs.len(), bytes: 0 };
+        let mut jobs = jobs.into_iter();
+        while jobs.len() > 0 {
+            if !store.port.accepts_writes() {
+                return;
+            }
+            match commit(store, &mut open, &mut jobs) {
+                Ok(bytes) => load.bytes += bytes,
+                Err(error) => {
+                    store.write_failed(&error);
+                    return;
+                }
+            }
+        }
+        pause = load.wait_limit(began.elapsed());
+        enough = load.target_jobs(store.port.commit.len());
+    }
+}
+
+/// Commits one group from the front of `jobs`, and returns its size in bytes.
+fn commit(
+    store: &Store,
+    open: &mut Option<OpenSegment>,
+    jobs: &mut std::vec::IntoIter<CommitJob>,
+) -> Result<usize, StoreError> {
+    let _call = store.port.probes.begin();
+    let _committing = store.begin_commit();
+    let began = Instant::now();
+    let mut group = Group::default();
+    while group.content.len() < GROUP_BYTES
+        && let Some(job) = jobs.next()
+    {
+        group.add(store, job)?;
+    }
+    if group.saves && group.content.is_empty() {
+        group.content.push_marker();
+    }
+    if !group.content.is_empty() {
+        let written = write(store, open, &group)?;
+        store.trees.sync_part(Part::Log)?;
+        store.update_witness(|positions| {
+            (positions.segment, positions.pieces) = written;
+            for stale in &group.stale {
+                let (cell, generation) = stale.replaced_in();
+                positions.saved(cell, generation);
+            }
+        })?;
+        metrics::histogram!("anser_commit_seconds").record(began.elapsed().as_secs_f64());
+        metrics::histogram!("anser_commit_batch").record(f64::from(group.records));
+    }
+    if group.seals {
+        seal_early(store, open)?;
+    }
+    let bytes = group.content.len();
+    group.answer(store)?;
+    if bytes >= COLLECT_AFTER_BYTES {
+        garbage::collect();
+    }
+    Ok(bytes)
+}
+
+impl Group {
+    fn add(&mut self, store: &Store, job: CommitJob) -> Result<(), StoreError> {
+        match job {
+            CommitJob::Request(origin, request) => self.add_request(store, origin, request),
+            CommitJob::Relocate { segment, rest } => {
+                for entry in rest {
+                    self.put(entry.shard, entry.lsn, entry.bytes);
+                }
+                self.relocated.push(segment);
+                Ok(())
+            }
+            CommitJob::Reclaim => {
+                self.seals = true;
+                self.for_tables.push(TableJob::Reclaim);
+                Ok(())
+            }
+            CommitJob::Seal => {
+                self.seals = true;
+                self.for_tables.push(TableJob::Sealed);
+                Ok(())
+            }
+        }
+    }
+
+    fn add_request(&mut self, store: &Store, origin: Origin, request: DiskRequest) -> Result<(), StoreError> {
+        match request {
+            DiskRequest::Append(record) => {
+                self.record_bytes += record.bytes.len() as u64;
+                self.put(shard_of(origin)?, record.lsn, record.bytes);
+                self.records += 1;
+                self.durable.insert(origin, record.lsn);
+            }
+            DiskRequest::Save { slot, bytes } => {
+                self.stale.push(cell_of(origin.client, slot).write(&store.trees, &bytes)?);
+                self.saves = true;
+                self.answers.entry(origin).or_default().push(Feedback::Saved { slot });
+            }
+            DiskRequest::Load { slot } => {
+                let bytes = cell_of(origin.client, slot).read(&store.trees)?;
+                self.answers.entry(origin).or_default().push(Feedback::Loaded { slot, bytes });
+            }
+            DiskRequest::UpgradeFormat(version) => {
+                let required_version = store.raise_format(version);
+                self.answers.entry(origin).or_default().push(Feedback::FormatUpgraded(required_version));
+            }
+            DiskRequest::Recover => self.for_tables.push(TableJob::Recover { origin }),
+            DiskRequest::DropTrees { trees, through, is_log_done } => {
+                // Sync the log first. Otherwise LSNs lost in a crash would be reused, and the drop marker
+                // would cover the new records.
+                let trees = DroppedTrees { trees, through, is_log_done };
+                self.for_tables.push(TableJob::DropTrees { origin, trees });
+            }
+            // Routed elsewhere by `submit`.
+            DiskRequest::Fetch { .. }
+            | DiskRequest::Flush { .. }
+            | DiskRequest::Wipe { .. }
+            | DiskRequest::Compaction { .. } => {}
+        }
+        Ok(())
+    }
+
+    fn put(&mut self, shard: u32, lsn: Lsn, record: Bytes) {
+        let (last, bytes) = self.shards.entry(shard).or_default();
+        *last = lsn.max(*last);
+        *bytes += record.len() as u64;
+        self.content.push(shard, lsn, record);
+    }
+
+    /// Sends the replies and follow-up jobs. Call it after the sync.
+    fn answer(mut self, store: &Store) -> Result<(), StoreError> {
+        for (origin, through) in self.durable {
+            self.answers.entry(origin).or_default().push(Feedback::Durable { through });
+        }
+        for (origin, feedback) in self.answers {
+            store.port.feed(origin, feedback);
+        }
+        let relocated = self.relocated.into_iter().map(|segment| TableJob::Relocated { segment });
+        store.port.tables.push(self.for_tables.into_iter().chain(relocated));
+        self.stale.into_iter().try_for_each(|stale| stale.sweep(&store.trees))
+    }
+}
+
+/// Seals the open segment so that it can be dropped: with few writes or none, it would not fill up.
+fn seal_early(store: &Store, open: &mut Option<OpenSegment>) -> Result<(), StoreError> {
+    let bytes = |open: &OpenSegment| store.segments().entry(open.tail.segment()).bytes;
+    let sealed =
+        open.take_if(|open| bytes(open) >= RECLAIMED_SEGMENT_BYTES_MIN && store.has_space_to_reclaim());
+    sealed.map_or(Ok(()), |sealed| store.seal_segment(sealed.tail.segment()))
+}
+
+/// Appends a group to the open segment, or to the next if that is full. Returns the segment and its piece
+/// count.
+fn write(store: &Store, open: &mut Option<OpenSegment>, group: &Group) -> Result<(u64, u64), StoreError> {
+    let before = open.take_if(|open| open.tail.is_full());
+    let OpenSegment { tail, next_requested } = match open {
+        Some(open) => open,
+        None => {
+            let segment = store.next_segment(before.map(|full| full.tail.segment()))?;
+            let tail = log::SegmentWriter::new(segment, store.config.log_segment_bytes);
+            open.insert(OpenSegment { tail, next_requested: false })
+        }
+    };
+    store.logs_grew(group.shards.keys());
+    let bytes = tail.append(&store.trees, &group.content)?;
+    store.logged_bytes.fetch_add(bytes, Ordering::Relaxed);
+    metrics::counter!("anser_user_bytes_total").increment(group.record_bytes);
+    metrics::counter!("anser_log_bytes_total").increment(bytes);
+    let mut segments = store.segments();
+    let known = segments.entry(tail.segment());
+    known.bytes += bytes;
+    for (shard, (lsn, record_bytes)) in &group.shards {
+        *known.record_bytes.entry(*shard).or_default() += record_bytes;
+        let last = known.last.entry(*shard).or_default();
+        *last = (*last).max(*lsn);
+    }
+    drop(segments);
+    if !*next_requested && tail.is_half_full() {
+        *next_requested = store.port.tables.push([TableJob::Prepare]);
+    }
+    Ok((tail.segment(), tail.pieces()))
+}
