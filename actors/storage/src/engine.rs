@@ -52,8 +52,8 @@ pub struct Limits {
     pub memtable_bytes: usize,
     /// Maximum number of frozen memtables that await a flush.
     pub frozen_max: usize,
-    /// Size of the block cache. Indexes, Bloom filters and Merkle trees may use the same amount again; any
-    /// excess is taken from the cache.
+    /// Size of the block cache. Indexes, Bloom filters, Merkle trees and the disk's row maps may use the same
+    /// amount again; any excess is taken from the cache.
     pub cache_bytes: usize,
 }
 
@@ -64,7 +64,7 @@ const TOMBSTONE_SEARCH_MAX: usize = 8192;
 const CACHE_SHARE_MIN: usize = 8;
 
 impl Limits {
-    /// The size of the block cache when indexes, Bloom filters and Merkle trees use `metadata_bytes`.
+    /// The size of the block cache when the metadata of the tables uses `metadata_bytes`.
     fn cache_bytes_given(&self, metadata_bytes: usize) -> usize {
         let over = metadata_bytes.saturating_sub(self.cache_bytes);
         self.cache_bytes.saturating_sub(over).max(self.cache_bytes / CACHE_SHARE_MIN)
@@ -298,7 +298,8 @@ impl Engine {
         self.tables.replace(removed, added, |group| trees_in(dropping.iter(), group))?;
         reloaded.iter().for_each(|group| self.build_trees(*group));
         self.on_tables_added(&groups);
-        self.cache.resize(self.limits.cache_bytes_given(self.tree_bytes() + self.index_bytes()));
+        let metadata_bytes = self.tree_bytes() + self.index_bytes() + self.tables.row_map_bytes();
+        self.cache.resize(self.limits.cache_bytes_given(metadata_bytes));
         Ok(())
     }
 

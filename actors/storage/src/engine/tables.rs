@@ -30,6 +30,8 @@ pub(super) struct OpenTable {
 const DROPPED_KEYSPACES_MAX: usize = 64;
 /// A tree's first and last block, which it may share with other trees.
 const SHARED_BLOCKS: usize = 2;
+/// A row map takes 2.5 bytes per chunk, and a chunk holds about 4 KiB before compression.
+const DATA_BYTES_PER_ROW_MAP_BYTE: u64 = 1500;
 
 impl OpenTable {
     /// Hides trees of this SSTable's group, and updates the estimate of dropped bytes.
@@ -213,6 +215,12 @@ impl Tables {
     /// The memory used by retained deltas.
     pub fn leaf_bytes(&self) -> usize {
         self.groups.values().flatten().map(|open| open.deltas.bytes()).sum()
+    }
+
+    /// An estimate of the memory that the disk uses to locate the chunks of the SSTables and their values.
+    pub fn row_map_bytes(&self) -> usize {
+        let data_bytes: u64 = self.groups.values().flatten().map(|open| open.summary.data_bytes).sum();
+        usize::try_from(data_bytes / DATA_BYTES_PER_ROW_MAP_BYTE).unwrap_or(usize::MAX)
     }
 
     /// The memory used by indexes and Bloom filters.

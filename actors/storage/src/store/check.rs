@@ -215,7 +215,7 @@ pub type Reporter<'a> = dyn FnMut(Finding) + 'a;
 
 /// Verifies a store with the given number of shards, and reports findings as it proceeds.
 pub fn check(trees: &impl TreeStore, shards: u32, report: &mut Reporter<'_>) {
-    let stored = Manifest::CELL.read(trees).map_err(message_of);
+    let stored = Manifest::read_encoded(trees).map_err(message_of);
     let decoded = stored.and_then(|stored| {
         let stored = stored.ok_or_else(|| "it is missing".to_string())?;
         let manifest = Manifest::decode(&stored).map_err(|error| error.to_string())?;

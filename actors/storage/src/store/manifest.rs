@@ -9,12 +9,13 @@ pub(super) mod drop_markers;
 pub(super) mod value_tables;
 
 use super::cell::DurableCell;
-use super::tree_store::TreeName;
+use super::tree_store::{StoreError, TreeName, TreeStore};
 use crate::checksum::{checked, put_checksum};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{Group, Lsn, TableId};
+use bytes::Bytes;
 use drop_markers::Drops;
 use serde::{Deserialize, Serialize};
 use value_tables::{ValueTableList, total_bytes};
@@ -90,6 +91,14 @@ pub struct BadManifest;
 impl Manifest {
     /// The cell that stores the manifest.
     pub const CELL: DurableCell = DurableCell { tree: TreeName::Manifest, name: 0 };
+
+    /// Reads the encoded manifest from the backend's own place for it, or else from [`Manifest::CELL`].
+    pub fn read_encoded(trees: &impl TreeStore) -> Result<Option<Bytes>, StoreError> {
+        match trees.catalogued_manifest() {
+            Some(encoded) => Ok(Some(encoded)),
+            None => Manifest::CELL.read(trees),
+        }
+    }
 
     /// Encodes the manifest with its version and checksum.
     pub fn encode(&self) -> Vec<u8> {

@@ -111,7 +111,7 @@ pub fn open_with_progress(
     trees: &impl TreeStore,
     on_progress: &mut dyn FnMut(usize, usize),
 ) -> Result<RecoveredStore, StoreError> {
-    let stored = Manifest::CELL.read(trees)?;
+    let stored = Manifest::read_encoded(trees)?;
     let stored = stored.ok_or_else(|| StoreError::Corrupt("the manifest is missing".into()))?;
     let mut manifest = Manifest::decode(&stored).map_err(|error| StoreError::Corrupt(format!("{error}")))?;
     let names = trees.names()?;

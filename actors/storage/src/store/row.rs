@@ -48,6 +48,16 @@ pub fn begins(row: &[u8]) -> impl Iterator<Item = usize> {
     })
 }
 
+/// The chunks of a row, in order.
+pub fn chunks_of(row: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut rest = row;
+    core::iter::from_fn(move || {
+        let (chunk, after) = split_chunk(rest)?;
+        rest = after;
+        Some(chunk)
+    })
+}
+
 /// The chunk at an index of a row, or `None` if the row is too short. Never panics.
 pub fn chunk_at(row: &Bytes, index: u32) -> Option<Bytes> {
     let mut rest: &[u8] = row;
@@ -211,6 +221,7 @@ mod tests {
         [&b"one"[..], b"", b"three"].into_iter().for_each(|chunk| put_chunk(&mut row, chunk));
         assert_eq!(row, b"\x03\0\0\0one\0\0\0\0\x05\0\0\0three");
         assert_eq!(begins(&row).collect::<Vec<_>>(), [0, 7, 11]);
+        assert_eq!(chunks_of(&row).collect::<Vec<_>>(), [&b"one"[..], b"", b"three"]);
         trees.put(tree, &8_u32.to_be_bytes(), &row).unwrap();
         let mut rows = RowReader::of(TableId(1));
         let mut read = |number| rows.chunk(&trees, number).unwrap();

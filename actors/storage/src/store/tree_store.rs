@@ -101,6 +101,10 @@ pub trait TreeStore {
     fn salvage_chunk(&self, _table: TableId, _number: u32) -> Option<Bytes> {
         None
     }
+    /// The encoded manifest, if the backend keeps it in a catalogue instead of the tree `Manifest`.
+    fn catalogued_manifest(&self) -> Option<Bytes> {
+        None
+    }
     /// Writes a value, creating the tree if necessary.
     fn put(&self, tree: TreeName, key: &[u8], value: &[u8]) -> Result<(), StoreError>;
     /// Removes a key.

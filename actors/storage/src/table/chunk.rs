@@ -86,6 +86,19 @@ fn open(table: TableId, number: u32, stored: &[u8]) -> Result<Verified<'_>, BadC
     }
 }
 
+/// Whether `stored` is a valid chunk with this number of this table.
+pub fn is_intact(table: TableId, number: u32, stored: &[u8]) -> bool {
+    open(table, number, stored).is_ok()
+}
+
+/// The number of chunks that follow this one in its block. It is unverified, and serves only to size a read.
+pub fn following_in_block(stored: &[u8]) -> u32 {
+    let mut reader = ByteReader::new(stored.get(1..).unwrap_or_default());
+    let index = reader.u32().unwrap_or_default();
+    let count = reader.u32().unwrap_or_default();
+    count.saturating_sub(index).saturating_sub(1)
+}
+
 /// Reassembles the block or metadata that starts at chunk `first`, reading chunks with `get`. Also returns
 /// the number of chunks.
 pub fn join<E: From<BadChunk>>(
