@@ -17,12 +17,12 @@ mod workload;
 use anser_benches::mode::Mode;
 use anser_storage::StoreKey;
 use anser_store::AnserStore;
-use baselines::{RawFile, RawSled, Tables};
+use baselines::{RawFile, RawSled};
 use bytes::Bytes;
 use fjall_store::FjallStore;
 use hdrhistogram::Histogram;
 use report::{BytesWritten, Measurement, Row};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 use store::Store;
@@ -113,7 +113,9 @@ fn main() {
     report::print_written(&rows);
     drop(stores);
     println!("\nbaselines");
-    tables_alone(&dir("anser"), cache_bytes);
+    alone("round trip to another thread", &mut |measured| {
+        baselines::thread_round_trips(sizes.gets, measured);
+    });
     if !sizes.reads_only {
         write_baselines(
             RawSled::create(&dir("sled"), cache_bytes),
@@ -133,22 +135,6 @@ fn alone(name: &str, part: &mut dyn FnMut(&mut Measurement)) {
 /// The key distributions and their names.
 fn distributions() -> [(&'static str, Distribution); 2] {
     [("random", Distribution::Uniform), ("zipfian", Distribution::zipfian(sizes().records))]
-}
-
-/// Measures reading Anser's SSTables directly through sled, and a round trip between threads.
-fn tables_alone(dir: &Path, cache_bytes: usize) {
-    let tables = Tables::open(dir, cache_bytes, sizes().records);
-    let gets = sizes().gets;
-    for (name, distribution) in distributions() {
-        alone(&format!("{name} SSTable row, read directly through sled"), &mut |measured| {
-            tables.get(&distribution, 0..gets, measured);
-        });
-    }
-    println!("{:<48} {:.0} ops/s", "random rows, two threads", tables.get_many(gets));
-    println!("{:<48} {:.0} records/s", "all rows in order, one thread", tables.scan());
-    alone("round trip to another thread", &mut |measured| {
-        baselines::thread_round_trips(gets, measured);
-    });
 }
 
 /// Measures the plain sled tree and the raw file with the same data.

@@ -132,7 +132,7 @@ fn footprint(subject: &mut Subject) {
     subject.record("Merkle trees, MiB", subject.metric("anser_tree_bytes") / MIB);
     subject.record("SSTables", subject.metric("anser_sstables"));
     let store = subject.node().directory.join("data/store");
-    let table_bytes = disk::used_bytes(&store.join("tables")) as f64;
+    let table_bytes = disk::used_bytes(&store.join("volumes")) as f64;
     let data_bytes = subject.size.keys as f64 * subject.size.value_bytes as f64;
     subject.record("tables on disk, per value byte", table_bytes / data_bytes);
     subject.record("log on disk, MiB", (disk::used_bytes(&store) as f64 - table_bytes) / MIB);

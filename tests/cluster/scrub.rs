@@ -1,7 +1,7 @@
 //! Scrubbing finds corruption in an SSTable that no client reads, and the node fetches the damaged keys
 //! from other replicas.
 
-use crate::healing::bit_rot::{HOLES_FOUND, HOLES_REPAIRED, flip_first, places};
+use crate::healing::bit_rot::{Damage, HOLES_FOUND, HOLES_REPAIRED, damage_first};
 use crate::store_check::store;
 use anser_client::Level;
 use anser_testkit::{READY_WITHIN, SOON, Setup, TestCluster, wait_for};
@@ -27,18 +27,10 @@ fn scrub_finds_and_repairs_corruption_in_unread_data() {
     let mut cluster = TestCluster::start_as(UNSCRUBBED);
     cluster.put_all(Level::All, (0..VALUES).map(|number| (format!("key-{number}"), value(number))));
     cluster.stop();
-    // Startup verifies the data written since the previous start. Only the scrub can find the corruption once
-    // the value has stayed in its place for a whole run.
     let data = cluster.nodes[2].directory.join("data");
-    wait_for("a run leaves the value in its place", 4 * READY_WITHIN, || {
-        let before = places(&data, &value(0));
-        cluster.run_dev();
-        cluster.stop();
-        places(&data, &value(0)) == before
-    });
     let check = || store(&["check"], &data);
     check().exits(0);
-    assert!(flip_first(&data, [value(0)]).is_some(), "the value is not in any table");
+    assert!(damage_first(&data, [value(0)], Damage::BeyondParity).is_some(), "the value is not in any table");
     check().exits(2);
 
     cluster.set_settings(SCRUBBED);

@@ -4,7 +4,7 @@
 //! release must still supersede their versions, and no directory may be quarantined and rebuilt.
 
 use anser_client::{Client, ContextArg, GetOptions, Key, KeyspaceName, Level, PutOptions};
-use anser_testkit::{Setup, TestCluster, binary, block_on, run};
+use anser_testkit::{READY_WITHIN, Setup, TestCluster, binary, block_on, run, wait_for};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
@@ -41,7 +41,7 @@ pub fn restore_saved(saved: &Path, setup: Setup) -> TestCluster {
     cluster
 }
 
-/// Checks a saved cluster directory offline, and starts its nodes.
+/// Checks a saved cluster directory offline, starts its nodes, and waits until their tables are in volumes.
 pub fn start_saved(saved: &Path, setup: Setup) -> TestCluster {
     let mut cluster = restore_saved(saved, setup);
     check_directories(&cluster);
@@ -51,6 +51,9 @@ pub fn start_saved(saved: &Path, setup: Setup) -> TestCluster {
         assert_eq!(own["set_aside"], serde_json::json!([]), "{} quarantined its data directory", node.name);
     }
     cluster.wait_healthy();
+    wait_for("the migration to volumes is complete", READY_WITHIN, || {
+        cluster.nodes.iter().all(|node| !node.directory.join("data/store/tables").exists())
+    });
     cluster
 }
 

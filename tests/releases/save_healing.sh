@@ -70,18 +70,25 @@ for key in ballast-1 ballast-2 filler; do head -c 12000000 /dev/zero | put "$key
 "$anser" del --consistency all --timeout 30s filler > /dev/null
 for node in 1 2 3; do await has "$node" anser_sstables; done
 
-# A start verifies what was written since the previous one, and would quarantine a directory for a bad bit there.
+# The restart empties the caches, which would hide the damage.
 stop 1 2 3
 start 1 2 3
 for node in 1 2 3; do await has "$node" anser_stubs; done
 
 # Without n2, the hole of n1 has too few sources.
 stop 2
-tables=cluster/n1/data/store/tables/db
-grep -obUaF "$marker" "$tables" > places
-while IFS=: read -r offset _; do
-    printf '!' | dd of="$tables" bs=1 seek="$offset" conv=notrunc status=none
-done < places
+# The same column of the parity row, which is the last one, is damaged too.
+for volume in cluster/n1/data/store/volumes/*/db; do
+    grep -obUaF ANSERRW1 "$volume" | cut -d: -f1 > rows
+    parity=$(tail -n 1 rows)
+    for offset in $(grep -obUaF "$marker" "$volume" | cut -d: -f1); do
+        [ "$offset" -lt "$parity" ] || continue
+        row=$(awk -v offset="$offset" '$1 <= offset' rows | tail -n 1)
+        for place in "$offset" $((parity + offset - row)); do
+            printf '!' | dd of="$volume" bs=1 seek="$place" conv=notrunc status=none
+        done
+    done
+done
 await has_hole
 stop 1 3
 

@@ -1,6 +1,7 @@
 //! The current build starts on a saved data directory with value tables, and finds its values.
 //!
 //! `save_values.sh` created the fixtures. They have flushed, relocated, overwritten and deleted values.
+//! From release 0.5.0 on, their tables are in volumes.
 
 use crate::data::{check_directories, start_saved};
 use anser_testkit::{Setup, binary, run};

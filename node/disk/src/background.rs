@@ -1,23 +1,33 @@
 //! Store access for background work (flushes and compaction), which yields the CPU at regular intervals.
 
 use super::retry::retry_transient;
+use super::sled_trees::errors::failed;
 use super::sled_trees::garbage;
 use super::store_trees::StoreTrees;
 use super::time_slice::TimeSlice;
+use super::volumes::VolumeWriter;
 use anser_machine::TableId;
 use anser_storage::store::{Part, StoreError, TreeName, TreeStore, Visit};
 use bytes::Bytes;
+use std::cell::RefCell;
 
 /// A [`TreeStore`] that checks its time slice before each operation, and retries transient read errors.
 #[derive(Debug)]
 pub(super) struct BackgroundTrees<'a> {
     trees: &'a StoreTrees,
     slice: TimeSlice,
+    /// Receives new tables. Without it, they go to the table database.
+    output: Option<RefCell<&'a mut VolumeWriter>>,
 }
 
-impl BackgroundTrees<'_> {
-    pub fn of(trees: &StoreTrees) -> BackgroundTrees<'_> {
-        BackgroundTrees { trees, slice: TimeSlice::begin() }
+impl<'a> BackgroundTrees<'a> {
+    pub fn of(trees: &'a StoreTrees) -> BackgroundTrees<'a> {
+        BackgroundTrees { trees, slice: TimeSlice::begin(), output: None }
+    }
+
+    /// Has new tables go to volumes, if there is a writer.
+    pub fn writing_to(self, output: Option<&'a mut VolumeWriter>) -> BackgroundTrees<'a> {
+        BackgroundTrees { output: output.map(RefCell::new), ..self }
     }
 
     /// Yields if the time slice is over, then frees sled's garbage before more is produced.
@@ -38,9 +48,21 @@ impl TreeStore for BackgroundTrees<'_> {
         self.trees.salvage_chunk(table, number)
     }
 
+    fn catalogued_manifest(&self) -> Option<Bytes> {
+        self.trees.catalogued_manifest()
+    }
+
     fn put(&self, tree: TreeName, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         self.yield_if_over();
-        self.trees.put(tree, key, value)
+        let (Some(output), TreeName::Table(table)) = (&self.output, tree) else {
+            return self.trees.put(tree, key, value);
+        };
+        if value.is_empty() {
+            // It only preallocates a key in the table database.
+            return Ok(());
+        }
+        let first = u32::from_be_bytes(key.try_into().map_err(failed)?);
+        output.borrow_mut().put(table, first, value)
     }
 
     fn remove(&self, tree: TreeName, key: &[u8]) -> Result<(), StoreError> {
@@ -78,7 +100,7 @@ mod tests {
     #[test]
     fn each_time_slice_collects_garbage() {
         let directory = tempfile::tempdir().unwrap();
-        let trees = StoreTrees::open(directory.path(), 1 << 20).unwrap();
+        let trees = crate::tests::open_trees(directory.path());
         let background = BackgroundTrees::of(&trees);
         let gone = Arc::new(AtomicBool::new(false));
         let flag = gone.clone();

@@ -24,9 +24,14 @@ pub struct DiskConfig {
     pub node: NodeId,
     /// Shard count of a new directory. An existing one keeps its own.
     pub shards: u32,
-    /// Memory for the block locations of direct reads. sled's cache gets as much, up to 64 MiB, and exceeds
-    /// it somewhat. The shards cache hot blocks themselves.
+    /// sled's cache for the table database of formats 6 to 10. sled takes at most 64 MiB, and exceeds it
+    /// somewhat. The shards cache hot blocks themselves.
     pub cache_bytes: u64,
+    /// The size limit of a volume. sled keeps a volume in memory while it is written, and at most two are
+    /// written at a time.
+    pub volume_bytes_max: u64,
+    /// Maximum number of volume files that stay open.
+    pub open_volumes_max: usize,
     /// Where the commit log is written.
     pub commit_log: CommitLog,
     /// Size at which a log segment is sealed.
@@ -51,6 +56,8 @@ impl DiskConfig {
             node,
             shards,
             cache_bytes: 16 << 20,
+            volume_bytes_max: 16 << 20,
+            open_volumes_max: 256,
             commit_log: CommitLog::default(),
             log_segment_bytes: log::SEGMENT_BYTES_MAX,
             log_bytes_max: 512 << 20,

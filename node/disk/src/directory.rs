@@ -2,7 +2,7 @@
 //!
 //! - `LOCK` is locked by the process that uses the directory.
 //! - `identity` names the owner, and exists only once creation is complete.
-//! - `store/` holds the sled databases and log files.
+//! - `store/` holds the sled databases, including the volumes, and the log files.
 //! - `witness` records the last synced positions.
 
 mod error;
@@ -17,7 +17,9 @@ pub use quarantine::{quarantine, quarantined_directories};
 
 use super::config::DiskConfig;
 use super::durable::sync_dir;
-use super::sled_trees::DATABASES;
+use super::sled_trees::LOG;
+use super::table_database::TABLES;
+use super::table_store::TableStore;
 use super::witness;
 use anser_model::DirectoryId;
 use anser_proto::Version;
@@ -100,14 +102,9 @@ pub(super) fn open(dir: &Path, config: &DiskConfig) -> Result<Directory, OpenErr
     Ok(Directory { dir: dir.to_path_buf(), lock, identity, store, created })
 }
 
-/// Whether the files of both databases exist.
+/// Whether the log database and the tables exist.
 fn has_store(store: &Path) -> io::Result<bool> {
-    for database in DATABASES {
-        if !store.join(database).join("db").try_exists()? {
-            return Ok(false);
-        }
-    }
-    Ok(true)
+    Ok(store.join(LOG).join("db").try_exists()? && TableStore::exists(store)?)
 }
 
 /// Starts creating a data directory, removing the remains of any interrupted attempt.
@@ -135,7 +132,7 @@ impl Directory {
     /// Commits the creation by renaming the identity file. The store must be complete and synced.
     pub fn finish_creation(&self) -> Result<(), StoreError> {
         let finish = || {
-            DATABASES.iter().try_for_each(|database| sync_dir(&self.store.join(database)))?;
+            [LOG, TABLES].iter().try_for_each(|database| sync_dir(&self.store.join(database)))?;
             sync_dir(&self.store)?;
             sync_dir(&self.dir)?;
             fs::rename(self.dir.join(IDENTITY_NEW), self.dir.join(IDENTITY))?;

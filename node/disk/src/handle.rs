@@ -41,7 +41,7 @@ impl DiskHandle {
         self.port.failure.notified().await;
     }
 
-    /// Bytes of SSTables that can be written without growing the database file.
+    /// Bytes of SSTables that can be written without growing the table database. Always 0 with volumes.
     pub fn vacant_bytes(&self) -> u64 {
         self.port.vacant_bytes.load(Ordering::Relaxed)
     }
@@ -52,7 +52,7 @@ impl DiskHandle {
         self.port.commit.push([CommitJob::Reclaim]);
     }
 
-    /// Whether the number of SSTables is near the store's limit.
+    /// Whether the number of SSTables is near the limit of the table database. Volumes have none.
     pub fn is_near_table_limit(&self) -> bool {
         self.port.is_near_table_limit.load(Ordering::Relaxed)
     }

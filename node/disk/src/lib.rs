@@ -4,9 +4,9 @@
 //! - `anser-commit` writes everything queued during its previous sync as one log group, syncs once and
 //!   replies.
 //! - `anser-tables` flushes memtables, compacts SSTables, recovers shards, prepares and drops log
-//!   segments, and returns unused space to the file system.
+//!   segments, migrates and rewrites volumes, and returns unused space to the file system.
 //! - `anser-fetch-N`, one per CPU, read blocks, and `anser-again` retries failed reads. Blocks in the OS page
-//!   cache are read on the requesting thread (`sled_trees/block_reader.rs`).
+//!   cache are read on the requesting thread (`volumes.rs`).
 //!
 //! Each layer of modules uses only the layers below it:
 //!
@@ -15,8 +15,11 @@
 //! - `store` is the state shared by the threads.
 //! - `port` holds the job queues and the reply sink; `directory` and `witness` manage the files next to the
 //!   store; `background` yields the CPU.
-//! - `store_trees` routes each tree to `sled_trees` (all sled-specific code) or `segment_files` (the opt-in
-//!   file log).
+//! - `store_trees` routes each tree to the log, in `sled_trees` or the opt-in `segment_files`, or to
+//!   `table_store`.
+//! - `table_store` keeps the tables in `volumes` and the manifest in the `catalogue`. Before data format 11,
+//!   it keeps both in the `table_database`.
+//! - `sled_trees` makes a sled database durable.
 //! - `jobs`, `config`, `progress` and the generic parts: queues, retries, time slices, syncs, free space and
 //!   injected delays.
 //!
@@ -33,9 +36,13 @@
 
 mod affinity_queue;
 mod background;
+mod catalogue;
 mod config;
 mod directory;
 mod durable;
+mod envelope;
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod fuzzing;
 mod handle;
 pub mod inspect;
 mod jobs;
@@ -50,8 +57,11 @@ mod sled_trees;
 mod space;
 mod store;
 mod store_trees;
+mod table_database;
+mod table_store;
 mod threads;
 mod time_slice;
+mod volumes;
 mod witness;
 
 #[cfg(test)]
@@ -159,7 +169,7 @@ impl Disk {
     }
 
     fn end(&mut self) {
-        self.port.set_block_reader(None);
+        self.port.set_volumes(None);
         self.threads.end(&self.port);
         if let Some(store) = self.store.take() {
             store.end();

@@ -5,7 +5,7 @@ use super::affinity_queue::AffinityQueue;
 use super::jobs::{CommitJob, FetchJob, Origin, TableJob};
 use super::probes::Probes;
 use super::queue::Queue;
-use super::sled_trees::block_reader::{BlockReader, Wait};
+use super::volumes::Volumes;
 use anser_machine::{DiskClient, Feedback, TableId};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -31,12 +31,12 @@ pub(super) struct Port {
     /// Reads to retry after an I/O error.
     pub retry: Queue<FetchJob>,
     pub probes: Probes,
-    /// Reusable bytes within the SSTable database file.
+    /// Reusable bytes within the table database, while that is written.
     pub vacant_bytes: AtomicU64,
     /// Whether the number of SSTables is near the store's limit.
     pub is_near_table_limit: AtomicBool,
     /// Reads blocks on the calling thread. `None` once the directory is closed.
-    block_reader: RwLock<Option<Arc<BlockReader>>>,
+    volumes: RwLock<Option<Arc<Volumes>>>,
     sink: Arc<dyn FeedbackSink>,
     /// Writes have stopped, but blocks are still read.
     read_only: AtomicBool,
@@ -57,7 +57,7 @@ impl Port {
             probes: Probes::default(),
             vacant_bytes: AtomicU64::new(0),
             is_near_table_limit: AtomicBool::new(false),
-            block_reader: RwLock::new(None),
+            volumes: RwLock::new(None),
             sink,
             read_only: AtomicBool::new(false),
             failed: AtomicBool::new(false),
@@ -76,8 +76,8 @@ impl Port {
         }
     }
 
-    pub fn set_block_reader(&self, block_reader: Option<Arc<BlockReader>>) {
-        *self.block_reader.write().unwrap_or_else(PoisonError::into_inner) = block_reader;
+    pub fn set_volumes(&self, volumes: Option<Arc<Volumes>>) {
+        *self.volumes.write().unwrap_or_else(PoisonError::into_inner) = volumes;
     }
 
     /// Reads one block on the calling thread, if it is in the OS page cache.
@@ -85,8 +85,7 @@ impl Port {
         if self.probes.is_delayed() || self.has_failed() {
             return None;
         }
-        let block_reader = self.block_reader.try_read().ok()?;
-        block_reader.as_ref()?.blocks(table, block, 1, Wait::Never)
+        self.volumes.try_read().ok()?.as_ref()?.cached_block(table, block)
     }
 
     pub fn feed(&self, origin: Origin, feedback: Vec<Feedback>) {

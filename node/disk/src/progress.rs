@@ -8,9 +8,9 @@ pub enum OpenStage {
     /// The directory is being locked and identified, or created.
     #[default]
     Directory,
-    /// sled reads everything that was written since the previous start. It reports no progress of its own.
+    /// sled reads what was written to its open databases since the previous start. It reports no progress.
     Databases {
-        /// The size of the store's files.
+        /// The size of the store's files, without the volumes.
         store_bytes: u64,
     },
     /// The commit log is being read and verified.

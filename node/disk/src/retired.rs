@@ -5,8 +5,9 @@
 
 use super::config::DiskConfig;
 use super::directory::{self, Directory, IDENTITY, Identity, OpenError};
+use super::probes::Probes;
 use super::sled_trees::errors::guarded;
-use super::sled_trees::{DATABASES, SledTrees};
+use super::sled_trees::{LOG, SledConfig, SledTrees};
 use anser_machine::SlotName;
 use anser_model::{Member, NodeId};
 use anser_proto::Version;
@@ -19,8 +20,6 @@ const LOG_TARGET: &str = "anser_node::disk::retired";
 
 /// The temporary copy, inside the data directory. Every release ignores a leftover.
 const COPY: &str = "slots.copy";
-/// sled's cache for the copy.
-const CACHE_BYTES: u64 = 1 << 20;
 
 /// A locked data directory that must be converted before a node can serve from it.
 #[derive(Debug)]
@@ -50,7 +49,9 @@ impl RetiredDirectory {
         let dir = &self.0.dir;
         let copy = dir.join(COPY);
         let read = || {
-            let trees = SledTrees::open(&copy, CACHE_BYTES)?;
+            let config = SledConfig::log(&copy);
+            config.read_ahead()?;
+            let trees = SledTrees::open(config, Probes::default())?;
             let ring = DurableCell::of(SlotName::Ring, 0).read(&trees)?;
             let peers = DurableCell::of(SlotName::Peers, 0).read(&trees)?;
             Ok([ring, peers])
@@ -66,15 +67,14 @@ impl RetiredDirectory {
     }
 
     fn copy_log(&self, copy: &Path) -> io::Result<()> {
-        let [log, _tables] = DATABASES;
         if copy.try_exists()? {
             fs::remove_dir_all(copy)?;
         }
-        fs::create_dir_all(copy.join(log))?;
-        for entry in fs::read_dir(self.0.store.join(log))? {
+        fs::create_dir_all(copy.join(LOG))?;
+        for entry in fs::read_dir(self.0.store.join(LOG))? {
             let entry = entry?;
             if entry.path().is_file() {
-                fs::copy(entry.path(), copy.join(log).join(entry.file_name()))?;
+                fs::copy(entry.path(), copy.join(LOG).join(entry.file_name()))?;
             }
         }
         Ok(())

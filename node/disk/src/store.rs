@@ -6,7 +6,6 @@ mod segments;
 mod space;
 mod tables;
 
-pub(super) use replacement::ReplaceError;
 pub(super) use tables::listed;
 
 use super::background::BackgroundTrees;
@@ -15,11 +14,12 @@ use super::directory::Identity;
 use super::port::Port;
 use super::space::try_to_write;
 use super::store_trees::StoreTrees;
+use super::volumes::VolumeChange;
 use super::witness::{SyncedPositions, Witness};
 use anser_machine::TableId;
 use anser_proto::Version;
 use anser_storage::store::recovery::Unflushed;
-use anser_storage::store::{Manifest, Part, Segments, StoreError, TreeStore as _};
+use anser_storage::store::{Manifest, Segments, StoreError, TreeStore as _};
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -27,6 +27,9 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 const LOG_TARGET: &str = "anser_node::disk::store";
+
+/// The protocol version whose data format has volumes.
+const VOLUMES_VERSION: Version = Version::FIVE;
 
 /// An open store. Locks are acquired in field order.
 #[derive(Debug)]
@@ -66,7 +69,7 @@ impl Store {
         BackgroundTrees::of(&self.trees)
     }
 
-    /// Keeps both databases in place while the commit thread holds the guard.
+    /// Keeps the databases in place while the commit thread holds the guard.
     pub fn begin_commit(&self) -> MutexGuard<'_, ()> {
         lock(&self.committing)
     }
@@ -77,15 +80,28 @@ impl Store {
 
     /// Durably applies `change` to the manifest.
     pub fn change_manifest(&self, change: impl FnOnce(&mut Manifest)) -> Result<(), StoreError> {
+        self.commit_tables(VolumeChange::default(), change)
+    }
+
+    /// Durably applies `change` to the manifest, together with the volumes that it needs.
+    pub fn commit_tables(
+        &self,
+        volumes: VolumeChange,
+        change: impl FnOnce(&mut Manifest),
+    ) -> Result<(), StoreError> {
         let mut manifest = self.manifest();
         let mut changed = manifest.clone();
         change(&mut changed);
         changed.changes += 1;
-        let stale = Manifest::CELL.write(&self.trees, &changed.encode())?;
-        self.trees.sync_part(Part::Tables)?;
-        self.update_witness(|positions| positions.changes = changed.changes)?;
+        let on_durable = || self.update_witness(|positions| positions.changes = changed.changes);
+        self.trees.tables.commit(&changed, volumes, on_durable)?;
         *manifest = changed;
-        stale.sweep(&self.trees)
+        Ok(())
+    }
+
+    /// Whether the directory's format has volumes, but the store does not use them yet.
+    pub fn awaits_migration(&self) -> bool {
+        !self.trees.tables.uses_volumes() && lock(&self.identity).required_version >= VOLUMES_VERSION
     }
 
     /// Durably raises the directory's format to that of `version`, and returns the version now required. If
@@ -115,9 +131,9 @@ impl Store {
     /// Handles a failed write. If the disk is read-only or full, durable data is intact and reads continue.
     /// Any other error stops the store.
     ///
-    /// sled stays readable: it writes nothing after its first failure, and refuses to read data that is
-    /// neither cached nor written. SSTable blocks are synced before installation, so only blocks relocated
-    /// since then are unreadable until a restart.
+    /// Volumes stay readable, and so does the table database: sled writes nothing after its first failure,
+    /// and refuses to read data that is neither cached nor written. Blocks are synced before installation, so
+    /// only those relocated since then are unreadable until a restart.
     pub fn write_failed(&self, error: &StoreError) {
         use ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
         match try_to_write(&self.dir).map_err(|error| error.kind()) {
@@ -131,7 +147,7 @@ impl Store {
         let sync = || {
             self.trees.sync()?;
             lock(&self.witness).sync()?;
-            self.trees.sled.check_blobs()
+            self.trees.check_blobs()
         };
         if self.port.accepts_writes()
             && let Err(error) = sync()

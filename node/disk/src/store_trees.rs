@@ -1,48 +1,80 @@
-//! Routes a store's trees to [sled](super::sled_trees), except for commit log segments that are
-//! [files](super::segment_files).
+//! Routes a store's trees: the slots and the commit log to [sled](super::sled_trees) or to
+//! [files](super::segment_files), and the rest to the [table store](super::table_store).
 //!
 //! A segment stays where it was created until it is dropped, so `[storage] commit_log` can change at any
 //! restart without a migration.
 //!
 //! Invariant: a crash preserves a prefix of the writes to each part, across both backends.
 
+use super::probes::Probes;
 use super::segment_files::SegmentFiles;
-use super::sled_trees::SledTrees;
+use super::sled_trees::errors::failed;
+use super::sled_trees::{SledConfig, SledTrees};
+use super::table_store::{TableStore, TableStoreConfig};
 use anser_machine::TableId;
+use anser_storage::store::row::ROW_CHUNKS;
 use anser_storage::store::{Part, StoreError, TreeName, TreeStore, Visit};
 use bytes::Bytes;
 use std::ops::ControlFlow;
 use std::path::Path;
+use std::sync::Arc;
 
 /// The subdirectory for segment files, created with the first one.
 pub(super) const SEGMENTS: &str = "segments";
 
-/// The [`TreeStore`] of a data directory.
+/// The [`TreeStore`] of a data directory. With volumes, it only reads and drops tables, and the tree
+/// `Manifest` is empty.
 #[derive(Debug)]
 pub(super) struct StoreTrees {
-    pub sled: SledTrees,
+    pub log: Arc<SledTrees>,
     pub segments: SegmentFiles,
+    pub tables: TableStore,
+    probes: Probes,
 }
 
 impl StoreTrees {
-    /// Opens or creates the trees. Nothing is written until all required reads have succeeded.
-    pub fn open(dir: &Path, cache_bytes: u64) -> Result<StoreTrees, StoreError> {
+    /// Opens or creates the trees. No database is written unless it and the log are readable.
+    pub fn open(dir: &Path, config: TableStoreConfig) -> Result<StoreTrees, StoreError> {
+        let probes = config.probes.clone();
         let segments = SegmentFiles::open(dir.join(SEGMENTS))?;
-        Ok(StoreTrees { sled: SledTrees::open(dir, cache_bytes)?, segments })
+        let log = SledConfig::log(dir);
+        log.read_ahead()?;
+        let tables = TableStore::open(dir, config)?;
+        let log = Arc::new(SledTrees::open(log, probes.clone())?);
+        Ok(StoreTrees { log, segments, tables, probes })
+    }
+
+    /// The sled database to which a part is written. Tables have none once they go to volumes.
+    pub fn sled(&self, part: Part) -> Option<Arc<SledTrees>> {
+        match part {
+            Part::Log => Some(self.log.clone()),
+            Part::Tables => self.tables.written_database().map(|database| database.trees),
+        }
+    }
+
+    /// Like [`StoreTrees::sled`], for a write that has no other place.
+    fn writable(&self, tree: TreeName) -> Result<Arc<SledTrees>, StoreError> {
+        self.sled(tree.part()).ok_or_else(|| failed(format!("{tree} cannot be changed in place")))
     }
 
     /// The size of a part's files.
     pub fn bytes_on_disk(&self, part: Part) -> u64 {
-        let in_files = match part {
-            Part::Log => self.segments.bytes(),
-            Part::Tables => 0,
-        };
-        self.sled.database(part).bytes_on_disk() + in_files
+        match part {
+            Part::Log => self.log.database().bytes_on_disk() + self.segments.bytes(),
+            Part::Tables => self.tables.bytes_on_disk(),
+        }
+    }
+
+    /// Fails if any value was stored in `blobs/`.
+    pub fn check_blobs(&self) -> Result<(), StoreError> {
+        let mut written = Part::ALL.into_iter().filter_map(|part| self.sled(part));
+        written.try_for_each(|trees| trees.database().check_blobs())
     }
 
     /// Disables all further writes.
     pub fn disable_writes(&self) {
-        self.sled.disable_writes();
+        self.log.database().disable_writes();
+        self.tables.disable_writes();
         self.segments.disable_writes();
     }
 
@@ -65,8 +97,11 @@ impl StoreTrees {
 
 impl TreeStore for StoreTrees {
     fn get(&self, tree: TreeName, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        if let (TreeName::Table(table), Ok(first)) = (tree, key.try_into()) {
+            return self.tables.packed_chunks(table, u32::from_be_bytes(first));
+        }
         if self.segment(tree).is_none() {
-            return self.sled.get(tree, key);
+            return self.sled(tree.part()).map_or(Ok(None), |trees| trees.get(tree, key));
         }
         let mut found = None;
         self.walk(tree, &mut |at, value| {
@@ -80,7 +115,11 @@ impl TreeStore for StoreTrees {
     }
 
     fn salvage_chunk(&self, table: TableId, number: u32) -> Option<Bytes> {
-        self.sled.salvage_chunk(table, number)
+        self.tables.volumes.chunk(table, number).ok()?
+    }
+
+    fn catalogued_manifest(&self) -> Option<Bytes> {
+        self.tables.catalogued_manifest()
     }
 
     /// Records in a segment file must be appended in order. Empty values, which preallocate keys in sled, are
@@ -88,13 +127,13 @@ impl TreeStore for StoreTrees {
     fn put(&self, tree: TreeName, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         let Some(segment) = self.segment(tree) else {
             self.keep_order(tree)?;
-            return self.sled.put(tree, key, value);
+            return self.writable(tree)?.put(tree, key, value);
         };
         if value.is_empty() {
             return Ok(());
         }
-        let _call = self.sled.probes.begin_delayed();
-        self.sled.database(Part::Log).sync_if_dirty()?;
+        let _call = self.probes.begin_delayed();
+        self.log.database().sync_if_dirty()?;
         self.segments.append(segment, key, value)
     }
 
@@ -103,36 +142,52 @@ impl TreeStore for StoreTrees {
             Some(_) => Err(StoreError::Failed(format!("{tree} is append-only"))),
             None => {
                 self.keep_order(tree)?;
-                self.sled.remove(tree, key)
+                self.writable(tree)?.remove(tree, key)
             }
         }
     }
 
     fn walk(&self, tree: TreeName, visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        match self.segment(tree) {
-            Some(segment) => self.segments.walk(segment, visit),
-            None => self.sled.walk(tree, visit),
+        if let Some(segment) = self.segment(tree) {
+            return self.segments.walk(segment, visit);
         }
+        if let Some(trees) = self.sled(tree.part()) {
+            return trees.walk(tree, visit);
+        }
+        for key in (0..u32::MAX).step_by(ROW_CHUNKS as usize).map(u32::to_be_bytes) {
+            let chunks = self.get(tree, &key)?.filter(|chunks| !chunks.is_empty());
+            if chunks.is_none_or(|chunks| visit(&key, &chunks).is_break()) {
+                break;
+            }
+        }
+        Ok(())
     }
 
     fn names(&self) -> Result<Vec<TreeName>, StoreError> {
-        let in_files = self.segments.segments().into_iter().map(TreeName::Log);
-        Ok(self.sled.names()?.into_iter().chain(in_files).collect())
+        let mut names = self.log.names()?;
+        match self.sled(Part::Tables) {
+            Some(trees) => names.extend(trees.names()?),
+            None => names.extend(self.tables.volumes.tables().into_iter().map(TreeName::Table)),
+        }
+        names.extend(self.segments.segments().into_iter().map(TreeName::Log));
+        Ok(names)
     }
 
     fn drop_tree(&self, tree: TreeName) -> Result<(), StoreError> {
-        match self.segment(tree) {
-            Some(segment) => self.segments.remove(segment),
-            None => self.sled.drop_tree(tree),
+        match (self.segment(tree), tree) {
+            (Some(segment), _) => self.segments.remove(segment),
+            (None, TreeName::Table(table)) => self.tables.drop_tables(&[table]),
+            (None, _) => self.writable(tree)?.drop_tree(tree),
         }
     }
 
     fn sync_part(&self, part: Part) -> Result<(), StoreError> {
         if part == Part::Tables {
-            return self.sled.sync_part(part);
+            // Volumes and catalogues are synced as they are written.
+            return self.sled(part).map_or(Ok(()), |trees| trees.sync_part(part));
         }
-        let _call = self.sled.probes.begin_delayed();
-        self.sled.database(part).sync_if_dirty()?;
+        let _call = self.probes.begin_delayed();
+        self.log.database().sync_if_dirty()?;
         self.segments.sync()
     }
 }
@@ -140,13 +195,13 @@ impl TreeStore for StoreTrees {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::Arc;
+    use crate::tests::open_trees;
     use std::sync::atomic::{AtomicU32, Ordering};
 
     #[test]
     fn writes_become_durable_in_order_across_backends() {
         let directory = tempfile::tempdir().unwrap();
-        let trees = StoreTrees::open(directory.path(), 1 << 20).unwrap();
+        let trees = open_trees(directory.path());
         trees.sync().unwrap();
         trees.segments.begin(1).unwrap();
         let syncs = Arc::new(AtomicU32::new(0));
@@ -154,7 +209,7 @@ mod tests {
         let count = move |is_durable| {
             counted.fetch_add(u32::from(is_durable), Ordering::Relaxed);
         };
-        *trees.sled.databases()[0].sync_hook.lock().unwrap() = Some(Box::new(count));
+        *trees.log.database().sync_hook.lock().unwrap() = Some(Box::new(count));
         let in_log = |number: u64| trees.put(TreeName::Log(1), &number.to_be_bytes(), b"record").unwrap();
         let synced = || (syncs.load(Ordering::Relaxed), trees.segments.is_synced());
 
@@ -171,7 +226,7 @@ mod tests {
     #[test]
     fn segment_stays_in_the_backend_where_it_was_created() {
         let directory = tempfile::tempdir().unwrap();
-        let trees = StoreTrees::open(directory.path(), 1 << 20).unwrap();
+        let trees = open_trees(directory.path());
         let in_sled = TreeName::Log(1);
         let in_file = TreeName::Log(2);
         trees.put(in_sled, &[0; 8], b"old").unwrap();
@@ -180,7 +235,7 @@ mod tests {
         trees.put(in_file, &[0; 8], b"new").unwrap();
         trees.sync().unwrap();
         drop(trees);
-        let trees = StoreTrees::open(directory.path(), 1 << 20).unwrap();
+        let trees = open_trees(directory.path());
         assert_eq!(trees.names().unwrap(), [in_sled, in_file]);
         for (tree, value) in [(in_sled, b"old"), (in_file, b"new")] {
             assert_eq!(trees.get(tree, &[0; 8]).unwrap().unwrap(), value.as_slice());

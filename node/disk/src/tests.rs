@@ -1,31 +1,35 @@
 //! The fixture for disk tests: opens a data directory, submits requests and waits for the replies.
 
-mod block_reader;
 mod commit_logs;
 mod conformance;
 mod corruption;
 mod directories;
 mod formats;
 mod killed;
+mod migration;
 mod power;
 mod read_only;
 mod reclaim;
+mod volumes;
 
 use super::store_trees::StoreTrees;
+use super::table_store::{TableStoreConfig, VOLUMES};
 use super::*;
 use anser_machine::{
     DiskClient, DiskRequest, Feedback, FrozenMemtable, Group, LogRecord, Lsn, MemtableEntry, SlotName,
     StoredTable, Superseded, TableId, Ticket,
 };
-use anser_model::NodeId;
 use anser_model::merkle::Fingerprint;
-use anser_storage::conformance::shard::noise;
+use anser_model::ring::KeyPosition;
+use anser_model::{Key, KeyspaceId, NodeId, PartitionId};
+use anser_storage::conformance::shard::{noise, whole_state};
 use anser_storage::table::{Table, block};
+use anser_storage::{StoreKey, fingerprint_of};
 use bytes::Bytes;
 use std::fs::File;
 use std::path::PathBuf;
 use std::sync::{Condvar, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const NODE: NodeId = NodeId([7; 16]);
 const COMMIT_LOGS: [CommitLog; 2] = [CommitLog::Sled, CommitLog::Files];
@@ -84,7 +88,74 @@ struct Node {
 }
 
 fn config() -> DiskConfig {
-    DiskConfig { cache_bytes: 4 << 20, ..DiskConfig::new(NODE, 2) }
+    DiskConfig {
+        cache_bytes: 4 << 20,
+        volume_bytes_max: 1 << 20,
+        open_volumes_max: 8,
+        ..DiskConfig::new(NODE, 2)
+    }
+}
+
+/// Opens the trees in a `store` directory, without the threads.
+pub(crate) fn open_trees(store: &Path) -> StoreTrees {
+    let config = TableStoreConfig {
+        volumes: store.join(VOLUMES),
+        cache_bytes: 4 << 20,
+        open_volumes_max: 8,
+        changes_min: 0,
+        probes: Default::default(),
+    };
+    StoreTrees::open(store, config).unwrap()
+}
+
+pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+    let begun = Instant::now();
+    while !condition() {
+        assert!(begun.elapsed() < WAIT, "timed out waiting until {what}");
+        std::thread::park_timeout(Duration::from_millis(5));
+    }
+}
+
+/// Store keys with their states.
+type Entries = Vec<(Bytes, Bytes)>;
+
+/// Keys of one partition group, in order, with incompressible values of this size.
+fn entries_in(group: Group, seed: u64, count: u32, bytes: usize) -> Entries {
+    let entry = |number: u32| {
+        let name = Key::new(number.to_be_bytes().to_vec()).unwrap();
+        let key = StoreKey::new(PartitionId(group * 16), KeyspaceId(1), KeyPosition(number), &name);
+        let seed = seed + u64::from(number);
+        (key.as_bytes().clone(), whole_state(seed, noise(seed, bytes)))
+    };
+    (0..count).map(entry).collect()
+}
+
+fn entries(seed: u64, count: u32, bytes: usize) -> Entries {
+    entries_in(0, seed, count, bytes)
+}
+
+/// Checks that a shard has one SSTable, with these entries.
+fn assert_holds(node: &Node, shard: u32, entries: &[(Bytes, Bytes)]) {
+    let [stored] = node.recover(shard).0.try_into().unwrap();
+    let table = Table::open(stored.id, stored.meta).unwrap();
+    for (key, state) in entries {
+        assert!(node.lookup(&table, key).as_ref() == Some(state), "{key:?} of shard {shard}");
+    }
+}
+
+/// Every file in a directory and below it. Files may vanish meanwhile.
+fn files_in(dir: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
+        let path = entry.path();
+        if path.is_dir() {
+            files.extend(files_in(&path));
+        } else {
+            files.push(path);
+        }
+    }
+    files.sort();
+    files
 }
 
 fn config_for(commit_log: CommitLog) -> DiskConfig {
@@ -115,15 +186,18 @@ impl Node {
         self.handle.submit(DiskClient::Shard(shard), 1, vec![DiskRequest::Append(record)]);
     }
 
-    fn flush(&self, shard: u32, entries: &[(String, Bytes)], through: u64) -> StoredTable {
-        let stored = |state: &Bytes| MemtableEntry {
+    /// Flushes keys with their states, and returns the first SSTable.
+    fn flush(&self, shard: u32, entries: &[(impl AsRef<[u8]>, Bytes)], through: u64) -> StoredTable {
+        let stored = |key: &[u8], state: &Bytes| MemtableEntry {
             state: state.clone(),
             lsn: Lsn(through),
-            fingerprint: Fingerprint::NONE,
+            fingerprint: fingerprint_of(key, state).unwrap_or(Fingerprint::NONE),
             replaces: Superseded::NOTHING,
         };
-        let frozen: FrozenMemtable =
-            entries.iter().map(|(key, state)| (Bytes::from(key.clone()).into(), stored(state))).collect();
+        let frozen: FrozenMemtable = entries
+            .iter()
+            .map(|(key, state)| (Bytes::copy_from_slice(key.as_ref()).into(), stored(key.as_ref(), state)))
+            .collect();
         let request = DiskRequest::Flush { frozen: Arc::new(frozen), through: Lsn(through) };
         self.handle.submit(DiskClient::Shard(shard), 1, vec![request]);
         self.answers.wait(DiskClient::Shard(shard), |feedback| match feedback {
@@ -176,9 +250,9 @@ impl Node {
         })
     }
 
-    fn lookup(&self, table: &Table, key: &str) -> Option<Bytes> {
-        let content = self.fetch(table.id(), table.block_of(key.as_bytes())?)?;
-        block::search(&content, key.as_bytes()).unwrap()
+    fn lookup(&self, table: &Table, key: impl AsRef<[u8]>) -> Option<Bytes> {
+        let content = self.fetch(table.id(), table.block_of(key.as_ref())?)?;
+        block::search(&content, key.as_ref()).unwrap()
     }
 
     fn save(&self, slot: SlotName, bytes: Bytes) {
@@ -195,19 +269,23 @@ impl Node {
         })
     }
 
+    fn store(&self) -> &Store {
+        self.opened.disk.store.as_ref().unwrap()
+    }
+
     fn trees(&self) -> &StoreTrees {
-        &self.opened.disk.store.as_ref().unwrap().trees
+        &self.store().trees
     }
 
     fn segments(&self) -> usize {
-        self.opened.disk.store.as_ref().unwrap().manifest().segments.len()
+        self.store().manifest().segments.len()
     }
 
     /// Copies the directory roughly as a kill would leave it. The manifest is locked meanwhile. A segment is
-    /// listed after its creation and dropped after its removal from the list, so the copy has every listed
-    /// segment in any copy order.
+    /// listed after its creation and dropped after its removal from the list, and so is a volume. The copy
+    /// therefore has all that are listed, in any copy order.
     fn copy(&self, from: &Path, to: &Path) {
-        let _unchanged = self.opened.disk.store.as_ref().unwrap().manifest();
+        let _unchanged = self.store().manifest();
         copy_witness(from, to);
         let _frozen = self.trees().segments.freeze();
         copy(from, to);
@@ -218,16 +296,18 @@ impl Node {
     }
 }
 
-/// Copies a directory, the witness first so that it is never ahead of the store.
-fn copy(from: &Path, to: &Path) {
+/// Copies a directory, the witness first so that it is never ahead of the store. Skips what is deleted
+/// meanwhile.
+pub(crate) fn copy(from: &Path, to: &Path) {
     copy_witness(from, to);
-    for entry in std::fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
+    for entry in std::fs::read_dir(from).into_iter().flatten().flatten() {
         let target = to.join(entry.file_name());
-        if entry.file_type().unwrap().is_dir() {
+        if entry.path().is_dir() {
             copy(&entry.path(), &target);
-        } else if !target.exists() {
-            std::fs::copy(entry.path(), target).unwrap();
+        } else if !target.exists()
+            && let Err(error) = std::fs::copy(entry.path(), target)
+        {
+            assert!(!entry.path().exists(), "{error}");
         }
     }
 }

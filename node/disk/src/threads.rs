@@ -6,6 +6,7 @@ mod fetch;
 mod flushed_memtables;
 mod read_retry;
 mod reclaim;
+mod rewrites;
 mod tables;
 
 use super::port::Port;

@@ -73,17 +73,31 @@ fn failed(error: io::Error) -> StoreError {
     StoreError::Failed(format!("witness file: {error}"))
 }
 
+/// Reads the positions. Returns `None` if the file is torn.
+fn read(file: &File) -> Result<Option<SyncedPositions>, StoreError> {
+    let mut stored = [0; BYTES];
+    match file.read_exact_at(&mut stored, 0) {
+        Ok(()) => Ok(decode(&stored)),
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
+        Err(error) => Err(failed(error)),
+    }
+}
+
 impl Witness {
+    /// The positions that [`Witness::open`] will find. Writes nothing.
+    pub fn peek(dir: &Path) -> Result<SyncedPositions, StoreError> {
+        match File::open(dir.join(NAME)) {
+            Ok(file) => Ok(read(&file)?.unwrap_or_default()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(SyncedPositions::default()),
+            Err(error) => Err(failed(error)),
+        }
+    }
+
     /// Opens the witness. A missing or torn one is reset to zero positions, as in a new directory.
     pub fn open(dir: &Path, created: bool) -> Result<Witness, StoreError> {
         let options = File::options().create(true).truncate(false).read(true).write(true).clone();
         let file = options.open(dir.join(NAME)).map_err(failed)?;
-        let mut stored = [0; BYTES];
-        let positions = match file.read_exact_at(&mut stored, 0) {
-            Ok(()) => decode(&stored),
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => None,
-            Err(error) => return Err(failed(error)),
-        };
+        let positions = read(&file)?;
         if positions.is_none() && !created {
             tracing::warn!(
                 target: LOG_TARGET,

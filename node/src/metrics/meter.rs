@@ -131,6 +131,8 @@ impl Meter {
         GcPauseAge::default().record(Instant::now());
         for name in [
             "anser_user_bytes_total",
+            "anser_volume_rewrite_bytes_total",
+            "anser_parity_restores_total",
             "anser_log_bytes_total",
             "anser_flushes_total",
             "anser_flush_bytes_total",

@@ -142,7 +142,21 @@ const GAUGES: &[(&str, &str)] = &[
     ("anser_disk_free_bytes", "Free bytes on the data directory's disk; 0 while it is not writable"),
     ("anser_disk_reserve_bytes", "Disk reserve in bytes; writes are refused when less is free"),
     ("anser_memory_target_bytes", "Configured memory target of the process, in bytes"),
-    ("anser_disk_vacant_bytes", "Reusable bytes within the SSTable database file"),
+    (
+        "anser_disk_vacant_bytes",
+        "Reusable bytes within the table database of formats 6 to 10; 0 with volumes",
+    ),
+    ("anser_volumes", "Volumes, the sealed databases that hold the tables"),
+    ("anser_volume_garbage_bytes", "Bytes of dropped tables in volumes that still hold other tables"),
+    (
+        "anser_volume_rewrite_bytes_total",
+        "Bytes of tables copied to new volumes by rewrites and the migration",
+    ),
+    (
+        "anser_parity_restores_total",
+        "Reads of damaged chunks that the parity row of their volume has restored",
+    ),
+    ("anser_migration_remaining_bytes", "Bytes of tables that await the migration to volumes"),
     ("anser_disk_bytes", "Size of the store's files, in bytes"),
     ("anser_replication_backlog_bytes", "Asynchronous replication queued for a data centre, in bytes"),
     ("anser_wire_rtt_seconds", "Round-trip time to a peer"),

@@ -4,6 +4,7 @@
 //! sled opens its own files, so faults are injected at the libc level: `faulty.c` is compiled and preloaded
 //! into the nodes.
 
+use crate::healing::bit_rot;
 use crate::store_check::contents;
 use anser_client::{Client, GetOptions, Level};
 use anser_testkit::commit_log::{CommitLog, FILES, SLED};
@@ -11,7 +12,7 @@ use anser_testkit::ledger::{Load, Plan, keyspace, name};
 use anser_testkit::{
     READY_WITHIN, SOON, Setup, TestCluster, TestNode, block_on, http_get, node_command, run, wait_for,
 };
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -100,10 +101,9 @@ fn key(number: usize) -> String {
     format!("key-{number:05}")
 }
 
+/// An incompressible value. It is too large for a non-blocking read, which the library does not intercept.
 fn value(number: usize) -> Vec<u8> {
-    let mut value = key(number).into_bytes();
-    value.resize(VALUE_BYTES, b'v');
-    value
+    bit_rot::value(&key(number), 0, VALUE_BYTES)
 }
 
 fn write_all(cluster: &TestCluster) {
@@ -131,7 +131,7 @@ fn temporary_read_errors_on_all_replicas_lose_nothing() {
     // After a restart, flushed keys must be read from SSTables.
     cluster.restart();
     cluster.wait_healthy();
-    disk.begin("pread", "data/store/tables/db", ALL, EIO);
+    disk.begin("pread", "data/store/volumes/", ALL, EIO);
     block_on(async {
         let client = cluster.client().await;
         for number in 0..KEYS {
@@ -173,11 +173,14 @@ fn start_on_unreadable_store(commit_log: CommitLog) {
         path.starts_with(directory.join("data").join(commit_log.path)) && !path.ends_with("spare")
     });
     let (segment, _) = in_log.max_by_key(|(_, content)| content.len()).unwrap();
-    // Fail a read at the start of each file, and one inside it.
-    for file in BTreeSet::from([&store.join("log/db"), &store.join("tables/db"), segment]) {
-        for at in [0, before[file].len() as u64 / 4] {
-            let file = file.strip_prefix(&directory).unwrap().display();
-            disk.begin("pread", &format!("{file}"), at..at + 1, EIO);
+    // Fail a read at the start of each file, and one inside it. One catalogue would be enough, so both fail.
+    let name_of = |file: &Path| file.strip_prefix(&directory).unwrap().display().to_string();
+    let mut files =
+        BTreeMap::from([&store.join("log/db"), segment].map(|file| (name_of(file), before[file].len())));
+    files.insert(name_of(&store.join("catalogue-")), before[&store.join("catalogue-a/db")].len());
+    for (file, length) in files {
+        for at in [0, length as u64 / 4] {
+            disk.begin("pread", &file, at..at + 1, EIO);
             let output = run(node_command(directory.join("node.toml")).envs(disk.settings()), b"").exits(2);
             let last = output.err.trim_end().lines().last().unwrap();
             assert!(last.contains("cannot read"), "{file} at {at}: {last}");

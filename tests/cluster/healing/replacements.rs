@@ -3,7 +3,7 @@
 //! Once the cluster is set up, the only command is `anser join`. No acknowledged write may be lost, and no
 //! deleted key may return.
 
-use super::bit_rot::{HOLES_FOUND, HOLES_REPAIRED, flip_first, sort_as_stored, value};
+use super::bit_rot::{Damage, HOLES_FOUND, HOLES_REPAIRED, damage_first, sort_as_stored, value};
 use super::keys::{Keys, VALUE_BYTES, Workload};
 use crate::linearizable::KEYSPACE;
 use crate::linearizable::nodes::Nodes;
@@ -120,7 +120,7 @@ fn rot_and_scrub(nodes: &Nodes, sorted: &[Sorted], round: usize) {
 fn flip(nodes: &Nodes, node: u16, keys: &[String]) -> bool {
     let values = Vec::from_iter(keys.iter().step_by(10).map(|key| value(key, 0, VALUE_BYTES)));
     nodes.signal(node, Signal::STOP);
-    let flipped = flip_first(&nodes.data_directory(node), values);
+    let flipped = damage_first(&nodes.data_directory(node), values, Damage::BeyondParity);
     nodes.signal(node, Signal::CONT);
     flipped.is_some()
 }

@@ -1,7 +1,10 @@
 //! Corruption costs only the damaged keys, even if the replicas that must repair it have faults of their own.
 
-use super::bit_rot::{HOLES_FOUND, HOLES_REPAIRED, flip_first, sort_as_stored, value};
+use super::bit_rot::{
+    Damage, HOLES_FOUND, HOLES_REPAIRED, PARITY_RESTORES, damage_first, sort_as_stored, value,
+};
 use super::keys::{Keys, VALUE_BYTES};
+use crate::store_check::store;
 use anser_client::Level;
 use anser_testkit::standalone::StandaloneNode;
 use anser_testkit::{READY_WITHIN, Setup, TestCluster, TestNode, block_on, node_command, wait_for};
@@ -25,7 +28,7 @@ fn filled_cluster() -> (TestCluster, Keys, Vec<String>) {
         let client = cluster.client().await;
         let keys = Keys::fill(&client, "default", KEYS).await;
         let mut sorted = keys.unchanged();
-        // The later keys may be in a memtable, or in sled's cache, which would hide the damage.
+        // The later keys may be in a memtable.
         sorted.truncate(KEYS / 2);
         sort_as_stored(&client, "default", &mut sorted).await;
         (keys, sorted)
@@ -33,13 +36,13 @@ fn filled_cluster() -> (TestCluster, Keys, Vec<String>) {
     (cluster, keys, sorted)
 }
 
-/// Flips a bit in one of the first keys, and returns that key.
+/// Damages one of the first keys beyond what parity restores, and returns that key.
 fn damage<'a>(node: &TestNode, keys: &'a [String]) -> &'a str {
     let mut index = None;
     wait_for("one of the keys is in a table", READY_WITHIN, || {
         let _paused = node.pause();
         let values = keys[..DISTANCE / 5].iter().map(|key| value(key, 0, VALUE_BYTES));
-        index = flip_first(&node.directory.join("data"), values);
+        index = damage_first(&node.directory.join("data"), values, Damage::BeyondParity);
         index.is_some()
     });
     &keys[index.unwrap()]
@@ -52,7 +55,28 @@ fn assert_not_quarantined(cluster: &TestCluster) {
 }
 
 #[test]
-fn one_bad_bit_on_each_node_loses_nothing() {
+fn node_without_a_peer_restores_a_bad_bit_after_a_restart() {
+    let mut cluster = TestCluster::start_as(Setup { words: &["--nodes", "1", "--no-restart"], ..SMALL });
+    let keys = block_on(async { Keys::fill(&cluster.client().await, "default", KEYS).await });
+    cluster.stop();
+    let data = cluster.nodes[0].directory.join("data");
+    let values = keys.unchanged().into_iter().map(|key| value(&key, 0, VALUE_BYTES));
+    assert!(damage_first(&data, values, Damage::OneBit).is_some(), "no value is in a volume");
+    let report = store(&["check", "--json"], &data).exits(2).json();
+    assert!(
+        report["damages"].as_array().unwrap().iter().all(|damage| damage["place"] == "a volume"),
+        "{report}"
+    );
+
+    cluster.run_dev();
+    block_on(async { keys.assert_intact(&cluster.client().await).await });
+    let metric = |name| cluster.nodes[0].metric(name, &[]);
+    assert!(metric(PARITY_RESTORES) > 0.0 && metric(HOLES_FOUND) == 0.0);
+    assert_not_quarantined(&cluster);
+}
+
+#[test]
+fn one_bad_block_on_each_node_loses_nothing() {
     let (cluster, keys, sorted) = filled_cluster();
     let logged = || cluster.metric("anser_user_bytes_total", &[]);
     let logged_before = logged();
@@ -79,7 +103,7 @@ fn one_bad_bit_on_each_node_loses_nothing() {
 /// The damaged range has one intact replica, which cannot know that it has every acknowledged write. The
 /// range therefore waits for an operator, and everything else heals.
 #[test]
-fn empty_disk_beside_a_bad_bit_blocks_only_the_damaged_partitions() {
+fn empty_disk_beside_a_bad_block_blocks_only_the_damaged_partitions() {
     let (cluster, keys, sorted) = filled_cluster();
     let [damaged, emptied, _] = &cluster.nodes[..] else { panic!("the cluster has three nodes") };
     damage(damaged, &sorted);

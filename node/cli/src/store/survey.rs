@@ -79,9 +79,9 @@ impl Survey {
         match self.damaged {
             0 => Ok(()),
             damaged => Err(Failure::usage(format!(
-                "{damaged} corrupt items; leave the directory in place: on startup, the node discards \
-                 untrusted data and rebuilds it from other replicas; restore a backup only if no other \
-                 replica exists"
+                "{damaged} corrupt items; leave the directory in place: the node restores what it can from \
+                 parity, and rebuilds the rest from other replicas; restore a backup only if data is lost and \
+                 no other replica exists"
             ))),
         }
     }

@@ -1,9 +1,10 @@
-//! A temporary copy of a store's files, for inspection.
+//! A temporary copy of a store's databases and log, for inspection. Volumes are copied one at a time.
 
 use super::report::InspectError;
-use crate::sled_trees::DATABASES;
+use crate::sled_trees::LOG;
 use crate::space::Space;
 use crate::store_trees::SEGMENTS;
+use crate::table_store::{TABLE_DATABASES, VOLUMES};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,28 +14,51 @@ const SPARE_BYTES: u64 = 32 << 20;
 /// sled's directory for large values.
 const BLOBS: &str = "blobs";
 
+/// The entries of a directory; none if it does not exist.
+pub(super) fn entries(dir: &Path) -> io::Result<Vec<fs::DirEntry>> {
+    match fs::read_dir(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        entries => entries?.collect(),
+    }
+}
+
 /// A listing of a store's files.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct StoreFiles {
     dir: PathBuf,
     files: Vec<PathBuf>,
-    /// Total size.
-    pub bytes: u64,
+    /// Their total size.
+    copied_bytes: u64,
+    /// The total size of the volumes, and that of the largest.
+    volume_bytes: u64,
+    volume_bytes_max: u64,
     /// Whether any `blobs` directory is non-empty.
     pub has_blobs: bool,
 }
 
 impl StoreFiles {
-    /// Lists the files of both databases and of the log.
+    /// Lists the files of the databases and of the log, and measures the volumes.
     pub fn list(dir: &Path) -> io::Result<StoreFiles> {
-        let mut store = StoreFiles { dir: dir.to_path_buf(), files: Vec::new(), bytes: 0, has_blobs: false };
-        for part in DATABASES.into_iter().chain([SEGMENTS]) {
-            match fs::read_dir(dir.join(part)) {
-                Err(error) if part == SEGMENTS && error.kind() == io::ErrorKind::NotFound => {}
-                entries => entries?.try_for_each(|entry| store.take(&entry?))?,
-            }
+        let mut store = StoreFiles { dir: dir.to_path_buf(), ..StoreFiles::default() };
+        for part in TABLE_DATABASES.into_iter().chain([LOG, SEGMENTS]) {
+            entries(&dir.join(part))?.iter().try_for_each(|entry| store.take(entry))?;
+        }
+        for volume in entries(&store.volumes())? {
+            let bytes = fs::metadata(volume.path().join("db")).map_or(0, |file| file.len());
+            store.volume_bytes += bytes;
+            store.volume_bytes_max = store.volume_bytes_max.max(bytes);
         }
         Ok(store)
+    }
+
+    /// The size of the store.
+    pub fn bytes(&self) -> u64 {
+        self.copied_bytes + self.volume_bytes
+    }
+
+    /// The directory of the volumes.
+    pub fn volumes(&self) -> PathBuf {
+        self.dir.join(VOLUMES)
     }
 
     fn take(&mut self, entry: &fs::DirEntry) -> io::Result<()> {
@@ -42,7 +66,7 @@ impl StoreFiles {
             let is_blobs = entry.file_name() == BLOBS;
             self.has_blobs |= is_blobs && fs::read_dir(entry.path())?.next().is_some();
         } else {
-            self.bytes += entry.metadata()?.len();
+            self.copied_bytes += entry.metadata()?.len();
             self.files.push(entry.path());
         }
         Ok(())
@@ -63,14 +87,14 @@ impl Scratch {
             description: error.to_string(),
         };
         let space = Space::of(parent).map_err(|error| copy_failed(&error))?;
-        let needed = store.bytes + SPARE_BYTES;
+        let needed = store.copied_bytes + store.volume_bytes_max + SPARE_BYTES;
         let free = space.free_bytes;
         if needed > free {
             return Err(InspectError::NoSpace { scratch: parent.to_path_buf(), needed, free });
         }
         let name = format!(".anser-check-{}-{:x}", std::process::id(), fastrand::u64(..));
         let scratch = Scratch { path: parent.join(name) };
-        let directories = DATABASES.into_iter().chain([SEGMENTS]);
+        let directories = TABLE_DATABASES.into_iter().chain([LOG, SEGMENTS]);
         let directories = directories.map(|part| fs::create_dir_all(scratch.path.join(part)));
         directories.collect::<io::Result<()>>().map_err(|error| copy_failed(&error))?;
         for file in &store.files {

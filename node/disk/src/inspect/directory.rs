@@ -3,7 +3,9 @@
 use super::copy::StoreFiles;
 use super::report::{self, Corruption, DirectoryInfo, InspectError, InspectEvent};
 use crate::directory::{IDENTITY, IDENTITY_NEW, Identity, LOCK, Lock, OpenError, STORE};
-use crate::sled_trees::DATABASES;
+use crate::sled_trees::LOG;
+use crate::table_database::TABLES;
+use crate::table_store::TableStore;
 use crate::witness::{self, SyncedPositions};
 use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
@@ -97,7 +99,9 @@ pub(super) fn store(
     report: &mut dyn FnMut(InspectEvent),
 ) -> Result<Option<StoreFiles>, InspectError> {
     let path = dir.join(STORE);
-    let missing = DATABASES.iter().find(|database| !path.join(database).join("db").exists());
+    let has_log = path.join(LOG).join("db").exists();
+    let has_tables = TableStore::exists(&path).map_err(|error| failed(&path, &error))?;
+    let missing = if has_log { (!has_tables).then_some(TABLES) } else { Some(LOG) };
     let Some(database) = missing else {
         let store = StoreFiles::list(&path).map_err(|error| failed(&path, &error))?;
         if store.has_blobs {

@@ -1,8 +1,8 @@
 //! Offline inspection of a data directory: reports its identity and verifies all stored data.
 //!
 //! Invariant: the directory is never modified. sled can only open a database for writing, and repairs,
-//! truncates and rewrites it on open, so it is given a temporary copy of the store. A hang or panic in sled
-//! is reported as corruption.
+//! truncates and rewrites it on open, so it is given a temporary copy of the databases, and of one volume at
+//! a time. A hang or panic in sled is reported as corruption.
 //!
 //! Deliberately absent: repair. A corrupt replica is rebuilt from the other replicas, never merged from.
 
@@ -10,6 +10,7 @@ mod copy;
 mod directory;
 mod report;
 mod verify;
+mod volumes;
 
 pub use report::{Corruption, DirectoryInfo, InspectError, InspectEvent};
 
@@ -47,15 +48,16 @@ pub async fn inspect(
     let identity_info = directory::identity_info(dir, &mut report)?;
     let positions = directory::witness(dir, &mut report)?;
     let Some(store) = directory::store(dir, &mut report)? else { return Ok(()) };
-    report(InspectEvent::OnDisk(store.bytes));
+    report(InspectEvent::OnDisk(store.bytes()));
     let beside = dir.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let scratch = options.scratch.as_deref().unwrap_or(beside);
     let copied = Scratch::copy(&store, scratch).await?;
     let timeout =
-        options.timeout.unwrap_or(TIMEOUT_MIN + Duration::from_secs(store.bytes / BYTES_A_SECOND_MIN));
+        options.timeout.unwrap_or(TIMEOUT_MIN + Duration::from_secs(store.bytes() / BYTES_A_SECOND_MIN));
     let (sender, mut found) = mpsc::channel(AHEAD_MAX);
     let shards = identity_info.map_or(u32::MAX, |identity_info| identity_info.shards);
-    verify::start(copied.path.clone(), shards, positions, sender)
+    let subject = verify::Subject { copy: copied.path.clone(), volumes: store.volumes(), shards, positions };
+    verify::start(subject, sender)
         .map_err(|error| InspectError::Failed { path: dir.to_path_buf(), description: error.to_string() })?;
     loop {
         match tokio::time::timeout(timeout, found.recv()).await {

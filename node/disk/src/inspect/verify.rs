@@ -1,9 +1,13 @@
 //! The thread that verifies the copy of a store. It is never joined, because corruption can make sled hang.
 
 use super::report::{Corruption, InspectEvent, STORE, UNREADABLE};
+use super::volumes;
+use crate::probes::Probes;
 use crate::sled_trees::errors::guarded;
 use crate::store_trees::StoreTrees;
+use crate::table_store::TableStoreConfig;
 use crate::witness::SyncedPositions;
+use anser_machine::TableId;
 use anser_storage::store::check::{Finding, check};
 use anser_storage::store::recovery::RecoveredStore;
 use anser_storage::store::{Part, StoreError, TreeName, TreeStore, Visit};
@@ -14,18 +18,25 @@ use tokio::sync::mpsc::Sender;
 
 /// sled's cache can be small, since each block is read once.
 const CACHE_BYTES: u64 = 16 << 20;
+/// Few enough for any limit on open files.
+const OPEN_VOLUMES_MAX: usize = 64;
+
+/// The store to verify.
+pub(super) struct Subject {
+    /// The copy of its databases and log.
+    pub copy: PathBuf,
+    /// Its original volumes, which are only read.
+    pub volumes: PathBuf,
+    pub shards: u32,
+    pub positions: SyncedPositions,
+}
 
 /// Spawns the thread, which sends its findings to `found`.
-pub(super) fn start(
-    store: PathBuf,
-    shards: u32,
-    positions: SyncedPositions,
-    found: Sender<InspectEvent>,
-) -> std::io::Result<()> {
+pub(super) fn start(subject: Subject, found: Sender<InspectEvent>) -> std::io::Result<()> {
     let body = move || {
         // A closed channel means that the inspection was cancelled.
         let mut report = |event| drop(found.blocking_send(event));
-        let read = catch_unwind(AssertUnwindSafe(|| read(store, shards, positions, &mut report)));
+        let read = catch_unwind(AssertUnwindSafe(|| read(subject, &mut report)));
         if read.is_err() {
             report(damage("reading the store panicked".into()));
         }
@@ -37,8 +48,16 @@ fn damage(description: String) -> InspectEvent {
     InspectEvent::Corruption(Corruption { place: STORE, description, meaning: UNREADABLE })
 }
 
-fn read(store: PathBuf, shards: u32, positions: SyncedPositions, report: &mut dyn FnMut(InspectEvent)) {
-    let trees = match guarded(|| StoreTrees::open(&store, CACHE_BYTES)) {
+fn read(subject: Subject, report: &mut dyn FnMut(InspectEvent)) {
+    let Subject { copy, volumes, shards, positions } = subject;
+    let config = TableStoreConfig {
+        volumes,
+        cache_bytes: CACHE_BYTES,
+        open_volumes_max: OPEN_VOLUMES_MAX,
+        changes_min: positions.changes,
+        probes: Probes::default(),
+    };
+    let trees = match guarded(|| StoreTrees::open(&copy, config)) {
         Ok(trees) => Guarded(trees),
         Err(
             StoreError::Failed(description)
@@ -48,6 +67,7 @@ fn read(store: PathBuf, shards: u32, positions: SyncedPositions, report: &mut dy
             return report(damage(description));
         }
     };
+    volumes::check(&trees.0.tables, &copy, report);
     let mut opened = None;
     check(&trees, shards, &mut |finding| {
         if let Finding::Manifest(manifest, _) = &finding {
@@ -84,6 +104,14 @@ struct Guarded(StoreTrees);
 impl TreeStore for Guarded {
     fn get(&self, tree: TreeName, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         guarded(|| self.0.get(tree, key))
+    }
+
+    fn salvage_chunk(&self, table: TableId, number: u32) -> Option<Bytes> {
+        self.0.salvage_chunk(table, number)
+    }
+
+    fn catalogued_manifest(&self) -> Option<Bytes> {
+        self.0.catalogued_manifest()
     }
 
     fn put(&self, tree: TreeName, key: &[u8], value: &[u8]) -> Result<(), StoreError> {

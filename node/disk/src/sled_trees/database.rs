@@ -7,7 +7,7 @@
 //! Deliberately absent: knowledge of which trees exist and what they hold.
 
 mod cleaning;
-mod io_threads;
+pub(crate) mod io_threads;
 mod small_syncs;
 
 pub(crate) use cleaning::Cleaning;
@@ -29,9 +29,6 @@ use std::sync::{Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 const LOG_TARGET: &str = "anser_node::disk::sled_trees::database";
-
-/// Approximate bytes per tree in the page of tree names, which must fit into a quarter segment.
-const NAME_BYTES: usize = 24;
 
 /// A larger cache would only hold leaves that were just written or compacted. Hot blocks have their own.
 const CACHE_BYTES_MAX: u64 = 64 << 20;
@@ -195,10 +192,9 @@ impl Database {
         segments.saturating_sub(u64::try_from(used).unwrap_or(u64::MAX)).saturating_mul(segment_bytes)
     }
 
-    /// Whether the number of trees is near the point at which the page of tree names would go to `blobs/`.
-    pub fn is_near_table_limit(&self) -> bool {
-        let trees = self.open.read().unwrap_or_else(PoisonError::into_inner).len();
-        trees.saturating_mul(NAME_BYTES) >= self.segment_bytes / 4 / 4 * 3
+    /// The number of sled trees.
+    pub fn tree_count(&self) -> usize {
+        self.open.read().unwrap_or_else(PoisonError::into_inner).len()
     }
 
     /// Opens or creates a tree.
@@ -298,7 +294,7 @@ impl Database {
     }
 
     /// sled's internal log.
-    pub fn log(&self) -> &sled::Log {
+    fn log(&self) -> &sled::Log {
         &self.db.context.pagecache.log
     }
 

@@ -5,7 +5,7 @@ use rustix::io::Errno;
 use std::io::ErrorKind;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-pub(super) fn failed(error: impl std::fmt::Display) -> StoreError {
+pub(crate) fn failed(error: impl std::fmt::Display) -> StoreError {
     StoreError::Failed(error.to_string())
 }
 
@@ -27,7 +27,7 @@ pub(super) fn sled_error(error: sled::Error) -> StoreError {
 /// Classifies an error from reading `subject`. A checksum mismatch or truncated file is corruption. `EIO` may
 /// be a lost sector or transient. Other OS errors say nothing about the stored data, and neither does sled's
 /// repetition of a failed write, which has lost its error code.
-pub(super) fn read_error(subject: impl std::fmt::Display, error: sled::Error) -> StoreError {
+pub(crate) fn read_error(subject: impl std::fmt::Display, error: sled::Error) -> StoreError {
     let message = format!("cannot read {subject}: {error}");
     match &error {
         sled::Error::Corruption { .. } => StoreError::Corrupt(message),

@@ -9,13 +9,12 @@
 //! exchanges the directories, and the rename is durable before the new database is written again. A leftover
 //! directory is never opened.
 
-use super::block_reader::BlockReader;
 use super::database::Database;
 use super::errors::{failed, guarded, read_error};
 use super::pieces::Piece;
-use super::{DATABASES, LOG_CACHE_BYTES, SledTrees, access_again, garbage};
+use super::{SledConfig, SledTrees, access_again, garbage};
 use crate::durable::sync_dir;
-use anser_storage::store::{Part, StoreError, TreeName};
+use anser_storage::store::{StoreError, TreeName};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -31,22 +30,21 @@ const BATCH_ENTRIES: usize = 144;
 /// A step starts on no further piece after this time.
 const STEP_TIME: Duration = Duration::from_millis(200);
 
-fn directory(store: &Path, part: Part) -> PathBuf {
-    let [log, tables] = DATABASES;
-    store.join(if part == Part::Log { log } else { tables })
+/// The directory that holds the copy of the database in `dir`, and after the exchange the old database.
+pub(crate) fn spare_directory(dir: &Path) -> PathBuf {
+    dir.with_extension("new")
 }
 
-/// The directory that holds the copy, and after the exchange the old database.
-pub(crate) fn spare_directory(store: &Path, part: Part) -> PathBuf {
-    directory(store, part).with_extension("new")
+fn sync_parent(dir: &Path) -> io::Result<()> {
+    dir.parent().map_or(Ok(()), sync_dir)
 }
 
 /// Removes an unfinished copy, or a database that was replaced.
-pub(super) fn remove_leftover(store: &Path, part: Part) -> io::Result<()> {
-    let spare = spare_directory(store, part);
+pub(crate) fn remove_leftover(dir: &Path) -> io::Result<()> {
+    let spare = spare_directory(dir);
     if spare.try_exists()? {
         // A killed process may have left an exchange that is not durable yet.
-        sync_dir(store)?;
+        sync_parent(dir)?;
         fs::remove_dir_all(spare)?;
     }
     Ok(())
@@ -54,26 +52,19 @@ pub(super) fn remove_leftover(store: &Path, part: Part) -> io::Result<()> {
 
 /// A copy of a database. Dropping it removes whichever of the two is not in use.
 pub(crate) struct Replacement {
-    store: PathBuf,
-    part: Part,
+    trees: Arc<SledTrees>,
     /// The copy, and after the exchange the old database.
     database: Arc<Database>,
-    /// The direct reader of that database, if it holds SSTables.
-    block_reader: Option<Arc<BlockReader>>,
     copied_bytes: u64,
 }
 
 impl Replacement {
     /// Creates an empty copy.
-    pub fn begin(trees: &SledTrees, part: Part) -> Result<Replacement, StoreError> {
-        remove_leftover(&trees.dir, part).map_err(failed)?;
-        let dir = spare_directory(&trees.dir, part);
-        let segment_bytes = trees.database(part).segment_bytes;
-        let cache_bytes = if part == Part::Log { LOG_CACHE_BYTES } else { trees.cache_bytes };
-        let database = Arc::new(guarded(|| Database::open(&dir, segment_bytes, cache_bytes))?);
-        let open_reader = || BlockReader::open(&dir, segment_bytes, cache_bytes).map(Arc::new);
-        let block_reader = (part == Part::Tables).then(open_reader).transpose().map_err(failed)?;
-        Ok(Replacement { store: trees.dir.clone(), part, database, block_reader, copied_bytes: 0 })
+    pub fn begin(trees: Arc<SledTrees>) -> Result<Replacement, StoreError> {
+        let SledConfig { dir, segment_bytes, cache_bytes } = &trees.config;
+        remove_leftover(dir).map_err(failed)?;
+        let database = guarded(|| Database::open(&spare_directory(dir), *segment_bytes, *cache_bytes))?;
+        Ok(Replacement { trees, database: Arc::new(database), copied_bytes: 0 })
     }
 
     /// The size of the values copied so far, including those that were dropped since.
@@ -82,13 +73,9 @@ impl Replacement {
     }
 
     /// Copies trees that will never change again, for a short time. Returns whether the copy has caught up.
-    pub fn step(
-        &mut self,
-        trees: &SledTrees,
-        is_immutable: impl Fn(TreeName) -> bool,
-    ) -> Result<bool, StoreError> {
-        trees.probes.delay();
-        self.catch_up(&trees.database(self.part), is_immutable, STEP_TIME)
+    pub fn step(&mut self, is_immutable: impl Fn(TreeName) -> bool) -> Result<bool, StoreError> {
+        self.trees.probes.delay();
+        self.catch_up(&self.trees.database(), is_immutable, STEP_TIME)
     }
 
     /// Makes the copy hold the selected trees of `source` and no others. Returns false if time ran out.
@@ -134,9 +121,6 @@ impl Replacement {
                 self.database.put(piece, key, value)?;
                 self.copied_bytes += value.len() as u64;
             }
-            if let Some(block_reader) = &self.block_reader {
-                block_reader.follow_if_behind(self.database.log());
-            }
             garbage::collect();
             if batch.len() < BATCH_ENTRIES {
                 return Ok(());
@@ -148,33 +132,26 @@ impl Replacement {
     /// error, the old one is still in place and the copy must be dropped.
     ///
     /// Nothing else may write to the database until [`Replacement::sync_exchange`] has succeeded.
-    pub fn exchange(&mut self, trees: &SledTrees) -> Result<(), StoreError> {
-        let source = trees.database(self.part);
+    pub fn exchange(&mut self) -> Result<(), StoreError> {
+        let source = self.trees.database();
         source.check_writable()?;
         self.catch_up(&source, |_| true, Duration::MAX)?;
         self.database.check_blobs()?;
-        let spare = spare_directory(&self.store, self.part);
+        let current = &self.trees.config.dir;
+        let spare = spare_directory(current);
         for entry in fs::read_dir(&spare).map_err(failed)? {
             entry.and_then(|entry| File::open(entry.path())?.sync_all()).map_err(failed)?;
         }
-        sync_dir(&spare).and_then(|()| sync_dir(&self.store)).map_err(failed)?;
-        let current = directory(&self.store, self.part);
-        renameat_with(CWD, &spare, CWD, &current, RenameFlags::EXCHANGE).map_err(failed)?;
-        if let Some(block_reader) = &mut self.block_reader {
-            block_reader.follow(self.database.log());
-            std::mem::swap(
-                &mut *trees.block_reader.write().unwrap_or_else(PoisonError::into_inner),
-                block_reader,
-            );
-        }
-        let mut slot = trees.slot(self.part).write().unwrap_or_else(PoisonError::into_inner);
+        sync_dir(&spare).and_then(|()| sync_parent(current)).map_err(failed)?;
+        renameat_with(CWD, &spare, CWD, current, RenameFlags::EXCHANGE).map_err(failed)?;
+        let mut slot = self.trees.database.write().unwrap_or_else(PoisonError::into_inner);
         std::mem::swap(&mut *slot, &mut self.database);
         Ok(())
     }
 
     /// Makes the exchange durable. After an error, either database may be in place at the next start.
     pub fn sync_exchange(self) -> Result<Replacement, StoreError> {
-        match sync_dir(&self.store) {
+        match sync_parent(&self.trees.config.dir) {
             Ok(()) => Ok(self),
             Err(error) => {
                 // Both must stay intact.
@@ -187,8 +164,9 @@ impl Replacement {
 
 impl Drop for Replacement {
     fn drop(&mut self) {
-        if let Err(error) = remove_leftover(&self.store, self.part) {
-            tracing::warn!(target: LOG_TARGET, "cannot remove {}: {error}", spare_directory(&self.store, self.part).display());
+        let dir = &self.trees.config.dir;
+        if let Err(error) = remove_leftover(dir) {
+            tracing::warn!(target: LOG_TARGET, "cannot remove {}: {error}", spare_directory(dir).display());
         }
     }
 }

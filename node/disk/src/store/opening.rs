@@ -5,8 +5,9 @@ use crate::config::DiskConfig;
 use crate::directory::Directory;
 use crate::port::Port;
 use crate::progress::OpenStage;
-use crate::sled_trees::DATABASES;
+use crate::sled_trees::LOG;
 use crate::store_trees::{SEGMENTS, StoreTrees};
+use crate::table_store::{TABLE_DATABASES, TableStoreConfig, VOLUMES};
 use crate::witness::Witness;
 use anser_storage::store::{StoreError, TreeStore as _, recovery};
 use std::sync::atomic::AtomicU64;
@@ -18,23 +19,34 @@ const LOG_TARGET: &str = "anser_node::disk::store::opening";
 /// The interval between progress messages during log replay.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
+/// Reports the size of the files that sled may have to read.
+fn report_size(directory: &Directory, config: &DiskConfig) {
+    let parts = TABLE_DATABASES.into_iter().chain([LOG, SEGMENTS]);
+    let files = parts.filter_map(|part| std::fs::read_dir(directory.store.join(part)).ok()).flatten();
+    let store_bytes: u64 = files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum();
+    config.progress.enter(OpenStage::Databases { store_bytes });
+    tracing::info!(
+        target: LOG_TARGET,
+        "opening the store ({} MiB outside volumes); reading the data written since the previous start",
+        store_bytes >> 20
+    );
+}
+
 impl Store {
     /// Opens or initializes the store, drops obsolete trees and prepares the next log segment.
     pub fn open(directory: &Directory, config: &DiskConfig, port: Arc<Port>) -> Result<Store, StoreError> {
         if !directory.created {
-            let parts = DATABASES.into_iter().chain([SEGMENTS]);
-            let files = parts.filter_map(|part| std::fs::read_dir(directory.store.join(part)).ok()).flatten();
-            let bytes = files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len()));
-            let store_bytes: u64 = bytes.sum();
-            config.progress.enter(OpenStage::Databases { store_bytes });
-            tracing::info!(
-                target: LOG_TARGET,
-                "opening the store ({} MiB on disk); reading the data written since the previous start",
-                store_bytes >> 20
-            );
+            report_size(directory, config);
         }
-        let mut trees = StoreTrees::open(&directory.store, config.cache_bytes)?;
-        trees.sled.probes = port.probes.clone();
+        let tables = TableStoreConfig {
+            volumes: directory.store.join(VOLUMES),
+            cache_bytes: config.cache_bytes,
+            open_volumes_max: config.open_volumes_max,
+            changes_min: Witness::peek(&directory.dir)?.changes,
+            probes: port.probes.clone(),
+        };
+        let trees = StoreTrees::open(&directory.store, tables)?;
+        trees.tables.repair_catalogues()?;
         if directory.created {
             recovery::create(&trees)?;
             trees.sync()?;
@@ -64,11 +76,13 @@ impl Store {
                 "log segment {segment} ends in an incomplete group, which was never acknowledged and is discarded"
             );
         }
+        trees.tables.delete_unlisted()?;
+        let next_table = opened.manifest.next_table.max(trees.tables.volumes.next_table_min());
         let live = opened.manifest.tables.iter().flat_map(|entry| entry.ids()).collect();
         let store = Store {
             port,
             live: RwLock::new(live),
-            next_table: AtomicU64::new(opened.manifest.next_table),
+            next_table: AtomicU64::new(next_table),
             trees,
             config: config.clone(),
             logged_bytes: AtomicU64::new(0),
@@ -82,11 +96,11 @@ impl Store {
             witness: Mutex::new(witness),
             identity: Mutex::new(directory.identity),
         };
-        store.port.set_block_reader(Some(store.trees.sled.block_reader()));
+        store.port.set_volumes(Some(store.trees.tables.volumes.clone()));
         store.trees.segments.seal_all()?;
         store.prepare_segment()?;
         store.update_and_drop_segments(|_| ())?;
-        store.trees.sled.check_blobs()?;
+        store.trees.check_blobs()?;
         store.publish_size();
         Ok(store)
     }

@@ -5,22 +5,14 @@
 
 use super::{Store, lock};
 use crate::sled_trees::replacement::Replacement;
+use crate::table_store::ReplaceError;
 use anser_storage::store::{StoreError, TreeName};
-
-/// Why a database was not replaced.
-#[derive(Debug)]
-pub(crate) enum ReplaceError {
-    /// The old database stays in use, unchanged.
-    Abandoned(StoreError),
-    /// The store must stop. Both databases hold all its data.
-    Fatal(StoreError),
-}
 
 impl Store {
     /// Copies SSTables or sealed log segments for a short time. Returns whether the copy has caught up.
     pub fn copy_some(&self, replacement: &mut Replacement) -> Result<bool, StoreError> {
         let sealed = self.segments().sealed();
-        replacement.step(&self.trees.sled, |tree| match tree {
+        replacement.step(|tree| match tree {
             TreeName::Table(_) => true,
             TreeName::Log(segment) => sealed.contains(&segment),
             TreeName::Manifest | TreeName::Slots => false,
@@ -30,11 +22,10 @@ impl Store {
     /// Completes a copy and puts it in place of its database. Commits wait meanwhile.
     pub fn replace(&self, mut replacement: Replacement) -> Result<(), ReplaceError> {
         let no_commits = lock(&self.committing);
-        replacement.exchange(&self.trees.sled).map_err(ReplaceError::Abandoned)?;
+        replacement.exchange().map_err(ReplaceError::Abandoned)?;
         let replaced = replacement.sync_exchange().inspect_err(|_| self.trees.disable_writes());
         let replaced = replaced.map_err(ReplaceError::Fatal)?;
         drop(no_commits);
-        self.port.set_block_reader(Some(self.trees.sled.block_reader()));
         // Wait for the reads in progress, so that closing the old database delays none of them.
         drop(self.live.write());
         drop(replaced);

@@ -4,6 +4,7 @@
 use super::{Store, lock};
 use crate::config::CommitLog;
 use crate::jobs::CommitJob;
+use crate::volumes::VolumeChange;
 use anser_machine::{LogRecord, Lsn};
 use anser_storage::store::{Manifest, Part, Segments, StoreError, TreeName, TreeStore as _, log, recovery};
 use std::sync::MutexGuard;
@@ -29,8 +30,17 @@ impl Store {
 
     /// Changes the manifest, then drops the segments that are no longer needed.
     pub fn update_and_drop_segments(&self, change: impl FnOnce(&mut Manifest)) -> Result<(), StoreError> {
+        self.commit_and_drop_segments(VolumeChange::default(), change)
+    }
+
+    /// Like [`Store::update_and_drop_segments`], for a change that needs new volumes.
+    pub fn commit_and_drop_segments(
+        &self,
+        volumes: VolumeChange,
+        change: impl FnOnce(&mut Manifest),
+    ) -> Result<(), StoreError> {
         let mut obsolete = Vec::new();
-        self.change_manifest(|manifest| {
+        self.commit_tables(volumes, |manifest| {
             change(manifest);
             obsolete = self.segments().obsolete(manifest);
             manifest.segments.retain(|segment| !obsolete.contains(segment));

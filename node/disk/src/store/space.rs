@@ -1,22 +1,17 @@
-//! Disk space checks for compaction and cleaning, and the store's size gauges.
+//! Disk space checks for compaction and copies, and the store's size gauges.
 
 use super::Store;
-use crate::sled_trees::database::Cleaning;
 use crate::space::Space;
-use anser_storage::store::{Part, StoreError};
+use anser_storage::store::Part;
 use std::sync::atomic::Ordering;
 
-/// Cleaning starts when free space falls below this multiple of `compaction_free_bytes_min`.
-const LOW_SPACE_FACTOR: u64 = 3;
-/// Cleaning needs free disk space for this many sled segments, or vacant space within the file.
-const CLEANING_SEGMENTS: u64 = 8;
 /// Free bytes that sealing a log segment and changing the manifest may need.
 const RECLAIM_FREE_BYTES_MIN: u64 = 2 << 20;
 
 impl Store {
-    /// Whether compaction can continue, in free disk space or in vacant parts of the SSTable database.
+    /// Whether compaction can continue, in free disk space or in vacant parts of the table database.
     pub fn has_space_to_compact(&self) -> bool {
-        self.has_free(self.config.compaction_free_bytes_min) || self.trees.sled.vacant_bytes() > 0
+        self.has_free(self.config.compaction_free_bytes_min) || self.vacant_bytes() > 0
     }
 
     /// Whether log segments can be sealed and dropped without running out of disk space.
@@ -28,7 +23,7 @@ impl Store {
     /// accepts now.
     pub fn has_space_to_copy(&self, bytes: u64) -> bool {
         let reserve = self.config.reserve_bytes;
-        let vacant = self.trees.sled.vacant_bytes();
+        let vacant = self.vacant_bytes();
         let leaves_reserve = |bytes: u64| self.has_free(reserve.saturating_add(bytes).saturating_sub(vacant));
         self.has_free(self.config.compaction_free_bytes_min + bytes)
             && (leaves_reserve(bytes) || !leaves_reserve(0))
@@ -48,30 +43,35 @@ impl Store {
         }
     }
 
-    /// Runs one cleaning step on the SSTable database if disk space is low. Returns whether to continue.
-    pub fn clean(&self, cleaning: &mut Cleaning) -> Result<bool, StoreError> {
-        let is_short = !self.has_free(self.config.compaction_free_bytes_min.saturating_mul(LOW_SPACE_FACTOR));
-        // Cleaning writes before it frees anything.
-        let has_some =
-            self.has_free(self.trees.sled.segments(CLEANING_SEGMENTS)) || self.trees.sled.vacant_bytes() > 0;
-        if !is_short || !has_some {
-            return Ok(false);
-        }
-        let continues = self.trees.sled.clean(cleaning)?;
-        self.publish_size();
-        Ok(continues)
+    /// Bytes that new tables can take without using free disk space. Vacant space in the log database is
+    /// unavailable to them, and so is garbage in volumes.
+    fn vacant_bytes(&self) -> u64 {
+        self.trees.tables.written_database().map_or(0, |database| database.vacant_bytes())
     }
 
     /// Publishes the store's size to the gauges and handles. The shards report the number of SSTables.
     pub fn publish_size(&self) {
-        let [log, tables] = [Part::Log, Part::Tables].map(|part| self.trees.bytes_on_disk(part));
+        let [log, tables] = Part::ALL.map(|part| self.trees.bytes_on_disk(part));
         metrics::gauge!("anser_disk_bytes").set((log + tables) as f64);
-        // Vacant space in the log database is unavailable to SSTables, so it is not counted.
-        let vacant = self.trees.sled.vacant_bytes();
+        let vacant = self.vacant_bytes();
         metrics::gauge!("anser_disk_vacant_bytes").set(vacant as f64);
         self.port.vacant_bytes.store(vacant, Ordering::Relaxed);
-        self.port
-            .is_near_table_limit
-            .store(self.trees.sled.database(Part::Tables).is_near_table_limit(), Ordering::Relaxed);
+        let database = self.trees.tables.written_database();
+        let is_near_table_limit = database.is_some_and(|database| database.is_near_table_limit());
+        self.port.is_near_table_limit.store(is_near_table_limit, Ordering::Relaxed);
+
+        let volumes = self.trees.tables.volumes.usage();
+        let dead_bytes: u64 = volumes.iter().map(|volume| volume.dead_bytes).sum();
+        metrics::gauge!("anser_volumes").set(volumes.len() as f64);
+        metrics::gauge!("anser_volume_garbage_bytes").set(dead_bytes as f64);
+        metrics::gauge!("anser_migration_remaining_bytes").set(self.unmigrated_bytes() as f64);
+    }
+
+    /// The size of the tables that the directory's format would have in volumes, but that are not there yet.
+    pub fn unmigrated_bytes(&self) -> u64 {
+        if self.awaits_migration() {
+            return self.live_bytes(Part::Tables);
+        }
+        self.trees.tables.unmigrated().values().sum()
     }
 }

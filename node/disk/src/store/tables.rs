@@ -2,9 +2,10 @@
 //! dropped.
 
 use super::Store;
-use crate::sled_trees::SledTrees;
+use crate::table_store::TableStore;
+use crate::volumes::{VolumeChange, VolumeWriter};
 use anser_machine::{StoredTable, TableId};
-use anser_storage::store::{Part, StoreError, TableEntry, TreeName, TreeStore as _};
+use anser_storage::store::{Part, StoreError, TableEntry, TreeStore as _};
 use bytes::Bytes;
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
@@ -13,6 +14,24 @@ impl Store {
     /// Allocates an ID for a new table.
     pub fn next_table(&self) -> TableId {
         TableId(self.next_table.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// A writer of new volumes.
+    pub fn volume_writer(&self) -> VolumeWriter {
+        self.trees.tables.volumes.writer(self.config.volume_bytes_max)
+    }
+
+    /// The writer for the tables of a flush or compaction; `None` if they go to the table database.
+    pub fn new_output(&self) -> Option<VolumeWriter> {
+        self.trees.tables.uses_volumes().then(|| self.volume_writer())
+    }
+
+    /// Makes the tables of a flush or compaction durable, so that the manifest can list them.
+    pub fn seal(&self, output: Option<VolumeWriter>) -> Result<VolumeChange, StoreError> {
+        match output {
+            Some(writer) => Ok(VolumeChange { added: writer.finish()?, replaced: Vec::new() }),
+            None => self.trees.sync_part(Part::Tables).map(|()| VolumeChange::default()),
+        }
     }
 
     /// Makes SSTables and their value tables readable.
@@ -24,15 +43,15 @@ impl Store {
     /// Drops tables that the manifest no longer lists.
     pub fn drop_tables(&self, tables: &[TableId]) -> Result<(), StoreError> {
         self.live.write().unwrap_or_else(PoisonError::into_inner).retain(|live| !tables.contains(live));
-        tables.iter().try_for_each(|table| self.trees.drop_tree(TreeName::Table(*table)))?;
+        self.trees.tables.drop_tables(tables)?;
         // Sync, so that a restart after a kill need not drop them again.
         self.trees.sync_part(Part::Tables)
     }
 
     /// Runs `read` while `table` cannot be dropped. Returns `None` if it is already gone.
-    pub fn with_table<T>(&self, table: TableId, read: impl FnOnce(&SledTrees) -> T) -> Option<T> {
+    pub fn with_table<T>(&self, table: TableId, read: impl FnOnce(&TableStore) -> T) -> Option<T> {
         let live = self.live.read().unwrap_or_else(PoisonError::into_inner);
-        live.contains(&table).then(|| read(&self.trees.sled))
+        live.contains(&table).then(|| read(&self.trees.tables))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::inspect::{InspectEvent, InspectOptions, inspect};
-use crate::sled_trees::SledTrees;
+use crate::sled_trees::{SledConfig, SledTrees};
 use anser_storage::Limits;
 use anser_storage::conformance::disk::DiskUnderTest;
 use anser_storage::conformance::shard::{Refused, Shard};
@@ -10,7 +10,6 @@ use anser_storage::conformance::{disk, model, trees};
 use proptest::prelude::*;
 
 const GENERATION: u32 = 1;
-const CACHE_BYTES: u64 = 4 << 20;
 /// The timeout for an inspected store.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -124,7 +123,7 @@ impl Sled {
     }
 
     fn open(&self) -> SledTrees {
-        SledTrees::open(&self.directory(), CACHE_BYTES).unwrap()
+        SledTrees::open(SledConfig::log(&self.directory()), Default::default()).unwrap()
     }
 }
 

@@ -6,15 +6,17 @@
 //! affected segment; or not at all, if the bytes were unused.
 
 use super::conformance::{open_shard, reported_damage};
-use super::{NODE, SlotName, TableId, WAIT, config, config_for, copy, open_with};
-use crate::sled_trees::{DATABASES, SledTrees};
+use super::{
+    NODE, SlotName, TableId, WAIT, config, config_for, copy, files_in, open_trees, open_with, wait_until,
+};
 use crate::store_trees::{SEGMENTS, StoreTrees};
 use crate::{CommitLog, DiskConfig};
 use anser_machine::{Separation, Superseded};
 use anser_proto::Version;
 use anser_storage::conformance::disk::upgrade_format;
 use anser_storage::conformance::shard::{key, noise, state};
-use anser_storage::store::{Manifest, TableEntry, TreeName, TreeStore};
+use anser_storage::store::row::chunks_of;
+use anser_storage::store::{Manifest, Part, TableEntry, TreeName, TreeStore};
 use anser_storage::{Limits, StoreKey, record};
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -35,11 +37,15 @@ const SLOT_EVERY: u32 = 150;
 /// the count and makes the cases random.
 const CASES: u32 = 12;
 const CASES_BY: &str = "ANSER_DAMAGE_CASES";
+/// The number of files of volumes that are damaged.
+const VOLUME_FILES: usize = 6;
 
 /// A cleanly closed directory with SSTables, value tables, log records and slots.
 struct Original {
     _guard: tempfile::TempDir,
     dir: PathBuf,
+    /// A copy from before the migration to volumes, without the last round.
+    before_volumes: PathBuf,
     states: BTreeMap<StoreKey, Bytes>,
     slots: [Bytes; 2],
 }
@@ -47,6 +53,7 @@ struct Original {
 static ORIGINAL: LazyLock<Original> = LazyLock::new(|| {
     let temporary = tempfile::tempdir().unwrap();
     let dir = temporary.path().join("data");
+    let before_volumes = temporary.path().join("before volumes");
     let mut states = BTreeMap::new();
     let mut slots = [Bytes::new(), Bytes::new()];
     // Two rounds make sled write a snapshot and several segments. The third writes the log to files.
@@ -57,7 +64,9 @@ static ORIGINAL: LazyLock<Original> = LazyLock::new(|| {
             shard.disk.node.append(1, 1, record::encode(&key(0), &state(0, 6000), Superseded::NOTHING).bytes);
             shard.disk.node.answers.durable(1, 1);
             shard.disk.node.close();
-            shard = open_shard(&dir, &config_for(CommitLog::Files), LIMITS).unwrap();
+            copy(&dir, &before_volumes);
+            let config = DiskConfig { volume_bytes_max: 8 << 20, ..config_for(CommitLog::Files) };
+            shard = open_shard(&dir, &config, LIMITS).unwrap();
             upgrade_format(&mut shard.disk, Version::NEWEST);
             // The larger values go to value tables, and the others stay inline.
             shard.separate_values(Separation { inline_bytes_max: 10_000, table_bytes_min: 0 });
@@ -76,16 +85,17 @@ static ORIGINAL: LazyLock<Original> = LazyLock::new(|| {
             states.insert(key, state);
         }
         shard.settle();
+        wait_until("the migration is complete", || round < 2 || !dir.join("store/tables").exists());
         assert!(shard.tables() > 3);
         assert_eq!(shard.value_tables().is_empty(), round < 2);
         shard.disk.node.close();
     }
-    for database in DATABASES {
-        let bytes = std::fs::metadata(db(&dir, database)).unwrap().len();
+    for database in ["log", "tables"] {
+        let bytes = std::fs::metadata(db(&before_volumes, database)).unwrap().len();
         assert!(bytes > 8 << 20, "sled has one segment only, of {bytes} bytes, in {database}");
     }
     assert_eq!(reported_damage(&dir), Vec::<String>::new());
-    Original { _guard: temporary, dir, states, slots }
+    Original { _guard: temporary, dir, before_volumes, states, slots }
 });
 
 #[derive(Clone, Copy, Debug)]
@@ -124,15 +134,12 @@ fn db(dir: &Path, database: &str) -> PathBuf {
     dir.join("store").join(database).join("db")
 }
 
-/// Every file in the directory except the empty lock file.
+/// Every file in the directory except the empty lock file. Of the volumes, only the first few.
 fn files(dir: &Path) -> Vec<PathBuf> {
-    let parts = DATABASES.into_iter().chain([SEGMENTS]).map(|part| dir.join("store").join(part));
-    let directories: Vec<PathBuf> = parts.chain([dir.to_path_buf()]).collect();
-    let entries = directories.iter().flat_map(|directory| std::fs::read_dir(directory).unwrap());
-    let paths = entries.map(|entry| entry.unwrap().path());
-    let mut files: Vec<PathBuf> = paths.filter(|path| path.is_file() && !path.ends_with("LOCK")).collect();
-    files.sort();
-    files
+    let volumes = dir.join("store/volumes");
+    let others =
+        files_in(dir).into_iter().filter(|file| !file.starts_with(&volumes) && !file.ends_with("LOCK"));
+    others.chain(files_in(&volumes).into_iter().take(VOLUME_FILES)).collect()
 }
 
 /// The states of all keys, in order, and the slots.
@@ -171,7 +178,7 @@ fn wipe_and_continue(dir: &Path) -> Option<usize> {
     node.wipe(0);
     node.append(0, next.0, noise(1, 300));
     node.answers.durable(0, next.0);
-    let table = node.flush(0, &[("key".into(), noise(2, 300))], next.0);
+    let table = node.flush(0, &[("key", noise(2, 300))], next.0);
     node.close();
     let node = open_with(dir, &config()).unwrap();
     let (tables, records, _) = node.recover(0);
@@ -181,14 +188,14 @@ fn wipe_and_continue(dir: &Path) -> Option<usize> {
 }
 
 #[test]
-fn store_continues_after_wiping_an_unreadable_sstable() {
+fn table_database_continues_after_wiping_an_unreadable_sstable() {
     let scratch = tempfile::tempdir().unwrap();
     let sound = scratch.path().join("sound");
-    copy(&ORIGINAL.dir, &sound);
+    copy(&ORIGINAL.before_volumes, &sound);
     // On opening, sled replays everything written since the previous open.
     super::open(&sound).close();
-    let trees = SledTrees::open(&sound.join("store"), 4 << 20).unwrap();
-    let manifest = Manifest::decode(&Manifest::CELL.read(&trees).unwrap().unwrap()).unwrap();
+    let trees = open_trees(&sound.join("store"));
+    let manifest = Manifest::decode(&Manifest::read_encoded(&trees).unwrap().unwrap()).unwrap();
     let row = |entry: &TableEntry| trees.get(TreeName::Table(TableId(entry.id)), &0_u32.to_be_bytes());
     let rows: Vec<Bytes> = manifest.tables_of(0).map(|entry| row(entry).unwrap().unwrap()).collect();
     drop(trees);
@@ -306,8 +313,8 @@ fn rolled_back_slot_is_reported_and_refused() {
     let node = super::open(&dir);
     node.save(SlotName::Incarnation, Bytes::from_static(b"5"));
     node.close();
-    let slot = |change: &dyn Fn(&SledTrees)| {
-        let trees = SledTrees::open(&dir.join("store"), 4 << 20).unwrap();
+    let slot = |change: &dyn Fn(&StoreTrees)| {
+        let trees = open_trees(&dir.join("store"));
         change(&trees);
         trees.sync().unwrap();
     };
@@ -329,13 +336,16 @@ fn flipped_bit_in_every_copy_of_a_live_value_is_reported() {
     let scratch = tempfile::tempdir().unwrap();
     let read = scratch.path().join("read");
     copy(&ORIGINAL.dir, &read);
-    let trees = StoreTrees::open(&read.join("store"), 4 << 20).unwrap();
-    let manifest = Manifest::decode(&Manifest::CELL.read(&trees).unwrap().unwrap()).unwrap();
+    let trees = open_trees(&read.join("store"));
+    let manifest = Manifest::decode(&Manifest::read_encoded(&trees).unwrap().unwrap()).unwrap();
     let mut values: Vec<(TreeName, Bytes)> = Vec::new();
     for name in trees.names().unwrap().into_iter().filter(|name| manifest.lists(*name)) {
         let mut of_tree = Vec::new();
         trees
             .walk(name, &mut |_, value| {
+                // A volume holds the chunks without their lengths.
+                let value =
+                    if name.part() == Part::Tables { chunks_of(value).next().unwrap() } else { value };
                 of_tree.push((name, Bytes::copy_from_slice(value)));
                 ControlFlow::Continue(())
             })
@@ -348,26 +358,28 @@ fn flipped_bit_in_every_copy_of_a_live_value_is_reported() {
     let in_files = trees.segments.segments();
     assert!(!in_files.is_empty() && in_files.len() < manifest.segments.len(), "both logs have segments");
     drop(trees);
-    let path_of = |dir: &Path, name: TreeName| match name {
-        TreeName::Log(segment) if in_files.contains(&segment) => {
-            dir.join("store").join(SEGMENTS).join(segment.to_string())
-        }
-        TreeName::Log(_) | TreeName::Slots => db(dir, DATABASES[0]),
-        TreeName::Manifest | TreeName::Table(_) => db(dir, DATABASES[1]),
-    };
     let mut hit = HashSet::new();
     for (name, value) in values {
-        let mut content = std::fs::read(path_of(&ORIGINAL.dir, name)).unwrap();
-        // sled may hold a value in parts.
-        let places: Vec<usize> = find_all(&content, &value);
-        places.iter().for_each(|place| content[place + value.len() / 2] ^= 4);
+        let place = match name {
+            TreeName::Log(segment) if in_files.contains(&segment) => SEGMENTS,
+            TreeName::Log(_) | TreeName::Slots => "log",
+            TreeName::Manifest | TreeName::Table(_) => "volumes",
+        };
         let dir = scratch.path().join("damaged");
         copy(&ORIGINAL.dir, &dir);
-        std::fs::write(path_of(&dir, name), content).unwrap();
+        let mut copies = 0;
+        for file in files_in(&dir.join("store").join(place)) {
+            let mut content = std::fs::read(&file).unwrap();
+            // sled may hold a value in parts.
+            let places: Vec<usize> = find_all(&content, &value);
+            places.iter().for_each(|place| content[place + value.len() / 2] ^= 4);
+            copies += places.len();
+            std::fs::write(file, content).unwrap();
+        }
         let damages = reported_damage(&dir);
-        assert!(places.is_empty() || !damages.is_empty(), "{} copies of a value of {name}", places.len());
+        assert!(copies == 0 || !damages.is_empty(), "{copies} copies of a value of {name}");
         std::fs::remove_dir_all(&dir).unwrap();
-        hit.extend((!places.is_empty()).then(|| std::mem::discriminant(&name)));
+        hit.extend((copies > 0).then(|| std::mem::discriminant(&name)));
     }
     assert!(hit.len() >= 3, "must hit SSTables, log segments and slots");
 }

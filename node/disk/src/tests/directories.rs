@@ -1,8 +1,10 @@
 //! Tests of opening a data directory after a close, a kill or corruption, and with the wrong owner or format.
 
 use super::*;
-use crate::sled_trees::DATABASES;
 use crate::sled_trees::snapshots::UNFINISHED;
+
+/// The databases of a directory before format 11.
+const DATABASES: [&str; 2] = ["log", "tables"];
 
 /// sled 0.34.7 writes a snapshot while opening, so a kill during startup can leave a partial one.
 #[test]

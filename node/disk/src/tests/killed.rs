@@ -1,5 +1,5 @@
-//! Repeatedly kills a process while it appends, flushes, compacts, relocates and drops, and checks that
-//! everything acknowledged as durable is intact.
+//! Repeatedly kills a process while it appends, flushes, compacts, relocates, migrates and drops, and checks
+//! that everything acknowledged as durable is intact.
 //!
 //! The process is this test binary, selected by an environment variable. Run more rounds with
 //! `ANSER_KILL_ROUNDS=200 cargo test -p anser-disk killed`.
@@ -38,8 +38,13 @@ const BUSY: Conditions = Conditions { activity: Activity::Busy, low_space: false
 const SEPARATION: Separation = Separation { inline_bytes_max: 450, table_bytes_min: 0 };
 /// Maximum number of writes that are not yet durable.
 const AHEAD: u64 = 500;
-/// The format is raised at this LSN, and again at its multiples in case a kill intervened.
-const LEFT_AT: u64 = 2_000;
+/// Set if the process is to raise the directory to format 11, and so to migrate it.
+const MIGRATES: &str = "ANSER_KILLED_MIGRATES";
+/// A new directory is started after this many rounds. It stays in format 10 for the first few.
+const DIRECTORY_ROUNDS: u64 = 20;
+const FORMAT_10_ROUNDS: u64 = 4;
+/// Small, so that tables span volumes, and the migration takes many commits.
+const VOLUME_BYTES_MAX: u64 = 128 << 10;
 /// More writes than the memtables hold, so an SSTable exists once they are durable.
 const FLUSHED: u64 = 3_000;
 
@@ -96,7 +101,12 @@ struct Shard {
 impl Shard {
     fn open(dir: &Path, commit_log: CommitLog) -> Shard {
         let (sender, answers) = mpsc::channel();
-        let config = DiskConfig { cache_bytes: 1 << 20, commit_log, ..DiskConfig::new(NODE, 1) };
+        let config = DiskConfig {
+            cache_bytes: 1 << 20,
+            volume_bytes_max: VOLUME_BYTES_MAX,
+            commit_log,
+            ..DiskConfig::new(NODE, 1)
+        };
         let opened = Disk::open(dir, &config, Arc::new(Channel(sender))).unwrap();
         let handle = opened.disk.handle();
         let limits = Limits { memtable_bytes: 300_000, frozen_max: 2, cache_bytes: 1 << 20 };
@@ -141,7 +151,7 @@ impl Shard {
             Feedback::Flushed { tables, through } => self.engine.flushed(tables, through).unwrap(),
             Feedback::TablesReplaced { removed, added } => self.engine.replaced(&removed, added).unwrap(),
             Feedback::Compacted { .. } => self.merging = false,
-            Feedback::FormatUpgraded(version) => assert_eq!(version, Version::FOUR),
+            Feedback::FormatUpgraded(version) => assert!(version >= Version::FOUR),
             Feedback::Fetched { ticket, blocks } => return Some((ticket, blocks.into_iter().next())),
             Feedback::TableGone { ticket } => return Some((ticket, None)),
             other => panic!("{other:?}"),
@@ -150,9 +160,6 @@ impl Shard {
     }
 
     fn write(&mut self) {
-        if self.next.is_multiple_of(LEFT_AT) {
-            self.ask(DiskClient::Control, DiskRequest::UpgradeFormat(Version::FOUR));
-        }
         let key = key_of(self.next);
         let lsn = Lsn(self.next);
         let counts = |lsn: u64| fingerprint_of(key.as_bytes(), &state_of(lsn)).unwrap();
@@ -256,6 +263,8 @@ impl Shard {
 fn write_until_killed(dir: &Path) -> ! {
     let commit_log = std::env::var_os(FILE_LOG).map_or(CommitLog::Sled, |_| CommitLog::Files);
     let mut shard = Shard::open(&dir.join("data"), commit_log);
+    let version = std::env::var_os(MIGRATES).map_or(Version::FOUR, |_| Version::FIVE);
+    shard.ask(DiskClient::Control, DiskRequest::UpgradeFormat(version));
     let acked = File::options().write(true).open(dir.join(ACKED)).unwrap();
     loop {
         shard.write();
@@ -306,17 +315,24 @@ fn acknowledged_writes_survive_kills() {
         write_until_killed(Path::new(&dir));
     }
     let rounds = std::env::var("ANSER_KILL_ROUNDS").map_or(ROUNDS, |text| text.parse().expect("a number"));
+    let all = Vec::from_iter(0..rounds);
+    all.chunks(DIRECTORY_ROUNDS as usize).for_each(kill_repeatedly);
+}
+
+/// Runs these rounds on a new directory.
+fn kill_repeatedly(rounds: &[u64]) {
     let guard = tempfile::TempDir::new().unwrap();
     std::fs::write(guard.path().join(ACKED), 0_u64.to_be_bytes()).unwrap();
     let mut longest = Duration::ZERO;
     let mut tables = 0;
     let log_of = |round: u64| LOGS[usize::try_from(round).unwrap() % LOGS.len()];
-    for round in 0..rounds {
+    for &round in rounds {
         let test = "tests::killed::acknowledged_writes_survive_kills";
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", test, "--nocapture"])
             .env(DIRECTORY, guard.path())
             .envs((log_of(round) == CommitLog::Files).then_some((FILE_LOG, "1")))
+            .envs((round % DIRECTORY_ROUNDS >= FORMAT_10_ROUNDS).then_some((MIGRATES, "1")))
             .stdout(std::process::Stdio::null())
             .spawn()
             .unwrap();
@@ -336,6 +352,8 @@ fn acknowledged_writes_survive_kills() {
         );
 
         let acked = acked(guard.path());
+        let is_migrating =
+            ["tables", VOLUMES].iter().all(|part| guard.path().join("data/store").join(part).exists());
         let began = Instant::now();
         let mut shard = Shard::open(&guard.path().join("data"), log_of(round + 1));
         longest = longest.max(began.elapsed());
@@ -343,11 +361,13 @@ fn acknowledged_writes_survive_kills() {
         tables += shard.engine.tables().iter().filter(|table| !table.values.is_empty()).count();
         shard.compact_backlog();
         println!(
-            "round {round}: all {acked} acknowledged writes found; {} tables",
+            "round {round}: all {acked} acknowledged writes found; {} tables; migrating: {is_migrating}",
             shard.engine.tables().len()
         );
         shard.opened.disk.close();
     }
     assert!(tables > 0, "no value table was ever flushed");
+    let has_volumes = guard.path().join("data/store").join(VOLUMES).exists();
+    assert!(has_volumes || rounds.len() as u64 <= FORMAT_10_ROUNDS + 1);
     println!("the longest open and recovery took {longest:?}");
 }

@@ -1,18 +1,19 @@
 //! Simulated power failures: each page written since the last `fdatasync` is randomly kept or lost.
 
 mod recorder;
+mod volumes;
 
 use super::conformance::OnDisk;
-use super::{COMMIT_LOGS, CommitLog, copy, copy_witness};
-use crate::sled_trees::DATABASES;
+use super::{COMMIT_LOGS, CommitLog, Node, copy, copy_witness, files_in};
 use crate::sled_trees::database::Database;
 use crate::sled_trees::pieces::Piece;
 use crate::store_trees::SEGMENTS;
 use anser_machine::{DiskClient, DiskRequest, Feedback, TableId, Version};
 use anser_storage::conformance::disk::{DiskUnderTest, upgrade_format};
 use anser_storage::conformance::model;
-use anser_storage::store::TreeName;
+use anser_storage::store::{Part, TreeName};
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -42,7 +43,7 @@ type Values = BTreeMap<(u64, u32), u8>;
 /// together with its neighbours.
 fn after_a_cut(path: &Path, random: &mut fastrand::Rng) -> Vec<u8> {
     let mut file = recorder::synced_content(path);
-    let now = std::fs::read(path).unwrap();
+    let now = std::fs::read(path).unwrap_or_default();
     let together = [1, 4, SEGMENT_BYTES / PAGE_BYTES][random.usize(..3)];
     let synced = file.len().min(now.len());
     let length = [synced, random.usize(synced..=now.len()), now.len(), now.len()][random.usize(..4)];
@@ -188,6 +189,33 @@ fn small_syncs_rarely_extend_the_file_and_survive_power_cuts() {
     });
 }
 
+/// Copies the directory of a running node as a power failure would leave it.
+fn cut_power(node: &Node, dir: &Path, left: &Path, random: &mut fastrand::Rng) {
+    // The manifest's lock keeps the catalogues unchanged. Volumes are still written and deleted.
+    let _manifest = node.store().manifest();
+    copy_witness(dir, left);
+    let trees = node.trees();
+    let open = Vec::from_iter(Part::ALL.into_iter().filter_map(|part| Some(trees.sled(part)?.database())));
+    let _databases = Vec::from_iter(open.iter().map(|database| database.freeze()));
+    let _segments = trees.segments.freeze();
+    copy_after_a_cut(dir, left, random);
+}
+
+/// Copies a directory, and loses unsynced pages of its store.
+fn copy_after_a_cut(dir: &Path, left: &Path, random: &mut fastrand::Rng) {
+    copy(dir, left);
+    for copied in files_in(&left.join("store")) {
+        let relative = copied.strip_prefix(left).unwrap();
+        if relative.ends_with("db")
+            || ["store/segments", "store/volumes"].iter().any(|part| relative.starts_with(part))
+        {
+            std::fs::write(&copied, after_a_cut(&dir.join(relative), random)).unwrap();
+        }
+        // What has survived is durable.
+        File::open(&copied).unwrap().sync_all().unwrap();
+    }
+}
+
 /// Replaces the conformance suite's kills with power failures.
 struct PowerCutDisk {
     disk: OnDisk,
@@ -196,6 +224,11 @@ struct PowerCutDisk {
 
 impl DiskUnderTest for PowerCutDisk {
     fn ask(&mut self, client: DiskClient, request: DiskRequest) {
+        let request = match request {
+            // The model stops at format 10. This starts the migration at one of its steps.
+            DiskRequest::UpgradeFormat(_) => DiskRequest::UpgradeFormat(Version::NEWEST),
+            other => other,
+        };
         self.disk.ask(client, request);
     }
 
@@ -209,19 +242,7 @@ impl DiskUnderTest for PowerCutDisk {
 
     fn killed(mut self) -> PowerCutDisk {
         let left = self.disk.next_dir();
-        copy_witness(&self.disk.dir, &left);
-        let trees = self.disk.node.trees();
-        let open = trees.sled.databases();
-        let freeze = (open.each_ref().map(|database| database.freeze()), trees.segments.freeze());
-        copy(&self.disk.dir, &left);
-        let store = self.disk.dir.join("store");
-        let segments = std::fs::read_dir(store.join(SEGMENTS)).into_iter().flatten();
-        let databases = DATABASES.map(|database| store.join(database).join("db"));
-        for file in segments.map(|entry| entry.unwrap().path()).chain(databases) {
-            let copied = left.join(file.strip_prefix(&self.disk.dir).unwrap());
-            std::fs::write(copied, after_a_cut(&file, &mut self.random)).unwrap();
-        }
-        drop(freeze);
+        cut_power(&self.disk.node, &self.disk.dir, &left, &mut self.random);
         self.disk.node.close();
         PowerCutDisk { disk: OnDisk::open(left, self.disk.logs), random: self.random }
     }
@@ -238,7 +259,7 @@ fn survives_power_cuts(logs: &[CommitLog], seeds: Range<u64>) {
         });
         let steps: Vec<[u32; 3]> = steps.collect();
         let mut disk = OnDisk::open(temporary.path().join("data"), logs.to_vec());
-        upgrade_format(&mut disk, Version::NEWEST);
+        upgrade_format(&mut disk, if seed % 2 == 0 { Version::FOUR } else { Version::NEWEST });
         let OnDisk { node, dir, .. } = model::check(PowerCutDisk { disk, random }, steps).disk;
         node.close();
         assert_eq!(dir.join("store").join(SEGMENTS).exists(), logs.contains(&CommitLog::Files));

@@ -1,7 +1,7 @@
 //! Reclaiming disk space without any new writes: on request while space is low, and unasked for a surplus.
 
 use super::*;
-use crate::sled_trees::block_reader::Wait;
+use crate::sled_trees::database::Database;
 use crate::sled_trees::replacement::{Replacement, spare_directory};
 use anser_storage::store::Part;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -69,34 +69,34 @@ fn unflushed_records_survive_reclaiming() {
 fn dropped_sstables_release_their_space() {
     let (_guard, dir) = directory();
     let node = open(&dir);
-    let segments = |count| node.trees().sled.segments(count);
+    let segments = |count| segments(&node, count);
     let state = noise(1, 1 << 20);
     let entries: Vec<_> = (0..segments(7) >> 20).map(|key| (format!("key{key:03}"), state.clone())).collect();
     node.flush(0, &entries, 0);
     let group = node.opened.disk.store.as_ref().unwrap().manifest().tables[0].group;
     node.wipe(group);
     let used_bytes = || {
-        let tables = node.trees().sled.database(Part::Tables);
+        let tables = table_database(&node);
         tables.bytes_on_disk().saturating_sub(tables.vacant_bytes())
     };
     reclaim_until(&node, used_bytes, segments(4));
     node.close();
 }
 
-/// Opens a directory that is checked for a surplus often.
+/// Opens a directory of format 10 that is checked for a surplus often.
 fn open_eager(dir: &Path, commit_log: CommitLog) -> Node {
     let config = DiskConfig { surplus_check_interval: Duration::from_millis(200), ..config_for(commit_log) };
     let node = open_with(dir, &config).unwrap();
-    formats::upgrade_format(&node, Version::NEWEST);
+    formats::upgrade_format(&node, Version::FOUR);
     node
 }
 
 fn has_leftover(dir: &Path) -> bool {
-    [Part::Log, Part::Tables].into_iter().any(|part| spare_directory(&dir.join("store"), part).exists())
+    ["store/log", "store/tables"].into_iter().any(|database| spare_directory(&dir.join(database)).exists())
 }
 
 /// Whether this process has a deleted file of the directory open, which would still take its space.
-fn holds_deleted_file(dir: &Path) -> bool {
+pub fn holds_deleted_file(dir: &Path) -> bool {
     let descriptors = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
     let mut files = descriptors.filter_map(|descriptor| std::fs::read_link(descriptor.path()).ok());
     files.any(|file| file.starts_with(dir) && file.to_string_lossy().ends_with("(deleted)"))
@@ -145,31 +145,25 @@ fn log_shrinks_although_an_idle_shard_has_records_in_every_segment() {
     }
 }
 
-fn entries(seed: u64, count: u64, bytes: usize) -> Vec<(String, Bytes)> {
-    (0..count).map(|key| (format!("key{key:04}"), noise(seed + key, bytes))).collect()
+/// The size of `count` of sled's segments in the table database.
+fn segments(node: &Node, count: u64) -> u64 {
+    count * table_database(node).segment_bytes as u64
 }
 
-/// Checks that a shard has one SSTable, with these entries.
-fn assert_holds(node: &Node, shard: u32, entries: &[(String, Bytes)]) {
-    let [stored] = node.recover(shard).0.try_into().unwrap();
-    let table = Table::open(stored.id, stored.meta).unwrap();
-    for (key, state) in entries {
-        assert!(node.lookup(&table, key).as_ref() == Some(state), "{key} of shard {shard}");
-    }
+fn table_database(node: &Node) -> Arc<Database> {
+    node.trees().sled(Part::Tables).unwrap().database()
 }
 
 #[test]
 fn sstable_database_shrinks_although_live_data_is_at_its_end() {
     let (_guard, dir) = directory();
     let node = open_eager(&dir, CommitLog::Sled);
-    let junk = node.flush(0, &entries(0, (node.trees().sled.segments(4) >> 20) + 40, 1 << 20), 0);
+    let junk = node.flush(0, &entries(0, (segments(&node, 4) >> 20) as u32 + 40, 1 << 20), 0);
     let kept = entries(1, 500, 4000);
-    let table = node.flush(1, &kept, 0).id;
+    node.flush(1, &kept, 0);
     node.wipe(junk.group);
     await_shrinking(&node, &dir, Part::Tables, 4 << 20);
     assert_holds(&node, 1, &kept);
-    let direct = node.trees().sled.block_reader().blocks(table, 0, 1, Wait::Allowed);
-    assert!(direct.is_some(), "direct reads continue");
     node.close();
     assert!(!has_leftover(&dir));
 }
@@ -181,7 +175,7 @@ fn copy_of_the_sstables_catches_up_and_a_crash_at_any_stage_loses_nothing() {
     let store = node.opened.disk.store.as_ref().unwrap();
     let catch_up = |copy: &mut Replacement| while !store.copy_some(copy).unwrap() {};
     let [dropped, kept, added] = [1, 2, 3].map(|seed| entries(seed, 300, 4000));
-    let survives = |first: &[(String, Bytes)]| {
+    let survives = |first: &[(Bytes, Bytes)]| {
         after_a_crash(&node, &dir, |crashed| {
             assert_holds(crashed, 0, first);
             assert_holds(crashed, 1, &kept);
@@ -189,7 +183,7 @@ fn copy_of_the_sstables_catches_up_and_a_crash_at_any_stage_loses_nothing() {
     };
     let group = node.flush(0, &dropped, 0).group;
     node.flush(1, &kept, 0);
-    let mut copy = Replacement::begin(&store.trees.sled, Part::Tables).unwrap();
+    let mut copy = Replacement::begin(store.trees.sled(Part::Tables).unwrap()).unwrap();
     catch_up(&mut copy);
     survives(&dropped);
 
@@ -197,18 +191,18 @@ fn copy_of_the_sstables_catches_up_and_a_crash_at_any_stage_loses_nothing() {
     node.flush(0, &added, 0);
     survives(&added);
     catch_up(&mut copy);
-    let pieces = store.trees.sled.database(Part::Tables).pieces();
+    let pieces = table_database(&node).pieces();
     store.replace(copy).unwrap();
-    assert_eq!(store.trees.sled.database(Part::Tables).pieces(), pieces);
+    assert_eq!(table_database(&node).pieces(), pieces);
     survives(&added);
 
     // The new database takes writes, and can be replaced in turn.
     node.wipe(group);
     node.flush(0, &dropped, 0);
     survives(&dropped);
-    let mut copy = Replacement::begin(&store.trees.sled, Part::Tables).unwrap();
+    let mut copy = Replacement::begin(store.trees.sled(Part::Tables).unwrap()).unwrap();
     catch_up(&mut copy);
-    copy.exchange(&store.trees.sled).unwrap();
+    copy.exchange().unwrap();
     survives(&dropped);
     drop(copy);
     node.close();
@@ -235,7 +229,7 @@ fn log_is_replaced_under_load_without_losing_a_record_or_a_slot() {
     let last = std::thread::scope(|scope| {
         let writer = scope.spawn(write);
         for _ in 0..REPLACEMENTS {
-            let mut copy = Replacement::begin(&store.trees.sled, Part::Log).unwrap();
+            let mut copy = Replacement::begin(store.trees.log.clone()).unwrap();
             while !store.copy_some(&mut copy).unwrap() {}
             store.replace(copy).unwrap();
         }

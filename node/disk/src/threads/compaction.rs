@@ -2,9 +2,10 @@
 
 use crate::jobs::Origin;
 use crate::store::{Store, listed};
+use crate::volumes::VolumeWriter;
 use anser_machine::{CompactionInputs, Feedback, Group, UncompressedKeyspaces};
 use anser_storage::compaction::{Compaction, replacement};
-use anser_storage::store::{CompactionError, Part, StoreError, TreeName, TreeStore as _};
+use anser_storage::store::{CompactionError, StoreError};
 use std::time::{Duration, Instant};
 
 const LOG_TARGET: &str = "anser_node::disk::threads::compaction";
@@ -38,6 +39,7 @@ pub(super) struct ActiveCompaction {
     origin: Origin,
     shard: u32,
     merge: Compaction,
+    output: Option<VolumeWriter>,
     duty: u8,
     /// Bytes compacted since the last check of free space.
     unchecked_bytes: usize,
@@ -72,7 +74,9 @@ impl ActiveCompaction {
         match merge {
             Some(merge) => {
                 let due = Instant::now();
-                *running = Some(ActiveCompaction { origin, shard, merge, duty, unchecked_bytes: 0, due });
+                let output = store.new_output();
+                *running =
+                    Some(ActiveCompaction { origin, shard, merge, output, duty, unchecked_bytes: 0, due });
             }
             None => store.port.feed(origin, vec![Feedback::Compacted { shard, bytes: None }]),
         }
@@ -94,7 +98,8 @@ impl ActiveCompaction {
     pub fn step(running: &mut Option<ActiveCompaction>, store: &Store) -> Result<(), StoreError> {
         let Some(mut compaction) = running.take() else { return Ok(()) };
         let began = Instant::now();
-        match compaction.merge.step(&store.background(), STEP_BYTES, &mut || store.next_table()) {
+        let trees = store.background().writing_to(compaction.output.as_mut());
+        match compaction.merge.step(&trees, STEP_BYTES, &mut || store.next_table()) {
             Ok(true) => return compaction.install(store),
             Ok(false) => {}
             Err(error) => {
@@ -140,9 +145,8 @@ impl ActiveCompaction {
 
     /// Aborts the compaction and drops its output.
     pub fn abort(self, store: &Store) -> Result<(), StoreError> {
-        for table in self.merge.written() {
-            store.trees.drop_tree(TreeName::Table(table))?;
-        }
+        drop(self.output);
+        store.trees.tables.drop_tables(&Vec::from_iter(self.merge.written()))?;
         store.publish_size();
         store.port.feed(self.origin, vec![Feedback::Compacted { shard: self.shard, bytes: None }]);
         Ok(())
@@ -157,14 +161,14 @@ impl ActiveCompaction {
                 return self.abort(store);
             }
         };
-        store.trees.sync_part(Part::Tables)?;
+        let volumes = store.seal(self.output)?;
         let merged = self.merge.finish();
         let bytes = merged.bytes();
         let clear_through = merged.clear_through;
         let removed = merged.removed;
         let (entries, mut added) = listed(merged.added);
         let mut unlisted = Vec::new();
-        store.change_manifest(|manifest| {
+        store.commit_tables(volumes, |manifest| {
             unlisted = manifest.replace(&removed, entries.clone(), clear_through)
         })?;
         store.manifest().fill_dropped(&mut added);

@@ -2,8 +2,9 @@
 
 use crate::jobs::{FetchJob, Origin};
 use crate::sled_trees::errors::guarded;
-use crate::sled_trees::{SledTrees, garbage};
+use crate::sled_trees::garbage;
 use crate::store::Store;
+use crate::table_store::TableStore;
 use anser_machine::Feedback;
 use anser_storage::store::StoreError;
 use std::collections::BTreeMap;
@@ -70,9 +71,9 @@ pub(super) enum ReadOutcome {
 /// read if the disk is unwritable. No stored data is discarded.
 pub(super) fn read(store: &Store, job: &FetchJob) -> Result<ReadOutcome, StoreError> {
     let ticket = job.ticket;
-    let blocks = |trees: &SledTrees| {
+    let blocks = |tables: &TableStore| {
         let _later = garbage::postpone();
-        guarded(|| trees.blocks(job.table, job.block, job.count))
+        guarded(|| tables.blocks(job.table, job.block, job.count))
     };
     match store.with_table(job.table, blocks) {
         None => Ok(ReadOutcome::Done(Feedback::TableGone { ticket })),

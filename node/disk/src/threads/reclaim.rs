@@ -10,16 +10,21 @@
 //! Invariants: a node whose data does not change eventually writes nothing here. Data that moves is dropped
 //! from its old place only once it is durable in the new one.
 //!
-//! Deliberately absent: obsolete data within SSTables, which compaction removes.
+//! Deliberately absent: obsolete data within SSTables, which compaction removes, and garbage in volumes,
+//! which are [rewritten](super::rewrites). The SSTables here are those of the table database, while it is
+//! written.
 
 mod shrinking;
 mod surplus;
 
 use crate::jobs::CommitJob;
+use crate::sled_trees::SledTrees;
 use crate::sled_trees::replacement::Replacement;
-use crate::store::{ReplaceError, Store};
+use crate::store::Store;
+use crate::table_store::ReplaceError;
 use anser_storage::store::{Part, StoreError};
 use shrinking::{Shrinking, working_bytes};
+use std::sync::Arc;
 use surplus::{Surplus, Usage};
 
 const LOG_TARGET: &str = "anser_node::disk::threads::reclaim";
@@ -48,7 +53,7 @@ enum Task {
     Settle(Part),
 }
 
-/// The state of reclaiming across both databases.
+/// The state of reclaiming the log and the table database.
 #[derive(Default)]
 pub(super) struct Reclaim {
     /// The remaining tasks, the last one first.
@@ -64,8 +69,8 @@ pub(super) struct Reclaim {
 }
 
 fn usage(store: &Store, part: Part) -> Usage {
-    let working_bytes = working_bytes(&store.trees.sled.database(part));
-    let file_bytes = store.trees.bytes_on_disk(part).saturating_sub(working_bytes);
+    let Some(trees) = store.trees.sled(part) else { return Usage { file_bytes: 0, live_bytes: 0 } };
+    let file_bytes = store.trees.bytes_on_disk(part).saturating_sub(working_bytes(&trees.database()));
     Usage { file_bytes, live_bytes: store.live_bytes(part) }
 }
 
@@ -111,6 +116,12 @@ impl Reclaim {
         if self.tables.check(usage(store, Part::Tables), recent_bytes) {
             self.schedule([Task::Replace(Part::Tables, None), Task::Settle(Part::Tables)]);
         }
+    }
+
+    /// Abandons the work on the table database, after new tables have stopped going there.
+    pub fn forget_tables(&mut self) {
+        self.pending
+            .retain(|task| !matches!(task, Task::Shrink(Part::Tables, _) | Task::Replace(Part::Tables, _)));
     }
 
     /// Adds tasks that run in this order, before all others.
@@ -163,7 +174,8 @@ impl Reclaim {
     }
 
     fn shrink(&mut self, store: &Store, part: Part, progress: Option<Shrinking>) -> Result<(), StoreError> {
-        let database = &store.trees.sled.database(part);
+        let Some(trees) = store.trees.sled(part) else { return Ok(()) };
+        let database = &trees.database();
         let working_bytes = working_bytes(database);
         if database.bytes_on_disk() <= working_bytes {
             return Ok(());
@@ -186,13 +198,14 @@ impl Reclaim {
 
     /// Continues the copy, and installs it once it has caught up. A failed copy does not affect the store.
     fn replace(&mut self, store: &Store, part: Part, copy: Option<Replacement>) -> Result<(), StoreError> {
-        let database = store.trees.sled.database(part);
+        let Some(trees) = store.trees.sled(part) else { return Ok(()) };
+        let database = trees.database();
         if database.bytes_on_disk() <= working_bytes(&database) {
             // The log is in files.
             return Ok(());
         }
         drop(database);
-        let replaced = match continue_copy(store, part, copy) {
+        let replaced = match continue_copy(store, part, trees, copy) {
             Ok((copy, true)) => store.replace(copy),
             Ok((copy, false)) => {
                 self.pending.push(Task::Replace(part, Some(copy)));
@@ -220,6 +233,7 @@ impl Reclaim {
 fn continue_copy(
     store: &Store,
     part: Part,
+    trees: Arc<SledTrees>,
     copy: Option<Replacement>,
 ) -> Result<(Replacement, bool), StoreError> {
     let copied_bytes = copy.as_ref().map_or(0, Replacement::copied_bytes);
@@ -230,7 +244,7 @@ fn continue_copy(
     if copied_bytes / COPY_WRITES_FACTOR > store.trees.bytes_on_disk(part) {
         return Err(StoreError::Failed("the data changes faster than it is copied".into()));
     }
-    let mut copy = copy.map_or_else(|| Replacement::begin(&store.trees.sled, part), Ok)?;
+    let mut copy = copy.map_or_else(|| Replacement::begin(trees), Ok)?;
     let has_caught_up = store.copy_some(&mut copy)?;
     Ok((copy, has_caught_up))
 }

@@ -1,24 +1,24 @@
 //! The `anser-tables` thread: flushes memtables, recovers shards and manages log segments. Between jobs it
-//! runs compaction and cleaning in small steps.
+//! runs compaction, rewrites of volumes and reclaiming in small steps.
 
 use super::compaction::ActiveCompaction;
 use super::flushed_memtables::FlushedMemtables;
 use super::reclaim::Reclaim;
+use super::rewrites::Rewrites;
 use crate::jobs::{DroppedTrees, Origin, TableJob, shard_of};
-use crate::sled_trees::database::Cleaning;
 use crate::store::{Store, listed};
 use anser_machine::{Feedback, FrozenMemtable, Group, LogRecord, Lsn};
-use anser_storage::store::{Part, StoreError, TreeStore as _, install, recovery, total_bytes};
+use anser_storage::store::{StoreError, install, recovery, total_bytes};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// Recovered log records are delivered in batches of about this size.
 const RECOVER_BYTES: usize = 1 << 20;
-/// Cleaning waits for this long after other work, which is more than the compactor pauses between two
-/// compactions. Cleaning in those pauses would delay each compaction, only to move data that the next ones
+/// Reclaiming waits for this long after other work, which is more than the compactor pauses between two
+/// compactions. Reclaiming in those pauses would delay each compaction, only to move data that the next ones
 /// drop.
-const CLEANING_DELAY: Duration = Duration::from_millis(250);
+const RECLAIM_DELAY: Duration = Duration::from_millis(250);
 /// The size gauges follow the growth of the log at this interval.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -38,32 +38,9 @@ pub(super) fn run(store: &Store) {
         if let Some(recent_bytes) = checking.take_if_due(store) {
             background.reclaim.check_surplus(store, recent_bytes);
         }
-        if jobs.iter().any(|job| !matches!(job, TableJob::Reclaim)) {
-            background.cleaning = Some(store.trees.sled.database(Part::Tables).cleaning());
-        }
-        let began = Instant::now();
-        let mut is_busy = !jobs.is_empty() || background.compaction.is_some();
-        let done = match jobs.into_iter().next() {
-            Some(job) => execute(store, job, &mut background).and_then(|()| {
-                ActiveCompaction::take_share(&mut background.compaction, store, began.elapsed())
-            }),
-            None if background.compaction.is_some() => {
-                ActiveCompaction::step_if_due(&mut background.compaction, store)
-            }
-            None if !background.cleans_in().is_zero() => Ok(()),
-            None if background.can_reclaim() => {
-                // The delay after busy steps keeps reclaiming to about half of the thread's time.
-                is_busy = !background.reclaim.is_urgent();
-                background.reclaim.step(store, &mut background.relocating)
-            }
-            None => clean(store, &mut background.cleaning),
-        };
-        if let Err(error) = done {
+        if let Err(error) = background.work(store, jobs.into_iter().next()) {
             store.write_failed(&error);
             return;
-        }
-        if is_busy {
-            background.idle_since = Some(Instant::now());
         }
     }
 }
@@ -100,8 +77,9 @@ struct BackgroundWork {
     /// The segment whose live records are being appended again.
     relocating: Option<u64>,
     compaction: Option<ActiveCompaction>,
-    /// Restarted by every job, since it may have dropped data.
-    cleaning: Option<Cleaning>,
+    /// A rewrite starts only between compactions, and the next compaction waits for it. With a flush, at most
+    /// two volumes are therefore being written.
+    rewrites: Rewrites,
     reclaim: Reclaim,
     /// When the last job or compaction step ended.
     idle_since: Option<Instant>,
@@ -109,9 +87,52 @@ struct BackgroundWork {
 }
 
 impl BackgroundWork {
-    /// Time until cleaning and reclaiming may continue.
-    fn cleans_in(&self) -> Duration {
-        self.idle_since.map_or(Duration::ZERO, |since| CLEANING_DELAY.saturating_sub(since.elapsed()))
+    /// Executes a job, or else one step of the background work that is due.
+    fn work(&mut self, store: &Store, job: Option<TableJob>) -> Result<(), StoreError> {
+        if self.compaction.is_some() {
+            self.rewrites.on_compacting();
+        } else if self.rewrites.start_if_due(store)? {
+            self.reclaim.forget_tables();
+        }
+        let began = Instant::now();
+        let mut is_busy = job.is_some() || self.compaction.is_some();
+        match job {
+            Some(job) => {
+                execute(store, job, self)?;
+                if self.rewrites.is_running() {
+                    self.rewrites.take_share(store, began.elapsed())?;
+                } else {
+                    ActiveCompaction::take_share(&mut self.compaction, store, began.elapsed())?;
+                }
+            }
+            None if self.rewrites.is_running() => self.rewrites.step_if_due(store)?,
+            None if self.compaction.is_some() => ActiveCompaction::step_if_due(&mut self.compaction, store)?,
+            None if self.can_reclaim() && self.reclaims_in().is_zero() => {
+                // The delay after busy steps keeps reclaiming to about half of the thread's time.
+                is_busy = !self.reclaim.is_urgent();
+                self.reclaim.step(store, &mut self.relocating)?;
+            }
+            None => {}
+        }
+        if is_busy {
+            self.idle_since = Some(Instant::now());
+        }
+        Ok(())
+    }
+
+    /// Time until the next step of the background work, or the next search for a rewrite.
+    fn pause_left(&self) -> Duration {
+        match &self.compaction {
+            _ if self.rewrites.is_running() => self.rewrites.pause_left(),
+            Some(compaction) => compaction.pause_left(),
+            None if self.can_reclaim() => self.reclaims_in().min(self.rewrites.pause_left()),
+            None => self.rewrites.pause_left(),
+        }
+    }
+
+    /// Time until reclaiming may continue.
+    fn reclaims_in(&self) -> Duration {
+        self.idle_since.map_or(Duration::ZERO, |since| RECLAIM_DELAY.saturating_sub(since.elapsed()))
     }
 
     fn can_reclaim(&self) -> bool {
@@ -121,20 +142,9 @@ impl BackgroundWork {
 
 /// Waits for the next job, for at most `wait_max`. Returns an empty batch when background work is due.
 fn next(store: &Store, background: &BackgroundWork, wait_max: Duration) -> Option<Vec<TableJob>> {
-    let cleans = (background.cleaning.is_some() || background.can_reclaim()).then(|| background.cleans_in());
-    let pause = background.compaction.as_ref().map(ActiveCompaction::pause_left).or(cleans);
-    let within = pause.into_iter().chain(background.flushed.next_poll()).fold(wait_max, Duration::min);
+    let pause = background.pause_left().min(wait_max);
+    let within = background.flushed.next_poll().map_or(pause, |poll| poll.min(pause));
     store.port.tables.take_within(1, within)
-}
-
-/// Runs one cleaning step on the SSTable database, if a pass is active and useful.
-fn clean(store: &Store, cleaning: &mut Option<Cleaning>) -> Result<(), StoreError> {
-    if let Some(mut begun) = cleaning.take()
-        && store.clean(&mut begun)?
-    {
-        *cleaning = Some(begun);
-    }
-    Ok(())
 }
 
 fn execute(store: &Store, job: TableJob, background: &mut BackgroundWork) -> Result<(), StoreError> {
@@ -160,7 +170,10 @@ fn execute(store: &Store, job: TableJob, background: &mut BackgroundWork) -> Res
         TableJob::Wipe { origin, group } => wipe(store, origin, group, &mut background.compaction)?,
         TableJob::DropTrees { origin, trees } => drop_trees(store, origin, trees)?,
         TableJob::Prepare => store.prepare_segment()?,
-        TableJob::Reclaim => background.reclaim.on_low_space(store)?,
+        TableJob::Reclaim => {
+            background.rewrites.on_low_space();
+            background.reclaim.on_low_space(store)?;
+        }
         TableJob::Sealed => background.reclaim.on_sealed(store)?,
         TableJob::Relocated { segment } => {
             store.segments().relocated(segment);
@@ -168,7 +181,7 @@ fn execute(store: &Store, job: TableJob, background: &mut BackgroundWork) -> Res
             *relocating = None;
         }
     }
-    store.trees.sled.check_blobs()?;
+    store.trees.check_blobs()?;
     store.publish_size();
     if relocating.is_none() {
         *relocating = relocate_oldest(store)?;
@@ -184,11 +197,13 @@ fn flush(
     through: Lsn,
 ) -> Result<(), StoreError> {
     let shard = shard_of(origin)?;
-    let written = install::write_frozen(&store.background(), &mut || store.next_table(), shard, frozen)?;
-    store.trees.sync_part(Part::Tables)?;
+    let mut output = store.new_output();
+    let trees = store.background().writing_to(output.as_mut());
+    let written = install::write_frozen(&trees, &mut || store.next_table(), shard, frozen)?;
+    let volumes = store.seal(output)?;
     let (entries, tables) = listed(written);
     metrics::counter!("anser_flush_bytes_total").increment(total_bytes(&entries));
-    store.update_and_drop_segments(|manifest| manifest.install(shard, entries.clone(), through))?;
+    store.commit_and_drop_segments(volumes, |manifest| manifest.install(shard, entries.clone(), through))?;
     store.tables_added(&entries);
     metrics::counter!("anser_flushes_total").increment(1);
     store.port.feed(origin, vec![Feedback::Flushed { tables, through }]);

@@ -14,6 +14,11 @@ const MEMTABLES: u64 = 3;
 /// The minimum of the commit log's size limit.
 const LOG_BYTES_MIN: u64 = 512 << 20;
 
+/// In a smaller volume, the parity row and the syncs would cost too much.
+const VOLUME_BYTES_MIN: u64 = 4 << 20;
+/// A larger volume would make restoring from parity, and each rewrite, take too long.
+const VOLUME_BYTES_MAX: u64 = 64 << 20;
+
 /// Enough for the largest value and some smaller requests.
 const REQUESTS_BYTES_MIN: u64 = 20 << 20;
 
@@ -42,8 +47,10 @@ pub(crate) struct Budget {
     pub(crate) requests: usize,
     /// The requests in a shard's mailbox, and as much again in its machine.
     pub(crate) shard_requests: usize,
-    /// The block locations of direct reads, and sled's cache.
+    /// sled's cache for the table database of formats 6 to 10.
     pub(crate) sled: u64,
+    /// A volume, which sled keeps in memory while it is written. At most two are written at a time.
+    pub(crate) volume: u64,
     /// The commit log on disk: twice what all memtables can pin, so that only the records of mostly idle
     /// shards are ever appended again.
     pub(crate) log: u64,
@@ -104,6 +111,7 @@ impl Budget {
             requests: part((memory / 16).clamp(REQUESTS_BYTES_MIN, 1 << 30)),
             shard_requests: part((memory / 16 / shards).clamp(REQUESTS_BYTES_MIN, 1 << 30)),
             sled: (memory / 32).max(8 << 20),
+            volume: (memory / 64).clamp(VOLUME_BYTES_MIN, VOLUME_BYTES_MAX),
             log: kept.saturating_mul(2).max(LOG_BYTES_MIN),
             log_segment: (memtable * shards).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX),
         }
@@ -142,7 +150,8 @@ mod tests {
                 // While the disk keeps up with writers, at most one memtable briefly awaits a flush.
                 let kept = (2 + LOG_PER_MEMTABLE as u64) * budget.memtable as u64;
                 let shard = kept + budget.cache as u64 + 2 * budget.shard_requests as u64;
-                let all = shard * u64::from(shards) + budget.requests as u64 + budget.sled;
+                let tables = budget.sled.max(2 * budget.volume);
+                let all = shard * u64::from(shards) + budget.requests as u64 + tables;
                 assert!(all <= memory * 3 / 4, "{memory} over {shards}: {budget:?}");
             }
         }

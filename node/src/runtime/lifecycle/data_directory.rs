@@ -1,5 +1,6 @@
 //! Opens the data directory with settings derived from the configuration, and computes the disk reserve.
 
+use super::open_files;
 use crate::config::{ByteSize, Config};
 use crate::disk::{Disk, DiskConfig, FeedbackSink, OpenProgress, OpenedDirectory, Space};
 use crate::runtime::actors::budget::{self, Budget};
@@ -30,6 +31,8 @@ pub(super) fn open(
     let budget = Budget::of(config.memory_bytes, shards);
     let wanted = DiskConfig {
         cache_bytes: budget.sled,
+        volume_bytes_max: budget.volume,
+        open_volumes_max: open_files::reserve_volumes(config),
         commit_log: config.commit_log,
         log_segment_bytes: budget.log_segment,
         log_bytes_max: budget.log,

@@ -5,6 +5,7 @@
 //! It starts before the store is open, and tells Redis clients `LOADING` until the node serves. The API's own
 //! port refuses connections until the actors have started.
 
+use super::open_files::share_descriptors;
 use super::spawn::random_u64;
 use crate::config::{ApiConfig, Config};
 use crate::http::{SharedApi, View};
@@ -20,7 +21,6 @@ use anser_proto::{Address, Envelope, Refusal, Role, Tick, Version};
 use anser_quic::{InboundSink, LOCAL_SESSION, Source};
 use anyhow::{Context, Result};
 use futures_util::future::join_all;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use socket2::{Domain, Socket, Type};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -30,8 +30,6 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// The file descriptors that connections must leave for the store, HTTP and certificate files.
-const DESCRIPTORS_RESERVED: u64 = 512;
 /// The connections that the kernel queues until they are accepted.
 const BACKLOG: i32 = 1024;
 /// The time for running commands to finish at shutdown.
@@ -238,48 +236,4 @@ fn listen(key: &str, address: SocketAddr, socket: Socket) -> Result<TcpListener>
 
 fn cannot_listen(key: &str, address: SocketAddr) -> String {
     format!("cannot listen on {address}/tcp ([listen] {key}); is the port in use?")
-}
-
-/// Lowers the listeners' limits on connections in proportion, until all of them fit.
-fn share_descriptors(limits: Vec<&mut usize>) {
-    let wanted: u128 = limits.iter().map(|limit| **limit as u128).sum();
-    let allowed = reserve_descriptors(usize::try_from(wanted).unwrap_or(usize::MAX)) as u128;
-    for limit in limits {
-        *limit = ((*limit as u128 * allowed / wanted) as usize).max(1);
-    }
-}
-
-/// Raises the limit on open files for `wanted` connections, and returns the number that fit. The store stops
-/// if it cannot open a file, so connections must never use the last descriptors.
-fn reserve_descriptors(wanted: usize) -> usize {
-    let needed = (wanted as u64).saturating_add(DESCRIPTORS_RESERVED);
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let current = current.unwrap_or(u64::MAX);
-    let raised = needed.min(maximum.unwrap_or(u64::MAX));
-    let is_raised =
-        raised > current && setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum }).is_ok();
-    let limit = if is_raised { raised } else { current };
-    let allowed = connections_within(limit).min(wanted);
-    if allowed < wanted {
-        tracing::warn!(
-            "the limit of {limit} open files allows only {allowed} client connections; raise it to {needed} \
-             (`ulimit -n`, or LimitNOFILE in systemd), or lower max_connections in [redis] or [api]"
-        );
-    }
-    allowed
-}
-
-fn connections_within(descriptors: u64) -> usize {
-    let connections = descriptors.saturating_sub(DESCRIPTORS_RESERVED).max(descriptors / 8);
-    usize::try_from(connections).unwrap_or(usize::MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn connections_leave_descriptors_for_the_store() {
-        assert_eq!([256, 1024, 65_536].map(connections_within), [32, 512, 65_024]);
-    }
 }

@@ -6,6 +6,7 @@ mod conversion;
 mod data_directory;
 mod gateway;
 mod node;
+mod open_files;
 mod opening;
 mod restart;
 mod signals;

@@ -137,7 +137,10 @@ fn describe(stage: OpenStage, elapsed: Duration) -> NotStarted {
             ("preparing the data directory".to_owned(), json!({ "stage": "directory", "seconds": seconds }))
         }
         OpenStage::Databases { store_bytes } => (
-            format!("reading the data written since the previous start ({} MiB on disk)", store_bytes >> 20),
+            format!(
+                "reading the data written since the previous start ({} MiB outside volumes)",
+                store_bytes >> 20
+            ),
             json!({ "stage": "databases", "seconds": seconds, "store_bytes": store_bytes }),
         ),
         OpenStage::CommitLog { read, segments } => (

@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// memtables have been flushed.
 const RECLAIM_EVERY: Duration = Duration::from_secs(10);
 /// Writes need this many sixteenths of the reserve free in the file system, since the log cannot use vacant
-/// space in the SSTable database.
+/// space in the table database.
 const WRITES_SIXTEENTHS: u64 = 4;
 /// Sixteenths below which no compaction starts, and below which a running one is aborted. They are higher
 /// than for writes, because the file that compaction grows rarely shrinks.

@@ -15,8 +15,9 @@ const CLEANING_LEAVES: usize = 64;
 const CLEANING_BYTES: u64 = 128 << 10;
 /// The size of a large filler value.
 const FILLER_BYTES: usize = 16 << 10;
-/// A thorough pass is this many times as long.
-const THOROUGH_FACTOR: usize = 8;
+/// A pass lasts this many times as long as skipping one segment of dropped leaves takes, so that the end of
+/// the file is emptied too and the file can shrink.
+const PASS_FACTOR: usize = 8;
 /// The time limit of one [`Database::clean`] call.
 const CLEANING_STEP_MAX: Duration = Duration::from_millis(200);
 
@@ -71,15 +72,8 @@ impl Database {
     /// Starts a cleaning pass, to reclaim recently dropped data.
     pub fn cleaning(&self) -> Cleaning {
         // A dropped SSTable can leave this many consecutive batches of leaves that no longer exist.
-        let quiet_max = (self.segment_bytes / FILLER_BYTES / CLEANING_LEAVES).max(2);
+        let quiet_max = (self.segment_bytes / FILLER_BYTES / CLEANING_LEAVES).max(2) * PASS_FACTOR;
         Cleaning { left_bytes: self.bytes_on_disk(), quiet: 0, quiet_max, writes: 0 }
-    }
-
-    /// Like [`Database::cleaning`] with longer passes, so that the end of the file is emptied too and the
-    /// file can shrink.
-    pub fn thorough_cleaning(&self) -> Cleaning {
-        let cleaning = self.cleaning();
-        Cleaning { quiet_max: cleaning.quiet_max * THOROUGH_FACTOR, ..cleaning }
     }
 }
 

@@ -63,7 +63,7 @@ pub(super) fn suspend_unused(db: &sled::Db) {
 }
 
 /// Ends a suspension, so that the log's writes do not queue behind larger ones.
-pub(super) fn resume() {
+pub(crate) fn resume() {
     if !WAS_NEEDED.swap(true, Relaxed)
         && let Some(gate) = SUSPENSION.lock().unwrap_or_else(PoisonError::into_inner).take()
     {

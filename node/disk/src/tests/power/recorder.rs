@@ -40,9 +40,10 @@ fn run(command: &mut Command) {
     assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&printed));
 }
 
-/// A file's content at its last sync; empty if it was never synced.
+/// A file's content at its last sync; empty if it was never synced, or has been deleted.
 pub fn synced_content(file: &Path) -> Vec<u8> {
-    let name = file.canonicalize().unwrap().to_str().unwrap().replace('/', "%");
+    let Ok(file) = file.canonicalize() else { return Vec::new() };
+    let name = file.to_str().unwrap().replace('/', "%");
     match std::fs::read(PathBuf::from(std::env::var_os(IMAGES).unwrap()).join(name)) {
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
         content => content.unwrap(),

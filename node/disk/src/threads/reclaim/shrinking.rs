@@ -25,7 +25,7 @@ pub(super) struct Shrinking {
 impl Shrinking {
     pub fn new(database: &Database) -> Shrinking {
         Shrinking {
-            cleaning: database.thorough_cleaning(),
+            cleaning: database.cleaning(),
             smallest_footprint: footprint(database),
             fruitless_passes: 0,
         }

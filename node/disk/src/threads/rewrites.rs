@@ -1,0 +1,222 @@
+//! Schedules the rewrites, which copy tables to new volumes: out of damaged volumes, out of volumes that are
+//! mostly garbage, and out of the table database during the [`migration`].
+//!
+//! One rewrite runs at a time, in small steps, for about half of the thread's time. A failed one changes
+//! nothing, and does not stop the store.
+
+mod choice;
+mod migration;
+mod rewrite;
+
+use crate::store::Store;
+use anser_machine::TableId;
+use anser_storage::store::StoreError;
+use choice::{Activity, choose};
+use migration::{Migration, space_for};
+use rewrite::{Rewrite, RewriteError, Span};
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+const LOG_TARGET: &str = "anser_node::disk::volumes";
+/// The interval between searches for a rewrite, while they find none.
+const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
+/// The pause after a rewrite, in which a compaction or reclaiming can start.
+const REWRITE_INTERVAL: Duration = Duration::from_millis(10);
+/// The longest pause between steps.
+const PAUSE_MAX: Duration = Duration::from_millis(200);
+/// The pause after a failed write, and the time for which an unreadable table is left alone.
+const WRITE_RETRY_DELAY: Duration = Duration::from_secs(30);
+const READ_RETRY_DELAY: Duration = Duration::from_secs(600);
+/// The compactor has nothing to do once it has paused for this long.
+const COMPACTION_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Space counts as low for this long after a request to reclaim it. Those repeat while writes are refused.
+const LOW_SPACE_DURATION: Duration = Duration::from_secs(15);
+/// A store is idle once it has logged no more than its own bookkeeping for this long.
+const IDLE_DELAY: Duration = Duration::from_secs(300);
+const IDLE_LOGGED_BYTES_MAX: u64 = 256 << 10;
+
+/// The running rewrite, and what decides on the next one.
+#[derive(Debug)]
+pub(super) struct Rewrites {
+    running: Option<Rewrite>,
+    migration: Migration,
+    /// The time of the next step or search.
+    due: Instant,
+    /// The tables that could not be read. They stay where they are until a repair replaces them.
+    unreadable: BTreeSet<TableId>,
+    unreadable_at: Instant,
+    compacted_at: Option<Instant>,
+    low_space_at: Option<Instant>,
+    /// When the store last counted as written, and its logged bytes at that time.
+    written_at: Instant,
+    logged_bytes: u64,
+}
+
+impl Default for Rewrites {
+    fn default() -> Rewrites {
+        let now = Instant::now();
+        Rewrites {
+            running: None,
+            migration: Migration::default(),
+            due: now,
+            unreadable: BTreeSet::new(),
+            unreadable_at: now,
+            compacted_at: None,
+            low_space_at: None,
+            written_at: now,
+            logged_bytes: 0,
+        }
+    }
+}
+
+impl Rewrites {
+    pub fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
+    /// The time until the next step or search.
+    pub fn pause_left(&self) -> Duration {
+        self.due.saturating_duration_since(Instant::now())
+    }
+
+    /// Notes that a compaction is running.
+    pub fn on_compacting(&mut self) {
+        self.compacted_at = Some(Instant::now());
+    }
+
+    /// Notes that writes are refused for lack of disk space.
+    pub fn on_low_space(&mut self) {
+        self.low_space_at = Some(Instant::now());
+    }
+
+    /// Starts the migration or the next rewrite. No compaction may be running. Returns whether new tables
+    /// have just stopped going to the table database.
+    pub fn start_if_due(&mut self, store: &Store) -> Result<bool, StoreError> {
+        let has_switched = self.migration.start_if_due(store)?;
+        if !self.is_running() && (has_switched || self.pause_left().is_zero()) {
+            self.running = store.trees.tables.uses_volumes().then(|| self.search(store)).flatten();
+            self.due = Instant::now() + if self.is_running() { Duration::ZERO } else { SEARCH_INTERVAL };
+        }
+        Ok(has_switched)
+    }
+
+    fn search(&mut self, store: &Store) -> Option<Rewrite> {
+        if self.unreadable_at.elapsed() >= READ_RETRY_DELAY {
+            self.unreadable.clear();
+        }
+        self.search_volumes(store).or_else(|| {
+            let spans = self.migration.next_tables(store, &self.unreadable);
+            (!spans.is_empty()).then(|| Rewrite::new(store, spans, Vec::new()))
+        })
+    }
+
+    fn search_volumes(&mut self, store: &Store) -> Option<Rewrite> {
+        let mut usage = store.trees.tables.volumes.usage();
+        if !self.unreadable.is_empty() {
+            let is_readable = |span: &Span| !self.unreadable.contains(&span.table);
+            usage.retain(|volume| live_spans(store, volume.id).iter().all(is_readable));
+        }
+        let chosen = choose(&usage, self.activity(store), store.config.volume_bytes_max);
+        if chosen.is_empty() {
+            return None;
+        }
+        let spans = chosen.iter().flat_map(|id| live_spans(store, *id)).collect();
+        let rewrite = Rewrite::new(store, spans, chosen);
+        has_space_for(store, &rewrite).then_some(rewrite)
+    }
+
+    fn activity(&mut self, store: &Store) -> Activity {
+        let logged_bytes = store.logged_bytes.load(Ordering::Relaxed);
+        if logged_bytes - self.logged_bytes > IDLE_LOGGED_BYTES_MAX {
+            self.logged_bytes = logged_bytes;
+            self.written_at = Instant::now();
+        }
+        if self.low_space_at.is_some_and(|at| at.elapsed() < LOW_SPACE_DURATION) {
+            Activity::LowSpace
+        } else if self.compacted_at.is_some_and(|at| at.elapsed() < COMPACTION_PAUSE_MAX) {
+            Activity::Compacting
+        } else if self.written_at.elapsed() < IDLE_DELAY {
+            Activity::Writing
+        } else {
+            Activity::Idle
+        }
+    }
+
+    /// Runs the next step if it is due.
+    pub fn step_if_due(&mut self, store: &Store) -> Result<(), StoreError> {
+        if self.pause_left().is_zero() { self.step(store) } else { Ok(()) }
+    }
+
+    /// Gives the rewrite its share of time after a job that took `took`, so that jobs cannot starve it.
+    pub fn take_share(&mut self, store: &Store, took: Duration) -> Result<(), StoreError> {
+        let began = Instant::now();
+        while self.is_running() && began.elapsed() < took {
+            self.step(store)?;
+        }
+        Ok(())
+    }
+
+    /// Runs one step. The last step commits the output, and only that can fail the store.
+    fn step(&mut self, store: &Store) -> Result<(), StoreError> {
+        let Some(mut rewrite) = self.running.take() else { return Ok(()) };
+        if !has_space_for(store, &rewrite) {
+            self.abandon(RewriteError::Write(StoreError::Failed("the disk is nearly full".into())));
+            return Ok(());
+        }
+        let began = Instant::now();
+        let finished = match rewrite.step(store) {
+            Ok(true) => rewrite.finish(),
+            Ok(false) => {
+                self.due = Instant::now() + began.elapsed().min(PAUSE_MAX);
+                self.running = Some(rewrite);
+                return Ok(());
+            }
+            Err(error) => Err(error),
+        };
+        match finished {
+            Ok(change) => {
+                let written_bytes = change.added.iter().map(|map| map.data_bytes()).sum();
+                store.commit_tables(change, |_| ())?;
+                metrics::counter!("anser_volume_rewrite_bytes_total").increment(written_bytes);
+                store.publish_size();
+                self.due = Instant::now() + REWRITE_INTERVAL;
+            }
+            Err(error) => self.abandon(error),
+        }
+        Ok(())
+    }
+
+    fn abandon(&mut self, error: RewriteError) {
+        match error {
+            RewriteError::Read(table, error) => {
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    "cannot copy table {} to a new volume ({error}); its old place is kept until the table is \
+                     readable or repaired",
+                    table.0
+                );
+                self.unreadable.insert(table);
+                self.unreadable_at = Instant::now();
+            }
+            RewriteError::Write(error) => {
+                tracing::warn!(target: LOG_TARGET, "cannot copy tables to a new volume, will retry: {error}");
+                self.due = Instant::now() + WRITE_RETRY_DELAY;
+            }
+        }
+    }
+}
+
+/// Whether the rest of a rewrite leaves the space that a compaction must leave.
+fn has_space_for(store: &Store, rewrite: &Rewrite) -> bool {
+    store.has_free(store.config.compaction_free_bytes_min.saturating_add(space_for(rewrite.bytes_left())))
+}
+
+/// The extents of a volume whose tables are live.
+fn live_spans(store: &Store, id: u64) -> Vec<Span> {
+    let volumes = &store.trees.tables.volumes;
+    let Some(map) = volumes.map(id) else { return Vec::new() };
+    let live = map.extents.iter().filter(|extent| volumes.has_table(extent.table()));
+    live.map(|extent| Span { table: extent.table(), first_chunk: extent.first, bytes: extent.bytes() })
+        .collect()
+}
