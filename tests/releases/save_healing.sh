@@ -81,13 +81,13 @@ stop 2
 for volume in cluster/n1/data/store/volumes/*/db; do
     grep -obUaF ANSERRW1 "$volume" | cut -d: -f1 > rows
     parity=$(tail -n 1 rows)
-    for offset in $(grep -obUaF "$marker" "$volume" | cut -d: -f1); do
+    while IFS=: read -r offset _; do
         [ "$offset" -lt "$parity" ] || continue
         row=$(awk -v offset="$offset" '$1 <= offset' rows | tail -n 1)
         for place in "$offset" $((parity + offset - row)); do
             printf '!' | dd of="$volume" bs=1 seek="$place" conv=notrunc status=none
         done
-    done
+    done < <(grep -obUaF "$marker" "$volume")
 done
 await has_hole
 stop 1 3
