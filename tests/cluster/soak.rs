@@ -5,7 +5,8 @@
 use anser_client::{Client, GetOptions, PutOptions};
 use anser_testkit::ledger::{keyspace, name, scatter};
 use anser_testkit::load::concurrently;
-use anser_testkit::{Setup, TestCluster, block_on, descriptors, resident_bytes, threads};
+use anser_testkit::{Setup, TestCluster, block_on, descriptors_except, resident_bytes, threads};
+use std::path::Path;
 use std::time::Duration;
 
 /// Default number of requests.
@@ -33,9 +34,14 @@ struct ResourceUsage {
     resident: u64,
 }
 
+/// Whether a file belongs to a current volume. Those come and go with flushes, and each may stay open.
+fn is_in_volume(file: &Path) -> bool {
+    file.ancestors().any(|directory| directory.ends_with("store/volumes")) && file.exists()
+}
+
 fn resource_usage(cluster: &TestCluster) -> Vec<ResourceUsage> {
     let of = |pid| ResourceUsage {
-        descriptors: descriptors(pid),
+        descriptors: descriptors_except(pid, is_in_volume),
         threads: threads(pid),
         resident: resident_bytes(pid),
     };

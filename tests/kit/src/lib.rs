@@ -38,7 +38,7 @@ pub use memory::resident_bytes;
 pub use node::{Paused, TestNode};
 pub use permit::ClusterPermit;
 pub use ports::free_port;
-pub use process::{descriptors, is_alive, signal, threads};
+pub use process::{descriptors, descriptors_except, is_alive, signal, threads};
 pub use running::Running;
 pub use rustix::process::Signal;
 pub use wait::{READY_WITHIN, SOON, STOP_WITHIN, block_on, wait_for};

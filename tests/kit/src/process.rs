@@ -30,9 +30,16 @@ pub fn is_alive(pid: u32) -> bool {
 
 /// Counts open descriptors. Takes the minimum of several samples, to ignore files that are open only briefly.
 pub fn descriptors(pid: u32) -> usize {
+    descriptors_except(pid, |_| false)
+}
+
+/// Like [`descriptors`], but skips those of some files. The path of a deleted file does not exist.
+pub fn descriptors_except(pid: u32, is_skipped: impl Fn(&Path) -> bool) -> usize {
     let looks = (0..SAMPLES).map(|_| {
         std::thread::sleep(SAMPLE_INTERVAL);
-        fs::read_dir(directory(pid).join("fd")).expect("a directory under /proc").count()
+        let links = fs::read_dir(directory(pid).join("fd")).expect("a directory under /proc");
+        let files = links.filter_map(|link| fs::read_link(link.ok()?.path()).ok());
+        files.filter(|file| !is_skipped(file)).count()
     });
     looks.min().expect("at least one sample")
 }
