@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 pub const HOLES_FOUND: &str = "anser_holes_found_total";
 pub const HOLES_REPAIRED: &str = "anser_holes_repaired_total";
 pub const PARITY_RESTORES: &str = "anser_parity_restores_total";
-/// The file of all tables, within a data directory.
 /// A row of a volume follows a header of this size, which starts with this text. The last row is the parity.
 const ROW_HEADER_BYTES: usize = 28;
 const ROW_MAGIC: &[u8] = b"ANSERRW1";
@@ -108,4 +107,11 @@ pub fn damage_first(data: &Path, values: impl IntoIterator<Item = Vec<u8>>, dama
         }
         is_settled
     })
+}
+
+/// Whether a volume still has a damaged copy of a value.
+pub fn has_damaged_copy(data: &Path, value: &[u8]) -> bool {
+    let mut damaged = value[NEEDLE].to_vec();
+    damaged[0] ^= 1;
+    Volume::all_in(data).iter().any(|volume| memchr::memmem::find(&volume.content, &damaged).is_some())
 }

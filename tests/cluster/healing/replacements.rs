@@ -3,7 +3,9 @@
 //! Once the cluster is set up, the only command is `anser join`. No acknowledged write may be lost, and no
 //! deleted key may return.
 
-use super::bit_rot::{Damage, HOLES_FOUND, HOLES_REPAIRED, damage_first, sort_as_stored, value};
+use super::bit_rot::{
+    Damage, HOLES_FOUND, HOLES_REPAIRED, damage_first, has_damaged_copy, sort_as_stored, value,
+};
 use super::keys::{Keys, VALUE_BYTES, Workload};
 use crate::linearizable::KEYSPACE;
 use crate::linearizable::nodes::Nodes;
@@ -98,6 +100,7 @@ fn rot_and_scrub(nodes: &Nodes, sorted: &[Sorted], round: usize) {
     let found = |node: u16| nodes.metric_at(node, HOLES_FOUND);
     let found_before = Vec::from_iter(victims.iter().map(|node| found(*node)));
     let mut flipped_at: [Option<Instant>; ROTTING_NODES] = [None; ROTTING_NODES];
+    let mut damaged = Vec::new();
     wait_for("each scrub has found its bad bit", HEALED_WITHIN, || {
         let unfound =
             Vec::from_iter((0..ROTTING_NODES).filter(|at| found(victims[*at]) == found_before[*at]));
@@ -105,24 +108,33 @@ fn rot_and_scrub(nodes: &Nodes, sorted: &[Sorted], round: usize) {
             if flipped_at[at].is_none_or(|flipped| flipped.elapsed() > FLIP_AGAIN_AFTER) {
                 let keys = &sorted[(round + at) % sorted.len()];
                 let third = &keys[keys.len() * at / ROTTING_NODES..];
-                flipped_at[at] = flip(nodes, victims[at], &third[round..CANDIDATES]).then(Instant::now);
+                if let Some(value) = flip(nodes, victims[at], &third[round..CANDIDATES]) {
+                    flipped_at[at] = Some(Instant::now());
+                    damaged.push((nodes.data_directory(victims[at]), value));
+                }
             }
         }
         std::thread::park_timeout(Duration::from_millis(500));
         unfound.is_empty()
+    });
+    // A value can be in several tables. A hole that opens while a replica is dead would need an operator.
+    wait_for("no damaged copy is left", HEALED_WITHIN, || {
+        std::thread::park_timeout(Duration::from_millis(500));
+        damaged.retain(|(data, value)| has_damaged_copy(data, value));
+        damaged.is_empty()
     });
     wait_for("every hole is repaired", HEALED_WITHIN, || {
         nodes.members.iter().all(|node| nodes.metric_at(*node, HOLES_REPAIRED) == found(*node))
     });
 }
 
-/// Whether the node's tables had one of the keys.
-fn flip(nodes: &Nodes, node: u16, keys: &[String]) -> bool {
+/// Returns the damaged value, if the node's tables had one of the keys.
+fn flip(nodes: &Nodes, node: u16, keys: &[String]) -> Option<Vec<u8>> {
     let values = Vec::from_iter(keys.iter().step_by(10).map(|key| value(key, 0, VALUE_BYTES)));
     nodes.signal(node, Signal::STOP);
-    let flipped = damage_first(&nodes.data_directory(node), values, Damage::BeyondParity);
+    let flipped = damage_first(&nodes.data_directory(node), values.clone(), Damage::BeyondParity);
     nodes.signal(node, Signal::CONT);
-    flipped.is_some()
+    flipped.map(|index| values[index].clone())
 }
 
 /// Kills the oldest member for good, and adds a new node: alternately at once, and after the cluster has
