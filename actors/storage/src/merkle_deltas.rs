@@ -14,7 +14,7 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_model::encoding::{ByteReader, put_length, put_varint};
-use anser_model::merkle::{Delta, Fingerprint, HashSum, LEAF_KEYS_MAX, TreeId, depth_for};
+use anser_model::merkle::{Delta, Fingerprint, HashSum, TreeId, depth_for, keys_max_at};
 use anser_model::ring::KeyPosition;
 use anser_model::state::BadState;
 use anser_model::{KeyState, KeyspaceId, PartitionId};
@@ -60,8 +60,7 @@ pub(crate) fn is_too_coarse(depth: u8, keys: u64) -> bool {
 
 /// The number of keys above which a tree of this depth should be deepened.
 pub(crate) fn keys_at(depth: u8) -> i64 {
-    let leaves = 1_u64.checked_shl(4 * u32::from(depth)).unwrap_or(u64::MAX);
-    i64::try_from(LEAF_KEYS_MAX.saturating_mul(leaves)).unwrap_or(i64::MAX)
+    i64::try_from(keys_max_at(depth)).unwrap_or(i64::MAX)
 }
 
 /// Converts a sum of key count deltas, which should never be negative.
@@ -183,6 +182,7 @@ fn unzigzag(number: u64) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use anser_model::merkle::LEAF_KEYS_MAX;
     use proptest::prelude::*;
 
     fn tree(partition: u16, keyspace: u32) -> TreeId {
@@ -218,7 +218,7 @@ mod tests {
         assert!(!is_too_coarse(0, 2 * LEAF_KEYS_MAX + 1));
         assert!(is_too_coarse(0, 2 * LEAF_KEYS_MAX + 2));
         assert!(!is_too_coarse(1, 32 * LEAF_KEYS_MAX));
-        assert_eq!([keys_at(0), keys_at(1), keys_at(6)], [64, 1024, 64 << 24]);
+        assert_eq!([keys_at(0), keys_at(1), keys_at(6)], [64, 1024, 1024 << 24]);
     }
 
     #[test]

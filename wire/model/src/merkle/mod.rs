@@ -36,8 +36,12 @@ const FAN_OUT_BITS: u32 = 4;
 pub const FAN_OUT: usize = 1 << FAN_OUT_BITS;
 /// Maximum number of levels below the root, which gives 16,777,216 leaves.
 pub const DEPTH_MAX: u8 = 6;
-/// The average number of keys per leaf above which a tree should be deeper.
+/// The average number of keys per leaf above which a small tree should be deeper.
 pub const LEAF_KEYS_MAX: u64 = 64;
+/// From this depth on, a leaf holds [`DEEP_LEAF_KEYS_MAX`] keys instead. The trees of a large node would
+/// otherwise take more memory than its indexes.
+const DEEP: u8 = 3;
+const DEEP_LEAF_KEYS_MAX: u64 = 1024;
 
 /// Identifies a Merkle tree by partition and keyspace. Sorts in the same order as stored keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -50,8 +54,13 @@ pub struct TreeId {
 
 /// The appropriate depth for a tree over `keys` keys.
 pub fn depth_for(keys: u64) -> u8 {
-    let holds = |depth: &u8| keys <= LEAF_KEYS_MAX << (FAN_OUT_BITS * u32::from(*depth));
-    (0..DEPTH_MAX).find(holds).unwrap_or(DEPTH_MAX)
+    (0..DEPTH_MAX).find(|depth| keys <= keys_max_at(*depth)).unwrap_or(DEPTH_MAX)
+}
+
+/// The number of keys above which a tree of this depth should be deeper.
+pub fn keys_max_at(depth: u8) -> u64 {
+    let leaf_keys_max = if depth < DEEP { LEAF_KEYS_MAX } else { DEEP_LEAF_KEYS_MAX };
+    leaf_keys_max * leaves_at(depth) as u64
 }
 
 /// The low 64 bits of a hash, which replicas exchange. Part of the protocol, so it must never change.

@@ -53,8 +53,8 @@ fn fingerprint_covers_only_the_key_and_live_dots() {
 
 #[test]
 fn depth_grows_with_the_key_count() {
-    let depths = [0, 64, 65, 1024, 1025, 16 << 10, 1 << 30, u64::MAX].map(depth_for);
-    assert_eq!(depths, [0, 0, 1, 1, 2, 2, 6, 6]);
+    let depths = [0, 64, 65, 1024, 1025, 16 << 10, 4 << 20, (4 << 20) + 1, 1 << 30, u64::MAX].map(depth_for);
+    assert_eq!(depths, [0, 0, 1, 1, 2, 2, 3, 4, 5, 6]);
 }
 
 #[test]
