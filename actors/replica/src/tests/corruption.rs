@@ -76,9 +76,9 @@ fn corrupt_sstable_wipes_partition_group_and_changes_instance_id() {
     assert_eq!(bench.disk.tables(), 1);
     bench.serve_disk();
     assert_eq!(bench.disk.tables(), 1, "later writes are in a new SSTable");
+    bench.disk.bad_blocks = false;
     rebuild_from_empty_peers(&mut bench);
     assert!(bench.summary.joining.is_empty());
-    bench.disk.bad_blocks = false;
     let (_, mut answers) = bench.read("k", ReadMode::Full);
     answers.extend(bench.serve_disk());
     let state = read_state(&answers);

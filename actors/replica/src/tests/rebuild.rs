@@ -1,5 +1,6 @@
 //! Lost replicas serve no reads until they are durably rebuilt from enough peers.
 
+use super::repair::range;
 use super::*;
 use anser_model::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +13,14 @@ pub fn replacement_config(instance_id: u64) -> ReplicaConfig {
 
 pub fn page(entries: Vec<PageEntry>, more: bool) -> Body {
     Body::Replicated(ReplicaReply::Page { entries, more })
+}
+
+/// The last reply to a full read, or to the diff of a tree.
+fn last_reply(asked: &Envelope, entries: Vec<PageEntry>) -> Body {
+    match asked.body {
+        Body::Replicate(ReplicaRequest::ReadRange { .. }) => range(entries, None),
+        _ => page(entries, false),
+    }
 }
 
 fn after(asked: &Envelope) -> Option<PageKey> {
@@ -42,6 +51,8 @@ pub fn rebuild_from_empty_peers(bench: &mut Bench) {
 pub fn answer_with_empty_pages(bench: &mut Bench, but: impl Fn(&Envelope) -> bool) -> Vec<Envelope> {
     let mut kept = Vec::new();
     for _ in 0..100 {
+        // A diff first lists the local keys.
+        bench.run_until_idle();
         let asked = bench.asked();
         if asked.is_empty() {
             return kept;
@@ -50,11 +61,7 @@ pub fn answer_with_empty_pages(bench: &mut Bench, but: impl Fn(&Envelope) -> boo
             if but(&envelope) {
                 kept.push(envelope);
             } else {
-                let reply = match envelope.body {
-                    Body::Replicate(ReplicaRequest::ReadRange { .. }) => super::repair::range(vec![], None),
-                    _ => page(vec![], false),
-                };
-                bench.answer(&envelope, reply);
+                bench.answer(&envelope, last_reply(&envelope, vec![]));
                 bench.run_until_idle();
             }
         }
@@ -91,12 +98,16 @@ fn a_lost_replica_accepts_writes_but_serves_no_reads_until_both_peers_are_read()
     assert_eq!((next.to, after(&next).unwrap().key), (kept[0].to, key("k")));
     bench.answer(&next, page(vec![], false));
     bench.run_until_idle();
+    bench.pass_ms(10);
     let second = bench.asked().remove(0);
     assert_ne!(second.to.node, kept[0].to.node);
-    assert_eq!(after(&second), None);
+    let Body::Replicate(ReplicaRequest::ReadRange { except, .. }) = &second.body else {
+        panic!("{second:?}")
+    };
+    assert_eq!(except.len(), 1, "the second peer is asked only for what the first lacked");
     let (read, answers) = bench.read("k", ReadMode::Full);
     assert_eq!(answers, [(read, not_serving)], "one peer is not enough");
-    bench.answer(&second, page(vec![], false));
+    bench.answer(&second, range(vec![], None));
     bench.run_until_idle();
     assert!(bench.summary.joining.is_empty());
     let (_, answers) = bench.read("k", ReadMode::Full);
@@ -115,8 +126,9 @@ fn a_rebuild_that_was_not_saved_is_repeated_after_a_crash() {
     let kept = answer_with_empty_pages(&mut bench, |asked| slot(asked) == 3);
     let first = &kept[0];
     bench.answer(first, page(vec![], false));
+    bench.run_until_idle();
     let second = bench.asked().remove(0);
-    bench.answer(&second, page(vec![], false));
+    bench.answer(&second, range(vec![], None));
     assert_eq!(bench.summary.joining, BTreeSet::from([PartitionId(3)]), "the status is not saved yet");
     let mut disk = bench.disk;
     disk.crash();
@@ -146,9 +158,10 @@ fn a_rebuild_backs_off_from_a_source_that_refuses_or_times_out() {
     bench.answer(&again[0], page(vec![], false));
     bench.run_until_idle();
     bench.pass_ms(200);
+    bench.run_until_idle();
     let last = bench.asked();
     assert_eq!((last.len(), last[0].to.node), (1, other.to.node));
-    bench.answer(&last[0], page(vec![], false));
+    bench.answer(&last[0], range(vec![], None));
     bench.run_until_idle();
     assert!(bench.summary.joining.is_empty());
 }
@@ -255,13 +268,19 @@ fn a_slow_peer_is_abandoned_after_the_grace_period() {
     let mut bench = Bench::with_ring(replacement_config(1), FakeDisk::default(), ring_with_factor(4, 4));
     // The last peer that a partition asks always has another page.
     let mut slow: BTreeMap<u32, BTreeSet<_>> = BTreeMap::new();
-    for _ in 0..1_000 {
+    // The job chooses again after each diff session, which takes up to a minute.
+    for _ in 0..1_300 {
         bench.pass_ms(100);
+        bench.run_until_idle();
         for asked in bench.asked() {
             let peers = slow.entry(slot(&asked)).or_default();
             peers.insert(asked.to.node);
             let entry = bench.entry("k", &foreign(1, "v"));
-            bench.answer(&asked, page(vec![entry], peers.len() == 3));
+            let reply = match peers.len() {
+                3 => range(vec![], Some(entry.place.key)),
+                _ => last_reply(&asked, vec![]),
+            };
+            bench.answer(&asked, reply);
             bench.run_until_idle();
         }
     }

@@ -44,8 +44,8 @@ fn senders_of_a_rebuilt_key() -> Vec<u8> {
 }
 
 #[test]
-fn a_rebuild_reads_remote_replicas_without_fetching_keys_that_local_ones_had() {
-    assert!(matches!(senders_of_a_rebuilt_key()[..], [2, 3] | [3, 2]));
+fn a_rebuild_reads_every_replica_but_fetches_a_key_only_from_one_local_source() {
+    assert!(matches!(senders_of_a_rebuilt_key()[..], [2 | 3]));
 }
 
 #[test]

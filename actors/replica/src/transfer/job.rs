@@ -119,6 +119,12 @@ impl Job {
         unread.min_by_key(|scope| self.read_around_holes.contains(&(node, *scope)))
     }
 
+    /// Whether some source has been read in full, but not this one.
+    pub fn has_fully_read_another(&self, source: NodeId) -> bool {
+        let fully_read = || self.read.iter().filter(|(_, scope)| matches!(scope, Scope::Partition(_)));
+        fully_read().next().is_some() && fully_read().all(|(node, _)| *node != source)
+    }
+
     /// Whether a full read of a source has met a hole.
     pub fn has_met_hole(&self, source: NodeId, partition: PartitionId) -> bool {
         self.read_around_holes.contains(&(source, Scope::Partition(partition)))

@@ -183,7 +183,8 @@ impl Jobs {
                 // hole still includes the lost keys.
                 let may_diff = matches!(id, JobId::Rebuild(_));
                 let has_hole = |node| job.has_met_hole(node, id.keys().partition);
-                let sources = if may_diff { sources.with_diffs(ring, has_hole) } else { sources };
+                let is_further = |node| job.has_fully_read_another(node);
+                let sources = if may_diff { sources.with_diffs(ring, is_further, has_hole) } else { sources };
                 job.note_sources_with_holes(&sources);
                 Some(sources)
             }

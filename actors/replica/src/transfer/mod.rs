@@ -6,7 +6,7 @@
 //!
 //! | purpose | started by | reads | priority |
 //! |---|---|---|---|
-//! | rebuild a lost replica | a job | the whole partition; from other data centres, differences | `Rebuild` |
+//! | rebuild a lost replica | a job | one local source in full; from the others, differences | `Rebuild` |
 //! | fill a hole | a job | all keys of its span | `Rebuild` |
 //! | verify the peers of a suspect block | a job | all keys that it would cost, without merging | `Rebuild` |
 //! | rebalancing, bootstrap | a job | Merkle tree differences | `Rebalance` |

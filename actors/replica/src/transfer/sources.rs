@@ -87,14 +87,21 @@ impl Sources {
     ///
     /// - Those in other data centres, so that no key crosses the WAN twice, or at all if a local source had
     ///   it.
+    /// - Those for which `is_further` holds, because another source has been read in full.
     /// - Those for which `has_hole` holds, if the hole may lie in a keyspace that this node does not hold.
     ///   The hole may be waiting for this node to join that keyspace, which it cannot before its rebuild
     ///   ends.
-    pub fn with_diffs(mut self, ring: &Assignment, has_hole: impl Fn(NodeId) -> bool) -> Sources {
+    pub fn with_diffs(
+        mut self,
+        ring: &Assignment,
+        is_further: impl Fn(NodeId) -> bool,
+        has_hole: impl Fn(NodeId) -> bool,
+    ) -> Sources {
         let lacks_keyspaces = !ring.holds_every_keyspace(self.partition);
+        let is_diffed =
+            |node: &NodeId| ring.is_remote(node) || is_further(*node) || (lacks_keyspaces && has_hole(*node));
         for tree in ring.trees_of(self.partition) {
-            let replicas = ring.current_replicas(tree);
-            for node in replicas.filter(|node| ring.is_remote(node) || (lacks_keyspaces && has_hole(*node))) {
+            for node in ring.current_replicas(tree).filter(is_diffed) {
                 self.diff_scopes.entry(node).or_default().push(Scope::Tree(tree));
             }
         }

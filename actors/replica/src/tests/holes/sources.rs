@@ -89,14 +89,17 @@ fn cursor(asked: &Envelope) -> Option<PageKey> {
     }
 }
 
-/// Answers requests with empty pages until the next one for node 2's replica of a partition.
+/// Answers requests with empty pages until the next one for node 2's replica of a partition. Node 3 refuses
+/// that partition, so node 2 is read in full.
 fn next_for_node_two(bench: &mut Bench, partition: PartitionId) -> Envelope {
-    let is_wanted = |asked: &Envelope| asked.to.node == member(2).node && asked.to.slot == partition.0.into();
+    let is_wanted = |asked: &Envelope| asked.to.slot == partition.0.into();
     for _ in 0..ROUNDS_MAX {
         bench.run_until_idle();
         bench.pass_ms(50);
-        if let Some(asked) = answer_with_empty_pages(bench, is_wanted).pop() {
-            return asked;
+        match answer_with_empty_pages(bench, is_wanted).pop() {
+            Some(asked) if asked.to.node == member(2).node => return asked,
+            Some(asked) => _ = bench.answer(&asked, refused(Refusal::Busy)),
+            None => {}
         }
     }
     panic!("node 2 is not asked");
@@ -122,6 +125,25 @@ fn a_rebuild_merges_what_a_source_has_outside_its_hole_but_waits_for_the_rest() 
     assert_eq!(cursor(&retry), None, "the keys behind the hole are not read again and again");
     bench.answer(&retry, page(Vec::new(), false));
     bench.run_until_idle();
+    bench.pass_ms(2_000);
+    answer_with_empty_pages(&mut bench, |_| false);
+    assert!(bench.summary.joining.is_empty());
+}
+
+#[test]
+fn a_rebuild_also_waits_for_the_hole_of_a_source_that_it_reads_by_diff() {
+    let mut bench = Bench::warm(replacement_config(1), FakeDisk::default());
+    let is_diff = |asked: &Envelope| matches!(asked.body, Body::Replicate(ReplicaRequest::ReadRange { .. }));
+    let mut diffs = 0;
+    for _ in 0..20 {
+        bench.pass_ms(500);
+        for asked in answer_with_empty_pages(&mut bench, is_diff) {
+            bench.answer(&asked, partial(Vec::new(), None));
+            diffs += 1;
+        }
+    }
+    assert!(diffs > 8 && bench.summary.joining.len() == 8, "{diffs} diffs, {:?}", bench.summary.joining);
+    bench.pass_ms(2_000);
     answer_with_empty_pages(&mut bench, |_| false);
     assert!(bench.summary.joining.is_empty());
 }

@@ -51,7 +51,7 @@ impl Rebuild {
             Body::Replicate(ReplicaRequest::ReadRange { .. }) => (true, true),
             other => panic!("{other:?}"),
         };
-        assert_eq!(is_diff, self.bench.replica.shard.serving().unwrap().is_remote(&asked.to.node));
+        assert!(is_diff || !self.bench.replica.shard.serving().unwrap().is_remote(&asked.to.node));
         let node = asked.to.node.0[0];
         self.started.extend((is_of_key && is_start).then_some(node));
         let entry = |register: &Register| vec![self.bench.entry("k", &register.clone().into())];
@@ -59,7 +59,7 @@ impl Rebuild {
         let reply = match self.peers.get(&node).filter(|_| is_of_key) {
             None => complete(Vec::new()),
             Some(Peer::Holds(register)) => complete(entry(register)),
-            Some(Peer::Stalls) if is_start => page(entry(&Register::promise(ballot(1))), true),
+            Some(Peer::Stalls) if is_start && !is_diff => page(entry(&Register::promise(ballot(1))), true),
             Some(Peer::Refuses(refusal)) => refused(*refusal),
             Some(Peer::Stalls | Peer::Silent) => return,
         };
@@ -96,7 +96,7 @@ fn a_rebuild_finishes_once_the_unreachable_peer_is_no_replica() {
 #[test]
 fn a_lost_peer_is_skipped_once_all_others_are_read_after_its_report() {
     let mut rebuild = Rebuild::new(replicated(5, 5), &[(3, Peer::Silent)]);
-    assert!(!rebuild.run_ms(10_000));
+    assert!(!rebuild.run_ms(30_000));
     assert!([2, 4, 5].iter().all(|peer| rebuild.started.contains(peer)));
     // Node 3 completes a quorum with node 2 and the vote of the lost directory, and is then lost too.
     let decided = proposal(ballot(5), put(1, "decided"));
@@ -107,12 +107,14 @@ fn a_lost_peer_is_skipped_once_all_others_are_read_after_its_report() {
 
 #[test]
 fn a_read_that_began_before_the_report_of_a_loss_starts_again() {
-    let mut rebuild = Rebuild::new(replicated(5, 5), &[(2, Peer::Stalls), (3, Peer::Silent)]);
-    assert!(!rebuild.run_ms(20_000));
+    // No peer is read in full, so none is read by diff.
+    let peers = [(2, Peer::Stalls), (3, Peer::Silent), (4, Peer::Silent), (5, Peer::Silent)];
+    let mut rebuild = Rebuild::new(replicated(5, 5), &peers);
+    assert!(!rebuild.run_ms(60_000));
     let starts = |rebuild: &Rebuild| rebuild.started.iter().filter(|peer| **peer == 2).count();
     assert_eq!(starts(&rebuild), 1, "a session resumes where the last one ended");
     rebuild.peers.insert(3, LOST);
-    assert!(!rebuild.run_ms(LONG_MS));
+    assert!(!rebuild.run_ms(4 * LONG_MS));
     assert_eq!(starts(&rebuild), 2, "only the first report restarts the read");
 }
 
