@@ -32,6 +32,6 @@ fn init_mistakes_are_reported_and_change_nothing() {
     init("alice.toml", &[&one, &two]).exits(0);
     init("alice.toml", &[&one, &two]).exits(0);
     init("alice.toml", &[&one]).refused(2, &["n2"]);
-    init("alice.toml", &[&one, &two, "--partitions=512"]).refused(2, &["256 partitions"]);
+    init("alice.toml", &[&one, &two, "--partitions=512"]).refused(2, &["1024 partitions"]);
     wait_for("both nodes are ready", READY_WITHIN, || first.answers("/ready") && second.answers("/ready"));
 }

@@ -26,8 +26,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-/// Default number of partitions.
-pub const PARTITIONS_DEFAULT: u16 = 256;
+/// Default number of partitions, which is enough for 40 nodes per data centre.
+pub const PARTITIONS_DEFAULT: u16 = 1024;
 /// Timeout of one DNS lookup, connection attempt or request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for a node that does not answer, since it may be about to start.
@@ -50,7 +50,7 @@ pub struct InitArgs {
     #[arg(long = "member", value_name = "NODE=ADDRESS", required = true, value_parser = parse_member)]
     pub members: Vec<(String, HostPort)>,
     /// Number of partitions: a power of two, at least 25 per node at a data centre's largest size; cannot
-    /// be changed later [default: 256]
+    /// be changed later [default: 1024]
     #[arg(long)]
     pub partitions: Option<u16>,
     /// Connection profile with an operator certificate

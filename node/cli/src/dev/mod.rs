@@ -32,6 +32,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
 
+/// Fewer than the default of `anser init`, since the nodes are few, and share one machine.
+const PARTITIONS: u16 = 256;
 /// Interval at which the processes are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of retries of cluster initialization.
@@ -191,7 +193,7 @@ impl Cluster {
     /// Initializes the cluster. Does nothing if it is already initialized.
     async fn initialize(&self) -> Result<()> {
         let members = self.layout.nodes.iter().map(|node| (node.name.clone(), node.quic.into())).collect();
-        init::initialize(&self.layout.operator_profile(), members, None).await.map(|_| ())
+        init::initialize(&self.layout.operator_profile(), members, Some(PARTITIONS)).await.map(|_| ())
     }
 
     /// One supervision pass: applies `dev.json`, restarts crashed nodes and rotates logs.

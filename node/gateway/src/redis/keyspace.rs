@@ -20,9 +20,9 @@ use futures_util::future::join_all;
 const KEYS_MAX: usize = 10_000;
 /// `KEYS` fails, and `SCAN` returns early, beyond this size of the matches.
 const REPLY_BYTES_MAX: usize = 16 << 20;
-/// `SCAN` returns after this many pages. One call thus covers a small keyspace of 256 partitions, as in
+/// `SCAN` returns after this many pages. One call thus covers a small keyspace of 1,024 partitions, as in
 /// Redis.
-const SCAN_PAGES_MAX: usize = 512;
+const SCAN_PAGES_MAX: usize = 2048;
 /// `SCAN` fails at a group with more matches, since its cursor cannot point into a group.
 const GROUP_KEYS_MAX: usize = 100_000;
 /// Most concurrent deletes of a flush.

@@ -53,7 +53,7 @@ pub struct ReconcileArgs {
     /// Never initialize a cluster; wait for the existing one
     #[arg(long)]
     no_init: bool,
-    /// Number of partitions of a new cluster, as for `anser init` [default: 256]
+    /// Number of partitions of a new cluster, as for `anser init` [default: 1024]
     #[arg(long)]
     partitions: Option<u16>,
     /// Print what would change, without changing anything or waiting for nodes
