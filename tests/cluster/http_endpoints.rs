@@ -52,6 +52,8 @@ const COUNTERS: &[(&str, Labels)] = &[
     ("anser_flushes_total", &[]),
     ("anser_volume_rewrite_bytes_total", &[]),
     ("anser_parity_restores_total", &[]),
+    ("anser_damaged_volumes_total", &[]),
+    ("anser_scrub_bytes_total", &[]),
     ("anser_compactions_total", &[]),
     ("anser_actor_messages_total", &[("actor", ACTORS), ("message", MESSAGES)]),
     ("anser_actor_restarts_total", &[("actor", ACTORS), ("cause", &["panic", "build", "effects"])]),

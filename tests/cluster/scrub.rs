@@ -10,7 +10,7 @@ use anser_testkit::{READY_WITHIN, SOON, Setup, TestCluster, wait_for};
 const SMALL_MEMORY: (&str, &str) = ("ANSER_LIMITS_MEMORY", "128MiB");
 const UNSCRUBBED: Setup =
     Setup { words: &["--no-restart"], settings: &[SMALL_MEMORY], alone: false, confined: false };
-/// Scrubs all SSTables every two seconds.
+/// Scrubs all tables every two seconds.
 const SCRUBBED: &[(&str, &str)] = &[("ANSER_LIMITS_SCRUB", "2s"), SMALL_MEMORY];
 const VALUES: u64 = 400;
 /// Eight-byte words per value.
@@ -40,7 +40,7 @@ fn scrub_finds_and_repairs_corruption_in_unread_data() {
     wait_for("the hole is repaired", SOON, || metric(HOLES_REPAIRED) == metric(HOLES_FOUND));
     assert!(cluster.cli("get key-0 --consistency all").exits(0).out == value(0));
     cluster.wait_healthy();
-    // The repair leaves the bad block as garbage in its value table, until later scrubs have vacated that.
+    // The repair leaves the bad block as garbage in its value table, until that is vacated.
     wait_for("the bad block is gone", 4 * READY_WITHIN, || {
         cluster.stop();
         let is_intact = check().code == 0;

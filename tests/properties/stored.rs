@@ -7,6 +7,7 @@ use anser_model::ring::{
     ClusterSpec, DcName, KeyPosition, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName,
 };
 use anser_model::{ClusterId, DirectoryId, Key, KeyspaceId, Member, NodeId, PartitionId};
+use anser_storage::store::scrub::ScrubPosition;
 use anser_storage::store::{Drops, Manifest, TableEntry};
 use anser_storage::{StoreKey, record};
 use bytes::Bytes;
@@ -112,6 +113,9 @@ proptest! {
     #[test]
     fn arbitrary_bytes_with_a_valid_checksum_decode_or_fail(content in prop::collection::vec(any::<u8>(), 0..200), version in 0..6_u8) {
         let content = [&[version][..], &content].concat();
+        if let Some(position) = ScrubPosition::decode(&content[..content.len().min(4)]) {
+            prop_assert_eq!(ScrubPosition::decode(&position.encode()), Some(position));
+        }
         let bytes = sealed(&content);
         if let Ok(manifest) = Manifest::decode(&bytes) {
             prop_assert_eq!(Manifest::decode(&manifest.encode()), Ok(manifest));

@@ -1,17 +1,18 @@
 //! The compactor: a state machine that schedules and throttles SSTable compaction for all shards of a node.
 //!
-//! [`choose`] proposes a compaction for each partition group, and the disk executes it. The node runs one
-//! compaction at a time, the most useful first. Vacating value tables (`value_gc.rs`) precedes other
-//! compactions and alternates with urgent ones, or steady writes would starve it. Between compactions the
-//! node scrubs (`scrub.rs`). The repair of a damaged SSTable precedes everything else. Until then, no
-//! compaction that would read it is started.
+//! Each partition group proposes a compaction (`candidate.rs`), and the disk executes it. The node runs one
+//! compaction per two shards at a time, the most useful first, and at most one for each shard. Vacating value
+//! tables (`value_gc.rs`) precedes other compactions and alternates with urgent ones, or steady writes would
+//! starve it. The repair of a damaged SSTable precedes everything else. Until then, no compaction that would
+//! read it is started. Scrubbing (`scrub.rs`) runs beside the compactions.
 //!
-//! The compactor has no durable state. Compaction never changes the result of a read, so a restarted
+//! Only the position of scrubbing is durable. Compaction never changes the result of a read, so a restarted
 //! compactor needs only the latest facts. Deliberately absent: SSTable I/O and tombstone GC.
 #![cfg_attr(not(test), no_std)]
 
 extern crate alloc;
 
+mod candidate;
 mod scrub;
 #[cfg(test)]
 mod tests;
@@ -24,13 +25,13 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{
     CompactionInputs, Count, DiskRequest, DiskSpace, Event, Fact, Feedback, Group, Machine, Now, Outbox,
-    Repair, SpaceLevel, TableId, TableSummary, Ticket, UncompressedKeyspaces,
+    Repair, SlotName, SpaceLevel, TableId, TableSummary, Ticket, UncompressedKeyspaces, compactions_max,
 };
 use anser_model::backoff;
 use anser_proto::Tick;
 use anser_storage::compaction::choice::runs;
-use anser_storage::compaction::{Activity, Choice, Conditions, SortedRun, choose};
-use core::cmp::Reverse;
+use anser_storage::compaction::{Activity, Conditions, PartitionMerge, SortedRun};
+use candidate::{Candidate, GroupState};
 use scrub::Scrub;
 use value_gc::ValueGc;
 
@@ -51,11 +52,15 @@ const CHECK_INTERVAL_MS: u64 = 5_000;
 const DUTY: u8 = 50;
 /// Duty cycle when a group has so many runs that lookups are slow, or writes are refused for lack of space.
 const DUTY_URGENT: u8 = 100;
+/// A larger merge proceeds one partition at a time. A smaller one would gain little for its extra SSTables.
+const MERGE_BYTES_MAX: u64 = 2 << 30;
 
 #[derive(Debug)]
 struct Shard {
     /// Its SSTables, except those that await a repair.
     tables: Arc<[TableSummary]>,
+    /// Its SSTables, including those.
+    all_tables: Arc<[TableSummary]>,
     /// The repairs that it has requested.
     repairs: Vec<Arc<Repair>>,
     /// When the shard last flushed a memtable.
@@ -69,6 +74,7 @@ impl Shard {
     fn new(now: Tick) -> Shard {
         Shard {
             tables: Arc::default(),
+            all_tables: Arc::default(),
             repairs: Vec::new(),
             last_flush: now,
             last_write: now,
@@ -96,55 +102,45 @@ struct Backoff {
     until: Tick,
     /// Free space at the time of the last failure.
     free_bytes: u64,
-    /// Consecutive failures. Each one excludes another old run, provided that the remaining runs are worth
-    /// compacting, so that a corrupt run does not block the rest.
+    /// Consecutive failures.
     failures: usize,
 }
 
-/// The work that the disk is doing for the compactor.
-#[derive(Clone, Copy, Debug)]
+/// A compaction that the disk is running for one shard.
+#[derive(Clone, Debug)]
 enum Job {
-    /// A compaction or scrub of this group.
-    Group(GroupId),
+    /// A [`Candidate`] of this group, with its progress.
+    Group(Group, Option<PartitionMerge>),
     /// The repair of this SSTable of a group, with the ticket of its request.
-    Repair(GroupId, TableId, Ticket),
-    /// A relocation for this shard's [`ValueGc`].
-    ValueGc(u32),
+    Repair(Group, TableId, Ticket),
+    /// A relocation for the shard's [`ValueGc`].
+    ValueGc,
+    /// A compaction that a scrub has asked for.
+    Suspect,
 }
 
-impl Job {
-    fn shard(self) -> u32 {
-        match self {
-            Job::Group((shard, _)) | Job::Repair((shard, _), ..) | Job::ValueGc(shard) => shard,
-        }
-    }
-}
-
-/// A compaction that could be started.
-struct Candidate {
-    group_id: GroupId,
-    inputs: CompactionInputs,
-    urgent: bool,
-    /// Priority: urgent first, then most runs merged, then fewest bytes.
-    rank: (bool, usize, Reverse<u64>),
-}
+/// A compaction to start: its shard, its purpose and its inputs.
+type Start = (u32, Job, CompactionInputs);
 
 /// The state machine that schedules a node's compactions and scrubbing.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Compactor {
     shards: BTreeMap<u32, Shard>,
     space: DiskSpace,
     /// Keyspaces whose SSTables are not compressed.
     plain: UncompressedKeyspaces,
-    busy: Option<Job>,
+    /// The running compactions, by shard.
+    running: BTreeMap<u32, Job>,
+    merge_bytes_max: u64,
+    /// The larger merges that have begun.
+    large_merges: BTreeMap<GroupId, PartitionMerge>,
     backoffs: BTreeMap<GroupId, Backoff>,
     /// Earliest start of the next compaction.
     not_before: Tick,
-    /// When to look for work next; `None` during a compaction and before any shard has reported its SSTables.
+    /// When to look for work next; `None` while no more compactions may run, and before any shard has
+    /// reported its SSTables.
     next_check: Option<Tick>,
     scrub: Scrub,
-    /// Whether the last job was a scrub. If so, a pending compaction goes before the next scrub.
-    has_scrubbed: bool,
     /// Whether the last job was a relocation. If so, an urgent compaction goes before the next one.
     has_relocated: bool,
 }
@@ -166,35 +162,47 @@ fn compactable(tables: &[TableSummary]) -> Arc<[TableSummary]> {
     tables.iter().filter(|table| !table.awaits_repair).map(summary).collect()
 }
 
-/// A shard's SSTables, each with its group.
-fn with_groups<'a>(
-    (number, shard): (&'a u32, &'a Shard),
-) -> impl Iterator<Item = (GroupId, &'a TableSummary)> + Clone {
-    shard.tables.iter().map(|table| ((*number, table.group), table))
-}
-
 /// Whether a group is still backing off after a failure.
 fn is_backing_off(backoffs: &BTreeMap<GroupId, Backoff>, group_id: GroupId, now: Now) -> bool {
     backoffs.get(&group_id).is_some_and(|backoff| now.tick < backoff.until)
 }
 
 impl Compactor {
-    /// Creates a compactor that scrubs every SSTable once per `scrub_period_ms`, or never if that is `None`.
+    /// Creates a compactor that scrubs every table once per `scrub_period_ms`, or never if that is `None`.
     pub fn new(scrub_period_ms: Option<u64>) -> Compactor {
-        Compactor { scrub: Scrub::new(scrub_period_ms), ..Compactor::default() }
+        Compactor {
+            shards: BTreeMap::new(),
+            space: DiskSpace::default(),
+            plain: UncompressedKeyspaces::default(),
+            running: BTreeMap::new(),
+            merge_bytes_max: MERGE_BYTES_MAX,
+            large_merges: BTreeMap::new(),
+            backoffs: BTreeMap::new(),
+            not_before: Tick::default(),
+            next_check: None,
+            scrub: Scrub::new(scrub_period_ms),
+            has_relocated: false,
+        }
     }
 
-    fn learn(&mut self, now: Now, shard: u32, mut tables: Arc<[TableSummary]>) {
+    /// Sets the size above which a merge proceeds one partition at a time, for tests with little data.
+    #[must_use]
+    pub fn with_merge_bytes_max(self, merge_bytes_max: u64) -> Compactor {
+        Compactor { merge_bytes_max, ..self }
+    }
+
+    fn learn(&mut self, now: Now, shard: u32, mut tables: Arc<[TableSummary]>, out: &mut Outbox) {
+        if !tables.is_empty() {
+            self.scrub.begin(now, out);
+        }
         let shard = self.shards.entry(shard).or_insert_with(|| Shard::new(now.tick));
+        shard.all_tables = tables.clone();
         shard.value_gc.pin_values_of(tables.iter().filter(|table| table.awaits_repair));
         if tables.iter().any(|table| table.awaits_repair) {
             tables = compactable(&tables);
         }
         if newest(&tables) > newest(&shard.tables) {
             shard.last_flush = now.tick;
-        }
-        if !tables.is_empty() {
-            self.scrub.begin(now);
         }
         shard.tables = tables;
         self.next_check = Some(self.not_before.max(now.tick));
@@ -228,27 +236,29 @@ impl Compactor {
         self.space = space;
     }
 
-    fn on_finished(&mut self, now: Now, bytes: Option<u64>, out: &mut Outbox) {
-        if self.has_scrubbed && matches!(self.busy, Some(Job::Group(_))) && bytes.is_some() {
-            self.scrub.on_finished(now);
-        }
-        match self.busy.take() {
-            Some(Job::Group(group_id)) if bytes.is_some() => {
-                self.backoffs.remove(&group_id);
+    fn on_finished(&mut self, now: Now, number: u32, bytes: Option<u64>, out: &mut Outbox) {
+        let has_succeeded = bytes.is_some();
+        match self.running.remove(&number) {
+            Some(Job::Group(group, progress)) if has_succeeded => {
+                self.backoffs.remove(&(number, group));
+                self.large_merges.extend(progress.map(|progress| ((number, group), progress)));
             }
-            Some(Job::Repair(group_id @ (number, _), sstable, ticket)) if bytes.is_some() => {
-                self.backoffs.remove(&group_id);
+            Some(Job::Repair(group, sstable, ticket)) if has_succeeded => {
+                self.backoffs.remove(&(number, group));
                 // The shard's next report may come after the pause. It lists the repair again if necessary.
                 let is_done = |repair: &Arc<Repair>| repair.sstable == sstable && repair.ticket == ticket;
                 self.shards.entry(number).and_modify(|shard| shard.repairs.retain(|repair| !is_done(repair)));
             }
-            Some(Job::Group(group_id) | Job::Repair(group_id, ..)) => self.back_off(now, group_id),
-            Some(Job::ValueGc(shard)) => {
-                self.shards
-                    .entry(shard)
-                    .and_modify(|shard| shard.value_gc.on_finished(now.tick, bytes.is_some()));
+            Some(Job::Group(group, _) | Job::Repair(group, ..)) => {
+                self.large_merges.remove(&(number, group));
+                self.back_off(now, (number, group));
             }
-            None => {}
+            Some(Job::ValueGc) => {
+                self.shards
+                    .entry(number)
+                    .and_modify(|shard| shard.value_gc.on_finished(now.tick, has_succeeded));
+            }
+            Some(Job::Suspect) | None => {}
         }
         self.not_before = now.tick.plus_ms(PAUSE_MS);
         self.next_check = Some(self.not_before);
@@ -265,69 +275,82 @@ impl Compactor {
         self.backoffs.insert(group_id, Backoff { until, free_bytes, failures: failures + 1 });
     }
 
-    /// Starts a repair, a relocation, the best compaction or a due scrub, unless the disk is busy with one.
-    fn start_next(&mut self, now: Now, out: &mut Outbox) {
+    /// The number of compactions that may run. While space is low, one needs all of it.
+    fn running_max(&self) -> usize {
+        if self.is_space_low() { 1 } else { compactions_max(self.shards.len()) }
+    }
+
+    /// The shards without a running compaction.
+    fn available_shards(&self) -> impl Iterator<Item = (u32, &Shard)> {
+        let shards = self.shards.iter().map(|(number, shard)| (*number, shard));
+        shards.filter(|(number, _)| !self.running.contains_key(number))
+    }
+
+    /// Starts as many compactions as are useful and may run.
+    fn start_compactions(&mut self, now: Now, out: &mut Outbox) {
         self.next_check = None;
-        if self.busy.is_some() {
-            return;
+        self.forget_complete_merges();
+        while self.running.len() < self.running_max() {
+            let Some(((shard, job, inputs), duty)) = self.next_compaction(now) else {
+                self.next_check = (!self.shards.is_empty()).then(|| now.tick.plus_ms(CHECK_INTERVAL_MS));
+                return;
+            };
+            self.running.insert(shard, job);
+            out.disk(DiskRequest::Compaction { shard, inputs, plain: self.plain.clone(), duty });
         }
-        if let Some((job, inputs)) = self.next_repair(now) {
-            return self.start(job, inputs, DUTY, out);
+    }
+
+    fn forget_complete_merges(&mut self) {
+        self.large_merges.retain(|(number, group), merge| {
+            let tables = self.shards.get(number).into_iter().flat_map(|shard| shard.tables.iter());
+            merge.step(tables.filter(|table| table.group == *group)).is_some()
+        });
+    }
+
+    /// Chooses a repair, the compaction of a suspect, a relocation or the best candidate, and its duty cycle.
+    fn next_compaction(&mut self, now: Now) -> Option<(Start, u8)> {
+        if let Some(start) = self.next_repair(now).or_else(|| self.start_suspect()) {
+            return Some((start, DUTY));
         }
         let best = self.best(now);
         let is_crowded = best.as_ref().is_some_and(|best| best.urgent);
-        let urgent = self.is_space_low() || is_crowded;
+        let duty = if self.is_space_low() || is_crowded { DUTY_URGENT } else { DUTY };
         let relocation = if is_crowded && self.has_relocated { None } else { self.start_relocation(now) };
         self.has_relocated = relocation.is_some();
-        let waits = urgent || relocation.is_some() || (self.has_scrubbed && best.is_some());
-        let scrubbed = if waits { None } else { self.scrub(now) };
-        self.has_scrubbed = scrubbed.is_some();
-        let best = best.map(|best| (Job::Group(best.group_id), best.inputs));
-        if let Some((job, inputs)) = relocation.or(scrubbed).or(best) {
-            self.start(job, inputs, if urgent { DUTY_URGENT } else { DUTY }, out);
-        } else if !self.shards.is_empty() {
-            let next_check = now.tick.plus_ms(CHECK_INTERVAL_MS);
-            let scrubs = self.scrub.due().filter(|due| *due > now.tick);
-            self.next_check = Some(scrubs.map_or(next_check, |due| next_check.min(due)));
-        }
-    }
-
-    fn start(&mut self, job: Job, inputs: CompactionInputs, duty: u8, out: &mut Outbox) {
-        self.busy = Some(job);
-        out.disk(DiskRequest::Compaction { shard: job.shard(), inputs, plain: self.plain.clone(), duty });
+        let start_of = |Candidate { group_id: (shard, group), inputs, progress, .. }| {
+            (shard, Job::Group(group, progress), inputs)
+        };
+        Some((relocation.or(best.map(start_of))?, duty))
     }
 
     /// The first requested repair whose group is not backing off.
-    fn next_repair(&self, now: Now) -> Option<(Job, CompactionInputs)> {
+    fn next_repair(&self, now: Now) -> Option<Start> {
         let mut requested = self
-            .shards
-            .iter()
-            .flat_map(|(number, shard)| shard.repairs.iter().map(|repair| (*number, repair)));
+            .available_shards()
+            .flat_map(|(number, shard)| shard.repairs.iter().map(move |repair| (number, repair)));
         let (number, repair) = requested
             .find(|(number, repair)| !is_backing_off(&self.backoffs, (*number, repair.group), now))?;
-        let job = Job::Repair((number, repair.group), repair.sstable, repair.ticket);
-        Some((job, CompactionInputs::Repair(repair.clone())))
+        let job = Job::Repair(repair.group, repair.sstable, repair.ticket);
+        Some((number, job, CompactionInputs::Repair(repair.clone())))
+    }
+
+    /// Starts the next compaction that a scrub has asked for.
+    fn start_suspect(&mut self) -> Option<Start> {
+        let mut available = self.shards.iter().filter(|(number, _)| !self.running.contains_key(number));
+        available.find_map(|(number, shard)| {
+            Some((*number, Job::Suspect, self.scrub.start_compaction(&shard.tables)?))
+        })
     }
 
     /// Starts the next relocation of any shard. A batch in progress goes first, since it holds disk space.
-    fn start_relocation(&mut self, now: Now) -> Option<(Job, CompactionInputs)> {
-        let mut numbers: Vec<u32> = self.shards.keys().copied().collect();
+    fn start_relocation(&mut self, now: Now) -> Option<Start> {
+        let mut numbers: Vec<u32> = self.available_shards().map(|(number, _)| number).collect();
         numbers.sort_by_key(|number| self.shards.get(number).is_none_or(|shard| !shard.value_gc.has_batch()));
         numbers.into_iter().find_map(|number| {
             let conditions = self.conditions(self.shards.get(&number)?.activity(now.tick), 0);
             let Shard { tables, value_gc, .. } = self.shards.get_mut(&number)?;
-            Some((Job::ValueGc(number), value_gc.start(now.tick, tables, conditions)?))
+            Some((number, Job::ValueGc, value_gc.start(now.tick, tables, conditions)?))
         })
-    }
-
-    /// Selects the SSTable to scrub, if a scrub is due.
-    fn scrub(&mut self, now: Now) -> Option<(Job, CompactionInputs)> {
-        let all = self.shards.iter().flat_map(with_groups);
-        let backoffs = &self.backoffs;
-        let ready = all.clone().filter(|(group_id, _)| !is_backing_off(backoffs, *group_id, now));
-        let (group_id, table) = self.scrub.choose(now.tick, ready)?;
-        let inputs = self.scrub.start(now.tick, table, all.map(|(_, table)| table));
-        Some((Job::Group(group_id), inputs))
     }
 
     /// Whether writes are refused for lack of disk space that compaction could reclaim.
@@ -338,30 +361,24 @@ impl Compactor {
     /// The conditions under which to choose for a group with this many consecutive failures.
     fn conditions(&self, activity: Activity, failures: usize) -> Conditions {
         let low_space = self.is_space_low();
-        // When space is low, each failure shrinks the space that the next attempt may use.
-        let share = if low_space { u64::try_from(failures).unwrap_or(u64::MAX).saturating_add(1) } else { 1 };
-        Conditions { activity, low_space, free_bytes: self.space.free_bytes / share }
+        // When space is low, each failure shrinks the space that the next attempt may use. Otherwise the
+        // compactions that may run together share it.
+        let share = if low_space { failures.saturating_add(1) } else { self.running_max() };
+        let free_bytes = self.space.free_bytes / u64::try_from(share).unwrap_or(u64::MAX);
+        Conditions { activity, low_space, free_bytes }
     }
 
-    /// The highest-ranked compaction among all groups.
+    /// The highest-ranked compaction among all groups of the available shards.
     fn best(&self, now: Now) -> Option<Candidate> {
-        let of_shard = |(&number, shard): (&u32, &Shard)| -> Vec<Candidate> {
+        let of_shard = |(number, shard): (u32, &Shard)| -> Vec<Candidate> {
             let activity = shard.activity(now.tick);
             let candidate = |(group, runs): (Group, Vec<SortedRun>)| {
                 let group_id = (number, group);
                 let failures = self.backoffs.get(&group_id).map_or(0, |backoff| backoff.failures);
                 let conditions = self.conditions(activity, failures);
-                let newer = runs.get(..runs.len() - failures % runs.len().max(1)).unwrap_or_default();
-                let choice = match choose(newer, conditions) {
-                    Choice::Nothing => choose(&runs, conditions),
-                    worth @ Choice::Compaction { .. } => worth,
-                };
-                match choice {
-                    Choice::Nothing => None,
-                    Choice::Compaction { inputs, bytes, runs, urgent } => {
-                        Some(Candidate { group_id, inputs, urgent, rank: (urgent, runs, Reverse(bytes)) })
-                    }
-                }
+                let merge_bytes_max = self.merge_bytes_max;
+                let state = GroupState { group_id, runs: &runs, conditions, failures, merge_bytes_max };
+                state.best(self.large_merges.get(&group_id))
             };
             let groups = runs(&shard.tables).into_iter();
             groups
@@ -369,14 +386,26 @@ impl Compactor {
                 .filter_map(candidate)
                 .collect()
         };
-        self.shards.iter().flat_map(of_shard).max_by_key(|candidate| candidate.rank)
+        self.available_shards().flat_map(of_shard).max_by_key(Candidate::rank)
+    }
+
+    fn on_scrubbed(&mut self, now: Now, is_damaged: bool, out: &mut Outbox) {
+        self.scrub.on_finished(now, is_damaged, out);
+        self.publish_scrub(out);
+        if is_damaged {
+            self.next_check = Some(self.not_before.max(now.tick));
+        }
+    }
+
+    fn publish_scrub(&mut self, out: &mut Outbox) {
+        self.scrub.publish(self.shards.values().any(|shard| !shard.all_tables.is_empty()), out);
     }
 }
 
 impl Machine for Compactor {
     fn handle(&mut self, now: Now, event: Event, out: &mut Outbox) {
         match event {
-            Event::Fact(Fact::TablesChanged { shard, tables }) => self.learn(now, shard, tables),
+            Event::Fact(Fact::TablesChanged { shard, tables }) => self.learn(now, shard, tables, out),
             Event::Fact(Fact::ReplicasChanged { shard, copies }) => {
                 self.on_repairs(now, shard, &copies.repairs)
             }
@@ -385,20 +414,30 @@ impl Machine for Compactor {
             }
             Event::Fact(Fact::DiskSpaceChanged(space)) => self.on_disk_space(now, space),
             Event::Fact(Fact::RingAdopted(record)) => self.plain = Arc::new(record.uncompressed_keyspaces()),
-            Event::Own(Feedback::Compacted { bytes, .. }) => self.on_finished(now, bytes, out),
-            // The compactor receives no messages, makes no other disk requests, and needs no other facts.
+            Event::Own(Feedback::Compacted { shard, bytes }) => self.on_finished(now, shard, bytes, out),
+            Event::Own(Feedback::Loaded { bytes, slot: SlotName::Scrub }) => {
+                self.scrub.on_loaded(bytes.as_deref())
+            }
+            Event::Own(Feedback::Scrubbed { is_damaged }) => self.on_scrubbed(now, is_damaged, out),
+            // The compactor receives no messages, and needs no other replies or facts.
             Event::Message(_) | Event::Own(_) | Event::Fact(_) => {}
         }
     }
 
     fn next_timeout(&self) -> Option<(Tick, &'static str)> {
-        self.next_check.map(|at| (at, "look"))
+        let check = self.next_check.map(|at| (at, "look"));
+        check.into_iter().chain(self.scrub.due().map(|at| (at, "scrub"))).min()
     }
 
     fn handle_timeout(&mut self, now: Now, out: &mut Outbox) {
         if self.next_check.is_some_and(|at| at <= now.tick) {
-            self.start_next(now, out);
-            self.scrub.publish(self.shards.values().any(|shard| !shard.tables.is_empty()), out);
+            self.start_compactions(now, out);
+            self.publish_scrub(out);
         }
+        self.scrub.start_if_due(
+            now.tick,
+            self.shards.values().flat_map(|shard| shard.all_tables.iter()),
+            out,
+        );
     }
 }

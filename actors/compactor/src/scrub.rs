@@ -1,39 +1,67 @@
-//! Scrub scheduling: rewrites every SSTable periodically, to find corruption in cold data while other
-//! replicas are still intact.
+//! Scrub scheduling: has every table read periodically, to find corruption in cold data while other replicas
+//! are still intact.
 //!
-//! The oldest SSTable goes first, and the pause after it is proportional to its size, so one pass takes the
-//! configured period. SSTable IDs only grow, so no state has to survive a restart. The first scrub comes soon
-//! after startup, so a node that restarts often still makes progress.
+//! A pass covers the SSTables and value tables that exist at its start, in the order of their IDs. The pause
+//! after a table is proportional to its size, so one pass takes the configured period. The position is saved,
+//! and the first scrub comes soon after startup, so a node that restarts often still completes its passes.
 //!
-//! An SSTable counts as being as old as its oldest value table, since compaction does not read those. Its
-//! scrub relocates its oldest values, so an SSTable with many values takes several turns.
+//! A scrub only says whether a table is damaged. Such a *suspect* is then compacted, which tells its shard
+//! the affected keys, or removes the damage if no key is affected. So is an SSTable with dropped data,
+//! however little, or that data might never leave the disk.
 
-use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
-use anser_machine::{CompactionInputs, Fact, Now, Outbox, TableId, TableSummary};
+use alloc::collections::{BTreeMap, BTreeSet};
+use anser_machine::{CompactionInputs, DiskRequest, Fact, Now, Outbox, SlotName, TableId, TableSummary};
 use anser_proto::Tick;
 use anser_proto::risk::ScrubStatus;
+use anser_storage::store::scrub::ScrubPosition;
 
 /// Delay from the first known SSTable to the first scrub.
 const FIRST_DELAY_MS: u64 = 600_000;
 /// Limits that delay to this fraction (one in n) of the scrub period.
 const FIRST_DELAY_SHARE: u64 = 8;
-/// One scrub relocates about this many bytes of values, or the size of its SSTable if that is more.
-const RELOCATED_BYTES: u64 = 16 << 20;
+/// The shortest interval between two saves of the position.
+const SAVE_INTERVAL_MS: u64 = 10_000;
 
-/// Decides which SSTable to scrub next, and when.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Stage {
+    /// No shard has reported an SSTable yet, or scrubbing is off.
+    #[default]
+    Inactive,
+    /// The saved position is being read.
+    Loading,
+    /// The next scrub starts when it is due.
+    Waiting,
+    /// This table is being scrubbed.
+    Reading(TableId),
+}
+
+/// Decides which table to scrub next, and when.
 #[derive(Debug, Default)]
 pub(crate) struct Scrub {
-    /// Duration of one pass over all SSTables; `None` disables scrubbing.
+    /// Duration of one pass over all tables; `None` disables scrubbing.
     period_ms: Option<u64>,
-    /// Time of the next scrub; `None` until there are SSTables.
-    due: Option<Tick>,
-    /// For each SSTable whose scrub was started, the newest SSTable at that time. If the rewrite fails, the
-    /// SSTable queues behind that one.
-    attempted: BTreeMap<TableId, TableId>,
-    /// The progress as of the last scrub that succeeded; `None` until there are SSTables.
+    stage: Stage,
+    /// Time of the next scrub.
+    due: Tick,
+    /// `None` before the first pass.
+    position: Option<ScrubPosition>,
+    next_save: Tick,
+    /// The suspects, each with the SSTables whose compaction has been attempted since. Without another
+    /// replica that fails again and again, so it is repeated only in the next pass.
+    suspects: BTreeMap<TableId, BTreeSet<TableId>>,
+    /// The progress as of the last table that was intact; `None` until there are SSTables.
     status: Option<ScrubStatus>,
     published: Option<ScrubStatus>,
+}
+
+/// The size of each SSTable, and of each value table that they reference.
+fn sizes_of<'a>(sstables: impl Iterator<Item = &'a TableSummary>) -> BTreeMap<TableId, u64> {
+    let mut sizes = BTreeMap::new();
+    for sstable in sstables {
+        sizes.insert(sstable.id, sstable.bytes);
+        sizes.extend(sstable.values.iter().map(|reference| (reference.table, reference.table_bytes)));
+    }
+    sizes
 }
 
 impl Scrub {
@@ -41,22 +69,91 @@ impl Scrub {
         Scrub { period_ms, ..Scrub::default() }
     }
 
-    /// Time of the next scrub.
+    /// Time of the next scrub, unless one is running.
     pub(crate) fn due(&self) -> Option<Tick> {
-        self.due
+        (self.stage == Stage::Waiting).then_some(self.due)
     }
 
     /// Schedules the first scrub. Called whenever a shard reports SSTables.
-    pub(crate) fn begin(&mut self, now: Now) {
-        if let (Some(period_ms), None) = (self.period_ms, self.due) {
-            self.due = Some(now.tick.plus_ms(FIRST_DELAY_MS.min(period_ms / FIRST_DELAY_SHARE)));
+    pub(crate) fn begin(&mut self, now: Now, out: &mut Outbox) {
+        if let (Some(period_ms), Stage::Inactive) = (self.period_ms, self.stage) {
+            self.stage = Stage::Loading;
+            self.due = now.tick.plus_ms(FIRST_DELAY_MS.min(period_ms / FIRST_DELAY_SHARE));
             self.update_status(now, false);
+            out.disk(DiskRequest::Load { slot: SlotName::Scrub });
         }
     }
 
-    /// Records a scrub that succeeded. A failed one leaves the status as it is, so that it becomes overdue.
-    pub(crate) fn on_finished(&mut self, now: Now) {
+    /// Continues from the saved position. Without a valid one, a new pass starts.
+    pub(crate) fn on_loaded(&mut self, stored: Option<&[u8]>) {
+        if self.stage == Stage::Loading {
+            self.stage = Stage::Waiting;
+            self.position = stored.and_then(ScrubPosition::decode);
+        }
+    }
+
+    /// Starts the next scrub if it is due, and schedules the one after it by the table's share of all tables.
+    pub(crate) fn start_if_due<'a>(
+        &mut self,
+        now: Tick,
+        mut sstables: impl Iterator<Item = &'a TableSummary> + Clone,
+        out: &mut Outbox,
+    ) {
+        let Some(period_ms) = self.period_ms.filter(|_| self.due().is_some_and(|due| due <= now)) else {
+            return;
+        };
+        let sizes = sizes_of(sstables.clone());
+        self.suspects.retain(|table, _| sizes.contains_key(table));
+        let next_in = |position: ScrubPosition| {
+            let (table, bytes) = sizes.range(position.next..).next().filter(|(id, _)| **id < position.end)?;
+            Some((position.end, *table, *bytes))
+        };
+        let new_pass = || {
+            let (last, _) = sizes.last_key_value()?;
+            next_in(ScrubPosition { next: TableId(0), end: TableId(last.0.saturating_add(1)) })
+        };
+        let Some((end, table, bytes)) = self.position.and_then(next_in).or_else(new_pass) else {
+            self.stage = Stage::Inactive;
+            return;
+        };
+        self.position = Some(ScrubPosition { next: TableId(table.0.saturating_add(1)), end });
+        self.due = now.plus_ms(share_of(period_ms, bytes, sizes.values().sum()));
+        if sstables.any(|sstable| sstable.id == table && (sstable.dropped > 0 || sstable.dropped_values > 0))
+        {
+            self.suspects.insert(table, BTreeSet::new());
+        }
+        self.stage = Stage::Reading(table);
+        out.disk(DiskRequest::Scrub { table });
+    }
+
+    /// Records the result of a scrub. Damage leaves the status as it is, so that it can become overdue.
+    pub(crate) fn on_finished(&mut self, now: Now, is_damaged: bool, out: &mut Outbox) {
+        let Stage::Reading(table) = self.stage else { return };
+        self.stage = Stage::Waiting;
+        if is_damaged {
+            self.suspects.insert(table, BTreeSet::new());
+            // Nor is the position saved, so that a restart is likely to find the suspect again.
+            return;
+        }
         self.update_status(now, true);
+        if let Some(position) = self.position.filter(|_| self.next_save <= now.tick) {
+            self.next_save = now.tick.plus_ms(SAVE_INTERVAL_MS);
+            out.disk(DiskRequest::Save { slot: SlotName::Scrub, bytes: position.encode().into() });
+        }
+    }
+
+    /// Starts the next compaction of one of `sstables` that is a suspect, or references one.
+    pub(crate) fn start_compaction(&mut self, sstables: &[TableSummary]) -> Option<CompactionInputs> {
+        self.suspects.iter_mut().find_map(|(suspect, attempted)| {
+            let is_affected = |sstable: &&TableSummary| {
+                sstable.id == *suspect || sstable.values.iter().any(|reference| reference.table == *suspect)
+            };
+            let table = sstables.iter().filter(is_affected).find(|sstable| attempted.insert(sstable.id))?.id;
+            Some(match table == *suspect {
+                true => CompactionInputs::Single(table),
+                false => CompactionInputs::Relocation { table, value_tables: [*suspect].into() },
+            })
+        })
     }
 
     /// Publishes the status if it has changed. Without SSTables there is none, since no scrub is due.
@@ -69,61 +166,9 @@ impl Scrub {
     }
 
     fn update_status(&mut self, now: Now, has_finished: bool) {
-        self.status = self.due.map(|due| {
-            let due_at_ms = now.wall_ms.saturating_add(due.since_us(now.tick) / 1000);
-            ScrubStatus { since_ms: now.wall_ms, has_finished, due_at_ms }
-        });
+        let due_at_ms = now.wall_ms.saturating_add(self.due.since_us(now.tick) / 1000);
+        self.status = Some(ScrubStatus { since_ms: now.wall_ms, has_finished, due_at_ms });
     }
-
-    /// The next SSTable to scrub, if a scrub is due.
-    pub(crate) fn choose<'a, P>(
-        &self,
-        now: Tick,
-        tables: impl Iterator<Item = (P, &'a TableSummary)>,
-    ) -> Option<(P, &'a TableSummary)> {
-        let is_due = self.due.is_some_and(|due| due <= now);
-        let turn = |table: &TableSummary| match self.attempted.get(&table.id) {
-            None => {
-                (table.values.first().map_or(table.id, |oldest| oldest.table.min(table.id)), false, table.id)
-            }
-            Some(behind) => (*behind, true, table.id),
-        };
-        if is_due { tables.min_by_key(|(_, table)| turn(table)) } else { None }
-    }
-
-    /// Returns the scrub of `table`, and schedules the next by its share of `all` SSTables and their values.
-    pub(crate) fn start<'a>(
-        &mut self,
-        now: Tick,
-        table: &TableSummary,
-        all: impl Iterator<Item = &'a TableSummary> + Clone,
-    ) -> CompactionInputs {
-        self.attempted.retain(|id, _| all.clone().any(|table| table.id == *id));
-        let newest = all.clone().map(|table| table.id).max();
-        self.attempted.insert(table.id, newest.unwrap_or(table.id));
-        let (inputs, scrubbed_bytes) = inputs_for(table);
-        let bytes: u64 = all.map(|table| table.bytes + table.value_bytes()).sum();
-        self.due = Some(now.plus_ms(share_of(self.period_ms.unwrap_or(u64::MAX), scrubbed_bytes, bytes)));
-        inputs
-    }
-}
-
-/// The next scrub of an SSTable, and the bytes by which it advances the pass.
-fn inputs_for(table: &TableSummary) -> (CompactionInputs, u64) {
-    if table.values.is_empty() {
-        return (CompactionInputs::Single(table.id), table.bytes);
-    }
-    let mut value_tables = Vec::new();
-    let mut bytes = 0;
-    for reference in table.values.iter() {
-        value_tables.push(reference.table);
-        bytes += reference.bytes;
-        if bytes >= RELOCATED_BYTES.max(table.bytes) {
-            break;
-        }
-    }
-    let head_bytes = share_of(table.bytes, bytes, table.value_bytes());
-    (CompactionInputs::Relocation { table: table.id, value_tables }, bytes + head_bytes)
 }
 
 /// `amount` times `part` divided by `whole`.

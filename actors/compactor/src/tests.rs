@@ -1,6 +1,7 @@
 //! Step-by-step tests of which compaction the compactor starts, and when.
 
 mod repairs;
+mod scrubs;
 mod value_tables;
 
 use super::*;
@@ -8,7 +9,7 @@ use anser_machine::{Effect, TableId};
 use anser_model::ring::{
     ClusterSpec, Compression, DcName, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName,
 };
-use anser_model::{ClusterId, DirectoryId, KeyspaceId, Member, NodeId};
+use anser_model::{ClusterId, DirectoryId, KeyspaceId, Member, NodeId, PartitionId};
 
 const SMALL: u64 = 1000;
 
@@ -19,6 +20,7 @@ fn at(ms: u64) -> Now {
 fn tables(ids: core::ops::Range<u64>, obsoletes: u64) -> Arc<[TableSummary]> {
     ids.map(|id| TableSummary {
         awaits_repair: false,
+        partitions: PartitionId(0)..=PartitionId(0),
         id: TableId(id),
         group: 0,
         age: id,
@@ -207,102 +209,50 @@ fn shard_that_writes_without_flushing_is_not_idle() {
     assert_eq!(wait(&mut compactor).1, [(0, 2, DUTY)]);
 }
 
-/// The first `count` scrubs, as time in milliseconds and SSTable ID. A scrub gives its SSTable a new ID,
-/// unless the SSTable is `unreadable`.
-fn scrubs(period_ms: u64, sizes: &[u64], unreadable: &[u64], count: usize) -> Vec<(u64, u64)> {
-    let mut tables: Vec<TableSummary> = tables(0..sizes.len() as u64, 0).to_vec();
-    for (table, bytes) in tables.iter_mut().zip(sizes) {
-        // Groups with one SSTable need no compaction.
-        table.group = table.id.0 as u16;
-        table.bytes = *bytes;
-    }
-    let mut compactor = Compactor::new(Some(period_ms));
-    learn(&mut compactor, 0, 0, tables.clone().into());
-    let mut scrubs = Vec::new();
-    while scrubs.len() < count {
-        let (tick, _) = compactor.next_timeout().unwrap();
-        let now = Now { tick, wall_ms: 0 };
-        let mut out = Outbox::new();
-        compactor.handle_timeout(now, &mut out);
-        for effect in out.drain().filter(|effect| !matches!(effect, Effect::Publish(_))) {
-            let Effect::Disk(DiskRequest::Compaction { inputs: CompactionInputs::Single(id), .. }) = effect
-            else {
-                panic!()
-            };
-            scrubs.push((tick.0 / 1000, id.0));
-            let next = tables.iter().map(|table| table.id.0).max().unwrap() + 1;
-            let table = tables.iter_mut().find(|table| table.id == id).unwrap();
-            let read = !unreadable.contains(&id.0);
-            if read {
-                table.id = TableId(next);
-                learn(&mut compactor, tick.0 / 1000, 0, tables.clone().into());
-            }
-            let merged = Feedback::Compacted { shard: 0, bytes: read.then_some(1) };
-            compactor.handle(now, Event::Own(merged), &mut Outbox::new());
-        }
-    }
-    scrubs
+#[test]
+fn one_compaction_runs_per_two_shards_and_at_most_one_per_shard() {
+    let mut compactor = Compactor::new(None);
+    let other_group =
+        tables(20..31, 0).iter().map(|table| TableSummary { group: 1, ..table.clone() }).collect();
+    learn(&mut compactor, 1, 0, [tables(0..12, 0), other_group].concat().into());
+    (1..4).for_each(|shard| learn(&mut compactor, 1, shard, tables(0..7 + u64::from(shard), 0)));
+    assert_eq!(wait(&mut compactor).1, [(0, 12, DUTY), (3, 10, DUTY)]);
+    assert_eq!(compactor.next_timeout(), None);
+    compactor.handle(at(2), Event::Own(Feedback::Compacted { shard: 3, bytes: Some(5) }), &mut Outbox::new());
+    learn(&mut compactor, 2, 3, tables(10..11, 0));
+    assert_eq!(wait(&mut compactor).1, [(2, 9, DUTY)]);
 }
 
 #[test]
-fn scrub_visits_every_sstable_and_pauses_in_proportion_to_size() {
-    assert_eq!(
-        scrubs(8_000, &[1, 1, 2], &[], 5),
-        [(1_000, 0), (3_000, 1), (5_000, 2), (9_000, 3), (11_000, 4)]
-    );
-}
-
-#[test]
-fn unreadable_sstable_does_not_block_scrubbing() {
-    let scrubs = scrubs(8_000, &[1; 4], &[0], 9);
-    let tables: Vec<u64> = scrubs.iter().map(|(_, table)| *table).collect();
-    assert_eq!(tables, [0, 1, 2, 3, 0, 4, 5, 6, 0]);
-}
-
-#[test]
-fn scrub_status_follows_only_the_scrubs_that_succeed() {
-    let clock = |ms| Now { wall_ms: ms, ..at(ms) };
-    // The published status, as the time since which it holds, whether a scrub has finished, and the next.
-    let look = |compactor: &mut Compactor, ms| {
-        let mut out = Outbox::new();
-        compactor.handle_timeout(clock(ms), &mut out);
-        out.drain().find_map(|effect| match effect {
-            Effect::Publish(Fact::ScrubChanged(status)) => {
-                Some(status.map(|one| (one.since_ms, one.has_finished, one.due_at_ms)))
-            }
-            _ => None,
-        })
+fn newer_runs_are_merged_between_the_steps_of_a_large_merge() {
+    let in_partition = |partition: u16| {
+        let id = |table: &TableSummary| TableId(table.id.0 + 100 * u64::from(partition));
+        let partitions = PartitionId(partition)..=PartitionId(partition);
+        let moved = |table: &TableSummary| TableSummary {
+            id: id(table),
+            partitions: partitions.clone(),
+            ..table.clone()
+        };
+        Vec::from_iter(tables(0..9, 0).iter().map(moved))
     };
-    let finish = |compactor: &mut Compactor, ms, bytes| {
-        compactor.handle(clock(ms), Event::Own(Feedback::Compacted { shard: 0, bytes }), &mut Outbox::new());
-    };
-    let mut compactor = Compactor::new(Some(8_000));
-    learn(&mut compactor, 0, 0, tables(0..1, 0));
-    assert_eq!(look(&mut compactor, 0), Some(Some((0, false, 1_000))));
-    assert_eq!(look(&mut compactor, 1_000), None);
-    finish(&mut compactor, 1_500, Some(1));
-    assert_eq!(look(&mut compactor, 2_000), Some(Some((1_500, true, 9_000))));
-    assert_eq!(look(&mut compactor, 9_000), None);
-    finish(&mut compactor, 9_500, None);
-    assert_eq!(look(&mut compactor, 10_000), None, "the scrub has failed");
-    learn(&mut compactor, 11_000, 0, tables(0..0, 0));
-    assert_eq!(look(&mut compactor, 11_000), Some(None));
-}
-
-#[test]
-fn continuous_scrubbing_does_not_starve_compaction() {
-    let mut compactor = Compactor::new(Some(1));
-    learn(&mut compactor, 1, 0, tables(0..8, 0));
-    assert_eq!(wait(&mut compactor).1, [(0, 1, DUTY)]);
-    for inputs in [8, 1, 8, 1] {
-        let now = Now { tick: compactor.not_before.plus_ms(10), wall_ms: 0 };
+    let finish = |compactor: &mut Compactor, ms, sstables: &[&[TableSummary]]| {
         compactor.handle(
-            now,
+            at(ms),
             Event::Own(Feedback::Compacted { shard: 0, bytes: Some(5) }),
             &mut Outbox::new(),
         );
-        assert_eq!(wait(&mut compactor).1, [(0, inputs, DUTY)]);
-    }
+        learn(compactor, ms, 0, sstables.concat().into());
+    };
+    let mut compactor = Compactor::new(None).with_merge_bytes_max(10 * SMALL);
+    let [first, second] = [0, 1].map(in_partition);
+    learn(&mut compactor, 1, 0, [&first[..], &second].concat().into());
+    assert_eq!(wait(&mut compactor).1, [(0, 9, DUTY)]);
+    finish(&mut compactor, 2, &[&first[8..], &second, &tables(10..18, 0)]);
+    assert_eq!(wait(&mut compactor).1, [(0, 8, DUTY)]);
+    finish(&mut compactor, 30, &[&first[8..], &second, &tables(17..18, 0)]);
+    assert_eq!(wait(&mut compactor).1, [(0, 9, DUTY)]);
+    finish(&mut compactor, 60, &[&first[8..], &second[8..], &tables(17..18, 0)]);
+    assert_eq!((wait(&mut compactor).1, compactor.large_merges.len()), (vec![], 0));
 }
 
 #[test]

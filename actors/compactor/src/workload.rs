@@ -244,6 +244,19 @@ mod tests {
     }
 
     #[test]
+    fn merges_by_partition_cause_proportional_compaction() {
+        let mut shard = VirtualShard::new(TRICKLE);
+        // As with the real limit, the runs of the lower tiers span partitions.
+        shard.compactor.merge_bytes_max = 5_000_000;
+        let compacted_bytes = shard.write_all((0..3 * TRICKLE.keys).map(|write| write % TRICKLE.keys));
+        let data_bytes = (TRICKLE.keys * TRICKLE.value_bytes as u64) as f64;
+        let amplification = compacted_bytes as f64 / (3.0 * data_bytes);
+        assert!(amplification <= AMPLIFICATION_MAX, "{amplification}");
+        assert!(shard.store.manifest.tables.len() >= 16, "the last merge was not by partition");
+        assert!((shard.store.manifest.table_bytes() as f64) < 1.5 * data_bytes);
+    }
+
+    #[test]
     fn large_values_are_rewritten_only_to_collect_garbage() {
         let cost = check(Workload { keys: 1_200, value_bytes: 10_000, ..TRICKLE });
         assert!(cost.load < 0.1 && cost.overwrites < 2.0, "{cost:?}");

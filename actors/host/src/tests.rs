@@ -33,7 +33,7 @@ const POISONED: Ticket = Ticket(u64::MAX);
 
 /// A block read. [`Toy`] follows it with as many more as its ticket says.
 fn fetch(table: TableId, ticket: Ticket) -> DiskRequest {
-    DiskRequest::Fetch { ticket, table, block: 0, count: 1 }
+    DiskRequest::Fetch { ticket, table, block: 0, count: 1, chunks: 1 }
 }
 
 /// A message from a coordinator to the actor under test.

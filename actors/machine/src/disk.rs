@@ -24,7 +24,7 @@ pub enum DiskClient {
     Shard(u32),
     /// The node's control actors, which use only slots.
     Control,
-    /// The compactor, which requests only compactions.
+    /// The compactor, which requests compactions and scrubs.
     Compactor,
 }
 
@@ -39,6 +39,8 @@ pub enum SlotName {
     Peers,
     /// The status of a shard's replicas, such as which are being rebuilt. Each shard has its own slot.
     ReplicaStatus,
+    /// How far scrubbing has come.
+    Scrub,
 }
 
 /// One record of a shard's commit log.
@@ -53,8 +55,8 @@ pub struct LogRecord {
 /// A request from a machine to the disk. The host adds the requesting shard.
 #[derive(Clone, Debug)]
 pub enum DiskRequest {
-    /// Recover this shard's SSTables and commit log. Replies: `RecoveredTables`, then one or more
-    /// `RecoveredLog`, all ordered after the shard's earlier requests.
+    /// Recover this shard's SSTables and commit log. Replies: any number of `RecoveredTables`, then one or
+    /// more `RecoveredLog`, all ordered after the shard's earlier requests.
     Recover,
     /// Append to this shard's commit log. Reply: one `Durable` per group commit.
     Append(LogRecord),
@@ -69,6 +71,8 @@ pub enum DiskRequest {
         block: u32,
         /// The number of blocks. Fewer are returned if they reach [`FETCH_BYTES_MAX`].
         count: u32,
+        /// The expected number of chunks in those blocks, so that one read suffices. It may be wrong.
+        chunks: u32,
     },
     /// Write a frozen memtable as one SSTable per partition group, and install these atomically. The log up
     /// to `through` is then obsolete. Reply: `Flushed`.
@@ -79,7 +83,7 @@ pub enum DiskRequest {
         through: Lsn,
     },
     /// Compact SSTables of a shard, and atomically replace them with the output. Reply: `Compacted`; the
-    /// shard receives `TablesReplaced`.
+    /// shard receives `TablesReplaced`. A shard has at most one compaction at a time.
     Compaction {
         /// The shard that owns the SSTables.
         shard: u32,
@@ -89,6 +93,11 @@ pub enum DiskRequest {
         plain: UncompressedKeyspaces,
         /// Duty cycle: the percentage of time that the disk may spend on the compaction.
         duty: u8,
+    },
+    /// Read and verify all of an SSTable or value table, and change nothing. Reply: `Scrubbed`.
+    Scrub {
+        /// The table.
+        table: TableId,
     },
     /// Atomically drop all SSTables of a corrupt partition group of this shard. Reply: `Wiped`.
     Wipe {
@@ -136,7 +145,7 @@ pub enum Feedback {
         /// The last synced LSN.
         through: Lsn,
     },
-    /// This shard's SSTables, in reply to `Recover`.
+    /// All SSTables of some of this shard's partition groups, in reply to `Recover`.
     RecoveredTables {
         /// The readable SSTables, in any order.
         tables: Vec<StoredTable>,
@@ -225,6 +234,12 @@ pub enum Feedback {
         /// Bytes written; `None` if the compaction was abandoned.
         bytes: Option<u64>,
     },
+    /// A scrub has finished.
+    Scrubbed {
+        /// Whether a part of the table is corrupt or unreadable, and beyond repair by the disk. A table that
+        /// no longer exists is not damaged.
+        is_damaged: bool,
+    },
     /// A slot's new content is durable.
     Saved {
         /// The slot.
@@ -250,6 +265,6 @@ pub enum Feedback {
 impl Damage {
     /// The disk request that reads the bad block again.
     pub fn request(&self, ticket: Ticket) -> Option<DiskRequest> {
-        self.block().map(|(table, block)| DiskRequest::Fetch { ticket, table, block, count: 1 })
+        self.block().map(|(table, block)| DiskRequest::Fetch { ticket, table, block, count: 1, chunks: 1 })
     }
 }

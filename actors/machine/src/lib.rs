@@ -26,7 +26,7 @@ mod ticket;
 pub use anser_proto::risk::GcPauseCause;
 pub use byte_budget::charged_bytes;
 pub use clock::{CLOCK_JUMP_MS, ClockCorrection};
-pub use compaction::CompactionInputs;
+pub use compaction::{CompactionInputs, compactions_max};
 pub use count::{
     ChannelCount, Count, LargeCollection, Op, OutcomeKind, PageCount, RegisterCount, TicketEnd, UpdateCount,
 };

@@ -3,8 +3,9 @@
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
-use anser_model::KeyspaceId;
+use anser_model::{KeyspaceId, PartitionId};
 use bytes::Bytes;
+use core::ops::RangeInclusive;
 
 /// Identifies an SSTable or a value table within a node. Never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -60,6 +61,8 @@ pub struct TableSummary {
     pub id: TableId,
     /// The partition group of its keys.
     pub group: Group,
+    /// The first and the last partition for which it has keys or Merkle deltas.
+    pub partitions: RangeInclusive<PartitionId>,
     /// Greater is newer; see [`StoredTable::age`].
     pub age: u64,
     /// Size on disk, in bytes.

@@ -220,8 +220,8 @@ impl Components {
                 cx.local.disk_failed = true;
                 self.consensus.on_disk_failed(cx);
             }
-            // Only shards receive these.
-            Feedback::Saved { slot: SlotName::ReplicaStatus }
+            // Only shards and the compactor receive these.
+            Feedback::Saved { slot: SlotName::ReplicaStatus | SlotName::Scrub }
             | Feedback::ReadOnly
             | Feedback::Durable { .. }
             | Feedback::RecoveredTables { .. }
@@ -237,6 +237,7 @@ impl Components {
             | Feedback::GroupRepaired { .. }
             | Feedback::Wiped { .. }
             | Feedback::TreesDropped { .. }
+            | Feedback::Scrubbed { .. }
             | Feedback::Compacted { .. } => {}
         }
     }

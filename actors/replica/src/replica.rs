@@ -183,8 +183,9 @@ impl Replica {
                 shard.on_trees_dropped(out);
             }
             // The replica uses no other slot, and requests no compaction.
-            Feedback::Saved { slot: SlotName::Ring | SlotName::Incarnation | SlotName::Peers }
-            | Feedback::Loaded { slot: SlotName::Ring | SlotName::Incarnation | SlotName::Peers, .. }
+            Feedback::Saved { .. }
+            | Feedback::Loaded { .. }
+            | Feedback::Scrubbed { .. }
             | Feedback::FormatUpgraded(_)
             | Feedback::Compacted { .. } => {}
         }

@@ -62,6 +62,9 @@ const TOMBSTONE_SEARCH_MAX: usize = 8192;
 
 /// The block cache keeps at least this share (one in n) of its configured size.
 const CACHE_SHARE_MIN: usize = 8;
+/// New SSTables get sparse indexes once indexes and Bloom filters exceed this share (one in n) of the block
+/// cache's configured size.
+const DENSE_INDEXES_SHARE: usize = 8;
 
 impl Limits {
     /// The size of the block cache when the metadata of the tables uses `metadata_bytes`.
@@ -151,10 +154,9 @@ impl Engine {
         }
     }
 
-    /// Loads the SSTables recovered from disk, replacing any others.
+    /// Loads all recovered SSTables of some partition groups. Only their indexes and filters, and the Merkle
+    /// trees, stay in memory.
     pub fn recovered_tables(&mut self, tables: Vec<StoredTable>) -> Result<(), BadTable> {
-        self.tables = Tables::default();
-        self.trees = MerkleTrees::default();
         let groups = tables.iter().map(|table| table.group).collect();
         self.replace(&[], tables, groups)
     }
@@ -259,8 +261,8 @@ impl Engine {
         let bytes = self.active.bytes();
         let stubs = self.active.stubs();
         let through = self.active.through();
-        let frozen =
-            self.active.freeze(self.trees.depths(), self.indexes, self.plain.clone(), self.separation);
+        let indexes = self.next_indexes();
+        let frozen = self.active.freeze(self.trees.depths(), indexes, self.plain.clone(), self.separation);
         self.flushing.push_back(PendingFlush {
             frozen: frozen.clone(),
             bytes,
@@ -271,6 +273,12 @@ impl Engine {
             predates_damage: core::mem::take(&mut self.active_predates_damage),
         });
         Some((frozen, through))
+    }
+
+    /// The indexes of the next flush. A compaction that includes a sparse SSTable writes sparse ones too.
+    fn next_indexes(&self) -> TableIndexes {
+        let are_large = self.index_bytes() > self.limits.cache_bytes / DENSE_INDEXES_SHARE;
+        if are_large && self.indexes >= TableIndexes::Expiry { TableIndexes::Sparse } else { self.indexes }
     }
 
     /// Replaces a frozen memtable with its SSTables.

@@ -27,8 +27,8 @@ pub struct DiskConfig {
     /// sled's cache for the table database of formats 6 to 10. sled takes at most 64 MiB, and exceeds it
     /// somewhat. The shards cache hot blocks themselves.
     pub cache_bytes: u64,
-    /// The size limit of a volume. sled keeps a volume in memory while it is written, and at most two are
-    /// written at a time.
+    /// The size limit of a volume. sled keeps a volume in memory while it is written, and one flush and
+    /// each running compaction write one at a time.
     pub volume_bytes_max: u64,
     /// Maximum number of volume files that stay open.
     pub open_volumes_max: usize,

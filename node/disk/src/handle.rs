@@ -60,8 +60,8 @@ impl DiskHandle {
     /// Completes a request on the calling thread, if it fetches one small block that is in the OS page cache.
     /// Never blocks.
     pub fn fetch_inline(&self, request: &DiskRequest) -> Option<Feedback> {
-        let DiskRequest::Fetch { ticket, table, block, count: 1 } = *request else { return None };
-        let blocks = self.port.read_cached(table, block)?;
+        let DiskRequest::Fetch { ticket, table, block, count: 1, chunks } = *request else { return None };
+        let blocks = self.port.read_cached(table, block, chunks)?;
         Some(Feedback::Fetched { ticket, blocks })
     }
 
@@ -85,12 +85,13 @@ impl DiskHandle {
                 DiskRequest::Flush { frozen, through } => {
                     flushes.push(TableJob::Flush { origin, frozen, through });
                 }
+                DiskRequest::Scrub { table } => flushes.push(TableJob::Scrub { origin, table }),
                 DiskRequest::Wipe { group } => flushes.push(TableJob::Wipe { origin, group }),
                 DiskRequest::Compaction { shard, inputs, plain, duty } => {
                     flushes.push(TableJob::Compaction { origin, shard, inputs, plain, duty });
                 }
-                DiskRequest::Fetch { ticket, table, block, count } => {
-                    fetches.push(FetchJob { origin, ticket, table, block, count });
+                DiskRequest::Fetch { ticket, table, block, count, chunks } => {
+                    fetches.push(FetchJob { origin, ticket, table, block, count, chunks });
                 }
             }
         }

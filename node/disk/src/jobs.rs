@@ -1,14 +1,17 @@
 //! Job types for the disk threads.
 
+use crate::volumes::VolumeWriter;
 use anser_machine::{
     CompactionInputs, DiskClient, DiskRequest, FrozenMemtable, Group, Lsn, TableId, Ticket,
     UncompressedKeyspaces,
 };
 use anser_model::merkle::TreeId;
-use anser_storage::store::StoreError;
+use anser_storage::compaction::Compaction;
 use anser_storage::store::log::Entry;
+use anser_storage::store::{CompactionError, StoreError};
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The actor that made a request, and its generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,6 +60,12 @@ pub(super) enum TableJob {
         plain: UncompressedKeyspaces,
         duty: u8,
     },
+    /// A compaction thread is done with a compaction.
+    CompactionEnded(Box<ActiveCompaction>, CompactionEnd),
+    Scrub {
+        origin: Origin,
+        table: TableId,
+    },
     Wipe {
         origin: Origin,
         group: Group,
@@ -78,6 +87,53 @@ pub(super) enum TableJob {
     },
 }
 
+/// A compaction in progress. Dropping it deletes its volumes.
+#[derive(Debug)]
+pub(super) struct ActiveCompaction {
+    pub origin: Origin,
+    pub shard: u32,
+    pub merge: Compaction,
+    /// `None` while it waits, or if the output goes to the table database.
+    pub output: Option<VolumeWriter>,
+    pub duty: u8,
+    pub cancellation: Cancellation,
+}
+
+/// How a compaction thread left a compaction.
+#[derive(Debug)]
+pub(super) enum CompactionEnd {
+    /// The output is complete and durable.
+    Sealed,
+    /// It was cancelled, or the disk is nearly full.
+    Abandoned,
+    Failed(CompactionError),
+}
+
+/// Lets the SSTable thread stop a compaction between two steps.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Cancellation {
+    is_cancelled: Arc<AtomicBool>,
+    step: Arc<Mutex<()>>,
+}
+
+impl Cancellation {
+    /// Returns once the current step has ended. No other follows.
+    pub fn cancel(&self) {
+        self.is_cancelled.store(true, Ordering::Release);
+        drop(self.step.lock());
+    }
+
+    pub fn is_cancelled(&self) -> bool {
+        self.is_cancelled.load(Ordering::Acquire)
+    }
+
+    /// Permits one step for as long as the guard lives, unless the compaction is cancelled.
+    pub fn begin_step(&self) -> Option<MutexGuard<'_, ()>> {
+        let step = self.step.lock().unwrap_or_else(PoisonError::into_inner);
+        (!self.is_cancelled()).then_some(step)
+    }
+}
+
 /// The fields of [`DiskRequest::DropTrees`].
 #[derive(Debug)]
 pub(super) struct DroppedTrees {
@@ -94,4 +150,5 @@ pub(super) struct FetchJob {
     pub table: TableId,
     pub block: u32,
     pub count: u32,
+    pub chunks: u32,
 }

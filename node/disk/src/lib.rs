@@ -3,8 +3,9 @@
 //!
 //! - `anser-commit` writes everything queued during its previous sync as one log group, syncs once and
 //!   replies.
-//! - `anser-tables` flushes memtables, compacts SSTables, recovers shards, prepares and drops log
-//!   segments, migrates and rewrites volumes, and returns unused space to the file system.
+//! - `anser-tables` flushes memtables, installs compactions, recovers shards, prepares and drops log
+//!   segments, migrates, scrubs and rewrites volumes, and returns unused space to the file system.
+//! - `anser-compact-N`, one per two shards, write the output of compactions.
 //! - `anser-fetch-N`, one per CPU, read blocks, and `anser-again` retries failed reads. Blocks in the OS page
 //!   cache are read on the requesting thread (`volumes.rs`).
 //!

@@ -2,7 +2,7 @@
 //! not own the store, so a leftover handle does not keep the directory open.
 
 use super::affinity_queue::AffinityQueue;
-use super::jobs::{CommitJob, FetchJob, Origin, TableJob};
+use super::jobs::{ActiveCompaction, CommitJob, FetchJob, Origin, TableJob};
 use super::probes::Probes;
 use super::queue::Queue;
 use super::volumes::Volumes;
@@ -27,6 +27,8 @@ pub trait FeedbackSink: Send + Sync {
 pub(super) struct Port {
     pub commit: Queue<CommitJob>,
     pub tables: Queue<TableJob>,
+    /// Compactions that have begun, for the compaction threads.
+    pub compactions: Queue<Box<ActiveCompaction>>,
     pub fetch: AffinityQueue<FetchJob>,
     /// Reads to retry after an I/O error.
     pub retry: Queue<FetchJob>,
@@ -52,6 +54,7 @@ impl Port {
         Port {
             commit: Queue::new(),
             tables: Queue::new(),
+            compactions: Queue::new(),
             fetch: AffinityQueue::new(),
             retry: Queue::new(),
             probes: Probes::default(),
@@ -81,11 +84,11 @@ impl Port {
     }
 
     /// Reads one block on the calling thread, if it is in the OS page cache.
-    pub fn read_cached(&self, table: TableId, block: u32) -> Option<Vec<Bytes>> {
+    pub fn read_cached(&self, table: TableId, block: u32, chunks: u32) -> Option<Vec<Bytes>> {
         if self.probes.is_delayed() || self.has_failed() {
             return None;
         }
-        self.volumes.try_read().ok()?.as_ref()?.cached_block(table, block)
+        self.volumes.try_read().ok()?.as_ref()?.cached_block(table, block, chunks)
     }
 
     pub fn feed(&self, origin: Origin, feedback: Vec<Feedback>) {

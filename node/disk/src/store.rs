@@ -99,6 +99,11 @@ impl Store {
         Ok(())
     }
 
+    /// The number of compactions and rewrites that may run at a time.
+    pub fn compactions_max(&self) -> usize {
+        anser_machine::compactions_max(lock(&self.identity).shards as usize)
+    }
+
     /// Whether the directory's format has volumes, but the store does not use them yet.
     pub fn awaits_migration(&self) -> bool {
         !self.trees.tables.uses_volumes() && lock(&self.identity).required_version >= VOLUMES_VERSION

@@ -128,11 +128,17 @@ impl TableStore {
         self.database().filter(|_| !self.volumes.has_table(table))
     }
 
-    /// Reads, verifies and decompresses up to `count` adjacent blocks.
-    pub fn blocks(&self, table: TableId, first: u32, count: u32) -> Result<Vec<Bytes>, StoreError> {
+    /// Reads, verifies and decompresses up to `count` adjacent blocks, of about `chunks` chunks.
+    pub fn blocks(
+        &self,
+        table: TableId,
+        first: u32,
+        count: u32,
+        chunks: u32,
+    ) -> Result<Vec<Bytes>, StoreError> {
         match self.database_of(table) {
             Some(database) => recovery::read_blocks(&*database.trees, table, first, count),
-            None => self.volumes.blocks(table, first, count),
+            None => self.volumes.blocks(table, first, count, chunks),
         }
     }
 

@@ -1,6 +1,7 @@
 //! The fixture for disk tests: opens a data directory, submits requests and waits for the replies.
 
 mod commit_logs;
+mod compactions;
 mod conformance;
 mod corruption;
 mod directories;
@@ -10,6 +11,7 @@ mod migration;
 mod power;
 mod read_only;
 mod reclaim;
+mod scrub;
 mod volumes;
 
 use super::store_trees::StoreTrees;
@@ -209,19 +211,18 @@ impl Node {
     fn recover(&self, shard: u32) -> (Vec<StoredTable>, Vec<LogRecord>, Lsn) {
         let client = DiskClient::Shard(shard);
         self.handle.submit(client, 2, vec![DiskRequest::Recover]);
-        let tables = self.answers.wait(client, |feedback| match feedback {
-            Feedback::RecoveredTables { tables, .. } => Some(tables.clone()),
-            _ => None,
-        });
-        let mut all = Vec::new();
+        let mut all_tables = Vec::new();
+        let mut all_records = Vec::new();
         loop {
-            let (records, next) = self.answers.wait(client, |feedback| match feedback {
-                Feedback::RecoveredLog { records, next } => Some((records.clone(), *next)),
+            let (tables, records, next) = self.answers.wait(client, |feedback| match feedback {
+                Feedback::RecoveredTables { tables, .. } => Some((tables.clone(), Vec::new(), None)),
+                Feedback::RecoveredLog { records, next } => Some((Vec::new(), records.clone(), *next)),
                 _ => None,
             });
-            all.extend(records);
+            all_tables.extend(tables);
+            all_records.extend(records);
             if let Some(next) = next {
-                return (tables, all, next);
+                return (all_tables, all_records, next);
             }
         }
     }
@@ -238,7 +239,7 @@ impl Node {
     }
 
     fn fetch(&self, table: TableId, number: u32) -> Option<Bytes> {
-        let request = DiskRequest::Fetch { ticket: Ticket(9), table, block: number, count: 1 };
+        let request = DiskRequest::Fetch { ticket: Ticket(9), table, block: number, count: 1, chunks: 1 };
         if let Some(Feedback::Fetched { blocks, .. }) = self.handle.fetch_inline(&request) {
             return blocks.first().cloned();
         }

@@ -1,12 +1,15 @@
 //! Starts and stops the disk threads. They share the [`Store`], and each kind has its own job queue.
 
 mod commit;
-mod compaction;
+mod compact;
+mod compactions;
 mod fetch;
 mod flushed_memtables;
 mod read_retry;
 mod reclaim;
+mod recovery;
 mod rewrites;
+mod scrubs;
 mod tables;
 
 use super::port::Port;
@@ -20,6 +23,7 @@ use std::thread::JoinHandle;
 pub(super) struct Threads {
     commit: Option<JoinHandle<()>>,
     tables: Option<JoinHandle<()>>,
+    compact: Vec<JoinHandle<()>>,
     fetch: Vec<JoinHandle<()>>,
     retry: Option<JoinHandle<()>>,
 }
@@ -29,6 +33,9 @@ impl Threads {
     pub fn start(&mut self, store: &Arc<Store>) -> std::io::Result<()> {
         self.commit = Some(spawn("anser-commit", store, commit::run)?);
         self.tables = Some(spawn("anser-tables", store, tables::run)?);
+        for number in 0..store.compactions_max() {
+            self.compact.push(spawn(&format!("anser-compact-{number}"), store, compact::run)?);
+        }
         self.retry = Some(spawn("anser-again", store, read_retry::run)?);
         for reader in 0..store.port.fetch.readers() {
             let body = move |store: &Store| fetch::run(store, reader);
@@ -44,6 +51,8 @@ impl Threads {
         join(self.commit.take());
         port.tables.close();
         join(self.tables.take());
+        port.compactions.close();
+        self.compact.drain(..).for_each(|thread| join(Some(thread)));
         port.fetch.close();
         self.fetch.drain(..).for_each(|thread| join(Some(thread)));
         port.retry.close();

@@ -37,10 +37,8 @@ use map::total_length;
 use reader::{VolumeReader, Wait, read_error};
 use std::collections::VecDeque;
 use std::path::PathBuf;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
-const LOG_TARGET: &str = "anser_node::disk::volumes";
 /// Maximum number of chunks in one read: about 288 KiB.
 const READ_CHUNKS_MAX: u32 = 64;
 /// Maximum number of chunks in a non-blocking read. Copying a larger value would itself stall the thread.
@@ -158,32 +156,47 @@ impl Volumes {
         self.directory.path_of(id)
     }
 
-    /// Reads, verifies and decompresses up to `count` adjacent blocks. Restores damaged chunks if possible.
-    pub fn blocks(&self, table: TableId, first: u32, count: u32) -> Result<Vec<Bytes>, StoreError> {
+    /// Reads, verifies and decompresses up to `count` adjacent blocks, of about `chunks` chunks. Restores
+    /// damaged chunks if possible.
+    pub fn blocks(
+        &self,
+        table: TableId,
+        first: u32,
+        count: u32,
+        chunks: u32,
+    ) -> Result<Vec<Bytes>, StoreError> {
         let _call = self.probes.begin_delayed();
-        match self.blocks_as_stored(table, first, count, Wait::Allowed) {
+        match self.blocks_as_stored(table, first, count, chunks, Wait::Allowed) {
             Some(blocks) => Ok(blocks),
             None => recovery::read_blocks_by(table, first, count, &mut |number| self.chunk(table, number)),
         }
     }
 
     /// Reads one small block, if it is intact, its file is open and it is in the OS page cache. Never blocks.
-    pub fn cached_block(&self, table: TableId, block: u32) -> Option<Vec<Bytes>> {
-        self.blocks_as_stored(table, block, 1, Wait::Never)
+    pub fn cached_block(&self, table: TableId, block: u32, chunks: u32) -> Option<Vec<Bytes>> {
+        self.blocks_as_stored(table, block, 1, chunks, Wait::Never)
     }
 
     /// Reads blocks in as few calls as possible. Returns `None` unless the first block is intact.
-    fn blocks_as_stored(&self, table: TableId, first: u32, count: u32, wait: Wait) -> Option<Vec<Bytes>> {
+    fn blocks_as_stored(
+        &self,
+        table: TableId,
+        first: u32,
+        count: u32,
+        chunks: u32,
+        wait: Wait,
+    ) -> Option<Vec<Bytes>> {
         let mut read_ahead = VecDeque::new();
-        let mut chunks_left_in_block = 0;
+        let mut chunks_left_in_block = 0_u32;
         let mut blocks_left = count;
         // The chunks are requested in order.
         let mut next_chunk = |number: u32| {
             if read_ahead.is_empty() {
-                if wait == Wait::Never && chunks_left_in_block >= INLINE_CHUNKS_MAX {
+                let at_least = chunks_left_in_block.max(1).saturating_add(blocks_left.saturating_sub(1));
+                let wanted = at_least.max(first.saturating_add(chunks).saturating_sub(number));
+                if wait == Wait::Never && (number - first).saturating_add(wanted) > INLINE_CHUNKS_MAX {
                     return Ok(None);
                 }
-                let wanted = chunks_left_in_block.max(1).saturating_add(blocks_left.saturating_sub(1));
                 read_ahead = self.chunks_as_stored(table, number, wanted.min(READ_CHUNKS_MAX), wait)?.into();
             }
             let stored = read_ahead.pop_front();
@@ -234,15 +247,7 @@ impl Volumes {
             return Ok(Some(stored?.into()));
         };
         metrics::counter!("anser_parity_restores_total").increment(1);
-        if !volume.is_damaged.swap(true, Ordering::Relaxed) {
-            tracing::warn!(
-                target: LOG_TARGET,
-                "volume {} is damaged; restored chunk {number} of table {} from parity, and will rewrite the \
-                 volume; check the disk if this recurs",
-                volume.map.id,
-                table.0
-            );
-        }
+        volume.note_damage(format_args!("restored chunk {number} of table {} from parity", table.0));
         Ok(Some(restored.into()))
     }
 
@@ -261,6 +266,29 @@ impl Volumes {
             put_chunk(&mut packed, &found);
         }
         Ok((!packed.is_empty()).then(|| packed.into()))
+    }
+
+    /// The volumes that are scrubbed with a table: those in which it is the live table with the lowest ID.
+    pub fn scrubbed_with(&self, table: TableId) -> Vec<u64> {
+        self.index().volumes_led_by(table)
+    }
+
+    /// Verifies one row of a volume, and has the volume rewritten if the row is damaged. Returns whether the
+    /// row exists and is intact.
+    ///
+    /// No other read finds damage in the parity row or in a dropped table, although it weakens the parity.
+    pub fn scrub_row(&self, id: u64, number: usize) -> Result<bool, StoreError> {
+        let _call = self.probes.begin_delayed();
+        let index = self.index();
+        let Some(volume) = index.volume(id) else { return Ok(false) };
+        let Some(row) = volume.map.rows.get(number) else { return Ok(false) };
+        match self.reader(&volume.map, Wait::Allowed).and_then(|reader| reader.is_intact(row)) {
+            Ok(true) => return Ok(true),
+            Ok(false) => volume.note_damage(format_args!("row {number} fails its checksum")),
+            Err(error @ StoreError::Failed(_)) => return Err(error),
+            Err(error) => volume.note_damage(format_args!("{error}")),
+        }
+        Ok(false)
     }
 
     /// The numbers of a volume's rows that fail their checksums.

@@ -94,7 +94,7 @@ pub struct Config {
     pub request_threads: Group,
     /// Writes are refused when less disk space than this is free.
     pub disk_reserve_bytes: u64,
-    /// The period within which every SSTable is verified and rewritten. `None` disables scrubbing.
+    /// The period within which every table is read and verified. `None` disables scrubbing.
     pub scrub_within: Option<Duration>,
     /// The maximum rate at which background transfers read from other data centres. `None` for no limit.
     pub wan_bytes_per_second: Option<u64>,

@@ -133,6 +133,8 @@ impl Meter {
             "anser_user_bytes_total",
             "anser_volume_rewrite_bytes_total",
             "anser_parity_restores_total",
+            "anser_damaged_volumes_total",
+            "anser_scrub_bytes_total",
             "anser_log_bytes_total",
             "anser_flushes_total",
             "anser_flush_bytes_total",

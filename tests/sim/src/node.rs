@@ -40,7 +40,7 @@ pub(crate) struct Bounds {
     pub sweep_delay_ms: u64,
     /// Maximum number of unanswered requests per actor.
     pub requests: usize,
-    /// The period within which a node rewrites all its SSTables.
+    /// The period within which a node scrubs all its tables.
     pub scrub_within_ms: u64,
     /// The tombstone GC settings, if it is enabled.
     pub gc_schedule: Option<GcSchedule>,
@@ -331,7 +331,12 @@ impl Node {
                 };
                 Actor::Coordinator(Box::new(Coordinator::new(config)))
             }
-            COMPACTOR => Actor::Compactor(Box::new(Compactor::new(Some(self.bounds.scrub_within_ms)))),
+            COMPACTOR => {
+                let compactor = Compactor::new(Some(self.bounds.scrub_within_ms));
+                // Merges of more than one memtable proceed by partition, so that both kinds occur.
+                let merge_bytes_max = self.bounds.replica.engine.memtable_bytes as u64;
+                Actor::Compactor(Box::new(compactor.with_merge_bytes_max(merge_bytes_max)))
+            }
             SYNCER => {
                 let config =
                     SyncerConfig { me: member.node, shards: SHARDS, gc_schedule: self.bounds.gc_schedule };

@@ -2,7 +2,6 @@
 
 use super::*;
 use anser_machine::ReplicaSummary;
-use anser_model::PartitionId;
 
 fn request_repair(compactor: &mut Compactor, ms: u64, ticket: u64) {
     let partitions = PartitionId(0)..=PartitionId(0);

@@ -1,4 +1,4 @@
-//! When the compactor merges heads, and vacates and scrubs value tables.
+//! When the compactor merges heads, and vacates value tables.
 
 use super::*;
 use anser_machine::ValueReference;
@@ -25,8 +25,8 @@ fn next_request(compactor: &mut Compactor) -> Option<(u64, CompactionInputs)> {
     }
 }
 
-fn first_request(scrub_period_ms: Option<u64>, sstables: &[TableSummary]) -> Option<CompactionInputs> {
-    let mut compactor = Compactor::new(scrub_period_ms);
+fn first_request(sstables: &[TableSummary]) -> Option<CompactionInputs> {
+    let mut compactor = Compactor::new(None);
     learn(&mut compactor, 0, 0, sstables.into());
     next_request(&mut compactor).map(|(_, inputs)| inputs)
 }
@@ -35,7 +35,7 @@ fn first_request(scrub_period_ms: Option<u64>, sstables: &[TableSummary]) -> Opt
 fn heads_are_merged_once_a_twentieth_of_the_values_is_obsolete() {
     let is_merged = |obsoletes, bytes| {
         let older = TableSummary { bytes, ..with_heads(0, 20 * MIB) };
-        first_request(None, &[older, tables(200..201, obsoletes)[0].clone()]).is_some()
+        first_request(&[older, tables(200..201, obsoletes)[0].clone()]).is_some()
     };
     assert!(!is_merged(4 * MIB, SMALL));
     assert!(is_merged(4 * MIB + 1, SMALL));
@@ -85,18 +85,10 @@ fn unreadable_value_table_does_not_block_the_others() {
 }
 
 #[test]
-fn scrub_relocates_the_oldest_values_before_it_reaches_newer_sstables() {
-    let sstables = [tables(50..51, 0)[0].clone(), with_heads(1, 10 * MIB), with_heads(2, 10 * MIB)];
-    let oldest =
-        CompactionInputs::Relocation { table: TableId(101), value_tables: vec![TableId(0), TableId(1)] };
-    assert_eq!(first_request(Some(8_000), &sstables), Some(oldest));
-}
-
-#[test]
 fn value_tables_of_an_sstable_that_awaits_a_repair_are_not_vacated() {
     let is_vacated = |awaits_repair| {
         let sstables = [with_heads(0, MIB), TableSummary { awaits_repair, ..with_heads(1, MIB) }];
-        matches!(first_request(None, &sstables), Some(CompactionInputs::Relocation { .. }))
+        matches!(first_request(&sstables), Some(CompactionInputs::Relocation { .. }))
     };
     assert!(is_vacated(false));
     assert!(!is_vacated(true));

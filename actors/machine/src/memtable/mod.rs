@@ -90,6 +90,8 @@ pub enum TableIndexes {
     Tombstones,
     /// The blocks whose bytes expiry will free. Requires data format 11.
     Expiry,
+    /// The same, with a sparser block index: the blocks are four times as large.
+    Sparse,
 }
 
 /// An immutable memtable that awaits its flush.

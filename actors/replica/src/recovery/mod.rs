@@ -11,10 +11,11 @@ mod suspects;
 mod wipes;
 
 use crate::shard::{Notice, Phase, ReplicaStatus, Shard};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_machine::{
     Damage, DamagedTable, DirectoryTrust, DiskRequest, Group, LogRecord, Lsn, Now, Outbox, SlotName,
-    StoredTable,
+    StoredTable, TableId,
 };
 use anser_model::KeyState;
 use anser_proto::Refusal;
@@ -31,6 +32,9 @@ pub(crate) struct Recovery {
     pub suspects: Suspects,
     /// Whether the node has confirmed that the data directory is not stale.
     is_directory_trusted: bool,
+    /// The SSTables that were loaded so far, and those of them whose index is unreadable.
+    loaded: BTreeSet<TableId>,
+    corrupt: Vec<DamagedTable>,
     /// The SSTables whose index was unreadable at startup, until the ring tells what that costs.
     unreadable: Vec<DamagedTable>,
 }
@@ -72,23 +76,30 @@ fn detect_lost_directory(shard: &mut Shard) {
 }
 
 impl Recovery {
-    /// Loads the SSTables, except those of groups that were discarded before the restart.
+    /// Loads the SSTables of some partition groups.
     pub fn on_tables(
         &mut self,
         shard: &mut Shard,
         tables: Vec<StoredTable>,
-        mut corrupt: Vec<DamagedTable>,
+        corrupt: Vec<DamagedTable>,
         out: &mut Outbox,
     ) {
         if shard.phase != Phase::LoadingTables {
             return;
         }
-        let listed =
-            |id| tables.iter().any(|table| table.id == id) || corrupt.iter().any(|table| table.id == id);
-        shard.status.holes.forget_tables(|id| !listed(id));
+        self.loaded.extend(tables.iter().map(|table| table.id).chain(corrupt.iter().map(|table| table.id)));
+        self.corrupt.extend(corrupt);
         if shard.engine.recovered_tables(tables).is_err() {
-            return shard.stop(Refusal::DiskFailed, out);
+            shard.stop(Refusal::DiskFailed, out);
         }
+    }
+
+    /// All SSTables are loaded: discards the groups that were discarded before the restart, and restores the
+    /// holes.
+    fn finish_tables(&mut self, shard: &mut Shard, out: &mut Outbox) {
+        let loaded = core::mem::take(&mut self.loaded);
+        let mut corrupt = core::mem::take(&mut self.corrupt);
+        shard.status.holes.forget_tables(|id| !loaded.contains(&id));
         shard.phase = Phase::ReplayingLog;
         self.wipes.resume(shard, &Vec::from_iter(corrupt.iter().map(|table| table.group)));
         corrupt.retain(|table| !shard.status.is_discarded(table.group));
@@ -122,13 +133,16 @@ impl Recovery {
 
     /// Replays a batch of log records. The last batch has `next`, the position of the next append.
     pub fn on_log(
-        &self,
+        &mut self,
         shard: &mut Shard,
         now: Now,
         records: &[LogRecord],
         next: Option<Lsn>,
         out: &mut Outbox,
     ) {
+        if shard.phase == Phase::LoadingTables {
+            self.finish_tables(shard, out);
+        }
         if shard.phase != Phase::ReplayingLog {
             return;
         }

@@ -155,7 +155,7 @@ impl FakeDisk {
             }
             DiskRequest::Fetch { ticket, .. } if self.bad_blocks => Feedback::FetchFailed { ticket },
             DiskRequest::Fetch { ticket, .. } if self.refuses_blocks => Feedback::BlockUnreadable { ticket },
-            DiskRequest::Fetch { ticket, table, block, count } if let Some(store) = &self.store => {
+            DiskRequest::Fetch { ticket, table, block, count, .. } if let Some(store) = &self.store => {
                 store.borrow().fetch(ticket, table, block, count)
             }
             DiskRequest::Fetch { ticket, table, .. }
@@ -178,7 +178,7 @@ impl FakeDisk {
                 self.tables.retain(|data_bytes| data_bytes.listed.group != group);
                 Feedback::Wiped { group }
             }
-            DiskRequest::Fetch { ticket, table, block, count } => {
+            DiskRequest::Fetch { ticket, table, block, count, .. } => {
                 let table = self.tables.iter().find(|data_bytes| data_bytes.listed.id == table).unwrap();
                 let get = |number: u32| -> Result<_, chunk::BadChunk> {
                     Ok(table.chunks.get(usize::try_from(number).unwrap()).cloned())

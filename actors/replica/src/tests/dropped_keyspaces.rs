@@ -46,7 +46,7 @@ impl Store {
                 self.manifest.install(0, written.into_iter().map(|(entry, _)| entry), through);
                 vec![Feedback::Flushed { tables, through }]
             }
-            DiskRequest::Fetch { ticket, table, block, count } => {
+            DiskRequest::Fetch { ticket, table, block, count, .. } => {
                 let blocks = recovery::read_blocks(&self.trees, table, block, count).unwrap();
                 vec![Feedback::Fetched { ticket, blocks }]
             }

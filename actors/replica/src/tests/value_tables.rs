@@ -56,7 +56,7 @@ impl Fixture {
     fn settle(&mut self, mut answers: Vec<Answer>) -> Effects {
         let is_fetch = |request: &DiskRequest| matches!(request, DiskRequest::Fetch { .. });
         while let Some(index) = self.bench.disk.asked.iter().position(is_fetch)
-            && let Some(DiskRequest::Fetch { ticket, table, block, count }) =
+            && let Some(DiskRequest::Fetch { ticket, table, block, count, .. }) =
                 self.bench.disk.asked.remove(index)
         {
             self.value_reads +=

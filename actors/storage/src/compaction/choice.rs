@@ -136,7 +136,7 @@ pub fn choose(runs: &[SortedRun], conditions: Conditions) -> Choice {
     let full = Some(runs)
         .filter(|_| obsolete || needs_optional_merge(runs, conditions))
         .filter(within(conditions.free_bytes / SPACE_SHARE));
-    let crowded = || if runs.len() > RUNS_MAX { smallest_neighbours(runs) } else { None };
+    let crowded = || if is_crowded(runs) { smallest_neighbours(runs) } else { None };
     let partial =
         |bytes_max| same_tier(runs).filter(within(bytes_max)).or_else(|| crowded().filter(within(bytes_max)));
     let table = || if obsolete { prunable(runs, conditions.free_bytes) } else { None };
@@ -146,7 +146,7 @@ pub fn choose(runs: &[SortedRun], conditions: Conditions) -> Choice {
         ),
         bytes: bytes_of(merged),
         runs: merged.len(),
-        urgent: runs.len() > RUNS_MAX,
+        urgent: is_crowded(runs),
     };
     let alone = |table: &TableSummary| Choice::Compaction {
         inputs: CompactionInputs::Single(table.id),
@@ -165,6 +165,11 @@ pub fn choose(runs: &[SortedRun], conditions: Conditions) -> Choice {
         merged.or_else(dropped).or_else(|| table().map(alone))
     };
     chosen.unwrap_or(Choice::Nothing)
+}
+
+/// Whether a group has so many runs that lookups are slow.
+pub fn is_crowded(runs: &[SortedRun]) -> bool {
+    runs.len() > RUNS_MAX
 }
 
 fn bytes_of(runs: &[SortedRun]) -> u64 {
@@ -288,6 +293,7 @@ mod tests {
     fn table(id: u64, age: u64, bytes: u64) -> TableSummary {
         TableSummary {
             awaits_repair: false,
+            partitions: anser_model::PartitionId(0)..=anser_model::PartitionId(0),
             id: TableId(id),
             group: 0,
             age,

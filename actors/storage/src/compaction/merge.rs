@@ -1,4 +1,4 @@
-//! Executes a compaction in small steps: merges SSTables that are adjacent in age, or prunes one SSTable.
+//! Executes a compaction in small steps: merges SSTables that are adjacent in age, or prunes or splits one.
 //!
 //! A merge keeps the newest state of each key, and sums the inputs' Merkle deltas. Pruning omits the entries
 //! that newer SSTables supersede and leaves those SSTables unchanged, so it needs little space however large
@@ -22,10 +22,11 @@ use alloc::vec::Vec;
 use anser_machine::{CompactionInputs, Group, TableId, TableIndexes, UncompressedKeyspaces};
 use anser_model::merkle::{Delta, HashSum, TreeId, depth_for};
 use bytes::Bytes;
+use core::ops::RangeInclusive;
 use repair::Repairing;
 pub use repair::{RemainingTables, replacement};
 
-/// An output of this size ends at the next partition boundary.
+/// An output of this size ends at the next partition boundary, unless the compaction is a split.
 const TABLE_BYTES: u64 = 16 << 20;
 /// An output of this size ends immediately, which bounds the metadata kept in memory while writing.
 const TABLE_BYTES_MAX: u64 = 64 << 20;
@@ -62,6 +63,10 @@ pub struct Compaction {
     /// How many of the newest inputs contribute to that estimate. Older SSTables are already pruned of the
     /// entries that the other inputs supersede.
     obsoleting_inputs: usize,
+    /// An output of this size ends at the next partition boundary.
+    table_bytes: u64,
+    /// Whether the current output continues a partition. It then ends with that partition, whatever its size.
+    continues_partition: bool,
     writing: Option<TableInstaller>,
     written: Vec<(TableEntry, Bytes)>,
     last: Vec<u8>,
@@ -95,20 +100,31 @@ impl Compacted {
     }
 }
 
-/// The manifest entries of `inputs`, newest first. `None` unless all exist, belong to one group and are
-/// adjacent in age.
-fn neighbours(manifest: &Manifest, shard: u32, inputs: &[TableId]) -> Option<Vec<TableEntry>> {
-    let of_shard: Vec<&TableEntry> = manifest.tables_of(shard).collect();
-    let find = |id: &TableId| of_shard.iter().find(|entry| entry.id == id.0).map(|entry| (*entry).clone());
-    let mut chosen: Vec<TableEntry> = inputs.iter().map(find).collect::<Option<_>>()?;
-    chosen.sort_by_key(|entry| core::cmp::Reverse(entry.age));
-    let newest = chosen.first()?;
-    let oldest = chosen.last()?;
-    let between =
-        |entry: &&&TableEntry| entry.group == newest.group && (oldest.age..=newest.age).contains(&entry.age);
-    let adjacent = of_shard.iter().filter(between).count() == chosen.len();
-    let one_group = chosen.iter().all(|entry| entry.group == newest.group);
-    (adjacent && one_group).then_some(chosen)
+/// The inputs of a merge.
+struct Neighbours {
+    /// Newest first.
+    entries: Vec<TableEntry>,
+    /// The ages of their runs.
+    ages: RangeInclusive<u64>,
+}
+
+/// The manifest entries of the inputs of a merge. `None` unless all exist and belong to one group, and their
+/// runs have no SSTable that the request does not account for.
+fn neighbours(manifest: &Manifest, shard: u32, inputs: &CompactionInputs) -> Option<Neighbours> {
+    let wanted: BTreeSet<TableId> = inputs.tables().iter().copied().collect();
+    let is_wanted = |entry: &&TableEntry| wanted.contains(&TableId(entry.id));
+    let mut entries: Vec<TableEntry> = manifest.tables_of(shard).filter(is_wanted).cloned().collect();
+    entries.sort_by_key(|entry| core::cmp::Reverse(entry.age));
+    let group = entries.first()?.group;
+    let (ages, others) = match inputs {
+        CompactionInputs::Partitions { ages, others, .. } => (ages.clone(), *others),
+        _ => (entries.last()?.age..=entries.first()?.age, 0),
+    };
+    let is_in_runs = |entry: &TableEntry| entry.group == group && ages.contains(&entry.age);
+    let is_valid = entries.len() == inputs.tables().len()
+        && entries.iter().all(is_in_runs)
+        && manifest.tables_of(shard).filter(|entry| is_in_runs(entry)).count() == entries.len() + others;
+    is_valid.then_some(Neighbours { entries, ages })
 }
 
 impl Compaction {
@@ -122,7 +138,10 @@ impl Compaction {
         plain: &UncompressedKeyspaces,
     ) -> Result<Option<Compaction>, CompactionError> {
         let started = match inputs {
-            CompactionInputs::Adjacent(tables) => Compaction::begin_merge(trees, manifest, shard, tables),
+            CompactionInputs::Adjacent(_) | CompactionInputs::Partitions { .. } => {
+                Compaction::begin_merge(trees, manifest, shard, inputs)
+            }
+            CompactionInputs::Split(table) => Compaction::begin_split(trees, manifest, shard, *table),
             CompactionInputs::Single(table) | CompactionInputs::Relocation { table, .. } => {
                 Compaction::begin_prune(trees, manifest, shard, *table)
             }
@@ -132,7 +151,7 @@ impl Compaction {
         };
         let vacated = match inputs {
             CompactionInputs::Relocation { value_tables, .. } => value_tables.as_slice(),
-            CompactionInputs::Adjacent(_) | CompactionInputs::Single(_) | CompactionInputs::Repair(_) => &[],
+            _ => &[],
         };
         let entries = manifest.tables_of(shard).filter(|entry| inputs.tables().contains(&TableId(entry.id)));
         let relocation = Relocation::new(value_tables_of(entries), vacated, plain);
@@ -164,15 +183,32 @@ impl Compaction {
         }))
     }
 
+    fn begin_split(
+        trees: &impl TreeStore,
+        manifest: &Manifest,
+        shard: u32,
+        table: TableId,
+    ) -> Result<Option<Compaction>, CompactionError> {
+        let Some(entry) = manifest.tables_of(shard).find(|entry| entry.id == table.0) else {
+            return Ok(None);
+        };
+        let (inputs, deltas) = MergeIterator::open(trees, manifest, core::slice::from_ref(entry))?;
+        let TableEntry { pruned, may_lack, obsoletes, .. } = *entry;
+        let copy = Compaction::new(manifest, entry, inputs, deltas);
+        Ok(Some(Compaction { pruned, may_lack, obsoletes, table_bytes: 0, ..copy }))
+    }
+
     fn begin_merge(
         trees: &impl TreeStore,
         manifest: &Manifest,
         shard: u32,
-        inputs: &[TableId],
+        inputs: &CompactionInputs,
     ) -> Result<Option<Compaction>, CompactionError> {
-        let Some(chosen) = neighbours(manifest, shard, inputs) else { return Ok(None) };
-        let Some(newest @ &TableEntry { group, age, .. }) = chosen.first() else { return Ok(None) };
-        let oldest = chosen.last().map_or(age, |entry| entry.age);
+        let Some(Neighbours { entries: chosen, ages }) = neighbours(manifest, shard, inputs) else {
+            return Ok(None);
+        };
+        let Some(newest @ &TableEntry { group, .. }) = chosen.first() else { return Ok(None) };
+        let (oldest, age) = ages.into_inner();
         let older = manifest.tables_of(shard).filter(|entry| entry.group == group && entry.age < oldest);
         // Entries already pruned from older SSTables no longer count as obsolete. With no older SSTables,
         // none do.
@@ -187,7 +223,16 @@ impl Compaction {
         let is_oldest = pruned_before == u64::MAX;
         let (deltas, finer) = adjust_depths(&sum, is_oldest, may_lack == age);
         let merge = Compaction::new(manifest, newest, inputs, deltas);
-        Ok(Some(Compaction { pruned, may_lack, is_oldest, obsoletes, obsoleting_inputs, finer, ..merge }))
+        Ok(Some(Compaction {
+            age,
+            pruned,
+            may_lack,
+            is_oldest,
+            obsoletes,
+            obsoleting_inputs,
+            finer,
+            ..merge
+        }))
     }
 
     /// A plain merge of `inputs`, whose outputs have the shard, group and age of `like`.
@@ -213,6 +258,8 @@ impl Compaction {
             is_prune: false,
             obsoletes: 0,
             obsoleting_inputs: 0,
+            table_bytes: TABLE_BYTES,
+            continues_partition: false,
             writing: None,
             written: Vec::new(),
             last: Vec::new(),
@@ -314,11 +361,12 @@ impl Compaction {
         if has_no_merkle_deltas || self.writing.is_some() || !self.written.is_empty() {
             return Ok(());
         }
-        // Use the input that has the output's age, so that the same drop markers hide the key.
+        // The output takes the age of the key's input, so that the same drop markers hide the key.
         let index = if self.is_prune { self.inputs.last_index() } else { 0 };
         match self.inputs.first_of(trees, index)? {
             Some((key, state)) => {
                 self.clear_through = 0;
+                self.age = self.inputs.age_of(index).unwrap_or(self.age);
                 self.push(trees, key, placeholder(state), next_id)
             }
             None => Ok(()),
@@ -334,6 +382,7 @@ impl Compaction {
     ) -> Result<(), CompactionError> {
         if self.is_full_for(&key) {
             self.end_table(trees, tree_of(&key).map(|(tree, _)| tree))?;
+            self.continues_partition = self.is_in_last_partition(&key);
         }
         let state = self.relocation.apply(trees, self.inputs.last_table(), &key, state, next_id)?;
         let Compaction { shard, group, age, indexes, plain, writing, .. } = self;
@@ -349,7 +398,12 @@ impl Compaction {
     }
 
     /// Returns the result. The outputs must be synced before it is recorded in the manifest.
-    pub fn finish(self) -> Compacted {
+    pub fn finish(mut self) -> Compacted {
+        // Evenly, since a later merge may take the outputs one partition at a time.
+        for (outputs_left, (entry, _)) in (1..=self.written.len() as u64).rev().zip(&mut self.written) {
+            entry.obsoletes = self.obsoletes / outputs_left;
+            self.obsoletes -= entry.obsoletes;
+        }
         let clear_through = self.clear_through;
         Compacted {
             shard: self.shard,
@@ -362,9 +416,13 @@ impl Compaction {
 
     /// Whether the current output should end before this key.
     fn is_full_for(&self, key: &[u8]) -> bool {
-        let bytes = self.writing.as_ref().map_or(0, TableInstaller::bytes);
-        let same_partition = self.last.get(..PARTITION_BYTES) == key.get(..PARTITION_BYTES);
-        bytes >= TABLE_BYTES_MAX || (bytes >= TABLE_BYTES && !same_partition)
+        let Some(bytes) = self.writing.as_ref().map(TableInstaller::bytes) else { return false };
+        let may_end = self.continues_partition || bytes >= self.table_bytes;
+        bytes >= TABLE_BYTES_MAX || (may_end && !self.is_in_last_partition(key))
+    }
+
+    fn is_in_last_partition(&self, key: &[u8]) -> bool {
+        self.last.get(..PARTITION_BYTES) == key.get(..PARTITION_BYTES)
     }
 
     /// Adds a key to its tree's delta, if that delta is being recomputed.
@@ -385,12 +443,8 @@ impl Compaction {
             if let Some(repairing) = &mut self.repairing {
                 repairing.sums.take_before(next).iter().for_each(|(tree, sum)| deltas.add(tree, sum.clone()));
             }
-            // The first SSTable of a run carries the obsolete bytes of the entire run.
             let (entry, meta) = table.finish(trees, 0, &deltas, sizes)?;
             self.written.push((TableEntry { pruned: self.pruned, may_lack: self.may_lack, ..entry }, meta));
-        }
-        if let Some((first, _)) = self.written.first_mut() {
-            first.obsoletes = self.obsoletes;
         }
         Ok(())
     }

@@ -4,6 +4,7 @@
 
 pub mod choice;
 pub mod merge;
+mod partition_merge;
 mod relocation;
 pub mod value_gc;
 
@@ -13,3 +14,4 @@ mod tests;
 pub use choice::{Activity, Choice, Conditions, SortedRun, choose};
 pub(crate) use merge::PURGED_STATE;
 pub use merge::{Compacted, Compaction, RemainingTables, replacement};
+pub use partition_merge::PartitionMerge;

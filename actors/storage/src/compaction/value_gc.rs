@@ -173,6 +173,7 @@ mod tests {
         };
         let sstable = |group: u16| TableSummary {
             awaits_repair: false,
+            partitions: anser_model::PartitionId(0)..=anser_model::PartitionId(0),
             id: TableId(10_000 + u64::from(group)),
             group,
             age: 1,

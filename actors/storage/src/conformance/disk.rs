@@ -56,7 +56,7 @@ fn recover(disk: &mut impl DiskUnderTest, client: DiskClient) -> (Vec<StoredTabl
         match disk.answer(client) {
             Feedback::RecoveredTables { tables, corrupt } => {
                 assert!(corrupt.is_empty(), "{corrupt:?}");
-                found = tables;
+                found.extend(tables);
             }
             Feedback::RecoveredLog { records, next } => {
                 log.extend(records);
@@ -186,7 +186,8 @@ fn wipe_removes_only_its_group(disk: impl DiskUnderTest) {
 fn missing_sstables_are_reported(disk: impl DiskUnderTest) {
     let mut disk = with_tables(disk).disk;
     let (before, ..) = recover(&mut disk, SHARD);
-    let fetch = |table: TableId| DiskRequest::Fetch { ticket: Ticket(7), table, block: 0, count: 1 };
+    let fetch =
+        |table: TableId| DiskRequest::Fetch { ticket: Ticket(7), table, block: 0, count: 1, chunks: 1 };
     disk.ask(SHARD, fetch(before[0].id));
     assert!(
         matches!(disk.answer(SHARD), Feedback::Fetched { ticket: Ticket(7), blocks } if blocks.len() == 1)
@@ -236,7 +237,7 @@ fn value_table_lasts_until_its_last_reference<P: DiskUnderTest>(mut disk: P) {
         assert_eq!(shard.scan(PartitionId(32)).unwrap(), states, "the last group keeps its values");
         shard.disk.ask(SHARD, DiskRequest::Wipe { group });
         assert!(matches!(shard.disk.answer(SHARD), Feedback::Wiped { .. }));
-        shard.disk.ask(SHARD, DiskRequest::Fetch { ticket: Ticket(7), table, block: 0, count: 1 });
+        shard.disk.ask(SHARD, DiskRequest::Fetch { ticket: Ticket(7), table, block: 0, count: 1, chunks: 1 });
         match shard.disk.answer(SHARD) {
             Feedback::Fetched { .. } if group < 2 => {}
             Feedback::TableGone { .. } if group == 2 => {}

@@ -33,6 +33,12 @@ enum Step {
     Sync,
     AwaitFlushes,
     Compaction,
+    /// Merge `count` runs after the `skipped` newest by partition, and stop after some steps.
+    PartitionMerge {
+        skipped: usize,
+        count: usize,
+        steps_max: usize,
+    },
     Get(u32),
     Reopen,
     /// Upgrade the data directory to protocol 4.
@@ -66,7 +72,11 @@ fn step([kind, key, length]: [u32; 3]) -> Step {
     };
     match kind % 50 {
         0..24 => Step::Put { key: key % KEYS, length: usize::try_from(length).unwrap() },
-        24..36 => Step::Get(key % (KEYS + 5)),
+        24..26 => {
+            let key = usize::try_from(key).unwrap();
+            Step::PartitionMerge { skipped: key % 2, count: 1 + key / 2 % 4, steps_max: 1 + key / 8 % 12 }
+        }
+        26..36 => Step::Get(key % (KEYS + 5)),
         36..40 => Step::Sync,
         40..42 => Step::AwaitFlushes,
         42..44 => Step::Compaction,
@@ -130,6 +140,10 @@ impl<P: DiskUnderTest> Model<P> {
             Step::Compaction => {
                 self.shard().merge();
                 self.check_leaves();
+            }
+            Step::PartitionMerge { skipped, count, steps_max } => {
+                self.shard().merge_by_partition(skipped, count, steps_max);
+                self.compare();
             }
             Step::Get(number) => self.get(number),
             Step::Reopen => {

@@ -2,7 +2,7 @@
 
 use super::under_test::DiskUnderTest;
 use crate::compaction::choice::runs;
-use crate::compaction::{Activity, Choice, Conditions, choose};
+use crate::compaction::{Activity, Choice, Conditions, PartitionMerge, choose};
 use crate::{Engine, Limits, Lookup, Scan, ScanStep, StoreKey, fingerprint_of, record};
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -229,6 +229,21 @@ impl<P: DiskUnderTest> Shard<P> {
             self.compact(inputs, &mut meanwhile);
         }
         merges
+    }
+
+    /// Merges the runs after the `skipped` newest one partition at a time, and stops after `steps_max`
+    /// compactions. All test keys are in one group.
+    pub fn merge_by_partition(&mut self, skipped: usize, count: usize, steps_max: usize) {
+        self.settle();
+        let groups = runs(&self.engine.tables());
+        let merged = groups.values().flatten().skip(skipped).take(count);
+        let mut merge = PartitionMerge::of(&Vec::from_iter(merged.flat_map(|run| &run.tables)));
+        for _ in 0..steps_max {
+            let tables = self.engine.tables();
+            let Some((inputs, progress)) = merge.and_then(|merge| merge.step(tables.iter())) else { return };
+            self.compact(inputs, &mut |_| ());
+            merge = Some(progress);
+        }
     }
 
     /// Has flushes write large states to value tables.

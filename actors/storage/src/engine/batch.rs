@@ -8,6 +8,7 @@
 
 use super::Engine;
 use super::block_range::{BlockRange, FetchedBlocks, Missing, ranges};
+use super::tables::covering;
 use crate::store_key::StoreKey;
 use crate::table::{Stored, ValueLocation, bloom};
 use alloc::collections::BTreeSet;
@@ -104,7 +105,7 @@ impl Engine {
     ) -> Result<Option<Found>, (TableId, u32)> {
         let key = key.as_bytes();
         let hash = bloom::hash(key);
-        for open in self.tables.of(key).iter().filter(|open| open.covers(key)) {
+        for (_, open) in covering(self.tables.of(key), key, 0) {
             let table = &open.table;
             let ruled_out = !table.may_contain_hash(hash);
             if let Some(out) = &mut out {
@@ -120,7 +121,7 @@ impl Engine {
                 out.count(Count::Cache { hit: cached.is_some() });
             }
             let Some(content) = cached else {
-                missing.insert(Missing::entries(table.id(), position, number));
+                missing.insert(Missing::entries(table, position, number));
                 return Ok(None);
             };
             let state = match table.search(&content, key).map_err(|_| (table.id(), number))? {

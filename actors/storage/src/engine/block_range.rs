@@ -2,7 +2,7 @@
 //! blocks while they are needed.
 
 use crate::cache::Cache;
-use crate::table::Head;
+use crate::table::{Head, Table, chunk};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_machine::{DiskRequest, FETCH_BYTES_MAX, TableId, Ticket};
@@ -24,17 +24,25 @@ pub struct BlockId {
     pub table: TableId,
     /// The block number.
     pub number: u32,
+    /// The expected number of its chunks.
+    chunks: u32,
 }
 
 impl BlockId {
+    /// The block at an index position of an SSTable.
+    pub(super) fn of_entries(sstable: &Table, position: usize, number: u32) -> BlockId {
+        BlockId { sstable: sstable.id(), table: sstable.id(), number, chunks: sstable.chunks_at(position) }
+    }
+
     /// The block that a head in `sstable` references.
     pub(super) fn of_value(sstable: TableId, head: &Head) -> BlockId {
-        BlockId { sstable, table: head.location.table, number: head.location.block }
+        let chunks = chunk::count_in(head.location.bytes);
+        BlockId { sstable, table: head.location.table, number: head.location.block, chunks }
     }
 
     /// The disk request for the block.
     pub fn request(self, ticket: Ticket) -> DiskRequest {
-        DiskRequest::Fetch { ticket, table: self.table, block: self.number, count: 1 }
+        DiskRequest::Fetch { ticket, table: self.table, block: self.number, count: 1, chunks: self.chunks }
     }
 }
 
@@ -43,7 +51,8 @@ impl BlockId {
 pub struct BlockRange {
     sstable: TableId,
     table: TableId,
-    blocks: Vec<u32>,
+    /// The number of each block, and of its expected chunks.
+    blocks: Vec<(u32, u32)>,
 }
 
 impl BlockRange {
@@ -57,7 +66,7 @@ impl BlockRange {
 
     /// The table and number of each block.
     pub(super) fn block_ids(&self) -> impl Iterator<Item = (TableId, u32)> {
-        self.blocks.iter().map(|block| (self.table, *block))
+        self.blocks.iter().map(|(number, _)| (self.table, *number))
     }
 
     /// The table to read.
@@ -67,17 +76,15 @@ impl BlockRange {
 
     /// The first block.
     pub fn first(&self) -> BlockId {
-        BlockId {
-            sstable: self.sstable,
-            table: self.table,
-            number: self.blocks.first().copied().unwrap_or_default(),
-        }
+        let (number, chunks) = self.blocks.first().copied().unwrap_or_default();
+        BlockId { sstable: self.sstable, table: self.table, number, chunks }
     }
 
     /// The disk request for the range.
     pub fn request(&self, ticket: Ticket) -> DiskRequest {
         let count = u32::try_from(self.blocks.len()).unwrap_or(u32::MAX);
-        DiskRequest::Fetch { ticket, table: self.table, block: self.first().number, count }
+        let chunks = self.blocks.iter().map(|(_, chunks)| *chunks).fold(0, u32::saturating_add);
+        DiskRequest::Fetch { ticket, table: self.table, block: self.first().number, count, chunks }
     }
 }
 
@@ -91,8 +98,8 @@ pub(super) struct Missing {
 
 impl Missing {
     /// A block of an SSTable.
-    pub fn entries(sstable: TableId, position: usize, number: u32) -> Missing {
-        Missing { block: BlockId { sstable, table: sstable, number }, position }
+    pub fn entries(sstable: &Table, position: usize, number: u32) -> Missing {
+        Missing { block: BlockId::of_entries(sstable, position, number), position }
     }
 
     /// The block that a head in `sstable` references.
@@ -117,11 +124,12 @@ pub(super) fn ranges(missing: impl IntoIterator<Item = Missing>) -> Vec<BlockRan
     let mut ranges: Vec<BlockRange> = Vec::new();
     let mut previous = None;
     for next in missing {
-        let BlockId { sstable, table, number } = next.block;
+        let BlockId { sstable, table, number, chunks } = next.block;
+        let block = (number, chunks);
         let is_adjacent = previous.replace(next).is_some_and(|previous| next.follows(previous));
         match ranges.last_mut() {
-            Some(range) if is_adjacent && range.blocks.len() < RANGE_BLOCKS_MAX => range.blocks.push(number),
-            Some(_) | None => ranges.push(BlockRange { sstable, table, blocks: alloc::vec![number] }),
+            Some(range) if is_adjacent && range.blocks.len() < RANGE_BLOCKS_MAX => range.blocks.push(block),
+            Some(_) | None => ranges.push(BlockRange { sstable, table, blocks: alloc::vec![block] }),
         }
     }
     ranges

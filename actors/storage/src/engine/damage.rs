@@ -47,8 +47,7 @@ impl Engine {
     /// The block that lookups of a key read first, for a key whose stored state turned out to be invalid.
     pub fn damage_at(&self, key: &StoreKey) -> Option<Damage> {
         let key = key.as_bytes();
-        let newest =
-            self.tables.of(key).iter().find(|open| open.covers(key) && open.table.may_contain(key))?;
+        let newest = self.tables.newest_admitting(key)?;
         Some(Damage { sstable: newest.table.id(), part: DamagedPart::Block(newest.table.block_of(key)?) })
     }
 

@@ -7,6 +7,7 @@
 
 use super::Engine;
 use super::block_range::BlockId;
+use super::tables::covering;
 use crate::store_key::StoreKey;
 use crate::table::block::BadBlock;
 use crate::table::{Head, Stored, bloom};
@@ -161,26 +162,24 @@ impl Engine {
     /// that.
     fn is_newest_for(&self, sstable: TableId, key: &StoreKey) -> bool {
         let key = key.as_bytes();
-        let newest = self.tables.of(key).iter().find(|open| open.covers(key) && open.table.may_contain(key));
-        newest.is_some_and(|open| open.table.id() == sstable && !self.awaits_repair(open.group(), open.age()))
+        self.tables
+            .newest_admitting(key)
+            .is_some_and(|open| open.table.id() == sstable && !self.awaits_repair(open.group(), open.age()))
     }
 
     /// Searches the key's SSTables from newest to oldest, skipping the first `from`.
     fn in_tables(&mut self, key: &StoreKey, from: usize, out: &mut Outbox) -> Lookup {
         let hash = bloom::hash(key.as_bytes());
-        for (position, open) in self.tables.of(key.as_bytes()).iter().enumerate().skip(from) {
+        for (position, open) in covering(self.tables.of(key.as_bytes()), key.as_bytes(), from) {
             let table = &open.table;
-            if !open.covers(key.as_bytes()) {
-                continue;
-            }
             // The filter comes first, since a search of the index has several times its CPU cache misses.
             let ruled_out = !table.may_contain_hash(hash);
             out.count(Count::Bloom { ruled_out });
             if ruled_out || self.skips(open, key.as_bytes()) {
                 continue;
             }
-            let Some(number) = table.block_of(key.as_bytes()) else { continue };
-            let block = BlockId { sstable: table.id(), table: table.id(), number };
+            let Some((index_position, number)) = table.locate(key.as_bytes()) else { continue };
+            let block = BlockId::of_entries(table, index_position, number);
             let cached = self.cache.get(block.table, number);
             out.count(Count::Cache { hit: cached.is_some() });
             let Some(content) = cached else { return self.suspend(key, block, Stage::Entry { position }) };

@@ -19,7 +19,7 @@ use super::block_range::{BlockId, BlockRange, FetchedBlocks, Missing, RANGE_BLOC
 use super::{Engine, PendingFlush};
 use crate::cache::Cache;
 use crate::store_key::{StoreKey, group_of_key};
-use crate::table::{BLOCK_BYTES, Stored};
+use crate::table::Stored;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_machine::{Damage, DamagedPart, FETCH_BYTES_MAX, Lsn, MemtableKey, MemtableMap, TableId};
@@ -32,8 +32,6 @@ use source::{MemtableCursor, PageError, Source, TableCursor, table_cursors};
 
 /// Blocks requested beyond an SSTable's estimated share of a page, since a page starts and ends mid-block.
 const SPARE_BLOCKS: usize = 2;
-/// Typical fill of a block, which ends before the first entry that does not fit.
-const FILLED_BYTES: usize = BLOCK_BYTES / 4 * 3;
 /// Read-ahead stops while the scan holds this many pages' worth of blocks, as it may with large states.
 const HELD_PAGES_MAX: usize = 3;
 /// A foreground scan expects at most this many entries in a block.
@@ -156,7 +154,7 @@ impl Scan {
     /// The damage, should the first block of a range turn out to be bad. `None` for a value that the scan no
     /// longer needs.
     pub fn damage_in(&self, range: &BlockRange) -> Option<Damage> {
-        let BlockId { sstable, table, number: block } = range.first();
+        let BlockId { sstable, table, number: block, .. } = range.first();
         let part = match table == sstable {
             true => DamagedPart::Block(block),
             false => DamagedPart::Value { table, block, key: self.value_keys.get(&(table, block))?.clone() },
@@ -357,7 +355,8 @@ impl Engine {
 /// proportion to its remaining blocks.
 fn shares(sources: &[Source<'_>], bytes: usize, scan: &Scan) -> impl Fn(&TableCursor<'_>) -> usize + use<> {
     let left = table_cursors(sources).map(TableCursor::left).sum::<usize>().max(1);
-    let block_bytes = scan.fetched.average().unwrap_or_default().max(FILLED_BYTES);
+    let usual_bytes = table_cursors(sources).map(TableCursor::bytes_left).sum::<usize>() / left;
+    let block_bytes = scan.fetched.average().unwrap_or_default().max(usual_bytes).max(1);
     let wanted = scan.bytes_max.saturating_sub(bytes).min(FETCH_BYTES_MAX).div_ceil(block_bytes);
     let wanted =
         if scan.is_foreground { wanted.min(scan.entries_max / BLOCK_ENTRIES_EXPECTED) } else { wanted };

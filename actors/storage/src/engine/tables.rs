@@ -1,5 +1,7 @@
 //! The open SSTables of one shard, by partition group and newest first.
 
+mod runs;
+
 use crate::dropped_trees::DroppedTrees;
 use crate::merkle_deltas::{MerkleDeltas, count, end_of_tree, is_too_coarse, prefix_of};
 use crate::store_key::{group_of, group_of_key};
@@ -8,8 +10,12 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{Group, StoredTable, TableId, TableSummary};
+use anser_model::PartitionId;
 use anser_model::merkle::{DEPTH_MAX, Delta, Tree, TreeId};
 use bytes::Bytes;
+use core::ops::RangeInclusive;
+use runs::arrange;
+pub(super) use runs::covering;
 
 /// An SSTable's in-memory metadata and statistics.
 #[derive(Debug)]
@@ -23,6 +29,8 @@ pub(super) struct OpenTable {
     pub deltas: MerkleDeltas,
     /// Its dropped trees.
     pub hidden: DroppedTrees,
+    /// The position in its group after the last SSTable of its [sequence](runs).
+    sequence_end: usize,
 }
 
 /// An SSTable with dropped trees in this many keyspaces counts as entirely dropped. That forces a rewrite,
@@ -80,6 +88,14 @@ impl OpenTable {
     }
 }
 
+/// The first and the last partition for which an SSTable has keys or Merkle deltas.
+fn partitions_in(table: &Table, deltas: &MerkleDeltas) -> RangeInclusive<PartitionId> {
+    let partition_of = |key: &[u8]| PartitionId(key.first_chunk().copied().map_or(0, u16::from_be_bytes));
+    let (smallest, greatest) = table.range();
+    let of_deltas = || deltas.iter().map(|(tree, _)| tree.partition);
+    of_deltas().fold(partition_of(smallest), Ord::min)..=of_deltas().fold(partition_of(greatest), Ord::max)
+}
+
 fn wide(count: usize) -> u64 {
     u64::try_from(count).unwrap_or(u64::MAX)
 }
@@ -109,6 +125,7 @@ impl Tables {
             let summary = TableSummary {
                 id,
                 group,
+                partitions: partitions_in(&table, &deltas),
                 age,
                 bytes,
                 data_bytes,
@@ -120,22 +137,25 @@ impl Tables {
                 dropped_values: 0,
                 awaits_repair: false,
             };
-            let mut open = OpenTable { table, summary, trees, deltas, hidden: DroppedTrees::default() };
+            let mut open =
+                OpenTable { table, summary, trees, deltas, hidden: DroppedTrees::default(), sequence_end: 0 };
             let hidden = DroppedTrees::of(hidden);
             open.drop_trees(hidden.iter(group).chain(dropped(group)));
             Ok((group, open))
         };
         let added: Vec<(Group, OpenTable)> = added.into_iter().map(open).collect::<Result<_, _>>()?;
-        if !removed.is_empty() {
-            for tables in self.groups.values_mut() {
-                tables.retain(|open| !removed.contains(&open.table.id()));
+        let removed: BTreeSet<TableId> = removed.iter().copied().collect();
+        let mut changed = BTreeSet::new();
+        for (group, tables) in self.groups.iter_mut().filter(|_| !removed.is_empty()) {
+            if tables.extract_if(.., |open| removed.contains(&open.table.id())).count() > 0 {
+                changed.insert(*group);
             }
         }
         for (group, open) in added {
-            let tables = self.groups.entry(group).or_default();
-            let place = tables.partition_point(|other| other.summary.age >= open.summary.age);
-            tables.insert(place, open);
+            self.groups.entry(group).or_default().push(open);
+            changed.insert(group);
         }
+        changed.into_iter().for_each(|group| arrange(self.in_group_mut(group)));
         self.groups.retain(|_, tables| !tables.is_empty());
         Ok(())
     }
@@ -174,6 +194,11 @@ impl Tables {
     /// The SSTables of a key's group, newest first.
     pub fn of(&self, key: &[u8]) -> &[OpenTable] {
         group_of_key(key).and_then(|group| self.groups.get(&group)).map_or(&[], Vec::as_slice)
+    }
+
+    /// The newest SSTable that covers a key, and whose Bloom filter admits it.
+    pub fn newest_admitting<'a>(&'a self, key: &'a [u8]) -> Option<&'a OpenTable> {
+        covering(self.of(key), key, 0).map(|(_, open)| open).find(|open| open.table.may_contain(key))
     }
 
     pub fn in_group(&self, group: Group) -> &[OpenTable] {

@@ -4,6 +4,7 @@ mod dropping;
 mod fetches;
 mod merkle;
 mod ranges;
+mod sparse;
 mod tombstones;
 
 use super::*;

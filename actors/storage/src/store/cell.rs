@@ -58,6 +58,7 @@ impl DurableCell {
             SlotName::Ring => 1,
             SlotName::Incarnation => 2,
             SlotName::Peers => 3,
+            SlotName::Scrub => 4,
             SlotName::ReplicaStatus => {
                 FIRST_REPLICA_SLOT.saturating_add(u8::try_from(shard).unwrap_or(u8::MAX))
             }

@@ -22,6 +22,9 @@ use core::ops::Range;
 pub(crate) struct MergeIterator {
     /// Newest first.
     inputs: Vec<Input>,
+    /// The indexes of the inputs that have an entry, with the smallest key last, and among equal keys the
+    /// newest input last. `None` until the first entry is taken.
+    queue: Option<Vec<usize>>,
 }
 
 /// A key with its newest state.
@@ -120,7 +123,7 @@ impl MergeIterator {
             }
         }
         inputs.push(last);
-        Ok((MergeIterator { inputs }, deltas))
+        Ok((MergeIterator { inputs, queue: None }, deltas))
     }
 
     /// Index of the oldest input.
@@ -152,6 +155,11 @@ impl MergeIterator {
     /// The IDs of the inputs.
     pub fn tables(&self) -> impl Iterator<Item = TableId> + '_ {
         self.inputs.iter().map(|input| input.table.id())
+    }
+
+    /// The age of an input.
+    pub fn age_of(&self, index: usize) -> Option<u64> {
+        self.inputs.get(index).map(|input| input.age)
     }
 
     /// The metadata of the oldest input.
@@ -187,19 +195,26 @@ impl MergeIterator {
 
     /// Returns the smallest remaining key with its newest state, and skips its older states.
     pub fn pop(&mut self, trees: &impl TreeStore) -> Result<Option<MergedEntry>, CompactionError> {
-        let smallest = self.inputs.iter().filter_map(Input::entry).map(|(key, _)| key).min();
+        let MergeIterator { inputs, queue } = self;
+        let queue = queue.get_or_insert_with(|| {
+            let mut queue = Vec::with_capacity(inputs.len());
+            (0..inputs.len()).for_each(|index| enqueue(&mut queue, inputs, index));
+            queue
+        });
+        let smallest = queue.last().and_then(|index| next_key(inputs, *index));
         let Some(key) = smallest.map(<[u8]>::to_vec) else { return Ok(None) };
         let mut newest = None;
         let mut superseded_bytes = 0;
-        for (index, input) in self.inputs.iter_mut().enumerate() {
-            let Some((_, entry)) = input.entry().filter(|(found, _)| *found == key) else { continue };
+        while let Some(index) = queue.pop_if(|index| next_key(inputs, *index) == Some(&key)) {
+            let Some(input) = inputs.get_mut(index) else { continue };
+            let Some((_, entry)) = input.entry() else { continue };
             let state = input.decode(entry)?;
-            // Among equal keys the first input wins, since it is the newest.
             match newest {
                 None => newest = Some((index, input.table.id(), input.age, state)),
                 Some(_) => superseded_bytes += entry_bytes(&key, state.state_bytes()),
             }
             input.advance(trees)?;
+            enqueue(queue, inputs, index);
         }
         Ok(newest.map(|(index, sstable, age, state)| MergedEntry {
             key,
@@ -209,6 +224,18 @@ impl MergeIterator {
             age,
             superseded_bytes,
         }))
+    }
+}
+
+fn next_key(inputs: &[Input], index: usize) -> Option<&[u8]> {
+    inputs.get(index)?.entry().map(|(key, _)| key)
+}
+
+/// Inserts an input at its place in [`MergeIterator::queue`], unless it has ended.
+fn enqueue(queue: &mut Vec<usize>, inputs: &[Input], index: usize) {
+    if let key @ Some(_) = next_key(inputs, index) {
+        let place = queue.partition_point(|other| (next_key(inputs, *other), *other) > (key, index));
+        queue.insert(place, index);
     }
 }
 

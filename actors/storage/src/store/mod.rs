@@ -16,6 +16,7 @@ mod manifest;
 pub(crate) mod merge_iterator;
 pub mod recovery;
 pub mod row;
+pub mod scrub;
 mod segments;
 mod tree_store;
 pub(crate) mod value_table;

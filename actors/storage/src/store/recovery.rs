@@ -10,7 +10,7 @@ use crate::table::{self, Table, chunk};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::vec::Vec;
-use anser_machine::{DamagedTable, FETCH_BYTES_MAX, LogRecord, Lsn, StoredTable, TableId};
+use anser_machine::{DamagedTable, FETCH_BYTES_MAX, Group, LogRecord, Lsn, StoredTable, TableId};
 use bytes::Bytes;
 
 /// Maximum blocks per read.
@@ -168,8 +168,28 @@ pub struct ShardTables {
 
 /// Reads and verifies the metadata of a shard's SSTables, and notes their dropped trees.
 pub fn tables_of(trees: &impl TreeStore, manifest: &Manifest, shard: u32) -> Result<ShardTables, StoreError> {
+    read_tables(trees, manifest, manifest.tables_of(shard))
+}
+
+/// Like [`tables_of`], one partition group at a time. The encoded metadata of a shard is several times the
+/// size of what the shard keeps of it.
+pub fn tables_by_group<'a>(
+    trees: &'a impl TreeStore,
+    manifest: &'a Manifest,
+    shard: u32,
+) -> impl Iterator<Item = Result<ShardTables, StoreError>> {
+    let mut groups: BTreeMap<Group, Vec<&TableEntry>> = BTreeMap::new();
+    manifest.tables_of(shard).for_each(|entry| groups.entry(entry.group).or_default().push(entry));
+    groups.into_values().map(|entries| read_tables(trees, manifest, entries))
+}
+
+fn read_tables<'a>(
+    trees: &impl TreeStore,
+    manifest: &Manifest,
+    entries: impl IntoIterator<Item = &'a TableEntry>,
+) -> Result<ShardTables, StoreError> {
     let mut read = ShardTables::default();
-    for entry in manifest.tables_of(shard) {
+    for entry in entries {
         match stored_table(trees, manifest, entry) {
             Ok(table) => read.tables.push(table),
             Err(StoreError::Corrupt(_) | StoreError::Unreadable(_)) => {

@@ -11,6 +11,7 @@ mod reverse;
 
 use super::chunk::CHUNK_BYTES;
 use alloc::vec::Vec;
+use anser_machine::TableIndexes;
 use anser_model::encoding::{ByteReader, put_length};
 use anser_model::ring::Compression;
 use bytes::Bytes;
@@ -20,6 +21,8 @@ pub use reverse::ReverseCursor;
 /// Maximum uncompressed size of a block with several entries. A larger entry gets its own block. Smaller
 /// blocks would make gets slightly cheaper, but scans, writes and the in-memory index more expensive.
 pub const BLOCK_BYTES: usize = 4096;
+/// The same in an SSTable with a [sparse](TableIndexes::Sparse) index.
+const SPARSE_BLOCK_BYTES: usize = 4 * BLOCK_BYTES;
 /// Entries per restart point.
 const RESTART_INTERVAL: usize = 16;
 /// The size of a packed block beyond its content.
@@ -57,10 +60,10 @@ impl BlockWriter {
         self.restarts.is_empty()
     }
 
-    /// Whether this entry would take a non-empty block beyond [`BLOCK_BYTES`].
-    pub fn is_full_for(&self, key: &[u8], state: &[u8]) -> bool {
+    /// Whether this entry would take a non-empty block beyond `bytes_max`.
+    pub fn is_full_for(&self, key: &[u8], state: &[u8], bytes_max: usize) -> bool {
         let frame = 3 * 5 + 4 * (self.restarts.len() + 2);
-        !self.is_empty() && self.out.len() + key.len() + state.len() + frame > BLOCK_BYTES
+        !self.is_empty() && self.out.len() + key.len() + state.len() + frame > bytes_max
     }
 
     /// Adds an entry. Keys must be strictly ascending.
@@ -96,6 +99,11 @@ impl BlockWriter {
         self.last.clear();
         out
     }
+}
+
+/// The maximum uncompressed size of a block with several entries, in an SSTable with these indexes.
+pub(crate) fn bytes_max_for(indexes: TableIndexes) -> usize {
+    if indexes >= TableIndexes::Sparse { SPARSE_BLOCK_BYTES } else { BLOCK_BYTES }
 }
 
 /// The length of the common prefix of two keys.

@@ -14,6 +14,8 @@ pub const CHUNK_BYTES: usize = 4096 + 512;
 /// Maximum chunks per block, or per SSTable's metadata.
 pub const CHUNKS_MAX: u32 = 1 << 20;
 const VERSION: u8 = 1;
+/// The size of a chunk beyond its content.
+const FRAME_BYTES: usize = 1 + 4 + 4 + 4;
 
 /// Why a block could not be reassembled from its chunks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -46,8 +48,13 @@ pub fn cut(table: TableId, first: u32, content: &[u8]) -> impl ExactSizeIterator
     })
 }
 
+/// The number of chunks in a block whose chunks take `stored_bytes`.
+pub(crate) fn count_in(stored_bytes: u32) -> u32 {
+    stored_bytes.div_ceil((CHUNK_BYTES + FRAME_BYTES) as u32)
+}
+
 fn seal(table: TableId, number: u32, index: u32, count: u32, content: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(content.len() + 13);
+    let mut out = Vec::with_capacity(content.len() + FRAME_BYTES);
     out.push(VERSION);
     out.extend_from_slice(&index.to_le_bytes());
     out.extend_from_slice(&count.to_le_bytes());

@@ -5,7 +5,7 @@
 //! 1. Version (1 byte).
 //! 2. Merkle deltas ([`MerkleDeltas`]), length-prefixed.
 //! 3. From version 3, the tombstone index ([`TombstoneIndex`]). In version 4, [`References`] follow it.
-//!    In version 5 the [`ExpiryIndex`] follows it, and then a byte: 0, or 1 followed by the references.
+//!    In version 5 the [`ExpiryIndex`] follows it, then a byte of flags, and the references if it has heads.
 //! 4. The number of entries and of blocks.
 //! 5. The greatest key and the Bloom filter's bits, each length-prefixed.
 //! 6. For each block, its number (as the difference from the previous one) and a length-prefixed separator:
@@ -33,6 +33,9 @@ const VERSION_WITH_HEADS: u8 = 4;
 const VERSION_WITH_EXPIRY_INDEX: u8 = 5;
 /// The version without a tombstone index, written while releases of protocol 1 may open the data directory.
 const VERSION_NO_TOMBSTONE_INDEX: u8 = 2;
+/// The flags of version 5.
+const HAS_HEADS: u8 = 1;
+const IS_SPARSE: u8 = 2;
 /// Minimum encoded size of an index entry.
 const BLOCK_ENTRY_BYTES_MIN: usize = 2;
 
@@ -112,6 +115,7 @@ pub struct Table {
     tombstones: Option<TombstoneIndex>,
     /// `None` before version 5, where any block in the tombstone index may be shrinkable.
     expiry: Option<ExpiryIndex>,
+    is_sparse: bool,
     references: References,
     entries: u64,
     greatest: Bytes,
@@ -138,17 +142,20 @@ impl Table {
             None
         };
         let mut expiry = None;
-        let mut has_heads = version == Some(VERSION_WITH_HEADS);
+        let mut flags = if version == Some(VERSION_WITH_HEADS) { HAS_HEADS } else { 0 };
         if version == Some(VERSION_WITH_EXPIRY_INDEX) {
             expiry = Some(ExpiryIndex::read(&mut reader).ok_or(BadTable::Malformed)?);
-            has_heads = reader.byte().filter(|flag| *flag <= 1).ok_or(BadTable::Malformed)? == 1;
+            let is_known = |flags: &u8| flags & !(HAS_HEADS | IS_SPARSE) == 0;
+            flags = reader.byte().filter(is_known).ok_or(BadTable::Malformed)?;
         }
-        let references = match has_heads {
+        let references = match flags & HAS_HEADS != 0 {
             true => References::read(&mut reader).ok_or(BadTable::Malformed)?,
             false => References::default(),
         };
         let index_bytes = Bytes::copy_from_slice(reader.rest());
-        read(id, deltas, tombstones, expiry, references, &index_bytes).ok_or(BadTable::Malformed)
+        let table =
+            read(id, deltas, tombstones, expiry, references, &index_bytes).ok_or(BadTable::Malformed)?;
+        Ok(Table { is_sparse: flags & IS_SPARSE != 0, ..table })
     }
 
     /// Decodes one of the SSTable's entries. A head may refer only to value tables that the metadata lists,
@@ -181,6 +188,7 @@ impl Table {
     /// The SSTable's optional indexes.
     pub fn indexes(&self) -> TableIndexes {
         match (&self.tombstones, &self.expiry) {
+            (_, Some(_)) if self.is_sparse => TableIndexes::Sparse,
             (_, Some(_)) => TableIndexes::Expiry,
             (Some(_), None) => TableIndexes::Tombstones,
             (None, None) => TableIndexes::Nothing,
@@ -248,6 +256,13 @@ impl Table {
     /// The number of the block at an index position.
     pub fn block_at(&self, position: usize) -> Option<u32> {
         self.index.get(position).map(|entry| entry.block)
+    }
+
+    /// The number of chunks in the block at an index position. The index does not tell where the last block
+    /// ends, so that one is assumed to be like its predecessor.
+    pub(crate) fn chunks_at(&self, position: usize) -> u32 {
+        let chunks = |position: usize| Some(self.block_at(position + 1)? - self.block_at(position)?);
+        chunks(position).or_else(|| chunks(position.checked_sub(1)?)).unwrap_or(1)
     }
 
     /// The separator of the block at an index position.
@@ -352,6 +367,7 @@ fn read(
         deltas,
         tombstones,
         expiry,
+        is_sparse: false,
         references,
         entries,
         greatest,
@@ -370,6 +386,7 @@ pub(super) struct MetaWriter {
     last: Vec<u8>,
     tombstones: Option<TombstoneIndex>,
     expiry: Option<ExpiryIndex>,
+    is_sparse: bool,
 }
 
 impl MetaWriter {
@@ -378,6 +395,7 @@ impl MetaWriter {
         MetaWriter {
             tombstones: (indexes >= TableIndexes::Tombstones).then(TombstoneIndex::default),
             expiry: (indexes >= TableIndexes::Expiry).then(ExpiryIndex::default),
+            is_sparse: indexes >= TableIndexes::Sparse,
             ..MetaWriter::default()
         }
     }
@@ -435,7 +453,9 @@ impl MetaWriter {
         }
         if let Some(expiry) = &self.expiry {
             expiry.encode(&mut out);
-            out.push(u8::from(!references.is_empty()));
+            let heads_flag = if references.is_empty() { 0 } else { HAS_HEADS };
+            let sparse_flag = if self.is_sparse { IS_SPARSE } else { 0 };
+            out.push(heads_flag | sparse_flag);
         }
         if !references.is_empty() {
             references.encode(&mut out);

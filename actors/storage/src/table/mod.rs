@@ -1,6 +1,6 @@
 //! The SSTable format: an immutable, sorted map from keys to complete key states, or to their [`Head`]s.
 //!
-//! An SSTable consists of blocks of about [`BLOCK_BYTES`] before compression ([`block`]), followed by its
+//! An SSTable consists of blocks ([`block`]) of about [`BLOCK_BYTES`] or four times that, followed by its
 //! metadata ([`Table`]): key range, counts, block index and Bloom filter. Each block, and the metadata, is
 //! stored as one or more chunks of at most [`chunk::CHUNK_BYTES`] ([`chunk`]). Chunks are numbered from 0
 //! across the SSTable, and a block's number is that of its first chunk. Block addresses therefore stay small,

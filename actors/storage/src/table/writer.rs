@@ -1,6 +1,6 @@
 //! Encodes an SSTable as a stream of chunks, entry by entry.
 
-use super::block::{BlockWriter, pack};
+use super::block::{BlockWriter, bytes_max_for, pack};
 use super::chunk;
 use super::head::Head;
 use super::meta::MetaWriter;
@@ -19,6 +19,7 @@ pub struct Writer {
     /// The number of chunks already taken.
     taken: u32,
     block: BlockWriter,
+    block_bytes_max: usize,
     /// The compression of the current block.
     compression: Compression,
     plain: UncompressedKeyspaces,
@@ -45,6 +46,7 @@ impl Writer {
             chunks: Vec::new(),
             taken: 0,
             block: BlockWriter::default(),
+            block_bytes_max: bytes_max_for(indexes),
             compression: Compression::Lz4,
             plain,
             meta: MetaWriter::new(indexes),
@@ -75,7 +77,7 @@ impl Writer {
     fn push_entry(&mut self, key: &[u8], entry: &[u8]) {
         let compression = compression_of(&self.plain, key);
         let is_other = compression != self.compression && !self.block.is_empty();
-        if is_other || self.block.is_full_for(key, entry) {
+        if is_other || self.block.is_full_for(key, entry, self.block_bytes_max) {
             self.end_block();
         }
         self.compression = compression;

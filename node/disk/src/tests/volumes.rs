@@ -7,23 +7,23 @@ use crate::catalogue::CATALOGUES;
 use crate::volumes::tests::flip;
 use anser_machine::CompactionInputs;
 
-fn open_newest(dir: &Path) -> Node {
+pub(super) fn open_newest(dir: &Path) -> Node {
     open_with_log(dir, CommitLog::Sled)
 }
 
-fn volume_files(dir: &Path) -> Vec<PathBuf> {
+pub(super) fn volume_files(dir: &Path) -> Vec<PathBuf> {
     files_in(&dir.join("store").join(VOLUMES)).into_iter().filter(|file| file.ends_with("db")).collect()
 }
 
 /// Flushes one SSTable for each of the first partition groups, with 100 kB each, and returns their entries.
-fn flush_groups(node: &Node, groups: Group) -> Entries {
+pub(super) fn flush_groups(node: &Node, groups: Group) -> Entries {
     let entries =
         Vec::from_iter((0..groups).flat_map(|group| entries_in(group, 100 * u64::from(group), 25, 4000)));
     node.flush(0, &entries, 0);
     entries
 }
 
-fn assert_has(node: &Node, entries: &[(Bytes, Bytes)]) {
+pub(super) fn assert_has(node: &Node, entries: &[(Bytes, Bytes)]) {
     let stored = node.recover(0).0;
     let tables =
         Vec::from_iter(stored.into_iter().map(|stored| Table::open(stored.id, stored.meta).unwrap()));

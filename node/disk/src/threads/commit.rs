@@ -186,6 +186,7 @@ impl Group {
             // Routed elsewhere by `submit`.
             DiskRequest::Fetch { .. }
             | DiskRequest::Flush { .. }
+            | DiskRequest::Scrub { .. }
             | DiskRequest::Wipe { .. }
             | DiskRequest::Compaction { .. } => {}
         }

@@ -73,7 +73,7 @@ pub(super) fn read(store: &Store, job: &FetchJob) -> Result<ReadOutcome, StoreEr
     let ticket = job.ticket;
     let blocks = |tables: &TableStore| {
         let _later = garbage::postpone();
-        guarded(|| tables.blocks(job.table, job.block, job.count))
+        guarded(|| tables.blocks(job.table, job.block, job.count, job.chunks))
     };
     match store.with_table(job.table, blocks) {
         None => Ok(ReadOutcome::Done(Feedback::TableGone { ticket })),

@@ -43,6 +43,8 @@ pub(super) struct Rewrites {
     migration: Migration,
     /// The time of the next step or search.
     due: Instant,
+    /// Whether the last search was due while compactions left no place.
+    has_missed_search: bool,
     /// The tables that could not be read. They stay where they are until a repair replaces them.
     unreadable: BTreeSet<TableId>,
     unreadable_at: Instant,
@@ -60,6 +62,7 @@ impl Default for Rewrites {
             running: None,
             migration: Migration::default(),
             due: now,
+            has_missed_search: false,
             unreadable: BTreeSet::new(),
             unreadable_at: now,
             compacted_at: None,
@@ -90,15 +93,31 @@ impl Rewrites {
         self.low_space_at = Some(Instant::now());
     }
 
-    /// Starts the migration or the next rewrite. No compaction may be running. Returns whether new tables
-    /// have just stopped going to the table database.
-    pub fn start_if_due(&mut self, store: &Store) -> Result<bool, StoreError> {
+    /// Lets a rewrite have the place that a compaction has left, before the next compaction takes it.
+    pub fn on_compaction_ended(&mut self) {
+        if std::mem::take(&mut self.has_missed_search) {
+            self.due = Instant::now();
+        }
+    }
+
+    /// Starts the migration if it is due. No compaction may be running. Returns whether new tables have just
+    /// stopped going to the table database.
+    pub fn start_migration_if_due(&mut self, store: &Store) -> Result<bool, StoreError> {
         let has_switched = self.migration.start_if_due(store)?;
-        if !self.is_running() && (has_switched || self.pause_left().is_zero()) {
-            self.running = store.trees.tables.uses_volumes().then(|| self.search(store)).flatten();
-            self.due = Instant::now() + if self.is_running() { Duration::ZERO } else { SEARCH_INTERVAL };
+        if has_switched {
+            self.due = Instant::now();
         }
         Ok(has_switched)
+    }
+
+    /// Starts the next rewrite if a search is due, and the compactions leave a place for it.
+    pub fn start_if_due(&mut self, store: &Store, has_place: bool) {
+        if self.is_running() || !self.pause_left().is_zero() {
+            return;
+        }
+        self.has_missed_search = !has_place;
+        self.running = (has_place && store.trees.tables.uses_volumes()).then(|| self.search(store)).flatten();
+        self.due = Instant::now() + if self.is_running() { Duration::ZERO } else { SEARCH_INTERVAL };
     }
 
     fn search(&mut self, store: &Store) -> Option<Rewrite> {

@@ -1,20 +1,20 @@
-//! The `anser-tables` thread: flushes memtables, recovers shards and manages log segments. Between jobs it
-//! runs compaction, rewrites of volumes and reclaiming in small steps.
+//! The `anser-tables` thread: flushes memtables, recovers shards and manages log segments. It begins and
+//! installs compactions. Between jobs it runs rewrites of volumes, scrubs and reclaiming in small steps.
 
-use super::compaction::ActiveCompaction;
+use super::compactions::Compactions;
 use super::flushed_memtables::FlushedMemtables;
 use super::reclaim::Reclaim;
+use super::recovery::recover;
 use super::rewrites::Rewrites;
+use super::scrubs::ActiveScrub;
 use crate::jobs::{DroppedTrees, Origin, TableJob, shard_of};
 use crate::store::{Store, listed};
-use anser_machine::{Feedback, FrozenMemtable, Group, LogRecord, Lsn};
-use anser_storage::store::{StoreError, install, recovery, total_bytes};
+use anser_machine::{Feedback, FrozenMemtable, Group, Lsn};
+use anser_storage::store::{StoreError, install, total_bytes};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// Recovered log records are delivered in batches of about this size.
-const RECOVER_BYTES: usize = 1 << 20;
 /// Reclaiming waits for this long after other work, which is more than the compactor pauses between two
 /// compactions. Reclaiming in those pauses would delay each compaction, only to move data that the next ones
 /// drop.
@@ -76,12 +76,12 @@ impl LogGrowth {
 struct BackgroundWork {
     /// The segment whose live records are being appended again.
     relocating: Option<u64>,
-    compaction: Option<ActiveCompaction>,
-    /// A rewrite starts only between compactions, and the next compaction waits for it. With a flush, at most
-    /// two volumes are therefore being written.
+    compactions: Compactions,
+    scrub: Option<ActiveScrub>,
+    /// A rewrite takes the place of one compaction, which bounds the volumes that are being written.
     rewrites: Rewrites,
     reclaim: Reclaim,
-    /// When the last job or compaction step ended.
+    /// When the last job or compaction ended.
     idle_since: Option<Instant>,
     flushed: FlushedMemtables,
 }
@@ -89,24 +89,21 @@ struct BackgroundWork {
 impl BackgroundWork {
     /// Executes a job, or else one step of the background work that is due.
     fn work(&mut self, store: &Store, job: Option<TableJob>) -> Result<(), StoreError> {
-        if self.compaction.is_some() {
+        if self.compactions.count() > 0 {
             self.rewrites.on_compacting();
-        } else if self.rewrites.start_if_due(store)? {
-            self.reclaim.forget_tables();
         }
+        self.start_migration_if_due(store)?;
+        self.rewrites.start_if_due(store, self.compactions.count() < store.compactions_max());
         let began = Instant::now();
-        let mut is_busy = job.is_some() || self.compaction.is_some();
+        let mut is_busy = false;
         match job {
             Some(job) => {
+                // A scrub adds nothing to reclaim.
+                is_busy = !matches!(job, TableJob::Scrub { .. });
                 execute(store, job, self)?;
-                if self.rewrites.is_running() {
-                    self.rewrites.take_share(store, began.elapsed())?;
-                } else {
-                    ActiveCompaction::take_share(&mut self.compaction, store, began.elapsed())?;
-                }
+                self.rewrites.take_share(store, began.elapsed())?;
             }
             None if self.rewrites.is_running() => self.rewrites.step_if_due(store)?,
-            None if self.compaction.is_some() => ActiveCompaction::step_if_due(&mut self.compaction, store)?,
             None if self.can_reclaim() && self.reclaims_in().is_zero() => {
                 // The delay after busy steps keeps reclaiming to about half of the thread's time.
                 is_busy = !self.reclaim.is_urgent();
@@ -114,20 +111,33 @@ impl BackgroundWork {
             }
             None => {}
         }
+        self.dispatch_compactions(store)?;
         if is_busy {
             self.idle_since = Some(Instant::now());
         }
+        ActiveScrub::step_if_due(&mut self.scrub, store)
+    }
+
+    fn start_migration_if_due(&mut self, store: &Store) -> Result<(), StoreError> {
+        if self.compactions.running() == 0 && self.rewrites.start_migration_if_due(store)? {
+            self.reclaim.forget_tables();
+        }
+        Ok(())
+    }
+
+    /// The table database takes one compaction at a time, so that the migration can start between two.
+    fn dispatch_compactions(&mut self, store: &Store) -> Result<(), StoreError> {
+        self.start_migration_if_due(store)?;
+        let places = if store.trees.tables.uses_volumes() { store.compactions_max() } else { 1 };
+        self.compactions.dispatch(store, places - usize::from(self.rewrites.is_running()));
         Ok(())
     }
 
     /// Time until the next step of the background work, or the next search for a rewrite.
     fn pause_left(&self) -> Duration {
-        match &self.compaction {
-            _ if self.rewrites.is_running() => self.rewrites.pause_left(),
-            Some(compaction) => compaction.pause_left(),
-            None if self.can_reclaim() => self.reclaims_in().min(self.rewrites.pause_left()),
-            None => self.rewrites.pause_left(),
-        }
+        let reclaim = (self.can_reclaim() && !self.rewrites.is_running()).then(|| self.reclaims_in());
+        let scrub = self.scrub.as_ref().map(ActiveScrub::pause_left);
+        reclaim.into_iter().chain(scrub).fold(self.rewrites.pause_left(), Duration::min)
     }
 
     /// Time until reclaiming may continue.
@@ -136,7 +146,7 @@ impl BackgroundWork {
     }
 
     fn can_reclaim(&self) -> bool {
-        self.reclaim.has_work() && self.relocating.is_none()
+        self.reclaim.has_work() && self.relocating.is_none() && self.compactions.count() == 0
     }
 }
 
@@ -151,15 +161,16 @@ fn execute(store: &Store, job: TableJob, background: &mut BackgroundWork) -> Res
     let relocating = &mut background.relocating;
     match job {
         TableJob::Compaction { origin, shard, inputs, plain, duty } => {
-            return ActiveCompaction::begin(
-                &mut background.compaction,
-                store,
-                origin,
-                shard,
-                &inputs,
-                &plain,
-                duty,
-            );
+            return background.compactions.begin(store, origin, shard, &inputs, &plain, duty);
+        }
+        TableJob::CompactionEnded(compaction, end) => {
+            background.rewrites.on_compaction_ended();
+            return background.compactions.end(store, *compaction, end);
+        }
+        TableJob::Scrub { origin, table } => {
+            // Only a restarted compactor asks during a scrub, and it does not await that one.
+            background.scrub = ActiveScrub::begin(store, origin, table);
+            return Ok(());
         }
         TableJob::Flush { origin, frozen, through } => {
             background.flushed.wait();
@@ -167,7 +178,7 @@ fn execute(store: &Store, job: TableJob, background: &mut BackgroundWork) -> Res
             background.flushed.hold(frozen);
         }
         TableJob::Recover { origin } => return recover(store, origin),
-        TableJob::Wipe { origin, group } => wipe(store, origin, group, &mut background.compaction)?,
+        TableJob::Wipe { origin, group } => wipe(store, origin, group, &background.compactions)?,
         TableJob::DropTrees { origin, trees } => drop_trees(store, origin, trees)?,
         TableJob::Prepare => store.prepare_segment()?,
         TableJob::Reclaim => {
@@ -211,16 +222,9 @@ fn flush(
 }
 
 /// Drops all SSTables of a partition group, and aborts their compaction.
-fn wipe(
-    store: &Store,
-    origin: Origin,
-    group: Group,
-    compaction: &mut Option<ActiveCompaction>,
-) -> Result<(), StoreError> {
+fn wipe(store: &Store, origin: Origin, group: Group, compactions: &Compactions) -> Result<(), StoreError> {
     let shard = shard_of(origin)?;
-    if let Some(compaction) = compaction.take_if(|compaction| compaction.is_of(shard, group)) {
-        compaction.abort(store)?;
-    }
+    compactions.cancel(shard, group);
     let mut wiped = Vec::new();
     store.change_manifest(|manifest| wiped = manifest.wipe(shard, group))?;
     store.drop_tables(&wiped)?;
@@ -238,30 +242,6 @@ fn drop_trees(store: &Store, origin: Origin, dropped: DroppedTrees) -> Result<()
         manifest.drop_trees(shard, number, &trees, through, is_log_done)
     })?;
     store.port.feed(origin, vec![Feedback::TreesDropped { trees }]);
-    Ok(())
-}
-
-/// Sends a shard its SSTables and unflushed log records. Its earlier appends are synced and its flushes are
-/// complete.
-fn recover(store: &Store, origin: Origin) -> Result<(), StoreError> {
-    let shard = shard_of(origin)?;
-    let manifest = store.manifest().clone();
-    let recovery::ShardTables { tables, corrupt } =
-        recovery::tables_of(&store.background(), &manifest, shard)?;
-    store.port.feed(origin, vec![Feedback::RecoveredTables { tables, corrupt }]);
-    let (records, next) = store.log_of(shard)?;
-    let mut chunk: Vec<LogRecord> = Vec::new();
-    let mut bytes = 0;
-    for record in records {
-        bytes += record.bytes.len();
-        chunk.push(record);
-        if bytes >= RECOVER_BYTES {
-            bytes = 0;
-            let records = std::mem::take(&mut chunk);
-            store.port.feed(origin, vec![Feedback::RecoveredLog { records, next: None }]);
-        }
-    }
-    store.port.feed(origin, vec![Feedback::RecoveredLog { records: chunk, next: Some(next) }]);
     Ok(())
 }
 

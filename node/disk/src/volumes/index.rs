@@ -8,13 +8,29 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+const LOG_TARGET: &str = "anser_node::disk::volumes";
+
 /// A sealed volume.
 #[derive(Debug)]
 pub(super) struct Volume {
     pub map: Arc<RowMap>,
-    /// Whether a read has needed the parity row.
-    pub is_damaged: AtomicBool,
+    /// Whether a read has needed the parity row, or a scrub has found a bad row.
+    is_damaged: AtomicBool,
     data_bytes: u64,
+}
+
+impl Volume {
+    /// Has the volume rewritten. Reports only the first finding.
+    pub fn note_damage(&self, finding: std::fmt::Arguments<'_>) {
+        if !self.is_damaged.swap(true, Ordering::Relaxed) {
+            metrics::counter!("anser_damaged_volumes_total").increment(1);
+            tracing::warn!(
+                target: LOG_TARGET,
+                "volume {} is damaged ({finding}), and will be rewritten; check the disk if this recurs",
+                self.map.id
+            );
+        }
+    }
 }
 
 /// How much of a volume is in use.
@@ -26,7 +42,7 @@ pub(crate) struct VolumeUsage {
     pub live_bytes: u64,
     /// The size of the chunks of dropped tables.
     pub dead_bytes: u64,
-    /// Whether a read has needed the parity row.
+    /// Whether a read has needed the parity row, or a scrub has found a bad row.
     pub is_damaged: bool,
 }
 
@@ -112,6 +128,21 @@ impl Index {
     /// The greatest ID of a live or dropped table in any volume.
     pub fn last_table(&self) -> Option<TableId> {
         self.volumes.values().flat_map(|indexed| &indexed.volume.map.extents).map(Extent::table).max()
+    }
+
+    /// The volumes in which a table is the live table with the lowest ID.
+    pub fn volumes_led_by(&self, table: TableId) -> Vec<u64> {
+        let maps = self.tables.get(&table).into_iter().flatten().map(|place| &place.volume.map);
+        let is_led = |map: &&Arc<RowMap>| {
+            map.extents.iter().all(|extent| extent.table() >= table || !self.has_table(extent.table()))
+        };
+        let mut ids: Vec<u64> = maps.filter(is_led).map(|map| map.id).collect();
+        ids.dedup();
+        ids
+    }
+
+    pub fn volume(&self, id: u64) -> Option<&Volume> {
+        self.volumes.get(&id).map(|indexed| &*indexed.volume)
     }
 
     pub fn map(&self, id: u64) -> Option<Arc<RowMap>> {

@@ -86,15 +86,15 @@ impl Fixture {
 
     /// The blocks that are reported as corrupt. All others must be right.
     fn lost_blocks(&self, sample: &Sample) -> usize {
-        let is_lost = |(number, content): &&(u32, Bytes)| match self.volumes.blocks(sample.table, *number, 1)
-        {
-            Ok(blocks) => {
-                assert!(blocks == [content.clone()], "block {number} is wrong");
-                false
-            }
-            Err(StoreError::Corrupt(_)) => true,
-            Err(error) => panic!("{error}"),
-        };
+        let is_lost =
+            |(number, content): &&(u32, Bytes)| match self.volumes.blocks(sample.table, *number, 1, 1) {
+                Ok(blocks) => {
+                    assert!(blocks == [content.clone()], "block {number} is wrong");
+                    false
+                }
+                Err(StoreError::Corrupt(_)) => true,
+                Err(error) => panic!("{error}"),
+            };
         sample.blocks.iter().filter(is_lost).count()
     }
 
@@ -148,11 +148,11 @@ fn tables_span_volumes_of_bounded_size_and_are_read_back() {
     small.iter().chain([&large]).for_each(|sample| fixture.assert_holds(sample));
     for (index, (number, _)) in large.blocks.iter().enumerate() {
         let expected = large.blocks[index..].iter().take(5).map(|(_, content)| content);
-        let read = fixture.volumes.blocks(TABLE, *number, 5).unwrap();
+        let read = fixture.volumes.blocks(TABLE, *number, 5, number % 12).unwrap();
         assert!(read.iter().eq(expected), "blocks from {number}");
     }
     let end = large.chunks.len() as u32;
-    assert!(matches!(fixture.volumes.blocks(TABLE, end, 1), Err(StoreError::Corrupt(_))));
+    assert!(matches!(fixture.volumes.blocks(TABLE, end, 1, 1), Err(StoreError::Corrupt(_))));
     assert_eq!(fixture.volumes.packed_chunks(TABLE, end.next_multiple_of(8)), Ok(None));
 }
 
@@ -217,7 +217,7 @@ fn volume_is_deleted_with_its_last_table() {
     fixture.volumes.drop_tables(&[TableId(1)]);
     let [usage] = fixture.volumes.usage().try_into().unwrap();
     assert_eq!(usage.dead_bytes, samples[0].chunks[0].len() as u64);
-    assert_eq!(fixture.volumes.cached_block(TableId(1), 0), None);
+    assert_eq!(fixture.volumes.cached_block(TableId(1), 0, 1), None);
     fixture.assert_holds(&samples[1]);
     assert_eq!(fixture.volumes.next_table_min(), 3);
     fixture.volumes.drop_tables(&[TableId(2)]);
@@ -229,13 +229,16 @@ fn non_blocking_read_takes_only_small_blocks_of_open_files() {
     let fixture = Fixture::new();
     let sample = Sample::new(TABLE, [100, 30_000, 50_000]);
     fixture.write(&[&sample], 1 << 20);
-    let cached = || {
-        Vec::from_iter(sample.blocks.iter().map(|(number, _)| fixture.volumes.cached_block(TABLE, *number)))
+    let cached = |chunks| {
+        let read = |(number, _): &(u32, Bytes)| fixture.volumes.cached_block(TABLE, *number, chunks);
+        Vec::from_iter(sample.blocks.iter().map(read))
     };
-    assert_eq!(cached(), [None, None, None]);
+    assert_eq!(cached(1), [None, None, None]);
     fixture.assert_holds(&sample);
     let content = |index: usize| Some(vec![sample.blocks[index].1.clone()]);
-    assert_eq!(cached(), [content(0), content(1), None]);
+    for expected_chunks in [1, 4, 8] {
+        assert_eq!(cached(expected_chunks), [content(0), content(1), None]);
+    }
 }
 
 #[test]

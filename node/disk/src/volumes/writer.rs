@@ -125,12 +125,20 @@ impl VolumeWriter {
         open.push(table, first, chunks)
     }
 
-    /// Seals the last volume, and returns all row maps. The volumes are durable and verified. If the
-    /// catalogue does not list them, the next start deletes them.
-    pub fn finish(mut self) -> Result<Vec<Arc<RowMap>>, StoreError> {
+    /// Seals the open volume. All volumes are then durable and verified.
+    pub fn seal(&mut self) -> Result<(), StoreError> {
         let _call = self.probes.begin_delayed();
         if let Some(last) = self.open.take() {
             self.sealed.push(Arc::new(last.seal()?));
+        }
+        Ok(())
+    }
+
+    /// Seals the open volume, and returns all row maps. If the catalogue does not list the volumes, the next
+    /// start deletes them.
+    pub fn finish(mut self) -> Result<Vec<Arc<RowMap>>, StoreError> {
+        if self.open.is_some() {
+            self.seal()?;
         }
         self.started.clear();
         Ok(std::mem::take(&mut self.sealed))

@@ -5,6 +5,7 @@
 //! of that quarter. The live commit log also counts, because sled keeps most recent writes in memory.
 
 use crate::config::ByteSize;
+use anser_machine::compactions_max;
 use anser_proto::frame::FRAME_BYTES_MAX;
 use anser_storage::LOG_PER_MEMTABLE;
 use anser_storage::store::log::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
@@ -49,7 +50,8 @@ pub(crate) struct Budget {
     pub(crate) shard_requests: usize,
     /// sled's cache for the table database of formats 6 to 10.
     pub(crate) sled: u64,
-    /// A volume, which sled keeps in memory while it is written. At most two are written at a time.
+    /// A volume, which sled keeps in memory while it is written. One flush and each running compaction
+    /// write one at a time.
     pub(crate) volume: u64,
     /// The commit log on disk: twice what all memtables can pin, so that only the records of mostly idle
     /// shards are ever appended again.
@@ -57,6 +59,11 @@ pub(crate) struct Budget {
     /// A log segment: one memtable of each shard. Flushed records stay in sled's memory until their whole
     /// segment is dropped.
     pub(crate) log_segment: u64,
+}
+
+/// The number of volumes that can be written at a time.
+fn volumes_written(shards: u64) -> u64 {
+    1 + compactions_max(shards as usize) as u64
 }
 
 /// The most shards that `memory` bytes can support.
@@ -111,7 +118,7 @@ impl Budget {
             requests: part((memory / 16).clamp(REQUESTS_BYTES_MIN, 1 << 30)),
             shard_requests: part((memory / 16 / shards).clamp(REQUESTS_BYTES_MIN, 1 << 30)),
             sled: (memory / 32).max(8 << 20),
-            volume: (memory / 64).clamp(VOLUME_BYTES_MIN, VOLUME_BYTES_MAX),
+            volume: (memory / 32 / volumes_written(shards)).clamp(VOLUME_BYTES_MIN, VOLUME_BYTES_MAX),
             log: kept.saturating_mul(2).max(LOG_BYTES_MIN),
             log_segment: (memtable * shards).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX),
         }
@@ -150,7 +157,7 @@ mod tests {
                 // While the disk keeps up with writers, at most one memtable briefly awaits a flush.
                 let kept = (2 + LOG_PER_MEMTABLE as u64) * budget.memtable as u64;
                 let shard = kept + budget.cache as u64 + 2 * budget.shard_requests as u64;
-                let tables = budget.sled.max(2 * budget.volume);
+                let tables = budget.sled.max(volumes_written(shards.into()) * budget.volume);
                 let all = shard * u64::from(shards) + budget.requests as u64 + tables;
                 assert!(all <= memory * 3 / 4, "{memory} over {shards}: {budget:?}");
             }

@@ -76,6 +76,7 @@ impl Disk {
             DiskRequest::UpgradeFormat(version) => batch.version_raises.push((origin, version)),
             DiskRequest::Fetch { .. }
             | DiskRequest::Flush { .. }
+            | DiskRequest::Scrub { .. }
             | DiskRequest::Wipe { .. }
             | DiskRequest::Compaction { .. } => {
                 unreachable!("not a request of the commit queue")

@@ -81,7 +81,9 @@ pub(crate) fn shard_of(actor: usize) -> u32 {
 fn cell_of(origin: Origin, slot: SlotName) -> DurableCell {
     match slot {
         SlotName::ReplicaStatus => DurableCell::of(slot, shard_of(origin.0)),
-        SlotName::Ring | SlotName::Incarnation | SlotName::Peers => DurableCell::of(slot, 0),
+        SlotName::Ring | SlotName::Incarnation | SlotName::Peers | SlotName::Scrub => {
+            DurableCell::of(slot, 0)
+        }
     }
 }
 
@@ -334,6 +336,10 @@ impl Disk {
                 self.table_jobs.push_back(TableJob::Flush { origin, frozen, through });
                 self.begin_tables(&mut outcome)
             }
+            DiskRequest::Scrub { table } => {
+                self.table_jobs.push_back(TableJob::Scrub { origin, table });
+                self.begin_tables(&mut outcome)
+            }
             DiskRequest::Wipe { group } => {
                 self.table_jobs.push_back(TableJob::Wipe { origin, group });
                 self.begin_tables(&mut outcome)
@@ -416,7 +422,9 @@ impl Disk {
     }
 
     fn end_fetch(&mut self, outcome: &mut Outcome) {
-        if let Some((origin, DiskRequest::Fetch { ticket, table, block, count })) = self.fetches.pop_front() {
+        if let Some((origin, DiskRequest::Fetch { ticket, table, block, count, .. })) =
+            self.fetches.pop_front()
+        {
             let bad = self.rng.chance(self.health.bad_blocks);
             let gone = !self.manifest.lists(TreeName::Table(table));
             let read = recovery::read_blocks(&self.trees, table, block, count);

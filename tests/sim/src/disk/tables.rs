@@ -1,4 +1,4 @@
-//! SSTable jobs of the simulated disk: flush, compaction and shard recovery.
+//! SSTable jobs of the simulated disk: flush, compaction, scrub and shard recovery.
 //!
 //! A flush writes, syncs and lists its SSTables in separate steps, so that a crash can occur between any two.
 //! Compaction advances in small steps while no other job is queued.
@@ -10,10 +10,12 @@ use anser_machine::{
 };
 use anser_storage::compaction::{Compaction, replacement};
 use anser_storage::store::recovery::ShardTables;
+use anser_storage::store::scrub::TableScrub;
 use anser_storage::store::{
     CompactionError, Manifest, Part, StoreError, TableEntry, TreeName, TreeStore, install, recovery,
 };
 use bytes::Bytes;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Maximum number of log records in one recovery message.
@@ -26,6 +28,7 @@ const COMPACTION_STEP_BYTES: usize = 2048;
 pub(super) enum TableJob {
     Flush { origin: Origin, frozen: Arc<FrozenMemtable>, through: Lsn },
     Recover { origin: Origin },
+    Scrub { origin: Origin, table: TableId },
     Wipe { origin: Origin, group: Group },
     DropTrees { origin: Origin, request: DiskRequest },
 }
@@ -39,6 +42,8 @@ pub(super) enum TableStep {
     Synced { origin: Origin, through: Lsn, tables: Vec<(TableEntry, Bytes)> },
     /// One step of a compaction.
     ActiveCompaction,
+    /// A table is being verified.
+    Scrubbing { origin: Origin, table: TableId },
     /// A partition group's SSTables are being dropped.
     Wiping { origin: Origin, group: Group },
     /// The data of some Merkle trees is being dropped.
@@ -80,6 +85,7 @@ impl Disk {
                 TableStep::Written { origin, through, tables }
             }
             Some(TableJob::Recover { origin }) => TableStep::Reading { origin },
+            Some(TableJob::Scrub { origin, table }) => TableStep::Scrubbing { origin, table },
             Some(TableJob::Wipe { origin, group }) => TableStep::Wiping { origin, group },
             Some(TableJob::DropTrees { origin, request }) => TableStep::Dropping { origin, request },
             None if self.compaction.is_some() => TableStep::ActiveCompaction,
@@ -128,6 +134,7 @@ impl Disk {
                 outcome.answers.push((origin, Feedback::Flushed { tables, through }));
             }
             Some(TableStep::ActiveCompaction) => self.step_compaction(outcome)?,
+            Some(TableStep::Scrubbing { origin, table }) => self.scrub(origin, table, outcome)?,
             Some(TableStep::Wiping { origin, group }) => self.wipe(origin, group, outcome)?,
             Some(TableStep::Dropping { origin, request }) => self.drop_trees(origin, request, outcome)?,
             Some(TableStep::Reading { origin }) => self.recover(origin, outcome)?,
@@ -214,6 +221,17 @@ impl Disk {
         Ok(())
     }
 
+    fn scrub(&self, origin: Origin, table: TableId, outcome: &mut Outcome) -> Result<(), StoreError> {
+        let scrub = TableScrub::begin(&self.manifest, table);
+        let is_damaged = match scrub.map_or(Ok(()), |mut scrub| scrub.step(&self.trees, u64::MAX)) {
+            Ok(()) => false,
+            Err(StoreError::Corrupt(_)) if self.was_corrupted => true,
+            Err(error) => return Err(error),
+        };
+        outcome.answers.push((origin, Feedback::Scrubbed { is_damaged }));
+        Ok(())
+    }
+
     fn wipe(&mut self, origin: Origin, group: Group, outcome: &mut Outcome) -> Result<(), StoreError> {
         let shard = shard_of(origin.0);
         if let Some(compaction) = self.compaction.take_if(|compaction| compaction.merge.is_of(shard, group)) {
@@ -264,7 +282,12 @@ impl Disk {
         };
         let ShardTables { tables, corrupt } = tables;
         assert!(corrupt.is_empty() || self.was_corrupted, "synced data is corrupt");
-        outcome.answers.push((origin, Feedback::RecoveredTables { tables, corrupt }));
+        let groups = tables.iter().map(|table| table.group).chain(corrupt.iter().map(|table| table.group));
+        for group in BTreeSet::from_iter(groups) {
+            let tables = tables.iter().filter(|table| table.group == group).cloned().collect();
+            let corrupt = corrupt.iter().filter(|table| table.group == group).cloned().collect();
+            outcome.answers.push((origin, Feedback::RecoveredTables { tables, corrupt }));
+        }
         let mut records = records.as_slice();
         while records.len() > RECORDS_MAX {
             let (first, rest) = records.split_at(RECORDS_MAX);

@@ -19,7 +19,7 @@ pub(crate) fn check(oracle: &Oracle, nodes: &[Node], gaps: &[Gap]) -> Result<(),
             && oracle.newest.moves.iter().any(|one| one.partition == gap.partition);
         let flaw = match gap.cause {
             Cause::ObsoleteDamage => continue,
-            // A group's older SSTables are not scrubbed while one of them awaits its repair.
+            // A group's older SSTables are not compacted while one of them awaits its repair.
             Cause::Damage if stuck.iter().any(is_stuck_hole_of_shard) => continue,
             Cause::Damage => "was not found",
             // A replica set has one move at a time, and that one may wait for a gap without sources.

@@ -30,6 +30,9 @@ impl Observers {
         if let DiskRequest::Compaction { inputs: CompactionInputs::Relocation { .. }, .. } = request {
             view.recorder.sometimes(Situation::ValuesRelocated);
         }
+        if let DiskRequest::Compaction { inputs: CompactionInputs::Partitions { others, .. }, .. } = request {
+            view.recorder.sometimes_if(Situation::PartitionMerged, *others > 0);
+        }
         if let DiskRequest::Wipe { group } = request {
             let result = sole_replicas_are_kept::check(view.oracle, n, *group);
             view.recorder.verify(Invariant::SoleReplicasAreKept, result);
@@ -134,13 +137,18 @@ impl Observers {
             Feedback::BlockUnreadable { .. } | Feedback::GroupUnreadable { .. } => {
                 view.recorder.sometimes(Situation::ReadRefused);
             }
+            Feedback::Scrubbed { is_damaged } => {
+                view.recorder.sometimes_if(Situation::DamageScrubbed, *is_damaged)
+            }
             Feedback::Wiped { .. } => view.recorder.sometimes(Situation::GroupWiped),
             Feedback::TreesDropped { .. } => {
                 view.oracle.stores[n].dropped(shard_of(actor));
             }
             Feedback::RecoveredTables { .. }
             | Feedback::GroupRepaired { .. }
-            | Feedback::Saved { slot: SlotName::Ring | SlotName::Incarnation | SlotName::Peers }
+            | Feedback::Saved {
+                slot: SlotName::Ring | SlotName::Incarnation | SlotName::Peers | SlotName::Scrub,
+            }
             | Feedback::Loaded { .. }
             | Feedback::Compacted { .. }
             | Feedback::FormatUpgraded(_)

@@ -88,6 +88,8 @@ names! {
         FormerBoot = "a message arrived for an exited process",
         LostAnswer = "a write was retried after a lost reply",
         ValuesRelocated = "a relocation out of value tables was started",
+        PartitionMerged = "a merge of some partitions of a group was started",
+        DamageScrubbed = "a scrub found a damaged table",
         ExecutedOnHead = "an operation was executed on the head of a separated state",
         RetryKnown = "a retry found its write already minted",
         MintedTwice = "a write was minted twice",

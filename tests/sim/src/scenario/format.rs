@@ -238,12 +238,16 @@ impl Names {
             DiskRequest::Fetch { table, block, count, .. } => {
                 format!("fetches {count} blocks of SSTable {} from block {block}", table.0)
             }
-            DiskRequest::Compaction { inputs: CompactionInputs::Adjacent(tables), .. } => {
+            DiskRequest::Compaction {
+                inputs: CompactionInputs::Adjacent(tables) | CompactionInputs::Partitions { tables, .. },
+                ..
+            } => {
                 format!("compacts {} SSTables", tables.len())
             }
             DiskRequest::Compaction {
                 inputs:
                     CompactionInputs::Single(_)
+                    | CompactionInputs::Split(_)
                     | CompactionInputs::Relocation { .. }
                     | CompactionInputs::Repair(_),
                 ..
@@ -253,7 +257,8 @@ impl Names {
             DiskRequest::Recover => "recovers its log and SSTables".into(),
             DiskRequest::Save { slot: SlotName::Incarnation, .. } => "saves its new incarnation".into(),
             DiskRequest::Save { slot: SlotName::ReplicaStatus, .. } => "saves its rebuild state".into(),
-            DiskRequest::Save { slot: SlotName::Ring | SlotName::Peers, .. }
+            DiskRequest::Save { slot: SlotName::Ring | SlotName::Peers | SlotName::Scrub, .. }
+            | DiskRequest::Scrub { .. }
             | DiskRequest::Load { .. }
             | DiskRequest::UpgradeFormat(_) => {
                 return None;
@@ -322,12 +327,14 @@ pub(super) fn feedback(feedback: &Feedback) -> Option<String> {
         Feedback::FetchFailed { .. } | Feedback::BlockUnreadable { .. } => "could not read a block".into(),
         Feedback::ReadOnly => "became read-only".into(),
         Feedback::DiskFailed => "failed".into(),
-        Feedback::Fetched { .. }
+        Feedback::Scrubbed { is_damaged: true } => "found a damaged table".into(),
+        Feedback::Scrubbed { is_damaged: false }
+        | Feedback::Fetched { .. }
         | Feedback::TableGone { .. }
         | Feedback::Compacted { .. }
         | Feedback::FormatUpgraded(_)
         | Feedback::Loaded { .. }
-        | Feedback::Saved { slot: SlotName::Ring | SlotName::Peers } => return None,
+        | Feedback::Saved { slot: SlotName::Ring | SlotName::Peers | SlotName::Scrub } => return None,
     })
 }
 

@@ -116,7 +116,7 @@ impl Compaction {
             may_lack: newest,
             replaced: replaced.map(|entry| TableId(entry.id)).into_iter().collect(),
             obsoletes: replaced.map_or(0, |entry| entry.obsoletes),
-            indexes: TableIndexes::Expiry,
+            indexes: inputs.indexes().max(TableIndexes::Expiry),
             repairing: Some(repairing),
             ..Compaction::new(manifest, like, inputs, deltas)
         })

@@ -7,7 +7,7 @@ use crate::engine::block_range::{Missing, RANGE_BLOCKS_MAX};
 use crate::engine::dropping::is_dropped;
 use crate::engine::tables::OpenTable;
 use crate::table::Stored;
-use crate::table::block::{BadBlock, BlockCursor, ReverseCursor, StateRef};
+use crate::table::block::{BadBlock, BlockCursor, ReverseCursor, StateRef, bytes_max_for};
 use alloc::vec::Vec;
 use anser_machine::{
     Damage, DamagedPart, DamagedTable, Lsn, MemtableEntry, MemtableIter, MemtableKey, TableId,
@@ -123,6 +123,12 @@ impl<'a> TableCursor<'a> {
         if self.is_reverse { end - far..end - near } else { start + near..start + far }
     }
 
+    /// The size of the remaining blocks if they are filled as usual. A block ends before the first entry that
+    /// does not fit.
+    pub fn bytes_left(&self) -> usize {
+        self.left() * (bytes_max_for(self.open.table.indexes()) / 4 * 3)
+    }
+
     /// The number of the current block; `None` at the end.
     pub fn block(&self) -> Option<u32> {
         self.open.table.block_at(self.positions_of(0..1).next()?)
@@ -198,8 +204,8 @@ impl<'a> TableCursor<'a> {
 
     /// The blocks in `ahead`, relative to the cursor, that are neither held nor cached.
     pub fn missing(&self, ahead: Range<usize>, scan: &Scan, cache: &Cache) -> impl Iterator<Item = Missing> {
-        let id = self.open.table.id();
-        let block = move |position| Some(Missing::entries(id, position, self.open.table.block_at(position)?));
+        let table = &self.open.table;
+        let block = move |position| Some(Missing::entries(table, position, table.block_at(position)?));
         self.positions_of(ahead).map_while(block).filter(move |block| {
             scan.content_of(block.place(), cache).is_none() && !self.is_bad(block.place())
         })

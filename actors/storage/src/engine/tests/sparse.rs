@@ -1,0 +1,72 @@
+//! Large indexes make new SSTables sparse, and a fetch knows the size of its block.
+
+use crate::conformance::shard::{fingerprint, key, state};
+use crate::conformance::table_store::TableStore;
+use crate::store::recovery;
+use crate::table::Table;
+use crate::{Engine, Limits, Lookup};
+use anser_machine::{
+    CompactionInputs, DiskRequest, Lsn, Outbox, StoredTable, Superseded, TableIndexes, Ticket,
+};
+
+const KEYS: u32 = 600;
+
+/// Flushes new keys with values of 1 kB.
+fn flush(engine: &mut Engine, store: &mut TableStore, run: u32) -> StoredTable {
+    for number in run * KEYS..(run + 1) * KEYS {
+        let state = state(number.into(), 1000);
+        let fingerprint = fingerprint(&key(number), &state);
+        engine.insert(&key(number), state, fingerprint, Lsn(u64::from(number) + 1), Superseded::NOTHING);
+    }
+    let (frozen, through) = engine.freeze_early().unwrap();
+    let tables = store.flush(&frozen, through);
+    engine.flushed(tables.clone(), through).unwrap();
+    tables.into_iter().next().unwrap()
+}
+
+/// An engine whose indexes are large after one flush.
+fn engine_with(indexes: TableIndexes) -> Engine {
+    let mut engine = Engine::new(Limits { cache_bytes: 16 << 10, ..Limits::default() });
+    engine.enable_indexes(indexes);
+    engine
+}
+
+fn open(stored: &StoredTable) -> Table {
+    Table::open(stored.id, stored.meta.clone()).unwrap()
+}
+
+#[test]
+fn sstables_are_sparse_once_the_indexes_are_large_and_stay_so_in_merges() {
+    let mut engine = engine_with(TableIndexes::Expiry);
+    let mut store = TableStore::default();
+    let [dense, sparse] = [0, 1].map(|run| open(&flush(&mut engine, &mut store, run)));
+    assert_eq!((dense.indexes(), sparse.indexes()), (TableIndexes::Expiry, TableIndexes::Sparse));
+    assert_eq!((dense.block_count(), sparse.block_count()), (200, 40));
+    assert!(sparse.index_bytes() < 3 * KEYS as usize, "{} bytes", sparse.index_bytes());
+
+    let inputs = CompactionInputs::Adjacent(vec![dense.id(), sparse.id()]);
+    let merged = open(&store.compact(&inputs, &Default::default()).unwrap().added[0]);
+    assert_eq!((merged.indexes(), merged.block_count()), (TableIndexes::Sparse, 80));
+}
+
+#[test]
+fn sstables_are_never_sparse_before_data_format_11() {
+    let mut engine = engine_with(TableIndexes::Tombstones);
+    let mut store = TableStore::default();
+    let blocks = [0, 1].map(|run| open(&flush(&mut engine, &mut store, run)).block_count());
+    assert_eq!(blocks, [200, 200]);
+}
+
+#[test]
+fn fetch_names_the_chunks_of_a_sparse_block() {
+    let mut engine = engine_with(TableIndexes::Sparse);
+    let mut store = TableStore::default();
+    flush(&mut engine, &mut store, 0);
+    for number in 0..KEYS {
+        let Lookup::Fetch(search) = engine.lookup(&key(number), &mut Outbox::new()) else { panic!() };
+        let DiskRequest::Fetch { table, block, chunks: 4, .. } = search.request(Ticket(0)) else { panic!() };
+        let content = recovery::read_block(&store.trees, table, block).unwrap();
+        let found = engine.resume_for_write(search, content, &mut Outbox::new());
+        assert!(matches!(found, Lookup::Table { state: stored } if stored == state(number.into(), 1000)));
+    }
+}

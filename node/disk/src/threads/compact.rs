@@ -1,0 +1,54 @@
+//! The `anser-compact-N` threads, which write the output of compactions in small steps, with pauses that keep
+//! each to the duty cycle chosen by the compactor.
+//!
+//! Deliberately absent: any change to the manifest, and any reply. Those come from the SSTable thread, whose
+//! order the shards rely on.
+
+use crate::jobs::{ActiveCompaction, CompactionEnd, TableJob};
+use crate::store::Store;
+use anser_storage::store::{CompactionError, Part, TreeStore as _};
+use std::time::{Duration, Instant};
+
+const LOG_TARGET: &str = "anser_node::disk::threads::compaction";
+
+/// Bytes of entries compacted per step.
+const STEP_BYTES: usize = 256 << 10;
+/// Steps between two checks of free disk space.
+const SPACE_CHECK_STEPS: usize = 16;
+/// The longest pause between steps.
+const PAUSE_MAX: Duration = Duration::from_millis(200);
+
+/// Runs until the queue is closed and empty.
+pub(super) fn run(store: &Store) {
+    while let Some(compactions) = store.port.compactions.take(1) {
+        for mut compaction in compactions {
+            let end = write_output(store, &mut compaction).unwrap_or_else(CompactionEnd::Failed);
+            store.port.tables.push([TableJob::CompactionEnded(compaction, end)]);
+        }
+    }
+}
+
+fn write_output(store: &Store, compaction: &mut ActiveCompaction) -> Result<CompactionEnd, CompactionError> {
+    let ActiveCompaction { merge, output, duty, cancellation, .. } = compaction;
+    let duty = u32::from((*duty).clamp(1, 100));
+    let mut steps = 0;
+    while let Some(step) = cancellation.begin_step().filter(|_| store.port.accepts_writes()) {
+        let began = Instant::now();
+        let trees = store.background().writing_to(output.as_mut());
+        if merge.step(&trees, STEP_BYTES, &mut || store.next_table())? {
+            match output {
+                Some(writer) => writer.seal()?,
+                None => store.trees.sync_part(Part::Tables)?,
+            }
+            return Ok(CompactionEnd::Sealed);
+        }
+        drop(step);
+        steps += 1;
+        if steps % SPACE_CHECK_STEPS == 0 && !store.has_space_to_compact() {
+            tracing::warn!(target: LOG_TARGET, "compaction aborted: the disk is nearly full");
+            break;
+        }
+        std::thread::park_timeout((began.elapsed() * (100 - duty) / duty).min(PAUSE_MAX));
+    }
+    Ok(CompactionEnd::Abandoned)
+}
