@@ -538,6 +538,21 @@ tests:
               summary: "n1 has found corrupt data on its disk"
               what_to_do: "The node repairs the damaged keys from other replicas; `anser cluster status` shows the progress. Check the disk's health, and replace it if this recurs."
 
+  - name: a damaged volume alerts for an hour
+    interval: 1m
+    input_series:
+      - {series: 'anser_damaged_volumes_total{job="anser", instance="n1"}', values: '0x6 1x68'}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: AnserVolumeDamaged}
+      - {eval_time: 70m, alertname: AnserVolumeDamaged}
+      - eval_time: 10m
+        alertname: AnserVolumeDamaged
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1, job: anser}
+            exp_annotations:
+              summary: "n1 has found a damaged volume on its disk"
+              what_to_do: "Anser restores it from parity if it can, and otherwise from other replicas. Check the disk's health, and replace it if this recurs."
+
   - name: holes that keep waiting for sources alert
     interval: 1m
     input_series:
@@ -567,7 +582,7 @@ tests:
           - exp_labels: {severity: ticket, instance: n1, job: anser}
             exp_annotations:
               summary: "the next scrub on n1 is 1d 0h 5m 0s late"
-              what_to_do: "Corruption may go unnoticed. Scrubs fail or wait while the disk is nearly full, or compaction is behind. Check the node's log."
+              what_to_do: "Corruption may go unnoticed. The tables that were scrubbed last are damaged, or the disk is too slow or read-only. Check the node's log."
 
   - name: a request for a lost page alerts for an hour
     interval: 1m

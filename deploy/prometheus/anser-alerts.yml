@@ -118,6 +118,13 @@ groups:
           summary: "{{ $labels.instance }} has found corrupt data on its disk"
           what_to_do: "The node repairs the damaged keys from other replicas; `anser cluster status` shows the progress. Check the disk's health, and replace it if this recurs."
 
+      - alert: AnserVolumeDamaged
+        expr: increase(anser_damaged_volumes_total{job="anser"}[1h]) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} has found a damaged volume on its disk"
+          what_to_do: "Anser restores it from parity if it can, and otherwise from other replicas. Check the disk's health, and replace it if this recurs."
+
       - alert: AnserHolesWaitForSources
         expr: anser_holes_stuck_partitions{job="anser"} > 0
         for: 5m
@@ -131,7 +138,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "the next scrub on {{ $labels.instance }} is {{ $value | humanizeDuration }} late"
-          what_to_do: "Corruption may go unnoticed. Scrubs fail or wait while the disk is nearly full, or compaction is behind. Check the node's log."
+          what_to_do: "Corruption may go unnoticed. The tables that were scrubbed last are damaged, or the disk is too slow or read-only. Check the node's log."
 
       - alert: AnserPagesLost
         expr: increase(anser_collection_lost_page_reads_total{job="anser"}[1h]) > 0
