@@ -270,12 +270,12 @@ fn write_until_killed(dir: &Path) -> ! {
         shard.write();
         while shard.next - shard.durable > AHEAD {
             shard.process_reply();
-            acked.write_all_at(&shard.durable.to_be_bytes(), 0).unwrap();
         }
+        acked.write_all_at(&shard.durable.to_be_bytes(), 0).unwrap();
     }
 }
 
-/// The last LSN that the child saw acknowledged.
+/// The last LSN that a child saw acknowledged.
 fn acked(dir: &Path) -> u64 {
     let acked = std::fs::read(dir.join(ACKED)).unwrap();
     u64::from_be_bytes(*acked.first_chunk().unwrap())
@@ -319,12 +319,41 @@ fn acknowledged_writes_survive_kills() {
     all.chunks(DIRECTORY_ROUNDS as usize).for_each(kill_repeatedly);
 }
 
+fn has_table_database(dir: &Path) -> bool {
+    dir.join("data/store/tables").exists()
+}
+
+fn volume_directories(dir: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(dir.join("data/store").join(VOLUMES)).into_iter().flatten();
+    entries.flatten().map(|entry| entry.path()).collect()
+}
+
+/// Waits for the moment of a round's kill. Except in every fourth round, which may hit the start, that
+/// follows the child's progress, however slow the disk is.
+fn await_kill(dir: &Path, round: u64) {
+    let mut delay_ms = scatter(round) % 700;
+    if round % DIRECTORY_ROUNDS >= FORMAT_10_ROUNDS && has_table_database(dir) {
+        let before = volume_directories(dir);
+        let is_new = |volume: &PathBuf| !before.contains(volume);
+        wait_until("a volume is written", || volume_directories(dir).iter().any(is_new));
+        // The first kill must precede the end of the migration.
+        delay_ms = if before.is_empty() { 0 } else { delay_ms / 2 };
+    } else if round % 4 == 2 {
+        delay_ms += 150;
+    } else {
+        let goal = acked(dir) + FLUSHED;
+        wait_until("a memtable is flushed", || acked(dir) >= goal);
+    }
+    std::thread::sleep(Duration::from_millis(delay_ms));
+}
+
 /// Runs these rounds on a new directory.
 fn kill_repeatedly(rounds: &[u64]) {
     let guard = tempfile::TempDir::new().unwrap();
     std::fs::write(guard.path().join(ACKED), 0_u64.to_be_bytes()).unwrap();
     let mut longest = Duration::ZERO;
     let mut tables = 0;
+    let mut migration_kills = 0;
     let log_of = |round: u64| LOGS[usize::try_from(round).unwrap() % LOGS.len()];
     for &round in rounds {
         let test = "tests::killed::acknowledged_writes_survive_kills";
@@ -336,14 +365,7 @@ fn kill_repeatedly(rounds: &[u64]) {
             .stdout(std::process::Stdio::null())
             .spawn()
             .unwrap();
-        // Time the kill from the child's start, or in odd rounds from its first flush, however slow the disk
-        // is.
-        let goal = acked(guard.path()) + FLUSHED;
-        let began = Instant::now();
-        while round % 2 == 1 && acked(guard.path()) < goal && began.elapsed() < WAIT {
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        std::thread::sleep(Duration::from_millis(150 + scatter(round) % 700));
+        await_kill(guard.path(), round);
         child.kill().unwrap();
         let ended = child.wait().unwrap();
         assert!(
@@ -352,22 +374,24 @@ fn kill_repeatedly(rounds: &[u64]) {
         );
 
         let acked = acked(guard.path());
-        let is_migrating =
-            ["tables", VOLUMES].iter().all(|part| guard.path().join("data/store").join(part).exists());
+        let volumes_before = volume_directories(guard.path());
+        let is_migrating = has_table_database(guard.path()) && !volumes_before.is_empty();
+        migration_kills += u32::from(is_migrating);
         let began = Instant::now();
         let mut shard = Shard::open(&guard.path().join("data"), log_of(round + 1));
         longest = longest.max(began.elapsed());
+        // The kill came while these were being written, sealed or deleted.
+        let unlisted = volumes_before.iter().filter(|volume| !volume.exists()).count();
         check(&mut shard, acked);
         tables += shard.engine.tables().iter().filter(|table| !table.values.is_empty()).count();
         shard.compact_backlog();
         println!(
-            "round {round}: all {acked} acknowledged writes found; {} tables; migrating: {is_migrating}",
-            shard.engine.tables().len()
+            "round {round}: all {acked} acknowledged writes found; {unlisted} unlisted volumes; migrating: \
+             {is_migrating}"
         );
         shard.opened.disk.close();
     }
     assert!(tables > 0, "no value table was ever flushed");
-    let has_volumes = guard.path().join("data/store").join(VOLUMES).exists();
-    assert!(has_volumes || rounds.len() as u64 <= FORMAT_10_ROUNDS + 1);
+    assert!(migration_kills > 0 || rounds.len() as u64 <= FORMAT_10_ROUNDS, "no kill hit the migration");
     println!("the longest open and recovery took {longest:?}");
 }
