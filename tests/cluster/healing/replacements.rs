@@ -1,4 +1,7 @@
-//! Every machine of a cluster under load is replaced twice, and bits rot between the replacements.
+//! Every machine of a cluster under load is replaced twice, and bits rot all the time.
+//!
+//! Single bits flip during each replacement, which parity restores. Damage beyond parity occurs between the
+//! replacements, since a hole beside a dead replica needs an operator.
 //!
 //! Once the cluster is set up, the only command is `anser join`. No acknowledged write may be lost, and no
 //! deleted key may return.
@@ -11,6 +14,7 @@ use crate::linearizable::KEYSPACE;
 use crate::linearizable::nodes::Nodes;
 use anser_client::Client;
 use anser_testkit::{Signal, block_on, wait_for};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 const MEMBERS: u16 = 6;
@@ -22,7 +26,7 @@ const STORED_KEYS: usize = 2400;
 const SETTINGS: &[(&str, &str)] = &[
     ("ANSER_CLUSTER_REPLACE_AFTER", "5s"),
     ("ANSER_CLUSTER_REMOVE_AFTER", "10s"),
-    ("ANSER_LIMITS_SCRUB", "15s"),
+    ("ANSER_LIMITS_SCRUB", "5s"),
     ("ANSER_LIMITS_MEMORY", "128MiB"),
 ];
 /// The number of nodes that have a bad bit at the same time.
@@ -51,7 +55,9 @@ fn every_machine_is_replaced_twice_while_bits_rot() {
         let workloads =
             Vec::from_iter(changed.into_iter().map(|keys| Workload::start(nodes.profile(), keys)));
         rot_and_scrub(&nodes, &sorted, round.into());
-        replace_oldest(&mut nodes, MEMBERS + round + 1);
+        let mut rot = Rot { sorted: &sorted, flips: 0, unrestored: BTreeMap::new() };
+        replace_oldest(&mut nodes, MEMBERS + round + 1, &mut rot);
+        let flips = rot.end(&nodes);
         changed = workloads.into_iter().map(Workload::end).collect();
 
         with_client(&nodes, async |client| {
@@ -62,7 +68,11 @@ fn every_machine_is_replaced_twice_while_bits_rot() {
         let writes =
             Vec::from_iter(changed.iter().zip(before).map(|(keys, before)| keys.acknowledged - before));
         assert!(writes.iter().all(|writes| *writes >= WRITES_MIN), "the load stalled: {writes:?}");
-        println!("replacement {}: {:.0?}, with {writes:?} acknowledged writes", round + 1, started.elapsed());
+        let took = started.elapsed();
+        println!(
+            "replacement {}: {took:.0?}, with {flips} flips and {writes:?} acknowledged writes",
+            round + 1
+        );
     }
     nodes.assert_no_panics();
 }
@@ -100,7 +110,6 @@ fn rot_and_scrub(nodes: &Nodes, sorted: &[Sorted], round: usize) {
     let found = |node: u16| nodes.metric_at(node, HOLES_FOUND);
     let found_before = Vec::from_iter(victims.iter().map(|node| found(*node)));
     let mut flipped_at: [Option<Instant>; ROTTING_NODES] = [None; ROTTING_NODES];
-    let mut damaged = Vec::new();
     wait_for("each scrub has found its bad bit", HEALED_WITHIN, || {
         let unfound =
             Vec::from_iter((0..ROTTING_NODES).filter(|at| found(victims[*at]) == found_before[*at]));
@@ -108,9 +117,8 @@ fn rot_and_scrub(nodes: &Nodes, sorted: &[Sorted], round: usize) {
             if flipped_at[at].is_none_or(|flipped| flipped.elapsed() > FLIP_AGAIN_AFTER) {
                 let keys = &sorted[(round + at) % sorted.len()];
                 let third = &keys[keys.len() * at / ROTTING_NODES..];
-                if let Some(value) = flip(nodes, victims[at], &third[round..CANDIDATES]) {
+                if flip(nodes, victims[at], &third[round..CANDIDATES], Damage::BeyondParity).is_some() {
                     flipped_at[at] = Some(Instant::now());
-                    damaged.push((nodes.data_directory(victims[at]), value));
                 }
             }
         }
@@ -118,45 +126,87 @@ fn rot_and_scrub(nodes: &Nodes, sorted: &[Sorted], round: usize) {
         unfound.is_empty()
     });
     // A value can be in several tables. A hole that opens while a replica is dead would need an operator.
-    wait_for("no damaged copy is left", HEALED_WITHIN, || {
-        std::thread::park_timeout(Duration::from_millis(500));
-        damaged.retain(|(data, value)| has_damaged_copy(data, value));
-        damaged.is_empty()
+    let scrubbed = |node: u16| nodes.metric_at(node, "anser_scrub_bytes_total");
+    let two_passes =
+        |node: &u16| (*node, scrubbed(*node) + 2.0 * nodes.metric_at(*node, "anser_table_bytes"));
+    let goals = BTreeMap::from_iter(victims.iter().map(two_passes));
+    wait_for("every table is scrubbed", HEALED_WITHIN, || {
+        goals.iter().all(|(node, goal)| scrubbed(*node) >= *goal)
     });
     wait_for("every hole is repaired", HEALED_WITHIN, || {
         nodes.members.iter().all(|node| nodes.metric_at(*node, HOLES_REPAIRED) == found(*node))
     });
 }
 
+/// The single flips of one replacement.
+struct Rot<'a> {
+    sorted: &'a [Sorted],
+    flips: usize,
+    /// The damaged value of each node. A node has one at a time, since two may share columns of a volume.
+    unrestored: BTreeMap<u16, Vec<u8>>,
+}
+
+impl Rot<'_> {
+    fn forget_restored(&mut self, nodes: &Nodes) {
+        self.unrestored.retain(|node, value| has_damaged_copy(&nodes.data_directory(*node), value));
+    }
+
+    /// Flips a bit on every member whose last one is restored, even in the same key.
+    fn flip_all(&mut self, nodes: &Nodes) {
+        self.forget_restored(nodes);
+        let keys = &self.sorted[self.flips % self.sorted.len()];
+        let candidates = &keys[self.flips * 97 % (keys.len() - CANDIDATES)..][..CANDIDATES];
+        let intact = Vec::from_iter(nodes.members.iter().filter(|node| !self.unrestored.contains_key(node)));
+        for node in intact {
+            if let Some(value) = flip(nodes, *node, candidates, Damage::OneBit) {
+                self.unrestored.insert(*node, value);
+                self.flips += 1;
+            }
+        }
+    }
+
+    /// Waits until all bits are restored, and returns their number.
+    fn end(mut self, nodes: &Nodes) -> usize {
+        wait_for("every flipped bit is restored", HEALED_WITHIN, || {
+            self.forget_restored(nodes);
+            self.unrestored.is_empty()
+        });
+        assert!(self.flips >= ROTTING_NODES, "only {} bits were flipped", self.flips);
+        self.flips
+    }
+}
+
 /// Returns the damaged value, if the node's tables had one of the keys.
-fn flip(nodes: &Nodes, node: u16, keys: &[String]) -> Option<Vec<u8>> {
+fn flip(nodes: &Nodes, node: u16, keys: &[String], damage: Damage) -> Option<Vec<u8>> {
     let values = Vec::from_iter(keys.iter().step_by(10).map(|key| value(key, 0, VALUE_BYTES)));
     nodes.signal(node, Signal::STOP);
-    let flipped = damage_first(&nodes.data_directory(node), values.clone(), Damage::BeyondParity);
+    let flipped = damage_first(&nodes.data_directory(node), values.clone(), damage);
     nodes.signal(node, Signal::CONT);
     flipped.map(|index| values[index].clone())
 }
 
 /// Kills the oldest member for good, and adds a new node: alternately at once, and after the cluster has
 /// healed without it.
-fn replace_oldest(nodes: &mut Nodes, new: u16) {
+fn replace_oldest(nodes: &mut Nodes, new: u16, rot: &mut Rot<'_>) {
     let oldest = nodes.members.pop_first().unwrap();
     nodes.kill(oldest);
     std::fs::remove_dir_all(nodes.data_directory(oldest)).unwrap();
     if new.is_multiple_of(2) {
-        wait_healed(nodes);
+        wait_healed(nodes, rot);
     }
     nodes.run(new);
     nodes.change(&["join", &nodes.address(new), "--no-wait"]);
     nodes.members.insert(new);
-    wait_healed(nodes);
+    wait_healed(nodes, rot);
 }
 
-/// Waits until the ring has exactly the running nodes, and all their replicas are in place.
-fn wait_healed(nodes: &Nodes) {
+/// Waits until the ring has exactly the running nodes, and all their replicas are in place. Flips bits
+/// meanwhile.
+fn wait_healed(nodes: &Nodes, rot: &mut Rot<'_>) {
     let deadline = Instant::now() + HEALED_WITHIN;
     with_client(nodes, async |client| {
         loop {
+            rot.flip_all(nodes);
             let ring = client.ring().await;
             let state = ring.map(|ring| (ring.members().len(), ring.is_settled()));
             if state == Ok((nodes.members.len(), true)) {
