@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Upgrades three nodes that each hold gigabytes, with a downgrade on the way.
 
-The released build founds the cluster and loads small and large values. Two nodes are upgraded, flush, compact and
-scrub in the mixed cluster, and are downgraded again. Then all three are upgraded, and migrate their tables to volumes.
-Each replacement runs under the load and the checks of `replace_nodes.py`.
+The released build founds the cluster and loads small and large values. Two nodes are upgraded, flush, compact
+and scrub in the mixed cluster, and are downgraded again. Then all three are upgraded, and migrate their
+tables to volumes. Each replacement runs under the load and the checks of `replace_nodes.py`.
 
 After the downgrade and after the migration, each node alone must return every loaded value.
 
@@ -50,7 +50,9 @@ def load(anser: Path, profile: Path, data_bytes: int) -> None:
     for keyspace, value_bytes in VALUE_BYTES.items():
         keys = data_bytes // len(VALUE_BYTES) // value_bytes
         options = f"--keyspace {keyspace} --keys {keys} --value-bytes {value_bytes}"
-        command = "bench --load --workload get --seconds 0.01 --consistency all --concurrency 128 --timeout 2m"
+        command = (
+            "bench --load --workload get --seconds 0.01 --consistency all --concurrency 128 --timeout 2m"
+        )
         run(anser, *command.split(), *options.split(), "--profile", profile)
     print(f"wrote {data_bytes / 1e9:.2f} GB", flush=True)
 
