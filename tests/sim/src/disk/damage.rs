@@ -243,8 +243,12 @@ impl Disk {
         let mut entries: Vec<&TableEntry> = self.manifest.tables_of(shard).collect();
         entries.retain(|entry| entry.group == group_of(partition) && !is_dropped(entry));
         entries.sort_by_key(|entry| std::cmp::Reverse((entry.age, entry.id)));
-        let mut results = entries.into_iter().map(|entry| self.find_in(entry, key, is_bad));
-        results.find(|found| *found != Found::Nothing).unwrap_or(Found::Nothing)
+        // The SSTables of a run have disjoint keys, so damage to one does not hide a state in another.
+        let in_run = |run: &[&TableEntry]| {
+            let results = run.iter().map(|entry| self.find_in(entry, key, is_bad));
+            results.filter(|found| *found != Found::Nothing).min_by_key(|found| *found == Found::Spoiled)
+        };
+        entries.chunk_by(|a, b| a.age == b.age).find_map(in_run).unwrap_or(Found::Nothing)
     }
 
     fn find_in(&self, entry: &TableEntry, key: &[u8], is_bad: &dyn Fn(Block) -> bool) -> Found {
