@@ -44,7 +44,8 @@ impl GroupState<'_> {
         let Some((merge, step)) = large_merge.and_then(|merge| Some((merge, self.step_of(merge)?))) else {
             return self.chosen_from(self.runs, self.conditions);
         };
-        // What they make obsolete lies mostly in the older runs, so merging them alone would not reclaim it.
+        // What the newer runs make obsolete lies mostly in the older ones, so merging only the newer runs
+        // would not reclaim it.
         let without_obsoletes = |run: &SortedRun| SortedRun { obsoletes: 0, ..run.clone() };
         let newer = self.runs.iter().filter(|run| run.age > merge.newest_age());
         let newer: Vec<SortedRun> = newer.map(without_obsoletes).collect();

@@ -59,7 +59,7 @@ const MERGE_BYTES_MAX: u64 = 2 << 30;
 struct Shard {
     /// Its SSTables, except those that await a repair.
     tables: Arc<[TableSummary]>,
-    /// Its SSTables, including those.
+    /// Its SSTables, including those that await a repair.
     all_tables: Arc<[TableSummary]>,
     /// The repairs that it has requested.
     repairs: Vec<Arc<Repair>>,

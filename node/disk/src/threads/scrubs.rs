@@ -1,7 +1,8 @@
 //! Runs a scrub in small steps, for about half of the SSTable thread's spare time.
 //!
 //! It verifies the table's chunks, which are restored from parity if necessary. Before that, it verifies all
-//! rows of the volumes that the table leads, so that a pass also covers parity rows and dropped tables.
+//! rows of each volume in which the table is the live table with the lowest ID. A pass thus also covers
+//! parity rows and dropped tables.
 
 use crate::jobs::Origin;
 use crate::sled_trees::errors::guarded;

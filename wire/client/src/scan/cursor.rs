@@ -19,7 +19,7 @@ const CURSOR_END: u64 = 1 << 53;
 ///
 /// No node keeps state for it, so it does not expire, and stays valid across restarts and ring changes. It
 /// belongs to one keyspace of one cluster. A check value detects most cursors that are mistyped or come from
-/// elsewhere: all but one in 8,190 with the default 256 partitions.
+/// elsewhere: all but one in 8,190 with 256 partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 #[serde(transparent)]
 pub struct Cursor(u64);
