@@ -1,5 +1,6 @@
 //! One node of a cluster: its process and its HTTP endpoints.
 
+use crate::process::is_stopped;
 use crate::{READY_WITHIN, SOON, Sample, Signal, http_get, is_alive, samples, signal, wait_for};
 use anser_node::disk::FORMAT;
 use serde_json::Value;
@@ -52,11 +53,13 @@ impl TestNode {
         fs::remove_dir_all(self.directory.join("data")).expect("a data directory");
     }
 
-    /// Suspends the node with SIGSTOP.
+    /// Suspends the node with SIGSTOP, and waits until it has stopped.
     pub fn pause(&self) -> Paused {
         let pid = self.pid();
         signal(pid, Signal::STOP);
-        Paused(pid)
+        let paused = Paused(pid);
+        wait_for("the paused node has stopped", SOON, || is_stopped(pid));
+        paused
     }
 
     /// Kills the node, and waits until `anser dev` has restarted it and it is ready.

@@ -21,11 +21,24 @@ fn directory(pid: u32) -> PathBuf {
     Path::new("/proc").join(pid.to_string())
 }
 
-/// Whether the process exists and has not exited.
-pub fn is_alive(pid: u32) -> bool {
-    let stat = fs::read_to_string(directory(pid).join("stat")).unwrap_or_default();
+/// The states of the process's threads that have not exited, as letters of `ps`.
+fn thread_states(pid: u32) -> impl Iterator<Item = char> {
+    let tasks = fs::read_dir(directory(pid).join("task")).into_iter().flatten().flatten();
+    let stats = tasks.filter_map(|task| fs::read_to_string(task.path().join("stat")).ok());
     // The state follows the name in parentheses; Z is a zombie and X is dead.
-    stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with(['Z', 'X']))
+    let states = stats.filter_map(|stat| stat.rsplit_once(") ")?.1.chars().next());
+    states.filter(|state| !['Z', 'X'].contains(state))
+}
+
+/// Whether a thread of the process has not exited. The main thread can be a zombie while other threads still
+/// hold the process's ports and file locks.
+pub fn is_alive(pid: u32) -> bool {
+    thread_states(pid).next().is_some()
+}
+
+/// Whether every thread has stopped. After SIGSTOP, they all continue until one has handled the signal.
+pub(crate) fn is_stopped(pid: u32) -> bool {
+    thread_states(pid).all(|state| state == 'T')
 }
 
 /// Counts open descriptors. Takes the minimum of several samples, to ignore files that are open only briefly.
