@@ -108,6 +108,20 @@ fn weight_change_that_fills_two_members_needs_indirect_moves() {
     check_weight_change(&[86, 137, 223, 237, 68], 0, 20, 3);
 }
 
+#[test]
+fn recomputing_an_unbalanced_placement_moves_nothing() {
+    let members = [(0, 199), (1, 20), (1, 100), (1, 100), (1, 209), (2, 100), (2, 100), (3, 244)];
+    let profile = Replicas::PerDc(5);
+    // The IDs break ties.
+    for first_id in 0..300 {
+        let roster: Vec<_> =
+            (first_id..).zip(members).map(|(id, (zone, weight))| entry(id, 0, zone, weight)).collect();
+        let placement = compute(2, 5, &roster, None);
+        let again = compute(2, 5, &roster, Some(&placement));
+        assert_eq!(moved(&rows(&placement, &profile, 2), &rows(&again, &profile, 2)), 0, "{first_id}");
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 32, failure_persistence: None, ..ProptestConfig::default() })]
 

@@ -6,6 +6,8 @@
 //! 2. Give each vacancy to the eligible member that is furthest below its quota.
 //! 3. Move replicas from members above their quota to members below it: directly, then through chains of
 //!    reassignments, and finally through swaps that move an additional replica.
+//! 4. While a member remains below its quota, repeat with the result. Quotas are rounded in favour of current
+//!    holders, so the next ring change would otherwise move replicas that it does not concern.
 //!
 //! The search is bounded. After [`TRIES_MAX`] it gives up some balance, but never the distinctness of
 //! replicas.
@@ -20,6 +22,8 @@ use alloc::vec::Vec;
 
 /// Maximum number of rows examined per replication setting and data centre: once for chains, once for swaps.
 const TRIES_MAX: u32 = 4_000_000;
+/// Maximum number of passes. They share the tries.
+const PASSES_MAX: usize = 4;
 
 /// The search for a chain counts moves from this offset, so that a step can undo a move, and up to
 /// `MOVES_MAX`.
@@ -88,12 +92,17 @@ impl DataCentre {
 pub(super) fn assign(dc: DataCentre, held: &[Vec<u16>]) -> Block {
     let width = u16::try_from(dc.replicas).unwrap_or(u16::MAX);
     let mut state = Assignment::new(dc, held);
-    state.set_quotas();
-    let was = state.rows.clone();
-    state.fill();
-    state.relieve();
-    state.relieve_by_chains(&was);
-    state.relieve_by_swaps();
+    for _ in 0..PASSES_MAX {
+        state.set_quotas();
+        let was = state.rows.clone();
+        state.fill();
+        state.relieve();
+        state.relieve_by_chains(&was);
+        state.relieve_by_swaps();
+        if state.underloaded.is_empty() || state.rows == was {
+            break;
+        }
+    }
     let members: Vec<u16> = state.dc.nodes.iter().map(|node| node.member).collect();
     let outside = |row: Vec<u16>| -> Vec<u16> {
         row.iter().filter_map(|at| members.get(usize::from(*at)).copied()).collect()
@@ -153,9 +162,7 @@ impl Assignment {
         for (node, quota) in self.dc.nodes.iter_mut().zip(quotas) {
             node.quota = quota;
         }
-        for at in self.all() {
-            self.underloaded.extend(self.underloaded_entry(at));
-        }
+        self.underloaded = self.all().filter_map(|at| self.underloaded_entry(at)).collect();
     }
 
     /// Fills the vacancies in all rows.
