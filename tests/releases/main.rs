@@ -18,6 +18,7 @@ mod pages;
 mod registers;
 mod sdk;
 mod settings;
+mod sparse;
 mod transactions;
 mod types;
 mod values;
