@@ -128,6 +128,7 @@ def upgrade(old: Path, new: Path, nodes: list[Node], data_bytes: int) -> None:
     operator = ("--profile", folder / "alice.toml")
     for node in nodes:
         node.start(old)
+        node.wait_started()
     run(old, "init", *operator, *(f"--member={node.name}={node.quic}" for node in nodes))
     for node in nodes:
         node.wait_ready()

@@ -147,6 +147,11 @@ class Node:
         except OSError:
             return False
 
+    def wait_started(self) -> None:
+        """Waits until its actors run. A released node refuses `init` before then."""
+        started = partial(self.answers, "/api/v1/actors", 200)
+        wait_for(f"{self.name} has started", READY_WITHIN_S, started)
+
     def wait_ready(self) -> None:
         """Waits until it serves."""
         wait_for(
@@ -366,6 +371,7 @@ def replace_all(old: Path, new: Path, folder: Path, port: int) -> None:
     try:
         for node in nodes:
             node.start(old)
+            node.wait_started()
         members = [
             word for node in nodes for word in ("--member", f"{node.name}={node.quic}")
         ]
