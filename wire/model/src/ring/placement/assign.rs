@@ -6,8 +6,9 @@
 //! 2. Give each vacancy to the eligible member that is furthest below its quota.
 //! 3. Move replicas from members above their quota to members below it: directly, then through chains of
 //!    reassignments, and finally through swaps that move an additional replica.
-//! 4. While a member remains below its quota, repeat with the result. Quotas are rounded in favour of current
-//!    holders, so the next ring change would otherwise move replicas that it does not concern.
+//! 4. If a member remains below its quota, compute the quotas again and repeat steps 2 and 3. Quotas are
+//!    rounded in favour of the members that hold replicas, so the result of a pass can change them. Without
+//!    this step, the next ring change would move those replicas, even if it had nothing to do with them.
 //!
 //! The search is bounded. After [`TRIES_MAX`] it gives up some balance, but never the distinctness of
 //! replicas.
@@ -22,7 +23,7 @@ use alloc::vec::Vec;
 
 /// Maximum number of rows examined per replication setting and data centre: once for chains, once for swaps.
 const TRIES_MAX: u32 = 4_000_000;
-/// Maximum number of passes. They share the tries.
+/// Maximum number of passes over steps 2 and 3. [`TRIES_MAX`] applies to all passes together.
 const PASSES_MAX: usize = 4;
 
 /// The search for a chain counts moves from this offset, so that a step can undo a move, and up to
