@@ -2,26 +2,22 @@
 //!
 //! A request is a [`call`]. It is answered by a fast [`read`], forwarded to the proposer that the key
 //! [prefers](preference), or queued at the local [`proposer`], which decides a batch of calls in one or two
-//! [rounds](round) of votes. [`request`] translates the messages of clients to commands. While a
-//! transaction holds a key, its calls are [parked](parking); [`cleanup`] ends what transactions leave behind.
-//! Requests on a paged collection load a [`working_set`] of pages, and [`upkeep`] writes and deletes them.
+//! [rounds](round) of votes. [`request`] translates the messages of clients to commands. [`transactions`] and
+//! [`pages`] add locks and paged collections.
 //!
 //! Invariants I-30, I-33 and I-35. Deliberately absent: a leader or lease. Any replica may propose at any
 //! time, and the preference only avoids contention.
 
 mod answer;
 mod call;
-mod cleanup;
-mod parking;
+mod pages;
 mod preference;
 mod proposer;
 mod read;
 pub(crate) mod request;
 mod round;
 mod target;
-mod upkeep;
-mod wave;
-mod working_set;
+mod transactions;
 
 use crate::dispatcher::Dispatcher;
 use crate::operation::Cx;
@@ -33,10 +29,10 @@ use anser_proto::client::{ClientReply, Outcome};
 use anser_proto::{Address, Body, Refusal, Tick};
 use answer::Answer;
 use call::Call;
-use cleanup::Cleanups;
+use pages::upkeep::Upkeep;
 use proposer::Proposer;
 use request::Validated;
-use upkeep::Upkeep;
+use transactions::cleanup::Cleanups;
 
 /// The requests in flight in linearizable keyspaces.
 #[derive(Debug, Default)]

@@ -17,14 +17,14 @@ mod setbacks;
 
 use super::answer::Answer;
 use super::call::Call;
-use super::cleanup::Cleanups;
-use super::parking::Parking;
+use super::pages::upkeep::{Due, Upkeep};
+use super::pages::working_set::WorkingSet;
 use super::preference::Preference;
 use super::request::Form;
 use super::round::{RESEND_US_MIN, Round};
 use super::target::Target;
-use super::upkeep::{Due, Upkeep};
-use super::working_set::WorkingSet;
+use super::transactions::cleanup::Cleanups;
+use super::transactions::parking::Parking;
 use crate::commands::COSTLY_PER_BATCH_MAX;
 use crate::config::{LAG_ROUNDS, LAG_US_MIN};
 use crate::dispatcher::{KeyId, Worker};

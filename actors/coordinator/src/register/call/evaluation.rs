@@ -5,8 +5,8 @@
 
 use super::{Call, Next};
 use crate::operation::Cx;
+use crate::register::pages::working_set::{Load, WorkingSet, too_many_pages};
 use crate::register::preference::Preference;
-use crate::register::working_set::{Load, WorkingSet, too_many_pages};
 use alloc::boxed::Box;
 use anser_machine::{Count, RegisterCount};
 use anser_model::operation::{Command, Environment, Revision, apply_over, run_request};

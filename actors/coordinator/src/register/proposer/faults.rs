@@ -6,8 +6,8 @@
 use super::{Basis, Proposer, Stage};
 use crate::failure::Setback;
 use crate::operation::Cx;
-use crate::register::wave::count;
-use crate::register::working_set::{Load, WorkingSet, too_many_pages};
+use crate::register::pages::wave::count;
+use crate::register::pages::working_set::{Load, WorkingSet, too_many_pages};
 use alloc::vec::Vec;
 use anser_machine::{Fact, PageCount};
 use anser_model::pages::{PageId, PageRef};

@@ -2,10 +2,10 @@
 //!
 //! Invariant: every load adds pages, and their size is bounded. A request therefore faults finitely often.
 
-use super::answer::Answer;
-use super::target::Target;
 use super::wave::{PageRequest, Wave};
 use crate::operation::Cx;
+use crate::register::answer::Answer;
+use crate::register::target::Target;
 use crate::timers::OpNumber;
 use crate::view::{Attempt, View};
 use alloc::boxed::Box;
@@ -20,7 +20,7 @@ const LOADED_BYTES_MAX: usize = 64 << 20;
 
 /// The state of a load.
 #[derive(Debug)]
-pub(super) enum Load {
+pub(in crate::register) enum Load {
     Pending,
     Complete,
     /// A quorum lacks these pages. The root is outdated, or data was lost.
@@ -32,7 +32,7 @@ pub(super) enum Load {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct WorkingSet {
+pub(in crate::register) struct WorkingSet {
     pinned: PageMap,
     bytes: usize,
     unsent: Vec<PageRef>,
@@ -87,6 +87,6 @@ impl WorkingSet {
 }
 
 /// The failure of a request that alone exceeds the limit.
-pub(super) fn too_many_pages() -> Failure {
+pub(in crate::register) fn too_many_pages() -> Failure {
     Objection::TooManyPages { mib: LOADED_BYTES_MAX as u64 >> 20 }.into()
 }

@@ -3,10 +3,10 @@
 //! A page is loaded from the local replica if that has it, and otherwise through consensus. Invariant (I-71):
 //! only the second kind of read reports a page as missing. Deliberately absent: retries and timers.
 
-use super::answer::Answer;
-use super::request::read;
-use super::target::Target;
 use crate::operation::Cx;
+use crate::register::answer::Answer;
+use crate::register::request::read;
+use crate::register::target::Target;
 use crate::timers::OpNumber;
 use crate::view::{Attempt, RequestHeader};
 use alloc::boxed::Box;
@@ -30,7 +30,7 @@ const _: () = assert!(2 * STEP_PAGES_MAX <= Attempt::ARMING.0 as usize);
 
 /// One request of a wave.
 #[derive(Clone, Debug)]
-pub(super) enum PageRequest {
+pub(in crate::register) enum PageRequest {
     Load(PageRef),
     Write {
         page: Page,
@@ -43,7 +43,7 @@ pub(super) enum PageRequest {
 
 /// The results of a wave.
 #[derive(Debug, Default)]
-pub(super) struct Results {
+pub(in crate::register) struct Results {
     pub loaded: Vec<Page>,
     /// The pages that a quorum lacks.
     pub missing: Vec<PageId>,
@@ -56,7 +56,7 @@ pub(super) struct Results {
 }
 
 #[derive(Debug)]
-pub(super) struct Wave {
+pub(in crate::register) struct Wave {
     /// Each wave has its own number, so that late replies are ignored.
     pub op: OpNumber,
     pub deadline: Tick,
@@ -174,7 +174,7 @@ impl Wave {
     }
 }
 
-pub(super) fn count(count: PageCount, cx: &mut Cx<'_>) {
+pub(in crate::register) fn count(count: PageCount, cx: &mut Cx<'_>) {
     cx.out.count(Count::Register(RegisterCount::Page(count)));
 }
 

@@ -9,10 +9,10 @@
 //! idempotent, so several nodes may run the same task. Deliberately absent: storage. The register keeps the
 //! intent or record, so the key's next proposal starts a lost task again.
 
-use super::answer::Answer;
-use super::request::read;
 use crate::dispatcher::KeyId;
 use crate::operation::Cx;
+use crate::register::answer::Answer;
+use crate::register::request::read;
 use crate::table::Table;
 use crate::timers::OpNumber;
 use crate::view::{Attempt, RequestHeader};
@@ -43,7 +43,7 @@ const TIMEOUT_US_MAX: u64 = 10_000_000;
 
 /// The work that a key's decided state asks for.
 #[derive(Debug)]
-pub(super) enum Task {
+pub(in crate::register) enum Task {
     Finish(CommitRecord),
     Resolve { claim: Claim, is_expired: bool },
 }
@@ -73,7 +73,7 @@ struct Cleanup {
 
 /// The running tasks. Each wave has its own operation number, so that late replies are ignored.
 #[derive(Debug, Default)]
-pub(super) struct Cleanups {
+pub(in crate::register) struct Cleanups {
     table: Table<Cleanup>,
     running: BTreeSet<TaskId>,
 }

@@ -7,12 +7,12 @@
 //! Invariant (I-61): cleanups start only from a decided state. That state may be outdated, which only delays
 //! calls, since the register itself decides which are blocked.
 
-use super::call::Call;
 use super::cleanup::Task;
-use super::request::Form;
-use super::wave::count;
 use crate::operation::Cx;
 use crate::queue::{BatchSize, KeyQueue};
+use crate::register::call::Call;
+use crate::register::pages::wave::count;
+use crate::register::request::Form;
 use crate::table::NEVER;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -36,7 +36,7 @@ const BACKLOG_RETRY_MS_MAX: u64 = 1_600;
 const LEASE_ROUNDS_MIN: u64 = 8;
 
 #[derive(Debug)]
-pub(super) struct Parking {
+pub(in crate::register) struct Parking {
     /// The transactions in the proposal that is being decided.
     proposed: Option<Box<Pending>>,
     /// The transactions in the last decided proposal, without the records that were passed on.

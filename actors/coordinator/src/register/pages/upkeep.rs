@@ -6,11 +6,11 @@
 
 mod task;
 
-use super::answer::Answer;
-use super::target::Target;
 use super::wave::count;
 use crate::dispatcher::KeyId;
 use crate::operation::Cx;
+use crate::register::answer::Answer;
+use crate::register::target::Target;
 use crate::table::Table;
 use crate::timers::OpNumber;
 use crate::view::Attempt;
@@ -32,7 +32,7 @@ const SENDING_MAX: usize = 16;
 
 /// The pending work in a proposal.
 #[derive(Debug)]
-pub(super) struct Due {
+pub(in crate::register) struct Due {
     backing: Backing,
     /// A time before the proposal's decision. It is above the GC floor even if this node's clock is behind.
     pending_at: Hlc,
@@ -50,7 +50,7 @@ impl Due {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Upkeep {
+pub(in crate::register) struct Upkeep {
     /// The tasks that await answers or a timer.
     table: Table<Task>,
     /// The tasks that await their turn to send.

@@ -5,8 +5,8 @@
 use crate::dispatcher::KeyId;
 use crate::operation::Cx;
 use crate::register::answer::Answer;
+use crate::register::pages::wave::{PageRequest, Wave, count};
 use crate::register::target::{Target, transfer_us};
-use crate::register::wave::{PageRequest, Wave, count};
 use crate::view::Attempt;
 use alloc::vec;
 use alloc::vec::Vec;
