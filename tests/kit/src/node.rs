@@ -1,6 +1,5 @@
 //! One node of a cluster: its process and its HTTP endpoints.
 
-use crate::process::is_stopped;
 use crate::{READY_WITHIN, SOON, Sample, Signal, http_get, is_alive, samples, signal, wait_for};
 use anser_node::disk::FORMAT;
 use serde_json::Value;
@@ -57,9 +56,7 @@ impl TestNode {
     pub fn pause(&self) -> Paused {
         let pid = self.pid();
         signal(pid, Signal::STOP);
-        let paused = Paused(pid);
-        wait_for("the paused node has stopped", SOON, || is_stopped(pid));
-        paused
+        Paused(pid)
     }
 
     /// Kills the node, and waits until `anser dev` has restarted it and it is ready.

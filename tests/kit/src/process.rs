@@ -1,6 +1,6 @@
 //! Signals a test's processes, and inspects them through `/proc`.
 
-use super::Signal;
+use crate::{SOON, Signal, wait_for};
 use rustix::process::{Pid, kill_process};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,11 +10,14 @@ use std::time::Duration;
 const SAMPLES: usize = 10;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Sends a signal to a process that the test started.
+/// Sends a signal to a process that the test started. After SIGSTOP, waits until the process has stopped.
 pub fn signal(pid: u32, signal: Signal) {
-    let pid = Pid::from_raw(i32::try_from(pid).expect("a process id")).expect("a process id");
+    let process = Pid::from_raw(i32::try_from(pid).expect("a process id")).expect("a process id");
     // The process may already have exited.
-    let _ = kill_process(pid, signal);
+    let _ = kill_process(process, signal);
+    if signal == Signal::STOP {
+        wait_for("the paused process has stopped", SOON, || is_stopped(pid));
+    }
 }
 
 fn directory(pid: u32) -> PathBuf {
@@ -37,7 +40,7 @@ pub fn is_alive(pid: u32) -> bool {
 }
 
 /// Whether every thread has stopped. After SIGSTOP, they all continue until one has handled the signal.
-pub(crate) fn is_stopped(pid: u32) -> bool {
+fn is_stopped(pid: u32) -> bool {
     thread_states(pid).all(|state| state == 'T')
 }
 
