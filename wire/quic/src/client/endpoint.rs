@@ -120,7 +120,7 @@ impl ClientEndpoint {
             me: identity.node,
             min_version: credentials.oldest_node_version(),
         };
-        let target = Target { address, expected: None, timeout };
+        let target = Target { address, expected: None, timeout, answer_timeout: timeout };
         let dialled = dial(&endpoint, config, target, &hello, validator).await?;
         Ok(ClientConnection::start(dialled, identity.node, self.0.created))
     }

@@ -17,7 +17,10 @@ pub(crate) struct Target {
     pub address: SocketAddr,
     /// The ID that the node must have, if known.
     pub expected: Option<NodeId>,
+    /// The time limit of the whole dial.
     pub timeout: Duration,
+    /// The time limit of the node's first answer.
+    pub answer_timeout: Duration,
 }
 
 /// The two directions of the stream that carried the hellos.
@@ -55,9 +58,13 @@ async fn attempt(
     validator: HelloValidator<'_>,
 ) -> Result<Dialled, ConnectError> {
     let address = target.address;
-    let connecting = endpoint
+    let mut connecting = endpoint
         .connect_with(config, address, SERVER_NAME)
         .map_err(|error| ConnectError::Socket { address, why: error.to_string() })?;
+    // Any other failure is also the result of the handshake.
+    if tokio::time::timeout(target.answer_timeout, connecting.handshake_data()).await.is_err() {
+        return Err(ConnectError::TimedOut { address });
+    }
     let connection = connecting.await.map_err(|error| ConnectError::of_connection(address, &error))?;
     let refuse = |why| {
         handshake::refuse(&connection, why);

@@ -10,16 +10,12 @@ use anser_model::{ClusterId, Member, NodeId};
 use anser_proto::Version;
 use anser_proto::hello::{HELLO_BYTES_MAX, Hello, Purpose};
 use quinn::{Connection, RecvStream, SendStream};
-use std::time::Duration;
-
-/// How long to wait for the remote side's hello.
-const HELLO_MS: u64 = 2000;
 
 /// Why the exchange of hellos failed.
 pub(crate) enum HelloError {
     /// The connection or stream closed.
     Lost,
-    /// The hello is malformed or late.
+    /// The hello is malformed.
     Refused(Rejection),
 }
 
@@ -106,21 +102,17 @@ pub(crate) async fn send_hello(stream: &mut SendStream, hello: &Hello) -> Result
     stream.write_all(&bytes).await.map_err(|_| HelloError::Lost)
 }
 
-/// Reads the remote side's hello.
+/// Reads the remote side's hello. The caller limits the time of the whole handshake.
 pub(crate) async fn receive_hello(stream: &mut RecvStream) -> Result<Hello, HelloError> {
-    let read = async {
-        let mut length = [0; 2];
-        stream.read_exact(&mut length).await.map_err(|_| HelloError::Lost)?;
-        let length = usize::from(u16::from_le_bytes(length));
-        if length > HELLO_BYTES_MAX {
-            return Err(HelloError::Refused(Rejection::BadHello));
-        }
-        let mut bytes = vec![0; length];
-        stream.read_exact(&mut bytes).await.map_err(|_| HelloError::Lost)?;
-        Hello::decode(&bytes).map_err(|_| HelloError::Refused(Rejection::BadHello))
-    };
-    let timed = tokio::time::timeout(Duration::from_millis(HELLO_MS), read).await;
-    timed.unwrap_or(Err(HelloError::Refused(Rejection::BadHello)))
+    let mut length = [0; 2];
+    stream.read_exact(&mut length).await.map_err(|_| HelloError::Lost)?;
+    let length = usize::from(u16::from_le_bytes(length));
+    if length > HELLO_BYTES_MAX {
+        return Err(HelloError::Refused(Rejection::BadHello));
+    }
+    let mut bytes = vec![0; length];
+    stream.read_exact(&mut bytes).await.map_err(|_| HelloError::Lost)?;
+    Hello::decode(&bytes).map_err(|_| HelloError::Refused(Rejection::BadHello))
 }
 
 /// Closes a connection and sends the reason to the remote side.

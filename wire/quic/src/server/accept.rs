@@ -22,13 +22,10 @@ use anser_proto::hello::{Hello, Purpose};
 use quinn::{Connecting, Connection, Incoming};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Most concurrent handshakes at one endpoint.
 const HANDSHAKES_MAX: usize = 256;
-/// Timeout of a handshake, including the hello.
-const HANDSHAKE_MS: u64 = 5000;
 
 /// Accepts connections at the main or the bulk endpoint until that endpoint is closed or its driver task
 /// ends.
@@ -74,7 +71,7 @@ fn begin_handshake(
     };
     runtime.spawn(async move {
         let admitted = admit(&shared, connecting, bulk);
-        match tokio::time::timeout(Duration::from_millis(HANDSHAKE_MS), admitted).await {
+        match tokio::time::timeout(shared.handshake_timeouts.accept(), admitted).await {
             Ok(Ok((connection, Purpose::Session | Purpose::Data))) => assignment.keep_while_open(connection),
             // These are no load on a worker.
             Ok(Ok((_, Purpose::Control | Purpose::Bulk | Purpose::Backlog))) => {}

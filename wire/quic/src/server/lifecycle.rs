@@ -11,6 +11,7 @@ use crate::server::config::{BindError, NetworkConfig};
 use crate::server::inbound_sink::InboundSink;
 use crate::server::peer::{dialler, stalls};
 use crate::server::security::revalidation;
+use crate::server::shared::handshake_timeouts::HandshakeTimeouts;
 use crate::server::shared::tls_context::TlsContext;
 use crate::server::shared::{BoundEndpoint, Shared};
 use crate::server::stats::Stats;
@@ -79,6 +80,7 @@ pub(crate) fn run(
         limits: config.limits,
         inbound,
         stats: Stats::default(),
+        handshake_timeouts: HandshakeTimeouts::default(),
         arrivals: Default::default(),
         rejection_log: Default::default(),
         denial_log: Default::default(),

@@ -36,7 +36,7 @@ pub(super) async fn dial_with(
     let min_version = anser_proto::Version::OLDEST;
     let validator =
         HelloValidator { cluster_name: &identity.cluster, cluster: None, me: identity.node, min_version };
-    let target = Target { address, expected: None, timeout: TIMEOUT };
+    let target = Target { address, expected: None, timeout: TIMEOUT, answer_timeout: TIMEOUT };
     dial(&endpoint, config, target, &hello, validator).await
 }
 

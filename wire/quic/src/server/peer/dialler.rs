@@ -5,7 +5,7 @@
 //! one.
 
 use crate::connection::dial::{Dialled, Target, dial};
-use crate::connection::settings::{self, Side};
+use crate::connection::settings::{self, NODE_IDLE_MS, Side};
 use crate::rejection::{ConnectError, Rejection};
 use crate::server::peer::duplicates;
 use crate::server::peer::install;
@@ -20,9 +20,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
-/// Timeout of one dial between nodes, including the hello.
-const DIAL_MS: u64 = 1500;
+/// The longest wait for a node's first answer. A connection would not survive a longer silence either, and
+/// the growing pauses between a dial's packets would delay the recovery from a network partition.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(NODE_IDLE_MS as u64);
 
 /// Spawns the dial task of a link. The caller has set `link.dialling`.
 pub(crate) fn connect(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
@@ -138,13 +140,18 @@ async fn dial_node(
     if shared.fence.reported_by().is_some() {
         return Err(ConnectError::Socket { address, why: "this process is a duplicate".to_owned() });
     }
-    let target = Target { address, expected, timeout: Duration::from_millis(DIAL_MS) };
+    let timeout = shared.handshake_timeouts.dial();
+    let target = Target { address, expected, timeout, answer_timeout: ANSWER_TIMEOUT };
     let endpoint = &shared.endpoint_for(purpose).endpoint;
     let mut config = shared.tls().dialler.clone();
     let is_bulk = matches!(purpose, Purpose::Bulk | Purpose::Backlog);
     let side = if is_bulk { Side::NodeDialsBulk } else { Side::NodeDials };
     config.transport_config(settings::transport_among(side, shared.peer_count()));
+    let started = Instant::now();
     let dialled = dial(endpoint, config, target, &shared.hello(purpose), shared.validator()).await;
+    if matches!(dialled, Ok(_) | Err(ConnectError::TimedOut { .. })) {
+        shared.handshake_timeouts.record(started.elapsed());
+    }
     if let Err(ConnectError::RefusedByPeer { why: Rejection::DuplicateNode, .. }) = dialled {
         duplicates::on_refused(shared, address);
     }

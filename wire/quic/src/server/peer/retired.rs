@@ -30,7 +30,7 @@ pub(crate) fn report(shared: &Arc<Shared>, address: SocketAddr, version: Version
 async fn advise(shared: Arc<Shared>, address: SocketAddr, version: Version) {
     // Not a control connection, since the old node would count its version towards the cluster's.
     let hello = shared.hello(Purpose::Data);
-    let target = Target { address, expected: None, timeout: DIAL_TIMEOUT };
+    let target = Target { address, expected: None, timeout: DIAL_TIMEOUT, answer_timeout: DIAL_TIMEOUT };
     let validator = HelloValidator { min_version: version, ..shared.validator() };
     match dial(&shared.main.endpoint, shared.tls().dialler.clone(), target, &hello, validator).await {
         Ok(dialled) => dialled.connection.close(CLOSE_REFUSED, upgrade_advice(version).as_bytes()),

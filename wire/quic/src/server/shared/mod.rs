@@ -3,6 +3,7 @@
 //! Invariant: no lock is held across an await or a call to the [`InboundSink`].
 
 pub(crate) mod fence;
+pub(crate) mod handshake_timeouts;
 pub(crate) mod in_flight;
 pub(crate) mod link;
 pub(crate) mod peer;
@@ -23,6 +24,7 @@ use anser_model::{Member, NodeId};
 use anser_proto::Tick;
 use anser_proto::hello::{Hello, Purpose};
 use fence::Fence;
+use handshake_timeouts::HandshakeTimeouts;
 use link::Link;
 use peer::Peer;
 use quinn::Endpoint;
@@ -60,6 +62,7 @@ pub(crate) struct Shared {
     pub inbound: Arc<dyn InboundSink>,
     pub stats: Stats,
     pub arrivals: Arrivals,
+    pub handshake_timeouts: HandshakeTimeouts,
     /// Limits the log of rejected connections, per address and reason.
     pub rejection_log: LogLimiter<(IpAddr, &'static str)>,
     /// Limits the log of denials, per certificate key.

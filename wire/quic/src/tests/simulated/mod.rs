@@ -12,6 +12,7 @@ mod network;
 mod not_sent;
 mod partitions;
 mod restarts;
+mod slow_handshakes;
 mod slow_links;
 mod socket_failures;
 mod trace;

@@ -78,6 +78,8 @@ struct Inner {
     datagrams: Vec<SentDatagram>,
     /// Bytes per second that each host can send, if limited.
     rate: Option<usize>,
+    /// Added to the delay of every datagram.
+    extra_delay: Duration,
     /// When each host's queue will be empty.
     busy_until: BTreeMap<IpAddr, Instant>,
 }
@@ -92,6 +94,7 @@ impl Wire {
             sockets: BTreeMap::new(),
             datagrams: Vec::new(),
             rate: None,
+            extra_delay: Duration::ZERO,
             busy_until: BTreeMap::new(),
         })))
     }
@@ -121,6 +124,11 @@ impl Wire {
     /// Turns the network into a WAN on which each host can send this many bytes per second.
     pub fn throttle(&self, rate: usize) {
         self.lock().rate = Some(rate);
+    }
+
+    /// Delays every further datagram by this time, as if its receiver were short of CPU time.
+    pub fn delay(&self, delay: Duration) {
+        self.lock().extra_delay = delay;
     }
 
     pub fn heal(&self) {
@@ -166,7 +174,7 @@ impl Inner {
                 None => Instant::now() + Duration::from_micros(self.rng.u64(shortest..=longest)),
             };
             if let Some(socket) = &socket {
-                socket.post(arrives, from, content);
+                socket.post(arrives + self.extra_delay, from, content);
             }
         }
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 const IDLE_TIMEOUT: (Duration, Duration) = (ms(2400), ms(3600));
 /// The same for the 4 s idle timeout of a client.
 const CLIENT_IDLE_TIMEOUT: (Duration, Duration) = (ms(2900), ms(4100));
-/// The longest backoff is 2 s, and a dial in progress may take 1.5 s.
+/// The longest backoff is 2 s, and a dial in progress may have sent its last packet 1.5 s ago.
 const RECONNECTED_WITHIN: Duration = ms(3600);
 
 #[test]
